@@ -151,6 +151,8 @@
 //! - `raft`, `commit`, `saga`, `resilience`, `crdt`: the families of protocols, all enabled by default. [`commit_on_raft`]
 //!   and [`saga_on_raft`] need both of their families. `crdt` brings the logical clocks as well.
 //! - `std`: the driver, with threads, TCP and an embedded store. Enables `wire`.
+//! - `tokio`: the same driver on the tasks and sockets of tokio. Enables `std`.
+//! - `tracing`, `metrics`: events and counters for the crates of these names. Each enables `std`.
 //! - `wire`: versioned serialisation of records and messages, and network frames.
 //! - `serde`: `Serialize` and `Deserialize` for public inputs, messages, records and states.
 //! - `arbitrary`: `Arbitrary` for the same types, for fuzzing. Needs the standard library.
