@@ -185,7 +185,8 @@ pub type RecordOf<Mc> = Record<<Mc as Machine>::Cell, <Mc as Machine>::Entry>;
 
 /// The environment of one step: the current time, a source of choices, and a sink for effects.
 pub trait Context<Mc: Machine> {
-    /// The time on the node's monotonic clock. Safety holds even if the clock goes back.
+    /// The time on the node's monotonic clock. It must be read after the input has arrived. Safety holds even if the clock
+    /// goes back, except for leases, which state their bound on the clock error.
     fn now(&self) -> Time;
 
     /// Chooses a number below `upto` (0 if `upto` is 0 or 1): at random in a driver, exhaustively in a model checker.

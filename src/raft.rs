@@ -20,6 +20,9 @@
 //! | `membership.rs` | members, and changes of them | paper, 6; thesis, 4 |
 //! | `commit.rs` | the commit rule; committed entries are delivered in order | paper, 5.4.2 |
 //! | `propose.rs` | proposals are refused, or gather and are appended | thesis, 10.2.2 |
+//! | `read.rs` | linearizable reads (ReadIndex), also through followers | thesis, 6.4 |
+//! | `lease.rs` | lease reads | thesis, 6.4.1 |
+//! | `transfer.rs` | leadership transfer, priorities | thesis, 3.10 |
 //! | `snapshot.rs` | snapshots and log compaction | paper, 7 |
 //! | `recovery.rs` | durable state, and recovery from it | |
 //! | `invariants.rs` | invariants of a single node | |
@@ -29,7 +32,7 @@
 //! An effect leaves immediately, or only after the records before it are durable
 //! ([`Release`](crate::machine::Release)).
 //! - **Immediate**: a leader's appends, commits, heartbeats and snapshots, so that its disk and its followers work in parallel
-//!   (thesis, 10.2.1); also replies to heartbeats, and refusals.
+//!   (thesis, 10.2.1); also replies to heartbeats, reads, transfers and refusals.
 //! - **After persist**: votes, acknowledgements and committed notices.
 //!
 //! So a leader must not count its own entries before they are on its disk. It sends an acknowledgement *to itself*,
@@ -45,6 +48,7 @@ mod disk;
 mod election;
 mod invariants;
 mod lead;
+mod lease;
 mod log;
 mod membership;
 mod message;
@@ -52,9 +56,11 @@ mod message;
 mod permute;
 mod progress;
 mod propose;
+mod read;
 mod recovery;
 mod snapshot;
 mod stores;
+mod transfer;
 
 use alloc::sync::Arc;
 
@@ -72,15 +78,19 @@ pub use membership::{
 };
 pub use message::{Message, Outcome};
 pub use progress::{Mode, Progress, Transfer};
-pub use recovery::{Cell, HARD_STATE, STORES};
+pub use read::BatchId;
+pub use recovery::{Cell, HARD_STATE, INCARNATION, PROMISE, STORES};
 pub use snapshot::{CHUNKS, Chunk, RECEIVING, SNAPSHOT, SentChunk, SnapshotInfo};
 pub use stores::{StoreId, Stores};
 
 use append::LeaderSession;
 use election::FailedCampaigns;
+use lease::Promise;
 use log::Log;
 use propose::Gathered;
+use read::Reads;
 use snapshot::{LogRepair, SavedChunk, Snapshots};
+use transfer::Handover;
 
 id!(
     /// A term, Raft's logical clock. Each term has at most one leader. 0 is before the first election.
@@ -128,6 +138,9 @@ pub struct Raft<C> {
     /// The first index of the disk read in progress for the application, if there is one.
     pending_apply_read: Option<Index>,
     gathered: Gathered<C>,
+    reads: Reads,
+    promise: Promise,
+    handover: Handover,
     snapshots: Snapshots,
     /// What the next step persists first: set by recovery if there is a snapshot.
     log_repair: Option<LogRepair>,
@@ -169,6 +182,9 @@ impl<C: Payload> Raft<C> {
             applying: Index(0),
             pending_apply_read: None,
             gathered: Gathered::NONE,
+            reads: Reads::default(),
+            promise: Promise::default(),
+            handover: Handover::Idle,
             snapshots: Snapshots::default(),
             log_repair: None,
         })
@@ -188,7 +204,9 @@ impl<C: Payload> Raft<C> {
             }
             _ if !self.is_registered() => {}
             Message::PreVote { term, last } => self.on_pre_vote(from, term, last, cx),
-            Message::RequestVote { term, last, .. } => self.on_request_vote(from, term, last, cx),
+            Message::RequestVote { term, last, transfer } => {
+                self.on_request_vote(from, term, last, transfer, cx);
+            }
             Message::AppendEntries { term, session, prev, entries, commit } => {
                 let leader = LeaderSession { id: from, term, session, store: self.own_store() };
                 self.on_append_entries(leader, prev, entries, commit, cx);
@@ -202,6 +220,13 @@ impl<C: Payload> Raft<C> {
                 let leader = LeaderSession { id: from, term, session, store: self.own_store() };
                 self.on_install_snapshot(leader, *chunk, cx);
             }
+            Message::ReadIndex { term, batch } => self.on_read_index(from, term, batch, cx),
+            Message::ReadIndexReply { term, batch, index } => {
+                self.on_read_index_reply(from, batch, Position { term, index }, cx);
+            }
+            Message::TimeoutNow { term } => self.on_timeout_now(term, cx),
+            Message::Persisted { cell: INCARNATION } if from == self.me => self.on_incarnation_persisted(cx),
+            Message::Persisted { cell: PROMISE } if from == self.me => self.promise.on_persisted(),
             reply => self.on_reply(from, reply, cx),
         }
     }
@@ -226,7 +251,9 @@ impl<C: Payload> Raft<C> {
             Message::AppendEntriesReply { term, session, outcome, .. } => {
                 self.on_append_entries_reply(slot, from, term, session, outcome, cx);
             }
-            Message::HeartbeatReply { term, .. } => self.observe_reply(slot, term, cx),
+            Message::HeartbeatReply { term, round, promise, priority, .. } => {
+                self.on_heartbeat_reply(slot, term, round, promise, priority, cx);
+            }
             _ => {}
         }
     }
@@ -240,6 +267,8 @@ impl<C: Payload> Raft<C> {
             Request::ReadSnapshot { id, index, chunk } => self.read_snapshot(id, index, chunk, cx),
             Request::ChangeMembers { id, changes } => self.change_members(id, &changes, cx),
             Request::Restored { index } => self.on_restored(index, cx),
+            Request::Read { id } => self.read(id, cx),
+            Request::TransferLeadership { id, to } => self.transfer_leadership(id, to, cx),
         }
     }
 }
@@ -254,7 +283,7 @@ impl<C: Payload> Machine for Raft<C> {
     type Notice = Notice<C>;
 
     /// Votes, heartbeats and their replies are urgent: if they wait behind entries on a slow link, followers depose a leader
-    /// that works.
+    /// that works. So are reads and transfers, which would time out.
     fn is_urgent(message: &Message<C>) -> bool {
         matches!(
             message,
@@ -264,6 +293,9 @@ impl<C: Payload> Machine for Raft<C> {
                 | Message::RequestVoteReply { .. }
                 | Message::Heartbeat { .. }
                 | Message::HeartbeatReply { .. }
+                | Message::ReadIndex { .. }
+                | Message::ReadIndexReply { .. }
+                | Message::TimeoutNow { .. }
         )
     }
 
@@ -278,6 +310,8 @@ impl<C: Payload> Machine for Raft<C> {
             Input::Timer(Timer::Heartbeat) => self.on_heartbeat_timeout(cx),
             Input::Timer(Timer::Probe) => self.on_probe_timeout(cx),
             Input::Timer(Timer::Disk) => self.on_disk_timeout(cx),
+            Input::Timer(Timer::Read) => self.on_read_timeout(cx),
+            Input::Timer(Timer::Transfer) => self.on_transfer_timeout(cx),
             Input::Request(request) => self.on_request(request, cx),
             Input::Loaded { log, from, entries } if log == LOG => self.on_loaded(Index(from), &entries, cx),
             Input::Loaded { log, from, entries } if CHUNKS.contains(&log) => {

@@ -167,6 +167,8 @@ fn raft_records() {
             },
         ),
         ("receiving", raft::Cell::Receiving(snapshot())),
+        ("incarnation", raft::Cell::Incarnation(70_000)),
+        ("promise", raft::Cell::Promise(Duration::from_millis(150))),
     ];
     same_values("raft-cell", &cells);
     let entries = [
@@ -232,7 +234,13 @@ fn raft_messages() {
         ),
         (
             "heartbeat-reply",
-            Message::HeartbeatReply { term, store, round: 3, promise: Duration::from_millis(150) },
+            Message::HeartbeatReply {
+                term,
+                store,
+                round: 3,
+                promise: Duration::from_millis(150),
+                priority: 200,
+            },
         ),
         (
             "install-snapshot",
@@ -247,6 +255,19 @@ fn raft_messages() {
                 }),
             },
         ),
+    ];
+    same_values("raft-message", &messages);
+}
+
+#[test]
+fn raft_messages_for_reads_and_transfers() {
+    type Message = raft::Message<Command>;
+    let (term, batch) = (Term(300), raft::BatchId { incarnation: 80_000, number: 3 });
+    let messages = [
+        ("read-index", Message::ReadIndex { term, batch }),
+        ("read-index-reply", Message::ReadIndexReply { term, batch, index: Index(70_000) }),
+        ("timeout-now", Message::TimeoutNow { term }),
+        ("persisted", Message::Persisted { cell: raft::PROMISE }),
     ];
     same_values("raft-message", &messages);
 }

@@ -183,6 +183,8 @@ impl<M: Replicated> OnRaft<M> {
                 let what = "a snapshot has replaced records of the machine, which it cannot restore";
                 self.mark_corrupt(RecoverError::Inconsistent(what), cx);
             }
+            // No replica requests reads or transfers.
+            raft::Notice::ReadReady { .. } | raft::Notice::Transferred { .. } => {}
             // The replicas are fixed: no request changes them.
             raft::Notice::MembersChanged { .. } | raft::Notice::Joining { .. } => {}
             // Replies to proposals are handled in `step_machine`.

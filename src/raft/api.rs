@@ -30,6 +30,10 @@ pub enum Timer {
     /// A leader's disk has finished no write for [`disk_timeout`](super::Config::disk_timeout), and lags behind a majority of the
     /// other voters.
     Disk,
+    /// The oldest reads are still not confirmed.
+    Read,
+    /// A leadership transfer has not ended in time, or the wait after a failed one is over.
+    Transfer,
 }
 
 /// A request of the application.
@@ -95,6 +99,26 @@ pub enum Request<C> {
     Restored {
         /// The last index of the snapshot.
         index: Index,
+    },
+    /// Prepare a linearizable read, on any member. Nothing is appended to the log. Concurrent reads share one round of
+    /// heartbeats, and need none while the leader has a [lease](super::Config::lease). After each start of a node, the first read
+    /// that it forwards to a leader waits for one write to its disk.
+    ///
+    /// Answered once, with the same `id`: [`Notice::ReadReady`], or [`Notice::Refused`] with [`Refusal::NotLeader`] (no leader
+    /// is known, or it has changed), [`Refusal::Full`] or [`Refusal::TimedOut`]. A refused read may be repeated on any member.
+    Read {
+        /// Correlates the reply.
+        id: RequestId,
+    },
+    /// Make another voter the leader. Meanwhile, for at most the longest election timeout, the leader refuses proposals and
+    /// changes of the members. [Priorities](super::Config::priority) still apply afterwards.
+    ///
+    /// Answered once, with the same `id`: [`Notice::Transferred`] or [`Notice::Refused`].
+    TransferLeadership {
+        /// Correlates the reply.
+        id: RequestId,
+        /// The next leader.
+        to: NodeId,
     },
 }
 
@@ -197,9 +221,21 @@ pub enum Notice<C> {
         /// The reason.
         reason: Rejection,
     },
+    /// The answer to [`Request::Read`]: the application may answer from its state once it has applied `index`.
+    ReadReady {
+        /// The request.
+        id: RequestId,
+        /// A committed index. No later one was committed when the request arrived.
+        index: Index,
+    },
+    /// The target of [`Request::TransferLeadership`] was elected.
+    Transferred {
+        /// The request.
+        id: RequestId,
+    },
 }
 
-/// Why a proposal was refused.
+/// Why a request was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
@@ -217,7 +253,7 @@ pub enum Refusal {
         /// The largest command, or chunk of a snapshot, that is accepted, in bytes.
         limit: usize,
     },
-    /// Backpressure: too many entries or bytes are uncommitted. Try again once some have been committed.
+    /// Backpressure: too many entries or bytes are uncommitted, or too many reads are pending. Try again later.
     Full,
     /// The proposal contains no command.
     Empty,
@@ -230,6 +266,12 @@ pub enum Refusal {
     UnexpectedChunk,
     /// The members cannot be changed like this.
     MemberChange(ChangeError),
+    /// The leader is transferring its leadership. Try again later.
+    Transferring,
+    /// The target of a transfer is not a voter.
+    NotAVoter,
+    /// A read was not confirmed in time, or the target of a transfer was not elected in time. It may still be elected.
+    TimedOut,
 }
 
 impl fmt::Display for Refusal {
@@ -241,7 +283,7 @@ impl fmt::Display for Refusal {
             }
             Self::TooLarge { limit } => write!(f, "too large: the limit is {limit} bytes"),
             Self::Full => {
-                f.write_str("max_uncommitted_entries or max_uncommitted_bytes is reached: try again later")
+                f.write_str("max_uncommitted_entries, max_uncommitted_bytes or max_pending_reads is reached: try again later")
             }
             Self::Empty => f.write_str("the proposal holds no command"),
             Self::SnapshotIndex => {
@@ -249,6 +291,9 @@ impl fmt::Display for Refusal {
             }
             Self::SnapshotInUse => f.write_str("a snapshot is being sent, received or read: try again later"),
             Self::MemberChange(reason) => reason.fmt(f),
+            Self::Transferring => f.write_str("the leadership is being transferred: try again later"),
+            Self::NotAVoter => f.write_str("the target is not a voter: promote it first"),
+            Self::TimedOut => f.write_str("other nodes did not reply in time: try again"),
             Self::UnexpectedChunk => {
                 f.write_str("no such chunk follows or exists: begin again at chunk 0 of the latest snapshot")
             }

@@ -73,13 +73,15 @@ impl<C: Payload> Raft<C> {
         commit: Index,
         cx: &mut impl Context<Self>,
     ) {
-        let store = leader.store;
-        let reply = |term| Message::HeartbeatReply { term, store, round, promise: Duration::ZERO };
-        let stale = reply(self.term);
+        let (store, priority) = (leader.store, self.config.priority);
+        let reply = |term, round, promise| Message::HeartbeatReply { term, store, round, promise, priority };
+        // The sender may lead this node's term by now, and would take the round for one of that term.
+        let stale = reply(self.term, 0, Duration::ZERO);
         if self.follow_sender(leader, acknowledged, &[], stale, cx).is_none() {
             return;
         }
-        cx.send_immediate(leader.id, reply(leader.term));
+        let promise = self.renew_promise(cx);
+        cx.send_immediate(leader.id, reply(leader.term, round, promise));
         if !self.log.matches(acknowledged) {
             return self.reply_mismatch(leader, acknowledged, true, cx);
         }

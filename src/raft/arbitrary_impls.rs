@@ -9,9 +9,9 @@ use core::time::Duration;
 use arbitrary::{Arbitrary, Result, Unstructured};
 
 use super::{
-    CHUNKS, Cell, Chunk, Config, Entries, Entry, EntryPayload, HARD_STATE, Index, LOG, Member, MemberChange,
-    MemberInfo, Membership, Message, Outcome, Payload, Position, Raft, Request, Role, SentChunk,
-    SnapshotInfo, StoreId, Term, Timer,
+    BatchId, CHUNKS, Cell, Chunk, Config, Entries, Entry, EntryPayload, HARD_STATE, INCARNATION, Index, LOG,
+    Member, MemberChange, MemberInfo, Membership, Message, Outcome, PROMISE, Payload, Position, Raft,
+    Request, Role, SentChunk, SnapshotInfo, StoreId, Term, Timer,
 };
 use crate::Run;
 use crate::durable::{Image, Record, Recover};
@@ -58,6 +58,11 @@ impl Member {
         config.max_gathered_entries = config.max_append_entries;
         config.max_chunk_bytes = config.max_append_bytes;
         config.trailing_entries = config.max_append_entries as u64 % 3;
+        config.max_pending_reads = config.max_uncommitted_entries;
+        if config.max_inflight_messages % 2 == 1 {
+            config.lease = config.election_timeout.min;
+            config.max_clock_error = config.lease / 4;
+        }
         Ok(Self { me: NodeId(u.int_in_range(1..=voters)?), config: Arc::new(config) })
     }
 
@@ -154,7 +159,7 @@ impl<C: Payload> Raft<C> {
     {
         Ok(match u.int_in_range(0..=15)? {
             0 => self.any_rare_input(u)?,
-            1 => Input::Start,
+            1 => self.any_leadership_input(u)?,
             2 => Input::Timer(Timer::Election),
             3 => Input::Timer(if u.arbitrary()? { Timer::Heartbeat } else { Timer::Probe }),
             4 | 5 => {
@@ -168,6 +173,26 @@ impl<C: Payload> Raft<C> {
                 let from = self.any_node(u)?;
                 Input::Message { from, message: self.any_message(from, u)? }
             }
+        })
+    }
+
+    /// An input about reads, leases or transfers, or a start.
+    fn any_leadership_input(&self, u: &mut Unstructured<'_>) -> Result<InputOf<Self>> {
+        let (id, from, term) = (RequestId(u.int_in_range(0..=255)?), self.any_node(u)?, self.any_term(u)?);
+        let batch = BatchId { number: any_near(u, self.reads.forwarded.number)?, ..self.reads.forwarded };
+        let received = |message| Input::Message { from, message };
+        Ok(match u.int_in_range(0..=9)? {
+            0 => Input::Start,
+            1 => Input::Timer(*u.choose(&[Timer::Read, Timer::Transfer])?),
+            2 => Input::Request(Request::TransferLeadership { id, to: from }),
+            3 => received(Message::TimeoutNow { term }),
+            4 => received(Message::ReadIndex { term, batch }),
+            5 => received(Message::ReadIndexReply { term, batch, index: self.any_index(u)? }),
+            6 => {
+                let cell = *u.choose(&[INCARNATION, PROMISE])?;
+                Input::Message { from: self.me, message: Message::Persisted { cell } }
+            }
+            _ => Input::Request(Request::Read { id }),
         })
     }
 
@@ -268,7 +293,12 @@ impl<C: Payload> Raft<C> {
                 acknowledged: self.any_position(u)?,
                 commit: self.any_index(u)?,
             },
-            8 => Message::HeartbeatReply { term, store, round: 0, promise: Duration::ZERO },
+            8 => {
+                let round =
+                    any_near(u, if let Role::Leader(leader) = &self.role { leader.round } else { 0 })?;
+                let promise = *u.choose(&[Duration::ZERO, self.config.lease, Duration::MAX])?;
+                Message::HeartbeatReply { term, store, round, promise, priority: u.ratio(1, 8)?.into() }
+            }
             10 => Message::InstallSnapshot { term, session, chunk: Box::new(self.any_sent_chunk(u)?) },
             12 => {
                 let (last, next) = (self.any_index(u)?, u.int_in_range(0..=2)?);

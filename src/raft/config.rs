@@ -67,6 +67,21 @@ pub struct Config {
     /// How many of the entries that a snapshot contains stay in the log. A follower that lacks no more than these needs no
     /// snapshot.
     pub trailing_entries: u64,
+    /// The most unanswered [reads](super::Request::Read) of this node's application. Further ones are refused.
+    pub max_pending_reads: usize,
+    /// Lease reads: for how long after a heartbeat this node refuses to elect another leader. A leader with such promises of a
+    /// quorum answers reads without a round trip. Zero switches leases off. At most the shortest election timeout.
+    ///
+    /// **With leases, reads are linearizable only while clocks stay within [`Self::max_clock_error`].** Writes never depend on
+    /// clocks.
+    pub lease: Duration,
+    /// The most that another node's clock may gain on this node's clock during one [`Self::lease`]. Different rates count, and
+    /// so do steps of either clock. **A suspended machine counts as clock error** if its clock stops meanwhile, as the monotonic
+    /// clock of Linux does, and that of a paused virtual machine may.
+    pub max_clock_error: Duration,
+    /// How much this node is preferred as leader. A leader transfers its leadership to a voter with a higher priority, once that
+    /// voter has all committed entries. If the transfer fails, the node ignores priorities for 32 election timeouts.
+    pub priority: u8,
 }
 
 impl Config {
@@ -74,6 +89,7 @@ impl Config {
     /// heartbeats every 50 ms, 3 s for a write to disk, pre-vote and quorum check on, commands up to 1 MiB, appends up to
     /// 1 MiB or 1,024 entries, as many gathered, 256 messages or 16 MiB in flight to each follower, 64 MiB or 65,536 entries
     /// uncommitted, as much cached, chunks of snapshots up to 512 KiB, and 8,192 entries in the log behind a snapshot.
+    /// 65,536 reads may be pending. Leases are off, the clock error is 30 ms, and the priority is 0.
     #[must_use]
     pub fn new(cluster: ClusterId, voters: impl IntoIterator<Item = NodeId>) -> Self {
         let mut voters: Vec<NodeId> = voters.into_iter().collect();
@@ -100,6 +116,10 @@ impl Config {
             max_cached_bytes: 64 << 20,
             max_chunk_bytes: 512 << 10,
             trailing_entries: 8192,
+            max_pending_reads: 1 << 16,
+            lease: Duration::ZERO,
+            max_clock_error: Duration::from_millis(30),
+            priority: 0,
         }
     }
 
@@ -130,6 +150,7 @@ impl Config {
             (self.max_cached_entries, "max_cached_entries"),
             (self.max_cached_bytes, "max_cached_bytes"),
             (self.max_chunk_bytes, "max_chunk_bytes"),
+            (self.max_pending_reads, "max_pending_reads"),
         ];
         for (limit, field) in limits {
             require!(limit > 0, field, "is 0, but must be at least 1");
@@ -139,6 +160,17 @@ impl Config {
             heartbeat < election,
             "heartbeat_interval",
             "is {heartbeat:?}, but must be shorter than the shortest election timeout, {election:?}"
+        );
+        let (lease, error) = (self.lease, self.max_clock_error);
+        require!(
+            lease <= election,
+            "lease",
+            "is {lease:?}, but must be at most the shortest election timeout, {election:?}"
+        );
+        require!(
+            lease.is_zero() || lease > error,
+            "lease",
+            "is {lease:?}, but must be zero or longer than max_clock_error, {error:?}"
         );
         let (disk, election) = (self.disk_timeout, self.election_timeout.max);
         require!(

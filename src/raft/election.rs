@@ -81,6 +81,7 @@ impl Hash for FailedCampaigns {
 impl<C: Payload> Raft<C> {
     pub(super) fn start(&mut self, cx: &mut impl Context<Self>) {
         cx.set_timer(Timer::Election, self.config.election_timeout);
+        self.promise.on_start(cx.now());
         self.register(cx);
         if self.membership().members().is_empty() {
             cx.notify(Notice::Joining { store: self.own_store() });
@@ -100,11 +101,11 @@ impl<C: Payload> Raft<C> {
             Role::Registering { .. } => self.register(cx),
             Role::Leader(_) => self.check_quorum(cx),
             Role::Follower { leader: Some(_) } if self.protects_leaders() => self.forget_leader(cx),
-            _ if self.disk_hangs || !self.may_campaign() => {
+            _ if self.disk_hangs || !self.may_campaign() || self.promise.is_binding(cx.now()) => {
                 cx.set_timer(Timer::Election, self.config.election_timeout);
             }
             _ if self.config.pre_vote => self.start_pre_vote(cx),
-            _ => self.campaign(cx),
+            _ => self.campaign(false, cx),
         }
     }
 
@@ -144,7 +145,7 @@ impl<C: Payload> Raft<C> {
         if let Role::PreCandidate { votes } = self.role
             && self.membership().is_quorum(votes)
         {
-            self.campaign(cx);
+            self.campaign(false, cx);
         }
     }
 
@@ -153,7 +154,7 @@ impl<C: Payload> Raft<C> {
     /// The node becomes leader only when a reply arrives, and each reply proves that its own vote is durable: the
     /// requests leave behind the vote. A leader whose disk could forget its term would write other entries in the same
     /// term after a crash. A node that is a quorum alone therefore sends the reply to itself.
-    fn campaign(&mut self, cx: &mut impl Context<Self>) {
+    pub(super) fn campaign(&mut self, transfer: bool, cx: &mut impl Context<Self>) {
         cx.set_timer(Timer::Election, self.failed_campaigns.backoff(self.config.election_timeout));
         self.failed_campaigns.increment();
         let Some(term) = self.next_term() else { return };
@@ -161,10 +162,10 @@ impl<C: Payload> Raft<C> {
         self.vote = Some(self.me);
         self.persist_hard_state(cx);
         self.role = Role::Candidate { votes: self.own_vote() };
-        cx.notify_immediate(Notice::LeaderChanged { term, leader: None });
+        self.on_leader_changed(cx);
         let last = self.last();
         for peer in self.other_voters() {
-            cx.send(peer, Message::RequestVote { term, last, transfer: false });
+            cx.send(peer, Message::RequestVote { term, last, transfer });
         }
         if self.membership().is_quorum(self.own_vote()) {
             cx.send(self.me, Message::RequestVoteReply { term, granted: true, store: self.own_store() });
@@ -189,7 +190,8 @@ impl<C: Payload> Raft<C> {
         if from == self.me {
             return reject(from, Rejection::FromMyself, cx);
         }
-        let granted = term > self.term && last >= self.last() && !self.has_other_leader(from);
+        let is_bound = self.has_other_leader(from) || self.promise.is_binding(cx.now());
+        let granted = term > self.term && last >= self.last() && !is_bound;
         let term = if granted { term } else { self.term };
         cx.send_immediate(from, Message::PreVoteReply { term, granted });
     }
@@ -218,6 +220,7 @@ impl<C: Payload> Raft<C> {
         from: NodeId,
         term: Term,
         last: Position,
+        transfer: bool,
         cx: &mut impl Context<Self>,
     ) {
         if from == self.me {
@@ -225,7 +228,8 @@ impl<C: Payload> Raft<C> {
         }
         let store = self.own_store();
         // A candidate that was cut off from the leader must not depose it (thesis, 4.2.3).
-        if self.config.check_quorum && self.has_other_leader(from) {
+        let keeps_leader = self.config.check_quorum && self.has_other_leader(from);
+        if !transfer && (keeps_leader || self.promise.is_binding(cx.now())) {
             let (term, granted) = (self.term, false);
             return cx.send_immediate(from, Message::RequestVoteReply { term, granted, store });
         }
@@ -302,9 +306,19 @@ impl<C: Payload> Raft<C> {
         }
         self.role = Role::Follower { leader };
         if known != (term, leader) {
-            cx.notify_immediate(Notice::LeaderChanged { term, leader });
+            self.on_leader_changed(cx);
         }
         self.refuse_gathered(cx);
+    }
+
+    /// Notifies the application of a new term or leader, and answers the requests that depend on the leader.
+    pub(super) fn on_leader_changed(&mut self, cx: &mut impl Context<Self>) {
+        let leader = self.leader();
+        cx.notify_immediate(Notice::LeaderChanged { term: self.term, leader });
+        self.refuse_reads(cx);
+        if leader.is_some() {
+            self.end_transfer(leader, cx);
+        }
     }
 
     /// Check-quorum: the leader steps down if it has received nothing from a quorum since the last check (thesis, 6.2).

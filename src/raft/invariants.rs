@@ -31,6 +31,12 @@ impl<C: Payload> Raft<C> {
         if !self.is_leader() && self.gathered != Gathered::NONE {
             return Err("a node that does not lead has gathered proposals");
         }
+        if self.leader().is_none() && !self.reads.is_empty() {
+            return Err("a node without a leader has pending reads");
+        }
+        if self.reads.len() > self.config.max_pending_reads {
+            return Err("more reads are pending than the limit allows");
+        }
         let is_member = |slot| slot < self.membership().members().len();
         match &self.role {
             Role::Registering { .. } if self.term.0 > 0 || last.index.0 > 0 => {
@@ -81,6 +87,9 @@ impl<C: Payload> Raft<C> {
         if leader.progress.iter().any(|progress| progress.commit_sent > self.commit) {
             return Err("a leader sent a commit index that it has not reached");
         }
+        if leader.progress.iter().any(|progress| progress.round > leader.round) {
+            return Err("a peer has answered a round that has not begun");
+        }
         let evicted_before = self.log.cached().next().map_or(last.index.0.saturating_add(1), |(at, _)| at.0);
         let mut bytes =
             self.log.cached_bytes(self.finished(), last.index).saturating_add(self.gathered.bytes);
@@ -103,8 +112,8 @@ impl<C: Payload> Raft<C> {
 #[cfg(feature = "serde")]
 crate::serial::deserialize_checked!(
     Raft<C: Payload> {
-        me, config, first_members, identity_persisted, stores, term, vote, role, disk_hangs, log, commit, applying, pending_apply_read, gathered, snapshots,
-        log_repair;
+        me, config, first_members, identity_persisted, stores, term, vote, role, disk_hangs, log, commit, applying, pending_apply_read, gathered,
+        reads, promise, handover, snapshots, log_repair;
         failed_campaigns
     }
     |node| node.config.validate(node.me), node.check()

@@ -2,7 +2,9 @@
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+use core::time::Duration;
 
+use super::lease::Lease;
 use super::log::{self, Batch, Log};
 use super::{
     Entries, Entry, EntryPayload, FailedCampaigns, Index, LOG, Membership, Message, Mode, Notice, Outcome,
@@ -46,6 +48,9 @@ pub struct Leader {
     pub(super) watches_disk: bool,
     /// The members that replied from another store than the recorded one. Each is reported once.
     other_stores: SlotSet,
+    /// The round of the heartbeats that are sent now.
+    pub(super) round: u64,
+    pub(super) lease: Lease,
 }
 
 impl Leader {
@@ -167,8 +172,10 @@ impl<C: Payload> Raft<C> {
             first_session: 0,
             watches_disk: false,
             other_stores: SlotSet::EMPTY,
+            round: 0,
+            lease: Lease::default(),
         });
-        cx.notify_immediate(Notice::LeaderChanged { term: self.term, leader: Some(self.me) });
+        self.on_leader_changed(cx);
         if self.config.check_quorum {
             cx.set_timer(Timer::Election, self.config.election_timeout);
         } else {
@@ -252,6 +259,7 @@ impl<C: Payload> Raft<C> {
         if !self.is_leader() {
             return;
         }
+        self.record_heartbeat_time(cx.now());
         cx.set_timer(Timer::Heartbeat, Delay::exactly(self.config.heartbeat_interval));
         for slot in 0..self.members_len() {
             self.send_heartbeat(slot, cx);
@@ -277,6 +285,7 @@ impl<C: Payload> Raft<C> {
             if !self.send_entries(slot, cx) && awaits_reply {
                 self.send_tail_probe(slot, cx);
             }
+            self.continue_transfer(slot, cx);
         }
         self.evict();
     }
@@ -333,7 +342,8 @@ impl<C: Payload> Raft<C> {
     }
 
     /// Sends a heartbeat. It names only what the peer has acknowledged, so it may overtake appends.
-    fn send_heartbeat(&mut self, slot: usize, cx: &mut impl Context<Self>) {
+    pub(super) fn send_heartbeat(&mut self, slot: usize, cx: &mut impl Context<Self>) {
+        let Role::Leader(Leader { round, .. }) = self.role else { return };
         let Some(index) = self.peer_mut(slot).map(|(_, progress)| progress.matched) else { return };
         // If a snapshot has replaced the entry, the heartbeat names none.
         let acknowledged =
@@ -345,7 +355,7 @@ impl<C: Payload> Raft<C> {
             progress.commit_sent = progress.commit_sent.max(commit);
         }
         let session = progress.session;
-        cx.send_immediate(to, Message::Heartbeat { term, session, round: 0, acknowledged, commit });
+        cx.send_immediate(to, Message::Heartbeat { term, session, round, acknowledged, commit });
     }
 
     fn send_append(
@@ -412,13 +422,35 @@ impl<C: Payload> Raft<C> {
     }
 
     /// Handles what every reply shows: the follower's term, and that it is alive. This says nothing about its log.
-    pub(super) fn observe_reply(&mut self, slot: usize, term: Term, cx: &mut impl Context<Self>) {
+    fn observe_reply(&mut self, slot: usize, term: Term, cx: &mut impl Context<Self>) {
         self.observe_term(term, cx);
         if let Role::Leader(leader) = &mut self.role
             && term == self.term
             && self.config.check_quorum
         {
             leader.recently_active.insert(slot);
+        }
+    }
+
+    pub(super) fn on_heartbeat_reply(
+        &mut self,
+        slot: usize,
+        term: Term,
+        round: u64,
+        promise: Duration,
+        priority: u8,
+        cx: &mut impl Context<Self>,
+    ) {
+        self.observe_reply(slot, term, cx);
+        if let Role::Leader(leader) = &mut self.role
+            && term == self.term
+            && round <= leader.round
+            && let Some(peer) = leader.progress.get_mut(slot)
+        {
+            peer.round = peer.round.max(round);
+            self.record_promise(slot, round, promise);
+            self.confirm_reads(cx);
+            self.observe_priority(slot, priority, cx);
         }
     }
 
@@ -477,7 +509,13 @@ impl<C: Payload> Raft<C> {
         }
         if advanced {
             self.continue_change(cx);
+            // Reads wait for the first commit of the term, and new members have other quorums.
+            if !self.reads.is_empty() {
+                self.confirm_reads(cx);
+                self.send_reads(cx);
+            }
         }
+        self.continue_transfer(slot, cx);
     }
 
     /// The peer's disk has lost acknowledged entries. Committed entries stay committed: the leader has them, and

@@ -1,14 +1,12 @@
-//! The messages between Raft nodes: the RPCs of the paper (RequestVote, AppendEntries), heartbeats, pre-vote, and
+//! The messages between Raft nodes: the RPCs of the paper (RequestVote, AppendEntries), heartbeats, pre-vote, reads and
 //! registration. A receiver checks the term of a message before anything else in it.
-//!
-//! Some fields belong to features that do not exist yet. They are here so that the wire format stays the same.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Entries, Index, Position, Rejection, SentChunk, StoreId, Term};
-use crate::id::NodeId;
+use super::{BatchId, Entries, Index, Position, Rejection, SentChunk, StoreId, Term};
+use crate::id::{CellId, NodeId};
 
 /// A message between two nodes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -38,7 +36,7 @@ pub enum Message<C> {
         term: Term,
         /// The candidate's last entry.
         last: Position,
-        /// Whether the leader asked the candidate to replace it. Always `false` as yet.
+        /// Whether the leader of the term before asked for this campaign. Then voters do not protect that leader.
         transfer: bool,
     },
     /// The answer to [`Message::RequestVote`].
@@ -110,8 +108,8 @@ pub enum Message<C> {
         term: Term,
         /// As in [`Message::AppendEntries`].
         session: u64,
-        /// The number of the latest linearizable read that the reply confirms. Always 0 as yet.
-        // It need not grow with each heartbeat: a heartbeat with number r was sent after read r had arrived, and reads
+        /// Grows within the term: with each batch of reads and, if leases are on, whenever time has passed.
+        // It need not grow with each heartbeat: a heartbeat with number r was sent after batch r had arrived, and reads
         // need no more. A number that grew with each heartbeat would give every exhaustive check infinitely many states.
         round: u64,
         /// The last entry that the receiver has acknowledged in this session; index 0 if none. A receiver without this
@@ -121,16 +119,18 @@ pub enum Message<C> {
         commit: Index,
     },
     /// The answer to [`Message::Heartbeat`]. It is sent without waiting for the disk, so it acknowledges no entries and
-    /// counts only for the leader's quorum check.
+    /// counts only for the leader's quorum check, reads and lease.
     HeartbeatReply {
         /// The follower's term.
         term: Term,
         /// The follower's store.
         store: StoreId,
-        /// Copied from the heartbeat.
+        /// Copied from the heartbeat; 0 if that was of an earlier term.
         round: u64,
-        /// For how long the follower refuses to vote for other candidates. Always zero as yet.
+        /// For how long the follower refuses to elect another leader; zero if its leases are off.
         promise: Duration,
+        /// The follower's [priority](super::Config::priority).
+        priority: u8,
     },
     /// InstallSnapshot (paper, figure 13): a chunk of the leader's snapshot, for a follower that needs entries which the
     /// leader's log no longer has. Answered by [`Message::AppendEntriesReply`].
@@ -142,6 +142,33 @@ pub enum Message<C> {
         /// The chunk.
         #[cfg_attr(feature = "check", permute(skip))]
         chunk: Box<SentChunk>,
+    },
+    /// Asks the leader for the index at which a follower may answer a batch of reads (thesis, 6.4).
+    ReadIndex {
+        /// The follower's term.
+        term: Term,
+        /// The reads.
+        batch: BatchId,
+    },
+    /// The answer to [`Message::ReadIndex`]. A node that cannot confirm the reads does not answer.
+    ReadIndexReply {
+        /// The leader's term.
+        term: Term,
+        /// Copied from the request.
+        batch: BatchId,
+        /// The leader's commit index after the request arrived. The entry there is of `term`.
+        index: Index,
+    },
+    /// Leadership transfer: asks the receiver to campaign at once (thesis, 3.10).
+    TimeoutNow {
+        /// The leader's term.
+        term: Term,
+    },
+    /// From a node to itself: a cell is durable. Used for cells that are written at most once between two starts.
+    Persisted {
+        /// The cell.
+        #[cfg_attr(feature = "check", permute(skip))]
+        cell: CellId,
     },
 }
 
@@ -194,8 +221,11 @@ impl<C> Message<C> {
             | Self::Commit { term, .. }
             | Self::Heartbeat { term, .. }
             | Self::HeartbeatReply { term, .. }
+            | Self::ReadIndex { term, .. }
+            | Self::ReadIndexReply { term, .. }
+            | Self::TimeoutNow { term }
             | Self::InstallSnapshot { term, .. } => *term,
-            Self::Register { .. } | Self::RegisterReply { .. } => Term(0),
+            Self::Register { .. } | Self::RegisterReply { .. } | Self::Persisted { .. } => Term(0),
         }
     }
 

@@ -4,13 +4,24 @@ use alloc::sync::Arc;
 
 use super::membership::Memberships;
 use super::{
-    Index, Membership, MembershipError, Outcome, Payload, Position, Raft, Rejection, Role, SnapshotInfo,
-    Status, StoreId, Stores, Term, Timer,
+    BatchId, Handover, Index, Membership, MembershipError, Outcome, Payload, Position, Raft, Rejection, Role,
+    SnapshotInfo, Status, StoreId, Stores, Term, Timer,
 };
 use crate::id::{Permutation, Permute, no_nodes_inside};
 use crate::quorum::SlotSet;
 
-no_nodes_inside!(Index, MembershipError, Outcome, Position, Rejection, SnapshotInfo, StoreId, Term, Timer);
+no_nodes_inside!(
+    BatchId,
+    Index,
+    MembershipError,
+    Outcome,
+    Position,
+    Rejection,
+    SnapshotInfo,
+    StoreId,
+    Term,
+    Timer
+);
 
 /// The renaming must map the first voters to each other, so a list of all of them stays as it is.
 impl<C: Payload + Permute> Permute for Raft<C> {
@@ -28,6 +39,10 @@ impl<C: Payload + Permute> Permute for Raft<C> {
             *set = to;
         };
         self.gathered.commands.permute(by);
+        self.reads.permute(by);
+        if let Handover::Active { to, .. } = &mut self.handover {
+            to.permute(by);
+        }
         self.me.permute(by);
         self.vote.permute(by);
         if let Some(stores) = &mut self.stores

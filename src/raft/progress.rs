@@ -3,6 +3,7 @@
 use alloc::collections::VecDeque;
 
 use super::{Config, Index};
+use crate::time::Time;
 
 /// The leader's view of one peer's log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -22,6 +23,10 @@ pub struct Progress {
     pub session: u64,
     /// How entries are sent.
     pub mode: Mode,
+    /// The latest round of heartbeats that the peer has answered.
+    pub round: u64,
+    /// Until when the peer elects no other leader, on the leader's clock.
+    pub promised_until: Time,
 }
 
 /// How entries are sent to a peer.
@@ -128,7 +133,15 @@ impl Progress {
 
     /// The progress of a peer whose log is unknown. Probing begins with the entry at `next`.
     pub(super) const fn unknown(next: Index) -> Self {
-        Self { matched: Index(0), next, commit_sent: Index(0), session: 0, mode: Mode::Probe { sent: None } }
+        Self {
+            matched: Index(0),
+            next,
+            commit_sent: Index(0),
+            session: 0,
+            mode: Mode::Probe { sent: None },
+            round: 0,
+            promised_until: Time::ZERO,
+        }
     }
 
     pub(super) fn update_matched(&mut self, index: Index) {

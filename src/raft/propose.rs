@@ -123,6 +123,9 @@ impl<C: Payload> Raft<C> {
         let Role::Leader(leader) = &self.role else {
             return Err(Refusal::NotLeader { leader: self.leader() });
         };
+        if self.transfer_target().is_some() {
+            return Err(Refusal::Transferring);
+        }
         if commands.is_empty() {
             return Err(Refusal::Empty);
         }

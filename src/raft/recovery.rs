@@ -2,9 +2,10 @@
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use super::{
-    Config, Entries, Entry, EntryPayload, Index, LOG, Member, Membership, Payload, Position, Raft,
+    Config, Entries, Entry, EntryPayload, Index, LOG, Member, Membership, Payload, Position, Promise, Raft,
     SnapshotInfo, Stores, Term,
 };
 use crate::durable::{DurableState, IDENTITY, Identity, Image, Recover, RecoverError, read_cell};
@@ -15,6 +16,10 @@ use crate::shared::Shared;
 pub const HARD_STATE: CellId = CellId(1);
 /// The cell of the stores that the voters have registered.
 pub const STORES: CellId = CellId(2);
+/// The cell of the incarnation with which a follower forwards reads.
+pub const INCARNATION: CellId = CellId(5);
+/// The cell of the duration that the node promises to leaders, for their leases.
+pub const PROMISE: CellId = CellId(6);
 
 /// The value of a durable cell.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -54,6 +59,10 @@ pub enum Cell {
     },
     /// The snapshot that a leader is sending. The other log of chunks contains what has arrived.
     Receiving(SnapshotInfo),
+    /// The latest [incarnation](super::BatchId::incarnation).
+    Incarnation(u64),
+    /// For how long after a restart the node must elect no leader: see [`Config::lease`].
+    Promise(Duration),
 }
 
 impl<C: Payload> Raft<C> {
@@ -85,7 +94,7 @@ impl<C: Payload> Raft<C> {
         let found = read_cell!(stored, IDENTITY, Cell::Identity { owner, voters } => (owner, voters));
         let (owner, voters) = found.unzip();
         let own = Identity { cluster: self.config.cluster, node: self.me };
-        self.identity_persisted = own.recover(owner, stored, &[HARD_STATE, STORES])?;
+        self.identity_persisted = own.recover(owner, stored, &[HARD_STATE, STORES, INCARNATION, PROMISE])?;
         if let Some(voters) = voters.filter(|voters| *voters != self.config.voters) {
             let mut config = Config::clone(&self.config);
             config.voters = voters;
@@ -149,6 +158,10 @@ impl<C: Payload> Recover for Raft<C> {
         raft.role = raft.first_role();
         let hard_state = read_cell!(stored, HARD_STATE, Cell::HardState { term, vote } => (term, vote));
         (raft.term, raft.vote) = hard_state.unwrap_or_default();
+        let incarnation = read_cell!(stored, INCARNATION, Cell::Incarnation(number) => number);
+        raft.reads.forwarded.incarnation = incarnation.unwrap_or_default();
+        let promise = read_cell!(stored, PROMISE, Cell::Promise(duration) => duration);
+        raft.promise = Promise::recovered(promise.unwrap_or_default());
         // Applied entries and those of a snapshot were committed. The leader will tell which others are.
         raft.commit = Index(applied);
         raft.restore_log(stored)?;
@@ -185,6 +198,14 @@ impl<C: Payload> Recover for Raft<C> {
             Some(durable) if *durable == hard_state => {}
             None if (self.term, self.vote) == (Term(0), None) => {}
             _ => return Err("the durable term or vote differs"),
+        }
+        let incarnation = image.get(INCARNATION).unwrap_or(&Cell::Incarnation(0));
+        if *incarnation != Cell::Incarnation(self.reads.forwarded.incarnation) {
+            return Err("the durable incarnation differs");
+        }
+        let promise = image.get(PROMISE).unwrap_or(&Cell::Promise(Duration::ZERO));
+        if *promise != Cell::Promise(self.promise.emitted) {
+            return Err("the durable promise differs");
         }
         self.check_durable_log(image)
     }

@@ -14,6 +14,7 @@ mod messages;
 mod node;
 mod peers;
 mod proposals;
+mod reads;
 mod recovery;
 mod replication;
 #[cfg(all(feature = "serde", feature = "arbitrary"))]
@@ -21,4 +22,5 @@ mod serial;
 mod slow_disks;
 mod snapshots;
 mod stores;
+mod transfers;
 mod virtual_time;

@@ -56,7 +56,7 @@ pub fn heartbeat(term: u64, acknowledged: (u64, u64), commit: u64) -> Message<Co
 
 pub fn heartbeat_reply(term: u64) -> Message<Command> {
     let (term, store) = (Term(term), StoreId::default());
-    Message::HeartbeatReply { term, store, round: 0, promise: Duration::ZERO }
+    Message::HeartbeatReply { term, store, round: 0, promise: Duration::ZERO, priority: 0 }
 }
 
 pub fn pre_vote(term: u64, last: (u64, u64)) -> Message<Command> {

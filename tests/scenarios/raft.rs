@@ -5,7 +5,7 @@
 //! | `led` | n1 leads in term 1, and all nodes have its first entry |
 //! | `n1=(1,1,2)` | n1 begins with entries of these terms |
 //! | `term=7` | the term in which all nodes begin |
-//! | `pre-vote`, `check-quorum` | switches these on |
+//! | `pre-vote`, `check-quorum`, `lease` | switches these on |
 //! | `voters=2` | another number of voters |
 //! | `joiner` | one more node, which has no vote yet |
 //! | `new` | all stores are new |
@@ -48,6 +48,9 @@ pub fn protocol(case: &TestCase) -> Script {
     config.max_inflight_messages = number("window").map_or(256, to_usize);
     config.max_append_entries = number("append").map_or(1024, to_usize);
     config.trailing_entries = 0;
+    if has("lease") {
+        config.lease = config.election_timeout.min;
+    }
     let mut joiner = config.clone();
     joiner.voters.clear();
     let (config, joiner) = (Arc::new(config), Arc::new(joiner));
@@ -108,7 +111,7 @@ impl ScriptedProtocol for Script {
     }
 
     /// `proposes 1 2`, `saves chunk 0 up to 3`, `saves last chunk 1 up to 3`, `reads chunk 0 up to 3`, `has restored 3`, `adds n4`, `promotes n4`,
-    /// `promotes n4 for n3`, `removes n3`.
+    /// `promotes n4 for n3`, `removes n3`, `reads`, `transfers to n2`.
     fn request(&self, _: NodeId, words: &[&str]) -> Request<u32> {
         let id = RequestId(1);
         let changes = |change| Request::ChangeMembers { id, changes: vec![change] };
@@ -124,6 +127,8 @@ impl ScriptedProtocol for Script {
             ["reads", "chunk", chunk, "up", "to", index] => {
                 Request::ReadSnapshot { id, index: Index(parse(index)), chunk: parse(chunk) }
             }
+            ["reads"] => Request::Read { id },
+            ["transfers", "to", node] => Request::TransferLeadership { id, to: parse_node(node) },
             ["has", "restored", index] => Request::Restored { index: Index(parse(index)) },
             ["adds", node] => {
                 let node = parse_node(node);
@@ -145,7 +150,12 @@ impl ScriptedProtocol for Script {
             ["heartbeat"] => Timer::Heartbeat,
             ["probe"] => Timer::Probe,
             ["disk"] => Timer::Disk,
-            _ => panic!("`{}` is not a timer: use election, heartbeat, probe or disk", words.join(" ")),
+            ["read"] => Timer::Read,
+            ["transfer"] => Timer::Transfer,
+            _ => panic!(
+                "`{}` is not a timer: use election, heartbeat, probe, disk, read or transfer",
+                words.join(" ")
+            ),
         }
     }
 
@@ -179,6 +189,16 @@ impl ScriptedProtocol for Script {
             Message::Heartbeat { term, acknowledged, commit, .. } => {
                 format!("heartbeat {term}, you have {}; commit {commit}", at(*acknowledged))
             }
+            Message::ReadIndex { batch, .. } => {
+                format!("confirm reads {}.{}", batch.incarnation, batch.number)
+            }
+            Message::ReadIndexReply { batch, index, .. } => {
+                format!("reads {}.{} need {index}", batch.incarnation, batch.number)
+            }
+            Message::TimeoutNow { term } => format!("replace me as leader of {term}"),
+            Message::HeartbeatReply { term, promise, .. } if !promise.is_zero() => {
+                format!("heartbeat answered, {term}; no election for {promise:?}")
+            }
             Message::HeartbeatReply { term, .. } => format!("heartbeat answered, {term}"),
             Message::InstallSnapshot { chunk, .. } => {
                 let what = if chunk.data.is_some() { "chunk" } else { "do you have chunk" };
@@ -197,6 +217,8 @@ impl ScriptedProtocol for Script {
             Notice::Committed { first, entries } => format!("committed {}", list(entries, first.0)),
             Notice::LeaderChanged { term, leader: Some(leader) } => format!("{leader} leads {term}"),
             Notice::LeaderChanged { term, leader: None } => format!("{term} has no leader yet"),
+            Notice::ReadReady { index, .. } => format!("read once {index} is applied"),
+            Notice::Transferred { .. } => "the leadership is transferred".to_owned(),
             Notice::SnapshotSaved { .. } => "a chunk of the snapshot is saved".to_owned(),
             Notice::SnapshotChunk { data, .. } => format!("a chunk with {} byte", data.len()),
             Notice::Restore { snapshot } => format!("restore the snapshot up to {}", at(snapshot.last)),
@@ -225,6 +247,8 @@ impl ScriptedProtocol for Script {
             Record::Put { value: Cell::Receiving(snapshot), .. } => {
                 format!("a snapshot up to {} begins to arrive", at(snapshot.last))
             }
+            Record::Put { value: Cell::Incarnation(number), .. } => format!("incarnation {number}"),
+            Record::Put { value: Cell::Promise(duration), .. } => format!("promises last {duration:?}"),
             Record::Append { log: LOG, index, entries } => list(entries, *index),
             Record::Append { index, .. } => format!("chunk {}", index - 1),
             Record::Truncate { log: LOG, from } => format!("no entries from i{from} on"),

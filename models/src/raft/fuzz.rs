@@ -40,8 +40,8 @@ pub struct OneNode {
 
 impl Subject for OneNode {
     type Machine = Node;
-    answers_by_id!(Request::{Propose, SaveSnapshot, ReadSnapshot, ChangeMembers}
-        => Notice::{Accepted, Refused, SnapshotSaved, SnapshotChunk});
+    answers_by_id!(Request::{Propose, SaveSnapshot, ReadSnapshot, ChangeMembers, Read, TransferLeadership}
+        => Notice::{Accepted, Refused, SnapshotSaved, SnapshotChunk, ReadReady, Transferred});
 
     fn arbitrary(u: &mut Unstructured<'_>) -> Drawn<Self> {
         Ok(Self { member: Member::arbitrary_small(u)? })

@@ -397,7 +397,9 @@ pub(crate) fn is_stale_reply<C: Payload>(raft: &Raft<C>, durable: Term, message:
     let leads_or_may = matches!(raft.role(), Role::Candidate { .. } | Role::Leader(_));
     match message {
         // This reply only counts for the quorum check.
-        Message::HeartbeatReply { term, .. } if !raft.config().check_quorum => *term <= durable,
+        Message::HeartbeatReply { term, round: 0, priority: 0, .. } if !raft.config().check_quorum => {
+            *term <= durable
+        }
         Message::RequestVoteReply { term, granted, .. } => {
             let counts = *granted && raft.term() == *term && matches!(raft.role(), Role::Candidate { .. });
             *term <= durable && !counts

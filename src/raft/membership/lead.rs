@@ -13,7 +13,7 @@
 
 use alloc::sync::Arc;
 
-use super::{ChangeError, MemberChange, Membership};
+use super::{MemberChange, Membership};
 use crate::id::RequestId;
 use crate::machine::Context;
 use crate::quorum::SlotSet;
@@ -36,12 +36,7 @@ impl<C: Payload> Raft<C> {
 
     /// The members after `changes`, if this node may append them.
     fn check_change(&self, changes: &[MemberChange]) -> Result<Membership, Refusal> {
-        if !self.is_leader() {
-            return Err(Refusal::NotLeader { leader: self.leader() });
-        }
-        if self.is_changing_members() {
-            return Err(Refusal::MemberChange(ChangeError::InProgress));
-        }
+        self.check_change_allowed()?;
         self.members_with_stores().changed(changes).map_err(Refusal::MemberChange)
     }
 
@@ -105,7 +100,7 @@ impl<C: Payload> Raft<C> {
     pub(in crate::raft) fn promote_learners(&mut self, cx: &mut impl Context<Self>) -> bool {
         let last = self.last().index;
         let is_waiting = self.membership().promoting().next().is_some();
-        let is_changing = self.is_changing_members();
+        let is_changing = self.check_change_allowed().is_err();
         let members = Arc::clone(self.membership());
         let Role::Leader(leader) = &mut self.role else { return false };
         if !is_waiting {

@@ -1,0 +1,137 @@
+//! Leadership transfer (thesis, 3.10), and priorities.
+//!
+//! The leader stops accepting proposals, waits until the target has its whole log on disk, and sends it
+//! [`TimeoutNow`](Message::TimeoutNow). The target campaigns at once, and voters do not protect the leader from this one
+//! campaign. The message may arrive at any later time of the term, so the leader never uses a lease again in that term.
+//!
+//! Priorities play no part in elections, so they cannot prevent one. A leader transfers its leadership when a voter reports
+//! a higher [priority](super::Config::priority).
+
+use super::{ChangeError, Message, Notice, Payload, Raft, Refusal, Role, Status, Term, Timer};
+use crate::id::{NodeId, RequestId};
+use crate::machine::Context;
+use crate::time::Delay;
+
+/// For how many timeouts of a transfer a node ignores priorities, after a transfer to a preferred voter has failed.
+const BACKOFF_TIMEOUTS: u32 = 32;
+
+/// The state of a leadership transfer. It outlasts the leadership, since only the next leader shows the outcome.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+pub(super) enum Handover {
+    Idle,
+    /// `id` is `None` if priorities caused the transfer.
+    Active {
+        id: Option<RequestId>,
+        to: NodeId,
+    },
+    /// Priorities are ignored: a preferred voter that cannot win must not interrupt the cluster all the time.
+    Backoff,
+}
+
+impl<C: Payload> Raft<C> {
+    /// The target of the leadership transfer that this node has begun, until the transfer ends.
+    #[must_use]
+    pub const fn transfer_target(&self) -> Option<NodeId> {
+        match self.handover {
+            Handover::Active { to, .. } => Some(to),
+            Handover::Idle | Handover::Backoff => None,
+        }
+    }
+
+    pub(super) fn transfer_leadership(&mut self, id: RequestId, to: NodeId, cx: &mut impl Context<Self>) {
+        match self.check_transfer(to) {
+            Err(reason) => cx.notify_immediate(Notice::Refused { id, reason }),
+            Ok(()) if to == self.me => cx.notify_immediate(Notice::Transferred { id }),
+            Ok(()) => self.begin_transfer(Some(id), to, cx),
+        }
+    }
+
+    /// Transfers the leadership to a peer with a higher priority, if the peer has all committed entries.
+    pub(super) fn observe_priority(&mut self, slot: usize, priority: u8, cx: &mut impl Context<Self>) {
+        if priority > self.config.priority
+            && self.handover == Handover::Idle
+            && self.has_committed_own_term()
+            && let Some((to, matched)) = self.peer_mut(slot).map(|(to, peer)| (to, peer.matched))
+            && matched >= self.commit
+            && self.check_transfer(to).is_ok()
+        {
+            self.begin_transfer(None, to, cx);
+        }
+    }
+
+    /// Transfers and changes of the members exclude each other, so the target stays a voter.
+    fn check_transfer(&self, to: NodeId) -> Result<(), Refusal> {
+        self.check_change_allowed()?;
+        let is_voter = self.membership().get(to).is_some_and(|member| member.status == Status::Voter);
+        if is_voter { Ok(()) } else { Err(Refusal::NotAVoter) }
+    }
+
+    /// Checks that this node leads, and that neither the leader nor the members are being changed.
+    pub(super) fn check_change_allowed(&self) -> Result<(), Refusal> {
+        if !self.is_leader() {
+            Err(Refusal::NotLeader { leader: self.leader() })
+        } else if self.transfer_target().is_some() {
+            Err(Refusal::Transferring)
+        } else if self.is_changing_members() {
+            Err(Refusal::MemberChange(ChangeError::InProgress))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn begin_transfer(&mut self, id: Option<RequestId>, to: NodeId, cx: &mut impl Context<Self>) {
+        self.handover = Handover::Active { id, to };
+        cx.set_timer(Timer::Transfer, self.request_timeout());
+        if let Some(slot) = self.membership().slot_of(to) {
+            self.continue_transfer(slot, cx);
+        }
+    }
+
+    /// Asks the peer at `slot` to campaign, if it is the target and has caught up. The probe timer repeats this.
+    pub(super) fn continue_transfer(&mut self, slot: usize, cx: &mut impl Context<Self>) {
+        let Some(to) = self.transfer_target() else { return };
+        let last = self.last().index;
+        if self.peer_mut(slot).is_some_and(|(node, peer)| node == to && peer.matched == last)
+            && self.gathered.commands.is_empty()
+            && let Role::Leader(leader) = &mut self.role
+        {
+            leader.lease.is_revoked = true;
+            // Immediate: after a crash, this node does not lead this term again.
+            cx.send_immediate(to, Message::TimeoutNow { term: self.term });
+        }
+    }
+
+    /// A message of an earlier term is ignored: the present leader has not given up its lease.
+    pub(super) fn on_timeout_now(&mut self, term: Term, cx: &mut impl Context<Self>) {
+        if term == self.term && !self.is_leader() && self.has_vote() && !self.disk_hangs {
+            self.campaign(true, cx);
+        }
+    }
+
+    /// Ends the transfer, if there is one: `leader` was elected, or the time is over if it is `None`.
+    pub(super) fn end_transfer(&mut self, leader: Option<NodeId>, cx: &mut impl Context<Self>) {
+        let Handover::Active { id, to } = self.handover else { return };
+        self.handover = Handover::Idle;
+        cx.cancel_timer(Timer::Transfer);
+        let other = leader.filter(|leader| *leader != self.me);
+        let reason = other.map_or(Refusal::TimedOut, |_| Refusal::NotLeader { leader });
+        match (id, leader == Some(to)) {
+            (Some(id), true) => cx.notify_immediate(Notice::Transferred { id }),
+            (Some(id), false) => cx.notify_immediate(Notice::Refused { id, reason }),
+            (None, true) => {}
+            (None, false) => {
+                self.handover = Handover::Backoff;
+                let backoff = self.request_timeout().max.saturating_mul(BACKOFF_TIMEOUTS);
+                cx.set_timer(Timer::Transfer, Delay::exactly(backoff));
+            }
+        }
+    }
+
+    pub(super) fn on_transfer_timeout(&mut self, cx: &mut impl Context<Self>) {
+        match self.handover {
+            Handover::Active { .. } => self.end_transfer(None, cx),
+            Handover::Idle | Handover::Backoff => self.handover = Handover::Idle,
+        }
+    }
+}
