@@ -56,6 +56,7 @@
 //! model checker: the package `quorate-check`.
 
 mod cluster;
+pub mod conformance;
 mod faults;
 mod history;
 mod network;

@@ -1,0 +1,203 @@
+//! The rules of the conformance suite. A slow driver violates none: no rule has a deadline other than [`PATIENCE`].
+
+use core::time::Duration;
+
+use super::Observation::{self, Expired, Loaded, Mark, Received, Started};
+use super::probe::{CELL, LOG};
+use super::{Disk, Driver, NODES, Probe};
+use crate::durable::Record;
+use crate::id::NodeId;
+use crate::machine::Release::{self, AfterPersist, Immediate};
+use crate::machine::{Effect, EffectOf};
+use crate::time::Delay;
+
+const ONE: NodeId = NODES[0];
+const TWO: NodeId = NODES[1];
+/// How long to wait for a notice that must arrive.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// How long to wait for a notice that must not arrive, or may be lost.
+const MOMENT: Duration = Duration::from_millis(50);
+
+type Outcome = Result<(), String>;
+type Test = fn(&mut dyn Driver) -> Outcome;
+
+pub(super) const ALL: &[(&str, Test)] = &[
+    ("requests and notices keep their order", order),
+    ("a notice waits for the records before it", notices_wait),
+    ("an immediate effect does not wait for the disk", immediate_effects),
+    ("a message waits for the records before it", messages_wait),
+    ("a message to the node itself waits for the records before it", loopback),
+    ("a load returns the records before it", loads),
+    ("a timer expires once, and not early", timers),
+    ("a cancelled or replaced timer does not expire", cancelled_timers),
+    ("acknowledged records survive a crash", recovery),
+    ("no effect follows a failed write", failed_write),
+    ("messages reach a peer that has restarted", reconnects),
+];
+
+pub(super) fn run(driver: &mut dyn Driver, test: Test) -> Outcome {
+    NODES.into_iter().for_each(|node| driver.start(node));
+    let started = NODES.into_iter().try_for_each(|node| expect(driver, node, &Started(None, Vec::new())));
+    let outcome = started.and_then(|()| test(driver));
+    NODES.into_iter().for_each(|node| driver.crash(node));
+    outcome
+}
+
+fn order(driver: &mut dyn Driver) -> Outcome {
+    for pair in 0..32 {
+        driver.request(ONE, vec![mark(2 * pair, AfterPersist), put(pair), mark(2 * pair + 1, AfterPersist)]);
+    }
+    (0..64).try_for_each(|number| expect(driver, ONE, &Mark(number)))?;
+    expect_nothing(driver, ONE)
+}
+
+fn notices_wait(driver: &mut dyn Driver) -> Outcome {
+    driver.set_disk(ONE, Disk::Paused);
+    driver.request(ONE, vec![put(1), mark(1, AfterPersist)]);
+    // The rule also holds across steps.
+    driver.request(ONE, vec![mark(2, AfterPersist)]);
+    expect_nothing(driver, ONE)?;
+    driver.set_disk(ONE, Disk::Working);
+    expect(driver, ONE, &Mark(1))?;
+    expect(driver, ONE, &Mark(2))
+}
+
+fn immediate_effects(driver: &mut dyn Driver) -> Outcome {
+    driver.set_disk(ONE, Disk::Paused);
+    driver.request(ONE, vec![put(1), mark(1, AfterPersist), mark(2, Immediate)]);
+    expect(driver, ONE, &Mark(2))?;
+    transmit(driver, 0, Immediate)
+}
+
+fn messages_wait(driver: &mut dyn Driver) -> Outcome {
+    // Connect first, so that an early message is not simply lost.
+    (0..2).try_for_each(|message| transmit(driver, message, AfterPersist))?;
+    driver.set_disk(ONE, Disk::Paused);
+    driver.request(ONE, vec![put(1), send(TWO, 4, AfterPersist), send(TWO, 5, AfterPersist)]);
+    (2..4).try_for_each(|message| transmit(driver, message, Immediate))?;
+    driver.set_disk(ONE, Disk::Working);
+    transmit(driver, 6, AfterPersist)
+}
+
+fn loopback(driver: &mut dyn Driver) -> Outcome {
+    driver.set_disk(ONE, Disk::Paused);
+    driver.request(ONE, vec![put(1), send(ONE, 1, Immediate)]);
+    expect_nothing(driver, ONE)?;
+    driver.set_disk(ONE, Disk::Working);
+    expect(driver, ONE, &Received(ONE, 1))
+}
+
+fn loads(driver: &mut dyn Driver) -> Outcome {
+    driver.set_disk(ONE, Disk::Paused);
+    driver.request(ONE, (1..=4).map(append).chain([Effect::Load { log: LOG, from: 2, upto: 3 }]).collect());
+    expect_nothing(driver, ONE)?;
+    driver.set_disk(ONE, Disk::Working);
+    match driver.next_notice(ONE, PATIENCE) {
+        Some(Loaded(2, entries)) if entries == [20] || entries == [20, 30] => {}
+        found => return Err(format!("expected entry 2, or entries 2 and 3, found {found:?}")),
+    }
+    driver.request(ONE, vec![Effect::Load { log: LOG, from: 5, upto: 9 }]);
+    expect(driver, ONE, &Loaded(5, Vec::new()))
+}
+
+fn timers(driver: &mut dyn Driver) -> Outcome {
+    driver.set_disk(ONE, Disk::Paused);
+    driver.request(ONE, vec![put(1), set_timer(1, MOMENT)]);
+    expect_expiry(driver, 1)
+}
+
+fn cancelled_timers(driver: &mut dyn Driver) -> Outcome {
+    let soon = MOMENT / 10;
+    driver.request(
+        ONE,
+        vec![set_timer(1, soon), set_timer(2, soon), Effect::CancelTimer(1), set_timer(2, MOMENT)],
+    );
+    expect_expiry(driver, 2)
+}
+
+fn recovery(driver: &mut dyn Driver) -> Outcome {
+    let cuts = [Record::Truncate { log: LOG, from: 4 }, Record::Discard { log: LOG, upto: 1 }];
+    driver.request(ONE, (1..=5).map(append).chain(cuts.map(Effect::Persist)).collect());
+    for (record, cell) in [(put(2), Some(2)), (Effect::Persist(Record::Remove { cell: CELL }), None)] {
+        driver.request(ONE, vec![put(1), record, mark(1, AfterPersist)]);
+        expect(driver, ONE, &Mark(1))?;
+        restart(driver, ONE, &Started(cell, vec![(2, 20), (3, 30)]))?;
+    }
+    Ok(())
+}
+
+fn failed_write(driver: &mut dyn Driver) -> Outcome {
+    driver.set_disk(ONE, Disk::Failing);
+    for value in [1, 2] {
+        driver.request(ONE, vec![put(value), mark(value, AfterPersist), send(TWO, value, AfterPersist)]);
+        NODES.into_iter().try_for_each(|node| expect_nothing(driver, node))?;
+    }
+    restart(driver, ONE, &Started(None, Vec::new()))
+}
+
+fn reconnects(driver: &mut dyn Driver) -> Outcome {
+    (0..2).try_for_each(|message| transmit(driver, message, AfterPersist))?;
+    restart(driver, TWO, &Started(None, Vec::new()))?;
+    (2..4).try_for_each(|message| transmit(driver, message, AfterPersist))
+}
+
+/// Sends `message` from the first node to the second until it arrives. Lower messages are late copies; higher ones are early.
+fn transmit(driver: &mut dyn Driver, message: u64, release: Release) -> Outcome {
+    for _ in 0..PATIENCE.as_millis() / MOMENT.as_millis() {
+        driver.request(ONE, vec![send(TWO, message, release)]);
+        while let Some(found) = driver.next_notice(TWO, MOMENT) {
+            match found {
+                Received(ONE, number) if number == message => return Ok(()),
+                Received(ONE, number) if number < message => {}
+                _ => return Err(format!("{TWO}: expected message {message} of {ONE}, found {found:?}")),
+            }
+        }
+    }
+    Err(format!("message {message} of {ONE} never reached {TWO}"))
+}
+
+fn restart(driver: &mut dyn Driver, node: NodeId, expected: &Observation) -> Outcome {
+    driver.crash(node);
+    driver.start(node);
+    expect(driver, node, expected)
+}
+
+fn expect(driver: &mut dyn Driver, node: NodeId, expected: &Observation) -> Outcome {
+    match driver.next_notice(node, PATIENCE) {
+        Some(found) if found == *expected => Ok(()),
+        found => Err(format!("{node}: expected {expected:?}, found {found:?}")),
+    }
+}
+
+fn expect_nothing(driver: &mut dyn Driver, node: NodeId) -> Outcome {
+    driver
+        .next_notice(node, MOMENT)
+        .map_or(Ok(()), |found| Err(format!("{node}: expected no notice, found {found:?}")))
+}
+
+fn expect_expiry(driver: &mut dyn Driver, timer: u8) -> Outcome {
+    match driver.next_notice(ONE, PATIENCE) {
+        Some(Expired(found, after)) if found == timer && after >= MOMENT => expect_nothing(driver, ONE),
+        found => Err(format!("expected timer {timer} after at least {MOMENT:?}, found {found:?}")),
+    }
+}
+
+fn put(value: u64) -> EffectOf<Probe> {
+    Effect::Persist(Record::Put { cell: CELL, value })
+}
+
+fn append(index: u64) -> EffectOf<Probe> {
+    Effect::Persist(Record::append(LOG, index, index * 10))
+}
+
+fn mark(number: u64, release: Release) -> EffectOf<Probe> {
+    Effect::Notify { notice: Mark(number), release }
+}
+
+fn send(to: NodeId, message: u64, release: Release) -> EffectOf<Probe> {
+    Effect::Send { to, message, release }
+}
+
+fn set_timer(timer: u8, after: Duration) -> EffectOf<Probe> {
+    Effect::SetTimer { timer, after: Delay::exactly(after) }
+}

@@ -1,0 +1,94 @@
+//! Each rule detects a driver that violates it.
+
+use super::*;
+use crate::durable::Record;
+use crate::machine::Effect;
+use crate::machine::Release::{AfterPersist, Immediate};
+use crate::time::Delay;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Bug {
+    Reorders,
+    NotifiesEarly,
+    BlocksOnDisk,
+    SendsEarly,
+    LoopsBackEarly,
+    LoadsTooMuch,
+    ExpiresEarly,
+    IgnoresCancel,
+    SkipsTruncation,
+    RetriesWrite,
+    NeverReconnects,
+}
+use Bug::*;
+
+struct Broken(Cluster<Probe>, Bug);
+
+impl Driver for Broken {
+    fn start(&mut self, node: NodeId) {
+        self.0.start(node);
+    }
+
+    fn crash(&mut self, node: NodeId) {
+        Driver::crash(&mut self.0, node);
+        self.0.network.cut_off.extend((self.1 == NeverReconnects).then_some(node));
+    }
+
+    fn request(&mut self, node: NodeId, mut script: Script) {
+        if self.1 == Reorders {
+            script.reverse();
+        }
+        script.retain_mut(|effect| {
+            match (self.1, effect) {
+                (NotifiesEarly, Effect::Notify { release, .. })
+                | (SendsEarly, Effect::Send { release, .. }) => *release = Immediate,
+                (BlocksOnDisk, Effect::Send { release, .. }) => *release = AfterPersist,
+                (LoopsBackEarly, Effect::Send { to, message, .. }) if *to == node => {
+                    self.0.deliver_to(node, node, *message)
+                }
+                (LoadsTooMuch, Effect::Load { upto, .. }) => *upto += 1,
+                (ExpiresEarly, Effect::SetTimer { after, .. }) => *after = Delay::exactly(Duration::ZERO),
+                (IgnoresCancel, Effect::CancelTimer(_))
+                | (SkipsTruncation, Effect::Persist(Record::Truncate { .. })) => return false,
+                _ => {}
+            }
+            true
+        });
+        self.0.request(node, script);
+    }
+
+    fn next_notice(&mut self, node: NodeId, timeout: Duration) -> Option<Observation> {
+        self.0.next_notice(node, timeout)
+    }
+
+    fn set_disk(&mut self, node: NodeId, disk: Disk) {
+        if (self.1, disk) != (RetriesWrite, Disk::Failing) {
+            self.0.set_disk(node, disk);
+        }
+    }
+}
+
+#[test]
+fn the_simulated_cluster_conforms() {
+    assert_eq!(check(|| Cluster::new(1)), Ok(()));
+}
+
+#[test]
+fn each_rule_detects_a_broken_driver() {
+    let bugs = [
+        Reorders,
+        NotifiesEarly,
+        BlocksOnDisk,
+        SendsEarly,
+        LoopsBackEarly,
+        LoadsTooMuch,
+        ExpiresEarly,
+        IgnoresCancel,
+        SkipsTruncation,
+        RetriesWrite,
+        NeverReconnects,
+    ];
+    let violated =
+        bugs.map(|bug| check(|| Broken(Cluster::new(1), bug)).err().map(|violation| violation.rule));
+    assert_eq!(violated.to_vec(), rules::ALL.iter().map(|(rule, _)| Some(*rule)).collect::<Vec<_>>());
+}
