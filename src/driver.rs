@@ -1,14 +1,16 @@
-//! The ready-made event loop for `std`: runs a state machine with threads, blocking TCP, and a store on disk.
+//! The ready-made event loop: runs a state machine on threads or on tokio, with TCP and a store on disk.
 //!
 //! [`start`] recovers a machine from a [`Store`] and runs it. It returns a [`Handle`] for requests, and the
 //! [`Notices`] from the machine to the application, in order.
 //!
-//! # Threads
-//! - One thread steps the machine behind the [ledger](crate::ledger). It waits only for its inbox and its timers:
+//! # Tasks
+//! [`Options::runtime`] chooses whether tasks are threads or run on tokio. All else is the same code. On either runtime, the
+//! application may block or `await`.
+//! - One task steps the machine behind the [ledger](crate::ledger). It waits only for its inbox and its timers:
 //!   never for the disk, a peer or the application.
-//! - One writes to the store. The records that accumulate during a sync form the next batch (group commit).
+//! - One writes to the store, always on a thread. The records that accumulate during a sync form the next batch (group commit).
 //! - One for each peer maintains a connection and writes frames to it, many at a time. While there is no connection,
-//!   each attempt to connect has a thread of its own.
+//!   each attempt to connect has a task of its own.
 //! - One accepts connections; one more for each connection reads frames.
 //!
 //! # Promises
@@ -26,11 +28,25 @@
 //!   first refuses requests, then stops reading messages; timers, heartbeats included, go on. A follower that is so
 //!   far behind may time out and start an election. A protocol with pre-vote is not disturbed by this.
 //! - **Crash-only.** Shutdown and crash take the same path, so recovery is always exercised.
+//!
+//! # Observability
+//! [`Handle::metrics`] returns counters; the feature `metrics` exports them. With the feature `tracing`, each task has a span
+//! `quorate`, with events for starts, stops, connections and batches. No event contains data of the application.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
     reason = "the driver is where clocks, threads, locks and sockets live"
 )]
+
+/// Emits a `tracing` event of this level, if that feature is enabled.
+macro_rules! event {
+    ($level:ident, $($message:tt)+) => {{
+        #[cfg(feature = "tracing")]
+        tracing::$level!($($message)+);
+        #[cfg(not(feature = "tracing"))]
+        let _ = || format!($($message)+);
+    }};
+}
 
 mod backpressure;
 mod connection;
@@ -40,12 +56,15 @@ mod inbox;
 mod listener;
 mod memory_store;
 mod metrics;
+mod monitor;
 mod node;
 mod options;
 mod peer;
 mod peers;
 mod redb_store;
 mod rng;
+mod runtime;
+mod socket;
 mod stepper;
 mod store;
 
@@ -62,9 +81,10 @@ pub use metrics::Metrics;
 pub use node::{Handle, Notices, Stopped, start, start_recovered};
 pub use options::{Limits, Options};
 pub use redb_store::RedbStore;
+pub use runtime::Runtime;
 pub use store::{Store, StoreError};
 
-/// A machine that the threads of this driver can run: its types can be serialised and sent between threads.
+/// A machine that this driver can run: its types can be serialised and sent between threads.
 /// Implemented for every such machine.
 pub trait Driven:
     Machine<

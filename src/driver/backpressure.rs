@@ -20,7 +20,7 @@ impl Backpressure {
         self.outstanding.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Call this for every notice received. Returns true if the node's thread must check again whether it
+    /// Call this for every notice received. Returns true if the event loop must check again whether it
     /// accepts input.
     pub(super) fn notice_received(&self) -> bool {
         let before = self.outstanding.fetch_sub(1, Ordering::SeqCst);

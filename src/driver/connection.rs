@@ -11,9 +11,12 @@
 //! other one.
 
 use core::time::Duration;
-use std::io::{self, Read, Write};
+use std::io;
 use std::net::TcpStream;
 use std::time::Instant;
+
+use super::runtime::Runtime;
+use super::socket::{Stream, is_timeout};
 
 /// A connection is silent if no byte has arrived for this number of keep-alive intervals.
 pub(super) const SILENT_INTERVALS: u32 = 3;
@@ -22,7 +25,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A connection that this node opened. The peer sends nothing but keep-alives on it.
 pub(super) struct Connection<'a> {
-    stream: &'a TcpStream,
+    stream: Stream<'a>,
     keep_alive: Duration,
     checked: Instant,
     received: Instant,
@@ -30,10 +33,9 @@ pub(super) struct Connection<'a> {
 
 impl<'a> Connection<'a> {
     /// Wraps a stream that was just opened.
-    pub(super) fn new(stream: &'a TcpStream, keep_alive: Duration) -> io::Result<Self> {
-        stream.set_nodelay(true)?;
+    pub(super) fn new(runtime: &Runtime, socket: &'a TcpStream, keep_alive: Duration) -> io::Result<Self> {
         // A write to a full buffer returns in time to notice that the peer is silent.
-        stream.set_write_timeout(Some(keep_alive))?;
+        let stream = Stream::new(runtime, socket, keep_alive)?;
         let now = Instant::now();
         Ok(Self { stream, keep_alive, checked: now, received: now })
     }
@@ -46,10 +48,7 @@ impl<'a> Connection<'a> {
             return Ok(());
         }
         self.checked = now;
-        self.stream.set_nonblocking(true)?;
-        let read = self.stream.read(&mut [0; 1024]);
-        self.stream.set_nonblocking(false)?;
-        match read {
+        match self.stream.try_read(&mut [0; 1024]) {
             Ok(0) => Err(io::ErrorKind::UnexpectedEof.into()),
             Ok(_) => {
                 self.received = now;
@@ -66,10 +65,10 @@ impl<'a> Connection<'a> {
     }
 
     /// Writes all of `bytes`, however long it takes, as long as the peer is not silent.
-    pub(super) fn write_all(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+    pub(super) async fn write_all(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             self.check()?;
-            match self.stream.write(bytes) {
+            match self.stream.write(bytes).await {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => bytes = bytes.get(written..).unwrap_or_default(),
                 Err(error) if is_timeout(&error) || error.kind() == io::ErrorKind::Interrupted => {}
@@ -80,17 +79,14 @@ impl<'a> Connection<'a> {
     }
 }
 
-/// Whether a read or write ended because of the timeout of its socket.
-pub(super) fn is_timeout(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
-}
-
 #[cfg(test)]
 mod tests {
+    use std::io::{Read, Write};
     use std::net::TcpListener;
     use std::thread;
 
     use super::*;
+    use crate::driver::monitor::block_on;
 
     /// More than the buffers of both sockets can hold.
     const LONG: usize = 16 << 20;
@@ -104,8 +100,8 @@ mod tests {
     #[test]
     fn a_blocked_write_ends_once_the_peer_is_silent() {
         let (ours, _theirs) = pair();
-        let mut connection = Connection::new(&ours, Duration::from_millis(20)).unwrap();
-        let error = connection.write_all(&vec![0; LONG]).unwrap_err();
+        let mut connection = Connection::new(&Runtime::Threads, &ours, Duration::from_millis(20)).unwrap();
+        let error = block_on(connection.write_all(&vec![0; LONG])).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
     }
 
@@ -123,10 +119,10 @@ mod tests {
             bytes
         });
         // Silence begins only after 30 seconds, so a slow machine does not matter.
-        let mut connection = Connection::new(&ours, Duration::from_secs(10)).unwrap();
+        let mut connection = Connection::new(&Runtime::Threads, &ours, Duration::from_secs(10)).unwrap();
         ours.set_write_timeout(Some(Duration::from_millis(100))).unwrap();
         let sent: Vec<u8> = (0..=250).cycle().take(LONG).collect();
-        connection.write_all(&sent).unwrap();
+        block_on(connection.write_all(&sent)).unwrap();
         ours.shutdown(std::net::Shutdown::Write).unwrap();
         assert!(reader.join().unwrap() == sent, "bytes were lost or reordered");
     }
@@ -134,7 +130,7 @@ mod tests {
     #[test]
     fn a_closed_connection_is_detected_before_a_write() {
         let (ours, theirs) = pair();
-        let mut connection = Connection::new(&ours, Duration::from_secs(10)).unwrap();
+        let mut connection = Connection::new(&Runtime::Threads, &ours, Duration::from_secs(10)).unwrap();
         drop(theirs);
         let error = loop {
             if let Err(error) = connection.check() {

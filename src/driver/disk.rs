@@ -3,6 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
+use std::time::Instant;
 
 use super::error::NodeError;
 use super::inbox::{Inbox, Loaded, Stop};
@@ -19,7 +20,7 @@ pub(super) enum Job<Mc: Machine> {
     Load { log: LogId, from: u64, upto: u64 },
 }
 
-/// Runs jobs until the node's thread closes the channel. If the store fails, stops the node and never uses the store
+/// Runs jobs until the event loop closes the channel. If the store fails, stops the node and never uses the store
 /// again.
 pub(super) fn work<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>>(
     mut store: S,
@@ -28,7 +29,7 @@ pub(super) fn work<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>>(
     counters: &Counters,
     load_bytes: usize,
 ) {
-    let result = catch_unwind(AssertUnwindSafe(|| {
+    let result = catch_unwind(AssertUnwindSafe(move || {
         for job in jobs {
             carry_out(&mut store, job, inbox, counters, load_bytes)?;
         }
@@ -50,7 +51,11 @@ fn carry_out<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>>(
 ) -> Result<(), StoreError> {
     match job {
         Job::Write(mut records) => {
+            let started = Instant::now();
             store.write(&records)?;
+            event!(trace, "{} records written in {:?}", records.len(), started.elapsed());
+            #[cfg(feature = "metrics")]
+            counters.batch_seconds.record(started.elapsed());
             counters.batches.increment();
             counters.records.add(records.len());
             records.clear();

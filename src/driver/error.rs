@@ -59,8 +59,10 @@ pub enum NodeError {
     /// The disk failed, or its content is invalid. It is unknown how much of the last batch is durable, so the node
     /// stops as if it had crashed. Open the store again and recover, or replace the node.
     Store(StoreError),
-    /// The named thread panicked: a bug in the machine, in a message's `Serialize`, or in this driver.
+    /// The named thread or task panicked: a bug in the machine, in a message's `Serialize`, or in this driver.
     Panicked(&'static str),
+    /// The node's [runtime](super::Runtime) was shut down.
+    RuntimeStopped,
 }
 
 impl fmt::Display for NodeError {
@@ -68,6 +70,7 @@ impl fmt::Display for NodeError {
         match self {
             Self::Store(error) => write!(f, "the store failed: {error}"),
             Self::Panicked(thread) => write!(f, "the {thread} thread panicked"),
+            Self::RuntimeStopped => f.write_str("the runtime was shut down before the node"),
         }
     }
 }
@@ -76,7 +79,7 @@ impl core::error::Error for NodeError {
     fn source(&self) -> Option<&(dyn core::error::Error + 'static)> {
         match self {
             Self::Store(error) => Some(error),
-            Self::Panicked(_) => None,
+            Self::Panicked(_) | Self::RuntimeStopped => None,
         }
     }
 }

@@ -2,19 +2,21 @@
 
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
-use std::io::{self, Read, Write};
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::sync::{Arc, Mutex};
-use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
 use super::Driven;
-use super::connection::{SILENT_INTERVALS, is_timeout};
+use super::connection::SILENT_INTERVALS;
 use super::inbox::Inbox;
 use super::lock;
 use super::metrics::Counters;
 use super::options::Limits;
 use super::peers::Peers;
+use super::runtime::Tasks;
+use super::socket::{Acceptor, Stream, is_timeout};
 use crate::id::NodeId;
 use crate::wire::frame::{self, Address, Decoder, Expected, FrameError};
 
@@ -31,10 +33,12 @@ pub(super) struct Listener<Mc: Driven> {
     pub(super) inbox: Arc<Inbox<Mc>>,
     pub(super) peers: Arc<Peers<Mc::Message>>,
     /// The open connections, so that a stopping node can interrupt their reads.
-    pub(super) connections: Mutex<BTreeMap<u64, TcpStream>>,
+    pub(super) connections: Mutex<BTreeMap<u64, Arc<TcpStream>>>,
+    pub(super) tasks: Arc<Tasks>,
 }
 
 /// Why a connection ends.
+#[derive(Debug)]
 enum CloseReason {
     /// The peer closed it, it broke, or the node is stopping.
     Closed,
@@ -47,75 +51,63 @@ enum CloseReason {
 }
 
 impl<Mc: Driven> Listener<Mc> {
+    /// Starts the task that accepts connections.
+    pub(super) fn start(self, listener: TcpListener) -> io::Result<Accepting> {
+        let (socket, tasks) = (listener.local_addr()?, Arc::clone(&self.tasks));
+        let acceptor = Acceptor::new(&tasks.runtime, listener)?;
+        let (running, ended) = channel();
+        tasks.spawn(format!("{}-listen", self.expected.receiver), Some("listener"), async move {
+            Arc::new(self).run(&acceptor).await;
+            drop((running, acceptor));
+        })?;
+        Ok(Accepting { socket, ended })
+    }
+
     /// Accepts connections until the node stops.
-    pub(super) fn run(self: &Arc<Self>, listener: &TcpListener) {
-        let mut readers: Vec<JoinHandle<()>> = Vec::new();
-        let mut next = 0u64;
-        loop {
-            let accepted = listener.accept();
+    async fn run(self: Arc<Self>, acceptor: &Acceptor) {
+        for id in 0..u64::MAX {
+            let accepted = acceptor.accept().await;
             if self.inbox.is_stopping() {
                 break;
             }
-            let Ok((stream, _)) = accepted else {
-                thread::sleep(REFUSED_PAUSE);
+            let Ok(socket) = accepted.map(Arc::new) else {
+                self.tasks.runtime.timeout(REFUSED_PAUSE, core::future::pending::<()>()).await;
                 continue;
             };
-            readers.retain(|reader| !reader.is_finished());
-            if readers.len() >= self.limits.connections.max(1) {
+            let has_room = lock(&self.connections).len() < self.limits.connections.max(1);
+            if has_room && self.spawn_reader(id, Arc::clone(&socket)).is_ok() {
+                self.counters.connections_accepted.increment();
+            } else {
+                event!(warn, "connection refused: too many are open");
                 self.counters.connections_refused.increment();
-                continue;
-            }
-            next = next.wrapping_add(1);
-            match self.spawn_reader(next, stream) {
-                Ok(reader) => readers.push(reader),
-                Err(_) => self.counters.connections_refused.increment(),
             }
         }
-        for stream in lock(&self.connections).values() {
-            let _ = stream.shutdown(Shutdown::Both);
-        }
-        for reader in readers {
-            let _ = reader.join();
+        for socket in lock(&self.connections).values() {
+            let _ = socket.shutdown(Shutdown::Both);
         }
     }
 
-    /// Starts the thread that reads from a connection.
-    fn spawn_reader(self: &Arc<Self>, id: u64, stream: TcpStream) -> io::Result<JoinHandle<()>> {
-        let clone = stream.try_clone()?;
-        stream.set_read_timeout(Some(self.answer_interval()))?;
-        stream.set_write_timeout(Some(self.limits.keep_alive))?;
-        lock(&self.connections).insert(id, clone);
-        let shared = Arc::clone(self);
-        let name = format!("{}-in", self.expected.receiver);
-        let spawned = thread::Builder::new().name(name).spawn(move || {
-            let registered = ConnectionGuard { connections: &shared.connections, id };
-            match shared.read(stream) {
-                CloseReason::Closed => {}
-                CloseReason::Silent => shared.counters.connections_silent.increment(),
+    /// Starts the task that reads from a connection. A panic while it decodes ends only that connection.
+    fn spawn_reader(self: &Arc<Self>, id: u64, socket: Arc<TcpStream>) -> io::Result<()> {
+        lock(&self.connections).insert(id, Arc::clone(&socket));
+        let guard = ConnectionGuard { listener: Arc::clone(self), id };
+        self.tasks.spawn(format!("{}-in", self.expected.receiver), None, async move {
+            let reason = guard.listener.read(&socket).await;
+            let counters = &guard.listener.counters;
+            let counter = match reason {
+                CloseReason::Closed => return,
+                CloseReason::Silent => &counters.connections_silent,
                 CloseReason::Rejected(
                     FrameError::WrongCluster { .. }
                     | FrameError::WrongReceiver { .. }
                     | FrameError::UnknownSender { .. },
-                ) => shared.counters.rejected_identity.increment(),
-                CloseReason::Rejected(FrameError::TooLong { .. }) => {
-                    shared.counters.rejected_too_long.increment();
-                }
-                CloseReason::Rejected(_) | CloseReason::Malformed => {
-                    shared.counters.rejected_damaged.increment();
-                }
-            }
-            drop(registered);
-        });
-        match spawned {
-            Ok(handle) => {
-                self.counters.connections_accepted.increment();
-                Ok(handle)
-            }
-            Err(error) => {
-                lock(&self.connections).remove(&id);
-                Err(error)
-            }
-        }
+                ) => &counters.rejected_identity,
+                CloseReason::Rejected(FrameError::TooLong { .. }) => &counters.rejected_too_long,
+                CloseReason::Rejected(_) | CloseReason::Malformed => &counters.rejected_damaged,
+            };
+            event!(warn, "connection from {:?} closed: {reason:?}", socket.peer_addr().ok());
+            counter.increment();
+        })
     }
 
     /// The time between two keep-alives on an incoming connection. A read may take as long before the next one is sent,
@@ -125,14 +117,17 @@ impl<Mc: Driven> Listener<Mc> {
     }
 
     /// Reads frames from a connection until it ends.
-    fn read(&self, mut stream: TcpStream) -> CloseReason {
+    async fn read(&self, socket: &TcpStream) -> CloseReason {
+        let Ok(mut stream) = Stream::new(&self.tasks.runtime, socket, self.answer_interval()) else {
+            return CloseReason::Closed;
+        };
         let mut incoming = Incoming::new(self.expected);
         let mut chunk = vec![0; READ_BYTES];
         let mut last_read = Instant::now();
         // Since when the rest of a frame is awaited.
         let mut incomplete_since = last_read;
         loop {
-            match stream.read(&mut chunk) {
+            match stream.read(&mut chunk).await {
                 Ok(0) => return CloseReason::Closed,
                 Ok(read) => {
                     last_read = Instant::now();
@@ -150,7 +145,7 @@ impl<Mc: Driven> Listener<Mc> {
                 return CloseReason::Closed;
             }
             let end = self.decode(&mut incoming);
-            if !self.deliver(&mut stream, &mut incoming) {
+            if !self.deliver(&mut stream, &mut incoming).await {
                 return CloseReason::Closed;
             }
             if let Some(end) = end {
@@ -202,18 +197,20 @@ impl<Mc: Driven> Listener<Mc> {
     /// Passes all messages to the machine, and sends a keep-alive if it is time. While the inbox is full, this goes on:
     /// otherwise the peer would replace the connection, and the next one would wait here too. Returns false if the
     /// connection is closed or the node is stopping.
-    fn deliver(&self, stream: &mut TcpStream, incoming: &mut Incoming<Mc::Message>) -> bool {
+    async fn deliver(&self, stream: &mut Stream<'_>, incoming: &mut Incoming<Mc::Message>) -> bool {
         let Some(peer) = incoming.sender else { return true };
         let Expected { cluster, receiver: me, .. } = self.expected;
         loop {
-            if !incoming.messages.is_empty()
-                && !self.inbox.deliver(peer, &mut incoming.messages, self.answer_interval())
-            {
-                return false;
+            if !incoming.messages.is_empty() {
+                let delivered = self.inbox.deliver(peer, &mut incoming.messages);
+                if self.tasks.runtime.timeout(self.answer_interval(), delivered).await == Some(false) {
+                    return false;
+                }
             }
             if incoming.last_answer.is_none_or(|last| last.elapsed() >= self.answer_interval()) {
                 let answer = frame::keep_alive(Address { cluster, sender: me, receiver: peer });
-                if stream.write_all(&answer).is_err() {
+                // The buffer of the socket is full only if the peer has not read thousands of keep-alives.
+                if stream.write(&answer).await.ok() != Some(answer.len()) {
                     return false;
                 }
                 incoming.last_answer = Some(Instant::now());
@@ -245,30 +242,39 @@ impl<M> Incoming<M> {
     }
 }
 
-/// Removes a connection from the list when its thread ends, also after a panic.
-struct ConnectionGuard<'a> {
-    connections: &'a Mutex<BTreeMap<u64, TcpStream>>,
+/// Removes a connection from the list when its task ends, also after a panic.
+struct ConnectionGuard<Mc: Driven> {
+    listener: Arc<Listener<Mc>>,
     id: u64,
 }
 
-impl Drop for ConnectionGuard<'_> {
+impl<Mc: Driven> Drop for ConnectionGuard<Mc> {
     fn drop(&mut self) {
-        lock(self.connections).remove(&self.id);
+        lock(&self.listener.connections).remove(&self.id);
     }
 }
 
-/// Ends the thread that accepts connections at `socket`: connects to it until the thread has ended.
-pub(super) fn stop_accepting(handle: JoinHandle<()>, mut socket: SocketAddr) {
-    if socket.ip().is_unspecified() {
-        socket.set_ip(match socket {
-            SocketAddr::V4(_) => IpAddr::V4(Ipv4Addr::LOCALHOST),
-            SocketAddr::V6(_) => IpAddr::V6(Ipv6Addr::LOCALHOST),
-        });
+/// The task that accepts connections.
+pub(super) struct Accepting {
+    socket: SocketAddr,
+    /// Disconnects when the task ends.
+    ended: Receiver<()>,
+}
+
+impl Accepting {
+    /// Ends the task of a node that is stopping: connects to it until it has ended.
+    pub(super) fn stop(self) {
+        let Self { mut socket, ended } = self;
+        if socket.ip().is_unspecified() {
+            socket.set_ip(match socket {
+                SocketAddr::V4(_) => IpAddr::V4(Ipv4Addr::LOCALHOST),
+                SocketAddr::V6(_) => IpAddr::V6(Ipv6Addr::LOCALHOST),
+            });
+        }
+        while ended.try_recv() == Err(TryRecvError::Empty) {
+            // The result does not matter: the attempt alone wakes the task.
+            drop(TcpStream::connect_timeout(&socket, REFUSED_PAUSE));
+            let _ = ended.recv_timeout(REFUSED_PAUSE);
+        }
     }
-    while !handle.is_finished() {
-        // The result does not matter: the attempt alone wakes the thread.
-        drop(TcpStream::connect_timeout(&socket, REFUSED_PAUSE));
-        thread::sleep(Duration::from_millis(1));
-    }
-    let _ = handle.join();
 }

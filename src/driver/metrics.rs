@@ -1,38 +1,67 @@
-//! Metrics: the counters of one node. Its threads share them, readers get a snapshot.
+//! Metrics: the counters of one node. Its tasks share them, readers get a snapshot.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::durable::Identity;
+
 macro_rules! counters {
-    ($($(#[$meta:meta])* $name:ident),* $(,)?) => {
+    ($($(#[doc = $doc:literal])* $name:ident),* $(,)?) => {
         /// Counters of a node's activity since its start. Each counter is exact, but they are not read at the same
         /// instant.
+        ///
+        /// With the feature `metrics`, each is also reported as `quorate_<name>_total` with the labels `cluster` and `node`,
+        /// and the duration of each batch as the histogram `quorate_batch_seconds`. Install the recorder before the node starts.
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
         #[non_exhaustive]
         pub struct Metrics {
-            $($(#[$meta])* pub $name: u64,)*
+            $($(#[doc = $doc])* pub $name: u64,)*
         }
 
-        /// The counters that the threads update.
-        #[derive(Debug, Default)]
+        /// The counters that the tasks update.
+        #[derive(Debug)]
         pub(super) struct Counters {
             $(pub(super) $name: Counter,)*
+            #[cfg(feature = "metrics")]
+            pub(super) batch_seconds: metrics::Histogram,
         }
 
         impl Counters {
+            #[cfg_attr(not(feature = "metrics"), allow(unused_variables, reason = "only labels need the identity"))]
+            pub(super) fn new(identity: Identity) -> Self {
+                #[cfg(feature = "metrics")]
+                let labels = [("cluster", identity.cluster.0.to_string()), ("node", identity.node.0.to_string())];
+                Self {
+                    $($name: Counter {
+                        count: AtomicU64::new(0),
+                        #[cfg(feature = "metrics")]
+                        exported: metrics::counter!(concat!("quorate_", stringify!($name), "_total"), &labels),
+                    },)*
+                    #[cfg(feature = "metrics")]
+                    batch_seconds: metrics::histogram!("quorate_batch_seconds", &labels),
+                }
+            }
+
             pub(super) fn snapshot(&self) -> Metrics {
-                Metrics { $($name: self.$name.0.load(Ordering::Relaxed),)* }
+                Metrics { $($name: self.$name.count.load(Ordering::Relaxed),)* }
             }
         }
     };
 }
 
 /// One counter.
-#[derive(Debug, Default)]
-pub(super) struct Counter(AtomicU64);
+#[derive(Debug)]
+pub(super) struct Counter {
+    count: AtomicU64,
+    #[cfg(feature = "metrics")]
+    exported: metrics::Counter,
+}
 
 impl Counter {
     pub(super) fn add(&self, count: usize) {
-        self.0.fetch_add(u64::try_from(count).unwrap_or(u64::MAX), Ordering::Relaxed);
+        let count = u64::try_from(count).unwrap_or(u64::MAX);
+        self.count.fetch_add(count, Ordering::Relaxed);
+        #[cfg(feature = "metrics")]
+        self.exported.increment(count);
     }
 
     pub(super) fn increment(&self) {

@@ -2,25 +2,27 @@
 
 use core::fmt;
 use core::time::Duration;
+use std::io;
 use std::net::SocketAddr;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
-use std::thread::{self, JoinHandle};
+use std::sync::mpsc::channel;
+use std::sync::{Arc, Mutex};
+use std::thread;
 use std::time::Instant;
 
 use super::Driven;
 use super::backpressure::Backpressure;
-use super::disk::{self, Job};
+use super::disk;
 use super::error::{NodeError, RequestError, StartError};
 use super::inbox::{Inbox, Stop};
-use super::listener::{Listener, stop_accepting};
+use super::listener::{Accepting, Listener};
 use super::lock;
 use super::metrics::{Counters, Metrics};
+use super::monitor::{Channel, Monitor, block_for, block_on};
 use super::options::Options;
 use super::peers::Peers;
 use super::rng::Rng;
-use super::stepper::Stepper;
+use super::runtime::Tasks;
+use super::stepper::{Application, Stepper};
 use super::store::Store;
 use crate::config::ConfigError;
 use crate::durable::Recover;
@@ -33,7 +35,7 @@ use crate::wire::frame::Expected;
 /// durably: see [`Recover::recover`].
 ///
 /// # Errors
-/// [`StartError`]. No thread is then left running.
+/// [`StartError`]. The store is then closed.
 pub fn start<Mc, S>(
     options: Options,
     config: Mc::Config,
@@ -51,9 +53,9 @@ where
 /// Runs a machine that was recovered from `store`. A new machine needs a new store.
 ///
 /// # Errors
-/// [`StartError`]. No thread is then left running.
+/// [`StartError`]. The store is then closed.
 pub fn start_recovered<Mc, S>(
-    mut options: Options,
+    options: Options,
     machine: Mc,
     store: S,
 ) -> Result<(Handle<Mc>, Notices<Mc>), StartError>
@@ -61,144 +63,141 @@ where
     Mc: Driven,
     S: Store<Mc::Cell, Mc::Entry> + 'static,
 {
-    let identity = options.identity;
-    let me = identity.node;
+    let handle = launch(options, machine, store, Queueing)?;
+    let notices = Notices { shared: Arc::clone(&handle.shared) };
+    Ok((handle, notices))
+}
+
+/// Runs a machine whose notices go to `application`.
+pub(super) fn launch<Mc: Driven>(
+    mut options: Options,
+    machine: Mc,
+    store: impl Store<Mc::Cell, Mc::Entry> + 'static,
+    application: impl Application<Mc>,
+) -> Result<Handle<Mc>, StartError> {
+    let me = options.identity.node;
     if options.peers.contains_key(&me) {
         let problem = format!("contains {me}, this node itself: remove it");
         return Err(StartError::Options(ConfigError { field: "peers", problem }));
     }
-    let listener = options.listener.take();
-    let socket = listener.as_ref().map(std::net::TcpListener::local_addr).transpose()?;
     options.limits.keep_alive = options.limits.keep_alive.max(Duration::from_millis(1));
-    let limits = &options.limits;
-    let counters = Arc::new(Counters::default());
-    let inbox = Arc::new(Inbox::new(limits.messages_in, limits.requests));
-    let backpressure = Arc::new(Backpressure::new(limits.notices));
-    let rng = Rng::new();
-    let peers = Peers::new(
-        identity,
-        options.introduction,
-        limits.clone(),
-        Arc::clone(&counters),
-        stop_on_panic(&inbox),
-    );
-    let shared = Arc::new(Shared {
-        inbox,
-        backpressure,
-        counters,
-        peers: Arc::new(peers),
-        outcome: Mutex::new(None),
-        ended: Condvar::new(),
-    });
-    let mut threads = Threads { shared: Arc::clone(&shared), disk: None, listener: None };
+    let shared = Arc::new(Shared::new(&options));
     let (disk, jobs) = channel();
-    threads.disk = Some(spawn_disk(&options, store, jobs, &shared)?);
-    for (&peer, &socket) in &options.peers {
-        shared.peers.set(peer, socket)?;
-    }
-    if let (Some(listener), Some(socket)) = (listener, socket) {
-        let state = Arc::new(Listener {
-            expected: Expected { cluster: identity.cluster, receiver: me, max_body: limits.message_bytes },
-            limits: limits.clone(),
-            counters: Arc::clone(&shared.counters),
-            inbox: Arc::clone(&shared.inbox),
-            peers: Arc::clone(&shared.peers),
-            connections: Mutex::default(),
-        });
-        let name = format!("{me}-listen");
-        let handle = thread::Builder::new().name(name).spawn(move || state.run(&listener))?;
-        threads.listener = Some((handle, socket));
-    }
-    let (sender, receiver) = channel();
+    let (node, load_bytes) = (Arc::clone(&shared), options.limits.load_bytes);
+    let (store_open, store_closed) = channel::<()>();
+    thread::Builder::new().name(format!("{me}-disk")).spawn(move || {
+        #[cfg(feature = "tracing")]
+        let _span = tracing::info_span!("quorate", task = thread::current().name()).entered();
+        disk::work(store, &jobs, &node.inbox, &node.counters, load_bytes);
+        drop(store_open);
+        node.finish();
+    })?;
     let stepper = Stepper {
         me,
         machine,
         ledger: Ledger::new(me),
-        inbox: Arc::clone(&shared.inbox),
-        peers: Arc::clone(&shared.peers),
-        notices: sender,
-        backpressure: Arc::clone(&shared.backpressure),
+        shared: Arc::clone(&shared),
+        application: Box::new(application),
         disk,
-        counters: Arc::clone(&shared.counters),
-        rng,
+        rng: Rng::new(),
         origin: Instant::now(),
-        batch_records: limits.batch_records,
+        batch_records: options.limits.batch_records,
         batch: None,
         record_buffer: Vec::new(),
         steps_since_timers: 0,
     };
-    thread::Builder::new().name(me.to_string()).spawn(move || run(stepper, threads))?;
-    let notices = Notices { receiver, shared: Arc::clone(&shared) };
-    Ok((Handle { shared }, notices))
+    let started =
+        shared.connect(options).and_then(|()| shared.tasks.spawn(me.to_string(), None, stepper.run()));
+    if let Err(error) = started {
+        // Do not wait for the tasks as well: on tokio they may need this very thread.
+        let _ = store_closed.recv();
+        return Err(error.into());
+    }
+    Ok(Handle { shared })
 }
 
-/// The panic handler of the peer threads: stops the node. A node that silently no longer reaches a peer would be
-/// worse.
-fn stop_on_panic<Mc: Driven>(inbox: &Arc<Inbox<Mc>>) -> Arc<dyn Fn() + Send + Sync> {
-    let inbox = Arc::clone(inbox);
-    Arc::new(move || inbox.stop(Stop::Failed(NodeError::Panicked("peer"))))
+/// The state that the handles and the tasks share.
+pub(super) struct Shared<Mc: Machine> {
+    pub(super) inbox: Arc<Inbox<Mc>>,
+    pub(super) backpressure: Backpressure,
+    pub(super) counters: Arc<Counters>,
+    pub(super) peers: Arc<Peers<Mc::Message>>,
+    pub(super) tasks: Arc<Tasks>,
+    accepting: Mutex<Option<Accepting>>,
+    notices: Channel<Mc::Notice>,
+    outcome: Monitor<Option<Result<(), NodeError>>>,
 }
 
-fn spawn_disk<Mc, S>(
-    options: &Options,
-    store: S,
-    jobs: Receiver<Job<Mc>>,
-    shared: &Shared<Mc>,
-) -> Result<JoinHandle<()>, StartError>
-where
-    Mc: Driven,
-    S: Store<Mc::Cell, Mc::Entry> + 'static,
-{
-    let (inbox, counters) = (Arc::clone(&shared.inbox), Arc::clone(&shared.counters));
-    let load_bytes = options.limits.load_bytes;
-    let disk = thread::Builder::new().name(format!("{}-disk", options.identity.node));
-    Ok(disk.spawn(move || disk::work(store, &jobs, &inbox, &counters, load_bytes))?)
-}
-
-/// The main function of the node's thread.
-fn run<Mc: Driven>(mut stepper: Stepper<Mc>, threads: Threads<Mc>) {
-    let panicked = catch_unwind(AssertUnwindSafe(|| stepper.run())).is_err();
-    let shared = Arc::clone(&threads.shared);
-    let stop = if panicked { Stop::Failed(NodeError::Panicked("machine")) } else { Stop::Requested };
-    shared.inbox.stop(stop);
-    let Stepper { notices, disk, .. } = stepper;
-    drop(disk);
-    drop(threads);
-    *lock(&shared.outcome) = Some(shared.inbox.failure().map_or(Ok(()), Err));
-    shared.ended.notify_all();
-    // Close the channel last: when the application sees its end, `join` already returns the reason.
-    drop::<Sender<_>>(notices);
-}
-
-/// The other threads of the node. Dropping this stops them and waits until they have ended.
-struct Threads<Mc: Driven> {
-    shared: Arc<Shared<Mc>>,
-    disk: Option<JoinHandle<()>>,
-    listener: Option<(JoinHandle<()>, SocketAddr)>,
-}
-
-impl<Mc: Driven> Drop for Threads<Mc> {
-    fn drop(&mut self) {
-        self.shared.inbox.stop(Stop::Requested);
-        self.shared.peers.stop();
-        if let Some((handle, socket)) = self.listener.take() {
-            stop_accepting(handle, socket);
+impl<Mc: Driven> Shared<Mc> {
+    fn new(options: &Options) -> Self {
+        let Options { identity, introduction, limits, runtime, .. } = options;
+        let counters = Arc::new(Counters::new(*identity));
+        let inbox = Arc::new(Inbox::new(limits.messages_in, limits.requests));
+        let stopped = Arc::clone(&inbox);
+        let tasks =
+            Tasks::new(runtime.clone(), move |role| stopped.stop(Stop::Failed(NodeError::Panicked(role))));
+        let peers =
+            Peers::new(*identity, *introduction, limits.clone(), Arc::clone(&counters), Arc::clone(&tasks));
+        Self {
+            inbox,
+            backpressure: Backpressure::new(limits.notices),
+            counters,
+            peers: Arc::new(peers),
+            tasks,
+            accepting: Mutex::default(),
+            notices: Channel::new(),
+            outcome: Monitor::default(),
         }
-        if let Some(disk) = self.disk.take() {
-            // The thread catches and reports its own panics.
-            let _ = disk.join();
+    }
+
+    /// Starts the tasks of the network.
+    fn connect(&self, options: Options) -> io::Result<()> {
+        let Options { identity, listener, peers, limits, .. } = options;
+        peers.into_iter().try_for_each(|(peer, socket)| self.peers.set(peer, socket))?;
+        let state = Listener {
+            expected: Expected {
+                cluster: identity.cluster,
+                receiver: identity.node,
+                max_body: limits.message_bytes,
+            },
+            limits,
+            counters: Arc::clone(&self.counters),
+            inbox: Arc::clone(&self.inbox),
+            peers: Arc::clone(&self.peers),
+            connections: Mutex::default(),
+            tasks: Arc::clone(&self.tasks),
+        };
+        *lock(&self.accepting) = listener.map(|listener| state.start(listener)).transpose()?;
+        Ok(())
+    }
+
+    /// Waits for the tasks of a stopping node, and publishes the outcome. The disk thread does this, because it outlives a runtime
+    /// that shuts down.
+    fn finish(&self) {
+        if let Some(accepting) = lock(&self.accepting).take() {
+            accepting.stop();
         }
+        self.tasks.join();
+        let failure = self.inbox.failure();
+        match &failure {
+            Some(error) => event!(error, "stopped: {error}"),
+            None => event!(info, "stopped"),
+        }
+        self.outcome.change(|outcome| *outcome = Some(failure.map_or(Ok(()), Err)));
+        // Close the queue last: when the application sees its end, `join` already returns the reason.
+        self.notices.close();
     }
 }
 
-/// The state that the handles and the threads share.
-struct Shared<Mc: Machine> {
-    inbox: Arc<Inbox<Mc>>,
-    backpressure: Arc<Backpressure>,
-    counters: Arc<Counters>,
-    peers: Arc<Peers<Mc::Message>>,
-    outcome: Mutex<Option<Result<(), NodeError>>>,
-    ended: Condvar,
+/// Queues all notices for [`Notices`].
+struct Queueing;
+
+impl<Mc: Driven> Application<Mc> for Queueing {
+    fn on_notice(&mut self, notice: Mc::Notice, node: &Shared<Mc>) {
+        node.backpressure.notice_sent();
+        // Backpressure bounds this queue: no notice is dropped.
+        node.notices.push(notice, usize::MAX);
+    }
 }
 
 /// The application's handle to a running node. Clones refer to the same node.
@@ -243,7 +242,7 @@ impl<Mc: Driven> Handle<Mc> {
     ///
     /// # Errors
     /// The operating system could not create a thread.
-    pub fn set_peer(&self, peer: NodeId, socket: SocketAddr) -> Result<(), std::io::Error> {
+    pub fn set_peer(&self, peer: NodeId, socket: SocketAddr) -> Result<(), io::Error> {
         self.shared.peers.set(peer, socket)
     }
 
@@ -266,18 +265,20 @@ impl<Mc: Machine> Handle<Mc> {
         self.shared.inbox.stop(Stop::Requested);
     }
 
-    /// Waits until the node has stopped: all threads have ended, and the sockets and the store are closed.
+    /// Blocks until the node has stopped: all tasks have ended, and the sockets and the store are closed.
     ///
     /// # Errors
     /// [`NodeError`], if the node stopped because of a failure.
     pub fn join(&self) -> Result<(), NodeError> {
-        let mut outcome = lock(&self.shared.outcome);
-        loop {
-            if let Some(outcome) = &*outcome {
-                return outcome.clone();
-            }
-            outcome = self.shared.ended.wait(outcome).unwrap_or_else(PoisonError::into_inner);
-        }
+        block_on(self.join_async())
+    }
+
+    /// As [`join`](Self::join), for asynchronous code.
+    ///
+    /// # Errors
+    /// [`NodeError`], if the node stopped because of a failure.
+    pub async fn join_async(&self) -> Result<(), NodeError> {
+        self.shared.outcome.until(|outcome| outcome.clone()).await
     }
 }
 
@@ -289,7 +290,6 @@ impl<Mc: Machine> Handle<Mc> {
 /// reading messages, until the application has caught up to half. Inputs that the node had already taken may exceed
 /// the limit.
 pub struct Notices<Mc: Machine> {
-    receiver: Receiver<Mc::Notice>,
     shared: Arc<Shared<Mc>>,
 }
 
@@ -303,7 +303,16 @@ impl<Mc: Machine> Notices<Mc> {
     /// Waits for the next notice. `None` once the node has stopped and all notices were received.
     #[must_use]
     pub fn recv(&self) -> Option<Mc::Notice> {
-        self.on_received(self.receiver.recv().ok())
+        block_on(self.recv_async())
+    }
+
+    /// As [`recv`](Self::recv), for asynchronous code. No notice is lost if the future is dropped.
+    pub async fn recv_async(&self) -> Option<Mc::Notice> {
+        let notice = self.shared.notices.pop().await?;
+        if self.shared.backpressure.notice_received() {
+            self.shared.inbox.wake();
+        }
+        Some(notice)
     }
 
     /// The next notice, or `None` if there is none now.
@@ -311,11 +320,7 @@ impl<Mc: Machine> Notices<Mc> {
     /// # Errors
     /// [`Stopped`] once the node has stopped and all notices were received.
     pub fn try_recv(&self) -> Result<Option<Mc::Notice>, Stopped> {
-        match self.receiver.try_recv() {
-            Ok(notice) => Ok(self.on_received(Some(notice))),
-            Err(TryRecvError::Empty) => Ok(None),
-            Err(TryRecvError::Disconnected) => Err(Stopped),
-        }
+        self.recv_timeout(Duration::ZERO)
     }
 
     /// Waits for the next notice, at most for `timeout`; `None` if there was none.
@@ -323,23 +328,12 @@ impl<Mc: Machine> Notices<Mc> {
     /// # Errors
     /// [`Stopped`] once the node has stopped and all notices were received.
     pub fn recv_timeout(&self, timeout: Duration) -> Result<Option<Mc::Notice>, Stopped> {
-        match self.receiver.recv_timeout(timeout) {
-            Ok(notice) => Ok(self.on_received(Some(notice))),
-            Err(RecvTimeoutError::Timeout) => Ok(None),
-            Err(RecvTimeoutError::Disconnected) => Err(Stopped),
-        }
+        block_for(timeout, self.recv_async()).map(|notice| notice.ok_or(Stopped)).transpose()
     }
 
     /// An iterator over the notices. It blocks for each, and ends once the node has stopped.
     pub fn iter(&self) -> impl Iterator<Item = Mc::Notice> {
         core::iter::from_fn(|| self.recv())
-    }
-
-    fn on_received(&self, notice: Option<Mc::Notice>) -> Option<Mc::Notice> {
-        if notice.is_some() && self.shared.backpressure.notice_received() {
-            self.shared.inbox.wake();
-        }
-        notice
     }
 }
 

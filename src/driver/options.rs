@@ -4,6 +4,7 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
 
+use super::runtime::Runtime;
 use crate::durable::Identity;
 use crate::id::NodeId;
 use crate::wire::frame;
@@ -25,6 +26,8 @@ pub struct Options {
     pub introduction: Option<SocketAddr>,
     /// The limits of the node.
     pub limits: Limits,
+    /// Where the node runs: on threads by default, whichever features are enabled.
+    pub runtime: Runtime,
 }
 
 impl Options {
@@ -32,7 +35,14 @@ impl Options {
     #[must_use]
     pub fn new(identity: Identity) -> Self {
         let limits = Limits::default();
-        Self { identity, listener: None, peers: BTreeMap::new(), introduction: None, limits }
+        Self {
+            identity,
+            listener: None,
+            peers: BTreeMap::new(),
+            introduction: None,
+            limits,
+            runtime: Runtime::Threads,
+        }
     }
 }
 

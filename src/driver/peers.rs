@@ -2,10 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{SocketAddr, TcpStream};
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
-use std::thread::{self, JoinHandle};
 
 use serde::Serialize;
 
@@ -13,6 +11,8 @@ use super::lock;
 use super::metrics::Counters;
 use super::options::Limits;
 use super::peer::{Outbox, Writer};
+use super::runtime::Tasks;
+use super::socket::connect;
 use crate::durable::Identity;
 use crate::id::NodeId;
 use crate::wire::frame::Address;
@@ -20,7 +20,7 @@ use crate::wire::frame::Address;
 /// The number of peers at which no further one is added because it introduces itself.
 const INTRODUCED_MAX: usize = 64;
 
-/// The peers of one node, each with its queues and threads.
+/// The peers of one node, each with its queues and tasks.
 pub(super) struct Peers<M> {
     identity: Identity,
     /// This node's address, if it introduces itself.
@@ -28,13 +28,14 @@ pub(super) struct Peers<M> {
     limits: Limits,
     counters: Arc<Counters>,
     outboxes: RwLock<BTreeMap<NodeId, Outboxes<M>>>,
-    threads: Mutex<Threads>,
-    on_panic: Arc<dyn Fn() + Send + Sync>,
+    is_stopped: Mutex<bool>,
+    tasks: Arc<Tasks>,
 }
 
 /// The queues to one peer, each with a connection of its own. So no urgent message waits behind others, neither here nor in the
 /// buffers of a socket.
 struct Outboxes<M> {
+    socket: SocketAddr,
     urgent: Arc<Outbox<M>>,
     others: Arc<Outbox<M>>,
 }
@@ -46,54 +47,42 @@ impl<M> Outboxes<M> {
     }
 }
 
-#[derive(Default)]
-struct Threads {
-    stopped: bool,
-    handles: Vec<JoinHandle<()>>,
-}
-
 impl<M: Serialize + Send + 'static> Peers<M> {
     pub(super) fn new(
         identity: Identity,
         introduction: Option<SocketAddr>,
         limits: Limits,
         counters: Arc<Counters>,
-        on_panic: Arc<dyn Fn() + Send + Sync>,
+        tasks: Arc<Tasks>,
     ) -> Self {
-        let (outboxes, threads) = (RwLock::default(), Mutex::default());
-        Self { identity, introduction, limits, counters, outboxes, threads, on_panic }
+        let (outboxes, is_stopped) = (RwLock::default(), Mutex::default());
+        Self { identity, introduction, limits, counters, outboxes, is_stopped, tasks }
     }
 
-    /// Adds `peer` with the address `socket`, and starts its threads. Replaces an earlier address.
+    /// Adds `peer` with the address `socket`, and starts its tasks. Replaces an earlier address.
     pub(super) fn set(&self, peer: NodeId, socket: SocketAddr) -> io::Result<()> {
-        let mut threads = lock(&self.threads);
-        if threads.stopped || peer == self.identity.node {
+        let is_stopped = lock(&self.is_stopped);
+        if *is_stopped || peer == self.identity.node || self.address(peer) == Some(socket) {
             return Ok(());
         }
-        threads.handles.retain(|handle| !handle.is_finished());
-        let others = self.start_writer(peer, socket, false, &mut threads)?;
-        let urgent = self.start_writer(peer, socket, true, &mut threads).inspect_err(|_| others.stop())?;
+        let others = self.start_writer(peer, socket, false)?;
+        let urgent = self.start_writer(peer, socket, true).inspect_err(|_| others.stop())?;
         let mut outboxes = self.outboxes.write().unwrap_or_else(PoisonError::into_inner);
-        if let Some(replaced) = outboxes.insert(peer, Outboxes { urgent, others }) {
+        if let Some(replaced) = outboxes.insert(peer, Outboxes { socket, urgent, others }) {
             replaced.stop();
         }
         Ok(())
     }
 
-    /// Starts a thread that writes to `peer`, and returns its queue.
-    fn start_writer(
-        &self,
-        peer: NodeId,
-        socket: SocketAddr,
-        is_urgent: bool,
-        threads: &mut Threads,
-    ) -> io::Result<Arc<Outbox<M>>> {
+    /// Starts a task that writes to `peer`, and returns its queue.
+    fn start_writer(&self, peer: NodeId, socket: SocketAddr, is_urgent: bool) -> io::Result<Arc<Outbox<M>>> {
         let Identity { cluster, node: me } = self.identity;
         let outbox = Arc::new(Outbox::new(self.limits.messages_out));
-        let timeout = self.limits.connect_timeout;
+        let (runtime, timeout) = (self.tasks.runtime.clone(), self.limits.connect_timeout);
         let writer = Writer {
             outbox: Arc::clone(&outbox),
-            connect: Box::new(move || TcpStream::connect_timeout(&socket, timeout)),
+            connect: Box::new(move || Box::pin(connect(runtime.clone(), socket, timeout))),
+            tasks: Arc::clone(&self.tasks),
             // Most machines have no urgent messages.
             waits_for_message: is_urgent,
             address: Address { cluster, sender: me, receiver: peer },
@@ -101,14 +90,9 @@ impl<M: Serialize + Send + 'static> Peers<M> {
             limits: self.limits.clone(),
             counters: Arc::clone(&self.counters),
         };
-        let panicked = Arc::clone(&self.on_panic);
         let name = if is_urgent { format!("{me}-urgent-{peer}") } else { format!("{me}-to-{peer}") };
-        let handle = thread::Builder::new().name(name).spawn(move || {
-            if catch_unwind(AssertUnwindSafe(|| writer.run())).is_err() {
-                panicked();
-            }
-        })?;
-        threads.handles.push(handle);
+        // A panic stops the node. A node that silently no longer reaches a peer would be worse.
+        self.tasks.spawn(name, Some("peer"), Arc::new(writer).run())?;
         Ok(outbox)
     }
 
@@ -121,25 +105,17 @@ impl<M: Serialize + Send + 'static> Peers<M> {
         }
     }
 
-    /// Stops all threads and waits until they have ended.
+    /// Stops all tasks.
     pub(super) fn stop(&self) {
-        let handles = {
-            let mut threads = lock(&self.threads);
-            threads.stopped = true;
-            core::mem::take(&mut threads.handles)
-        };
+        *lock(&self.is_stopped) = true;
         for peer in self.outboxes.read().unwrap_or_else(PoisonError::into_inner).values() {
             peer.stop();
-        }
-        for handle in handles {
-            // The thread catches and reports its own panics.
-            let _ = handle.join();
         }
     }
 }
 
 impl<M> Peers<M> {
-    /// Removes `peer` and stops its threads.
+    /// Removes `peer` and stops its tasks.
     pub(super) fn remove(&self, peer: NodeId) {
         let mut outboxes = self.outboxes.write().unwrap_or_else(PoisonError::into_inner);
         if let Some(removed) = outboxes.remove(&peer) {
@@ -152,9 +128,13 @@ impl<M> Peers<M> {
         self.introduction.is_some()
     }
 
+    fn address(&self, peer: NodeId) -> Option<SocketAddr> {
+        self.outboxes.read().unwrap_or_else(PoisonError::into_inner).get(&peer).map(|peer| peer.socket)
+    }
+
     /// Whether `peer` is a known peer.
     pub(super) fn contains(&self, peer: NodeId) -> bool {
-        self.outboxes.read().unwrap_or_else(PoisonError::into_inner).contains_key(&peer)
+        self.address(peer).is_some()
     }
 
     /// Queues a message. It is dropped if the peer is unknown. If the queue is full, the oldest message is dropped.

@@ -1,16 +1,16 @@
-//! The event loop of the node's thread: steps the machine with every input, and carries out the outputs of the
+//! The event loop of a node: steps the machine with every input, and carries out the outputs of the
 //! ledger.
 
+use core::time::Duration;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::Instant;
 
 use super::Driven;
-use super::backpressure::Backpressure;
 use super::disk::Job;
-use super::inbox::{Burst, Inbox, Loaded, Stop};
-use super::metrics::Counters;
-use super::peers::Peers;
+use super::error::NodeError;
+use super::inbox::{Burst, Loaded, Stop};
+use super::node::Shared;
 use super::rng::Rng;
 use crate::id::NodeId;
 use crate::ledger::{Batch, LedgerOf, Output};
@@ -20,17 +20,22 @@ use crate::time::Time;
 /// The timers are checked after this many steps, so that a burst of inputs cannot delay a heartbeat.
 const STEPS_BETWEEN_TIMERS: usize = 128;
 
-/// The state of the node's thread, and its channels to the other threads.
+/// The receiver of a node's notices. It runs inside the event loop, so it must not block. It is dropped when the node stops.
+pub(super) trait Application<Mc: Driven>: Send + 'static {
+    fn on_notice(&mut self, notice: Mc::Notice, node: &Shared<Mc>);
+
+    /// The event loop has processed a burst of inputs.
+    fn after_burst(&mut self) {}
+}
+
+/// The state of the event loop, and its channels to the other tasks.
 pub(super) struct Stepper<Mc: Driven> {
     pub(super) me: NodeId,
     pub(super) machine: Mc,
     pub(super) ledger: LedgerOf<Mc>,
-    pub(super) inbox: Arc<Inbox<Mc>>,
-    pub(super) peers: Arc<Peers<Mc::Message>>,
-    pub(super) notices: Sender<Mc::Notice>,
-    pub(super) backpressure: Arc<Backpressure>,
+    pub(super) shared: Arc<Shared<Mc>>,
+    pub(super) application: Box<dyn Application<Mc>>,
     pub(super) disk: Sender<Job<Mc>>,
-    pub(super) counters: Arc<Counters>,
     pub(super) rng: Rng,
     pub(super) origin: Instant,
     pub(super) batch_records: usize,
@@ -44,17 +49,21 @@ pub(super) struct Stepper<Mc: Driven> {
 
 impl<Mc: Driven> Stepper<Mc> {
     /// Runs the event loop until the node is stopped.
-    pub(super) fn run(&mut self) {
+    pub(super) async fn run(mut self) {
+        event!(info, "started");
         let mut burst = Burst::default();
         let mut intake = true;
         self.step(Input::Start);
         loop {
             self.step_due_timers();
             self.begin_batch();
-            intake = self.backpressure.accepts_input(intake);
+            self.application.after_burst();
+            intake = self.shared.backpressure.accepts_input(intake);
             let now = self.now();
-            let timeout = self.ledger.next_due().map(|due| due.since(now));
-            if !self.inbox.receive(&mut burst, intake, timeout) {
+            let timeout = self.ledger.next_due().map_or(Duration::MAX, |due| due.since(now));
+            let Shared { inbox, tasks, .. } = &*self.shared;
+            tasks.runtime.yield_if(|| timeout.is_zero() || inbox.is_ready(intake)).await;
+            if tasks.runtime.timeout(timeout, inbox.receive(&mut burst, intake)).await == Some(false) {
                 return;
             }
             if let Some(records) = burst.written.take() {
@@ -68,7 +77,7 @@ impl<Mc: Driven> Stepper<Mc> {
             }
             // Outputs come after all requests, so that a machine can combine what it sends for them.
             for request in burst.requests.drain(..) {
-                self.counters.requests.increment();
+                self.shared.counters.requests.increment();
                 self.step_only(Input::Request(request));
                 self.step_timers_if_time();
             }
@@ -100,7 +109,7 @@ impl<Mc: Driven> Stepper<Mc> {
         let rng = &mut self.rng;
         let mut port = self.ledger.context(now, || rng.next_u32());
         self.machine.step(input, &mut port);
-        self.counters.steps.increment();
+        self.shared.counters.steps.increment();
     }
 
     /// Steps the machine with every timer that is due.
@@ -120,16 +129,12 @@ impl<Mc: Driven> Stepper<Mc> {
             match output {
                 Output::Send { to, message } => {
                     let is_urgent = Mc::is_urgent(&message);
-                    self.peers.send(to, message, is_urgent);
+                    self.shared.peers.send(to, message, is_urgent);
                 }
                 Output::Loopback(message) => self.step_only(Input::Message { from: self.me, message }),
                 Output::Notify(notice) => {
-                    self.counters.notices.increment();
-                    self.backpressure.notice_sent();
-                    if self.notices.send(notice).is_err() {
-                        // The application dropped its `Notices`.
-                        self.inbox.stop(Stop::Requested);
-                    }
+                    self.shared.counters.notices.increment();
+                    self.application.on_notice(notice, &self.shared);
                 }
                 Output::Load { log, from, upto } => self.send_to_disk(Job::Load { log, from, upto }),
             }
@@ -164,5 +169,18 @@ impl<Mc: Driven> Stepper<Mc> {
     fn send_to_disk(&mut self, job: Job<Mc>) {
         // An error is harmless: the disk thread ends early only after it has stopped the node.
         let _ = self.disk.send(job);
+    }
+}
+
+/// However the event loop ends, the node stops. The disk thread then sees its channel close, and waits for the other tasks.
+impl<Mc: Driven> Drop for Stepper<Mc> {
+    fn drop(&mut self) {
+        let Shared { inbox, peers, .. } = &*self.shared;
+        if std::thread::panicking() {
+            inbox.stop(Stop::Failed(NodeError::Panicked("machine")));
+        } else if !inbox.is_stopping() {
+            inbox.stop(Stop::Failed(NodeError::RuntimeStopped));
+        }
+        peers.stop();
     }
 }

@@ -6,7 +6,8 @@ use quorate::driver::{self, MemoryStore, NodeError, Options, RedbStore, RequestE
 use quorate::durable::{DurableState, Identity, Record, RecoverError};
 use quorate::id::{CellId, ClusterId, NodeId};
 
-use crate::tally::{CLUSTER, Config, LOG, Node, Notice, Received, Request, Tally, eventually, identity};
+use super::Node;
+use crate::tally::{CLUSTER, Config, LOG, Notice, Received, Request, Tally, eventually, identity};
 
 type Memory = MemoryStore<Received, u64>;
 type Disk = RedbStore<Received, u64>;
@@ -181,7 +182,8 @@ fn a_panic_or_a_failed_load_stops_the_node_with_the_reason() {
     ];
     for (request, expected) in cases {
         let machine = Tally::new(NodeId(1));
-        let options = Options::new(identity(1));
+        let mut options = Options::new(identity(1));
+        options.runtime = Node::runtime();
         let (handle, notices) = driver::start_recovered(options, machine, Unreadable).unwrap();
         handle.request(request).unwrap();
         assert_eq!(notices.iter().count(), 1);

@@ -2,7 +2,8 @@
 
 use quorate::driver::{MemoryStore, Options, RequestError};
 
-use crate::tally::{Node, Notice, Request, eventually, identity};
+use super::Node;
+use crate::tally::{Notice, Request, eventually, identity};
 
 #[test]
 fn requests_of_a_slow_application_are_refused_but_timers_run() {

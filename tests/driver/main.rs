@@ -1,12 +1,34 @@
-//! The driver on std threads, with a small durable machine, loopback sockets and real files.
+//! The driver on threads and on tokio, with a small durable machine, loopback sockets and real files.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
     reason = "a driver under test runs on real time and threads"
 )]
 
-mod disk;
-mod flow;
+mod conformance;
 mod link;
-mod sockets;
+#[cfg(all(feature = "metrics", feature = "tracing"))]
+mod observability;
 mod tally;
+#[cfg(feature = "tokio")]
+mod tasks;
+
+#[path = "."]
+mod threads {
+    pub(crate) type Node = crate::tally::Node<false>;
+
+    mod disk;
+    mod flow;
+    mod sockets;
+}
+
+#[cfg(feature = "tokio")]
+#[path = "."]
+#[allow(clippy::duplicate_mod, reason = "the same tests run on each runtime")]
+mod on_tokio {
+    type Node = crate::tally::Node<true>;
+
+    mod disk;
+    mod flow;
+    mod sockets;
+}

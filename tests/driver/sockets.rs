@@ -10,8 +10,9 @@ use quorate::durable::Identity;
 use quorate::id::{ClusterId, NodeId};
 use quorate::wire::frame::{self, Address};
 
+use super::Node;
 use crate::link::Link;
-use crate::tally::{CLUSTER, Message, Node, Notice, Received, Request, Tally, cluster, eventually, identity};
+use crate::tally::{CLUSTER, Message, Notice, Received, Request, Tally, cluster, eventually, identity};
 
 #[test]
 fn three_nodes_replicate_everything_and_recover_it() {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
-use quorate::driver::{self, Handle, Notices, Options, Store};
+use quorate::driver::{self, Handle, Notices, Options, Runtime, Store};
 use quorate::durable::{DurableState, Identity, Image, Record, Recover, RecoverError};
 use quorate::id::{CellId, ClusterId, LogId, NodeId};
 use quorate::machine::{Context, Input, InputOf, Machine};
@@ -27,6 +27,7 @@ pub(crate) struct Tally {
     received: BTreeMap<NodeId, Received>,
     acked: BTreeMap<NodeId, u64>,
     done: u64,
+    spins: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,11 +53,22 @@ pub(crate) enum Message {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Request {
     Add(u64),
-    Read { from: u64, upto: u64 },
-    Pad { to: NodeId, bytes: usize },
-    Ping { to: NodeId },
+    Read {
+        from: u64,
+        upto: u64,
+    },
+    Pad {
+        to: NodeId,
+        bytes: usize,
+    },
+    Ping {
+        to: NodeId,
+    },
     Echo,
     Panic,
+    /// From now on, a timer is always due.
+    #[cfg_attr(not(feature = "tokio"), allow(dead_code, reason = "threads do not starve each other"))]
+    Spin,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -91,6 +103,11 @@ impl Machine for Tally {
                 });
                 cx.set_timer((), Delay::exactly(RETRY));
             }
+            Input::Request(Request::Spin) => {
+                self.spins = true;
+                self.step(Input::Timer(()), cx);
+            }
+            Input::Timer(()) if self.spins => cx.set_timer((), Delay::exactly(Duration::from_nanos(1))),
             Input::Timer(()) => {
                 for (&to, &acked) in self.acked.iter().filter(|&(&to, _)| to != self.me) {
                     let missing = (1..).zip(&self.amounts).skip_while(|(seq, _)| *seq <= acked);
@@ -150,7 +167,14 @@ fn cell(node: NodeId) -> CellId {
 impl Tally {
     /// A new node with no peers.
     pub(crate) fn new(me: NodeId) -> Self {
-        Self { me, amounts: Vec::new(), received: BTreeMap::new(), acked: BTreeMap::from([(me, 0)]), done: 0 }
+        Self {
+            me,
+            amounts: Vec::new(),
+            received: BTreeMap::new(),
+            acked: BTreeMap::from([(me, 0)]),
+            done: 0,
+            spins: false,
+        }
     }
 }
 
@@ -171,7 +195,7 @@ impl Recover for Tally {
         }
         let everyone = config.others.iter().chain([&config.me]);
         let acked = everyone.map(|&node| (node, if node == config.me { amounts.len() as u64 } else { 0 }));
-        Ok(Self { me: config.me, acked: acked.collect(), amounts, received, done: applied })
+        Ok(Self { me: config.me, acked: acked.collect(), amounts, received, done: applied, spins: false })
     }
 
     fn check_durable_state(&self, _image: &Image<Received, u64>) -> Result<(), &'static str> {
@@ -180,13 +204,18 @@ impl Recover for Tally {
 }
 
 /// A running node and its notices.
-pub(crate) struct Node {
+pub(crate) struct Node<const ON_TOKIO: bool> {
     pub(crate) handle: Handle<Tally>,
     pub(crate) notices: Notices<Tally>,
 }
 
-impl Node {
-    pub(crate) fn start(options: Options, store: impl Store<Received, u64> + 'static) -> Self {
+impl<const ON_TOKIO: bool> Node<ON_TOKIO> {
+    pub(crate) fn runtime() -> Runtime {
+        runtime(ON_TOKIO)
+    }
+
+    pub(crate) fn start(mut options: Options, store: impl Store<Received, u64> + 'static) -> Self {
+        options.runtime = Self::runtime();
         let config = Config { me: options.identity.node, others: options.peers.keys().copied().collect() };
         let (handle, notices) = driver::start(options, config, 0, store).unwrap();
         Self { handle, notices }
@@ -217,6 +246,22 @@ impl Node {
         self.handle.shutdown();
         self.handle.join().unwrap();
     }
+}
+
+/// All nodes on tokio share one thread, so a task that blocks it stops them all.
+pub(crate) fn runtime(on_tokio: bool) -> Runtime {
+    #[cfg(feature = "tokio")]
+    if on_tokio {
+        static SHARED: std::sync::LazyLock<Runtime> = std::sync::LazyLock::new(|| {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            let handle = runtime.handle().clone();
+            std::thread::spawn(move || runtime.block_on(std::future::pending::<()>()));
+            Runtime::Tokio(handle)
+        });
+        return SHARED.clone();
+    }
+    assert!(!on_tokio);
+    Runtime::Threads
 }
 
 /// Options for nodes 1 to `count`. Each has its own listener, and all others as peers.

@@ -1,0 +1,174 @@
+//! A mutex with a condition variable that threads and asynchronous tasks can both wait on.
+
+use core::pin::{Pin, pin};
+use core::task::{Context, Poll, Waker};
+use core::time::Duration;
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::Wake;
+use std::thread::{self, Thread};
+use std::time::Instant;
+
+use smallvec::SmallVec;
+
+use super::lock;
+
+/// A shared value, and the tasks that wait for a change of it.
+#[derive(Debug, Default)]
+pub(super) struct Monitor<T>(Mutex<State<T>>);
+
+#[derive(Debug, Default)]
+struct State<T> {
+    value: T,
+    waiters: SmallVec<[(u64, Waker); 1]>,
+    last_waiter: u64,
+}
+
+impl<T> Monitor<T> {
+    pub(super) fn new(value: T) -> Self {
+        Self(Mutex::new(State { value, waiters: SmallVec::new(), last_waiter: 0 }))
+    }
+
+    pub(super) fn read<R>(&self, read: impl FnOnce(&T) -> R) -> R {
+        read(&lock(&self.0).value)
+    }
+
+    /// Changes the value, and wakes all waiters.
+    pub(super) fn change<R>(&self, change: impl FnOnce(&mut T) -> R) -> R {
+        let mut state = lock(&self.0);
+        let result = change(&mut state.value);
+        unlock_and_wake(state);
+        result
+    }
+
+    /// Calls `attempt` now and after each change, until it returns a result. That last call counts as a change.
+    pub(super) fn until<R, F: FnMut(&mut T) -> Option<R>>(&self, attempt: F) -> Until<'_, T, F> {
+        Until { monitor: self, attempt, waiter: None }
+    }
+}
+
+fn unlock_and_wake<T>(mut state: MutexGuard<'_, State<T>>) {
+    let waiters = core::mem::take(&mut state.waiters);
+    drop(state);
+    waiters.into_iter().for_each(|(_, waker)| waker.wake());
+}
+
+/// The future of [`Monitor::until`].
+pub(super) struct Until<'a, T, F> {
+    monitor: &'a Monitor<T>,
+    attempt: F,
+    waiter: Option<u64>,
+}
+
+impl<T, R, F: FnMut(&mut T) -> Option<R> + Unpin> Future for Until<'_, T, F> {
+    type Output = R;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<R> {
+        let mut state = lock(&self.monitor.0);
+        if let Some(me) = self.waiter.take() {
+            state.waiters.retain(|(waiter, _)| *waiter != me);
+        }
+        if let Some(result) = (self.attempt)(&mut state.value) {
+            unlock_and_wake(state);
+            return Poll::Ready(result);
+        }
+        let me = state.last_waiter.wrapping_add(1);
+        (state.last_waiter, self.waiter) = (me, Some(me));
+        state.waiters.push((me, cx.waker().clone()));
+        Poll::Pending
+    }
+}
+
+impl<T, F> Drop for Until<'_, T, F> {
+    fn drop(&mut self) {
+        if let Some(me) = self.waiter {
+            lock(&self.monitor.0).waiters.retain(|(waiter, _)| *waiter != me);
+        }
+    }
+}
+
+/// A queue to the application, and whether it is closed.
+pub(super) struct Channel<T>(Monitor<(VecDeque<T>, bool)>);
+
+impl<T> Channel<T> {
+    pub(super) fn new() -> Self {
+        Self(Monitor::default())
+    }
+
+    /// Adds an item. If there are `max` already, it replaces the oldest.
+    pub(super) fn push(&self, item: T, max: usize) {
+        self.0.change(|(items, _)| {
+            if items.len() >= max {
+                items.pop_front();
+            }
+            items.push_back(item);
+        });
+    }
+
+    pub(super) fn close(&self) {
+        self.0.change(|(_, is_closed)| *is_closed = true);
+    }
+
+    /// Waits for the oldest item. `None` once the channel is closed and empty.
+    pub(super) async fn pop(&self) -> Option<T> {
+        self.0.until(|(items, is_closed)| (*is_closed || !items.is_empty()).then(|| items.pop_front())).await
+    }
+}
+
+/// Blocks this thread until `future` is ready.
+pub(super) fn block_on<F: Future>(future: F) -> F::Output {
+    let mut future = pin!(future);
+    loop {
+        if let Some(output) = block_for(Duration::MAX, &mut future) {
+            return output;
+        }
+    }
+}
+
+/// Blocks this thread until `future` is ready, at most for `timeout`.
+pub(super) fn block_for<F: Future>(timeout: Duration, future: F) -> Option<F::Output> {
+    thread_local!(static WAKER: Waker = Unpark::waker());
+    let waker = WAKER.try_with(Waker::clone).unwrap_or_else(|_| Unpark::waker());
+    let mut future = pin!(future);
+    let mut started = None;
+    loop {
+        if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            return Some(output);
+        }
+        if timeout == Duration::MAX {
+            thread::park();
+            continue;
+        }
+        let now = Instant::now();
+        match timeout.saturating_sub(now.duration_since(*started.get_or_insert(now))) {
+            Duration::ZERO => return None,
+            left => thread::park_timeout(left),
+        }
+    }
+}
+
+struct Unpark(Thread);
+
+impl Unpark {
+    fn waker() -> Waker {
+        Arc::new(Self(thread::current())).into()
+    }
+}
+
+impl Wake for Unpark {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_waiter_that_gives_up_leaves_nothing_behind() {
+        let monitor = Monitor::new(None::<u8>);
+        assert_eq!(block_for(Duration::from_millis(1), monitor.until(Option::take)), None);
+        assert!(lock(&monitor.0).waiters.is_empty());
+    }
+}

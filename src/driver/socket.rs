@@ -1,0 +1,126 @@
+//! TCP sockets, on threads or on tokio. All bytes between nodes pass through [`Stream`], which each connection creates in its
+//! own task: that is the place for a TLS handshake and for encryption.
+
+use core::time::Duration;
+#[cfg(feature = "tokio")]
+use core::{future::poll_fn, pin::Pin};
+use std::io::{self, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+
+#[cfg(feature = "tokio")]
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use super::runtime::Runtime;
+
+/// Tries to connect once.
+pub(super) async fn connect(runtime: Runtime, to: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
+    match runtime {
+        Runtime::Threads => TcpStream::connect_timeout(&to, timeout),
+        #[cfg(feature = "tokio")]
+        Runtime::Tokio(_) => {
+            tokio::time::timeout(timeout, tokio::net::TcpStream::connect(to)).await??.into_std()
+        }
+    }
+}
+
+/// A socket that accepts connections.
+pub(super) enum Acceptor {
+    Threads(TcpListener),
+    #[cfg(feature = "tokio")]
+    Tokio(tokio::net::TcpListener),
+}
+
+impl Acceptor {
+    pub(super) fn new(runtime: &Runtime, listener: TcpListener) -> io::Result<Self> {
+        listener.set_nonblocking(!matches!(runtime, Runtime::Threads))?;
+        match runtime {
+            Runtime::Threads => Ok(Self::Threads(listener)),
+            #[cfg(feature = "tokio")]
+            Runtime::Tokio(handle) => {
+                let _entered = handle.enter();
+                listener.try_into().map(Self::Tokio)
+            }
+        }
+    }
+
+    pub(super) async fn accept(&self) -> io::Result<TcpStream> {
+        match self {
+            Self::Threads(listener) => Ok(listener.accept()?.0),
+            #[cfg(feature = "tokio")]
+            Self::Tokio(listener) => listener.accept().await?.0.into_std(),
+        }
+    }
+}
+
+/// Reads from and writes to a connection, with a timeout. A shutdown of the socket interrupts both.
+pub(super) struct Stream<'a> {
+    socket: &'a TcpStream,
+    /// The same socket, registered with tokio, and the timeout.
+    #[cfg(feature = "tokio")]
+    registered: Option<(tokio::net::TcpStream, Duration)>,
+}
+
+impl<'a> Stream<'a> {
+    /// Wraps a socket from [`connect`] or [`Acceptor::accept`].
+    pub(super) fn new(runtime: &Runtime, socket: &'a TcpStream, timeout: Duration) -> io::Result<Self> {
+        socket.set_nodelay(true)?;
+        match runtime {
+            Runtime::Threads => {
+                socket.set_read_timeout(Some(timeout))?;
+                socket.set_write_timeout(Some(timeout))?;
+                Ok(Self {
+                    socket,
+                    #[cfg(feature = "tokio")]
+                    registered: None,
+                })
+            }
+            #[cfg(feature = "tokio")]
+            Runtime::Tokio(_) => {
+                Ok(Self { socket, registered: Some((socket.try_clone()?.try_into()?, timeout)) })
+            }
+        }
+    }
+
+    /// Reads some bytes, or fails with a [timeout](is_timeout).
+    pub(super) async fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        #[cfg(feature = "tokio")]
+        if let Some((stream, timeout)) = &mut self.registered {
+            let mut buffer = ReadBuf::new(buffer);
+            let read = poll_fn(|cx| Pin::new(&mut *stream).poll_read(cx, &mut buffer));
+            if let Ok(read) = tokio::time::timeout(*timeout, read).await {
+                return read.map(|()| buffer.filled().len());
+            }
+            // A busy runtime may see the timeout before the bytes. So ask the socket itself, which does not block.
+        }
+        self.socket.read(buffer)
+    }
+
+    /// Reads bytes that have arrived already, or fails with [`io::ErrorKind::WouldBlock`].
+    pub(super) fn try_read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        #[cfg(feature = "tokio")]
+        if self.registered.is_some() {
+            return self.socket.read(buffer);
+        }
+        self.socket.set_nonblocking(true)?;
+        let read = self.socket.read(buffer);
+        self.socket.set_nonblocking(false)?;
+        read
+    }
+
+    /// Writes some bytes, or fails with a [timeout](is_timeout).
+    pub(super) async fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        #[cfg(feature = "tokio")]
+        if let Some((stream, timeout)) = &mut self.registered {
+            let write = poll_fn(|cx| Pin::new(&mut *stream).poll_write(cx, bytes));
+            if let Ok(written) = tokio::time::timeout(*timeout, write).await {
+                return written;
+            }
+        }
+        self.socket.write(bytes)
+    }
+}
+
+/// Whether a read or write ended because of the timeout of its stream.
+pub(super) fn is_timeout(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
+}
