@@ -9,6 +9,7 @@
 //! | for | see |
 //! |---|---|
 //! | consensus: leader election and log replication | [`raft`] |
+//! | a replicated service: your state machine, with linearizable reads and exactly-once retries | [`replicated`] |
 //! | distributed transactions: two-phase commit (2PC) | [`commit`] |
 //! | non-blocking atomic commit: Paxos Commit | [`commit::paxos`] |
 //! | reservations that are all confirmed or all cancelled: try-confirm-cancel (TCC) | [`commit::tcc`] |
@@ -166,7 +167,8 @@
         feature = "commit",
         feature = "saga",
         feature = "resilience",
-        feature = "crdt"
+        feature = "crdt",
+        feature = "wire"
     )),
     allow(rustdoc::broken_intra_doc_links, reason = "the documentation links to all families of protocols")
 )]
@@ -199,6 +201,8 @@ mod payload;
 pub mod quorum;
 #[cfg(feature = "raft")]
 pub mod raft;
+#[cfg(all(feature = "raft", feature = "wire"))]
+pub mod replicated;
 #[cfg(feature = "resilience")]
 pub mod resilience;
 mod run;

@@ -16,6 +16,9 @@ const FOUNDATION: &[&str] = &[
     "clock", "config", "durable", "either", "shared", "id", "ledger", "machine", "payload", "quorum",
     "serial", "time", "wire",
 ];
+/// The layers above Raft, and the modules that each may use besides those in its name.
+const LAYERS: &[(&str, &str)] =
+    &[("replicated", "raft"), ("on_raft", "replicated"), ("saga_on_raft", "replicated")];
 const DRIVER: &str = "driver";
 /// The cluster in memory for tests. It panics to fail a test, and prints what happened.
 const TESTING: &str = "testing";
@@ -138,6 +141,7 @@ fn wrong_imports(source: &Source, modules: &[&str]) -> Vec<String> {
     }
     let allowed = |name: &str| {
         let says_so = format!("_{here}_").contains(&format!("_{name}_")) && !FOUNDATION.contains(&here);
+        let says_so = says_so || LAYERS.contains(&(here, name));
         name == here || FOUNDATION.contains(&name) || says_so || !modules.contains(&name)
     };
     let wrong = named(source).into_iter().filter(|at| !allowed(source.text(*at)));

@@ -81,6 +81,8 @@ impl<C: Payload> Raft<C> {
     fn complete_saved_snapshot(&mut self, last: Position, cx: &mut impl Context<Self>) {
         let Some(Incoming { chunks, hash, .. }) = self.snapshots.incoming else { return };
         let kept = Index(last.index.0.saturating_sub(self.config.trailing_entries));
+        // A leader still counts the bytes of entries that its own disk lacks.
+        let kept = kept.min(self.finished());
         let log_start = match self.log.term_at(kept) {
             Some(term) if kept > self.log.start().index => Position { term, index: kept },
             _ => self.log.start(),

@@ -1,0 +1,100 @@
+//! State machine replication: a replicated service from one deterministic [`StateMachine`], with linearizable reads and
+//! exactly-once retries.
+//!
+//! A [`Replica`] is a Raft node together with a copy of the state. It accepts writes and reads whether it leads or not,
+//! saves and restores snapshots, and follows changes of the members. Like every machine it does no I/O. After Ongaro's
+//! dissertation, chapter 6.
+//!
+#![cfg_attr(feature = "testing", doc = "```")]
+#![cfg_attr(not(feature = "testing"), doc = "```ignore")]
+//! use std::{sync::Arc, time::Duration};
+//! use quorate::id::{ClusterId, NodeId, RequestId};
+//! use quorate::raft::{self, Index};
+//! use quorate::replicated::{Config, Member, Notice, Replica, Request, StateMachine};
+//! use quorate::testing::Cluster;
+//!
+//! #[derive(Clone, Debug, Default)]
+//! struct Counter(u64);
+//!
+//! impl StateMachine for Counter {
+//!     type Command = u64;
+//!     type Response = u64;
+//!     type Query = ();
+//!     type Answer = u64;
+//!     type Snapshot = [u64; 1];
+//!
+//!     fn apply(&mut self, _: Index, amount: u64) -> u64 {
+//!         self.0 = self.0.saturating_add(amount);
+//!         self.0
+//!     }
+//!     fn query(&self, (): ()) -> u64 { self.0 }
+//!     fn snapshot(&self) -> [u64; 1] { [self.0] }
+//!     fn restore(&mut self, sum: u64) { self.0 = sum; }
+//! }
+//!
+//! let nodes = [1, 2, 3].map(NodeId);
+//! let config = Arc::new(Config::new(raft::Config::new(ClusterId(1), nodes)));
+//! let mut cluster = Cluster::<Replica<Counter>>::new(7);
+//! for me in nodes {
+//!     cluster.add(me, Member { me, config: config.clone() });
+//! }
+//! let id = RequestId(1);
+//! cluster.request(nodes[0], Request::Write { id, command: 5, number: None });
+//! cluster.advance(Duration::from_secs(2));
+//! cluster.request(nodes[1], Request::Read { id, query: () });
+//! cluster.deliver_all();
+//! cluster.expect_notice(nodes[1], |notice| *notice == Notice::Answered { id, answer: 5 });
+//! ```
+//!
+//! # How a write ends
+//! | notice | meaning | may it be repeated? |
+//! |---|---|---|
+//! | [`Notice::Applied`] | it ran once, with this response | |
+//! | [`Error::NotApplied`] | it did not run, and never will | yes |
+//! | [`Error::Unknown`], or a crash | it may have run, or may still run | only in a session, under the same number |
+//!
+//! Requests that are pending at the same time may take effect in any order.
+//!
+//! # Sessions
+//! A client [opens a session](Request::OpenSession) and gives each command a [number](CommandNumber). The replicas retain
+//! the response to each number until the client acknowledges it. So the client can repeat a command at any node, and the
+//! command runs once. A follower forwards writes without a number in a session of its own.
+//!
+//! Unused sessions expire by *log time*: each leader appends the time that has passed on its own monotonic clock. So all
+//! replicas expire a session at the same entry, and the clocks of two nodes are never compared.
+//!
+//! # Which effects wait for the disk
+//! Answers and forwarded commands are immediate. An answer depends only on committed entries, which a majority has on disk.
+//!
+//! | file | concern |
+//! |---|---|
+//! | `state_machine.rs` | the trait of the application |
+//! | `api.rs`, `config.rs` | requests, notices, errors, and every limit |
+//! | `message.rs` | messages, and the operations in the log |
+//! | `sessions.rs` | the replicated state: sessions around the application's state |
+//! | `applier.rs`, `codec.rs` | Raft with a state: applies entries, saves and restores snapshots |
+//! | `replica.rs` | one step of a replica |
+//! | `pending.rs` | the table of unanswered requests |
+//! | `dispatch.rs` | requests are proposed, forwarded, repeated, and time out |
+//! | `answer.rs` | applied entries answer requests |
+//! | `clock.rs` | log time, and rolling upgrades |
+
+mod answer;
+mod api;
+pub(crate) mod applier;
+mod clock;
+mod codec;
+mod config;
+mod dispatch;
+mod message;
+mod pending;
+mod replica;
+mod sessions;
+mod state_machine;
+
+pub use api::{Cause, CommandNumber, Error, Halt, Notice, Request, SessionId, Status, Timer};
+pub use codec::Encoded;
+pub use config::{Config, ConfigError, Member};
+pub use message::{Message, Operation, SessionLimits};
+pub use replica::Replica;
+pub use state_machine::{Data, PartOf, StateMachine};

@@ -1,0 +1,141 @@
+//! Applied entries answer the pending requests. Every replica computes every response, so no response is ever sent.
+
+use alloc::vec::Vec;
+
+use smallvec::SmallVec;
+
+use super::dispatch::{Fence, OwnSession};
+use super::pending::{Key, Pending, Task, Wait};
+use super::sessions::Outcome;
+use super::{Cause, CommandNumber, Error, Halt, Notice, Operation, Replica, SessionId, StateMachine, Timer};
+use crate::id::RequestId;
+use crate::machine::Context;
+use crate::raft::{Index, Position, Term};
+
+const FIRST_ENTRY: Wait = Wait::Entry(Index(0), Term(0));
+
+impl<S: StateMachine> Replica<S> {
+    /// An entry was applied. `term_before` is the term of the entry before it.
+    pub(super) fn on_applied(
+        &mut self,
+        outcome: Option<Outcome<S::Response>>,
+        term_before: Term,
+        cx: &mut impl Context<Self>,
+    ) {
+        let Position { index, term } = self.applier.applied;
+        self.is_unblocked |= self.fence == Fence::At(index);
+        let mut response = None;
+        match outcome {
+            Some(Outcome::Unreadable) => return self.stop(Halt::UnreadableCommand(index), cx),
+            Some(Outcome::Written(written)) => response = Some(written),
+            Some(Outcome::Attempted(number, result)) => self.on_attempted(number, &result, cx),
+            Some(Outcome::Opened(node, session)) if node == self.raft().id() => self.on_opened(session, cx),
+            Some(Outcome::VersionSet) => self.is_unblocked = true,
+            _ => {}
+        }
+        while let Some((wait, key)) = self.pending.first(FIRST_ENTRY, Wait::Entry(index, Term(u64::MAX))) {
+            if wait != Wait::Entry(index, term) {
+                self.fail_as_replaced(key, cx);
+            } else if let Some(response) = response.take() {
+                self.answer(key, |id| Notice::Applied { id, response }, cx);
+            } else {
+                self.answer(key, |id| Notice::Done { id }, cx);
+            }
+        }
+        if term > term_before {
+            // Terms never decrease along a log, so no later index can commit an entry of an earlier term.
+            let later = self.pending.waiting(FIRST_ENTRY, Wait::Entry(Index(u64::MAX), term));
+            let lost: Vec<_> =
+                later.filter(|(wait, _)| matches!(wait, Wait::Entry(_, own) if *own < term)).collect();
+            for (_, key) in lost {
+                self.fail_as_replaced(key, cx);
+            }
+        }
+    }
+
+    fn on_attempted(
+        &mut self,
+        number: CommandNumber,
+        result: &Result<S::Response, Cause>,
+        cx: &mut impl Context<Self>,
+    ) {
+        let wait = Wait::Number(number.session, number.number);
+        for (_, key) in self.pending.waiting(wait, wait).collect::<SmallVec<[_; 1]>>() {
+            let acknowledges_more = |request: &Pending<_>| matches!(request.task, Task::Write { number: Some(own), .. } if own.acknowledged > number.acknowledged);
+            match result {
+                Ok(response) => self.answer(key, |id| Notice::Applied { id, response: response.clone() }, cx),
+                // This is the entry of an earlier attempt.
+                Err(Cause::SessionFull) if self.pending.get(key).is_some_and(acknowledges_more) => {}
+                Err(cause) => self.fail(key, *cause, cx),
+            }
+        }
+    }
+
+    /// New sessions are interchangeable, so the oldest request takes this one.
+    fn on_opened(&mut self, session: Option<SessionId>, cx: &mut impl Context<Self>) {
+        if !matches!(self.fence, Fence::At(fence) if self.applier.applied.index > fence) {
+            return;
+        }
+        let client = self.pending.first(Wait::Session, Wait::Session).map(|(_, key)| key);
+        match (session, client, self.own_session) {
+            (Some(session), _, OwnSession::Opening) | (Some(session), None, OwnSession::None) => {
+                (self.own_session, self.is_unblocked) = (OwnSession::Open { session, next: 0 }, true);
+            }
+            (Some(session), Some(key), _) => self.answer(key, |id| Notice::SessionOpened { id, session }, cx),
+            (None, Some(key), _) => self.fail(key, Cause::TooManySessions, cx),
+            (Some(unused), None, _) => self.send_to_leader(Operation::Close(unused), cx),
+            (None, None, _) => {}
+        }
+    }
+
+    /// A snapshot does not show whose entries it contains. Requests at its indices no longer wait for an entry, and time
+    /// out as unknown. Writes in a session find their responses when they are repeated.
+    pub(super) fn on_restored(&mut self) {
+        let last = Wait::Entry(self.applier.applied.index, Term(u64::MAX));
+        while let Some((_, key)) = self.pending.first(FIRST_ENTRY, last) {
+            self.pending.set_wait(key, Wait::Raft);
+        }
+    }
+
+    /// Answers the reads whose read index is applied.
+    pub(super) fn answer_reads(&mut self, cx: &mut impl Context<Self>) {
+        let applied = Wait::Applied(self.applier.applied.index);
+        while let Some((_, key)) = self.pending.first(Wait::Applied(Index(0)), applied) {
+            if let Some(Pending { id, task: Task::Read(query), .. }) = self.finish(key, cx) {
+                cx.notify_immediate(Notice::Answered { id, answer: self.applier.state.query(query) });
+            }
+        }
+    }
+
+    pub(super) fn answer(
+        &mut self,
+        key: Key,
+        notice: impl FnOnce(RequestId) -> Notice<S::Response, S::Answer>,
+        cx: &mut impl Context<Self>,
+    ) {
+        if let Some(request) = self.finish(key, cx) {
+            cx.notify_immediate(notice(request.id));
+        }
+    }
+
+    pub(super) fn fail(&mut self, key: Key, cause: Cause, cx: &mut impl Context<Self>) {
+        if let Some(request) = self.finish(key, cx) {
+            cx.notify_immediate(Notice::Failed { id: request.id, error: request.error(cause) });
+        }
+    }
+
+    fn fail_as_replaced(&mut self, key: Key, cx: &mut impl Context<Self>) {
+        self.answer(key, |id| Notice::Failed { id, error: Error::NotApplied(Cause::Replaced) }, cx);
+    }
+
+    fn finish(&mut self, key: Key, cx: &mut impl Context<Self>) -> Option<Pending<S::Query>> {
+        let request = self.pending.remove(key)?;
+        if let Wait::Number(session, number) = request.wait() {
+            self.is_unblocked |= self.blocks_own_session(session, number);
+        }
+        if self.pending.len() == 0 {
+            cx.cancel_timer(Timer::Retry);
+        }
+        Some(request)
+    }
+}

@@ -1,0 +1,257 @@
+//! A Raft node with a state machine: applies committed entries, compacts the log, and restores snapshots.
+//!
+//! The state is in memory only. After a restart, the latest snapshot and the log rebuild it.
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::mem::replace;
+
+use super::StateMachine;
+pub(crate) use super::codec::Encoder;
+use super::codec::take_parts;
+use crate::Payload;
+use crate::id::RequestId;
+use crate::machine::{Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine, Release};
+use crate::raft::{self, Entries, Index, Notice, Position, Raft, Request, SnapshotInfo, Term};
+
+/// The id of all requests about snapshots. At most one of them is unanswered.
+const SNAPSHOT: RequestId = RequestId(u64::MAX);
+/// What each entry counts towards the next snapshot besides its command, so that empty entries are compacted as well.
+const ENTRY_BYTES: u64 = 32;
+
+/// The machine that contains an [`Applier`] with commands `C`.
+pub(crate) trait Host<C>: Machine<Cell = raft::Cell, Entry = raft::Entry<C>> {
+    /// The message to itself at which the host calls [`Applier::save_chunk`].
+    const CHUNK_SAVED: Self::Message;
+
+    fn message(message: raft::Message<C>) -> Self::Message;
+
+    fn timer(timer: raft::Timer) -> Self::Timer;
+}
+
+/// A Raft node with state `T` and commands `C`. `E` is the [`Encoder`] of a snapshot.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Applier<T, C, E> {
+    pub(crate) raft: Raft<C>,
+    pub(crate) state: T,
+    /// The last entry in `state`.
+    pub(crate) applied: Position,
+    /// The numbers of snapshots since the start.
+    pub(super) saved: u64,
+    pub(super) restored: u64,
+    work: Work<T, E>,
+    compact_after_bytes: u64,
+    /// The growth of the log since the last snapshot, and the size of that snapshot.
+    log_bytes: u64,
+    snapshot_bytes: u64,
+    /// The notices of Raft that are not processed yet. Empty between steps.
+    notices: VecDeque<(Notice<C>, Release)>,
+    /// Committed entries, and how many of them are applied. `None` between steps.
+    committed: Option<(Entries<C>, usize)>,
+}
+
+/// The snapshot that is being saved or restored. `chunk` is the number of its next chunk.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum Work<T, E> {
+    None,
+    Save { index: Index, chunk: u64, encoder: E },
+    SaveFailed,
+    Restore { snapshot: SnapshotInfo, chunk: u64, state: T, bytes: Vec<u8> },
+}
+
+/// What the host must handle.
+pub(crate) enum Event<C, R> {
+    /// The next entry was applied. There is a response if the entry has a command.
+    Applied(Option<R>),
+    /// A snapshot has replaced the state.
+    Restored,
+    /// The snapshot up to this index cannot be decoded.
+    RestoreFailed(Index),
+    /// A snapshot cannot be encoded.
+    SaveFailed,
+    /// Any other notice of Raft.
+    Notice(Notice<C>, Release),
+}
+
+impl<T, C> Applier<T, C, Encoder<<T::Snapshot as IntoIterator>::IntoIter>>
+where
+    T: StateMachine<Command = C>,
+    C: Payload,
+{
+    /// `raft` must have been recovered with nothing applied.
+    pub(crate) fn new(raft: Raft<C>, compact_after_bytes: u64) -> Self {
+        Self {
+            raft,
+            state: T::default(),
+            applied: Position { term: Term(0), index: Index(0) },
+            saved: 0,
+            restored: 0,
+            work: Work::None,
+            compact_after_bytes,
+            log_bytes: 0,
+            snapshot_bytes: 0,
+            notices: VecDeque::new(),
+            committed: None,
+        }
+    }
+
+    /// Steps Raft. Before its own step ends, the host calls [`next_event`](Self::next_event) until there is none.
+    pub(crate) fn step<H: Host<C>>(&mut self, input: InputOf<Raft<C>>, cx: &mut impl Context<H>) {
+        let notices = &mut self.notices;
+        let mut cx = InnerContext::new(cx, |effect: EffectOf<Raft<C>>, cx| {
+            cx.emit(match effect {
+                Effect::Persist(record) => Effect::Persist(record),
+                Effect::Send { to, message, release } => {
+                    Effect::Send { to, message: H::message(message), release }
+                }
+                Effect::SetTimer { timer, after } => Effect::SetTimer { timer: H::timer(timer), after },
+                Effect::CancelTimer(timer) => Effect::CancelTimer(H::timer(timer)),
+                Effect::Load { log, from, upto } => Effect::Load { log, from, upto },
+                Effect::Notify { notice, release } => return notices.push_back((notice, release)),
+            });
+        });
+        self.raft.step(input, &mut cx);
+    }
+
+    pub(crate) fn request<H: Host<C>>(&mut self, request: Request<C>, cx: &mut impl Context<H>) {
+        self.step(Input::Request(request), cx);
+    }
+
+    /// Processes the notices of Raft up to the next event.
+    pub(crate) fn next_event<H: Host<C>>(
+        &mut self,
+        cx: &mut impl Context<H>,
+    ) -> Option<Event<C, T::Response>> {
+        loop {
+            if let Some(event) = self.apply_next() {
+                return Some(event);
+            }
+            let Some((notice, release)) = self.notices.pop_front() else {
+                match self.work {
+                    Work::None if self.log_bytes > self.compact_after_bytes.max(self.snapshot_bytes) => {
+                        self.begin_save(cx);
+                        continue;
+                    }
+                    Work::SaveFailed => {
+                        self.work = Work::None;
+                        return Some(Event::SaveFailed);
+                    }
+                    _ => return None,
+                }
+            };
+            if let Some(event) = self.on_notice(notice, release, cx) {
+                return Some(event);
+            }
+        }
+    }
+
+    fn apply_next(&mut self) -> Option<Event<C, T::Response>> {
+        let (entries, done) = self.committed.as_mut()?;
+        let Some(entry) = entries.get(*done) else {
+            self.committed = None;
+            return None;
+        };
+        *done += 1;
+        let index = Index(self.applied.index.0.saturating_add(1));
+        self.applied = Position { term: entry.term, index };
+        let bytes = entry.command().map_or(0, Payload::size_bytes) as u64;
+        self.log_bytes = self.log_bytes.saturating_add(bytes).saturating_add(ENTRY_BYTES);
+        Some(Event::Applied(entry.command().map(|command| self.state.apply(index, command.clone()))))
+    }
+
+    fn on_notice<H: Host<C>>(
+        &mut self,
+        notice: Notice<C>,
+        release: Release,
+        cx: &mut impl Context<H>,
+    ) -> Option<Event<C, T::Response>> {
+        match (notice, &self.work) {
+            (Notice::Committed { entries, .. }, _) => self.committed = Some((entries, 0)),
+            // The chunk is not durable yet. The message arrives when it is, so one chunk is in memory at a time.
+            (Notice::SnapshotSaved { .. }, Work::Save { .. }) => cx.send(self.raft.id(), H::CHUNK_SAVED),
+            (Notice::SnapshotSaved { .. }, _) => self.saved = self.saved.saturating_add(1),
+            // Raft will refuse the read in progress. With two reads, a chunk of one snapshot could count for the other.
+            (Notice::Restore { .. }, Work::Restore { .. }) => {}
+            (Notice::Restore { snapshot }, _) => self.begin_restore(snapshot, cx),
+            (Notice::SnapshotChunk { data, .. }, _) => return self.restore_chunk(&data, cx),
+            (Notice::Refused { id: SNAPSHOT, .. }, Work::Restore { snapshot, .. }) => {
+                match self.raft.snapshot() {
+                    Some(latest) if latest != snapshot => self.begin_restore(*latest, cx),
+                    _ => return Some(Event::RestoreFailed(snapshot.last.index)),
+                }
+            }
+            // For example, a peer is receiving the last snapshot. The next attempt begins once the log has grown again.
+            (Notice::Refused { id: SNAPSHOT, .. }, _) => self.work = Work::None,
+            (notice, _) => return Some(Event::Notice(notice, release)),
+        }
+        None
+    }
+
+    fn begin_save<H: Host<C>>(&mut self, cx: &mut impl Context<H>) {
+        (self.log_bytes, self.snapshot_bytes) = (0, 0);
+        let encoder = Encoder::new(self.state.snapshot().into_iter());
+        self.work = Work::Save { index: self.applied.index, chunk: 0, encoder };
+        self.save_chunk(cx);
+    }
+
+    /// Encodes and saves the next chunk, if a snapshot is being saved.
+    pub(crate) fn save_chunk<H: Host<C>>(&mut self, cx: &mut impl Context<H>) {
+        let Work::Save { index, chunk, encoder } = &mut self.work else { return };
+        let Some((data, is_last)) = encoder.next_chunk(self.raft.config().max_chunk_bytes) else {
+            self.work = Work::SaveFailed;
+            return;
+        };
+        self.snapshot_bytes = self.snapshot_bytes.saturating_add(data.len() as u64);
+        let request = Request::SaveSnapshot { id: SNAPSHOT, index: *index, chunk: *chunk, data, is_last };
+        *chunk = chunk.saturating_add(1);
+        if is_last {
+            self.work = Work::None;
+        }
+        self.request(request, cx);
+    }
+
+    fn begin_restore<H: Host<C>>(&mut self, snapshot: SnapshotInfo, cx: &mut impl Context<H>) {
+        (self.log_bytes, self.snapshot_bytes) = (0, 0);
+        self.work = Work::Restore { snapshot, chunk: 0, state: T::default(), bytes: Vec::new() };
+        self.request(Request::ReadSnapshot { id: SNAPSHOT, index: snapshot.last.index, chunk: 0 }, cx);
+    }
+
+    fn restore_chunk<H: Host<C>>(
+        &mut self,
+        data: &[u8],
+        cx: &mut impl Context<H>,
+    ) -> Option<Event<C, T::Response>> {
+        let Work::Restore { snapshot, chunk, mut state, mut bytes } = replace(&mut self.work, Work::None)
+        else {
+            return None;
+        };
+        let (index, chunk) = (snapshot.last.index, chunk.saturating_add(1));
+        self.snapshot_bytes = self.snapshot_bytes.saturating_add(data.len() as u64);
+        bytes.extend(data);
+        let is_readable = take_parts(&mut bytes, |part| state.restore(part));
+        if is_readable && chunk < snapshot.chunks {
+            self.work = Work::Restore { snapshot, chunk, state, bytes };
+            self.request(Request::ReadSnapshot { id: SNAPSHOT, index, chunk }, cx);
+            return None;
+        }
+        if !bytes.is_empty() {
+            return Some(Event::RestoreFailed(index));
+        }
+        (self.state, self.applied) = (state, snapshot.last);
+        self.restored = self.restored.saturating_add(1);
+        self.request(Request::Restored { index }, cx);
+        Some(Event::Restored)
+    }
+}
+
+/// Nodes inside encoded commands and snapshots are not renamed, so worlds with such bytes are not symmetric.
+#[cfg(feature = "check")]
+impl<T: crate::id::Permute, C: Payload + crate::id::Permute, E> crate::id::Permute for Applier<T, C, E> {
+    fn permute(&mut self, by: &crate::id::Permutation<'_>) {
+        self.raft.permute(by);
+        self.state.permute(by);
+        if let Work::Restore { state, .. } = &mut self.work {
+            state.permute(by);
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! The periodic entries of a leader: log time, by which sessions expire, and versions for rolling upgrades.
+
+use alloc::collections::BTreeMap;
+use core::mem::take;
+use core::time::Duration;
+
+use super::pending::IGNORED;
+use super::{Message, Operation, Replica, StateMachine, Timer};
+use crate::id::NodeId;
+use crate::machine::Context;
+use crate::raft::Status;
+use crate::time::{Delay, Time};
+
+/// The state of a leader between two expiries of [`Timer::Clock`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "check", derive(crate::id::Permute))]
+pub(super) struct Clock {
+    /// The reading of the leader's clock up to which time is counted. It never decreases within a leadership, so a clock
+    /// that steps back counts no time twice.
+    counted: Time,
+    /// The versions that members have reported in this interval. Older reports do not count: their sender may have been
+    /// downgraded since.
+    reports: BTreeMap<NodeId, u32>,
+}
+
+impl<S: StateMachine> Replica<S> {
+    /// The active version.
+    pub(super) const fn version(&self) -> u32 {
+        self.applier.state.version
+    }
+
+    pub(super) fn supported_version(&self) -> u32 {
+        S::VERSION.min(self.config.max_version)
+    }
+
+    pub(super) fn set_clock_timer(&self, cx: &mut impl Context<Self>) {
+        cx.set_timer(Timer::Clock, Delay::exactly(self.config.clock_interval));
+    }
+
+    /// The leader has changed. A new leader counts from now on, since its predecessor has counted the time before.
+    pub(super) fn restart_clock(&mut self, now: Time) {
+        let counted = if self.raft().is_leader() { now } else { Time::ZERO };
+        self.clock = Clock { counted, reports: BTreeMap::new() };
+    }
+
+    pub(super) fn on_clock_timeout(&mut self, cx: &mut impl Context<Self>) {
+        self.set_clock_timer(cx);
+        if self.raft().is_leader() {
+            self.advance_log_time(cx);
+            self.raise_version(cx);
+        }
+    }
+
+    /// If the entry is refused or lost, sessions only expire later.
+    fn advance_log_time(&mut self, cx: &mut impl Context<Self>) {
+        let elapsed_ms = u32::try_from(cx.now().since(self.clock.counted).as_millis()).unwrap_or(u32::MAX);
+        self.clock.counted = self.clock.counted.after(Duration::from_millis(elapsed_ms.into()));
+        if elapsed_ms > 0 && self.sessions().next().is_some() {
+            self.propose(IGNORED, Operation::Advance { elapsed_ms }, cx);
+        }
+    }
+
+    pub(super) fn on_supports(&mut self, from: NodeId, version: u32) {
+        if self.raft().is_leader() && self.raft().membership().get(from).is_some() {
+            self.clock.reports.insert(from, version);
+        }
+    }
+
+    /// Proposes the highest version that all members support, learners included. Otherwise asks them again.
+    fn raise_version(&mut self, cx: &mut impl Context<Self>) {
+        let reports = take(&mut self.clock.reports);
+        let members = self.raft().membership().members().iter();
+        let others =
+            members.filter(|member| member.node != self.raft().id() && member.status != Status::Removed);
+        let versions = others.clone().map(|member| reports.get(&member.node).copied().unwrap_or(0));
+        let version = versions.fold(self.supported_version(), u32::min);
+        if version > self.version() {
+            self.propose(IGNORED, Operation::SetVersion(version), cx);
+        } else if self.supported_version() > self.version() {
+            others.for_each(|member| cx.send_immediate(member.node, Message::AskVersion));
+        }
+    }
+}

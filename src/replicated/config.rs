@@ -1,0 +1,93 @@
+//! Configuration of a replica: timeouts, and a limit for every table.
+
+use alloc::sync::Arc;
+use core::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::SessionLimits;
+pub use crate::config::ConfigError;
+use crate::config::require;
+use crate::id::NodeId;
+use crate::raft;
+
+/// A replica and its configuration.
+pub type Member = crate::config::Member<Config>;
+
+/// The configuration of a replica. See [`Config::new`] for the defaults. Timeouts and limits may differ between replicas.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[non_exhaustive]
+pub struct Config {
+    /// The configuration of Raft.
+    pub raft: raft::Config,
+    /// How long a request may be pending, for example while there is no leader. Exact to one `retry_interval`.
+    pub request_timeout: Duration,
+    /// The time between two attempts of a refused request. A forwarded one is repeated after 2, 4, 8, ... intervals. Both
+    /// are repeated at once when there is a new leader.
+    pub retry_interval: Duration,
+    /// The time between two entries that advance log time. The leader appends them only while sessions are open.
+    pub clock_interval: Duration,
+    /// The limits of the sessions that are opened through this node.
+    pub sessions: SessionLimits,
+    /// The most unanswered requests. Further ones fail with [`Cause::Full`](super::Cause::Full).
+    pub max_pending_requests: usize,
+    /// The most bytes of their commands. One command is always accepted.
+    pub max_pending_bytes: usize,
+    /// A snapshot replaces the log once the log has grown by this many bytes, and by the size of the last snapshot.
+    pub compact_after_bytes: u64,
+    /// This node supports no higher [version](super::StateMachine::VERSION). A low value postpones an upgrade, so that the
+    /// previous release can still be started.
+    pub max_version: u32,
+}
+
+impl Config {
+    /// The defaults: requests time out after 5 s and are repeated after 250 ms; 4,096 of them or 64 MiB may be pending. Up to
+    /// 4,096 sessions retain 4,096 responses each, and expire after 60 s, measured every second. The log is compacted after
+    /// 64 MiB.
+    #[must_use]
+    pub const fn new(raft: raft::Config) -> Self {
+        Self {
+            raft,
+            request_timeout: Duration::from_secs(5),
+            retry_interval: Duration::from_millis(250),
+            clock_interval: Duration::from_secs(1),
+            sessions: SessionLimits { timeout_ms: 60_000, max_responses: 4096, max_sessions: 4096 },
+            max_pending_requests: 4096,
+            max_pending_bytes: 64 << 20,
+            compact_after_bytes: 64 << 20,
+            max_version: u32::MAX,
+        }
+    }
+
+    /// Checks the configuration for node `me`.
+    ///
+    /// # Errors
+    /// The first problem found.
+    pub fn validate(&self, me: NodeId) -> Result<(), ConfigError> {
+        self.raft.validate(me)?;
+        let positive = [
+            (!self.retry_interval.is_zero(), "retry_interval"),
+            (!self.clock_interval.is_zero(), "clock_interval"),
+            (self.sessions.timeout_ms > 0, "sessions.timeout_ms"),
+            (self.sessions.max_responses > 0, "sessions.max_responses"),
+            (self.max_pending_requests > 0, "max_pending_requests"),
+        ];
+        for (is_positive, field) in positive {
+            require!(is_positive, field, "is 0, but must be greater");
+        }
+        let (timeout, retry) = (self.request_timeout, self.retry_interval);
+        require!(
+            timeout >= retry,
+            "request_timeout",
+            "is {timeout:?}, but must be at least retry_interval, {retry:?}"
+        );
+        Ok(())
+    }
+
+    /// The Raft node of replica `me`.
+    #[must_use]
+    pub fn raft_member(&self, me: NodeId) -> raft::Member {
+        raft::Member { me, config: Arc::new(self.raft.clone()) }
+    }
+}

@@ -1,0 +1,265 @@
+//! Requests are admitted, proposed or forwarded to the leader, and repeated until they are answered or time out.
+
+use super::pending::{FENCE, IGNORED, Key, Pending, Task, Wait};
+use super::{
+    Cause, CommandNumber, Encoded, Error, Message, Notice, Operation, Replica, Request, SessionId,
+    SessionLimits, StateMachine, Timer,
+};
+use crate::id::RequestId;
+use crate::machine::Context;
+use crate::raft::{self, Commands, Index, Refusal};
+use crate::time::Delay;
+
+/// The sessions beyond `max_sessions` that nodes may open, so that clients cannot block forwarding.
+const SPARE_SESSIONS: u32 = 1024;
+
+/// Separates new sessions from those of this node's earlier runs.
+///
+/// After a restart, a node applies its old `Open` entries again. If it took such a session, a new command would receive the
+/// response to an old one. So the node first makes a linearizable read. An entry after the read index was not committed
+/// before this run began, so no earlier run has used its session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Fence {
+    Unknown,
+    Reading,
+    At(Index),
+}
+
+/// The session in which this node forwards writes that have no number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum OwnSession {
+    None,
+    Opening,
+    Open { session: SessionId, next: u64 },
+}
+
+impl<S: StateMachine> Replica<S> {
+    pub(super) fn on_request(&mut self, request: Request<S::Command, S::Query>, cx: &mut impl Context<Self>) {
+        let (id, task) = match request {
+            Request::Write { id, command, number } => {
+                let version = S::version_of(&command);
+                let Some(command) = Encoded::new(&command) else {
+                    let error = if number.is_some() { Error::Unknown } else { Error::NotApplied };
+                    return cx.notify_immediate(Notice::Failed { id, error: error(Cause::NotEncodable) });
+                };
+                (id, Task::Write { command, number, version })
+            }
+            Request::Read { id, query } => (id, Task::Read(query)),
+            Request::OpenSession { id } => (id, Task::Open),
+            Request::CloseSession(_) if self.halt.is_some() => return,
+            Request::CloseSession(session) => return self.send_to_leader(Operation::Close(session), cx),
+            Request::ChangeMembers { id, changes } => {
+                return self.administer(id, |id| raft::Request::ChangeMembers { id, changes }, cx);
+            }
+            Request::TransferLeadership { id, to } => {
+                return self.administer(id, |id| raft::Request::TransferLeadership { id, to }, cx);
+            }
+            Request::ReadLocal { id, query } => {
+                return cx.notify_immediate(Notice::Answered { id, answer: self.state().query(query) });
+            }
+            Request::Status { id } => {
+                return cx.notify_immediate(Notice::Status { id, status: self.status() });
+            }
+        };
+        if let Some(key) = self.admit(Pending::new(id, task), cx) {
+            self.attempt(key, cx);
+        }
+    }
+
+    fn administer(
+        &mut self,
+        id: RequestId,
+        request: impl FnOnce(Key) -> raft::Request<Operation>,
+        cx: &mut impl Context<Self>,
+    ) {
+        if let Some(key) = self.admit(Pending::new(id, Task::Admin), cx) {
+            self.pending.set_wait(key, Wait::Raft);
+            self.applier.request(request(key), cx);
+        }
+    }
+
+    /// Adds a request to the table, or fails it.
+    fn admit(&mut self, request: Pending<S::Query>, cx: &mut impl Context<Self>) -> Option<Key> {
+        let (limit, held) = (self.config.raft.max_command_bytes, self.pending.bytes());
+        let cause = if self.halt.is_some() {
+            Cause::Stopped
+        } else if request.bytes() > limit {
+            Cause::Refused(Refusal::TooLarge { limit })
+        } else if self.pending.len() >= self.config.max_pending_requests
+            || (held > 0 && held.saturating_add(request.bytes()) > self.config.max_pending_bytes)
+        {
+            Cause::Full
+        } else {
+            if self.pending.len() == 0 {
+                self.set_retry_timer(cx);
+            }
+            return Some(self.pending.insert(request));
+        };
+        cx.notify_immediate(Notice::Failed { id: request.id, error: request.error(cause) });
+        None
+    }
+
+    /// Makes the next attempt of a request, if one is possible and safe.
+    fn attempt(&mut self, key: Key, cx: &mut impl Context<Self>) {
+        let Some(request) = self.pending.get(key).filter(|_| self.raft().leader().is_some()) else { return };
+        match (&request.task, request.wait()) {
+            (Task::Write { version, .. }, _) if *version > self.version() => {}
+            (Task::Write { command, number: None, .. }, Wait::Attempt) if self.raft().is_leader() => {
+                let operation = Operation::Write { command: command.clone(), number: None };
+                self.pending.set_wait(key, Wait::Raft);
+                self.propose(key, operation, cx);
+            }
+            (Task::Write { command, number, .. }, wait @ (Wait::Attempt | Wait::Number(..))) => {
+                let (command, number) = (command.clone(), *number);
+                let Some(number) = number.or_else(|| self.own_number(wait, cx)) else { return };
+                self.pending.set_wait(key, Wait::Number(number.session, number.number));
+                self.send_to_leader(Operation::Write { command, number: Some(number) }, cx);
+            }
+            (Task::Read(_), Wait::Attempt) => {
+                self.pending.set_wait(key, Wait::Raft);
+                self.applier.request(raft::Request::Read { id: key }, cx);
+            }
+            (Task::Open, _) => {
+                let is_sent = self.request_session(0, cx);
+                self.pending.set_wait(key, if is_sent { Wait::Session } else { Wait::Attempt });
+            }
+            _ => {}
+        }
+    }
+
+    /// The number of a write in this node's own session: that of its last attempt, or a new one. `None` while the session
+    /// is being opened, or full.
+    fn own_number(&mut self, wait: Wait, cx: &mut impl Context<Self>) -> Option<CommandNumber> {
+        // A session that may soon expire gets no new writes, since their outcomes would be unknown.
+        let is_fresh = |session| self.applier.state.open.get(&session).is_some_and(|open| open.is_fresh());
+        match (wait, self.own_session) {
+            (Wait::Number(session, number), _) => Some(self.with_acknowledgement(session, number)),
+            (_, OwnSession::Open { session, next }) if is_fresh(session) => {
+                let number = self.with_acknowledgement(session, next);
+                if self.blocks_own_session(session, number.acknowledged) {
+                    return None;
+                }
+                self.own_session = OwnSession::Open { session, next: next.saturating_add(1) };
+                Some(number)
+            }
+            (_, OwnSession::Opening) => None,
+            _ => {
+                let is_sent = self.request_session(SPARE_SESSIONS, cx);
+                self.own_session = if is_sent { OwnSession::Opening } else { OwnSession::None };
+                None
+            }
+        }
+    }
+
+    /// Acknowledges all numbers below the oldest pending one.
+    fn with_acknowledgement(&self, session: SessionId, number: u64) -> CommandNumber {
+        let acknowledged = match self.pending.first(Wait::Number(session, 0), Wait::Number(session, number)) {
+            Some((Wait::Number(_, oldest), _)) => oldest,
+            _ => number,
+        };
+        CommandNumber { session, number, acknowledged }
+    }
+
+    /// Whether `session` is this node's own, and has no room for a further write while `number` is pending.
+    pub(super) fn blocks_own_session(&self, session: SessionId, number: u64) -> bool {
+        let OwnSession::Open { session: own, next } = self.own_session else { return false };
+        let open = self.applier.state.open.get(&own).filter(|_| own == session);
+        open.is_some_and(|open| next.saturating_sub(number) >= u64::from(open.limits.max_responses))
+    }
+
+    /// Asks the leader for a session. Returns false until the fence is applied: a node that is far behind would repeat
+    /// the request many times before it sees the first session.
+    fn request_session(&mut self, spare: u32, cx: &mut impl Context<Self>) -> bool {
+        if self.fence == Fence::Unknown {
+            self.fence = Fence::Reading;
+            self.applier.request(raft::Request::Read { id: FENCE }, cx);
+        }
+        if !matches!(self.fence, Fence::At(fence) if fence <= self.applier.applied.index) {
+            return false;
+        }
+        let max_sessions = self.config.sessions.max_sessions.saturating_add(spare);
+        let limits = SessionLimits { max_sessions, ..self.config.sessions };
+        self.send_to_leader(Operation::Open { node: self.raft().id(), limits }, cx);
+        true
+    }
+
+    /// Proposes or forwards an operation. It may be lost, refused or duplicated without a notice.
+    pub(super) fn send_to_leader(&mut self, operation: Operation, cx: &mut impl Context<Self>) {
+        if self.raft().is_leader() {
+            self.propose(IGNORED, operation, cx);
+        } else if let Some(leader) = self.raft().leader() {
+            cx.send_immediate(leader, Message::Forward(operation));
+        }
+    }
+
+    pub(super) fn propose(&mut self, id: Key, operation: Operation, cx: &mut impl Context<Self>) {
+        self.applier.request(raft::Request::Propose { id, commands: Commands::from_buf([operation]) }, cx);
+    }
+
+    /// Raft has refused a request, so it is in no log.
+    pub(super) fn on_refused(&mut self, key: Key, reason: Refusal, cx: &mut impl Context<Self>) {
+        let is_admin = self.pending.get(key).is_some_and(|request| matches!(request.task, Task::Admin));
+        // The target of a transfer that timed out may still be elected.
+        if !is_admin || reason != Refusal::TimedOut {
+            self.pending.set_wait(key, Wait::Attempt);
+        }
+        if is_admin {
+            self.fail(key, Cause::Refused(reason), cx);
+        }
+    }
+
+    /// Attempts the requests that had waited for a leader, a session or a version.
+    pub(super) fn attempt_blocked(&mut self, cx: &mut impl Context<Self>) {
+        self.is_unblocked = false;
+        for key in self.pending.keys() {
+            if self.pending.get(key).is_some_and(|request| request.wait() == Wait::Attempt) {
+                self.attempt(key, cx);
+            }
+        }
+    }
+
+    /// Repeats what the last leader may have lost.
+    pub(super) fn on_leader_changed(&mut self, cx: &mut impl Context<Self>) {
+        self.give_up_opening();
+        // Refusals of Raft may follow in this step.
+        self.is_unblocked = true;
+        for key in self.pending.keys() {
+            self.attempt(key, cx);
+        }
+    }
+
+    pub(super) fn on_retry_timeout(&mut self, cx: &mut impl Context<Self>) {
+        self.give_up_opening();
+        let active = self.version();
+        for key in self.pending.keys() {
+            let Some(request) = self.pending.get_mut(key) else { continue };
+            // The first expiry may come right after the request.
+            let waited = self.config.retry_interval.saturating_mul(request.age);
+            request.age = request.age.saturating_add(1);
+            if waited >= self.config.request_timeout {
+                let cause = match request.task {
+                    Task::Write { version, .. } if version > active => Cause::NeedsVersion(version),
+                    _ => Cause::TimedOut,
+                };
+                self.fail(key, cause, cx);
+            } else if request.wait() == Wait::Attempt || (request.age > 1 && request.age.is_power_of_two()) {
+                // Exponential backoff: each repetition adds an entry to a log that may only be slow.
+                self.attempt(key, cx);
+            }
+        }
+        if self.pending.len() > 0 {
+            self.set_retry_timer(cx);
+        }
+    }
+
+    /// Lets the next write ask for a session again.
+    fn give_up_opening(&mut self) {
+        if self.own_session == OwnSession::Opening {
+            self.own_session = OwnSession::None;
+        }
+    }
+
+    fn set_retry_timer(&self, cx: &mut impl Context<Self>) {
+        cx.set_timer(Timer::Retry, Delay::exactly(self.config.retry_interval));
+    }
+}
