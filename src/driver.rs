@@ -1,7 +1,8 @@
 //! The ready-made event loop: runs a state machine on threads or on tokio, with TCP and a store on disk.
 //!
 //! [`start`] recovers a machine from a [`Store`] and runs it. It returns a [`Handle`] for requests, and the
-//! [`Notices`] from the machine to the application, in order.
+//! [`Notices`] from the machine to the application, in order. For a replicated state machine, the module `service` does this
+//! for you. The rest of the driver knows no protocol.
 //!
 //! # Tasks
 //! [`Options::runtime`] chooses whether tasks are threads or run on tokio. All else is the same code. On either runtime, the
@@ -64,6 +65,8 @@ mod peers;
 mod redb_store;
 mod rng;
 mod runtime;
+#[cfg(feature = "raft")]
+pub mod service;
 mod socket;
 mod stepper;
 mod store;

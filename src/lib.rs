@@ -28,7 +28,8 @@
 //! | commands, work and inputs of your application | [`Payload`] |
 //! | time, timeouts with jitter, identifiers | [`time`], [`id`] |
 //! | serialisation and network frames | `wire` (feature `wire`) |
-//! | a ready-made event loop with threads, TCP and an embedded store | `driver` (feature `std`) |
+//! | a ready-made event loop on threads or tokio, with TCP and an embedded store | `driver` (feature `std` or `tokio`) |
+//! | a replicated service with `write(command).await` and `read(query).await` | `driver::service` |
 //! | a cluster in memory, for tests of your application | `testing` (feature `testing`) |
 //! | model checking, deterministic simulation, fault injection | the package `quorate-models`: `cargo verify` |
 //!

@@ -14,6 +14,8 @@ use crate::durable::RecoverError;
 pub enum StartError {
     /// The machine could not recover from the content of the store.
     Recover(RecoverError),
+    /// The store could not be created or opened.
+    Store(StoreError),
     /// The options are invalid.
     Options(ConfigError),
     /// The operating system could not create a thread or a socket.
@@ -24,6 +26,7 @@ impl fmt::Display for StartError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Recover(corrupt) => write!(f, "recovery: {corrupt}"),
+            Self::Store(error) => write!(f, "store: {error}"),
             Self::Options(what) => write!(f, "invalid options: {what}"),
             Self::Io(error) => write!(f, "starting: {error}"),
         }
@@ -34,6 +37,7 @@ impl core::error::Error for StartError {
     fn source(&self) -> Option<&(dyn core::error::Error + 'static)> {
         match self {
             Self::Recover(corrupt) => Some(corrupt),
+            Self::Store(error) => Some(error),
             Self::Options(error) => Some(error),
             Self::Io(error) => Some(error.as_ref()),
         }
@@ -63,6 +67,8 @@ pub enum NodeError {
     Panicked(&'static str),
     /// The node's [runtime](super::Runtime) was shut down.
     RuntimeStopped,
+    /// A service cannot continue, for example because its release cannot read the log. Its store is intact.
+    Halted(Arc<dyn core::error::Error + Send + Sync>),
 }
 
 impl fmt::Display for NodeError {
@@ -70,6 +76,7 @@ impl fmt::Display for NodeError {
         match self {
             Self::Store(error) => write!(f, "the store failed: {error}"),
             Self::Panicked(thread) => write!(f, "the {thread} thread panicked"),
+            Self::Halted(cause) => write!(f, "halted: {cause}"),
             Self::RuntimeStopped => f.write_str("the runtime was shut down before the node"),
         }
     }
@@ -79,6 +86,7 @@ impl core::error::Error for NodeError {
     fn source(&self) -> Option<&(dyn core::error::Error + 'static)> {
         match self {
             Self::Store(error) => Some(error),
+            Self::Halted(cause) => Some(cause.as_ref()),
             Self::Panicked(_) | Self::RuntimeStopped => None,
         }
     }

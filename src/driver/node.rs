@@ -19,7 +19,7 @@ use super::lock;
 use super::metrics::{Counters, Metrics};
 use super::monitor::{Channel, Monitor, block_for, block_on};
 use super::options::Options;
-use super::peers::Peers;
+use super::peers::{Peers, Source};
 use super::rng::Rng;
 use super::runtime::Tasks;
 use super::stepper::{Application, Stepper};
@@ -153,7 +153,7 @@ impl<Mc: Driven> Shared<Mc> {
     /// Starts the tasks of the network.
     fn connect(&self, options: Options) -> io::Result<()> {
         let Options { identity, listener, peers, limits, .. } = options;
-        peers.into_iter().try_for_each(|(peer, socket)| self.peers.set(peer, socket))?;
+        peers.into_iter().try_for_each(|(peer, socket)| self.peers.set(peer, socket, Source::Application))?;
         let state = Listener {
             expected: Expected {
                 cluster: identity.cluster,
@@ -243,7 +243,7 @@ impl<Mc: Driven> Handle<Mc> {
     /// # Errors
     /// The operating system could not create a thread.
     pub fn set_peer(&self, peer: NodeId, socket: SocketAddr) -> Result<(), io::Error> {
-        self.shared.peers.set(peer, socket)
+        self.shared.peers.set(peer, socket, Source::Application)
     }
 
     /// Removes `peer`. Messages to it are dropped, and its next frame closes its connection.

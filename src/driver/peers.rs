@@ -32,10 +32,23 @@ pub(super) struct Peers<M> {
     tasks: Arc<Tasks>,
 }
 
+/// The origin of a peer's address.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Source {
+    /// No introduction replaces it: the application may reach the peer through a proxy.
+    Application,
+    /// It replaces no introduction: a node with an outdated log must reach its leader to receive the rest.
+    #[cfg_attr(not(feature = "raft"), allow(dead_code, reason = "only a service has a log of members"))]
+    Log,
+    /// The peer itself.
+    Introduction,
+}
+
 /// The queues to one peer, each with a connection of its own. So no urgent message waits behind others, neither here nor in the
 /// buffers of a socket.
 struct Outboxes<M> {
     socket: SocketAddr,
+    source: Source,
     urgent: Arc<Outbox<M>>,
     others: Arc<Outbox<M>>,
 }
@@ -59,16 +72,28 @@ impl<M: Serialize + Send + 'static> Peers<M> {
         Self { identity, introduction, limits, counters, outboxes, is_stopped, tasks }
     }
 
-    /// Adds `peer` with the address `socket`, and starts its tasks. Replaces an earlier address.
-    pub(super) fn set(&self, peer: NodeId, socket: SocketAddr) -> io::Result<()> {
+    /// Adds `peer` with the address `socket`, and starts its tasks. Replaces an earlier address, if its [`Source`] allows.
+    pub(super) fn set(&self, peer: NodeId, socket: SocketAddr, source: Source) -> io::Result<()> {
         let is_stopped = lock(&self.is_stopped);
-        if *is_stopped || peer == self.identity.node || self.address(peer) == Some(socket) {
+        if *is_stopped || peer == self.identity.node {
             return Ok(());
+        }
+        if let Some(known) = self.outboxes.write().unwrap_or_else(PoisonError::into_inner).get_mut(&peer) {
+            if matches!(
+                (known.source, source),
+                (Source::Application, Source::Introduction) | (Source::Introduction, Source::Log)
+            ) {
+                return Ok(());
+            }
+            known.source = source;
+            if known.socket == socket {
+                return Ok(());
+            }
         }
         let others = self.start_writer(peer, socket, false)?;
         let urgent = self.start_writer(peer, socket, true).inspect_err(|_| others.stop())?;
         let mut outboxes = self.outboxes.write().unwrap_or_else(PoisonError::into_inner);
-        if let Some(replaced) = outboxes.insert(peer, Outboxes { socket, urgent, others }) {
+        if let Some(replaced) = outboxes.insert(peer, Outboxes { socket, source, urgent, others }) {
             replaced.stop();
         }
         Ok(())
@@ -96,12 +121,14 @@ impl<M: Serialize + Send + 'static> Peers<M> {
         Ok(outbox)
     }
 
-    /// Adds a sender that has introduced itself, unless it is known or there are too many.
+    /// Adds a sender that has introduced itself, or updates its address, unless there are too many.
     pub(super) fn meet(&self, peer: NodeId, socket: SocketAddr) {
         let known = self.outboxes.read().unwrap_or_else(PoisonError::into_inner).len();
-        if self.accepts_introductions() && !self.contains(peer) && known < INTRODUCED_MAX {
+        let is_usable =
+            if self.contains(peer) { !socket.ip().is_unspecified() } else { known < INTRODUCED_MAX };
+        if self.accepts_introductions() && is_usable {
             // If there is no thread for it now, it introduces itself again.
-            let _ = self.set(peer, socket);
+            let _ = self.set(peer, socket, Source::Introduction);
         }
     }
 
@@ -128,13 +155,9 @@ impl<M> Peers<M> {
         self.introduction.is_some()
     }
 
-    fn address(&self, peer: NodeId) -> Option<SocketAddr> {
-        self.outboxes.read().unwrap_or_else(PoisonError::into_inner).get(&peer).map(|peer| peer.socket)
-    }
-
     /// Whether `peer` is a known peer.
     pub(super) fn contains(&self, peer: NodeId) -> bool {
-        self.address(peer).is_some()
+        self.outboxes.read().unwrap_or_else(PoisonError::into_inner).contains_key(&peer)
     }
 
     /// Queues a message. It is dropped if the peer is unknown. If the queue is full, the oldest message is dropped.

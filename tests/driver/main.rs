@@ -9,6 +9,8 @@ mod conformance;
 mod link;
 #[cfg(all(feature = "metrics", feature = "tracing"))]
 mod observability;
+#[cfg(feature = "raft")]
+mod service;
 mod tally;
 #[cfg(feature = "tokio")]
 mod tasks;

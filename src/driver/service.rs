@@ -1,0 +1,221 @@
+//! A replicated service: runs a [`StateMachine`] on Raft, with linearizable writes and reads through any node.
+//!
+//! [`Setup`] starts a [`Replica`] on either [runtime](super::Runtime). Each request to the [`Service`] is submitted at once and
+//! returns a [`Reply`]: `.await` it, or block with [`.wait()`](Reply::wait). `docs/service.md` builds an HTTP service.
+//!
+//! ```no_run
+//! # use quorate::driver::service::{Served, Setup};
+//! # use quorate::id::{ClusterId, NodeId};
+//! # fn run<Counter: Served<Command = u64, Query = ()>>(is_first_start: bool) -> Result<(), Box<dyn std::error::Error>> {
+//! let nodes = [1, 2, 3].map(|id| (NodeId(id.into()), std::net::SocketAddr::from(([10, 0, 0, id], 7100))));
+//! let setup = Setup::new(ClusterId(1), NodeId(2), nodes);
+//! if is_first_start {
+//!     setup.create("data")?;
+//! }
+//! let service = setup.start::<Counter>("data")?;
+//! service.write(5).wait()?;
+//! let sum = service.read(()).wait()?;
+//! # Ok(()) }
+//! ```
+
+mod members;
+mod reply;
+mod router;
+mod session;
+mod setup;
+
+use core::fmt;
+use std::sync::Arc;
+
+use super::monitor::block_on;
+use super::{Handle, Metrics, NodeError, RequestError, lock};
+use crate::id::{NodeId, RequestId};
+use crate::raft::{MemberChange, StoreId};
+use crate::replicated::{Cause, CommandNumber, Error, Replica, Request, StateMachine, Status};
+use reply::Promise;
+use router::{State, Waiter};
+
+pub use members::{Address, Member};
+pub use reply::Reply;
+pub use router::Event;
+pub use session::Session;
+pub use setup::Setup;
+
+/// A state machine whose types can be sent between threads. Implemented for every such state machine.
+pub trait Served:
+    StateMachine<
+        Command: Send,
+        Response: Send,
+        Query: Send,
+        Answer: Send,
+        Snapshot: IntoIterator<IntoIter: Send>,
+    > + Send
+    + 'static
+{
+}
+
+impl<S> Served for S where
+    S: StateMachine<
+            Command: Send,
+            Response: Send,
+            Query: Send,
+            Answer: Send,
+            Snapshot: IntoIterator<IntoIter: Send>,
+        > + Send
+        + 'static
+{
+}
+
+/// The handle to a running replica. Clones refer to the same node, which stops when the last one is dropped.
+///
+/// Requests never block. Requests that are pending at the same time may take effect in any order.
+pub struct Service<S: Served>(Arc<Node<S>>);
+
+struct Node<S: Served> {
+    handle: Handle<Replica<S>>,
+    state: Arc<State<S>>,
+}
+
+/// Requests of clients.
+impl<S: Served> Service<S> {
+    /// Applies a command at most once. Repeat it only after [`Error::NotApplied`], or use a [`Session`].
+    pub fn write(&self, command: S::Command) -> Reply<S::Response> {
+        self.submit(Waiter::Write, Error::NotApplied, |id| Request::Write { id, command, number: None })
+    }
+
+    /// Applies a command of a [`Session`]. Repeat it with the same number after any error, at any node: it runs once, and each
+    /// successful attempt returns the same response. After [`Cause::SessionExpired`] its outcome stays unknown.
+    pub fn write_once(&self, number: CommandNumber, command: S::Command) -> Reply<S::Response> {
+        // Even if this attempt is refused, another one may have run.
+        self.submit(Waiter::Write, Error::Unknown, |id| Request::Write { id, command, number: Some(number) })
+    }
+
+    /// A linearizable read: it sees every write that has finished at any node.
+    pub fn read(&self, query: S::Query) -> Reply<S::Answer> {
+        self.submit(Waiter::Read, Error::NotApplied, |id| Request::Read { id, query })
+    }
+
+    /// A stale read of this node's state, which may be of any age. It needs no other node.
+    pub fn read_local(&self, query: S::Query) -> Reply<S::Answer> {
+        self.submit(Waiter::Read, Error::NotApplied, |id| Request::ReadLocal { id, query })
+    }
+
+    /// Opens a session, which is valid at every node.
+    pub fn open_session(&self) -> Reply<Session> {
+        self.submit(Waiter::Open, Error::NotApplied, |id| Request::OpenSession { id })
+    }
+
+    /// Ends a session early. If the request is lost, the session expires later.
+    pub fn close_session(&self, session: Session) {
+        let _ = self.0.handle.request(Request::CloseSession(session.id()));
+    }
+
+    fn submit<T>(
+        &self,
+        waiter: fn(Promise<T>) -> Waiter<S>,
+        refused: fn(Cause) -> Error,
+        request: impl FnOnce(RequestId) -> Request<S::Command, S::Query>,
+    ) -> Reply<T> {
+        let Node { handle, state } = &*self.0;
+        let (promise, reply) = Reply::new();
+        let id = lock(&state.waiters).insert(waiter(promise));
+        let cause = match handle.request(request(id)) {
+            Ok(()) => return reply,
+            Err(RequestError::Full(_)) => Cause::Full,
+            Err(RequestError::Stopped(_)) => Cause::Stopped,
+        };
+        lock(&state.waiters).remove(id);
+        Reply::failed(refused(cause))
+    }
+}
+
+/// Requests and views of operators.
+impl<S: Served> Service<S> {
+    /// Changes the members, at the leader. Write each address with [`Address::to_bytes`]: all nodes connect to it. The reply
+    /// arrives once the first entry is committed; [`members`](Self::members) shows the progress of a promotion.
+    pub fn change_members(&self, changes: impl IntoIterator<Item = MemberChange>) -> Reply<()> {
+        let mut all = lock(&self.0.state.view).unrecorded_addresses();
+        all.extend(changes);
+        self.submit(Waiter::Admin, Error::NotApplied, |id| Request::ChangeMembers { id, changes: all })
+    }
+
+    /// Transfers the leadership of this node to another voter.
+    pub fn transfer_leadership(&self, to: NodeId) -> Reply<()> {
+        self.submit(Waiter::Admin, Error::NotApplied, |id| Request::TransferLeadership { id, to })
+    }
+
+    /// This node's term, leader and progress.
+    pub fn status(&self) -> Reply<Status> {
+        self.submit(Waiter::Status, Error::NotApplied, |id| Request::Status { id })
+    }
+
+    /// The members, as far as this node knows. Empty while it waits to join.
+    #[must_use]
+    pub fn members(&self) -> Vec<Member> {
+        lock(&self.0.state.view).members()
+    }
+
+    /// The store to name in [`MemberChange::Add`], while this node waits to [join](Setup::joining). It is known shortly after
+    /// the start.
+    #[must_use]
+    pub fn joining_store(&self) -> Option<StoreId> {
+        lock(&self.0.state.view).joining
+    }
+
+    /// Blocks until the next event, and takes it. `None` once the node has stopped and all events were taken. The application
+    /// may ignore events: only the latest 1,024 are retained.
+    #[must_use]
+    pub fn next_event(&self) -> Option<Event> {
+        block_on(self.next_event_async())
+    }
+
+    /// As [`next_event`](Self::next_event), for asynchronous code.
+    pub async fn next_event_async(&self) -> Option<Event> {
+        self.0.state.events.pop().await
+    }
+
+    /// The counters of the driver.
+    #[must_use]
+    pub fn metrics(&self) -> Metrics {
+        self.0.handle.metrics()
+    }
+
+    /// Stops the node; returns at once. Pending requests fail with [`Cause::Stopped`].
+    pub fn shutdown(&self) {
+        self.0.handle.shutdown();
+    }
+
+    /// Blocks until the node has stopped, and has closed its sockets and its store.
+    ///
+    /// # Errors
+    /// [`NodeError`], if the node stopped because of a failure.
+    pub fn join(&self) -> Result<(), NodeError> {
+        self.0.handle.join()
+    }
+
+    /// As [`join`](Self::join), for asynchronous code.
+    ///
+    /// # Errors
+    /// [`NodeError`], if the node stopped because of a failure.
+    pub async fn join_async(&self) -> Result<(), NodeError> {
+        self.0.handle.join_async().await
+    }
+}
+
+impl<S: Served> Clone for Service<S> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<S: Served> fmt::Debug for Service<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Service").field(&self.0.handle).finish()
+    }
+}
+
+impl<S: Served> Drop for Node<S> {
+    fn drop(&mut self) {
+        self.handle.shutdown();
+    }
+}

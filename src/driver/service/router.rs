@@ -1,0 +1,170 @@
+//! Routes the notices of a replica to their requests. This runs inside the event loop, so no task lies between the replica and a
+//! client.
+
+use core::task::Waker;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use super::members::View;
+use super::reply::Promise;
+use super::{Served, Session};
+use crate::driver::inbox::Stop;
+use crate::driver::monitor::Channel;
+use crate::driver::node::Shared;
+use crate::driver::stepper::Application;
+use crate::driver::{NodeError, lock};
+use crate::id::RequestId;
+use crate::raft::{self, Membership};
+use crate::replicated::{Cause, Error, Notice, Operation, Replica, Status};
+
+/// The most events that wait for the application.
+const EVENTS_MAX: usize = 1024;
+
+/// An event for operators. With the feature `tracing`, each is logged as well.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Event {
+    /// This node's store is new. The node takes part once every other voter has recorded it, so the first start of a cluster
+    /// needs all nodes.
+    Registering,
+    /// Another leader, other members, or a rejected peer.
+    Raft(raft::Notice<Operation>),
+    /// See [`Notice::SnapshotFailed`].
+    SnapshotFailed,
+}
+
+/// The state that the router shares with the handles.
+pub(super) struct State<S: Served> {
+    pub(super) waiters: Mutex<Waiters<S>>,
+    pub(super) view: Mutex<View>,
+    pub(super) events: Channel<Event>,
+}
+
+pub(super) struct Router<S: Served> {
+    pub(super) state: Arc<State<S>>,
+    /// The clients with new results. They are woken after the burst, so that each finds all of its results at once.
+    wakers: Vec<Waker>,
+}
+
+impl<S: Served> Router<S> {
+    pub(super) fn new(view: View) -> Self {
+        let waiters = Mutex::new(Waiters { last: 0, by_id: BTreeMap::new() });
+        Self {
+            state: Arc::new(State { waiters, view: Mutex::new(view), events: Channel::new() }),
+            wakers: Vec::new(),
+        }
+    }
+
+    pub(super) fn report(&self, event: Event) {
+        use raft::Notice::{LostEntries, NotRegistered, Rejected};
+        match &event {
+            Event::SnapshotFailed
+            | Event::Raft(LostEntries { .. } | NotRegistered { .. } | Rejected { .. }) => {
+                event!(warn, "{event:?}");
+            }
+            _ => event!(info, "{event:?}"),
+        }
+        self.state.events.push(event, EVENTS_MAX);
+    }
+
+    fn on_members_changed(&self, members: &Arc<Membership>, node: &Shared<Replica<S>>) {
+        if let Err(error) = lock(&self.state.view).follow(Arc::clone(members), &node.peers) {
+            node.inbox.stop(Stop::Failed(NodeError::Halted(Arc::new(error))));
+        }
+    }
+}
+
+impl<S: Served> Application<Replica<S>> for Router<S> {
+    fn on_notice(&mut self, notice: Notice<S::Response, S::Answer>, node: &Shared<Replica<S>>) {
+        match notice {
+            Notice::Raft(notice) => {
+                match &notice {
+                    raft::Notice::MembersChanged { members } => self.on_members_changed(members, node),
+                    raft::Notice::Joining { store } => lock(&self.state.view).joining = Some(*store),
+                    _ => {}
+                }
+                self.report(Event::Raft(notice));
+            }
+            Notice::SnapshotFailed => self.report(Event::SnapshotFailed),
+            Notice::Halted(halt) => node.inbox.stop(Stop::Failed(NodeError::Halted(Arc::new(halt)))),
+            answer => {
+                let waiter = answer.request().and_then(|id| lock(&self.state.waiters).remove(id));
+                self.wakers.extend(waiter.and_then(|waiter| waiter.answer(answer)));
+            }
+        }
+    }
+
+    fn after_burst(&mut self) {
+        self.wakers.drain(..).for_each(Waker::wake);
+    }
+}
+
+/// The node refuses requests before it drops its router. So no request is left without an answer.
+impl<S: Served> Drop for Router<S> {
+    fn drop(&mut self) {
+        let waiters = core::mem::take(&mut lock(&self.state.waiters).by_id);
+        for waiter in waiters.into_values() {
+            let error = if matches!(waiter, Waiter::Write(_) | Waiter::Admin(_)) {
+                Error::Unknown
+            } else {
+                Error::NotApplied
+            };
+            self.wakers.extend(waiter.fail(error(Cause::Stopped)));
+        }
+        self.after_burst();
+        self.state.events.close();
+    }
+}
+
+/// The unanswered requests. The limits of the driver's queue and of the replica bound their number.
+pub(super) struct Waiters<S: Served> {
+    last: u64,
+    by_id: BTreeMap<RequestId, Waiter<S>>,
+}
+
+impl<S: Served> Waiters<S> {
+    pub(super) fn insert(&mut self, waiter: Waiter<S>) -> RequestId {
+        self.last = self.last.wrapping_add(1);
+        self.by_id.insert(RequestId(self.last), waiter);
+        RequestId(self.last)
+    }
+
+    pub(super) fn remove(&mut self, id: RequestId) -> Option<Waiter<S>> {
+        self.by_id.remove(&id)
+    }
+}
+
+pub(super) enum Waiter<S: Served> {
+    Write(Promise<S::Response>),
+    Read(Promise<S::Answer>),
+    Open(Promise<Session>),
+    Admin(Promise<()>),
+    Status(Promise<Status>),
+}
+
+impl<S: Served> Waiter<S> {
+    fn answer(self, notice: Notice<S::Response, S::Answer>) -> Option<Waker> {
+        match (self, notice) {
+            (Self::Write(promise), Notice::Applied { response, .. }) => promise.complete(Ok(response)),
+            (Self::Read(promise), Notice::Answered { answer, .. }) => promise.complete(Ok(answer)),
+            (Self::Open(promise), Notice::SessionOpened { session, .. }) => {
+                promise.complete(Ok(Session::new(session)))
+            }
+            (Self::Admin(promise), Notice::Done { .. }) => promise.complete(Ok(())),
+            (Self::Status(promise), Notice::Status { status, .. }) => promise.complete(Ok(status)),
+            (waiter, Notice::Failed { error, .. }) => waiter.fail(error),
+            // Only a faulty peer causes this: it sent another entry with the index and term of the request.
+            (waiter, _) => waiter.fail(Error::Unknown(Cause::Replaced)),
+        }
+    }
+
+    fn fail(self, error: Error) -> Option<Waker> {
+        match self {
+            Self::Write(promise) => promise.complete(Err(error)),
+            Self::Read(promise) => promise.complete(Err(error)),
+            Self::Open(promise) => promise.complete(Err(error)),
+            Self::Admin(promise) => promise.complete(Err(error)),
+            Self::Status(promise) => promise.complete(Err(error)),
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Creates the store of a replica, and starts it.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::TcpListener;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::members::View;
+use super::router::Router;
+use super::{Address, Event, Node, Served, Service};
+use crate::config::{ConfigError, require};
+use crate::driver::node::launch;
+use crate::driver::{Options, RedbStore, StartError, Store};
+use crate::durable::{Identity, Recover};
+use crate::id::{ClusterId, NodeId};
+use crate::raft::{self, Cell, Entry, Role};
+use crate::replicated::{Config, Member, Operation, Replica};
+
+/// An upper bound for the encoding of an entry without its command, and for that of a message without its entries.
+const ENTRY_OVERHEAD_BYTES: usize = 64;
+const MESSAGE_OVERHEAD_BYTES: usize = 1024;
+
+/// Everything that a replica needs to start. See the [module](super).
+#[derive(Debug)]
+pub struct Setup {
+    /// The timeouts and limits of the replica and of Raft.
+    pub config: Config,
+    /// The runtime and the limits of the driver. Without a listener, the node binds its own address.
+    pub options: Options,
+    nodes: BTreeMap<NodeId, Address>,
+}
+
+impl Setup {
+    /// The defaults for node `me`. `nodes` are the voters that the cluster is created with, including `me`. Once the members
+    /// have changed, the log overrides this list.
+    #[must_use]
+    pub fn new(
+        cluster: ClusterId,
+        me: NodeId,
+        nodes: impl IntoIterator<Item = (NodeId, impl Into<Address>)>,
+    ) -> Self {
+        let nodes: BTreeMap<NodeId, Address> =
+            nodes.into_iter().map(|(node, address)| (node, address.into())).collect();
+        let mut options = Options::new(Identity { cluster, node: me });
+        options.peers = nodes.iter().map(|(node, address)| (*node, address.socket)).collect();
+        options.introduction = options.peers.remove(&me);
+        Self { config: Config::new(raft::Config::new(cluster, nodes.keys().copied())), options, nodes }
+    }
+
+    /// For a node that joins a running cluster: it waits until it is [added](Service::change_members) there. It needs no
+    /// address but its own.
+    #[must_use]
+    pub fn joining(mut self) -> Self {
+        self.config.raft.voters.clear();
+        self
+    }
+
+    /// Runs the node on the current tokio runtime.
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
+    #[cfg(feature = "tokio")]
+    #[must_use]
+    pub fn on_tokio(mut self) -> Self {
+        self.options.runtime = crate::driver::Runtime::Tokio(tokio::runtime::Handle::current());
+        self
+    }
+
+    /// Creates the store in `directory`, once in the life of a node. A node that has lost its store must join under a new id,
+    /// so do not call this whenever the store is missing.
+    ///
+    /// # Errors
+    /// The setup is invalid, the directory is not empty, or the disk failed.
+    pub fn create(&self, directory: impl AsRef<Path>) -> Result<(), StartError> {
+        self.validate().map_err(StartError::Options)?;
+        let identity = self.options.identity;
+        let first = self.config.raft_member(identity.node).identity_record::<Entry<Operation>>();
+        RedbStore::create(directory.as_ref(), identity, &[first]).map_err(StartError::Store)
+    }
+
+    /// Opens the store in `directory`, and starts the node. Blocks while it reads the store.
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub fn start<S: Served>(self, directory: impl AsRef<Path>) -> Result<Service<S>, StartError> {
+        let store = RedbStore::open(directory.as_ref(), self.options.identity).map_err(StartError::Store)?;
+        self.start_with(store)
+    }
+
+    /// Starts the node on any store.
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub fn start_with<S: Served>(
+        self,
+        store: impl Store<Cell, Entry<Operation>> + 'static,
+    ) -> Result<Service<S>, StartError> {
+        self.validate().map_err(StartError::Options)?;
+        let Self { config, mut options, nodes } = self;
+        if let (None, Some(own)) = (&options.listener, options.introduction) {
+            let explain = |error: io::Error| {
+                io::Error::new(error.kind(), format!("cannot listen for other nodes on {own}: {error}"))
+            };
+            options.listener = Some(TcpListener::bind(own).map_err(explain)?);
+        }
+        let replica =
+            Replica::<S>::recover(Member { me: options.identity.node, config: Arc::new(config) }, &store, 0)?;
+        let membership = Arc::clone(replica.raft().membership());
+        let router = Router::new(View { configured: nodes, membership, joining: None });
+        if matches!(replica.raft().role(), Role::Registering { .. }) {
+            router.report(Event::Registering);
+        }
+        let state = Arc::clone(&router.state);
+        Ok(Service(Arc::new(Node { handle: launch(options, replica, store, router)?, state })))
+    }
+
+    fn validate(&self) -> Result<(), ConfigError> {
+        let (me, raft) = (self.options.identity.node, &self.config.raft);
+        require!(self.nodes.contains_key(&me), "nodes", "lacks {me}, this node itself: add its address");
+        self.config.validate(me)?;
+        // Raft would repeat a message for ever that the driver drops as too long.
+        let payload = raft.max_command_bytes.max(raft.max_append_bytes).max(raft.max_chunk_bytes);
+        let overhead = raft
+            .max_append_entries
+            .saturating_mul(ENTRY_OVERHEAD_BYTES)
+            .saturating_add(MESSAGE_OVERHEAD_BYTES);
+        let (limit, needed) = (self.options.limits.message_bytes as usize, payload.saturating_add(overhead));
+        require!(
+            limit >= needed,
+            "limits.message_bytes",
+            "is {limit}, but the limits of Raft need at least {needed}"
+        );
+        Ok(())
+    }
+}

@@ -1,0 +1,219 @@
+//! A replicated counter behind `Service`.
+
+use std::net::TcpListener;
+use std::time::Duration;
+
+use quorate::driver::service::{Address, Event, Service, Setup};
+use quorate::driver::{MemoryStore, NodeError, StartError, StoreError};
+use quorate::id::NodeId;
+use quorate::raft::{Cell, Entry, Index, MemberChange, Status};
+use quorate::replicated::{Cause, Error, Operation, StateMachine};
+
+use crate::tally::{CLUSTER, eventually, listener, runtime};
+
+#[derive(Default)]
+struct Counter(u64);
+
+impl StateMachine for Counter {
+    type Command = u64;
+    type Response = u64;
+    type Query = ();
+    type Answer = u64;
+    type Snapshot = [u64; 1];
+    const VERSION: u32 = 1;
+
+    fn apply(&mut self, _: Index, amount: u64) -> u64 {
+        self.0 = self.0.checked_add(amount).expect("as the test asked");
+        self.0
+    }
+    fn query(&self, (): ()) -> u64 {
+        self.0
+    }
+    fn snapshot(&self) -> [u64; 1] {
+        [self.0]
+    }
+    fn restore(&mut self, sum: u64) {
+        self.0 = sum;
+    }
+}
+
+type Node = Service<Counter>;
+
+/// The port and the disk of a node. Even nodes run on tokio.
+struct Host {
+    id: NodeId,
+    listener: TcpListener,
+    store: MemoryStore<Cell, Entry<Operation>>,
+}
+
+impl Host {
+    fn new(id: u64) -> Self {
+        Self { id: NodeId(id), listener: listener(), store: MemoryStore::new() }
+    }
+
+    fn address(&self) -> Address {
+        Address { socket: self.listener.local_addr().unwrap(), metadata: format!("host of {}", self.id) }
+    }
+
+    fn setup(&self, others: &[Self]) -> Setup {
+        let mut setup =
+            Setup::new(CLUSTER, self.id, others.iter().chain([self]).map(|host| (host.id, host.address())));
+        setup.options.listener = Some(self.listener.try_clone().unwrap());
+        setup.options.runtime = runtime(cfg!(feature = "tokio") && self.id.0.is_multiple_of(2));
+        setup.config.request_timeout = Duration::from_secs(60);
+        setup
+    }
+
+    fn start(&self, setup: Setup) -> Node {
+        setup.start_with(self.store.reopen()).unwrap()
+    }
+}
+
+/// Three nodes that have registered with each other.
+fn three() -> [Node; 3] {
+    let hosts = [1, 2, 3].map(Host::new);
+    let nodes = hosts.each_ref().map(|host| host.start(host.setup(&hosts)));
+    nodes.iter().for_each(|node| assert_eq!(node.read(()).wait(), Ok(0)));
+    nodes
+}
+
+fn stop(node: &Node) {
+    node.shutdown();
+    node.join().unwrap();
+}
+
+#[test]
+fn pipelined_writes_through_all_nodes_run_once() {
+    let nodes = three();
+    let replies: Vec<_> = nodes.iter().cycle().take(300).map(|node| node.write(1)).collect();
+    // On a busy machine the leader may change.
+    let results = replies.into_iter().map(|reply| reply.wait());
+    let mut sums: Vec<_> = results
+        .filter(|result| *result != Err(Error::NotApplied(Cause::Replaced)))
+        .map(Result::unwrap)
+        .collect();
+    sums.sort_unstable();
+    let count = sums.len() as u64;
+    assert_eq!(sums, (1..=count).collect::<Vec<_>>());
+    for node in &nodes {
+        assert_eq!((node.read(()).wait(), node.read_local(()).wait()), (Ok(count), Ok(count)));
+    }
+}
+
+#[test]
+fn a_retry_at_another_node_runs_once() {
+    let nodes = three();
+    let leader = NodeId(1);
+    eventually("node 1 leads", || {
+        nodes.iter().for_each(|node| _ = node.transfer_leadership(leader).wait());
+        nodes[0].status().wait().unwrap().leader == Some(leader)
+    });
+    let mut session = nodes[0].open_session().wait().unwrap();
+    let (first, second) = (session.begin(), session.begin());
+    assert_eq!(nodes[0].write_once(first, 5).wait(), Ok(5));
+    stop(&nodes[0]);
+    assert_eq!(nodes[0].write_once(first, 5).wait(), Err(Error::Unknown(Cause::Stopped)));
+    assert_eq!(nodes[1].write_once(second, 1).wait(), Ok(6));
+    assert_eq!(nodes[2].write_once(first, 5).wait(), Ok(5));
+    session.finish(first);
+    assert_eq!(nodes[2].write_once(session.renew(second), 1).wait(), Ok(6));
+    assert_eq!(nodes[1].write_once(first, 5).wait(), Err(Error::Unknown(Cause::Acknowledged)));
+}
+
+#[test]
+fn pending_requests_end_when_the_node_stops() {
+    let host = Host::new(2);
+    let node = host.start(host.setup(&[Host::new(9)]));
+    assert_eq!(node.next_event(), Some(Event::Registering));
+    let (write, read) = (node.write(1), node.read(()));
+    let write = write.wait_timeout(Duration::from_millis(1)).unwrap_err();
+    drop(node);
+    assert_eq!(write.wait(), Err(Error::Unknown(Cause::Stopped)));
+    assert_eq!(read.wait(), Err(Error::NotApplied(Cause::Stopped)));
+}
+
+#[test]
+fn a_panic_in_apply_stops_the_node_and_answers_its_clients() {
+    for host in [1, 2].map(Host::new) {
+        let node = host.start(host.setup(&[]));
+        assert_eq!(node.write(1).wait(), Ok(1));
+        assert_eq!(node.write(u64::MAX).wait(), Err(Error::Unknown(Cause::Stopped)));
+        assert!(matches!(node.join(), Err(NodeError::Panicked("machine"))));
+        assert_eq!(node.write(1).wait(), Err(Error::NotApplied(Cause::Stopped)));
+        while node.next_event().is_some() {}
+    }
+}
+
+#[test]
+fn a_replica_that_halts_stops_its_node() {
+    let host = Host::new(1);
+    let mut setup = host.setup(&[]);
+    setup.config.clock_interval = Duration::from_millis(10);
+    let node = host.start(setup);
+    eventually("the version is set", || node.status().wait().unwrap().version == 1);
+    stop(&node);
+    let mut setup = host.setup(&[]);
+    setup.config.max_version = 0;
+    assert!(matches!(host.start(setup).join(), Err(NodeError::Halted(_))));
+}
+
+/// Starts a node that knows no other, and adds it as a learner.
+fn add(host: &Host, leader: &Node) -> Node {
+    let node = host.start(host.setup(&[]).joining());
+    eventually("the store is known", || node.joining_store().is_some());
+    let add = MemberChange::Add {
+        node: host.id,
+        store: node.joining_store().unwrap(),
+        address: host.address().to_bytes(),
+    };
+    eventually("the node is added", || leader.change_members([add.clone()]).wait().is_ok());
+    node
+}
+
+#[test]
+fn a_new_member_learns_all_addresses_and_replaces_the_old() {
+    let [old, new] = [1, 2].map(Host::new);
+    let first = old.start(old.setup(&[]));
+    let second = add(&new, &first);
+    assert_eq!(second.write(3).wait(), Ok(3));
+    assert_eq!((second.members(), second.joining_store()), (first.members(), None));
+    assert_eq!(second.members()[0].address, Some(old.address()));
+    first.change_members([MemberChange::Promote { node: new.id, replaces: Some(old.id) }]).wait().unwrap();
+    eventually(
+        "it is the only voter",
+        || matches!(&second.members()[..], [only] if only.status == Status::Voter),
+    );
+    stop(&first);
+    assert_eq!(second.write(4).wait(), Ok(7));
+}
+
+#[test]
+fn a_member_finds_a_leader_that_moved_while_it_was_down() {
+    let [mut moving, other] = [1, 2].map(Host::new);
+    let leader = moving.start(moving.setup(&[]));
+    let learner = add(&other, &leader);
+    assert_eq!(learner.write(3).wait(), Ok(3));
+    [&learner, &leader].into_iter().for_each(stop);
+    moving.listener = listener();
+    let _leader = moving.start(moving.setup(&[]));
+    assert_eq!(other.start(other.setup(&[]).joining()).read(()).wait(), Ok(3));
+}
+
+#[test]
+fn a_store_is_created_once_and_survives_a_restart() {
+    let (host, directory) = (Host::new(1), tempfile::tempdir().unwrap());
+    let start = || host.setup(&[]).start::<Counter>(&directory);
+    assert!(matches!(start(), Err(StartError::Store(StoreError::Missing { .. }))));
+    let mut invalid = host.setup(&[]);
+    invalid.options.limits.message_bytes = 1 << 20;
+    assert!(
+        matches!(invalid.create(&directory), Err(StartError::Options(error)) if error.field == "limits.message_bytes")
+    );
+    host.setup(&[]).create(&directory).unwrap();
+    for sum in [2, 4] {
+        let node = start().unwrap();
+        assert_eq!(node.write(2).wait(), Ok(sum));
+        stop(&node);
+    }
+    assert!(matches!(host.setup(&[]).create(&directory), Err(StartError::Store(StoreError::Exists { .. }))));
+}
