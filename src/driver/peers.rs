@@ -35,7 +35,7 @@ pub(super) struct Peers<M> {
 /// The origin of a peer's address.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Source {
-    /// No introduction replaces it: the application may reach the peer through a proxy.
+    /// An introduction with another address is ignored: the application may reach the peer through a proxy.
     Application,
     /// It replaces no introduction: a node with an outdated log must reach its leader to receive the rest.
     #[cfg_attr(not(feature = "raft"), allow(dead_code, reason = "only a service has a log of members"))]
@@ -79,11 +79,10 @@ impl<M: Serialize + Send + 'static> Peers<M> {
             return Ok(());
         }
         if let Some(known) = self.outboxes.write().unwrap_or_else(PoisonError::into_inner).get_mut(&peer) {
-            if matches!(
-                (known.source, source),
-                (Source::Application, Source::Introduction) | (Source::Introduction, Source::Log)
-            ) {
-                return Ok(());
+            match (known.source, source) {
+                (Source::Application, Source::Introduction) if known.socket != socket => return Ok(()),
+                (Source::Introduction, Source::Log) => return Ok(()),
+                _ => {}
             }
             known.source = source;
             if known.socket == socket {

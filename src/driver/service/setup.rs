@@ -34,6 +34,8 @@ pub struct Setup {
 impl Setup {
     /// The defaults for node `me`. `nodes` are the voters that the cluster is created with, including `me`. Once the members
     /// have changed, the log overrides this list.
+    ///
+    /// Each address must be one that the other nodes can reach. To listen on `0.0.0.0`, set [`Options::listener`].
     #[must_use]
     pub fn new(
         cluster: ClusterId,
