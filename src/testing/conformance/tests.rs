@@ -44,7 +44,7 @@ impl Driver for Broken {
                 | (SendsEarly, Effect::Send { release, .. }) => *release = Immediate,
                 (BlocksOnDisk, Effect::Send { release, .. }) => *release = AfterPersist,
                 (LoopsBackEarly, Effect::Send { to, message, .. }) if *to == node => {
-                    self.0.deliver_to(node, node, *message)
+                    self.0.deliver_to(node, node, *message);
                 }
                 (LoadsTooMuch, Effect::Load { upto, .. }) => *upto += 1,
                 (ExpiresEarly, Effect::SetTimer { after, .. }) => *after = Delay::exactly(Duration::ZERO),
