@@ -155,7 +155,8 @@
 //! - `std`: the driver, with threads, TCP and an embedded store. Enables `wire`.
 //! - `tokio`: the same driver on the tasks and sockets of tokio. Enables `std`.
 //! - `tracing`, `metrics`: events and counters for the crates of these names. Each enables `std`.
-//! - `wire`: versioned serialisation of records and messages, and network frames.
+//! - `wire`: versioned serialisation of records and messages, and network frames. With `raft`, it enables
+//!   [`replicated`] and the machines [`on_raft`], which encode snapshots.
 //! - `serde`: `Serialize` and `Deserialize` for public inputs, messages, records and states.
 //! - `arbitrary`: `Arbitrary` for the same types, for fuzzing. Needs the standard library.
 //! - `testing`: a cluster in memory, for your dev-dependencies. Brings no dependency. Needs the standard library.
@@ -184,7 +185,7 @@ extern crate self as quorate;
 pub mod clock;
 #[cfg(feature = "commit")]
 pub mod commit;
-#[cfg(all(feature = "commit", feature = "raft"))]
+#[cfg(all(feature = "commit", feature = "raft", feature = "wire"))]
 pub mod commit_on_raft;
 pub mod config;
 #[cfg(feature = "crdt")]
@@ -196,7 +197,7 @@ pub mod either;
 pub mod id;
 pub mod ledger;
 pub mod machine;
-#[cfg(feature = "raft")]
+#[cfg(all(feature = "raft", feature = "wire"))]
 pub mod on_raft;
 mod payload;
 pub mod quorum;
@@ -209,7 +210,7 @@ pub mod resilience;
 mod run;
 #[cfg(feature = "saga")]
 pub mod saga;
-#[cfg(all(feature = "saga", feature = "raft"))]
+#[cfg(all(feature = "saga", feature = "raft", feature = "wire"))]
 pub mod saga_on_raft;
 #[cfg(feature = "serde")]
 mod serial;

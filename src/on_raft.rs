@@ -10,6 +10,7 @@
 //! |---|---|
 //! | `api.rs` | messages, timers, notices to the application |
 //! | `change.rs` | records of one step, as a command of the log |
+//! | `disk.rs` | the committed records, as a replicated state machine |
 //! | `config.rs` | configuration of a replica, and every limit |
 //! | `replica.rs` | Raft and the machine above it, one step at a time |
 //! | `leadership.rs` | the machine while this replica leads, and outputs that wait for commits |
@@ -19,15 +20,16 @@
 //! # Which effects wait for a commit
 //! All messages and notices of the machine wait, even immediate ones. An immediate effect is safe before a record *of
 //! the same leader* is durable. But a deposed leader that does not know it yet would deny what its successor did. So
-//! the outputs of a step wait until an entry for that step, with its records or empty, is committed; only the current
-//! leader can commit it. (This is a read through the log; Ongaro's thesis, 6.4.) Raft's own effects are not delayed.
+//! the outputs of a step wait until its records are committed; only the current leader can commit them. A step without
+//! records appends nothing, and waits for a [linearizable read](crate::raft::Request::Read) instead. Raft's own effects
+//! are not delayed.
 //!
 //! # What is durable
 //! The records of one step form one command, or several if they exceed Raft's `max_command_bytes`. As on a disk, a crash
 //! may keep only the first of them. No single record may exceed that limit. Every replica applies committed commands to
 //! an [`Image`] in memory. A new leader recovers the machine from it once an entry of its own term is committed and
-//! everything before that entry is applied. This layer never compacts the log, and a replica that restarts replays it
-//! from the beginning.
+//! everything before that entry is applied. The image is a [`StateMachine`](crate::replicated::StateMachine), so
+//! snapshots of it replace the log.
 //!
 //! # The id of the machine
 //! The machine on the group has an id of its own, which is no replica's ([`Member::machine_id`]). Nodes outside of the
@@ -86,6 +88,7 @@
 mod api;
 mod change;
 mod config;
+mod disk;
 mod group_client;
 mod leadership;
 #[cfg(feature = "check")]
@@ -95,6 +98,8 @@ mod replica;
 use crate::durable::{Image, Recover};
 use crate::machine::{Machine, RecordOf};
 use crate::raft::Raft;
+use crate::replicated::Data;
+use crate::replicated::applier::{Applier, Encoder};
 use crate::shared::Shared;
 
 pub use api::{Message, Notice, Timer};
@@ -103,10 +108,13 @@ pub use config::{ConfigError, Group, Member};
 pub use group_client::GroupClient;
 
 use config::ReplicaConfig;
-use leadership::Leadership;
+use disk::Disk;
+use leadership::{Leadership, Wait};
 
 /// A machine that can be replicated with Raft: it can recover, and its records have sizes.
-pub trait Replicated: Recover<Config: Clone, Cell: Clone + PartialEq, Entry: Clone + PartialEq> {
+pub trait Replicated:
+    Recover<Config: Clone, Cell: Data + Clone + PartialEq, Entry: Data + Clone + PartialEq>
+{
     /// The size of a record in bytes, as counted against the limits of [`raft::Config`](crate::raft::Config).
     fn size_bytes(record: &RecordOf<Self>) -> usize;
 }
@@ -127,15 +135,17 @@ pub type ChangeOf<M> = Change<<M as Machine>::Cell, <M as Machine>::Entry>;
 /// The messages between replicas of machine `M` and the nodes that communicate with it.
 pub type MessageOf<M> = Message<ChangeOf<M>, <M as Machine>::Message>;
 
+type DiskApplier<V, E> = Applier<Disk<V, E>, Change<V, E>, Encoder<core::array::IntoIter<Disk<V, E>, 1>>>;
+
 /// A replica: a Raft node, the committed state and, while the replica leads, the machine. See [`OnRaft`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Replica<M, F, V, E, X, N> {
-    raft: Raft<Change<V, E>>,
+    applier: DiskApplier<V, E>,
     config: Shared<ReplicaConfig<F>>,
-    /// The committed state of the machine, as far as this replica knows it.
-    image: Image<V, E>,
-    /// Whether the machine cannot recover from `image`.
+    /// Whether the machine cannot recover from the committed records.
     corrupt: bool,
+    /// Whether a read is in progress. It may be that of an earlier leadership.
+    is_reading: bool,
     leadership: Option<Leadership<M, X, N>>,
 }
 
@@ -146,13 +156,13 @@ impl<M: Replicated> OnRaft<M> {
     /// The Raft node of this replica.
     #[must_use]
     pub const fn raft(&self) -> &Raft<ChangeOf<M>> {
-        &self.raft
+        &self.applier.raft
     }
 
     /// The committed state of the machine, as far as this replica knows it.
     #[must_use]
     pub const fn committed(&self) -> &Image<M::Cell, M::Entry> {
-        &self.image
+        &self.applier.state.image
     }
 
     /// The machine, while this replica leads. Its state runs ahead of what is committed.
@@ -172,14 +182,18 @@ impl<M: Replicated> OnRaft<M> {
     /// # Errors
     /// The violated invariant. It indicates a bug in this crate.
     pub fn check(&self) -> Result<(), &'static str> {
-        self.raft.check()?;
+        self.raft().check()?;
         let Some(life) = &self.leadership else { return Ok(()) };
-        if !self.raft.is_leader() || self.raft.term() != life.term {
+        if !self.raft().is_leader() || self.raft().term() != life.term {
             return Err("the machine runs although the replica does not lead");
         }
-        let (told, next) = (self.raft.applying(), self.raft.next_proposed());
-        let ascends = life.pending.iter().is_sorted_by(|a, b| a.index < b.index);
-        if !ascends || life.pending.iter().any(|waiting| waiting.index <= told || waiting.index >= next) {
+        let commits = life.pending.iter().filter_map(|step| match step.wait {
+            Wait::Commit(index) => Some(index),
+            _ => None,
+        });
+        let is_overdue = matches!(life.pending.front().map(|step| step.wait),
+            Some(Wait::Commit(index)) if index <= self.raft().applying());
+        if is_overdue || !commits.chain([self.raft().next_proposed()]).is_sorted_by(|a, b| a < b) {
             return Err("pending steps are out of order, committed already, or not proposed");
         }
         Ok(())
@@ -282,10 +296,15 @@ mod tests {
         };
         assert!(finds(|node| node.leadership.as_mut().unwrap().term.0 += 1), "it leads another term");
         assert!(
-            finds(|node| node.leadership.as_mut().unwrap().pending[0].index = node.raft.applying()),
+            finds(|node| node.leadership.as_mut().unwrap().pending[0].wait =
+                Wait::Commit(node.raft().applying())),
             "committed"
         );
-        assert!(finds(|node| node.leadership.as_mut().unwrap().pending[0].index.0 += 1), "not proposed");
+        assert!(
+            finds(|node| node.leadership.as_mut().unwrap().pending[0].wait =
+                Wait::Commit(node.raft().next_proposed())),
+            "not proposed"
+        );
         assert!(
             finds(|node| {
                 let waiting = &mut node.leadership.as_mut().unwrap().pending;

@@ -362,6 +362,12 @@ impl<C: Payload> Raft<C> {
         matches!(self.role, Role::Leader(_))
     }
 
+    /// The number of rounds of heartbeats that this leader has begun, for reads or leases; 0 if the node does not lead.
+    #[must_use]
+    pub const fn rounds(&self) -> u64 {
+        if let Role::Leader(leader) = &self.role { leader.round } else { 0 }
+    }
+
     /// The last index known to be committed.
     #[must_use]
     pub const fn commit(&self) -> Index {

@@ -10,6 +10,7 @@ use core::mem::{size_of, size_of_val};
 use crate::Payload;
 use crate::machine::RecordOf;
 use crate::on_raft::{OnRaft, Replicated};
+use crate::replicated::Data;
 use crate::saga::{Entry, Orchestrator};
 
 /// A replica of an orchestrator.
@@ -18,7 +19,7 @@ pub type OrchestratorOnRaft<D> = OnRaft<Orchestrator<D>>;
 /// The size of a record without the saga's own data.
 const RECORD_BYTES: usize = 32;
 
-impl<D: Payload> Replicated for Orchestrator<D> {
+impl<D: Payload + Data> Replicated for Orchestrator<D> {
     fn size_bytes(record: &RecordOf<Self>) -> usize {
         let entries = record.appended().map(|(_, entry)| match entry {
             Entry::Saga { state, .. } => {

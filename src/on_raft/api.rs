@@ -15,6 +15,8 @@ pub enum Message<C, X> {
     Raft(raft::Message<C>),
     /// A message to or from the machine on the group, or between nodes outside of the group.
     Inner(X),
+    /// From a replica to itself: a chunk of a snapshot is durable, so the next one may be saved.
+    ChunkSaved,
 }
 
 /// The timers of a replica.

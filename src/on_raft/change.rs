@@ -7,8 +7,7 @@ use crate::Payload;
 use crate::durable::Record;
 
 /// Records of one step of the machine, in order. A step with more than
-/// [`max_command_bytes`](crate::raft::Config::max_command_bytes) has several commands. Empty if the step only sends
-/// messages or notices.
+/// [`max_command_bytes`](crate::raft::Config::max_command_bytes) has several commands.
 ///
 /// Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

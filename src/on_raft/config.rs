@@ -24,13 +24,16 @@ pub struct Member<F> {
     /// The most steps of the machine that wait for their commits. Beyond this limit, requests are refused with
     /// [`Full`](super::Notice::Full) and messages are dropped.
     pub max_pending_steps: usize,
+    /// A snapshot replaces the log once the log has grown by this many bytes, and by the size of the last snapshot.
+    pub compact_after_bytes: u64,
 }
 
 impl<F> Member<F> {
-    /// A replica on `raft` of the machine `machine_id`. Up to 1,024 steps may wait for their commits.
+    /// A replica on `raft` of the machine `machine_id`. Up to 1,024 steps may wait for their commits, and
+    /// the log is compacted after 16 MiB.
     #[must_use]
     pub const fn new(raft: raft::Member, machine_id: NodeId, machine: F) -> Self {
-        Self { raft, machine_id, machine, max_pending_steps: 1024 }
+        Self { raft, machine_id, machine, max_pending_steps: 1024, compact_after_bytes: 16 << 20 }
     }
 
     /// Checks the configuration.

@@ -57,7 +57,7 @@ impl<M: Machine<Message: Clone>, C: PartialEq> Machine for GroupClient<M, C> {
                 Input::Message { from, message }
             }
             // These are messages between replicas, never for a node outside of the group.
-            Input::Message { message: Message::Raft(_), .. } => return,
+            Input::Message { message: Message::Raft(_) | Message::ChunkSaved, .. } => return,
             Input::Timer(timer) => Input::Timer(timer),
             Input::Request(request) => Input::Request(request),
             Input::Loaded { log, from, entries } => Input::Loaded { log, from, entries },

@@ -17,15 +17,59 @@ use crate::time::Time;
 pub(super) struct Leadership<M, X, N> {
     pub(super) term: Term,
     pub(super) machine: M,
-    /// The steps that wait for their commits, in order of their indices.
+    /// The steps whose outputs have not left, oldest first.
     pub(super) pending: VecDeque<PendingStep<X, N>>,
+    /// How many of them have no records. Mostly none: then no search for reads is needed.
+    without_records: usize,
 }
 
-/// The outputs of one step, which leave once the entry at `index` is committed.
+/// The outputs of one step. They leave after those of earlier steps, once the wait is over.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct PendingStep<X, N> {
-    pub(super) index: Index,
+    pub(super) wait: Wait,
     pub(super) outputs: Vec<Output<X, N>>,
+}
+
+/// The proof that this replica still led after a step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Wait {
+    /// The commit of the step's last entry.
+    Commit(Index),
+    /// A read that has not begun. One that began before the step proves nothing.
+    NextRead,
+    /// The read in progress.
+    Read,
+    Nothing,
+}
+
+impl<M, X, N> Leadership<M, X, N> {
+    pub(super) const fn new(term: Term, machine: M) -> Self {
+        Self { term, machine, pending: VecDeque::new(), without_records: 0 }
+    }
+
+    pub(super) fn push(&mut self, wait: Wait, outputs: Vec<Output<X, N>>) {
+        self.without_records += usize::from(wait == Wait::NextRead);
+        self.pending.push_back(PendingStep { wait, outputs });
+    }
+
+    /// Lets the steps without records that wait for `from` wait for `to`. Returns whether there are any.
+    pub(super) fn change_waits(&mut self, from: Wait, to: Wait) -> bool {
+        let mut is_changed = false;
+        for step in self.pending.iter_mut().filter(|step| step.wait == from).take(self.without_records) {
+            (step.wait, is_changed) = (to, true);
+        }
+        is_changed
+    }
+
+    /// Takes the outputs of the oldest step, if they may leave.
+    pub(super) fn pop_released(&mut self, applied: Index) -> Option<Vec<Output<X, N>>> {
+        match self.pending.front()?.wait {
+            Wait::Commit(index) if index <= applied => {}
+            Wait::Nothing => self.without_records = self.without_records.saturating_sub(1),
+            _ => return None,
+        }
+        self.pending.pop_front().map(|step| step.outputs)
+    }
 }
 
 /// The commands of one step, and the outputs that wait for them.
@@ -50,14 +94,12 @@ impl<'a, M: Machine, C: ?Sized> MachineContext<'a, M, C> {
         Self { cx, machine_id, max_command_bytes, commands, records, bytes: 0, outputs }
     }
 
-    /// The commands of the step, and its outputs. Without records there is one empty command. `None` if there are neither
-    /// records nor outputs.
-    pub(super) fn finish(mut self) -> Option<Proposal<M>> {
-        if self.commands.is_empty() && self.records.is_empty() && self.outputs.is_empty() {
-            return None;
+    /// The commands of the step, and its outputs.
+    pub(super) fn finish(mut self) -> Proposal<M> {
+        if !self.records.is_empty() {
+            self.finish_command();
         }
-        self.finish_command();
-        Some((self.commands, self.outputs))
+        (self.commands, self.outputs)
     }
 
     fn finish_command(&mut self) {

@@ -10,8 +10,7 @@ where
     M: Replicated<Cell: Permute, Entry: Permute, Message: Permute + Clone, Notice: Permute + Clone> + Permute,
 {
     fn permute(&mut self, by: &Permutation<'_>) {
-        self.raft.permute(by);
-        self.image.permute(by);
+        self.applier.permute(by);
         let Some(life) = &mut self.leadership else { return };
         life.machine.permute(by);
         for waiting in &mut life.pending {

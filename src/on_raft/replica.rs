@@ -4,17 +4,19 @@ use alloc::collections::VecDeque;
 
 use super::api::{Message, Notice, Timer};
 use super::config::{Member, ReplicaConfig};
-use super::leadership::{Leadership, MachineContext, PendingStep};
+use super::leadership::{Leadership, MachineContext, Wait};
 use super::{ChangeOf, ConfigError, OnRaft, Replicated};
 use crate::durable::{DurableState, Image, Recover, RecoverError};
-use crate::id::{LogId, RequestId};
+use crate::id::RequestId;
 use crate::ledger::Output;
-use crate::machine::{Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine, Release};
+use crate::machine::{Context, Effect, Input, InputOf, Machine, Release};
 use crate::raft::{self, Index, Raft};
+use crate::replicated::applier::{Applier, Event, Host};
 use crate::shared::Shared;
 
-/// The notices that Raft emitted in one step and that are not processed yet, in order.
-type RaftNotices<M> = VecDeque<(raft::Notice<ChangeOf<M>>, Release)>;
+/// The ids of this layer's requests to Raft.
+const PROPOSAL: RequestId = RequestId(0);
+const READ: RequestId = RequestId(1);
 
 impl<M: Replicated> Machine for OnRaft<M> {
     type Config = Member<M::Config>;
@@ -29,34 +31,30 @@ impl<M: Replicated> Machine for OnRaft<M> {
         match message {
             Message::Raft(message) => Raft::is_urgent(message),
             Message::Inner(message) => M::is_urgent(message),
+            Message::ChunkSaved => false,
         }
     }
 
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
-        let mut notices = RaftNotices::<M>::new();
-        let below = match input {
-            Input::Start => Input::Start,
-            Input::Message { from, message: Message::Raft(message) } => Input::Message { from, message },
-            Input::Timer(Timer::Raft(timer)) => Input::Timer(timer),
-            Input::Loaded { log, from, entries } => Input::Loaded { log, from, entries },
-            Input::Message { from, message: Message::Inner(message) } => {
-                if !self.is_busy() {
-                    self.step_machine(Input::Message { from, message }, &mut notices, cx);
+        match input {
+            Input::Start => self.applier.step(Input::Start, cx),
+            Input::Message { from, message } => match message {
+                Message::Raft(message) => self.applier.step(Input::Message { from, message }, cx),
+                Message::Inner(message) if !self.is_busy() => {
+                    self.step_machine(Input::Message { from, message }, cx)
                 }
-                return self.process_notices(notices, cx);
-            }
+                Message::ChunkSaved if from == self.raft().id() => self.applier.save_chunk(cx),
+                Message::Inner(_) | Message::ChunkSaved => {}
+            },
+            Input::Timer(Timer::Raft(timer)) => self.applier.step(Input::Timer(timer), cx),
             // Never refuse a timer, even when busy: it would not expire again.
-            Input::Timer(Timer::Inner(timer)) => {
-                self.step_machine(Input::Timer(timer), &mut notices, cx);
-                return self.process_notices(notices, cx);
+            Input::Timer(Timer::Inner(timer)) => self.step_machine(Input::Timer(timer), cx),
+            Input::Loaded { log, from, entries } => {
+                self.applier.step(Input::Loaded { log, from, entries }, cx)
             }
-            Input::Request(request) => {
-                self.on_request(request, &mut notices, cx);
-                return self.process_notices(notices, cx);
-            }
-        };
-        self.raft.step(below, &mut raft_context(cx, &mut notices));
-        self.process_notices(notices, cx);
+            Input::Request(request) => self.on_request(request, cx),
+        }
+        self.process_events(cx);
     }
 }
 
@@ -67,165 +65,147 @@ impl<M: Replicated> OnRaft<M> {
     /// [`ConfigError`], if the configuration is invalid.
     pub fn new(member: Member<M::Config>) -> Result<Self, ConfigError> {
         member.validate()?;
-        let Member { raft, machine_id, machine, max_pending_steps } = member;
-        let raft = Raft::new(raft)?;
-        Ok(Self::from_parts(raft, ReplicaConfig { machine_id, machine, max_pending_steps }))
+        Ok(Self::from_parts(Raft::new(member.raft.clone())?, member))
     }
 
-    fn from_parts(raft: Raft<ChangeOf<M>>, config: ReplicaConfig<M::Config>) -> Self {
+    fn from_parts(raft: Raft<ChangeOf<M>>, member: Member<M::Config>) -> Self {
+        let Member { machine_id, machine, max_pending_steps, compact_after_bytes, .. } = member;
         Self {
-            raft,
-            config: Shared(config.into()),
-            image: Image::default(),
+            applier: Applier::new(raft, compact_after_bytes),
+            config: Shared(ReplicaConfig { machine_id, machine, max_pending_steps }.into()),
             corrupt: false,
+            is_reading: false,
             leadership: None,
         }
     }
 
     fn is_busy(&self) -> bool {
-        self.leadership.as_ref().is_some_and(|life| life.pending.len() >= self.config.max_pending_steps)
+        self.pending_steps() >= self.config.max_pending_steps
     }
 
-    fn on_request(&mut self, request: M::Request, told: &mut RaftNotices<M>, cx: &mut impl Context<Self>) {
+    fn on_request(&mut self, request: M::Request, cx: &mut impl Context<Self>) {
         if self.leadership.is_none() {
-            let leader = self.raft.leader().filter(|leader| *leader != self.raft.id());
+            let leader = self.raft().leader().filter(|leader| *leader != self.raft().id());
             cx.notify_immediate(Notice::NotLeader { request, leader });
         } else if self.is_busy() {
             cx.notify_immediate(Notice::Full { request });
         } else {
-            self.step_machine(Input::Request(request), told, cx);
+            self.step_machine(Input::Request(request), cx);
         }
     }
 
-    /// Runs one step of the machine, if it runs here. Proposes the step's records, and holds back its outputs until
-    /// they are committed. A step without records is proposed as well: a deposed leader must not send its outputs.
-    fn step_machine(&mut self, input: InputOf<M>, told: &mut RaftNotices<M>, cx: &mut impl Context<Self>) {
-        let Some(life) = &mut self.leadership else { return };
-        let max_bytes = self.raft.config().max_command_bytes;
+    /// Runs one step of the machine, if it runs here. Proposes the step's records, and holds back its outputs.
+    fn step_machine(&mut self, input: InputOf<M>, cx: &mut impl Context<Self>) {
+        let Some(leadership) = &mut self.leadership else { return };
+        let max_bytes = self.applier.raft.config().max_command_bytes;
         let mut gather = MachineContext::new(cx, self.config.machine_id, max_bytes);
-        life.machine.step(input, &mut gather);
-        let Some((commands, outputs)) = gather.finish() else { return };
-        let others = commands.len().saturating_sub(1) as u64;
-        let propose = Input::Request(raft::Request::Propose { id: RequestId(0), commands });
-        let index = Index(self.raft.next_proposed().0.saturating_add(others));
-        let mut answers = RaftNotices::<M>::new();
-        self.raft.step(propose, &mut raft_context(cx, &mut answers));
-        let is_refused = answers.iter().any(|(notice, _)| matches!(notice, raft::Notice::Refused { .. }));
-        told.append(&mut answers);
-        if is_refused {
-            // The machine has stepped, but its records are lost: the leadership ends as if by a crash.
+        leadership.machine.step(input, &mut gather);
+        let (commands, outputs) = gather.finish();
+        if commands.is_empty() {
+            // Timers may expire for ever without a majority. Beyond twice the limit, the machine restarts.
+            if leadership.pending.len() / 2 > self.config.max_pending_steps {
+                self.end_leadership(cx);
+            } else if !outputs.is_empty() {
+                leadership.push(Wait::NextRead, outputs);
+            }
+            return;
+        }
+        let first = self.applier.raft.next_proposed();
+        self.applier.request(raft::Request::Propose { id: PROPOSAL, commands }, cx);
+        let last = Index(self.applier.raft.next_proposed().0.saturating_sub(1));
+        if last < first {
+            // Refused. The machine has stepped, but its records are lost: the leadership ends as if by a crash.
             self.end_leadership(cx);
         } else {
-            life.pending.push_back(PendingStep { index, outputs });
+            leadership.push(Wait::Commit(last), outputs);
         }
     }
 
-    /// Processes all notices of Raft, and the inputs of the machine that follow from them.
-    fn process_notices(&mut self, mut told: RaftNotices<M>, cx: &mut impl Context<Self>) {
+    /// Processes all events of Raft, and the inputs of the machine that follow from them.
+    fn process_events(&mut self, cx: &mut impl Context<Self>) {
         let mut inputs = VecDeque::new();
         // Begin at most one leadership in a step. Otherwise one whose first proposal is refused would begin again for
         // ever.
         let mut may_begin = self.leadership.is_none();
         loop {
-            // Before committed entries are processed: under another leader they are not this leadership's proposals.
-            if self.leadership.as_ref().is_some_and(|life| !self.is_leader_in(life.term)) {
+            // Before outputs are released: under another leader, committed entries are not this leadership's proposals.
+            if self.leadership.as_ref().is_some_and(|leadership| !self.is_leader_in(leadership.term)) {
                 self.end_leadership(cx);
-                inputs.clear();
             }
-            while let Some((notice, release)) = told.pop_front() {
-                self.on_raft_notice(notice, release, &mut inputs, cx);
+            while let Some(event) = self.applier.next_event(cx) {
+                self.on_event(event, cx);
             }
-            if may_begin && self.leadership.is_none() && self.can_begin_leadership() {
+            self.release_outputs(&mut inputs, cx);
+            if may_begin && self.can_begin_leadership() {
                 may_begin = false;
                 self.begin_leadership(&mut inputs, cx);
             }
-            match inputs.pop_front() {
-                Some(input) => self.step_machine(input, &mut told, cx),
-                None if told.is_empty() => return,
-                None => {}
+            if let Some(input) = inputs.pop_front() {
+                self.step_machine(input, cx);
+            } else if !self.is_reading && self.change_waits(Wait::NextRead, Wait::Read) {
+                self.is_reading = true;
+                self.applier.request(raft::Request::Read { id: READ }, cx);
+            } else {
+                return;
             }
         }
+    }
+
+    fn on_event(&mut self, event: Event<ChangeOf<M>, ()>, cx: &mut impl Context<Self>) {
+        let problem = match event {
+            Event::Notice(notice, release) => return self.on_raft_notice(notice, release, cx),
+            Event::Applied(_) | Event::Restored if self.applier.state.is_consistent => return,
+            Event::Applied(_) | Event::Restored => "a committed record does not fit those before it",
+            Event::RestoreFailed(_) | Event::SaveFailed => "a snapshot of the records cannot be decoded",
+        };
+        self.mark_corrupt(RecoverError::Inconsistent(problem), cx);
     }
 
     fn on_raft_notice(
         &mut self,
         notice: raft::Notice<ChangeOf<M>>,
         release: Release,
-        inputs: &mut VecDeque<InputOf<M>>,
         cx: &mut impl Context<Self>,
     ) {
-        match notice {
-            raft::Notice::Committed { first, entries } => {
-                for (entry, index) in entries.iter().zip(first.0..) {
-                    if let Some(change) = entry.command()
-                        && let Err(corrupt) = self.apply_change(change)
-                    {
-                        self.mark_corrupt(corrupt, cx);
-                    }
-                    self.release_outputs(Index(index), inputs, cx);
-                }
+        let notice = match notice {
+            raft::Notice::ReadReady { .. } => return self.end_read(Wait::Nothing),
+            raft::Notice::Refused { id: READ, .. } => return self.end_read(Wait::NextRead),
+            raft::Notice::LeaderChanged { term, leader } => Notice::LeaderChanged { term, leader },
+            raft::Notice::Rejected { from, reason } => Notice::Rejected { from, reason },
+            raft::Notice::NotRegistered { peer, reason } => Notice::NotRegistered { peer, reason },
+            raft::Notice::LostEntries { peer, acknowledged, intact } => {
+                Notice::LostEntries { peer, acknowledged, intact }
             }
-            raft::Notice::LeaderChanged { term, leader } => {
-                cx.emit(Effect::Notify { notice: Notice::LeaderChanged { term, leader }, release });
-            }
-            raft::Notice::Rejected { from, reason } => {
-                cx.emit(Effect::Notify { notice: Notice::Rejected { from, reason }, release });
-            }
-            raft::Notice::NotRegistered { peer: by, reason } => {
-                cx.emit(Effect::Notify { notice: Notice::NotRegistered { peer: by, reason }, release });
-            }
-            raft::Notice::LostEntries { peer, acknowledged, intact: left } => {
-                let notice = Notice::LostEntries { peer, acknowledged, intact: left };
-                cx.emit(Effect::Notify { notice, release });
-            }
-            // No replica saves a snapshot, so no correct leader sends one.
-            raft::Notice::Restore { .. } => {
-                let what = "a snapshot has replaced records of the machine, which it cannot restore";
-                self.mark_corrupt(RecoverError::Inconsistent(what), cx);
-            }
-            // No replica requests reads or transfers.
-            raft::Notice::ReadReady { .. } | raft::Notice::Transferred { .. } => {}
-            // The replicas are fixed: no request changes them.
-            raft::Notice::MembersChanged { .. } | raft::Notice::Joining { .. } => {}
-            // Replies to proposals are handled in `step_machine`.
-            raft::Notice::Accepted { .. }
-            | raft::Notice::Refused { .. }
-            | raft::Notice::SnapshotSaved { .. }
-            | raft::Notice::SnapshotChunk { .. } => {}
-        }
+            // The replicas are fixed, and `step_machine` knows the answers to proposals.
+            _ => return,
+        };
+        cx.emit(Effect::Notify { notice, release });
     }
 
-    /// Applies a committed command to the image.
-    fn apply_change(&mut self, change: &ChangeOf<M>) -> Result<(), RecoverError> {
-        for record in change.records() {
-            self.image
-                .apply(record.clone())
-                .map_err(|_| RecoverError::Inconsistent("a committed record does not fit those before it"))?;
-        }
-        Ok(())
+    fn end_read(&mut self, next: Wait) {
+        self.is_reading = false;
+        self.change_waits(Wait::Read, next);
     }
 
-    /// The entry at `index` is committed: releases the outputs that waited for it.
-    fn release_outputs(
-        &mut self,
-        index: Index,
-        inputs: &mut VecDeque<InputOf<M>>,
-        cx: &mut impl Context<Self>,
-    ) {
-        let Some(life) = &mut self.leadership else { return };
-        let machine_id = self.config.machine_id;
-        while life.pending.front().is_some_and(|waiting| waiting.index <= index)
-            && let Some(waiting) = life.pending.pop_front()
-        {
-            for output in waiting.outputs {
+    /// Lets the steps that wait for `from` wait for `to`. Returns whether there are any.
+    fn change_waits(&mut self, from: Wait, to: Wait) -> bool {
+        self.leadership.as_mut().is_some_and(|leadership| leadership.change_waits(from, to))
+    }
+
+    /// Releases the outputs of the oldest steps, as far as they are committed or confirmed.
+    fn release_outputs(&mut self, inputs: &mut VecDeque<InputOf<M>>, cx: &mut impl Context<Self>) {
+        let Some(leadership) = &mut self.leadership else { return };
+        while let Some(outputs) = leadership.pop_released(self.applier.applied.index) {
+            for output in outputs {
                 match output {
                     Output::Send { to, message } => cx.send(to, Message::Inner(message)),
                     Output::Notify(notice) => cx.notify(Notice::Inner(notice)),
                     Output::Loopback(message) => {
-                        inputs.push_back(Input::Message { from: machine_id, message });
+                        inputs.push_back(Input::Message { from: self.config.machine_id, message })
                     }
                     Output::Load { log, from, upto } => {
-                        inputs.push_back(load_entries::<M>(&self.image, log, from, upto));
+                        let entries = self.applier.state.image.range(log, from..=upto).cloned().collect();
+                        inputs.push_back(Input::Loaded { log, from, entries });
                     }
                 }
             }
@@ -233,24 +213,21 @@ impl<M: Replicated> OnRaft<M> {
     }
 
     fn is_leader_in(&self, term: raft::Term) -> bool {
-        self.raft.is_leader() && self.raft.term() == term
+        self.raft().is_leader() && self.raft().term() == term
     }
 
-    /// Whether this replica leads and has applied its whole log. Then an entry of its own term is committed, and no
+    /// Whether this replica leads and has applied all that was proposed. Then an entry of its own term is committed, and no
     /// earlier proposal can still be committed later.
     fn can_begin_leadership(&self) -> bool {
-        let last = self.raft.last();
-        !self.corrupt
-            && self.raft.is_leader()
-            && last.term == self.raft.term()
-            && self.raft.applying() == last.index
+        let is_applied = self.applier.applied.index.0.saturating_add(1) == self.raft().next_proposed().0;
+        !self.corrupt && self.is_leader_in(self.raft().last().term) && is_applied
     }
 
     fn begin_leadership(&mut self, inputs: &mut VecDeque<InputOf<M>>, cx: &mut impl Context<Self>) {
-        let term = self.raft.term();
-        match M::recover(self.config.machine.clone(), &self.image, 0) {
+        let term = self.raft().term();
+        match M::recover(self.config.machine.clone(), self.committed(), 0) {
             Ok(machine) => {
-                self.leadership = Some(Leadership { term, machine, pending: VecDeque::new() });
+                self.leadership = Some(Leadership::new(term, machine));
                 cx.notify(Notice::LeadershipGained { term });
                 inputs.push_back(Input::Start);
             }
@@ -269,42 +246,25 @@ impl<M: Replicated> OnRaft<M> {
     }
 
     fn end_leadership(&mut self, cx: &mut impl Context<Self>) {
-        if let Some(life) = self.leadership.take() {
-            cx.notify_immediate(Notice::LeadershipLost { term: life.term });
+        if let Some(leadership) = self.leadership.take() {
+            cx.notify_immediate(Notice::LeadershipLost { term: leadership.term });
         }
     }
 }
 
-/// The entries that the machine asked to read.
-fn load_entries<M: Replicated>(
-    image: &Image<M::Cell, M::Entry>,
-    log: LogId,
-    from: u64,
-    upto: u64,
-) -> InputOf<M> {
-    Input::Loaded { log, from, entries: image.range(log, from..=upto).cloned().collect() }
+impl<M: Replicated> Host<ChangeOf<M>> for OnRaft<M> {
+    const CHUNK_SAVED: Self::Message = Message::ChunkSaved;
+
+    fn message(message: raft::Message<ChangeOf<M>>) -> Self::Message {
+        Message::Raft(message)
+    }
+
+    fn timer(timer: raft::Timer) -> Self::Timer {
+        Timer::Raft(timer)
+    }
 }
 
-/// The context of Raft. Its effects become effects of the replica, except for notices, which are collected.
-fn raft_context<'a, M: Replicated>(
-    cx: &'a mut impl Context<OnRaft<M>>,
-    notices: &'a mut RaftNotices<M>,
-) -> impl Context<Raft<ChangeOf<M>>> {
-    InnerContext::new(cx, |effect: EffectOf<Raft<ChangeOf<M>>>, cx| {
-        cx.emit(match effect {
-            Effect::Persist(record) => Effect::Persist(record),
-            Effect::Send { to, message, release } => {
-                Effect::Send { to, message: Message::Raft(message), release }
-            }
-            Effect::SetTimer { timer, after } => Effect::SetTimer { timer: Timer::Raft(timer), after },
-            Effect::CancelTimer(timer) => Effect::CancelTimer(Timer::Raft(timer)),
-            Effect::Load { log, from, upto } => Effect::Load { log, from, upto },
-            Effect::Notify { notice, release } => return notices.push_back((notice, release)),
-        });
-    })
-}
-
-/// This layer ignores the applied index: the log is replayed from its beginning, and each new leader's machine emits
+/// This layer ignores the applied index: the latest snapshot and the log are replayed, and each new leader's machine emits
 /// the notices that it emits after a crash.
 impl<M: Replicated> Recover for OnRaft<M> {
     fn recover(
@@ -313,14 +273,10 @@ impl<M: Replicated> Recover for OnRaft<M> {
         _applied: u64,
     ) -> Result<Self, RecoverError> {
         member.validate().map_err(RecoverError::config)?;
-        let Member { raft, machine_id, machine, max_pending_steps } = member;
-        Ok(Self::from_parts(
-            Raft::recover(raft, stored, 0)?,
-            ReplicaConfig { machine_id, machine, max_pending_steps },
-        ))
+        Ok(Self::from_parts(Raft::recover(member.raft.clone(), stored, 0)?, member))
     }
 
     fn check_durable_state(&self, image: &Image<Self::Cell, Self::Entry>) -> Result<(), &'static str> {
-        self.raft.check_durable_state(image)
+        self.raft().check_durable_state(image)
     }
 }

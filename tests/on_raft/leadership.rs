@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use quorate::commit::{self, Mode};
+use quorate::commit::{self, Mode, coordinator};
 use quorate::durable::{Image, Recover, RecoverError};
 use quorate::either;
-use quorate::id::{ClusterId, NodeId};
+use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::on_raft::{Member, Notice, OnRaft};
 use quorate::raft::{self, Timer};
 
@@ -135,4 +135,37 @@ fn an_invalid_configuration_is_refused() {
     );
     assert!(refused(|member| member.max_pending_steps = 1 << 16).contains("must exceed max_pending_steps"));
     assert!(refused(|member| member.raft.me = NodeId(9)).contains("voters does not contain n9"));
+}
+
+#[test]
+fn an_answer_waits_for_a_majority_and_appends_nothing() {
+    let mut bench = Bench::new();
+    bench.elect(1);
+    bench.notices(1);
+    let last = bench.replica(1).raft().last();
+    // The coordinator refuses a transaction without participants.
+    let begin =
+        coordinator::Request::Begin { id: RequestId(1), mode: Mode::PresumedAbort, branches: Vec::new() };
+    bench.request(NodeId(1), either::Either::Left(begin));
+    assert_eq!(bench.notices(1), []);
+    bench.deliver_all();
+    assert!(matches!(bench.notices(1)[..], [Notice::Inner(coordinator::Notice::Refused { .. })]));
+    assert_eq!(bench.replica(1).raft().last(), last);
+}
+
+#[test]
+fn a_new_leader_recovers_its_machine_from_a_snapshot() {
+    let mut bench = Bench::with(|member| {
+        member.compact_after_bytes = 100;
+        let raft = Arc::make_mut(&mut member.raft.config);
+        (raft.trailing_entries, raft.max_chunk_bytes) = (0, 16);
+    });
+    for leader in [1, 2, 3] {
+        bench.crash(NodeId(leader));
+        bench.elect(leader);
+        bench.begin(leader, Mode::PresumedCommit);
+        bench.retry_and_deliver();
+        assert!((1..=3).all(|id| bench.replica(id).raft().log_start().index.0 > 0));
+    }
+    assert_eq!(bench.outcomes(), [[commit::Outcome::Commit; 3]; 2]);
 }

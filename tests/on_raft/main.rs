@@ -1,5 +1,4 @@
 //! Machines that are replicated with Raft: each test is a scenario.
-#![cfg(all(feature = "commit", feature = "raft"))]
 #![allow(unreachable_pub, reason = "a test binary has no public")]
 
 mod bench;

@@ -61,7 +61,7 @@ fn each_step_waits_for_its_own_entry() {
     bench.deliver_only(|_, _, message| match message {
         on_raft::Message::Raft(raft::Message::AppendEntries { prev, .. }) => prev.index < first,
         on_raft::Message::Raft(_) => true,
-        on_raft::Message::Inner(_) => false,
+        _ => false,
     });
     let asked = bench.network.iter().filter(|(.., message)| matches!(message, on_raft::Message::Inner(_)));
     assert_eq!((asked.count(), bench.replica(1).pending_steps()), (2, 1), "no prepare of the second one");
@@ -94,6 +94,7 @@ fn undecided_transactions_are_aborted_after_a_leader_change() {
         let asked = |from, to: NodeId, message: &_| match message {
             on_raft::Message::Raft(_) => true,
             on_raft::Message::Inner(_) => from == NodeId(1) && (to == ALICE || to == BOB),
+            on_raft::Message::ChunkSaved => false,
         };
         bench.deliver_only(asked);
         bench.network.clear();

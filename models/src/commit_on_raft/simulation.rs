@@ -39,7 +39,9 @@ impl CommitOnRaftSpec {
         let (least, patience) = (times(of(&[3, 5, 10])), times(of(&[10, 40, 160])));
         let (switches, window, reserved) = (of(&[0, 1, 2, 3]), of(&[1, 2, 64]), of(&[1, 2, 1024]));
         let (tombstones, slack) = (of(&[1, 4, 1024]), of(&[1, 4, 256]));
-        Self::simulated(replicas).configured(|raft, commit| {
+        let compact_after_bytes = of(&[500, u64::MAX]);
+        Self { compact_after_bytes, ..Self::simulated(replicas) }.configured(|raft, commit| {
+            (raft.trailing_entries, raft.max_chunk_bytes) = (2, 256);
             raft.heartbeat_interval = heartbeat;
             raft.election_timeout = Delay::between(least, least * 2);
             raft.disk_timeout = raft.election_timeout.max * 10;

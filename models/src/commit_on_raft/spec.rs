@@ -41,7 +41,7 @@ pub struct CommitOnRaftSpec {
     pub mode: Mode,
     /// The highest term.
     pub max_term: u64,
-    /// The most entries in a log.
+    /// The most entries in a log. Each read of the leader counts as one.
     pub max_entries: u64,
     /// Whether the world begins with a leader that has received a request for a transaction.
     pub starts_with_leader: bool,
@@ -51,6 +51,8 @@ pub struct CommitOnRaftSpec {
     /// which participants do not know. So another replica can become leader while the first continues to lead and does
     /// not know that it is deposed.
     pub partitioned: bool,
+    /// The growth of the log between two snapshots. Only simulations save any: symmetry cannot rename the nodes in them.
+    pub compact_after_bytes: u64,
 }
 
 impl CommitOnRaftSpec {
@@ -75,6 +77,7 @@ impl CommitOnRaftSpec {
             starts_with_leader: true,
             transactions: 1,
             partitioned: false,
+            compact_after_bytes: u64::MAX,
         }
     }
 
@@ -117,7 +120,9 @@ impl Spec for CommitOnRaftSpec {
         let member = |me| commit::Member { me, config: Arc::clone(&self.commit) };
         let config = if self.replicas.contains(&node) {
             let raft = raft::Member { me: node, config: Arc::clone(&self.raft) };
-            Either::Left(Member::new(raft, COORDINATOR, member(COORDINATOR)))
+            let mut replica = Member::new(raft, COORDINATOR, member(COORDINATOR));
+            replica.compact_after_bytes = self.compact_after_bytes;
+            Either::Left(replica)
         } else {
             let leading = self.replicas.iter().copied().filter(|node| !self.is_witness(*node)).collect();
             Either::Right((member(node), Group { machine_id: COORDINATOR, replicas: Arc::new(leading) }))
@@ -215,11 +220,14 @@ impl Environment<Self> for CommitOnRaftSpec {
     }
 
     fn exceeded_bound(&self, machine: &Node) -> Option<&'static str> {
-        let raft = machine.left()?.raft();
+        let replica = machine.left()?;
+        let raft = replica.raft();
         if raft.term().0 > self.max_term {
             return Some("terms");
         }
-        (raft.last().index.0 > self.max_entries).then_some("entries")
+        // A step without records takes a round of heartbeats instead of an entry, or waits for the next round.
+        let waiting = raft.applying().0 + replica.pending_steps() as u64;
+        (waiting.max(raft.last().index.0 + raft.rounds()) > self.max_entries).then_some("entries")
     }
 
     fn bounds(&self) -> Bounds {
@@ -269,7 +277,9 @@ impl ReductionClaims<Self> for CommitOnRaftSpec {
             Some(Either::Left(Cell::HardState { term, .. })) => *term,
             _ => Term(0),
         };
-        is_stale_reply(replica.raft(), durable, message)
+        // Replies to heartbeats confirm reads.
+        !matches!(message, raft::Message::HeartbeatReply { round: 1.., .. })
+            && is_stale_reply(replica.raft(), durable, message)
     }
 
     /// The requests of a node depend on that node alone, and no property compares the messages of nodes.
