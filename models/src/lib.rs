@@ -6,6 +6,7 @@
 //! | module | protocol |
 //! |---|---|
 //! | [`raft`] | Raft |
+//! | [`replicated`] | state machines on Raft: sessions, forwarding and reads |
 //! | [`commit`], [`paxos_commit`], [`tcc`] | two-phase commit, Paxos Commit, try-confirm-cancel |
 //! | [`commit_on_raft`] | a coordinator of two-phase commit that Raft replicates |
 //! | [`saga`], [`choreography`] | sagas with an orchestrator, and without |
@@ -31,6 +32,8 @@ pub mod paxos_commit;
 pub mod plan;
 #[cfg(feature = "raft")]
 pub mod raft;
+#[cfg(feature = "replicated")]
+pub mod replicated;
 #[cfg(any(feature = "choreography", feature = "saga"))]
 mod request_id;
 #[cfg(feature = "saga")]
@@ -49,6 +52,8 @@ pub fn registry() -> Registry {
     let protocols = Vec::from([
         #[cfg(feature = "raft")]
         raft::protocol(),
+        #[cfg(feature = "replicated")]
+        replicated::protocol(),
         #[cfg(feature = "commit")]
         commit::protocol(),
         #[cfg(feature = "commit-on-raft")]

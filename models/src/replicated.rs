@@ -1,0 +1,28 @@
+//! Model checking of state machine replication: a counter with sessions, forwarding, reads and snapshots.
+//!
+//! | file | concern |
+//! |---|---|
+//! | `counter.rs` | the state machine |
+//! | `spec.rs` | replicas in a world, and the script of their clients |
+//! | `properties.rs` | ghost state, linearizability and the other properties |
+//! | `worlds.rs` | all worlds, and the bounds of each |
+//! | `simulation.rs` | long runs with injected faults |
+//! | `fuzz.rs` | fuzz targets |
+
+mod counter;
+pub mod fuzz;
+mod properties;
+mod simulation;
+mod spec;
+mod worlds;
+
+use quorate::replicated;
+
+pub use counter::{Counter, Increment};
+pub use properties::History;
+pub use spec::ReplicatedSpec;
+pub use worlds::protocol;
+
+type Node = replicated::Replica<Counter>;
+type Request = replicated::Request<Increment, ()>;
+type Notice = replicated::Notice<usize, usize>;

@@ -1,0 +1,250 @@
+//! The properties of a replicated counter, and the ghost state that they need.
+//!
+//! **Linearizability** needs no search here, because the order is known: an increment takes effect when the first replica
+//! applies it. A write must return its position in this order. A read must return a value that the counter had between
+//! request and answer.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate::id::{NodeId, Permute, RequestId};
+use quorate::ledger::Output;
+use quorate::raft::{Index, Refusal};
+use quorate::replicated::{Cause, Error, Operation, SessionId};
+use quorate::time::Time;
+use serde::{Deserialize, Serialize};
+
+use super::counter::id_of;
+use super::{Increment, Node, Notice, ReplicatedSpec, Request};
+use quorate_check::spec::{Event, Observation, Property, ensure};
+use quorate_check::world::World;
+
+const SAME_ORDER: &str = "replicas apply the same commands in the same order";
+const ONCE: &str = "a command runs at most once";
+const WRITES: &str = "writes are linearizable";
+const READS: &str = "reads are linearizable";
+const NOT_APPLIED: &str = "a write that is reported as not applied never runs";
+const RETAINED: &str = "a number is valid until its client acknowledges it";
+const UNIQUE: &str = "no session is given to two clients";
+const ANSWERED: &str = "a request is pending until its only answer";
+const LOG_TIME: &str = "a leader adds only the time for which it has led";
+const INVARIANTS: &str = "a node's own invariants";
+const NO_HALT: &str = "no replica halts, also during an upgrade";
+
+type Seen<'a> = Observation<'a, ReplicatedSpec>;
+type Checked = Result<(), &'static str>;
+
+/// What clients and replicas have done so far.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Permute)]
+pub struct History {
+    /// The number of requests.
+    pub(super) requests: usize,
+    /// The increments that any replica has applied.
+    pub(super) order: Vec<Increment>,
+    /// The sessions of clients.
+    pub(super) sessions: BTreeMap<SessionId, Client>,
+    /// Whether the latest answer to a write was a response.
+    pub(super) writes_succeed: bool,
+    calls: BTreeMap<(NodeId, RequestId), Call>,
+    not_applied: BTreeSet<Increment>,
+    leaders: BTreeMap<NodeId, LeaderClock>,
+    /// Those of the world's goals that were reached.
+    reached: BTreeSet<Goal>,
+}
+
+/// The highest numbers that a client has sent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Permute)]
+pub(super) struct Client {
+    pub(super) number: u64,
+    pub(super) acknowledged: u64,
+}
+
+/// An unanswered request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Permute)]
+enum Call {
+    Write(Increment),
+    /// With the value of the counter at the time of the request.
+    Read(usize),
+    Other,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Permute)]
+struct LeaderClock {
+    elected: Time,
+    highest: Time,
+    added_ms: u64,
+}
+
+/// A situation that a world must reach, so that its properties are not vacuous.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Permute)]
+pub(super) enum Goal {
+    Forwarded,
+    Read,
+    Replaced,
+    Expired,
+    Full,
+    Restored,
+    Upgraded,
+    TransferTimedOut,
+}
+
+pub(super) fn all(spec: &ReplicatedSpec) -> Vec<Property<ReplicatedSpec>> {
+    macro_rules! goals {
+        ($($goal:ident => $name:literal,)*) => {
+            |goal: &Goal| match goal {
+                $(Goal::$goal => Property::<ReplicatedSpec>::sometimes($name, |world| {
+                    world.history().reached.contains(&Goal::$goal)
+                }),)*
+            }
+        };
+    }
+    let goals = spec.goals.iter().map(goals! {
+        Forwarded => "a follower answers a write",
+        Read => "a read sees a write",
+        Replaced => "another entry replaces a write",
+        Expired => "a write finds its session expired",
+        Full => "a write finds its session full",
+        Restored => "a write is answered after a snapshot was restored",
+        Upgraded => "the version rises",
+        TransferTimedOut => "a transfer times out",
+    });
+    let observed = [
+        SAME_ORDER,
+        ONCE,
+        WRITES,
+        READS,
+        NOT_APPLIED,
+        RETAINED,
+        UNIQUE,
+        ANSWERED,
+        LOG_TIME,
+        NO_HALT,
+        INVARIANTS,
+    ];
+    let agree = Property::always("replicas at one index have the same sessions and version", replicas_agree);
+    observed.map(Property::observed).into_iter().chain([agree]).chain(goals).collect()
+}
+
+fn replicas_agree(world: &World<ReplicatedSpec>) -> bool {
+    let agree = |one: &Node, other: &Node| {
+        let (this, that) = (one.status(), other.status());
+        this.applied != that.applied || (this.version == that.version && one.sessions().eq(other.sessions()))
+    };
+    world.machines().enumerate().all(|(at, one)| world.machines().take(at).all(|other| agree(one, other)))
+}
+
+impl History {
+    pub(super) fn observe(&mut self, spec: &ReplicatedSpec, seen: &Seen<'_>) -> Checked {
+        match seen.event {
+            Event::Requested(request) => self.on_request(seen.node, request),
+            Event::Recovered => self.calls.retain(|(node, _), _| *node != seen.node),
+            _ => {}
+        }
+        self.on_state(&seen.after.state().0)?;
+        for output in seen.outputs {
+            let Output::Notify(notice) = output else { continue };
+            self.on_notice(seen.node, notice)?;
+            let goals = spec.goals.iter().filter(|goal| goal.is_reached(seen.after, notice));
+            // What the prologue reaches does not count.
+            self.reached.extend(goals.filter(|_| self.requests > spec.prepared));
+        }
+        let calls = self.calls.keys().filter(|(node, _)| *node == seen.node).count();
+        ensure(calls == seen.after.status().pending, ANSWERED)?;
+        ensure(seen.after.check().is_ok(), INVARIANTS)?;
+        self.on_clock(seen)
+    }
+
+    fn on_request(&mut self, node: NodeId, request: &Request) {
+        self.requests += 1;
+        if let Request::Write { number: Some(sent), .. } = request
+            && let Some(client) = self.sessions.get_mut(&sent.session)
+        {
+            client.number = client.number.max(sent.number);
+            client.acknowledged = client.acknowledged.max(sent.acknowledged);
+        }
+        let call = match request {
+            Request::Write { command, .. } => Call::Write(*command),
+            Request::Read { .. } => Call::Read(self.order.len()),
+            _ => Call::Other,
+        };
+        self.calls.extend(id_of(request).map(|id| ((node, id), call)));
+    }
+
+    fn on_state(&mut self, applied: &[Increment]) -> Checked {
+        ensure(applied.iter().zip(&self.order).all(|(here, first)| here == first), SAME_ORDER)?;
+        for increment in applied.iter().skip(self.order.len()) {
+            ensure(!self.order.contains(increment), ONCE)?;
+            ensure(!self.not_applied.contains(increment), NOT_APPLIED)?;
+            self.order.push(*increment);
+        }
+        Ok(())
+    }
+
+    fn on_notice(&mut self, node: NodeId, notice: &Notice) -> Checked {
+        let Some(id) = notice.request() else { return ensure(matches!(notice, Notice::Raft(_)), NO_HALT) };
+        match (self.calls.remove(&(node, id)).ok_or(ANSWERED)?, notice) {
+            (Call::Write(increment), Notice::Applied { response, .. }) => {
+                self.writes_succeed = true;
+                ensure(self.order.get(response.wrapping_sub(1)) == Some(&increment), WRITES)
+            }
+            (Call::Write(increment), Notice::Failed { error, .. }) => self.on_write_failed(increment, *error),
+            (Call::Write(_), _) => Err(WRITES),
+            (Call::Read(least), Notice::Answered { answer, .. }) => {
+                ensure((least..=self.order.len()).contains(answer), READS)
+            }
+            (_, Notice::SessionOpened { session, .. }) => {
+                ensure(self.sessions.insert(*session, Client::default()).is_none(), UNIQUE)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn on_write_failed(&mut self, increment: Increment, error: Error) -> Checked {
+        self.writes_succeed = false;
+        match (error, increment) {
+            (Error::NotApplied(_), _) => {
+                self.not_applied.insert(increment);
+                ensure(!self.order.contains(&increment), NOT_APPLIED)
+            }
+            (Error::Unknown(Cause::Acknowledged), Increment::Numbered(session, number)) => ensure(
+                self.sessions.get(&session).is_some_and(|client| number < client.acknowledged),
+                RETAINED,
+            ),
+            (Error::Unknown(cause), _) => ensure(cause != Cause::Acknowledged, RETAINED),
+        }
+    }
+
+    fn on_clock(&mut self, seen: &Seen<'_>) -> Checked {
+        let (raft, now) = (seen.after.raft(), seen.node_after.now);
+        if !raft.is_leader() {
+            self.leaders.remove(&seen.node);
+            return Ok(());
+        }
+        let clock =
+            self.leaders.entry(seen.node).or_insert(LeaderClock { elected: now, highest: now, added_ms: 0 });
+        clock.highest = clock.highest.max(now);
+        let appended = seen.before.raft().last().index.0 + 1..=raft.last().index.0;
+        for operation in appended.filter_map(|index| raft.entry(Index(index))?.command()) {
+            if let Operation::Advance { elapsed_ms } = operation {
+                clock.added_ms += u64::from(*elapsed_ms);
+            }
+        }
+        ensure(u128::from(clock.added_ms) <= clock.highest.since(clock.elected).as_millis(), LOG_TIME)
+    }
+}
+
+impl Goal {
+    fn is_reached(self, node: &Node, notice: &Notice) -> bool {
+        let is_applied = matches!(notice, Notice::Applied { .. });
+        let fails = |expected| matches!(notice, Notice::Failed { error, .. } if *error == expected);
+        match self {
+            Self::Forwarded => is_applied && !node.raft().is_leader(),
+            Self::Read => matches!(notice, Notice::Answered { answer: 1.., .. }),
+            Self::Replaced => fails(Error::NotApplied(Cause::Replaced)),
+            Self::Expired => fails(Error::Unknown(Cause::SessionExpired)),
+            Self::Full => fails(Error::Unknown(Cause::SessionFull)),
+            Self::Restored => is_applied && node.status().snapshots_restored > 0,
+            Self::Upgraded => node.status().version > 0,
+            Self::TransferTimedOut => fails(Error::Unknown(Cause::Refused(Refusal::TimedOut))),
+        }
+    }
+}

@@ -1,0 +1,224 @@
+//! Replicas of a counter in a world. Clients follow a script, and need not wait for answers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate::durable::{Image, Recover, RecoverError};
+use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::raft::{self, Cell, HARD_STATE};
+use quorate::replicated::{CommandNumber, Config, Member, Message, Timer};
+use serde::{Deserialize, Serialize};
+
+use super::counter::write;
+use super::properties::{self, Goal};
+use super::{History, Node, Request};
+use crate::raft::is_stale_reply;
+use quorate_check::check::Bounds;
+use quorate_check::node::{Frozen, ImageOf};
+use quorate_check::spec::{
+    Environment, Extensions, InitialState, Observation, PhaseLabel, Property, ReductionClaims, Rendering,
+    Spec,
+};
+use quorate_check::world::{Action, ActionOf, World};
+
+/// The replicas, their clients, and the bounds of the world.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ReplicatedSpec {
+    pub(super) config: Arc<Config>,
+    /// The requests in order, each with its node. With a script, node 0 leads at the beginning.
+    pub(super) script: Vec<(u64, Call)>,
+    /// How many of them are answered before the search begins.
+    pub(super) prepared: usize,
+    /// The timers that expire, each with its node. `None`: all of them.
+    pub(super) timers: Option<Vec<(u64, Timer)>>,
+    /// The node that still runs the previous release.
+    pub(super) outdated: Option<u64>,
+    pub(super) max_term: u64,
+    pub(super) max_entries: u64,
+    pub(super) goals: Vec<Goal>,
+}
+
+/// A request in a script.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, arbitrary::Arbitrary)]
+pub(super) enum Call {
+    Write,
+    Read,
+    Open,
+    /// A write in the latest session.
+    Numbered {
+        number: u8,
+        acknowledged: u8,
+    },
+    Transfer(u8),
+}
+
+impl ReplicatedSpec {
+    /// Replicas without bounds. A forward is repeated once before it times out, and sessions expire after one tick.
+    pub(super) fn new(nodes: u64) -> Self {
+        let mut raft = raft::Config::new(ClusterId(1), (0..nodes).map(NodeId));
+        (raft.pre_vote, raft.check_quorum) = (false, false);
+        (raft.max_inflight_messages, raft.max_gathered_entries, raft.trailing_entries) = (1, 1, 0);
+        let mut config = Config::new(raft);
+        (config.retry_interval, config.request_timeout) = (Duration::from_secs(1), Duration::from_secs(2));
+        (config.sessions.timeout_ms, config.sessions.max_responses, config.max_version) = (1, 2, 0);
+        Self {
+            config: Arc::new(config),
+            script: Vec::new(),
+            prepared: 0,
+            timers: None,
+            outdated: None,
+            max_term: u64::MAX,
+            max_entries: u64::MAX,
+            goals: Vec::new(),
+        }
+    }
+
+    pub(super) fn configured(mut self, change: impl FnOnce(&mut Config)) -> Self {
+        change(Arc::make_mut(&mut self.config));
+        self
+    }
+}
+
+impl Spec for ReplicatedSpec {
+    type Machine = Node;
+    type History = History;
+
+    fn nodes(&self) -> usize {
+        self.config.raft.voters.len()
+    }
+
+    fn recover(&self, me: NodeId, disk: &ImageOf<Self>, applied: u64) -> Result<Node, RecoverError> {
+        let mut config = Arc::clone(&self.config);
+        if self.outdated == Some(me.0) {
+            Arc::make_mut(&mut config).max_version = 0;
+        }
+        Node::recover(Member { me, config }, disk, applied)
+    }
+
+    fn check_durable_state(&self, machine: &Node, disk: &ImageOf<Self>) -> Result<(), &'static str> {
+        machine.check_durable_state(disk)
+    }
+
+    fn requests(&self, world: &World<Self>, node: NodeId, requests: &mut Vec<Request>) {
+        let history = world.history();
+        let Some((_, call)) = self.script.get(history.requests).filter(|(at, _)| *at == node.0) else {
+            return;
+        };
+        let id = RequestId(history.requests as u64);
+        requests.extend(match *call {
+            Call::Write => Some(write(id, None)),
+            Call::Read => Some(Request::Read { id, query: () }),
+            Call::Open => Some(Request::OpenSession { id }),
+            Call::Numbered { number, acknowledged } => history.sessions.keys().next_back().map(|&session| {
+                write(
+                    id,
+                    Some(CommandNumber { session, number: number.into(), acknowledged: acknowledged.into() }),
+                )
+            }),
+            Call::Transfer(to) => Some(Request::TransferLeadership { id, to: NodeId(to.into()) }),
+        });
+    }
+
+    fn observe(&self, seen: &Observation<'_, Self>, history: &mut History) -> Result<(), &'static str> {
+        history.observe(self, seen)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        properties::all(self)
+    }
+
+    fn extensions(&self) -> Extensions<'_, Self> {
+        Extensions { environment: self, reductions: self, rendering: self, ..Extensions::default() }
+    }
+}
+
+const ELECTION: Timer = Timer::Raft(raft::Timer::Election);
+
+impl Environment<Self> for ReplicatedSpec {
+    /// Begins with replicas that have registered with each other.
+    fn initial_states(&self) -> Vec<InitialState<Self>> {
+        let disk = |node: &NodeId| {
+            let mut disk = Image::default();
+            for record in self.config.raft_member(*node).registered_records() {
+                // An invalid record leaves a disk that the first check of the world refuses.
+                let _ = disk.apply(record);
+            }
+            (disk, 0)
+        };
+        vec![InitialState {
+            disks: self.config.raft.voters.iter().map(disk).collect(),
+            ..InitialState::default()
+        }]
+    }
+
+    /// Elects node 0 and answers the prepared requests, without a fault.
+    fn prologue(&self, world: &World<Self>, offered: &[ActionOf<Self>]) -> Option<ActionOf<Self>> {
+        if self.script.is_empty() {
+            return None;
+        }
+        let is_new = world.machines().all(|node| node.raft().term().0 == 0);
+        let rank = |action: &ActionOf<Self>| match action {
+            Action::Flush(_) | Action::Inbox(..) => Some(0),
+            Action::Deliver(..) => Some(1),
+            Action::Fire(NodeId(0), ELECTION, _) if is_new => Some(2),
+            Action::Request(..) if world.history().requests < self.prepared => Some(3),
+            _ => None,
+        };
+        offered.iter().filter(|action| rank(action).is_some()).min_by_key(|action| rank(action)).cloned()
+    }
+
+    fn can_expire(&self, id: NodeId, timer: &Timer) -> bool {
+        let timer = (id.0, *timer);
+        timer == (0, ELECTION) || self.timers.as_ref().is_none_or(|timers| timers.contains(&timer))
+    }
+
+    fn ticks(&self) -> &[i64] {
+        &[1_000_000]
+    }
+
+    fn exceeded_bound(&self, machine: &Node) -> Option<&'static str> {
+        if machine.raft().term().0 > self.max_term {
+            return Some("terms");
+        }
+        (machine.raft().last().index.0 > self.max_entries).then_some("entries")
+    }
+
+    fn bounds(&self) -> Bounds {
+        let (calls, timers) =
+            (self.script.len() as u64, self.timers.as_ref().map(|timers| timers.len() as u64 + 1));
+        let (terms, entries) = (Some(self.max_term), Some(self.max_entries));
+        Bounds::from([("terms", terms), ("entries", entries), ("calls", Some(calls)), ("timers", timers)])
+    }
+}
+
+impl ReductionClaims<Self> for ReplicatedSpec {
+    fn faults_are_invisible(&self) -> bool {
+        true
+    }
+
+    fn is_without_effect(&self, receiver: &Frozen<Self>, _from: NodeId, message: &Message) -> bool {
+        match (message, receiver.disk().get(HARD_STATE)) {
+            // These replies confirm reads.
+            (Message::Raft(raft::Message::HeartbeatReply { .. }), _) => false,
+            (Message::Raft(message), Some(Cell::HardState { term, .. })) => {
+                is_stale_reply(receiver.machine.raft(), *term, message)
+            }
+            _ => false,
+        }
+    }
+}
+
+impl Rendering<Self> for ReplicatedSpec {
+    fn phase_label(&self, machine: &Node) -> Option<PhaseLabel> {
+        let (role, hue) = if machine.raft().is_leader() { ("leader", 145) } else { ("replica", 215) };
+        Some(PhaseLabel { label: format!("{role}, {}", machine.raft().term()), hue })
+    }
+
+    fn summary(&self, machine: &Node) -> String {
+        let (status, value) = (machine.status(), machine.state().0.len());
+        format!(
+            "{}, applied {}, counter {value}, {} pending",
+            status.term, status.applied.index, status.pending
+        )
+    }
+}

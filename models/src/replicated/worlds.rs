@@ -1,0 +1,107 @@
+//! The worlds of a replicated counter. Raft is checked alone elsewhere, so only the timers that matter to a world expire.
+
+use quorate::raft::Timer::{Election, Heartbeat, Transfer};
+use quorate::replicated::Timer::{self, Clock, Raft, Retry};
+
+use super::ReplicatedSpec;
+use super::properties::Goal;
+use super::spec::Call::{self, Open, Read, Write};
+use quorate_check::check::{Level, Protocol, by_level};
+use quorate_check::world::Limits;
+
+type Bounded = (ReplicatedSpec, Limits);
+
+/// State machine replication and all of its worlds.
+#[must_use]
+pub fn protocol() -> Protocol {
+    Protocol::new("replicated", "Ongaro, Consensus: Bridging Theory and Practice, 2014, chapter 6")
+        .world("session", "a client's commands, out of order and repeated at another node", session)
+        .world("session-full", "more commands than a session retains", session_full)
+        .world("session-expiry", "a session that expires between two attempts", session_expiry)
+        .world("session-snapshot", "a retry that finds its response in a snapshot", session_snapshot)
+        .world("forward", "forwards that are lost, duplicated, repeated and reordered", forward)
+        .world("forward-restart", "a follower that finds the session of its earlier run", forward_restart)
+        .world("replaced", "a write at a leader that is deposed", replaced)
+        .world("follower-read", "a read at a follower that lags", follower_read)
+        .world("handover", "a forward during a transfer that may time out", handover)
+        .world("upgrade", "all members support a new version", |level| upgrade(level, None))
+        .world("upgrade-waits", "one member lacks the new version", |level| upgrade(level, Some(1)))
+        .simulated(ReplicatedSpec::sampled)
+}
+
+/// `prepared` is answered before the search, which then makes `calls`.
+fn scripted(nodes: u64, prepared: &[(u64, Call)], calls: &[(u64, Call)], goal: Goal) -> ReplicatedSpec {
+    let script = [prepared, calls].concat();
+    ReplicatedSpec { script, prepared: prepared.len(), goals: vec![goal], ..ReplicatedSpec::new(nodes) }
+}
+
+impl ReplicatedSpec {
+    fn bounded(self, max_term: u64, max_entries: u64, timers: &[(u64, Timer)]) -> Self {
+        Self { max_term, max_entries, timers: Some(timers.to_vec()), ..self }
+    }
+}
+
+/// Clocks stand still.
+fn limits(level: Level, crashes: u64, duplicates: u64) -> Limits {
+    Limits { ticks: Some(0), ..Limits::faults(by_level(level, 2, 3, 4), crashes, duplicates) }
+}
+
+const fn numbered(number: u8, acknowledged: u8) -> Call {
+    Call::Numbered { number, acknowledged }
+}
+
+fn session(level: Level) -> Bounded {
+    let calls = [(1, numbered(0, 0)), (0, numbered(1, 0)), (0, numbered(0, 0)), (0, numbered(2, 1))];
+    let spec = scripted(2, &[(0, Open)], &calls, Goal::Forwarded);
+    (spec.bounded(1, by_level(level, 6, 6, 7), &[]), limits(level, by_level(level, 0, 1, 1), 1))
+}
+
+fn session_full(level: Level) -> Bounded {
+    let calls = [(0, 0), (1, 0), (2, 0), (0, 0), (2, 1)].map(|(number, below)| (0, numbered(number, below)));
+    (scripted(1, &[(0, Open)], &calls, Goal::Full).bounded(2, 8, &[]), limits(level, 1, 0))
+}
+
+fn session_expiry(level: Level) -> Bounded {
+    let calls = [(0, numbered(0, 0)), (0, numbered(0, 0))];
+    let spec = scripted(by_level(level, 1, 1, 2), &[(0, Open)], &calls, Goal::Expired);
+    let ticks = Some(by_level(level, 2, 3, 3));
+    (spec.bounded(2, 7, &[(0, Clock), (0, Retry)]), Limits { ticks, ..limits(level, 1, 0) })
+}
+
+fn session_snapshot(level: Level) -> Bounded {
+    let calls = [(0, numbered(0, 0)), (0, numbered(0, 0)), (0, Read)];
+    let spec = scripted(by_level(level, 1, 1, 2), &[(0, Open)], &calls, Goal::Restored)
+        .configured(|config| (config.compact_after_bytes, config.raft.max_chunk_bytes) = (64, 16));
+    (spec.bounded(3, 6, &[]), limits(level, by_level(level, 1, 2, 2), 0))
+}
+
+fn forward(level: Level) -> Bounded {
+    let spec = scripted(2, &[(1, Write)], &[(1, Write), (1, Write)], Goal::Forwarded);
+    (spec.bounded(1, by_level(level, 5, 6, 7), &[(1, Retry)]), limits(level, 0, 1))
+}
+
+fn forward_restart(level: Level) -> Bounded {
+    let spec = scripted(2, &[(1, Write)], &[(1, Write)], Goal::Forwarded);
+    (spec.bounded(1, 5, &[(0, Raft(Heartbeat))]), limits(level, 1, by_level(level, 0, 1, 1)))
+}
+
+fn replaced(level: Level) -> Bounded {
+    let spec = scripted(3, &[], &[(0, Write)], Goal::Replaced);
+    (spec.bounded(2, by_level(level, 2, 2, 3), &[(1, Raft(Election))]), limits(level, 0, 0))
+}
+
+fn follower_read(level: Level) -> Bounded {
+    let spec = scripted(3, &[], &[(0, Write), (1, Read)], Goal::Read);
+    (spec.bounded(1, 2, &[]), limits(level, by_level(level, 0, 1, 1), 0))
+}
+
+fn handover(level: Level) -> Bounded {
+    let spec = scripted(2, &[(1, Write)], &[(1, Write), (0, Call::Transfer(1))], Goal::TransferTimedOut);
+    (spec.bounded(2, 6, &[(0, Raft(Transfer))]), limits(level, by_level(level, 0, 1, 1), 0))
+}
+
+fn upgrade(level: Level, outdated: Option<u64>) -> Bounded {
+    let goal = if outdated.is_some() { Goal::Read } else { Goal::Upgraded };
+    let spec = scripted(2, &[(0, Write)], &[(0, Read)], goal).configured(|config| config.max_version = 1);
+    (ReplicatedSpec { outdated, ..spec.bounded(1, 4, &[(0, Clock)]) }, limits(level, 1, 0))
+}

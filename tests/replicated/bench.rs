@@ -1,0 +1,155 @@
+//! Three replicas of a list, with a leader.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::raft::{self, Index};
+use quorate::replicated::{
+    CommandNumber, Config, Error, Member, Notice, Replica, Request, SessionId, StateMachine,
+};
+use quorate::testing::{Cluster, Node};
+use serde::{Deserialize, Serialize};
+
+pub const ID: RequestId = RequestId(7);
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Item {
+    Text(String),
+    /// Needs version 1.
+    New,
+    /// Puts an undecodable item into the list.
+    Spoil,
+    #[serde(skip_deserializing)]
+    Undecodable,
+}
+
+pub fn item() -> Item {
+    Item::Text("item".to_owned())
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct List {
+    pub items: Vec<Item>,
+    pub version: u32,
+}
+
+impl StateMachine for List {
+    type Command = Item;
+    type Response = usize;
+    type Query = ();
+    type Answer = usize;
+    type Snapshot = Vec<Item>;
+
+    const VERSION: u32 = 1;
+
+    fn apply(&mut self, _: Index, item: Item) -> usize {
+        self.items.push(if item == Item::Spoil { Item::Undecodable } else { item });
+        self.items.len()
+    }
+
+    fn query(&self, (): ()) -> usize {
+        self.items.len()
+    }
+
+    fn snapshot(&self) -> Vec<Item> {
+        self.items.clone()
+    }
+
+    fn restore(&mut self, item: Item) {
+        self.items.push(item);
+    }
+
+    fn set_version(&mut self, version: u32) {
+        self.version = version;
+    }
+
+    fn version_of(item: &Item) -> u32 {
+        (*item == Item::New).into()
+    }
+}
+
+pub struct Bench {
+    pub cluster: Cluster<Replica<List>>,
+    /// The roles at the beginning.
+    pub leader: NodeId,
+    pub follower: NodeId,
+    pub other: NodeId,
+}
+
+impl Bench {
+    pub fn new(configure: impl FnOnce(&mut Config)) -> Self {
+        let mut nodes = [1, 2, 3].map(NodeId);
+        let mut config = Config::new(raft::Config::new(ClusterId(1), nodes));
+        config.max_version = 0;
+        configure(&mut config);
+        let mut cluster = Cluster::<Replica<List>>::new(1);
+        for me in nodes {
+            let member = Member { me, config: Arc::new(config.clone()) };
+            cluster.add_node(Node::new(me, member).with_check(Replica::check));
+        }
+        cluster.advance(Duration::from_secs(2));
+        nodes.sort_by_key(|node| cluster.machine(*node).raft().is_leader());
+        let [other, follower, leader] = nodes;
+        Self { cluster, leader, follower, other }
+    }
+
+    pub fn wait(&mut self, seconds: u64) {
+        self.cluster.advance(Duration::from_secs(seconds));
+    }
+
+    pub fn submit(&mut self, node: NodeId) {
+        self.cluster.request(node, Request::Write { id: ID, command: item(), number: None });
+    }
+
+    /// Lets time pass until `node` answers a request.
+    pub fn answer(&mut self, node: NodeId) -> Notice<usize, usize> {
+        self.cluster.deliver_all();
+        for _ in 0..100 {
+            if let Some(notice) = self.cluster.node_mut(node).take_notice(|notice| notice.request().is_some())
+            {
+                return notice;
+            }
+            self.cluster.advance(Duration::from_millis(100));
+        }
+        panic!("{node} does not answer");
+    }
+
+    pub fn result(&mut self, node: NodeId) -> Result<usize, Error> {
+        match self.answer(node) {
+            Notice::Applied { response: value, .. } | Notice::Answered { answer: value, .. } => Ok(value),
+            Notice::Failed { error, .. } => Err(error),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    pub fn write(&mut self, node: NodeId, command: Item) -> Result<usize, Error> {
+        self.cluster.request(node, Request::Write { id: ID, command, number: None });
+        self.result(node)
+    }
+
+    pub fn read(&mut self, node: NodeId) -> Result<usize, Error> {
+        self.cluster.request(node, Request::Read { id: ID, query: () });
+        self.result(node)
+    }
+
+    pub fn open(&mut self, node: NodeId) -> SessionId {
+        self.cluster.request(node, Request::OpenSession { id: ID });
+        match self.answer(node) {
+            Notice::SessionOpened { session, .. } => session,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    pub fn numbered(
+        &mut self,
+        node: NodeId,
+        session: SessionId,
+        number: u64,
+        acknowledged: u64,
+    ) -> Result<usize, Error> {
+        let number = Some(CommandNumber { session, number, acknowledged });
+        self.cluster.request(node, Request::Write { id: ID, command: item(), number });
+        self.result(node)
+    }
+}

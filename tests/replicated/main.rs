@@ -1,0 +1,8 @@
+//! Replicated state machines in a cluster in memory: each test is a scenario.
+#![allow(unreachable_pub, reason = "a test binary has no public")]
+
+mod bench;
+mod sessions;
+mod snapshots;
+mod versions;
+mod writes;
