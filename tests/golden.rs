@@ -11,6 +11,9 @@
 //! hand.
 #![allow(clippy::disallowed_methods, reason = "an environment variable enables writing")]
 
+#[path = "golden/replicated.rs"]
+mod replicated;
+
 use std::fmt::Debug;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -8,7 +8,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use quorate_check::check::{Level, Progress, Protocol, RunOptions};
 use quorate_check::fuzz;
 use quorate_check::simulate::{Campaign, Options, campaign};
-use quorate_models::{breaker, choreography, commit, commit_on_raft, crdt, paxos_commit, raft, saga, tcc};
+use quorate_models::{
+    breaker, choreography, commit, commit_on_raft, crdt, paxos_commit, raft, replicated, saga, tcc,
+};
 
 /// The maximum number of distinct states of a world; some worlds are smaller.
 const STATES_MAX: u64 = 8_000;
@@ -23,9 +25,10 @@ const UNNUMBERED: &str = "commit-on-raft";
 const INPUTS: u64 = 300;
 const BYTES: usize = 600;
 
-fn protocols() -> [Protocol; 9] {
-    [
+fn protocols() -> Vec<Protocol> {
+    vec![
         raft::protocol(),
+        replicated::protocol(),
         breaker::protocol(),
         commit::protocol(),
         commit_on_raft::protocol(),

@@ -1,0 +1,76 @@
+//! The operations, messages and snapshots of replicated state machines.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::raft::{self, EntryPayload, Index};
+use quorate::replicated::{
+    CommandNumber, Config, Encoded, Member, Message, Operation, Replica, Request, SessionId, SessionLimits,
+    StateMachine,
+};
+use quorate::testing::Cluster;
+
+use crate::{same_bytes, same_values};
+
+const NUMBER: Option<CommandNumber> =
+    Some(CommandNumber { session: SessionId(2), number: 4, acknowledged: 3 });
+
+#[test]
+fn operations_and_messages() {
+    let limits = SessionLimits { timeout_ms: 300, max_responses: 2, max_sessions: 3 };
+    let operations = [
+        ("write", Operation::Write { command: Encoded::new(&300_u64).unwrap(), number: NUMBER }),
+        ("open", Operation::Open { node: NodeId(7), limits }),
+        ("close", Operation::Close(SessionId(2))),
+        ("advance", Operation::Advance { elapsed_ms: 1000 }),
+        ("set-version", Operation::SetVersion(1)),
+    ];
+    same_values("replicated", &operations);
+    let messages = [
+        ("forward", Message::Forward(Operation::Close(SessionId(2)))),
+        ("ask-version", Message::AskVersion),
+        ("supports", Message::Supports(1)),
+    ];
+    same_values("replicated", &messages);
+}
+
+#[derive(Clone, Debug, Default)]
+struct Register(u64);
+
+impl StateMachine for Register {
+    type Command = u64;
+    type Response = u64;
+    type Query = ();
+    type Answer = ();
+    type Snapshot = [u64; 1];
+
+    fn apply(&mut self, _: Index, value: u64) -> u64 {
+        std::mem::replace(&mut self.0, value)
+    }
+
+    fn query(&self, (): ()) {}
+
+    fn snapshot(&self) -> [u64; 1] {
+        [self.0]
+    }
+
+    fn restore(&mut self, value: u64) {
+        self.0 = value;
+    }
+}
+
+#[test]
+fn a_snapshot_with_a_session() {
+    let (me, id) = (NodeId(1), RequestId(1));
+    let mut config = Config::new(raft::Config::new(ClusterId(1), [me]));
+    config.compact_after_bytes = 64;
+    let mut cluster = Cluster::<Replica<Register>>::new(1);
+    cluster.add(me, Member { me, config: Arc::new(config) });
+    cluster.advance(Duration::from_secs(1));
+    cluster.request(me, Request::OpenSession { id });
+    cluster.request(me, Request::Write { id, command: 9, number: NUMBER });
+    let chunk = &cluster.disk(me).entry(raft::CHUNKS[0], 1).unwrap().payload;
+    let EntryPayload::Chunk(chunk) = chunk else { panic!("{chunk:?}") };
+    same_bytes("replicated-snapshot", &chunk.data);
+}
