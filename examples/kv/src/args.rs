@@ -7,11 +7,12 @@ use std::num::ParseIntError;
 use std::path::PathBuf;
 
 use clap::error::ErrorKind;
-use clap::{Args, CommandFactory, Error, Parser, value_parser};
+use clap::{Args, CommandFactory, Error, Parser, ValueEnum, value_parser};
 use quorate::durable::Identity;
 use quorate::id::{ClusterId, NodeId};
 
-use crate::snapshot::COMPACT_AFTER;
+/// The default of `--compact-after`.
+pub(crate) const COMPACT_AFTER: u64 = 64 << 20;
 
 /// A replicated key-value store. The nodes replicate with Raft; clients use the Redis protocol.
 #[derive(Debug, PartialEq, Eq, Parser)]
@@ -94,6 +95,9 @@ pub(crate) struct ClusterArgs {
     /// Clients connect to the ports after BASE, by default 6300. Nodes connect to each other on ports 700 higher.
     #[arg(long, value_name = "BASE", value_parser = value_parser!(u16).range(1..=64_000))]
     pub(crate) port: Option<u16>,
+    /// Where Raft and the connections between nodes run.
+    #[arg(long, value_enum, default_value_t)]
+    pub(crate) driver: Driver,
 }
 
 /// `kv init` and `kv node`.
@@ -113,13 +117,26 @@ pub(crate) struct NodeArgs {
     /// Another node: its number, its address for nodes, and its address for clients. Repeat it for each of them.
     #[arg(long = "peer", value_name = "ID=LISTEN=CLIENT", value_parser = peer)]
     pub(crate) peers: Vec<(NodeId, Addresses)>,
-    /// Saves a snapshot and compacts the log each time that the log has grown by this many bytes, or by the size of all data
-    /// if that is more.
+    /// Saves a snapshot and compacts the log each time that the log has grown by this many bytes, or by the size of the last
+    /// snapshot if that is more.
     #[arg(long, value_name = "BYTES", default_value_t = COMPACT_AFTER)]
     pub(crate) compact_after: u64,
+    /// Where Raft and the connections between nodes run.
+    #[arg(long, value_enum, default_value_t)]
+    pub(crate) driver: Driver,
     /// Stops the node when its standard input closes.
     #[arg(long)]
     pub(crate) until_stdin_closes: bool,
+}
+
+/// The driver of a node. The nodes of a cluster may use different ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Driver {
+    /// On threads of their own.
+    Threads,
+    /// As tasks, on the thread that serves the clients.
+    #[default]
+    Tokio,
 }
 
 /// The addresses of a node.
@@ -184,6 +201,9 @@ impl NodeArgs {
         option("--client", self.addresses.client.to_string().into());
         for (id, Addresses { listen, client }) in &self.peers {
             option("--peer", format!("{}={listen}={client}", id.0).into());
+        }
+        if self.driver == Driver::Threads {
+            option("--driver", "threads".into());
         }
         if self.compact_after != COMPACT_AFTER {
             words.extend(["--compact-after".into(), self.compact_after.to_string().into()]);

@@ -12,8 +12,7 @@ use std::time::{Duration, SystemTime};
 
 use quorate::id::{ClusterId, NodeId};
 
-use crate::args::{Addresses, ClusterArgs, NodeArgs};
-use crate::snapshot::COMPACT_AFTER;
+use crate::args::{Addresses, COMPACT_AFTER, ClusterArgs, NodeArgs};
 use crate::{node, print_line};
 
 /// The first line of the cluster file.
@@ -39,7 +38,7 @@ pub(crate) fn run(args: &ClusterArgs) -> Result<(), String> {
     let program =
         std::env::current_exe().map_err(|error| format!("cannot find the path of this program: {error}"))?;
     let mut children = Vec::new();
-    for node in layout.node_args(&args.dir) {
+    for node in layout.node_args(args) {
         let mut command = Command::new(&program);
         // The pipe closes however this process ends, and the child then stops.
         command.args(node.command_line("node")).arg("--until-stdin-closes").stdin(Stdio::piped());
@@ -53,7 +52,7 @@ pub(crate) fn run(args: &ClusterArgs) -> Result<(), String> {
         children.push((node, child));
     }
     if let Some(first) = layout.nodes.values().next() {
-        print_line(&format!("try:  redis-cli -c -p {} set greeting hello", first.client.port()));
+        print_line(&format!("try:  redis-cli -p {} set greeting hello", first.client.port()));
     }
     print_line("Ctrl-C stops the cluster. The same command starts it again.");
     while !children.is_empty() {
@@ -90,7 +89,7 @@ impl Layout {
             }
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 let layout = Self::new(args)?;
-                layout.node_args(&args.dir).iter().try_for_each(|node| node::init(node, false))?;
+                layout.node_args(args).iter().try_for_each(|node| node::init(node, false))?;
                 // Written last: if this file exists, all stores were created, and none is ever created again.
                 layout.write(&args.dir)?;
                 Ok(layout)
@@ -133,14 +132,14 @@ impl Layout {
     }
 
     /// The arguments that run each node.
-    fn node_args(&self, dir: &Path) -> Vec<NodeArgs> {
+    fn node_args(&self, args: &ClusterArgs) -> Vec<NodeArgs> {
         let args = |(&id, &addresses): (&NodeId, &Addresses)| {
             let mut peers = self.nodes.clone();
             peers.remove(&id);
             let peers = peers.into_iter().collect();
-            let dir = dir.join(format!("node-{}", id.0));
-            let (cluster, compact_after) = (self.cluster, COMPACT_AFTER);
-            NodeArgs { id, cluster, dir, addresses, peers, compact_after, until_stdin_closes: false }
+            let dir = args.dir.join(format!("node-{}", id.0));
+            let (cluster, compact_after, driver) = (self.cluster, COMPACT_AFTER, args.driver);
+            NodeArgs { id, cluster, dir, addresses, peers, compact_after, driver, until_stdin_closes: false }
         };
         self.nodes.iter().map(args).collect()
     }

@@ -1,92 +1,59 @@
-//! The replicated commands, and their versioned encoding.
+//! The operations on keys, and their outcomes. The log and the snapshots contain these types.
+//!
+//! Add new variants at the end only: the encoding contains the position of the variant.
 
-use std::fmt;
-use std::sync::Arc;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
-use quorate::Payload;
-use quorate::wire::{self, DecodeError, EncodeError};
-use serde::de::{self, Visitor};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-/// The largest command in bytes. Every request fits; it is also Raft's limit for an entry.
+/// The largest list of operations in bytes: Raft's limit for an entry. Every single request fits.
 pub(crate) const COMMAND_BYTES_MAX: usize = 1 << 20;
+/// The most bytes of values that one entry of the log may read. Sessions retain the outcomes, so snapshots contain them.
+pub(crate) const READ_BYTES_MAX: usize = 32 << 20;
 
-/// A command. Every replica applies all commands in the order of the log.
-///
-/// Add new variants at the end only: the encoding contains the position of the variant.
+/// An operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Op {
-    /// Read a value. The read goes through the log, so it returns every write that was acknowledged before.
-    Get { key: Vec<u8> },
-    /// Write a value.
-    Set { key: Vec<u8>, value: Vec<u8> },
-    /// Remove keys, and return how many of them existed.
-    Del { keys: Vec<Vec<u8>> },
-    /// Add one to a decimal number. A missing key counts as 0.
-    Incr { key: Vec<u8> },
+    /// Changes nothing.
+    Read(Read),
+    /// Writes values under their keys.
+    Set(Vec<(Bytes, Bytes)>),
+    /// Removes keys, and returns how many of them existed.
+    Del(Vec<Bytes>),
+    /// Adds to a decimal number. A missing key counts as 0.
+    Incr { key: Bytes, by: i64 },
+    /// Writes a value only if the key exists, or only if it is missing.
+    SetIf { key: Bytes, value: Bytes, exists: bool },
 }
 
-impl Op {
-    /// The first key: its hash slot is that of the request.
-    pub(crate) fn key(&self) -> &[u8] {
-        match self {
-            Self::Get { key } | Self::Set { key, .. } | Self::Incr { key } => key,
-            Self::Del { keys } => keys.first().map_or(&[], Vec::as_slice),
-        }
-    }
-
-    /// Encodes the command for the log.
-    pub(crate) fn encode(self) -> Result<Bytes, EncodeError> {
-        let mut bytes = Vec::new();
-        wire::encode(&Versioned::V1(self), COMMAND_BYTES_MAX, &mut bytes)?;
-        Ok(Bytes(bytes.into()))
-    }
-
-    /// Decodes a command from the log.
-    pub(crate) fn decode(bytes: &Bytes) -> Result<Self, DecodeError> {
-        let Versioned::V1(op) = wire::decode(&bytes.0)?;
-        Ok(op)
-    }
+/// An operation that changes nothing.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Read {
+    /// The value of a key.
+    Get(Bytes),
+    /// The values of several keys.
+    GetMany(Vec<Bytes>),
+    /// How many of these keys exist.
+    Exists(Vec<Bytes>),
+    /// The number of all keys.
+    Count,
+    /// A hash of all keys and values, to compare replicas. It does not protect against an adversary.
+    Digest,
 }
 
-/// The version of this enumeration. The version of the wire encoding is a separate byte before it.
-#[derive(Serialize, Deserialize)]
-enum Versioned {
-    V1(Op),
+/// The result of an operation. The last three are errors, and change nothing.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Outcome {
+    Ok,
+    Value(Option<Bytes>),
+    Values(Vec<Option<Bytes>>),
+    Integer(i64),
+    NotAnInteger,
+    Overflow,
+    /// The read exceeds [`READ_BYTES_MAX`].
+    TooLarge,
 }
 
-/// An encoded command. Raft does not look into it, and a clone shares the bytes.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Bytes(pub(crate) Arc<[u8]>);
-
-impl Payload for Bytes {
-    fn size_bytes(&self) -> usize {
-        self.0.len()
-    }
-}
-
-impl Serialize for Bytes {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(&self.0)
-    }
-}
-
-impl<'de> Deserialize<'de> for Bytes {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Whole;
-
-        impl Visitor<'_> for Whole {
-            type Value = Bytes;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("bytes")
-            }
-
-            fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<Bytes, E> {
-                Ok(Bytes(bytes.into()))
-            }
-        }
-
-        deserializer.deserialize_bytes(Whole)
-    }
+/// Parses a word, for example as a decimal number.
+pub(crate) fn parse_word<T: std::str::FromStr>(word: &[u8]) -> Option<T> {
+    std::str::from_utf8(word).ok()?.parse().ok()
 }

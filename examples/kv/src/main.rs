@@ -1,8 +1,8 @@
-//! A replicated key-value store on Raft: [`quorate::raft`] on [`quorate::driver`]. Clients speak the Redis protocol.
+//! A replicated key-value store on Raft: a state machine on [`quorate::driver::service`]. Clients speak the Redis protocol.
 //!
 //! ```sh
 //! cargo run --release -p kv -- cluster --nodes 3 --dir /tmp/kv
-//! redis-cli -c -p 6301 set greeting hello
+//! redis-cli -p 6301 set greeting hello
 //! ```
 //!
 //! A new node replaces one whose disk is lost:
@@ -17,16 +17,21 @@
 //! |---|---|
 //! | `args.rs` | the command line |
 //! | `cluster.rs` | a cluster on one machine: one process for each node, and a file with their addresses |
-//! | `node.rs` | one node: store, Raft, application and client connections |
+//! | `node.rs` | creates and runs one node |
 //! | `members.rs` | the nodes of the cluster, their addresses, and changes of them |
 //! | `admin.rs` | the commands that add, replace and remove nodes |
 //! | `reports.rs` | warnings for the operator |
-//! | `client.rs` | one client connection: pipelined requests, replies in order |
-//! | `requests.rs` | parses client commands, and writes replies |
-//! | `resp.rs` | decodes requests and encodes replies (RESP) |
-//! | `app.rs` | matches requests with committed log entries |
-//! | `command.rs` | the replicated commands, and their encoding |
-//! | `state.rs` | keys and values |
+//! | `client.rs` | one client connection: passes its requests to the service |
+//! | `pipeline.rs` | pipelines and transactions become batches |
+//! | `requests.rs` | the table of Redis commands |
+//! | `describe.rs` | `HELLO`, `INFO` and `CLUSTER` |
+//! | `resp.rs`, `reply.rs` | decode requests, and encode replies (RESP2 and RESP3) |
+//! | `command.rs`, `state.rs` | the replicated operations, and the state machine |
+//!
+//! # Commands
+//! Every node serves `GET`, `SET` (with `NX` or `XX`), `MGET`, `MSET`, `DEL`, `UNLINK`, `EXISTS`, `INCR`, `INCRBY`, `DECR`,
+//! `DECRBY`, `DBSIZE`, `MULTI`, `EXEC`, `DISCARD`, and the handshakes of plain and of cluster clients.
+//! `examples/kv/clients/run` tries unmodified clients.
 //!
 //! # Guarantees
 //! - An acknowledged write is on the disks of a majority. It survives any number of killed processes and power cuts,
@@ -35,15 +40,15 @@
 //!   other nodes reject it. They continue without it, until `kv replace` puts a new node in its place.
 //! - Not covered: a directory that is replaced by an older copy of itself, and damage right after a power cut
 //!   (`docs/reliability.md`).
-//! - All requests are linearizable, because each of them, reads included, goes through the log.
-//! - Errors are unambiguous. After `MOVED`, `TRYAGAIN` and `CLUSTERDOWN` the request was not applied and never will be.
+//! - All requests are linearizable, and those of one connection take effect in order. Reads use ReadIndex, and write nothing
+//!   to the log, unless they are pipelined with a write: then they share its entry.
+//! - Errors are unambiguous. After `TRYAGAIN` and `CLUSTERDOWN` the request was not applied and never will be.
 //!   After `outcome unknown` or a broken connection it may have been applied, or may be later. A client that repeats
 //!   an `INCR` then may add twice.
 //!
 //! # Limitations
-//! The state is in memory, and a node that restarts replays its whole log. The log is the only durable state, so no
-//! two of them must agree. But the log and the time to start grow without bound. Connections are neither authenticated
-//! nor encrypted.
+//! All data must fit into memory. Values are strings, keys do not expire, and there is no `WATCH`. Connections are neither
+//! authenticated nor encrypted.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
@@ -51,17 +56,18 @@
 )]
 
 mod admin;
-mod app;
 mod args;
 mod client;
 mod cluster;
 mod command;
+mod describe;
 mod members;
 mod node;
+mod pipeline;
+mod reply;
 mod reports;
 mod requests;
 mod resp;
-mod snapshot;
 mod state;
 
 use std::io::Write;
@@ -73,7 +79,7 @@ fn main() -> ExitCode {
     let outcome = match args::parse(std::env::args_os()).unwrap_or_else(|error| error.exit()) {
         Invocation::Cluster(args) => cluster::run(&args),
         Invocation::Init(InitArgs { node, join }) => node::init(&node, join),
-        Invocation::Node(args) => node::run(args),
+        Invocation::Node(args) => node::run(&args),
         Invocation::Add(args) => admin::change(args.at, None, Some(args.node)),
         Invocation::Replace(args) => admin::change(args.at, Some(args.old), Some(args.with)),
         Invocation::Remove(args) => admin::change(args.at, Some(args.node), None),

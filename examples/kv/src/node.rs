@@ -1,49 +1,38 @@
-//! One node of the cluster: its store, Raft, the application and client connections.
+//! Creates and runs one node of the cluster.
 
-use std::io::Read;
+use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use quorate::driver::{self, Handle, Notices, Options, RedbStore, RequestError, StartError, StoreError};
-use quorate::durable::{Identity, Recover, RecoverError};
-use quorate::id::{NodeId, RequestId};
-use quorate::raft::{Cell, Config, Entry, Member, Raft, Request, Role};
+use quorate::driver::service::{Event, Service, Setup};
+use quorate::driver::{RedbStore, StartError, StoreError};
+use quorate::durable::{Identity, RecoverError};
+use quorate::id::NodeId;
+use quorate::raft::{Cell, Entry};
+use quorate::replicated::Operation;
 use quorate::time::Delay;
 
-use crate::app::{Answer, App, ClientRequest, Waiter};
-use crate::args::NodeArgs;
-use crate::client;
-use crate::command::{Bytes, COMMAND_BYTES_MAX};
-use crate::members::{self, ChangeRequest, Members, PeerChange};
+use crate::args::{Driver, NodeArgs};
+use crate::command::COMMAND_BYTES_MAX;
 use crate::reports::Reports;
-use crate::requests::{self, Directory};
-use crate::resp::Reply;
-use crate::{print_error, print_line};
+use crate::state::State;
+use crate::{client, members, print_error, print_line};
 
-/// The most notices processed before new client requests are proposed.
-const NOTICES_AT_ONCE: usize = 256;
-
-/// State shared by the threads of a node.
-pub(crate) struct Service {
-    directory: RwLock<Directory>,
-    handle: Handle<Raft<Bytes>>,
-    app: Mutex<App>,
+/// A running node.
+#[derive(Clone)]
+pub(crate) struct Node {
+    pub(crate) me: NodeId,
+    pub(crate) service: Service<State>,
 }
 
 /// Creates the store of a node. Fails if there is one: a store is created once, when the cluster is new.
 pub(crate) fn init(args: &NodeArgs, joins: bool) -> Result<(), String> {
     let dir = args.dir.display();
-    let mut member = member(args);
-    if joins {
-        // The node gets its voters from the log.
-        Arc::make_mut(&mut member.config).voters.clear();
-    }
-    let first = member.identity_record();
-    Stored::create(&args.dir, args.identity(), &[first]).map_err(|error| match error {
-        StoreError::Exists { path } => format!(
+    let setup = if joins { setup(args).joining() } else { setup(args) };
+    setup.create(&args.dir).map_err(|error| match error {
+        StartError::Store(StoreError::Exists { path }) => format!(
             "{} exists: a store is created once, and in an empty directory. If it belongs to this node, start the node \
              with `kv node`",
             path.display()
@@ -54,63 +43,72 @@ pub(crate) fn init(args: &NodeArgs, joins: bool) -> Result<(), String> {
     Ok(())
 }
 
-/// Runs a node until it is shut down or fails.
-pub(crate) fn run(args: NodeArgs) -> Result<(), String> {
-    let store = open(&args)?;
-    let peers = listen(args.addresses.listen, "other nodes")?;
-    let clients = listen(args.addresses.client, "clients")?;
-    let mut options = Options::new(args.identity());
-    options.listener = Some(peers);
-    options.introduction = Some(args.addresses.listen);
-    options.peers = args.peers.iter().map(|(id, addresses)| (*id, addresses.listen)).collect();
-    // Recover from index 0: the state is in memory, so the latest snapshot and all entries after it must be delivered.
-    let raft = Raft::recover(member(&args), &store, 0).map_err(StartError::from);
-    let is_new = raft.as_ref().is_ok_and(|raft| matches!(raft.role(), Role::Registering { .. }));
-    let named = args.peers.iter().map(|(id, _)| *id).chain([args.id]);
-    let other_members = raft.as_ref().ok().and_then(|raft| members::difference(raft.membership(), named));
-    let (handle, notices) = raft
-        .and_then(|raft| driver::start_recovered(options, raft, store))
-        .map_err(|error| explain_start(&error, &args.dir))?;
-    let members = Members::new(args.peers.iter().copied().chain([(args.id, args.addresses)]).collect());
-    let directory = Directory { me: args.id, clients: members.clients().collect() };
-    let service = Arc::new(Service {
-        directory: RwLock::new(directory),
-        handle: handle.clone(),
-        app: Mutex::new(App::new(args.compact_after, members)),
-    });
+/// Runs a node until it is shut down or fails. Client connections are tasks on this thread, with either driver.
+pub(crate) fn run(args: &NodeArgs) -> Result<(), String> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|error| format!("cannot start tokio: {error}"))?.block_on(async {
+        let (id, service) = (args.id.0, start(args)?);
+        let mut reports = Reports::default();
+        while let Some(event) = service.next_event_async().await {
+            match event {
+                Event::Registering => {
+                    print_line(&format!(
+                        "node {id}: new; the first start of a cluster needs every node once"
+                    ));
+                }
+                Event::Raft(notice) => {
+                    if let Some(report) = reports.report(&notice) {
+                        print_error(&format!("node {id}: {report}"));
+                    }
+                }
+                other => print_error(&format!("node {id}: {other:?}")),
+            }
+        }
+        service.join_async().await.map_err(|error| format!("node {id} stopped: {error}"))
+    })
+}
+
+fn start(args: &NodeArgs) -> Result<Service<State>, String> {
+    let NodeArgs { id: me @ NodeId(id), addresses, .. } = *args;
+    let store = open(args)?;
+    let mut setup = match args.driver {
+        Driver::Threads => setup(args),
+        Driver::Tokio => setup(args).on_tokio(),
+    };
+    setup.options.listener = Some(listen(addresses.listen, "other nodes")?);
+    let clients = listen(addresses.client, "clients")?;
+    let clients = clients.set_nonblocking(true).and_then(|()| clients.try_into());
+    let clients = clients.map_err(|error| format!("cannot listen for clients: {error}"))?;
+    let named = setup.config.raft.voters.iter().copied().collect();
+    let service = setup.start_with(store).map_err(|error| explain_start(&error, &args.dir))?;
     if args.until_stdin_closes {
-        let handle = handle.clone();
-        spawn("stdin", move || shut_down_with_stdin(&handle))?;
+        shut_down_with_stdin(service.clone())?;
     }
-    spawn("clients", {
-        let service = Arc::clone(&service);
-        move || client::accept(&service, &clients)
-    })?;
-    let NodeArgs { id: NodeId(id), addresses, .. } = args;
+    tokio::spawn(client::accept(Node { me, service: service.clone() }, clients));
     print_line(&format!("node {id}: clients at {}, nodes at {}", addresses.client, addresses.listen));
-    if is_new {
-        print_line(&format!("node {id}: new; the first start of a cluster needs every node once"));
-    }
-    if let Some(difference) = other_members {
+    let members = service.members().iter().map(|member| member.node).collect();
+    if let Some(difference) = members::difference(&members, &named) {
         print_error(&format!("node {id}: {difference}"));
     }
-    service.process_notices(&notices)?;
-    handle.join().map_err(|error| format!("node {id} stopped: {error}"))
+    Ok(service)
 }
 
-fn member(args: &NodeArgs) -> Member {
-    let mut config = Config::new(args.cluster, args.peers.iter().map(|(id, _)| *id).chain([args.id]));
+fn setup(args: &NodeArgs) -> Setup {
+    let nodes = args.peers.iter().copied().chain([(args.id, args.addresses)]);
+    let mut setup = Setup::new(args.cluster, args.id, nodes);
+    setup.config.compact_after_bytes = args.compact_after;
+    let raft = &mut setup.config.raft;
     // Long timeouts: several nodes may share a busy machine, and a slow leader must not cause elections.
-    config.election_timeout = Delay::between(Duration::from_millis(300), Duration::from_millis(600));
-    config.disk_timeout = Duration::from_secs(6);
-    config.heartbeat_interval = Duration::from_millis(60);
-    config.max_command_bytes = COMMAND_BYTES_MAX;
+    raft.election_timeout = Delay::between(Duration::from_millis(300), Duration::from_millis(600));
+    raft.disk_timeout = Duration::from_secs(6);
+    raft.heartbeat_interval = Duration::from_millis(60);
+    raft.max_command_bytes = COMMAND_BYTES_MAX;
     // What stays in the log behind a snapshot is less than what a snapshot replaces, for commands of 100 bytes and more.
-    config.trailing_entries = config.trailing_entries.min(args.compact_after / 100);
-    Member { me: args.id, config: Arc::new(config) }
+    raft.trailing_entries = raft.trailing_entries.min(args.compact_after / 100);
+    setup
 }
 
-type Stored = RedbStore<Cell, Entry<Bytes>>;
+type Stored = RedbStore<Cell, Entry<Operation>>;
 
 fn open(args: &NodeArgs) -> Result<Stored, String> {
     let dir = args.dir.display();
@@ -152,7 +150,7 @@ fn listen(address: SocketAddr, callers: &str) -> Result<TcpListener, String> {
 
 fn explain_start(error: &StartError, dir: &Path) -> String {
     match error {
-        StartError::Recover(RecoverError::Config(what)) => {
+        StartError::Options(what) => {
             format!("invalid configuration: {what}; check --id and --peer")
         }
         StartError::Recover(other @ RecoverError::OtherVoters { .. }) => format!("--peer: {other}"),
@@ -160,130 +158,12 @@ fn explain_start(error: &StartError, dir: &Path) -> String {
     }
 }
 
-fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Result<(), String> {
-    let spawned = thread::Builder::new().name(name.to_owned()).spawn(work);
-    spawned.map(drop).map_err(|error| format!("cannot start a thread: {error}"))
-}
-
 /// Shuts the node down when stdin closes. The parent process holds the other end of this pipe, and the pipe closes
 /// however the parent ends.
-fn shut_down_with_stdin(handle: &Handle<Raft<Bytes>>) {
-    let mut ignored = [0; 64];
-    while std::io::stdin().read(&mut ignored).is_ok_and(|read| read > 0) {}
-    handle.shutdown();
-}
-
-impl Service {
-    /// Applies committed entries and replies to waiting clients, until the node stops.
-    fn process_notices(&self, notices: &Notices<Raft<Bytes>>) -> Result<(), String> {
-        let mut reports = Reports::default();
-        let me = self.directory().me;
-        while let Some(notice) = notices.recv() {
-            let mut app = self.lock();
-            let more = std::iter::from_fn(|| notices.try_recv().ok().flatten());
-            for notice in std::iter::once(notice).chain(more).take(NOTICES_AT_ONCE) {
-                if let Some(report) = reports.report(&notice) {
-                    print_error(&format!("node {}: {report}", me.0));
-                }
-                app.on_notice(notice).map_err(|fatal| fatal.to_string())?;
-            }
-            self.connect_members(&mut app)?;
-            self.propose(&mut app);
-        }
-        Ok(())
-    }
-
-    /// Connects to new members, and disconnects from removed ones.
-    fn connect_members(&self, app: &mut App) -> Result<(), String> {
-        let changes = app.members.take_changes();
-        if changes.is_empty() {
-            return Ok(());
-        }
-        for change in changes {
-            match change {
-                PeerChange::Set(node, socket) => self
-                    .handle
-                    .set_peer(node, socket)
-                    .map_err(|error| format!("cannot start a thread for node {}: {error}", node.0))?,
-                PeerChange::Remove(node) => self.handle.remove_peer(node),
-            }
-        }
-        self.directory.write().unwrap_or_else(PoisonError::into_inner).clients =
-            app.members.clients().collect();
-        Ok(())
-    }
-
-    fn directory(&self) -> RwLockReadGuard<'_, Directory> {
-        self.directory.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Proposes a change of the nodes.
-    pub(crate) fn change_members(&self, request: ChangeRequest, waiter: Waiter) {
-        let mut app = self.lock();
-        app.change_members(request, waiter);
-        self.propose(&mut app);
-    }
-
-    /// Proposes client requests. Each gets one answer, unless the node stops.
-    pub(crate) fn ask(&self, requests: Vec<ClientRequest>) {
-        let mut app = self.lock();
-        for request in requests {
-            app.enqueue(request);
-        }
-        self.propose(&mut app);
-    }
-
-    fn propose(&self, app: &mut App) {
-        while let Some((id, changes)) = app.next_change() {
-            self.request(id, Request::ChangeMembers { id, changes }, app);
-        }
-        while let Some((id, commands)) = app.next_proposal(Instant::now()) {
-            self.request(id, Request::Propose { id, commands }, app);
-        }
-        if let Some(request) = app.snapshots.take_request()
-            && let Err(RequestError::Full(request)) = self.handle.request(request)
-        {
-            app.snapshots.retry(request);
-        }
-    }
-
-    fn request(&self, id: RequestId, request: Request<Bytes>, app: &mut App) {
-        match self.handle.request(request) {
-            Ok(()) => {}
-            Err(RequestError::Full(_)) => app.refuse_proposal(id, &Answer::Busy),
-            Err(RequestError::Stopped(_)) => app.refuse_proposal(id, &Answer::Stopping),
-        }
-    }
-
-    /// The reply to a request whose key is in hash slot `slot`.
-    pub(crate) fn reply(&self, answer: Answer, slot: u16) -> Reply {
-        self.directory().reply(answer, slot)
-    }
-
-    /// `INFO`.
-    pub(crate) fn info(&self) -> Reply {
-        let metrics = self.handle.metrics();
-        let app = self.lock();
-        requests::info(&self.directory(), &app, &metrics)
-    }
-
-    /// `CLUSTER SLOTS`.
-    pub(crate) fn slots(&self) -> Reply {
-        let leader = self.lock().leader();
-        self.directory().slots(leader)
-    }
-
-    /// `CLUSTER NODES`.
-    pub(crate) fn nodes(&self) -> Reply {
-        let (leader, term) = {
-            let app = self.lock();
-            (app.leader(), app.term())
-        };
-        self.directory().nodes(leader, term.0)
-    }
-
-    /// Locks the application. Aborts if a thread panicked while it held the lock: the state may be half changed.
-    fn lock(&self) -> MutexGuard<'_, App> {
-        self.app.lock().unwrap_or_else(|_| std::process::abort())
-    }
+fn shut_down_with_stdin(service: Service<State>) -> Result<(), String> {
+    let spawned = thread::Builder::new().name("stdin".to_owned()).spawn(move || {
+        let _ = io::copy(&mut io::stdin(), &mut io::sink());
+        service.shutdown();
+    });
+    spawned.map(drop).map_err(|error| format!("cannot start a thread: {error}"))
 }

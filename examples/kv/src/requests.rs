@@ -1,265 +1,282 @@
-//! Parses client commands, and writes replies.
+//! The Redis commands. One table parses them, and describes them to clients (`COMMAND`).
 
-use std::collections::BTreeMap;
-use std::fmt::Write;
-use std::net::SocketAddr;
-
-use quorate::driver::Metrics;
+use bytes::Bytes;
 use quorate::id::NodeId;
-use quorate::raft::{ChangeError, Refusal, StoreId};
+use quorate::raft::StoreId;
 use redis_protocol::redis_keyslot;
-use redis_protocol::resp2::types::OwnedFrame;
 
-use crate::app::{Answer, App};
 use crate::args::Addresses;
-use crate::command::Op;
+use crate::command::{Op, Outcome, Read, parse_word};
 use crate::members::ChangeRequest;
-use crate::resp::Reply;
-use crate::state::Outcome;
+use crate::reply::{Protocol, Reply};
 
-/// The last hash slot of a Redis cluster. Here the leader serves all slots; every node tells clients who leads.
-const SLOT_MAX: u16 = 16_383;
-
-/// What a request asks for.
+/// A valid request.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum RequestAction {
-    /// Replicate this command. Its key is in this hash slot.
-    Ask(Op, u16),
-    /// `INFO`: describe this node.
-    Info,
-    /// `CLUSTER SLOTS`: list the nodes by hash slot.
-    Slots,
-    /// `CLUSTER NODES`: list the nodes, one in a line.
-    Nodes,
-    /// `MEMBERS CHANGE`: remove a node, add one, or both.
-    Change(ChangeRequest),
-    /// Reply without the cluster.
+pub(crate) enum Request {
+    /// An operation of the state machine.
+    Op(Op),
+    /// A request whose reply is known already.
     Reply(Reply),
-    /// `QUIT`: reply, and close the connection.
+    Local(Local),
+    Multi,
+    Exec,
+    Discard,
     Quit,
-    /// An empty request: no reply.
-    Nothing,
 }
+
+/// A request about the connection or the node.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Local {
+    Hello {
+        protocol: Option<Protocol>,
+        name: Option<Bytes>,
+    },
+    SetName(Bytes),
+    GetName,
+    Id,
+    /// `COMMAND INFO` with these names.
+    Commands(Vec<Bytes>),
+    /// `INFO` with these sections.
+    Info(Vec<Bytes>),
+    Cluster(Topology),
+    Change(ChangeRequest),
+}
+
+/// The subcommands of `CLUSTER` that describe the nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Topology {
+    Info,
+    MyId,
+    Nodes,
+    Shards,
+    Slots,
+}
+
+type Parsed = Result<Request, Reply>;
+
+/// The name, the arity, a flag, the positions of the keys, and the parser of the arguments.
+///
+/// As in Redis, the arity counts the name, and a negative one is a minimum. It is checked before the parser runs.
+type Command = (&'static str, i8, &'static str, Keys, fn(&[Bytes]) -> Parsed);
+
+/// The first key, the last one, and the step between them.
+type Keys = [i64; 3];
+const NONE: Keys = [0, 0, 0];
+const FIRST: Keys = [1, 1, 1];
+const ALL: Keys = [1, -1, 1];
+const PAIRS: Keys = [1, -1, 2];
+
+pub(crate) const COMMANDS: &[Command] = &[
+    ("get", 2, "readonly", FIRST, |words| read(Read::Get(words[0].clone()))),
+    ("set", -3, "write", FIRST, set),
+    ("mget", -2, "readonly", ALL, |keys| read(Read::GetMany(keys.to_vec()))),
+    ("mset", -3, "write", PAIRS, set_pairs),
+    ("del", -2, "write", ALL, |keys| Ok(Request::Op(Op::Del(keys.to_vec())))),
+    ("unlink", -2, "write", ALL, |keys| Ok(Request::Op(Op::Del(keys.to_vec())))),
+    ("exists", -2, "readonly", ALL, |keys| read(Read::Exists(keys.to_vec()))),
+    ("incr", 2, "write", FIRST, |words| incr(words, 1)),
+    ("incrby", 3, "write", FIRST, |words| incr(words, 1)),
+    ("decr", 2, "write", FIRST, |words| incr(words, -1)),
+    ("decrby", 3, "write", FIRST, |words| incr(words, -1)),
+    ("dbsize", 1, "readonly", NONE, |_| read(Read::Count)),
+    ("multi", 1, "fast", NONE, |_| Ok(Request::Multi)),
+    ("exec", 1, "noscript", NONE, |_| Ok(Request::Exec)),
+    ("discard", 1, "fast", NONE, |_| Ok(Request::Discard)),
+    ("ping", -1, "fast", NONE, ping),
+    ("echo", 2, "fast", NONE, ping),
+    ("quit", -1, "fast", NONE, |_| Ok(Request::Quit)),
+    ("hello", -1, "fast", NONE, hello),
+    ("auth", -2, "fast", NONE, |_| Err(Reply::error(NO_PASSWORD))),
+    ("select", 2, "fast", NONE, select),
+    ("client", -2, "stale", NONE, client),
+    ("command", -1, "stale", NONE, command),
+    ("config", -2, "stale", NONE, config),
+    ("info", -1, "stale", NONE, |sections| local(Local::Info(sections.to_vec()))),
+    ("cluster", -2, "stale", NONE, cluster),
+    ("members", -3, "admin", NONE, members),
+    // Every node serves every command: it is a master to its clients, and their routing hints change nothing.
+    ("role", 1, "fast", NONE, |_| {
+        reply(Reply::Array(vec![Reply::bulk("master"), Reply::Integer(0), Reply::EMPTY]))
+    }),
+    ("readonly", 1, "fast", NONE, |_| reply(Reply::OK)),
+    ("readwrite", 1, "fast", NONE, |_| reply(Reply::OK)),
+    ("asking", 1, "fast", NONE, |_| reply(Reply::OK)),
+    // Pools send this when a connection is returned.
+    ("unwatch", 1, "fast", NONE, |_| reply(Reply::OK)),
+];
+
+const NO_PASSWORD: &str = "ERR Client sent AUTH, but no password is set";
 
 /// Parses a request.
-pub(crate) fn parse(mut words: Vec<Vec<u8>>) -> RequestAction {
-    if words.is_empty() {
-        return RequestAction::Nothing;
-    }
-    let name = words.remove(0);
-    let arguments = words;
-    match (name.to_ascii_uppercase().as_slice(), arguments.len()) {
-        (b"GET", 1) => ask(arguments, |[key]| Op::Get { key }),
-        (b"SET", 2) => ask(arguments, |[key, value]| Op::Set { key, value }),
-        (b"SET", 3..) => RequestAction::Reply(Reply::error(
-            "ERR syntax error: SET takes a key and a value, options are not supported",
-        )),
-        (b"INCR", 1) => ask(arguments, |[key]| Op::Incr { key }),
-        (b"DEL", 1..) => {
-            let op = Op::Del { keys: arguments };
-            let slot = redis_keyslot(op.key());
-            RequestAction::Ask(op, slot)
+pub(crate) fn parse(name: &[u8], arguments: &[Bytes]) -> Parsed {
+    let Some(&(name, arity, _, _, parser)) = find(name) else {
+        return Err(Reply::error(format!("ERR unknown command '{}'", shortened(name))));
+    };
+    let (found, needed) = (arguments.len() + 1, usize::from(arity.unsigned_abs()));
+    if found == needed || (arity < 0 && found > needed) { parser(arguments) } else { Err(wrong_arity(name)) }
+}
+
+/// `COMMAND INFO`; without names, of all commands. Cluster clients find the keys of a request with it.
+pub(crate) fn describe(names: &[Bytes]) -> Reply {
+    let describe = |&(name, arity, flag, keys, _): &Command| {
+        let mut fields =
+            vec![Reply::bulk(name), Reply::Integer(arity.into()), Reply::Set(vec![Reply::Simple(flag)])];
+        fields.extend(keys.map(Reply::Integer));
+        // No categories, tips, key specifications or subcommands.
+        fields.resize(10, Reply::Set(Vec::new()));
+        Reply::Array(fields)
+    };
+    Reply::Array(match names {
+        [] => COMMANDS.iter().map(describe).collect(),
+        _ => names.iter().map(|name| find(name).map_or(Reply::Null, describe)).collect(),
+    })
+}
+
+fn find(name: &[u8]) -> Option<&'static Command> {
+    COMMANDS.iter().find(|(known, ..)| is(name, known))
+}
+
+fn set(words: &[Bytes]) -> Parsed {
+    match words {
+        [_, _] => set_pairs(words),
+        [key, value, option] if is(option, "nx") || is(option, "xx") => {
+            Ok(Request::Op(Op::SetIf { key: key.clone(), value: value.clone(), exists: is(option, "xx") }))
         }
-        (b"PING", 0) => RequestAction::Reply(Reply::simple("PONG")),
-        (b"PING" | b"ECHO", 1) => {
-            RequestAction::Reply(arguments.into_iter().next().map_or(Reply::NULL, Reply::bulk))
-        }
-        (b"INFO", _) => RequestAction::Info,
-        (b"COMMAND", _) => RequestAction::Reply(Reply::array(Vec::new())),
-        (b"CLUSTER", 1..) => cluster(&arguments),
-        (b"MEMBERS", 2 | 6) => members(&arguments),
-        (b"SELECT", 1) if arguments.first().is_some_and(|database| database == b"0") => {
-            RequestAction::Reply(Reply::simple("OK"))
-        }
-        (b"HELLO", 1..) if arguments.first().is_some_and(|version| version != b"2") => RequestAction::Reply(
-            Reply::error("NOPROTO unsupported protocol version: this server speaks RESP2"),
-        ),
-        (b"QUIT", 0) => RequestAction::Quit,
-        (b"GET" | b"SET" | b"INCR" | b"DEL" | b"PING" | b"ECHO" | b"CLUSTER" | b"SELECT" | b"QUIT", _) => {
-            let name = String::from_utf8_lossy(&name).to_lowercase();
-            RequestAction::Reply(Reply::error(format!("ERR wrong number of arguments for '{name}' command")))
-        }
-        _ => {
-            let name = String::from_utf8_lossy(&name).chars().take(64).collect::<String>();
-            RequestAction::Reply(Reply::error(format!("ERR unknown command '{name}'")))
-        }
+        _ => Err(Reply::error("ERR syntax error: the only options of SET are NX and XX; keys do not expire")),
     }
 }
 
-fn ask<const N: usize>(arguments: Vec<Vec<u8>>, op: impl FnOnce([Vec<u8>; N]) -> Op) -> RequestAction {
-    match <[Vec<u8>; N]>::try_from(arguments) {
-        Ok(arguments) => {
-            let op = op(arguments);
-            let slot = redis_keyslot(op.key());
-            RequestAction::Ask(op, slot)
-        }
-        Err(_) => RequestAction::Reply(Reply::error("ERR wrong number of arguments")),
+fn set_pairs(words: &[Bytes]) -> Parsed {
+    let (pairs, []) = words.as_chunks::<2>() else { return Err(wrong_arity("mset")) };
+    Ok(Request::Op(Op::Set(pairs.iter().cloned().map(Into::into).collect())))
+}
+
+fn incr(words: &[Bytes], sign: i64) -> Parsed {
+    let amount = words.get(1).map_or(Some(1), |amount| parse_word(amount)).ok_or(Outcome::NotAnInteger)?;
+    let by = sign.checked_mul(amount).ok_or(Outcome::Overflow)?;
+    Ok(Request::Op(Op::Incr { key: words[0].clone(), by }))
+}
+
+fn ping(words: &[Bytes]) -> Parsed {
+    match words {
+        [] => reply(Reply::Simple("PONG")),
+        [text] => reply(Reply::Bulk(text.clone())),
+        _ => Err(wrong_arity("ping")),
     }
+}
+
+fn hello(words: &[Bytes]) -> Parsed {
+    let protocol = match words.first().map(|version| &version[..]) {
+        None => None,
+        Some(b"2") => Some(Protocol::Resp2),
+        Some(b"3") => Some(Protocol::Resp3),
+        Some(_) => return Err(Reply::error("NOPROTO unsupported protocol version: use 2 or 3")),
+    };
+    match words {
+        [] | [_] => local(Local::Hello { protocol, name: None }),
+        [_, option, name] if is(option, "setname") => {
+            local(Local::Hello { protocol, name: Some(name.clone()) })
+        }
+        _ if words.iter().any(|option| is(option, "auth")) => Err(Reply::error(NO_PASSWORD)),
+        _ => Err(Reply::error("ERR syntax error: the only option of HELLO is SETNAME")),
+    }
+}
+
+fn select(words: &[Bytes]) -> Parsed {
+    if words[0] == "0" { reply(Reply::OK) } else { Err(Reply::error("ERR DB index is out of range: use 0")) }
+}
+
+fn client(words: &[Bytes]) -> Parsed {
+    match (&words[0].to_ascii_lowercase()[..], &words[1..]) {
+        (b"setname", [name]) => local(Local::SetName(name.clone())),
+        (b"getname", []) => local(Local::GetName),
+        (b"id", []) => local(Local::Id),
+        (b"setinfo", [_, _]) | (b"no-evict" | b"no-touch", [_]) | (b"capa", [_, ..]) => reply(Reply::OK),
+        _ => Err(unknown_subcommand(&words[0], "ID, GETNAME, SETNAME or SETINFO")),
+    }
+}
+
+fn command(words: &[Bytes]) -> Parsed {
+    let Some((subcommand, names)) = words.split_first() else { return local(Local::Commands(Vec::new())) };
+    match (&subcommand.to_ascii_lowercase()[..], names) {
+        (b"info", _) => local(Local::Commands(names.to_vec())),
+        (b"count", []) => reply(Reply::Integer(COMMANDS.len() as i64)),
+        (b"docs", _) => reply(Reply::map([])),
+        _ => Err(unknown_subcommand(subcommand, "COUNT, DOCS or INFO")),
+    }
+}
+
+/// `CONFIG GET`, for the settings that clients and benchmarks ask for when they connect.
+fn config(words: &[Bytes]) -> Parsed {
+    if !is(&words[0], "get") {
+        return Err(unknown_subcommand(&words[0], "GET"));
+    }
+    let settings = [
+        ("appendfsync", "always"),
+        ("appendonly", "yes"),
+        ("cluster-require-full-coverage", "yes"),
+        ("databases", "1"),
+        ("save", ""),
+    ];
+    let named =
+        settings.into_iter().filter(|(name, _)| words.iter().any(|word| is(word, name) || word == "*"));
+    reply(Reply::map(named.map(|(name, value)| (name, Reply::bulk(value)))))
+}
+
+fn cluster(words: &[Bytes]) -> Parsed {
+    local(Local::Cluster(match (&words[0].to_ascii_lowercase()[..], &words[1..]) {
+        (b"info", []) => Topology::Info,
+        (b"myid", []) => Topology::MyId,
+        (b"nodes", []) => Topology::Nodes,
+        (b"shards", []) => Topology::Shards,
+        (b"slots", []) => Topology::Slots,
+        (b"keyslot", [key]) => return reply(Reply::Integer(redis_keyslot(key).into())),
+        _ => return Err(unknown_subcommand(&words[0], "INFO, KEYSLOT, MYID, NODES, SHARDS or SLOTS")),
+    }))
 }
 
 /// `MEMBERS CHANGE OLD [ID STORE LISTEN CLIENT]`; OLD is `-` if no node is removed. `kv add`, `kv replace` and `kv remove` send
 /// it.
-fn members(arguments: &[Vec<u8>]) -> RequestAction {
-    let words: Option<Vec<&str>> = arguments.iter().map(|word| std::str::from_utf8(word).ok()).collect();
-    let request = words.and_then(|words| match words.as_slice() {
-        [change, old, new @ ..] if change.eq_ignore_ascii_case("change") => {
-            let old = if *old == "-" { None } else { Some(NodeId(old.parse().ok()?)) };
-            let new = match new {
-                [id, store, listen, client] => {
-                    let addresses = Addresses { listen: listen.parse().ok()?, client: client.parse().ok()? };
-                    Some((NodeId(id.parse().ok()?), StoreId(store.parse().ok()?), addresses))
-                }
-                _ => None,
-            };
-            Some(ChangeRequest { old, new })
-        }
-        _ => None,
-    });
-    match request {
-        Some(request) => RequestAction::Change(request),
-        None => RequestAction::Reply(Reply::error(
-            "ERR syntax error: use `kv add`, `kv replace` or `kv remove` to change the nodes",
-        )),
-    }
-}
-
-fn cluster(arguments: &[Vec<u8>]) -> RequestAction {
-    match arguments {
-        [what] if what.eq_ignore_ascii_case(b"slots") => RequestAction::Slots,
-        [what] if what.eq_ignore_ascii_case(b"nodes") => RequestAction::Nodes,
-        [what, key] if what.eq_ignore_ascii_case(b"keyslot") => {
-            RequestAction::Reply(Reply::integer(redis_keyslot(key)))
-        }
-        _ => RequestAction::Reply(Reply::error("ERR unknown subcommand: there are SLOTS, NODES and KEYSLOT")),
-    }
-}
-
-/// The nodes of the cluster, and their client addresses.
-#[derive(Debug)]
-pub(crate) struct Directory {
-    pub(crate) me: NodeId,
-    pub(crate) clients: BTreeMap<NodeId, SocketAddr>,
-}
-
-impl Directory {
-    /// The reply to a request whose key is in hash slot `slot`.
-    pub(crate) fn reply(&self, answer: Answer, slot: u16) -> Reply {
-        match answer {
-            Answer::Done(Outcome::Ok) => Reply::simple("OK"),
-            Answer::Done(Outcome::Value(Some(value))) => Reply::Value(value),
-            Answer::Done(Outcome::Value(None)) => Reply::NULL,
-            Answer::Done(Outcome::Integer(number)) => Reply::integer(number),
-            Answer::Done(Outcome::Refused(reason)) => Reply::error(reason),
-            Answer::Refused(Refusal::NotLeader { leader }) => {
-                match leader.and_then(|leader| self.clients.get(&leader)) {
-                    Some(address) => Reply::error(format!("MOVED {slot} {address}")),
-                    None => Reply::error("CLUSTERDOWN no leader is known; not applied, try again"),
-                }
+fn members(words: &[Bytes]) -> Parsed {
+    let request = || {
+        let old = if words[1] == "-" { None } else { Some(NodeId(parse_word(&words[1])?)) };
+        let new = match &words[2..] {
+            [] => None,
+            [id, store, listen, client] => {
+                let addresses = Addresses { listen: parse_word(listen)?, client: parse_word(client)? };
+                Some((NodeId(parse_word(id)?), StoreId(parse_word(store)?), addresses))
             }
-            Answer::Refused(refusal @ Refusal::MemberChange(ChangeError::InProgress)) => {
-                Reply::error(format!("TRYAGAIN {refusal}; not applied"))
-            }
-            Answer::Refused(refusal @ (Refusal::TooLarge { .. } | Refusal::MemberChange(_))) => {
-                Reply::error(format!("ERR {refusal}"))
-            }
-            Answer::Refused(refusal) => Reply::error(format!("TRYAGAIN {refusal}; not applied")),
-            Answer::Lost => Reply::error("TRYAGAIN lost leadership; not applied"),
-            Answer::Busy => Reply::error("TRYAGAIN too many requests wait; not applied"),
-            Answer::Stopping => Reply::error("CLUSTERDOWN this node stops; not applied"),
-        }
-    }
-
-    /// `CLUSTER SLOTS`: one range with all slots, served by the leader, with the other nodes as replicas.
-    pub(crate) fn slots(&self, leader: Option<NodeId>) -> Reply {
-        let Some(leader) = leader else { return Reply::array(Vec::new()) };
-        let mut range = vec![OwnedFrame::Integer(0), OwnedFrame::Integer(SLOT_MAX.into())];
-        let replicas = self.clients.iter().filter(|(node, _)| **node != leader);
-        for (node, address) in self.clients.get_key_value(&leader).into_iter().chain(replicas) {
-            range.push(OwnedFrame::Array(vec![
-                OwnedFrame::BulkString(address.ip().to_string().into()),
-                OwnedFrame::Integer(address.port().into()),
-                OwnedFrame::BulkString(name(*node).into()),
-            ]));
-        }
-        Reply::array(vec![OwnedFrame::Array(range)])
-    }
-
-    /// `CLUSTER NODES`: a line for each node.
-    pub(crate) fn nodes(&self, leader: Option<NodeId>, term: u64) -> Reply {
-        let mut lines = String::new();
-        for (&node, address) in &self.clients {
-            let leads = leader == Some(node);
-            let myself = if node == self.me { "myself," } else { "" };
-            let role = if leads { "master" } else { "slave" };
-            let of = leader.filter(|_| !leads).map_or_else(|| "-".to_owned(), name);
-            let slots = if leads { format!(" 0-{SLOT_MAX}") } else { String::new() };
-            let name = name(node);
-            let _ = writeln!(lines, "{name} {address}@0 {myself}{role} {of} 0 0 {term} connected{slots}");
-        }
-        Reply::bulk(lines)
-    }
-}
-
-/// The id of a node in the format of Redis: 40 hexadecimal digits.
-fn name(node: NodeId) -> String {
-    format!("{:040x}", node.0)
-}
-
-/// `INFO`.
-pub(crate) fn info(directory: &Directory, app: &App, metrics: &Metrics) -> Reply {
-    let (index, term) = app.applied();
-    let (queued, proposed) = app.queue_lengths();
-    let leader = app.leader();
-    let role = if leader == Some(directory.me) { "leader" } else { "follower" };
-    let leader_address = leader.and_then(|leader| directory.clients.get(&leader));
-    let mut lines = format!(
-        "# Server\r\nredis_mode:cluster\r\n\r\n# Raft\r\nnode:{}\r\nrole:{role}\r\nterm:{}\r\n",
-        directory.me.0,
-        app.term().0,
-    );
-    let mut line = |name: &str, value: &dyn std::fmt::Display| {
-        let _ = write!(lines, "{name}:{value}\r\n");
+            _ => return None,
+        };
+        is(&words[0], "change").then_some(Request::Local(Local::Change(ChangeRequest { old, new })))
     };
-    line("voters", &app.members.voters());
-    if let Some(store) = app.members.joining {
-        line("joining_store", &store.0);
-    }
-    line("leader", &leader.map_or_else(String::new, |leader| leader.0.to_string()));
-    line("leader_address", &leader_address.map_or_else(String::new, ToString::to_string));
-    // The application applies each committed entry at once, so both are equal.
-    line("committed_index", &index.0);
-    line("applied_index", &index.0);
-    line("applied_term", &term.0);
-    let (saved, restored) = app.snapshots.counts();
-    line("snapshots_saved", &saved);
-    line("snapshots_restored", &restored);
-    line("requests_queued", &queued);
-    line("requests_proposed", &proposed);
-    line("\r\n# Keyspace\r\nkeys", &app.state().len());
-    line("state_digest", &format_args!("{:016x}", app.state().digest()));
-    let driver = [
-        ("\r\n# Driver\r\nsteps", metrics.steps),
-        ("requests", metrics.requests),
-        ("requests_busy", metrics.requests_busy),
-        ("notices", metrics.notices),
-        ("batches", metrics.batches),
-        ("records", metrics.records),
-        ("loads", metrics.loads),
-        ("frames_sent", metrics.frames_sent),
-        ("bytes_sent", metrics.bytes_sent),
-        ("writes", metrics.writes),
-        ("messages_dropped", metrics.messages_dropped),
-        ("messages_too_long", metrics.messages_too_long),
-        ("frames_received", metrics.frames_received),
-        ("rejected_identity", metrics.rejected_identity),
-        ("rejected_too_long", metrics.rejected_too_long),
-        ("rejected_damaged", metrics.rejected_damaged),
-        ("connects", metrics.connects),
-        ("reconnects", metrics.reconnects),
-        ("connects_failed", metrics.connects_failed),
-    ];
-    for (name, value) in driver {
-        line(name, &value);
-    }
-    Reply::bulk(lines)
+    request().ok_or_else(|| Reply::error("ERR syntax error: use `kv add`, `kv replace` or `kv remove`"))
+}
+
+fn read(read: Read) -> Parsed {
+    Ok(Request::Op(Op::Read(read)))
+}
+
+fn local(request: Local) -> Parsed {
+    Ok(Request::Local(request))
+}
+
+fn reply(reply: Reply) -> Parsed {
+    Ok(Request::Reply(reply))
+}
+
+fn is(word: &[u8], name: &str) -> bool {
+    word.eq_ignore_ascii_case(name.as_bytes())
+}
+
+fn wrong_arity(name: &str) -> Reply {
+    Reply::error(format!("ERR wrong number of arguments for '{name}' command"))
+}
+
+fn unknown_subcommand(found: &[u8], known: &str) -> Reply {
+    Reply::error(format!("ERR unknown subcommand '{}', or wrong arguments: try {known}", shortened(found)))
+}
+
+fn shortened(word: &[u8]) -> String {
+    String::from_utf8_lossy(word).chars().take(64).collect()
 }

@@ -1,15 +1,13 @@
-//! RESP, the Redis serialization protocol, version 2: decodes requests and encodes replies.
+//! Decodes requests in RESP, the Redis serialization protocol. They are the same in versions 2 and 3.
 //!
 //! The codec is `redis-protocol`. This module first finds where a request ends, and checks its limits: the codec
 //! decodes nested arrays recursively, to any depth that a client sends. A request is either a flat array of bulk
 //! strings, or one line of words.
 
 use std::fmt;
-use std::sync::Arc;
 
 use redis_protocol::resp2::decode::decode;
-use redis_protocol::resp2::encode::{encode, encode_borrowed};
-use redis_protocol::resp2::types::{BorrowedFrame, OwnedFrame};
+use redis_protocol::resp2::types::OwnedFrame;
 
 /// The longest argument, in bytes.
 pub(crate) const ARGUMENT_BYTES_MAX: usize = 512 << 10;
@@ -158,60 +156,4 @@ fn length_line(bytes: &[u8], kind: u8, max: usize) -> Result<Option<(usize, usiz
     let digits = digits.filter(|digits| !digits.is_empty() && digits.iter().all(u8::is_ascii_digit));
     let number = digits.and_then(|digits| std::str::from_utf8(digits).ok()?.parse::<usize>().ok());
     number.filter(|number| *number <= max).map(|number| Some((end + 1, number))).ok_or(())
-}
-
-/// A reply to a request.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Reply {
-    /// A stored value. It is not copied.
-    Value(Arc<[u8]>),
-    /// Any other reply.
-    Frame(OwnedFrame),
-}
-
-impl Reply {
-    pub(crate) const NULL: Self = Self::Frame(OwnedFrame::Null);
-
-    pub(crate) fn simple(text: &str) -> Self {
-        Self::Frame(OwnedFrame::SimpleString(text.into()))
-    }
-
-    /// An error. Control characters become spaces, so that text from a client cannot start a new line.
-    pub(crate) fn error(text: impl fmt::Display) -> Self {
-        let text = text.to_string();
-        Self::Frame(OwnedFrame::Error(text.replace(|found: char| found.is_control(), " ")))
-    }
-
-    pub(crate) fn integer(number: impl Into<i64>) -> Self {
-        Self::Frame(OwnedFrame::Integer(number.into()))
-    }
-
-    pub(crate) fn bulk(bytes: impl Into<Vec<u8>>) -> Self {
-        Self::Frame(OwnedFrame::BulkString(bytes.into()))
-    }
-
-    pub(crate) fn array(items: Vec<OwnedFrame>) -> Self {
-        Self::Frame(OwnedFrame::Array(items))
-    }
-
-    /// Appends the encoded reply to `out`.
-    pub(crate) fn write(&self, out: &mut Vec<u8>) {
-        let start = out.len();
-        let written = match self {
-            Self::Value(bytes) => {
-                let frame = BorrowedFrame::BulkString(bytes);
-                out.resize(start + frame.encode_len(false), 0);
-                encode_borrowed(out.get_mut(start..).unwrap_or_default(), &frame, false)
-            }
-            Self::Frame(frame) => {
-                out.resize(start + encode_len(frame), 0);
-                encode(out.get_mut(start..).unwrap_or_default(), frame, false)
-            }
-        };
-        debug_assert!(written.is_ok_and(|written| written == out.len() - start));
-    }
-}
-
-fn encode_len(frame: &OwnedFrame) -> usize {
-    redis_protocol::resp2::types::Resp2Frame::encode_len(frame, false)
 }

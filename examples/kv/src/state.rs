@@ -1,157 +1,145 @@
-//! The replicated state: keys and values, and a digest to compare replicas.
-//!
-//! A clone is cheap, so that a snapshot can be encoded while commands change the state: keys are spread over many maps, which
-//! clones share until one of them changes.
+//! The replicated state machine: keys and values.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::sync::Arc;
 
-use crate::command::Op;
+use bytes::Bytes;
+use quorate::raft::Index;
+use quorate::replicated::StateMachine;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// The state after a prefix of the log. Deterministic: equal logs give equal states.
-#[derive(Clone, Debug)]
-pub(crate) struct State {
-    maps: Vec<Arc<Map>>,
-    keys: usize,
-    /// The bytes of all keys and values.
-    bytes: u64,
-    digest: u64,
-}
+use crate::command::{Op, Outcome, READ_BYTES_MAX, Read, parse_word};
 
-type Map = BTreeMap<Vec<u8>, Arc<[u8]>>;
-
-/// The number of maps. A change copies at most one of them while a clone exists.
+/// The number of maps. While a snapshot is being saved, a change copies at most one of them.
 const MAPS: usize = 1024;
 
-/// A position in a state: between two entries.
-#[derive(Debug, Default)]
-pub(crate) struct Cursor {
-    map: usize,
-    after: Option<Vec<u8>>,
+/// The state after a prefix of the log. Keys are spread over many maps, which a snapshot shares until they change.
+#[derive(Debug)]
+pub(crate) struct State {
+    maps: Vec<Arc<BTreeMap<Key, Bytes>>>,
+    keys: i64,
+    digest: u64,
 }
 
 impl Default for State {
     fn default() -> Self {
-        Self { maps: vec![Arc::default(); MAPS], keys: 0, bytes: 0, digest: 0 }
+        Self { maps: vec![Arc::default(); MAPS], keys: 0, digest: 0 }
     }
 }
 
-/// The result of a command.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
-    /// A value was written.
-    Ok,
-    /// The value read, if there is one.
-    Value(Option<Arc<[u8]>>),
-    /// The number of removed keys, or the incremented number.
-    Integer(i64),
-    /// The command failed, with this error, and changed nothing.
-    Refused(&'static str),
+/// Commands and queries are lists, so that a pipeline keeps its order and a transaction is atomic.
+impl StateMachine for State {
+    type Command = Vec<Op>;
+    type Response = Vec<Outcome>;
+    type Query = Vec<Read>;
+    type Answer = Vec<Outcome>;
+    type Snapshot = Box<dyn Iterator<Item = (Bytes, Bytes)> + Send>;
+
+    fn apply(&mut self, _: Index, ops: Vec<Op>) -> Vec<Outcome> {
+        let mut bytes_left = READ_BYTES_MAX;
+        ops.into_iter().map(|op| within(&mut bytes_left, self.run(op))).collect()
+    }
+
+    fn query(&self, reads: Vec<Read>) -> Vec<Outcome> {
+        reads.into_iter().map(|read| self.read(read)).collect()
+    }
+
+    fn snapshot(&self) -> Self::Snapshot {
+        let entries = self.maps.clone().into_iter().flat_map(Arc::unwrap_or_clone);
+Box::new(entries.map(|(key, value)| (key.bytes, value)))
+    }
+
+    fn restore(&mut self, (key, value): (Bytes, Bytes)) {
+        self.put(key, value);
+    }
 }
 
 impl State {
-    /// Applies a command.
-    pub(crate) fn apply(&mut self, op: Op) -> Outcome {
+    fn run(&mut self, op: Op) -> Outcome {
         match op {
-            Op::Get { key } => Outcome::Value(self.get(&key).cloned()),
-            Op::Set { key, value } => {
-                self.put(key, value.into());
+            Op::Read(read) => self.read(read),
+            Op::Set(pairs) => {
+                pairs.into_iter().for_each(|(key, value)| self.put(key, value));
                 Outcome::Ok
             }
-            Op::Del { keys } => {
-                let removed = keys.iter().filter(|key| self.remove(key)).count();
-                Outcome::Integer(i64::try_from(removed).unwrap_or(i64::MAX))
+            Op::SetIf { key, value, exists } if self.get(key.clone()).is_some() == exists => {
+                self.put(key, value);
+                Outcome::Ok
             }
-            Op::Incr { key } => match self.incremented(&key) {
-                Ok(number) => {
-                    self.put(key, number.to_string().into_bytes().into());
-                    Outcome::Integer(number)
-                }
-                Err(reason) => Outcome::Refused(reason),
-            },
+            Op::SetIf { .. } => Outcome::Value(None),
+            Op::Del(keys) => Outcome::Integer(keys.into_iter().map(|key| i64::from(self.remove(key))).sum()),
+            Op::Incr { key, by } => {
+                let old = self.get(key.clone()).map_or(Some(0), |value| parse_word::<i64>(value));
+                let Some(old) = old else { return Outcome::NotAnInteger };
+                let Some(new) = old.checked_add(by) else { return Outcome::Overflow };
+                self.put(key, new.to_string().into());
+                Outcome::Integer(new)
+            }
         }
     }
 
-    fn incremented(&self, key: &[u8]) -> Result<i64, &'static str> {
-        let Some(value) = self.get(key) else { return Ok(1) };
-        let number = std::str::from_utf8(value).ok().and_then(|text| text.parse::<i64>().ok());
-        let number = number.ok_or("ERR value is not an integer or out of range")?;
-        number.checked_add(1).ok_or("ERR increment or decrement would overflow")
-    }
-
-    fn get(&self, key: &[u8]) -> Option<&Arc<[u8]>> {
-        self.maps.get(map_of(key))?.get(key)
-    }
-
-    pub(crate) fn put(&mut self, key: Vec<u8>, value: Arc<[u8]>) {
-        self.digest ^= hash(&key, &value);
-        self.bytes += (key.len() + value.len()) as u64;
-        self.keys += 1;
-        let Some(map) = self.maps.get_mut(map_of(&key)).map(Arc::make_mut) else { return };
-        if let Some(old) = map.get_mut(&key) {
-            let old = std::mem::replace(old, value);
-            self.uncount(&key, &old);
-        } else {
-            map.insert(key, value);
+    fn read(&self, read: Read) -> Outcome {
+        match read {
+            Read::Get(key) => Outcome::Value(self.get(key).cloned()),
+            Read::GetMany(keys) => Outcome::Values(keys.into_iter().map(|key| self.get(key).cloned()).collect()),
+            Read::Exists(keys) => {
+                Outcome::Integer(keys.into_iter().map(|key| i64::from(self.get(key).is_some())).sum())
+            }
+            Read::Count => Outcome::Integer(self.keys),
+            Read::Digest => Outcome::Integer(self.digest.cast_signed()),
         }
     }
 
-    fn remove(&mut self, key: &[u8]) -> bool {
-        let removed = match self.maps.get_mut(map_of(key)) {
-            Some(map) if map.contains_key(key) => Arc::make_mut(map).remove(key),
-            _ => None,
-        };
-        if let Some(old) = &removed {
-            self.uncount(key, old);
-        }
-        removed.is_some()
+    fn get(&self, key: Bytes) -> Option<&Bytes> {
+        let key = Key::new(key);
+        self.maps[key.map()].get(&key)
     }
 
-    fn uncount(&mut self, key: &[u8], value: &[u8]) {
-        self.digest ^= hash(key, value);
-        self.bytes -= (key.len() + value.len()) as u64;
+    fn put(&mut self, key: Bytes, value: Bytes) {
+        let key = Key::new(key);
+        let seed = key.hash;
+        self.digest ^= xxh3_64_with_seed(&value, seed);
+        match Arc::make_mut(&mut self.maps[key.map()]).insert(key, value) {
+            Some(old) => self.digest ^= xxh3_64_with_seed(&old, seed),
+            None => self.keys += 1,
+        }
+    }
+
+    fn remove(&mut self, key: Bytes) -> bool {
+        let key = Key::new(key);
+        let Some(old) = Arc::make_mut(&mut self.maps[key.map()]).remove(&key) else { return false };
+        self.digest ^= xxh3_64_with_seed(&old, key.hash);
         self.keys -= 1;
-    }
-
-    /// The entry after `cursor`, which moves behind it.
-    pub(crate) fn next_entry(&self, cursor: &mut Cursor) -> Option<(&[u8], &[u8])> {
-        loop {
-            let from = cursor.after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-            match self.maps.get(cursor.map)?.range::<[u8], _>((from, Bound::Unbounded)).next() {
-                Some((key, value)) => {
-                    cursor.after = Some(key.clone());
-                    return Some((key, value));
-                }
-                None => *cursor = Cursor { map: cursor.map + 1, after: None },
-            }
-        }
-    }
-
-    /// The number of keys.
-    pub(crate) const fn len(&self) -> usize {
-        self.keys
-    }
-
-    /// The bytes of all keys and values.
-    pub(crate) const fn bytes(&self) -> u64 {
-        self.bytes
-    }
-
-    /// A hash of all keys and values. Equal states have equal digests. It does not protect against an adversary.
-    pub(crate) const fn digest(&self) -> u64 {
-        self.digest
+        true
     }
 }
 
-/// The position of the map that contains `key`.
-fn map_of(key: &[u8]) -> usize {
-    usize::try_from(hash(key, &[]) >> 32).unwrap_or(0) % MAPS
+/// Subtracts the values in `outcome` from `bytes_left`, or replaces them by an error.
+fn within(bytes_left: &mut usize, outcome: Outcome) -> Outcome {
+    let bytes = match &outcome {
+        Outcome::Value(Some(value)) => value.len(),
+        Outcome::Values(values) => values.iter().flatten().map(Bytes::len).sum(),
+        _ => 0,
+    };
+    let Some(left) = bytes_left.checked_sub(bytes) else { return Outcome::TooLarge };
+    *bytes_left = left;
+    outcome
 }
 
-/// FNV-1a over the key, its length and the value.
-fn hash(key: &[u8], value: &[u8]) -> u64 {
-    let length = (key.len() as u64).to_le_bytes();
-    let all = length.iter().chain(key).chain(value);
-    all.fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
+/// Keys are ordered by their hashes first, so that a search does not load the bytes of other keys.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    hash: u64,
+    bytes: Bytes,
+}
+
+impl Key {
+    fn new(bytes: Bytes) -> Self {
+        Self { hash: xxh3_64_with_seed(&bytes, 0), bytes }
+    }
+
+    /// The position of the map that contains this key.
+    fn map(&self) -> usize {
+        (self.hash >> 32) as usize % MAPS
+    }
 }

@@ -1,11 +1,14 @@
 //! Decodes any bytes as requests and as commands: the fuzz target, which the replay of the corpus also uses.
 
-use crate::command::{Bytes, Op};
+use quorate::replicated::Encoded;
+use quorate::wire;
+
+use crate::command::Op;
 use crate::resp::{ARGUMENTS_MAX, REQUEST_BYTES_MAX, Requests};
 
 /// Decodes `bytes` as a client's requests, in chunks of the length in the first byte, and as a command of the log.
-/// Checks that the chunk size does not change the requests, that limits are kept, and that a command has only one
-/// encoding. Returns the number of requests and commands.
+/// Checks that the chunk size does not change the requests, that limits are kept, and that the log returns a command
+/// unchanged. Returns the number of requests and commands.
 ///
 /// # Errors
 /// The check that failed.
@@ -23,10 +26,10 @@ pub(crate) fn requests(bytes: &[u8]) -> Result<u64, String> {
         }
     }
     let mut found = whole.0.len() as u64;
-    if let Ok(op) = Op::decode(&Bytes(stream.into())) {
-        let again = op.clone().encode().map_err(|error| error.to_string())?;
-        if *again.0 != *stream {
-            return Err(format!("{stream:?} decode to {op:?}, which encodes to {again:?}"));
+    if let Ok(ops) = wire::decode::<Vec<Op>>(stream) {
+        let again = Encoded::new(&ops).and_then(|encoded| encoded.decode::<Vec<Op>>());
+        if again.as_ref() != Some(&ops) {
+            return Err(format!("{stream:?} decode to {ops:?}, which the log returns as {again:?}"));
         }
         found += 1;
     }

@@ -1,4 +1,4 @@
-//! A client that follows the leader, and records for each request whether it was applied.
+//! A client that moves to the next node after a failure, and records for each request whether it was applied.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -82,12 +82,12 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    pub(crate) fn new(nodes: Vec<SocketAddr>) -> Self {
-        let at = nodes[0];
+    pub(crate) fn new(nodes: Vec<SocketAddr>, first: usize) -> Self {
+        let at = nodes[first % nodes.len()];
         Self { nodes, at, connection: None }
     }
 
-    /// Sends a request once, to the last known leader.
+    /// Sends a request once.
     pub(crate) fn try_once(&mut self, words: &[&[u8]]) -> RequestOutcome {
         if self.connection.is_none() {
             self.connection = Connection::open(self.at).ok();
@@ -110,11 +110,6 @@ impl Client {
     fn failed(&mut self, error: &str) -> RequestOutcome {
         let words: Vec<&str> = error.split(' ').collect();
         match words[..] {
-            ["MOVED", _, address] => {
-                self.at = address.parse().expect("an address");
-                self.connection = None;
-                RequestOutcome::NotApplied
-            }
             ["TRYAGAIN" | "CLUSTERDOWN", ..] => {
                 self.try_next_node();
                 RequestOutcome::NotApplied
@@ -125,7 +120,7 @@ impl Client {
     }
 
     /// Selects the next node for the next attempt.
-    fn try_next_node(&mut self) {
+    pub(crate) fn try_next_node(&mut self) {
         let here = self.nodes.iter().position(|node| *node == self.at).unwrap_or(0);
         self.at = self.nodes[(here + 1) % self.nodes.len()];
         self.connection = None;

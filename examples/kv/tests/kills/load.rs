@@ -39,7 +39,7 @@ impl Load {
     pub(crate) fn start(nodes: &[SocketAddr], clients: usize) -> Self {
         let (stop, acknowledged) = (Arc::<AtomicBool>::default(), Arc::<AtomicU64>::default());
         let spawn = |name| {
-            let client = Client::new(nodes.to_vec());
+            let client = Client::new(nodes.to_vec(), name);
             let (stop, acknowledged) = (Arc::clone(&stop), Arc::clone(&acknowledged));
             let mut writer = Writer { name, client, stop, acknowledged, journal: Journal::default(), n: 0 };
             thread::spawn(move || {
@@ -136,6 +136,10 @@ impl Writer {
 
     /// Reads `key` and checks that it holds the last acknowledged number. Returns false if the outcome is unknown.
     fn read(&mut self, key: &str) -> bool {
+        if self.n.is_multiple_of(4) {
+            // Another node than that of the write: a stale read would show.
+            self.client.try_next_node();
+        }
         let known = self.ask(&[b"GET", key.as_bytes()]);
         let (acknowledged, _) = self.journal.ascending[key];
         if let RequestOutcome::Done(reply) = &known {
@@ -172,10 +176,7 @@ fn read(cluster: &Cluster, keys: &[String]) -> Option<Vec<OwnedFrame>> {
     let replies = keys.iter().map(|_| connection.reply()).collect::<Result<Vec<_>, _>>().ok()?;
     let refused = |reply: &OwnedFrame| match reply {
         OwnedFrame::Error(error) => {
-            assert!(
-                error.starts_with("MOVED") || error.contains("not applied"),
-                "unexpected reply to GET: {error}"
-            );
+            assert!(error.contains("not applied"), "unexpected reply to GET: {error}");
             true
         }
         _ => false,

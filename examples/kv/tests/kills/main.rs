@@ -7,25 +7,26 @@
     reason = "processes, sockets and clocks are what is tested"
 )]
 
-#[path = "../../src/app.rs"]
-mod app;
 #[path = "../../src/args.rs"]
 mod args;
 #[path = "../../src/command.rs"]
 mod command;
 #[path = "../../src/members.rs"]
 mod members;
+#[path = "../../src/pipeline.rs"]
+mod pipeline;
+#[path = "../../src/reply.rs"]
+mod reply;
 #[path = "../../src/requests.rs"]
 mod requests;
 #[path = "../../src/resp.rs"]
 mod resp;
-#[path = "../../src/snapshot.rs"]
-mod snapshot;
 #[path = "../../src/state.rs"]
 mod state;
 
 mod bytes;
 mod client;
+mod handshakes;
 mod kill;
 mod load;
 mod mistakes;

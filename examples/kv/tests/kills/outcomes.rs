@@ -1,192 +1,99 @@
-//! Tests the application without a node: the test sends the notices.
+//! Tests without a node: batches of a pipeline, the state machine, and the codes of errors.
 
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::time::{Duration, Instant};
+use bytes::Bytes;
+use quorate::raft::{Index, Refusal};
+use quorate::replicated::{Cause, Error, StateMachine};
 
-use quorate::Run;
-use quorate::id::{NodeId, RequestId};
-use quorate::raft::{Entry, EntryPayload, Index, Notice, Refusal, Term};
+use crate::client::request;
+use crate::command::{Op, Outcome, Read};
+use crate::parsing::encode;
+use crate::pipeline::{Batch, Pending, Pipeline};
+use crate::reply::Reply;
+use crate::resp::ARGUMENT_BYTES_MAX;
+use crate::state::State;
 
-use crate::app::{Answer, App, BATCH_COMMANDS_MAX, ClientRequest, PROPOSALS_MAX, QUEUE_COMMANDS_MAX, Waiter};
-use crate::command::{Bytes, Op};
-use crate::members::Members;
-use crate::requests::Directory;
-use crate::resp::Reply;
-use crate::state::Outcome;
-
-struct TestApp {
-    app: App,
-    now: Instant,
-    sender: Sender<(u64, Answer)>,
-    answers: Receiver<(u64, Answer)>,
+/// The batches of requests that are separated by commas. Each must fit into an entry.
+fn batches(requests: &str) -> Vec<Batch> {
+    let mut pipeline = Pipeline::default();
+    for line in requests.split(',') {
+        pipeline.requests.push(&request(&line.split_whitespace().map(str::as_bytes).collect::<Vec<_>>()));
+    }
+    std::iter::from_fn(|| pipeline.next_batch()).inspect(|batch| drop(encode(&batch.ops))).collect()
 }
 
-fn incr() -> Bytes {
-    Op::Incr { key: b"n".to_vec() }.encode().expect("it is short")
+fn sizes(requests: &str) -> Vec<usize> {
+    batches(requests).iter().map(|batch| batch.ops.len()).collect()
 }
 
-fn committed(index: u64, term: u64, payload: EntryPayload<Bytes>) -> Notice<Bytes> {
-    let entry = Entry { term: Term(term), payload };
-    Notice::Committed { first: Index(index), entries: Run::one(entry) }
+fn run(state: &mut State, requests: &str) -> Vec<Outcome> {
+    batches(requests).into_iter().flat_map(|batch| state.apply(Index(1), batch.ops)).collect()
 }
 
-impl TestApp {
-    fn new() -> Self {
-        let (sender, answers) = channel();
-        Self { app: App::new(u64::MAX, Members::new([].into())), now: Instant::now(), sender, answers }
-    }
-
-    fn ask(&mut self, seq: u64) {
-        let waiter = Waiter { answers: self.sender.clone(), seq };
-        self.app.enqueue(ClientRequest {
-            command: incr(),
-            waiter,
-            deadline: self.now + Duration::from_secs(1),
-        });
-    }
-
-    fn propose(&mut self) -> Option<(RequestId, usize)> {
-        self.app.next_proposal(self.now).map(|(id, commands)| (id, commands.len()))
-    }
-
-    /// Sends one request, and has its proposal accepted at this index and term.
-    fn propose_accepted(&mut self, seq: u64, index: u64, term: u64) {
-        self.ask(seq);
-        let (id, _) = self.propose().expect("a proposal");
-        self.notify(Notice::Accepted { id, index: Index(index), term: Term(term) });
-    }
-
-    fn commit(&mut self, index: u64, term: u64) {
-        self.notify(committed(index, term, EntryPayload::Command(incr())));
-    }
-
-    fn noop(&mut self, index: u64, term: u64) {
-        self.notify(committed(index, term, EntryPayload::Noop));
-    }
-
-    fn notify(&mut self, notice: Notice<Bytes>) {
-        self.app.on_notice(notice).expect("no fatal error");
-    }
-
-    fn answers(&self) -> Vec<(u64, Answer)> {
-        self.answers.try_iter().collect()
-    }
-}
-
-fn done(number: i64) -> Answer {
-    Answer::Done(Outcome::Integer(number))
+fn set_largest() -> String {
+    format!("SET a {},", "x".repeat(ARGUMENT_BYTES_MAX))
 }
 
 #[test]
-fn an_answer_comes_with_the_commit_of_the_same_index_and_term() {
-    let mut test = TestApp::new();
-    test.noop(1, 1);
-    test.propose_accepted(7, 2, 1);
-    assert_eq!(test.answers(), []);
-    test.commit(2, 1);
-    assert_eq!(test.answers(), [(7, done(1))]);
-    test.commit(3, 1);
-    assert_eq!(test.answers(), [], "this entry belongs to a client of another node");
+fn a_pipeline_is_one_batch_up_to_the_limits() {
+    assert_eq!(sizes("SET a 1, GET a, PING, INCR a"), [3]);
+    assert_eq!(sizes(&"GET a,".repeat(600)), [512, 88]);
+    assert_eq!(sizes(&set_largest().repeat(3)), [1, 1, 1]);
+    assert_eq!(sizes("INCR a, QUIT, INCR a")[0], 1);
 }
 
 #[test]
-fn a_committed_later_term_loses_proposals_of_earlier_terms() {
-    let mut test = TestApp::new();
-    test.noop(1, 1);
-    for index in 2..=5 {
-        test.propose_accepted(index, index, 1);
+fn a_transaction_is_never_split() {
+    assert_eq!(sizes(&format!("INCR a, MULTI, {} EXEC", "INCR a,".repeat(600))), [1, 600]);
+    assert_eq!(sizes(&format!("{0} MULTI, INCR b, {0} EXEC", set_largest())), [1, 2]);
+}
+
+#[test]
+fn an_aborted_transaction_runs_nothing() {
+    for refused in ["GET,", "UNKNOWN,", "INFO,", "MULTI,", &set_largest().repeat(2)] {
+        let found = batches(&format!("MULTI, INCR a, {refused} INCR a, EXEC"));
+        let [Batch { ops, replies, .. }] = &found[..] else { panic!("{} batches", found.len()) };
+        assert!(ops.is_empty());
+        assert!(
+            matches!(replies.last(), Some(Pending::Reply(Reply::Error(text))) if text.starts_with("EXECABORT"))
+        );
     }
-    test.commit(2, 1);
-    assert_eq!(test.answers(), [(2, done(1))]);
-    test.noop(3, 2);
-    assert_eq!(test.answers(), [(3, Answer::Lost), (4, Answer::Lost), (5, Answer::Lost)]);
-    assert_eq!(test.app.queue_lengths(), (0, 0));
+    assert_eq!(sizes("MULTI, INCR a, DISCARD, EXEC, MULTI, INCR a"), [0]);
 }
 
 #[test]
-fn an_earlier_term_committed_at_its_index_loses_a_proposal() {
-    // Accepted in term 3, then overwritten by a leader of term 4, whose log has an entry of term 2 at this index.
-    let mut test = TestApp::new();
-    test.noop(1, 1);
-    test.propose_accepted(7, 2, 3);
-    test.commit(2, 2);
-    assert_eq!(test.answers(), [(7, Answer::Lost)]);
+fn only_a_transaction_can_exceed_the_limit_of_reads() {
+    let requests = set_largest() + &"GET a,".repeat(70);
+    let refused = |requests: &str| {
+        run(&mut State::default(), requests).iter().filter(|outcome| **outcome == Outcome::TooLarge).count()
+    };
+    assert_eq!(refused(&requests), 0);
+    assert_eq!(refused(&format!("MULTI, {requests} EXEC")), 6);
 }
 
 #[test]
-fn two_proposals_for_one_index_have_an_outcome_each() {
-    let mut test = TestApp::new();
-    test.noop(1, 1);
-    test.propose_accepted(3, 2, 1);
-    test.propose_accepted(4, 3, 1);
-    test.propose_accepted(5, 3, 5);
-    test.noop(2, 5);
-    assert_eq!(test.answers(), [(3, Answer::Lost), (4, Answer::Lost)]);
-    test.commit(3, 5);
-    assert_eq!(test.answers(), [(5, done(1))]);
-}
-
-#[test]
-fn requests_are_batched_while_proposals_are_pending() {
-    let mut test = TestApp::new();
-    let mut first = None;
-    for seq in 0..PROPOSALS_MAX as u64 {
-        test.ask(seq);
-        let (id, commands) = test.propose().expect("a proposal");
-        assert_eq!(commands, 1);
-        first = first.or(Some(id));
-    }
-    for seq in 0..300 {
-        test.ask(100 + seq);
-        assert_eq!(test.propose(), None);
-    }
-    let refused = Refusal::NotLeader { leader: Some(NodeId(2)) };
-    test.notify(Notice::Refused { id: first.expect("one was made"), reason: refused });
-    assert_eq!(test.answers(), [(0, Answer::Refused(refused))]);
-    let (_, commands) = test.propose().expect("a proposal");
-    assert_eq!(commands, BATCH_COMMANDS_MAX);
-    assert_eq!(test.propose(), None);
-}
-
-#[test]
-fn expired_requests_are_never_proposed() {
-    let mut test = TestApp::new();
-    test.ask(1);
-    test.now += Duration::from_secs(2);
-    test.ask(2);
-    assert_eq!(test.propose().map(|(_, commands)| commands), Some(1));
-    assert_eq!(test.propose(), None);
-}
-
-#[test]
-fn a_full_queue_refuses_requests() {
-    let mut test = TestApp::new();
-    (0..QUEUE_COMMANDS_MAX as u64).for_each(|seq| test.ask(seq));
-    assert_eq!(test.answers(), []);
-    test.ask(9);
-    assert_eq!(test.answers(), [(9, Answer::Busy)]);
-}
-
-#[test]
-fn an_unreadable_or_missing_entry_stops_the_node() {
-    let mut app = App::new(u64::MAX, Members::new([].into()));
-    let committed = |index, bytes: &[u8]| committed(index, 1, EntryPayload::Command(Bytes(bytes.into())));
-    let error = app.on_notice(committed(1, &[1, 0, 77])).expect_err("there is no such command");
-    assert!(error.to_string().contains("cannot be read"), "{error}");
-    let error = app.on_notice(committed(2, &incr().0)).expect_err("index 1 was not applied");
-    assert!(error.to_string().contains("gap"), "{error}");
+fn a_snapshot_restores_the_state_at_its_start() {
+    let summary = |state: &State| state.query(vec![Read::Count, Read::Digest, Read::Get("key7".into())]);
+    let (mut state, mut restored) = (State::default(), State::default());
+    let pairs = (0..3000).map(|n| (Bytes::from(format!("key{n}")), Bytes::from(n.to_string())));
+    state.apply(Index(1), vec![Op::Set(pairs.collect())]);
+    run(&mut state, "INCR key1, DEL key2");
+    let (before, snapshot) = (summary(&state), state.snapshot());
+    run(&mut state, "INCR key7");
+    snapshot.for_each(|part| restored.restore(part));
+    assert_eq!(summary(&restored), before);
+    assert_ne!(summary(&state)[1], before[1]);
 }
 
 #[test]
 fn replies_distinguish_failed_from_unknown_requests() {
-    let clients = [(NodeId(2), ([127, 0, 0, 1], 6302).into())].into();
-    let directory = Directory { me: NodeId(1), clients };
-    let reply = |answer| directory.reply(answer, 5);
-    let moved = Answer::Refused(Refusal::NotLeader { leader: Some(NodeId(2)) });
-    assert_eq!(reply(moved), Reply::error("MOVED 5 127.0.0.1:6302"));
-    let nobody = Answer::Refused(Refusal::NotLeader { leader: None });
-    for answer in [nobody, Answer::Refused(Refusal::Full), Answer::Lost, Answer::Busy, Answer::Stopping] {
-        let text = format!("{:?}", reply(answer));
-        assert!(text.contains("not applied"), "{text}");
+    let text = |error| if let Reply::Error(text) = Reply::from(error) { text } else { panic!("no error") };
+    let no_leader = Cause::Refused(Refusal::NotLeader { leader: None });
+    for cause in
+        [no_leader, Cause::TimedOut, Cause::Full, Cause::Replaced, Cause::Stopped, Cause::SessionExpired]
+    {
+        let (failed, unknown) = (text(Error::NotApplied(cause)), text(Error::Unknown(cause)));
+        assert!(failed.starts_with("TRYAGAIN ") || failed.starts_with("CLUSTERDOWN "), "{failed}");
+        assert!(failed.ends_with("not applied"), "{failed}");
+        assert!(unknown.starts_with("ERR ") && unknown.ends_with("outcome unknown"), "{unknown}");
     }
 }

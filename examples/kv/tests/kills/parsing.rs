@@ -1,11 +1,14 @@
 //! Decoding of requests and commands: property tests, the encoding of commands, and the fuzzing corpus.
 
+use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
+use quorate::wire;
 
 use crate::bytes::requests;
 use crate::client::request;
-use crate::command::{Bytes, COMMAND_BYTES_MAX, Op};
+use crate::command::{COMMAND_BYTES_MAX, Op, Read};
+use crate::requests::{COMMANDS, parse};
 use crate::resp::{Malformed, REQUEST_BYTES_MAX, Requests};
 
 /// All requests in `chunks`, and the error that ended them.
@@ -54,30 +57,51 @@ proptest! {
 
     #[test]
     fn any_bytes_are_a_command_or_an_error(bytes in vec(any::<u8>(), 0..40)) {
-        if let Ok(op) = Op::decode(&Bytes(bytes.as_slice().into())) {
-            prop_assert_eq!(&*op.encode().expect("it is short").0, bytes.as_slice());
+        if let Ok(ops) = wire::decode::<Vec<Op>>(&bytes) {
+            prop_assert_eq!(encode(&ops), bytes);
+        }
+    }
+
+    #[test]
+    fn any_arguments_are_a_request_or_an_error(words in vec("[-0-3{}]{0,3}|nx|change|info|get|keyslot|setname", 7)) {
+        let words: Vec<Bytes> = words.into_iter().map(Bytes::from).collect();
+        for (name, ..) in COMMANDS {
+            (0..=words.len()).for_each(|count| drop(parse(name.as_bytes(), &words[..count])));
         }
     }
 }
 
+pub(crate) fn encode(ops: &[Op]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    wire::encode(&ops, COMMAND_BYTES_MAX, &mut bytes).expect("it fits into an entry");
+    bytes
+}
+
 #[test]
 fn commands_keep_their_bytes() {
-    let encoded = |op: Op| op.encode().expect("it is short").0.to_vec();
-    let (key, value) = (b"k".to_vec(), b"v".to_vec());
-    assert_eq!(encoded(Op::Get { key: key.clone() }), [1, 0, 0, 1, b'k']);
-    assert_eq!(encoded(Op::Set { key: key.clone(), value }), [1, 0, 1, 1, b'k', 1, b'v']);
-    assert_eq!(encoded(Op::Del { keys: vec![key.clone()] }), [1, 0, 2, 1, 1, b'k']);
-    assert_eq!(encoded(Op::Incr { key }), [1, 0, 3, 1, b'k']);
-    for unknown in [[2, 0, 0, 1, b'k'], [1, 1, 0, 1, b'k'], [1, 0, 4, 1, b'k']] {
-        assert!(Op::decode(&Bytes(unknown.as_slice().into())).is_err());
+    let (key, value) = (|| Bytes::from("k"), || Bytes::from("v"));
+    for (op, bytes) in [
+        (Op::Read(Read::Get(key())), &[0, 0, 1, b'k'][..]),
+        (Op::Read(Read::GetMany(vec![key()])), &[0, 1, 1, 1, b'k']),
+        (Op::Read(Read::Exists(vec![key()])), &[0, 2, 1, 1, b'k']),
+        (Op::Read(Read::Count), &[0, 3]),
+        (Op::Set(vec![(key(), value())]), &[1, 1, 1, b'k', 1, b'v']),
+        (Op::Del(vec![key()]), &[2, 1, 1, b'k']),
+        (Op::Incr { key: key(), by: 1 }, &[3, 1, b'k', 2]),
+        (Op::SetIf { key: key(), value: value(), exists: true }, &[4, 1, b'k', 1, b'v', 1]),
+    ] {
+        assert_eq!(encode(&[op]), [&[1, 1], bytes].concat());
+    }
+    for unknown in [[2, 1, 0, 3], [1, 1, 0, 5], [1, 1, 5, 0]] {
+        assert!(wire::decode::<Vec<Op>>(&unknown).is_err());
     }
 }
 
 #[test]
 fn every_request_that_is_read_fits_into_a_command() {
     const { assert!(REQUEST_BYTES_MAX <= COMMAND_BYTES_MAX) };
-    let keys = vec![Vec::new(); crate::resp::ARGUMENTS_MAX];
-    assert!(Op::Del { keys }.encode().is_ok());
+    let keys = vec![Bytes::new(); crate::resp::ARGUMENTS_MAX];
+    encode(&[Op::Del(keys)]);
 }
 
 #[test]

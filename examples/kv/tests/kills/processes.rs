@@ -102,6 +102,8 @@ impl Cluster {
         }
         // Many snapshots, so that restarted nodes need them.
         args.extend(["--compact-after".to_owned(), "20000".to_owned()]);
+        // Both drivers in one cluster.
+        args.extend(["--driver", ["tokio", "threads"][node % 2]].map(str::to_owned));
         args.push("--until-stdin-closes".to_owned());
         args
     }
@@ -207,8 +209,12 @@ impl Cluster {
     /// Waits until all nodes have applied the same entries. Returns the last index and the digest of the state.
     pub(crate) fn converged(&self) -> (u64, String) {
         let clients = self.clients();
+        // `INFO` reads the index and then the digest. The second reply shows that no entry was applied between them.
+        let info = |at| {
+            client::info(at).filter(|info| client::info(at).is_some_and(|next| next.applied == info.applied))
+        };
         let (index, digest) = wait("all nodes to have applied the same", || {
-            let infos: Vec<_> = clients.iter().map(|client| client::info(*client)).collect::<Option<_>>()?;
+            let infos: Vec<_> = clients.iter().map(|client| info(*client)).collect::<Option<_>>()?;
             let first = infos.first()?;
             let same = infos.iter().all(|info| info.applied == first.applied && info.leader.is_some());
             same.then(|| {

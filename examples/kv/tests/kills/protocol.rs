@@ -1,11 +1,10 @@
-//! The Redis protocol as clients see it: redirects, commands, pipelining, malformed requests and limits.
+//! The Redis protocol as clients see it: commands, pipelining, malformed requests and limits.
 
 use std::io::Write;
 
-use redis_protocol::redis_keyslot;
 use redis_protocol::resp2::types::OwnedFrame;
 
-use crate::client::{Connection, request};
+use crate::client::{Connection, info, request};
 use crate::processes::{Cluster, wait};
 use crate::resp::{ARGUMENT_BYTES_MAX, ARGUMENTS_MAX, INLINE_BYTES_MAX};
 
@@ -29,25 +28,39 @@ fn calls(connection: &mut Connection, line: &str) -> OwnedFrame {
     connection.call(&words).expect("a reply")
 }
 
+/// Repeats a request until it succeeds: a busy machine may cause elections.
+fn succeeds(connection: &mut Connection, line: &str) -> OwnedFrame {
+    wait(line, || match calls(connection, line) {
+        OwnedFrame::Error(error) => {
+            assert!(error.ends_with("not applied") || error.ends_with("outcome unknown"), "{line}: {error}");
+            None
+        }
+        reply => Some(reply),
+    })
+}
+
 #[test]
-fn a_follower_names_the_leader_and_the_slot() {
+fn every_node_serves_writes_and_linearizable_reads() {
     let cluster = Cluster::start(3);
-    let leader = cluster.leader();
-    let clients = cluster.clients();
-    let mut follower = Connection::open(clients[(leader + 1) % 3]).expect("it takes clients");
-    for (line, key) in [("SET foo 1", "foo"), ("GET {user}.x", "user"), ("INCR b", "b"), ("DEL c d", "c")] {
-        let slot = redis_keyslot(key.as_bytes());
-        let moved = format!("MOVED {slot} {}", clients[leader]);
-        assert_eq!(calls(&mut follower, line), OwnedFrame::Error(moved), "{line}");
+    let open = |client| Connection::open(client).expect("it takes clients");
+    let mut nodes: Vec<_> = cluster.clients().into_iter().map(open).collect();
+    for n in 0..90 {
+        assert_eq!(succeeds(&mut nodes[n % 3], &format!("SET key{n} x")), simple("OK"));
+        assert_eq!(succeeds(&mut nodes[n / 3 % 3], &format!("GET key{n}")), bulk("x"));
     }
-    assert_eq!(redis_keyslot(b"foo"), 12_182);
-    assert_eq!(calls(&mut follower, "PING"), simple("PONG"));
-    let OwnedFrame::Array(slots) = calls(&mut follower, "CLUSTER SLOTS") else { panic!("no slots") };
-    let Some(OwnedFrame::Array(range)) = slots.first() else { panic!("no range") };
-    let Some(OwnedFrame::Array(first)) = range.get(2) else { panic!("no nodes") };
-    assert_eq!(first.get(1), Some(&OwnedFrame::Integer(clients[leader].port().into())));
-    let OwnedFrame::BulkString(nodes) = calls(&mut follower, "CLUSTER NODES") else { panic!("no nodes") };
-    assert_eq!(String::from_utf8_lossy(&nodes).lines().count(), 3);
+}
+
+#[test]
+fn reads_write_nothing_to_the_log() {
+    let cluster = Cluster::start(1);
+    let mut connection = Connection::open(cluster.clients()[0]).expect("it takes clients");
+    succeeds(&mut connection, "SET a 1");
+    let applied = || info(cluster.clients()[0]).expect("it runs").applied;
+    let before = applied();
+    for line in ["GET a", "MGET a b", "EXISTS a", "DBSIZE", "MULTI", "GET a", "EXEC"] {
+        succeeds(&mut connection, line);
+    }
+    assert_eq!(applied(), before);
 }
 
 #[test]
@@ -57,12 +70,20 @@ fn a_minority_refuses_requests_with_an_error() {
     let follower = (leader + 1) % 3;
     cluster.kill(leader);
     cluster.kill((leader + 2) % 3);
-    let mut connection = Connection::open(cluster.clients()[follower]).expect("it takes clients");
-    wait("the follower to miss its leader", || {
-        let error = error(calls(&mut connection, "SET a 1"));
-        assert!(error.starts_with("MOVED ") || error.starts_with("CLUSTERDOWN "), "{error}");
-        error.starts_with("CLUSTERDOWN ").then_some(())
+    let address = cluster.clients()[follower];
+    wait("the follower to miss its leader", || info(address)?.leader.is_none().then_some(()));
+    let waiting = ["SET a 1\r\n", "GET a\r\n"].map(|line| {
+        let mut connection = Connection::open(address).expect("it takes clients");
+        connection.stream.write_all(line.as_bytes()).expect("it reads");
+        connection
     });
+    for mut connection in waiting {
+        let error = error(connection.reply().expect("a reply"));
+        assert!(error.starts_with("CLUSTERDOWN "), "{error}");
+    }
+    cluster.start_node(leader);
+    let mut connection = Connection::open(address).expect("it takes clients");
+    assert_eq!(succeeds(&mut connection, "GET a"), OwnedFrame::Null, "a refused write was applied");
 }
 
 #[test]
@@ -82,7 +103,19 @@ fn commands_behave_as_in_redis() {
         ("INCR a", OwnedFrame::Integer(i64::MIN + 1)),
         ("ECHO hello", bulk("hello")),
         ("PING hello", bulk("hello")),
-        ("COMMAND", OwnedFrame::Array(Vec::new())),
+        ("MSET x 1 y 2", simple("OK")),
+        ("SET x 7 NX", OwnedFrame::Null),
+        ("SET z 7 XX", OwnedFrame::Null),
+        ("SET y 7 xx", simple("OK")),
+        ("DECRBY y 3", OwnedFrame::Integer(4)),
+        ("MGET x y z", OwnedFrame::Array(vec![bulk("1"), bulk("4"), OwnedFrame::Null])),
+        ("EXISTS x x z", OwnedFrame::Integer(2)),
+        ("DBSIZE", OwnedFrame::Integer(3)),
+        ("MULTI", simple("OK")),
+        ("INCRBY x 5", simple("QUEUED")),
+        ("PING", simple("QUEUED")),
+        ("GET x", simple("QUEUED")),
+        ("EXEC", OwnedFrame::Array(vec![OwnedFrame::Integer(6), simple("PONG"), bulk("6")])),
         ("CLUSTER KEYSLOT foo", OwnedFrame::Integer(12_182)),
         ("SELECT 0", simple("OK")),
     ] {
@@ -94,10 +127,12 @@ fn commands_behave_as_in_redis() {
         ("GET", "ERR wrong number of arguments for 'get' command"),
         ("GET a b", "ERR wrong number of arguments for 'get' command"),
         ("DEL", "ERR wrong number of arguments for 'del' command"),
-        ("SET a 1 EX 5", "ERR syntax error: SET takes a key and a value, options are not supported"),
+        ("SET a 1 EX 5", "ERR syntax error: the only options of SET are NX and XX; keys do not expire"),
         ("FLUSHALL", "ERR unknown command 'FLUSHALL'"),
         ("a\r\n+b", "ERR unknown command 'a  +b'"),
-        ("HELLO 3", "NOPROTO unsupported protocol version: this server speaks RESP2"),
+        ("MSET a 1 b", "ERR wrong number of arguments for 'mset' command"),
+        ("EXEC", "ERR EXEC without MULTI"),
+        ("DECRBY a -9223372036854775808", "ERR increment or decrement would overflow"),
         ("INCR text", "ERR value is not an integer or out of range"),
         ("INCR most", "ERR increment or decrement would overflow"),
     ] {
@@ -115,6 +150,7 @@ fn pipelined_requests_are_answered_in_order() {
     let mut bytes = Vec::new();
     for n in 0..3000 {
         bytes.extend(request(&[b"INCR", b"n"]));
+        bytes.extend(request(&[b"GET", b"n"]));
         bytes.extend(request(&[b"ECHO", n.to_string().as_bytes()]));
     }
     bytes.extend_from_slice(b"\r\nPING\r\n  get   n \r\n");
@@ -122,6 +158,7 @@ fn pipelined_requests_are_answered_in_order() {
     let writer = std::thread::spawn(move || writing.write_all(&bytes));
     for n in 0..3000 {
         assert_eq!(connection.reply().expect("a reply"), OwnedFrame::Integer(n + 1));
+        assert_eq!(connection.reply().expect("a reply"), bulk(&(n + 1).to_string()));
         assert_eq!(connection.reply().expect("a reply"), bulk(&n.to_string()));
     }
     assert_eq!(connection.reply().expect("a reply"), simple("PONG"));
@@ -168,7 +205,7 @@ fn clients_over_the_limit_are_refused() {
     let cluster = Cluster::start(1);
     let address = cluster.clients()[0];
     let mut clients = Vec::new();
-    let refused = wait("a client to be refused", || {
+    let refused = (0..1000).find_map(|_| {
         let mut client = Connection::open(address).expect("it connects");
         match client.call(&[b"PING"]) {
             Ok(OwnedFrame::SimpleString(_)) => {
@@ -179,8 +216,9 @@ fn clients_over_the_limit_are_refused() {
             Err(_) => Some(None),
         }
     });
+    let refused = refused.expect("there is a limit");
     assert!(refused.is_none_or(|error| error.starts_with("ERR max number of clients")));
-    assert!(clients.len() >= 200, "only {} were accepted", clients.len());
+    assert!(clients.len() >= 500, "only {} were accepted", clients.len());
     clients.clear();
     wait("a free place for a client", || {
         let mut client = Connection::open(address).ok()?;
