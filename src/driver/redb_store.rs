@@ -27,8 +27,9 @@ const FORMAT: u64 = 2;
 const FILE: &str = "quorate.redb";
 /// The maximum length of one encoded cell or entry, in bytes. The limit of the database is not much higher.
 const VALUE_BYTES_MAX: usize = 1 << 30;
-/// The default memory for cached pages, in bytes.
-const CACHE_BYTES: usize = 64 << 20;
+/// The default memory for cached pages, in bytes. A log is written at its end and seldom read, so a larger cache only
+/// duplicates that of the operating system.
+const CACHE_BYTES: usize = 1 << 20;
 
 /// The rows `format`, `cluster`, `node` and [`BATCH`].
 const META: TableDefinition<'_, &str, u64> = TableDefinition::new("meta");
