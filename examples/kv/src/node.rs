@@ -103,6 +103,8 @@ fn setup(args: &NodeArgs) -> Setup {
     raft.disk_timeout = Duration::from_secs(6);
     raft.heartbeat_interval = Duration::from_millis(60);
     raft.max_command_bytes = COMMAND_BYTES_MAX;
+    // Each client has at most one entry in progress. A follower that lags further behind is served from the disk.
+    raft.max_cached_entries = 4096;
     // What stays in the log behind a snapshot is less than what a snapshot replaces, for commands of 100 bytes and more.
     raft.trailing_entries = raft.trailing_entries.min(args.compact_after / 100);
     setup

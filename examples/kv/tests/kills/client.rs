@@ -142,7 +142,11 @@ pub(crate) struct Info {
 /// `INFO` of a node, if it runs.
 pub(crate) fn info(address: SocketAddr) -> Option<Info> {
     let reply = Connection::open(address).ok()?.call(&[b"INFO"]).ok()?;
-    let OwnedFrame::BulkString(text) = reply else { panic!("unexpected reply to INFO: {reply:?}") };
+    let text = match reply {
+        OwnedFrame::BulkString(text) => text,
+        OwnedFrame::Error(error) if error.contains("has stopped") => return None,
+        other => panic!("unexpected reply to INFO: {other:?}"),
+    };
     let text = String::from_utf8(text).expect("INFO is text");
     let field = |name: &str| {
         let found = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));

@@ -14,11 +14,10 @@ fn replies(node: SocketAddr, requests: &str) -> String {
     stream.write_all(format!("{requests},QUIT,").replace(',', "\r\n").as_bytes()).expect("it reads");
     let mut text = String::new();
     stream.read_to_string(&mut text).expect("it replies");
-    let mut rest = text.as_bytes();
     // Apart from its null, RESP2 is valid RESP3.
+    let mut rest = text.replace("$-1\r\n", "_\r\n").into_bytes();
     while !rest.is_empty() {
-        let skip_reply = || &rest[decode(rest).expect("valid RESP3").expect("a complete reply").1..];
-        rest = rest.strip_prefix(b"$-1\r\n").unwrap_or_else(skip_reply);
+        rest.drain(..decode(&rest).expect("valid RESP3").expect("a complete reply").1);
     }
     text.replace("\r\n", " ").strip_suffix(" +OK ").expect("the reply to QUIT").to_owned()
 }

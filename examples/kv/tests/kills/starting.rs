@@ -107,7 +107,7 @@ fn one_command_runs_a_cluster_and_stops_its_nodes() {
     let set = connection.call(&[b"SET", b"a", b"1"]).expect("it replies");
     assert_eq!(set, OwnedFrame::SimpleString(b"OK".into()));
     drop(running);
-    wait("the node to end", || client::info(first).is_none().then_some(()));
+    wait("the node to end", || Connection::open(first).err());
 
     let error = refused(&["cluster", "--dir", dir, "--nodes", "5"]);
     assert!(error.contains("has 1 nodes"), "{error}");
@@ -118,7 +118,7 @@ fn one_command_runs_a_cluster_and_stops_its_nodes() {
 
     // A lost store of an existing cluster is never created again.
     drop(running);
-    wait("the node to end", || client::info(first).is_none().then_some(()));
+    wait("the node to end", || Connection::open(first).err());
     let node = directory.path().join("cluster/node-1");
     fs::remove_dir_all(&node).expect("it can be removed");
     let error = refused(&["cluster", "--dir", dir]);
