@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate::raft::Index;
 use quorate::replicated::StateMachine;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use rapidhash::v3::rapidhash_v3;
 
 use crate::command::{Op, Outcome, READ_BYTES_MAX, Read, parse_word};
 
@@ -46,7 +46,7 @@ impl StateMachine for State {
 
     fn snapshot(&self) -> Self::Snapshot {
         let entries = self.maps.clone().into_iter().flat_map(Arc::unwrap_or_clone);
-Box::new(entries.map(|(key, value)| (key.bytes, value)))
+        Box::new(entries.map(|(key, value)| (key.bytes, value)))
     }
 
     fn restore(&mut self, (key, value): (Bytes, Bytes)) {
@@ -81,7 +81,9 @@ impl State {
     fn read(&self, read: Read) -> Outcome {
         match read {
             Read::Get(key) => Outcome::Value(self.get(key).cloned()),
-            Read::GetMany(keys) => Outcome::Values(keys.into_iter().map(|key| self.get(key).cloned()).collect()),
+            Read::GetMany(keys) => {
+                Outcome::Values(keys.into_iter().map(|key| self.get(key).cloned()).collect())
+            }
             Read::Exists(keys) => {
                 Outcome::Integer(keys.into_iter().map(|key| i64::from(self.get(key).is_some())).sum())
             }
@@ -97,10 +99,10 @@ impl State {
 
     fn put(&mut self, key: Bytes, value: Bytes) {
         let key = Key::new(key);
-        let seed = key.hash;
-        self.digest ^= xxh3_64_with_seed(&value, seed);
+        let key_hash = key.hash;
+        self.digest ^= hash_entry(&value, key_hash);
         match Arc::make_mut(&mut self.maps[key.map()]).insert(key, value) {
-            Some(old) => self.digest ^= xxh3_64_with_seed(&old, seed),
+            Some(old) => self.digest ^= hash_entry(&old, key_hash),
             None => self.keys += 1,
         }
     }
@@ -108,7 +110,7 @@ impl State {
     fn remove(&mut self, key: Bytes) -> bool {
         let key = Key::new(key);
         let Some(old) = Arc::make_mut(&mut self.maps[key.map()]).remove(&key) else { return false };
-        self.digest ^= xxh3_64_with_seed(&old, key.hash);
+        self.digest ^= hash_entry(&old, key.hash);
         self.keys -= 1;
         true
     }
@@ -135,11 +137,15 @@ struct Key {
 
 impl Key {
     fn new(bytes: Bytes) -> Self {
-        Self { hash: xxh3_64_with_seed(&bytes, 0), bytes }
+        Self { hash: rapidhash_v3(&bytes), bytes }
     }
 
     /// The position of the map that contains this key.
     fn map(&self) -> usize {
         (self.hash >> 32) as usize % MAPS
     }
+}
+
+fn hash_entry(value: &[u8], key_hash: u64) -> u64 {
+    rapidhash_v3([key_hash, rapidhash_v3(value)].map(u64::to_le_bytes).as_flattened())
 }
