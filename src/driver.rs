@@ -49,6 +49,8 @@ macro_rules! event {
     }};
 }
 
+#[cfg(feature = "resilience")]
+pub mod admission;
 mod backpressure;
 mod connection;
 mod disk;

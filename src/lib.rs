@@ -1,5 +1,5 @@
 //! Distributed protocols as pure state machines: Raft consensus, atomic commit (two-phase commit, Paxos Commit, TCC),
-//! sagas, replicated data types (CRDTs) and a circuit breaker. The code that you embed is the code that is model-checked.
+//! sagas, replicated data types (CRDTs) and admission control. The code that you embed is the code that is model-checked.
 //!
 //! A [state machine](machine::Machine) takes one input (a message, a timer, a request) and returns its next state and
 //! an ordered list of effects (records to persist, messages to send, timers to set). It does no I/O and reads no
@@ -19,7 +19,7 @@
 //! | a replicated transaction coordinator or saga orchestrator | [`commit_on_raft`], [`saga_on_raft`] |
 //! | local-first data that replicas change without coordination: CRDTs | [`crdt`] |
 //! | causality: Lamport, vector and hybrid logical clocks | [`clock`] |
-//! | fault tolerance for calls to a failing service: a circuit breaker | [`resilience`] |
+//! | admission control: circuit breaker, bulkhead, rate limiter, retries, hedging, backpressure | [`resilience`] |
 //! | the contract of every state machine: inputs and effects | [`machine`] |
 //! | your own event loop: write-ahead ordering, group commit, timers | [`ledger`] |
 //! | durable state and crash recovery | [`durable`] |
@@ -154,6 +154,7 @@
 //!   and [`saga_on_raft`] need both of their families. `crdt` brings the logical clocks as well.
 //! - `std`: the driver, with threads, TCP and an embedded store. Enables `wire`.
 //! - `tokio`: the same driver on the tasks and sockets of tokio. Enables `std`.
+//! - `tower`: admission control as a `tower::Layer`. Enables `resilience` and `tokio`.
 //! - `tracing`, `metrics`: events and counters for the crates of these names. Each enables `std`.
 //! - `wire`: versioned serialisation of records and messages, and network frames. With `raft`, it enables
 //!   [`replicated`] and the machines [`on_raft`], which encode snapshots.

@@ -1,4 +1,49 @@
-//! Resilience patterns, which protect a caller from a failing service: currently the [circuit
-//! breaker](breaker).
+//! Admission control and resilience patterns: circuit breaker, bulkhead, rate limiter, retries, deadlines, hedging and
+//! backpressure. They protect a caller from a failing service, and the service from its callers.
+//!
+//! | to | use |
+//! |---|---|
+//! | stop calling a service that fails or is slow | [`breaker`] |
+//! | limit concurrent calls, and shed load beyond a bounded queue | [`bulkhead`] |
+//! | limit calls for each second, also for each user | [`rate_limit`] |
+//! | repeat failed calls and hedge slow ones, within a retry budget | [`retry`] |
+//! | pass the remaining time on to the next service | [`Deadline`] |
+//! | slow a producer down to its consumer | [`backpressure`] |
+//! | combine breaker, retry budget, bulkhead and rate limit | [`policy`] |
+//! | use them from threads, tokio or tower | `driver::admission` (features `std`, `tokio`, `tower`) |
+//!
+//! # Common rules
+//! - **An admission is a [`Token`]**, which ends once, with an [`Outcome`]. A late or second end changes nothing.
+//! - **The clock is passed in, and may go back.** Every wait is measured from the lowest reading since it began. So a
+//!   step back ends no wait, and loses at most the part of a wait that had passed.
+//! - **Jitter is passed in**: `choose(n)` returns a random number below `n`.
+//! - **Nothing is durable.** A token is valid only for the value that issued it.
 
+mod backoff;
+pub mod backpressure;
 pub mod breaker;
+pub mod bulkhead;
+mod deadline;
+pub mod policy;
+mod queue;
+pub mod rate_limit;
+mod ratio;
+pub mod retry;
+mod token;
+
+use core::time::Duration;
+
+use crate::time::{Time, nanos};
+
+pub use backoff::{Backoff, JITTER_STEPS};
+pub use deadline::Deadline;
+pub use ratio::{Ratio, RatioError};
+pub use token::{FinishError, Generation, Outcome, Token};
+
+/// Moves `since` so that `now` becomes [`CANONICAL_NOW`](breaker::Breaker::CANONICAL_NOW). An age above `limit`
+/// becomes `limit`. A time after `now` stays as far after it.
+fn canonicalize_time(since: Time, now: Time, limit: Duration) -> Time {
+    let age = now.0.saturating_sub(since.0).min(nanos(limit));
+    let ahead = since.0.saturating_sub(now.0);
+    Time(breaker::Breaker::CANONICAL_NOW.0.saturating_sub(age).saturating_add(ahead))
+}

@@ -34,13 +34,13 @@
 //! - *Times* become ages, as of that last reading. At that reading no wait is over and none began after it. So
 //!   the argument of [`Breaker::canonicalize`] holds for earlier readings as well as for later ones.
 //! - *The clock* becomes its distance from that reading. A breaker reads the clock only when it is called. Once
-//!   the clock is a lease and the longest wait ahead, everything that can be due is due, and a call still
+//!   the clock is a lease and the longest wait (or age of an outcome) ahead, everything that can be due is due, and a call still
 //!   further ahead behaves the same. Once it is behind by the longer of the two, every wait begins anew, and a
 //!   call still further behind behaves the same. So the clock stops at these two distances, and calls at every
 //!   distance are covered.
 //! - *Callers* differ only by their tokens, and are sorted.
 //!
-//! The canonical form must not hide the bugs of a faulty breaker. If it rotated the window's ring, or gave all
+//! The canonical form must not hide the bugs of a faulty breaker. If it gave all
 //! late tokens one name, it would hide the very bugs that the check looks for. So it only renames, and leaves
 //! everything else as it is.
 //!
@@ -56,6 +56,6 @@ mod simulation;
 mod spec;
 mod worlds;
 
-pub use history::{Call, History, Phase};
+pub use history::{Call, History, Phase, Sample};
 pub use spec::BreakerSpec;
 pub use worlds::protocol;

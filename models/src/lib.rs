@@ -10,7 +10,7 @@
 //! | [`commit`], [`paxos_commit`], [`tcc`] | two-phase commit, Paxos Commit, try-confirm-cancel |
 //! | [`commit_on_raft`] | a coordinator of two-phase commit that Raft replicates |
 //! | [`saga`], [`choreography`] | sagas with an orchestrator, and without |
-//! | [`breaker`] | the circuit breaker |
+//! | [`breaker`], [`policy`] | the circuit breaker; its composition with bulkhead, rate limit and retries |
 //! | [`crdt`] | replicated data types (CRDTs) |
 //! | [`three_phase`] | three-phase commit: a counterexample, which must violate its property |
 //! | [`targets`] | the fuzz targets of all of them |
@@ -30,6 +30,8 @@ pub mod crdt;
 pub mod paxos_commit;
 #[cfg(any(feature = "choreography", feature = "saga"))]
 pub mod plan;
+#[cfg(feature = "policy")]
+pub mod policy;
 #[cfg(feature = "raft")]
 pub mod raft;
 #[cfg(feature = "replicated")]
@@ -70,6 +72,8 @@ pub fn registry() -> Registry {
         choreography::protocol(),
         #[cfg(feature = "breaker")]
         breaker::protocol(),
+        #[cfg(feature = "policy")]
+        policy::protocol(),
         #[cfg(feature = "crdt")]
         crdt::protocol(),
     ]);

@@ -23,6 +23,8 @@ pub fn targets() -> Vec<Target> {
         crate::crdt::fuzz::targets(),
         #[cfg(feature = "paxos-commit")]
         &[("paxos_world", crate::paxos_commit::fuzz::world)],
+        #[cfg(feature = "policy")]
+        crate::policy::fuzz::targets(),
         #[cfg(feature = "raft")]
         crate::raft::fuzz::targets(),
         #[cfg(feature = "raft")]

@@ -13,8 +13,8 @@ fn explored(name: &str, threads: usize) -> Report {
 
 #[test]
 fn small_worlds_are_explored_completely_with_pinned_counts() {
-    let window = ("window", 32_940, 311_587);
-    let long_wait = ("long-wait", 32_320, 568_701);
+    let window = ("window", 10_220, 96_837);
+    let long_wait = ("long-wait", 20_640, 338_781);
     for ((name, unique, states), threads) in [(window, 1), (window, 2), (long_wait, 2)] {
         let report = explored(name, threads);
         assert!(report.complete && report.holds(), "{name}: {report:#?}");

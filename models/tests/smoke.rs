@@ -9,7 +9,7 @@ use quorate_check::check::{Level, Progress, Protocol, RunOptions};
 use quorate_check::fuzz;
 use quorate_check::simulate::{Campaign, Options, campaign};
 use quorate_models::{
-    breaker, choreography, commit, commit_on_raft, crdt, paxos_commit, raft, replicated, saga, tcc,
+    breaker, choreography, commit, commit_on_raft, crdt, paxos_commit, policy, raft, replicated, saga, tcc,
 };
 
 /// The maximum number of distinct states of a world; some worlds are smaller.
@@ -30,6 +30,7 @@ fn protocols() -> Vec<Protocol> {
         raft::protocol(),
         replicated::protocol(),
         breaker::protocol(),
+        policy::protocol(),
         commit::protocol(),
         commit_on_raft::protocol(),
         paxos_commit::protocol(),

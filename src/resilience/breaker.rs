@@ -13,6 +13,13 @@
 //!      '------------------------------------------------------- HalfOpen
 //! ```
 //!
+//! | to | use |
+//! |---|---|
+//! | judge the last calls, the last seconds, or consecutive failures | [`Config::window`], [`Config::max_age`], [`Config::consecutive`] |
+//! | open at a slow-call rate | [`Config::slow`] |
+//! | stay open longer after each failed round | [`Config::max_open_for`] |
+//! | force open, disable, or only count | [`Breaker::set_mode`] |
+//!
 //! # Promises
 //! - **The window slides.** It holds exactly the last [`Config::window`] outcomes. After 10,000 successes
 //!   through a window of 10, five failures open a breaker with a threshold of one half.
@@ -52,6 +59,9 @@
 //!
 //! *An expired lease needs no new generation.* Serials are unique within a generation, so the breaker
 //! recognises the late end of an expired token while the other probes of the round still count.
+//!
+//! *Only an outcome opens the breaker.* When old successes leave a time-based window, the failure rate of the rest
+//! rises. The breaker compares it at the next outcome.
 //!
 //! *There is no timer.* Every call begins with [`Breaker::poll`], which expires leases and ends open times in
 //! the order in which they were due, and as of their due time.
@@ -108,29 +118,28 @@
 
 mod canonical;
 mod config;
+mod leases;
 mod machine;
+mod state;
 #[cfg(test)]
 mod tests;
-mod token;
 #[cfg(feature = "serde")]
 mod untrusted;
 mod window;
 
-use core::fmt;
 use core::time::Duration;
 
+use super::backoff::draw;
 use crate::id::no_nodes_inside;
-use crate::time::{Delay, Time};
+use crate::time::Time;
 
-pub use config::{Config, ConfigError, MAX_IN_FLIGHT, MAX_WINDOW, Ratio, RatioError};
+pub use super::{FinishError, Generation, Outcome, Ratio, Token};
+pub use config::{Config, ConfigError, MAX_IN_FLIGHT, MAX_WINDOW, Mode, SlowCalls};
 pub use machine::{Notice, Request};
-pub use token::{FinishError, Generation, Outcome, Token};
+pub use state::{Change, Event, Refusal, State};
 
-use token::Outstanding;
-use window::Window;
-
-/// The largest number of steps into which [`Config::open_for`] is divided to draw the [jitter](Breaker::poll).
-pub const JITTER_STEPS: u32 = 1024;
+use leases::Outstanding;
+use window::{Sample, Window};
 
 /// A circuit breaker. See the [module](self).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -138,7 +147,11 @@ pub const JITTER_STEPS: u32 = 1024;
 pub struct Breaker {
     config: Config,
     generation: Generation,
+    mode: Mode,
+    /// Closed unless the mode is normal.
     phase: Phase,
+    /// How often the open time has doubled since the breaker was closed.
+    doublings: u32,
     /// Empty unless closed.
     window: Window,
     /// Empty while open.
@@ -148,6 +161,7 @@ pub struct Breaker {
 /// The current state with its counters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[repr(u8)]
 enum Phase {
     Closed,
     Open {
@@ -159,103 +173,9 @@ enum Phase {
     HalfOpen {
         successes: u32,
         failures: u32,
+        slow: u32,
     },
 }
-
-/// The state of a breaker.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
-#[allow(clippy::exhaustive_enums, reason = "the three states of the pattern")]
-pub enum State {
-    /// Calls pass, and their outcomes are counted.
-    Closed,
-    /// No call passes.
-    Open,
-    /// A few probe calls pass, to find out whether the service has recovered.
-    HalfOpen,
-}
-
-/// A transition. Each one begins a new [generation](Breaker::generation).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
-#[allow(clippy::exhaustive_enums, reason = "the transitions to the three states of the pattern")]
-pub enum Change {
-    /// Too many calls or probes failed: no call passes until `wait` is over.
-    Opened {
-        /// How long the breaker stays open, drawn from [`Config::open_for`].
-        wait: Duration,
-    },
-    /// The open time is over: probes pass.
-    HalfOpened,
-    /// Enough probes succeeded: all calls pass.
-    Closed,
-}
-
-/// A change that was due by time alone. Returned by [`Breaker::poll`].
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
-#[allow(clippy::exhaustive_enums, reason = "the two things that have a due time")]
-pub enum Event {
-    /// A token's lease expired: the token has ended and counts as failed.
-    LeaseExpired {
-        /// The token.
-        token: Token,
-        /// The transition that this failure caused.
-        change: Option<Change>,
-    },
-    /// The open time is over: see [`Change::HalfOpened`].
-    HalfOpened,
-}
-
-/// Why a call was not admitted. The rejection itself changed nothing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
-#[allow(clippy::exhaustive_enums, reason = "one for each state")]
-pub enum Refusal {
-    /// The breaker is open.
-    Open {
-        /// The rest of the open time. The first call after it is admitted.
-        retry_after: Duration,
-    },
-    /// The breaker is half-open, and the limit of probes in flight is reached.
-    Probing {
-        /// The rest of the oldest probe's lease. The probe may end sooner.
-        retry_after: Duration,
-    },
-    /// [`Config::max_in_flight`] calls are in flight.
-    Full {
-        /// The rest of the oldest call's lease. The call may end sooner.
-        retry_after: Duration,
-    },
-}
-
-impl Refusal {
-    /// How long to wait before trying again.
-    #[must_use]
-    pub const fn retry_after(&self) -> Duration {
-        match *self {
-            Self::Open { retry_after } | Self::Probing { retry_after } | Self::Full { retry_after } => {
-                retry_after
-            }
-        }
-    }
-}
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Open { retry_after } => write!(f, "the breaker is open for another {retry_after:?}"),
-            Self::Probing { .. } => f.write_str("the breaker is half-open and its probes are in flight"),
-            Self::Full { .. } => f.write_str("too many calls are in flight"),
-        }
-    }
-}
-
-impl core::error::Error for Refusal {}
 
 no_nodes_inside!(Breaker, State, Change, Event, Refusal);
 
@@ -269,8 +189,10 @@ impl Breaker {
         Ok(Self {
             config,
             generation: Generation(0),
+            mode: Mode::Normal,
             phase: Phase::Closed,
-            window: Window::new(config.window),
+            doublings: 0,
+            window: Window::new(&config),
             outstanding: Outstanding::with_capacity(config.max_in_flight as usize),
         })
     }
@@ -281,22 +203,36 @@ impl Breaker {
     ///
     /// # Errors
     /// [`Refusal`]: the call must not be made.
-    pub fn acquire(&mut self, now: Time, mut choose: impl FnMut(u32) -> u32) -> Result<Token, Refusal> {
-        while self.poll(now, &mut choose).is_some() {}
-        let in_flight = self.outstanding.len();
-        match self.phase {
-            Phase::Open { since, wait } => {
-                return Err(Refusal::Open { retry_after: wait.saturating_sub(now.since(since)) });
+    #[inline]
+    pub fn acquire(&mut self, now: Time, choose: impl FnMut(u32) -> u32) -> Result<Token, Refusal> {
+        if self.needs_poll(now) {
+            self.poll_all(now, choose);
+        }
+        if self.phase != Phase::Closed || self.mode == Mode::ForcedOpen || self.is_full() {
+            self.admits(now)?;
+            if self.is_full() {
+                // This mode refuses nothing, so the oldest call remains uncounted.
+                self.outstanding.end_oldest();
             }
-            Phase::HalfOpen { .. } if in_flight >= self.max_probes_now() => {
-                return Err(Refusal::Probing { retry_after: self.oldest_lease_expires_in(now) });
-            }
-            _ if in_flight >= self.config.max_in_flight as usize => {
-                return Err(Refusal::Full { retry_after: self.oldest_lease_expires_in(now) });
-            }
-            Phase::Closed | Phase::HalfOpen { .. } => {}
         }
         Ok(Token { generation: self.generation, serial: self.outstanding.admit(now) })
+    }
+
+    /// Whether a call would be admitted. The breaker must have been polled at `now`.
+    #[inline(always)]
+    pub(super) fn admits(&self, now: Time) -> Result<(), Refusal> {
+        let in_flight = self.outstanding.len();
+        match self.phase {
+            Phase::Open { since, wait } => Err(Refusal::Open { retry_after: rest_of(wait, since, now) }),
+            Phase::HalfOpen { .. } if in_flight >= self.max_probes_now() => {
+                Err(Refusal::Probing { retry_after: self.oldest_lease_expires_in(now) })
+            }
+            _ if self.mode == Mode::ForcedOpen => Err(Refusal::ForcedOpen),
+            _ if self.is_full() && self.mode == Mode::Normal => {
+                Err(Refusal::Full { retry_after: self.oldest_lease_expires_in(now) })
+            }
+            Phase::Closed | Phase::HalfOpen { .. } => Ok(()),
+        }
     }
 
     /// Ends `token` at `now` and counts the outcome of its call. Returns the transition that it caused, if any.
@@ -306,6 +242,7 @@ impl Breaker {
     ///
     /// # Errors
     /// [`FinishError`], if the token is not outstanding. Its end changed nothing.
+    #[inline]
     pub fn finish(
         &mut self,
         token: Token,
@@ -313,17 +250,35 @@ impl Breaker {
         now: Time,
         mut choose: impl FnMut(u32) -> u32,
     ) -> Result<Option<Change>, FinishError> {
-        while self.poll(now, &mut choose).is_some() {}
+        if self.needs_poll(now) {
+            self.poll_all(now, &mut choose);
+        }
         if token.generation != self.generation {
             let late = token.generation.is_before(self.generation);
             return Err(if late { FinishError::Late } else { FinishError::Unknown });
         }
-        self.outstanding.end(token.serial)?;
-        Ok(match outcome {
-            Outcome::Succeeded => self.count(false, now, choose),
-            Outcome::Failed => self.count(true, now, choose),
-            Outcome::Ignored | Outcome::Cancelled => None,
-        })
+        let since = self.outstanding.end(token.serial)?.since;
+        let slow = self.config.slow.is_some_and(|slow| has_passed(slow.after, since, now));
+        let failed = match outcome {
+            Outcome::Succeeded => false,
+            Outcome::Failed => true,
+            Outcome::Ignored | Outcome::Cancelled => return Ok(None),
+        };
+        if !failed && !slow && self.window.is_full_of_successes(&self.config) {
+            return Ok(None);
+        }
+        Ok(self.count(Sample { failed, slow }, now, choose))
+    }
+
+    /// Sets the mode. Another mode than the current one begins a generation with an empty window, so that all
+    /// outstanding tokens are late. On its return to [`Mode::Normal`] the breaker is closed.
+    ///
+    /// In a mode that admits every call, a call beyond [`Config::max_in_flight`] ends the oldest token, uncounted.
+    pub fn set_mode(&mut self, mode: Mode) {
+        if mode != self.mode {
+            self.mode = mode;
+            self.enter(Phase::Closed);
+        }
     }
 
     /// Applies one change that was due by `now`: an expired lease, or the end of the open time.
@@ -332,7 +287,7 @@ impl Breaker {
     /// events call `poll` themselves until it returns `None`, before those functions or from their own timer. That
     /// takes at most two calls more than tokens are outstanding.
     ///
-    /// `choose(n)` must return a random number below `n`, where `n` is at most [`JITTER_STEPS`]. It draws the
+    /// `choose(n)` must return a random number below `n`, where `n` is at most [`JITTER_STEPS`](super::JITTER_STEPS). It draws the
     /// jitter, and is called only if the breaker opens and [`Config::open_for`] is a range.
     pub fn poll(&mut self, now: Time, choose: impl FnOnce(u32) -> u32) -> Option<Event> {
         self.outstanding.observe(now);
@@ -341,42 +296,68 @@ impl Breaker {
             if !has_passed(*wait, *since, now) {
                 return None;
             }
-            self.enter(Phase::HalfOpen { successes: 0, failures: 0 });
+            self.enter(Phase::HalfOpen { successes: 0, failures: 0, slow: 0 });
             return Some(Event::HalfOpened);
         }
-        let oldest = self.outstanding.oldest()?;
-        if !has_passed(self.config.lease, oldest.since, now) {
+        if !self.has_expired_lease(now) {
+            self.window.expire(&self.config, now);
             return None;
         }
+        let oldest = self.outstanding.end_oldest()?;
         let token = Token { generation: self.generation, serial: oldest.serial };
-        self.outstanding.end(oldest.serial).ok()?;
         let due = oldest.since.after(self.config.lease);
-        Some(Event::LeaseExpired { token, change: self.count(true, due, choose) })
+        let sample = Sample { failed: true, slow: self.config.slow.is_some() };
+        Some(Event::LeaseExpired { token, change: self.count(sample, due, choose) })
+    }
+
+    /// False only if [`poll`](Self::poll) would change nothing: the test on the hot path.
+    #[inline]
+    fn needs_poll(&self, now: Time) -> bool {
+        match self.phase {
+            Phase::Open { since, wait } => now < since || has_passed(wait, since, now),
+            _ => self.config.max_age.is_some() || !self.outstanding.are_all_recent(self.config.lease, now),
+        }
+    }
+
+    #[cold]
+    fn poll_all(&mut self, now: Time, mut choose: impl FnMut(u32) -> u32) {
+        while self.poll(now, &mut choose).is_some() {}
+    }
+
+    fn has_expired_lease(&self, now: Time) -> bool {
+        self.outstanding.oldest().is_some_and(|oldest| has_passed(self.config.lease, oldest.since, now))
+    }
+
+    #[inline]
+    fn is_full(&self) -> bool {
+        self.outstanding.len() >= self.config.max_in_flight as usize
     }
 
     /// Counts an outcome as of `at`, and makes the transition that it causes.
-    fn count(&mut self, failed: bool, at: Time, choose: impl FnOnce(u32) -> u32) -> Option<Change> {
+    fn count(&mut self, sample: Sample, at: Time, choose: impl FnOnce(u32) -> u32) -> Option<Change> {
         match &mut self.phase {
+            Phase::Closed if self.mode == Mode::Disabled => None,
             Phase::Closed => {
-                self.window.record(failed);
-                self.is_over_threshold().then(|| self.open(at, choose))
+                self.window.record(&self.config, sample, at);
+                self.must_open().then(|| self.open(at, choose))
             }
-            Phase::HalfOpen { failures, .. } if failed => {
-                *failures = failures.saturating_add(1);
-                let reopens = self.config.probe_threshold.is_reached_by(*failures, self.config.probes);
-                reopens.then(|| self.open(at, choose)).or_else(|| self.close_if_complete())
-            }
-            Phase::HalfOpen { successes, .. } => {
-                *successes = successes.saturating_add(1);
-                self.close_if_complete()
+            Phase::HalfOpen { successes, failures, slow } => {
+                *(if sample.failed { failures } else { successes }) += 1;
+                *slow += u32::from(sample.slow);
+                if self.has_round_failed() { Some(self.open(at, choose)) } else { self.close_if_complete() }
             }
             // No token is outstanding while open.
             Phase::Open { .. } => None,
         }
     }
 
+    #[cold]
     fn open(&mut self, at: Time, choose: impl FnOnce(u32) -> u32) -> Change {
-        let wait = draw(self.config.open_for, choose);
+        let (backoff, more) = (self.config.backoff(), self.doublings.saturating_add(1));
+        if self.phase != Phase::Closed && backoff.range(more) != backoff.range(self.doublings) {
+            self.doublings = more;
+        }
+        let wait = draw(backoff.range(self.doublings), choose);
         self.enter(Phase::Open { since: at, wait });
         Change::Opened { wait }
     }
@@ -391,19 +372,35 @@ impl Breaker {
     }
 
     fn enter(&mut self, phase: Phase) {
+        if phase == Phase::Closed {
+            self.doublings = 0;
+        }
         self.phase = phase;
         self.generation = self.generation.next();
         self.outstanding.clear();
         self.window.clear();
     }
 
-    fn is_over_threshold(&self) -> bool {
-        let (calls, failures) = (self.window.len(), self.window.failures());
-        calls >= self.config.min_calls && self.config.threshold.is_reached_by(failures, calls)
+    #[inline]
+    fn must_open(&self) -> bool {
+        let (calls, failures, slow) = (self.window.len(), self.window.failures(), self.window.slow());
+        (self.config.threshold.is_reached_by(failures, calls) || self.is_too_slow(slow, calls))
+            && calls >= self.config.min_calls
+            && self.mode == Mode::Normal
+    }
+
+    fn has_round_failed(&self) -> bool {
+        self.config.probe_threshold.is_reached_by(self.failures(), self.config.probes)
+            || self.is_too_slow(self.slow_calls(), self.config.probes)
+    }
+
+    #[inline]
+    fn is_too_slow(&self, slow: u32, calls: u32) -> bool {
+        self.config.slow.is_some_and(|limit| limit.threshold.is_reached_by(slow, calls))
     }
 
     /// The number of outcomes that the half-open round still needs.
-    const fn probes_missing(&self) -> u32 {
+    fn probes_missing(&self) -> u32 {
         self.config.probes.saturating_sub(self.calls())
     }
 
@@ -412,7 +409,7 @@ impl Breaker {
         self.config.probes_in_flight.min(self.probes_missing()) as usize
     }
 
-    fn oldest_lease_expires_in(&self, now: Time) -> Duration {
+    pub(super) fn oldest_lease_expires_in(&self, now: Time) -> Duration {
         let age = self.outstanding.oldest().map(|oldest| now.since(oldest.since));
         self.config.lease.saturating_sub(age.unwrap_or_default())
     }
@@ -423,17 +420,24 @@ impl Breaker {
         &self.config
     }
 
+    /// The mode.
+    #[must_use]
+    pub const fn mode(&self) -> Mode {
+        self.mode
+    }
+
     /// The state as of the last call. It does not include changes that have become due since.
     #[must_use]
     pub const fn state(&self) -> State {
         match self.phase {
+            Phase::Closed if matches!(self.mode, Mode::ForcedOpen) => State::Open,
             Phase::Closed => State::Closed,
             Phase::Open { .. } => State::Open,
             Phase::HalfOpen { .. } => State::HalfOpen,
         }
     }
 
-    /// The current generation. Only a transition changes it.
+    /// The current generation. Only a transition or another mode changes it.
     #[must_use]
     pub const fn generation(&self) -> Generation {
         self.generation
@@ -452,9 +456,9 @@ impl Breaker {
 
     /// The number of counted outcomes: in the window, or in the half-open round.
     #[must_use]
-    pub const fn calls(&self) -> u32 {
+    pub fn calls(&self) -> u32 {
         match self.phase {
-            Phase::HalfOpen { successes, failures } => successes.saturating_add(failures),
+            Phase::HalfOpen { successes, failures, .. } => successes.saturating_add(failures),
             Phase::Closed | Phase::Open { .. } => self.window.len(),
         }
     }
@@ -465,6 +469,15 @@ impl Breaker {
         match self.phase {
             Phase::HalfOpen { failures, .. } => failures,
             Phase::Closed | Phase::Open { .. } => self.window.failures(),
+        }
+    }
+
+    /// How many of the counted [`calls`](Self::calls) were [slow](Config::slow).
+    #[must_use]
+    pub const fn slow_calls(&self) -> u32 {
+        match self.phase {
+            Phase::HalfOpen { slow, .. } => slow,
+            Phase::Closed | Phase::Open { .. } => self.window.slow(),
         }
     }
 
@@ -479,7 +492,7 @@ impl Breaker {
     /// A short description of the violated invariant.
     pub fn check(&self) -> Result<(), &'static str> {
         self.config.validate().map_err(|_| "the configuration is invalid")?;
-        self.window.check(self.config.window)?;
+        self.window.check(&self.config)?;
         self.outstanding.check()?;
         let in_flight = self.outstanding.len();
         if in_flight > self.config.max_in_flight as usize {
@@ -488,12 +501,18 @@ impl Breaker {
         if self.phase != Phase::Closed && self.window.len() > 0 {
             return Err("the window counts although the breaker is not closed");
         }
+        if self.phase != Phase::Closed && self.mode != Mode::Normal {
+            return Err("the breaker has opened although its mode forbids that");
+        }
+        if self.slow_calls() > self.calls() {
+            return Err("more calls are slow than were counted");
+        }
         match self.phase {
-            Phase::Closed if self.is_over_threshold() => {
+            Phase::Closed if self.must_open() && self.config.max_age.is_none() => {
                 Err("the breaker is closed although its window is over the threshold")
             }
             Phase::Open { .. } if in_flight > 0 => Err("calls are in flight although the breaker is open"),
-            Phase::Open { wait, .. } if wait > longest(self.config.open_for) => {
+            Phase::Open { wait, .. } if wait > self.config.backoff().max => {
                 Err("the breaker is open for longer than configured")
             }
             Phase::HalfOpen { .. } if in_flight > self.max_probes_now() => {
@@ -502,9 +521,7 @@ impl Breaker {
             Phase::HalfOpen { .. } if self.probes_missing() == 0 => {
                 Err("the breaker is half-open although the round is complete")
             }
-            Phase::HalfOpen { failures, .. }
-                if self.config.probe_threshold.is_reached_by(failures, self.config.probes) =>
-            {
+            Phase::HalfOpen { .. } if self.has_round_failed() => {
                 Err("the breaker is half-open although too many probes failed")
             }
             Phase::Closed | Phase::Open { .. } | Phase::HalfOpen { .. } => Ok(()),
@@ -512,26 +529,18 @@ impl Breaker {
     }
 }
 
+/// The part of `wait` that has not passed between `since` and `now`. Integers are faster, unless it takes centuries.
+#[inline]
+fn rest_of(wait: Duration, since: Time, now: Time) -> Duration {
+    match u64::try_from(wait.as_nanos()) {
+        Ok(wait) => Duration::from_nanos(wait.saturating_sub(now.0.saturating_sub(since.0))),
+        Err(_) => wait.saturating_sub(now.since(since)),
+    }
+}
+
 /// Whether `wait` has passed between `since` and `now`. Compares integers, which spares the hot path a
 /// division.
+#[inline]
 fn has_passed(wait: Duration, since: Time, now: Time) -> bool {
     u128::from(now.0.saturating_sub(since.0)) >= wait.as_nanos()
-}
-
-/// The upper end of `range`, also if its ends are swapped.
-fn longest(range: Delay) -> Duration {
-    range.max.max(range.min)
-}
-
-/// Draws a wait from `range`, both ends included. Does not call `choose` if the range is a single value.
-fn draw(range: Delay, choose: impl FnOnce(u32) -> u32) -> Duration {
-    let span = longest(range).saturating_sub(range.min).as_nanos();
-    let steps = u32::try_from(span).map_or(JITTER_STEPS, |span| span.saturating_add(1).min(JITTER_STEPS));
-    let last = u128::from(steps.saturating_sub(1));
-    if last == 0 {
-        return range.min;
-    }
-    let step = u128::from(choose(steps)).min(last);
-    let part = u64::try_from(span * step / last).unwrap_or(u64::MAX);
-    range.min.saturating_add(Duration::from_nanos(part))
 }

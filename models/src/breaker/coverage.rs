@@ -13,16 +13,19 @@ const OPEN: &str = "open";
 const HALF_OPEN: &str = "half-open";
 
 const ACQUIRE: &str = "acquire";
+const SET_MODE: &str = "set mode";
 const NOT_OUTSTANDING: &str = "finish: not outstanding";
 
 const VOCABULARY: Vocabulary = Vocabulary {
     phases: &[&[CLOSED, OPEN, HALF_OPEN]],
-    inputs: &[&[START, ACQUIRE, NOT_OUTSTANDING], FINISHES],
+    inputs: &[&[START, ACQUIRE, SET_MODE, NOT_OUTSTANDING], FINISHES],
     transitions: &[
         (CLOSED, OPEN),
         // The lease expired so long ago that the open time is over too.
         (CLOSED, HALF_OPEN),
         (OPEN, HALF_OPEN),
+        // By another mode.
+        (OPEN, CLOSED),
         (HALF_OPEN, OPEN),
         (HALF_OPEN, CLOSED),
     ],
@@ -46,6 +49,7 @@ impl CoverageClasses<Self> for BreakerSpec {
     fn input(&self, before: &Breaker, event: &Event<'_, Self>) -> &'static str {
         match event {
             Event::Requested(Request::Acquire { .. }) => ACQUIRE,
+            Event::Requested(Request::SetMode(_)) => SET_MODE,
             Event::Requested(Request::Finish { token, .. })
                 if before.outstanding().all(|held| held != *token) =>
             {
@@ -86,6 +90,8 @@ labels! {
         Notice::Refused { reason: Refusal::Open { .. }, .. } => "refused: open",
         Notice::Refused { reason: Refusal::Probing { .. }, .. } => "refused: probing",
         Notice::Refused { reason: Refusal::Full { .. }, .. } => "refused: full",
+        Notice::Refused { reason: Refusal::ForcedOpen, .. } => "refused: forced open",
+        Notice::ModeSet(_) => "mode set",
         Notice::Finished { .. } => "finished",
         Notice::FinishRefused { reason: FinishError::Late, .. } => "finish refused: late",
         Notice::FinishRefused { reason: FinishError::Ended, .. } => "finish refused: ended",

@@ -7,7 +7,9 @@ use arbitrary::{Arbitrary, Result as Drawn, Unstructured};
 use quorate::durable::Image;
 use quorate::id::{NodeId, RequestId};
 use quorate::machine::{Input, InputOf};
-use quorate::resilience::breaker::{Breaker, Config, Notice, Outcome as Ended, Ratio, Request, Token};
+use quorate::resilience::breaker::{
+    Breaker, Config, Notice, Outcome as Ended, Ratio, Request, SlowCalls, Token,
+};
 use quorate::time::Delay;
 use quorate::wire;
 
@@ -34,12 +36,13 @@ pub struct OneBreaker {
 
 /// A request that needs a reply.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[allow(clippy::exhaustive_enums, reason = "an admission begins and ends; there is no third")]
 pub enum Ticket {
     /// A request for admission.
     Call(RequestId),
     /// The end of a token.
     End(Token),
+    /// A change of the mode.
+    Mode,
 }
 
 impl Subject for OneBreaker {
@@ -53,7 +56,7 @@ impl Subject for OneBreaker {
         }
         if u.ratio(1, 8)? {
             let longest = Duration::from_nanos(u64::MAX);
-            (config.lease, config.open_for.max) = (longest, longest);
+            (config.lease, config.open_for.max, config.max_open_for) = (longest, longest, None);
         }
         Ok(Self { config })
     }
@@ -75,6 +78,7 @@ impl Subject for OneBreaker {
         Some(match request {
             Request::Acquire { id } => Ticket::Call(*id),
             Request::Finish { token, .. } => Ticket::End(token.clone()),
+            Request::SetMode(_) => Ticket::Mode,
         })
     }
 
@@ -84,6 +88,7 @@ impl Subject for OneBreaker {
             Notice::Finished { token, .. } | Notice::FinishRefused { token, .. } => {
                 Some(Ticket::End(token.clone()))
             }
+            Notice::ModeSet(_) => Some(Ticket::Mode),
             _ => None,
         }
     }
@@ -94,7 +99,7 @@ impl Subject for OneBreaker {
 
     fn check_limits(&self, breaker: &Breaker) -> Result<(), String> {
         let (window, places) = (self.config.window as usize, self.config.max_in_flight as usize);
-        let most = FIXED_BYTES + (window / 64 + 1) * NUMBER_BYTES + places * 2 * NUMBER_BYTES;
+        let most = FIXED_BYTES + window * (2 + NUMBER_BYTES) + places * 2 * NUMBER_BYTES;
         wire::encode(breaker, most, &mut Vec::new()).map_err(|error| format!("{error}: {breaker:?}"))
     }
 
@@ -122,6 +127,11 @@ fn arbitrary_config(u: &mut Unstructured<'_>) -> Drawn<Config> {
     let open_for = nanos(u)?;
     let longest = if u.arbitrary()? { open_for.saturating_add(nanos(u)?) } else { open_for };
     config.open_for = Delay::between(open_for, longest);
+    let options: u8 = u.arbitrary()?;
+    config.max_age = (options & 1 != 0).then_some(config.lease + open_for);
+    let slow = SlowCalls { after: open_for.min(config.lease), threshold: config.probe_threshold };
+    config.slow = (options & 2 != 0).then_some(slow);
+    config.max_open_for = (options & 4 != 0).then_some(longest * 3);
     Ok(config)
 }
 
@@ -140,6 +150,7 @@ fn arbitrary_request(breaker: &Breaker, u: &mut Unstructured<'_>) -> Drawn<Reque
         0 => u.arbitrary()?,
         1 => breaker.generation().0.wrapping_sub(1),
         2 => breaker.generation().0.wrapping_add(1),
+        3 => return Ok(Request::SetMode(u.arbitrary()?)),
         _ => breaker.generation().0,
     };
     let serial = if u.ratio(1, 16)? { u.arbitrary()? } else { u.int_in_range(0..=15_u64)? };
@@ -157,6 +168,6 @@ fn arbitrary_request(breaker: &Breaker, u: &mut Unstructured<'_>) -> Drawn<Reque
 pub fn world(bytes: &[u8]) -> Outcome {
     world_from_bytes(bytes, Limits { crashes: Some(0), ..Limits::default() }, |u| {
         let config = arbitrary_config(u)?;
-        Ok(BreakerSpec::new().configured(|default| *default = config))
+        Ok(BreakerSpec { config, modes: u.ratio(1, 4)?, ..BreakerSpec::new() })
     })
 }

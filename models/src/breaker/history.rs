@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use quorate::id::{Permutation, Permute};
-use quorate::resilience::breaker::{Config, Outcome, State, Token};
-use quorate::time::Time;
+use quorate::resilience::breaker::{Config, Mode, Outcome, State, Token};
+use quorate::time::{Delay, Time};
 use smallvec::SmallVec;
 
 /// A caller with a token.
@@ -20,11 +20,20 @@ pub struct Call {
     pub since: Option<Time>,
 }
 
+/// An outcome in the window.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Sample {
+    failed: bool,
+    slow: bool,
+    /// In a time-based window, the lowest clock reading since it was counted.
+    since: Option<Time>,
+}
+
 /// The state that the breaker should be in, by the reference model.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Phase {
-    /// Closed, with the last outcomes, oldest first; `true` is a failure.
-    Closed(SmallVec<[bool; 8]>),
+    /// Closed, with the last outcomes, oldest first.
+    Closed(SmallVec<[Sample; 4]>),
     /// No call passes.
     Open {
         /// The lowest reading of the clock since it opened.
@@ -38,6 +47,8 @@ pub enum Phase {
         successes: u32,
         /// How many failed.
         failures: u32,
+        /// How many were slow.
+        slow: u32,
     },
 }
 
@@ -50,6 +61,10 @@ pub struct History {
     pub last_finished: Option<Token>,
     /// The state that the breaker should be in.
     pub phase: Phase,
+    /// The mode.
+    pub mode: Mode,
+    /// The upper end of the last open time, unless the breaker has closed since.
+    pub open_for: Option<Duration>,
     /// The clock reading in the last call of the breaker.
     pub last_reading: Time,
 }
@@ -60,6 +75,8 @@ impl Default for History {
             calls: SmallVec::new(),
             last_finished: None,
             phase: Phase::Closed(SmallVec::new()),
+            mode: Mode::Normal,
+            open_for: None,
             last_reading: Time::ZERO,
         }
     }
@@ -88,12 +105,32 @@ impl History {
     /// The breaker is called at clock reading `now`.
     pub(super) fn on_call(&mut self, now: Time) {
         self.last_reading = now;
-        for since in self.calls.iter_mut().filter_map(|call| call.since.as_mut()) {
-            *since = now.min(*since);
+        self.for_each_time(|since| *since = now.min(*since));
+    }
+
+    fn for_each_time(&mut self, change: impl Fn(&mut Time)) {
+        self.calls.iter_mut().filter_map(|call| call.since.as_mut()).for_each(&change);
+        match &mut self.phase {
+            Phase::Open { since, .. } => change(since),
+            Phase::Closed(window) => window.iter_mut().filter_map(|it| it.since.as_mut()).for_each(change),
+            Phase::HalfOpen { .. } => {}
         }
-        if let Phase::Open { since, .. } = &mut self.phase {
-            *since = now.min(*since);
+    }
+
+    /// Removes the outcomes that are too old at `now`.
+    pub(super) fn expire(&mut self, config: &Config, now: Time) {
+        if let (Phase::Closed(window), Some(max_age)) = (&mut self.phase, config.max_age) {
+            window.retain(|sample| sample.since.is_some_and(|since| now.since(since) < max_age));
         }
+    }
+
+    /// The breaker opens. Returns the range of its open time.
+    pub(super) fn on_opened(&mut self, config: &Config) -> Delay {
+        let Delay { min, max: first } = config.open_for;
+        let max = self.open_for.map_or(first, |last| (last * 2).min(config.max_open_for.unwrap_or(first)));
+        self.open_for = Some(max);
+        let min = min.as_nanos() * max.as_nanos() / first.as_nanos();
+        Delay::between(Duration::from_nanos(u64::try_from(min).unwrap_or(u64::MAX)), max)
     }
 
     /// A lease expired. Returns the start of the lease if the token was outstanding.
@@ -101,16 +138,17 @@ impl History {
         self.calls.iter_mut().find(|call| call.token == *token)?.since.take()
     }
 
-    /// A caller finished its token and is idle again. Returns whether the token was outstanding.
-    pub(super) fn on_finished(&mut self, token: &Token) -> bool {
-        let Some(at) = self.calls.iter().position(|call| call.token == *token) else { return false };
+    /// A caller finished its token and is idle again. Returns the start of the lease if it was outstanding.
+    pub(super) fn on_finished(&mut self, token: &Token) -> Option<Time> {
+        let at = self.calls.iter().position(|call| call.token == *token)?;
         let call = self.calls.remove(at);
         self.last_finished = Some(call.token);
-        call.since.is_some()
+        call.since
     }
 
     /// A new state begins, which ends all outstanding tokens.
     pub(super) fn enter(&mut self, phase: Phase) {
+        self.open_for = self.open_for.filter(|_| !matches!(phase, Phase::Closed(_)));
         self.phase = phase;
         self.calls.iter_mut().for_each(|call| call.since = None);
     }
@@ -124,45 +162,59 @@ impl History {
         over || self.outstanding().any(|(_, since)| self.last_reading >= since.after(config.lease))
     }
 
-    /// Counts an outcome as of `at`. Returns the transition that it should cause.
-    pub(super) fn count_outcome(&mut self, config: &Config, outcome: Outcome, at: Time) -> Option<Verdict> {
+    /// Counts a call that ran from `since` until `at`. Returns the transition that it should cause.
+    pub(super) fn count_outcome(
+        &mut self,
+        config: &Config,
+        outcome: Outcome,
+        since: Time,
+        at: Time,
+    ) -> Option<Verdict> {
         let failed = match outcome {
             Outcome::Succeeded => false,
             Outcome::Failed => true,
             Outcome::Ignored | Outcome::Cancelled => return None,
         };
+        let slow = config.slow.is_some_and(|slow| at.since(since) >= slow.after);
+        let too_slow =
+            |part, whole| config.slow.is_some_and(|slow| reached(slow.threshold.into(), part, whole));
+        self.expire(config, at);
         match &mut self.phase {
+            Phase::Closed(_) if self.mode == Mode::Disabled => None,
             Phase::Closed(window) => {
-                window.push(failed);
+                window.push(Sample { failed, slow, since: config.max_age.map(|_| at) });
                 if window.len() > config.window as usize {
                     window.remove(0);
                 }
-                let failures = window.iter().filter(|failed| **failed).count();
-                let rate = reached(config.threshold.into(), failures, window.len());
-                (rate && window.len() >= config.min_calls as usize).then_some(Verdict::Opens(at))
+                let (_, [calls, failures, slow]) = self.expected();
+                let rate = reached(config.threshold.into(), failures, calls) || too_slow(slow, calls);
+                (rate && calls >= config.min_calls && self.mode == Mode::Normal).then_some(Verdict::Opens(at))
             }
-            Phase::HalfOpen { successes, failures } => {
+            Phase::HalfOpen { successes, failures, slow: slow_probes } => {
                 *(if failed { &mut *failures } else { &mut *successes }) += 1;
-                let (failures, probes) = (*failures as usize, config.probes as usize);
-                if reached(config.probe_threshold.into(), failures, probes) {
+                *slow_probes += u32::from(slow);
+                let probes = config.probes;
+                if reached(config.probe_threshold.into(), *failures, probes) || too_slow(*slow_probes, probes)
+                {
                     return Some(Verdict::Opens(at));
                 }
-                (*successes as usize + failures == probes).then_some(Verdict::Closes)
+                (*successes + *failures == probes).then_some(Verdict::Closes)
             }
             Phase::Open { .. } => None,
         }
     }
 
-    /// The expected state, number of counted outcomes, and number of failures among them.
-    pub(super) fn expected(&self) -> (State, u32, u32) {
-        let number = |of: usize| u32::try_from(of).unwrap_or(u32::MAX);
+    /// The expected state, and the numbers of counted, failed and slow calls.
+    pub(super) fn expected(&self) -> (State, [u32; 3]) {
         match &self.phase {
-            Phase::Closed(window) => {
-                let failures = window.iter().filter(|failed| **failed).count();
-                (State::Closed, number(window.len()), number(failures))
+            Phase::Closed(window) if self.mode != Mode::ForcedOpen => {
+                let count = |of: fn(&Sample) -> bool| window.iter().map(|it| u32::from(of(it))).sum();
+                (State::Closed, [count(|_| true), count(|it| it.failed), count(|it| it.slow)])
             }
-            Phase::Open { .. } => (State::Open, 0, 0),
-            Phase::HalfOpen { successes, failures } => (State::HalfOpen, successes + failures, *failures),
+            Phase::Closed(_) | Phase::Open { .. } => (State::Open, [0; 3]),
+            &Phase::HalfOpen { successes, failures, slow } => {
+                (State::HalfOpen, [successes + failures, failures, slow])
+            }
         }
     }
 
@@ -170,18 +222,13 @@ impl History {
     pub(super) fn shift_time(&mut self, from: Time, to: Time) {
         let moved = |time: Time| Time(time.0.wrapping_sub(from.0).wrapping_add(to.0));
         self.last_reading = moved(self.last_reading);
-        for since in self.calls.iter_mut().filter_map(|call| call.since.as_mut()) {
-            *since = moved(*since);
-        }
-        if let Phase::Open { since, .. } = &mut self.phase {
-            *since = moved(*since);
-        }
+        self.for_each_time(|since| *since = moved(*since));
     }
 }
 
 /// Whether `part / whole` is at least the given ratio.
-fn reached((numerator, denominator): (u32, u32), part: usize, whole: usize) -> bool {
-    whole > 0 && part * denominator as usize >= numerator as usize * whole
+fn reached((numerator, denominator): (u32, u32), part: u32, whole: u32) -> bool {
+    whole > 0 && part * denominator >= numerator * whole
 }
 
 impl Permute for History {

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use quorate::ledger::Output;
 use quorate::resilience::breaker::{
-    Breaker, Change, Config, FinishError, Generation, Notice, Outcome, Refusal, Request, State, Token,
+    Breaker, Change, Config, FinishError, Generation, Mode, Notice, Outcome, Refusal, Request, State, Token,
 };
-use quorate::time::Time;
+use quorate::time::{Delay, Time};
 
 use super::coverage::{
     asked, asked_while_half_open, clock_went_back, finishes_twice, has_outstanding_token, opens,
@@ -160,7 +160,7 @@ fn is_not_stuck(world: &World<BreakerSpec>) -> bool {
         let longest = |upto: u32| upto.saturating_sub(1);
         let _never_back = breaker.acquire(node.now, longest);
         let later = node.now.after(config.lease).after(BreakerSpec::longest_wait(&config));
-        breaker.acquire(later, longest).is_ok()
+        breaker.acquire(later, longest).is_ok() != (breaker.mode() == Mode::ForcedOpen)
     })
 }
 
@@ -195,6 +195,7 @@ pub(super) fn observe(
     if seen.outputs.iter().any(is_refusal) {
         ensure(*seen.after == after_poll(seen.before, now, wait), WITHOUT_EFFECT)?;
     }
+    history.expire(&spec.config, now);
     check_state(history, seen.after)?;
     ensure(!history.is_overdue(&spec.config), WAITS)?;
     check_reasons(seen, history)
@@ -209,8 +210,8 @@ struct NoticeCheck<'a> {
     history: &'a mut History,
     /// The transition that must be notified next.
     verdict: Option<Verdict>,
-    /// The open time that was drawn in this step.
-    wait: Option<Duration>,
+    /// The open time that was drawn in this step, and its range.
+    wait: Option<(Duration, Delay)>,
     answered: bool,
     /// The current generation.
     generation: Generation,
@@ -228,6 +229,11 @@ impl NoticeCheck<'_> {
             (Notice::LeaseExpired { token }, _) => return self.on_lapsed(token),
             (Notice::Admitted { id, token }, Request::Acquire { id: asked }) if id == asked => {
                 ensure(!self.history.knows(token), ENDS_ONCE)?;
+                let is_full = self.history.outstanding().count() == self.config.max_in_flight as usize;
+                if is_full && self.history.mode != Mode::Normal {
+                    let oldest = self.history.outstanding().map(|(token, _)| token.clone()).min();
+                    self.history.on_lapsed(&oldest.ok_or(OUTSTANDING_TOKENS)?);
+                }
                 let since = Some(self.now);
                 self.history.calls.push(Call { token: token.clone(), since });
             }
@@ -238,11 +244,20 @@ impl NoticeCheck<'_> {
                 // A token of the current generation that is not outstanding has ended before. One of another
                 // generation came late.
                 let present = token.generation() == self.generation;
-                ensure(self.history.on_finished(token), if present { ENDS_ONCE } else { WITHOUT_EFFECT })?;
-                self.verdict = self.history.count_outcome(self.config, *outcome, self.now);
+                let since = self.history.on_finished(token).ok_or(if present {
+                    ENDS_ONCE
+                } else {
+                    WITHOUT_EFFECT
+                })?;
+                self.verdict = self.history.count_outcome(self.config, *outcome, since, self.now);
             }
             // Whether the token was outstanding, and the reason, are checked in `check_reasons`.
             (Notice::FinishRefused { token, .. }, Request::Finish { token: asked, .. }) if token == asked => {
+            }
+            (Notice::ModeSet(mode), Request::SetMode(asked)) if mode == asked => {
+                if std::mem::replace(&mut self.history.mode, *mode) != *mode {
+                    self.history.enter(Phase::Closed(Default::default()));
+                }
             }
             _ => return Err(ANSWERED),
         }
@@ -256,16 +271,16 @@ impl NoticeCheck<'_> {
         let since = self.history.on_lapsed(token).ok_or(ENDS_ONCE)?;
         let due = since.after(self.config.lease);
         ensure(due <= self.now && oldest == Some(since), WAITS)?;
-        self.verdict = self.history.count_outcome(self.config, Outcome::Failed, due);
+        self.verdict = self.history.count_outcome(self.config, Outcome::Failed, since, due);
         Ok(())
     }
 
     fn on_changed(&mut self, change: Change) -> Result<(), &'static str> {
         match (change, self.verdict.take()) {
             (Change::Opened { wait }, Some(Verdict::Opens(since))) => {
-                let range = self.config.open_for;
+                let range = self.history.on_opened(self.config);
                 ensure((range.min..=range.max.max(range.min)).contains(&wait), WAITS)?;
-                self.wait = Some(wait);
+                self.wait = Some((wait, range));
                 self.history.enter(Phase::Open { since, wait });
             }
             (Change::Closed, Some(Verdict::Closes)) => {
@@ -278,7 +293,7 @@ impl NoticeCheck<'_> {
                     return Err(self.exit_property());
                 };
                 ensure(self.now >= since.after(wait), WAITS)?;
-                self.history.enter(Phase::HalfOpen { successes: 0, failures: 0 });
+                self.history.enter(Phase::HalfOpen { successes: 0, failures: 0, slow: 0 });
             }
             // Only an outcome opens or closes the breaker. Before the reply, there was only a clock reading.
             (_, None) if self.clock_went_back && !self.answered => return Err(CLOCK_BACK),
@@ -307,10 +322,10 @@ fn is_refusal(output: &Output<quorate::machine::Never, Notice>) -> bool {
 }
 
 /// The breaker after it has only read the clock. `wait` is the open time to draw if it opens.
-fn after_poll(before: &Breaker, now: Time, wait: Option<Duration>) -> Breaker {
+fn after_poll(before: &Breaker, now: Time, wait: Option<(Duration, Delay)>) -> Breaker {
     let mut breaker = before.clone();
-    let range = breaker.config().open_for;
-    let drawn = wait.unwrap_or(range.min).saturating_sub(range.min).as_nanos();
+    let (wait, range) = wait.unwrap_or_default();
+    let drawn = wait.saturating_sub(range.min).as_nanos();
     let span = range.max.saturating_sub(range.min).as_nanos().max(1);
     // The step of the range that yields the drawn wait.
     let step = |steps: u32| (drawn * u128::from(steps.saturating_sub(1))).div_ceil(span);
@@ -320,10 +335,10 @@ fn after_poll(before: &Breaker, now: Time, wait: Option<Duration>) -> Breaker {
 
 /// Whether the state and the counters of the breaker equal those of the reference model.
 fn check_state(history: &History, after: &Breaker) -> Result<(), &'static str> {
-    let (state, calls, failures) = history.expected();
+    let (state, counts) = history.expected();
     let decides = if state == State::HalfOpen { ROUND_OUTCOME } else { OPENS };
     ensure(after.state() == state, decides)?;
-    ensure((after.calls(), after.failures()) == (calls, failures), decides)
+    ensure([after.calls(), after.failures(), after.slow_calls()] == counts, decides)
 }
 
 /// Whether every rejected or ignored request has the right reason.
@@ -361,10 +376,13 @@ fn expected_rejection(history: &History, config: &Config) -> Option<Refusal> {
     let retry_after = config.lease.saturating_sub(age);
     let in_flight = history.outstanding().count();
     match history.phase {
+        _ if history.mode != Mode::Normal => {
+            (history.mode == Mode::ForcedOpen).then_some(Refusal::ForcedOpen)
+        }
         Phase::Open { since, wait } => {
             Some(Refusal::Open { retry_after: wait.saturating_sub(history.last_reading.since(since)) })
         }
-        Phase::HalfOpen { successes, failures } => {
+        Phase::HalfOpen { successes, failures, .. } => {
             let missing = config.probes.saturating_sub(successes + failures);
             let places = config.probes_in_flight.min(missing) as usize;
             (in_flight >= places).then_some(Refusal::Probing { retry_after })

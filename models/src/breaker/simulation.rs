@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use quorate::id::{NodeId, RequestId};
 use quorate::machine::Never;
-use quorate::resilience::breaker::{Notice, Outcome, Ratio, Request, State};
+use quorate::resilience::breaker::{Mode, Notice, Outcome, Ratio, Request, SlowCalls, State};
 use quorate::time::Delay;
 
 use super::BreakerSpec;
+use super::spec::MODES;
 use quorate_check::simulate::{FaultModel, Rng, Simulated};
 use quorate_check::world::World;
 
@@ -34,7 +35,11 @@ impl BreakerSpec {
         let (threshold, probe_threshold) = (share(dice), share(dice));
         let probes_in_flight = dice.between(1, max_in_flight);
         let callers = usize::try_from(dice.between(1, 10)).unwrap_or(1);
-        Self { callers, ..Self::new() }.configured(|config| {
+        Self { callers, modes: dice.per_mille(250), ..Self::new() }.configured(|config| {
+            config.max_age = dice.per_mille(300).then_some(lease * 2);
+            config.slow =
+                dice.per_mille(300).then_some(SlowCalls { after: lease * 3 / 4, threshold: share(dice) });
+            config.max_open_for = dice.per_mille(300).then_some(open * 7);
             (config.window, config.min_calls) = (number(window), number(min_calls));
             (config.threshold, config.probe_threshold) = (threshold, probe_threshold);
             config.open_for = Delay::between(open, open * number(1 + stretch));
@@ -61,6 +66,9 @@ impl Simulated for BreakerSpec {
     fn next_request(&self, world: &World<Self>, serial: u64, dice: &mut Rng) -> Option<(NodeId, Request)> {
         let (id, history) = (NodeId(0), world.history());
         let node = world.node(id)?;
+        if self.modes && dice.per_mille(20) {
+            return Some((id, Request::SetMode(*dice.pick(&MODES)?)));
+        }
         let pace = self.detection_time().as_nanos().max(1);
         let bad = u128::from(node.now.0) / (pace * FAILURE_PERIOD_PACES) % 2 == 1;
         let outcome = match dice.below(20) {
@@ -98,7 +106,7 @@ impl Simulated for BreakerSpec {
     fn request_number(&self, request: &Request) -> Option<u64> {
         match request {
             Request::Acquire { id } => Some(id.0),
-            Request::Finish { .. } => None,
+            Request::Finish { .. } | Request::SetMode(_) => None,
         }
     }
 
@@ -116,6 +124,7 @@ impl Simulated for BreakerSpec {
     /// The service is healthy: callers finish their tokens with a success, then a new call begins.
     fn probe(&self, world: &World<Self>, serial: u64) -> Option<(NodeId, Request)> {
         let request = match world.history().calls.first() {
+            _ if world.history().mode != Mode::Normal => Request::SetMode(Mode::Normal),
             Some(call) => Request::Finish { token: call.token.clone(), outcome: Outcome::Succeeded },
             None => Request::Acquire { id: RequestId(serial) },
         };
@@ -131,6 +140,6 @@ impl Simulated for BreakerSpec {
     /// Time for an open breaker to half-open and complete its rounds. It may open once more if the window was
     /// full of failures.
     fn heals_within(&self) -> Duration {
-        (self.config.open_for.max + self.config.lease) * 8 + self.detection_time() * 200
+        (Self::longest_wait(&self.config) + self.config.lease) * 8 + self.detection_time() * 200
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate::durable::{Image, RecoverError};
 use quorate::id::{NodeId, RequestId};
 use quorate::machine::Never;
-use quorate::resilience::breaker::{Breaker, Config, Outcome, Request, State, Token};
+use quorate::resilience::breaker::{Breaker, Config, Mode, Outcome, Request, State, Token};
 use quorate::time::{Delay, Time};
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +21,9 @@ use quorate_check::world::World;
 /// Every way in which a call ends.
 const OUTCOMES: [Outcome; 4] = [Outcome::Succeeded, Outcome::Failed, Outcome::Ignored, Outcome::Cancelled];
 
+/// Every mode.
+pub(super) const MODES: [Mode; 4] = [Mode::Normal, Mode::MetricsOnly, Mode::Disabled, Mode::ForcedOpen];
+
 /// A breaker with a configuration and callers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct BreakerSpec {
@@ -28,6 +31,8 @@ pub struct BreakerSpec {
     pub config: Config,
     /// The number of callers.
     pub callers: usize,
+    /// Whether an operator changes the mode.
+    pub modes: bool,
 }
 
 impl BreakerSpec {
@@ -42,7 +47,7 @@ impl BreakerSpec {
         (config.probes, config.probes_in_flight) = (2, 1);
         config.lease = nanos(2);
         config.max_in_flight = 3;
-        Self { config, callers: 4 }
+        Self { config, callers: 4, modes: false }
     }
 
     /// Changes the configuration.
@@ -54,7 +59,7 @@ impl BreakerSpec {
 
     /// The longest that the breaker stays open.
     pub(super) fn longest_wait(config: &Config) -> Duration {
-        config.open_for.max.max(config.open_for.min)
+        config.max_open_for.unwrap_or(config.open_for.max.max(config.open_for.min))
     }
 }
 
@@ -89,6 +94,7 @@ impl Spec for BreakerSpec {
         if history.calls.len() < self.callers {
             requests.push(Request::Acquire { id: RequestId(0) });
         }
+        requests.extend(MODES.into_iter().filter(|_| self.modes).map(Request::SetMode));
         let mut finish = |token: &Token, outcomes: &[Outcome]| {
             let ends = outcomes.iter().map(|&outcome| Request::Finish { token: token.clone(), outcome });
             requests.extend(ends);
@@ -196,6 +202,7 @@ impl BreakerSpec {
     /// difference.
     fn clamp_clock(&self, now: Time, read: Time) -> Time {
         let (lease, wait) = (self.config.lease, Self::longest_wait(&self.config));
+        let wait = wait.max(self.config.max_age.unwrap_or_default());
         let ahead = now.since(read).min(lease.saturating_add(wait));
         let behind = read.since(now).min(lease.max(wait));
         let behind = u64::try_from(behind.as_nanos()).unwrap_or(u64::MAX);

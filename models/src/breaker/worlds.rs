@@ -1,7 +1,7 @@
 //! The worlds of the breaker. Each configuration is explored completely, without budgets for calls or clock
 //! steps.
 
-use quorate::resilience::breaker::{Config, Ratio};
+use quorate::resilience::breaker::{Config, Ratio, SlowCalls};
 use quorate::time::Delay;
 
 use super::spec::nanos;
@@ -26,6 +26,9 @@ pub fn protocol() -> Protocol {
         .standard("long-wait", "an open time that outlasts leases, drawn from a range", uncrashed(long_wait))
         .liveness("settles", "a breaker that nobody reports to, while time passes", uncrashed(settles))
         .world("window", "a larger window with another threshold, and few callers", uncrashed(window))
+        .standard("two-places", "four callers at two places, and a window of four", uncrashed(two_places))
+        .world("slow", "slow calls in a time-based window", uncrashed(slow))
+        .world("modes", "an operator changes the mode, and the open time backs off", uncrashed(modes))
         .simulated(BreakerSpec::sampled)
 }
 
@@ -90,6 +93,32 @@ fn window(level: Level) -> BreakerSpec {
         (config.probes, config.probes_in_flight) = (1, 1);
         times(config, 1, 1, 1);
     })
+}
+
+fn two_places(level: Level) -> BreakerSpec {
+    BreakerSpec::new().configured(|config| {
+        (config.window, config.max_in_flight, config.probes_in_flight) = (4, 2, 2);
+        times(config, 1, 1, by_level(level, 2, 2, 3));
+    })
+}
+
+fn slow(level: Level) -> BreakerSpec {
+    BreakerSpec { callers: by_level(level, 2, 3, 4), ..BreakerSpec::new() }.configured(|config| {
+        (config.window, config.max_in_flight) = (by_level(level, 2, 3, 4), 2);
+        config.max_age = Some(nanos(2));
+        config.slow = Some(SlowCalls { after: nanos(1), threshold: Ratio::ALL });
+        times(config, 1, 1, 2);
+    })
+}
+
+fn modes(level: Level) -> BreakerSpec {
+    BreakerSpec { callers: by_level(level, 2, 3, 4), modes: true, ..BreakerSpec::new() }.configured(
+        |config| {
+            (config.window, config.max_in_flight) = (2, by_level(level, 1, 2, 2));
+            config.max_open_for = Some(nanos(3));
+            times(config, 1, 1, 1);
+        },
+    )
 }
 
 fn settles(level: Level) -> BreakerSpec {

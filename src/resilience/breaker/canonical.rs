@@ -4,7 +4,8 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Breaker, Generation, Outstanding, Phase, Token, Window, longest};
+use super::{Breaker, Generation, Outstanding, Phase, Token};
+use crate::resilience::canonicalize_time;
 use crate::time::Time;
 
 /// The canonical generation of all tokens from earlier generations.
@@ -20,22 +21,20 @@ impl Breaker {
     ///
     /// It behaves at [`CANONICAL_NOW`](Self::CANONICAL_NOW) as `self` does at `now`, and likewise at equal
     /// distances before and after. Tokens must be renamed by [`canonicalize_token`](Self::canonicalize_token).
-    /// Generations and serials are renumbered, times become relative to `now`, and the ring of the window is
-    /// rotated so that the oldest outcome comes first. So an explorer meets finitely many canonical breakers,
-    /// however long it runs.
+    /// Generations and serials are renumbered, and times become relative to `now`. So an explorer meets finitely
+    /// many canonical breakers, however long it runs.
     ///
     /// All waits that are over by `now`, but not yet polled, become the same. This makes no difference for
     /// readings from `now` on. It makes none for earlier readings either if the last call was made at `now`,
     /// because then no wait is over.
     #[must_use]
     pub fn canonicalize(&self, now: Time) -> Self {
-        let window = self.window.canonicalize();
-        self.canonicalize_by(now, window, |outstanding, since| outstanding.canonicalize(since))
+        self.canonicalize_by(now, |outstanding, since| outstanding.canonicalize(since))
     }
 
     /// Like [`canonicalize`](Self::canonicalize), but does not assume what a check has to find out: that all
-    /// tokens which are not outstanding behave alike, and that the start position in the window's ring makes no
-    /// difference. Renames each of `tokens` along with the breaker, so that distinct tokens stay distinct.
+    /// tokens which are not outstanding behave alike.
+    /// Renames each of `tokens` along with the breaker, so that distinct tokens stay distinct.
     ///
     /// The serials of the current generation that are outstanding or in `tokens` are renumbered from 1, in
     /// their order. Tokens of past generations keep their serials and share one past generation. Their number
@@ -58,7 +57,7 @@ impl Breaker {
         for token in present {
             *token = Token { generation: PRESENT, serial: canonicalize_serial(&known, token.serial) };
         }
-        self.canonicalize_by(now, self.window.clone(), |outstanding, since| {
+        self.canonicalize_by(now, |outstanding, since| {
             outstanding.canonicalize_by(
                 |serial| canonicalize_serial(&known, serial),
                 known.len() as u64,
@@ -70,21 +69,25 @@ impl Breaker {
     fn canonicalize_by(
         &self,
         now: Time,
-        window: Window,
         outstanding: impl FnOnce(&Outstanding, &dyn Fn(Time) -> Time) -> Outstanding,
     ) -> Self {
-        let longest_open = longest(self.config.open_for);
-        let lease = self.config.lease.saturating_add(longest_open);
+        // With a time-based window, it matters for ever which outcomes an expired lease has met in it.
+        let lease = match self.config.max_age {
+            Some(_) => Duration::MAX,
+            None => self.config.lease.saturating_add(self.config.backoff().max),
+        };
         Self {
             config: self.config,
             generation: PRESENT,
+            mode: self.mode,
+            doublings: self.doublings,
             phase: match self.phase {
                 Phase::Open { since, wait } => {
                     Phase::Open { since: canonicalize_time(since, now, wait), wait }
                 }
                 phase @ (Phase::Closed | Phase::HalfOpen { .. }) => phase,
             },
-            window,
+            window: self.window.canonicalize(|since| canonicalize_time(since, now, Duration::MAX)),
             outstanding: outstanding(&self.outstanding, &|since| canonicalize_time(since, now, lease)),
         }
     }
@@ -104,15 +107,6 @@ impl Breaker {
         let ahead = token.generation.0.wrapping_sub(self.generation.0);
         Token { generation: Generation(PRESENT.0.wrapping_add(ahead)), serial: token.serial }
     }
-}
-
-/// Moves `since` so that `now` becomes [`Breaker::CANONICAL_NOW`]. An age above `limit` becomes `limit`. A time
-/// after `now` stays as far after it.
-fn canonicalize_time(since: Time, now: Time, limit: Duration) -> Time {
-    let limit = u64::try_from(limit.as_nanos()).unwrap_or(u64::MAX);
-    let age = now.0.saturating_sub(since.0).min(limit);
-    let ahead = since.0.saturating_sub(now.0);
-    Time(Breaker::CANONICAL_NOW.0.saturating_sub(age).saturating_add(ahead))
 }
 
 /// The position of `serial` among the `known` ones, from 1.

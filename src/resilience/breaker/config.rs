@@ -1,88 +1,19 @@
 //! The configuration of a circuit breaker, and its validation.
 
-use core::fmt;
 use core::time::Duration;
 
 pub use crate::config::ConfigError;
 use crate::config::require;
 use crate::id::no_nodes_inside;
+use crate::resilience::backoff::longest;
+use crate::resilience::{Backoff, Ratio};
 use crate::time::Delay;
 
-/// The largest window: 8 KiB of bits.
+/// The largest window: 128 KiB, and 512 KiB more with [`Config::max_age`].
 pub const MAX_WINDOW: u32 = 1 << 16;
 
 /// The largest number of outstanding tokens: 1 MiB of leases.
 pub const MAX_IN_FLIGHT: u32 = 1 << 16;
-
-/// An exact share above 0 and up to 1: `numerator / denominator`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize), serde(try_from = "(u32, u32)"))]
-#[cfg_attr(feature = "serde", serde(into = "(u32, u32)"))]
-pub struct Ratio {
-    numerator: u32,
-    denominator: u32,
-}
-
-impl Ratio {
-    /// One half.
-    pub const HALF: Self = Self { numerator: 1, denominator: 2 };
-
-    /// Creates the ratio `numerator / denominator`.
-    ///
-    /// # Errors
-    /// [`RatioError`], if the ratio is not above 0 and up to 1.
-    pub const fn new(numerator: u32, denominator: u32) -> Result<Self, RatioError> {
-        if numerator == 0 || numerator > denominator {
-            return Err(RatioError { numerator, denominator });
-        }
-        Ok(Self { numerator, denominator })
-    }
-
-    /// Whether `part / whole` is at least this ratio. False if `whole` is 0.
-    #[must_use]
-    pub const fn is_reached_by(self, part: u32, whole: u32) -> bool {
-        // Products of two 32-bit numbers fit 64 bits.
-        whole > 0 && part as u64 * self.denominator as u64 >= self.numerator as u64 * whole as u64
-    }
-}
-
-impl fmt::Display for Ratio {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.numerator, self.denominator)
-    }
-}
-
-/// A ratio that is not above 0 and up to 1.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_structs, reason = "it is the refused pair")]
-pub struct RatioError {
-    /// The rejected numerator.
-    pub numerator: u32,
-    /// The rejected denominator.
-    pub denominator: u32,
-}
-
-impl fmt::Display for RatioError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{} is not above 0 and up to 1", self.numerator, self.denominator)
-    }
-}
-
-impl core::error::Error for RatioError {}
-
-impl TryFrom<(u32, u32)> for Ratio {
-    type Error = RatioError;
-
-    fn try_from((numerator, denominator): (u32, u32)) -> Result<Self, RatioError> {
-        Self::new(numerator, denominator)
-    }
-}
-
-impl From<Ratio> for (u32, u32) {
-    fn from(ratio: Ratio) -> Self {
-        (ratio.numerator, ratio.denominator)
-    }
-}
 
 /// When a breaker opens, for how long, and when it closes again.
 ///
@@ -95,13 +26,21 @@ impl From<Ratio> for (u32, u32) {
 pub struct Config {
     /// How many outcomes the window of the closed state holds: 1 to [`MAX_WINDOW`].
     pub window: u32,
+    /// Makes the window time-based: an outcome leaves it at this age; above zero. `window` still bounds the memory, so
+    /// choose it above the number of calls in this time.
+    pub max_age: Option<Duration>,
     /// The smallest number of outcomes in the window at which the breaker may open: 1 to `window`.
     pub min_calls: u32,
     /// The breaker opens when at least this share of the outcomes in the window are failures.
     pub threshold: Ratio,
+    /// Opens the breaker also if too many calls are slow.
+    pub slow: Option<SlowCalls>,
     /// How long the breaker stays open; above zero. If this is a range, each opening draws its wait from it
     /// (jitter), so that many breakers in front of one service do not all probe it at once.
     pub open_for: Delay,
+    /// Exponential backoff: each failed half-open round doubles `open_for` up to this limit, until the breaker closes.
+    /// At least the upper end of `open_for`.
+    pub max_open_for: Option<Duration>,
     /// The number of outcomes in a half-open round: 1 to [`MAX_WINDOW`].
     pub probes: u32,
     /// How many probes may be in flight at once, the first one included: 1 to `max_in_flight`.
@@ -117,13 +56,43 @@ pub struct Config {
     pub max_in_flight: u32,
 }
 
+/// The slow-call rate at which a breaker opens.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+pub struct SlowCalls {
+    /// A call that succeeds or fails after this time or later is slow: above zero, up to [`Config::lease`].
+    pub after: Duration,
+    /// The breaker opens when at least this share of the window, or of a half-open round, is slow.
+    pub threshold: Ratio,
+}
+
+/// An operator's override: see [`Breaker::set_mode`](super::Breaker::set_mode).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+pub enum Mode {
+    /// The breaker opens and closes by itself.
+    #[default]
+    Normal,
+    /// Every call is admitted and counted, and the breaker never opens: for trying a configuration.
+    MetricsOnly,
+    /// Every call is admitted, and none is counted.
+    Disabled,
+    /// Every call is refused.
+    ForcedOpen,
+}
+
 impl Default for Config {
     fn default() -> Self {
         Self {
             window: 100,
+            max_age: None,
             min_calls: 100,
             threshold: Ratio::HALF,
+            slow: None,
             open_for: Delay::exactly(Duration::from_secs(60)),
+            max_open_for: None,
             probes: 10,
             probes_in_flight: 10,
             probe_threshold: Ratio::HALF,
@@ -134,6 +103,17 @@ impl Default for Config {
 }
 
 impl Config {
+    /// The defaults, but the breaker opens after this many consecutive failures.
+    #[must_use]
+    pub fn consecutive(failures: u32) -> Self {
+        Self { window: failures, min_calls: failures, threshold: Ratio::ALL, ..Self::default() }
+    }
+
+    /// The open times after each number of failed rounds.
+    pub(super) fn backoff(&self) -> Backoff {
+        Backoff { first: self.open_for, max: self.max_open_for.unwrap_or(longest(self.open_for)) }
+    }
+
     /// Validates the configuration.
     ///
     /// # Errors
@@ -151,19 +131,18 @@ impl Config {
         }
         require!(!self.open_for.min.is_zero(), "open_for", "may be 0: the breaker could open without effect");
         require!(!self.lease.is_zero(), "lease", "is 0: every call would count as failed");
+        require!(self.max_age != Some(Duration::ZERO), "max_age", "is 0: the window would always be empty");
+        let (first, max, lease) = (longest(self.open_for), self.backoff().max, self.lease);
+        require!(max >= first, "max_open_for", "is {max:?}, but must be at least open_for, {first:?}");
+        if let Some(SlowCalls { after, .. }) = self.slow {
+            let valid = !after.is_zero() && after <= lease;
+            require!(valid, "slow.after", "is {after:?}, but must be above 0 and up to the lease, {lease:?}");
+        }
         Ok(())
     }
 }
 
 no_nodes_inside!(Ratio, Config);
-
-#[cfg(feature = "arbitrary")]
-impl<'a> arbitrary::Arbitrary<'a> for Ratio {
-    fn arbitrary(u: &mut arbitrary::Unstructured<'a>) -> arbitrary::Result<Self> {
-        let denominator = u.int_in_range(1..=u32::MAX)?;
-        Ok(Self { numerator: u.int_in_range(1..=denominator)?, denominator })
-    }
-}
 
 #[cfg(test)]
 mod tests {
@@ -197,6 +176,10 @@ mod tests {
             refused(|c| c.max_in_flight = MAX_IN_FLIGHT + 1),
             "max_in_flight is 65537, but must be 1 to 65536"
         );
+        assert!(refused(|c| c.max_age = Some(Duration::ZERO)).starts_with("max_age is 0"));
+        assert!(refused(|c| c.max_open_for = Some(c.open_for.min / 2)).starts_with("max_open_for is 30s"));
+        let slow = refused(|c| c.slow = Some(SlowCalls { after: c.lease * 2, threshold: Ratio::ALL }));
+        assert!(slow.starts_with("slow.after is 120s"));
         assert!(refused(|c| c.open_for = Delay::exactly(Duration::ZERO)).starts_with("open_for "));
         assert_eq!(refused(|c| c.lease = Duration::ZERO), "lease is 0: every call would count as failed");
     }

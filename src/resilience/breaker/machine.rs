@@ -1,6 +1,6 @@
 //! The breaker as a [`Machine`]: receives requests, sends notices.
 
-use super::{Breaker, Change, Event, FinishError, Generation, Outcome, Refusal, Token};
+use super::{Breaker, Change, Event, FinishError, Generation, Mode, Outcome, Refusal, Token};
 use crate::durable::{DurableState, Image, Recover, RecoverError};
 use crate::id::{RequestId, no_nodes_inside};
 use crate::machine::{Context, Input, InputOf, Machine, Never};
@@ -9,7 +9,6 @@ use crate::machine::{Context, Input, InputOf, Machine, Never};
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
-#[allow(clippy::exhaustive_enums, reason = "an admission begins and ends; there is no third")]
 pub enum Request {
     /// Requests admission for a call. The reply is [`Notice::Admitted`] or [`Notice::Refused`].
     Acquire {
@@ -23,6 +22,8 @@ pub enum Request {
         /// How the call ended.
         outcome: Outcome,
     },
+    /// Calls [`Breaker::set_mode`]. The reply is [`Notice::ModeSet`].
+    SetMode(Mode),
 }
 
 /// A notice from a breaker. All notices are immediate effects, because a breaker persists nothing.
@@ -71,6 +72,8 @@ pub enum Notice {
         /// The transition.
         change: Change,
     },
+    /// The breaker has this mode now.
+    ModeSet(Mode),
 }
 
 no_nodes_inside!(Request, Notice);
@@ -107,6 +110,10 @@ impl Machine for Breaker {
                 Ok(token) => Notice::Admitted { id, token },
                 Err(reason) => Notice::Refused { id, reason },
             }),
+            Request::SetMode(mode) => {
+                self.set_mode(mode);
+                cx.notify_immediate(Notice::ModeSet(mode));
+            }
             Request::Finish { token, outcome } => {
                 match self.finish(token.clone(), outcome, now, |upto| cx.choose(upto)) {
                     Ok(change) => {

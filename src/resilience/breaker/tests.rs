@@ -2,6 +2,7 @@
 
 mod clock;
 mod half_open;
+mod options;
 mod properties;
 mod untrusted;
 
@@ -11,6 +12,9 @@ use core::time::Duration;
 use super::*;
 use crate::id::{LogId, RequestId};
 use crate::machine::{Effect, EffectOf, Input, Machine, Release};
+use crate::resilience::JITTER_STEPS;
+use crate::resilience::backoff::longest;
+use crate::time::Delay;
 
 /// Opens at 4 or more outcomes of which half failed, in a window of 10, for 100 ns. Half-open rounds have 3
 /// probes, 2 at once, and any failure reopens. Leases last 50 ns. At most 8 calls are in flight.
@@ -25,6 +29,7 @@ fn config() -> Config {
         probe_threshold: Ratio::new(1, 3).unwrap(),
         lease: Duration::from_nanos(50),
         max_in_flight: 8,
+        ..Config::default()
     }
 }
 

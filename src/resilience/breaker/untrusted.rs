@@ -4,6 +4,6 @@
 use super::Breaker;
 
 crate::serial::deserialize_checked!(
-    Breaker<> { config, generation, phase, window, outstanding }
+    Breaker<> { config, generation, mode, phase, doublings, window, outstanding }
     |breaker| breaker.check()
 );

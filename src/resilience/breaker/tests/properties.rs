@@ -47,6 +47,7 @@ fn configs() -> impl Strategy<Value = Config> {
                 probe_threshold,
                 lease: nanos(lease),
                 max_in_flight,
+                ..Config::default()
             }
         },
     )
@@ -69,6 +70,21 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
 }
 
 proptest! {
+    #[test]
+    fn the_hot_path_skips_no_poll(config in configs(), ops in ops(), unit in 1u32..2_000_000_000) {
+        let mut breaker = Breaker::new(Config { lease: config.lease * unit, ..config }).unwrap();
+        let mut now = Time(1 << 40);
+        for op in ops {
+            match op {
+                Op::Clock(by) => now = Time(now.0.saturating_add_signed(by * i64::from(unit))),
+                Op::Acquire | Op::Finish { .. } => _ = breaker.acquire(now, |_| 0),
+            }
+            let mut polled = breaker.clone();
+            polled.poll_all(now, |_| 0);
+            prop_assert!(breaker.needs_poll(now) || polled == breaker);
+        }
+    }
+
     #[test]
     fn an_earlier_clock_reading_causes_no_transition(
         config in configs(), ops in ops(), back in 0u64..2000,

@@ -1,0 +1,103 @@
+//! Model checking of admission control: a policy with all its parts as one machine, and the attempts of one call.
+//!
+//! | file | concern |
+//! |---|---|
+//! | `spec.rs` | the policy in a world: callers, operator, clock, canonical form, coverage |
+//! | `history.rs` | what callers know, the accounts of each part, and the safety properties |
+//! | `call.rs` | retries, hedges and the deadline of one call |
+//! | `simulation.rs`, `fuzz.rs` | long runs from a seed, and from bytes |
+//!
+//! Callers request admission with and without patience, and end their calls at any moment, in every way, and twice. The
+//! timer expires at any time, and the clock steps forward and back. Nothing limits the number of these actions: tokens
+//! and times are relative, as in the worlds of the breaker.
+//!
+//! The breaker has its own checks. So here the ghost state has a second breaker, which sees exactly the calls that run,
+//! and the breaker of the policy must equal it.
+
+mod call;
+pub mod fuzz;
+mod history;
+mod simulation;
+mod spec;
+
+use std::time::Duration;
+
+use quorate::resilience::policy::Config;
+use quorate::resilience::rate_limit::Quota;
+use quorate::resilience::retry::Budget;
+use quorate::resilience::{Ratio, breaker, bulkhead};
+use quorate::time::Delay;
+use quorate_check::check::{Level, Protocol, by_level};
+use quorate_check::world::Limits;
+
+use call::CallSpec;
+use spec::PolicySpec;
+
+/// The policy with all of its worlds.
+#[must_use]
+pub fn protocol() -> Protocol {
+    let call = |idempotent| {
+        move |level| {
+            let spec = CallSpec::new(idempotent, by_level(level, 2, 3, 4), by_level(level, 5, 7, 9));
+            (spec, Limits { ticks: Some(by_level(level, 7, 10, 13)), ..uncrashed() })
+        }
+    };
+    Protocol::new(
+        "policy",
+        "Nygard, Release It!, 2007; ITU-T I.371; Dean and Barroso, The Tail at Scale, 2013",
+    )
+    .world("queue", "a breaker and a bulkhead", |level| {
+        world(level, |it| (it.config.budget, it.config.quota) = (None, None))
+    })
+    .world("rates", "a retry budget, a bulkhead and a rate limit", |level| {
+        world(level, |it| it.config.breaker = None)
+    })
+    .world("operator", "all parts, while the mode and the quota change", |level| {
+        world(level, |it| {
+            (it.callers, it.operator) = (by_level(level, 2, 3, 4), true);
+            it.config.bulkhead = bulkhead::Config { max_calls: 1, max_waiting: by_level(level, 1, 1, 2) };
+            it.config.breaker = Some(small_breaker(1, 1, TICK));
+            it.config.budget = Some(Budget::new(Ratio::ALL, 1));
+            it.config.quota = Quota::new(1, TICK, 1).ok();
+        })
+    })
+    .standard("stack", "all parts", |level| {
+        world(level, |it| {
+            it.config.budget = Some(Budget::new(Ratio::HALF, 1));
+            it.config.quota = Quota::new(1, TICK, 2).ok();
+        })
+    })
+    .world("hedged", "the attempts of an idempotent call", call(true))
+    .world("at-most-once", "the attempts of a call that is not idempotent", call(false))
+    .simulated(PolicySpec::sampled)
+}
+
+/// One step of the clock.
+const TICK: Duration = Duration::from_nanos(1);
+
+/// Nothing is durable, so a restarted machine equals a new one.
+fn uncrashed() -> Limits {
+    Limits { crashes: Some(0), ..Limits::default() }
+}
+
+/// All parts with 4 callers, 2 places and a window of 4, and then a change.
+fn world(level: Level, change: impl FnOnce(&mut PolicySpec)) -> (PolicySpec, Limits) {
+    let config = Config {
+        breaker: Some(small_breaker(4, 2, TICK)),
+        budget: Ratio::new(3, 5).ok().map(|share| Budget::new(share, 1)),
+        bulkhead: bulkhead::Config { max_calls: 2, max_waiting: 2 },
+        quota: Quota::new(1, 2 * TICK, 2).ok(),
+    };
+    let mut spec = PolicySpec { config, callers: by_level(level, 4, 4, 5), unit: TICK, operator: false };
+    change(&mut spec);
+    (spec, uncrashed())
+}
+
+/// A breaker that is open for one `unit` and has leases of two. A round has as many probes as places, one at a time.
+fn small_breaker(window: u32, places: u32, unit: Duration) -> breaker::Config {
+    let mut config = breaker::Config::default();
+    (config.window, config.min_calls) = (window, window.min(2));
+    (config.probes, config.probes_in_flight, config.max_in_flight) = (places, 1, places);
+    (config.open_for, config.lease) = (Delay::exactly(unit), 2 * unit);
+    config
+}

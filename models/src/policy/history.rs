@@ -1,0 +1,317 @@
+//! The safety properties of a policy, and their ghost state: what callers know, and an account for each part.
+
+use std::time::Duration;
+
+use quorate::id::{Permutation, Permute, RequestId};
+use quorate::ledger::Output;
+use quorate::machine::{Input, Machine, Recorder};
+use quorate::resilience::breaker::{self, Breaker, Change, Mode};
+use quorate::resilience::policy::{Config, Notice, Policy, Refusal, Request};
+use quorate::resilience::rate_limit::Quota;
+use quorate::resilience::retry::Attempt;
+use quorate::resilience::{Outcome, Token};
+use quorate::time::Time;
+use quorate_check::spec::{Event, Observation, Property, ensure};
+use quorate_check::world::World;
+use smallvec::SmallVec;
+
+use super::PolicySpec;
+
+const LIMITS: &str = "never more calls run or wait than the limits";
+const PERMITS: &str = "the outstanding tokens are exactly those that callers hold";
+const ENDS_ONCE: &str = "every token ends once";
+const ORDER: &str = "calls start in the order of their arrival";
+const WAITS: &str = "a wait ends when it is due or no longer needed";
+const BREAKER: &str = "the breaker admits and counts exactly the calls that run";
+const BUDGET: &str = "retries stay within the budget";
+const RATE: &str = "calls stay within the quota";
+const REASON: &str = "a call is refused only for a true reason";
+const ANSWERED: &str = "every request is answered once";
+const INVARIANTS: &str = "a node's own invariants";
+const RECOVERS: &str = "after all calls have ended, a later call is admitted";
+
+type Seen<'a> = Observation<'a, PolicySpec>;
+type Verdict = Result<(), &'static str>;
+
+pub(super) fn properties(spec: &PolicySpec) -> Vec<Property<PolicySpec>> {
+    let starts = |seen: &Seen<'_>, _: &History| notices(seen).any(|it| matches!(it, Notice::Started { .. }));
+    let refuses = |seen: &Seen<'_>, _: &History| notices(seen).any(|it| matches!(it, Notice::Refused { .. }));
+    let mut all = Vec::from(
+        [LIMITS, PERMITS, ORDER, WAITS, ANSWERED].map(|it| Property::observed(it).with_premise(starts)),
+    );
+    all.extend([
+        Property::<PolicySpec>::observed(ENDS_ONCE)
+            .with_premise(|seen, _| notices(seen).any(|it| matches!(it, Notice::FinishRefused { .. }))),
+        Property::observed(BREAKER)
+            .with_premise(|seen, _| notices(seen).any(|it| matches!(it, Notice::Changed(_)))),
+        Property::observed(BUDGET).with_premise(|_, history: &History| history.spent > 0),
+        Property::observed(RATE).with_premise(|_, history: &History| !history.next_cell().is_zero()),
+        Property::observed(REASON).with_premise(refuses),
+        Property::always(RECOVERS, recovers).with_premise(refuses),
+        Property::observed(INVARIANTS).with_premise(starts),
+        Property::<PolicySpec>::sometimes("the clock goes back while a call waits", |world| {
+            world.nodes().iter().any(|node| node.now < world.history().now && node.machine.waiting() > 0)
+        }),
+    ]);
+    if spec.config.breaker.is_some() {
+        all.push(Property::sometimes(
+            "a call waits for one whose result will be late",
+            |world: &World<PolicySpec>| {
+                world
+                    .machines()
+                    .any(|it| it.waiting() > 0 && it.breaker().map(Breaker::in_flight) < Some(it.running()))
+            },
+        ));
+    }
+    all
+}
+
+fn notices<'a>(seen: &Seen<'a>) -> impl Iterator<Item = &'a Notice> {
+    seen.outputs
+        .iter()
+        .filter_map(|output| if let Output::Notify(notice) = output { Some(notice) } else { None })
+}
+
+fn recovers(world: &World<PolicySpec>) -> bool {
+    world.nodes().iter().all(|node| {
+        let mut policy = node.machine.clone();
+        let mut step = |request, now| policy.step(Input::Request(request), &mut Recorder::new(now, &[]));
+        step(Request::SetMode(Mode::Normal), node.now);
+        for token in world.history().tokens().cloned() {
+            step(Request::Finish { token, outcome: Outcome::Cancelled }, node.now);
+        }
+        let acquire =
+            Request::Acquire { id: RequestId(0), attempt: Attempt::First, max_wait: Duration::ZERO };
+        step(acquire, node.now.after(world.history().horizon));
+        policy.running() == 1
+    })
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Waiter {
+    token: Token,
+    attempt: Attempt,
+    /// The lowest reading of the clock since the request.
+    since: Time,
+    max_wait: Duration,
+}
+
+impl Waiter {
+    const fn left(&self, now: Time) -> Duration {
+        self.max_wait.saturating_sub(now.since(self.since))
+    }
+}
+
+/// The ghost state. Apart from `ended`, it follows from the state of a correct policy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct History {
+    /// Each with its token of `breaker`.
+    pub(super) running: SmallVec<[(Token, Option<Token>); 2]>,
+    waiting: SmallVec<[Waiter; 2]>,
+    /// The last token that ended, to be finished again.
+    pub(super) ended: Option<Token>,
+    /// The last reading of the clock.
+    pub(super) now: Time,
+    horizon: Duration,
+    breaker: Option<Breaker>,
+    /// The transitions of `breaker` that the policy has yet to notify.
+    changes: Vec<Change>,
+    /// The retries that first attempts have not paid for, times the denominator of the share.
+    spent: u32,
+    quota: Option<Quota>,
+    /// Since when cells are in use, and the time that replenishes them.
+    used: Option<(Time, Duration)>,
+}
+
+impl History {
+    pub(super) fn tokens(&self) -> impl Iterator<Item = &Token> {
+        self.running.iter().map(|(token, _)| token).chain(self.waiting.iter().map(|waiter| &waiter.token))
+    }
+
+    pub(super) fn observe(&mut self, spec: &PolicySpec, seen: &Seen<'_>) -> Verdict {
+        let mut request = match seen.event {
+            Event::Started => {
+                (self.breaker, self.quota) = (seen.before.breaker().cloned(), spec.config.quota);
+                self.horizon = spec.horizon();
+                None
+            }
+            Event::Requested(request) => Some(request),
+            Event::Expired(()) => None,
+            _ => return Ok(()),
+        };
+        let config = &spec.config;
+        self.read_clock(seen.node_after.now);
+        for notice in notices(seen) {
+            match notice {
+                Notice::Started { token } => self.on_wait_ended(config, token, None)?,
+                Notice::Dismissed { token, reason } => self.on_wait_ended(config, token, Some(*reason))?,
+                Notice::Changed(change) => {
+                    ensure(!self.changes.is_empty() && self.changes.remove(0) == *change, BREAKER)?
+                }
+                reply => self.on_reply(config, request.take().ok_or(ANSWERED)?, reply)?,
+            }
+        }
+        ensure(request.is_none(), ANSWERED)?;
+        ensure(seen.after.outstanding().eq(self.tokens().cloned()), PERMITS)?;
+        ensure(seen.after.running() == self.running.len(), PERMITS)?;
+        ensure(seen.after.breaker() == self.breaker.as_ref() && self.changes.is_empty(), BREAKER)?;
+        // Checked here, because the canonical form rebuilds the table.
+        ensure(seen.after.check().is_ok(), INVARIANTS)?;
+        self.check_waits(config, seen.timers_set.last().map(|(_, delay)| delay.max))
+    }
+
+    fn read_clock(&mut self, now: Time) {
+        self.now = now;
+        self.waiting.iter_mut().for_each(|waiter| waiter.since = waiter.since.min(now));
+        self.used = self.used.filter(|_| !self.debt().is_zero()).map(|(since, debt)| (since.min(now), debt));
+        while let Some(event) = self.breaker.as_mut().and_then(|breaker| breaker.poll(now, |_| 0)) {
+            self.changes.extend(match event {
+                breaker::Event::LeaseExpired { change, .. } => change,
+                breaker::Event::HalfOpened => Some(Change::HalfOpened),
+            });
+        }
+    }
+
+    fn on_reply(&mut self, config: &Config, request: &Request, reply: &Notice) -> Verdict {
+        match (request, reply) {
+            (&Request::Acquire { attempt, .. }, Notice::Admitted { token, .. }) => {
+                ensure(self.waiting.is_empty(), ORDER)?;
+                self.start(config, token, attempt)?;
+            }
+            (&Request::Acquire { attempt, max_wait, .. }, Notice::Queued { token, .. }) => {
+                self.waiting.push(Waiter { token: token.clone(), attempt, since: self.now, max_wait });
+                ensure(self.waiting.len() <= config.bulkhead.max_waiting as usize, LIMITS)?;
+            }
+            (&Request::Acquire { attempt, max_wait, .. }, Notice::Refused { reason, .. }) => {
+                let live = self.waiting.iter().filter(|waiter| !waiter.left(self.now).is_zero()).count();
+                let may_wait = !max_wait.is_zero() && live < config.bulkhead.max_waiting as usize;
+                let retry_after = self.next_cell();
+                let full = (!self.has_place(config) && !may_wait).then_some(Refusal::Full);
+                let limited = !retry_after.is_zero() && (!may_wait || retry_after >= max_wait);
+                let first = self
+                    .refusal(config, attempt)
+                    .or(full)
+                    .or(limited.then_some(Refusal::Limited { retry_after }));
+                ensure(first == Some(*reason), REASON)?;
+            }
+            (Request::Finish { token, outcome }, Notice::Finished { .. }) => {
+                ensure(self.tokens().any(|held| held == token), ENDS_ONCE)?;
+                self.waiting.retain(|waiter| waiter.token != *token);
+                if let Some(at) = self.running.iter().position(|(held, _)| held == token)
+                    && let ((_, Some(inner)), Some(breaker)) = (self.running.remove(at), &mut self.breaker)
+                {
+                    self.changes.extend(breaker.finish(inner, *outcome, self.now, |_| 0).ok().flatten());
+                }
+                self.ended = Some(token.clone());
+            }
+            (Request::Finish { token, .. }, Notice::FinishRefused { .. }) => {
+                ensure(self.tokens().all(|held| held != token), PERMITS)?;
+            }
+            (Request::SetMode(mode), Notice::ModeSet(_)) => {
+                self.breaker.iter_mut().for_each(|it| it.set_mode(*mode))
+            }
+            (Request::SetQuota(quota), Notice::QuotaSet) => {
+                self.used = self.used.and(self.quota).zip(*quota).map(|(from, to)| {
+                    let debt = (self.debt().as_nanos() * to.interval().as_nanos())
+                        .div_ceil(from.interval().as_nanos());
+                    let debt = Duration::from_nanos(u64::try_from(debt).unwrap_or(u64::MAX));
+                    (self.now, debt.min(to.interval() * to.burst()))
+                });
+                self.quota = *quota;
+            }
+            _ => return Err(ANSWERED),
+        }
+        Ok(())
+    }
+
+    fn on_wait_ended(&mut self, config: &Config, token: &Token, refusal: Option<Refusal>) -> Verdict {
+        let at = self.waiting.iter().position(|waiter| waiter.token == *token).ok_or(ENDS_ONCE)?;
+        let waiter = self.waiting.remove(at);
+        let timed_out = refusal == Some(Refusal::TimedOut);
+        ensure(waiter.left(self.now).is_zero() == timed_out, WAITS)?;
+        if refusal.is_none() {
+            ensure(at == 0, ORDER)?;
+            return self.start(config, token, waiter.attempt);
+        }
+        self.ended = Some(waiter.token);
+        ensure(timed_out || refusal == self.refusal(config, waiter.attempt), REASON)
+    }
+
+    fn start(&mut self, config: &Config, token: &Token, attempt: Attempt) -> Verdict {
+        ensure(self.has_place(config), LIMITS)?;
+        let inner = self.breaker.as_mut().map(|breaker| breaker.acquire(self.now, |_| 0));
+        self.running.push((token.clone(), inner.transpose().map_err(|_| BREAKER)?));
+        self.spent = self.spent_after(config, attempt).ok_or(BUDGET)?;
+        ensure(self.next_cell().is_zero(), RATE)?;
+        self.used = self.quota.map(|quota| (self.now, self.debt() + quota.interval()));
+        Ok(())
+    }
+
+    /// The first waiting call lacks a place or a cell, and the timer expires before any wait must end.
+    fn check_waits(&self, config: &Config, timer: Option<Duration>) -> Verdict {
+        let Some(first) = self.waiting.first() else { return Ok(()) };
+        let timer = timer.filter(|timer| !timer.is_zero()).ok_or(WAITS)?;
+        ensure(self.waiting.iter().all(|waiter| timer <= waiter.left(self.now)), WAITS)?;
+        ensure(!self.has_place(config) || timer <= self.next_cell(), WAITS)?;
+        ensure(self.refusal(config, first.attempt).is_none(), WAITS)
+    }
+
+    fn has_place(&self, config: &Config) -> bool {
+        self.running.len() < config.bulkhead.max_calls as usize
+    }
+
+    fn refusal(&self, config: &Config, attempt: Attempt) -> Option<Refusal> {
+        let breaker = self.breaker.clone().and_then(|mut breaker| breaker.acquire(self.now, |_| 0).err());
+        let breaker = breaker.filter(|refusal| !matches!(refusal, breaker::Refusal::Full { .. }));
+        breaker
+            .map(Refusal::Breaker)
+            .or(self.spent_after(config, attempt).is_none().then_some(Refusal::Budget))
+    }
+
+    /// `None` if the budget does not allow the attempt.
+    fn spent_after(&self, config: &Config, attempt: Attempt) -> Option<u32> {
+        let Some(full) = config.budget else { return Some(0) };
+        let (numerator, denominator) = full.share().into();
+        match attempt {
+            Attempt::First => Some(self.spent.saturating_sub(numerator)),
+            _ => Some(self.spent + denominator).filter(|spent| *spent <= full.available() * denominator),
+        }
+    }
+
+    fn debt(&self) -> Duration {
+        self.used.map_or(Duration::ZERO, |(since, debt)| debt.saturating_sub(self.now.since(since)))
+    }
+
+    fn next_cell(&self) -> Duration {
+        self.quota.map_or(Duration::ZERO, |quota| {
+            self.debt().saturating_sub(quota.interval() * (quota.burst() - 1))
+        })
+    }
+
+    pub(super) fn canonicalize(&self, policy: &Policy) -> Self {
+        let moved = |time: Time| Time(Breaker::CANONICAL_NOW.0 - (self.now.0 - time.0));
+        let mut next = Self {
+            running: self.running.clone(),
+            waiting: self.waiting.clone(),
+            ended: self.ended.as_ref().map(|token| policy.canonicalize_token(token)),
+            now: moved(self.now),
+            breaker: self.breaker.as_ref().map(|breaker| breaker.canonicalize(self.now)),
+            changes: Vec::new(),
+            used: self.used.map(|(since, debt)| (moved(since), debt)),
+            ..*self
+        };
+        for (token, inner) in &mut next.running {
+            *token = policy.canonicalize_token(token);
+            *inner =
+                self.breaker.as_ref().zip(inner.as_ref()).map(|(it, inner)| it.canonicalize_token(inner));
+        }
+        for waiter in &mut next.waiting {
+            (waiter.token, waiter.since) = (policy.canonicalize_token(&waiter.token), moved(waiter.since));
+        }
+        next
+    }
+}
+
+impl Permute for History {
+    fn permute(&mut self, _by: &Permutation<'_>) {}
+}

@@ -1,0 +1,103 @@
+//! A policy as tower middleware.
+
+use core::future::{pending, poll_fn};
+use core::pin::Pin;
+use core::task::{Context, Poll};
+use core::time::Duration;
+
+use tower_layer::Layer;
+use tower_service::Service;
+
+use super::{CallError, SharedPolicy};
+use crate::resilience::retry::{Class, Config};
+
+/// What a [`PolicyLayer`] must know about requests and results. `()` has all defaults: one attempt within 30 seconds,
+/// and every error is a failure.
+pub trait CallRules<Request, Response, Error> {
+    /// Copies a request, usually `Some(Clone::clone)`. Without it there are no retries and no hedges.
+    const COPY: Option<fn(&Request) -> Request> = None;
+
+    /// The deadline of this request, whether it is idempotent, and its retries.
+    fn config(&self, _request: &Request) -> Config {
+        Config::default()
+    }
+
+    /// Deadline propagation: writes the time that an attempt has into its request, less a reserve for the hop.
+    fn set_time_left(&self, _request: &mut Request, _left: Duration) {}
+
+    /// The classifier.
+    fn classify(&self, result: &Result<Response, Error>) -> Class {
+        Class::of(result)
+    }
+}
+
+impl<Request, Response, Error> CallRules<Request, Response, Error> for () {}
+
+/// A `tower::Layer` that makes each request a [`SharedPolicy::call`]. All its services share the policy.
+#[derive(Clone, Debug)]
+pub struct PolicyLayer<R = ()> {
+    policy: SharedPolicy,
+    rules: R,
+}
+
+impl<R> PolicyLayer<R> {
+    /// Creates a layer with these [`CallRules`].
+    pub const fn new(policy: SharedPolicy, rules: R) -> Self {
+        Self { policy, rules }
+    }
+}
+
+impl<S, R: Clone> Layer<S> for PolicyLayer<R> {
+    type Service = PolicyService<S, R>;
+
+    fn layer(&self, inner: S) -> Self::Service {
+        PolicyService { layer: self.clone(), inner }
+    }
+}
+
+/// The service of a [`PolicyLayer`].
+///
+/// It is always ready: the policy queues or refuses requests, so an idle clone holds no permit. Each attempt waits for a
+/// clone of the inner service to be ready, and holds its permit until the inner service has responded.
+#[derive(Clone, Debug)]
+pub struct PolicyService<S, R = ()> {
+    layer: PolicyLayer<R>,
+    inner: S,
+}
+
+impl<S, R, Request> Service<Request> for PolicyService<S, R>
+where
+    S: Service<Request, Response: Send, Error: Send, Future: Send> + Clone + Send + 'static,
+    R: CallRules<Request, S::Response, S::Error> + Clone + Send + Sync + 'static,
+    Request: Send + 'static,
+{
+    type Response = S::Response;
+    type Error = CallError<S::Error>;
+    type Future = Pin<Box<dyn Future<Output = Result<S::Response, Self::Error>> + Send>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request) -> Self::Future {
+        let Self { layer: PolicyLayer { policy, rules }, inner } = self.clone();
+        let mut config = rules.config(&request);
+        config.max_retries = R::COPY.map_or(0, |_| config.max_retries);
+        Box::pin(async move {
+            let (mut original, rules) = (Some(request), &rules);
+            let attempt = move |left| {
+                let request =
+                    if let Some(copy) = R::COPY { original.as_ref().map(copy) } else { original.take() };
+                let (mut inner, began) = (inner.clone(), super::Instant::now());
+                async move {
+                    // Without copies there is only one attempt, so there always is a request.
+                    let Some(mut request) = request else { return pending().await };
+                    poll_fn(|cx| inner.poll_ready(cx)).await?;
+                    rules.set_time_left(&mut request, Duration::saturating_sub(left, began.elapsed()));
+                    inner.call(request).await
+                }
+            };
+            policy.call(config, |result| rules.classify(result), attempt).await
+        })
+    }
+}

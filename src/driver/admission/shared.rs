@@ -1,0 +1,241 @@
+//! A policy behind a mutex, and its permits.
+
+use core::ops::ControlFlow;
+use core::task::Waker;
+use core::time::Duration;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use smallvec::SmallVec;
+
+use super::{Instant, Mutex, Rng, Telemetry, lock};
+use crate::config::ConfigError;
+use crate::id::RequestId;
+use crate::machine::{Context, Effect, EffectOf, Input, InputOf, Machine};
+use crate::resilience::breaker::{self, Breaker, Mode};
+use crate::resilience::policy::{Config, Notice, Policy, Refusal, Request};
+use crate::resilience::rate_limit::Quota;
+use crate::resilience::retry::{Attempt, Budget};
+use crate::resilience::{Outcome, Token};
+use crate::time::Time;
+
+/// A [`Policy`] for many threads and tasks. Clones refer to the same policy.
+#[derive(Clone, Debug)]
+pub struct SharedPolicy(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    origin: Instant,
+    telemetry: Telemetry,
+    state: Mutex<(Policy, Callers)>,
+}
+
+#[derive(Debug)]
+struct Callers {
+    rng: Rng,
+    /// When the timer of the policy expires. The first waiting caller sleeps until then.
+    timer: Time,
+    /// In the order of arrival.
+    waiting: BTreeMap<Token, Option<Waker>>,
+    /// Waits that have ended, until their callers learn it.
+    decided: BTreeMap<Token, Result<(), Refusal>>,
+}
+
+/// The state of a policy at one moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Status {
+    /// The state of the breaker, if there is one.
+    pub breaker: Option<breaker::State>,
+    /// The outcomes that the breaker counts now.
+    pub calls: u32,
+    /// The failures among them.
+    pub failures: u32,
+    /// The slow calls among them.
+    pub slow_calls: u32,
+    /// The running calls.
+    pub running: usize,
+    /// The waiting calls.
+    pub waiting: usize,
+    /// The retries that the budget allows, if there is one.
+    pub retries: Option<u32>,
+}
+
+/// The guard of one admitted call. If it is dropped without [`finish`](Self::finish), the call is cancelled.
+#[derive(Debug)]
+#[must_use = "dropping a permit cancels its call"]
+pub struct Permit {
+    policy: SharedPolicy,
+    token: Token,
+    /// How the call ends when the permit is dropped.
+    pub(super) outcome: Outcome,
+    /// Set while the call waits. Users only get permits of running calls.
+    waits_until: Option<Time>,
+}
+
+impl SharedPolicy {
+    /// Creates a policy. `name` appears in its metrics and events.
+    ///
+    /// # Errors
+    /// [`ConfigError`], if `config` is invalid.
+    pub fn new(name: &str, config: Config) -> Result<Self, ConfigError> {
+        let callers = Callers {
+            rng: Rng::new(),
+            timer: Time::ZERO,
+            waiting: BTreeMap::new(),
+            decided: BTreeMap::new(),
+        };
+        let state = Mutex::new((Policy::new(config)?, callers));
+        Ok(Self(Arc::new(Shared { origin: Instant::now(), telemetry: Telemetry::new(name), state })))
+    }
+
+    /// Requests a permit without waiting.
+    ///
+    /// # Errors
+    /// [`Refusal`]: the call must not be made.
+    pub fn try_acquire(&self) -> Result<Permit, Refusal> {
+        self.enter(Attempt::First, Duration::ZERO)
+    }
+
+    /// Sets the [mode](Breaker::set_mode) of the breaker. Returns `false` if the policy has no breaker.
+    #[allow(clippy::must_use_candidate, reason = "most callers know that there is a breaker")]
+    pub fn set_mode(&self, mode: Mode) -> bool {
+        self.step(Input::Request(Request::SetMode(mode)), |policy, _| policy.breaker().is_some())
+    }
+
+    /// Changes or removes the rate limit, also for the calls that wait.
+    pub fn set_quota(&self, quota: Option<Quota>) {
+        self.step(Input::Request(Request::SetQuota(quota)), |_, _| ());
+    }
+
+    /// The current state.
+    #[must_use]
+    pub fn status(&self) -> Status {
+        self.step(Input::Timer(()), |policy, _| Status {
+            breaker: policy.breaker().map(Breaker::state),
+            calls: policy.breaker().map_or(0, Breaker::calls),
+            failures: policy.breaker().map_or(0, Breaker::failures),
+            slow_calls: policy.breaker().map_or(0, Breaker::slow_calls),
+            running: policy.running(),
+            waiting: policy.waiting(),
+            retries: policy.budget().map(Budget::available),
+        })
+    }
+
+    /// Requests a permit, which may still have to [wait](Permit::poll_start).
+    pub(super) fn enter(&self, attempt: Attempt, max_wait: Duration) -> Result<Permit, Refusal> {
+        let request = Request::Acquire { id: RequestId(0), attempt, max_wait };
+        // The guard exists before any code of the user runs, so a panic there loses no place.
+        self.step(Input::Request(request), |_, step| {
+            let permit = |token: &Token, waits_until| {
+                Ok(Permit {
+                    policy: self.clone(),
+                    token: token.clone(),
+                    outcome: Outcome::Cancelled,
+                    waits_until,
+                })
+            };
+            let reply = step.notices.iter().find_map(|notice| match notice {
+                Notice::Admitted { token, .. } => Some(permit(token, None)),
+                Notice::Queued { token, .. } => Some(permit(token, Some(step.now.after(max_wait)))),
+                Notice::Refused { reason, .. } => Some(Err(*reason)),
+                _ => None,
+            });
+            reply.unwrap_or(Err(Refusal::Full))
+        })
+    }
+
+    pub(super) fn now(&self) -> Time {
+        Time::ZERO.after(self.0.origin.elapsed())
+    }
+
+    /// Steps the policy and calls `then`, under the lock. Wakes callers and reports events after it.
+    fn step<R>(&self, input: InputOf<Policy>, then: impl FnOnce(&Policy, &mut Step<'_>) -> R) -> R {
+        let (mut notices, mut wakers) = (SmallVec::new(), SmallVec::new());
+        let mut state = lock(&self.0.state);
+        let (policy, callers) = &mut *state;
+        let (timer, first) = (callers.timer, callers.waiting.keys().next().cloned());
+        let before = [policy.running(), policy.waiting()];
+        // The clock is read under the lock, so that the policy sees its readings in order.
+        let mut step = Step { now: self.now(), callers, notices: &mut notices, wakers: &mut wakers };
+        policy.step(input, &mut step);
+        if let Some((token, waker)) = step.callers.waiting.iter_mut().next()
+            && (step.callers.timer < timer || first.as_ref() != Some(token))
+        {
+            step.wakers.extend(waker.take());
+        }
+        let (result, after) = (then(policy, &mut step), [policy.running(), policy.waiting()]);
+        drop(state);
+        wakers.into_iter().for_each(Waker::wake);
+        self.0.telemetry.report(&notices, before, after);
+        result
+    }
+}
+
+impl Permit {
+    /// Ends the call with this outcome.
+    pub fn finish(mut self, outcome: Outcome) {
+        self.outcome = outcome;
+    }
+
+    /// Returns the end of the wait, or how long to sleep unless `waker` is woken.
+    pub(super) fn poll_start(&mut self, waker: &Waker) -> ControlFlow<Result<(), Refusal>, Duration> {
+        let Some(timeout) = self.waits_until else { return ControlFlow::Break(Ok(())) };
+        // Wakers are cloned and dropped outside of the lock.
+        let mut waker = Some(waker.clone());
+        self.policy.step(Input::Timer(()), |_, Step { now, callers, .. }| {
+            if let Some(decision) = callers.decided.remove(&self.token) {
+                self.waits_until = None;
+                return ControlFlow::Break(decision);
+            }
+            waker = callers.waiting.insert(self.token.clone(), waker.take()).flatten();
+            let is_first = callers.waiting.keys().next() == Some(&self.token);
+            ControlFlow::Continue(if is_first { callers.timer } else { timeout }.since(*now))
+        })
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let finish = Request::Finish { token: self.token.clone(), outcome: self.outcome };
+        self.policy.step(Input::Request(finish), |_, step| step.callers.decided.remove(&self.token));
+    }
+}
+
+/// The context of one step. It collects what must happen after the lock is released.
+struct Step<'a> {
+    now: Time,
+    callers: &'a mut Callers,
+    notices: &'a mut SmallVec<[Notice; 4]>,
+    wakers: &'a mut SmallVec<[Waker; 2]>,
+}
+
+impl Context<Policy> for Step<'_> {
+    fn now(&self) -> Time {
+        self.now
+    }
+
+    fn choose(&mut self, upto: u32) -> u32 {
+        self.callers.rng.next_u32() % upto.max(1)
+    }
+
+    fn emit(&mut self, effect: EffectOf<Policy>) {
+        let Callers { timer, waiting, decided, .. } = self.callers;
+        if let Effect::SetTimer { after, .. } = effect {
+            *timer = self.now.after(after.min);
+        }
+        let Effect::Notify { notice, .. } = effect else { return };
+        match &notice {
+            Notice::Queued { token, .. } => _ = waiting.insert(token.clone(), None),
+            Notice::Started { token } => _ = decided.insert(token.clone(), Ok(())),
+            Notice::Dismissed { token, reason } => _ = decided.insert(token.clone(), Err(*reason)),
+            _ => {}
+        }
+        if let Notice::Started { token } | Notice::Dismissed { token, .. } | Notice::Finished { token, .. } =
+            &notice
+        {
+            self.wakers.extend(waiting.remove(token).flatten());
+        }
+        self.notices.push(notice);
+    }
+}

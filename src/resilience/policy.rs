@@ -1,0 +1,313 @@
+//! A policy: circuit breaker, retry budget, bulkhead and rate limiter, composed into one state machine.
+//!
+//! ```text
+//! deadline, retries, hedges      breaker -> retry budget -> bulkhead -> rate limit      the service
+//! '----- retry::Call -----'  ->  '------------ Policy, for each attempt ---------'  ->
+//! ```
+//!
+//! # Promises
+//! - **Admission is atomic.** The policy asks every part, and then takes from all or from none. So the order above only
+//!   decides which reason a refusal names. Nested layers, in contrast, lose a cell whenever an inner layer refuses.
+//! - **No permit is lost.** A call has one token from its request to its end. [`Request::Finish`] frees its place and its
+//!   probe, whether the call waits or runs, and whatever the breaker has done meanwhile.
+//! - **Calls wait only for a place or a cell**, first come, first served. While the breaker refuses, no call waits.
+//! - **A call is judged when it starts.** It never passes a breaker that opened while it waited, and its time in the queue
+//!   does not make it slow.
+//! - **A call keeps its place after its lease has expired.** The breaker counts a failure, but the service is still busy.
+//!
+//! ```
+//! use core::time::Duration;
+//! use quorate::machine::{Effect, Input, Machine};
+//! use quorate::resilience::policy::{Config, Notice, Policy, Request};
+//! use quorate::resilience::{breaker, retry::Attempt};
+//! use quorate::{id::RequestId, time::Time};
+//!
+//! let policy = Policy::new(Config { breaker: Some(breaker::Config::consecutive(5)), ..Config::default() })?;
+//! let acquire = Request::Acquire { id: RequestId(1), attempt: Attempt::First, max_wait: Duration::ZERO };
+//! let (policy, effects) = policy.stepped(Input::Request(acquire), Time::ZERO, &[]);
+//! assert!(matches!(effects[..], [Effect::Notify { notice: Notice::Admitted { .. }, .. }]));
+//! assert_eq!(policy.running(), 1);
+//! # Ok::<(), quorate::config::ConfigError>(())
+//! ```
+
+mod interface;
+
+use core::time::Duration;
+
+use super::breaker::{self, Breaker, Change, Event};
+use super::queue::Queue;
+use super::rate_limit::{Bucket, Quota};
+use super::retry::{Attempt, Budget};
+use super::{Outcome, Token};
+use crate::config::{ConfigError, require};
+use crate::durable::{DurableState, Image, Recover, RecoverError};
+use crate::id::{RequestId, no_nodes_inside};
+use crate::machine::{Context, Input, InputOf, Machine, Never};
+use crate::time::{Delay, Time};
+
+pub use interface::{Config, Notice, Refusal, Request};
+
+/// A policy. See the [module](self).
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+pub struct Policy {
+    breaker: Option<Breaker>,
+    budget: Option<Budget>,
+    queue: Queue<Stage>,
+    quota: Option<Quota>,
+    bucket: Bucket,
+}
+
+/// The state of a call.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+enum Stage {
+    Waiting(Attempt),
+    /// With the token of the breaker, if there is one.
+    Running(Option<Token>),
+}
+
+no_nodes_inside!(Policy, Request, Notice);
+
+#[cfg(feature = "serde")]
+crate::serial::deserialize_checked!(
+    Policy<> { breaker, budget, queue, quota, bucket }
+    |policy| policy.check()
+);
+
+impl Machine for Policy {
+    type Config = Config;
+    type Message = Never;
+    /// Set while calls wait. Every request also does the work of the timer.
+    type Timer = ();
+    type Request = Request;
+    type Cell = Never;
+    type Entry = Never;
+    type Notice = Notice;
+
+    fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
+        let (now, had_timer) = (cx.now(), self.waiting() > 0);
+        self.pass_time(now, cx);
+        self.serve_queue(now, cx);
+        if let Input::Request(request) = input {
+            self.on_request(request, now, cx);
+            self.serve_queue(now, cx);
+        }
+        match self.next_change(now) {
+            Some(after) => cx.set_timer((), Delay::exactly(after)),
+            None if had_timer => cx.cancel_timer(()),
+            None => {}
+        }
+    }
+}
+
+/// A policy has no durable state: after a restart it is new.
+impl Recover for Policy {
+    fn recover(
+        config: Config,
+        _stored: &(impl DurableState<Never, Never> + ?Sized),
+        _applied: u64,
+    ) -> Result<Self, RecoverError> {
+        Self::new(config).map_err(RecoverError::config)
+    }
+
+    fn check_durable_state(&self, _image: &Image<Never, Never>) -> Result<(), &'static str> {
+        Ok(())
+    }
+}
+
+impl Policy {
+    /// Creates a policy without calls, and allocates all its memory.
+    ///
+    /// # Errors
+    /// [`ConfigError`], if `config` is invalid.
+    pub fn new(config: Config) -> Result<Self, ConfigError> {
+        let Config { breaker, budget, bulkhead, quota } = config;
+        bulkhead.validate()?;
+        let (calls, tokens) = (bulkhead.max_calls, breaker.map_or(u32::MAX, |breaker| breaker.max_in_flight));
+        require!(tokens >= calls, "max_in_flight", "is {tokens}, but must be at least max_calls, {calls}");
+        let breaker = breaker.map(Breaker::new).transpose()?;
+        Ok(Self { breaker, budget, queue: Queue::new(bulkhead), quota, bucket: Bucket::default() })
+    }
+
+    fn pass_time(&mut self, now: Time, cx: &mut impl Context<Self>) {
+        self.bucket.observe(now);
+        while let Some(event) = self.breaker.as_mut().and_then(|it| it.poll(now, |upto| cx.choose(upto))) {
+            match event {
+                Event::HalfOpened => cx.notify_immediate(Notice::Changed(Change::HalfOpened)),
+                Event::LeaseExpired { change: Some(change), .. } => {
+                    cx.notify_immediate(Notice::Changed(change));
+                }
+                Event::LeaseExpired { change: None, .. } => {}
+            }
+        }
+        while let Some(token) = self.queue.time_out(now) {
+            cx.notify_immediate(Notice::Dismissed { token, reason: Refusal::TimedOut });
+        }
+    }
+
+    /// Starts or dismisses waiting calls, up to the first one that must wait longer.
+    fn serve_queue(&mut self, now: Time, cx: &mut impl Context<Self>) {
+        while let Some((token, &Stage::Waiting(attempt))) = self.queue.first_waiting() {
+            if let Some(reason) = self.refusal(attempt, now) {
+                _ = self.queue.end(&token);
+                cx.notify_immediate(Notice::Dismissed { token, reason });
+            } else if self.queue.has_place() && self.next_cell(now).is_zero() {
+                let running = self.take_from_all(attempt, now);
+                self.queue.start(running);
+                cx.notify_immediate(Notice::Started { token });
+            } else {
+                return;
+            }
+        }
+    }
+
+    fn on_request(&mut self, request: Request, now: Time, cx: &mut impl Context<Self>) {
+        let reply = match request {
+            Request::Acquire { id, attempt, max_wait } => self.acquire(id, attempt, max_wait, now),
+            Request::Finish { token, outcome } => return self.finish(token, outcome, now, cx),
+            Request::SetMode(mode) => Notice::ModeSet(self.breaker.as_mut().map(|breaker| {
+                breaker.set_mode(mode);
+                mode
+            })),
+            Request::SetQuota(quota) => {
+                match (self.quota, quota) {
+                    (Some(from), Some(to)) => self.bucket.convert(from, to, now),
+                    _ => self.bucket = Bucket::new(0, now),
+                }
+                self.quota = quota;
+                Notice::QuotaSet
+            }
+        };
+        cx.notify_immediate(reply);
+    }
+
+    fn acquire(&mut self, id: RequestId, attempt: Attempt, max_wait: Duration, now: Time) -> Notice {
+        if let Some(reason) = self.refusal(attempt, now) {
+            return Notice::Refused { id, reason };
+        }
+        let (retry_after, may_wait) = (self.next_cell(now), self.queue.may_wait(max_wait));
+        if self.queue.may_run() && retry_after.is_zero() {
+            let running = self.take_from_all(attempt, now);
+            Notice::Admitted { id, token: self.queue.run(running) }
+        } else if may_wait && retry_after < max_wait {
+            Notice::Queued { id, token: self.queue.wait(Stage::Waiting(attempt), max_wait, now) }
+        } else if may_wait || self.queue.has_place() {
+            Notice::Refused { id, reason: Refusal::Limited { retry_after } }
+        } else {
+            Notice::Refused { id, reason: Refusal::Full }
+        }
+    }
+
+    fn finish(&mut self, token: Token, outcome: Outcome, now: Time, cx: &mut impl Context<Self>) {
+        // The place is freed first, because the breaker may reject the outcome as late.
+        let stage = match self.queue.end(&token) {
+            Ok(stage) => stage,
+            Err(reason) => return cx.notify_immediate(Notice::FinishRefused { token, reason }),
+        };
+        cx.notify_immediate(Notice::Finished { token, outcome });
+        if let (Stage::Running(Some(inner)), Some(breaker)) = (stage, &mut self.breaker)
+            && let Ok(Some(change)) = breaker.finish(inner, outcome, now, |upto| cx.choose(upto))
+        {
+            cx.notify_immediate(Notice::Changed(change));
+        }
+    }
+
+    /// The reasons for which a call does not wait.
+    fn refusal(&self, attempt: Attempt, now: Time) -> Option<Refusal> {
+        match self.breaker.as_ref().map(|breaker| breaker.admits(now)) {
+            // The breaker is full only if the bulkhead is, and calls may wait for the bulkhead.
+            None | Some(Ok(()) | Err(breaker::Refusal::Full { .. })) => {}
+            Some(Err(refusal)) => return Some(Refusal::Breaker(refusal)),
+        }
+        let unpaid = attempt != Attempt::First && self.budget.is_some_and(|budget| budget.available() == 0);
+        unpaid.then_some(Refusal::Budget)
+    }
+
+    fn next_cell(&self, now: Time) -> Duration {
+        Duration::from_nanos(self.quota.map_or(0, |quota| self.bucket.wait(quota, 1, now)))
+    }
+
+    /// Charges a starting call to every part. All of them have agreed.
+    fn take_from_all(&mut self, attempt: Attempt, now: Time) -> Stage {
+        match &mut self.budget {
+            Some(budget) if attempt == Attempt::First => budget.deposit(),
+            Some(budget) => _ = budget.withdraw(),
+            None => {}
+        }
+        if let Some(quota) = self.quota {
+            _ = self.bucket.take(quota, 1, 0, now);
+        }
+        Stage::Running(self.breaker.as_mut().and_then(|breaker| breaker.acquire(now, |_| 0).ok()))
+    }
+
+    /// How soon time alone can end a wait: by a timeout, a new cell, or a lease whose expiry opens the breaker.
+    fn next_change(&self, now: Time) -> Option<Duration> {
+        let timeout = self.queue.next_timeout()?.since(now);
+        let cell = self.queue.has_place().then(|| self.next_cell(now));
+        let busy = self.breaker.as_ref().filter(|breaker| breaker.in_flight() > 0);
+        let lease = busy.map(|breaker| breaker.oldest_lease_expires_in(now));
+        [Some(timeout), cell, lease].into_iter().flatten().min()
+    }
+
+    /// The breaker, as of the last step.
+    #[must_use]
+    pub const fn breaker(&self) -> Option<&Breaker> {
+        self.breaker.as_ref()
+    }
+
+    /// The retry budget.
+    #[must_use]
+    pub const fn budget(&self) -> Option<&Budget> {
+        self.budget.as_ref()
+    }
+
+    /// The number of running calls.
+    #[must_use]
+    pub fn running(&self) -> usize {
+        self.queue.running()
+    }
+
+    /// The number of waiting calls.
+    #[must_use]
+    pub fn waiting(&self) -> usize {
+        self.queue.waiting()
+    }
+
+    /// The tokens of the running calls and then of the waiting ones, oldest first.
+    pub fn outstanding(&self) -> impl Iterator<Item = Token> {
+        self.queue.calls().into_iter().map(|(token, _)| token)
+    }
+
+    /// The representative of all policies that behave alike, as in [`Breaker::canonicalize`]. `now` is the time of the
+    /// last step.
+    #[must_use]
+    pub fn canonicalize(&self, now: Time) -> Self {
+        let queue = self.queue.canonicalize(now, |stage| match (stage, &self.breaker) {
+            (Stage::Running(Some(inner)), Some(breaker)) => {
+                Stage::Running(Some(breaker.canonicalize_token(inner)))
+            }
+            _ => stage.clone(),
+        });
+        let breaker = self.breaker.as_ref().map(|breaker| breaker.canonicalize(now));
+        Self { breaker, queue, bucket: self.bucket.canonicalize(now), ..*self }
+    }
+
+    /// The name of `token` in [canonical form](Self::canonicalize). All ended tokens become one.
+    pub fn canonicalize_token(&self, token: &Token) -> Token {
+        self.queue.canonicalize_token(token)
+    }
+
+    /// Checks the invariants that hold for every policy made by [`new`](Self::new).
+    ///
+    /// # Errors
+    /// A short description of the violated invariant.
+    pub fn check(&self) -> Result<(), &'static str> {
+        self.queue.check(|stage| matches!(stage, Stage::Waiting(_)))?;
+        let Some(breaker) = &self.breaker else { return Ok(()) };
+        if breaker.config().max_in_flight < self.queue.config().max_calls {
+            return Err("the breaker has fewer places than the bulkhead");
+        }
+        breaker.check()
+    }
+}

@@ -1,0 +1,192 @@
+//! Quotas, and the arithmetic of all rate limiters.
+
+use core::fmt;
+use core::time::Duration;
+
+use crate::config::{ConfigError, require};
+use crate::resilience::{canonicalize_time, nanos};
+use crate::time::Time;
+
+/// A rate and a burst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+pub struct Quota {
+    /// The time that replenishes one cell.
+    interval_ns: u64,
+    burst: u32,
+}
+
+/// Why no cell was taken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Refusal {
+    /// Too few cells are available.
+    Limited {
+        /// When they are available, unless another caller takes them.
+        retry_after: Duration,
+    },
+    /// The request has more cells than the burst, and can never be granted.
+    ExceedsBurst,
+    /// The key is new, and a keyed limiter has no room for it.
+    TooManyKeys,
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Limited { retry_after } => {
+                write!(f, "the rate limit is reached for another {retry_after:?}")
+            }
+            Self::ExceedsBurst => f.write_str("the request has more cells than the burst: split it"),
+            Self::TooManyKeys => f.write_str("max_keys keys are in use: try again later"),
+        }
+    }
+}
+
+impl core::error::Error for Refusal {}
+
+impl Quota {
+    /// `cells` in each period `per`, and at most `burst` at once. The time for one cell is rounded up to nanoseconds.
+    ///
+    /// # Errors
+    /// [`ConfigError`], if a number is 0, the rate is above one cell a nanosecond, or the burst takes centuries.
+    pub fn new(cells: u32, per: Duration, burst: u32) -> Result<Self, ConfigError> {
+        require!(cells > 0, "cells", "is 0: nothing would ever be replenished");
+        require!(burst > 0, "burst", "is 0: nothing could ever be admitted");
+        require!(nanos(per) >= cells.into(), "per", "is {per:?}, but {cells} cells need at least {cells} ns");
+        let quota = Self { interval_ns: nanos(per).div_ceil(cells.into()), burst };
+        let fits = quota.interval_ns.saturating_mul(burst.into()) <= u64::MAX / 4;
+        require!(fits, "burst", "is {burst}, but must be replenished within 146 years");
+        Ok(quota)
+    }
+
+    /// The time that replenishes one cell.
+    #[must_use]
+    pub const fn interval(self) -> Duration {
+        Duration::from_nanos(self.interval_ns)
+    }
+
+    /// The most cells that are available at once.
+    #[must_use]
+    pub const fn burst(self) -> u32 {
+        self.burst
+    }
+
+    /// The algorithm as a function of one word, for a compare-and-swap loop on a clock that never goes back. `full_at` is
+    /// the theoretical arrival time: when the whole burst is available again. Returns its next value, and how long the
+    /// caller must wait.
+    ///
+    /// # Errors
+    /// [`Refusal`], if `cells` are not available within `max_wait`.
+    #[inline]
+    pub fn take(
+        self,
+        full_at: Time,
+        cells: u32,
+        max_wait: Duration,
+        now: Time,
+    ) -> Result<(Time, Duration), Refusal> {
+        let mut bucket = Bucket::new(full_at.0.saturating_sub(now.0), now);
+        let wait = bucket.take(self, cells, nanos(max_wait), now)?;
+        let full_at =
+            now.0.checked_add(bucket.debt).ok_or(Refusal::Limited { retry_after: Duration::MAX })?;
+        Ok((Time(full_at), Duration::from_nanos(wait)))
+    }
+
+    /// The nanoseconds that replenish `cells`, which are at most the burst.
+    #[inline]
+    pub(super) const fn cost(self, cells: u32) -> u64 {
+        self.interval_ns * cells as u64
+    }
+}
+
+#[cfg(feature = "serde")]
+crate::serial::deserialize_checked!(
+    Quota<> { interval_ns, burst }
+    |quota| Self::new(1, quota.interval(), quota.burst)
+);
+
+#[cfg(feature = "arbitrary")]
+impl<'a> arbitrary::Arbitrary<'a> for Quota {
+    fn arbitrary(u: &mut arbitrary::Unstructured<'a>) -> arbitrary::Result<Self> {
+        let burst = u.int_in_range(1..=u32::MAX)?;
+        Ok(Self { interval_ns: u.int_in_range(1..=u64::MAX / 4 / u64::from(burst))?, burst })
+    }
+}
+
+/// The cells in use, as the nanoseconds that replenish them: the *debt*.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+pub(in crate::resilience) struct Bucket {
+    /// As of `since`.
+    debt: u64,
+    /// The lowest reading of the clock since the debt changed.
+    since: Time,
+}
+
+impl Bucket {
+    pub(in crate::resilience) const fn new(debt: u64, since: Time) -> Self {
+        Self { debt, since }
+    }
+
+    #[inline]
+    pub(super) const fn debt(self, now: Time) -> u64 {
+        self.debt.saturating_sub(now.0.saturating_sub(self.since.0))
+    }
+
+    /// Processes a reading of the clock.
+    #[inline]
+    pub(in crate::resilience) fn observe(&mut self, now: Time) {
+        if now < self.since || self.debt(now) == 0 {
+            *self = Self::new(self.debt(now), now);
+        }
+    }
+
+    /// The nanoseconds until `cells` are available, which are at most the burst.
+    #[inline]
+    pub(in crate::resilience) const fn wait(self, quota: Quota, cells: u32, now: Time) -> u64 {
+        self.debt(now).saturating_sub(quota.cost(quota.burst - cells))
+    }
+
+    /// Takes `cells`, and returns the nanoseconds until they may be used.
+    #[inline]
+    pub(in crate::resilience) fn take(
+        &mut self,
+        quota: Quota,
+        cells: u32,
+        max_wait: u64,
+        now: Time,
+    ) -> Result<u64, Refusal> {
+        if cells > quota.burst {
+            return Err(Refusal::ExceedsBurst);
+        }
+        let wait = self.wait(quota, cells, now);
+        // With this limit on waits, the debt cannot overflow.
+        if wait > max_wait.min(u64::MAX / 2) {
+            self.observe(now);
+            return Err(Refusal::Limited { retry_after: Duration::from_nanos(wait) });
+        }
+        *self = Self::new(self.debt(now) + quota.cost(cells), now);
+        Ok(wait)
+    }
+
+    pub(super) fn available(self, quota: Quota, now: Time) -> u32 {
+        let used = self.debt(now).div_ceil(quota.interval_ns);
+        quota.burst.saturating_sub(u32::try_from(used).unwrap_or(u32::MAX))
+    }
+
+    /// Keeps the number of cells in use across a change of the quota, up to the new burst, and all reserved cells.
+    pub(in crate::resilience) fn convert(&mut self, from: Quota, to: Quota, now: Time) {
+        let convert = |debt: u64| {
+            let debt = (u128::from(debt) * u128::from(to.interval_ns)).div_ceil(from.interval_ns.into());
+            u64::try_from(debt).unwrap_or(u64::MAX)
+        };
+        let reserved = self.wait(from, 0, now);
+        let used = convert(self.debt(now) - reserved).min(to.cost(to.burst));
+        *self = Self::new(used.saturating_add(convert(reserved)), now);
+    }
+
+    pub(in crate::resilience) fn canonicalize(self, now: Time) -> Self {
+        Self::new(self.debt, canonicalize_time(self.since, now, Duration::MAX))
+    }
+}

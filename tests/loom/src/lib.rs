@@ -1,0 +1,156 @@
+//! Compiles the shipped files that share state between threads with loom's mutex and atomics, and tries their
+//! interleavings. No timer ever expires here, so a lost wake-up is a deadlock. `bash tests/loom/run` also plants bugs.
+#![cfg(test)]
+#![allow(dead_code, reason = "the shipped files have more than these tests use")]
+
+#[path = "../../../src/driver/admission/limiter.rs"]
+mod limiter;
+#[path = "../../../src/driver/admission/shared.rs"]
+mod shared;
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::task::{Poll, Wake, Waker};
+use std::time::Duration;
+
+use loom::sync::atomic::AtomicU64;
+use loom::sync::{Mutex, MutexGuard};
+use loom::thread::spawn;
+use quorate::{config, id, machine, resilience, time};
+
+use limiter::AtomicLimiter;
+use resilience::policy::{Config, Notice, Refusal};
+use resilience::rate_limit::Quota;
+use resilience::retry::Attempt;
+use resilience::{Outcome, breaker, bulkhead};
+use shared::{Permit, SharedPolicy};
+use time::Time;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Three threads at a policy have too many interleavings. Tries those with up to three preemptions.
+fn bounded(test: fn()) {
+    let mut model = loom::model::Builder::new();
+    model.preemption_bound = Some(3);
+    model.check(test);
+}
+
+fn limiter(burst: u32) -> Arc<AtomicLimiter> {
+    Arc::new(AtomicLimiter::new(Quota::new(1, SECOND, burst).unwrap()))
+}
+
+/// A policy with one place, and the permits of one running and two waiting calls.
+fn queue() -> (SharedPolicy, [Permit; 3]) {
+    let bulkhead = bulkhead::Config { max_calls: 1, max_waiting: 2 };
+    let config = Config { breaker: Some(breaker::Config::consecutive(1)), bulkhead, ..Config::default() };
+    let policy = SharedPolicy::new("", config).unwrap();
+    let permits = [(); 3].map(|()| policy.enter(Attempt::First, SECOND).unwrap());
+    (policy, permits)
+}
+
+fn wait(mut permit: Permit) -> Result<(), Refusal> {
+    loom::future::block_on(poll_fn(|cx| {
+        permit.poll_start(cx.waker()).break_value().map_or(Poll::Pending, Poll::Ready)
+    }))
+}
+
+#[test]
+fn racing_threads_get_exactly_the_burst() {
+    loom::model(|| {
+        let limiter = limiter(2);
+        let threads =
+            [(); 3].map(|()| limiter.clone()).map(|it| spawn(move || u32::from(it.check(1).is_ok())));
+        assert_eq!(threads.into_iter().map(|it| it.join().unwrap()).sum::<u32>(), 2);
+    });
+}
+
+#[test]
+fn a_delayed_thread_is_not_refused_without_cause() {
+    loom::model(|| {
+        let (limiter, readings) = (limiter(1), Arc::new(AtomicU64::new(0)));
+        let take = move || {
+            let clock = || Time::ZERO.after(Duration::from_secs(readings.fetch_add(1, SeqCst)));
+            limiter.reserve_by(1, Duration::ZERO, clock).is_ok()
+        };
+        let other = spawn(take.clone());
+        assert!(take() & other.join().unwrap());
+    });
+}
+
+#[test]
+fn a_cancellation_that_races_a_start_loses_no_place() {
+    bounded(|| {
+        let (policy, [running, cancelled, patient]) = queue();
+        let threads = [spawn(|| running.finish(Outcome::Succeeded)), spawn(|| drop(cancelled))];
+        assert_eq!(wait(patient), Ok(()));
+        threads.into_iter().for_each(|it| it.join().unwrap());
+        assert!(policy.try_acquire().is_ok());
+    });
+}
+
+#[test]
+fn an_opening_breaker_wakes_all_waiters() {
+    bounded(|| {
+        let (_, [running, one, other]) = queue();
+        let threads = [one, other].map(|permit| spawn(|| wait(permit)));
+        running.finish(Outcome::Failed);
+        assert!(threads.into_iter().all(|it| matches!(it.join().unwrap(), Err(Refusal::Breaker(_)))));
+    });
+}
+
+#[test]
+fn a_callback_may_use_the_policy() {
+    struct Reentrant(SharedPolicy);
+    impl Wake for Reentrant {
+        fn wake(self: Arc<Self>) {
+            assert_eq!(self.0.status().running, 1);
+        }
+    }
+    loom::model(|| {
+        let (policy, [running, mut next, _last]) = queue();
+        assert!(next.poll_start(&Waker::from(Arc::new(Reentrant(policy)))).is_continue());
+        drop(running);
+    });
+}
+
+// What the shipped files import from their parent module.
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap()
+}
+
+/// A clock that stands still.
+#[derive(Debug)]
+struct Instant;
+
+impl Instant {
+    fn now() -> Self {
+        Self
+    }
+    fn elapsed(&self) -> Duration {
+        Duration::ZERO
+    }
+}
+
+#[derive(Debug)]
+struct Rng;
+
+impl Rng {
+    fn new() -> Self {
+        Self
+    }
+    fn next_u32(&mut self) -> u32 {
+        0
+    }
+}
+
+#[derive(Debug)]
+struct Telemetry;
+
+impl Telemetry {
+    fn new(_: &str) -> Self {
+        Self
+    }
+    fn report(&self, _: &[Notice], _: [usize; 2], _: [usize; 2]) {}
+}

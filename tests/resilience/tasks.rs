@@ -1,0 +1,175 @@
+//! Asynchronous calls and the tower layer, in tokio's virtual time.
+
+use std::future::{Ready, ready};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use quorate::driver::admission::{CallError, CallRules, PolicyLayer, SharedPolicy};
+use quorate::resilience::breaker::Mode;
+use quorate::resilience::policy::{self, Refusal};
+use quorate::resilience::retry::{Budget, Class, Config};
+use quorate::resilience::{Backoff, Ratio};
+use quorate::time::Delay;
+use tokio::time::{Instant, sleep, timeout};
+use tower_layer::Layer;
+use tower_service::Service;
+
+use super::{ms, quota, shared};
+
+fn run(test: impl Future<Output = ()>) {
+    tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .build()
+        .unwrap()
+        .block_on(test);
+}
+
+/// An idempotent call within a second, with a backoff from 10 ms.
+fn config(change: impl FnOnce(&mut Config)) -> Config {
+    let mut config = Config::default();
+    (config.idempotent, config.timeout) = (true, ms(1000));
+    [config.not_sent, config.failed, config.overloaded] =
+        [Some(Backoff { first: Delay::exactly(ms(10)), max: ms(99) }); 3];
+    change(&mut config);
+    config
+}
+
+/// Makes a call whose attempts take these milliseconds and have these classes. Returns the number of the attempt whose
+/// result the caller gets, and when.
+async fn call(
+    policy: &SharedPolicy,
+    config: Config,
+    script: &[(u64, Class)],
+) -> (Result<usize, CallError<()>>, Duration) {
+    let (began, mut numbers) = (Instant::now(), 0..);
+    let attempt = async |number: usize| {
+        sleep(ms(script[number].0)).await;
+        Ok(number)
+    };
+    let classify = |number: &Result<usize, ()>| script[number.unwrap()].1;
+    (policy.call(config, classify, |_| attempt(numbers.next().unwrap())).await, began.elapsed())
+}
+
+const OK: Class = Class::Succeeded;
+
+#[test]
+fn each_class_has_its_retries() {
+    run(async {
+        let overloaded = |millis| Class::Overloaded { retry_after: ms(millis) };
+        for (idempotent, class, last, took) in [
+            (true, Class::Failed, 2, 30),
+            (false, Class::Failed, 0, 0),
+            (false, Class::NotSent, 2, 30),
+            (true, Class::Permanent, 0, 0),
+            (true, overloaded(100), 2, 230),
+            (true, overloaded(990), 0, 0),
+        ] {
+            let config = config(|it| it.idempotent = idempotent);
+            assert_eq!(call(&shared(1), config, &[(0, class); 3]).await, (Ok(last), ms(took)), "{class:?}");
+        }
+    });
+}
+
+#[test]
+fn a_hedge_wins_and_the_loser_is_not_counted() {
+    run(async {
+        let (policy, hedged) = (shared(2), config(|it| it.hedge_after = Some(ms(20))));
+        assert_eq!(call(&policy, hedged, &[(500, OK), (5, OK)]).await, (Ok(1), ms(25)));
+        assert_eq!((policy.status().calls, policy.status().running), (1, 0));
+        assert_eq!(call(&policy, hedged, &[(22, Class::Failed), (5, OK)]).await, (Ok(1), ms(25)));
+        assert_eq!(call(&shared(1), hedged, &[(500, OK)]).await, (Ok(0), ms(500)), "no place for a hedge");
+    });
+}
+
+#[test]
+fn timeouts_count_as_failures_but_impatience_does_not() {
+    run(async {
+        for (limit, failures) in [(None, 1), (Some(ms(400)), 2), (Some(ms(2000)), 0)] {
+            let (policy, config) = (shared(1), config(|it| it.attempt_timeout = limit));
+            assert_eq!(call(&policy, config, &[(9999, OK); 3]).await, (Err(CallError::TimedOut), ms(1000)));
+            assert_eq!((policy.status().failures, policy.status().running), (failures, 0));
+        }
+        let (late, _) = call(&shared(1), config(|it| it.timeout = ms(0)), &[]).await;
+        assert_eq!(late, Err(CallError::Refused(Refusal::TimedOut)));
+    });
+}
+
+#[test]
+fn a_refused_retry_returns_the_last_result() {
+    run(async {
+        let budget = Some(Budget::new(Ratio::HALF, 1));
+        let policy = SharedPolicy::new("db", policy::Config { budget, ..Default::default() }).unwrap();
+        assert_eq!(call(&policy, config(|_| ()), &[(0, Class::Failed); 3]).await.0, Ok(1));
+    });
+}
+
+#[test]
+fn waiters_get_their_cells_when_the_first_one_leaves() {
+    run(async {
+        let (policy, began) = (shared(9), Instant::now());
+        policy.set_quota(Some(quota(100, 1)));
+        let waiters = [999, 50, 999, 999].map(|patience| {
+            let policy = policy.clone();
+            tokio::spawn(timeout(ms(patience), async move {
+                (policy.acquire(ms(900)).await.unwrap(), began.elapsed())
+            }))
+        });
+        sleep(ms(150)).await;
+        policy.set_quota(Some(quota(10, 1)));
+        sleep(ms(999)).await;
+        for (waiter, start) in waiters.into_iter().zip([Some(0), None, Some(100), Some(155)]) {
+            assert_eq!(waiter.await.unwrap().ok().map(|(_, at)| at), start.map(ms));
+        }
+    });
+}
+
+/// Fails with its request. Each clone must be ready before it is called.
+#[derive(Clone)]
+struct Failing(bool);
+
+impl Service<Duration> for Failing {
+    type Response = ();
+    type Error = Duration;
+    type Future = Ready<Result<(), Duration>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Duration>> {
+        self.0 = true;
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Duration) -> Self::Future {
+        assert!(self.0);
+        ready(Err(request))
+    }
+}
+
+/// A request is the time that it has.
+#[derive(Clone)]
+struct Propagating<const COPIES: bool>;
+
+impl<const COPIES: bool> CallRules<Duration, (), Duration> for Propagating<COPIES> {
+    const COPY: Option<fn(&Duration) -> Duration> = if COPIES { Some(Clone::clone) } else { None };
+
+    fn config(&self, request: &Duration) -> Config {
+        config(|it| it.timeout = *request)
+    }
+
+    fn set_time_left(&self, request: &mut Duration, left: Duration) {
+        *request = left - ms(1);
+    }
+}
+
+#[test]
+fn the_layer_retries_and_passes_the_deadline_on() {
+    run(async {
+        let policy = shared(1);
+        let mut service = PolicyLayer::new(policy.clone(), Propagating::<true>).layer(Failing(false));
+        assert_eq!(service.call(ms(100)).await, Err(CallError::Failed(ms(69))));
+        let mut plain = PolicyLayer::new(policy.clone(), ()).layer(Failing(false));
+        assert!(matches!(plain.call(ms(100)).await, Err(CallError::Refused(Refusal::Breaker(_)))));
+        policy.set_mode(Mode::Disabled);
+        let mut once = PolicyLayer::new(policy, Propagating::<false>).layer(Failing(false));
+        assert_eq!(once.call(ms(100)).await, Err(CallError::Failed(ms(99))));
+    });
+}
