@@ -1,0 +1,83 @@
+//! The two clients. Both give a call one second.
+
+use std::error::Error;
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use hyper::{Request, StatusCode};
+use hyper_util::rt::TokioIo;
+use quorate::driver::admission::{CallRules, PolicyLayer, SharedPolicy};
+use quorate::resilience::rate_limit::Quota;
+use quorate::resilience::retry::{self, Budget, Class};
+use quorate::resilience::{Ratio, breaker, bulkhead, policy};
+use quorate::time::Delay;
+use tokio::net::TcpStream;
+use tower::{Layer, ServiceExt, service_fn};
+
+use crate::server::{TIME_LEFT_MS, ms};
+
+pub const DEADLINE: Duration = ms(1000);
+
+pub fn policy() -> Result<SharedPolicy, Box<dyn Error>> {
+    let mut breaker = breaker::Config::default();
+    (breaker.window, breaker.min_calls) = (40, 40);
+    (breaker.open_for, breaker.max_open_for) = (Delay::between(ms(300), ms(500)), Some(ms(1000)));
+    let config = policy::Config {
+        breaker: Some(breaker),
+        budget: Some(Budget::new(Ratio::new(1, 4)?, 20)),
+        bulkhead: bulkhead::Config { max_calls: 16, max_waiting: 8 },
+        quota: Some(Quota::new(400, ms(1000), 40)?),
+    };
+    Ok(SharedPolicy::new("catalog", config)?)
+}
+
+#[derive(Clone)]
+struct Http;
+
+impl CallRules<Request<String>, StatusCode, io::Error> for Http {
+    const COPY: Option<fn(&Request<String>) -> Request<String>> = Some(Clone::clone);
+
+    fn config(&self, request: &Request<String>) -> retry::Config {
+        let mut config = retry::Config::default();
+        config.idempotent = request.method().is_idempotent();
+        (config.timeout, config.attempt_timeout, config.hedge_after) =
+            (DEADLINE, Some(ms(500)), Some(ms(60)));
+        config
+    }
+
+    fn set_time_left(&self, request: &mut Request<String>, left: Duration) {
+        let left = left.saturating_sub(ms(5)).as_millis() as u64;
+        request.headers_mut().insert(TIME_LEFT_MS, left.into());
+    }
+
+    fn classify(&self, result: &io::Result<StatusCode>) -> Class {
+        match result {
+            Ok(StatusCode::TOO_MANY_REQUESTS) => Class::Overloaded { retry_after: Duration::ZERO },
+            Ok(status) if status.is_server_error() => Class::Failed,
+            Ok(status) if status.is_client_error() => Class::Permanent,
+            Ok(_) => Class::Succeeded,
+            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Class::NotSent,
+            Err(_) => Class::Failed,
+        }
+    }
+}
+
+/// One call under the policy. Returns whether it succeeded.
+pub async fn guarded(server: SocketAddr, policy: SharedPolicy) -> bool {
+    let service = PolicyLayer::new(policy, Http).layer(service_fn(move |request| send(server, request)));
+    matches!(service.oneshot(Request::default()).await, Ok(StatusCode::OK))
+}
+
+/// One call with only a timeout. Returns whether it succeeded.
+pub async fn plain(server: SocketAddr) -> bool {
+    matches!(tokio::time::timeout(DEADLINE, send(server, Request::default())).await, Ok(Ok(StatusCode::OK)))
+}
+
+async fn send(server: SocketAddr, request: Request<String>) -> io::Result<StatusCode> {
+    let stream = TokioIo::new(TcpStream::connect(server).await?);
+    let (mut sender, connection) =
+        hyper::client::conn::http1::handshake(stream).await.map_err(io::Error::other)?;
+    tokio::spawn(connection);
+    Ok(sender.send_request(request).await.map_err(io::Error::other)?.status())
+}
