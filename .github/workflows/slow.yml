@@ -17,6 +17,8 @@ jobs:
         command:
           - cargo verify check --bounds standard
           - cargo verify mutants
+          - bash tests/loom/run
+          - cargo run --manifest-path examples/http_client/Cargo.toml -- chart.svg
           - cargo test --workspace --tests -- --ignored
     runs-on: ubuntu-latest
     timeout-minutes: 350
