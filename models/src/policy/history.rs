@@ -146,7 +146,7 @@ impl History {
                 Notice::Started { token } => self.on_wait_ended(config, token, None)?,
                 Notice::Dismissed { token, reason } => self.on_wait_ended(config, token, Some(*reason))?,
                 Notice::Changed(change) => {
-                    ensure(!self.changes.is_empty() && self.changes.remove(0) == *change, BREAKER)?
+                    ensure(!self.changes.is_empty() && self.changes.remove(0) == *change, BREAKER)?;
                 }
                 reply => self.on_reply(config, request.take().ok_or(ANSWERED)?, reply)?,
             }
@@ -208,7 +208,7 @@ impl History {
                 ensure(self.tokens().all(|held| held != token), PERMITS)?;
             }
             (Request::SetMode(mode), Notice::ModeSet(_)) => {
-                self.breaker.iter_mut().for_each(|it| it.set_mode(*mode))
+                self.breaker.iter_mut().for_each(|it| it.set_mode(*mode));
             }
             (Request::SetQuota(quota), Notice::QuotaSet) => {
                 self.used = self.used.and(self.quota).zip(*quota).map(|(from, to)| {
