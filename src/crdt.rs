@@ -52,7 +52,8 @@
 //! A [`Delta`] contains only the keys that it touches, so joining it costs no more in a large state. Two complete states can be
 //! [merged](Crdt::merge) as well, and several deltas [grouped](Delta::join) into one.
 //!
-//! An epoch in which anything changed adds 32 bytes to the causal context of the state.
+//! An epoch in which anything changed adds 32 bytes to the causal context of the state. [Anti-entropy](sync#garbage-collection)
+//! prunes old epochs, and collects tombstones.
 //!
 //! Sources: Shapiro et al., "Conflict-free replicated data types" (2011). Almeida et al., "Delta state replicated data types"
 //! (2018), for causal contexts and dot stores.
@@ -63,11 +64,13 @@
 //! | `kernel.rs` | states, deltas, and how they join |
 //! | `store.rs`, `sorted.rs` | the two stores that all types consist of |
 //! | `replica.rs` | the source of events |
+//! | `collect.rs` | garbage collection in one state |
 //! | `sync.rs`, `sync/` | [anti-entropy](sync): replicas exchange their changes |
 //! | `register.rs`, `flag.rs`, `counter.rs`, `set.rs`, `map.rs` | the types |
 
 #[cfg(feature = "arbitrary")]
 mod arbitrary_impls;
+mod collect;
 mod counter;
 mod flag;
 mod kernel;
@@ -81,6 +84,7 @@ mod sorted;
 mod store;
 pub mod sync;
 
+pub use collect::Collector;
 pub use counter::{BoundedCounter, BoundedOp, GCounter, PnCounter};
 pub use flag::{DisableWinsFlag, EnableWinsFlag};
 use kernel::Scope;

@@ -606,7 +606,7 @@ fn choreography_messages() {
 #[test]
 fn crdt_messages_and_records() {
     use quorate::clock::Epoch;
-    use quorate::crdt::sync::{Cell, Changes, Message, Purpose};
+    use quorate::crdt::sync::{Cell, Changes, Digest, Message, Purpose, Snapshot};
     use quorate::crdt::{Crdt, LwwMap, LwwRegister, MapOp, Replica};
 
     type Store = LwwMap<u8, LwwRegister<u64>>;
@@ -616,7 +616,18 @@ fn crdt_messages_and_records() {
     let first = state.apply(&mut replica, MapOp::Update(7, 70_001)).unwrap();
     let base = state.seen().clone();
     let second = state.apply(&mut replica, MapOp::Remove(7)).unwrap();
-    let exchange = |purpose, changes| Message::Exchange { seen: state.seen().clone(), purpose, changes };
+    let generation = serde_json::json!({ "number": 2, "stable_events": 300, "author": 70_000 });
+    let prunings = serde_json::json!({ "300": { "generation": generation, "closed": [5, 70_002] } });
+    let (digest, snapshot): (Digest, Snapshot<Store>) = serde_json::from_value(serde_json::json!([
+        {
+            "seen": state.seen(),
+            "generations": { "300": generation },
+            "decisions": { "301": { "version": 3, "is_member": false } },
+        },
+        { "state": state, "prunings": prunings },
+    ]))
+    .unwrap();
+    let exchange = |purpose, changes| Message::Exchange { digest: digest.clone(), purpose, changes };
     let patch = Changes::Patch(state.patch(&base));
     same_values(
         "crdt-message",
@@ -626,10 +637,17 @@ fn crdt_messages_and_records() {
             ("ask", exchange(Purpose::Ask, Changes::None)),
         ],
     );
-    same_values("crdt-entry", &[("delta", Changes::Delta(second)), ("patch", patch)]);
+    same_values(
+        "crdt-entry",
+        &[("delta", Changes::Delta(second)), ("patch", patch), ("state", Changes::State(snapshot.clone()))],
+    );
     let owner = Identity { cluster: ClusterId(1), node: NodeId(300) };
     same_values(
         "crdt-cell",
-        &[("identity", Cell::Identity { owner, epoch: Epoch(70_000) }), ("state", Cell::State(state))],
+        &[
+            ("identity", Cell::Identity { owner, epoch: Epoch(70_000) }),
+            ("state", Cell::State(snapshot)),
+            ("members", Cell::Members(digest.decisions)),
+        ],
     );
 }

@@ -20,6 +20,7 @@ jobs:
           - bash tests/loom/run
           - cargo run --manifest-path examples/http_client/Cargo.toml -- chart.svg
           - cargo test --workspace --tests -- --ignored
+          - cargo run --release -p quorate-models --example crdt_histories -- 500000 7 $GITHUB_RUN_ID
     runs-on: ubuntu-latest
     timeout-minutes: 350
     steps:

@@ -10,16 +10,17 @@
 //! | `fuzz.rs` | fuzzing of histories, of a group of replicas, and of decoders |
 //! | `simulation.rs` | deterministic simulation of long runs by a seed |
 //!
-//! The type is a map of multi-value registers: its keys can be removed, and concurrent writes remain, so that a wrong result
-//! is visible.
+//! The type combines registers, a set with tombstones, and counters (`store.rs`).
 
 pub mod fuzz;
 pub mod properties;
 mod simulation;
 mod spec;
+mod store;
 pub mod types;
 mod worlds;
 
 pub use properties::History;
-pub use spec::{CrdtSpec, Store};
+pub use spec::CrdtSpec;
+pub use store::{Op, Store};
 pub use worlds::protocol;

@@ -62,7 +62,14 @@ impl CausalContext {
         self.runs.is_empty()
     }
 
+    /// The number of events. Saturates.
+    #[must_use]
+    pub fn len(&self) -> u64 {
+        self.runs.iter().fold(0, |sum, run| sum.saturating_add(run.last - run.first + 1))
+    }
+
     /// The events, as maximal runs in ascending order.
+    #[inline]
     #[must_use]
     pub fn runs(&self) -> &[DotRange] {
         &self.runs
@@ -109,13 +116,15 @@ impl CausalContext {
 
     /// Adds consecutive events. A run that is empty or begins at 0 is ignored.
     #[inline]
-    pub fn insert_run(&mut self, mut run: DotRange) {
-        if !run.is_valid() {
-            return;
-        }
+    pub fn insert_run(&mut self, run: DotRange) {
         if self.runs.is_empty() {
-            return self.runs.push(run);
+            *self = run.into();
+        } else if run.is_valid() {
+            self.merge_run(run);
         }
+    }
+
+    fn merge_run(&mut self, mut run: DotRange) {
         // The runs in `from..upto` merge with the new one.
         let mut from = self.starting_upto(run.start());
         let mut upto = from;
@@ -144,23 +153,18 @@ impl CausalContext {
         }
     }
 
-    /// Where the next event of an actor belongs, for [`append`](Self::append). `None` if the set has this event or a later one.
+    /// The number of an actor's last event, if `next` follows it directly. Raise it to add the next events.
     #[inline]
-    pub(crate) fn end(&self, next: Dot) -> Option<usize> {
-        let end = self.starting_upto(Dot { seq: u64::MAX, ..next });
-        let last = end.checked_sub(1).and_then(|at| self.runs.get(at));
-        let is_new = last.is_none_or(|last| last.actor != next.actor || last.last < next.seq);
-        is_new.then_some(end)
-    }
-
-    /// Adds later events than the set has of their actor, at their [`end`](Self::end).
-    #[inline]
-    pub(crate) fn append(&mut self, end: usize, events: DotRange) {
-        let last = end.checked_sub(1).and_then(|at| self.runs.get_mut(at));
-        match last {
-            Some(last) if last.reaches(&events) => last.last = events.last,
-            _ => self.runs.insert(end, events),
-        }
+    pub(crate) fn end_before(&mut self, next: Dot) -> Option<&mut u64> {
+        let runs = self.runs.as_mut_slice();
+        // Among a few actors, a scan is faster than a binary search.
+        let run = if runs.len() <= 8 {
+            runs.iter_mut().rfind(|run| run.actor == next.actor)?
+        } else {
+            let at = runs.partition_point(|run| run.actor <= next.actor).checked_sub(1)?;
+            runs.get_mut(at).filter(|run| run.actor == next.actor)?
+        };
+        (run.last.checked_add(1) == Some(next.seq)).then_some(&mut run.last)
     }
 
     /// Adds all events of `other`.
@@ -183,6 +187,17 @@ impl CausalContext {
                 _ => self.runs.push(*next),
             }
         }
+    }
+
+    /// The events of the actors that `select` selects.
+    pub(crate) fn of_actors(&self, select: impl Fn(Actor) -> bool) -> Self {
+        Self { runs: self.runs.iter().filter(|run| select(run.actor)).copied().collect() }
+    }
+
+    /// The events that are in both sets.
+    #[must_use]
+    pub fn intersection(&self, other: &Self) -> Self {
+        self.difference(&self.difference(other))
     }
 
     /// The events of this set that are not in `other`.

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use arbitrary::{Arbitrary, Result, Unstructured};
 
-use super::sync::{Cell, Changes, Message};
+use super::sync::{Cell, Changes, Message, Snapshot};
 use super::{Crdt, Delta, DotStore, Patch, Replica};
 use crate::clock::Epoch;
 use crate::id::NodeId;
@@ -65,11 +65,18 @@ impl<'a, S: DotStore<Op: Arbitrary<'a>>> Arbitrary<'a> for Patch<S> {
     }
 }
 
+impl<'a, S: DotStore<Op: Arbitrary<'a>>> Arbitrary<'a> for Snapshot<S> {
+    fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
+        Ok(Self { state: u.arbitrary()?, prunings: u.arbitrary()? })
+    }
+}
+
 impl<'a, S: DotStore<Op: Arbitrary<'a>>> Arbitrary<'a> for Changes<S> {
     fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
-        Ok(match u.int_in_range(0..=4)? {
+        Ok(match u.int_in_range(0..=5)? {
             0 => Self::None,
             1 | 2 => Self::Delta(u.arbitrary()?),
+            5 => Self::State(u.arbitrary()?),
             _ => Self::Patch(u.arbitrary()?),
         })
     }
@@ -80,7 +87,7 @@ impl<'a, S: DotStore<Op: Arbitrary<'a>>> Arbitrary<'a> for Message<S> {
         if u.ratio(1, 16)? {
             return Ok(Self::Written { upto: u.arbitrary()? });
         }
-        Ok(Self::Exchange { seen: u.arbitrary()?, purpose: u.arbitrary()?, changes: u.arbitrary()? })
+        Ok(Self::Exchange { digest: u.arbitrary()?, purpose: u.arbitrary()?, changes: u.arbitrary()? })
     }
 }
 
@@ -88,6 +95,8 @@ impl<'a, S: DotStore<Op: Arbitrary<'a>>> Arbitrary<'a> for Cell<S> {
     fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
         Ok(if u.ratio(1, 4)? {
             Self::Identity { owner: u.arbitrary()?, epoch: u.arbitrary()? }
+        } else if u.ratio(1, 8)? {
+            Self::Members(u.arbitrary()?)
         } else {
             Self::State(u.arbitrary()?)
         })

@@ -4,6 +4,7 @@ use alloc::collections::BTreeMap;
 
 use super::store::{Entries, dot_store, forward_to_store};
 use super::{Change, DotStore, Refusal};
+use crate::clock::CausalContext;
 use crate::id::NodeId;
 
 macro_rules! counter {
@@ -24,12 +25,17 @@ macro_rules! counter {
         impl DotStore for $name {
             type Op = $number;
 
+            #[inline]
             fn apply(&mut self, by: $number, change: &mut Change<'_>) -> Result<Self, Refusal> {
                 if by == 0 {
                     return Ok(Self::default());
                 }
                 let add = |own: Option<&$number>| own.map_or(Some(by), |total| total.checked_add(by));
                 self.0.update_own(change, |own| add(own).ok_or(Refusal::Overflow)).map(Self)
+            }
+
+            fn sum_entries(&mut self, ended: &CausalContext) {
+                self.0.sum(ended, |total, more| total.checked_add(*more));
             }
 
             forward_to_store!();
@@ -84,6 +90,18 @@ struct Account {
     added: u64,
     subtracted: u64,
     given: BTreeMap<NodeId, u64>,
+}
+
+impl Account {
+    fn checked_add(&self, other: &Self) -> Option<Self> {
+        let mut given = self.given.clone();
+        for (to, amount) in &other.given {
+            let total = given.entry(*to).or_default();
+            *total = total.checked_add(*amount)?;
+        }
+        let added = self.added.checked_add(other.added)?;
+        Some(Self { added, subtracted: self.subtracted.checked_add(other.subtracted)?, given })
+    }
 }
 
 dot_store! {
@@ -152,6 +170,10 @@ impl DotStore for BoundedCounter {
             Ok(account)
         };
         self.0.update_own(change, update).map(Self)
+    }
+
+    fn sum_entries(&mut self, ended: &CausalContext) {
+        self.0.sum(ended, Account::checked_add);
     }
 
     forward_to_store!();

@@ -5,6 +5,9 @@ use super::{Change, DotStore, LwwRegister, Refusal};
 
 /// A flag, by which a set decides whether it contains an element.
 pub(super) trait Flag: DotStore<Op = bool> {
+    /// Whether a disabled flag refuses later changes. Then its tombstone is never collected.
+    const IS_FINAL: bool = false;
+
     fn is_enabled(&self) -> bool;
 }
 
@@ -122,6 +125,8 @@ impl Flag for GrowFlag {
 }
 
 impl Flag for TwoPhaseFlag {
+    const IS_FINAL: bool = true;
+
     fn is_enabled(&self) -> bool {
         !self.0.is_empty() && self.0.values().all(|enabled| *enabled)
     }

@@ -4,12 +4,12 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::ops::Deref;
 
-use super::{Change, Replica};
+use super::{Change, Collector, Replica};
 use crate::clock::{CausalContext, Dot};
 
 /// A conflict-free replicated data type: the entries that are visible in a set of events.
 ///
-/// Implement it by composing the stores of this module, and pass `join` on to all of them.
+/// Implement it by composing the stores of this module, and pass each call on to all of them.
 pub trait DotStore: Clone + Default + PartialEq {
     /// A change, as data.
     type Op;
@@ -32,6 +32,18 @@ pub trait DotStore: Clone + Default + PartialEq {
 
     /// Appends the dots of all entries.
     fn dots(&self, dots: &mut Vec<Dot>);
+
+    /// Supersedes the tombstones that `collector` selects, and returns the store of the delta. `None` if there are none, as by default.
+    fn collect(&mut self, collector: Collector<'_>, change: &mut Change<'_>) -> Option<Self> {
+        let _ = (collector, change);
+        None
+    }
+
+    /// In each counter, adds the entries of the events `ended` to the first of them, and drops the others. These are the events of
+    /// one node's earlier epochs. Does nothing by default.
+    fn sum_entries(&mut self, ended: &CausalContext) {
+        let _ = ended;
+    }
 }
 
 /// Why an operation was refused. Nothing has changed.
@@ -51,6 +63,10 @@ pub enum Refusal {
     Final,
     /// [`max_unwritten`](super::sync::Config::max_unwritten) changes wait for the disk.
     Full,
+    /// The node to retire was never a replica.
+    UnknownReplica,
+    /// There are [`max_replicas`](super::sync::Config::max_replicas) replicas already.
+    TooManyReplicas,
 }
 crate::id::no_nodes_inside!(Refusal);
 
@@ -66,6 +82,8 @@ impl fmt::Display for Refusal {
             }
             Self::Final => "the element was added or removed for good",
             Self::Full => "too many changes wait for the disk: try again later",
+            Self::UnknownReplica => "the node was never a replica: check its id",
+            Self::TooManyReplicas => "max_replicas is reached: raise it on all nodes",
         })
     }
 }
@@ -196,14 +214,35 @@ impl<S: DotStore> Crdt<S> {
     ///
     /// # Errors
     /// [`Refusal`], if the operation is not possible. Nothing has changed.
+    #[inline]
     pub fn apply(&mut self, replica: &mut Replica, op: S::Op) -> Result<Delta<S>, Refusal> {
-        let end = self.history.seen.end(replica.next()).ok_or(Refusal::EpochInUse)?;
+        self.change(replica, |store, change| store.apply(op, change))
+    }
+
+    // Without a call, the delta of a counter is built in place.
+    #[inline(always)]
+    pub(super) fn change(
+        &mut self,
+        replica: &mut Replica,
+        mutate: impl FnOnce(&mut S, &mut Change<'_>) -> Result<S, Refusal>,
+    ) -> Result<Delta<S>, Refusal> {
+        let next = replica.next();
+        let end = if let Some(end) = self.history.seen.end_before(next) {
+            Some(end)
+        } else if self.history.seen.last(next.actor) < next.seq {
+            None
+        } else {
+            return Err(Refusal::EpochInUse);
+        };
         let mut change = Change::new(replica);
-        let store = self.store.apply(op, &mut change)?;
+        let store = mutate(&mut self.store, &mut change)?;
         let Some((events, overtaken)) = change.finish() else {
             return Ok(Delta::default());
         };
-        self.history.seen.append(end, events);
+        match end {
+            Some(end) => *end = events.last,
+            None => self.history.seen.insert_run(events),
+        }
         Ok(Delta { store, history: History { seen: events.into(), overtaken } })
     }
 
@@ -223,10 +262,10 @@ impl<S: DotStore> Crdt<S> {
         // Most deltas contain the next events of one actor.
         if let [events] = theirs.seen.runs()
             && self.history.overtaken.is_empty()
-            && let Some(end) = self.history.seen.end(events.start())
+            && let Some(end) = self.history.seen.end_before(events.start())
         {
             self.store.join(store, &Join { mine: None, theirs, scope });
-            self.history.seen.append(end, *events);
+            *end = events.last;
             self.history.absorb_overtaken(theirs);
             return true;
         }
@@ -234,23 +273,26 @@ impl<S: DotStore> Crdt<S> {
         if self.history.seen.is_superset(&theirs.seen) {
             return false;
         }
-        // The store comes first: it needs the history as it was.
-        self.store.join(store, &Join { mine: Some(&self.history), theirs, scope });
-        self.history.absorb(theirs);
+        self.join_all(store, theirs, scope);
         true
     }
 
-    /// What a replica with the events `base` lacks. Takes time in proportion to the state.
+    /// Joins another store, even if all of its events are known.
+    pub(super) fn join_all(&mut self, store: &S, theirs: &History, scope: Scope) {
+        // The store comes first: it needs the history as it was.
+        self.store.join(store, &Join { mine: Some(&self.history), theirs, scope });
+        self.history.absorb(theirs);
+    }
+
+    /// What a replica with the events `base` lacks. Takes time in proportion to the state. The patch also names all removed
+    /// entries, as ranges of dots: after many scattered removals, deltas are much smaller.
     #[must_use]
     pub fn patch(&self, base: &CausalContext) -> Patch<S> {
         let there = History { seen: base.clone(), overtaken: CausalContext::default() };
         let mut store = S::default();
         store.join(&self.store, &Join { mine: Some(&there), theirs: &self.history, scope: Scope::Delta });
-        let mut dots = Vec::new();
-        self.store.dots(&mut dots);
-        dots.sort_unstable();
         // An entry that both have is left out. So its event must not count as seen here, or the receiver would remove it.
-        let common: CausalContext = dots.into_iter().filter(|dot| base.contains(*dot)).collect();
+        let common = self.live().intersection(base);
         let seen = self.history.seen.difference(&common);
         let history = History { seen, overtaken: self.history.overtaken.clone() };
         Patch { base: base.clone(), rest: Self { store, history } }

@@ -4,8 +4,8 @@ use alloc::vec::Vec;
 use core::mem::replace;
 
 use super::store::{DotMap, dot_store, forward_to_store};
-use super::{Change, DotStore, Join, LwwRegister, Refusal};
-use crate::clock::Dot;
+use super::{Change, Collector, DotStore, Join, LwwRegister, Refusal};
+use crate::clock::{CausalContext, Dot};
 
 /// An operation on a map whose values have operations of type `O`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -55,6 +55,14 @@ impl<K: Ord + Clone, S: DotStore> DotStore for OrMap<K, S> {
         }
     }
 
+    fn collect(&mut self, collector: Collector<'_>, change: &mut Change<'_>) -> Option<Self> {
+        self.0.collect(collector, change, |_| true).map(Self)
+    }
+
+    fn sum_entries(&mut self, ended: &CausalContext) {
+        self.0.sum_entries(ended);
+    }
+
     forward_to_store!();
 }
 
@@ -67,7 +75,8 @@ dot_store! {
     /// | two updates of a key | both have their effect, by the rules of the value's type |
     /// | update, remove | the later one, by timestamp, then by dot. If it is the update, what the remover had seen is gone |
     ///
-    /// For a map that replaces whole values, use `LwwMap<K, LwwRegister<V>>`. A removed key leaves an entry behind.
+    /// For a map that replaces whole values, use `LwwMap<K, LwwRegister<V>>`. A removed key leaves a tombstone, until that is
+    /// [collected](super::Crdt::collect).
     pub LwwMap<K: Ord + Clone, S>(DotMap<K, Slot<S>>)
 }
 
@@ -93,6 +102,14 @@ impl<K: Ord + Clone, S: DotStore> DotStore for LwwMap<K, S> {
             MapOp::Remove(key) => (key, None),
         };
         self.0.update(key, op, change).map(Self)
+    }
+
+    fn collect(&mut self, collector: Collector<'_>, change: &mut Change<'_>) -> Option<Self> {
+        self.0.collect(collector, change, |slot| slot.visible().is_some()).map(Self)
+    }
+
+    fn sum_entries(&mut self, ended: &CausalContext) {
+        self.0.sum_entries(ended);
     }
 
     forward_to_store!();
@@ -145,6 +162,14 @@ impl<S: DotStore> DotStore for Slot<S> {
     fn join(&mut self, other: &Self, join: &Join<'_>) {
         self.exists.join(&other.exists, join);
         self.value.join(&other.value, join);
+    }
+
+    fn collect(&mut self, collector: Collector<'_>, change: &mut Change<'_>) -> Option<Self> {
+        Some(Self { exists: LwwRegister::default(), value: self.value.collect(collector, change)? })
+    }
+
+    fn sum_entries(&mut self, ended: &CausalContext) {
+        self.value.sum_entries(ended);
     }
 
     fn dots(&self, dots: &mut Vec<Dot>) {

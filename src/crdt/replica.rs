@@ -84,6 +84,7 @@ impl<'a> Change<'a> {
     }
 
     /// The replica that makes the change.
+    #[inline]
     #[must_use]
     pub const fn actor(&self) -> Actor {
         self.replica.actor

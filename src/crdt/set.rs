@@ -2,7 +2,7 @@
 
 use super::flag::{Flag, GrowFlag, TwoPhaseFlag};
 use super::store::{DotMap, dot_store, forward_to_store};
-use super::{Change, DisableWinsFlag, DotStore, EnableWinsFlag, LwwRegister, Refusal};
+use super::{Change, Collector, DisableWinsFlag, DotStore, EnableWinsFlag, LwwRegister, Refusal};
 
 /// An operation on a set.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -48,6 +48,10 @@ macro_rules! set {
                 self.0.update(element, contained, change).map(Self)
             }
 
+            fn collect(&mut self, collector: Collector<'_>, change: &mut Change<'_>) -> Option<Self> {
+                self.0.collect(collector, change, |flag| <$flag>::IS_FINAL || Flag::is_enabled(flag)).map(Self)
+            }
+
             forward_to_store!();
         }
     };
@@ -70,7 +74,7 @@ set! {
     /// |---|---|
     /// | add, remove | removed |
     ///
-    /// A removed element leaves an entry behind.
+    /// A removed element leaves a tombstone, until that is [collected](super::Crdt::collect).
     RemoveWinsSet, DisableWinsFlag
 }
 set! {
@@ -80,7 +84,7 @@ set! {
     /// |---|---|
     /// | add, remove | the later one, by timestamp, then by dot |
     ///
-    /// A removed element leaves an entry behind.
+    /// A removed element leaves a tombstone, until that is [collected](super::Crdt::collect).
     LwwSet, LwwRegister<bool>
 }
 set! {
@@ -98,6 +102,6 @@ set! {
     /// |---|---|
     /// | add, remove | removed for good |
     ///
-    /// A removed element leaves an entry behind.
+    /// A removed element leaves a tombstone for good.
     TwoPhaseSet, TwoPhaseFlag
 }

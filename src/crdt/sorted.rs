@@ -197,6 +197,90 @@ impl<K: Ord, V> SortedMap<K, V> {
     }
 }
 
+impl<K: Ord, V: PartialEq> SortedMap<K, V> {
+    /// Visits each entry that is not the same in `other`, with the value there. Returns the entries whose keys only `other` has.
+    pub(super) fn zip_differences<'a>(
+        &mut self,
+        other: &'a Self,
+        mut visit: impl FnMut(&K, &mut V, Option<&V>),
+    ) -> Vec<(&'a K, &'a V)> {
+        let mut only_there = Vec::new();
+        let mut theirs = Cursor { keys: &[], places: &[], values: &[], later: &other.leaves };
+        for leaf in &mut self.leaves {
+            let (mut keys, mut places, values) = (&*leaf.keys, &*leaf.places, &mut *leaf.values);
+            // Replicas that got their keys in the same order have equal leaves, which are compared in the order of memory.
+            if theirs.peek().is_some()
+                && theirs.places == places
+                && theirs.keys == keys
+                && theirs.values == values
+            {
+                theirs.keys = &[];
+                continue;
+            }
+            while let Some(key) = keys.first() {
+                while theirs.peek().is_some_and(|other| other < key) {
+                    only_there.extend(theirs.next());
+                }
+                let common = keys.iter().zip(theirs.keys).take_while(|(here, there)| here == there).count();
+                // A short loop, so that its cache misses overlap.
+                for ((key, here), there) in keys.iter().zip(places).zip(theirs.skip(common)) {
+                    if let Some(mine) = values.get_mut(usize::from(*here))
+                        && let Some(other) = theirs.values.get(usize::from(*there))
+                        && mine != other
+                    {
+                        visit(key, mine, Some(other));
+                    }
+                }
+                if common == 0
+                    && let Some(mine) = places.first().and_then(|here| values.get_mut(usize::from(*here)))
+                {
+                    visit(key, mine, None);
+                }
+                let _ = keys.split_off(..common.max(1));
+                let _ = places.split_off(..common.max(1));
+            }
+        }
+        while theirs.peek().is_some() {
+            only_there.extend(theirs.next());
+        }
+        only_there
+    }
+}
+
+/// The rest of a leaf, and the leaves after it.
+struct Cursor<'a, K, V> {
+    keys: &'a [K],
+    places: &'a [u8],
+    values: &'a [V],
+    later: &'a [Leaf<K, V>],
+}
+
+impl<'a, K, V> Cursor<'a, K, V> {
+    /// The next key. Enters the next leaf if this one has ended.
+    #[inline]
+    fn peek(&mut self) -> Option<&'a K> {
+        if self.keys.is_empty() {
+            let (leaf, later) = self.later.split_first()?;
+            *self = Self { keys: &leaf.keys, places: &leaf.places, values: &leaf.values, later };
+        }
+        self.keys.first()
+    }
+
+    /// Skips entries of this leaf, and returns their places.
+    #[inline]
+    fn skip(&mut self, entries: usize) -> &'a [u8] {
+        let _ = self.keys.split_off(..entries);
+        self.places.split_off(..entries).unwrap_or_default()
+    }
+
+    /// Takes the next entry of this leaf.
+    #[inline]
+    fn next(&mut self) -> Option<(&'a K, &'a V)> {
+        let (key, place) = (self.keys.split_off_first()?, self.places.split_off_first()?);
+        Some((key, self.values.get(usize::from(*place))?))
+    }
+}
+
 /// Finds a key among some dozen: first the block of eight that it belongs to, then its place there.
 ///
 /// In a large map, most keys are not in the cache. A binary search waits for each of them in turn; these reads overlap.
@@ -303,6 +387,23 @@ mod tests {
                 assert!(map.leaves.iter().all(|leaf| (1..=MAX_ENTRIES).contains(&leaf.keys.len())));
                 assert_eq!(map.bounds.len(), map.leaves.len().saturating_sub(1));
             }
+        }
+    }
+
+    #[test]
+    fn differences_are_found_in_equal_and_unequal_leaves() {
+        let mut mine: SortedMap<_, _> = numbers(1000).map(|key| (key * 2, 0)).collect();
+        for mut theirs in [mine.clone(), mine.clone().into_entries().collect()] {
+            let keys: Vec<u64> = mine.iter().map(|(key, _)| *key).collect();
+            *theirs.at_mut(theirs.find(&keys[100]).unwrap()).unwrap() = 1;
+            theirs.remove(theirs.find(&keys[300]).unwrap());
+            theirs.add(1501, 2);
+            theirs.add(5000, 3);
+            let mut visited = Vec::new();
+            let only_there =
+                mine.zip_differences(&theirs, |key, _, value| visited.push((*key, value.copied())));
+            assert_eq!(visited, [(keys[100], Some(1)), (keys[300], None)]);
+            assert_eq!(only_there, [(&1501, &2), (&5000, &3)]);
         }
     }
 

@@ -6,8 +6,8 @@ use core::mem::take;
 use smallvec::SmallVec;
 
 use super::sorted::SortedMap;
-use super::{Change, DotStore, Join, Refusal, Scope};
-use crate::clock::Dot;
+use super::{Change, Collector, DotStore, Join, Refusal, Scope};
+use crate::clock::{CausalContext, Dot};
 
 /// Defines a type that consists of one store.
 macro_rules! dot_store {
@@ -19,6 +19,7 @@ macro_rules! dot_store {
         $vis struct $name<$($param $(: $bound $(+ $more)*)?),*>($store);
 
         impl<$($param $(: $bound $(+ $more)*)?),*> Default for $name<$($param),*> {
+            #[inline]
             fn default() -> Self {
                 Self(Default::default())
             }
@@ -30,6 +31,7 @@ pub(super) use dot_store;
 /// Implements the methods of [`DotStore`] that a type of one store passes on to it.
 macro_rules! forward_to_store {
     () => {
+        #[inline]
         fn is_empty(&self) -> bool {
             self.0.is_empty()
         }
@@ -125,6 +127,23 @@ impl<V> Entries<V> {
         dots.extend(self.entries.iter().map(|(dot, _)| *dot));
     }
 
+    /// Adds the entries of `ended` to the first of them. An entry remains if `add` overflows.
+    pub(super) fn sum(&mut self, ended: &CausalContext, add: impl Fn(&V, &V) -> Option<V>) {
+        let mut first = None;
+        for (dot, value) in take(&mut self.entries) {
+            if ended.contains(dot) {
+                let at = *first.get_or_insert(self.entries.len());
+                if let Some((_, total)) = self.entries.get_mut(at)
+                    && let Some(sum) = add(total, &value)
+                {
+                    *total = sum;
+                    continue;
+                }
+            }
+            self.entries.push((dot, value));
+        }
+    }
+
     fn position(&self, dot: Dot) -> Result<usize, usize> {
         self.entries.binary_search_by_key(&dot, |(dot, _)| *dot)
     }
@@ -209,6 +228,40 @@ impl<K: Ord + Clone, S: DotStore> DotMap<K, S> {
         self.values.iter().for_each(|(_, value)| value.dots(dots));
     }
 
+    /// Removes the stable values that readers do not see, and collects inside the others.
+    pub(super) fn collect(
+        &mut self,
+        collector: Collector<'_>,
+        change: &mut Change<'_>,
+        is_visible: impl Fn(&S) -> bool,
+    ) -> Option<Self> {
+        let mut deltas = Vec::new();
+        // The first key remains, so that the key above does. Concurrent collections agree on this choice.
+        let mut must_remain = collector.is_nested;
+        self.values.for_each_mut(|key, value| {
+            let delta = if !take(&mut must_remain) && !is_visible(value) && collector.is_stable(value) {
+                Some(value.clear(change))
+            } else {
+                value.collect(collector.nested(), change)
+            };
+            deltas.extend(delta.map(|delta| (key.clone(), delta)));
+        });
+        deltas.iter().for_each(|(key, _)| self.remove_if_empty(key));
+        (!deltas.is_empty()).then(|| Self { values: deltas.into_iter().collect() })
+    }
+
+    fn remove_if_empty(&mut self, key: &K) {
+        if let Ok(found) = self.values.find(key)
+            && self.values.at_mut(found).is_some_and(|value| value.is_empty())
+        {
+            self.values.remove(found);
+        }
+    }
+
+    pub(super) fn sum_entries(&mut self, ended: &CausalContext) {
+        self.values.for_each_mut(|_, value| value.sum_entries(ended));
+    }
+
     pub(super) fn join(&mut self, other: &Self, join: &Join<'_>) {
         if join.scope == Scope::States {
             return self.merge(other, join);
@@ -239,24 +292,15 @@ impl<K: Ord + Clone, S: DotStore> DotMap<K, S> {
     /// Walks through both maps side by side. A key that is missing on one side may have been removed there.
     fn merge(&mut self, other: &Self, join: &Join<'_>) {
         let nothing = S::default();
-        let (mut missing_here, mut emptied) = (Vec::new(), Vec::new());
-        let mut theirs = other.values.iter().peekable();
-        self.values.for_each_mut(|key, mine| {
-            while let Some(missing) = theirs.next_if(|(other, _)| *other < key) {
-                missing_here.push(missing);
-            }
-            let same = theirs.next_if(|(other, _)| *other == key);
-            mine.join(same.map_or(&nothing, |(_, value)| value), join);
+        let mut emptied = Vec::new();
+        let missing_here = self.values.zip_differences(&other.values, |key, mine, theirs| {
+            mine.join(theirs.unwrap_or(&nothing), join);
             if mine.is_empty() {
                 emptied.push(key.clone());
             }
         });
-        for key in &emptied {
-            if let Ok(found) = self.values.find(key) {
-                self.values.remove(found);
-            }
-        }
-        missing_here.into_iter().chain(theirs).for_each(|(key, value)| self.join_value(key, value, join));
+        emptied.iter().for_each(|key| self.remove_if_empty(key));
+        missing_here.into_iter().for_each(|(key, value)| self.join_value(key, value, join));
     }
 }
 

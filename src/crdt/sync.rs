@@ -5,7 +5,9 @@
 //! |---|---|
 //! | `api.rs` | requests, notices and messages |
 //! | `config.rs` | the configuration, with all limits |
-//! | `exchange.rs` | what is sent to whom |
+//! | `digest.rs`, `exchange.rs` | what is sent to whom |
+//! | `members.rs` | admitting and retiring replicas |
+//! | `stability.rs`, `prune.rs` | garbage collection: when it is safe, and how epochs are pruned |
 //! | `recovery.rs` | durable records, log compaction and crash recovery |
 //!
 //! # How it works
@@ -23,25 +25,57 @@
 //! - **Convergence.** Nodes that have the same events have the same state. Once every two nodes can exchange messages for long
 //!   enough, all have the same events.
 //! - **Durable first.** A change is answered and sent once it is durable. So is a digest, since others discard what it claims.
-//! - **A restored backup does no harm.** Each start has a new [`Epoch`](crate::clock::Epoch), so no dot is used twice, and the node
-//!   gets back what it has lost from the others.
+//! - **Causal order.** A node has a change only together with those that its author had.
+//! - **No dot is used twice**, not even after a restore from a backup: each start has a new [`Epoch`](crate::clock::Epoch).
 //!
-//! The replicas are fixed, and nothing is collected yet: each run of a process that made changes leaves 32 bytes in the causal
-//! context for good.
+//! # Garbage collection
+//! Garbage is collected on *causal stability*: once every member has an event, and no concurrent change is still on its way.
+//! Time decides nothing. Readers see the same as without any collection.
+//!
+//! | garbage | is removed | what remains |
+//! |---|---|---|
+//! | tombstones | after [`Config::collect_after_events`] | those of two-phase sets; one in each nested set or map |
+//! | epochs in the causal context, 32 bytes each | after [`Config::prune_after_epochs`] runs of their node | those that wrote an entry which still exists |
+//! | the entries of these epochs in counters | at the same time | one for each node |
+//!
+//! So the size of a state depends on its data and on the number of nodes, and not on how often they have started. Because of
+//! pruning, use the states in notices only to read: never [merge](Crdt::merge) them with others.
+//!
+//! # Members
+//! One absent member stops garbage collection, and nothing else. An operator [retires](Request::Retire) a replica that will not
+//! return, and [admits](Request::Admit) new ones.
+//!
+//! If a retired replica returns after all, it exchanges changes with the members, however much they have collected. Each of its
+//! unsent changes takes effect exactly once, and removed entries do not reappear. Towards collected data, these changes count as
+//! new ones: an addition survives a removal whose tombstone is gone. The removal of a counter cancels all or nothing of a node's sum.
+//!
+//! # Backups
+//! A node that starts from a backup or an empty disk returns in the same way, and gets back what it has lost. Replicas always
+//! converge, and the changes of the node's present run are retained. Bounded memory has a price in two cases:
+//! - The disk is older than the node's last two prunings. Nobody can distinguish its unsent changes of *earlier* runs from pruned
+//!   ones. What they wrote is dropped, what they removed remains removed, and [`Notice::Outdated`] has the state before. So let a
+//!   restored node reach a member before you restart it again.
+//! - A change or a pruning was lost with the disk and had reached no member, but appears after the node's next pruning. It may be
+//!   dropped, and removals of the node's entries that are concurrent with this pruning may be undone.
 //!
 //! Sources: Almeida et al., "Delta state replicated data types" (2018), for delta intervals. Demers et al., "Epidemic algorithms for
-//! replicated database maintenance" (1987), for anti-entropy.
+//! replicated database maintenance" (1987), for anti-entropy. Baquero et al., "Pure operation-based replicated data types" (2017),
+//! for causal stability.
 
 mod api;
 mod config;
+mod digest;
 mod exchange;
+mod members;
+mod prune;
 mod recovery;
+mod stability;
 
 use alloc::collections::{BTreeMap, VecDeque};
 
 use super::replica::OwnReplica;
 use super::{Crdt, Delta, DotStore, Refusal};
-use crate::clock::{Actor, CausalContext};
+use crate::clock::Actor;
 use crate::durable::Identity;
 use crate::id::{NodeId, RequestId};
 use crate::machine::{Context, Input, InputOf, Machine};
@@ -49,6 +83,9 @@ use crate::shared::Shared;
 
 pub use api::{Changes, Message, Notice, Purpose, Request, Timer};
 pub use config::{Config, Incarnation};
+pub use digest::Digest;
+pub use members::Membership;
+pub use prune::{Generation, Snapshot};
 pub use recovery::{Cell, STATE};
 
 /// One replica of a CRDT of type `S`, and its exchange with the others. See the [module](self).
@@ -62,13 +99,18 @@ pub struct AntiEntropy<S> {
     own: OwnReplica,
     /// Whether the identity and the epoch of this run are on their way to the disk. They come before all other records.
     identity_persisted: bool,
-    state: Crdt<S>,
+    data: Snapshot<S>,
+    /// The nodes that were admitted or retired.
+    decisions: BTreeMap<NodeId, Membership>,
+    round: Option<stability::Round>,
+    /// The number of events that were stable at the last collection.
+    collected_at: u64,
     /// The latest changes, own and received, oldest first: what other nodes are most likely to lack.
     recent: VecDeque<Delta<S>>,
     /// The own changes that were not pushed yet.
     unsent: Delta<S>,
-    /// The events that each other node had when it last told.
-    known: BTreeMap<NodeId, CausalContext>,
+    /// The latest digest of each other node.
+    known: BTreeMap<NodeId, Digest>,
     /// What to send once the disk has written.
     owed: BTreeMap<NodeId, Purpose>,
     /// The number of entries at the end of the log that may not be durable.
@@ -84,7 +126,7 @@ impl<S: DotStore> AntiEntropy<S> {
     /// The state. It may be ahead of the disk: see [`Machine`].
     #[must_use]
     pub const fn state(&self) -> &Crdt<S> {
-        &self.state
+        &self.data.state
     }
 
     /// The origin of this replica's changes.
@@ -93,13 +135,14 @@ impl<S: DotStore> AntiEntropy<S> {
         self.own.0.actor()
     }
 
-    /// The latest changes that this replica made or received, oldest first.
+    /// What this replica has.
     #[must_use]
-    pub fn recent(&self) -> impl DoubleEndedIterator<Item = &Delta<S>> {
-        self.recent.iter()
+    pub fn digest(&self) -> Digest {
+        let (seen, generations) = (self.state().seen().clone(), self.data.generations().collect());
+        Digest { seen, generations, decisions: self.decisions.clone() }
     }
 
-    /// Whether all other nodes had the same events when they last told.
+    /// Whether the latest digests of all other members are equal to this replica's.
     #[must_use]
     pub fn is_in_sync(&self) -> bool {
         self.others().all(|peer| self.is_equal(peer))
@@ -107,11 +150,26 @@ impl<S: DotStore> AntiEntropy<S> {
 
     fn others(&self) -> impl Iterator<Item = NodeId> + use<'_, S> {
         let me = self.me;
-        self.config.replicas.iter().copied().filter(move |peer| *peer != me)
+        self.members().filter(move |peer| *peer != me)
     }
 
     fn is_equal(&self, peer: NodeId) -> bool {
-        self.known.get(&peer) == Some(self.state.seen())
+        self.known
+            .get(&peer)
+            .is_some_and(|digest| digest.seen == *self.state().seen() && self.is_comparable(digest))
+    }
+
+    fn has_generations(&self, digest: &Digest) -> bool {
+        self.data.generations().eq(digest.generations.iter().map(|(node, generation)| (*node, *generation)))
+    }
+
+    /// Whether a digest differs from this replica's in its events at most.
+    fn is_comparable(&self, digest: &Digest) -> bool {
+        self.has_generations(digest) && digest.decisions == self.decisions
+    }
+
+    fn is_full(&self) -> bool {
+        self.unwritten >= self.config.max_unwritten
     }
 
     fn identity(&self) -> Identity {
@@ -119,19 +177,24 @@ impl<S: DotStore> AntiEntropy<S> {
     }
 
     fn change(&mut self, id: RequestId, wall_ms: u64, op: S::Op, cx: &mut impl Context<Self>) {
-        if self.unwritten >= self.config.max_unwritten {
+        if self.is_full() {
             return cx.notify_immediate(Notice::Refused { id, reason: Refusal::Full });
         }
         self.own.0.set_wall_time(wall_ms);
-        match self.state.apply(&mut self.own.0, op) {
+        match self.data.state.apply(&mut self.own.0, op) {
             Err(reason) => cx.notify_immediate(Notice::Refused { id, reason }),
             Ok(delta) => {
-                if !delta.is_empty() {
-                    self.unsent.join(&delta);
-                    self.record(Changes::Delta(delta), cx);
-                }
+                self.publish(delta, cx);
                 cx.notify(Notice::Changed { id });
             }
+        }
+    }
+
+    /// Persists an own change, and then pushes it.
+    fn publish(&mut self, delta: Delta<S>, cx: &mut impl Context<Self>) {
+        if !delta.is_empty() {
+            self.unsent.join(&delta);
+            self.record(Changes::Delta(delta), cx);
         }
     }
 }
@@ -151,18 +214,23 @@ where
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         match input {
             Input::Start => {
-                if !self.state.seen().is_empty() {
-                    cx.notify(Notice::Restored { state: self.state.clone() });
+                if !self.state().seen().is_empty() {
+                    cx.notify(Notice::Restored { state: self.state().clone() });
+                }
+                if !self.decisions.is_empty() {
+                    cx.notify(Notice::Members { members: self.members().collect() });
                 }
             }
             Input::Request(Request::Change { id, wall_ms, op }) => self.change(id, wall_ms, op, cx),
+            Input::Request(Request::Retire { id, node }) => self.decide(id, node, false, cx),
+            Input::Request(Request::Admit { id, node }) => self.decide(id, node, true, cx),
             Input::Message { from, message: Message::Written { upto } } if from == self.me => {
                 self.on_written(upto, cx);
             }
-            Input::Message { from, message: Message::Exchange { seen, purpose, changes } }
-                if self.others().any(|peer| peer == from) =>
+            Input::Message { from, message: Message::Exchange { digest, purpose, changes } }
+                if from != self.me && self.is_replica(from) && self.has_room_for(digest.decisions.keys()) =>
             {
-                self.on_exchange(from, seen, purpose, changes, cx);
+                self.on_exchange(from, digest, purpose, changes, cx);
             }
             Input::Message { from, .. } => cx.notify_immediate(Notice::Rejected { from }),
             Input::Timer(Timer::Sync) => self.on_sync(cx),

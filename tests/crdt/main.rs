@@ -6,5 +6,6 @@ mod clocks;
 mod convergence;
 #[cfg(feature = "serde")]
 mod encoding;
+mod garbage;
 mod history;
 mod views;

@@ -33,14 +33,15 @@ fn element(number: u64) -> u64 {
 }
 
 /// Measurements of one library in one round, in the order of [`LINES`].
-type Round = [f64; 8];
+type Round = [f64; 9];
 
-const LINES: [(&str, &str); 8] = [
+const LINES: [(&str, &str); 9] = [
     ("add an element, with its delta", "ns"),
     ("remove an element, with its delta", "ns"),
     ("join a delta that adds an element", "ns"),
     ("allocations in that join", ""),
     ("merge two sets that differ in one element", "µs"),
+    ("the same, built in opposite orders", "µs"),
     ("merge two equal sets", "µs"),
     ("heap for each element", "bytes"),
     ("increment a counter of 3 actors", "ns"),
@@ -62,6 +63,12 @@ fn time(operations: u64, mut work: impl FnMut(u64)) -> f64 {
     }
     windows.sort_by(f64::total_cmp);
     windows[windows.len() / 10]
+}
+
+/// As [`time`], for operations so short that reading the clock would count.
+#[inline(never)]
+fn time_short(mut work: impl FnMut()) -> f64 {
+    time(OPERATIONS, |_| (0..50).for_each(|_| work())) / 50.0
 }
 
 /// The time of `work` in microseconds.
@@ -107,6 +114,16 @@ fn ours() -> Round {
         set.merge(&one_more);
     });
 
+    let (mut forward, mut backward) = (Ours::default(), Ours::default());
+    let mut author = Replica::new(NodeId(3), Epoch(21));
+    let deltas: Vec<_> =
+        (0..ELEMENTS).flat_map(|number| forward.apply(&mut author, SetOp::Add(element(number)))).collect();
+    deltas.into_iter().rev().for_each(|delta| _ = backward.join(&delta));
+    let _ = backward.apply(&mut other, SetOp::Add(1));
+    let merge_opposite = time_once(|| {
+        forward.merge(&backward);
+    });
+
     let add = time(OPERATIONS, |number| {
         drop(black_box(set.apply(&mut replica, SetOp::Add(element(ELEMENTS + number)))));
     });
@@ -119,10 +136,10 @@ fn ours() -> Round {
     for replica in &mut replicas {
         let _ = counter.apply(replica, 1);
     }
-    let increment = time(OPERATIONS, |_| {
-        let _ = black_box(black_box(&mut counter).apply(&mut replicas[1], 1));
+    let increment = time_short(|| {
+        black_box(&black_box(&mut counter).apply(&mut replicas[1], 1));
     });
-    [add, remove, join, blocks, merge, merge_equal, heap, increment]
+    [add, remove, join, blocks, merge, merge_opposite, merge_equal, heap, increment]
 }
 
 /// A set of [`ELEMENTS`].
@@ -160,6 +177,8 @@ fn theirs() -> Round {
     let again = one_more.clone();
     let merge = time_once(|| set.merge(one_more));
     let merge_equal = time_once(|| set.merge(again));
+    // Its operations must arrive in order, and the order hardly matters to a hash table.
+    let merge_opposite = merge;
 
     let add = time(OPERATIONS, |number| {
         let operation = set.add(element(ELEMENTS + number), set.read_ctx().derive_add_ctx(1));
@@ -175,15 +194,15 @@ fn theirs() -> Round {
     for actor in 1..=3_u64 {
         counter.apply(counter.inc(actor));
     }
-    let increment = time(OPERATIONS, |_| {
+    let increment = time_short(|| {
         let operation = black_box(&counter).inc(2);
         counter.apply(black_box(operation));
     });
-    [add, remove, join, blocks, merge, merge_equal, heap, increment]
+    [add, remove, join, blocks, merge, merge_opposite, merge_equal, heap, increment]
 }
 
 fn main() {
-    let mut best = [[f64::MAX; 8]; 2];
+    let mut best = [[f64::MAX; 9]; 2];
     for _ in 0..ROUNDS {
         for (best, round) in best.iter_mut().zip([ours(), theirs()]) {
             best.iter_mut().zip(round).for_each(|(best, value)| *best = best.min(value));

@@ -4,8 +4,7 @@ use arbitrary::{Result as Drawn, Unstructured};
 use quorate::crdt::sync::{Cell, Changes, Message, Request};
 use quorate::durable::Record;
 
-use super::spec::{CrdtSpec, Op, Store};
-use super::types;
+use super::{CrdtSpec, Op, Store, types};
 use quorate_check::fuzz::{
     Outcome, Target, decode_mutated, json_round_trip, seal_round_trip, world_from_bytes,
 };
@@ -55,10 +54,16 @@ pub fn world(bytes: &[u8]) -> Outcome {
 }
 
 fn spec(u: &mut Unstructured<'_>) -> Drawn<CrdtSpec> {
-    let spec = CrdtSpec { keys: 2, removes: true, ..CrdtSpec::new(u.int_in_range(2..=4)?) };
+    let ops =
+        [0, 1].map(|key| [Op::Write(key, 0), Op::Delete(key), Op::Add(key), Op::Remove(key), Op::Increment]);
+    let spec = CrdtSpec::new(u.int_in_range(2..=4)?).with_ops(ops.as_flattened());
     let (recent, entries, unwritten) =
         (u.int_in_range(1..=3)?, u.int_in_range(1..=4)?, u.int_in_range(1..=4)?);
-    Ok(spec.configured(|config| {
+    let collects = u.arbitrary()?;
+    Ok(CrdtSpec { retires: u.arbitrary()?, ..spec }.configured(|config| {
+        if collects {
+            (config.collect_after_events, config.prune_after_epochs) = (1, 1);
+        }
         config.max_recent_deltas = recent;
         config.max_log_entries = entries;
         config.max_unwritten = unwritten;

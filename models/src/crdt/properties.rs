@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use quorate::clock::CausalContext;
-use quorate::crdt::sync::{Notice, Request};
-use quorate::crdt::{Crdt, Delta};
+use quorate::clock::{Actor, CausalContext};
+use quorate::crdt::sync::{Digest, Generation, Message, Notice, Request};
+use quorate::crdt::{Crdt, Delta, DotStore};
 use quorate::id::{NodeId, Permutation, Permute};
 use quorate::ledger::Output;
 
-use super::spec::{CrdtSpec, Replica, Store};
+use super::spec::{CrdtSpec, Replica, last_epoch};
+use super::{Op, Store};
 use quorate_check::liveness::{Fairness, LeadsTo};
 use quorate_check::spec::{Event, Liveness, Observation, Property, ensure};
 use quorate_check::world::{Action, ActionOf, World};
@@ -21,12 +22,24 @@ pub const DOTS_UNIQUE: &str = "no two changes have the same dot";
 pub const APPLICATION_INFORMED: &str = "an application can follow the state";
 /// Replicas converge, and then send nothing.
 pub const CONVERGES: &str = "replicas become equal, and then silent";
+/// The twin of a replica gets the same operations in the same causal order, and retains all tombstones and epochs.
+pub const TWIN: &str = "readers see the same as in a twin that never collects";
+/// Only a restored backup can lose changes, and never those of its present run.
+pub const NOTHING_LOST: &str = "pruning loses no change";
+/// Holds whatever is retired, restored and collected.
+pub const DIGESTS_DECIDE: &str = "replicas with equal digests have equal states";
 
-/// All changes that were ever made, by their first event, and the copies that applications have.
+/// All changes that were ever made, as a twin that never collects made them, and the copies that applications have.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct History {
     changes: Vec<Delta<Store>>,
     copies: BTreeMap<NodeId, Crdt<Store>>,
+    /// The events of its own that a node had at each pruning.
+    pruned: BTreeMap<(NodeId, Generation), CausalContext>,
+    was_retired: bool,
+    was_restored: bool,
+    /// Whether one of the two cases has happened in which a backup loses changes. Then replicas only have to converge.
+    has_lost: bool,
 }
 
 impl Permute for History {
@@ -34,6 +47,7 @@ impl Permute for History {
         self.changes.permute(by);
         self.changes.sort_unstable();
         self.copies.permute(by);
+        self.pruned.permute(by);
     }
 }
 
@@ -46,11 +60,84 @@ impl History {
         }
         state
     }
+
+    /// The events of a replica, the pruned ones included.
+    fn events(&self, digest: &Digest) -> CausalContext {
+        let mut events = digest.seen.clone();
+        let pruned =
+            digest.generations.iter().filter_map(|(node, generation)| self.pruned.get(&(*node, *generation)));
+        pruned.for_each(|pruned| events.union(pruned));
+        events
+    }
+
+    /// Lets the twin of a replica with these events make a change.
+    pub(super) fn change(
+        &mut self,
+        events: &CausalContext,
+        actor: Actor,
+        op: Op,
+    ) -> Result<Delta<Store>, &'static str> {
+        let mut replica = quorate::crdt::Replica::resumed(actor, events.last(actor));
+        let change = self.state_of(events).apply(&mut replica, op).map_err(|_| DOTS_UNIQUE)?;
+        let is_new = self.changes.iter().all(|other| other.events().intersection(change.events()).is_empty());
+        ensure(is_new, DOTS_UNIQUE)?;
+        self.changes.push(change.clone());
+        self.changes.sort_unstable();
+        Ok(change)
+    }
+
+    /// Follows a step in which a replica has pruned, or has merged the state of one that had.
+    fn enter_generation(&mut self, seen: &Observation<'_, CrdtSpec>) -> Result<(), &'static str> {
+        let (before, after) = (seen.before.digest(), seen.after.digest());
+        let mut expected = self.events(&before);
+        let mut known = before.generations.get(&seen.node);
+        if let Event::Received { message: Message::Exchange { digest, changes, .. }, .. } = seen.event {
+            let received = self.events(digest);
+            let is_adopted = |(node, theirs)| {
+                before.generations.get(node) < Some(theirs) && after.generations.get(node) >= Some(theirs)
+            };
+            // One step can join events of the node's earlier runs, and prune them.
+            let is_joined = digest.generations == before.generations
+                && changes.join_into(&mut seen.before.state().clone())
+                && digest.seen.difference(&after.seen).runs().iter().all(|run| run.actor.node == seen.node);
+            if is_joined || digest.generations.iter().any(is_adopted) {
+                expected.union(&received);
+                known = known.max(digest.generations.get(&seen.node));
+            }
+        }
+        if let Some(own) = after.generations.get(&seen.node).filter(|own| Some(*own) > known) {
+            let is_repeated =
+                |(node, other): &(NodeId, Generation)| *node == seen.node && other.number() == own.number();
+            self.has_lost |= self.was_restored && self.pruned.keys().any(is_repeated);
+            let mut pruned = CausalContext::default();
+            expected
+                .runs()
+                .iter()
+                .filter(|run| run.actor.node == seen.node)
+                .for_each(|run| pruned.insert_run(*run));
+            self.pruned.insert((seen.node, *own), pruned);
+        }
+        let lost = expected.difference(&self.events(&after));
+        self.has_lost |= !lost.is_empty();
+        ensure(lost.is_empty() || self.was_restored && lost.last(seen.after.actor()) == 0, NOTHING_LOST)
+    }
+
+    fn equals_twin(&self, spec: &CrdtSpec, replica: &Replica) -> bool {
+        let (real, twin) = (replica.state().view(), self.state_of(&self.events(&replica.digest())).view());
+        if !self.was_retired && !self.was_restored {
+            return real == twin;
+        }
+        // A returning replica's changes count as new towards what was collected: additions may survive, and resets meet sums.
+        let resets = spec.ops.iter().flatten().any(|op| *op == Op::Reset);
+        self.has_lost
+            || real.registers == twin.registers
+                && twin.set.iter().all(|element| real.set.contains(element))
+                && (resets || real.counter == twin.counter)
+    }
 }
 
-pub(super) fn all() -> Vec<Property<CrdtSpec>> {
-    vec![
-        Property::observed(STATE_OF_EVENTS),
+pub(super) fn all(spec: &CrdtSpec) -> Vec<Property<CrdtSpec>> {
+    let mut all: Vec<Property<CrdtSpec>> = vec![
         Property::observed(APPLICATION_INFORMED),
         Property::observed(DOTS_UNIQUE).with_premise(|seen, _| is_change(seen)),
         Property::sometimes("a replica receives a change", |world| {
@@ -60,28 +147,63 @@ pub(super) fn all() -> Vec<Property<CrdtSpec>> {
             };
             world.machines().any(received)
         }),
-    ]
+    ];
+    if spec.collects() {
+        all.extend([
+            Property::observed(TWIN),
+            Property::observed(NOTHING_LOST),
+            Property::always(DIGESTS_DECIDE, digests_decide),
+            Property::sometimes("every replica has fewer entries than its twin", all_have_collected),
+        ]);
+    } else {
+        all.push(Property::observed(STATE_OF_EVENTS));
+    }
+    all
+}
+
+fn digests_decide(world: &World<CrdtSpec>) -> bool {
+    let agree = |a: &Replica, b: &Replica| {
+        a.state().seen() != b.state().seen() || a.state() == b.state() || a.digest() != b.digest()
+    };
+    world.machines().enumerate().all(|(at, a)| world.machines().take(at).all(|b| agree(a, b)))
+}
+
+fn all_have_collected(world: &World<CrdtSpec>) -> bool {
+    let entries = |store: &Store| {
+        let mut dots = Vec::new();
+        store.dots(&mut dots);
+        dots.len()
+    };
+    let twin = |replica: &Replica| world.history().state_of(&world.history().events(&replica.digest()));
+    is_silent(world) && world.machines().all(|replica| entries(replica.state()) < entries(&twin(replica)))
 }
 
 const fn is_change(seen: &Observation<'_, CrdtSpec>) -> bool {
     matches!(seen.event, Event::Requested(Request::Change { .. }))
 }
 
-pub(super) fn observe(seen: &Observation<'_, CrdtSpec>, history: &mut History) -> Result<(), &'static str> {
+pub(super) fn observe(
+    spec: &CrdtSpec,
+    seen: &Observation<'_, CrdtSpec>,
+    history: &mut History,
+) -> Result<(), &'static str> {
     let state = seen.after.state();
-    if matches!(seen.event, Event::Recovered) {
+    let (actor, has_changed) = (seen.after.actor(), state != seen.before.state());
+    match seen.event {
         // These were lost with the record of their epoch. Nobody has received them, since that record comes first.
-        let actor = seen.after.actor();
-        history.changes.retain(|change| change.events().last(actor) == 0);
-    }
-    if is_change(seen)
-        && state != seen.before.state()
-        && let Some(change) = seen.after.recent().last()
-    {
-        let known = |other: &Delta<Store>| other.events().difference(change.events()) != *other.events();
-        ensure(!history.changes.iter().any(known), DOTS_UNIQUE)?;
-        history.changes.push(change.clone());
-        history.changes.sort_unstable();
+        Event::Recovered if actor.epoch > last_epoch(seen.node_after.disk()) => {
+            history.changes.retain(|change| change.events().last(actor) == 0);
+        }
+        Event::WrongStart { .. } => history.was_restored = spec.collects(),
+        Event::Requested(Request::Retire { .. }) => history.was_retired = true,
+        Event::Requested(Request::Change { op, .. }) if has_changed => {
+            let _ = history.change(&history.events(&seen.before.digest()), actor, *op)?;
+        }
+        Event::Crashed | Event::Recovered => {}
+        _ if spec.collects() && seen.before.digest().generations != seen.after.digest().generations => {
+            history.enter_generation(seen)?;
+        }
+        _ => {}
     }
     if matches!(seen.event, Event::Crashed) {
         history.copies.remove(&seen.node);
@@ -89,8 +211,13 @@ pub(super) fn observe(seen: &Observation<'_, CrdtSpec>, history: &mut History) -
         inform(seen, history)?;
     }
     // An unchanged state was checked when it changed.
-    let is_known = state == seen.before.state() && !matches!(seen.event, Event::Recovered);
-    ensure(is_known || history.state_of(state.seen()) == *state, STATE_OF_EVENTS)
+    if !has_changed && !matches!(seen.event, Event::Recovered) {
+        Ok(())
+    } else if spec.collects() {
+        ensure(history.equals_twin(spec, seen.after), TWIN)
+    } else {
+        ensure(history.state_of(state.seen()) == *state, STATE_OF_EVENTS)
+    }
 }
 
 /// Lets the application of a node join what it is told.
@@ -112,15 +239,15 @@ fn inform(seen: &Observation<'_, CrdtSpec>, history: &mut History) -> Result<(),
     ensure(!is_durable || is_equal, APPLICATION_INFORMED)
 }
 
-/// Whether all replicas have the same events, and know it.
+/// Whether all replicas have the same state, and know it.
 pub(super) fn is_silent(world: &World<CrdtSpec>) -> bool {
-    are_equal(world) && world.machines().all(Replica::is_in_sync)
+    world.machines().all(Replica::is_in_sync) && are_equal(world)
 }
 
 fn are_equal(world: &World<CrdtSpec>) -> bool {
-    let mut seen = world.machines().map(|replica| replica.state().seen());
-    let first = seen.next();
-    seen.all(|seen| Some(seen) == first)
+    let mut states = world.machines().map(Replica::state);
+    let first = states.next();
+    states.all(|state| Some(state) == first)
 }
 
 impl Liveness<Self> for CrdtSpec {

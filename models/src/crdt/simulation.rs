@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use quorate::crdt::MapOp;
 use quorate::crdt::sync::{Notice, Request, Timer};
 use quorate::id::NodeId;
 use quorate::time::Delay;
 
 use super::properties::is_silent;
-use super::spec::{CrdtSpec, Op, Store, change};
+use super::spec::{CrdtSpec, change, numbered, toggle};
+use super::{Op, Store};
 use quorate_check::simulate::{FaultModel, Rng, Simulated, to_u32, to_usize};
 use quorate_check::world::World;
 
@@ -25,9 +25,20 @@ impl CrdtSpec {
         let mut of = |all: &[u64]| dice.pick(all).copied().unwrap_or(1);
         let replicas = of(&[2, 3, 3, 4, 5]);
         let (least, spread) = (Duration::from_millis(of(&[10, 100, 1000])), to_u32(of(&[0, 5, 10])));
-        let (recent, entries, unwritten) = (of(&[1, 2, 8, 1024]), of(&[1, 3, 16]), of(&[1, 4, 1024]));
-        let spec = Self { keys: 3, removes: true, ..Self::new(replicas) };
+        let (recent, entries, unwritten) = (of(&[1, 2, 8, 1024]), of(&[1, 3, 16, 1024]), of(&[1, 4, 1024]));
+        let (collects, events, epochs) = (of(&[0, 1, 1]) == 1, of(&[1, 1, 4]), of(&[1, 1, 2]));
+        let mut ops: Vec<Op> =
+            (0..3).flat_map(|key| [Op::Write(key, 0), Op::Write(key, 0), Op::Delete(key)]).collect();
+        if collects {
+            ops.truncate(to_usize(of(&[0, 3, 6])));
+            ops.extend([Op::Add(0), Op::Remove(0), Op::Add(1), Op::Remove(1), Op::Increment, Op::Increment]);
+            ops.extend((of(&[0, 1]) == 1).then_some(Op::Reset));
+        }
+        let spec = Self { retires: collects && of(&[0, 1]) == 1, ..Self::new(replicas) }.with_ops(&ops);
         spec.configured(|config| {
+            if collects {
+                (config.collect_after_events, config.prune_after_epochs) = (events, to_usize(epochs));
+            }
             config.sync_interval = Delay::between(least, least + least * spread / 10);
             config.max_recent_deltas = to_usize(recent);
             config.max_log_entries = entries;
@@ -58,15 +69,16 @@ impl Simulated for CrdtSpec {
     ) -> Option<(NodeId, Request<Op>)> {
         let nodes: Vec<NodeId> = world.ids().collect();
         let node = dice.pick(&nodes).copied()?;
-        let key = u8::try_from(dice.below(u64::from(self.keys))).unwrap_or(0);
-        let value = u8::try_from(serial % u64::from(PROBE)).unwrap_or(0);
-        let op = if dice.per_mille(300) { MapOp::Remove(key) } else { MapOp::Update(key, value) };
-        Some((node, change(serial, op)))
+        if self.retires && dice.per_mille(150) {
+            let replica = world.machines().nth(to_usize(node.0))?;
+            return Some((node, toggle(replica, serial, *dice.pick(&nodes)?)));
+        }
+        Some((node, numbered(serial, *dice.pick(self.ops.first()?)?)))
     }
 
     fn request_number(&self, request: &Request<Op>) -> Option<u64> {
         match request {
-            Request::Change { id, .. } => Some(id.0),
+            Request::Change { id, .. } | Request::Retire { id, .. } | Request::Admit { id, .. } => Some(id.0),
             _ => None,
         }
     }
@@ -83,8 +95,13 @@ impl Simulated for CrdtSpec {
     }
 
     fn probe(&self, world: &World<Self>, serial: u64) -> Option<(NodeId, Request<Op>)> {
+        for replica in world.machines() {
+            if let Some(retired) = world.ids().find(|node| replica.members().all(|member| member != *node)) {
+                return Some((replica.actor().node, toggle(replica, serial, retired)));
+            }
+        }
         let node = world.ids().next()?;
-        (!has_probe(world)).then(|| (node, change(serial, MapOp::Update(0, PROBE))))
+        (!has_probe(world)).then(|| (node, change(serial, Op::Write(0, PROBE))))
     }
 
     fn is_settled(&self, world: &World<Self>) -> bool {
@@ -97,7 +114,5 @@ impl Simulated for CrdtSpec {
 }
 
 fn has_probe(world: &World<CrdtSpec>) -> bool {
-    world.machines().all(|replica| {
-        replica.state().get(&0).is_some_and(|register| register.values().any(|value| *value == PROBE))
-    })
+    world.machines().all(|replica| replica.state().view().registers.contains(&(0, PROBE)))
 }

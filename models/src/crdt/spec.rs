@@ -2,23 +2,24 @@
 
 use std::sync::Arc;
 
-use quorate::clock::Epoch;
+use quorate::clock::{Actor, Epoch};
 use quorate::config::Member;
-use quorate::crdt::sync::{AntiEntropy, Cell, Config, Incarnation, Request, STATE};
-use quorate::crdt::{MapOp, MvRegister, OrMap};
-use quorate::durable::{IDENTITY, Image, Record, Recover, RecoverError};
+use quorate::crdt::Crdt;
+use quorate::crdt::sync::{AntiEntropy, Cell, Changes, Config, Incarnation, Request, STATE};
+use quorate::durable::{IDENTITY, Identity, Image, Record, Recover, RecoverError};
 use quorate::id::{ClusterId, LogId, NodeId, RequestId};
 use serde::{Deserialize, Serialize};
 
 use super::properties::{self, History};
+use super::{Op, Store};
 use quorate_check::node::ImageOf;
-use quorate_check::spec::{Environment, Extensions, Observation, Property, ReductionClaims, Rendering, Spec};
+use quorate_check::simulate::to_usize;
+use quorate_check::spec::{
+    Environment, Extensions, InitialState, Observation, Property, ReductionClaims, Rendering, Spec,
+};
 use quorate_check::world::{FoundState, Mistake, World};
 
-/// The replicated type.
-pub type Store = OrMap<u8, MvRegister<u8>>;
 pub(super) type Replica = AntiEntropy<Store>;
-pub(super) type Op = MapOp<u8, u8>;
 const LOG: LogId = LogId(0);
 
 /// Some replicas with a configuration.
@@ -26,18 +27,41 @@ const LOG: LogId = LogId(0);
 pub struct CrdtSpec {
     /// The configuration of all replicas.
     pub config: Arc<Config>,
-    /// The number of keys.
-    pub keys: u8,
-    /// Whether keys are removed, too.
-    pub removes: bool,
+    /// The operations of the first node, and those of the others. Each write gets a value of its own.
+    pub ops: [Vec<Op>; 2],
+    /// The changes that all replicas have at the beginning. The first node made each in a run of its own.
+    pub past: Vec<Op>,
+    /// Whether replicas are retired and admitted again.
+    pub retires: bool,
+    /// The node that makes each request. Any node makes those beyond this list.
+    pub turns: Vec<NodeId>,
 }
 
 impl CrdtSpec {
-    /// So many replicas, which write one key.
+    /// So many replicas, which write one key and collect nothing.
     #[must_use]
     pub fn new(replicas: u64) -> Self {
-        let config = Config::new(ClusterId(1), (0..replicas).map(NodeId));
-        Self { config: Arc::new(config), keys: 1, removes: false }
+        let mut config = Config::new(ClusterId(1), (0..replicas).map(NodeId));
+        (config.collect_after_events, config.prune_after_epochs) = (u64::MAX, usize::MAX);
+        Self {
+            config: Arc::new(config),
+            ops: Default::default(),
+            past: Vec::new(),
+            retires: false,
+            turns: Vec::new(),
+        }
+        .with_ops(&[Op::Write(0, 0)])
+    }
+
+    /// Sets the operations of all replicas.
+    #[must_use]
+    pub fn with_ops(self, ops: &[Op]) -> Self {
+        Self { ops: [ops.into(), ops.into()], ..self }
+    }
+
+    /// Whether tombstones are collected or epochs pruned.
+    pub(super) fn collects(&self) -> bool {
+        self.config.collect_after_events < u64::MAX || self.config.prune_after_epochs < usize::MAX
     }
 
     /// Changes the configuration.
@@ -49,7 +73,7 @@ impl CrdtSpec {
 }
 
 /// The epoch of the last run that wrote to this disk.
-fn last_epoch(disk: &ImageOf<CrdtSpec>) -> Epoch {
+pub(super) fn last_epoch(disk: &ImageOf<CrdtSpec>) -> Epoch {
     match disk.get(IDENTITY) {
         Some(Cell::Identity { epoch, .. }) => *epoch,
         _ => Epoch(0),
@@ -59,6 +83,22 @@ fn last_epoch(disk: &ImageOf<CrdtSpec>) -> Epoch {
 /// The request to make a change. The time decides nothing in this type.
 pub(super) const fn change(id: u64, op: Op) -> Request<Op> {
     Request::Change { id: RequestId(id), wall_ms: 0, op }
+}
+
+/// The request number `serial`. If it writes, then a value of its own, below `u8::MAX`.
+pub(super) fn numbered(serial: u64, op: Op) -> Request<Op> {
+    let value = u8::try_from(serial % u64::from(u8::MAX)).unwrap_or(0);
+    change(serial, if let Op::Write(key, _) = op { Op::Write(key, value) } else { op })
+}
+
+/// Retires `node` if `replica` regards it as a member, and admits it if not.
+pub(super) fn toggle(replica: &Replica, serial: u64, node: NodeId) -> Request<Op> {
+    let id = RequestId(serial);
+    if replica.members().any(|member| member == node) {
+        Request::Retire { id, node }
+    } else {
+        Request::Admit { id, node }
+    }
 }
 
 impl Spec for CrdtSpec {
@@ -80,24 +120,25 @@ impl Spec for CrdtSpec {
         machine.check_durable_state(disk)
     }
 
-    /// Each request writes another value.
-    fn requests(&self, world: &World<Self>, _node: NodeId, requests: &mut Vec<Request<Op>>) {
+    fn requests(&self, world: &World<Self>, node: NodeId, requests: &mut Vec<Request<Op>>) {
         let serial = world.spent().requests;
-        let value = u8::try_from(serial).unwrap_or(u8::MAX);
-        for key in 0..self.keys {
-            requests.push(change(serial, MapOp::Update(key, value)));
-            if self.removes {
-                requests.push(change(serial, MapOp::Remove(key)));
-            }
+        if self.turns.get(to_usize(serial)).is_some_and(|turn| *turn != node) {
+            return;
+        }
+        let [first, others] = &self.ops;
+        let ops = if node == NodeId(0) { first } else { others };
+        requests.extend(ops.iter().map(|op| numbered(serial, *op)));
+        if self.retires && node == NodeId(0) {
+            requests.extend(world.machines().next().map(|first| toggle(first, serial, NodeId(1))));
         }
     }
 
     fn observe(&self, seen: &Observation<'_, Self>, history: &mut History) -> Result<(), &'static str> {
-        properties::observe(seen, history)
+        properties::observe(self, seen, history)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        properties::all()
+        properties::all(self)
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {
@@ -112,6 +153,27 @@ impl Spec for CrdtSpec {
 }
 
 impl Environment<Self> for CrdtSpec {
+    fn initial_states(&self) -> Vec<InitialState<Self>> {
+        let mut initial = InitialState::<Self>::default();
+        initial.disks.resize(self.nodes(), (Image::default(), 0));
+        let mut state = Crdt::<Store>::default();
+        for (op, run) in self.past.iter().zip(1..) {
+            let actor = Actor { node: NodeId(0), epoch: Epoch(run) };
+            let Ok(delta) = initial.history.change(state.seen(), actor, *op) else { return Vec::new() };
+            state.join(&delta);
+            for ((disk, _), node) in initial.disks.iter_mut().zip(&self.config.replicas) {
+                let owner = Identity { cluster: self.config.cluster, node: *node };
+                let identity =
+                    Record::Put { cell: IDENTITY, value: Cell::Identity { owner, epoch: actor.epoch } };
+                let entry = Record::append(LOG, run, Changes::Delta(delta.clone()));
+                if disk.apply(identity).is_err() || disk.apply(entry).is_err() {
+                    return Vec::new();
+                }
+            }
+        }
+        vec![initial]
+    }
+
     /// A replica survives the loss of its disk, and a backup: only changes that it had not sent are lost.
     fn wrong_start(
         &self,
@@ -142,20 +204,20 @@ impl Environment<Self> for CrdtSpec {
 }
 
 impl ReductionClaims<Self> for CrdtSpec {
+    /// The member with the least id collects.
     fn is_symmetric(&self) -> bool {
+        let [first, others] = &self.ops;
+        first == others && !self.collects() && !self.retires && self.turns.is_empty()
+    }
+
+    fn faults_are_invisible(&self) -> bool {
         true
     }
 }
 
 impl Rendering<Self> for CrdtSpec {
     fn summary(&self, machine: &Replica) -> String {
-        let state = machine.state();
-        let values = state.iter().map(|(key, register)| {
-            let values: Vec<_> = register.values().map(ToString::to_string).collect();
-            format!("{key}: {}", values.join(" or "))
-        });
-        let values: Vec<_> = values.collect();
         let sync = if machine.is_in_sync() { "" } else { ", syncs" };
-        format!("{{{}}}{sync}", values.join(", "))
+        format!("{:?}{sync}", machine.state().view())
     }
 }

@@ -5,18 +5,21 @@ use std::fmt::Debug;
 use quorate::clock::{Actor, Epoch};
 use quorate::crdt::{
     AddWinsSet, Crdt, Delta, DotStore, LwwMap, LwwRegister, MapOp, MvRegister, OrMap, PnCounter,
-    RemoveWinsSet, Replica, SetOp,
+    RemoveWinsSet, Replica, SetOp, TwoPhaseSet,
 };
 use quorate::id::NodeId;
 
 use quorate_check::check::{Level, Protocol, by_level};
-use quorate_check::crdt::{Bounds, HistoryCheck, Origin, Replicated, Visible, from_bytes};
+use quorate_check::crdt::{
+    Bounds, Change, Explored, HistoryCheck, Origin, Replicated, Violation, Visible, from_bytes, random,
+};
 
 /// A type of ours, with the operations to try. `V` is what readers see.
 pub struct Subject<S: DotStore, V> {
     ops: Vec<S::Op>,
     view: fn(&S) -> V,
     expected: fn(&Visible<'_, S::Op>) -> V,
+    wall_ms: fn(Origin) -> u64,
 }
 
 impl<S, V> Replicated for Subject<S, V>
@@ -36,7 +39,7 @@ where
     fn apply(&self, state: &mut Crdt<S>, origin: Origin, op: &S::Op) -> Option<Delta<S>> {
         let actor = Actor { node: NodeId(origin.replica), epoch: Epoch(0) };
         let mut replica = Replica::resumed(actor, state.seen().last(actor));
-        replica.set_wall_time(origin.time * 1000);
+        replica.set_wall_time((self.wall_ms)(origin));
         state.apply(&mut replica, op.clone()).ok().filter(|delta| !delta.is_empty())
     }
 
@@ -57,6 +60,9 @@ where
         Some((self.expected)(seen))
     }
 }
+
+/// Wall clocks that agree: each change has a later time.
+const EXACT: fn(Origin) -> u64 = |origin| origin.time * 1000;
 
 /// Two keys, or two elements.
 const KEYS: [u8; 2] = [0, 1];
@@ -99,6 +105,7 @@ fn written(seen: &Visible<'_, MapOp<u8, u8>>, of: u8) -> Vec<u8> {
 
 fn add_wins() -> Subject<AddWinsSet<u8>, Vec<u8>> {
     Subject {
+        wall_ms: EXACT,
         ops: set_ops(),
         view: |set| set.iter().copied().collect(),
         expected: |seen| elements(|x| seen.survives(|op| *op == SetOp::Add(x), |op| *op == SetOp::Remove(x))),
@@ -107,6 +114,7 @@ fn add_wins() -> Subject<AddWinsSet<u8>, Vec<u8>> {
 
 fn remove_wins() -> Subject<RemoveWinsSet<u8>, Vec<u8>> {
     Subject {
+        wall_ms: EXACT,
         ops: set_ops(),
         view: |set| set.iter().copied().collect(),
         expected: |seen| {
@@ -120,6 +128,7 @@ fn remove_wins() -> Subject<RemoveWinsSet<u8>, Vec<u8>> {
 
 fn counter() -> Subject<PnCounter, i128> {
     Subject {
+        wall_ms: EXACT,
         ops: vec![1, -2],
         view: PnCounter::value,
         expected: |seen| seen.all().map(|change| i128::from(*change.op)).sum(),
@@ -128,6 +137,7 @@ fn counter() -> Subject<PnCounter, i128> {
 
 fn register_map() -> Subject<OrMap<u8, MvRegister<u8>>, Vec<Vec<u8>>> {
     Subject {
+        wall_ms: EXACT,
         ops: map_ops(&[1, 2]),
         view: |map| {
             let values = |key| {
@@ -152,6 +162,7 @@ fn set_map() -> Subject<SetMap, Vec<(u8, u8)>> {
             .collect()
     }
     Subject {
+        wall_ms: EXACT,
         ops: map_ops(&[SetOp::Add(0), SetOp::Remove(0)]),
         view: |map| paths(|key, x| map.get(&key).is_some_and(|set| set.contains(&x))),
         expected: |seen| {
@@ -166,6 +177,7 @@ fn set_map() -> Subject<SetMap, Vec<(u8, u8)>> {
 /// The later of an update and a removal wins, and so does the later of two writes.
 fn lww_map() -> Subject<LwwMap<u8, LwwRegister<u8>>, Vec<Option<u8>>> {
     Subject {
+        wall_ms: EXACT,
         ops: map_ops(&[1, 2]),
         view: |map| KEYS.map(|key| map.get(&key).and_then(LwwRegister::value).copied()).into(),
         expected: |seen| {
@@ -178,19 +190,85 @@ fn lww_map() -> Subject<LwwMap<u8, LwwRegister<u8>>, Vec<Option<u8>>> {
     }
 }
 
-/// Explores the history that these bytes describe, of the type that the first one selects.
-pub(super) fn history_from_bytes(bytes: &[u8]) -> Result<u64, String> {
-    let Some((which, rest)) = bytes.split_first() else { return Ok(0) };
-    match which % 6 {
-        0 => from_bytes(&add_wins(), rest),
-        1 => from_bytes(&remove_wins(), rest),
-        2 => from_bytes(&counter(), rest),
-        3 => from_bytes(&register_map(), rest),
-        4 => from_bytes(&set_map(), rest),
-        _ => from_bytes(&lww_map(), rest),
+fn two_phase() -> Subject<TwoPhaseSet<u8>, Vec<u8>> {
+    Subject {
+        wall_ms: EXACT,
+        ops: set_ops(),
+        view: |set| set.iter().copied().collect(),
+        expected: |seen| {
+            let has = |op| seen.all().any(|change| *change.op == op);
+            elements(|x| has(SetOp::Add(x)) && !has(SetOp::Remove(x)))
+        },
     }
-    .map(|explored| explored.states)
-    .map_err(|violation| violation.to_string())
+}
+
+/// With wall clocks that stand still, the write after the longest chain of writes wins, and then that of the greater replica.
+fn lww_register() -> Subject<LwwRegister<u8>, Option<u8>> {
+    fn depth(seen: &Visible<'_, u8>, write: &Change<'_, u8>) -> usize {
+        seen.all()
+            .filter(|earlier| write.saw(earlier))
+            .map(|earlier| depth(seen, earlier) + 1)
+            .max()
+            .unwrap_or(0)
+    }
+    Subject {
+        wall_ms: |_| 0,
+        ops: vec![1, 2],
+        view: |register| register.value().copied(),
+        expected: |seen| {
+            seen.all().max_by_key(|write| (depth(seen, write), write.replica)).map(|write| *write.op)
+        },
+    }
+}
+
+/// An addition counts unless a removal saw it. Each later addition of its replica renews it, if it still counted there.
+fn counter_map() -> Subject<OrMap<u8, PnCounter>, [i128; 2]> {
+    type Op = MapOp<u8, i64>;
+    fn counts(seen: &Visible<'_, Op>, add: &Change<'_, Op>) -> bool {
+        let mut removals =
+            seen.all().filter(|other| *other.op == MapOp::Remove(key(add.op)) && other.saw(add));
+        match seen.all().find(|next| next.replica == add.replica && next.op == add.op && next.saw(add)) {
+            Some(next) => !removals.any(|removal| next.saw(removal)) && counts(seen, next),
+            None => removals.next().is_none(),
+        }
+    }
+    Subject {
+        wall_ms: EXACT,
+        ops: map_ops(&[1]),
+        view: |map| KEYS.map(|key| map.get(&key).map_or(0, PnCounter::value)),
+        expected: |seen| {
+            KEYS.map(|key| {
+                seen.all()
+                    .filter(|add| *add.op == MapOp::Update(key, 1) && counts(seen, add))
+                    .map(|_| 1)
+                    .sum()
+            })
+        },
+    }
+}
+
+type MapMap = OrMap<u8, OrMap<u8, MvRegister<u8>>>;
+
+/// Readers see the number of concurrent writes at each pair of keys.
+fn map_map() -> Subject<MapMap, [[usize; 2]; 2]> {
+    Subject {
+        wall_ms: EXACT,
+        ops: map_ops(&map_ops(&[1])),
+        view: |map| {
+            let writes = |outer, inner| Some(map.get(&outer)?.get(&inner)?.values().len());
+            KEYS.map(|outer| KEYS.map(|inner| writes(outer, inner).unwrap_or(0)))
+        },
+        expected: |seen| {
+            let writes = |outer, inner| {
+                let write = MapOp::Update(outer, MapOp::Update(inner, 1));
+                let removals = [MapOp::Update(outer, MapOp::Remove(inner)), MapOp::Remove(outer)];
+                seen.latest(|op| *op == write || removals.contains(op))
+                    .filter(|change| *change.op == write)
+                    .count()
+            };
+            KEYS.map(|outer| KEYS.map(|inner| writes(outer, inner)))
+        },
+    }
 }
 
 /// Four changes on three replicas: fewer let a known bug in nested maps pass.
@@ -203,37 +281,41 @@ fn fewer(level: Level) -> Bounds {
     Bounds { replicas: 3, changes: by_level(level, 3, 4, 5) }
 }
 
-pub(super) fn add_to(protocol: Protocol) -> Protocol {
-    let name = protocol.name;
-    protocol
-        .check(HistoryCheck::new(
-            name,
-            "add-wins-set",
-            "all histories of an add-wins set",
-            add_wins(),
-            bounds,
-        ))
-        .check(HistoryCheck::new(
-            name,
-            "remove-wins-set",
-            "all histories of a remove-wins set",
-            remove_wins(),
-            fewer,
-        ))
-        .check(HistoryCheck::new(name, "counter", "all histories of a counter", counter(), bounds))
-        .check(HistoryCheck::new(
-            name,
-            "map-of-registers",
-            "all histories of a map of registers",
-            register_map(),
-            bounds,
-        ))
-        .check(HistoryCheck::new(name, "map-of-sets", "all histories of a map of sets", set_map(), bounds))
-        .check(HistoryCheck::new(
-            name,
-            "lww-map",
-            "all histories of a last-writer-wins map",
-            lww_map(),
-            fewer,
-        ))
+/// Defines all that runs over the list of types.
+macro_rules! types {
+    ($($name:literal, $what:literal, $subject:ident, $bounds:ident;)*) => {
+        pub(super) fn add_to(protocol: Protocol) -> Protocol {
+            let name = protocol.name;
+            protocol$(.check(HistoryCheck::new(name, $name, concat!("all histories of ", $what), $subject(), $bounds)))*
+        }
+
+        const FROM_BYTES: &[fn(&[u8]) -> Found] = &[$(|bytes| from_bytes(&$subject(), bytes)),*];
+
+        /// Explores so many random histories of each type, and reports each result with the name of the type.
+        pub fn random_histories(bounds: Bounds, seed: u64, histories: u64, mut report: impl FnMut(&str, Found)) {
+            $(report($name, random(&$subject(), bounds, seed, histories));)*
+        }
+    };
+}
+
+type Found = Result<Explored, Violation>;
+
+types! {
+    "add-wins-set", "an add-wins set", add_wins, bounds;
+    "remove-wins-set", "a remove-wins set", remove_wins, fewer;
+    "counter", "a counter", counter, bounds;
+    "map-of-registers", "a map of registers", register_map, bounds;
+    "map-of-sets", "a map of sets", set_map, bounds;
+    "lww-map", "a last-writer-wins map", lww_map, fewer;
+    "map-of-counters", "a map of counters", counter_map, bounds;
+    "map-of-maps", "a map of maps", map_map, fewer;
+    "two-phase-set", "a two-phase set", two_phase, fewer;
+    "lww-register", "a register with equal wall times", lww_register, bounds;
+}
+
+/// Explores the history that these bytes describe, of the type that the first one selects.
+pub(super) fn history_from_bytes(bytes: &[u8]) -> Result<u64, String> {
+    let Some((which, rest)) = bytes.split_first() else { return Ok(0) };
+    let Some(explore) = FROM_BYTES.get(usize::from(*which) % FROM_BYTES.len()) else { return Ok(0) };
+    explore(rest).map(|explored| explored.states).map_err(|violation| violation.to_string())
 }

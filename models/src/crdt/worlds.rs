@@ -1,6 +1,8 @@
 //! The worlds of the replicated data types: several small groups of replicas, each explored exhaustively.
 
-use super::{CrdtSpec, types};
+use quorate::id::NodeId;
+
+use super::{CrdtSpec, Op, types};
 use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::world::Limits;
 
@@ -13,7 +15,12 @@ pub fn protocol() -> Protocol {
         .world("three-replicas", "changes that arrive through different nodes", three_replicas)
         .world("patches", "replicas that retain no deltas, and compact their logs", patches)
         .world("lost-disks", "emptied disks and backups", lost_disks)
+        .world("tombstones", "a collection beside concurrent additions", tombstones)
+        .world("confirmations", "a member confirms a tombstone, and crashes", confirmations)
+        .world("pruning", "epochs are pruned and counters summed beside concurrent changes", pruning)
+        .world("retirement", "a retired replica returns with a change", retirement)
         .liveness("settles", "lost messages and a crash", settles)
+        .liveness("pruning-settles", "lost messages around a pruning", pruning_settles)
         .simulated(CrdtSpec::sampled)
 }
 
@@ -22,7 +29,7 @@ fn limits(in_flight: u64, crashes: u64, duplicates: u64, requests: u64) -> Limit
 }
 
 fn two_replicas(level: Level) -> (CrdtSpec, Limits) {
-    let spec = CrdtSpec { removes: true, ..CrdtSpec::new(2) };
+    let spec = CrdtSpec::new(2).with_ops(&[Op::Write(0, 0), Op::Delete(0)]);
     (spec, limits(2, 1, by_level(level, 0, 1, 1), by_level(level, 2, 2, 3)))
 }
 
@@ -31,7 +38,7 @@ fn three_replicas(level: Level) -> (CrdtSpec, Limits) {
 }
 
 fn patches(level: Level) -> (CrdtSpec, Limits) {
-    let spec = CrdtSpec { removes: true, ..CrdtSpec::new(2) }.configured(|config| {
+    let spec = CrdtSpec::new(2).with_ops(&[Op::Write(0, 0), Op::Delete(0)]).configured(|config| {
         config.max_recent_deltas = 1;
         config.max_log_entries = 1;
     });
@@ -43,6 +50,39 @@ fn lost_disks(level: Level) -> (CrdtSpec, Limits) {
     (CrdtSpec::new(2), Limits { wrong_starts: Some(by_level(level, 1, 1, 2)), ..limits })
 }
 
+fn tombstones(level: Level) -> (CrdtSpec, Limits) {
+    let spec = CrdtSpec { ops: [vec![Op::Remove(0)], vec![Op::Add(0)]], ..CrdtSpec::new(2) };
+    (
+        spec.configured(|config| config.collect_after_events = 1),
+        limits(1, by_level(level, 0, 1, 1), by_level(level, 0, 0, 1), 3),
+    )
+}
+
+fn confirmations(level: Level) -> (CrdtSpec, Limits) {
+    let spec = CrdtSpec { turns: [1, 0, 1].map(NodeId).into(), ..tombstones(level).0 };
+    (spec, limits(1, by_level(level, 1, 1, 2), 0, 3))
+}
+
+/// Two replicas. The first has run three times, and prunes after its next change.
+fn about_to_prune(others: &[Op]) -> CrdtSpec {
+    let past = vec![Op::Increment, Op::Increment, Op::Write(0, u8::MAX)];
+    let spec = CrdtSpec { ops: [vec![Op::Delete(0)], others.into()], past, ..CrdtSpec::new(2) };
+    spec.configured(|config| config.prune_after_epochs = 1)
+}
+
+fn pruning(level: Level) -> (CrdtSpec, Limits) {
+    (about_to_prune(&[Op::Reset]), limits(2, by_level(level, 0, 1, 1), by_level(level, 0, 0, 1), 2))
+}
+
+fn retirement(level: Level) -> (CrdtSpec, Limits) {
+    let spec = CrdtSpec { retires: true, ..about_to_prune(&[Op::Increment]) };
+    (spec, limits(by_level(level, 1, 1, 2), 0, 0, 3))
+}
+
+fn pruning_settles(level: Level) -> (CrdtSpec, Limits) {
+    (about_to_prune(&[]), limits(2, by_level(level, 0, 0, 1), 0, 1))
+}
+
 fn settles(level: Level) -> (CrdtSpec, Limits) {
-    (CrdtSpec::new(2), limits(2, by_level(level, 0, 1, 1), 0, by_level(level, 1, 1, 2)))
+    (CrdtSpec::new(2), limits(2, by_level(level, 0, 1, 1), 0, 2))
 }

@@ -1,6 +1,8 @@
 //! The interface to the application, and the messages between replicas.
 
-use crate::clock::CausalContext;
+use alloc::collections::BTreeSet;
+
+use super::{Digest, Snapshot};
 use crate::crdt::{Crdt, Delta, DotStore, Patch, Refusal};
 use crate::id::{NodeId, RequestId};
 
@@ -29,6 +31,21 @@ pub enum Request<O> {
         wall_ms: u64,
         /// The operation.
         op: O,
+    },
+    /// Retire a replica that is not expected to return, so that garbage collection no longer waits for it. Ask any one member: the
+    /// others learn it from there. Answered like a change.
+    Retire {
+        /// Correlates the answer.
+        id: RequestId,
+        /// The replica.
+        node: NodeId,
+    },
+    /// Make a new or a retired node a member. Ask any one member. Answered like a change.
+    Admit {
+        /// Correlates the answer.
+        id: RequestId,
+        /// The node.
+        node: NodeId,
     },
 }
 
@@ -61,7 +78,20 @@ pub enum Notice<S> {
         /// Why.
         reason: Refusal,
     },
-    /// A message was dropped, because its sender is not one of the replicas.
+    /// A node was admitted or retired. Repeated at each start. A node that is not a member learns of changes only at its start and
+    /// when it makes one.
+    Members {
+        /// All members.
+        members: BTreeSet<NodeId>,
+    },
+    /// The disk is a backup from before the last two prunings of this node. Changes of its earlier runs that the others do not have
+    /// are about to be dropped: see [backups](super#backups).
+    Outdated {
+        /// The state with these changes, from which the application can make them again.
+        state: Crdt<S>,
+    },
+    /// A message was dropped, because its sender was never a replica, or it names more than
+    /// [`max_replicas`](super::Config::max_replicas).
     Rejected {
         /// The sender.
         from: NodeId,
@@ -74,11 +104,12 @@ pub enum Notice<S> {
 #[cfg_attr(feature = "serde", serde(bound(deserialize = "S: DotStore + serde::Deserialize<'de>")))]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 #[non_exhaustive]
+#[allow(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 pub enum Message<S> {
     /// What the sender has, and what the receiver may lack.
     Exchange {
-        /// The events that the sender has.
-        seen: CausalContext,
+        /// What the sender has.
+        digest: Digest,
         /// Whether the sender expects an answer.
         purpose: Purpose,
         /// Changes that the receiver may lack.
@@ -119,15 +150,22 @@ pub enum Changes<S> {
     Delta(Delta<S>),
     /// Everything that a node lacks, computed from the whole state.
     Patch(Patch<S>),
+    /// The whole state, after a node has pruned its epochs.
+    State(Snapshot<S>),
 }
 
 impl<S: DotStore> Changes<S> {
-    /// Joins the changes to a state. Returns whether anything was new.
+    /// Joins the changes of a notice to the copy of the application, in the order of the notices. A whole state replaces the copy.
+    /// Returns whether anything was new.
     pub fn join_into(&self, state: &mut Crdt<S>) -> bool {
         match self {
             Self::None => false,
             Self::Delta(delta) => state.join(delta),
             Self::Patch(patch) => state.join_patch(patch),
+            Self::State(snapshot) => {
+                state.clone_from(&snapshot.state);
+                true
+            }
         }
     }
 }

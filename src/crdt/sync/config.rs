@@ -26,7 +26,7 @@ pub struct Incarnation {
 pub struct Config {
     /// The cluster. Recovery refuses durable state of another cluster.
     pub cluster: ClusterId,
-    /// All replicas.
+    /// The first members, and the node itself. [Requests](super::Request::Admit) change the members later.
     pub replicas: Vec<NodeId>,
     /// How long to wait before a node that may have other events is asked again.
     pub sync_interval: Delay,
@@ -38,11 +38,18 @@ pub struct Config {
     pub max_unwritten: usize,
     /// The most entries in the log. Then the whole state is written, and the log is discarded.
     pub max_log_entries: u64,
+    /// The most replicas, retired ones included. Further admissions are refused. Use the same limit on all nodes.
+    pub max_replicas: usize,
+    /// Tombstones are collected after so many events. A collection takes time in proportion to the state.
+    pub collect_after_events: u64,
+    /// A node prunes its epochs after so many runs with changes. Each member then receives the whole state. A
+    /// [backup](super#backups) is recent for at least so many runs.
+    pub prune_after_epochs: usize,
 }
 
 impl Config {
     /// Replicas that ask each other once per second. They retain 1,024 deltas, and write the whole state after 65,536
-    /// changes.
+    /// changes. They collect after 4,096 events, prune after 32 epochs, and are at most 1,024.
     #[must_use]
     pub fn new(cluster: ClusterId, replicas: impl IntoIterator<Item = NodeId>) -> Self {
         let mut replicas: Vec<NodeId> = replicas.into_iter().collect();
@@ -55,6 +62,9 @@ impl Config {
             max_recent_deltas: 1024,
             max_unwritten: 1 << 16,
             max_log_entries: 1 << 16,
+            max_replicas: 1024,
+            collect_after_events: 4096,
+            prune_after_epochs: 32,
         }
     }
 
@@ -66,6 +76,14 @@ impl Config {
         require!(self.replicas.contains(&me), "replicas", "must include {me}, the node itself");
         require!(self.max_unwritten > 0, "max_unwritten", "is 0, but must be at least 1");
         require!(self.max_log_entries > 0, "max_log_entries", "is 0, but must be at least 1");
+        let (most, replicas) = (self.max_replicas, self.replicas.len());
+        require!(
+            most >= replicas,
+            "max_replicas",
+            "is {most}, but must be at least {replicas}, the number of replicas"
+        );
+        require!(self.collect_after_events > 0, "collect_after_events", "is 0, but must be at least 1");
+        require!(self.prune_after_epochs > 0, "prune_after_epochs", "is 0, but must be at least 1");
         Ok(())
     }
 }

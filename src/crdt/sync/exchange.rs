@@ -3,8 +3,8 @@
 use alloc::vec::Vec;
 use core::mem::take;
 
-use super::{AntiEntropy, Changes, Message, Purpose, Timer};
-use crate::clock::CausalContext;
+use super::digest::has_newer;
+use super::{AntiEntropy, Changes, Digest, Message, Purpose, Timer};
 use crate::crdt::{Delta, DotStore};
 use crate::id::NodeId;
 use crate::machine::Context;
@@ -13,19 +13,20 @@ impl<S: DotStore> AntiEntropy<S> {
     pub(super) fn on_exchange(
         &mut self,
         from: NodeId,
-        seen: CausalContext,
+        digest: Digest,
         purpose: Purpose,
         changes: Changes<S>,
         cx: &mut impl Context<Self>,
     ) {
         // While the disk hangs, changes are dropped, and requested again later.
-        if self.unwritten < self.config.max_unwritten && self.join(&changes) {
-            self.record(changes, cx);
+        if !self.is_full() {
+            self.join_decisions(&digest.decisions, cx);
+            self.join(&digest, changes, cx);
         }
-        let lacks_here = !self.state.seen().is_superset(&seen);
-        let lacks_there = !seen.is_superset(self.state.seen());
+        let mine = self.digest();
+        let (lacks_here, lacks_there) = (mine.lacks(&digest), digest.lacks(&mine));
         // Not the union with what was known: a node that was restored from a backup has less than before.
-        self.known.insert(from, seen);
+        self.known.insert(from, digest);
         let reply = match purpose {
             // An answer contains all that was asked for. If events are missing all the same, the timer asks again.
             Purpose::Push | Purpose::Ask if lacks_here => Some(Purpose::Ask),
@@ -37,18 +38,26 @@ impl<S: DotStore> AntiEntropy<S> {
             let owed = self.owed.entry(from).or_insert(reply);
             *owed = reply.max(*owed);
         }
+        self.collect_garbage(cx);
         // While the disk writes, an answer would wait in memory.
         if self.unwritten == 0 {
             self.send_owed(cx);
         }
     }
 
-    /// Joins received changes. Returns whether anything was new.
-    fn join(&mut self, changes: &Changes<S>) -> bool {
-        // Without the changes before it, a delta could show an overwritten value beside the new one. It will arrive again, together
-        // with them.
-        let is_early = matches!(changes, Changes::Delta(delta) if !delta.follows(&self.state));
-        !is_early && changes.join_into(&mut self.state)
+    /// Joins the changes of a replica that has `digest`.
+    fn join(&mut self, digest: &Digest, changes: Changes<S>, cx: &mut impl Context<Self>) {
+        let is_early = match changes {
+            Changes::State(snapshot) => return self.join_snapshot(snapshot, cx),
+            // Causal delivery: the delta will arrive again, together with the changes before it.
+            Changes::Delta(ref delta) => {
+                !self.state().seen().is_superset(&digest.seen.difference(delta.events()))
+            }
+            Changes::None | Changes::Patch(_) => false,
+        };
+        if !is_early && self.has_generations(digest) && changes.join_into(&mut self.data.state) {
+            self.record(changes, cx);
+        }
     }
 
     /// The log is durable up to `upto`. What is sent now waits for the present write at most, so never more than one message
@@ -61,6 +70,7 @@ impl<S: DotStore> AntiEntropy<S> {
         if self.unwritten > 0 {
             cx.send(self.me, Message::Written { upto: self.log_end });
         }
+        self.collect_garbage(cx);
     }
 
     /// Sends the own new changes to all other nodes.
@@ -86,12 +96,17 @@ impl<S: DotStore> AntiEntropy<S> {
     }
 
     fn send(&self, to: NodeId, purpose: Purpose, changes: Changes<S>, cx: &mut impl Context<Self>) {
-        cx.send(to, Message::Exchange { seen: self.state.seen().clone(), purpose, changes });
+        cx.send(to, Message::Exchange { digest: self.digest(), purpose, changes });
     }
 
-    /// The changes that a node with the events `known` lacks.
-    fn lacking(&self, known: &CausalContext) -> Changes<S> {
-        let missing = self.state.seen().difference(known);
+    /// The changes that a node with this digest lacks.
+    fn lacking(&self, digest: &Digest) -> Changes<S> {
+        if !self.has_generations(digest) {
+            let is_ahead = has_newer(&self.data.generations().collect(), &digest.generations);
+            return if is_ahead { Changes::State(self.data.clone()) } else { Changes::None };
+        }
+        let known = &digest.seen;
+        let missing = self.state().seen().difference(known);
         if missing.is_empty() {
             return Changes::None;
         }
@@ -102,7 +117,7 @@ impl<S: DotStore> AntiEntropy<S> {
         if group.events().is_superset(&missing) {
             Changes::Delta(group)
         } else {
-            Changes::Patch(self.state.patch(known))
+            Changes::Patch(self.state().patch(known))
         }
     }
 

@@ -2,19 +2,20 @@
 
 use alloc::collections::{BTreeMap, VecDeque};
 
-use super::{AntiEntropy, Changes, Incarnation, Message, Notice};
+use super::{AntiEntropy, Changes, Incarnation, Membership, Message, Notice, Snapshot};
 use crate::clock::Epoch;
 use crate::crdt::replica::OwnReplica;
-use crate::crdt::{Crdt, Delta, DotStore, Replica};
+use crate::crdt::{Delta, DotStore, Replica};
 use crate::durable::{
     DurableState, IDENTITY, Identity, Image, Record, Recover, RecoverError, read_cell, replay,
 };
-use crate::id::{CellId, LogId};
+use crate::id::{CellId, LogId, NodeId};
 use crate::machine::{Context, Machine};
 use crate::shared::Shared;
 
 /// The cell of the whole state.
 pub const STATE: CellId = CellId(1);
+pub(super) const MEMBERS: CellId = CellId(2);
 const LOG: LogId = LogId(0);
 
 /// The value of a durable cell.
@@ -31,8 +32,10 @@ pub enum Cell<S> {
         /// The epoch.
         epoch: Epoch,
     },
-    /// The state. Entries of the log that it contains may remain after a crash, and change nothing.
-    State(Crdt<S>),
+    /// The state. Entries of the log that it contains may remain after a crash, and lead to the same state again.
+    State(Snapshot<S>),
+    /// The nodes that were admitted or retired.
+    Members(BTreeMap<NodeId, Membership>),
 }
 
 impl<S: DotStore> AntiEntropy<S> {
@@ -48,7 +51,10 @@ impl<S: DotStore> AntiEntropy<S> {
             config: Shared(config),
             own: OwnReplica(Replica::new(me, epoch)),
             identity_persisted: false,
-            state: Crdt::default(),
+            data: Snapshot::default(),
+            decisions: BTreeMap::new(),
+            round: None,
+            collected_at: 0,
             recent: VecDeque::new(),
             unsent: Delta::default(),
             known: BTreeMap::new(),
@@ -72,12 +78,14 @@ impl<S: DotStore> AntiEntropy<S> {
         self.log_entries = self.log_entries.saturating_add(1);
         cx.persist(Record::append(LOG, self.log_end, changes.clone()));
         if self.log_entries > self.config.max_log_entries {
-            cx.persist(Record::Put { cell: STATE, value: Cell::State(self.state.clone()) });
+            cx.persist(Record::Put { cell: STATE, value: Cell::State(self.data.clone()) });
             // The last entry remains: it says where the log continues.
             cx.persist(Record::Discard { log: LOG, upto: self.log_end.saturating_sub(1) });
             self.log_entries = 1;
         }
-        cx.notify(Notice::Joined { changes });
+        if !matches!(changes, Changes::None) {
+            cx.notify(Notice::Joined { changes });
+        }
         if self.unwritten == 0 {
             cx.send(self.me, Message::Written { upto: self.log_end });
         }
@@ -89,11 +97,17 @@ impl<S: DotStore> AntiEntropy<S> {
             self.recent.push_back(delta.clone());
             let excess = self.recent.len().saturating_sub(self.config.max_recent_deltas);
             self.recent.drain(..excess);
+        } else if let Changes::State(_) = changes {
+            // Deltas of earlier generations may contain pruned events.
+            self.recent.clear();
         }
     }
 
     fn restore(&mut self, changes: &Changes<S>) {
-        changes.join_into(&mut self.state);
+        match changes {
+            Changes::State(snapshot) => self.data.clone_from(snapshot),
+            _ => _ = changes.join_into(&mut self.data.state),
+        }
         self.remember(changes);
     }
 }
@@ -111,15 +125,17 @@ where
         let mut replica = Self::new(incarnation)?;
         let (owner, last) =
             read_cell!(stored, IDENTITY, Cell::Identity { owner, epoch } => (owner, epoch)).unzip();
-        replica.identity().recover(owner, stored, &[STATE])?;
+        replica.identity().recover(owner, stored, &[STATE, MEMBERS])?;
         if last == Some(epoch) {
             return Err(RecoverError::Inconsistent(
                 "the epoch was used in the last run: draw a new one at random at each start",
             ));
         }
         if let Some(state) = read_cell!(stored, STATE, Cell::State(state) => state) {
-            replica.state = state;
+            replica.data = state;
         }
+        replica.decisions =
+            read_cell!(stored, MEMBERS, Cell::Members(decisions) => decisions).unwrap_or_default();
         replay(stored, LOG, |index, changes| {
             if replica.log_entries > 0 && index != replica.log_end.saturating_add(1) {
                 let expected = replica.log_end.saturating_add(1);
@@ -138,7 +154,7 @@ where
         let member = self.config.member(self.me);
         let stored = Self::recover(Incarnation { member, epoch }, image, 0);
         let Ok(stored) = stored else { return Err("recovery fails") };
-        if stored.state == self.state && stored.log_end == self.log_end {
+        if stored.data == self.data && stored.decisions == self.decisions && stored.log_end == self.log_end {
             Ok(())
         } else {
             Err("the durable state differs")

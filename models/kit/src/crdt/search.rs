@@ -80,7 +80,12 @@ pub fn random<R: Replicated>(
     let mut explored = Explored::default();
     for _ in 0..histories {
         let mut history = History::new(subject);
-        for _ in 0..bounds.changes.min(CHANGES_MAX) {
+        let changes = bounds.changes.min(CHANGES_MAX);
+        // An operation without effect is drawn again, but a type may have no other left.
+        for _ in 0..changes * 8 {
+            if history.changes.len() == changes {
+                break;
+            }
             let replica = dice.below(bounds.replicas);
             let past = Set::try_from(dice.below(1 << history.changes.len())).unwrap_or(0);
             if let Some(op) = dice.pick(&ops) {
@@ -351,7 +356,12 @@ impl<'a, R: Replicated> History<'a, R> {
             if !self.subject.merge(&mut state, merged) {
                 return Ok(());
             }
+            let mut reversed = merged.clone();
+            if let Some(newer) = self.state(set) {
+                self.subject.merge(&mut reversed, newer);
+            }
             self.require(MERGE, set | other, &state)?;
+            self.require(MERGE, set | other, &reversed)?;
         }
         Ok(())
     }

@@ -1,0 +1,59 @@
+//! Garbage collection in one state: tombstones, and the events of epochs that have ended.
+
+use alloc::vec::Vec;
+
+use super::kernel::History;
+use super::{Crdt, Delta, DotStore, Join, Refusal, Replica, Scope};
+use crate::clock::CausalContext;
+
+/// Decides which tombstones a [collection](Crdt::collect) removes.
+#[derive(Clone, Copy, Debug)]
+pub struct Collector<'a> {
+    stable: &'a CausalContext,
+    /// Whether the store is the value of a key that would disappear with the last entry.
+    pub(super) is_nested: bool,
+}
+
+impl Collector<'_> {
+    /// Whether all entries of `store` are stable. A tombstone is only removed together with all that it hides.
+    pub(super) fn is_stable(&self, store: &impl DotStore) -> bool {
+        let mut dots = Vec::new();
+        store.dots(&mut dots);
+        dots.iter().all(|dot| self.stable.contains(*dot))
+    }
+
+    pub(super) const fn nested(self) -> Self {
+        Self { is_nested: true, ..self }
+    }
+}
+
+impl<S: DotStore> Crdt<S> {
+    /// Removes the tombstones of remove-wins sets, last-writer-wins sets and last-writer-wins maps, and returns the delta for the
+    /// other replicas. Takes time in proportion to the state. [Anti-entropy](super::sync) calls this by itself.
+    ///
+    /// Readers see no difference if the events in `stable` are *causally stable*: every replica has them, and this one has
+    /// all changes that were made without them. Otherwise an addition can survive a concurrent removal. Replicas converge in both
+    /// cases, because a collection is a change like any other.
+    ///
+    /// # Errors
+    /// [`Refusal::EpochInUse`]. Nothing has changed.
+    pub fn collect(&mut self, replica: &mut Replica, stable: &CausalContext) -> Result<Delta<S>, Refusal> {
+        let collector = Collector { stable, is_nested: false };
+        self.change(replica, |store, change| Ok(store.collect(collector, change).unwrap_or_default()))
+    }
+
+    /// The events whose entries exist.
+    pub(super) fn live(&self) -> CausalContext {
+        let mut dots = Vec::new();
+        self.store.dots(&mut dots);
+        dots.sort_unstable();
+        dots.into_iter().collect()
+    }
+
+    /// Removes events and their entries. What they have superseded remains removed.
+    pub(super) fn forget(&mut self, events: CausalContext) {
+        self.history.seen = self.history.seen.difference(&events);
+        let theirs = History { seen: events, overtaken: CausalContext::default() };
+        self.store.join(&S::default(), &Join { mine: None, theirs: &theirs, scope: Scope::States });
+    }
+}
