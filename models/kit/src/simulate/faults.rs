@@ -51,6 +51,9 @@ pub struct FaultModel {
     pub network: bool,
     /// Whether a node's clock may be set back.
     pub clock_back: bool,
+    /// For protocols with a bound on the clock error: the largest step of a clock. Steps are then at least two
+    /// [detection times](super::Simulated::detection_time) apart. In any case, the rate of a clock is off by at most 10%.
+    pub largest_clock_step: Option<Duration>,
     /// Whether operators start nodes with the wrong disk or the wrong configuration, as far as
     /// [`Environment::survives_wrong_start`](crate::spec::Environment::survives_wrong_start) allows it.
     pub wrong_starts: bool,

@@ -213,7 +213,7 @@ impl<'a, S: Simulated> Phase<'a, S> {
         let next = self.rng.below(self.faults.request_every.saturating_mul(2).saturating_add(1));
         self.queue.push(self.now.saturating_add(next.max(1)), Scheduled::NextRequest);
         // Drawing a request may read the nodes' clocks.
-        self.world.ids().try_for_each(|id| self.set_clock(id))?;
+        self.set_clocks()?;
         let wish = if self.healing {
             spec.probe(&self.world, serial)
         } else {
@@ -226,6 +226,10 @@ impl<'a, S: Simulated> Phase<'a, S> {
             }
             None => Ok(()),
         }
+    }
+
+    pub(super) fn set_clocks(&mut self) -> Result<(), &'static str> {
+        self.world.ids().try_for_each(|id| self.set_clock(id))
     }
 
     /// Moves a node's clock to its current reading, if the protocol reads clocks.

@@ -348,6 +348,12 @@ impl Run {
                 Err(property) => return Some(self.outcome(phase, Some(property), None)),
             }
         }
+        // Healing continues from the last reading of each clock. An old reading would be a step back of any size.
+        if rules.spec().fault_model().largest_clock_step.is_some()
+            && let Err(property) = phase.set_clocks()
+        {
+            return Some(self.outcome(phase, Some(property), None));
+        }
         let Phase { world, now, record, .. } = phase;
         Some(self.heal(rules, world, now, record))
     }

@@ -241,6 +241,7 @@ mod tests {
         slowest_message: None,
         slowest_byte: None,
         lost_max: 0,
+        largest_clock_step: None,
     };
 
     fn aims() -> Vec<TargetedFaults> {

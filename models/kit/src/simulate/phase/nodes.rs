@@ -5,8 +5,8 @@ use std::mem::discriminant;
 use quorate::id::NodeId;
 use smallvec::SmallVec;
 
-use super::super::Simulated;
 use super::super::host::{Host, State};
+use super::super::{Simulated, nanos};
 use super::{Phase, Scheduled};
 use crate::spec::TimerOf;
 use crate::world::{Action, Script, node_index};
@@ -161,10 +161,13 @@ impl<S: Simulated> Phase<'_, S> {
 
     pub(super) fn step_clock(&mut self) {
         let Some(steps) = &self.faults.clocks.steps else { return };
-        let next = steps.draw_interval(&mut self.rng);
+        let largest = self.fault_model.largest_clock_step.map(nanos);
+        let apart = largest.map_or(0, |_| nanos(self.rules.spec().detection_time()).saturating_mul(2));
+        let next = steps.draw_interval(&mut self.rng).max(apart);
         self.queue.push(self.now.saturating_add(next), Scheduled::ClockStep);
         let Some(id) = self.pick_node(|_| true) else { return };
-        let by = i64::try_from(steps.draw_duration(&mut self.rng)).unwrap_or(i64::MAX);
+        let by = steps.draw_duration(&mut self.rng).min(largest.unwrap_or(u64::MAX));
+        let by = i64::try_from(by).unwrap_or(i64::MAX);
         let back = self.rng.per_mille(500) && self.fault_model.clock_back;
         if let Some(host) = self.hosts.get_mut(node_index(id)) {
             host.clock.step(self.now, if back { -by } else { by });
