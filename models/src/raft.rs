@@ -12,6 +12,7 @@
 //! | `coverage.rs` | the situations to cover, and the premise of each property |
 //! | `snapshots.rs` | the application saves and restores snapshots |
 //! | `members.rs` | nodes that join, and an operator who changes the members |
+//! | `reads.rs`, `read_worlds.rs` | reads, leases and leadership transfers: properties and worlds |
 //! | `mistakes.rs` | operator errors when a node is started |
 //! | `liveness.rs` | liveness: what eventually happens once faults have ended |
 //! | `render.rs` | short forms of messages and records, for traces |
@@ -30,6 +31,8 @@ pub mod liveness;
 mod members;
 mod mistakes;
 pub mod properties;
+mod read_worlds;
+pub mod reads;
 mod render;
 mod simulation;
 mod snapshots;
@@ -39,6 +42,7 @@ mod worlds;
 
 pub use application::{Application, NoApplication};
 pub use history::{CommittedEntry, History, NodeSet};
+pub use read_worlds::Call;
 #[cfg(feature = "commit-on-raft")]
 pub(crate) use spec::is_stale_reply;
 pub use spec::{Expect, RaftSpec};

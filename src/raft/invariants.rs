@@ -34,7 +34,7 @@ impl<C: Payload> Raft<C> {
         if self.leader().is_none() && !self.reads.is_empty() {
             return Err("a node without a leader has pending reads");
         }
-        if self.reads.len() > self.config.max_pending_reads {
+        if self.pending_reads() > self.config.max_pending_reads {
             return Err("more reads are pending than the limit allows");
         }
         let is_member = |slot| slot < self.membership().members().len();

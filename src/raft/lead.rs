@@ -49,7 +49,7 @@ pub struct Leader {
     /// The members that replied from another store than the recorded one. Each is reported once.
     other_stores: SlotSet,
     /// The round of the heartbeats that are sent now.
-    pub(super) round: u64,
+    pub round: u64,
     pub(super) lease: Lease,
 }
 

@@ -90,11 +90,6 @@ impl Reads {
         self.in_flight.is_empty() && self.waiting.is_empty()
     }
 
-    /// The number of reads of this node's application.
-    pub(super) const fn len(&self) -> usize {
-        self.in_flight.local.len() + self.waiting.local.len()
-    }
-
     #[cfg(feature = "check")]
     pub(super) fn permute(&mut self, by: &crate::id::Permutation<'_>) {
         for Batch { followers, .. } in [&mut self.in_flight, &mut self.waiting] {
@@ -104,12 +99,18 @@ impl Reads {
 }
 
 impl<C: Payload> Raft<C> {
+    /// The number of unanswered reads of this node's application.
+    #[must_use]
+    pub const fn pending_reads(&self) -> usize {
+        self.reads.in_flight.local.len() + self.reads.waiting.local.len()
+    }
+
     pub(super) fn read(&mut self, id: RequestId, cx: &mut impl Context<Self>) {
         if self.may_read_locally(cx.now()) {
             cx.notify_immediate(Notice::ReadReady { id, index: self.commit });
         } else if self.leader().is_none() {
             cx.notify_immediate(Notice::Refused { id, reason: Refusal::NotLeader { leader: None } });
-        } else if self.reads.len() >= self.config.max_pending_reads {
+        } else if self.pending_reads() >= self.config.max_pending_reads {
             cx.notify_immediate(Notice::Refused { id, reason: Refusal::Full });
         } else {
             self.next_batch(cx).local.push(id);

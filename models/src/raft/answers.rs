@@ -6,7 +6,7 @@ use quorate::raft::Notice;
 
 use super::properties::known_entry;
 use super::simulation::PROBE;
-use super::{Application, Command, RaftSpec, members};
+use super::{Application, Command, RaftSpec, reads};
 use quorate_check::spec::{Observation, Property, ensure};
 
 /// An accepted command is at the index and in the term that the answer names. A refused one is not in the node's log.
@@ -19,7 +19,7 @@ const PROBES: u64 = 1 << 32;
 pub(super) fn command_of(id: RequestId) -> Option<Command> {
     match id.0 {
         0..PROBES => Command::try_from(id.0 % u64::from(PROBE)).ok(),
-        _ if id < members::REQUEST => Some(PROBE),
+        _ if id.0 < reads::IDS.start => Some(PROBE),
         _ => None,
     }
 }

@@ -19,7 +19,8 @@ use quorate_check::world::{Action, ActionOf, World};
 pub const HEARTBEAT_ANSWERED: &str = "a heartbeat is answered without waiting for the disk";
 /// A follower forgets its leader exactly when the shortest election timeout has passed since the leader's last message.
 pub const SILENT_LEADER_FORGOTTEN: &str = "a silent leader is forgotten after the shortest timeout";
-/// With pre-vote on, a node begins a term only after a majority has granted it pre-votes for that term.
+/// With pre-vote on, a node begins a term only after a majority has granted it pre-votes for that term, or in a
+/// leadership transfer.
 pub const TERMS_PRE_VOTED: &str = "a term begins with pre-votes of a majority";
 /// A node grants no pre-vote to others within the shortest election timeout after a message from its leader. Nor does a leader. Together
 /// with [`TERMS_PRE_VOTED`]: while a leader exchanges messages with a majority, no node begins a new term, except with
@@ -27,7 +28,8 @@ pub const TERMS_PRE_VOTED: &str = "a term begins with pre-votes of a majority";
 ///
 /// Checked in simulations only, which have time.
 pub const LEADERS_KEPT: &str = "a node that hears its leader grants no pre-vote";
-/// With the quorum check on, a node that has a leader does not adopt the term of another candidate.
+/// With the quorum check on, a node that has a leader does not adopt the term of another candidate, except in a
+/// leadership transfer.
 pub const LEADER_STICKINESS: &str = "a node with a leader does not adopt a candidate's term";
 /// A heartbeat names no entry that its receiver may not have yet. Otherwise it could not overtake appends, and would prove
 /// losses that did not happen.
@@ -160,7 +162,8 @@ fn forgets_leader_in_time<A: Application>(seen: &RaftObservation<'_, A>) -> bool
 
 fn begins_term_by_pre_vote<A: Application>(seen: &RaftObservation<'_, A>) -> bool {
     let is_candidate = matches!(seen.after.role(), Role::Candidate { .. });
-    seen.after.config().pre_vote && is_candidate && seen.after.term() > seen.before.term()
+    let is_transfer = matches!(seen.event, Event::Received { message: Message::TimeoutNow { .. }, .. });
+    seen.after.config().pre_vote && !is_transfer && is_candidate && seen.after.term() > seen.before.term()
 }
 
 fn has_pre_votes<A: Application>(seen: &RaftObservation<'_, A>) -> bool {
@@ -222,7 +225,7 @@ pub(super) fn observe_time(
 
 fn is_disruptive_vote_request<A: Application>(seen: &RaftObservation<'_, A>) -> bool {
     match &seen.event {
-        Event::Received { from, message: Message::RequestVote { .. } } => {
+        Event::Received { from, message: Message::RequestVote { transfer: false, .. } } => {
             seen.before.config().check_quorum && seen.before.leader().is_some_and(|leader| leader != *from)
         }
         _ => false,

@@ -20,6 +20,10 @@ const PHASES: Labels = &[NEW, FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER];
 const ELECTION: &str = "election timeout";
 const HEARTBEAT: &str = "heartbeat timeout";
 const PROBE: &str = "probe timeout";
+const READ: &str = "read";
+const READ_TIMEOUT: &str = "read timeout";
+const TRANSFER: &str = "transfer leadership";
+const TRANSFER_TIMEOUT: &str = "transfer timeout";
 const PROPOSE: &str = "propose";
 const SAVE: &str = "save a snapshot";
 const CHANGE: &str = "change members";
@@ -54,6 +58,9 @@ by_term! {
     COMMIT = "Commit",
     LEADER_ALIVE = "Heartbeat",
     FOLLOWER_ALIVE = "HeartbeatReply",
+    READ_INDEX = "ReadIndex",
+    READ_INDEX_REPLY = "ReadIndexReply",
+    TIMEOUT_NOW = "TimeoutNow",
 }
 
 const SAME_TERM: usize = 1;
@@ -68,7 +75,8 @@ const VOCABULARY: Vocabulary = Vocabulary {
     inputs: &[
         &[START, ELECTION, HEARTBEAT, PROBE, PROPOSE, SAVE, CHANGE, RESTORE, LOADED, FLUSHED, CRASHED],
         PRE_VOTE, PRE_VOTE_GRANTED, PRE_VOTE_DENIED, VOTE, VOTE_GRANTED, VOTE_DENIED,
-        TAIL_PROBE, APPEND, CHUNK, MATCHED, CONFLICT, STALE, LOST, CHUNK_REPLY, COMMIT, LEADER_ALIVE, FOLLOWER_ALIVE, REGISTRATION,
+        TAIL_PROBE, APPEND, CHUNK, MATCHED, CONFLICT, STALE, LOST, CHUNK_REPLY, COMMIT, LEADER_ALIVE, FOLLOWER_ALIVE, WITHOUT_TERM,
+        &[READ, READ_TIMEOUT, TRANSFER, TRANSFER_TIMEOUT], READ_INDEX, READ_INDEX_REPLY, TIMEOUT_NOW,
     ],
     transitions: &[
         (NEW, FOLLOWER),
@@ -85,7 +93,7 @@ const VOCABULARY: Vocabulary = Vocabulary {
     impossible: &[
         (&[PRE_CANDIDATE, CANDIDATE, LEADER], &[START], "a node starts as a follower"),
         (&[FOLLOWER, PRE_CANDIDATE, CANDIDATE], &[HEARTBEAT, PROBE], "only a leader sets these timers"),
-        (&[FOLLOWER, PRE_CANDIDATE, CANDIDATE], &[PROPOSE, CHANGE], NEVER_REQUESTED),
+        (&[FOLLOWER, PRE_CANDIDATE, CANDIDATE], &[PROPOSE, CHANGE, TRANSFER], NEVER_REQUESTED),
         (
             PHASES,
             &[VOTE_GRANTED[NEW_TERM], MATCHED[NEW_TERM], CONFLICT[NEW_TERM]],
@@ -113,7 +121,7 @@ const VOCABULARY: Vocabulary = Vocabulary {
         ),
     ],
     impossible_outcomes: &[
-        (&["refused: not leader", "refused: too large", "refused: empty"], NEVER_REQUESTED),
+        (&["refused: too large", "refused: empty"], NEVER_REQUESTED),
         // The fuzz targets cause these.
         (
             &[
@@ -152,6 +160,10 @@ impl<A: Application> CoverageClasses<Self> for RaftSpec<A> {
             Event::Expired(Timer::Election) => ELECTION,
             Event::Expired(Timer::Heartbeat) => HEARTBEAT,
             Event::Expired(Timer::Probe) => PROBE,
+            Event::Expired(Timer::Read) => READ_TIMEOUT,
+            Event::Expired(Timer::Transfer) => TRANSFER_TIMEOUT,
+            Event::Requested(Request::Read { .. }) => READ,
+            Event::Requested(Request::TransferLeadership { .. }) => TRANSFER,
             Event::Requested(Request::Propose { .. }) => PROPOSE,
             Event::Requested(Request::SaveSnapshot { .. }) => SAVE,
             Event::Requested(Request::ChangeMembers { .. }) => CHANGE,
@@ -187,7 +199,10 @@ fn received<C>(mine: Term, message: &Message<C>) -> Option<&'static str> {
         Message::Commit { .. } => COMMIT,
         Message::Heartbeat { .. } => LEADER_ALIVE,
         Message::HeartbeatReply { .. } => FOLLOWER_ALIVE,
-        _ => return registration(message),
+        Message::ReadIndex { .. } => READ_INDEX,
+        Message::ReadIndexReply { .. } => READ_INDEX_REPLY,
+        Message::TimeoutNow { .. } => TIMEOUT_NOW,
+        _ => return without_term(message),
     };
     Some(match message.term().cmp(&mine) {
         std::cmp::Ordering::Less => by_term[0],
@@ -197,10 +212,11 @@ fn received<C>(mine: Term, message: &Message<C>) -> Option<&'static str> {
 }
 
 labels! {
-    REGISTRATION = fn registration<C>(message: &Message<C>) {
+    WITHOUT_TERM = fn without_term<C>(message: &Message<C>) {
         Message::Register { .. } => "Register",
         Message::RegisterReply { rejected: None, .. } => "RegisterReply recorded",
         Message::RegisterReply { .. } => "RegisterReply refused",
+        Message::Persisted { .. } => "Persisted",
     }
 }
 
@@ -218,6 +234,11 @@ labels! {
         Notice::Refused { reason: Refusal::SnapshotInUse, .. } => "refused: snapshot in use",
         Notice::Refused { reason: Refusal::UnexpectedChunk, .. } => "refused: unexpected chunk",
         Notice::Refused { reason: Refusal::MemberChange(_), .. } => "refused: change of members",
+        Notice::Refused { reason: Refusal::Transferring, .. } => "refused: transferring",
+        Notice::Refused { reason: Refusal::NotAVoter, .. } => "refused: not a voter",
+        Notice::Refused { reason: Refusal::TimedOut, .. } => "refused: timed out",
+        Notice::ReadReady { .. } => "read ready",
+        Notice::Transferred { .. } => "transferred",
         Notice::MembersChanged { .. } => "members changed",
         Notice::Joining { .. } => "joining",
         Notice::SnapshotSaved { .. } => "snapshot saved",

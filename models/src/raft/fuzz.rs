@@ -89,8 +89,8 @@ impl Subject for OneNode {
         Ok(node.check()?)
     }
 
-    /// Checks the node's memory. It may hold only cached entries, appends in flight, uncommitted entries and the first
-    /// index of each term.
+    /// Checks the node's memory. It may hold only cached entries, appends in flight, uncommitted entries, pending reads
+    /// and the first index of each term.
     fn check_limits(&self, node: &Node) -> Result<(), String> {
         let config = node.config();
         let cached: usize = node.cached().map(|(_, entry)| PAIR_BYTES + payload_bytes(entry)).sum();
@@ -100,7 +100,7 @@ impl Subject for OneNode {
         terms.dedup();
         let windows = config.voters.len().saturating_mul(config.max_inflight_messages.saturating_add(4));
         let uncommitted = usize::try_from(last.index.0 - node.commit().0).unwrap_or(usize::MAX);
-        let pairs = terms.len().saturating_add(windows).saturating_add(uncommitted);
+        let pairs = terms.len().saturating_add(windows).saturating_add(uncommitted + node.pending_reads());
         let most = pairs.saturating_mul(PAIR_BYTES).saturating_add(cached).saturating_add(FIXED_BYTES);
         wire::encode(node, most, &mut Vec::new()).map_err(|error| format!("{error}: {node:?}"))
     }

@@ -7,6 +7,7 @@ use quorate::raft::{Entry, Term};
 use smallvec::SmallVec;
 
 use super::Command;
+use super::reads::ReadHistory;
 
 /// A set of nodes, of the first 64.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
@@ -103,6 +104,7 @@ pub struct History<C = Command, R = ()> {
     pub unreported: NodeSet,
     /// The state of the application's replica, by node ([`Application`](super::Application)).
     pub replicas: Vec<R>,
+    pub(super) reads: ReadHistory,
 }
 
 impl<C, R> Default for History<C, R> {
@@ -117,6 +119,7 @@ impl<C, R> Default for History<C, R> {
             outdated: none(),
             unreported: none(),
             replicas: Vec::new(),
+            reads: ReadHistory::default(),
         }
     }
 }
@@ -189,6 +192,7 @@ impl<C, R: Clone> Permute for History<C, R> {
     fn permute(&mut self, by: &Permutation<'_>) {
         self.leaders.iter_mut().for_each(|(_, node)| node.permute(by));
         self.emptied.permute(by);
+        self.reads.permute(by);
         self.outdated.permute(by);
         self.unreported.permute(by);
         let replicas = self.replicas.clone();

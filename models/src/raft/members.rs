@@ -30,6 +30,9 @@ impl<A: Application> RaftSpec<A> {
         if config.slot_of(node).is_none() {
             Arc::make_mut(&mut config).voters.clear();
         }
+        if config.priority != self.priority(node) {
+            Arc::make_mut(&mut config).priority = self.priority(node);
+        }
         Member { me: node, config }
     }
 

@@ -18,6 +18,11 @@ impl<A: Application> Rendering<Self> for RaftSpec<A> {
             Shown::Timer(Timer::Election) => "election".to_owned(),
             Shown::Timer(Timer::Heartbeat) => "heartbeat".to_owned(),
             Shown::Timer(Timer::Probe) => "probe".to_owned(),
+            Shown::Timer(Timer::Read) | Shown::Request(Request::Read { .. }) => "read".to_owned(),
+            Shown::Timer(Timer::Transfer) => "transfer".to_owned(),
+            Shown::Request(Request::TransferLeadership { to, .. }) => {
+                format!("transfer the leadership to {to}")
+            }
             Shown::Request(Request::Propose { commands, .. }) => {
                 format!("propose {}", list(commands.iter().map(|command| self.application.show(command))))
             }
@@ -74,6 +79,9 @@ fn message<A: Application>(application: &A, message: &Message<A::Command>) -> St
     match message {
         Message::PreVote { term, last } => format!("PreVote {term} last {}", position(*last)),
         Message::PreVoteReply { term, granted } => format!("PreVoteReply {term} {}", answer(*granted)),
+        Message::RequestVote { term, last, transfer: true } => {
+            format!("RequestVote {term} last {} by transfer", position(*last))
+        }
         Message::RequestVote { term, last, .. } => format!("RequestVote {term} last {}", position(*last)),
         Message::RequestVoteReply { term, granted, .. } => {
             format!("RequestVoteReply {term} {}", answer(*granted))
@@ -87,11 +95,25 @@ fn message<A: Application>(application: &A, message: &Message<A::Command>) -> St
             format!("AppendEntriesReply {term} {}{}", self::outcome(*outcome), self::session(*session))
         }
         Message::Commit { term, committed } => format!("Commit {term} up to {}", position(*committed)),
-        Message::Heartbeat { term, session, acknowledged, commit, .. } => {
+        Message::Heartbeat { term, session, round, acknowledged, commit } => {
             let (acknowledged, session) = (position(*acknowledged), self::session(*session));
-            format!("Heartbeat {term} acknowledged {acknowledged} commit {}{session}", commit.0)
+            format!(
+                "Heartbeat {term} acknowledged {acknowledged} commit {}{session}{}",
+                commit.0,
+                self::round(*round)
+            )
         }
-        Message::HeartbeatReply { term, .. } => format!("HeartbeatReply {term}"),
+        Message::HeartbeatReply { term, round, promise, .. } => {
+            let promise = if promise.is_zero() { String::new() } else { format!(" promises {promise:?}") };
+            format!("HeartbeatReply {term}{}{promise}", self::round(*round))
+        }
+        Message::ReadIndex { term, batch } => {
+            format!("ReadIndex {term} batch {}.{}", batch.incarnation, batch.number)
+        }
+        Message::ReadIndexReply { term, batch, index } => {
+            format!("ReadIndexReply {term} batch {}.{} at {index}", batch.incarnation, batch.number)
+        }
+        Message::TimeoutNow { term } => format!("TimeoutNow {term}"),
         Message::InstallSnapshot { term, chunk, .. } => {
             let what = if chunk.data.is_some() { "chunk" } else { "asks for chunk" };
             format!("InstallSnapshot {term} up to {} {what} {}", position(chunk.snapshot.last), chunk.number)
@@ -108,6 +130,11 @@ fn message<A: Application>(application: &A, message: &Message<A::Command>) -> St
 /// Empty in the first session of a term.
 fn session(session: u64) -> String {
     if session == 0 { String::new() } else { format!(" session {session}") }
+}
+
+/// Empty before the first round of a term.
+fn round(round: u64) -> String {
+    if round == 0 { String::new() } else { format!(" round {round}") }
 }
 
 fn outcome(outcome: Outcome) -> String {
@@ -139,6 +166,8 @@ fn record<A: Application>(application: &A, record: &Record<Cell, Entry<A::Comman
         Record::Put { value: Cell::Receiving(snapshot), .. } => {
             format!("the beginning of a snapshot up to {}", position(snapshot.last))
         }
+        Record::Put { value: Cell::Incarnation(number), .. } => format!("incarnation {number}"),
+        Record::Put { value: Cell::Promise(duration), .. } => format!("promises of {duration:?}"),
         Record::Discard { upto, .. } => format!("the removal of entries up to i{upto}"),
         Record::Truncate { log, .. } if *log != LOG => "the removal of chunks".to_owned(),
         Record::Append { log, index, .. } if *log != LOG => format!("chunk {}", index - 1),
@@ -167,6 +196,8 @@ fn notice<A: Application>(application: &A, notice: &Notice<A::Command>) -> Strin
         Notice::LostEntries { peer, acknowledged, intact: left } => {
             format!("{peer} acknowledged up to {acknowledged} and has {left} left")
         }
+        Notice::ReadReady { index, .. } => format!("read at {index}"),
+        Notice::Transferred { .. } => "transferred".to_owned(),
         Notice::SnapshotSaved { .. } => "saved a chunk of the snapshot".to_owned(),
         Notice::Restore { snapshot } => format!("restore the snapshot up to {}", position(snapshot.last)),
         Notice::SnapshotChunk { .. } => "read a chunk of the snapshot".to_owned(),

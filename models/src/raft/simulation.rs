@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use quorate::id::{NodeId, RequestId};
 use quorate::ledger::OutputOf;
-use quorate::raft::{Config, EntryPayload, Message, Notice, Request, Timer};
+use quorate::raft::{Config, EntryPayload, Message, Notice, Request, Status, Timer};
 use quorate::time::Delay;
 
 use super::answers::{command_of, probe_id};
 use super::snapshots::{self, is_about_snapshot};
 use super::spec::Expect;
-use super::{Command, Raft, RaftSpec, availability, members};
+use super::{Command, Raft, RaftSpec, availability, members, reads};
 use quorate_check::simulate::{FaultModel, Rng, Simulated, Timeline, to_u32, to_usize};
 use quorate_check::spec::Spec as _;
 use quorate_check::world::{ActionOf, World};
@@ -22,7 +22,7 @@ pub(super) const PROBE: Command = Command::MAX;
 /// takes.
 const REQUESTS: u64 = 60;
 /// The situations that runs must reach.
-const EXPECT: Expect = Expect { commits: true, overwrites: true, reelects: true };
+const EXPECT: Expect = Expect { commits: true, overwrites: true, reelects: true, transfers: false };
 /// The most time to recover after faults, in longest election timeouts. A split vote takes one; with a small cache or
 /// small appends, each missing entry takes a round trip.
 const HEALING_TIMEOUTS: u32 = 100;
@@ -35,6 +35,7 @@ impl RaftSpec {
     pub fn sampled(dice: &mut Rng) -> Self {
         // Drawn from a copy, so that changes of members leave the other parameters of a seed as they are.
         let mut apart = dice.clone();
+        let for_reads = Rng::new(dice.clone().below(u64::MAX), "reads");
         let mut of = |all: &[u64]| dice.pick(all).copied().unwrap_or(1);
         let nodes = of(&[3, 3, 3, 3, 3, 3, 5, 5, 5, 5, 4, 4, 2, 1]);
         let heartbeat = Duration::from_millis(of(&[10, 50, 50, 250, 1000]));
@@ -69,6 +70,27 @@ impl RaftSpec {
             config.max_uncommitted_entries = to_usize(uncommitted);
             config.trailing_entries = trailing;
         })
+        .with_sampled_reads(for_reads)
+    }
+
+    /// A third of the runs have reads and transfers. Half of these have leases, and a quarter have priorities.
+    fn with_sampled_reads(mut self, mut dice: Rng) -> Self {
+        if !dice.per_mille(333) {
+            return self;
+        }
+        let has_leases = dice.per_mille(500);
+        (self.checks_reads, self.expect.transfers, self.has_clocks) = (true, true, has_leases);
+        if dice.per_mille(250) {
+            self.priorities = (0..self.nodes()).filter_map(|_| dice.pick(&[0, 1, 2]).copied()).collect();
+        }
+        self.configured(|config| {
+            config.max_pending_reads = if dice.per_mille(250) { 2 } else { 1 << 16 };
+            if has_leases {
+                config.lease = config.election_timeout.min;
+                // A clock with 110% of the true rate gains 2/11 of a lease on one with 90%, and a step adds 1/8.
+                config.max_clock_error = config.lease * 2 / 11 + config.lease / 8 + Duration::from_micros(1);
+            }
+        })
     }
 }
 
@@ -98,7 +120,7 @@ impl Simulated for RaftSpec {
     }
 
     /// Any number of nodes may be down or cut off. Faults take away only Raft's liveness, which is checked once they
-    /// end. Raft reads no clock.
+    /// end. With leases, clocks stay within the configured error.
     fn fault_model(&self) -> FaultModel {
         FaultModel {
             // Where members change, a majority may be fewer nodes than the model counts.
@@ -109,6 +131,7 @@ impl Simulated for RaftSpec {
             slowest_byte: Some(self.config.election_timeout.min / 4),
             // Only a known majority can do without the others. New stores need every node once.
             lost_max: if self.joiners == 0 && !self.has_new_stores { (self.nodes() - 1) / 2 } else { 0 },
+            largest_clock_step: self.has_clocks.then(|| self.config.lease / 8),
             ..FaultModel::intact_disks(self.nodes())
         }
     }
@@ -118,7 +141,8 @@ impl Simulated for RaftSpec {
     }
 
     fn requests_max(&self) -> u64 {
-        REQUESTS
+        // Reads and transfers add nothing to the logs.
+        if self.checks_reads { 3 * REQUESTS } else { REQUESTS }
     }
 
     /// Most requests go to a leader, some to any node. Most contain one command.
@@ -137,6 +161,14 @@ impl Simulated for RaftSpec {
         let anybody: Vec<NodeId> = world.ids().collect();
         let leaders = if dice.per_mille(850) { dice.pick(&leaders) } else { None };
         let node = leaders.or_else(|| dice.pick(&anybody)).copied()?;
+        if self.checks_reads && dice.per_mille(650) {
+            let (id, any) = (RequestId(reads::IDS.start + serial), dice.pick(&anybody).copied()?);
+            return Some(match dice.below(8) {
+                0 => (node, Request::TransferLeadership { id, to: any }),
+                1 | 2 => (node, Request::Read { id }),
+                _ => (any, Request::Read { id }),
+            });
+        }
         let applied = world.node(node).map_or(0, |node| node.applied);
         if applied > 0 && dice.per_mille(200) {
             return Some((node, snapshots::save(applied)));
@@ -151,14 +183,19 @@ impl Simulated for RaftSpec {
 
     fn request_number(&self, request: &Request<Command>) -> Option<u64> {
         match request {
-            Request::Propose { id, .. } => Some(id.0),
+            Request::Propose { id, .. } | Request::Read { id } | Request::TransferLeadership { id, .. } => {
+                Some(id.0)
+            }
             _ => None,
         }
     }
 
     fn answered_number(&self, notice: &Notice<Command>) -> Option<u64> {
         match notice {
-            Notice::Accepted { id, .. } | Notice::Refused { id, .. }
+            Notice::Accepted { id, .. }
+            | Notice::Refused { id, .. }
+            | Notice::ReadReady { id, .. }
+            | Notice::Transferred { id }
                 if !is_about_snapshot(*id) && *id != members::REQUEST =>
             {
                 Some(id.0)
@@ -171,6 +208,7 @@ impl Simulated for RaftSpec {
         match timer {
             Timer::Heartbeat | Timer::Probe => Delay::exactly(self.config.heartbeat_interval),
             Timer::Disk => Delay::exactly(self.config.disk_timeout),
+            Timer::Read | Timer::Transfer => Delay::exactly(self.config.election_timeout.max),
             _ => self.config.election_timeout,
         }
     }
@@ -202,7 +240,7 @@ impl Simulated for RaftSpec {
     }
 
     /// There is a leader, a new command is committed, and every node has applied all committed entries. Nodes whose
-    /// disks were emptied are exempt, since the others continue without them.
+    /// disks were emptied are exempt, since the others continue without them. No voter has a higher priority than the leader.
     fn is_settled(&self, world: &World<Self>) -> bool {
         self.is_settled_without(world, &[])
     }
@@ -211,7 +249,9 @@ impl Simulated for RaftSpec {
         let (history, committed) = (world.history(), world.history().committed.len() as u64);
         let Some(leader) = leader(world).filter(|raft| !lost.contains(&raft.id())) else { return false };
         world.ids().zip(world.nodes()).all(|(id, node)| {
-            let is_done = node.applied == committed && node.machine.commit().0 == committed;
+            let is_preferred = self.priority(id) > self.priority(leader.id())
+                && leader.membership().get(id).is_some_and(|member| member.status == Status::Voter);
+            let is_done = !is_preferred && node.applied == committed && node.machine.commit().0 == committed;
             is_done || lost.contains(&id) || history.emptied.contains(id) || !members::is_expected(leader, id)
         }) && !leader.is_changing_members()
             && members::is_expected(leader, leader.id())

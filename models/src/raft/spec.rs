@@ -9,13 +9,16 @@ use quorate::raft::{
     Cell, Config, Entry, EntryPayload, HARD_STATE, LOG, MemberChange, Message, Mode, Notice, Raft, Request,
     Role, StoreId, Term, Timer,
 };
+use quorate::time::Time;
 use serde::{Deserialize, Serialize};
 
 use super::history::CommittedEntry;
-use super::{Application, HistoryOf, NoApplication, RaftOf, members, mistakes, properties, snapshots};
+use super::{
+    Application, Call, HistoryOf, NoApplication, RaftOf, members, mistakes, properties, reads, snapshots,
+};
 use quorate_check::check::Bounds;
 use quorate_check::hash::fingerprint;
-use quorate_check::node::{Frozen, ImageOf};
+use quorate_check::node::{Frozen, ImageOf, Node};
 use quorate_check::spec::{
     Environment, Extensions, InitialState, Observation, Property, ReductionClaims, Spec,
 };
@@ -62,6 +65,20 @@ pub struct RaftSpec<A = NoApplication> {
     pub starts_with_leader: bool,
     /// Whether the world begins with new stores: no node takes part before all have registered.
     pub has_new_stores: bool,
+    /// Whether reads, leases and transfers are checked. Then the requests of a world are those of the [script](Self::script), and
+    /// a world that starts with a leader starts before the first of them.
+    pub checks_reads: bool,
+    /// The alternatives for each request, in order.
+    pub script: Vec<Vec<Call>>,
+    /// The priority of each node. Empty if all have that of the configuration.
+    pub priorities: Vec<u8>,
+    /// Whether clocks advance. Only leases read them.
+    pub has_clocks: bool,
+    /// The links that lose every message: sender and receiver.
+    pub cut_links: Vec<(u64, u64)>,
+    /// Whether the leader of the highest term begins no round of heartbeats, and no node follows it. For worlds that are about
+    /// the deposed leader. Prevented steps are counted under the bound `terms`.
+    pub ends_with_election: bool,
     /// The situations that the world must reach.
     pub expect: Expect,
 }
@@ -75,6 +92,8 @@ pub struct Expect {
     pub overwrites: bool,
     /// A second leader is elected.
     pub reelects: bool,
+    /// A leadership transfer times out.
+    pub transfers: bool,
 }
 
 impl RaftSpec {
@@ -113,6 +132,12 @@ impl<A: Application> RaftSpec<A> {
             has_probes: true,
             starts_with_leader: false,
             has_new_stores: false,
+            checks_reads: false,
+            script: Vec::new(),
+            priorities: Vec::new(),
+            has_clocks: false,
+            cut_links: Vec::new(),
+            ends_with_election: false,
             expect: Expect::default(),
         }
     }
@@ -181,6 +206,9 @@ impl<A: Application> Spec for RaftSpec<A> {
 
     /// Only leaders receive proposals, since other nodes refuse them.
     fn requests(&self, world: &World<Self>, id: NodeId, requests: &mut Vec<Request<A::Command>>) {
+        if self.checks_reads {
+            return self.scripted(world, id, requests);
+        }
         let Some(node) = world.node(id) else { return };
         if node.machine.is_leader() {
             if self.member_changes.is_empty() {
@@ -209,13 +237,15 @@ impl<A: Application> Spec for RaftSpec<A> {
     fn observe(&self, seen: &Observation<'_, Self>, history: &mut HistoryOf<A>) -> Result<(), &'static str> {
         mistakes::record_disk_loss(seen, history);
         mistakes::observe(seen)?;
-        properties::observe(&self.application, seen, history)
+        properties::observe(&self.application, seen, history)?;
+        reads::observe(self, seen, history)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
         let mut all = properties::all(self);
         all.extend(mistakes::properties(self));
         all.extend(members::properties(self));
+        all.extend(reads::properties(self));
         all
     }
 
@@ -279,14 +309,20 @@ impl<A: Application> Environment<Self> for RaftSpec<A> {
             Action::Deliver(envelope, _) if matches!(envelope.message, Message::RequestVote { .. }) => 1,
             Action::Deliver(..) => 2,
             Action::Fire(node, ..) if !led && *node == NodeId(0) => 3,
-            Action::Request(..) if !asked => 3,
+            Action::Request(..) if !asked && !self.checks_reads => 3,
             _ => 4,
         };
         offered.iter().min_by_key(rank).filter(|action| rank(action) < 4).cloned()
     }
 
     fn exceeded_bound(&self, machine: &RaftOf<A>) -> Option<&'static str> {
-        if machine.term().0 > self.max_term {
+        let is_after_election = || match machine.role() {
+            Role::Leader(leader) => leader.round > 0,
+            _ => machine.leader().is_some(),
+        };
+        if machine.term().0 > self.max_term
+            || (self.ends_with_election && machine.term().0 == self.max_term && is_after_election())
+        {
             return Some("terms");
         }
         let (me, term) = (machine.id(), machine.term());
@@ -303,6 +339,14 @@ impl<A: Application> Environment<Self> for RaftSpec<A> {
         bounds
     }
 
+    fn is_connected(&self, from: NodeId, to: NodeId) -> bool {
+        !self.cut_links.contains(&(from.0, to.0))
+    }
+
+    fn ticks(&self) -> &[i64] {
+        if self.has_clocks { &[1] } else { &[] }
+    }
+
     /// A leader whose disk hangs steps down, as with the quorum check. That is explored in worlds with the quorum check
     /// on.
     fn can_expire(&self, _: NodeId, timer: &Timer) -> bool {
@@ -317,7 +361,10 @@ impl<A: Application> Environment<Self> for RaftSpec<A> {
 
 impl<A: Application> ReductionClaims<Self> for RaftSpec<A> {
     fn is_symmetric(&self) -> bool {
-        self.candidates.is_empty() && self.member_changes.is_empty()
+        self.candidates.is_empty()
+            && self.member_changes.is_empty()
+            && self.cut_links.is_empty()
+            && !self.checks_reads
     }
 
     /// A node that joins is not like the voters.
@@ -378,6 +425,22 @@ impl<A: Application> ReductionClaims<Self> for RaftSpec<A> {
             _ => Term(0),
         };
         !self.keeps_late_replies && is_stale_reply(&receiver.machine, durable, message)
+    }
+
+    /// A timer may expire at any time, so its due time makes no difference.
+    fn canonicalize(
+        &self,
+        _: NodeId,
+        node: &Node<Self>,
+        history: &HistoryOf<A>,
+    ) -> Option<(Node<Self>, HistoryOf<A>)> {
+        let timers = node.ledger.timers();
+        if !self.has_clocks || timers.iter().all(|(_, due)| due == Time::ZERO) {
+            return None;
+        }
+        let mut node = node.clone();
+        timers.iter().for_each(|(timer, _)| node.ledger.timers_mut().set(timer, Time::ZERO));
+        Some((node, history.clone()))
     }
 
     fn faults_are_invisible(&self) -> bool {

@@ -1,7 +1,7 @@
 //! The worlds of Raft: many small state spaces, each explored completely, rather than one that is too large to finish.
 
 use super::application::Sizes;
-use super::{Expect, RaftSpec, members, mistakes};
+use super::{Expect, RaftSpec, members, mistakes, read_worlds};
 use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::liveness::LivenessCheck;
 use quorate_check::world::Limits;
@@ -73,6 +73,31 @@ pub fn protocol() -> Protocol {
         .world("joint", "a new node that replaces a voter", members::joint)
         .world("membership", "a leader that removes itself", members::membership)
         .world("rejoin", "a member that is removed and added again in one term", members::rejoin)
+        .world(
+            "read-index",
+            "reads at leaders and followers while the leader changes",
+            read_worlds::read_index,
+        )
+        .world(
+            "read-restart",
+            "answers to reads that arrive twice, or after a restart",
+            read_worlds::read_restart,
+        )
+        .world(
+            "late-rounds",
+            "heartbeats that arrive in a later term of their leader",
+            read_worlds::late_rounds,
+        )
+        .world("lease", "leases on clocks that differ", read_worlds::lease)
+        .world("lease-restart", "voters that restart after a promise", read_worlds::lease_restart)
+        .world("lease-joint", "a change of voters under a lease", read_worlds::lease_joint)
+        .world("transfer", "a transfer under a lease, which may time out", read_worlds::transfer)
+        .world(
+            "transfer-busy",
+            "a transfer among proposals and changes of members",
+            read_worlds::transfer_busy,
+        )
+        .world("priorities", "a voter that is preferred as leader", read_worlds::priorities)
         .simulated(RaftSpec::sampled)
 }
 
@@ -85,9 +110,9 @@ fn without_heartbeats(spec: RaftSpec, level: Level) -> RaftSpec {
     RaftSpec { has_probes: level != Level::Quick, ..spec.without_heartbeats() }
 }
 
-const COMMITS: Expect = Expect { commits: true, overwrites: false, reelects: false };
-const OVERWRITES: Expect = Expect { commits: false, overwrites: true, reelects: false };
-const REELECTS: Expect = Expect { commits: false, overwrites: false, reelects: true };
+const COMMITS: Expect = Expect { commits: true, overwrites: false, reelects: false, transfers: false };
+const OVERWRITES: Expect = Expect { commits: false, overwrites: true, reelects: false, transfers: false };
+const REELECTS: Expect = Expect { commits: false, overwrites: false, reelects: true, transfers: false };
 
 /// Below deep bounds, leaders send only appends: votes do not depend on heartbeats.
 fn elections(level: Level) -> (RaftSpec, Limits) {

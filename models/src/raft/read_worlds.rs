@@ -1,0 +1,155 @@
+//! The worlds of reads, leases and leadership transfers. Each begins with the first node as leader.
+
+use std::time::Duration;
+
+use quorate::id::NodeId;
+use quorate::raft::{MemberChange, Request};
+use serde::{Deserialize, Serialize};
+
+use super::worlds::limits;
+use super::{Application, Expect, RaftSpec, members};
+use quorate_check::check::{Level, by_level};
+use quorate_check::world::{Limits, World};
+
+/// A request in the [script](RaftSpec::script) of a world.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Call {
+    /// A read at this node, while it knows a leader.
+    Read(u64),
+    /// A proposal at a leader.
+    Propose,
+    /// A transfer to this node, at another leader.
+    Transfer(u64),
+    /// A change of the members, at a leader.
+    Change(Vec<MemberChange>),
+}
+
+use Call::{Change, Propose, Read, Transfer};
+
+impl<A: Application> RaftSpec<A> {
+    /// The requests of the script that `node` may receive next.
+    pub(super) fn scripted(
+        &self,
+        world: &World<Self>,
+        node: NodeId,
+        requests: &mut Vec<Request<A::Command>>,
+    ) {
+        let Some(raft) = world.node(node).map(|node| &node.machine) else { return };
+        let id = world.history().reads.free_id(node);
+        let next = usize::try_from(world.spent().requests).ok().and_then(|at| self.script.get(at));
+        for call in next.into_iter().flatten() {
+            match call {
+                Read(at) if *at == node.0 && raft.leader().is_some() => requests.push(Request::Read { id }),
+                _ if !raft.is_leader() => {}
+                Propose => self.application.requests(world, node, requests),
+                Transfer(to) if *to != node.0 => {
+                    requests.push(Request::TransferLeadership { id, to: NodeId(*to) })
+                }
+                Change(changes) => {
+                    requests.push(Request::ChangeMembers { id: members::REQUEST, changes: changes.clone() })
+                }
+                Read(_) | Transfer(_) => {}
+            }
+        }
+    }
+
+    pub(super) fn priority(&self, node: NodeId) -> u8 {
+        usize::try_from(node.0)
+            .ok()
+            .and_then(|at| self.priorities.get(at))
+            .copied()
+            .unwrap_or(self.config.priority)
+    }
+}
+
+/// `candidates` has the only candidate of each term. Only reads send heartbeats, and lost appends are not repeated.
+fn led(nodes: u64, candidates: &[u64], script: &[&[Call]]) -> RaftSpec {
+    let candidates: Vec<_> = (1..).zip(candidates.iter().copied()).collect();
+    RaftSpec {
+        checks_reads: true,
+        script: script.iter().map(|calls| calls.to_vec()).collect(),
+        starts_with_leader: true,
+        has_heartbeats: false,
+        has_probes: false,
+        expect: Expect { reelects: candidates.len() > 1, ..Expect::default() },
+        ..RaftSpec::new(nodes, candidates.len() as u64).with_candidates(&candidates)
+    }
+}
+
+/// The first and the third node cannot reach each other, so the second decides between two leaders.
+fn bridged(spec: RaftSpec) -> RaftSpec {
+    RaftSpec { cut_links: vec![(0, 2), (2, 0)], ..spec }
+}
+
+/// A lease of three ticks. Clocks are at most one tick apart, so one gains at most two ticks on another.
+fn leased(spec: RaftSpec) -> RaftSpec {
+    RaftSpec { has_heartbeats: true, ends_with_election: true, ..spec }.configured(|config| {
+        config.lease = Duration::from_nanos(3);
+        config.max_clock_error = Duration::from_nanos(2);
+    })
+}
+
+/// A read at the first leader, and one at any node: before, during or after the next election.
+pub(super) fn read_index(level: Level) -> (RaftSpec, Limits) {
+    let any = [Read(0), Read(1), Read(2)];
+    let spec = led(3, &[0, 1], &[&[Read(0)], &any]);
+    let spec = if level == Level::Quick { bridged(spec) } else { spec };
+    (spec, limits(by_level(level, 2, 3, 3), by_level(level, 0, 0, 1), by_level(level, 0, 0, 1), 2))
+}
+
+/// A command commits between two reads of a follower.
+pub(super) fn read_restart(level: Level) -> (RaftSpec, Limits) {
+    let spec = led(2, &[0], &[&[Read(1)], &[Propose], &[Read(1)]]);
+    (RaftSpec { has_heartbeats: level != Level::Quick, ..spec }, limits(by_level(level, 2, 3, 3), 1, 1, 3))
+}
+
+/// One node leads two terms, and numbers its rounds from the beginning in each.
+pub(super) fn late_rounds(level: Level) -> (RaftSpec, Limits) {
+    let spec = bridged(led(3, &[0, 0, 1], &[&[Read(0)], &[Read(0)]]));
+    (RaftSpec { ends_with_election: true, ..spec }, limits(3, 1, by_level(level, 0, 0, 1), 2))
+}
+
+/// The leader removes both other voters, which can elect a leader until they know it.
+pub(super) fn lease_joint(level: Level) -> (RaftSpec, Limits) {
+    let change = Change(vec![members::remove(1), members::remove(2)]);
+    (
+        leased(bridged(led(3, &[0, 1], &[&[change], &[Read(0)]]))),
+        limits(2, by_level(level, 0, 0, 1), 0, by_level(level, 1, 2, 2)),
+    )
+}
+
+/// After seven ticks, a promise can have ended while the leader's clock is behind.
+pub(super) fn lease(level: Level) -> (RaftSpec, Limits) {
+    let spec = RaftSpec { has_clocks: true, ..leased(bridged(led(3, &[0, 1], &[]))) };
+    let ticks = Some(by_level(level, 7, 8, 10));
+    (spec, Limits { ticks, drift: Some(1), ..limits(2, by_level(level, 0, 0, 1), 0, 0) })
+}
+
+/// Clocks stand still, so no promise ends. Only the promise of the third node reaches the leader.
+pub(super) fn lease_restart(level: Level) -> (RaftSpec, Limits) {
+    let spec = RaftSpec { cut_links: vec![(1, 0)], ..leased(led(3, &[0, 1], &[&[Read(0), Read(2)]])) };
+    (spec, limits(2, 1, 0, by_level(level, 0, 1, 1)))
+}
+
+/// Clocks stand still, so only a transfer can depose a leader with a lease.
+pub(super) fn transfer(level: Level) -> (RaftSpec, Limits) {
+    let mut spec = leased(bridged(led(3, &[0, 1], &[&[Transfer(1)], &[Read(0)]])));
+    spec.expect.transfers = true;
+    (spec, limits(by_level(level, 2, 2, 3), by_level(level, 0, 1, 1), 1, 2))
+}
+
+/// Proposals and a demotion of the target, before and during a transfer.
+pub(super) fn transfer_busy(level: Level) -> (RaftSpec, Limits) {
+    let any = [Propose, Transfer(1), Change(vec![MemberChange::Demote { node: NodeId(1) }])];
+    let spec = RaftSpec { has_probes: level != Level::Quick, ..led(2, &[0, 1], &[&any, &any]) };
+    (spec, limits(2, by_level(level, 0, 1, 1), 0, 2))
+}
+
+/// The preferred node may campaign twice, and the transfer message may arrive in a later term.
+pub(super) fn priorities(level: Level) -> (RaftSpec, Limits) {
+    let mut spec = RaftSpec { priorities: vec![0, 1], has_heartbeats: true, ..led(2, &[0, 1, 1], &[]) };
+    spec.expect.transfers = true;
+    let spec =
+        spec.configured(|config| (config.pre_vote, config.check_quorum) = (level != Level::Quick, true));
+    (spec, limits(2, by_level(level, 0, 1, 1), by_level(level, 0, 1, 1), 0))
+}

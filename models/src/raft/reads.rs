@@ -1,0 +1,244 @@
+//! Properties of reads, leases and leadership transfers.
+
+use quorate::id::{NodeId, Permutation, Permute, RequestId};
+use quorate::ledger::Output;
+use quorate::machine::{Effect, Input, Machine};
+use quorate::raft::{Index, Message, Notice, Request, Role, Status, Term, Timer};
+
+use super::{Application, HistoryOf, RaftSpec};
+use quorate_check::spec::{Event, Observation, Property, ensure};
+use quorate_check::world::World;
+
+/// The index of a read is committed, and no later one was committed when the read arrived. So reads are linearizable.
+pub const READS_ARE_FRESH: &str = "a read sees all earlier commits";
+/// This holds even before the next leader has committed anything.
+pub const READS_BY_LATEST_LEADER: &str = "a leader confirms no read that arrives after the next election";
+/// Checked by a trial read in each step of a deposed leader, so it needs no request.
+pub const LEASES_END_IN_TIME: &str = "a lease ends before the next leader is elected";
+/// Each answer belongs to an open request, and each open request has a timer that will end it.
+pub const ANSWERED_ONCE: &str = "a read or a transfer is answered once";
+/// The target has acknowledged the leader's whole log.
+pub const TARGET_IS_READY: &str = "only a voter that has caught up is asked to campaign";
+/// Otherwise the target may never catch up.
+pub const TRANSFERS_REFUSE: &str = "a leader refuses proposals and changes during a transfer";
+/// Only the campaign of the next term overrides promises.
+pub const OVERRIDES_ARE_ASKED: &str = "a transfer campaign was asked for in the term before";
+/// The target has led the node's term.
+pub const TRANSFERS_ARE_TRUE: &str = "a transfer is reported only after its target is elected";
+/// Otherwise the leadership would move for ever.
+pub const PRIORITIES_RISE: &str = "an unrequested transfer goes to a higher priority";
+
+/// The ids of reads and transfers.
+pub(super) const IDS: std::ops::Range<u64> = 1 << 38..1 << 39;
+
+/// The ghost state of reads and transfers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct ReadHistory {
+    /// The unanswered requests, sorted.
+    open: Vec<(NodeId, RequestId, Open)>,
+    /// The terms whose leaders have asked a node to campaign, sorted.
+    given_up: Vec<Term>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+enum Open {
+    /// With the last committed index and the term of the latest leader when it arrived.
+    Read(Index, Term),
+    /// With its target.
+    Transfer(NodeId),
+}
+
+impl ReadHistory {
+    /// An id that no open request of `node` has. Ids are reused, as by an application that restarts.
+    pub(super) fn free_id(&self, node: NodeId) -> RequestId {
+        let last = self.open.iter().rfind(|(of, ..)| *of == node);
+        RequestId(last.map_or(IDS.start, |(_, id, _)| id.0 + 1))
+    }
+
+    fn begin(&mut self, node: NodeId, id: RequestId, open: Open) {
+        self.open.push((node, id, open));
+        self.open.sort_unstable();
+    }
+
+    fn end(&mut self, node: NodeId, id: RequestId) -> Result<Open, &'static str> {
+        let at = self.open.iter().position(|open| (open.0, open.1) == (node, id)).ok_or(ANSWERED_ONCE)?;
+        Ok(self.open.remove(at).2)
+    }
+}
+
+impl Permute for ReadHistory {
+    fn permute(&mut self, by: &Permutation<'_>) {
+        for (node, _, open) in &mut self.open {
+            node.permute(by);
+            if let Open::Transfer(to) = open {
+                to.permute(by);
+            }
+        }
+        self.open.sort_unstable();
+    }
+}
+
+type RaftObservation<'a, A> = Observation<'a, RaftSpec<A>>;
+
+pub(super) fn properties<A: Application>(spec: &RaftSpec<A>) -> Vec<Property<RaftSpec<A>>> {
+    if !spec.checks_reads {
+        return Vec::new();
+    }
+    let mut all = vec![
+        Property::observed(READS_ARE_FRESH).with_premise(answers_read),
+        Property::observed(READS_BY_LATEST_LEADER).with_premise(is_deposed),
+        Property::observed(LEASES_END_IN_TIME).with_premise(is_deposed),
+        Property::observed(ANSWERED_ONCE).with_premise(answers_read),
+        Property::observed(TARGET_IS_READY).with_premise(|seen, _| begins_transfer(seen)),
+        Property::observed(TRANSFERS_REFUSE).with_premise(|seen, _| is_proposal_in_transfer(seen)),
+        Property::observed(OVERRIDES_ARE_ASKED).with_premise(|seen, _| {
+            matches!(seen.event, Event::Received { message: Message::TimeoutNow { .. }, .. })
+        }),
+        Property::observed(TRANSFERS_ARE_TRUE)
+            .with_premise(|seen, _| notices(seen).any(|notice| matches!(notice, Notice::Transferred { .. }))),
+        Property::observed(PRIORITIES_RISE).with_premise(|seen, _| begins_unrequested_transfer(seen)),
+    ];
+    if !spec.config.lease.is_zero() {
+        all.push(Property::sometimes("a leader holds a promise", holds_promise));
+    }
+    if spec.expect.transfers {
+        all.push(Property::sometimes(
+            "a transfer times out after its message has left",
+            leads_after_transfer,
+        ));
+    }
+    all
+}
+
+fn holds_promise<A: Application>(world: &World<RaftSpec<A>>) -> bool {
+    world.nodes().iter().any(|node| match node.machine.role() {
+        Role::Leader(leader) => leader.progress.iter().any(|peer| node.now < peer.promised_until),
+        _ => false,
+    })
+}
+
+fn leads_after_transfer<A: Application>(world: &World<RaftSpec<A>>) -> bool {
+    let given_up = &world.history().reads.given_up;
+    world
+        .machines()
+        .any(|raft| raft.is_leader() && raft.transfer_target().is_none() && given_up.contains(&raft.term()))
+}
+
+pub(super) fn observe<A: Application>(
+    spec: &RaftSpec<A>,
+    seen: &RaftObservation<'_, A>,
+    history: &mut HistoryOf<A>,
+) -> Result<(), &'static str> {
+    if !spec.checks_reads {
+        return Ok(());
+    }
+    check_answers(seen, history)?;
+    if is_deposed(seen, history) {
+        let read = Input::Request(Request::Read { id: RequestId(0) });
+        let (_, effects) = seen.before.stepped(read, seen.node_after.now, &[]);
+        let is_ready = |effect: &_| matches!(effect, Effect::Notify { notice: Notice::ReadReady { .. }, .. });
+        ensure(!effects.iter().any(is_ready), LEASES_END_IN_TIME)?;
+    }
+    check_campaigns(seen, &mut history.reads)?;
+    let is_refused = notices(seen).any(|notice| matches!(notice, Notice::Refused { .. }));
+    ensure(!is_proposal_in_transfer(seen) || is_refused, TRANSFERS_REFUSE)?;
+    let rises = seen.after.transfer_target().is_some_and(|to| spec.priority(to) > spec.priority(seen.node));
+    ensure(!begins_unrequested_transfer(seen) || rises, PRIORITIES_RISE)
+}
+
+fn check_answers<A: Application>(
+    seen: &RaftObservation<'_, A>,
+    history: &mut HistoryOf<A>,
+) -> Result<(), &'static str> {
+    let (node, term, committed) = (seen.node, seen.after.term(), Index(history.committed.len() as u64));
+    let latest = history.leaders.last().map_or(Term(0), |(term, _)| *term);
+    let reads = &mut history.reads;
+    match seen.event {
+        Event::Requested(Request::Read { id }) => reads.begin(node, *id, Open::Read(committed, latest)),
+        Event::Requested(Request::TransferLeadership { id, to }) => {
+            reads.begin(node, *id, Open::Transfer(*to))
+        }
+        Event::Crashed | Event::WrongStart { .. } => reads.open.retain(|(of, ..)| *of != node),
+        _ => {}
+    }
+    for notice in notices(seen) {
+        match notice {
+            Notice::ReadReady { id, index } => {
+                let Open::Read(earlier, led) = reads.end(node, *id)? else { return Err(ANSWERED_ONCE) };
+                ensure((earlier..=committed).contains(index), READS_ARE_FRESH)?;
+                ensure(term >= led, READS_BY_LATEST_LEADER)?;
+            }
+            Notice::Transferred { id } => {
+                let Open::Transfer(to) = reads.end(node, *id)? else { return Err(ANSWERED_ONCE) };
+                ensure(history.leaders.contains(&(term, to)), TRANSFERS_ARE_TRUE)?;
+            }
+            Notice::Refused { id, .. } if IDS.contains(&id.0) => _ = reads.end(node, *id)?,
+            _ => {}
+        }
+    }
+    let will_end = |open: &Open| {
+        let timer = if matches!(open, Open::Read(..)) { Timer::Read } else { Timer::Transfer };
+        seen.node_after.ledger.timers().iter().any(|(set, _)| set == timer)
+    };
+    ensure(reads.open.iter().all(|(of, _, open)| *of != node || will_end(open)), ANSWERED_ONCE)
+}
+
+fn check_campaigns<A: Application>(
+    seen: &RaftObservation<'_, A>,
+    reads: &mut ReadHistory,
+) -> Result<(), &'static str> {
+    for output in seen.outputs {
+        match output {
+            Output::Send { to, message: Message::TimeoutNow { term } } => {
+                let Role::Leader(leader) = seen.after.role() else { return Err(TARGET_IS_READY) };
+                let mut peers = seen.after.membership().members().iter().zip(&leader.progress);
+                let ready = (*to, Status::Voter, seen.after.last().index);
+                ensure(
+                    peers.any(|(member, peer)| (member.node, member.status, peer.matched) == ready),
+                    TARGET_IS_READY,
+                )?;
+                if let Err(at) = reads.given_up.binary_search(term) {
+                    reads.given_up.insert(at, *term);
+                }
+            }
+            Output::Send { message: Message::RequestVote { term, transfer: true, .. }, .. } => {
+                ensure(reads.given_up.contains(&Term(term.0 - 1)), OVERRIDES_ARE_ASKED)?;
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+fn notices<'a, A: Application>(
+    seen: &RaftObservation<'a, A>,
+) -> impl Iterator<Item = &'a Notice<A::Command>> + use<'a, A> {
+    seen.outputs.iter().filter_map(|output| match output {
+        Output::Notify(notice) => Some(notice),
+        _ => None,
+    })
+}
+
+fn answers_read<A: Application>(seen: &RaftObservation<'_, A>, _: &HistoryOf<A>) -> bool {
+    notices(seen).any(|notice| matches!(notice, Notice::ReadReady { .. }))
+}
+
+/// A leader takes a step after the election of a later one. In other events, a simulated clock is not up to date.
+fn is_deposed<A: Application>(seen: &RaftObservation<'_, A>, history: &HistoryOf<A>) -> bool {
+    matches!(seen.event, Event::Received { .. } | Event::Expired(_) | Event::Requested(_))
+        && seen.before.is_leader()
+        && history.leaders.last().is_some_and(|(term, _)| *term > seen.before.term())
+}
+
+fn begins_transfer<A: Application>(seen: &RaftObservation<'_, A>) -> bool {
+    seen.before.transfer_target().is_none() && seen.after.transfer_target().is_some()
+}
+
+fn begins_unrequested_transfer<A: Application>(seen: &RaftObservation<'_, A>) -> bool {
+    begins_transfer(seen) && !matches!(seen.event, Event::Requested(_))
+}
+
+fn is_proposal_in_transfer<A: Application>(seen: &RaftObservation<'_, A>) -> bool {
+    matches!(seen.event, Event::Requested(Request::Propose { .. } | Request::ChangeMembers { .. }))
+        && seen.before.transfer_target().is_some()
+}
