@@ -76,7 +76,7 @@ pub struct Config {
     /// clocks.
     pub lease: Duration,
     /// The most that another node's clock may gain on this node's clock during one [`Self::lease`]. Different rates count, and
-    /// so do steps of either clock. **A suspended machine counts as clock error** if its clock stops meanwhile, as the monotonic
+    /// so does every step of either clock. **A suspended machine counts as clock error** if its clock stops meanwhile, as the monotonic
     /// clock of Linux does, and that of a paused virtual machine may.
     pub max_clock_error: Duration,
     /// How much this node is preferred as leader. A leader transfers its leadership to a voter with a higher priority, once that
