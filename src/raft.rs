@@ -141,6 +141,9 @@ pub struct Raft<C> {
     reads: Reads,
     promise: Promise,
     handover: Handover,
+    /// The successive transfers to preferred voters that have failed.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    failed_transfers: FailedCampaigns,
     snapshots: Snapshots,
     /// What the next step persists first: set by recovery if there is a snapshot.
     log_repair: Option<LogRepair>,
@@ -185,6 +188,7 @@ impl<C: Payload> Raft<C> {
             reads: Reads::default(),
             promise: Promise::default(),
             handover: Handover::Idle,
+            failed_transfers: FailedCampaigns::default(),
             snapshots: Snapshots::default(),
             log_repair: None,
         })

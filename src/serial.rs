@@ -6,7 +6,7 @@
 macro_rules! deserialize_checked {
     (
         $name:ident<$($param:ident $(: $bound:ident $(+ $more:ident)*)?),*>
-        { $($field:ident),+ $(; $skipped:ident)? }
+        { $($field:ident),+ $(; $($skipped:ident),+)? }
         |$value:ident| $($check:expr),+
     ) => {
         impl<'de, $($param: serde::Deserialize<'de> $(+ $bound $(+ $more)*)?),*> serde::Deserialize<'de>
@@ -22,7 +22,7 @@ macro_rules! deserialize_checked {
                     $($field: $field),+
                 }
                 let $name { $($field),+ } = $name::deserialize(source)?;
-                let $value = Self { $($field,)+ $($skipped: Default::default())? };
+                let $value = Self { $($field,)+ $($($skipped: Default::default(),)+)? };
                 $($check.map_err(Source::Error::custom)?;)+
                 Ok($value)
             }

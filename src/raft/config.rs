@@ -80,7 +80,8 @@ pub struct Config {
     /// clock of Linux does, and that of a paused virtual machine may.
     pub max_clock_error: Duration,
     /// How much this node is preferred as leader. A leader transfers its leadership to a voter with a higher priority, once that
-    /// voter has all committed entries. If the transfer fails, the node ignores priorities for 32 election timeouts.
+    /// voter has all committed entries. If the transfer fails, the node ignores priorities for 32 election timeouts, and after
+    /// further failures for up to 1,024.
     pub priority: u8,
 }
 

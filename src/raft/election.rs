@@ -46,7 +46,7 @@ pub enum Role {
     Leader(Leader),
 }
 
-/// The number of successive terms without a leader, as far as this node has seen; or of attempts to register.
+/// The number of successive terms without a leader, as far as this node has seen; or of attempts to register or to transfer.
 ///
 /// It only lengthens timeouts, and a timeout is safe at any time. So comparisons and hashes ignore it.
 #[derive(Clone, Copy, Debug, Default)]

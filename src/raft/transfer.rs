@@ -7,12 +7,15 @@
 //! Priorities play no part in elections, so they cannot prevent one. A leader transfers its leadership when a voter reports
 //! a higher [priority](super::Config::priority).
 
-use super::{ChangeError, Message, Notice, Payload, Raft, Refusal, Role, Status, Term, Timer};
+use super::{
+    ChangeError, FailedCampaigns, Message, Notice, Payload, Raft, Refusal, Role, Status, Term, Timer,
+};
 use crate::id::{NodeId, RequestId};
 use crate::machine::Context;
 use crate::time::Delay;
 
-/// For how many timeouts of a transfer a node ignores priorities, after a transfer to a preferred voter has failed.
+/// For how many timeouts of a transfer a node ignores priorities, after a transfer to a preferred voter has failed. Further
+/// failures double this, since a voter whose disk is slower than the election timeout may never win.
 const BACKOFF_TIMEOUTS: u32 = 32;
 
 /// The state of a leadership transfer. It outlasts the leadership, since only the next leader shows the outcome.
@@ -119,11 +122,12 @@ impl<C: Payload> Raft<C> {
         match (id, leader == Some(to)) {
             (Some(id), true) => cx.notify_immediate(Notice::Transferred { id }),
             (Some(id), false) => cx.notify_immediate(Notice::Refused { id, reason }),
-            (None, true) => {}
+            (None, true) => self.failed_transfers = FailedCampaigns::default(),
             (None, false) => {
                 self.handover = Handover::Backoff;
-                let backoff = self.request_timeout().max.saturating_mul(BACKOFF_TIMEOUTS);
-                cx.set_timer(Timer::Transfer, Delay::exactly(backoff));
+                let timeout = self.failed_transfers.backoff(self.request_timeout()).max;
+                self.failed_transfers.increment();
+                cx.set_timer(Timer::Transfer, Delay::exactly(timeout.saturating_mul(BACKOFF_TIMEOUTS)));
             }
         }
     }

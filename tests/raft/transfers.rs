@@ -103,11 +103,14 @@ fn the_voter_with_the_highest_priority_comes_to_lead() {
 fn priorities_are_ignored_after_a_failed_transfer() {
     let mut cluster = led(|_| {});
     restart_with(&mut cluster, 2, |config| config.priority = 1);
-    cluster.heartbeat(1);
-    cluster.deliver_except(|_, _, message| matches!(message, Message::TimeoutNow { .. }));
-    for leader in [1, 2] {
+    for timeouts in [32, 64] {
+        cluster.heartbeat(1);
+        cluster.deliver_except(|_, _, message| matches!(message, Message::TimeoutNow { .. }));
         cluster.fire(n(1), Timer::Transfer);
-        cluster.heartbeat_round(1);
-        assert_eq!(cluster.leaders(), [leader]);
+        cluster.advance(Duration::from_millis(300) * (timeouts - 1));
+        assert_eq!(cluster.leaders(), [1]);
+        cluster.fire(n(1), Timer::Transfer);
     }
+    cluster.heartbeat_round(1);
+    assert_eq!(cluster.leaders(), [2]);
 }

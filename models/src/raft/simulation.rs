@@ -240,7 +240,8 @@ impl Simulated for RaftSpec {
     }
 
     /// There is a leader, a new command is committed, and every node has applied all committed entries. Nodes whose
-    /// disks were emptied are exempt, since the others continue without them. No voter has a higher priority than the leader.
+    /// disks were emptied are exempt, since the others continue without them. No voter has a higher priority than the leader,
+    /// unless a transfer has failed: on slow disks, the election of the target may time out each time.
     fn is_settled(&self, world: &World<Self>) -> bool {
         self.is_settled_without(world, &[])
     }
@@ -248,10 +249,15 @@ impl Simulated for RaftSpec {
     fn is_settled_without(&self, world: &World<Self>, lost: &[NodeId]) -> bool {
         let (history, committed) = (world.history(), world.history().committed.len() as u64);
         let Some(leader) = leader(world).filter(|raft| !lost.contains(&raft.id())) else { return false };
+        let mut timers = world.node(leader.id()).into_iter().flat_map(|node| node.ledger.timers().iter());
+        let backs_off =
+            leader.transfer_target().is_none() && timers.any(|(timer, _)| timer == Timer::Transfer);
         world.ids().zip(world.nodes()).all(|(id, node)| {
             let is_preferred = self.priority(id) > self.priority(leader.id())
                 && leader.membership().get(id).is_some_and(|member| member.status == Status::Voter);
-            let is_done = !is_preferred && node.applied == committed && node.machine.commit().0 == committed;
+            let is_done = (!is_preferred || backs_off)
+                && node.applied == committed
+                && node.machine.commit().0 == committed;
             is_done || lost.contains(&id) || history.emptied.contains(id) || !members::is_expected(leader, id)
         }) && !leader.is_changing_members()
             && members::is_expected(leader, leader.id())
