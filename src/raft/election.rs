@@ -17,6 +17,10 @@ use crate::time::Delay;
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[non_exhaustive]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "a node has one role, and a box would slow each step of a leader"
+)]
 pub enum Role {
     /// The node has a new store, and takes part in nothing until every other voter has recorded it: see
     /// [`Stores`](super::Stores).

@@ -43,10 +43,10 @@ impl<A: Application> RaftSpec<A> {
                 _ if !raft.is_leader() => {}
                 Propose => self.application.requests(world, node, requests),
                 Transfer(to) if *to != node.0 => {
-                    requests.push(Request::TransferLeadership { id, to: NodeId(*to) })
+                    requests.push(Request::TransferLeadership { id, to: NodeId(*to) });
                 }
                 Change(changes) => {
-                    requests.push(Request::ChangeMembers { id: members::REQUEST, changes: changes.clone() })
+                    requests.push(Request::ChangeMembers { id: members::REQUEST, changes: changes.clone() });
                 }
                 Read(_) | Transfer(_) => {}
             }

@@ -156,7 +156,7 @@ fn check_answers<A: Application>(
     match seen.event {
         Event::Requested(Request::Read { id }) => reads.begin(node, *id, Open::Read(committed, latest)),
         Event::Requested(Request::TransferLeadership { id, to }) => {
-            reads.begin(node, *id, Open::Transfer(*to))
+            reads.begin(node, *id, Open::Transfer(*to));
         }
         Event::Crashed | Event::WrongStart { .. } => reads.open.retain(|(of, ..)| *of != node),
         _ => {}
