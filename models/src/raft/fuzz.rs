@@ -5,7 +5,7 @@ use arbitrary::{Result as Drawn, Unstructured};
 use quorate::id::NodeId;
 use quorate::ledger::{Output, OutputOf};
 use quorate::machine::InputOf;
-use quorate::raft::{Entry, Index, Member, Message, Notice, Raft, Request, Role, Term};
+use quorate::raft::{Entry, Index, Member, Message, Notice, Raft, Request, Role, Term, Timer};
 use quorate::wire;
 
 use quorate_check::fuzz::subject::DiskOf;
@@ -57,6 +57,10 @@ impl Subject for OneNode {
 
     fn arbitrary_input(&self, node: &Node, u: &mut Unstructured<'_>) -> Drawn<InputOf<Node>> {
         node.arbitrary_input(u)
+    }
+
+    fn is_request_timeout(&self, timer: Timer) -> bool {
+        matches!(timer, Timer::Read | Timer::Transfer)
     }
 
     fn apply_notice(&self, notice: &Notice<Bytes>, applied: u64) -> Result<u64, String> {

@@ -304,12 +304,20 @@ impl<'s, S: Subject> Harness<'s, S> {
         self.step(Input::Start, &[])
     }
 
+    fn expire_request_timeout(&mut self) -> Option<InputOf<S::Machine>> {
+        let (timer, _) =
+            self.ledger.timers().iter().find(|(timer, _)| self.subject.is_request_timeout(*timer))?;
+        self.ledger.timers_mut().cancel(timer);
+        Some(Input::Timer(timer))
+    }
+
     /// Once everything is durable, and the driver has delivered what the machine waits for, every request must be answered.
     fn finish(&mut self) -> Result<(), String> {
         self.load_max = usize::MAX;
         self.flush_all()?;
         for _ in 0..FINAL_INPUTS_MAX {
-            let Some(input) = self.inbox.pop_front().filter(|_| !self.awaited.is_empty()) else { break };
+            let input = self.inbox.pop_front().or_else(|| self.expire_request_timeout());
+            let Some(input) = input.filter(|_| !self.awaited.is_empty()) else { break };
             self.step(input, &[])?;
             self.flush_all()?;
         }

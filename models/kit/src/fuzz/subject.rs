@@ -72,6 +72,12 @@ pub trait Subject: Sized {
         None
     }
 
+    /// Whether this timer ends requests that wait for peers. If it is set, it expires before the answers are counted.
+    fn is_request_timeout(&self, timer: <Self::Machine as Machine>::Timer) -> bool {
+        let _ = timer;
+        false
+    }
+
     /// The request that a notice answers.
     fn answered_request(&self, notice: &NoticeOf<Self>) -> Option<Self::RequestKey> {
         let _ = notice;
