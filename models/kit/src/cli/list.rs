@@ -9,7 +9,7 @@ use super::{HOLDS, ListArgs, Registry, Screen, select};
 /// Runs `list`.
 pub(super) fn list(registry: &Registry, args: &ListArgs, screen: &mut Screen<'_>) -> Result<u8, String> {
     let protocols = select::protocols(registry, &[])?;
-    let planted = mutants::all(registry);
+    let planted = mutants::all(registry, true);
     for protocol in protocols {
         screen.print(format_args!("{}: {}\n", protocol.name, protocol.source));
         screen.print(worlds(protocol, args, screen.width));

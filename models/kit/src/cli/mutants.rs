@@ -67,10 +67,10 @@ const GRACE: Duration = Duration::from_secs(30);
 /// The version of the JSON.
 const VERSION: u32 = 1;
 
-/// All mutants of the registry's protocols.
-pub(super) fn all(registry: &Registry) -> Result<Vec<Mutant>, String> {
+/// All mutants of the registry's protocols. `is_complete`: mutants of other protocols are an error.
+pub(super) fn all(registry: &Registry, is_complete: bool) -> Result<Vec<Mutant>, String> {
     let names: Vec<&str> = registry.protocols.iter().map(|protocol| protocol.name).collect();
-    spec::load(&workspace_root(registry)?.join(&registry.mutants.folder), &names)
+    spec::load(&workspace_root(registry)?.join(&registry.mutants.folder), &names, is_complete)
 }
 
 /// The workspace's root.
@@ -217,7 +217,8 @@ fn selected_mutants(
     protocols: &[&Protocol],
     args: &MutantsArgs,
 ) -> Result<Vec<Mutant>, String> {
-    let mut mutants = all(registry)?;
+    // A build with only the named protocols does not know the others.
+    let mut mutants = all(registry, args.protocols.is_empty())?;
     mutants.retain(|mutant| protocols.iter().any(|protocol| protocol.name == mutant.protocol));
     let known: Vec<String> = mutants.iter().map(|mutant| mutant.spec.name.clone()).collect();
     if let Some(unknown) = args.only.iter().find(|name| !known.contains(name)) {

@@ -121,17 +121,18 @@ impl Spec {
 
 /// Loads all mutants of the known protocols from `folder`, ordered by protocol and name.
 ///
-/// A folder that belongs to no protocol is an error: its mutants would never be graded.
-pub(crate) fn load(folder: &Path, protocols: &[&str]) -> Result<Vec<Mutant>, String> {
+/// If the list `is_complete`, a folder that belongs to no protocol is an error: its mutants would never be graded.
+pub(crate) fn load(folder: &Path, protocols: &[&str], is_complete: bool) -> Result<Vec<Mutant>, String> {
     let unreadable = |error: std::io::Error| format!("{} cannot be read: {error}", folder.display());
     let mut mutants = Vec::new();
     for entry in fs::read_dir(folder).map_err(unreadable)? {
         let path = entry.map_err(unreadable)?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        if !path.is_dir() {
+        let is_known = protocols.contains(&name.as_str());
+        if !path.is_dir() || !(is_known || is_complete) {
             continue;
         }
-        if !protocols.contains(&name.as_str()) {
+        if !is_known {
             let known = protocols.join(", ");
             return Err(format!("{} belongs to no protocol; there are: {known}", path.display()));
         }
