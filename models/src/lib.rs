@@ -50,6 +50,7 @@ use quorate_check::cli::Registry;
 
 /// The protocols that `cargo verify` checks: all whose features are enabled.
 #[must_use]
+#[cfg_attr(fuzzing, inline)]
 pub fn registry() -> Registry {
     let protocols = Vec::from([
         #[cfg(feature = "raft")]

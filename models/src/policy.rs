@@ -35,6 +35,7 @@ use spec::PolicySpec;
 
 /// The policy with all of its worlds.
 #[must_use]
+#[cfg_attr(fuzzing, inline)]
 pub fn protocol() -> Protocol {
     let call = |idempotent| {
         move |level| {

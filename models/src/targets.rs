@@ -1,7 +1,8 @@
 //! The fuzz targets by name. Each has a file in `fuzz/fuzz_targets/` and a corpus in `fuzz/corpus/`.
 //!
 //! The code that a target runs is generic and large. `#[inline]` compiles it into the fuzz targets and not into
-//! `cargo verify`.
+//! `cargo verify`. The other way round, `#[cfg_attr(fuzzing, inline)]` keeps the searches and simulations of all protocols out
+//! of a build for fuzzing.
 
 use quorate_check::fuzz::{Target, frames, image, ledger, ledger_state};
 

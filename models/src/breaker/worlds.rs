@@ -11,6 +11,7 @@ use quorate_check::world::Limits;
 
 /// The breaker with all of its worlds.
 #[must_use]
+#[cfg_attr(fuzzing, inline)]
 pub fn protocol() -> Protocol {
     let source =
         "Nygard, Release It!, 2007, \"Circuit Breaker\"; windows and half-open rounds as in resilience4j";

@@ -9,6 +9,7 @@ use quorate_check::world::Limits;
 
 /// The choreography protocol with all of its worlds.
 #[must_use]
+#[cfg_attr(fuzzing, inline)]
 pub fn protocol() -> Protocol {
     let source =
         "Garcia-Molina and Salem, Sagas, SIGMOD 1987; Richardson, Microservices Patterns, 2018, 4.2.1";

@@ -10,6 +10,7 @@ use quorate_check::world::Limits;
 
 /// Two-phase commit with all of its worlds.
 #[must_use]
+#[cfg_attr(fuzzing, inline)]
 pub fn protocol() -> Protocol {
     let source = "Mohan, Lindsay and Obermarck, Transaction Management in the R* Distributed Database Management System, 1986";
     Protocol::new("commit", source)

@@ -8,6 +8,7 @@ use quorate_check::world::Limits;
 
 /// The stack and all of its worlds.
 #[must_use]
+#[cfg_attr(fuzzing, inline)]
 pub fn protocol() -> Protocol {
     let source = "Gray and Lamport, Consensus on Transaction Commit, 2006, section 1; Corbett et al., Spanner, 2012, 4.2.1";
     Protocol::new("commit-on-raft", source)

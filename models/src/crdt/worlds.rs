@@ -8,6 +8,7 @@ use quorate_check::world::Limits;
 
 /// Anti-entropy between replicas of a CRDT, with all of its worlds.
 #[must_use]
+#[cfg_attr(fuzzing, inline)]
 pub fn protocol() -> Protocol {
     let source = "Almeida et al., Delta state replicated data types, 2018";
     types::add_to(Protocol::new("crdt", source))

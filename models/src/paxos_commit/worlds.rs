@@ -9,6 +9,7 @@ use quorate_check::world::Limits;
 
 /// Paxos Commit with all of its worlds.
 #[must_use]
+#[cfg_attr(fuzzing, inline)]
 pub fn protocol() -> Protocol {
     Protocol::new("paxos-commit", "Gray and Lamport, Consensus on Transaction Commit, ACM TODS 31(1), 2006")
         .world("votes", "ballot 0 only: all combinations of votes, and crashes", votes)

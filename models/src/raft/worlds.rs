@@ -8,6 +8,7 @@ use quorate_check::world::Limits;
 
 /// Raft with all of its worlds.
 #[must_use]
+#[cfg_attr(fuzzing, inline)]
 pub fn protocol() -> Protocol {
     let source =
         "Ongaro and Ousterhout, In Search of an Understandable Consensus Algorithm (Extended Version), 2014";

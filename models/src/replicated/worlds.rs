@@ -13,6 +13,7 @@ type Bounded = (ReplicatedSpec, Limits);
 
 /// State machine replication and all of its worlds.
 #[must_use]
+#[cfg_attr(fuzzing, inline)]
 pub fn protocol() -> Protocol {
     Protocol::new("replicated", "Ongaro, Consensus: Bridging Theory and Practice, 2014, chapter 6")
         .world("session", "a client's commands, out of order and repeated at another node", session)

@@ -6,6 +6,7 @@ use quorate_check::world::Limits;
 
 /// TCC (try, confirm, cancel) with all of its worlds.
 #[must_use]
+#[cfg_attr(fuzzing, inline)]
 pub fn protocol() -> Protocol {
     let source = "Pardon and Pautasso, Towards Distributed Atomic Transactions over RESTful Services, 2011";
     Protocol::new("tcc", source)

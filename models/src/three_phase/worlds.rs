@@ -7,6 +7,7 @@ use quorate_check::world::Limits;
 
 /// Three-phase commit with all of its worlds.
 #[must_use]
+#[cfg_attr(fuzzing, inline)]
 pub fn protocol() -> Protocol {
     let source = "Skeen, Nonblocking Commit Protocols, 1981; Bernstein, Hadzilacos and Goodman 1987, 7.5";
     let late = "no site crashes, no message is lost, one is late";
