@@ -142,10 +142,12 @@ fn a_disk_whose_cells_do_not_belong_together_is_refused() {
 
 #[test]
 fn a_contradictory_disk_is_refused() {
-    let mut headless = Disk::default();
-    headless.apply(Record::Put { cell: IDENTITY, value: identity(7, 1, &[1, 2, 3]) }).unwrap();
-    headless.apply(Record::append(LOG, 2, entry(0))).unwrap();
-    assert_eq!(recover(&headless, 0).unwrap_err(), RecoverError::Gap { log: LOG, expected: 1, found: 2 });
+    for found in [0, 2] {
+        let mut shifted = Disk::default();
+        shifted.apply(Record::Put { cell: IDENTITY, value: identity(7, 1, &[1, 2, 3]) }).unwrap();
+        shifted.apply(Record::append(LOG, found, entry(0))).unwrap();
+        assert_eq!(recover(&shifted, 0).unwrap_err(), RecoverError::Gap { log: LOG, expected: 1, found });
+    }
 
     let mut anonymous = Disk::default();
     let value = Cell::HardState { term: Term(3), vote: None };

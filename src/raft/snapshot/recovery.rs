@@ -59,6 +59,7 @@ impl<C: Payload> Raft<C> {
         }
         let start = self.log.start();
         replay(stored, LOG, |index, entry| match index.cmp(&start.index.0) {
+            _ if index == 0 => Err(RecoverError::Gap { log: LOG, expected: 1, found: 0 }),
             _ if repair.is_obsolete => Ok(()),
             Ordering::Less => Ok(()),
             // An installed snapshot replaces a log with another entry here, or with none.
