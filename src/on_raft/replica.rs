@@ -41,7 +41,7 @@ impl<M: Replicated> Machine for OnRaft<M> {
             Input::Message { from, message } => match message {
                 Message::Raft(message) => self.applier.step(Input::Message { from, message }, cx),
                 Message::Inner(message) if !self.is_busy() => {
-                    self.step_machine(Input::Message { from, message }, cx)
+                    self.step_machine(Input::Message { from, message }, cx);
                 }
                 Message::ChunkSaved if from == self.raft().id() => self.applier.save_chunk(cx),
                 Message::Inner(_) | Message::ChunkSaved => {}
@@ -50,7 +50,7 @@ impl<M: Replicated> Machine for OnRaft<M> {
             // Never refuse a timer, even when busy: it would not expire again.
             Input::Timer(Timer::Inner(timer)) => self.step_machine(Input::Timer(timer), cx),
             Input::Loaded { log, from, entries } => {
-                self.applier.step(Input::Loaded { log, from, entries }, cx)
+                self.applier.step(Input::Loaded { log, from, entries }, cx);
             }
             Input::Request(request) => self.on_request(request, cx),
         }
@@ -201,7 +201,7 @@ impl<M: Replicated> OnRaft<M> {
                     Output::Send { to, message } => cx.send(to, Message::Inner(message)),
                     Output::Notify(notice) => cx.notify(Notice::Inner(notice)),
                     Output::Loopback(message) => {
-                        inputs.push_back(Input::Message { from: self.config.machine_id, message })
+                        inputs.push_back(Input::Message { from: self.config.machine_id, message });
                     }
                     Output::Load { log, from, upto } => {
                         let entries = self.applier.state.image.range(log, from..=upto).cloned().collect();

@@ -60,7 +60,7 @@ impl<S: StateMachine> Machine for Replica<S> {
             Input::Timer(Timer::Retry) => self.on_retry_timeout(cx),
             Input::Timer(Timer::Clock) => self.on_clock_timeout(cx),
             Input::Loaded { log, from, entries } => {
-                self.applier.step(Input::Loaded { log, from, entries }, cx)
+                self.applier.step(Input::Loaded { log, from, entries }, cx);
             }
         }
         self.process_events(cx);
@@ -109,7 +109,7 @@ impl<S: StateMachine> Replica<S> {
     ) {
         match notice {
             raft::Notice::ReadReady { id: FENCE, index } => {
-                (self.fence, self.is_unblocked) = (Fence::At(index), true)
+                (self.fence, self.is_unblocked) = (Fence::At(index), true);
             }
             raft::Notice::Refused { id: FENCE, .. } => self.fence = Fence::Unknown,
             raft::Notice::ReadReady { id, index } => self.pending.set_wait(id, Wait::Applied(index)),
