@@ -43,7 +43,7 @@ mod worlds;
 pub use application::{Application, NoApplication};
 pub use history::{CommittedEntry, History, NodeSet};
 pub use read_worlds::Call;
-#[cfg(feature = "commit-on-raft")]
+#[cfg(any(feature = "commit-on-raft", feature = "replicated"))]
 pub(crate) use spec::is_stale_reply;
 pub use spec::{Expect, RaftSpec};
 pub use walks::{Swarm, changing_cluster, cluster};

@@ -277,9 +277,7 @@ impl ReductionClaims<Self> for CommitOnRaftSpec {
             Some(Either::Left(Cell::HardState { term, .. })) => *term,
             _ => Term(0),
         };
-        // Replies to heartbeats confirm reads.
-        !matches!(message, raft::Message::HeartbeatReply { round: 1.., .. })
-            && is_stale_reply(replica.raft(), durable, message)
+        is_stale_reply(replica.raft(), durable, message)
     }
 
     /// The requests of a node depend on that node alone, and no property compares the messages of nodes.

@@ -10,9 +10,9 @@ use quorate::machine::{Input, InputOf};
 use quorate::raft;
 use quorate::replicated::{CommandNumber, Config, Member, Message, Timer};
 
-use super::counter::write;
+use super::counter::{id_of, write};
 use super::spec::Call;
-use super::{Node, ReplicatedSpec, Request};
+use super::{Node, Notice, ReplicatedSpec, Request};
 use quorate_check::fuzz::{self, Outcome, Subject, Target, world_from_bytes};
 use quorate_check::world::Limits;
 
@@ -52,13 +52,25 @@ pub fn world(bytes: &[u8]) -> Outcome {
     })
 }
 
-/// One replica of a small cluster with small limits. Its requests wait for peers, so the worlds check their answers.
+/// One replica of a small cluster with small limits.
 #[derive(Clone, Debug)]
 pub struct OneReplica(Member);
 
 impl Subject for OneReplica {
     type Machine = Node;
-    type RequestKey = ();
+    type RequestKey = RequestId;
+
+    fn request_key(&self, request: &Request) -> Option<RequestId> {
+        id_of(request)
+    }
+
+    fn answered_request(&self, notice: &Notice) -> Option<RequestId> {
+        notice.request()
+    }
+
+    fn is_request_timeout(&self, timer: Timer) -> bool {
+        timer == Timer::Retry
+    }
 
     fn arbitrary(u: &mut Unstructured<'_>) -> Drawn<Self> {
         let raft::Member { me, config } = raft::Member::arbitrary_small(u)?;

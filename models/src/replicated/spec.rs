@@ -198,8 +198,6 @@ impl ReductionClaims<Self> for ReplicatedSpec {
 
     fn is_without_effect(&self, receiver: &Frozen<Self>, _from: NodeId, message: &Message) -> bool {
         match (message, receiver.disk().get(HARD_STATE)) {
-            // These replies confirm reads.
-            (Message::Raft(raft::Message::HeartbeatReply { .. }), _) => false,
             (Message::Raft(message), Some(Cell::HardState { term, .. })) => {
                 is_stale_reply(receiver.machine.raft(), *term, message)
             }
