@@ -51,7 +51,7 @@ pub fn protocol() -> Protocol {
         )
         .world("late-disk", "writes of a slow disk that finish in a later term", late_disk)
         .world("compaction", "snapshots that are saved while a node crashes", compaction)
-        .world("snapshots", "a follower that needs entries which only a snapshot has", snapshots)
+        .world("snapshot", "a follower that needs entries which only a snapshot has", snapshots)
         .liveness("settles", "the past of a leader and its followers", settles)
         .liveness("settles-diverged", "followers whose logs the leader must repair", settles_diverged)
         .check(
