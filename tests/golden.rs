@@ -608,6 +608,7 @@ fn crdt_messages_and_records() {
     use quorate::clock::Epoch;
     use quorate::crdt::sync::{Cell, Changes, Digest, Message, Purpose, Snapshot};
     use quorate::crdt::{Crdt, LwwMap, LwwRegister, MapOp, Replica};
+    use serde_json::{from_value, json};
 
     type Store = LwwMap<u8, LwwRegister<u64>>;
     let mut state = Crdt::<Store>::default();
@@ -616,17 +617,13 @@ fn crdt_messages_and_records() {
     let first = state.apply(&mut replica, MapOp::Update(7, 70_001)).unwrap();
     let base = state.seen().clone();
     let second = state.apply(&mut replica, MapOp::Remove(7)).unwrap();
-    let generation = serde_json::json!({ "number": 2, "stable_events": 300, "author": 70_000 });
-    let prunings = serde_json::json!({ "300": { "generation": generation, "closed": [5, 70_002] } });
-    let (digest, snapshot): (Digest, Snapshot<Store>) = serde_json::from_value(serde_json::json!([
-        {
-            "seen": state.seen(),
-            "generations": { "300": generation },
-            "decisions": { "301": { "version": 3, "is_member": false } },
-        },
-        { "state": state, "prunings": prunings },
-    ]))
-    .unwrap();
+    let generation = json!({ "number": 2, "stable_events": 300, "author": 70_000 });
+    let prunings = json!({ "300": { "generation": generation, "closed": [5, 70_002] } });
+    let decisions = json!({ "301": { "version": 3, "is_member": false } });
+    let digest =
+        json!({ "seen": state.seen(), "generations": { "300": generation }, "decisions": decisions });
+    let digest: Digest = from_value(digest).unwrap();
+    let snapshot: Snapshot<Store> = from_value(json!({ "state": state, "prunings": prunings })).unwrap();
     let exchange = |purpose, changes| Message::Exchange { digest: digest.clone(), purpose, changes };
     let patch = Changes::Patch(state.patch(&base));
     same_values(
