@@ -16,7 +16,7 @@
 //! - **Digests.** Each message contains the events that its sender has ([`Crdt::seen`]). A replica that lacks some of them asks
 //!   for them. It gets the deltas if the other still has them, or else a [`Patch`](super::Patch), which is computed from the whole state.
 //! - **Silence.** Once per [`Config::sync_interval`], a replica sends its digest to each node that may have other events. If all have
-//!   the same, nothing is sent and no timer is set.
+//!   the same, nothing is sent, except for one more comparison [after each start](Config::max_message_delay).
 //!
 //! No message is repeated in full: an interval without an answer costs only another digest. While the disk writes, answers
 //! wait, at most one for each node. So a hung disk does not fill the memory.
@@ -54,7 +54,8 @@
 //! converge, and the changes of the node's present run are retained. Bounded memory has a price in two cases:
 //! - The disk is older than the node's last two prunings. Nobody can distinguish its unsent changes of *earlier* runs from pruned
 //!   ones. What they wrote is dropped, what they removed remains removed, and [`Notice::Outdated`] has the state before. So let a
-//!   restored node reach a member before you restart it again.
+//!   restored node reach an up-to-date member before you restart it again. Another node that is just as old drops what it has
+//!   received from the restored one, without a notice. It gets these changes again from there, but its removals of them are undone.
 //! - A change or a pruning was lost with the disk and had reached no member, but appears after the node's next pruning. It may be
 //!   dropped, and removals of the node's entries that are concurrent with this pruning may be undone.
 //!
@@ -80,6 +81,7 @@ use crate::durable::Identity;
 use crate::id::{NodeId, RequestId};
 use crate::machine::{Context, Input, InputOf, Machine};
 use crate::shared::Shared;
+use crate::time::Delay;
 
 pub use api::{Changes, Message, Notice, Purpose, Request, Timer};
 pub use config::{Config, Incarnation};
@@ -214,6 +216,9 @@ where
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         match input {
             Input::Start => {
+                if let Some(delay) = self.config.max_message_delay {
+                    cx.set_timer(Timer::Recheck, Delay::exactly(delay));
+                }
                 if !self.state().seen().is_empty() {
                     cx.notify(Notice::Restored { state: self.state().clone() });
                 }
@@ -234,6 +239,7 @@ where
             }
             Input::Message { from, .. } => cx.notify_immediate(Notice::Rejected { from }),
             Input::Timer(Timer::Sync) => self.on_sync(cx),
+            Input::Timer(Timer::Recheck) => self.known.clear(),
             // Nothing is read back.
             Input::Loaded { .. } => {}
         }

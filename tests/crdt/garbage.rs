@@ -33,6 +33,7 @@ fn incarnation(me: NodeId) -> Incarnation {
     let mut config = Config::new(ClusterId(1), [A, B, C, me]);
     (config.collect_after_events, config.prune_after_epochs) = (1, 4);
     (config.max_log_entries, config.max_replicas) = (8, 4);
+    config.max_message_delay = None;
     Incarnation { member: Member { me, config: Arc::new(config) }, epoch: Epoch(me.0) }
 }
 
@@ -228,6 +229,25 @@ fn restored(age: usize) -> Group {
 #[test]
 fn a_backup_from_before_one_pruning_loses_nothing() {
     restored(7).assert_heals_to(&[(0, 1107)]);
+}
+
+#[test]
+fn a_late_digest_does_not_hide_what_a_backup_lacks() {
+    let mut group = Group::new();
+    group.add(B, 0, 1);
+    let (backup, late) = (group.0.disk(A).clone(), group.0.delivered.clone());
+    group.add(B, 0, 1);
+    group.0.crash(A, 0);
+    group.0.node_mut(A).disk = backup;
+    Arc::make_mut(&mut group.0.node_mut(A).config.member.config).max_message_delay =
+        Some(Duration::from_secs(3));
+    group.restart(A);
+    for (from, to, message) in late.into_iter().filter(|(_, to, _)| *to == A) {
+        group.0.deliver_to(to, from, message);
+    }
+    group.0.network.clear();
+    assert!(group.0.machine(A).is_in_sync(), "the late digests are equal to that of the backup");
+    group.assert_heals_to(&[(0, 2)]);
 }
 
 #[test]

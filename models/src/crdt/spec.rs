@@ -43,6 +43,8 @@ impl CrdtSpec {
     pub fn new(replicas: u64) -> Self {
         let mut config = Config::new(ClusterId(1), (0..replicas).map(NodeId));
         (config.collect_after_events, config.prune_after_epochs) = (u64::MAX, usize::MAX);
+        // Worlds have no bound on delays, and a second comparison would hide the bugs of the first.
+        config.max_message_delay = None;
         Self {
             config: Arc::new(config),
             ops: Default::default(),

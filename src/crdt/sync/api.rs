@@ -14,6 +14,8 @@ use crate::id::{NodeId, RequestId};
 pub enum Timer {
     /// Some node may have other events.
     Sync,
+    /// No message from before the start is on its way any more.
+    Recheck,
 }
 
 /// A request of the application. `O` is an operation on the replicated type.
@@ -85,7 +87,8 @@ pub enum Notice<S> {
         members: BTreeSet<NodeId>,
     },
     /// The disk is a backup from before the last two prunings of this node. Changes of its earlier runs that the others do not have
-    /// are about to be dropped: see [backups](super#backups).
+    /// are about to be dropped: see [backups](super#backups). The notice is not repeated after a crash, so retain the backup until
+    /// the node is in sync.
     Outdated {
         /// The state with these changes, from which the application can make them again.
         state: Crdt<S>,

@@ -30,6 +30,9 @@ pub struct Config {
     pub replicas: Vec<NodeId>,
     /// How long to wait before a node that may have other events is asked again.
     pub sync_interval: Delay,
+    /// The longest time that the network holds a message. So long after its start, a node compares digests once more, because a late
+    /// message of an earlier run can hide what a restored disk lacks. With `None`, only the next change or start repairs this.
+    pub max_message_delay: Option<Duration>,
     /// The most deltas that are retained for nodes that lack them. A node that lacks earlier ones gets a patch, whose computation
     /// takes time in proportion to the state.
     pub max_recent_deltas: usize,
@@ -38,7 +41,8 @@ pub struct Config {
     pub max_unwritten: usize,
     /// The most entries in the log. Then the whole state is written, and the log is discarded.
     pub max_log_entries: u64,
-    /// The most replicas, retired ones included. Further admissions are refused. Use the same limit on all nodes.
+    /// The most replicas, retired ones included. Further admissions are refused. Use the same limit on all nodes. If
+    /// concurrent admissions at two nodes exceed it together, these nodes reject each other until the limit is raised.
     pub max_replicas: usize,
     /// Tombstones are collected after so many events. A collection takes time in proportion to the state.
     pub collect_after_events: u64,
@@ -49,7 +53,7 @@ pub struct Config {
 
 impl Config {
     /// Replicas that ask each other once per second. They retain 1,024 deltas, and write the whole state after 65,536
-    /// changes. They collect after 4,096 events, prune after 32 epochs, and are at most 1,024.
+    /// changes. They collect after 4,096 events, prune after 32 epochs, and are at most 1,024. Messages take at most two minutes.
     #[must_use]
     pub fn new(cluster: ClusterId, replicas: impl IntoIterator<Item = NodeId>) -> Self {
         let mut replicas: Vec<NodeId> = replicas.into_iter().collect();
@@ -59,6 +63,7 @@ impl Config {
             cluster,
             replicas,
             sync_interval: Delay::between(Duration::from_secs(1), Duration::from_millis(1500)),
+            max_message_delay: Some(Duration::from_secs(120)),
             max_recent_deltas: 1024,
             max_unwritten: 1 << 16,
             max_log_entries: 1 << 16,
