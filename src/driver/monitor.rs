@@ -24,6 +24,13 @@ struct State<T> {
     last_waiter: u64,
 }
 
+impl<T> State<T> {
+    fn remove(&mut self, waiter: u64) -> Option<Waker> {
+        let at = self.waiters.iter().position(|(other, _)| *other == waiter)?;
+        Some(self.waiters.remove(at).1)
+    }
+}
+
 impl<T> Monitor<T> {
     pub(super) fn new(value: T) -> Self {
         Self(Mutex::new(State { value, waiters: SmallVec::new(), last_waiter: 0 }))
@@ -64,17 +71,18 @@ impl<T, R, F: FnMut(&mut T) -> Option<R> + Unpin> Future for Until<'_, T, F> {
     type Output = R;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<R> {
+        // Wakers are code of the user. Both are declared before the guard, so they are dropped after it.
+        let (waker, _previous);
+        waker = cx.waker().clone();
         let mut state = lock(&self.monitor.0);
-        if let Some(me) = self.waiter.take() {
-            state.waiters.retain(|(waiter, _)| *waiter != me);
-        }
+        _previous = self.waiter.take().and_then(|me| state.remove(me));
         if let Some(result) = (self.attempt)(&mut state.value) {
             unlock_and_wake(state);
             return Poll::Ready(result);
         }
         let me = state.last_waiter.wrapping_add(1);
         (state.last_waiter, self.waiter) = (me, Some(me));
-        state.waiters.push((me, cx.waker().clone()));
+        state.waiters.push((me, waker));
         Poll::Pending
     }
 }
@@ -82,7 +90,7 @@ impl<T, R, F: FnMut(&mut T) -> Option<R> + Unpin> Future for Until<'_, T, F> {
 impl<T, F> Drop for Until<'_, T, F> {
     fn drop(&mut self) {
         if let Some(me) = self.waiter {
-            lock(&self.monitor.0).waiters.retain(|(waiter, _)| *waiter != me);
+            let _dropped_after_the_guard = lock(&self.monitor.0).remove(me);
         }
     }
 }

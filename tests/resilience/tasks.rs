@@ -124,6 +124,19 @@ fn waiters_get_their_cells_when_the_first_one_leaves() {
     });
 }
 
+#[test]
+fn a_waiter_that_nobody_polls_blocks_no_other() {
+    run(async {
+        let policy = shared(9);
+        policy.set_quota(Some(quota(100, 1)));
+        let _running = policy.try_acquire().unwrap();
+        let mut first = std::pin::pin!(policy.acquire(ms(9000)));
+        assert!(timeout(ms(1), &mut first).await.is_err());
+        let other = policy.clone();
+        assert!(tokio::spawn(async move { other.acquire(ms(9000)).await.is_ok() }).await.unwrap());
+    });
+}
+
 /// Fails with its request. Each clone must be ready before it is called.
 #[derive(Clone)]
 struct Failing(bool);

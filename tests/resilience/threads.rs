@@ -87,3 +87,11 @@ fn a_blocked_producer_follows_its_consumer() {
     drop(consumer);
     assert!(matches!(sending.join().unwrap(), Some(SendError::Closed(100..=102))));
 }
+
+#[test]
+fn a_dropped_consumer_releases_the_buffered_items() {
+    let (policy, (producer, consumer)) = (shared(1), channel(1, Overflow::Block).unwrap());
+    producer.send_blocking(policy.try_acquire().unwrap()).unwrap();
+    drop(consumer);
+    assert_eq!(policy.status().running, 0);
+}

@@ -62,6 +62,14 @@ impl<T> Drop for Side<T> {
     }
 }
 
+/// Drops the buffered items, outside of the lock. They may hold permits, or channels on which producers wait.
+impl<T> Drop for Consumer<T> {
+    fn drop(&mut self) {
+        self.0.0.change(|state| state.is_closed = true);
+        while self.0.0.change(|state| state.buffer.pop()).is_some() {}
+    }
+}
+
 impl<T> Clone for Producer<T> {
     fn clone(&self) -> Self {
         Self(Arc::clone(&self.0))

@@ -19,6 +19,10 @@ use crate::resilience::retry::{Attempt, Budget};
 use crate::resilience::{Outcome, Token};
 use crate::time::Time;
 
+/// The longest sleep of a waiting caller that is not the first. The first one expires the timer for all, but it may be a future that
+/// nobody polls.
+const LONGEST_SLEEP: Duration = Duration::from_secs(1);
+
 /// A [`Policy`] for many threads and tasks. Clones refer to the same policy.
 #[derive(Clone, Debug)]
 pub struct SharedPolicy(Arc<Shared>);
@@ -190,7 +194,8 @@ impl Permit {
             }
             waker = callers.waiting.insert(self.token.clone(), waker.take()).flatten();
             let is_first = callers.waiting.keys().next() == Some(&self.token);
-            ControlFlow::Continue(if is_first { callers.timer } else { timeout }.since(*now))
+            let due = if is_first { callers.timer } else { timeout.min(now.after(LONGEST_SLEEP)) };
+            ControlFlow::Continue(due.since(*now))
         })
     }
 }
