@@ -8,8 +8,23 @@ use serde::{Deserialize, Serialize};
 
 use super::worlds::limits;
 use super::{Application, Expect, RaftSpec, members};
-use quorate_check::check::{Level, by_level};
+use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::world::{Limits, World};
+
+/// Adds the worlds of this module.
+#[cfg_attr(fuzzing, inline)]
+pub(super) fn add_to(protocol: Protocol) -> Protocol {
+    protocol
+        .world("read-index", "reads at leaders and followers while the leader changes", read_index)
+        .world("read-restart", "answers to reads that arrive twice, or after a restart", read_restart)
+        .world("late-rounds", "heartbeats that arrive in a later term of their leader", late_rounds)
+        .world("lease", "leases on clocks that differ", lease)
+        .world("lease-restart", "voters that restart after a promise", lease_restart)
+        .world("lease-joint", "a change of voters under a lease", lease_joint)
+        .world("transfer", "a transfer under a lease, which may time out", transfer)
+        .world("transfer-busy", "a transfer among proposals and changes of members", transfer_busy)
+        .world("priorities", "a voter that is preferred as leader", priorities)
+}
 
 /// A request in the [script](RaftSpec::script) of a world.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -12,7 +12,7 @@ use quorate_check::world::Limits;
 pub fn protocol() -> Protocol {
     let source =
         "Ongaro and Ousterhout, In Search of an Understandable Consensus Algorithm (Extended Version), 2014";
-    Protocol::new("raft", source)
+    let protocol = Protocol::new("raft", source)
         .standard("elections", "votes, across crashes that lose unfinished writes", elections)
         .standard("pre-vote", "pre-vote: nodes that ask before they campaign", pre_vote)
         .standard(
@@ -73,33 +73,8 @@ pub fn protocol() -> Protocol {
         .world("learner-snapshot", "a new node that needs a snapshot", members::learner_snapshot)
         .world("joint", "a new node that replaces a voter", members::joint)
         .world("membership", "a leader that removes itself", members::membership)
-        .world("rejoin", "a member that is removed and added again in one term", members::rejoin)
-        .world(
-            "read-index",
-            "reads at leaders and followers while the leader changes",
-            read_worlds::read_index,
-        )
-        .world(
-            "read-restart",
-            "answers to reads that arrive twice, or after a restart",
-            read_worlds::read_restart,
-        )
-        .world(
-            "late-rounds",
-            "heartbeats that arrive in a later term of their leader",
-            read_worlds::late_rounds,
-        )
-        .world("lease", "leases on clocks that differ", read_worlds::lease)
-        .world("lease-restart", "voters that restart after a promise", read_worlds::lease_restart)
-        .world("lease-joint", "a change of voters under a lease", read_worlds::lease_joint)
-        .world("transfer", "a transfer under a lease, which may time out", read_worlds::transfer)
-        .world(
-            "transfer-busy",
-            "a transfer among proposals and changes of members",
-            read_worlds::transfer_busy,
-        )
-        .world("priorities", "a voter that is preferred as leader", read_worlds::priorities)
-        .simulated(RaftSpec::sampled)
+        .world("rejoin", "a member that is removed and added again in one term", members::rejoin);
+    read_worlds::add_to(protocol).simulated(RaftSpec::sampled)
 }
 
 pub(super) fn limits(in_flight: u64, crashes: u64, duplicates: u64, requests: u64) -> Limits {
