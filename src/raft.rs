@@ -37,6 +37,26 @@
 //!
 //! So a leader must not count its own entries before they are on its disk. It sends an acknowledgement *to itself*,
 //! which arrives once the entries before it are durable.
+//!
+//! # Example
+//! A step is a pure function. The only voter of a cluster times out, and asks its driver to persist its vote:
+//!
+//! ```
+//! use quorate::id::{ClusterId, NodeId};
+//! use quorate::machine::{Effect, Input, Machine};
+//! use quorate::raft::{Config, Member, Raft, Term, Timer};
+//! use quorate::time::Time;
+//!
+//! let me = NodeId(1);
+//! let node = Raft::<u64>::create(Member { me, config: Config::new(ClusterId(1), [me]).into() })?;
+//! // The first step draws the id of the node's store from two random numbers.
+//! let (node, _) = node.stepped(Input::Start, Time::ZERO, &[17, 4]);
+//! let (next, effects) = node.stepped(Input::Timer(Timer::Election), Time::ZERO, &[]);
+//!
+//! assert_eq!((node.term(), next.term()), (Term(0), Term(1)));
+//! assert!(effects.iter().any(|effect| matches!(effect, Effect::Persist(_))));
+//! # Ok::<(), quorate::raft::ConfigError>(())
+//! ```
 
 mod api;
 mod append;
@@ -72,12 +92,13 @@ use crate::shared::Shared;
 pub use api::{Commands, Notice, Refusal, Rejection, Request, Timer};
 pub use config::{Config, ConfigError, Member};
 pub use election::Role;
+pub use lead::Leader;
 pub use log::{Entries, Entry, EntryPayload, Position};
 pub use membership::{
     ChangeError, MAX_ADDRESS_BYTES, MemberChange, MemberInfo, Membership, MembershipError, Status,
 };
 pub use message::{Message, Outcome};
-pub use progress::{Mode, Progress, Transfer};
+pub use progress::{Inflight, Mode, Progress, Transfer};
 pub use read::BatchId;
 pub use recovery::{Cell, HARD_STATE, INCARNATION, PROMISE, STORES};
 pub use snapshot::{CHUNKS, Chunk, RECEIVING, SNAPSHOT, SentChunk, SnapshotInfo};
@@ -87,6 +108,7 @@ use append::LeaderSession;
 use election::FailedCampaigns;
 use lease::Promise;
 use log::Log;
+use progress::Contact;
 use propose::Gathered;
 use read::Reads;
 use snapshot::{LogRepair, SavedChunk, Snapshots};
@@ -128,7 +150,7 @@ pub struct Raft<C> {
     role: Role,
     #[cfg_attr(feature = "serde", serde(skip))]
     failed_campaigns: FailedCampaigns,
-    /// Set when the disk of this node hangs while the node is the leader; cleared when the disk finishes a write. While
+    /// Set when the disk of this node hangs while the node is the leader; cleared when the disk finishes a write or a read. While
     /// it is set, the node does not campaign.
     disk_hangs: bool,
     log: Log<C>,
@@ -150,15 +172,36 @@ pub struct Raft<C> {
 }
 
 impl<C: Payload> Raft<C> {
-    /// A voter with an empty log, in a cluster whose voters have already registered: for tests, simulations and
-    /// benchmarks.
-    ///
-    /// Create a real node with [`Recover::recover`](crate::durable::Recover::recover), the first time as well. It then
-    /// takes part only once every other voter has recorded its store.
+    /// A node with an empty disk. It takes part once every other voter has recorded its store, so a node whose disk was
+    /// emptied stays out. For a disk with records, use [`Recover::recover`](crate::durable::Recover::recover).
     ///
     /// # Errors
     /// [`ConfigError`], if the configuration is invalid.
+    pub fn create(member: Member) -> Result<Self, ConfigError> {
+        let mut raft = Self::blank(member)?;
+        raft.role = raft.first_role();
+        Ok(raft)
+    }
+
+    /// The same as [`Self::preregistered_for_tests`].
+    ///
+    /// # Errors
+    /// [`ConfigError`], if the configuration is invalid.
+    #[deprecated(
+        note = "an emptied disk can lose committed entries: use `create`, or `preregistered_for_tests`"
+    )]
     pub fn new(member: Member) -> Result<Self, ConfigError> {
+        Self::preregistered_for_tests(member)
+    }
+
+    /// A voter with an empty log, in a cluster whose voters have already registered: for tests, simulations and
+    /// benchmarks.
+    ///
+    /// Such a cluster can lose committed entries when a disk is emptied. Use [`Self::create`] for a real node.
+    ///
+    /// # Errors
+    /// [`ConfigError`], if the configuration is invalid.
+    pub fn preregistered_for_tests(member: Member) -> Result<Self, ConfigError> {
         let mut raft = Self::blank(member)?;
         raft.stores = Some(Arc::new(Stores::of_formed_cluster(&raft.config, raft.me)));
         raft.role = raft.first_role();
@@ -247,6 +290,15 @@ impl<C: Payload> Raft<C> {
             }
             return;
         }
+        // A member that has missed its removal may have campaigned in vain. Its term must not depose the leader.
+        if reply.term() > self.term && self.is_leader() && self.config.check_quorum && self.is_removed(slot) {
+            return;
+        }
+        if reply.term() == self.term
+            && let Some(peer) = self.progress_mut(slot)
+        {
+            peer.contact = Contact { at: cx.now(), has_replied: true };
+        }
         match reply {
             Message::PreVoteReply { term, granted } => self.on_pre_vote_reply(slot, term, granted, cx),
             Message::RequestVoteReply { term, granted, .. } => {
@@ -307,6 +359,7 @@ impl<C: Payload> Machine for Raft<C> {
         // Before anything else is persisted: recovery refuses records without an identity.
         self.persist_identity(cx);
         self.repair_log(cx);
+        self.disk_hangs &= !matches!(input, Input::Loaded { .. });
         match input {
             Input::Start => self.start(cx),
             Input::Message { from, message } => self.on_message(from, message, cx),

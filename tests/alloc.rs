@@ -105,7 +105,7 @@ type Node = Raft<Bytes>;
 fn raft(me: NodeId) -> Node {
     let mut config = Config::new(ClusterId(1), (1..=3).map(NodeId));
     config.max_cached_entries = 64;
-    Raft::new(Member { me, config: Arc::new(config) }).expect("a valid configuration")
+    Raft::preregistered_for_tests(Member { me, config: Arc::new(config) }).expect("a valid configuration")
 }
 
 /// Persists everything, and delivers the messages that the node sends to itself. Returns the number of outputs.

@@ -83,13 +83,21 @@ pub struct Config {
     /// voter has all committed entries. If the transfer fails, the node ignores priorities for 32 election timeouts, and after
     /// further failures for up to 1,024.
     pub priority: u8,
+    /// The most bytes of commands among the [`Self::trailing_entries`]. An entry that is no longer cached counts as
+    /// [`Self::max_command_bytes`].
+    #[cfg_attr(feature = "serde", serde(default = "default_trailing_bytes"))]
+    pub trailing_bytes: usize,
+}
+
+const fn default_trailing_bytes() -> usize {
+    32 << 20
 }
 
 impl Config {
     /// A cluster of `voters` with the default timing and limits: elections after 150 to 300 ms (the paper's),
     /// heartbeats every 50 ms, 3 s for a write to disk, pre-vote and quorum check on, commands up to 1 MiB, appends up to
     /// 1 MiB or 1,024 entries, as many gathered, 256 messages or 16 MiB in flight to each follower, 64 MiB or 65,536 entries
-    /// uncommitted, as much cached, chunks of snapshots up to 512 KiB, and 8,192 entries in the log behind a snapshot.
+    /// uncommitted, as much cached, chunks of snapshots up to 512 KiB, and 8,192 entries or 32 MiB in the log behind a snapshot.
     /// 65,536 reads may be pending. Leases are off, the clock error is 30 ms, and the priority is 0.
     #[must_use]
     pub fn new(cluster: ClusterId, voters: impl IntoIterator<Item = NodeId>) -> Self {
@@ -121,6 +129,7 @@ impl Config {
             lease: Duration::ZERO,
             max_clock_error: Duration::from_millis(30),
             priority: 0,
+            trailing_bytes: default_trailing_bytes(),
         }
     }
 

@@ -41,7 +41,8 @@ impl<C: Payload> Raft<C> {
     }
 
     pub(super) fn on_disk_timeout(&mut self, cx: &mut impl Context<Self>) {
-        if self.is_disk_lagging() {
+        // No other node can replace the only voter.
+        if self.is_disk_lagging() && !self.membership().is_quorum(self.own_vote()) {
             self.disk_hangs = true;
             self.become_follower(self.term, None, cx);
         } else if let Role::Leader(leader) = &mut self.role {

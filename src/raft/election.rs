@@ -5,6 +5,7 @@ use core::hash::{Hash, Hasher};
 use core::time::Duration;
 
 use super::lead::Leader;
+use super::progress::Contact;
 use super::{Cell, HARD_STATE, Message, Notice, Payload, Position, Raft, Rejection, Term, Timer, reject};
 use crate::durable::Record;
 use crate::id::NodeId;
@@ -114,7 +115,7 @@ impl<C: Payload> Raft<C> {
     }
 
     /// Whether a node that has a leader refuses to elect another.
-    fn protects_leaders(&self) -> bool {
+    pub(super) fn protects_leaders(&self) -> bool {
         self.config.pre_vote || self.config.check_quorum
     }
 
@@ -181,6 +182,11 @@ impl<C: Payload> Raft<C> {
             && self.membership().is_quorum(votes)
         {
             self.become_leader(cx);
+            for slot in 0..self.membership().members().len() {
+                if let Some(peer) = self.progress_mut(slot) {
+                    peer.contact = Contact { at: cx.now(), has_replied: votes.contains(slot) };
+                }
+            }
         }
     }
 
@@ -194,6 +200,7 @@ impl<C: Payload> Raft<C> {
         if from == self.me {
             return reject(from, Rejection::FromMyself, cx);
         }
+        self.recall(from, cx);
         let is_bound = self.has_other_leader(from) || self.promise.is_binding(cx.now());
         let granted = term > self.term && last >= self.last() && !is_bound;
         let term = if granted { term } else { self.term };
@@ -230,6 +237,7 @@ impl<C: Payload> Raft<C> {
         if from == self.me {
             return reject(from, Rejection::FromMyself, cx);
         }
+        self.recall(from, cx);
         let store = self.own_store();
         // A candidate that was cut off from the leader must not depose it (thesis, 4.2.3).
         let keeps_leader = self.config.check_quorum && self.has_other_leader(from);

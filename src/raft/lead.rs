@@ -8,13 +8,13 @@ use super::lease::Lease;
 use super::log::{self, Batch, Log};
 use super::{
     Entries, Entry, EntryPayload, FailedCampaigns, Index, LOG, Membership, Message, Mode, Notice, Outcome,
-    Payload, Position, Progress, Raft, Rejection, Role, Term, Timer, Transfer, reject,
+    Payload, Position, Progress, Raft, Rejection, Role, Status, Term, Timer, Transfer, reject,
 };
 use crate::durable::Record;
 use crate::id::NodeId;
 use crate::machine::Context;
 use crate::quorum::SlotSet;
-use crate::time::Delay;
+use crate::time::{Delay, Time};
 
 /// The state that only a leader has.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -39,7 +39,7 @@ pub struct Leader {
     pending_peer_read: Option<(usize, Index)>,
     /// The same for a chunk of the snapshot: the slot, and the number of the chunk.
     pub(super) pending_chunk_read: Option<(usize, u64)>,
-    /// The last index at the last probe timeout: the goal of a learner that waits for a vote. `None` if there is no such learner.
+    /// The last index when the round of catching up began: the goal of a learner that waits for a vote. `None` if there is no such learner.
     pub(super) last_at_probe: Option<Index>,
     /// The first replication session of a member that is added: later than any of a member that was dropped. So late replies
     /// of that member do not count if it is added again in the same term.
@@ -51,6 +51,9 @@ pub struct Leader {
     /// The round of the heartbeats that are sent now.
     pub round: u64,
     pub(super) lease: Lease,
+    /// When `last_at_probe` was set.
+    #[cfg_attr(feature = "serde", serde(default))]
+    pub(super) goal_set_at: Time,
 }
 
 impl Leader {
@@ -124,6 +127,9 @@ impl Leader {
                 *place = known;
             }
         }
+        for (peer, member) in progress.iter_mut().zip(after.members()) {
+            peer.is_retired &= member.status == Status::Removed;
+        }
         self.progress = progress;
         self.other_stores = SlotSet::EMPTY;
         let mut heard = SlotSet::EMPTY;
@@ -174,7 +180,9 @@ impl<C: Payload> Raft<C> {
             other_stores: SlotSet::EMPTY,
             round: 0,
             lease: Lease::default(),
+            goal_set_at: Time::ZERO,
         });
+        self.retire_removed();
         self.on_leader_changed(cx);
         if self.config.check_quorum {
             cx.set_timer(Timer::Election, self.config.election_timeout);
@@ -281,6 +289,7 @@ impl<C: Payload> Raft<C> {
         }
         self.append_gathered(cx);
         for slot in 0..self.members_len() {
+            self.retire_if_done(slot, cx);
             let awaits_reply = self.peer_mut(slot).is_some_and(|(_, progress)| progress.awaits_reply());
             if !self.send_entries(slot, cx) && awaits_reply {
                 self.send_tail_probe(slot, cx);
@@ -500,6 +509,7 @@ impl<C: Payload> Raft<C> {
         let appended = !self.is_change_due() && !self.is_busy() && self.append_gathered(cx);
         let slots = if advanced || appended { 0..self.members_len() } else { slot..slot + 1 };
         for slot in slots {
+            self.retire_if_done(slot, cx);
             if !self.send_entries(slot, cx) && self.config.eager_commit {
                 self.announce_commit(slot, cx);
             }
@@ -547,14 +557,14 @@ impl<C: Payload> Raft<C> {
         self.membership().members().len()
     }
 
-    /// The id and the progress of the member at `slot`; `None` for the leader itself.
+    /// The id and the progress of the member at `slot`; `None` for the leader itself and for a retired member.
     pub(super) fn peer_mut(&mut self, slot: usize) -> Option<(NodeId, &mut Progress)> {
         let peer = self.membership().members().get(slot).map(|member| member.node);
         let peer = peer.filter(|peer| *peer != self.me)?;
-        self.progress_mut(slot).map(|progress| (peer, progress))
+        self.progress_mut(slot).filter(|progress| !progress.is_retired).map(|progress| (peer, progress))
     }
 
-    fn progress_mut(&mut self, slot: usize) -> Option<&mut Progress> {
+    pub(super) fn progress_mut(&mut self, slot: usize) -> Option<&mut Progress> {
         match &mut self.role {
             Role::Leader(leader) => leader.progress.get_mut(slot),
             _ => None,

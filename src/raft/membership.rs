@@ -10,10 +10,12 @@
 //! |---|---|
 //! | `membership/change.rs` | changes that an operator asks for, and the steps in which they happen |
 //! | `membership/lead.rs` | a leader appends these steps |
+//! | `membership/leave.rs` | a removed leader hands over; replication to a removed member ends |
 //! | `membership/log.rs` | the memberships in the log |
 
 mod change;
 mod lead;
+mod leave;
 mod log;
 
 use alloc::sync::Arc;

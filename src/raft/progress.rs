@@ -1,6 +1,8 @@
 //! The leader's view of one follower: how far its log matches, and flow control of the appends to it (thesis, 10.2).
 
 use alloc::collections::VecDeque;
+use core::hash::{Hash, Hasher};
+use core::time::Duration;
 
 use super::{Config, Index};
 use crate::time::Time;
@@ -27,6 +29,41 @@ pub struct Progress {
     pub round: u64,
     /// Until when the peer elects no other leader, on the leader's clock.
     pub promised_until: Time,
+    /// Whether the peer is removed and receives nothing any more.
+    #[cfg_attr(feature = "serde", serde(default))]
+    pub(super) is_retired: bool,
+    #[cfg_attr(feature = "serde", serde(default))]
+    pub(super) contact: Contact,
+}
+
+/// When a peer last replied. Before its first reply, when the leader began to wait for one.
+///
+/// It only makes a leader refuse or delay a change of members, or stop sending to a removed one. Both are safe at any time, so
+/// comparisons and hashes ignore it.
+#[derive(Clone, Copy, Debug, Default)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+pub(super) struct Contact {
+    pub(super) at: Time,
+    pub(super) has_replied: bool,
+}
+
+impl Contact {
+    pub(super) fn silence(self, now: Time) -> Duration {
+        now.since(self.at)
+    }
+}
+
+impl PartialEq for Contact {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Contact {}
+
+impl Hash for Contact {
+    fn hash<H: Hasher>(&self, _state: &mut H) {}
 }
 
 /// How entries are sent to a peer.
@@ -141,6 +178,8 @@ impl Progress {
             mode: Mode::Probe { sent: None },
             round: 0,
             promised_until: Time::ZERO,
+            is_retired: false,
+            contact: Contact { at: Time::ZERO, has_replied: false },
         }
     }
 
@@ -187,7 +226,13 @@ impl Progress {
     /// Restarts probing, since the peer's disk has lost acknowledged entries. No entry after `hint` can match.
     pub(super) fn handle_lost_entries(&mut self, hint: Index) {
         let next = Index(hint.0.saturating_add(1)).min(self.next);
-        *self = Self { session: self.session.saturating_add(1), ..Self::unknown(next) };
+        *self =
+            Self { session: self.session.saturating_add(1), contact: self.contact, ..Self::unknown(next) };
+    }
+
+    /// Whether the peer's log matches, and flow control withholds no entry up to `commit`.
+    pub(super) fn keeps_up(&self, commit: Index) -> bool {
+        matches!(self.mode, Mode::Replicate(_)) && self.next > commit
     }
 
     /// Whether the peer has not answered all appends yet.
@@ -211,6 +256,7 @@ impl Progress {
 
     pub(super) fn can_send(&self, config: &Config) -> bool {
         match &self.mode {
+            _ if self.is_retired => false,
             Mode::Probe { sent } => sent.is_none(),
             Mode::Replicate(inflight) => !inflight.is_full(config),
             Mode::Snapshot(transfer) => !transfer.sent,

@@ -123,7 +123,7 @@ impl<C: Payload> Raft<C> {
         let Role::Leader(leader) = &self.role else {
             return Err(Refusal::NotLeader { leader: self.leader() });
         };
-        if self.transfer_target().is_some() {
+        if self.transfer_target().is_some() || self.is_handing_over() {
             return Err(Refusal::Transferring);
         }
         if commands.is_empty() {

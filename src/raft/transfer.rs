@@ -74,7 +74,7 @@ impl<C: Payload> Raft<C> {
     pub(super) fn check_change_allowed(&self) -> Result<(), Refusal> {
         if !self.is_leader() {
             Err(Refusal::NotLeader { leader: self.leader() })
-        } else if self.transfer_target().is_some() {
+        } else if self.transfer_target().is_some() || self.is_handing_over() {
             Err(Refusal::Transferring)
         } else if self.is_changing_members() {
             Err(Refusal::MemberChange(ChangeError::InProgress))

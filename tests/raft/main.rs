@@ -12,6 +12,7 @@ mod losses;
 mod members;
 mod messages;
 mod node;
+mod outages;
 mod peers;
 mod proposals;
 mod reads;

@@ -15,7 +15,7 @@ use crate::node::{Command, Disk, stopped_node};
 use crate::snapshots::{Cluster, cluster, pass_time, propose};
 
 /// Creates a node that joins the cluster, and returns its store.
-fn create(cluster: &mut Cluster, id: u64) -> StoreId {
+pub fn create(cluster: &mut Cluster, id: u64) -> StoreId {
     let mut config = Config::new(ClusterId(7), []);
     config.max_chunk_bytes = 8;
     let mut node = stopped_node(Member { me: n(id), config: Arc::new(config) }, Disk::default(), 0);
@@ -28,24 +28,24 @@ fn create(cluster: &mut Cluster, id: u64) -> StoreId {
     }
 }
 
-fn add(node: u64, store: StoreId) -> MemberChange {
+pub fn add(node: u64, store: StoreId) -> MemberChange {
     MemberChange::Add { node: n(node), store, address: b"host:1".to_vec().into() }
 }
 
-const fn promote(node: u64, replaces: Option<NodeId>) -> MemberChange {
+pub const fn promote(node: u64, replaces: Option<NodeId>) -> MemberChange {
     MemberChange::Promote { node: NodeId(node), replaces }
 }
 
-const fn remove(node: u64) -> MemberChange {
+pub const fn remove(node: u64) -> MemberChange {
     MemberChange::Remove { node: NodeId(node) }
 }
 
-fn leader(cluster: &Cluster) -> NodeId {
+pub fn leader(cluster: &Cluster) -> NodeId {
     cluster.find(Raft::is_leader).expect("there is a leader")
 }
 
 /// Asks the leader for changes. Returns the reason if it refuses them.
-fn change(cluster: &mut Cluster, changes: impl Into<Vec<MemberChange>>) -> Result<(), Refusal> {
+pub fn change(cluster: &mut Cluster, changes: impl Into<Vec<MemberChange>>) -> Result<(), Refusal> {
     let (leader, id) = (leader(cluster), RequestId(1 << 32));
     cluster.take_notices(leader);
     cluster.request(leader, Request::ChangeMembers { id, changes: changes.into() });
@@ -59,7 +59,7 @@ fn change(cluster: &mut Cluster, changes: impl Into<Vec<MemberChange>>) -> Resul
 }
 
 /// The members, as node `id` knows them.
-fn members(cluster: &Cluster, id: u64) -> Vec<(u64, Status)> {
+pub fn members(cluster: &Cluster, id: u64) -> Vec<(u64, Status)> {
     let members = cluster.machine(n(id)).membership().members();
     members.iter().map(|member| (member.node.0, member.status)).collect()
 }
@@ -317,7 +317,7 @@ fn replicas_agree_while_members_change_under_faults() {
         pass_time(&mut cluster);
         let raft = cluster.machine(leader(&cluster));
         let lists = &cluster.application.replicas;
-        for member in raft.membership().members() {
+        for member in raft.membership().members().iter().filter(|member| member.status != Status::Removed) {
             let list = &lists[&member.node].commands;
             assert_eq!(list.last(), Some(&1000), "seed {seed}: {} is up to date", member.node);
             assert_eq!(*list, lists[&raft.id()].commands, "seed {seed}: {}", member.node);

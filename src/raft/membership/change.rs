@@ -12,6 +12,9 @@ use crate::raft::StoreId;
 /// A change that an operator asks for.
 ///
 /// To replace a member, add the new one and promote it with `replaces`: both in one request.
+///
+/// If a request promotes learners and also removes or demotes voters, no voter leaves first. If the learners have caught up,
+/// all of it is one joint change. Otherwise each removed voter stays until one of the learners replaces it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
@@ -40,7 +43,7 @@ pub enum MemberChange {
         /// The member.
         node: NodeId,
     },
-    /// Removes a member. A leader may remove itself; then another one is elected.
+    /// Removes a member. A leader may remove itself; then it hands over to another voter.
     Remove {
         /// The member.
         node: NodeId,
@@ -53,6 +56,9 @@ pub enum MemberChange {
         #[cfg_attr(feature = "check", permute(skip))]
         address: Run<u8>,
     },
+    /// Skips the check of [`ChangeError::NoLiveMajority`] for this request. **The cluster is unavailable until a majority
+    /// of the new voters runs.** The change still needs a majority of the old voters.
+    Force,
 }
 
 /// Why a change of the members is refused.
@@ -75,6 +81,11 @@ pub enum ChangeError {
     NotALearner(NodeId),
     /// The list of members would be invalid.
     Invalid(MembershipError),
+    /// No majority of the new voters has replied within the longest election timeout, so the change would stop the cluster.
+    /// The node is one of the silent voters. See [`MemberChange::Force`].
+    NoLiveMajority(NodeId),
+    /// This learner has not caught up, and the request demotes a voter, or removes more voters than it promotes learners.
+    NotCaughtUp(NodeId),
 }
 
 impl fmt::Display for ChangeError {
@@ -88,6 +99,13 @@ impl fmt::Display for ChangeError {
             }
             Self::NotALearner(node) => write!(f, "{node} is not a learner: only a learner can be promoted"),
             Self::Invalid(reason) => reason.fmt(f),
+            Self::NoLiveMajority(node) => write!(
+                f,
+                "{node} does not reply, so the new voters would have no majority: start, remove or replace it first, or force the change"
+            ),
+            Self::NotCaughtUp(node) => {
+                write!(f, "{node} has not caught up: add and promote it first, then remove or demote voters")
+            }
         }
     }
 }
@@ -96,11 +114,15 @@ impl core::error::Error for ChangeError {}
 
 impl Membership {
     /// The members after `changes`, which are made in order. Those that an earlier change removed leave the list.
-    pub(super) fn changed(&self, changes: &[MemberChange]) -> Result<Self, ChangeError> {
+    /// The members at `caught_up` may get a vote at once.
+    pub(super) fn changed(&self, changes: &[MemberChange], caught_up: SlotSet) -> Result<Self, ChangeError> {
         let mut members = self.members.clone();
         for change in changes {
             apply(&mut members, change)?;
         }
+        exchange_voters(&mut members, changes, |node| {
+            self.slot_of(node).is_some_and(|slot| caught_up.contains(slot))
+        })?;
         let is_kept = |member: &MemberInfo| {
             let was_removed = self.get(member.node).is_some_and(|before| before.status == Status::Removed);
             member.status != Status::Removed || !was_removed
@@ -177,6 +199,50 @@ fn apply(members: &mut Vec<MemberInfo>, change: &MemberChange) -> Result<(), Cha
             member.status = removed(member.status);
         }
         MemberChange::Move { node, address } => present(members, *node)?.address = address.clone(),
+        MemberChange::Force => {}
+    }
+    Ok(())
+}
+
+/// Ensures that no voter leaves before the learners that the same request promotes have their votes.
+fn exchange_voters(
+    members: &mut [MemberInfo],
+    changes: &[MemberChange],
+    is_caught_up: impl Fn(NodeId) -> bool,
+) -> Result<(), ChangeError> {
+    let leaves = |member: &MemberInfo| matches!(member.status, Status::Leaving | Status::Demoting);
+    if !members.iter().any(leaves) {
+        return Ok(());
+    }
+    let is_named = |learner| {
+        changes.iter().any(|change| matches!(change, MemberChange::Promote { node, .. } if *node == learner))
+    };
+    let promotion = |member: &MemberInfo| match member.status {
+        Status::Promoting { replaces } if is_named(member.node) => Some((member.node, replaces)),
+        _ => None,
+    };
+    let mut promotions: Vec<_> = members.iter().filter_map(promotion).collect();
+    let Some(lagging) = promotions.iter().map(|(node, _)| *node).find(|node| !is_caught_up(*node)) else {
+        for member in members {
+            if promotions.iter().any(|(_, replaces)| *replaces == Some(member.node)) {
+                member.status = removed(member.status);
+            } else if promotion(member).is_some() {
+                member.status = Status::Joining;
+            }
+        }
+        return Ok(());
+    };
+    for voter in members.iter_mut().filter(|member| leaves(member)) {
+        if promotions.iter().all(|(_, replaces)| *replaces != Some(voter.node)) {
+            let free = promotions.iter_mut().find(|(_, replaces)| replaces.is_none());
+            let (_, replaces) =
+                free.filter(|_| voter.status == Status::Leaving).ok_or(ChangeError::NotCaughtUp(lagging))?;
+            *replaces = Some(voter.node);
+        }
+        voter.status = Status::Voter;
+    }
+    for (node, replaces) in promotions {
+        present(members, node)?.status = Status::Promoting { replaces };
     }
     Ok(())
 }

@@ -13,11 +13,12 @@
 
 use alloc::sync::Arc;
 
-use super::{MemberChange, Membership};
+use super::{ChangeError, MemberChange, Membership, has_majority};
 use crate::id::RequestId;
 use crate::machine::Context;
 use crate::quorum::SlotSet;
-use crate::raft::{EntryPayload, Index, Notice, Payload, Raft, Refusal, Role};
+use crate::raft::{EntryPayload, Index, Notice, Payload, Progress, Raft, Refusal, Role};
+use crate::time::Time;
 
 impl<C: Payload> Raft<C> {
     pub(in crate::raft) fn change_members(
@@ -26,7 +27,7 @@ impl<C: Payload> Raft<C> {
         changes: &[MemberChange],
         cx: &mut impl Context<Self>,
     ) {
-        let members = match self.check_change(changes) {
+        let members = match self.check_change(changes, cx.now()) {
             Ok(members) => members,
             Err(reason) => return cx.notify_immediate(Notice::Refused { id, reason }),
         };
@@ -35,9 +36,35 @@ impl<C: Payload> Raft<C> {
     }
 
     /// The members after `changes`, if this node may append them.
-    fn check_change(&self, changes: &[MemberChange]) -> Result<Membership, Refusal> {
+    fn check_change(&self, changes: &[MemberChange], now: Time) -> Result<Membership, Refusal> {
         self.check_change_allowed()?;
-        self.members_with_stores().changed(changes).map_err(Refusal::MemberChange)
+        let timeout = self.config.election_timeout.max;
+        let is_forced = changes.contains(&MemberChange::Force);
+        let is_live =
+            |peer: &Progress| is_forced || (peer.contact.has_replied && peer.contact.silence(now) <= timeout);
+        let caught_up =
+            self.slots_where(self.membership(), |peer| is_live(peer) && peer.keeps_up(self.commit));
+        let members =
+            self.members_with_stores().changed(changes, caught_up).map_err(Refusal::MemberChange)?;
+        let live = self.slots_where(&members, is_live);
+        let silent = members.new_voters.iter().find(|slot| !live.contains(*slot));
+        match silent.and_then(|slot| members.members.get(slot)) {
+            Some(silent) if members.is_joint() && !has_majority(live, members.new_voters) => {
+                Err(Refusal::MemberChange(ChangeError::NoLiveMajority(silent.node)))
+            }
+            _ => Ok(members),
+        }
+    }
+
+    /// The slots in `members` of this leader, and of the peers whose progress is `wanted`.
+    fn slots_where(&self, members: &Membership, wanted: impl Fn(&Progress) -> bool) -> SlotSet {
+        let Role::Leader(leader) = &self.role else { return SlotSet::EMPTY };
+        let peers = self.membership().members.iter().zip(&leader.progress);
+        let peers = peers.filter(|(member, peer)| member.node == self.me || wanted(peer));
+        peers
+            .filter_map(|(member, _)| members.slot_of(member.node))
+            .map(SlotSet::of)
+            .fold(SlotSet::EMPTY, SlotSet::union)
     }
 
     /// Whether a change of the members is in progress, as far as this node knows: the latest members are not committed, or
@@ -68,6 +95,7 @@ impl<C: Payload> Raft<C> {
         let own = own.filter(|slot| self.is_own_store(members.members().get(*slot).map(|own| own.store)));
         if let Role::Leader(leader) = &mut self.role {
             leader.change_members(&before, &members, own, next);
+            leader.last_at_probe = None;
         }
         self.release_finished(finished);
         self.append_as_leader(EntryPayload::Members(members), cx);
@@ -82,8 +110,7 @@ impl<C: Payload> Raft<C> {
         if self.membership().is_joint() {
             self.append_members(self.membership().after_joint(), cx);
         } else {
-            // The others have a majority without this leader (thesis, 4.2.2).
-            self.become_follower(self.term, None, cx);
+            self.hand_over(cx);
         }
     }
 
@@ -94,9 +121,11 @@ impl<C: Payload> Raft<C> {
             && (self.membership().is_joint() || !self.has_vote())
     }
 
-    /// Gives a vote to the learners that wait for one and have caught up: they have all entries that were in the log when
-    /// this function was last called, one heartbeat interval ago. Under load, a learner never has all entries (thesis,
-    /// 4.2.1). Returns whether members were appended.
+    /// Gives a vote to the learners that wait for one and have caught up. Returns whether members were appended.
+    ///
+    /// Under load, a learner never has all entries. So it catches up in rounds, each to the index that was the last one when
+    /// the round began (thesis, 4.2.1). It has caught up if a round took at most an election timeout, or if it lacks only
+    /// entries that are on their way.
     pub(in crate::raft) fn promote_learners(&mut self, cx: &mut impl Context<Self>) -> bool {
         let last = self.last().index;
         let is_waiting = self.membership().promoting().next().is_some();
@@ -107,13 +136,21 @@ impl<C: Payload> Raft<C> {
             leader.last_at_probe = None;
             return false;
         }
-        let Some(goal) = leader.last_at_probe.replace(last).filter(|_| !is_changing) else { return false };
-        let mut caught_up = SlotSet::EMPTY;
-        members
-            .promoting()
-            .filter(|slot| leader.progress.get(*slot).is_some_and(|progress| progress.matched >= goal))
-            .for_each(|slot| caught_up.insert(slot));
-        let Some(members) = members.promoted(caught_up) else { return false };
+        let (now, timeout) = (cx.now(), self.config.election_timeout.max);
+        let goal = leader.last_at_probe.filter(|_| !is_changing);
+        let is_quick = now.since(leader.goal_set_at) <= timeout;
+        let has_reached = |peer: &Progress| goal.is_some_and(|goal| peer.matched >= goal);
+        if goal.is_none()
+            || members.promoting().any(|slot| leader.progress.get(slot).is_some_and(has_reached))
+        {
+            (leader.last_at_probe, leader.goal_set_at) = (Some(last), now);
+        }
+        let caught_up = self.slots_where(&members, |peer| {
+            has_reached(peer)
+                && (is_quick || peer.keeps_up(self.commit))
+                && peer.contact.silence(now) <= timeout
+        });
+        let Some(members) = goal.and_then(|_| members.promoted(caught_up)) else { return false };
         self.append_members(members, cx);
         true
     }

@@ -74,14 +74,14 @@ fn quorums_of_successive_memberships_share_a_member() {
                 _ => Some(MemberChange::Demote { node: NodeId(node) }),
             };
             let changes: Vec<_> = (0..MEMBERS).filter_map(change).collect();
-            let Ok(joint) = before.changed(&changes) else { continue };
+            let Ok(joint) = before.changed(&changes, SlotSet::EMPTY) else { continue };
             meet(&before, &joint);
             meet(&joint, &joint.after_joint());
         }
         let promote =
             |node: u64| MemberChange::Promote { node: NodeId(node), replaces: Some(NodeId((node + 1) % 4)) };
         for node in 0..MEMBERS {
-            let Ok(waiting) = before.changed(&[promote(node)]) else { continue };
+            let Ok(waiting) = before.changed(&[promote(node)], SlotSet::EMPTY) else { continue };
             let joint = waiting.promoted(SlotSet::of(usize::try_from(node).unwrap())).unwrap();
             assert!(joint.is_joint());
             meet(&waiting, &joint);

@@ -6,7 +6,7 @@ use super::{Incoming, SnapshotInfo, Source, discard, truncate_chunks};
 use crate::Run;
 use crate::id::RequestId;
 use crate::machine::Context;
-use crate::raft::{Index, Mode, Notice, Payload, Position, Raft, Refusal, Role};
+use crate::raft::{Entry, Index, Mode, Notice, Payload, Position, Raft, Refusal, Role};
 
 /// A chunk of a snapshot that the application saves: the fields of [`Request::SaveSnapshot`](crate::raft::Request).
 pub(in crate::raft) struct SavedChunk {
@@ -77,10 +77,22 @@ impl<C: Payload> Raft<C> {
         interrupts
     }
 
+    /// How many entries stay in the log behind a snapshot that ends at `last`.
+    fn trailing_entries(&self, last: Index) -> u64 {
+        let start = self.log.start().index.0.max(last.0.saturating_sub(self.config.trailing_entries));
+        let mut bytes = 0_usize;
+        let fitting = (start..last.0).rev().take_while(|before| {
+            let entry = self.log.get(Index(before + 1));
+            bytes = bytes.saturating_add(entry.map_or(self.config.max_command_bytes, Entry::size_bytes));
+            bytes <= self.config.trailing_bytes
+        });
+        fitting.count() as u64
+    }
+
     /// Makes the saved snapshot the current one, and removes the entries that it replaces from the log.
     fn complete_saved_snapshot(&mut self, last: Position, cx: &mut impl Context<Self>) {
         let Some(Incoming { chunks, hash, .. }) = self.snapshots.incoming else { return };
-        let kept = Index(last.index.0.saturating_sub(self.config.trailing_entries));
+        let kept = Index(last.index.0.saturating_sub(self.trailing_entries(last.index)));
         // A leader still counts the bytes of entries that its own disk lacks.
         let kept = kept.min(self.finished());
         let log_start = match self.log.term_at(kept) {
