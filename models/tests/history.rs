@@ -6,5 +6,6 @@ mod brute_force;
 mod by_hand;
 mod faults;
 mod files;
+mod formats;
 mod generated;
 mod stateright_oracle;

@@ -18,7 +18,7 @@ const HISTORIES: u64 = 4_000;
 
 /// A small history with distinct values. Some reads return stale values or those of other clients.
 fn registers(seed: u64) -> Registers {
-    let mut random = Random(seed);
+    let mut random = Random::new(seed);
     let size = (2 + random.below(2), 1 + random.below(2), 4 + random.below(4));
     let mut events = small(&SPEC, &mut random, size, register);
     // Adds violations other than stale reads: some reads return any value near the real one.

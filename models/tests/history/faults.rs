@@ -31,7 +31,7 @@ where
 {
     let mut seen = 0;
     for seed in 0..1_500 {
-        let events = small(spec, &mut Random(seed), (4, 1, 8), operations);
+        let events = small(spec, &mut Random::new(seed), (4, 1, 8), operations);
         let history = history::<S>(events);
         let verdict = linearizable(spec, &history, BUDGET);
         let Some(violation) = verdict.violation() else { continue };

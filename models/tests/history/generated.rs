@@ -2,20 +2,16 @@
 
 use quorate_check::history::{Client, Event, EventKind, HistoryOf, Key, Sequential};
 
-/// A pseudo-random number generator: SplitMix64 (Steele, Lea and Flood 2014).
-pub struct Random(pub u64);
+/// Random choices from a seed.
+pub struct Random(oorandom::Rand64);
 
 impl Random {
-    pub fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
+    pub fn new(seed: u64) -> Self {
+        Self(oorandom::Rand64::new(seed.into()))
     }
 
     pub fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound
+        self.0.rand_range(0..bound)
     }
 
     /// True with a probability of 1 in `times`.
@@ -56,7 +52,7 @@ pub fn generate<S: Sequential>(
     shape: Shape,
     mut operation: impl FnMut(&mut Random, u64) -> S::Operation,
 ) -> Vec<Event<S::Operation, S::Outcome>> {
-    let mut random = Random(seed);
+    let mut random = Random::new(seed);
     let mut clocks = vec![0_u64; shape.clients as usize];
     let mut calls: Vec<GeneratedCall<S::Operation>> = Vec::with_capacity(shape.calls);
     for n in 0..shape.calls {

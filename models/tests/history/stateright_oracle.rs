@@ -100,7 +100,7 @@ fn agree<S>(
 {
     let (mut good, mut bad) = (0, 0);
     for seed in 0..HISTORIES {
-        let mut random = Random(seed);
+        let mut random = Random::new(seed);
         let size = (2 + random.below(3), 1 + random.below(2), 3 + random.below(6));
         let events = small(&spec, &mut random, size, operations);
         let (verdict, wanted) = (ours(&spec, &events), theirs(&spec, &events));

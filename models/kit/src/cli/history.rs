@@ -1,26 +1,50 @@
 //! The `history` command: checks a recorded history of client calls for linearizability and weaker guarantees.
 
 use std::fmt::Display;
-use std::fs::File;
-use std::io::BufReader;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::ValueEnum;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::history::{
-    BUDGET, Causality, Guarantee, History, HistoryOf, Kv, Limits, List, Lock, Queue, Register, Sequential,
-    UnsupportedHistory, Verdict, causal, convergent, linearizable, sequential, session,
+    BUDGET, Causality, Guarantee, HistoryOf, Kv, List, Lock, Queue, Register, Sequential, UnsupportedHistory,
+    Verdict, causal, convergent, linearizable, sequential, session,
 };
 
 use super::{HOLDS, Screen, UNDECIDED, VIOLATED};
 
+mod events;
+mod jepsen;
+mod objects;
+mod records;
+
+use events::{Warnings, typed};
+use objects::{Initialized, Text};
+
+const FORMATS: &str = r#"Formats, recognised by their content. Events follow one another, or stand in one list:
+  JSON         {"client":1,"at":0,"key":"x","call":{"write":5}}
+               {"client":1,"at":9,"ok":"done"}    or "failed":true, or "unknown":true
+  Jepsen EDN   {:process 1, :type :invoke, :f :write, :value 5}
+  Jepsen JSON  {"process":1,"type":"invoke","f":"write","value":5}
+  Jepsen log   INFO jepsen.util - 1 :invoke :write 5
+
+Jepsen's events are ordered as in their file, and their times are line numbers. A call that ends with :fail had no
+effect; one that ends with :info may take effect later. A read of nil found no value. A field :key or a value
+[KEY VALUE] names the object. Events of the nemesis are skipped."#;
+
 #[derive(Debug, clap::Args)]
+#[command(after_help = FORMATS)]
 pub(super) struct HistoryArgs {
-    /// The history file: a first line `{"quorate_history":1}`, then one event in each line.
-    #[arg(value_name = "FILE")]
-    file: PathBuf,
+    /// The history files. Each is checked by itself, unless --merge is given.
+    #[arg(value_name = "FILE", required = true)]
+    files: Vec<PathBuf>,
+    /// The files are parts of one history, for example one for each client. Their times must come from one clock.
+    #[arg(long)]
+    merge: bool,
+    /// The value of every object before the first call, such as 0, abc or [1,2].
+    #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
+    initial: Option<String>,
     /// The type of the objects.
     #[arg(long, value_enum, default_value_t = Model::Register)]
     model: Model,
@@ -36,9 +60,10 @@ pub(super) struct HistoryArgs {
 }
 
 /// The type of the objects of a history.
-#[derive(Clone, Copy, Debug, ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, ValueEnum)]
 enum Model {
     /// Read, write, compare-and-swap; null at first.
+    #[default]
     Register,
     /// Get, set, del and incr, as the Redis protocol has them.
     Kv,
@@ -48,6 +73,8 @@ enum Model {
     Queue,
     /// Acquire and release.
     Lock,
+    /// Get, set and append to a string, as in Porcupine's key-value histories; empty at first.
+    String,
 }
 
 /// A consistency guarantee.
@@ -69,7 +96,7 @@ enum Consistency {
 
 /// A value of a register, a list or a queue.
 #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(untagged)]
+#[serde(untagged, expecting = "a value must be a whole number or a string")]
 enum Value {
     Number(i64),
     Text(Box<str>),
@@ -101,49 +128,89 @@ impl std::fmt::Debug for RegisterValue {
 /// Runs `history`. Returns the exit status, or the reason why it could not run.
 pub(super) fn history(args: &HistoryArgs, screen: &mut Screen<'_>) -> Result<u8, String> {
     match args.model {
-        Model::Register => check_all(&Register { initial: RegisterValue::default() }, args, screen),
-        Model::Kv => check_all(&Kv, args, screen),
-        Model::List => check_all(&List::<Value>::default(), args, screen),
-        Model::Queue => check_all(&Queue::<Value>::default(), args, screen),
-        Model::Lock => check_all(&Lock, args, screen),
+        Model::Register => check_files(
+            Register::<RegisterValue> { initial: initial(args)?.unwrap_or_default() },
+            args,
+            screen,
+        ),
+        Model::Kv => check_files(Kv, args, screen),
+        Model::List => check_files(List::<Value>::default(), args, screen),
+        Model::Queue => check_files(Queue::<Value>::default(), args, screen),
+        Model::Lock => check_files(Lock, args, screen),
+        Model::String => check_files(Text, args, screen),
     }
 }
 
-fn check_all<S>(spec: &S, args: &HistoryArgs, screen: &mut Screen<'_>) -> Result<u8, String>
+/// The state that `--initial` gives.
+fn initial<T: DeserializeOwned>(args: &HistoryArgs) -> Result<Option<T>, String> {
+    let state = |value| match args.model {
+        Model::Kv | Model::String => typed("--initial", &jepsen::text(&value)),
+        _ => typed("--initial", &value),
+    };
+    args.initial.as_deref().map(records::value).map(state).transpose()
+}
+
+fn check_files<S>(object: S, args: &HistoryArgs, screen: &mut Screen<'_>) -> Result<u8, String>
 where
-    S: Sequential<Operation: DeserializeOwned + Display, Outcome: DeserializeOwned + Display>,
+    S: Sequential<
+            State: DeserializeOwned,
+            Operation: DeserializeOwned + Display,
+            Outcome: DeserializeOwned + Display,
+        >,
 {
-    let history = read::<S>(&args.file)?;
+    let spec = Initialized { initial: initial(args)?.unwrap_or_else(|| object.initial()), object };
+    let is_one = args.merge || args.files.len() == 1;
+    let (mut status, mut warnings) = (HOLDS, Warnings::default());
+    for files in args.files.chunks(if is_one { args.files.len() } else { 1 }) {
+        let prefix = if is_one { String::new() } else { format!("{}: ", files[0].display()) };
+        let checked = events::read(files, args, &mut warnings)
+            .and_then(|history| check_all(&spec, &history, &prefix, args, screen));
+        let checked = checked.inspect_err(|why| screen.print_error(format_args!("error: {why}")));
+        status = worse(status, checked.unwrap_or(UNDECIDED));
+    }
+    if !warnings.ignored_fields.is_empty() {
+        let fields = Vec::from_iter(warnings.ignored_fields).join(", ");
+        screen.print_error(format_args!("warning: these fields were ignored: {fields}"));
+    }
+    if warnings.unordered {
+        screen.print_error("warning: events are not in the order of their `time`; --merge orders them by it");
+    }
+    if !is_one {
+        screen.print("Each file was checked by itself. If they are parts of one history, add --merge.");
+    }
+    Ok(status)
+}
+
+/// Prints the verdicts of one history, each after `prefix`. Returns the exit status.
+fn check_all<S: Sequential<Operation: Display, Outcome: Display>>(
+    spec: &S,
+    history: &HistoryOf<S>,
+    prefix: &str,
+    args: &HistoryArgs,
+    screen: &mut Screen<'_>,
+) -> Result<u8, String> {
     let mut status = HOLDS;
     for check in &args.checks {
-        for (name, verdict) in verdicts(spec, &history, *check, args)? {
-            let (said, came_to) = match &verdict {
-                Verdict::Holds => (format!("{name}: holds, {} calls", history.calls().len()), HOLDS),
+        for (name, verdict) in
+            verdicts(spec, history, *check, args).map_err(|why| format!("{prefix}{why}"))?
+        {
+            let (text, exit) = match &verdict {
+                Verdict::Holds => (format!("holds, {} calls", history.calls().len()), HOLDS),
                 Verdict::Violated(violation) => {
-                    (format!("{name}: violated\n{}", violation.explain(&history)), VIOLATED)
+                    (format!("violated\n{}", violation.explain(history)), VIOLATED)
                 }
-                Verdict::Undecided(why) => {
-                    (format!("{name}: undecided: {}", why.explain(&history)), UNDECIDED)
-                }
+                Verdict::Undecided(why) => (format!("undecided: {}", why.explain(history)), UNDECIDED),
             };
-            screen.print(said);
-            // A violation outweighs an undecided check.
-            status = match (status, came_to) {
-                (VIOLATED, _) | (_, VIOLATED) => VIOLATED,
-                (one, other) => one.max(other),
-            };
+            screen.print(format_args!("{prefix}{name}: {text}"));
+            status = worse(status, exit);
         }
     }
     Ok(status)
 }
 
-fn read<S>(file: &Path) -> Result<HistoryOf<S>, String>
-where
-    S: Sequential<Operation: DeserializeOwned, Outcome: DeserializeOwned>,
-{
-    let failed = |error: &dyn Display| format!("{}: {error}", file.display());
-    let opened = File::open(file).map_err(|error| failed(&error))?;
-    History::read(BufReader::new(opened), Limits::default()).map_err(|error| failed(&error))
+/// Combines exit statuses: a violation outweighs an undecided check.
+fn worse(one: u8, other: u8) -> u8 {
+    if one == VIOLATED || other == VIOLATED { VIOLATED } else { one.max(other) }
 }
 
 /// The verdict of a check. Some checks have several parts, each with a name.

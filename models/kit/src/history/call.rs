@@ -120,7 +120,7 @@ impl<O, R> History<O, R> {
 
 /// A history that is being built.
 #[derive(Debug)]
-pub(super) struct Builder<O, R> {
+pub(crate) struct Builder<O, R> {
     calls: Vec<Call<O, R>>,
     without_effect: Vec<usize>,
     clients: BTreeMap<Client, Progress>,
@@ -144,7 +144,7 @@ struct Progress {
 
 impl<O, R> Builder<O, R> {
     /// Adds the next event of a client.
-    pub(super) fn push(&mut self, event: Event<O, R>) -> Result<(), EventError> {
+    pub(crate) fn push(&mut self, event: Event<O, R>) -> Result<(), EventError> {
         let Event { client, at, kind } = event;
         let event = self.events;
         let malformed = |fault| EventError { event, client, at, kind: fault };
@@ -177,7 +177,7 @@ impl<O, R> Builder<O, R> {
     }
 
     /// Returns the history. Calls that are still open have an unknown outcome.
-    pub(super) fn finish(mut self) -> History<O, R> {
+    pub(crate) fn finish(mut self) -> History<O, R> {
         if !self.without_effect.is_empty() {
             self.without_effect.sort_unstable();
             let mut index = 0;

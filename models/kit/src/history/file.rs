@@ -12,7 +12,7 @@
 //!
 //! `key` may be omitted if there is only one object. Operations and outcomes are written in serde's format for their
 //! types, such as `"read"` and `{"value":5}`. Unknown fields are an error, so that a misspelt outcome is not read as an
-//! unknown one.
+//! unknown one. The command `history` is more tolerant, and reads Jepsen's formats too.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,0 +1,90 @@
+//! Translates Jepsen's functions and values to the operations and outcomes of a model, in their JSON form.
+
+use serde_json::{Value, json};
+
+use super::Model;
+use super::records::name;
+
+/// A call that waits for its completion.
+pub(super) struct Invocation {
+    function: String,
+    /// The key, if values are the pairs `[key value]` of `jepsen.independent`.
+    pub(super) key: Option<Value>,
+    outcome: Outcome,
+}
+
+/// Makes the outcome of a call from the value of its `ok`.
+type Outcome = fn(Value) -> Value;
+
+impl Invocation {
+    /// The call and its operation.
+    pub(super) fn new(model: Model, function: String, value: &Value) -> Result<(Self, Value), String> {
+        // The arguments of a swap and the items of a list can be pairs without a key.
+        let is_plain = |second: &Value| match (model, function.as_str()) {
+            (_, "cas") => !second.is_array(),
+            (Model::List, "read" | "get") => !second.is_array() && !second.is_null(),
+            _ => false,
+        };
+        let (key, value) = match value.as_array().map(Vec::as_slice) {
+            Some([key, value]) if !is_plain(value) => (Some(key.clone()), value),
+            _ => (None, value),
+        };
+        let (operation, outcome) =
+            translate(model, &function, value).ok_or_else(|| unknown(model, &function))?;
+        Ok((Self { function, key, outcome }, operation))
+    }
+
+    /// The outcome of the call, from its `ok`.
+    pub(super) fn complete(self, function: &str, value: Value) -> Result<Value, String> {
+        if function != self.function {
+            return Err(format!("`{function}` completes, but this process invoked `{}`", self.function));
+        }
+        match (&self.key, value.as_array().map(Vec::as_slice)) {
+            (None, _) => Ok((self.outcome)(value)),
+            (Some(key), Some([same, value])) if same == key => Ok((self.outcome)(value.clone())),
+            (Some(key), _) => Err(format!("the value is {value}, but this call needs [{key} VALUE]")),
+        }
+    }
+}
+
+fn translate(model: Model, function: &str, value: &Value) -> Option<(Value, Outcome)> {
+    let done: Outcome = |_| json!("done");
+    Some(match (model, function) {
+        (Model::Register, "read" | "get") => (json!("read"), |value| json!({ "value": value })),
+        (Model::Register, "write" | "put" | "set") => (json!({ "write": value }), done),
+        (Model::Register, "cas") => (json!({ "cas": value }), |value| json!({ "swapped": value != false })),
+        (Model::String, "read" | "get") => (json!("get"), |value| json!({ "value": name(value) })),
+        (Model::Kv, "read" | "get") => (json!("get"), |value| json!({ "value": text(&value) })),
+        (Model::Kv | Model::String, "write" | "put" | "set") => (json!({ "set": text(value) }), done),
+        (Model::Kv, "del" | "delete") => (json!("del"), |value| json!({ "deleted": value })),
+        (Model::Kv, "incr") => (json!("incr"), |value| json!({ "number": value })),
+        (Model::String, "append") => (json!({ "append": text(value) }), done),
+        (Model::List, "append") => (json!({ "append": value }), done),
+        (Model::List, "read" | "get") => {
+            (json!("read"), |items| json!({ "items": if items.is_null() { json!([]) } else { items } }))
+        }
+        (Model::Queue, "enqueue") => (json!({ "enqueue": value }), done),
+        (Model::Queue, "dequeue") => (json!("dequeue"), |item| json!({ "item": item })),
+        // Jepsen's mutex has no owner: a process gets a new number after a timeout, and may still release the lock.
+        (Model::Lock, "acquire") => (json!({ "acquire": 0 }), |value| json!({ "acquired": value != false })),
+        (Model::Lock, "release") => (json!({ "release": 0 }), |value| json!({ "released": value != false })),
+        _ => return None,
+    })
+}
+
+/// A number as text, for the models whose values are strings.
+pub(super) fn text(value: &Value) -> Value {
+    if value.is_number() { value.to_string().into() } else { value.clone() }
+}
+
+/// The error for a function that `model` lacks, with the models that have it.
+fn unknown(model: Model, function: &str) -> String {
+    let option = |model: &Model| format!("--model {model:?}").to_lowercase();
+    let all = <Model as clap::ValueEnum>::value_variants().iter();
+    let others: Vec<_> =
+        all.filter(|it| translate(**it, function, &Value::Null).is_some()).map(option).collect();
+    if others.is_empty() {
+        return format!("no model has the function `{function}`: `history --help` lists the models");
+    }
+    format!("{} has no function `{function}`: use {}", option(&model), others.join(" or "))
+}
