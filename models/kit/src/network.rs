@@ -120,11 +120,12 @@ impl<M: Ord> Network<M> {
 
     /// The network with `each` applied to every message.
     pub(crate) fn map(&self, each: impl FnMut(&Arc<InFlight<M>>) -> Arc<InFlight<M>>) -> Self {
-        let mut messages: SmallVec<[_; INLINE]> = self.messages.iter().map(each).collect();
-        messages.sort_unstable_by(|a, b| {
-            a.fingerprint.cmp(&b.fingerprint).then_with(|| a.envelope.cmp(&b.envelope))
-        });
-        Self { messages }
+        // Few messages are in flight, and a sort would be compiled again for each protocol.
+        let mut mapped = Self::default();
+        for flying in self.messages.iter().map(each) {
+            mapped.insert(flying);
+        }
+        mapped
     }
 }
 

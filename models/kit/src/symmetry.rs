@@ -41,6 +41,13 @@ impl<S: Spec> Default for RenameCache<S> {
     }
 }
 
+/// The nodes in the order of their summaries. Outside of generic code, the sort is compiled once for all protocols.
+fn sorted_nodes(summaries: &Summaries) -> SmallVec<[u8; 8]> {
+    let mut order: SmallVec<[u8; 8]> = (0..=u8::MAX).take(summaries.len()).collect();
+    order.sort_by_key(|at| summaries[usize::from(*at)]);
+    order
+}
+
 impl<S: Spec> Rules<S> {
     /// The representative of all worlds that differ from `world` only by names.
     #[must_use]
@@ -60,8 +67,7 @@ impl<S: Spec> Rules<S> {
             self.refine(&world, &mut summaries);
         }
         let summaries: Summaries = kinds.into_iter().zip(summaries).collect();
-        let mut order: SmallVec<[u8; 8]> = (0..=u8::MAX).take(summaries.len()).collect();
-        order.sort_by_key(|at| summaries[usize::from(*at)]);
+        let mut order = sorted_nodes(&summaries);
         let mut best: Option<(u64, World<S>, Renaming)> = None;
         let ties =
             order.windows(2).any(|pair| summaries[usize::from(pair[0])] == summaries[usize::from(pair[1])]);

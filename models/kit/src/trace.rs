@@ -1,5 +1,9 @@
 //! Traces: sequences of actions that can be replayed, minimised, printed and saved as files.
 //!
+//! A replay applies each action under the rules and bounds of the world, and refuses an impossible one. So after a fix,
+//! it stops where the machine behaves differently, and [`check_regression`] passes. A request in a trace need not be
+//! one that the world offers, because machines accept every request.
+//!
 //! | file | concern |
 //! |---|---|
 //! | `file.rs` | the file format: JSON lines with everything that a replay needs |
@@ -45,6 +49,9 @@ pub struct Trace<A> {
 /// The traces of a protocol.
 pub type TraceOf<S> = Trace<ActionOf<S>>;
 
+/// Receives the world before an action, the action, and the world after it.
+type Visitor<'a, S> = dyn FnMut(&World<S>, &ActionOf<S>, &World<S>) + 'a;
+
 impl<S: Spec> Rules<S> {
     /// Converts a path of an exhaustive search into a trace. The worlds of the path are representatives under symmetry,
     /// and each move uses the node names of the world before it. In the trace, nodes keep the names of the first world.
@@ -83,6 +90,15 @@ impl<S: Spec> Rules<S> {
         &self,
         trace: &TraceOf<S>,
         mut visit: impl FnMut(&World<S>, &ActionOf<S>, &World<S>),
+    ) -> Result<World<S>, (usize, Refused)> {
+        self.replay_dyn(trace, &mut visit)
+    }
+
+    /// [`replay`](Self::replay), compiled once for all visitors.
+    fn replay_dyn(
+        &self,
+        trace: &TraceOf<S>,
+        visit: &mut Visitor<'_, S>,
     ) -> Result<World<S>, (usize, Refused)> {
         let origin = self.initial_worlds().into_iter().nth(trace.origin);
         let mut world = origin.ok_or((0, Refused::Impossible))?;

@@ -196,9 +196,7 @@ impl<'a, S: Spec> DrawingBuilder<'a, S> {
         };
         let flying = self.in_flight.iter().map(|flying| stub(flying, "still in flight at the end"));
         let idle = self.without_effect.iter().map(|idle| stub(idle, "without effect, so never delivered"));
-        let mut stubs: Vec<_> = flying.chain(idle).collect();
-        stubs.sort_by_key(|stub| (stub.sent, stub.from, stub.to));
-        stubs
+        in_order_sent(flying.chain(idle).collect())
     }
 
     fn lanes(&self, world: &World<S>) -> Vec<Lane> {
@@ -214,6 +212,12 @@ impl<'a, S: Spec> DrawingBuilder<'a, S> {
         };
         world.ids().zip(world.nodes()).map(lane).collect()
     }
+}
+
+/// Outside of generic code, this sort is compiled once for all protocols.
+fn in_order_sent(mut stubs: Vec<UndeliveredMessage>) -> Vec<UndeliveredMessage> {
+    stubs.sort_by_key(|stub| (stub.sent, stub.from, stub.to));
+    stubs
 }
 
 /// Splits a summary at its commas, except for those inside brackets.
