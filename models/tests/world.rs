@@ -6,7 +6,6 @@ use quorate_check::check::{Check, Level, Progress, Report, RunOptions};
 use quorate_check::explore::{WorldCheck, run};
 use quorate_check::node::RECOVERY_RESTORES_STATE;
 use quorate_check::world::{Limits, Rules, STEPS_NEVER_PANIC, World};
-use quorate_models::raft::RaftSpec;
 
 const SMALL: Limits = Limits {
     in_flight: Some(3),
@@ -131,55 +130,4 @@ fn a_check_reports_its_protocol_world_and_bounds() {
     let report = check.run(Level::Quick, &RunOptions::default(), &Progress::default());
     assert_eq!((report.protocol, report.name), ("claim", "basic"));
     assert!(!report.holds() && !report.complete);
-}
-
-/// Measures the speed of the search: `cargo test --release -p quorate-models world -- --ignored --nocapture`
-#[test]
-#[ignore = "measures speed"]
-fn speed() {
-    let limits = Limits {
-        in_flight: Some(4),
-        duplicates: Some(2),
-        requests: Some(3),
-        crashes: Some(2),
-        ticks: Some(0),
-        drift: None,
-        wrong_starts: None,
-    };
-    let raft = || {
-        let spec = RaftSpec::new(3, 5).with_initial_disks(&[(3, &[1, 2]), (3, &[1]), (3, &[1, 3])]);
-        Rules::new(
-            spec,
-            Limits { in_flight: Some(2), crashes: Some(1), requests: Some(0), duplicates: Some(0), ..SMALL },
-        )
-    };
-    for (name, rules) in [("late", raft()), ("early", raft().with_early_losses())] {
-        let options = RunOptions { threads: 1, max_states: Some(1_000_000), ..RunOptions::default() };
-        let report = run(rules, &options, &Progress::default());
-        println!(
-            "raft, {name} losses: {} unique, {} states, {:.2} CPU s, {:.0} k/s/core, complete {}",
-            report.unique,
-            report.states,
-            report.cpu_seconds,
-            report.states as f64 / report.cpu_seconds / 1000.0,
-            report.complete
-        );
-    }
-    for (symmetric, threads) in [(true, 1), (true, 2), (false, 1)] {
-        let rules = Rules::new(Claims { nodes: 3, bug: Bug::None, signed: true }, limits);
-        let rules = if symmetric { rules } else { rules.without_symmetry() };
-        let options = RunOptions { threads, max_states: Some(3_000_000), ..RunOptions::default() };
-        let report = run(rules, &options, &Progress::default());
-        println!(
-            "symmetric {symmetric}, {threads} threads: {} unique, {} states, {:.2} s, {:.2} CPU s, {} k/s/core, depth {}, {} MB, complete {}",
-            report.unique,
-            report.states,
-            report.seconds,
-            report.cpu_seconds,
-            report.states as f64 / report.cpu_seconds / 1000.0,
-            report.depth,
-            report.memory_bytes >> 20,
-            report.complete
-        );
-    }
 }
