@@ -49,40 +49,43 @@ pub mod three_phase;
 use quorate_check::cli::Registry;
 
 /// The protocols that `cargo verify` checks: all whose features are enabled.
+///
+/// Stateright explores one small world of each too. Its faults are crashes and lost messages, or for admission control,
+/// which has neither disk nor network, failed calls and clock steps.
 #[must_use]
 #[cfg_attr(fuzzing, inline)]
 pub fn registry() -> Registry {
     let protocols = Vec::from([
         #[cfg(feature = "raft")]
-        raft::protocol(),
+        raft::protocol().cross_checked("one-term"),
         #[cfg(feature = "replicated")]
-        replicated::protocol(),
+        replicated::protocol().cross_checked("forward-restart"),
         #[cfg(feature = "commit")]
-        commit::protocol(),
+        commit::protocol().cross_checked("read-only-abort"),
         #[cfg(feature = "commit-on-raft")]
-        commit_on_raft::protocol(),
+        commit_on_raft::protocol().cross_checked("transaction-ids"),
         #[cfg(feature = "paxos-commit")]
-        paxos_commit::protocol(),
+        paxos_commit::protocol().cross_checked("votes"),
         #[cfg(feature = "tcc")]
-        tcc::protocol(),
+        tcc::protocol().cross_checked("failing"),
         #[cfg(feature = "three-phase")]
-        three_phase::protocol(),
+        three_phase::protocol().cross_checked("synchronous"),
         #[cfg(feature = "saga")]
-        saga::protocol(),
+        saga::protocol().cross_checked("diamond"),
         #[cfg(feature = "choreography")]
-        choreography::protocol(),
+        choreography::protocol().cross_checked("deadline"),
         #[cfg(feature = "breaker")]
-        breaker::protocol(),
+        breaker::protocol().cross_checked("one-probe"),
         #[cfg(feature = "policy")]
-        policy::protocol(),
+        policy::protocol().cross_checked("queue"),
         #[cfg(feature = "crdt")]
-        crdt::protocol(),
+        crdt::protocol().cross_checked("two-replicas"),
     ]);
     Registry { test_path: "quorate_models::{}::protocol()", ..Registry::new("cargo verify", protocols) }
 }
 
 /// Compiles and runs the code of the guide. `tests/examples.rs` compares what the guide quotes from the
-/// examples.
+/// examples. The file is a link to `docs/checking.md`, so that the package contains it.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/guide.md")]
+#[doc = include_str!("checking.md")]
 mod guide {}

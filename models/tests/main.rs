@@ -6,6 +6,7 @@ mod choices;
 mod claim;
 mod cli;
 mod corpus;
+mod engines;
 mod examples;
 mod history;
 mod liveness;

@@ -35,7 +35,7 @@ fn one_late_message_makes_two_correct_sites_disagree() {
         "the message must still be in flight: {}",
         violation.state
     );
-    assert_eq!(violation.steps.iter().filter(|step| step.contains("must have crashed")).count(), 2);
+    assert_eq!(violation.steps.iter().filter(|step| step.contains("(timeout)")).count(), 2);
 }
 
 #[test]

@@ -5,12 +5,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
 use crate::counterexample::Counterexample;
 use crate::coverage::Coverage;
+use crate::cross_checked::CrossChecked;
 use crate::explore::WorldCheck;
 use crate::liveness::LivenessCheck;
 use crate::simulate::{Rng, Seeds, Simulated, Simulation};
@@ -98,7 +99,7 @@ pub struct Report {
     pub protocol: &'static str,
     /// The world's name within the protocol.
     pub name: &'static str,
-    /// The kind of search (`dfs`, `bfs`).
+    /// The kind of search (`dfs`, `stateright`, `lasso`, `histories`).
     pub explorer: &'static str,
     /// The bounds.
     pub bounds: Bounds,
@@ -183,7 +184,8 @@ pub struct RunOptions {
     pub timeout: Option<Duration>,
     /// Stop at this number of distinct states. The report is then incomplete.
     pub max_states: Option<u64>,
-    /// Stop once the process uses this much memory. The report is then incomplete.
+    /// Stop once the process uses this much memory, or at once on a system that does not report memory. The report is
+    /// then incomplete.
     pub max_memory_bytes: Option<u64>,
     /// Limits that replace those of the level, where set.
     pub limits: Limits,
@@ -231,6 +233,16 @@ impl Reductions {
     };
 }
 
+impl RunOptions {
+    /// Whether a run that `began` then and has found `unique` states has reached one of its limits.
+    pub(crate) fn is_exceeded(&self, began: Instant, unique: u64) -> bool {
+        let is_heavy = |most| crate::usage::resident_bytes().is_none_or(|used| used >= most);
+        self.timeout.is_some_and(|timeout| began.elapsed() >= timeout)
+            || self.max_states.is_some_and(|most| unique >= most)
+            || self.max_memory_bytes.is_some_and(is_heavy)
+    }
+}
+
 impl Default for RunOptions {
     fn default() -> Self {
         let threads = std::thread::available_parallelism().map_or(1, usize::from);
@@ -272,6 +284,17 @@ pub trait Check: Send + Sync {
 
     /// Explores the world until it is complete, a violation is found, or the run is stopped.
     fn run(&self, level: Level, options: &RunOptions, progress: &Progress) -> Report;
+
+    /// The same check with stateright as its engine, which ignores [`Reductions::layers`]. `None` unless this is a
+    /// safety world.
+    fn on_stateright(&self) -> Option<Box<dyn Check>> {
+        None
+    }
+
+    /// Whether both engines explore this world by default ([`Protocol::cross_checked`]).
+    fn is_cross_checked(&self) -> bool {
+        false
+    }
 
     /// Serves stateright's web explorer on a loopback port until the process ends.
     fn serve_explorer(&self, level: Level, port: u16);
@@ -363,6 +386,23 @@ impl Protocol {
     ) -> Self {
         let check = WorldCheck::new(self.name, name, varies, setup);
         self.check(Counterexample::new(Box::new(check), violates))
+    }
+
+    /// Makes the command `check` explore `world` with stateright as well, at quick bounds. The command fails if the
+    /// engines disagree on the verdict or on the number of states.
+    ///
+    /// # Panics
+    /// If no safety world of this name was added before.
+    #[must_use]
+    pub fn cross_checked(mut self, world: &str) -> Self {
+        let found =
+            self.checks.iter().position(|check| check.name() == world && check.on_stateright().is_some());
+        let Some(index) = found else {
+            panic!("`{}` has no safety world `{world}`: add it first", self.name)
+        };
+        let check = CrossChecked(self.checks.remove(index));
+        self.checks.insert(index, Box::new(check));
+        self
     }
 
     /// Adds any check.

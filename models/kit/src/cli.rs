@@ -36,6 +36,7 @@ use crate::spec::Spec;
 use crate::world;
 
 mod coverage;
+mod engines;
 mod history;
 mod interrupt;
 mod json;
@@ -57,6 +58,7 @@ mod trace;
 mod verdict;
 mod violation_files;
 
+use engines::Engine;
 pub use screen::Screen;
 
 /// Exit status: every property holds, and every state was expanded.
@@ -198,7 +200,7 @@ enum Command {
     Minimise(MinimiseArgs),
     /// Draw a trace file as a sequence diagram.
     Draw(DrawArgs),
-    /// Check a recorded history of client calls for consistency (JSON lines).
+    /// Check recorded histories of client calls for consistency: JSON, or Jepsen's EDN and logs.
     History(history::HistoryArgs),
     /// Serve a web page to explore a world by hand.
     Explore(ExploreArgs),
@@ -215,6 +217,9 @@ struct CheckArgs {
     /// How large the worlds are.
     #[arg(long, value_enum, default_value_t = Bounds::Quick)]
     bounds: Bounds,
+    /// The search that explores the worlds. Default: the built-in one, and both in the worlds that `list` marks.
+    #[arg(long, value_enum)]
+    engine: Option<Engine>,
     /// Replace a limit of the world: in_flight, duplicates, requests, crashes, ticks, drift (ns), wrong_starts. May be
     /// repeated.
     #[arg(long = "limit", value_name = "NAME=N", value_parser = limit)]
@@ -314,7 +319,7 @@ struct Limits {
     #[arg(long, value_name = "N")]
     max_states: Option<u64>,
     /// Stop a check as incomplete once the process uses this much memory.
-    #[arg(long, value_name = "GIB")]
+    #[arg(long, value_name = "GIB", value_parser = memory_limit)]
     max_memory: Option<u64>,
 }
 
@@ -329,6 +334,9 @@ struct MutantsArgs {
     /// How to search for the bugs.
     #[arg(long, value_enum, default_value_t = Explorers::Both)]
     explorers: Explorers,
+    /// Test only the mutants whose files name this engine for their exhaustive checks; with --only, use this engine.
+    #[arg(long, value_enum)]
+    engine: Option<Engine>,
     /// How large the worlds of the exhaustive checks are.
     #[arg(long, value_enum, default_value_t = Bounds::Quick)]
     bounds: Bounds,
@@ -412,6 +420,9 @@ struct SimulateArgs {
 
 #[derive(Debug, clap::Args)]
 struct ListArgs {
+    /// The protocols to list; all if none is named.
+    #[arg(value_name = "PROTOCOL")]
+    protocols: Vec<String>,
     /// The bounds to show.
     #[arg(long, value_enum, default_value_t = Bounds::Quick)]
     bounds: Bounds,
@@ -443,6 +454,13 @@ fn limit(text: &str) -> Result<(String, u64), String> {
     let all = world::Limits { wrong_starts: Some(0), ..world::Limits::default() };
     let known: Vec<&str> = all.to_bounds().into_keys().collect();
     Err(format!("there is no limit `{name}`; there are: {}", known.join(", ")))
+}
+
+/// Parses a memory limit, and refuses one that could not be enforced.
+fn memory_limit(text: &str) -> Result<u64, String> {
+    crate::usage::resident_bytes()
+        .ok_or("this system does not report memory use: use --max-states instead")?;
+    text.parse().map_err(|error| format!("expected a whole number of gibibytes: {error}"))
 }
 
 /// [`Level`] as an option of the command line.

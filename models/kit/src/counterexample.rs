@@ -49,6 +49,10 @@ impl Check for Counterexample {
         }
     }
 
+    fn on_stateright(&self) -> Option<Box<dyn Check>> {
+        Some(Box::new(Self::new(self.check.on_stateright()?, self.expected_violation)))
+    }
+
     fn serve_explorer(&self, level: Level, port: u16) {
         self.check.serve_explorer(level, port);
     }

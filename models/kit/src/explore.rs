@@ -1,14 +1,39 @@
 //! Exhaustive state-space search: explores every reachable state of a world within its bounds.
 //!
+//! # Two engines
+//! The built-in search and [`stateright`] explore the same [`Rules`]. Each has its own traversal, visited set and
+//! counters, so a comparison of the two ([`Protocol::cross_checked`](crate::check::Protocol::cross_checked)) tests the
+//! search. It does not test the rules, the fingerprints or the reductions of successors, which both share: mutants and
+//! the command `reductions` test those. Only the built-in search has layers of faults, which need control over the
+//! order of visits. In both engines, a run is exhaustive only if every state found was expanded.
+//!
+//! # Why the explored actions are sufficient
+//! - **The network is a set** ([`network`](crate::network)), and a lost message equals one that never arrives.
+//! - **A crash keeps a prefix of the pending effects**, possibly of several steps. The prefix ends at a record, between
+//!   two entries of a record, at a notice, or at the end. A prefix that ends between two sends equals a longer one
+//!   whose last messages are lost.
+//! - **A flush makes one record durable.** A batch equals several flushes, and a torn batch a crash among them.
+//! - **Crash and restart are one action.** A node that is down does nothing, so a longer downtime equals a later crash.
+//! - **A timer that is set may expire at any time.** Every expiry must be safe, so states contain no due times.
+//!
+//! A protocol claims further reductions in [`ReductionClaims`](crate::spec::ReductionClaims). Their arguments are in
+//! [`symmetry`](crate::symmetry), `world/successors.rs` and `explore/search.rs`. A bug may give an effect to a message
+//! that is claimed to have none, so some world of each such protocol should keep these messages in flight.
+//!
+//! # Vacuous checks
+//! A property can hold because nothing relevant happened. So every `sometimes` property must be reached, the premise of
+//! each `always` property must be met in some world, and [`coverage`](crate::coverage) lists what no world reached.
+//!
 //! | file | concern |
 //! |---|---|
 //! | `search.rs` | depth-first search, in layers of spent fault budgets |
 //! | `visited.rs` | the visited states |
 //! | `counts.rs`, `reached.rs` | counters, and which `sometimes` properties were reached |
 //! | `shortest.rs` | replaces the first trace found by a shortest one, by stateright's breadth-first search |
-//! | `model.rs` | a world as a stateright model: for `shortest.rs`, for the web explorer, and to test our search |
+//! | `model.rs`, `engine.rs` | a world as a stateright model, and runs of stateright |
 
 mod counts;
+mod engine;
 mod model;
 mod reached;
 mod search;
@@ -22,18 +47,47 @@ use std::time::{Duration, Instant};
 use stateright::Model as _;
 
 use crate::check::{Bounds, Check, Kind, Level, Progress, PropertyReport, Report, RunOptions};
+use crate::coverage::Coverage;
 use crate::spec::Spec;
 use crate::trace::{Header, Replayer, WorldRef};
 use crate::usage::Usage;
 use crate::world::{Limits, Rules};
 
+use counts::Count;
 pub use model::StaterightModel;
-use reached::ReachedProperties;
 use search::Search;
 use shortest::shortest_violation;
 
-/// The name of this search in reports and traces.
-const EXPLORER: &str = "dfs";
+/// The search that explores a world.
+#[derive(Clone, Copy)]
+enum Explorer {
+    Builtin,
+    Stateright,
+}
+
+impl Explorer {
+    /// Its name in reports and traces.
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Builtin => "dfs",
+            Self::Stateright => "stateright",
+        }
+    }
+}
+
+/// The result of either search.
+struct Explored {
+    counts: Count,
+    stopped: bool,
+    /// Read before a path is reconstructed, which would count its actions again.
+    coverage: Coverage,
+    /// For each property, in order: whether it was reached, if it is a `sometimes` property.
+    reached: Vec<bool>,
+    /// The index of the initial world, and of each successor.
+    violating_path: Option<Vec<u32>>,
+    /// Read while the search still held its memory.
+    usage: Usage,
+}
 
 /// Creates the spec and the limits of a world for a level.
 pub type Setup<S> = dyn Fn(Level) -> (S, Limits) + Send + Sync;
@@ -44,7 +98,8 @@ pub struct WorldCheck<S: Spec> {
     name: &'static str,
     varies: &'static str,
     min_level: Level,
-    setup: Box<Setup<S>>,
+    explorer: Explorer,
+    setup: Arc<Setup<S>>,
 }
 
 impl<S: Spec> WorldCheck<S> {
@@ -57,7 +112,14 @@ impl<S: Spec> WorldCheck<S> {
         varies: &'static str,
         setup: impl Fn(Level) -> (S, Limits) + Send + Sync + 'static,
     ) -> Self {
-        Self { protocol, name, varies, min_level: Level::Quick, setup: Box::new(setup) }
+        Self {
+            protocol,
+            name,
+            varies,
+            min_level: Level::Quick,
+            explorer: Explorer::Builtin,
+            setup: Arc::new(setup),
+        }
     }
 
     /// Runs this check only from this level on, unless it is selected by name.
@@ -101,9 +163,14 @@ impl<S: Spec> Check for WorldCheck<S> {
         let rules =
             Rules::new(spec, limits.overridden_by(&options.limits)).with_reductions(options.reductions);
         let world = WorldRef::check(self.name, level, options.limits);
-        let header = Header { explorer: Some(EXPLORER.to_owned()), ..Header::new(self.protocol, world) };
-        let report = run_search(rules, &header, options, progress);
+        let header =
+            Header { explorer: Some(self.explorer.name().to_owned()), ..Header::new(self.protocol, world) };
+        let report = run_search(rules, self.explorer, &header, options, progress);
         Report { protocol: self.protocol, name: self.name, ..report }
+    }
+
+    fn on_stateright(&self) -> Option<Box<dyn Check>> {
+        Some(Box::new(Self { explorer: Explorer::Stateright, setup: Arc::clone(&self.setup), ..*self }))
     }
 
     fn serve_explorer(&self, level: Level, port: u16) {
@@ -118,7 +185,7 @@ impl<S: Spec> Check for WorldCheck<S> {
 
 /// Serves stateright's web explorer on a loopback port until the process ends. It offers every message loss.
 pub(crate) fn serve(explored: StaterightModel, port: u16) {
-    let _ = explored.interactive().checker().serve(("127.0.0.1", port));
+    let _ = explored.with_named_properties().checker().serve(("127.0.0.1", port));
 }
 
 /// The bounds of a world, the protocol's own included.
@@ -137,34 +204,35 @@ pub(crate) fn bounds<S: Spec>(spec: &S, limits: &Limits) -> Bounds {
 /// are empty.
 pub fn run<S: Spec>(rules: Rules<S>, options: &RunOptions, progress: &Progress) -> Report {
     let header = Header::new("", WorldRef::check("", Level::default(), options.limits));
-    run_search(rules, &header, options, progress)
+    run_search(rules, Explorer::Builtin, &header, options, progress)
 }
 
 /// Explores everything within the rules, depth first. `header` becomes the header of a trace.
 fn run_search<S: Spec>(
     rules: Rules<S>,
+    explorer: Explorer,
     header: &Header,
     options: &RunOptions,
     progress: &Progress,
 ) -> Report {
     let (began, usage) = (Instant::now(), Usage::now());
     let bounds = bounds(rules.spec(), rules.limits());
-    let search = Search::new(&rules);
-    let panicked = run_workers(&search, options, progress);
-    let (cpu_seconds, memory_bytes) = usage.since();
-    let (counts, stopped) = (search.counts.total(), search.is_stopped() || panicked);
-    // Read these before `path_to_violation`, which generates successors again and would count them too.
-    let (coverage, met) = (rules.coverage(), premises_met(&rules));
-    let (fall, depth, noted) = (search.path_to_violation(), counts.depth(), search.into_reached());
     let rules = Arc::new(rules);
-    let violation = fall.and_then(|(origin, way)| shortest_violation(&rules, origin, &way, header, progress));
+    let Explored { counts, stopped, coverage, reached, violating_path, usage: used } = match explorer {
+        Explorer::Builtin => explore(&rules, options, progress),
+        Explorer::Stateright => engine::explore(rules.clone(), options, progress),
+    };
+    let (cpu_seconds, memory_bytes) = usage.until(used);
+    let (depth, met) = (counts.depth(), premises_met(&rules));
+    let violation =
+        violating_path.and_then(|path| shortest_violation(&rules, &path, header, options, progress));
     let complete = !stopped && violation.is_none();
     let properties =
-        property_reports(&rules, &noted, &met, violation.as_ref().map(|violation| violation.property));
+        property_reports(&rules, &reached, &met, violation.as_ref().map(|violation| violation.property));
     Report {
         protocol: "",
         name: "",
-        explorer: EXPLORER,
+        explorer: explorer.name(),
         bounds,
         withheld: counts.withheld,
         complete,
@@ -182,28 +250,42 @@ fn run_search<S: Spec>(
     }
 }
 
-/// Runs the workers until they are done or must stop, and updates `progress`. Returns whether a worker
-/// panicked, in which case its work is incomplete.
-fn run_workers<S: Spec>(search: &Search<'_, S>, options: &RunOptions, progress: &Progress) -> bool {
-    let began = Instant::now();
-    std::thread::scope(|scope| {
-        let workers: Vec<_> = (0..options.threads.max(1)).map(|_| scope.spawn(|| search.work())).collect();
-        let mut pause = Duration::from_micros(200);
-        while workers.iter().any(|worker| !worker.is_finished()) {
-            std::thread::sleep(pause);
-            pause = (pause * 2).min(Duration::from_millis(50));
-            search.report_progress(progress);
-            let unique = progress.unique.load(Ordering::Relaxed);
-            let late = options.timeout.is_some_and(|timeout| began.elapsed() >= timeout);
-            let full = options.max_states.is_some_and(|most| unique >= most);
-            let heavy = options.max_memory_bytes.is_some_and(|most| Usage::now().resident_bytes() >= most);
-            if late || full || heavy || progress.is_stopped() {
-                search.stop();
-            }
-        }
+/// Explores everything within the rules by the built-in search.
+fn explore<S: Spec>(rules: &Rules<S>, options: &RunOptions, progress: &Progress) -> Explored {
+    let (began, search) = (Instant::now(), Search::new(rules));
+    let panicked = run_workers(options.threads, &|| search.work(), &|| {
         search.report_progress(progress);
+        if options.is_exceeded(began, progress.unique.load(Ordering::Relaxed)) || progress.is_stopped() {
+            search.stop();
+        }
+    });
+    search.report_progress(progress);
+    let (usage, counts, stopped) = (Usage::now(), search.counts.total(), search.is_stopped() || panicked);
+    let (violating_path, noted) = (search.path_to_violation(), search.into_reached());
+    let reached = (0..rules.properties().len()).map(|index| noted.is_reached(index)).collect();
+    Explored { counts, stopped, coverage: rules.coverage(), reached, violating_path, usage }
+}
+
+/// Runs `work` on each of `threads`, and calls `watch` meanwhile. Returns whether a worker panicked, in which case its
+/// work is incomplete.
+fn run_workers(threads: usize, work: &(dyn Fn() + Sync), watch: &dyn Fn()) -> bool {
+    std::thread::scope(|scope| {
+        let workers: Vec<_> = (0..threads.max(1)).map(|_| scope.spawn(work)).collect();
+        poll(&mut || {
+            watch();
+            workers.iter().all(|worker| worker.is_finished())
+        });
         workers.into_iter().map(|worker| worker.join()).filter(Result::is_err).count() > 0
     })
+}
+
+/// Calls `is_done` at growing intervals until it returns true.
+fn poll(is_done: &mut dyn FnMut() -> bool) {
+    let mut pause = Duration::from_micros(200);
+    while !is_done() {
+        std::thread::sleep(pause);
+        pause = (pause * 2).min(Duration::from_millis(50));
+    }
 }
 
 /// For each property, in order: whether its premise was met.
@@ -214,7 +296,7 @@ pub(crate) fn premises_met<S: Spec>(rules: &Rules<S>) -> Vec<Option<bool>> {
 /// Reports each property, with whether its premise was `met`. `fallen` is the violated property.
 fn property_reports<S: Spec>(
     rules: &Rules<S>,
-    noted: &ReachedProperties<S>,
+    reached: &[bool],
     met: &[Option<bool>],
     fallen: Option<&'static str>,
 ) -> Vec<PropertyReport> {
@@ -223,7 +305,7 @@ fn property_reports<S: Spec>(
         kind: property.kind,
         holds: match property.kind {
             Kind::Always | Kind::Eventually => fallen != Some(property.name),
-            Kind::Sometimes => noted.is_reached(at),
+            Kind::Sometimes => reached[at],
         },
         premise_met: met.get(at).copied().flatten(),
     };

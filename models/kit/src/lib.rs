@@ -11,7 +11,7 @@
 //! | [`spec`] | the traits to implement for your protocol; [`prelude`] imports them |
 //! | [`check`] | checks, their options and their reports |
 //! | [`world`], [`node`], [`network`] | the world, its actions, faults and bounds |
-//! | [`explore`], [`symmetry`], [`coverage`] | exhaustive search, symmetry reduction, and what the search reached |
+//! | [`explore`], [`symmetry`], [`coverage`] | exhaustive search, built in or by [`stateright`]; symmetry reduction, and what the search reached |
 //! | [`liveness`] | what must happen eventually, on every fair run of a small world |
 //! | [`simulate`] | deterministic simulation: long runs from a seed, in virtual time |
 //! | [`walk`], [`fuzz`] | random walks; machines and decoders under fuzzing |
@@ -26,6 +26,7 @@ pub mod cli;
 pub mod counterexample;
 pub mod coverage;
 pub mod crdt;
+mod cross_checked;
 pub mod draw;
 pub mod explore;
 pub mod fuzz;
@@ -46,3 +47,5 @@ pub mod trace;
 mod usage;
 pub mod walk;
 pub mod world;
+
+pub use stateright;

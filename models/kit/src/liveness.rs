@@ -24,6 +24,10 @@
 //! removed from the network, as in every search. Symmetry and late losses are switched off, because fairness
 //! distinguishes nodes and losses.
 //!
+//! A claim that depends on timing cannot be checked this way. Without time, two candidates of Raft can split the votes
+//! for ever, so only [simulation](crate::simulate) shows that a leader is elected. Stateright does not explore these
+//! worlds, because its `eventually` considers neither cycles nor fairness.
+//!
 //! A lasso is stored as a trace file whose header says where the cycle begins. A replay verifies it without the
 //! graph ([`Rules::verify_lasso`]).
 
@@ -194,8 +198,7 @@ fn check_claims<S: Spec>(
 ) -> Report {
     let (began, usage) = (Instant::now(), Usage::now());
     let claims = rules.spec().extensions().liveness.leads_to();
-    let until = options.timeout.map(|timeout| began + timeout);
-    let graph = Graph::build(&rules, &claims, options.max_states, until, progress);
+    let graph = Graph::build(&rules, &claims, options, progress);
     let (coverage, met) = (rules.coverage(), premises_met(&rules));
     let mut violation = graph.violating_state.and_then(|at| safety_violation(&rules, &graph, at, header));
     if graph.complete && violation.is_none() {

@@ -11,8 +11,6 @@ pub(crate) struct Usage {
 
 /// `/proc` counts CPU time in hundredths of a second on every Linux that Rust runs on.
 const TICKS_PER_SECOND: f64 = 100.0;
-/// `/proc` counts kibibytes.
-const KIBI: u64 = 1024;
 
 impl Usage {
     /// The usage so far.
@@ -27,7 +25,11 @@ impl Usage {
 
     /// CPU seconds since `self` was taken, and the growth of resident memory in bytes.
     pub(crate) fn since(self) -> (f64, u64) {
-        let now = Self::now();
+        self.until(Self::now())
+    }
+
+    /// CPU seconds from `self` to `now`, and the growth of resident memory in bytes.
+    pub(crate) fn until(self, now: Self) -> (f64, u64) {
         (
             (now.cpu_seconds - self.cpu_seconds).max(0.0),
             now.resident_bytes.saturating_sub(self.resident_bytes),
@@ -46,9 +48,7 @@ fn cpu_seconds() -> Option<f64> {
     Some((user + system) as f64 / TICKS_PER_SECOND)
 }
 
-fn resident_bytes() -> Option<u64> {
-    let status = fs::read_to_string("/proc/self/status").ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    let kibi: u64 = line.split_whitespace().next()?.parse().ok()?;
-    Some(kibi * KIBI)
+/// The resident memory of this process, if the operating system reports it.
+pub(crate) fn resident_bytes() -> Option<u64> {
+    memory_stats::memory_stats().map(|memory| memory.physical_mem as u64)
 }

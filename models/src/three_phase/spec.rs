@@ -216,8 +216,10 @@ impl Rendering<Self> for ThreePhaseSpec {
             Shown::Message(Message::Decision { outcome }) => outcome.to_string(),
             Shown::Message(Message::StateRequest) => "how far are you?".to_owned(),
             Shown::Message(Message::State { phase }) => format!("{phase:?}"),
-            Shown::Request(Request::Suspect { site }) => format!("times out: {site} must have crashed"),
-            Shown::Request(Request::Vote { yes }) => format!("votes {}", if *yes { "yes" } else { "no" }),
+            Shown::Request(Request::Suspect { site }) => format!("suspect {site} (timeout)"),
+            Shown::Request(Request::Vote { yes }) => format!("vote {}", if *yes { "yes" } else { "no" }),
+            Shown::Request(Request::Begin) => "begin".to_owned(),
+            Shown::Record(quorate::durable::Record::Put { value, .. }) => format!("{value:?}"),
             Shown::Notice(Notice::Decided { outcome }) => format!("decided: {outcome}"),
             other => other.debug(),
         }

@@ -7,6 +7,7 @@ use serde::Serialize;
 use crate::check::Report;
 
 use super::Screen;
+use super::engines::CrossCheck;
 use super::verdict::Verdict;
 
 /// The document written by `check --json`.
@@ -14,6 +15,9 @@ use super::verdict::Verdict;
 pub(super) struct Checks<'a> {
     /// One entry for each check.
     checks: Vec<Entry<'a>>,
+    /// The worlds that both engines explored.
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    cross_checks: &'a [CrossCheck],
     /// The level of bounds.
     bounds: &'static str,
     /// Whether the marked line of a mutant was executed; null if no mutant is applied.
@@ -30,9 +34,14 @@ struct Entry<'a> {
 
 impl<'a> Checks<'a> {
     /// The document for `reports`.
-    pub(super) fn new(reports: &'a [Report], bounds: &'static str, reached: Option<bool>) -> Self {
+    pub(super) fn new(
+        reports: &'a [Report],
+        cross_checks: &'a [CrossCheck],
+        bounds: &'static str,
+        reached: Option<bool>,
+    ) -> Self {
         let entry = |report| Entry { report, verdict: Verdict::of(report).json_name() };
-        Self { checks: reports.iter().map(entry).collect(), bounds, reached }
+        Self { checks: reports.iter().map(entry).collect(), cross_checks, bounds, reached }
     }
 }
 

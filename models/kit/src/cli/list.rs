@@ -1,6 +1,6 @@
 //! The `list` command: protocols, worlds, bounds and mutants.
 
-use crate::check::{Check, Protocol};
+use crate::check::{Check, Level, Protocol};
 
 use super::mutants::{self, Mutant};
 use super::table::{Column, Row, bounds, count_noun, table};
@@ -8,8 +8,8 @@ use super::{HOLDS, ListArgs, Registry, Screen, select};
 
 /// Runs `list`.
 pub(super) fn list(registry: &Registry, args: &ListArgs, screen: &mut Screen<'_>) -> Result<u8, String> {
-    let protocols = select::protocols(registry, &[])?;
-    let planted = mutants::all(registry, true);
+    let protocols = select::protocols(registry, &args.protocols)?;
+    let planted = mutants::all(registry, false);
     for protocol in protocols {
         screen.print(format_args!("{}: {}\n", protocol.name, protocol.source));
         screen.print(worlds(protocol, args, screen.width));
@@ -30,11 +30,21 @@ pub(super) fn list(registry: &Registry, args: &ListArgs, screen: &mut Screen<'_>
 /// The worlds of a protocol.
 fn worlds(protocol: &Protocol, args: &ListArgs, width: u16) -> String {
     let row = |check: &dyn Check| Row {
-        cells: vec![check.name().to_owned(), check.varies().to_owned()],
+        cells: vec![check.name().to_owned(), runs(check).to_owned(), check.varies().to_owned()],
         notes: vec![format!("{} bounds: {}", args.bounds.name(), bounds(&check.bounds(args.bounds.into())))],
     };
     let rows: Vec<Row> = protocol.checks.iter().map(|check| row(&**check)).collect();
-    table(width, &[Column::Text("world"), Column::Text("what varies")], &rows)
+    table(width, &[Column::Text("world"), Column::Text("runs from"), Column::Text("what varies")], &rows)
+}
+
+/// The lowest bounds at which a world runs by default.
+fn runs(check: &dyn Check) -> &'static str {
+    match check.min_level() {
+        Level::Quick if check.is_cross_checked() => "quick, both engines",
+        Level::Quick => "quick",
+        Level::Standard => "standard",
+        Level::Deep => "deep",
+    }
 }
 
 /// The mutants of a protocol.
@@ -48,5 +58,5 @@ fn mutants_of(mutants: &[&Mutant], width: u16) -> String {
     if rows.is_empty() {
         return total;
     }
-    format!("{}\n{total}", table(width, &[Column::Text("mutant"), Column::Text("must fall")], &rows))
+    format!("{}\n{total}", table(width, &[Column::Text("mutant"), Column::Text("must violate")], &rows))
 }

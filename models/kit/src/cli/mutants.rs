@@ -38,7 +38,7 @@ use crate::check::Protocol;
 use super::progress::ProgressLine;
 use super::run::NEVER_PANICS;
 use super::table::{count, count_noun};
-use super::{Explorers, HOLDS, MutantsArgs, Registry, Screen, VIOLATED, json, select};
+use super::{Engine, Explorers, HOLDS, MutantsArgs, Registry, Screen, VIOLATED, json, select};
 
 mod finding;
 mod grade;
@@ -224,7 +224,11 @@ fn selected_mutants(
     if let Some(unknown) = args.only.iter().find(|name| !known.contains(name)) {
         return Err(format!("there is no mutant `{unknown}`; there are: {}", known.join(", ")));
     }
-    mutants.retain(|mutant| args.only.is_empty() || args.only.contains(&mutant.spec.name));
+    if !args.only.is_empty() {
+        mutants.retain(|mutant| args.only.contains(&mutant.spec.name));
+    } else if let Some(engine @ (Engine::Builtin | Engine::Stateright)) = args.engine {
+        mutants.retain(|mutant| mutant.spec.engine.unwrap_or(Engine::Builtin) == engine);
+    }
     Ok(mutants)
 }
 
@@ -291,7 +295,7 @@ impl MutationRun<'_> {
         worlds: &[String],
         screen: &mut Screen<'_>,
     ) -> Result<BTreeSet<String>, String> {
-        let run = search::run(&self.planter, self.args, binary, protocol, worlds, &[]);
+        let run = search::run(&self.planter, self.args, binary, protocol, worlds, &[], None);
         let (status, run) = run.map_err(|lost| lost.to_string())?;
         if !status.success() {
             let call = format!("check {}", protocol.name);

@@ -3,6 +3,7 @@
 use crate::check::{Check, Kind, Report};
 
 use super::coverage::vacuous;
+use super::engines::CrossCheck;
 use super::summary::distinct_properties;
 use super::table::{Column, Row, count, count_noun, seconds, table};
 use super::verdict::{PropertyStatus, Verdict};
@@ -134,6 +135,7 @@ fn holds(name: &str, kind: Kind, reports: &[&Report]) -> bool {
 /// The results of a run of `check`, in short.
 pub(super) struct Overview<'a> {
     groups: Vec<Group<'a>>,
+    cross_checks: &'a [CrossCheck],
     /// Whether there is a row for each world.
     by_world: bool,
 }
@@ -144,9 +146,10 @@ impl<'a> Overview<'a> {
         registry: &Registry,
         checks: &[&dyn Check],
         reports: &'a [Report],
+        cross_checks: &'a [CrossCheck],
         by_world: bool,
     ) -> Self {
-        Self { groups: Group::all(registry, checks, reports), by_world }
+        Self { groups: Group::all(registry, checks, reports), cross_checks, by_world }
     }
 
     /// Whether an `always` property is vacuous: no state meets its premise.
@@ -163,18 +166,21 @@ impl<'a> Overview<'a> {
         let columns: Vec<Column> = [Column::Text(if self.by_world { "world" } else { "protocol" })]
             .into_iter()
             .chain(worlds)
-            .chain([
-                Column::Number("states"),
-                Column::Number("time"),
-                Column::Number("properties"),
-                Column::Text("verdict"),
-            ])
+            .chain([Column::Number("states")])
+            .chain((!self.cross_checks.is_empty()).then_some(Column::Number("stateright")))
+            .chain([Column::Number("time"), Column::Number("properties"), Column::Text("verdict")])
             .collect();
         screen.print("");
         // The first two lines are the titles and a rule.
         let failures = [false; 2].into_iter().chain(failures);
         for (line, is_failure) in table(screen.width, &columns, &rows).lines().zip(failures) {
             if is_failure { screen.print_failure(line) } else { screen.print(line) }
+        }
+        if !self.cross_checks.is_empty() {
+            let worlds = count_noun(self.cross_checks.len(), "world");
+            screen.print(format_args!(
+                "stateright: its states in {worlds}, compared with the built-in search."
+            ));
         }
         let warnings = self.warnings();
         for (is_failure, warning) in warnings.iter().take(WARNINGS_MAX) {
@@ -188,8 +194,13 @@ impl<'a> Overview<'a> {
     fn protocols(&self) -> Vec<(Outcome, Vec<String>)> {
         let row = |group: &Group<'_>| {
             let explored = explored(group.reports.len(), group.worlds);
-            let cells =
-                cells(group.protocol, Some(explored), &group.reports, group.properties(), group.outcome());
+            let cells = self.cells(
+                group.protocol,
+                Some(explored),
+                &group.reports,
+                group.properties(),
+                group.outcome(),
+            );
             (group.outcome(), cells)
         };
         let mut rows: Vec<_> = self.groups.iter().map(row).collect();
@@ -207,7 +218,7 @@ impl<'a> Overview<'a> {
                 };
                 let world = group.world(report);
                 let outcome = world.outcome();
-                rows.push((outcome, cells(&name, None, &world.reports, world.properties(), outcome)));
+                rows.push((outcome, self.cells(&name, None, &world.reports, world.properties(), outcome)));
             }
         }
         rows.extend(self.total());
@@ -224,11 +235,32 @@ impl<'a> Overview<'a> {
         let properties = properties.fold((0, 0), |(held, all), (more, of)| (held + more, all + of));
         let outcome = self.groups.iter().map(Group::outcome).min()?;
         let explored = (!self.by_world).then(|| explored(reports.len(), worlds));
-        let mut cells = cells("total", explored, &reports, properties, outcome);
+        let mut cells = self.cells("total", explored, &reports, properties, outcome);
         if let (Outcome::ExpectedViolation, Some(verdict)) = (outcome, cells.last_mut()) {
             "as expected".clone_into(verdict);
         }
         (rows > 1).then_some((outcome, cells))
+    }
+
+    fn cells(
+        &self,
+        name: &str,
+        worlds: Option<String>,
+        reports: &[&Report],
+        (held, properties): (usize, usize),
+        outcome: Outcome,
+    ) -> Vec<String> {
+        let states = reports.iter().map(|report| report.unique).sum();
+        let time = reports.iter().map(|report| report.seconds).sum();
+        let compared = (!self.cross_checks.is_empty()).then(|| CrossCheck::cell(self.cross_checks, reports));
+        let rest = [seconds(time), format!("{held} of {properties}"), outcome.text().to_owned()];
+        [name.to_owned()]
+            .into_iter()
+            .chain(worlds)
+            .chain([count(states)])
+            .chain(compared)
+            .chain(rest)
+            .collect()
     }
 
     /// What changes the meaning of the verdicts, one line each, and whether it is a failure.
@@ -287,17 +319,4 @@ fn failures(report: &Report) -> Vec<String> {
 /// `25`, or `3 of 25` if not all were explored.
 fn explored(explored: usize, all: usize) -> String {
     if explored == all { all.to_string() } else { format!("{explored} of {all}") }
-}
-
-fn cells(
-    name: &str,
-    worlds: Option<String>,
-    reports: &[&Report],
-    (held, properties): (usize, usize),
-    outcome: Outcome,
-) -> Vec<String> {
-    let states = reports.iter().map(|report| report.unique).sum();
-    let time = reports.iter().map(|report| report.seconds).sum();
-    let rest = [count(states), seconds(time), format!("{held} of {properties}"), outcome.text().to_owned()];
-    [name.to_owned()].into_iter().chain(worlds).chain(rest).collect()
 }

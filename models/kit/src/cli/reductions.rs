@@ -2,6 +2,7 @@
 
 use crate::check::{Check, Reductions, Report, RunOptions};
 
+use super::engines::is_decided;
 use super::progress::ProgressLine;
 use super::table::{Column, Row, count, seconds, table};
 use super::verdict::Verdict;
@@ -94,10 +95,6 @@ impl Comparison<'_> {
         }
         Row { cells, notes: Vec::new() }
     }
-}
-
-const fn is_decided(report: &Report) -> bool {
-    report.complete || report.violation.is_some()
 }
 
 /// The part of a result that no reduction may change: the violated property, or which properties hold.

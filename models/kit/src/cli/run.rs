@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use crate::check::{Check, Kind, Progress, PropertyReport, Report, RunOptions, Violation};
 use crate::coverage::Coverage;
 
+use super::engines::{self, CrossCheck, Engine};
 use super::overview::Overview;
 use super::progress::ProgressLine;
 use super::verdict::{self, Verdict};
@@ -17,7 +18,7 @@ use super::{
     junit, report, select, summary,
 };
 
-/// The interval between two updates of the live line and checks of the timeout.
+/// The interval between two updates of the live line and checks of time and memory.
 const POLL: Duration = Duration::from_millis(100);
 /// The stack size of the thread that runs a check: a search may recurse.
 const STACK_BYTES: usize = 256 << 20;
@@ -48,24 +49,37 @@ impl Limits {
 /// Runs `check`. Returns the exit status, or the reason why it could not run.
 pub(super) fn check(registry: &Registry, args: &CheckArgs, screen: &mut Screen<'_>) -> Result<u8, String> {
     let protocols = select::protocols(registry, &args.protocols)?;
-    let checks = select::checks(&protocols, &args.worlds, args.bounds)?;
+    let mut checks = select::checks(&protocols, &args.worlds, args.bounds)?;
     let mut keeper = ViolationWriter::of(registry.command, args)?;
     json::reserve_stdout(args.json.as_deref(), screen);
+    let on_stateright;
+    if args.engine == Some(Engine::Stateright) {
+        on_stateright = engines::on_stateright(&checks, args, screen)?;
+        checks = on_stateright.iter().map(|check| &**check).collect();
+    }
     let options = args.limits.options(&args.limit_overrides);
     let is_one = checks.iter().all(|check| check.protocol() == checks[0].protocol());
     let by_world = is_one || !args.worlds.is_empty();
     let mut reports: Vec<Report> = Vec::new();
+    let mut cross_checks = Vec::new();
     for (place, check) in checks.iter().enumerate() {
         let (protocol, name) = (check.protocol(), check.name());
         if !is_one && reports.last().is_none_or(|last| last.protocol != protocol) {
             screen.print_progress(format_args!("checking {protocol}"));
         }
-        let line =
-            ProgressLine::new(format!("{} of {}  {protocol}/{name}", place + 1, checks.len()), screen.live);
-        let report = run_with_progress(*check, args.bounds, &options, line);
+        let title = format!("{} of {}  {protocol}/{name}", place + 1, checks.len());
+        let run = |check: &dyn Check, options: &RunOptions| {
+            run_with_progress(check, args.bounds, options, ProgressLine::new(title.clone(), screen.live))
+        };
+        let mut report = run(*check, &options);
+        let cross_check = CrossCheck::run(*check, args, &mut report, &run);
         if args.verbose {
             screen.print(summary::row(&report));
+            if let Some(CrossCheck { stateright, .. }) = &cross_check {
+                screen.print(format_args!("  stateright, {}", summary::row(stateright)));
+            }
         }
+        cross_checks.extend(cross_check);
         // For expected violations, the table of protocols is sufficient.
         if by_world
             || args.verbose
@@ -85,12 +99,13 @@ pub(super) fn check(registry: &Registry, args: &CheckArgs, screen: &mut Screen<'
     if args.verbose {
         screen.print(summary::details(registry, &checks, &reports, args.bounds, screen.width));
     }
-    let overview = Overview::new(registry, &checks, &reports, by_world);
+    let overview = Overview::new(registry, &checks, &reports, &cross_checks, by_world);
     overview.print(screen);
     if !args.verbose {
         let bounds = args.bounds.name();
+        let by = if args.engine == Some(Engine::Stateright) { " by stateright" } else { "" };
         screen.print(format_args!(
-            "Explored at {bounds} bounds. Details: check --verbose, or check --html FILE"
+            "Explored{by} at {bounds} bounds. Details: check --verbose, or check --html FILE"
         ));
     }
     let status = verdict::exit_status(reports.iter().map(Verdict::of));
@@ -99,7 +114,8 @@ pub(super) fn check(registry: &Registry, args: &CheckArgs, screen: &mut Screen<'
     let unbegun = reports.len() < checks.len() && interrupt::stop_flag().load(Ordering::Relaxed);
     let status = if unbegun && status == HOLDS { UNDECIDED } else { status };
     if let Some(file) = &args.json {
-        let document = json::Checks::new(&reports, args.bounds.name(), (registry.mutants.reached)());
+        let document =
+            json::Checks::new(&reports, &cross_checks, args.bounds.name(), (registry.mutants.reached)());
         json::write(&document, file, screen)?;
     }
     report::write(registry, args, &checks, &reports)?;
@@ -155,8 +171,8 @@ pub(super) fn run_with_progress(
         let interrupted = interrupt::stop_flag();
         while finished.recv_timeout(POLL) == Err(RecvTimeoutError::Timeout) {
             line.update(progress);
-            let late = options.timeout.is_some_and(|timeout| started.elapsed() > timeout);
-            if late || interrupted.load(Ordering::Relaxed) {
+            // Each check counts its own states.
+            if options.is_exceeded(started, 0) || interrupted.load(Ordering::Relaxed) {
                 progress.stop.store(true, Ordering::Relaxed);
             }
         }

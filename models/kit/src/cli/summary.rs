@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 
 use crate::check::{Check, Kind, Report};
 
+use super::engines::ENGINES_AGREE;
 use super::run::NEVER_PANICS;
 use super::table::{Column, Row, bounds, bytes, count, count_noun, rate, seconds, table, wrapped};
 use super::verdict::{PropertyStatus, Verdict};
@@ -58,6 +59,7 @@ pub(super) fn trace_text(report: &Report, width: u16) -> Option<String> {
     if !violation.state.is_empty() {
         text.push_str(match steps.len() {
             0 if violation.property == NEVER_PANICS => "  the message:",
+            0 if violation.property == ENGINES_AGREE => "  the results:",
             0 => "  the initial state:",
             _ => "\n  the state after the last step:",
         });

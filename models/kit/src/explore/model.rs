@@ -9,21 +9,23 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use stateright::Model;
+use stateright::{Model, Property};
 
-use crate::spec::Spec;
+use super::counts::Counts;
+use crate::check::Kind;
+use crate::coverage::Coverage;
+use crate::spec::{Claim, Spec};
 use crate::world::{Rules, Withheld, World};
 
-/// The only property that stateright checks: no property of the rules is violated.
-///
-/// Stateright would evaluate each property in every state, and store a path for each state in which a
-/// `sometimes` holds.
+/// The property that stands for all safety properties that stateright does not know by name.
 pub(super) const SAFE: &str = "safe";
 
 /// A world of any protocol. Worlds with equal fingerprints count as equal.
 #[derive(Clone)]
 pub struct AnyWorld {
     fingerprint: u64,
+    /// The length of the path by which the world was found.
+    depth: u32,
     world: Arc<dyn AnyState>,
 }
 
@@ -32,17 +34,13 @@ trait AnyState: Any + fmt::Debug + Send + Sync {}
 impl<S: Spec> AnyState for World<S> {}
 
 impl AnyWorld {
-    fn new<S: Spec>(world: World<S>) -> Self {
-        Self { fingerprint: world.fingerprint(), world: Arc::new(world) }
+    fn new<S: Spec>(world: World<S>, depth: u32) -> Self {
+        Self { fingerprint: world.fingerprint(), depth, world: Arc::new(world) }
     }
 
     fn downcast<S: Spec>(&self) -> Option<&World<S>> {
         let world: &dyn Any = &*self.world;
         world.downcast_ref()
-    }
-
-    pub(super) const fn fingerprint(&self) -> u64 {
-        self.fingerprint
     }
 }
 
@@ -65,115 +63,210 @@ impl fmt::Debug for AnyWorld {
 }
 
 /// One of the successors of a world.
-#[derive(Clone, PartialEq)]
+#[derive(Clone)]
 pub struct AnySuccessor {
     /// Its index among the successors.
     pub(super) index: u32,
-    text: Arc<str>,
+    /// The rules and the world before, from which the action is described on demand.
+    origin: Arc<(Arc<dyn AnyRules>, AnyWorld)>,
     next: AnyWorld,
+}
+
+impl PartialEq for AnySuccessor {
+    fn eq(&self, other: &Self) -> bool {
+        (self.index, &self.next) == (other.index, &other.next)
+    }
 }
 
 impl fmt::Debug for AnySuccessor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
+        let (rules, before) = &*self.origin;
+        let (mut index, mut written) = (0, Ok(()));
+        rules.successors(before, &mut Withheld::new(), &mut |action| {
+            if index == self.index {
+                written = action.fmt(f);
+            }
+            index += 1;
+        });
+        written
     }
 }
 
 /// Rules of any protocol.
-trait AnyRules: Send + Sync {
+pub(super) trait AnyRules: Send + Sync {
     fn initial_worlds(&self) -> Vec<AnyWorld>;
-    /// The successors of `world`. Their texts are rendered only if needed.
-    fn successors(&self, world: &AnyWorld, with_texts: bool) -> Vec<AnySuccessor>;
-    /// Whether `world` violates the named property, or any property if there is no name.
-    fn is_violated(&self, world: &AnyWorld, property: Option<&str>) -> bool;
+    /// The successors of `world`. Calls `visit` with the action of each.
+    fn successors(
+        &self,
+        world: &AnyWorld,
+        withheld: &mut Withheld,
+        visit: &mut dyn FnMut(&dyn fmt::Debug),
+    ) -> Vec<AnyWorld>;
+    fn properties(&self) -> Vec<(&'static str, Kind)>;
+    /// Whether the property at this index holds in `world`.
+    fn holds(&self, index: usize, world: &AnyWorld) -> bool;
+    /// Whether `world` violates the named property.
+    fn violates(&self, property: &str, world: &AnyWorld) -> bool;
+    /// Whether `world` violates a property other than the first `named` ones.
+    fn violates_other(&self, named: usize, world: &AnyWorld) -> bool;
+    fn coverage(&self) -> Coverage;
 }
 
 impl<S: Spec> AnyRules for Rules<S> {
     fn initial_worlds(&self) -> Vec<AnyWorld> {
-        Self::initial_worlds(self).into_iter().map(AnyWorld::new).collect()
+        Self::initial_worlds(self).into_iter().map(|world| AnyWorld::new(world, 0)).collect()
     }
 
-    fn successors(&self, world: &AnyWorld, with_texts: bool) -> Vec<AnySuccessor> {
+    fn successors(
+        &self,
+        world: &AnyWorld,
+        withheld: &mut Withheld,
+        visit: &mut dyn FnMut(&dyn fmt::Debug),
+    ) -> Vec<AnyWorld> {
         let mut moves = Vec::new();
         if let Some(world) = world.downcast() {
-            Self::successors(self, world, &mut moves, &mut Withheld::new());
+            Self::successors(self, world, &mut moves, withheld);
         }
-        let text = |text: String| Arc::from(text.as_str());
-        let any = |(index, made): (u32, crate::world::Successor<S>)| AnySuccessor {
-            index,
-            text: text(if with_texts { format!("{made:?}") } else { String::new() }),
-            next: AnyWorld::new(made.next),
-        };
-        (0..).zip(moves).map(any).collect()
+        let mut worlds = Vec::with_capacity(moves.len());
+        for successor in moves {
+            visit(&successor);
+            worlds.push(AnyWorld::new(successor.next, world.depth.saturating_add(1)));
+        }
+        worlds
     }
 
-    fn is_violated(&self, world: &AnyWorld, property: Option<&str>) -> bool {
-        world.downcast().is_some_and(|world| match property {
-            None => self.violated(world).is_some(),
-            Some(name) => self.violates_named(name, world),
+    fn properties(&self) -> Vec<(&'static str, Kind)> {
+        Self::properties(self).iter().map(|property| (property.name, property.kind)).collect()
+    }
+
+    fn holds(&self, index: usize, world: &AnyWorld) -> bool {
+        let property = &Self::properties(self)[index];
+        world.downcast().is_some_and(|world| match (property.kind, &property.claim) {
+            (Kind::Sometimes, Claim::State(holds)) => holds(world),
+            (Kind::Sometimes, Claim::Observed) => false,
+            _ => !Self::violates(self, property, world),
         })
+    }
+
+    fn violates(&self, property: &str, world: &AnyWorld) -> bool {
+        world.downcast().is_some_and(|world| self.violates_named(property, world))
+    }
+
+    fn violates_other(&self, named: usize, world: &AnyWorld) -> bool {
+        let (named, others) = Self::properties(self).split_at(named);
+        // An observer may report a property that the spec does not list.
+        let is_other = |name| !named.iter().any(|it| it.name == name && it.kind == Kind::Always);
+        world.downcast().is_some_and(|world| {
+            world.violated_property().is_some_and(is_other)
+                || others.iter().any(|property| Self::violates(self, property, world))
+        })
+    }
+
+    fn coverage(&self) -> Coverage {
+        Self::coverage(self)
     }
 }
 
-/// The rules of a world as a stateright model. Clones share the rules and stop together.
+/// The state of one run that this crate starts and observes.
+#[derive(Default)]
+pub(super) struct Watch {
+    /// While this is set, no state has any action. Stateright offers no other way to stop a run on one thread.
+    pub(super) stop: AtomicBool,
+    /// Whether a violation was found. Only the first one counts: stateright continues for a while, and would
+    /// replace its path by a later one.
+    violation_found: AtomicBool,
+    pub(super) counts: Counts,
+}
+
+/// The rules of a world as a [`stateright::Model`].
+///
+/// ```
+/// # use quorate_check::{explore::StaterightModel, spec::Spec, world::{Limits, Rules}};
+/// use quorate_check::stateright::{Checker, Model};
+///
+/// # fn test(spec: impl Spec) {
+/// let model = StaterightModel::new(Rules::new(spec, Limits::faults(3, 1, 1))).with_named_properties();
+/// model.checker().spawn_bfs().join().assert_properties();
+/// # }
+/// ```
+///
+/// Bound the search by the limits of the rules: `assert_properties` accepts a run that stateright's own timeout or
+/// depth limit cut short. Under symmetry, nodes may change their names from one action of a path to the next.
 #[derive(Clone)]
 pub struct StaterightModel {
     rules: Arc<dyn AnyRules>,
-    stop: Arc<AtomicBool>,
-    /// Set while stateright reconstructs paths: actions are offered again although the search has ended.
-    resumed: Arc<AtomicBool>,
-    /// Whether a violation was found. Only the first one counts: stateright continues for a while, and would
-    /// replace its path by that to a later and longer one.
-    violation_found: Arc<AtomicBool>,
-    /// For the web explorer: reports every violation, and none of them ends the exploration.
-    is_interactive: bool,
+    /// The first properties of the rules, which stateright knows by name.
+    named: Vec<(&'static str, Kind)>,
     /// If set, only violations of this property count.
     target: Option<&'static str>,
+    watch: Option<Arc<Watch>>,
+}
+
+/// The condition of a property. Stateright takes no closures, so each index has a function of its own.
+type Condition = fn(&StaterightModel, &AnyWorld) -> bool;
+
+macro_rules! conditions {
+    ($($row:literal)*) => { [$(conditions!($row: 0 1 2 3 4 5 6 7)),*] };
+    ($row:literal: $($column:literal)*) => { [$(condition::<$row, $column>),*] };
+}
+
+const CONDITIONS: [[Condition; 8]; 16] = conditions!(0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15);
+
+fn condition<const ROW: usize, const COLUMN: usize>(model: &StaterightModel, world: &AnyWorld) -> bool {
+    model.holds(ROW * 8 + COLUMN, world)
 }
 
 impl StaterightModel {
-    /// A model that is explored up to the first violation.
+    /// A model that is explored up to the first violation. Its one property, `"safe"`, stands for all safety
+    /// properties of the rules.
     #[must_use]
     pub fn new<S: Spec>(rules: Rules<S>) -> Self {
         Self::of(Arc::new(rules))
     }
 
-    fn of(rules: Arc<dyn AnyRules>) -> Self {
-        let (stop, resumed, violation_found) = Default::default();
-        Self { rules, stop, resumed, violation_found, is_interactive: false, target: None }
+    /// Makes each property of the rules a property of stateright under its own name, `sometimes` properties included.
+    /// `"safe"` then stands for safety properties that the spec does not list, or lists after the first 128.
+    ///
+    /// A state that violates a property has no successors, but stateright explores all other states unless its
+    /// checker is set to `finish_when(HasDiscoveries::AnyFailures)`.
+    #[must_use]
+    pub fn with_named_properties(self) -> Self {
+        let mut named = self.rules.properties();
+        named.truncate(CONDITIONS.as_flattened().len());
+        Self { named, ..self }
     }
 
-    /// Makes the model interactive, for the web explorer: violations do not end the exploration.
-    pub(super) fn interactive(self) -> Self {
-        Self { is_interactive: true, ..self }
+    pub(super) fn of(rules: Arc<dyn AnyRules>) -> Self {
+        Self { rules, named: Vec::new(), target: None, watch: None }
     }
 
-    /// A model that is explored up to the first violation of `property`.
-    pub(super) fn targeting<S: Spec>(rules: Arc<Rules<S>>, property: &'static str) -> Self {
-        Self { target: Some(property), ..Self::of(rules) }
+    pub(super) fn targeting(self, property: &'static str) -> Self {
+        Self { target: Some(property), ..self }
     }
 
-    /// From now on no state has any action, so a run ends soon. Stateright offers no other way to stop a run on
-    /// one thread.
-    pub(super) fn stop(&self) {
-        self.stop.store(true, Ordering::Relaxed);
+    pub(super) fn watched(self, watch: &Arc<Watch>) -> Self {
+        Self { watch: Some(Arc::clone(watch)), ..self }
     }
 
-    pub(super) fn is_stopped(&self) -> bool {
-        self.stop.load(Ordering::Relaxed)
-    }
-
-    /// Offers actions again while `task` runs.
-    pub(super) fn while_resumed<T>(&self, task: impl FnOnce() -> T) -> T {
-        self.resumed.store(true, Ordering::Relaxed);
-        let outcome = task();
-        self.resumed.store(false, Ordering::Relaxed);
-        outcome
+    #[inline(never)]
+    fn holds(&self, index: usize, world: &AnyWorld) -> bool {
+        self.rules.holds(index, world) || (self.named[index].1 != Kind::Sometimes && !self.note_violation())
     }
 
     fn is_safe(&self, world: &AnyWorld) -> bool {
-        let safe = !self.rules.is_violated(world, self.target);
-        safe || (!self.is_interactive && self.violation_found.swap(true, Ordering::Relaxed))
+        let violated = match self.target {
+            Some(property) => self.rules.violates(property, world),
+            None => self.rules.violates_other(self.named.len(), world),
+        };
+        !(violated && self.note_violation())
+    }
+
+    /// Stops a watched run. Returns whether to report the violation to stateright.
+    fn note_violation(&self) -> bool {
+        self.watch.as_ref().is_none_or(|watch| {
+            watch.stop.store(true, Ordering::Relaxed);
+            !watch.violation_found.swap(true, Ordering::Relaxed)
+        })
     }
 }
 
@@ -182,37 +275,42 @@ impl Model for StaterightModel {
     type Action = AnySuccessor;
 
     fn init_states(&self) -> Vec<AnyWorld> {
-        let mut worlds = self.rules.initial_worlds();
-        // Remove initial states that differ only by the names of nodes: they must count as one.
-        let mut prints: Vec<u64> = Vec::new();
-        worlds.retain(|world| {
-            let new = !prints.contains(&world.fingerprint());
-            prints.push(world.fingerprint());
-            new
-        });
+        // Initial states that differ only by the names of nodes must count as one.
+        let mut worlds = Vec::new();
+        for world in self.rules.initial_worlds() {
+            if !worlds.contains(&world) {
+                worlds.push(world);
+            }
+        }
         worlds
     }
 
     fn actions(&self, world: &AnyWorld, moves: &mut Vec<AnySuccessor>) {
-        let ended = self.is_stopped() || self.violation_found.load(Ordering::Relaxed);
-        if !ended || self.resumed.load(Ordering::Relaxed) {
-            moves.extend(self.rules.successors(world, self.is_interactive));
-        }
+        let successors = match &self.watch {
+            Some(watch) if watch.stop.load(Ordering::Relaxed) => return,
+            Some(watch) => {
+                let mut count = watch.counts.local();
+                count.count_expanded(world.depth);
+                self.rules.successors(world, &mut count.withheld, &mut |_| ())
+            }
+            None if !self.named.is_empty() && self.rules.violates_other(0, world) => return,
+            None => self.rules.successors(world, &mut Withheld::new(), &mut |_| ()),
+        };
+        let origin = Arc::new((Arc::clone(&self.rules), world.clone()));
+        let successor = |(index, next)| AnySuccessor { index, origin: Arc::clone(&origin), next };
+        moves.extend((0..).zip(successors).map(successor));
     }
 
     fn next_state(&self, _world: &AnyWorld, action: AnySuccessor) -> Option<AnyWorld> {
         Some(action.next)
     }
 
-    fn format_action(&self, action: &AnySuccessor) -> String {
-        format!("{action:?}")
-    }
-
-    fn properties(&self) -> Vec<stateright::Property<Self>> {
-        vec![
-            stateright::Property::always(SAFE, |model: &Self, world| model.is_safe(world)),
-            // Without this second property, stateright would stop as soon as the other one is decided.
-            stateright::Property::always("explored to the end", |_, _| true),
-        ]
+    fn properties(&self) -> Vec<Property<Self>> {
+        let named =
+            self.named.iter().zip(CONDITIONS.as_flattened()).map(|((name, kind), condition)| match kind {
+                Kind::Sometimes => Property::sometimes(name, *condition),
+                Kind::Always | Kind::Eventually => Property::always(name, *condition),
+            });
+        named.chain([Property::always(SAFE, Self::is_safe)]).collect()
     }
 }

@@ -4,7 +4,8 @@
 //! (`world/successors.rs` has the argument). So the search proceeds in *layers* by the total number of faults
 //! spent: first all worlds without faults, then those with one, and so on. A world is skipped if it was visited
 //! before with no more spent of any budget. A layer begins only when all earlier layers are done, so the number
-//! of visited worlds does not depend on the order within a layer, nor on the number of threads.
+//! of visited worlds does not depend on the order within a layer, nor on the number of threads. The cost is
+//! memory: a world that waits for a later layer is stored whole, a visited one only as a fingerprint.
 //!
 //! Each pending world stores the path that led to it: the index of each successor taken. Paths share their
 //! common beginnings.
@@ -159,12 +160,9 @@ impl<'a, S: Spec> Search<'a, S> {
         progress.expanded.store(count.expanded, Ordering::Relaxed);
     }
 
-    /// The path to the first violation, if there was one: the index of the initial world, and the successors.
-    pub(super) fn path_to_violation(&self) -> Option<(usize, Vec<Successor<S>>)> {
-        let way = self.violating_path.lock().unwrap_or_else(PoisonError::into_inner).take()?;
-        let (origin, numbers) = way.split_first()?;
-        let origin = usize::try_from(*origin).ok()?;
-        Some((origin, successors_by_index(self.rules, origin, numbers)?))
+    /// The path to the first violation, if there was one: the index of the initial world, and of each successor.
+    pub(super) fn path_to_violation(&self) -> Option<Vec<u32>> {
+        self.violating_path.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
     /// Marks a world as visited. Returns it for expansion unless it was covered before.
@@ -290,12 +288,13 @@ impl<'a, S: Spec> Search<'a, S> {
     }
 }
 
-/// The successors with these indices, one after the other, from the initial world number `origin` on.
+/// The initial world's index and the successors on a path of indices.
 pub(super) fn successors_by_index<S: Spec>(
     rules: &Rules<S>,
-    origin: usize,
-    numbers: &[u32],
-) -> Option<Vec<Successor<S>>> {
+    path: &[u32],
+) -> Option<(usize, Vec<Successor<S>>)> {
+    let (origin, numbers) = path.split_first()?;
+    let origin = usize::try_from(*origin).ok()?;
     let mut world = rules.initial_worlds().into_iter().nth(origin)?;
     let mut way = Vec::with_capacity(numbers.len());
     for number in numbers {
@@ -305,7 +304,7 @@ pub(super) fn successors_by_index<S: Spec>(
         world = next.next.clone();
         way.push(next);
     }
-    Some(way)
+    Some((origin, way))
 }
 
 impl<S: Spec> Layers<S> {

@@ -7,7 +7,7 @@ use std::time::Instant;
 use foldhash::fast::FixedState;
 
 use super::{Fairness, LeadsTo};
-use crate::check::Progress;
+use crate::check::{Progress, RunOptions};
 use crate::hash::fingerprint;
 use crate::spec::Spec;
 use crate::trace::{Trace, TraceOf};
@@ -15,7 +15,7 @@ use crate::world::{Action, ActionOf, Refused, Rules, Script, Withheld, World};
 
 /// Stands for "no state" or "no class".
 pub(super) const NONE: u32 = u32::MAX;
-/// The deadline is checked each time this many states have been expanded.
+/// Time and memory are checked each time this many states have been expanded.
 const CLOCK_INTERVAL: usize = 1024;
 
 /// A transition: its target state, and the class of its action.
@@ -65,10 +65,10 @@ impl Graph {
     pub(super) fn build<S: Spec>(
         rules: &Rules<S>,
         claims: &[LeadsTo<S>],
-        states_max: Option<u64>,
-        until: Option<Instant>,
+        options: &RunOptions,
         progress: &Progress,
     ) -> Self {
+        let began = Instant::now();
         let mut builder = Builder {
             rules,
             claims,
@@ -89,9 +89,8 @@ impl Graph {
             builder.graph.by_depth.push(level.len() as u64);
             for world in level.drain(..) {
                 let graph = &builder.graph;
-                let full = states_max.is_some_and(|most| graph.len() as u64 >= most);
-                let late =
-                    expanded % CLOCK_INTERVAL == 0 && until.is_some_and(|until| Instant::now() >= until);
+                let full = options.max_states.is_some_and(|most| graph.len() as u64 >= most);
+                let late = expanded % CLOCK_INTERVAL == 0 && options.is_exceeded(began, graph.len() as u64);
                 if full
                     || late
                     || progress.is_stopped()

@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use crate::check::{Kind, Protocol};
 
-use super::super::{Bounds, MutantsArgs};
+use super::super::{Bounds, Engine, MutantsArgs};
 use super::finding::{Finding, Role};
 use super::spec::{Claim, Mutant};
 use super::workspace_copy::{RunError, WorkspaceCopy};
@@ -78,6 +78,7 @@ pub(super) fn run(
     protocol: &Protocol,
     worlds: &[String],
     until: &[String],
+    engine: Option<Engine>,
 ) -> Result<(ExitStatus, Run), RunError> {
     let limits = args.limits;
     let timeout = limits.timeout.unwrap_or(TIMEOUT_SECONDS);
@@ -88,6 +89,8 @@ pub(super) fn run(
     let threads = limits.threads.or_else(|| (!until.is_empty()).then_some(1));
     call.extend(threads.map(|threads| format!("--threads={threads}")));
     call.push(format!("--max-states={}", limits.max_states.unwrap_or(STATES_MAX)));
+    call.extend(limits.max_memory.map(|gib| format!("--max-memory={gib}")));
+    call.extend(engine.map(|engine| format!("--engine={}", engine.name())));
     call.extend(worlds.iter().map(|world| format!("--world={world}")));
     call.extend(until.iter().map(|property| format!("--fail-fast={property}")));
     let checks = if worlds.is_empty() { protocol.checks.len() } else { worlds.len() };
@@ -111,7 +114,14 @@ pub(super) fn evaluate(
     let until = if spec.expected_outcome == Claim::Killed { &spec.expect[..] } else { &any[..] };
     let finding =
         Finding::missed("search", spec.search_misses.as_ref(), matches!(args.bounds, Bounds::Quick));
-    match run(planter, args, binary, protocol, &spec.world, until) {
+    let engine = args.engine.or(spec.engine).unwrap_or(Engine::Builtin);
+    let is_supported = |name: &String| {
+        let mut checks = protocol.checks.iter();
+        engine != Engine::Stateright
+            || checks.any(|check| check.name() == name && check.on_stateright().is_some())
+    };
+    let worlds: Vec<String> = spec.world.iter().filter(|name| is_supported(name)).cloned().collect();
+    match run(planter, args, binary, protocol, &worlds, until, Some(engine)) {
         Ok((_, run)) => interpret(finding, mutant, &run, marked),
         Err(lost) => finding.failed(lost.to_string()),
     }

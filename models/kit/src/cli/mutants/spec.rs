@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use super::super::Engine;
+
 /// The content of a mutant's file.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -28,6 +30,8 @@ pub(crate) struct Spec {
     /// The worlds to run, the likeliest to kill the mutant first; all worlds of the protocol if empty.
     #[serde(default)]
     pub(crate) world: Vec<String>,
+    /// The engine of the exhaustive checks; the built-in search if not set.
+    pub(crate) engine: Option<Engine>,
     /// The claimed outcome.
     #[serde(default)]
     pub(crate) expected_outcome: Claim,

@@ -1,0 +1,138 @@
+//! The option `--engine`, and the comparison of the built-in search with stateright.
+
+use clap::ValueEnum;
+use serde::{Deserialize, Serialize};
+
+use crate::check::{Check, Kind, PropertyReport, Reductions, Report, RunOptions, Violation};
+
+use super::table::{count, count_noun};
+use super::verdict::Verdict;
+use super::{Bounds, CheckArgs, Screen, summary};
+
+/// The property that is violated when the engines disagree.
+pub(super) const ENGINES_AGREE: &str = "both engines agree";
+
+/// The search that explores a world.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Engine {
+    /// The built-in search alone.
+    Builtin,
+    /// Stateright alone. It explores safety worlds, and skips the others.
+    Stateright,
+    /// Both, in every safety world. They must agree on the verdict and the number of states.
+    Both,
+}
+
+impl Engine {
+    /// The option's value on the command line.
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Builtin => "builtin",
+            Self::Stateright => "stateright",
+            Self::Both => "both",
+        }
+    }
+}
+
+/// Those of `checks` that stateright can explore, with stateright as their engine.
+pub(super) fn on_stateright(
+    checks: &[&dyn Check],
+    args: &CheckArgs,
+    screen: &mut Screen<'_>,
+) -> Result<Vec<Box<dyn Check>>, String> {
+    let supported: Vec<_> = checks.iter().filter_map(|check| check.on_stateright()).collect();
+    if let Some(other) = checks.iter().find(|check| check.on_stateright().is_none()) {
+        if supported.is_empty() || !args.worlds.is_empty() {
+            let (protocol, name) = (other.protocol(), other.name());
+            return Err(format!(
+                "{protocol}/{name} is not a safety world, so stateright cannot explore it: omit --engine"
+            ));
+        }
+        let skipped = count_noun(checks.len() - supported.len(), "world");
+        screen.print(format_args!("Skipping {skipped}: stateright explores only safety worlds."));
+    }
+    Ok(supported)
+}
+
+/// The runs of both engines in one world, under equal reductions.
+#[derive(Debug, Serialize)]
+pub(super) struct CrossCheck {
+    builtin: Report,
+    pub(super) stateright: Report,
+    /// `None` if a run was stopped early.
+    agree: Option<bool>,
+}
+
+impl CrossCheck {
+    /// Compares the engines in the world of `report`, if `args` ask for that. A disagreement becomes the violation of
+    /// `report`.
+    pub(super) fn run(
+        check: &dyn Check,
+        args: &CheckArgs,
+        report: &mut Report,
+        run: &dyn Fn(&dyn Check, &RunOptions) -> Report,
+    ) -> Option<Self> {
+        // A marked world is known to be small only at its own quick bounds.
+        let by_default = check.is_cross_checked()
+            && matches!(args.bounds, Bounds::Quick)
+            && args.limit_overrides.is_empty()
+            && args.limits.max_states.is_none();
+        if !args.engine.map_or(by_default, |engine| engine == Engine::Both) || !is_decided(report) {
+            return None;
+        }
+        let other = check.on_stateright()?;
+        let reductions = Reductions { layers: false, ..Reductions::ALL };
+        let options = RunOptions { reductions, ..args.limits.options(&args.limit_overrides) };
+        let (builtin, stateright) = (run(check, &options), run(&*other, &options));
+        let agree =
+            (is_decided(&builtin) && is_decided(&stateright)).then(|| agree(report, &builtin, &stateright));
+        report.seconds += builtin.seconds + stateright.seconds;
+        report.complete &= agree == Some(true);
+        // The trace of a real violation is of more use than the disagreement, which the table still shows.
+        if agree == Some(false) && !matches!(Verdict::of(report), Verdict::Violated(_)) {
+            let (ours, theirs) = (summary::row(&builtin), summary::row(&stateright));
+            let state = format!("built-in search without layers, {ours}\nstateright, {theirs}");
+            let name = ENGINES_AGREE;
+            report.properties.push(PropertyReport {
+                name,
+                kind: Kind::Always,
+                holds: false,
+                premise_met: None,
+            });
+            report.violation =
+                Some(Violation { property: name, steps: Vec::new(), shortest: false, state, file: None });
+        }
+        Some(Self { builtin, stateright, agree })
+    }
+
+    /// The cell of the table for some worlds: the number of states on which the engines agree.
+    pub(super) fn cell(all: &[Self], worlds: &[&Report]) -> String {
+        let id = |report: &Report| (report.protocol, report.name);
+        let these = || all.iter().filter(|it| worlds.iter().any(|world| id(world) == id(&it.stateright)));
+        match these().map(|it| it.agree).min_by_key(|agree| (*agree != Some(false), *agree)) {
+            None => "-".to_owned(),
+            Some(Some(false)) => "DISAGREES".to_owned(),
+            Some(None) => "incomplete".to_owned(),
+            Some(Some(true)) if these().all(|it| it.stateright.violation.is_some()) => "violated".to_owned(),
+            Some(Some(true)) => count(these().map(|it| it.stateright.unique).sum()),
+        }
+    }
+}
+
+/// Whether a run reached its end or a violation.
+pub(super) const fn is_decided(report: &Report) -> bool {
+    report.complete || report.violation.is_some()
+}
+
+/// Whether three decided runs have one result. Layers of faults may change only the numbers of states.
+fn agree(layered: &Report, builtin: &Report, stateright: &Report) -> bool {
+    // A violation ends a run, so its counts and the property found first depend on the order of the search.
+    let verdict = |report: &Report| -> Option<Vec<bool>> {
+        report.violation.is_none().then(|| report.properties.iter().map(|it| it.holds).collect())
+    };
+    let counts = |report: &Report| report.violation.is_none().then_some((report.unique, report.states));
+    verdict(layered) == verdict(stateright)
+        && verdict(builtin) == verdict(stateright)
+        && counts(builtin) == counts(stateright)
+}

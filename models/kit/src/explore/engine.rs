@@ -1,0 +1,84 @@
+//! Runs stateright's searches, and reads their verdicts.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use stateright::{Checker, HasDiscoveries, Model};
+
+use super::counts::Count;
+use super::model::{AnyRules, AnySuccessor, AnyWorld, SAFE, StaterightModel, Watch};
+use super::{Explored, poll};
+use crate::check::{Progress, RunOptions};
+
+/// The breadth-first search stops at this number of states. Then the trace found first is minimised instead.
+const SHORTEST_STATES: u64 = 20_000_000;
+/// The breadth-first search also stops after this time.
+const SHORTEST_TIME: Duration = Duration::from_secs(120);
+
+/// Explores everything within the rules by stateright's depth-first search.
+pub(super) fn explore(rules: Arc<dyn AnyRules>, options: &RunOptions, progress: &Progress) -> Explored {
+    let (began, watch) = (Instant::now(), Arc::new(Watch::default()));
+    let model = StaterightModel::of(Arc::clone(&rules)).with_named_properties().watched(&watch);
+    let mut checker =
+        model.checker().threads(options.threads.max(1)).finish_when(HasDiscoveries::AnyFailures).spawn_dfs();
+    let panicked = join(checker.handles(), &watch, &mut || {
+        let unique = checker.unique_state_count() as u64;
+        progress.states.store(checker.state_count() as u64, Ordering::Relaxed);
+        progress.unique.store(unique, Ordering::Relaxed);
+        progress.expanded.store(watch.counts.total().expanded, Ordering::Relaxed);
+        progress.depth.store(checker.max_depth() as u64, Ordering::Relaxed);
+        options.is_exceeded(began, unique) || progress.is_stopped()
+    });
+    let (counted, unique) = (watch.counts.total(), checker.unique_state_count() as u64);
+    // A run that was cut short looks like a complete one in stateright, so compare the states found and expanded.
+    let stopped = panicked || counted.expanded != unique;
+    let coverage = rules.coverage();
+    let mut discoveries = checker.discoveries();
+    let failure = checker.model().properties().into_iter().find_map(|property| {
+        property.expectation.discovery_is_failure().then(|| discoveries.remove(property.name)).flatten()
+    });
+    Explored {
+        counts: Count { expanded: unique, states: checker.state_count() as u64, ..counted },
+        stopped,
+        coverage,
+        reached: rules.properties().iter().map(|(name, _)| discoveries.contains_key(name)).collect(),
+        violating_path: failure.and_then(|path| indices(&*rules, &path.into_vec())),
+        usage: crate::usage::Usage::now(),
+    }
+}
+
+/// The shortest path to a violation of `property`, if stateright's breadth-first search finds it in time.
+pub(super) fn shortest_path(
+    rules: &Arc<dyn AnyRules>,
+    property: &'static str,
+    max_memory_bytes: Option<u64>,
+) -> Option<Vec<u32>> {
+    let (timeout, max_states) = (Some(SHORTEST_TIME), Some(SHORTEST_STATES));
+    let limits = RunOptions { timeout, max_states, max_memory_bytes, ..RunOptions::default() };
+    let (began, watch) = (Instant::now(), Arc::new(Watch::default()));
+    let model = StaterightModel::of(Arc::clone(rules)).targeting(property).watched(&watch);
+    let mut checker = model.checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs();
+    join(checker.handles(), &watch, &mut || limits.is_exceeded(began, checker.unique_state_count() as u64));
+    indices(&**rules, &checker.discovery(SAFE)?.into_vec())
+}
+
+/// Waits for stateright's workers, and stops them once `must_stop`. Returns whether one panicked.
+fn join(workers: Vec<JoinHandle<()>>, watch: &Watch, must_stop: &mut dyn FnMut() -> bool) -> bool {
+    poll(&mut || {
+        watch.stop.fetch_or(must_stop(), Ordering::Relaxed);
+        workers.iter().all(JoinHandle::is_finished)
+    });
+    // Stateright reconstructs a path by generating its actions again, so they must be offered again.
+    watch.stop.store(false, Ordering::Relaxed);
+    workers.into_iter().map(JoinHandle::join).filter(Result::is_err).count() > 0
+}
+
+/// A path as the index of its initial world, followed by the index of each successor.
+fn indices(rules: &dyn AnyRules, path: &[(AnyWorld, Option<AnySuccessor>)]) -> Option<Vec<u32>> {
+    let (first, _) = path.first()?;
+    let (origin, _) = (0..).zip(rules.initial_worlds()).find(|(_, world)| world == first)?;
+    let successors = path.iter().filter_map(|(_, next)| Some(next.as_ref()?.index));
+    Some([origin].into_iter().chain(successors).collect())
+}
