@@ -72,6 +72,7 @@ pub mod service;
 mod socket;
 mod stepper;
 mod store;
+mod undeliverable;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -88,6 +89,7 @@ pub use options::{Limits, Options};
 pub use redb_store::RedbStore;
 pub use runtime::Runtime;
 pub use store::{Store, StoreError};
+pub use undeliverable::{OnUndeliverable, Undeliverable};
 
 /// A machine that this driver can run: its types can be serialised and sent between threads.
 /// Implemented for every such machine.

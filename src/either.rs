@@ -40,7 +40,7 @@
 mod image;
 
 use crate::durable::{DurableState, Image, Record, Recover, RecoverError};
-use crate::machine::{Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine};
+use crate::machine::{Capabilities, Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine};
 
 use image::StoredSide;
 
@@ -120,6 +120,12 @@ where
     type Entry = Either<A::Entry, B::Entry>;
     type Notice = Notice<A::Notice, B::Notice>;
 
+    const CAPABILITIES: Capabilities = A::CAPABILITIES.union(B::CAPABILITIES);
+
+    fn for_peer(message: Self::Message, peer: Capabilities) -> Option<Self::Message> {
+        B::for_peer(A::for_peer(message, peer)?, peer)
+    }
+
     fn is_urgent(message: &Self::Message) -> bool {
         A::is_urgent(message) || B::is_urgent(message)
     }
@@ -129,18 +135,18 @@ where
             Self::Left(machine) => {
                 let input = input_of_side(input, Either::into_left, Either::into_left, Either::into_left);
                 let Some(input) = input else { return cx.notify_immediate(Notice::Misdirected) };
-                let mut inner = InnerContext::new(cx, |it: EffectOf<A>, cx| {
+                let inner = InnerContext::new(cx, |it: EffectOf<A>, cx| {
                     cx.emit(effect_of_either(it, Either::Left, Either::Left, Either::Left, Notice::Left));
                 });
-                machine.step(input, &mut inner);
+                machine.step(input, &mut inner.with_encoding(|message| message));
             }
             Self::Right(machine) => {
                 let input = input_of_side(input, Either::into_right, Either::into_right, Either::into_right);
                 let Some(input) = input else { return cx.notify_immediate(Notice::Misdirected) };
-                let mut inner = InnerContext::new(cx, |it: EffectOf<B>, cx| {
+                let inner = InnerContext::new(cx, |it: EffectOf<B>, cx| {
                     cx.emit(effect_of_either(it, Either::Right, Either::Right, Either::Right, Notice::Right));
                 });
-                machine.step(input, &mut inner);
+                machine.step(input, &mut inner.with_encoding(|message| message));
             }
         }
     }

@@ -136,7 +136,7 @@ impl<M, T: Copy + Ord, V, E, N> Ledger<M, T, V, E, N> {
     /// A context for one step at time `now`. `draw` returns random numbers for choices and jitter, uniform over all
     /// of `u32`.
     pub fn context<D: FnMut() -> u32>(&mut self, now: Time, draw: D) -> LedgerContext<'_, M, T, V, E, N, D> {
-        LedgerContext { ledger: self, now, draw }
+        LedgerContext { ledger: self, now, draw, encoding_check: None }
     }
 
     /// Handles one effect of a step at time `now`. `draw` is the source of jitter for timers.
@@ -373,6 +373,16 @@ pub struct LedgerContext<'a, M, T, V, E, N, D> {
     ledger: &'a mut Ledger<M, T, V, E, N>,
     now: Time,
     draw: D,
+    encoding_check: Option<fn(&M) -> bool>,
+}
+
+impl<M, T, V, E, N, D> LedgerContext<'_, M, T, V, E, N, D> {
+    /// Answers [`Context::can_encode`] with `check`: for the wire format, `|message| wire::check(message).is_ok()`.
+    #[must_use]
+    pub fn with_encoding_check(mut self, check: fn(&M) -> bool) -> Self {
+        self.encoding_check = Some(check);
+        self
+    }
 }
 
 impl<Mc, D> Context<Mc> for LedgerContext<'_, Mc::Message, Mc::Timer, Mc::Cell, Mc::Entry, Mc::Notice, D>
@@ -392,6 +402,10 @@ where
 
     fn emit(&mut self, effect: EffectOf<Mc>) {
         self.ledger.handle_effect(effect, self.now, &mut self.draw);
+    }
+
+    fn can_encode(&self, message: &dyn Fn() -> Mc::Message) -> bool {
+        self.encoding_check.is_none_or(|check| check(&message()))
     }
 
     // The methods below do the same as the defaults, but without building an `Effect`: moving it took a third of a

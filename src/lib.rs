@@ -158,6 +158,7 @@
 //! - `tracing`, `metrics`: events and counters for the crates of these names. Each enables `std`.
 //! - `wire`: versioned serialisation of records and messages, and network frames. With `raft`, it enables
 //!   [`replicated`] and the machines [`on_raft`], which encode snapshots.
+//! - `cbor`: the self-describing encoding, for types of an application that change. Enables `wire`.
 //! - `serde`: `Serialize` and `Deserialize` for public inputs, messages, records and states.
 //! - `arbitrary`: `Arbitrary` for the same types, for fuzzing. Needs the standard library.
 //! - `testing`: a cluster in memory, for your dev-dependencies. Brings no dependency. Needs the standard library.

@@ -4,20 +4,23 @@
 //! A machine does no I/O, reads no clock and draws no random number. An event loop feeds it [`Input`]s and carries
 //! out its [`Effect`]s, in the order and at the time that the [ledger](crate::ledger) allows.
 
+mod capabilities;
+
 use alloc::vec::Vec;
-use core::marker::PhantomData;
 
 use crate::durable::Record;
 use crate::id::{LogId, NodeId};
 use crate::time::{Delay, Time};
+
+pub use capabilities::Capabilities;
 
 /// A distributed protocol, or one node of it, as a pure state machine.
 ///
 /// # Promises
 /// - **Total**: [`step`](Self::step) accepts every input in every state; it never panics, overflows or loops.
 /// - **Pure**: the same state, input, time and choices give the same state and effects, on every platform.
-/// - **Only effects are final**: the state in memory is ahead of the disk. Answer nobody from a getter: what it
-///   returns may be lost in a crash until an effect reports it.
+/// - **Only effects are final**: the state in memory is ahead of the disk. Do not reply to clients from getters: their
+///   state may be lost in a crash until an effect reports it.
 pub trait Machine: Sized {
     /// The configuration of a node, passed in when it is created or recovered.
     type Config;
@@ -34,6 +37,17 @@ pub trait Machine: Sized {
     type Entry;
     /// The notices to the embedding application: notifications, and answers to requests.
     type Notice;
+
+    /// The optional messages that this release can decode. A driver announces them to each peer.
+    const CAPABILITIES: Capabilities = Capabilities::NONE;
+
+    /// Adapts `message` to a receiver that has announced the capabilities `peer`. `None` if the message has no form that the
+    /// receiver can decode: it then counts as lost. A driver calls this for every message to another node.
+    #[must_use]
+    fn for_peer(message: Self::Message, peer: Capabilities) -> Option<Self::Message> {
+        let _ = peer;
+        Some(message)
+    }
 
     /// Whether `message` may overtake others on its way, and must not wait behind megabytes of them: a heartbeat, for example.
     /// A driver sends urgent messages over a connection of their own, and passes them to the receiving machine first.
@@ -195,6 +209,13 @@ pub trait Context<Mc: Machine> {
     /// Emits one effect. The order of calls is the order of effects.
     fn emit(&mut self, effect: EffectOf<Mc>);
 
+    /// Whether the driver's encoding reads `message` back as written. A machine asks this about a message with the payload of
+    /// a request, and refuses the request otherwise. The default is true, for drivers that encode nothing.
+    fn can_encode(&self, message: &dyn Fn() -> Mc::Message) -> bool {
+        let _ = message;
+        true
+    }
+
     /// Emits [`Effect::Persist`].
     fn persist(&mut self, record: RecordOf<Mc>) {
         self.emit(Effect::Persist(record));
@@ -239,22 +260,28 @@ pub trait Context<Mc: Machine> {
 
 /// The context of a machine inside another one, `Outer`. Passes each effect of the inner machine to `emit`, which
 /// translates it into effects of the outer one.
-pub(crate) struct InnerContext<'a, Outer, Cx, F> {
+pub(crate) struct InnerContext<'a, Outer: Machine, Cx, F, M> {
     cx: &'a mut Cx,
     emit: F,
-    outer: PhantomData<fn() -> Outer>,
+    wrap: Option<fn(M) -> Outer::Message>,
 }
 
-impl<'a, Outer: Machine, Cx: Context<Outer>, F> InnerContext<'a, Outer, Cx, F> {
+impl<'a, Outer: Machine, Cx: Context<Outer>, F, M> InnerContext<'a, Outer, Cx, F, M> {
     pub(crate) const fn new<E>(cx: &'a mut Cx, emit: F) -> Self
     where
         F: FnMut(E, &mut Cx),
     {
-        Self { cx, emit, outer: PhantomData }
+        Self { cx, emit, wrap: None }
+    }
+
+    /// Forwards [`Context::can_encode`], with `wrap` around the inner machine's message.
+    pub(crate) const fn with_encoding(mut self, wrap: fn(M) -> Outer::Message) -> Self {
+        self.wrap = Some(wrap);
+        self
     }
 }
 
-impl<Inner, Outer, Cx, F> Context<Inner> for InnerContext<'_, Outer, Cx, F>
+impl<Inner, Outer, Cx, F> Context<Inner> for InnerContext<'_, Outer, Cx, F, Inner::Message>
 where
     Inner: Machine,
     Outer: Machine,
@@ -271,6 +298,10 @@ where
 
     fn emit(&mut self, effect: EffectOf<Inner>) {
         (self.emit)(effect, self.cx);
+    }
+
+    fn can_encode(&self, message: &dyn Fn() -> Inner::Message) -> bool {
+        self.wrap.is_none_or(|wrap| self.cx.can_encode(&|| wrap(message())))
     }
 }
 

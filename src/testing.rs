@@ -61,6 +61,8 @@ mod faults;
 mod history;
 mod network;
 mod node;
+#[cfg(feature = "wire")]
+mod pinned;
 mod random;
 #[cfg(test)]
 mod tests;
@@ -68,4 +70,6 @@ mod tests;
 pub use cluster::{Application, Cluster};
 pub use network::{Envelope, Network};
 pub use node::{CarriedOut, DiskOf, Node, Testable};
+#[cfg(feature = "wire")]
+pub use pinned::assert_pinned;
 pub use random::Random;

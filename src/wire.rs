@@ -5,20 +5,28 @@
 //!   format.
 //! - [`encode_with_checksum`] and [`decode_with_checksum`]: the same, followed by a CRC-32, for stored values. The
 //!   checksum also covers the place of the value (its key or index), so it detects both damaged and misplaced values.
+//! - [`check`] and [`encode_for_storage`]: a round trip, because serde can write a value that reads back as another one.
+//! - [`Encoding`]: the formats of an application's values, and which changes of a type each one allows.
 //! - [`frame`]: a fixed header with magic, version, length, checksum and identities, and a decoder for byte streams
 //!   of any transport.
 //!
 //! # Promises
 //! - Decoding arbitrary bytes returns a value or a typed error; it never panics.
 //! - The encoding is canonical: each value has exactly one. Any other encoding of a value is rejected
-//!   ([`DecodeError::NotCanonical`]).
+//!   ([`DecodeError::NotCanonical`]). Only frames and [`decode_from_storage`] accept sets and maps in any order.
 //! - Sequences allocate memory as their elements arrive, never by a length that the bytes only claim.
 //!
 //! The second and the third promise depend on the value's own `Deserialize`. Do not use these types in a message or
-//! record: sequences of zero-sized elements (a few bytes can claim 2^64 of them), types that nest without limit (a
-//! few bytes for each level), and anything that iterates over a hashed container.
+//! record: sequences of zero-sized elements (a few bytes can claim 2^64 of them), and types that nest without limit (a
+//! few bytes for each level).
 
+#[cfg(feature = "cbor")]
+mod cbor;
+mod encoding;
+mod fingerprint;
 pub mod frame;
+#[cfg(feature = "cbor")]
+mod self_describing;
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -26,6 +34,10 @@ use core::fmt;
 use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+
+pub use encoding::{Encoding, check, encode_for_storage};
+#[cfg(feature = "cbor")]
+pub use self_describing::SelfDescribing;
 
 /// The version that [`encode`] writes and [`decode`] accepts.
 pub const VERSION: u8 = 1;
@@ -44,6 +56,8 @@ pub enum EncodeError {
     },
     /// The value's `Serialize` uses a feature that the format does not have, such as a sequence of unknown length.
     Unsupported,
+    /// The bytes would not decode, or would decode to another value.
+    Unreadable,
 }
 
 impl fmt::Display for EncodeError {
@@ -51,6 +65,9 @@ impl fmt::Display for EncodeError {
         match self {
             Self::TooLong { limit } => write!(f, "the value takes more than {limit} bytes"),
             Self::Unsupported => f.write_str("the value cannot be expressed in the format"),
+            Self::Unreadable => f.write_str(
+                "the value does not read back as written: check its serde attributes, or use the self-describing encoding",
+            ),
         }
     }
 }
@@ -79,6 +96,8 @@ pub enum DecodeError {
     NotCanonical,
     /// The checksum does not match: the bytes are damaged, or belong to another place.
     Checksum,
+    /// The type would lose a part of a self-describing value: a field was removed or renamed, or has another type.
+    Lossy,
 }
 
 impl fmt::Display for DecodeError {
@@ -92,6 +111,7 @@ impl fmt::Display for DecodeError {
             Self::Malformed => f.write_str("the bytes do not follow the format"),
             Self::NotCanonical => f.write_str("the bytes are not the canonical encoding of the value"),
             Self::Checksum => f.write_str("the checksum does not match: damaged or misplaced bytes"),
+            Self::Lossy => f.write_str("the type cannot hold all of the stored value: restore its fields"),
         }
     }
 }
@@ -130,6 +150,28 @@ fn encode_unguarded<T: Serialize + ?Sized>(
 /// # Errors
 /// [`DecodeError`].
 pub fn decode<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    let (value, body) = decode_in_any_form(bytes)?;
+    if is_canonical(&value, body) { Ok(value) } else { Err(DecodeError::NotCanonical) }
+}
+
+/// As [`decode`], but also accepts the canonical bytes in another order, which is what a hashed container gives.
+fn decode_in_any_order<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    let (value, body) = decode_in_any_form(bytes)?;
+    let sorted = |mut bytes: Vec<u8>| {
+        bytes.sort_unstable();
+        bytes
+    };
+    let is_reordered =
+        || postcard::to_allocvec(&value).is_ok_and(|again| sorted(again) == sorted(body.into()));
+    if is_canonical(&value, body) || is_reordered() { Ok(value) } else { Err(DecodeError::NotCanonical) }
+}
+
+fn is_canonical<T: Serialize>(value: &T, body: &[u8]) -> bool {
+    postcard::serialize_with_flavor(value, Comparer { expected: body }).is_ok()
+}
+
+/// The value, canonical or not, and its bytes after the version.
+fn decode_in_any_form<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), DecodeError> {
     let (&found, body) = bytes.split_first().ok_or(DecodeError::Truncated)?;
     if found != VERSION {
         return Err(DecodeError::UnknownVersion { found });
@@ -141,9 +183,7 @@ pub fn decode<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, Decode
     if !rest.is_empty() {
         return Err(DecodeError::TrailingBytes { count: rest.len() });
     }
-    postcard::serialize_with_flavor(&value, Comparer { expected: body })
-        .map_err(|_| DecodeError::NotCanonical)?;
-    Ok(value)
+    Ok((value, body))
 }
 
 /// Appends the encoding of `value` to `out`, and a CRC-32 over `place` and the encoding.
@@ -177,6 +217,22 @@ pub fn decode_with_checksum<T: Serialize + DeserializeOwned>(
     bytes: &[u8],
     place: &[u8],
 ) -> Result<T, DecodeError> {
+    decode(without_checksum(bytes, place)?)
+}
+
+/// As [`decode_with_checksum`], but the elements of a set or map may have any order, as those of a hashed container do.
+///
+/// # Errors
+/// [`DecodeError`].
+pub fn decode_from_storage<T: Serialize + DeserializeOwned>(
+    bytes: &[u8],
+    place: &[u8],
+) -> Result<T, DecodeError> {
+    decode_in_any_order(without_checksum(bytes, place)?)
+}
+
+/// Checks version and checksum, and returns the bytes before the checksum.
+fn without_checksum<'a>(bytes: &'a [u8], place: &[u8]) -> Result<&'a [u8], DecodeError> {
     let (encoded, found) = bytes.split_last_chunk::<CHECKSUM_LEN>().ok_or(DecodeError::Truncated)?;
     match encoded.first() {
         Some(&VERSION) => {}
@@ -186,7 +242,7 @@ pub fn decode_with_checksum<T: Serialize + DeserializeOwned>(
     if u32::from_le_bytes(*found) != checksum(&[place, encoded]) {
         return Err(DecodeError::Checksum);
     }
-    decode(encoded)
+    Ok(encoded)
 }
 
 /// CRC-32 (ISO-HDLC) over the concatenation of `parts`.

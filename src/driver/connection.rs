@@ -17,11 +17,15 @@ use std::time::Instant;
 
 use super::runtime::Runtime;
 use super::socket::{Stream, is_timeout};
+use crate::machine::Capabilities;
+use crate::wire::frame::{Address, Decoder, Expected};
 
 /// A connection is silent if no byte has arrived for this number of keep-alive intervals.
 pub(super) const SILENT_INTERVALS: u32 = 3;
 /// The minimum time between two looks at what has arrived: each takes three system calls.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// The longest body of a keep-alive, in bytes.
+const MAX_KEEP_ALIVE_BYTES: u32 = 4096;
 
 /// A connection that this node opened. The peer sends nothing but keep-alives on it.
 pub(super) struct Connection<'a> {
@@ -38,6 +42,27 @@ impl<'a> Connection<'a> {
         let stream = Stream::new(runtime, socket, keep_alive)?;
         let now = Instant::now();
         Ok(Self { stream, keep_alive, checked: now, received: now })
+    }
+
+    /// Waits for the first keep-alive of the receiver at `address`, and returns its capabilities. They hold as long as the
+    /// connection: a peer changes its release only by a restart.
+    pub(super) async fn read_capabilities(&mut self, address: Address) -> io::Result<Capabilities> {
+        let Address { cluster, sender: me, receiver: peer } = address;
+        let mut decoder = Decoder::new(Expected { cluster, receiver: me, max_body: MAX_KEEP_ALIVE_BYTES });
+        let mut chunk = [0; 256];
+        while self.received.elapsed() < self.keep_alive.saturating_mul(SILENT_INTERVALS) {
+            match self.stream.read(&mut chunk).await {
+                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                Ok(read) => decoder.push(chunk.get(..read).unwrap_or_default()),
+                Err(error) if is_timeout(&error) || error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+            if let Some(frame) = decoder.poll(|from| from == peer).map_err(io::Error::other)? {
+                self.received = Instant::now();
+                return Ok(frame.capabilities().unwrap_or_default());
+            }
+        }
+        Err(io::ErrorKind::TimedOut.into())
     }
 
     /// Reads what has arrived. Fails if the peer has closed the connection, and with [`io::ErrorKind::TimedOut`] if it

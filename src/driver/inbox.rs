@@ -150,6 +150,11 @@ impl<Mc: Machine> Inbox<Mc> {
         })
     }
 
+    /// Takes the urgent messages that wait.
+    pub(super) fn take_urgent(&self) -> VecDeque<(NodeId, Mc::Message)> {
+        self.queues.change(|queues| core::mem::take(&mut queues.inputs.urgent))
+    }
+
     /// Whether [`receive`](Self::receive) would return at once.
     pub(super) fn is_ready(&self, intake: bool) -> bool {
         self.queues.read(|queues| queues.is_ready(intake))

@@ -17,6 +17,7 @@ use super::options::Limits;
 use super::peers::Peers;
 use super::runtime::Tasks;
 use super::socket::{Acceptor, Stream, is_timeout};
+use super::undeliverable::{OnUndeliverable, Undeliverable};
 use crate::id::NodeId;
 use crate::wire::frame::{self, Address, Decoder, Expected, FrameError};
 
@@ -35,6 +36,7 @@ pub(super) struct Listener<Mc: Driven> {
     /// The open connections, so that a stopping node can interrupt their reads.
     pub(super) connections: Mutex<BTreeMap<u64, Arc<TcpStream>>>,
     pub(super) tasks: Arc<Tasks>,
+    pub(super) on_undeliverable: OnUndeliverable,
 }
 
 /// Why a connection ends.
@@ -171,7 +173,12 @@ impl<Mc: Driven> Listener<Mc> {
             let frame = match incoming.decoder.poll(known) {
                 Ok(Some(frame)) => frame,
                 Ok(None) => return None,
-                Err(error) => return Some(CloseReason::Rejected(error)),
+                Err(error) => {
+                    if let (Some(from), FrameError::TooLong { length, limit }) = (same, error) {
+                        self.on_undeliverable.report(Undeliverable::TooLong { from, length, limit });
+                    }
+                    return Some(CloseReason::Rejected(error));
+                }
             };
             let from = frame.address().sender;
             incoming.sender = Some(from);
@@ -188,7 +195,10 @@ impl<Mc: Driven> Listener<Mc> {
             }
             match frame.message() {
                 Ok(message) => incoming.messages.push_back(message),
-                Err(_) => return Some(CloseReason::Malformed),
+                Err(error) => {
+                    self.on_undeliverable.report(Undeliverable::Unreadable { from, error });
+                    return Some(CloseReason::Malformed);
+                }
             }
             self.counters.frames_received.increment();
         }
@@ -208,7 +218,8 @@ impl<Mc: Driven> Listener<Mc> {
                 }
             }
             if incoming.last_answer.is_none_or(|last| last.elapsed() >= self.answer_interval()) {
-                let answer = frame::keep_alive(Address { cluster, sender: me, receiver: peer });
+                let address = Address { cluster, sender: me, receiver: peer };
+                let answer = frame::announcement(address, Mc::CAPABILITIES);
                 // The buffer of the socket is full only if the peer has not read thousands of keep-alives.
                 if stream.write(&answer).await.ok() != Some(answer.len()) {
                     return false;

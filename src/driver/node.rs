@@ -19,6 +19,7 @@ use super::lock;
 use super::metrics::{Counters, Metrics};
 use super::monitor::{Channel, Monitor, block_for, block_on};
 use super::options::Options;
+use super::peer::Adapter;
 use super::peers::{Peers, Source};
 use super::rng::Rng;
 use super::runtime::Tasks;
@@ -28,7 +29,8 @@ use crate::config::ConfigError;
 use crate::durable::Recover;
 use crate::id::NodeId;
 use crate::ledger::Ledger;
-use crate::machine::Machine;
+use crate::machine::{Capabilities, Machine};
+use crate::time::Time;
 use crate::wire::frame::Expected;
 
 /// Recovers a machine from `store` and runs it. `applied` is the last position that the application has applied
@@ -104,7 +106,8 @@ pub(super) fn launch<Mc: Driven>(
         batch_records: options.limits.batch_records,
         batch: None,
         record_buffer: Vec::new(),
-        steps_since_timers: 0,
+        timers_checked: Time::ZERO,
+        intake: true,
     };
     let started =
         shared.connect(options).and_then(|()| shared.tasks.spawn(me.to_string(), None, stepper.run()));
@@ -130,14 +133,14 @@ pub(super) struct Shared<Mc: Machine> {
 
 impl<Mc: Driven> Shared<Mc> {
     fn new(options: &Options) -> Self {
-        let Options { identity, introduction, limits, runtime, .. } = options;
+        let Options { identity, limits, runtime, .. } = options;
         let counters = Arc::new(Counters::new(*identity));
         let inbox = Arc::new(Inbox::new(limits.messages_in, limits.requests));
         let stopped = Arc::clone(&inbox);
         let tasks =
             Tasks::new(runtime.clone(), move |role| stopped.stop(Stop::Failed(NodeError::Panicked(role))));
-        let peers =
-            Peers::new(*identity, *introduction, limits.clone(), Arc::clone(&counters), Arc::clone(&tasks));
+        let adapter: Adapter<_> = (Mc::CAPABILITIES != Capabilities::NONE).then_some(Mc::for_peer);
+        let peers = Peers::new(options, adapter, Arc::clone(&counters), Arc::clone(&tasks));
         Self {
             inbox,
             backpressure: Backpressure::new(limits.notices),
@@ -152,7 +155,7 @@ impl<Mc: Driven> Shared<Mc> {
 
     /// Starts the tasks of the network.
     fn connect(&self, options: Options) -> io::Result<()> {
-        let Options { identity, listener, peers, limits, .. } = options;
+        let Options { identity, listener, peers, limits, on_undeliverable, .. } = options;
         peers.into_iter().try_for_each(|(peer, socket)| self.peers.set(peer, socket, Source::Application))?;
         let state = Listener {
             expected: Expected {
@@ -165,6 +168,7 @@ impl<Mc: Driven> Shared<Mc> {
             inbox: Arc::clone(&self.inbox),
             peers: Arc::clone(&self.peers),
             connections: Mutex::default(),
+            on_undeliverable,
             tasks: Arc::clone(&self.tasks),
         };
         *lock(&self.accepting) = listener.map(|listener| state.start(listener)).transpose()?;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
 
 use super::runtime::Runtime;
+use super::undeliverable::OnUndeliverable;
 use crate::durable::Identity;
 use crate::id::NodeId;
 use crate::wire::frame;
@@ -28,6 +29,8 @@ pub struct Options {
     pub limits: Limits,
     /// Where the node runs: on threads by default, whichever features are enabled.
     pub runtime: Runtime,
+    /// Reports messages that are too long or unreadable: on standard error by default.
+    pub on_undeliverable: OnUndeliverable,
 }
 
 impl Options {
@@ -42,6 +45,7 @@ impl Options {
             introduction: None,
             limits,
             runtime: Runtime::Threads,
+            on_undeliverable: OnUndeliverable::default(),
         }
     }
 }

@@ -22,6 +22,8 @@ use super::metrics::Counters;
 use super::monitor::Monitor;
 use super::options::Limits;
 use super::runtime::Tasks;
+use super::undeliverable::{OnUndeliverable, Undeliverable};
+use crate::machine::Capabilities;
 use crate::wire::frame::{self, Address};
 
 /// The maximum number of attempts to connect to one peer that run at the same time.
@@ -36,13 +38,15 @@ pub(super) struct Outbox<M> {
 struct Queue<M> {
     messages: VecDeque<M>,
     stop: bool,
+    /// Whether the peer has answered on the open connection.
+    is_answered: bool,
     /// The open connection. [`Outbox::stop`] closes it, which interrupts a blocked write.
     stream: Option<Arc<TcpStream>>,
 }
 
 impl<M> Outbox<M> {
     pub(super) fn new(messages_max: usize) -> Self {
-        let queue = Queue { messages: VecDeque::new(), stop: false, stream: None };
+        let queue = Queue { messages: VecDeque::new(), stop: false, is_answered: false, stream: None };
         Self { queue: Monitor::new(queue), messages_max: messages_max.max(1) }
     }
 
@@ -65,6 +69,11 @@ impl<M> Outbox<M> {
                 let _ = stream.shutdown(Shutdown::Both);
             }
         });
+    }
+
+    /// Whether there is a connection on which the expected node has answered.
+    pub(super) fn is_answered(&self) -> bool {
+        self.queue.read(|queue| queue.is_answered)
     }
 
     fn is_stopped(&self) -> bool {
@@ -99,6 +108,10 @@ impl<M> Outbox<M> {
 /// One attempt to connect.
 type Attempt = Pin<Box<dyn Future<Output = io::Result<TcpStream>> + Send>>;
 
+/// [`Machine::for_peer`](crate::machine::Machine::for_peer). `None` for a machine without capabilities, which need not wait for
+/// those of its peer.
+pub(super) type Adapter<M> = Option<fn(M, Capabilities) -> Option<M>>;
+
 /// The task of one peer.
 pub(super) struct Writer<M> {
     pub(super) outbox: Arc<Outbox<M>>,
@@ -112,6 +125,8 @@ pub(super) struct Writer<M> {
     pub(super) introduction: Option<SocketAddr>,
     pub(super) limits: Limits,
     pub(super) counters: Arc<Counters>,
+    pub(super) adapter: Adapter<M>,
+    pub(super) on_undeliverable: OnUndeliverable,
 }
 
 impl<M: Serialize + Send + 'static> Writer<M> {
@@ -170,7 +185,7 @@ impl<M: Serialize + Send + 'static> Writer<M> {
                 self.counters.connections_silent.increment();
             }
         }
-        self.outbox.queue.change(|queue| queue.stream = None);
+        self.outbox.queue.change(|queue| (queue.stream, queue.is_answered) = (None, false));
     }
 
     /// Writes queued messages and keep-alives until the task must end. Fails if the connection breaks.
@@ -178,43 +193,53 @@ impl<M: Serialize + Send + 'static> Writer<M> {
         let mut connection = Connection::new(&self.tasks.runtime, stream, self.limits.keep_alive)?;
         let mut taken = VecDeque::new();
         let mut bytes = Vec::new();
-        if let Some(own) = self.introduction {
-            frame::encode_introduction(self.address, own, &mut bytes);
-            connection.write_all(&bytes).await?;
+        // The first frame tells the peer who has connected.
+        match self.introduction {
+            Some(own) => frame::encode_introduction(self.address, own, &mut bytes),
+            None => bytes.extend(frame::keep_alive(self.address)),
+        }
+        connection.write_all(&bytes).await?;
+        let mut peer = Capabilities::NONE;
+        if self.adapter.is_some() || self.introduction.is_some() {
+            peer = connection.read_capabilities(self.address).await?;
+            self.outbox.queue.change(|queue| queue.is_answered = true);
         }
         loop {
             // Detect a restarted peer before messages are lost on the dead connection.
             connection.check()?;
             self.outbox.queue.change(|queue| core::mem::swap(&mut taken, &mut queue.messages));
-            if taken.is_empty() {
-                // On a new connection, this also tells the peer who has connected.
+            let written = self.write(&mut connection, peer, &mut taken, &mut bytes).await;
+            self.counters.messages_dropped.add(taken.len());
+            if !written? {
                 connection.write_all(&frame::keep_alive(self.address)).await?;
             }
-            let written = self.write(&mut connection, &mut taken, &mut bytes).await;
-            self.counters.messages_dropped.add(taken.len());
-            written?;
             if self.tasks.runtime.timeout(self.limits.keep_alive, self.outbox.wait()).await == Some(false) {
                 return Ok(());
             }
         }
     }
 
-    /// Writes all of `taken`, several frames at a time.
+    /// Writes all of `taken`, several frames at a time. Returns whether there was a frame to write.
     async fn write(
         &self,
         connection: &mut Connection<'_>,
+        peer: Capabilities,
         taken: &mut VecDeque<M>,
         bytes: &mut Vec<u8>,
-    ) -> io::Result<()> {
+    ) -> io::Result<bool> {
+        let adapt = self.adapter.unwrap_or(|message, _| Some(message));
+        let mut has_written = false;
         while !taken.is_empty() {
             bytes.clear();
             let mut frames = 0usize;
             while bytes.len() < self.limits.write_bytes.max(1) {
                 let Some(message) = taken.pop_front() else { break };
+                let Some(message) = adapt(message, peer) else { continue };
                 match frame::encode(self.address, &message, self.limits.message_bytes, bytes) {
                     Ok(()) => frames = frames.saturating_add(1),
                     Err(error) => {
-                        event!(warn, "message dropped: {error}");
+                        self.on_undeliverable
+                            .report(Undeliverable::NotSent { to: self.address.receiver, error });
                         self.counters.messages_too_long.increment();
                     }
                 }
@@ -227,13 +252,14 @@ impl<M: Serialize + Send + 'static> Writer<M> {
                 self.counters.messages_dropped.add(frames);
             }
             written?;
+            has_written = true;
             self.counters.writes.increment();
             self.counters.frames_sent.add(frames);
             self.counters.bytes_sent.add(bytes.len());
             // Release the memory that one long message needed.
             bytes.shrink_to(self.limits.write_bytes.saturating_mul(2));
         }
-        Ok(())
+        Ok(has_written)
     }
 }
 
@@ -286,6 +312,8 @@ mod tests {
             address: Address { cluster: ClusterId(1), sender: NodeId(1), receiver: NodeId(2) },
             introduction: None,
             limits: Limits::default(),
+            adapter: None,
+            on_undeliverable: OnUndeliverable::default(),
             counters: Arc::new(Counters::new(Identity { cluster: ClusterId(1), node: NodeId(1) })),
         };
         tasks.spawn("writer".to_owned(), None, Arc::new(writer).run()).unwrap();

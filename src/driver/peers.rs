@@ -9,10 +9,11 @@ use serde::Serialize;
 
 use super::lock;
 use super::metrics::Counters;
-use super::options::Limits;
-use super::peer::{Outbox, Writer};
+use super::options::{Limits, Options};
+use super::peer::{Adapter, Outbox, Writer};
 use super::runtime::Tasks;
 use super::socket::connect;
+use super::undeliverable::OnUndeliverable;
 use crate::durable::Identity;
 use crate::id::NodeId;
 use crate::wire::frame::Address;
@@ -27,7 +28,9 @@ pub(super) struct Peers<M> {
     introduction: Option<SocketAddr>,
     limits: Limits,
     counters: Arc<Counters>,
-    outboxes: RwLock<BTreeMap<NodeId, Outboxes<M>>>,
+    adapter: Adapter<M>,
+    on_undeliverable: OnUndeliverable,
+    outboxes: RwLock<BTreeMap<NodeId, Routes<M>>>,
     is_stopped: Mutex<bool>,
     tasks: Arc<Tasks>,
 }
@@ -44,17 +47,34 @@ pub(super) enum Source {
     Introduction,
 }
 
-/// The queues to one peer, each with a connection of its own. So no urgent message waits behind others, neither here nor in the
+/// The addresses of one peer. An introduction never replaces the assigned address: it may come from a node of another cluster
+/// with the same ids.
+struct Routes<M> {
+    /// From the application or the log.
+    assigned: Option<Outboxes<M>>,
+    /// Used while the peer does not answer at the assigned address.
+    introduced: Option<Outboxes<M>>,
+    /// The address is the application's, and the peer has not confirmed it as its own.
+    is_pinned: bool,
+}
+
+impl<M> Routes<M> {
+    fn preferred(&self) -> Option<&Outboxes<M>> {
+        let assigned = self.assigned.as_ref();
+        self.introduced.as_ref().filter(|_| !assigned.is_some_and(|it| it.others.is_answered())).or(assigned)
+    }
+}
+
+/// The queues to one address, each with a connection of its own. So no urgent message waits behind others, neither here nor in the
 /// buffers of a socket.
 struct Outboxes<M> {
     socket: SocketAddr,
-    source: Source,
     urgent: Arc<Outbox<M>>,
     others: Arc<Outbox<M>>,
 }
 
-impl<M> Outboxes<M> {
-    fn stop(&self) {
+impl<M> Drop for Outboxes<M> {
+    fn drop(&mut self) {
         self.urgent.stop();
         self.others.stop();
     }
@@ -62,14 +82,22 @@ impl<M> Outboxes<M> {
 
 impl<M: Serialize + Send + 'static> Peers<M> {
     pub(super) fn new(
-        identity: Identity,
-        introduction: Option<SocketAddr>,
-        limits: Limits,
+        options: &Options,
+        adapter: Adapter<M>,
         counters: Arc<Counters>,
         tasks: Arc<Tasks>,
     ) -> Self {
-        let (outboxes, is_stopped) = (RwLock::default(), Mutex::default());
-        Self { identity, introduction, limits, counters, outboxes, is_stopped, tasks }
+        Self {
+            identity: options.identity,
+            introduction: options.introduction,
+            limits: options.limits.clone(),
+            counters,
+            adapter,
+            on_undeliverable: options.on_undeliverable.clone(),
+            outboxes: RwLock::default(),
+            is_stopped: Mutex::default(),
+            tasks,
+        }
     }
 
     /// Adds `peer` with the address `socket`, and starts its tasks. Replaces an earlier address, if its [`Source`] allows.
@@ -78,24 +106,36 @@ impl<M: Serialize + Send + 'static> Peers<M> {
         if *is_stopped || peer == self.identity.node {
             return Ok(());
         }
-        if let Some(known) = self.outboxes.write().unwrap_or_else(PoisonError::into_inner).get_mut(&peer) {
-            match (known.source, source) {
-                (Source::Application, Source::Introduction) if known.socket != socket => return Ok(()),
-                (Source::Introduction, Source::Log) => return Ok(()),
-                _ => {}
+        let mut peers = self.outboxes.write().unwrap_or_else(PoisonError::into_inner);
+        let routes =
+            peers.entry(peer).or_insert(Routes { assigned: None, introduced: None, is_pinned: false });
+        let leads_there = |route: &Option<Outboxes<M>>| route.as_ref().is_some_and(|it| it.socket == socket);
+        if source == Source::Introduction {
+            if leads_there(&routes.assigned) {
+                (routes.introduced, routes.is_pinned) = (None, false);
+            } else if !routes.is_pinned && !leads_there(&routes.introduced) {
+                routes.introduced = Some(self.start_writers(peer, socket)?);
             }
-            known.source = source;
-            if known.socket == socket {
-                return Ok(());
-            }
+            return Ok(());
         }
-        let others = self.start_writer(peer, socket, false)?;
-        let urgent = self.start_writer(peer, socket, true).inspect_err(|_| others.stop())?;
-        let mut outboxes = self.outboxes.write().unwrap_or_else(PoisonError::into_inner);
-        if let Some(replaced) = outboxes.insert(peer, Outboxes { socket, source, urgent, others }) {
-            replaced.stop();
+        if leads_there(&routes.introduced) {
+            routes.assigned = routes.introduced.take();
+        } else if !leads_there(&routes.assigned) {
+            let replaced = routes.assigned.replace(self.start_writers(peer, socket)?);
+            // The log may be outdated, so the earlier address remains in use until the new one works.
+            routes.introduced = routes.introduced.take().or(replaced.filter(|_| !routes.is_pinned));
+        }
+        routes.is_pinned = source == Source::Application;
+        if routes.is_pinned {
+            routes.introduced = None;
         }
         Ok(())
+    }
+
+    fn start_writers(&self, peer: NodeId, socket: SocketAddr) -> io::Result<Outboxes<M>> {
+        let others = self.start_writer(peer, socket, false)?;
+        let urgent = self.start_writer(peer, socket, true).inspect_err(|_| others.stop())?;
+        Ok(Outboxes { socket, urgent, others })
     }
 
     /// Starts a task that writes to `peer`, and returns its queue.
@@ -113,6 +153,8 @@ impl<M: Serialize + Send + 'static> Peers<M> {
             introduction: self.introduction,
             limits: self.limits.clone(),
             counters: Arc::clone(&self.counters),
+            adapter: self.adapter,
+            on_undeliverable: self.on_undeliverable.clone(),
         };
         let name = if is_urgent { format!("{me}-urgent-{peer}") } else { format!("{me}-to-{peer}") };
         // A panic stops the node. A node that silently no longer reaches a peer would be worse.
@@ -134,19 +176,14 @@ impl<M: Serialize + Send + 'static> Peers<M> {
     /// Stops all tasks.
     pub(super) fn stop(&self) {
         *lock(&self.is_stopped) = true;
-        for peer in self.outboxes.read().unwrap_or_else(PoisonError::into_inner).values() {
-            peer.stop();
-        }
+        self.outboxes.write().unwrap_or_else(PoisonError::into_inner).clear();
     }
 }
 
 impl<M> Peers<M> {
     /// Removes `peer` and stops its tasks.
     pub(super) fn remove(&self, peer: NodeId) {
-        let mut outboxes = self.outboxes.write().unwrap_or_else(PoisonError::into_inner);
-        if let Some(removed) = outboxes.remove(&peer) {
-            removed.stop();
-        }
+        self.outboxes.write().unwrap_or_else(PoisonError::into_inner).remove(&peer);
     }
 
     /// Whether unknown senders may introduce themselves.
@@ -162,7 +199,7 @@ impl<M> Peers<M> {
     /// Queues a message. It is dropped if the peer is unknown. If the queue is full, the oldest message is dropped.
     pub(super) fn send(&self, to: NodeId, message: M, is_urgent: bool) {
         let outboxes = self.outboxes.read().unwrap_or_else(PoisonError::into_inner);
-        let lost = match outboxes.get(&to) {
+        let lost = match outboxes.get(&to).and_then(Routes::preferred) {
             Some(peer) if is_urgent => peer.urgent.push(message).is_some(),
             Some(peer) => peer.others.push(message).is_some(),
             None => true,

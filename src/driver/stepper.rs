@@ -17,8 +17,8 @@ use crate::ledger::{Batch, LedgerOf, Output};
 use crate::machine::{Input, InputOf, RecordOf};
 use crate::time::Time;
 
-/// The timers are checked after this many steps, so that a burst of inputs cannot delay a heartbeat.
-const STEPS_BETWEEN_TIMERS: usize = 128;
+/// The timers are checked at this interval, so that a burst of inputs cannot delay a heartbeat.
+const TIMER_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The receiver of a node's notices. It runs inside the event loop, so it must not block. It is dropped when the node stops.
 pub(super) trait Application<Mc: Driven>: Send + 'static {
@@ -43,8 +43,10 @@ pub(super) struct Stepper<Mc: Driven> {
     pub(super) batch: Option<Batch>,
     /// The buffer of the last batch, for reuse.
     pub(super) record_buffer: Vec<RecordOf<Mc>>,
-    /// Steps since the last check of the timers.
-    pub(super) steps_since_timers: usize,
+    /// The last check of the timers, or the start of the burst.
+    pub(super) timers_checked: Time,
+    /// False while the application has too many notices to receive.
+    pub(super) intake: bool,
 }
 
 impl<Mc: Driven> Stepper<Mc> {
@@ -52,13 +54,13 @@ impl<Mc: Driven> Stepper<Mc> {
     pub(super) async fn run(mut self) {
         event!(info, "started");
         let mut burst = Burst::default();
-        let mut intake = true;
         self.step(Input::Start);
         loop {
             self.step_due_timers();
             self.begin_batch();
             self.application.after_burst();
-            intake = self.shared.backpressure.accepts_input(intake);
+            let intake = self.shared.backpressure.accepts_input(self.intake);
+            self.intake = intake;
             let now = self.now();
             let timeout = self.ledger.next_due().map_or(Duration::MAX, |due| due.since(now));
             let Shared { inbox, tasks, .. } = &*self.shared;
@@ -66,20 +68,26 @@ impl<Mc: Driven> Stepper<Mc> {
             if tasks.runtime.timeout(timeout, inbox.receive(&mut burst, intake)).await == Some(false) {
                 return;
             }
+            self.timers_checked = self.now();
             if let Some(records) = burst.written.take() {
                 self.complete(records);
             }
+            for (from, message) in burst.urgent.drain(..) {
+                self.step(Input::Message { from, message });
+            }
             for Loaded { log, from, entries } in burst.loaded.drain(..) {
                 self.step(Input::Loaded { log, from, entries });
+                self.interrupt_burst();
             }
-            for (from, message) in burst.urgent.drain(..).chain(burst.messages.drain(..)) {
+            for (from, message) in burst.messages.drain(..) {
                 self.step(Input::Message { from, message });
+                self.interrupt_burst();
             }
             // Outputs come after all requests, so that a machine can combine what it sends for them.
             for request in burst.requests.drain(..) {
                 self.shared.counters.requests.increment();
                 self.step_only(Input::Request(request));
-                self.step_timers_if_time();
+                self.interrupt_burst();
             }
             self.carry_out();
         }
@@ -93,13 +101,12 @@ impl<Mc: Driven> Stepper<Mc> {
     fn step(&mut self, input: InputOf<Mc>) {
         self.step_only(input);
         self.carry_out();
-        self.step_timers_if_time();
     }
 
-    /// Steps the machine with the timers that are due, after every [`STEPS_BETWEEN_TIMERS`].
-    fn step_timers_if_time(&mut self) {
-        self.steps_since_timers = self.steps_since_timers.saturating_add(1);
-        if self.steps_since_timers >= STEPS_BETWEEN_TIMERS {
+    /// Between the inputs of a burst: serves urgent messages and timers once in each [`TIMER_INTERVAL`].
+    fn interrupt_burst(&mut self) {
+        if self.now().since(self.timers_checked) >= TIMER_INTERVAL {
+            self.step_urgent_messages();
             self.step_due_timers();
         }
     }
@@ -107,20 +114,31 @@ impl<Mc: Driven> Stepper<Mc> {
     fn step_only(&mut self, input: InputOf<Mc>) {
         let now = self.now();
         let rng = &mut self.rng;
-        let mut port = self.ledger.context(now, || rng.next_u32());
-        self.machine.step(input, &mut port);
+        let cx = self.ledger.context(now, || rng.next_u32());
+        self.machine.step(input, &mut cx.with_encoding_check(|message| crate::wire::check(message).is_ok()));
         self.shared.counters.steps.increment();
+    }
+
+    fn step_urgent_messages(&mut self) {
+        if self.intake {
+            for (from, message) in self.shared.inbox.take_urgent() {
+                self.step(Input::Message { from, message });
+            }
+        }
     }
 
     /// Steps the machine with every timer that is due.
     fn step_due_timers(&mut self) {
-        self.steps_since_timers = 0;
         // Read the clock only once: a timer that is set again without a delay then waits for the next round.
         let now = self.now();
-        while let Some(timer) = self.ledger.expire(now) {
-            self.step_only(Input::Timer(timer));
-            self.carry_out();
+        // After a slow step, the heartbeat that resets an election timer may already wait in the inbox.
+        if self.ledger.next_due().is_some_and(|due| due <= now) {
+            self.step_urgent_messages();
         }
+        while let Some(timer) = self.ledger.expire(now) {
+            self.step(Input::Timer(timer));
+        }
+        self.timers_checked = self.now();
     }
 
     /// Carries out the outputs that may leave now, in order.

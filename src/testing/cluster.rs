@@ -184,6 +184,7 @@ impl<M: Testable, A: Application<M>> Cluster<M, A> {
     /// # Panics
     /// If the cluster has no such node.
     pub fn deliver_to(&mut self, to: NodeId, from: NodeId, message: M::Message) {
+        let Some(message) = M::for_peer(message, self.node(to).capabilities) else { return };
         self.delivered.push((from, to, message.clone()));
         self.step(to, Input::Message { from, message });
     }

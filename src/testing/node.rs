@@ -8,7 +8,7 @@ use super::{Network, Random};
 use crate::durable::{Image, Record, Recover};
 use crate::id::{LogId, NodeId};
 use crate::ledger::{Batch, LedgerOf, Output, PendingEffect};
-use crate::machine::{Input, InputOf, Machine, RecordOf};
+use crate::machine::{Capabilities, Input, InputOf, Machine, RecordOf};
 use crate::time::Time;
 
 /// A machine that a test can run: it recovers, and its inputs and notices can be copied and printed.
@@ -89,6 +89,9 @@ pub struct Node<M: Testable> {
     pub recovers_each_prefix: bool,
     /// The number of records that became durable.
     pub records_written: usize,
+    /// The capabilities to which a [`Cluster`](super::Cluster) adapts the messages for this node. All of the machine's by
+    /// default; with fewer, the node receives what an older release would.
+    pub capabilities: Capabilities,
     id: NodeId,
     up: bool,
     notices: Vec<M::Notice>,
@@ -122,6 +125,7 @@ impl<M: Testable> Node<M> {
             crash_after: None,
             recovers_each_prefix: true,
             records_written: 0,
+            capabilities: M::CAPABILITIES,
             id,
             up: true,
             notices: Vec::new(),

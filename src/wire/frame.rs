@@ -16,7 +16,8 @@
 //! | 40 | .. | the message as [`wire::encode`](super::encode) writes it, a version byte of its own included |
 //!
 //! An introduction contains the address of its sender, as text, so that a receiver which does not know the sender yet can answer.
-//! A keep-alive has no body: it shows that its sender can still be reached.
+//! A keep-alive shows that its sender can still be reached. Its body is empty, or begins with the 64 bits of the sender's
+//! [`Capabilities`]; further bytes are ignored.
 //!
 //! Every frame names its cluster, sender and receiver. So a message that reaches the wrong node or cluster (a reused
 //! address, a wrong line in a configuration file) is rejected. This is no authentication: a client that reaches the port
@@ -32,6 +33,7 @@ use serde::de::DeserializeOwned;
 
 use super::{DecodeError, EncodeError, checksum};
 use crate::id::{ClusterId, NodeId};
+use crate::machine::Capabilities;
 
 /// The first bytes of every frame.
 pub const MAGIC: [u8; 4] = *b"QRTE";
@@ -146,6 +148,16 @@ pub fn keep_alive(address: Address) -> [u8; HEADER_LEN] {
     Header { kind: Kind::KeepAlive, length: 0, checksum: 0, address }.to_bytes(&[])
 }
 
+/// A keep-alive that announces the capabilities of its sender.
+#[must_use]
+pub fn announcement(address: Address, capabilities: Capabilities) -> Vec<u8> {
+    if capabilities == Capabilities::NONE {
+        return keep_alive(address).into();
+    }
+    let body = capabilities.0.to_le_bytes();
+    [&Header { kind: Kind::KeepAlive, length: 8, checksum: 0, address }.to_bytes(&body)[..], &body].concat()
+}
+
 /// Fills in the header of the frame that begins at `start`.
 fn write_header(kind: Kind, address: Address, start: usize, out: &mut [u8]) -> Result<(), EncodeError> {
     let frame = out.get_mut(start..).and_then(|frame| frame.split_first_chunk_mut::<HEADER_LEN>());
@@ -258,16 +270,23 @@ impl<'a> Frame<'a> {
         self.address
     }
 
-    /// The encoded message; empty for a keep-alive.
+    /// The bytes after the header.
     #[must_use]
     pub const fn body(&self) -> &'a [u8] {
         self.body
     }
 
-    /// Whether the frame was made by [`keep_alive`]: it has no message.
+    /// Whether the frame was made by [`keep_alive`] or [`announcement`]: it has no message.
     #[must_use]
     pub const fn is_keep_alive(&self) -> bool {
         matches!(self.kind, Kind::KeepAlive)
+    }
+
+    /// The capabilities of the sender, if this frame is a keep-alive.
+    #[must_use]
+    pub fn capabilities(&self) -> Option<Capabilities> {
+        let bits = self.body.first_chunk().copied().map_or(0, u64::from_le_bytes);
+        self.is_keep_alive().then_some(Capabilities(bits))
     }
 
     /// Decodes the message.
@@ -275,7 +294,7 @@ impl<'a> Frame<'a> {
     /// # Errors
     /// [`DecodeError`], if the body is not a message of type `M`.
     pub fn message<M: Serialize + DeserializeOwned>(&self) -> Result<M, DecodeError> {
-        super::decode(self.body)
+        super::decode_in_any_order(self.body)
     }
 
     /// Where the sender can be reached, if this frame is an introduction.

@@ -1,0 +1,64 @@
+//! The self-describing encoding: CBOR, with a decoder that never drops stored data.
+//!
+//! serde ignores an unknown field, and fills a missing `Option` with `None`. A renamed field would so lose its value without
+//! an error. Therefore the decoded value is encoded again, and must contain everything that was stored.
+
+use alloc::vec::Vec;
+
+use ciborium::Value;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{DecodeError, EncodeError, fingerprint};
+
+/// The first byte of a value. It differs from every [`VERSION`](super::VERSION).
+pub(super) const MARK: u8 = 0xCB;
+/// The deepest nesting: it bounds the stack of the decoder.
+const MAX_DEPTH: usize = 128;
+
+pub(super) fn encode<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+    out.push(MARK);
+    ciborium::into_writer(value, out).map_err(|_| EncodeError::Unsupported)
+}
+
+/// Decodes the bytes after [`MARK`].
+pub(super) fn decode<T: Serialize + DeserializeOwned>(stored: &[u8]) -> Result<T, DecodeError> {
+    let value = read(stored)?;
+    let mut again = Vec::with_capacity(stored.len());
+    ciborium::into_writer(&value, &mut again).map_err(|_| DecodeError::Malformed)?;
+    if again != stored {
+        let mut retained = sorted_items(&again)?.into_iter();
+        if !sorted_items(stored)?.into_iter().all(|item| retained.any(|other| other == item)) {
+            return Err(DecodeError::Lossy);
+        }
+    }
+    Ok(value)
+}
+
+fn read<T: DeserializeOwned>(mut bytes: &[u8]) -> Result<T, DecodeError> {
+    match ciborium::de::from_reader_with_recursion_limit(&mut bytes, MAX_DEPTH) {
+        Ok(value) if bytes.is_empty() => Ok(value),
+        Ok(_) => Err(DecodeError::TrailingBytes { count: bytes.len() }),
+        Err(ciborium::de::Error::Io(_)) => Err(DecodeError::Truncated),
+        Err(_) => Err(DecodeError::Malformed),
+    }
+}
+
+/// A hash of each item in `bytes` with the names that lead to it. Positions in arrays do not count: a set may change its order.
+fn sorted_items(bytes: &[u8]) -> Result<Vec<Option<u64>>, DecodeError> {
+    let mut items = Vec::new();
+    let mut unvisited = Vec::from([(None, read::<Value>(bytes)?)]);
+    while let Some((path, value)) = unvisited.pop() {
+        match value {
+            Value::Array(elements) => unvisited.extend(elements.into_iter().map(|element| (path, element))),
+            Value::Map(entries) => {
+                for (key, value) in entries {
+                    unvisited.extend([(fingerprint::of(&(path, key.as_text())), value), (path, key)]);
+                }
+            }
+            item => items.push(fingerprint::of(&(path, item))),
+        }
+    }
+    items.sort_unstable();
+    Ok(items)
+}

@@ -1,0 +1,100 @@
+//! The encodings of an application's values, and the round trip that each value passes before it is stored.
+
+use alloc::vec::Vec;
+use core::mem::discriminant;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{DecodeError, EncodeError, fingerprint};
+
+/// The format of an application's values. The first byte of a value names its format, so one log can contain both.
+///
+/// | change of the type | `Postcard` | `SelfDescribing` |
+/// |---|---|---|
+/// | a variant at the end | works | works |
+/// | a variant elsewhere; reordered variants or named fields | **may read another value** | works |
+/// | a new field that is an `Option` or has a default | **may read another value** | works |
+/// | another type of integer | **may read another value** | works if the number fits, else an error |
+/// | a renamed field or variant | works | an error; retain the name with `#[serde(rename)]` |
+/// | a removed field, or another type | **may read another value** | an error, unless the stored value is retained |
+///
+/// Neither format can detect what `Serialize` does not show: a `#[serde(skip)]` field returns as its default, swapped
+/// fields of one type in a tuple stay swapped, and inside a value, the first of two `untagged` variants of one type wins.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Encoding {
+    /// Compact and fast, without names or types. It cannot read `serde_json::Value`, `flatten`, `tag` or `untagged`. Pin
+    /// your bytes in a test, with `testing::assert_pinned`.
+    #[default]
+    Postcard,
+    /// CBOR (RFC 8949), with the names of fields and variants. Values nest at most 128 levels deep. Needs the feature `cbor`
+    /// on every node that reads them.
+    #[cfg(feature = "cbor")]
+    SelfDescribing,
+}
+
+impl Encoding {
+    /// Encodes `value`, and checks that it reads back as written.
+    ///
+    /// # Errors
+    /// [`EncodeError::Unsupported`] or [`EncodeError::Unreadable`].
+    pub fn encode<T: Serialize + DeserializeOwned>(self, value: &T) -> Result<Vec<u8>, EncodeError> {
+        let mut bytes = Vec::with_capacity(128);
+        match self {
+            Self::Postcard => super::encode(value, usize::MAX, &mut bytes)?,
+            #[cfg(feature = "cbor")]
+            Self::SelfDescribing => super::cbor::encode(value, &mut bytes)?,
+        }
+        let read = Self::decode(&bytes);
+        // Only a self-describing format reads an `untagged` enum, whose `Serialize` does not show the variant.
+        if self != Self::Postcard && read.as_ref().is_ok_and(|read| discriminant(read) != discriminant(value))
+        {
+            return Err(EncodeError::Unreadable);
+        }
+        compare(value, read).map(|()| bytes)
+    }
+
+    /// Decodes a value of either format. Unlike [`wire::decode`](super::decode), accepts hashed containers.
+    ///
+    /// # Errors
+    /// [`DecodeError`].
+    pub fn decode<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+        #[cfg(feature = "cbor")]
+        if let Some(body) = bytes.strip_prefix(&[super::cbor::MARK]) {
+            return super::cbor::decode(body);
+        }
+        super::decode_in_any_form(bytes).map(|(value, _)| value)
+    }
+}
+
+/// Checks that `value` reads back as written, from a store or from a frame.
+///
+/// # Errors
+/// [`EncodeError::Unsupported`] or [`EncodeError::Unreadable`].
+pub fn check<T: Serialize + DeserializeOwned>(value: &T) -> Result<(), EncodeError> {
+    let mut bytes = Vec::with_capacity(128);
+    super::encode(value, usize::MAX, &mut bytes)?;
+    compare(value, super::decode_in_any_order(&bytes))
+}
+
+/// As [`encode_with_checksum`](super::encode_with_checksum), but refuses a value that fails [`check`].
+///
+/// # Errors
+/// [`EncodeError`]; `out` is then unchanged.
+pub fn encode_for_storage<T: Serialize + DeserializeOwned>(
+    value: &T,
+    place: &[u8],
+    limit: usize,
+    out: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let start = out.len();
+    super::encode_with_checksum(value, place, limit, out)?;
+    let encoded = out.get(start..out.len().saturating_sub(super::CHECKSUM_LEN)).unwrap_or_default();
+    compare(value, super::decode_in_any_order(encoded)).inspect_err(|_| out.truncate(start))
+}
+
+fn compare<T: Serialize>(written: &T, read: Result<T, DecodeError>) -> Result<(), EncodeError> {
+    let read = read.ok().as_ref().and_then(fingerprint::of);
+    if read.is_some() && read == fingerprint::of(written) { Ok(()) } else { Err(EncodeError::Unreadable) }
+}
