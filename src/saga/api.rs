@@ -226,6 +226,8 @@ pub enum Refusal {
         /// The later epoch.
         epoch: Epoch,
     },
+    /// The input does not [read back as written](crate::machine::Context::can_encode).
+    Unreadable,
 }
 
 impl fmt::Display for Refusal {
@@ -246,6 +248,9 @@ impl fmt::Display for Refusal {
             Self::NotStuck => "the step is not stuck here",
             Self::InvalidResolution => "only a pivot that is being done can be resolved as without effect",
             Self::Running => "the saga has not ended",
+            Self::Unreadable => {
+                "the input does not read back as written: check its serde attributes, or use SelfDescribing"
+            }
         })
     }
 }

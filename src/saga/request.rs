@@ -8,11 +8,11 @@ use alloc::boxed::Box;
 use super::config::find;
 use super::progress::Saga;
 use super::{
-    Action, Cause, DefinitionId, Entry, Event, FORGOTTEN, Kind, Notice, Orchestrator, Payload, Refusal,
-    Request, Resolution, SagaId, SagaState, StepId, Timer, Version,
+    Action, Call, Cause, DefinitionId, Entry, Epoch, Event, FORGOTTEN, IdempotencyKey, Kind, Message, Notice,
+    Orchestrator, Payload, Refusal, Request, Resolution, SagaId, SagaState, StepId, TaskId, Timer, Version,
 };
 use crate::durable::Record;
-use crate::id::RequestId;
+use crate::id::{NodeId, RequestId};
 use crate::machine::Context;
 use crate::time::Delay;
 
@@ -58,6 +58,9 @@ impl<D: Payload> Orchestrator<D> {
         let limit = self.config.max_input_bytes;
         if input.size_bytes() > limit {
             return Err(Refusal::TooLarge { limit });
+        }
+        if !cx.can_encode(&|| trial_message(input.clone())) {
+            return Err(Refusal::Unreadable);
         }
         if self.sagas.len() >= self.config.max_sagas {
             return Err(Refusal::Full);
@@ -143,4 +146,11 @@ impl<D: Payload> Orchestrator<D> {
         cx.notify(Notice::Accepted { id });
         Ok(())
     }
+}
+
+/// A message with `input`, for [`Context::can_encode`]. It is never sent.
+fn trial_message<D>(input: D) -> Message<D> {
+    let key = IdempotencyKey { owner: NodeId(0), saga: SagaId(0), step: StepId(0) };
+    let (epoch, task) = (Epoch(0), TaskId(0));
+    Message::Call(Call { key, epoch, attempt: 1, action: Action::Do, low_watermark: key.saga, task, input })
 }

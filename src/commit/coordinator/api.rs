@@ -159,6 +159,8 @@ pub enum Refusal {
     NotPending,
     /// The transaction is not decided, or the participant's acknowledgement is not awaited.
     NotAwaited,
+    /// The work for a participant does not [read back as written](crate::machine::Context::can_encode).
+    Unreadable,
 }
 
 impl fmt::Display for Refusal {
@@ -175,6 +177,9 @@ impl fmt::Display for Refusal {
             Self::Exhausted => f.write_str("no number is left for another transaction"),
             Self::NotPending => f.write_str("no such transaction is pending here"),
             Self::NotAwaited => f.write_str("no such participant of a decided transaction is awaited"),
+            Self::Unreadable => f.write_str(
+                "the work does not read back as written: check its serde attributes, or use SelfDescribing",
+            ),
         }
     }
 }

@@ -20,7 +20,7 @@ impl<W: Payload> Coordinator<W> {
         branches: Vec<(NodeId, W)>,
         cx: &mut impl Context<Self>,
     ) {
-        let bytes = match self.validate_branches(&branches) {
+        let bytes = match self.validate_branches(&branches, cx) {
             Ok(bytes) => bytes,
             // Immediate: the refusal only states that nothing changed.
             Err(reason) => return cx.notify_immediate(Notice::Refused { id, reason }),
@@ -61,9 +61,14 @@ impl<W: Payload> Coordinator<W> {
     }
 
     /// Checks whether the transaction may begin, and returns the bytes of its work.
-    fn validate_branches(&self, branches: &[(NodeId, W)]) -> Result<usize, Refusal> {
+    fn validate_branches(&self, branches: &[(NodeId, W)], cx: &impl Context<Self>) -> Result<usize, Refusal> {
         let may_participate = |node| node != self.me && self.config.is_member(node);
         let bytes = self.config.check_branches(branches, self.bytes, may_participate)?;
+        let (tx, mode) = (self.tx(0), Mode::PresumedNothing);
+        let prepare = |work: &W| Message::Prepare { tx, mode, peers: SmallVec::new(), work: work.clone() };
+        if !branches.iter().all(|(_, work)| cx.can_encode(&|| prepare(work))) {
+            return Err(Refusal::Unreadable);
+        }
         if self.transactions.len() >= self.config.max_transactions {
             return Err(Refusal::Full);
         }

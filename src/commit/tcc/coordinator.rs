@@ -117,6 +117,10 @@ fn inner_context<W: Payload>(cx: &mut impl Context<Coordinator<W>>) -> impl Cont
             Effect::Load { log, from, upto } => Effect::Load { log, from, upto },
         });
     })
+    .with_encoding(|message: crate::commit::Message<W>| {
+        let tx = message.tx();
+        Message::from_inner(message).unwrap_or(Message::Cancel { tx })
+    })
 }
 
 /// Read access for checks, metrics and tests.

@@ -7,7 +7,7 @@ use alloc::boxed::Box;
 
 use super::execution::StateBefore;
 use super::progress::{Event, Saga, SagaState};
-use super::{Entry, Facts, GlobalSagaId, Notice, Participant, Refusal, Request};
+use super::{Entry, Facts, GlobalSagaId, Message, Notice, Participant, Publication, Refusal, Request};
 use crate::Payload;
 use crate::id::RequestId;
 use crate::machine::Context;
@@ -57,6 +57,18 @@ impl<D: Payload> Participant<D> {
         let limit = self.config.max_input_bytes;
         if input.size_bytes() > limit {
             return Err(Refusal::TooLarge { limit });
+        }
+        let trial = |input| Publication {
+            saga: name,
+            low_watermark: name.saga,
+            definition,
+            version,
+            fingerprint: 0,
+            input,
+            facts: Facts::default(),
+        };
+        if !cx.can_encode(&|| Message::Event(trial(input.clone()))) {
+            return Err(Refusal::Unreadable);
         }
         if self.saga_count(name.initiator) >= self.config.max_sagas {
             return Err(Refusal::Full);

@@ -19,7 +19,7 @@ impl<W: Payload> Leader<W> {
         cx: &mut impl Context<Self>,
     ) {
         branches.sort_by_key(|(node, _)| *node);
-        let admitted = self.validate_branches(&branches).and_then(|bytes| {
+        let admitted = self.validate_branches(&branches, cx).and_then(|bytes| {
             let number = self.allocate_number(1, cx).ok_or(Refusal::Exhausted)?;
             Ok((bytes, number))
         });
@@ -46,9 +46,14 @@ impl<W: Payload> Leader<W> {
     }
 
     /// Checks whether the transaction may begin, and returns the bytes of its work.
-    fn validate_branches(&self, branches: &[(NodeId, W)]) -> Result<usize, Refusal> {
+    fn validate_branches(&self, branches: &[(NodeId, W)], cx: &impl Context<Self>) -> Result<usize, Refusal> {
         let is_manager = |node| self.config.is_manager(node);
         let bytes = self.config.commit.check_branches(branches, self.bytes, is_manager)?;
+        let tx = TxId { coordinator: self.me, number: 0 };
+        let prepare = |work: &W| Message::Prepare { tx, managers: Default::default(), work: work.clone() };
+        if !branches.iter().all(|(_, work)| cx.can_encode(&|| prepare(work))) {
+            return Err(Refusal::Unreadable);
+        }
         if self.has_room(true) { Ok(bytes) } else { Err(Refusal::Full) }
     }
 
