@@ -38,7 +38,7 @@ pub(crate) fn nanos(duration: Duration) -> u64 {
 ///
 /// A machine never draws its own jitter. A timer is safe whenever it expires; the range only serves liveness.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize), serde(deny_unknown_fields))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Delay {
     /// The shortest delay.

@@ -9,7 +9,7 @@ pub type Member = crate::config::Member<Config>;
 
 /// The configuration of a service. See [`Config::new`] for the defaults.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize), serde(deny_unknown_fields))]
 #[non_exhaustive]
 pub struct Config {
     /// The cluster. Recovery refuses durable state of another cluster.
