@@ -277,6 +277,11 @@ pub trait Recover: Machine {
         applied: u64,
     ) -> Result<Self, RecoverError>;
 
+    /// Prepares `config` for another start in a test, if each start needs a new value. Does nothing by default.
+    fn renew(config: &mut Self::Config) {
+        let _ = config;
+    }
+
     /// Checks the machine against its disk: would recovery from `image` restore the durable state that this machine
     /// expects? Call it only when every record that the machine emitted is durable.
     ///

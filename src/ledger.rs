@@ -25,7 +25,7 @@ use alloc::collections::VecDeque;
 
 use crate::durable::Record;
 use crate::id::{LogId, NodeId};
-use crate::machine::{Context, Effect, EffectOf, Machine, RecordOf, Release};
+use crate::machine::{Codec, Context, Effect, EffectOf, Machine, RecordOf, Release};
 use crate::time::{Delay, Time};
 
 pub use timers::Timers;
@@ -136,7 +136,7 @@ impl<M, T: Copy + Ord, V, E, N> Ledger<M, T, V, E, N> {
     /// A context for one step at time `now`. `draw` returns random numbers for choices and jitter, uniform over all
     /// of `u32`.
     pub fn context<D: FnMut() -> u32>(&mut self, now: Time, draw: D) -> LedgerContext<'_, M, T, V, E, N, D> {
-        LedgerContext { ledger: self, now, draw, encoding_check: None }
+        LedgerContext { ledger: self, now, draw, encoding_check: None, codec: None }
     }
 
     /// Handles one effect of a step at time `now`. `draw` is the source of jitter for timers.
@@ -332,7 +332,14 @@ impl<M: Ord, T, V, E, N> Ledger<M, T, V, E, N> {
         }
         let held = self.pending.make_contiguous();
         for run in held.chunk_by_mut(|a, b| a.as_send().is_some() && b.as_send().is_some()) {
-            run.sort_by(|a, b| a.as_send().cmp(&b.as_send()));
+            // Runs are short, and a library sort would be compiled again for each machine.
+            for end in 1..run.len() {
+                let mut at = end;
+                while at > 0 && run[at].as_send() < run[at - 1].as_send() {
+                    run.swap(at, at - 1);
+                    at -= 1;
+                }
+            }
         }
         let mut index = 1;
         while index < self.pending.len() {
@@ -374,9 +381,17 @@ pub struct LedgerContext<'a, M, T, V, E, N, D> {
     now: Time,
     draw: D,
     encoding_check: Option<fn(&M) -> bool>,
+    codec: Option<Codec<M>>,
 }
 
 impl<M, T, V, E, N, D> LedgerContext<'_, M, T, V, E, N, D> {
+    /// Answers [`Context::codec`] with `codec`. Use the same one on all nodes.
+    #[must_use]
+    pub const fn with_codec(mut self, codec: Codec<M>) -> Self {
+        self.codec = Some(codec);
+        self
+    }
+
     /// Answers [`Context::can_encode`] with `check`: for the wire format, `|message| wire::check(message).is_ok()`.
     #[must_use]
     pub fn with_encoding_check(mut self, check: fn(&M) -> bool) -> Self {
@@ -402,6 +417,10 @@ where
 
     fn emit(&mut self, effect: EffectOf<Mc>) {
         self.ledger.handle_effect(effect, self.now, &mut self.draw);
+    }
+
+    fn codec(&self) -> Option<Codec<Mc::Message>> {
+        self.codec
     }
 
     fn can_encode(&self, message: &dyn Fn() -> Mc::Message) -> bool {

@@ -5,6 +5,7 @@
 //! out its [`Effect`]s, in the order and at the time that the [ledger](crate::ledger) allows.
 
 mod capabilities;
+mod codec;
 
 use alloc::vec::Vec;
 
@@ -13,6 +14,7 @@ use crate::id::{LogId, NodeId};
 use crate::time::{Delay, Time};
 
 pub use capabilities::Capabilities;
+pub use codec::Codec;
 
 /// A distributed protocol, or one node of it, as a pure state machine.
 ///
@@ -214,6 +216,11 @@ pub trait Context<Mc: Machine> {
     fn can_encode(&self, message: &dyn Fn() -> Mc::Message) -> bool {
         let _ = message;
         true
+    }
+
+    /// The encoding of the driver. Without one, as by default, a machine sends each message as a whole.
+    fn codec(&self) -> Option<Codec<Mc::Message>> {
+        None
     }
 
     /// Emits [`Effect::Persist`].

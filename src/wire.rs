@@ -155,7 +155,7 @@ pub fn decode<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, Decode
 }
 
 /// As [`decode`], but also accepts the canonical bytes in another order, which is what a hashed container gives.
-fn decode_in_any_order<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+pub(crate) fn decode_in_any_order<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     let (value, body) = decode_in_any_form(bytes)?;
     let sorted = |mut bytes: Vec<u8>| {
         bytes.sort_unstable();

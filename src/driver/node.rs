@@ -29,7 +29,7 @@ use crate::config::ConfigError;
 use crate::durable::Recover;
 use crate::id::NodeId;
 use crate::ledger::Ledger;
-use crate::machine::{Capabilities, Machine};
+use crate::machine::{Capabilities, Codec, Machine};
 use crate::time::Time;
 use crate::wire::frame::Expected;
 
@@ -103,6 +103,7 @@ pub(super) fn launch<Mc: Driven>(
         disk,
         rng: Rng::new(),
         origin: Instant::now(),
+        codec: Codec::wire(options.limits.message_bytes as usize),
         batch_records: options.limits.batch_records,
         batch: None,
         record_buffer: Vec::new(),

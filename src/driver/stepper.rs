@@ -14,7 +14,7 @@ use super::node::Shared;
 use super::rng::Rng;
 use crate::id::NodeId;
 use crate::ledger::{Batch, LedgerOf, Output};
-use crate::machine::{Input, InputOf, RecordOf};
+use crate::machine::{Codec, Input, InputOf, RecordOf};
 use crate::time::Time;
 
 /// The timers are checked at this interval, so that a burst of inputs cannot delay a heartbeat.
@@ -38,6 +38,7 @@ pub(super) struct Stepper<Mc: Driven> {
     pub(super) disk: Sender<Job<Mc>>,
     pub(super) rng: Rng,
     pub(super) origin: Instant,
+    pub(super) codec: Codec<Mc::Message>,
     pub(super) batch_records: usize,
     /// The batch that is being written.
     pub(super) batch: Option<Batch>,
@@ -114,7 +115,7 @@ impl<Mc: Driven> Stepper<Mc> {
     fn step_only(&mut self, input: InputOf<Mc>) {
         let now = self.now();
         let rng = &mut self.rng;
-        let cx = self.ledger.context(now, || rng.next_u32());
+        let cx = self.ledger.context(now, || rng.next_u32()).with_codec(self.codec);
         self.machine.step(input, &mut cx.with_encoding_check(|message| crate::wire::check(message).is_ok()));
         self.shared.counters.steps.increment();
     }

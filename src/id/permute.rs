@@ -129,7 +129,7 @@ impl<T: Permute + Ord> Permute for BTreeSet<T> {
             item.permute(by);
             item
         });
-        *self = renamed.collect();
+        self.extend(renamed);
     }
 }
 
@@ -139,6 +139,6 @@ impl<K: Permute + Ord, V: Permute> Permute for BTreeMap<K, V> {
             entry.permute(by);
             entry
         });
-        *self = renamed.collect();
+        self.extend(renamed);
     }
 }

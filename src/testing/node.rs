@@ -289,6 +289,7 @@ impl<M: Testable> Node<M> {
         if self.up {
             self.crash(0);
         }
+        M::renew(&mut self.config);
         self.machine = recover(self.id, &self.config, &self.disk, self.applied);
         self.check_invariants(&self.machine);
         (self.up, self.disk_works) = (true, true);
@@ -352,7 +353,9 @@ impl<M: Testable> Node<M> {
                 panic!("{}: {record:?} does not apply to the disk: {error}", self.id);
             }
             if self.recovers_each_prefix {
-                self.check_invariants(&recover(self.id, &self.config, &self.disk, 0));
+                let mut config = self.config.clone();
+                M::renew(&mut config);
+                self.check_invariants(&recover(self.id, &config, &self.disk, 0));
             }
         }
         self.records_written += 1;
