@@ -140,3 +140,23 @@ fn admissions_and_refusals_do_not_allocate() {
     });
     assert_eq!(allocations.count_total, 0);
 }
+
+#[test]
+fn a_full_limiter_finds_its_only_idle_key() {
+    for idle in [0, 50, 99] {
+        let mut limiter = KeyedRateLimiter::new(quota(10, 1), 100).unwrap();
+        (0..100).for_each(|key| limiter.check(&key, 1, at(0)).unwrap());
+        (0..100).filter(|key| *key != idle).for_each(|key| limiter.check(&key, 1, at(50)).unwrap());
+        assert_eq!([100, 101].map(|key| limiter.check(&key, 1, at(50))), [Ok(()), Err(Refusal::TooManyKeys)]);
+        limiter.set_quota(quota(1, 1), at(50));
+        assert!((200..300).all(|key| limiter.check(&key, 1, at(51)).is_ok()));
+    }
+}
+
+#[test]
+fn keys_become_idle_after_the_clock_went_back() {
+    let mut limiter = KeyedRateLimiter::new(quota(10, 1), 1).unwrap();
+    limiter.check("old", 1, Time(u64::MAX)).unwrap();
+    let admitted = [Time(u64::MAX), at(0), at(9), at(10)].map(|now| limiter.check("new", 1, now).is_ok());
+    assert_eq!(admitted, [false, false, false, true]);
+}

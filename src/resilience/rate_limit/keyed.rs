@@ -1,27 +1,25 @@
 //! One rate limit for each key, in bounded memory.
 
 use alloc::borrow::ToOwned;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet};
 use core::borrow::Borrow;
 
 use super::{Bucket, Quota, Refusal};
 use crate::config::{ConfigError, require};
 use crate::time::Time;
 
-/// How many keys a full limiter examines for one new key.
-const EXAMINED: usize = 16;
-
 /// A rate limit for each user, address or other key, with a bound on the number of keys.
 ///
 /// Only an idle key is forgotten: one whose whole burst is available. So a flood of invented keys resets nobody's
-/// limit. A full limiter examines its keys in turn, up to 16 for a new key, and refuses the new key if none is idle.
+/// limit. A new key is refused only if no key is idle. After a step back of the clock, an idle key may be retained
+/// for the time that replenishes one burst. A check takes amortized logarithmic time.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct KeyedRateLimiter<K> {
     quota: Quota,
     max_keys: usize,
     buckets: BTreeMap<K, Bucket>,
-    /// All keys, in the order in which they are examined.
-    turns: VecDeque<K>,
+    /// All keys, each with the earliest time at which it can be idle. The use of a key does not update this time.
+    turns: BTreeSet<(u128, K)>,
 }
 
 impl<K: Ord> KeyedRateLimiter<K> {
@@ -31,7 +29,7 @@ impl<K: Ord> KeyedRateLimiter<K> {
     /// [`ConfigError`], if `max_keys` is 0.
     pub fn new(quota: Quota, max_keys: usize) -> Result<Self, ConfigError> {
         require!(max_keys > 0, "max_keys", "is 0: nothing could ever be admitted");
-        Ok(Self { quota, max_keys, buckets: BTreeMap::new(), turns: VecDeque::new() })
+        Ok(Self { quota, max_keys, buckets: BTreeMap::new(), turns: BTreeSet::new() })
     }
 
     /// Takes `cells` of `key` if they are available now. Allocates only for a new key.
@@ -48,11 +46,11 @@ impl<K: Ord> KeyedRateLimiter<K> {
         }
         let mut bucket = Bucket::default();
         bucket.take(self.quota, cells, 0, now)?;
-        if self.keys() >= self.max_keys && !(0..EXAMINED).any(|_| self.forget_next_if_idle(now)) {
+        if self.keys() >= self.max_keys && !self.forget_an_idle_key(now) {
             return Err(Refusal::TooManyKeys);
         }
         self.buckets.insert(key.to_owned(), bucket);
-        self.turns.push_back(key.to_owned());
+        self.turns.insert((idle_at(bucket, now), key.to_owned()));
         Ok(())
     }
 
@@ -60,6 +58,9 @@ impl<K: Ord> KeyedRateLimiter<K> {
     pub fn set_quota(&mut self, quota: Quota, now: Time) {
         self.buckets.values_mut().for_each(|bucket| bucket.convert(self.quota, quota, now));
         self.quota = quota;
+        let keys = core::mem::take(&mut self.turns).into_iter();
+        self.turns =
+            keys.filter_map(|(_, key)| Some((idle_at(*self.buckets.get(&key)?, now), key))).collect();
     }
 
     /// The number of keys in memory.
@@ -68,14 +69,34 @@ impl<K: Ord> KeyedRateLimiter<K> {
         self.buckets.len()
     }
 
-    fn forget_next_if_idle(&mut self, now: Time) -> bool {
-        let Some(key) = self.turns.pop_front() else { return false };
-        if let Some(bucket) = self.buckets.get_mut(&key).filter(|bucket| bucket.debt(now) > 0) {
+    fn forget_an_idle_key(&mut self, now: Time) -> bool {
+        while let Some(key) = self.next_turn(now) {
+            let Some(bucket) = self.buckets.get_mut(&key).filter(|bucket| bucket.debt(now) > 0) else {
+                self.buckets.remove(&key);
+                return true;
+            };
             bucket.observe(now);
-            self.turns.push_back(key);
-            return false;
+            self.turns.insert((idle_at(*bucket, now), key));
         }
-        self.buckets.remove(&key);
-        true
+        false
     }
+
+    /// Removes a turn that is due, or one so far ahead that the clock must have gone back. No debt exceeds the burst,
+    /// so a turn that was renewed at `now` is neither.
+    fn next_turn(&mut self, now: Time) -> Option<K> {
+        let (now, burst) = (u128::from(now.0), u128::from(self.quota.cost(self.quota.burst())));
+        let turn = if self.turns.first()?.0 <= now {
+            self.turns.pop_first()
+        } else if self.turns.last()?.0 > now + burst {
+            self.turns.pop_last()
+        } else {
+            None
+        };
+        turn.map(|(_, key)| key)
+    }
+}
+
+/// In nanoseconds, which may lie beyond the end of the clock.
+fn idle_at(bucket: Bucket, now: Time) -> u128 {
+    u128::from(now.0) + u128::from(bucket.debt(now))
 }
