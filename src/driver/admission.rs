@@ -41,7 +41,7 @@ mod registry;
 mod shared;
 mod telemetry;
 
-// `tests/loom` compiles `shared.rs` and `limiter.rs` with its own versions of these.
+// `tests/loom` compiles `channel.rs`, `shared.rs` and `limiter.rs` with its own versions of these.
 use std::sync::Mutex;
 use std::sync::atomic::AtomicU64;
 #[cfg(not(feature = "tokio"))]
@@ -51,6 +51,7 @@ use std::time::Instant;
 use tokio::time::Instant;
 
 use super::lock;
+use super::monitor::block_on;
 use super::rng::Rng;
 use telemetry::Telemetry;
 

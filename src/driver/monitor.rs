@@ -20,13 +20,14 @@ pub(super) struct Monitor<T>(Mutex<State<T>>);
 #[derive(Debug, Default)]
 struct State<T> {
     value: T,
+    /// Sorted by their numbers.
     waiters: SmallVec<[(u64, Waker); 1]>,
     last_waiter: u64,
 }
 
 impl<T> State<T> {
     fn remove(&mut self, waiter: u64) -> Option<Waker> {
-        let at = self.waiters.iter().position(|(other, _)| *other == waiter)?;
+        let at = self.waiters.binary_search_by_key(&waiter, |(other, _)| *other).ok()?;
         Some(self.waiters.remove(at).1)
     }
 }

@@ -1,20 +1,24 @@
 //! A bounded channel with a choice of backpressure.
 
-use core::fmt;
+use core::future::poll_fn;
+use core::task::{Poll, Waker};
+use core::{fmt, mem};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::{Mutex, block_on, lock};
 use crate::config::ConfigError;
-use crate::driver::monitor::{Monitor, block_on};
 use crate::resilience::backpressure::{Buffer, Overflow, Pushed};
 
 /// Creates a channel around a [`Buffer`], for threads and for the tasks of any runtime. Blocked producers continue in no
-/// particular order.
+/// particular order. A free place wakes only a few of them, so poll or drop each future that waits.
 ///
 /// # Errors
 /// [`ConfigError`], if `max_items` is 0.
 pub fn channel<T>(max_items: usize, overflow: Overflow) -> Result<(Producer<T>, Consumer<T>), ConfigError> {
+    let buffer = Buffer::new(max_items, overflow)?;
     let shared =
-        Arc::new(Monitor::new(State { buffer: Buffer::new(max_items, overflow)?, is_closed: false }));
+        Arc::new(Mutex::new(State { buffer, is_closed: false, waiting: Default::default(), tickets: 0 }));
     Ok((Producer(Arc::new(Side(Arc::clone(&shared)))), Consumer(Side(shared))))
 }
 
@@ -50,23 +54,89 @@ impl<T: fmt::Debug> core::error::Error for SendError<T> {}
 struct State<T> {
     buffer: Buffer<T>,
     is_closed: bool,
+    /// For each [`Role`], the futures that wait and have not been woken, by their tickets.
+    waiting: [BTreeMap<u64, Waker>; 2],
+    tickets: u64,
+}
+
+#[derive(Clone, Copy)]
+enum Role {
+    Sends,
+    Receives,
 }
 
 /// Closes the channel when it is dropped.
 #[derive(Debug)]
-struct Side<T>(Arc<Monitor<State<T>>>);
+struct Side<T>(Arc<Mutex<State<T>>>);
+
+impl<T> Side<T> {
+    /// Calls `attempt` until it returns a result. Each call wakes one future of the other role: waking all of them would
+    /// take quadratic time.
+    async fn until<R>(&self, role: Role, mut attempt: impl FnMut(&mut State<T>) -> Option<R>) -> R {
+        let mut waiter = Waiter { side: self, role, ticket: None };
+        poll_fn(|cx| waiter.poll(cx.waker(), &mut attempt)).await
+    }
+
+    fn close(&self) {
+        let mut state = lock(&self.0);
+        state.is_closed = true;
+        let waiting = mem::take(&mut state.waiting);
+        drop(state);
+        waiting.into_iter().flat_map(BTreeMap::into_values).for_each(Waker::wake);
+    }
+}
 
 impl<T> Drop for Side<T> {
     fn drop(&mut self) {
-        self.0.change(|state| state.is_closed = true);
+        self.close();
+    }
+}
+
+/// One `send` or `receive`. Wakers are code of the user, so they are cloned, woken and dropped outside of the lock.
+struct Waiter<'a, T> {
+    side: &'a Side<T>,
+    role: Role,
+    /// Set while it waits.
+    ticket: Option<u64>,
+}
+
+impl<T> Waiter<'_, T> {
+    fn poll<R>(&mut self, waker: &Waker, attempt: impl FnOnce(&mut State<T>) -> Option<R>) -> Poll<R> {
+        let (waker, own) = (waker.clone(), self.role as usize);
+        let mut state = lock(&self.side.0);
+        let result = attempt(&mut state);
+        let _previous = if result.is_some() {
+            self.ticket.take().and_then(|ticket| state.waiting[own].remove(&ticket))
+        } else {
+            state.tickets += 1;
+            let ticket = *self.ticket.get_or_insert(state.tickets);
+            state.waiting[own].insert(ticket, waker)
+        };
+        let other = state.waiting[1 - own].pop_first();
+        drop(state);
+        other.into_iter().for_each(|(_, waker)| waker.wake());
+        result.map_or(Poll::Pending, Poll::Ready)
+    }
+}
+
+/// A future that was woken and is then cancelled passes its turn on.
+impl<T> Drop for Waiter<'_, T> {
+    fn drop(&mut self) {
+        let Some(ticket) = self.ticket else { return };
+        let mut state = lock(&self.side.0);
+        let waiting = &mut state.waiting[self.role as usize];
+        let own = waiting.remove(&ticket);
+        let next = if own.is_none() { waiting.pop_first() } else { None };
+        drop(state);
+        next.into_iter().for_each(|(_, waker)| waker.wake());
     }
 }
 
 /// Drops the buffered items, outside of the lock. They may hold permits, or channels on which producers wait.
 impl<T> Drop for Consumer<T> {
     fn drop(&mut self) {
-        self.0.0.change(|state| state.is_closed = true);
-        while self.0.0.change(|state| state.buffer.pop()).is_some() {}
+        self.0.close();
+        core::iter::from_fn(|| lock(&self.0.0).buffer.pop()).for_each(drop);
     }
 }
 
@@ -97,7 +167,7 @@ impl<T> Producer<T> {
                 }
             }
         };
-        self.0.0.until(push).await
+        self.0.until(Role::Sends, push).await
     }
 
     /// Like [`send`](Self::send), but blocks this thread.
@@ -113,8 +183,9 @@ impl<T> Consumer<T> {
     /// Waits for the oldest item. `None` once the channel is empty and all producers are dropped.
     pub async fn receive(&self) -> Option<T> {
         self.0
-            .0
-            .until(|state| Some(state.buffer.pop()).filter(|item| item.is_some() || state.is_closed))
+            .until(Role::Receives, |state| {
+                Some(state.buffer.pop()).filter(|item| item.is_some() || state.is_closed)
+            })
             .await
     }
 
