@@ -17,6 +17,7 @@
 //! - **The clock is passed in, and may go back.** Every wait is measured from the lowest reading since it began. So a
 //!   step back ends no wait, and loses at most the part of a wait that had passed.
 //! - **Jitter is passed in**: `choose(n)` returns a random number below `n`.
+//! - **A configuration file names only what differs from the defaults** (feature `serde`). An unknown key is an error.
 //! - **Nothing is durable.** A token is valid only for the value that issued it.
 
 mod backoff;

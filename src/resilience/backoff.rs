@@ -11,6 +11,7 @@ pub const JITTER_STEPS: u32 = 1024;
 /// Exponential backoff with jitter: a range of waits that doubles after each failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", serde(deny_unknown_fields))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Backoff {
     /// The range of the first wait.

@@ -32,6 +32,7 @@ use crate::time::Time;
 /// The limits of a bulkhead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", serde(default, deny_unknown_fields))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Config {
     /// How many calls may run at once: 1 to [`MAX_IN_FLIGHT`].

@@ -13,6 +13,7 @@
 //! - **Calls wait only for a place or a cell**, first come, first served. While the breaker refuses, no call waits.
 //! - **A call is judged when it starts.** It never passes a breaker that opened while it waited, and its time in the queue
 //!   does not make it slow.
+//! - **A call that is shed takes nothing.** A [`Shedder`] finds the calls that have waited too long to meet their deadline.
 //! - **A call keeps its place after its lease has expired.** The breaker counts a failure, but the service is still busy.
 //!
 //! ```
@@ -31,6 +32,7 @@
 //! ```
 
 mod interface;
+mod shedder;
 
 use core::time::Duration;
 
@@ -46,6 +48,7 @@ use crate::machine::{Context, Input, InputOf, Machine, Never};
 use crate::time::{Delay, Time};
 
 pub use interface::{Config, Notice, Refusal, Request};
+pub use shedder::{Candidate, Shedder};
 
 /// A policy. See the [module](self).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -86,18 +89,7 @@ impl Machine for Policy {
     type Notice = Notice;
 
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
-        let (now, had_timer) = (cx.now(), self.waiting() > 0);
-        self.pass_time(now, cx);
-        self.serve_queue(now, cx);
-        if let Input::Request(request) = input {
-            self.on_request(request, now, cx);
-            self.serve_queue(now, cx);
-        }
-        match self.next_change(now) {
-            Some(after) => cx.set_timer((), Delay::exactly(after)),
-            None if had_timer => cx.cancel_timer(()),
-            None => {}
-        }
+        self.step_shedding(input, cx, |_| false);
     }
 }
 
@@ -130,6 +122,28 @@ impl Policy {
         Ok(Self { breaker, budget, queue: Queue::new(bulkhead), quota, bucket: Bucket::default() })
     }
 
+    /// Like [`step`](Machine::step), but asks `sheds` before a waiting call starts. If it returns `true`, the call is
+    /// dismissed with [`Refusal::TimedOut`], and its place and its cell go to the next call. See [`Shedder`].
+    pub fn step_shedding(
+        &mut self,
+        input: InputOf<Self>,
+        cx: &mut impl Context<Self>,
+        sheds: impl Fn(&Candidate) -> bool,
+    ) {
+        let (now, had_timer) = (cx.now(), self.waiting() > 0);
+        self.pass_time(now, cx);
+        self.serve_queue(now, cx, &sheds);
+        if let Input::Request(request) = input {
+            self.on_request(request, now, cx);
+            self.serve_queue(now, cx, &sheds);
+        }
+        match self.next_change(now) {
+            Some(after) => cx.set_timer((), Delay::exactly(after)),
+            None if had_timer => cx.cancel_timer(()),
+            None => {}
+        }
+    }
+
     fn pass_time(&mut self, now: Time, cx: &mut impl Context<Self>) {
         self.bucket.observe(now);
         while let Some(event) = self.breaker.as_mut().and_then(|it| it.poll(now, |upto| cx.choose(upto))) {
@@ -147,12 +161,17 @@ impl Policy {
     }
 
     /// Starts or dismisses waiting calls, up to the first one that must wait longer.
-    fn serve_queue(&mut self, now: Time, cx: &mut impl Context<Self>) {
+    fn serve_queue(&mut self, now: Time, cx: &mut impl Context<Self>, sheds: &impl Fn(&Candidate) -> bool) {
         while let Some((token, &Stage::Waiting(attempt))) = self.queue.first_waiting() {
             if let Some(reason) = self.refusal(attempt, now) {
                 _ = self.queue.end(&token);
                 cx.notify_immediate(Notice::Dismissed { token, reason });
             } else if self.queue.has_place() && self.next_cell(now).is_zero() {
+                if sheds(&self.candidate(token.clone(), now)) {
+                    _ = self.queue.end(&token);
+                    cx.notify_immediate(Notice::Dismissed { token, reason: Refusal::TimedOut });
+                    continue;
+                }
                 let running = self.take_from_all(attempt, now);
                 self.queue.start(running);
                 cx.notify_immediate(Notice::Started { token });
@@ -160,6 +179,14 @@ impl Policy {
                 return;
             }
         }
+    }
+
+    /// Describes the first waiting call, which has this token.
+    fn candidate(&self, token: Token, now: Time) -> Candidate {
+        let mut waits = self.queue.waits(now);
+        let (waited, left) = waits.next().unwrap_or_default();
+        let has_rivals = waits.nth_back(1).is_some_and(|(other, _)| other.saturating_mul(2) < waited);
+        Candidate { token, left, has_rivals }
     }
 
     fn on_request(&mut self, request: Request, now: Time, cx: &mut impl Context<Self>) {
@@ -186,14 +213,14 @@ impl Policy {
         if let Some(reason) = self.refusal(attempt, now) {
             return Notice::Refused { id, reason };
         }
-        let (retry_after, may_wait) = (self.next_cell(now), self.queue.may_wait(max_wait));
-        if self.queue.may_run() && retry_after.is_zero() {
+        let (next_cell, may_wait) = (self.next_cell(now), self.queue.may_wait(max_wait));
+        if self.queue.may_run() && next_cell.is_zero() {
             let running = self.take_from_all(attempt, now);
             Notice::Admitted { id, token: self.queue.run(running) }
-        } else if may_wait && retry_after < max_wait {
+        } else if may_wait && next_cell < max_wait {
             Notice::Queued { id, token: self.queue.wait(Stage::Waiting(attempt), max_wait, now) }
         } else if may_wait || self.queue.has_place() {
-            Notice::Refused { id, reason: Refusal::Limited { retry_after } }
+            Notice::Refused { id, reason: Refusal::Limited { retry_after: self.spare_cell(now) } }
         } else {
             Notice::Refused { id, reason: Refusal::Full }
         }
@@ -226,6 +253,14 @@ impl Policy {
 
     fn next_cell(&self, now: Time) -> Duration {
         Duration::from_nanos(self.quota.map_or(0, |quota| self.bucket.wait(quota, 1, now)))
+    }
+
+    /// The time until a cell that no waiting call takes, given that none is available now.
+    fn spare_cell(&self, now: Time) -> Duration {
+        let interval = self.quota.map_or(Duration::ZERO, Quota::interval);
+        let claimed = interval.saturating_mul(u32::try_from(self.waiting()).unwrap_or(u32::MAX));
+        let all_gone = self.queue.last_timeout().map_or(Duration::MAX, |last| last.since(now));
+        self.next_cell(now).saturating_add(claimed).min(all_gone.saturating_add(interval))
     }
 
     /// Charges a starting call to every part. All of them have agreed.

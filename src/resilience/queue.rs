@@ -141,6 +141,17 @@ impl<T: Clone> Queue<T> {
         self.timeouts.front().map(|(due, _)| *due)
     }
 
+    pub(super) fn last_timeout(&self) -> Option<Time> {
+        self.timeouts.back().map(|(due, _)| *due)
+    }
+
+    /// How long each waiting call has waited and may still wait, in the order of arrival.
+    pub(super) fn waits(&self, now: Time) -> impl DoubleEndedIterator<Item = (Duration, Duration)> {
+        self.waiting
+            .iter()
+            .map(move |it| (now.since(it.since), it.max_wait.saturating_sub(now.since(it.since))))
+    }
+
     /// All calls in the order of arrival. Allocates.
     pub(super) fn calls(&self) -> Vec<(Token, &T)> {
         let occupied = (0..).zip(&self.slots).filter_map(|(serial, slot)| {

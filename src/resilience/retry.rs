@@ -25,6 +25,8 @@
 //! ```
 
 mod budget;
+#[cfg(feature = "serde")]
+mod optional;
 
 use core::time::Duration;
 
@@ -39,6 +41,7 @@ pub use budget::Budget;
 /// The rules for the attempts of one call. Every value is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", serde(default, deny_unknown_fields))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[non_exhaustive]
 pub struct Config {
@@ -50,11 +53,15 @@ pub struct Config {
     pub idempotent: bool,
     /// The most attempts after the first, hedges included. Default: 2.
     pub max_retries: u32,
-    /// The backoff after [`Class::NotSent`]; `None` for no retry. Default: full jitter from 50 ms to 10 s.
+    /// The backoff after [`Class::NotSent`]; `None` (in a file, `false`) for no retry.
+    /// Default: full jitter from 50 ms to 10 s.
+    #[cfg_attr(feature = "serde", serde(with = "optional"))]
     pub not_sent: Option<Backoff>,
     /// The same after [`Class::Failed`], if the call is idempotent. Default: from 100 ms.
+    #[cfg_attr(feature = "serde", serde(with = "optional"))]
     pub failed: Option<Backoff>,
     /// The same after [`Class::Overloaded`], in addition to its `retry_after`. Default: from 1 s.
+    #[cfg_attr(feature = "serde", serde(with = "optional"))]
     pub overloaded: Option<Backoff>,
     /// An idempotent call is hedged when its latest attempt has run for this long. Default: never.
     pub hedge_after: Option<Duration>,
@@ -224,6 +231,12 @@ impl Call {
     /// The time until the deadline.
     pub fn left(&mut self, now: Time) -> Duration {
         self.deadline.left(now)
+    }
+
+    /// Makes the attempt that begins now the last one.
+    #[cfg(feature = "std")]
+    pub(crate) const fn forbid_retries(&mut self) {
+        self.config.max_retries = 0;
     }
 
     /// Reports on an attempt in flight. Changes nothing if there is none, or if the call has ended.

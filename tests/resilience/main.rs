@@ -6,6 +6,10 @@
     reason = "the shared parts use clocks and threads"
 )]
 
+#[cfg(feature = "wire")]
+mod files;
+#[cfg(feature = "tower")]
+mod overload;
 mod steps;
 #[cfg(feature = "tower")]
 mod tasks;

@@ -1,10 +1,13 @@
 //! Asynchronous calls and the tower layer, in tokio's virtual time.
 
-use std::future::{Ready, ready};
+use std::future::{Ready, poll_fn, ready};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, Ordering::SeqCst};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use quorate::driver::admission::{CallError, CallRules, PolicyLayer, SharedPolicy};
+use quorate::driver::admission::{CallError, CallRules, PolicyLayer, SharedPolicy, channel};
+use quorate::resilience::backpressure::Overflow;
 use quorate::resilience::breaker::Mode;
 use quorate::resilience::policy::{self, Refusal};
 use quorate::resilience::retry::{Budget, Class, Config};
@@ -16,7 +19,7 @@ use tower_service::Service;
 
 use super::{ms, quota, shared};
 
-fn run(test: impl Future<Output = ()>) {
+pub(super) fn run(test: impl Future<Output = ()>) {
     tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
@@ -184,5 +187,94 @@ fn the_layer_retries_and_passes_the_deadline_on() {
         policy.set_mode(Mode::Disabled);
         let mut once = PolicyLayer::new(policy, Propagating::<false>).layer(Failing(false));
         assert_eq!(once.call(ms(100)).await, Err(CallError::Failed(ms(99))));
+    });
+}
+
+/// Makes this many copies, and then declines.
+#[derive(Clone)]
+struct Copies(Arc<AtomicI32>);
+
+impl CallRules<Duration, (), Duration> for Copies {
+    fn try_copy(&self, request: &Duration) -> Option<Duration> {
+        (self.0.fetch_sub(1, SeqCst) > 0).then_some(*request)
+    }
+
+    fn config(&self, _: &Duration) -> Config {
+        config(|it| it.hedge_after = Some(ms(0)))
+    }
+}
+
+#[test]
+fn the_last_attempt_takes_the_request_itself() {
+    run(async {
+        for (copies, asked, attempts) in [(0, 1, 1), (1, 2, 2), (9, 2, 3)] {
+            let (policy, rules) = (shared(9), Copies(Arc::new(copies.into())));
+            policy.set_mode(Mode::MetricsOnly);
+            let mut service = PolicyLayer::new(policy.clone(), rules.clone()).layer(Failing(false));
+            assert_eq!(service.call(ms(7)).await, Err(CallError::Failed(ms(7))));
+            assert_eq!((copies - rules.0.load(SeqCst), policy.status().calls), (asked, attempts));
+        }
+    });
+}
+
+#[test]
+fn a_failed_result_is_not_retained_during_other_attempts() {
+    run(async {
+        for hedge_after in [None, Some(ms(15))] {
+            let (config, connection) = (config(|it| it.hedge_after = hedge_after), Arc::new(()));
+            let attempt = |_| async {
+                sleep(ms(20)).await;
+                assert_eq!(Arc::strong_count(&connection), 1);
+                Err::<(), _>(Arc::clone(&connection))
+            };
+            assert!(matches!(shared(9).call(config, Class::of, attempt).await, Err(CallError::Failed(_))));
+        }
+    });
+}
+
+#[test]
+fn a_retry_without_backoff_yields() {
+    run(async {
+        let config = config(|it| it.failed = Some(Backoff::full_jitter(ms(0), ms(0))));
+        let other = tokio::spawn(ready(()));
+        let attempt = |_| ready(if other.is_finished() { Ok(()) } else { Err(()) });
+        assert_eq!(shared(1).call(config, Class::of, attempt).await, Ok(()));
+    });
+}
+
+#[test]
+fn a_caller_that_waits_as_told_is_admitted() {
+    run(async {
+        for (patience, told) in [(9000, 599), (250, 349)] {
+            let policy = shared(9);
+            policy.set_quota(Some(quota(100, 1)));
+            for policy in vec![policy.clone(); 6] {
+                tokio::spawn(async move { policy.acquire(ms(patience)).await.is_ok() });
+            }
+            sleep(ms(1)).await;
+            assert_eq!(policy.try_acquire().unwrap_err(), Refusal::Limited { retry_after: ms(told) });
+            sleep(ms(told)).await;
+            assert!(policy.try_acquire().is_ok());
+        }
+    });
+}
+
+#[test]
+fn blocked_producers_are_polled_a_few_times_each() {
+    run(async {
+        let ((producer, consumer), polls) =
+            (channel(4, Overflow::Block).unwrap(), Arc::new(AtomicI32::new(0)));
+        for (producer, polls) in vec![(producer, Arc::clone(&polls)); 500] {
+            let mut send = Box::pin(async move { producer.send(()).await });
+            tokio::spawn(poll_fn(move |cx| {
+                polls.fetch_add(1, SeqCst);
+                send.as_mut().poll(cx)
+            }));
+        }
+        for _ in 0..500 {
+            sleep(ms(1)).await;
+            assert_eq!(consumer.receive().await, Some(()));
+        }
+        assert!(polls.load(SeqCst) <= 3 * 500, "{polls:?}");
     });
 }

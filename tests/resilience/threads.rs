@@ -95,3 +95,24 @@ fn a_dropped_consumer_releases_the_buffered_items() {
     drop(consumer);
     assert_eq!(policy.status().running, 0);
 }
+
+#[test]
+fn the_cause_of_a_failed_call_is_available() {
+    use std::error::Error;
+
+    let failed = CallError::Failed(std::ffi::CString::new([255]).unwrap().into_string().unwrap_err());
+    assert!(failed.source().and_then(Error::source).is_some());
+    assert!(failed.boxed().source().unwrap().is::<std::str::Utf8Error>());
+    assert!(CallError::Failed("any text is still an error").source().is_none());
+}
+
+#[test]
+fn an_impatient_blocking_call_is_no_failure() {
+    let (policy, mut config) = (shared(1), Config::default());
+    (config.timeout, config.attempt_timeout) = (ms(20), Some(ms(9000)));
+    let result = policy.call_blocking(config, Class::of, |left| {
+        thread::sleep(left);
+        Err::<(), _>("timeout")
+    });
+    assert_eq!((result.is_err(), policy.status().failures), (true, 0));
+}

@@ -1,11 +1,13 @@
 //! Waiting for a permit, and calls with retries, hedges and a deadline. Written once, for threads and for tokio.
 
+use core::error::Error;
 use core::future::{poll_fn, ready};
 use core::ops::ControlFlow;
 use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
 use core::{fmt, mem};
+use std::io;
 
 use smallvec::SmallVec;
 
@@ -15,8 +17,14 @@ use crate::driver::monitor::block_on;
 use crate::resilience::Outcome;
 use crate::resilience::policy::Refusal;
 use crate::resilience::retry::{Attempt, Call, Class, Config, End, Next, Report};
+use crate::time::Time;
+
+const TIMED_OUT: &str = "the call timed out, and may have taken effect";
 
 /// Why a call has no value.
+///
+/// `E` need not implement [`Error`], so a `dyn Error` of this type has no source. [`boxed`](Self::boxed) keeps the chain
+/// of causes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CallError<E> {
     /// No attempt was made, so the call had no effect.
@@ -31,13 +39,32 @@ impl<E: fmt::Display> fmt::Display for CallError<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Refused(refusal) => refusal.fmt(f),
-            Self::TimedOut => f.write_str("the call timed out, and may have taken effect"),
+            Self::TimedOut => f.write_str(TIMED_OUT),
             Self::Failed(error) => error.fmt(f),
         }
     }
 }
 
-impl<E: fmt::Debug + fmt::Display> core::error::Error for CallError<E> {}
+impl<E: fmt::Debug + fmt::Display> Error for CallError<E> {}
+
+impl<E: Error + 'static> CallError<E> {
+    /// The error of the last attempt, with which the chain of causes begins.
+    pub fn source(&self) -> Option<&(dyn Error + 'static)> {
+        if let Self::Failed(error) = self { Some(error) } else { None }
+    }
+}
+
+impl<E: Into<Box<dyn Error + Send + Sync>>> CallError<E> {
+    /// Converts to an error with the same message and with all causes: `result.map_err(CallError::boxed)?`. The box holds
+    /// the error of the last attempt, a [`Refusal`], or an [`io::Error`] of the kind `TimedOut`.
+    pub fn boxed(self) -> Box<dyn Error + Send + Sync> {
+        match self {
+            Self::Refused(refusal) => refusal.into(),
+            Self::TimedOut => io::Error::new(io::ErrorKind::TimedOut, TIMED_OUT).into(),
+            Self::Failed(error) => error.into(),
+        }
+    }
+}
 
 impl SharedPolicy {
     /// Waits for a permit, for less than `max_wait`. Dropping the future leaves the queue.
@@ -49,7 +76,7 @@ impl SharedPolicy {
     /// Outside of a tokio runtime with timers.
     #[cfg(feature = "tokio")]
     pub async fn acquire(&self, max_wait: Duration) -> Result<Permit, Refusal> {
-        self.admit(&Runtime::Tokio(tokio::runtime::Handle::current()), Attempt::First, max_wait).await
+        self.admit(&Runtime::Tokio(tokio::runtime::Handle::current()), Attempt::First, max_wait, None).await
     }
 
     /// Blocks this thread until it has a permit, for less than `max_wait`.
@@ -57,7 +84,7 @@ impl SharedPolicy {
     /// # Errors
     /// [`Refusal`]: the call must not be made.
     pub fn acquire_blocking(&self, max_wait: Duration) -> Result<Permit, Refusal> {
-        block_on(self.admit(&Runtime::Threads, Attempt::First, max_wait))
+        block_on(self.admit(&Runtime::Threads, Attempt::First, max_wait, None))
     }
 
     /// Makes a call with [retries and hedges](crate::resilience::retry), each under a permit. `attempt` receives the time
@@ -67,6 +94,12 @@ impl SharedPolicy {
     /// An attempt that exceeds [`Config::attempt_timeout`] counts as a failure of the service. An attempt that the deadline
     /// ends counts so only if there is no such timeout. Set one if deadlines come from outside: otherwise, one impatient
     /// caller can open the breaker for all.
+    ///
+    /// Under overload, a call that has waited too long to succeed is [shed](crate::resilience::policy::Shedder), and a
+    /// timeout that the wait explains is no failure. Both need the true deadline in [`Config::timeout`].
+    ///
+    /// A failed result is dropped just before the next attempt. Until then it is retained, because the retry may be
+    /// refused. To free a pooled connection during the backoff too, read or drop the response within `attempt`.
     ///
     /// # Errors
     /// [`CallError`].
@@ -78,9 +111,12 @@ impl SharedPolicy {
         &self,
         config: Config,
         classify: impl Fn(&Result<T, E>) -> Class,
-        attempt: impl FnMut(Duration) -> F,
+        mut attempt: impl FnMut(Duration) -> F,
     ) -> Result<T, CallError<E>> {
-        self.run(&Runtime::Tokio(tokio::runtime::Handle::current()), config, classify, attempt).await
+        self.run(&Runtime::Tokio(tokio::runtime::Handle::current()), config, classify, |left, _| {
+            attempt(left)
+        })
+        .await
     }
 
     /// Makes a call with [retries](crate::resilience::retry) on this thread, and returns the result of the last attempt.
@@ -94,7 +130,7 @@ impl SharedPolicy {
         classify: impl Fn(&Result<T, E>) -> Class,
         mut attempt: impl FnMut(Duration) -> Result<T, E>,
     ) -> Result<T, CallError<E>> {
-        block_on(self.run(&Runtime::Threads, config, classify, |left| ready(attempt(left))))
+        block_on(self.run(&Runtime::Threads, config, classify, |left, _| ready(attempt(left))))
     }
 
     async fn admit(
@@ -102,8 +138,9 @@ impl SharedPolicy {
         runtime: &Runtime,
         attempt: Attempt,
         max_wait: Duration,
+        full: Option<Duration>,
     ) -> Result<Permit, Refusal> {
-        let mut permit = self.enter(attempt, max_wait)?;
+        let mut permit = self.enter(attempt, max_wait, full)?;
         loop {
             let sleep = match poll_fn(|cx| Poll::Ready(permit.poll_start(cx.waker()))).await {
                 ControlFlow::Break(decision) => return decision.map(|()| permit),
@@ -116,28 +153,35 @@ impl SharedPolicy {
         }
     }
 
-    async fn run<T, E, F: Future<Output = Result<T, E>>>(
+    pub(super) async fn run<T, E, F: Future<Output = Result<T, E>>>(
         &self,
         runtime: &Runtime,
         config: Config,
         classify: impl Fn(&Result<T, E>) -> Class,
-        mut attempt: impl FnMut(Duration) -> F,
+        mut attempt: impl FnMut(Duration, &mut Call) -> F,
     ) -> Result<T, CallError<E>> {
         let (mut call, mut in_flight, mut last) = (Call::new(config), InFlight::new(), None);
-        let limit = config.attempt_timeout.unwrap_or(Duration::MAX);
+        let (limit, mut waited) = (config.attempt_timeout.unwrap_or(Duration::MAX), Duration::ZERO);
         let jitter = |upto: u32| Rng::new().next_u32() % upto;
         loop {
             let ended = match call.poll(self.now()) {
                 Next::Begin(kind) => {
+                    // Without a backoff, attempts that fail at once would never let another task run.
+                    runtime.yield_if(|| kind != Attempt::First).await;
+                    let asked = self.now();
+                    let full = call.left(asked).saturating_add(waited).min(limit);
                     // A hedge is only worth its load if there is spare capacity.
-                    let max_wait =
-                        if kind == Attempt::Hedge { Duration::ZERO } else { call.left(self.now()) };
-                    let (admitted, now) = (self.admit(runtime, kind, max_wait).await, self.now());
+                    let max_wait = if kind == Attempt::Hedge { Duration::ZERO } else { call.left(asked) };
+                    let (admitted, now) = (self.admit(runtime, kind, max_wait, Some(full)).await, self.now());
+                    waited += now.since(asked);
                     match (admitted, call.left(now)) {
                         (Ok(permit), left) if !left.is_zero() => {
+                            // The last result may hold a connection that this attempt needs.
+                            last = None;
+                            let running = Running { permit, began: now, given: left.min(limit), full };
+                            let future = runtime.timeout(limit, attempt(running.given, &mut call));
+                            in_flight.push((Box::pin(future), running));
                             call.report(Report::Admitted, now, jitter);
-                            in_flight
-                                .push((Box::pin(runtime.timeout(limit, attempt(left.min(limit)))), permit));
                         }
                         (refused, _) => {
                             call.report(Report::Refused, now, jitter);
@@ -155,29 +199,56 @@ impl SharedPolicy {
                     runtime.timeout(wait, next).await
                 }
                 Next::End(End::Deadline) if !in_flight.is_empty() => {
-                    if config.attempt_timeout.is_none() {
-                        in_flight.iter_mut().for_each(|(_, permit)| permit.outcome = Outcome::Failed);
+                    for (_, running) in &mut in_flight {
+                        running.permit.outcome = self.outcome(running, Class::Failed, &config);
                     }
                     return Err(CallError::TimedOut);
                 }
                 Next::End(_) => return last.unwrap_or(Err(CallError::Refused(Refusal::TimedOut))),
             };
-            if let Some((result, permit)) = ended {
+            if let Some((result, mut running)) = ended {
                 let class = result.as_ref().map_or(Class::Failed, &classify);
-                permit.finish(class.outcome());
+                running.permit.outcome = self.outcome(&running, class, &config);
+                drop(running);
                 call.report(Report::Ended(class), self.now(), jitter);
-                last =
-                    Some(result.map_or(Err(CallError::TimedOut), |result| result.map_err(CallError::Failed)));
+                // A failure is never returned while another attempt runs, so it is dropped at once.
+                if in_flight.is_empty() || class.outcome() != Outcome::Failed {
+                    last = Some(result.map_or(Err(CallError::TimedOut), |it| it.map_err(CallError::Failed)));
+                }
             }
+        }
+    }
+
+    /// What an attempt that ends now means for the health of the service.
+    fn outcome(&self, running: &Running, class: Class, config: &Config) -> Outcome {
+        let Running { began, given, full, .. } = *running;
+        let took = self.now().since(began);
+        let outcome = self.judge(class.outcome(), took, given, full);
+        let nearly = |time: Duration| time - time / 16;
+        let is_impatient = config.attempt_timeout.is_some_and(|limit| full < nearly(limit));
+        match class {
+            Class::Overloaded { .. } => class.outcome(),
+            Class::Failed | Class::NotSent if is_impatient && took >= nearly(given) => Outcome::Cancelled,
+            _ => outcome,
         }
     }
 }
 
+/// An admitted attempt.
+struct Running {
+    permit: Permit,
+    began: Time,
+    /// The time that it has.
+    given: Duration,
+    /// The time that it would have if its call had never waited in the queue.
+    full: Duration,
+}
+
 /// The attempts of a call. Each is dropped before its permit, so the limit also holds during a cancellation.
-type InFlight<F> = SmallVec<[(Pin<Box<F>>, Permit); 2]>;
+type InFlight<F> = SmallVec<[(Pin<Box<F>>, Running); 2]>;
 
 /// Polls the attempts, and removes the first one that has a result.
-fn take_ended<F: Future>(in_flight: &mut InFlight<F>, cx: &mut Context<'_>) -> Option<(F::Output, Permit)> {
+fn take_ended<F: Future>(in_flight: &mut InFlight<F>, cx: &mut Context<'_>) -> Option<(F::Output, Running)> {
     for (at, (attempt, _)) in in_flight.iter_mut().enumerate() {
         if let Poll::Ready(result) = attempt.as_mut().poll(cx) {
             return Some((result, in_flight.remove(at).1));

@@ -9,13 +9,20 @@ use tower_layer::Layer;
 use tower_service::Service;
 
 use super::{CallError, SharedPolicy};
-use crate::resilience::retry::{Class, Config};
+use crate::driver::Runtime;
+use crate::resilience::retry::{Call, Class, Config};
 
 /// What a [`PolicyLayer`] must know about requests and results. `()` has all defaults: one attempt within 30 seconds,
 /// and every error is a failure.
 pub trait CallRules<Request, Response, Error> {
-    /// Copies a request, usually `Some(Clone::clone)`. Without it there are no retries and no hedges.
+    /// Copies a request, usually `Some(Clone::clone)`. Without a [copy](Self::try_copy) there are no retries and no hedges.
     const COPY: Option<fn(&Request) -> Request> = None;
+
+    /// Copies a request before an attempt that may not be the last, by default with [`COPY`](Self::COPY). With `None`, as
+    /// for a streamed body, the request itself is sent, and no retry or hedge follows.
+    fn try_copy(&self, request: &Request) -> Option<Request> {
+        Self::COPY.map(|copy| copy(request))
+    }
 
     /// The deadline of this request, whether it is idempotent, and its retries.
     fn config(&self, _request: &Request) -> Config {
@@ -81,23 +88,26 @@ where
 
     fn call(&mut self, request: Request) -> Self::Future {
         let Self { layer: PolicyLayer { policy, rules }, inner } = self.clone();
-        let mut config = rules.config(&request);
-        config.max_retries = R::COPY.map_or(0, |_| config.max_retries);
+        let config = rules.config(&request);
         Box::pin(async move {
-            let (mut original, rules) = (Some(request), &rules);
-            let attempt = move |left| {
-                let request =
-                    if let Some(copy) = R::COPY { original.as_ref().map(copy) } else { original.take() };
+            let (mut original, mut retries, rules) = (Some(request), 0..config.max_retries, &rules);
+            let attempt = move |left, call: &mut Call| {
+                let copy = retries.next().and(original.as_ref()).and_then(|request| rules.try_copy(request));
+                let request = copy.or_else(|| {
+                    call.forbid_retries();
+                    original.take()
+                });
                 let (mut inner, began) = (inner.clone(), super::Instant::now());
                 async move {
-                    // Without copies there is only one attempt, so there always is a request.
+                    // No attempt follows the one that takes the original, so there always is a request.
                     let Some(mut request) = request else { return pending().await };
                     poll_fn(|cx| inner.poll_ready(cx)).await?;
                     rules.set_time_left(&mut request, Duration::saturating_sub(left, began.elapsed()));
                     inner.call(request).await
                 }
             };
-            policy.call(config, |result| rules.classify(result), attempt).await
+            let runtime = Runtime::Tokio(tokio::runtime::Handle::current());
+            policy.run(&runtime, config, |result| rules.classify(result), attempt).await
         })
     }
 }

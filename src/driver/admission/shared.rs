@@ -11,9 +11,9 @@ use smallvec::SmallVec;
 use super::{Instant, Mutex, Rng, Telemetry, lock};
 use crate::config::ConfigError;
 use crate::id::RequestId;
-use crate::machine::{Context, Effect, EffectOf, Input, InputOf, Machine};
+use crate::machine::{Context, Effect, EffectOf, Input, InputOf};
 use crate::resilience::breaker::{self, Breaker, Mode};
-use crate::resilience::policy::{Config, Notice, Policy, Refusal, Request};
+use crate::resilience::policy::{Config, Notice, Policy, Refusal, Request, Shedder};
 use crate::resilience::rate_limit::Quota;
 use crate::resilience::retry::{Attempt, Budget};
 use crate::resilience::{Outcome, Token};
@@ -31,7 +31,14 @@ pub struct SharedPolicy(Arc<Shared>);
 struct Shared {
     origin: Instant,
     telemetry: Telemetry,
-    state: Mutex<(Policy, Callers)>,
+    state: Mutex<(Policy, Callers, Deadlines)>,
+}
+
+#[derive(Debug, Default)]
+struct Deadlines {
+    shedder: Shedder,
+    /// The [full times](Shedder) of the attempts that had to wait. Other calls have no deadline, and are never shed.
+    full_times: BTreeMap<Token, Duration>,
 }
 
 #[derive(Debug)]
@@ -89,7 +96,7 @@ impl SharedPolicy {
             waiting: BTreeMap::new(),
             decided: BTreeMap::new(),
         };
-        let state = Mutex::new((Policy::new(config)?, callers));
+        let state = Mutex::new((Policy::new(config)?, callers, Deadlines::default()));
         Ok(Self(Arc::new(Shared { origin: Instant::now(), telemetry: Telemetry::new(name), state })))
     }
 
@@ -98,24 +105,24 @@ impl SharedPolicy {
     /// # Errors
     /// [`Refusal`]: the call must not be made.
     pub fn try_acquire(&self) -> Result<Permit, Refusal> {
-        self.enter(Attempt::First, Duration::ZERO)
+        self.enter(Attempt::First, Duration::ZERO, None)
     }
 
     /// Sets the [mode](Breaker::set_mode) of the breaker. Returns `false` if the policy has no breaker.
     #[allow(clippy::must_use_candidate, reason = "most callers know that there is a breaker")]
     pub fn set_mode(&self, mode: Mode) -> bool {
-        self.step(Input::Request(Request::SetMode(mode)), |policy, _| policy.breaker().is_some())
+        self.step(Input::Request(Request::SetMode(mode)), |policy, _, _| policy.breaker().is_some())
     }
 
     /// Changes or removes the rate limit, also for the calls that wait.
     pub fn set_quota(&self, quota: Option<Quota>) {
-        self.step(Input::Request(Request::SetQuota(quota)), |_, _| ());
+        self.step(Input::Request(Request::SetQuota(quota)), |_, _, _| ());
     }
 
     /// The current state.
     #[must_use]
     pub fn status(&self) -> Status {
-        self.step(Input::Timer(()), |policy, _| Status {
+        self.step(Input::Timer(()), |policy, _, _| Status {
             breaker: policy.breaker().map(Breaker::state),
             calls: policy.breaker().map_or(0, Breaker::calls),
             failures: policy.breaker().map_or(0, Breaker::failures),
@@ -126,11 +133,17 @@ impl SharedPolicy {
         })
     }
 
-    /// Requests a permit, which may still have to [wait](Permit::poll_start).
-    pub(super) fn enter(&self, attempt: Attempt, max_wait: Duration) -> Result<Permit, Refusal> {
+    /// Requests a permit, which may still have to [wait](Permit::poll_start). With a [`full` time](Shedder), `max_wait`
+    /// is the deadline of the call.
+    pub(super) fn enter(
+        &self,
+        attempt: Attempt,
+        max_wait: Duration,
+        full: Option<Duration>,
+    ) -> Result<Permit, Refusal> {
         let request = Request::Acquire { id: RequestId(0), attempt, max_wait };
         // The guard exists before any code of the user runs, so a panic there loses no place.
-        self.step(Input::Request(request), |_, step| {
+        self.step(Input::Request(request), |_, step, deadlines| {
             let permit = |token: &Token, waits_until| {
                 Ok(Permit {
                     policy: self.clone(),
@@ -141,7 +154,10 @@ impl SharedPolicy {
             };
             let reply = step.notices.iter().find_map(|notice| match notice {
                 Notice::Admitted { token, .. } => Some(permit(token, None)),
-                Notice::Queued { token, .. } => Some(permit(token, Some(step.now.after(max_wait)))),
+                Notice::Queued { token, .. } => {
+                    deadlines.full_times.extend(full.map(|full| (token.clone(), full)));
+                    Some(permit(token, Some(step.now.after(max_wait))))
+                }
                 Notice::Refused { reason, .. } => Some(Err(*reason)),
                 _ => None,
             });
@@ -149,26 +165,38 @@ impl SharedPolicy {
         })
     }
 
+    /// See [`Shedder::judge`].
+    pub(super) fn judge(&self, outcome: Outcome, took: Duration, given: Duration, full: Duration) -> Outcome {
+        let (.., deadlines) = &mut *lock(&self.0.state);
+        deadlines.shedder.judge(outcome, took, given, full)
+    }
+
     pub(super) fn now(&self) -> Time {
         Time::ZERO.after(self.0.origin.elapsed())
     }
 
     /// Steps the policy and calls `then`, under the lock. Wakes callers and reports events after it.
-    fn step<R>(&self, input: InputOf<Policy>, then: impl FnOnce(&Policy, &mut Step<'_>) -> R) -> R {
+    fn step<R>(
+        &self,
+        input: InputOf<Policy>,
+        then: impl FnOnce(&Policy, &mut Step<'_>, &mut Deadlines) -> R,
+    ) -> R {
         let (mut notices, mut wakers) = (SmallVec::new(), SmallVec::new());
         let mut state = lock(&self.0.state);
-        let (policy, callers) = &mut *state;
+        let (policy, callers, deadlines) = &mut *state;
         let (timer, first) = (callers.timer, callers.waiting.keys().next().cloned());
         let before = [policy.running(), policy.waiting()];
         // The clock is read under the lock, so that the policy sees its readings in order.
         let mut step = Step { now: self.now(), callers, notices: &mut notices, wakers: &mut wakers };
-        policy.step(input, &mut step);
+        policy.step_shedding(input, &mut step, |call| {
+            deadlines.full_times.get(&call.token).is_some_and(|full| deadlines.shedder.sheds(call, *full))
+        });
         if let Some((token, waker)) = step.callers.waiting.iter_mut().next()
             && (step.callers.timer < timer || first.as_ref() != Some(token))
         {
             step.wakers.extend(waker.take());
         }
-        let (result, after) = (then(policy, &mut step), [policy.running(), policy.waiting()]);
+        let (result, after) = (then(policy, &mut step, deadlines), [policy.running(), policy.waiting()]);
         drop(state);
         wakers.into_iter().for_each(Waker::wake);
         self.0.telemetry.report(&notices, before, after);
@@ -187,7 +215,7 @@ impl Permit {
         let Some(timeout) = self.waits_until else { return ControlFlow::Break(Ok(())) };
         // Wakers are cloned and dropped outside of the lock.
         let mut waker = Some(waker.clone());
-        self.policy.step(Input::Timer(()), |_, Step { now, callers, .. }| {
+        self.policy.step(Input::Timer(()), |_, Step { now, callers, .. }, _| {
             if let Some(decision) = callers.decided.remove(&self.token) {
                 self.waits_until = None;
                 return ControlFlow::Break(decision);
@@ -203,7 +231,10 @@ impl Permit {
 impl Drop for Permit {
     fn drop(&mut self) {
         let finish = Request::Finish { token: self.token.clone(), outcome: self.outcome };
-        self.policy.step(Input::Request(finish), |_, step| step.callers.decided.remove(&self.token));
+        self.policy.step(Input::Request(finish), |_, step, deadlines| {
+            step.callers.decided.remove(&self.token);
+            deadlines.full_times.remove(&self.token);
+        });
     }
 }
 

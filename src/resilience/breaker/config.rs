@@ -21,6 +21,7 @@ pub const MAX_IN_FLIGHT: u32 = 1 << 16;
 /// before the threshold applies, a threshold of one half, open for 60 seconds, rounds of 10 probes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", serde(default, deny_unknown_fields))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[non_exhaustive]
 pub struct Config {
@@ -59,6 +60,7 @@ pub struct Config {
 /// The slow-call rate at which a breaker opens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", serde(deny_unknown_fields))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct SlowCalls {
     /// A call that succeeds or fails after this time or later is slow: above zero, up to [`Config::lease`].

@@ -12,6 +12,7 @@ use crate::resilience::{FinishError, Outcome, Token, bulkhead};
 /// The parts of a policy. By default it has only a bulkhead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", serde(default, deny_unknown_fields))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Config {
     /// The circuit breaker. Its `max_in_flight` must be at least the bulkhead's `max_calls`.
@@ -126,10 +127,10 @@ pub enum Refusal {
     Full,
     /// No cell is available, and the call cannot wait for one.
     Limited {
-        /// The time until the next cell.
+        /// The time until a cell is left over, if the calls that wait take theirs on time and no other call arrives.
         retry_after: Duration,
     },
-    /// The call has waited for its `max_wait`.
+    /// The call has waited for its `max_wait`, or was [shed](super::Shedder) because too little of its time was left.
     TimedOut,
 }
 

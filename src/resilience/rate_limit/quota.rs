@@ -101,10 +101,18 @@ impl Quota {
 }
 
 #[cfg(feature = "serde")]
-crate::serial::deserialize_checked!(
-    Quota<> { interval_ns, burst }
-    |quota| Self::new(1, quota.interval(), quota.burst)
-);
+impl<'de> serde::Deserialize<'de> for Quota {
+    fn deserialize<D: serde::Deserializer<'de>>(source: D) -> Result<Self, D::Error> {
+        #[derive(serde::Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Quota {
+            interval_ns: core::num::NonZeroU64,
+            burst: u32,
+        }
+        let Quota { interval_ns, burst } = Quota::deserialize(source)?;
+        Self::new(1, Duration::from_nanos(interval_ns.get()), burst).map_err(serde::de::Error::custom)
+    }
+}
 
 #[cfg(feature = "arbitrary")]
 impl<'a> arbitrary::Arbitrary<'a> for Quota {

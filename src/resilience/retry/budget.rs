@@ -8,11 +8,13 @@ use crate::resilience::Ratio;
 /// In any span of time, the retries are at most `burst` plus `share` of the first attempts. The arithmetic is exact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", serde(deny_unknown_fields))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Budget {
     share: Ratio,
     burst: u32,
     /// A retry adds the denominator of `share`, and a first attempt subtracts its numerator.
+    #[cfg_attr(feature = "serde", serde(default))]
     spent: u64,
 }
 
