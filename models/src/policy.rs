@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `spec.rs` | the policy in a world: callers, operator, clock, canonical form, coverage |
 //! | `history.rs` | what callers know, the accounts of each part, and the safety properties |
+//! | `shedding.rs` | the policy with a rule for load shedding |
 //! | `call.rs` | retries, hedges and the deadline of one call |
 //! | `simulation.rs`, `fuzz.rs` | long runs from a seed, and from bytes |
 //!
@@ -17,6 +18,7 @@
 mod call;
 pub mod fuzz;
 mod history;
+mod shedding;
 mod simulation;
 mod spec;
 
@@ -62,6 +64,14 @@ pub fn protocol() -> Protocol {
             it.config.quota = Quota::new(1, TICK, 1).ok();
         })
     })
+    .world("shedding", "a breaker, a bulkhead and a rate limit, while late calls are shed", |level| {
+        world(level, |it| {
+            (it.sheds, it.config.budget) = (true, None);
+            it.config.bulkhead = bulkhead::Config { max_calls: 1, max_waiting: 3 };
+            it.config.breaker = Some(small_breaker(1, 1, TICK));
+            it.config.quota = Quota::new(1, TICK, 1).ok();
+        })
+    })
     .standard("stack", "all parts", |level| {
         world(level, |it| {
             it.config.budget = Some(Budget::new(Ratio::HALF, 1));
@@ -89,7 +99,8 @@ fn world(level: Level, change: impl FnOnce(&mut PolicySpec)) -> (PolicySpec, Lim
         bulkhead: bulkhead::Config { max_calls: 2, max_waiting: 2 },
         quota: Quota::new(1, 2 * TICK, 2).ok(),
     };
-    let mut spec = PolicySpec { config, callers: by_level(level, 4, 4, 5), unit: TICK, operator: false };
+    let mut spec =
+        PolicySpec { config, callers: by_level(level, 4, 4, 5), unit: TICK, operator: false, sheds: false };
     change(&mut spec);
     (spec, uncrashed())
 }

@@ -16,12 +16,14 @@ use quorate_check::world::World;
 use smallvec::SmallVec;
 
 use super::PolicySpec;
+use super::shedding::sheds;
 
 const LIMITS: &str = "never more calls run or wait than the limits";
 const PERMITS: &str = "the outstanding tokens are exactly those that callers hold";
 const ENDS_ONCE: &str = "every token ends once";
 const ORDER: &str = "calls start in the order of their arrival";
 const WAITS: &str = "a wait ends when it is due or no longer needed";
+const SHED: &str = "exactly the calls that the rule selects are shed, in their turn";
 const BREAKER: &str = "the breaker admits and counts exactly the calls that run";
 const BUDGET: &str = "retries stay within the budget";
 const RATE: &str = "calls stay within the quota";
@@ -53,6 +55,9 @@ pub(super) fn properties(spec: &PolicySpec) -> Vec<Property<PolicySpec>> {
             world.nodes().iter().any(|node| node.now < world.history().now && node.machine.waiting() > 0)
         }),
     ]);
+    if spec.sheds {
+        all.push(Property::observed(SHED).with_premise(starts));
+    }
     if spec.config.breaker.is_some() {
         all.push(Property::sometimes(
             "a call waits for one whose result will be late",
@@ -143,8 +148,8 @@ impl History {
         self.read_clock(seen.node_after.now);
         for notice in notices(seen) {
             match notice {
-                Notice::Started { token } => self.on_wait_ended(config, token, None)?,
-                Notice::Dismissed { token, reason } => self.on_wait_ended(config, token, Some(*reason))?,
+                Notice::Started { token } => self.on_wait_ended(spec, token, None)?,
+                Notice::Dismissed { token, reason } => self.on_wait_ended(spec, token, Some(*reason))?,
                 Notice::Changed(change) => {
                     ensure(!self.changes.is_empty() && self.changes.remove(0) == *change, BREAKER)?;
                 }
@@ -185,9 +190,9 @@ impl History {
             (&Request::Acquire { attempt, max_wait, .. }, Notice::Refused { reason, .. }) => {
                 let live = self.waiting.iter().filter(|waiter| !waiter.left(self.now).is_zero()).count();
                 let may_wait = !max_wait.is_zero() && live < config.bulkhead.max_waiting as usize;
-                let retry_after = self.next_cell();
+                let (next_cell, retry_after) = (self.next_cell(), self.spare_cell());
                 let full = (!self.has_place(config) && !may_wait).then_some(Refusal::Full);
-                let limited = !retry_after.is_zero() && (!may_wait || retry_after >= max_wait);
+                let limited = !next_cell.is_zero() && (!may_wait || next_cell >= max_wait);
                 let first = self
                     .refusal(config, attempt)
                     .or(full)
@@ -224,11 +229,19 @@ impl History {
         Ok(())
     }
 
-    fn on_wait_ended(&mut self, config: &Config, token: &Token, refusal: Option<Refusal>) -> Verdict {
+    fn on_wait_ended(&mut self, spec: &PolicySpec, token: &Token, refusal: Option<Refusal>) -> Verdict {
         let at = self.waiting.iter().position(|waiter| waiter.token == *token).ok_or(ENDS_ONCE)?;
-        let waiter = self.waiting.remove(at);
+        let (waiter, config) = (self.waiting.remove(at), &spec.config);
         let timed_out = refusal == Some(Refusal::TimedOut);
-        ensure(waiter.left(self.now).is_zero() == timed_out, WAITS)?;
+        let left = waiter.left(self.now);
+        if spec.sheds && !left.is_zero() && (timed_out || refusal.is_none()) {
+            let is_rival = |other: &&Waiter| 2 * self.now.since(other.since) < self.now.since(waiter.since);
+            let selected = sheds(spec.unit, left, self.waiting.iter().filter(is_rival).count() >= 2);
+            let has_turn = at == 0 && self.has_place(config) && self.next_cell().is_zero();
+            ensure(timed_out == selected && (has_turn || !timed_out), SHED)?;
+        } else {
+            ensure(left.is_zero() == timed_out, WAITS)?;
+        }
         if refusal.is_none() {
             ensure(at == 0, ORDER)?;
             return self.start(config, token, waiter.attempt);
@@ -286,6 +299,14 @@ impl History {
         self.quota.map_or(Duration::ZERO, |quota| {
             self.debt().saturating_sub(quota.interval() * (quota.burst() - 1))
         })
+    }
+
+    /// A cell is left over once each waiting call has had one, or one interval after the last of them has left.
+    fn spare_cell(&self) -> Duration {
+        let interval = self.quota.map_or(Duration::ZERO, Quota::interval);
+        let all_served = self.waiting.iter().fold(self.next_cell(), |time, _| time + interval);
+        let all_gone = self.waiting.iter().map(|waiter| waiter.left(self.now)).max();
+        all_gone.map_or(all_served, |time| all_served.min(time + interval))
     }
 
     pub(super) fn canonicalize(&self, policy: &Policy) -> Self {

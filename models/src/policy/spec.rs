@@ -22,6 +22,7 @@ use quorate_check::world::World;
 use serde::{Deserialize, Serialize};
 
 use super::history::{self, History};
+use super::shedding::Shedding;
 
 /// A policy with its callers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -32,6 +33,9 @@ pub(super) struct PolicySpec {
     pub(super) unit: Duration,
     /// Whether the mode and the quota change.
     pub(super) operator: bool,
+    /// Whether waiting calls are shed.
+    #[serde(default)]
+    pub(super) sheds: bool,
 }
 
 impl PolicySpec {
@@ -49,18 +53,21 @@ impl PolicySpec {
 }
 
 impl Spec for PolicySpec {
-    type Machine = Policy;
+    type Machine = Shedding;
     type History = History;
 
     fn nodes(&self) -> usize {
         1
     }
 
-    fn recover(&self, _: NodeId, disk: &Image<Never, Never>, _: u64) -> Result<Policy, RecoverError> {
-        Policy::recover(self.config, disk, 0)
+    fn recover(&self, _: NodeId, disk: &Image<Never, Never>, _: u64) -> Result<Shedding, RecoverError> {
+        Ok(Shedding {
+            policy: Policy::recover(self.config, disk, 0)?,
+            limit: self.sheds.then_some(self.unit),
+        })
     }
 
-    fn check_durable_state(&self, _: &Policy, _: &Image<Never, Never>) -> Result<(), &'static str> {
+    fn check_durable_state(&self, _: &Shedding, _: &Image<Never, Never>) -> Result<(), &'static str> {
         Ok(())
     }
 
@@ -121,7 +128,7 @@ impl ReductionClaims<Self> for PolicySpec {
     /// The clock stops at the horizon before and after its last reading: further away, steps behave the same.
     fn canonicalize(&self, _: NodeId, node: &Node<Self>, history: &History) -> Option<(Node<Self>, History)> {
         let (mut next, read) = (node.clone(), history.now);
-        next.machine = node.machine.canonicalize(read);
+        next.machine.policy = node.machine.canonicalize(read);
         let horizon = Time::ZERO.after(self.horizon()).0.cast_signed();
         let ahead = node.now.0.wrapping_sub(read.0).cast_signed().clamp(-horizon, horizon);
         next.now = Time(Breaker::CANONICAL_NOW.0.wrapping_add_signed(ahead));
@@ -148,11 +155,11 @@ impl CoverageClasses<Self> for PolicySpec {
         }
     }
 
-    fn phase(&self, policy: &Policy) -> &'static str {
+    fn phase(&self, policy: &Shedding) -> &'static str {
         if policy.waiting() == 0 { FREE } else { QUEUED }
     }
 
-    fn input(&self, _: &Policy, event: &Event<'_, Self>) -> &'static str {
+    fn input(&self, _: &Shedding, event: &Event<'_, Self>) -> &'static str {
         if let Event::Requested(asked) = event { request(asked).unwrap_or(UNLISTED) } else { event.name() }
     }
 

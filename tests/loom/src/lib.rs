@@ -3,6 +3,8 @@
 #![cfg(test)]
 #![allow(dead_code, reason = "the shipped files have more than these tests use")]
 
+#[path = "../../../src/driver/admission/channel.rs"]
+mod channel;
 #[path = "../../../src/driver/admission/limiter.rs"]
 mod limiter;
 #[path = "../../../src/driver/admission/shared.rs"]
@@ -11,15 +13,17 @@ mod shared;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
-use std::task::{Poll, Wake, Waker};
+use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
+use loom::future::block_on;
 use loom::sync::atomic::AtomicU64;
 use loom::sync::{Mutex, MutexGuard};
 use loom::thread::spawn;
 use quorate::{config, id, machine, resilience, time};
 
 use limiter::AtomicLimiter;
+use resilience::backpressure::Overflow;
 use resilience::policy::{Config, Notice, Refusal};
 use resilience::rate_limit::Quota;
 use resilience::retry::Attempt;
@@ -45,14 +49,12 @@ fn queue() -> (SharedPolicy, [Permit; 3]) {
     let bulkhead = bulkhead::Config { max_calls: 1, max_waiting: 2 };
     let config = Config { breaker: Some(breaker::Config::consecutive(1)), bulkhead, ..Config::default() };
     let policy = SharedPolicy::new("", config).unwrap();
-    let permits = [(); 3].map(|()| policy.enter(Attempt::First, SECOND).unwrap());
+    let permits = [(); 3].map(|()| policy.enter(Attempt::First, SECOND, None).unwrap());
     (policy, permits)
 }
 
 fn wait(mut permit: Permit) -> Result<(), Refusal> {
-    loom::future::block_on(poll_fn(|cx| {
-        permit.poll_start(cx.waker()).break_value().map_or(Poll::Pending, Poll::Ready)
-    }))
+    block_on(poll_fn(|cx| permit.poll_start(cx.waker()).break_value().map_or(Poll::Pending, Poll::Ready)))
 }
 
 #[test]
@@ -111,6 +113,44 @@ fn a_callback_may_use_the_policy() {
         let (policy, [running, mut next, _last]) = queue();
         assert!(next.poll_start(&Waker::from(Arc::new(Reentrant(policy)))).is_continue());
         drop(running);
+    });
+}
+
+#[test]
+fn a_shed_call_leaves_its_place_to_the_next() {
+    bounded(|| {
+        let (policy, [running, ..]) = queue();
+        policy.judge(Outcome::Succeeded, 2 * SECOND, 3 * SECOND, 3 * SECOND);
+        let threads = [SECOND, 3 * SECOND]
+            .map(|left| policy.enter(Attempt::First, left, Some(3 * SECOND)).unwrap())
+            .map(|permit| spawn(|| wait(permit)));
+        drop(running);
+        assert_eq!(threads.map(|it| it.join().unwrap()), [Err(Refusal::TimedOut), Ok(())]);
+    });
+}
+
+#[test]
+fn a_channel_delivers_the_items_of_all_producers() {
+    bounded(|| {
+        let (producer, consumer) = channel::channel(1, Overflow::Block).unwrap();
+        for (producer, item) in [(producer.clone(), 1), (producer, 2)] {
+            spawn(move || producer.send_blocking(item).unwrap());
+        }
+        assert_eq!(std::iter::from_fn(|| consumer.receive_blocking()).sum::<u32>(), 3);
+    });
+}
+
+#[test]
+fn a_cancelled_producer_passes_its_turn_on() {
+    loom::model(|| {
+        let (producer, consumer) = channel::channel(1, Overflow::Block).unwrap();
+        producer.send_blocking(1).unwrap();
+        let (mut cancelled, other) = (Box::pin(producer.send(2)), producer.clone());
+        assert!(cancelled.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        let patient = spawn(move || other.send_blocking(3));
+        assert_eq!(consumer.receive_blocking(), Some(1));
+        drop(cancelled);
+        assert_eq!(patient.join().unwrap(), Ok(None));
     });
 }
 
