@@ -7,6 +7,26 @@
 //!
 //! Spanner and CockroachDB keep coordinators available in this way, rather than with Paxos Commit. The coordinator has
 //! one group, and each participant that is replicated itself has another.
+//!
+//! ```
+//! use quorate::commit::{self, Mode, coordinator::Request};
+//! use quorate::commit_on_raft::CoordinatorOnRaft;
+//! use quorate::id::{ClusterId, NodeId, RequestId};
+//! use quorate::machine::{Effect, Input, Machine};
+//! use quorate::on_raft::{Member, Notice};
+//! use quorate::{raft, time::Time};
+//!
+//! let (cluster, group, bank) = (ClusterId(1), NodeId(100), NodeId(8));
+//! let raft = raft::Member { me: NodeId(1), config: raft::Config::new(cluster, [1, 2, 3].map(NodeId)).into() };
+//! let coordinator = commit::Member { me: group, config: commit::Config::new(cluster, [group, bank]).into() };
+//! let replica = CoordinatorOnRaft::<u64>::new(Member::new(raft, group, coordinator))?;
+//!
+//! // Only the leader begins a transaction. Every other replica returns the request.
+//! let begin = Request::Begin { id: RequestId(1), mode: Mode::PresumedAbort, branches: vec![(bank, 50)] };
+//! let (_next, effects) = replica.stepped(Input::Request(begin), Time::ZERO, &[]);
+//! assert!(matches!(effects[..], [Effect::Notify { notice: Notice::NotLeader { .. }, .. }]));
+//! # Ok::<(), raft::ConfigError>(())
+//! ```
 
 use core::mem::size_of;
 

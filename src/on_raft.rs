@@ -38,51 +38,22 @@
 //!
 #![cfg_attr(feature = "commit", doc = "```")]
 #![cfg_attr(not(feature = "commit"), doc = "```ignore")]
-//! use std::sync::Arc;
 //! use quorate::commit::{self, Coordinator};
-//! use quorate::durable::{Image, Recover};
 //! use quorate::id::{ClusterId, NodeId};
-//! use quorate::ledger::{LedgerOf, Output};
-//! use quorate::machine::{Input, Machine};
-//! use quorate::on_raft::{Member, Notice, OnRaft, Timer};
-//! use quorate::raft;
-//! use quorate::time::Time;
+//! use quorate::machine::{Effect, Input, Machine};
+//! use quorate::on_raft::{Member, Message, OnRaft};
+//! use quorate::{raft, time::Time};
 //!
-//! type Replica = OnRaft<Coordinator<u64>>;
+//! let (cluster, group) = (ClusterId(1), NodeId(100));
+//! let raft = raft::Member { me: NodeId(1), config: raft::Config::new(cluster, [1, 2, 3].map(NodeId)).into() };
+//! let machine = commit::Member { me: group, config: commit::Config::new(cluster, [group, NodeId(8)]).into() };
+//! let replica = OnRaft::<Coordinator<u64>>::new(Member::new(raft, group, machine))?;
 //!
-//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! // A group of one, for short.
-//! let (me, name, account) = (NodeId(1), NodeId(100), NodeId(2));
-//! let mut raft = raft::Config::new(ClusterId(1), [me]);
-//! raft.pre_vote = false;
-//! let raft = raft::Member { me, config: Arc::new(raft) };
-//! let members = Arc::new(commit::Config::new(ClusterId(1), [name, account]));
-//! let member = Member::new(raft, name, commit::Member { me: name, config: members });
-//!
-//! let mut disk = Image::default();
-//! let mut replica = Replica::recover(member, &disk, 0)?;
-//! let mut ledger = LedgerOf::<Replica>::new(me);
-//! let mut inputs = vec![Input::Timer(Timer::Raft(raft::Timer::Election)), Input::Start];
-//! let mut leads = false;
-//! while let Some(input) = inputs.pop() {
-//!     replica.step(input, &mut ledger.context(Time::ZERO, || 0));
-//!     if let Some(batch) = ledger.begin_batch(usize::MAX) {
-//!         for record in ledger.batch() {
-//!             disk.apply(record.clone())?;
-//!         }
-//!         ledger.complete(batch);
-//!     }
-//!     while let Some(output) = ledger.next_output() {
-//!         match output {
-//!             Output::Loopback(message) => inputs.push(Input::Message { from: me, message }),
-//!             Output::Notify(Notice::LeadershipGained { .. }) => leads = true,
-//!             _ => {}
-//!         }
-//!     }
-//! }
-//! assert!(leads); // and the coordinator takes requests
-//! # Ok(())
-//! # }
+//! // A new replica registers its store with the other two. The machine runs once one of them leads.
+//! let (next, effects) = replica.stepped(Input::Start, Time::ZERO, &[17, 4]);
+//! let sent = effects.iter().filter(|effect| matches!(effect, Effect::Send { message: Message::Raft(_), .. }));
+//! assert_eq!((sent.count(), next.machine().is_some()), (2, false));
+//! # Ok::<(), raft::ConfigError>(())
 //! ```
 
 mod api;
@@ -144,6 +115,8 @@ pub struct Replica<M, F, V, E, X, N> {
     config: Shared<ReplicaConfig<F>>,
     /// Whether the machine cannot recover from the committed records.
     corrupt: bool,
+    /// The attempts to give up leading since then.
+    handovers: usize,
     /// Whether a read is in progress. It may be that of an earlier leadership.
     is_reading: bool,
     leadership: Option<Leadership<M, X, N>>,

@@ -12,6 +12,7 @@
 //! use quorate::raft::{self, Index};
 //! use quorate::replicated::{Config, Member, Notice, Replica, Request, StateMachine};
 //! use quorate::testing::Cluster;
+//! use quorate::{machine::{Effect, Input, Machine}, time::Time};
 //!
 //! #[derive(Clone, Debug, Default)]
 //! struct Counter(u64);
@@ -44,6 +45,11 @@
 //! cluster.request(nodes[1], Request::Read { id, query: () });
 //! cluster.deliver_all();
 //! cluster.expect_notice(nodes[1], |notice| *notice == Notice::Answered { id, answer: 5 });
+//!
+//! // The cluster only repeats this pure step.
+//! let read = Input::Request(Request::ReadLocal { id, query: () });
+//! let (_next, effects) = cluster.machine(nodes[2]).stepped(read, Time::ZERO, &[]);
+//! assert!(matches!(effects[..], [Effect::Notify { notice: Notice::Answered { answer: 5, .. }, .. }]));
 //! ```
 //!
 //! # How a write ends
@@ -71,30 +77,38 @@
 //! | `state_machine.rs` | the trait of the application |
 //! | `api.rs`, `config.rs` | requests, notices, errors, and every limit |
 //! | `message.rs` | messages, and the operations in the log |
-//! | `sessions.rs` | the replicated state: sessions around the application's state |
+//! | `sessions.rs`, `session.rs`, `parts.rs` | the replicated state: sessions around the application's state |
 //! | `applier.rs`, `codec.rs` | Raft with a state: applies entries, saves and restores snapshots |
 //! | `replica.rs` | one step of a replica |
 //! | `pending.rs` | the table of unanswered requests |
 //! | `dispatch.rs` | requests are proposed, forwarded, repeated, and time out |
 //! | `answer.rs` | applied entries answer requests |
-//! | `clock.rs` | log time, and rolling upgrades |
+//! | `backlog.rs`, `budget.rs` | long runs of entries and reads are spread over steps |
+//! | `clock.rs`, `level.rs` | log time; rolling upgrades of the application and of this library |
+//! | `digest.rs` | detection of replicas that diverge |
 
 mod answer;
 mod api;
 pub(crate) mod applier;
+mod backlog;
+pub(crate) mod budget;
 mod clock;
 mod codec;
 mod config;
+mod digest;
 mod dispatch;
+mod level;
 mod message;
+mod parts;
 mod pending;
 mod replica;
+mod session;
 mod sessions;
 mod state_machine;
 
 pub use api::{Cause, CommandNumber, Error, Halt, Notice, Request, SessionId, Status, Timer};
 pub use codec::Encoded;
 pub use config::{Config, ConfigError, Member};
-pub use message::{Message, Operation, SessionLimits};
+pub use message::{Message, Operation, Rules, SessionLimits};
 pub use replica::Replica;
 pub use state_machine::{Data, PartOf, StateMachine};

@@ -4,6 +4,27 @@
 //! Each leader's orchestrator has its own epoch, committed before it calls any service, so services refuse calls of a
 //! deposed leader. Besides, a deposed leader cannot send calls at all ([`on_raft`](crate::on_raft)). Either rule alone
 //! would do.
+//!
+//! ```
+//! use quorate::id::{ClusterId, NodeId, RequestId};
+//! use quorate::machine::{Effect, Input, Machine};
+//! use quorate::on_raft::{Member, Notice};
+//! use quorate::saga::{self, Definition, DefinitionId, Kind, Policy, Request, SagaId, Step, StepGraph, TaskId, Version};
+//! use quorate::{raft, saga_on_raft::OrchestratorOnRaft, time::Time};
+//!
+//! let (cluster, group, definition, version) = (ClusterId(1), NodeId(100), DefinitionId(1), Version(1));
+//! let mut steps = StepGraph::new();
+//! steps.add_step(Step { task: TaskId(1), service: NodeId(8), kind: Kind::Pivot, after: vec![], policy: Policy::default() });
+//! let config = saga::Config::new(cluster, [Definition::new(definition, version, steps)?]).into();
+//! let raft = raft::Member { me: NodeId(1), config: raft::Config::new(cluster, [1, 2, 3].map(NodeId)).into() };
+//! let replica = OrchestratorOnRaft::<u64>::new(Member::new(raft, group, saga::Member { me: group, config }))?;
+//!
+//! // Only the leader begins a saga. Every other replica returns the request.
+//! let begin = Request::Begin { id: RequestId(1), saga: SagaId(1), definition, version, input: 7 };
+//! let (_next, effects) = replica.stepped(Input::Request(begin), Time::ZERO, &[]);
+//! assert!(matches!(effects[..], [Effect::Notify { notice: Notice::NotLeader { .. }, .. }]));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 use core::mem::{size_of, size_of_val};
 

@@ -1,6 +1,7 @@
 //! A replicated service: runs a [`StateMachine`] on Raft, with linearizable writes and reads through any node.
 //!
-//! [`Setup`] starts a [`Replica`] on either [runtime](super::Runtime). Each request to the [`Service`] is submitted at once and
+//! [`Setup`] starts a [`Replica`](crate::replicated::Replica) on either [runtime](super::Runtime).
+//! Each request to the [`Service`] is submitted at once and
 //! returns a [`Reply`]: `.await` it, or block with [`.wait()`](Reply::wait). `docs/service.md` builds an HTTP service.
 //!
 //! ```no_run
@@ -18,6 +19,7 @@
 //! # Ok(()) }
 //! ```
 
+mod hosted;
 mod members;
 mod reply;
 mod router;
@@ -31,14 +33,16 @@ use super::monitor::block_on;
 use super::{Handle, Metrics, NodeError, RequestError, lock};
 use crate::id::{NodeId, RequestId};
 use crate::raft::{MemberChange, StoreId};
-use crate::replicated::{Cause, CommandNumber, Error, Replica, Request, StateMachine, Status};
+use crate::replicated::{Cause, CommandNumber, Error, Request, StateMachine, Status};
+use hosted::Hosted;
 use reply::Promise;
 use router::{State, Waiter};
+use session::Ending;
 
 pub use members::{Address, Member};
 pub use reply::Reply;
 pub use router::Event;
-pub use session::Session;
+pub use session::{CommandGuard, Session};
 pub use setup::Setup;
 
 /// A state machine whose types can be sent between threads. Implemented for every such state machine.
@@ -69,10 +73,13 @@ impl<S> Served for S where
 /// The handle to a running replica. Clones refer to the same node, which stops when the last one is dropped.
 ///
 /// Requests never block. Requests that are pending at the same time may take effect in any order.
+///
+/// A panic in `query` fails that request with [`Cause::QueryPanicked`]. A panic in `apply` stops the node:
+/// [`join`](Self::join) returns [`Halt::Panicked`](crate::replicated::Halt::Panicked) inside [`NodeError::Halted`].
 pub struct Service<S: Served>(Arc<Node<S>>);
 
 struct Node<S: Served> {
-    handle: Handle<Replica<S>>,
+    handle: Handle<Hosted<S>>,
     state: Arc<State<S>>,
 }
 
@@ -83,8 +90,11 @@ impl<S: Served> Service<S> {
         self.submit(Waiter::Write, Error::NotApplied, |id| Request::Write { id, command, number: None })
     }
 
-    /// Applies a command of a [`Session`]. Repeat it with the same number after any error, at any node: it runs once, and each
-    /// successful attempt returns the same response. After [`Cause::SessionExpired`] its outcome stays unknown.
+    /// Applies a command of a [`Session`]. Repeat it with the same number, at any node, while the error
+    /// [is transient](Error::is_transient): it runs once, and each successful attempt returns the same response.
+    ///
+    /// Every error is [`Error::Unknown`], even for a command that is too large: a node with a higher limit may have accepted
+    /// another attempt.
     pub fn write_once(&self, number: CommandNumber, command: S::Command) -> Reply<S::Response> {
         // Even if this attempt is refused, another one may have run.
         self.submit(Waiter::Write, Error::Unknown, |id| Request::Write { id, command, number: Some(number) })
@@ -100,19 +110,31 @@ impl<S: Served> Service<S> {
         self.submit(Waiter::Read, Error::NotApplied, |id| Request::ReadLocal { id, query })
     }
 
-    /// Opens a session, which is valid at every node.
+    /// Opens a session, which is valid at every node. Dropping it ends it through this node.
     pub fn open_session(&self) -> Reply<Session> {
-        self.submit(Waiter::Open, Error::NotApplied, |id| Request::OpenSession { id })
+        let node = Arc::downgrade(&self.0);
+        let closer = Box::new(move |session, ending| {
+            let Some(node) = node.upgrade() else { return };
+            let _ = node.handle.request(match ending {
+                Ending::Close => Request::CloseSession(session),
+                Ending::Release => Request::ReleaseSession(session),
+            });
+        });
+        self.submit(
+            |promise| Waiter::Open(promise, closer),
+            Error::NotApplied,
+            |id| Request::OpenSession { id },
+        )
     }
 
     /// Ends a session early. If the request is lost, the session expires later.
     pub fn close_session(&self, session: Session) {
-        let _ = self.0.handle.request(Request::CloseSession(session.id()));
+        let _ = self.0.handle.request(Request::CloseSession(session.detach()));
     }
 
     fn submit<T>(
         &self,
-        waiter: fn(Promise<T>) -> Waiter<S>,
+        waiter: impl FnOnce(Promise<T>) -> Waiter<S>,
         refused: fn(Cause) -> Error,
         request: impl FnOnce(RequestId) -> Request<S::Command, S::Query>,
     ) -> Reply<T> {

@@ -71,7 +71,8 @@ pub enum Notice<R, N> {
         leader: Option<NodeId>,
     },
     /// The machine cannot recover from the committed log, so it no longer runs on this replica. Either the
-    /// configuration differs from that of other replicas, or there is a bug.
+    /// configuration differs from that of other replicas, or there is a bug. The replica still votes and stores entries, and
+    /// transfers the leadership whenever it is elected.
     RecoveryFailed(#[cfg_attr(feature = "check", permute(skip))] RecoverError),
     /// A peer sent a message that no correct peer sends. The message was dropped: the log and the commit index are
     /// unchanged.
@@ -97,4 +98,9 @@ pub enum Notice<R, N> {
         /// The last index up to which its log may still be intact.
         intact: raft::Index,
     },
+    /// A snapshot does not read back as written. The machine continues, and the log grows until a later snapshot succeeds.
+    SnapshotFailed,
+    /// A record of the machine does not read back as written: see [`Data`](crate::replicated::Data). Its whole step is
+    /// dropped, and the machine recovers as after a crash.
+    UnreadableRecord,
 }

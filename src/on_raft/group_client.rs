@@ -5,7 +5,7 @@ use core::marker::PhantomData;
 use super::Group;
 use super::api::Message;
 use crate::durable::{DurableState, Image, Recover, RecoverError};
-use crate::machine::{Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine};
+use crate::machine::{Capabilities, Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine};
 use crate::shared::Shared;
 
 /// Machine `M`, to which a group of replicas is one node. What `M` sends to that node goes to all replicas, and a
@@ -44,6 +44,15 @@ impl<M: Machine<Message: Clone>, C: PartialEq> Machine for GroupClient<M, C> {
     type Entry = M::Entry;
     type Notice = M::Notice;
 
+    const CAPABILITIES: Capabilities = M::CAPABILITIES;
+
+    fn for_peer(message: Self::Message, peer: Capabilities) -> Option<Self::Message> {
+        match message {
+            Message::Inner(message) => M::for_peer(message, peer).map(Message::Inner),
+            other => Some(other),
+        }
+    }
+
     fn is_urgent(message: &Self::Message) -> bool {
         matches!(message, Message::Inner(message) if M::is_urgent(message))
     }
@@ -62,7 +71,8 @@ impl<M: Machine<Message: Clone>, C: PartialEq> Machine for GroupClient<M, C> {
             Input::Request(request) => Input::Request(request),
             Input::Loaded { log, from, entries } => Input::Loaded { log, from, entries },
         };
-        let mut inner = InnerContext::new(cx, |effect, cx| forward::<M, C>(effect, group, cx));
+        let mut inner = InnerContext::new(cx, |effect, cx| forward::<M, C>(effect, group, cx))
+            .with_encoding(Message::Inner);
         self.machine.step(input, &mut inner);
     }
 }

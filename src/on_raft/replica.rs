@@ -9,14 +9,16 @@ use super::{ChangeOf, ConfigError, OnRaft, Replicated};
 use crate::durable::{DurableState, Image, Recover, RecoverError};
 use crate::id::RequestId;
 use crate::ledger::Output;
-use crate::machine::{Context, Effect, Input, InputOf, Machine, Release};
+use crate::machine::{Capabilities, Context, Effect, Input, InputOf, Machine, Release};
 use crate::raft::{self, Index, Raft};
 use crate::replicated::applier::{Applier, Event, Host};
 use crate::shared::Shared;
+use crate::wire::Encoding;
 
 /// The ids of this layer's requests to Raft.
 const PROPOSAL: RequestId = RequestId(0);
 const READ: RequestId = RequestId(1);
+const HANDOVER: RequestId = RequestId(2);
 
 impl<M: Replicated> Machine for OnRaft<M> {
     type Config = Member<M::Config>;
@@ -26,6 +28,16 @@ impl<M: Replicated> Machine for OnRaft<M> {
     type Cell = raft::Cell;
     type Entry = raft::Entry<ChangeOf<M>>;
     type Notice = Notice<M::Request, M::Notice>;
+
+    const CAPABILITIES: Capabilities = Raft::<ChangeOf<M>>::CAPABILITIES.union(M::CAPABILITIES);
+
+    fn for_peer(message: Self::Message, peer: Capabilities) -> Option<Self::Message> {
+        match message {
+            Message::Raft(message) => Raft::for_peer(message, peer).map(Message::Raft),
+            Message::Inner(message) => M::for_peer(message, peer).map(Message::Inner),
+            Message::ChunkSaved => Some(message),
+        }
+    }
 
     fn is_urgent(message: &Self::Message) -> bool {
         match message {
@@ -39,6 +51,8 @@ impl<M: Replicated> Machine for OnRaft<M> {
         match input {
             Input::Start => self.applier.step(Input::Start, cx),
             Input::Message { from, message } => match message {
+                // Otherwise two such replicas would pass the leadership back and forth.
+                Message::Raft(raft::Message::TimeoutNow { .. }) if self.corrupt => {}
                 Message::Raft(message) => self.applier.step(Input::Message { from, message }, cx),
                 Message::Inner(message) if !self.is_busy() => {
                     self.step_machine(Input::Message { from, message }, cx);
@@ -46,7 +60,12 @@ impl<M: Replicated> Machine for OnRaft<M> {
                 Message::ChunkSaved if from == self.raft().id() => self.applier.save_chunk(cx),
                 Message::Inner(_) | Message::ChunkSaved => {}
             },
-            Input::Timer(Timer::Raft(timer)) => self.applier.step(Input::Timer(timer), cx),
+            Input::Timer(Timer::Raft(timer)) => {
+                self.applier.step(Input::Timer(timer), cx);
+                if self.corrupt && timer == raft::Timer::Heartbeat {
+                    self.hand_over(cx);
+                }
+            }
             // Never refuse a timer, even when busy: it would not expire again.
             Input::Timer(Timer::Inner(timer)) => self.step_machine(Input::Timer(timer), cx),
             Input::Loaded { log, from, entries } => {
@@ -59,13 +78,14 @@ impl<M: Replicated> Machine for OnRaft<M> {
 }
 
 impl<M: Replicated> OnRaft<M> {
-    /// A new replica with nothing durable.
+    /// A new replica with an empty disk. It takes part once every other replica has recorded its store, so a replica whose
+    /// disk was emptied stays out.
     ///
     /// # Errors
     /// [`ConfigError`], if the configuration is invalid.
     pub fn new(member: Member<M::Config>) -> Result<Self, ConfigError> {
         member.validate()?;
-        Ok(Self::from_parts(Raft::new(member.raft.clone())?, member))
+        Ok(Self::from_parts(Raft::create(member.raft.clone())?, member))
     }
 
     fn from_parts(raft: Raft<ChangeOf<M>>, member: Member<M::Config>) -> Self {
@@ -74,6 +94,7 @@ impl<M: Replicated> OnRaft<M> {
             applier: Applier::new(raft, compact_after_bytes),
             config: Shared(ReplicaConfig { machine_id, machine, max_pending_steps }.into()),
             corrupt: false,
+            handovers: 0,
             is_reading: false,
             leadership: None,
         }
@@ -110,6 +131,10 @@ impl<M: Replicated> OnRaft<M> {
             }
             return;
         }
+        if commands.iter().any(|change| Encoding::Postcard.encode(change).is_err()) {
+            cx.notify_immediate(Notice::UnreadableRecord);
+            return self.end_leadership(cx);
+        }
         let first = self.applier.raft.next_proposed();
         self.applier.request(raft::Request::Propose { id: PROPOSAL, commands }, cx);
         let last = Index(self.applier.raft.next_proposed().0.saturating_sub(1));
@@ -132,7 +157,7 @@ impl<M: Replicated> OnRaft<M> {
             if self.leadership.as_ref().is_some_and(|leadership| !self.is_leader_in(leadership.term)) {
                 self.end_leadership(cx);
             }
-            while let Some(event) = self.applier.next_event(cx) {
+            while let Some(event) = self.applier.next_event(true, cx) {
                 self.on_event(event, cx);
             }
             self.release_outputs(&mut inputs, cx);
@@ -156,7 +181,8 @@ impl<M: Replicated> OnRaft<M> {
             Event::Notice(notice, release) => return self.on_raft_notice(notice, release, cx),
             Event::Applied(_) | Event::Restored if self.applier.state.is_consistent => return,
             Event::Applied(_) | Event::Restored => "a committed record does not fit those before it",
-            Event::RestoreFailed(_) | Event::SaveFailed => "a snapshot of the records cannot be decoded",
+            Event::SaveFailed => return cx.notify_immediate(Notice::SnapshotFailed),
+            Event::RestoreFailed(_) => "a snapshot of the records cannot be decoded",
         };
         self.mark_corrupt(RecoverError::Inconsistent(problem), cx);
     }
@@ -239,10 +265,26 @@ impl<M: Replicated> OnRaft<M> {
     /// once.
     fn mark_corrupt(&mut self, corrupt: RecoverError, cx: &mut impl Context<Self>) {
         if !self.corrupt {
-            self.corrupt = true;
+            (self.corrupt, self.applier.hides_priority) = (true, true);
             cx.notify(Notice::RecoveryFailed(corrupt));
         }
         self.end_leadership(cx);
+    }
+
+    /// Offers the leadership to the other voters in turn. Stepping down is not enough: this replica may have the longest log,
+    /// and then no other one can be elected until it has received that log.
+    fn hand_over(&mut self, cx: &mut impl Context<Self>) {
+        let raft = self.raft();
+        if !raft.is_leader() || raft.transfer_target().is_some() {
+            return;
+        }
+        let members = raft.membership().members().iter();
+        let mut others =
+            members.filter(|member| member.status == raft::Status::Voter && member.node != raft.id());
+        let Some(turn) = self.handovers.checked_rem(others.clone().count()) else { return };
+        let Some(to) = others.nth(turn).map(|member| member.node) else { return };
+        self.handovers = turn.saturating_add(1);
+        self.applier.request(raft::Request::TransferLeadership { id: HANDOVER, to }, cx);
     }
 
     fn end_leadership(&mut self, cx: &mut impl Context<Self>) {

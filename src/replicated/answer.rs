@@ -24,13 +24,16 @@ impl<S: StateMachine> Replica<S> {
     ) {
         let Position { index, term } = self.applier.applied;
         self.is_unblocked |= self.fence == Fence::At(index);
+        self.digests.is_stale |= matches!(outcome, Some(Outcome::Written(_) | Outcome::Attempted(_, Ok(_))));
         let mut response = None;
         match outcome {
             Some(Outcome::Unreadable) => return self.stop(Halt::UnreadableCommand(index), cx),
             Some(Outcome::Written(written)) => response = Some(written),
             Some(Outcome::Attempted(number, result)) => self.on_attempted(number, &result, cx),
             Some(Outcome::Opened(node, session)) if node == self.raft().id() => self.on_opened(session, cx),
-            Some(Outcome::VersionSet) => self.is_unblocked = true,
+            Some(Outcome::VersionSet) => self.on_upgraded(),
+            Some(Outcome::TakeDigest) => self.take_digest(cx),
+            Some(Outcome::CompareDigest(peer, index, digest)) => self.compare_digest(peer, index, digest, cx),
             _ => {}
         }
         while let Some((wait, key)) = self.pending.first(FIRST_ENTRY, Wait::Entry(index, Term(u64::MAX))) {
@@ -43,6 +46,9 @@ impl<S: StateMachine> Replica<S> {
             }
         }
         if term > term_before {
+            if self.raft().is_leader() && term == self.raft().term() {
+                self.check_levels(cx);
+            }
             // Terms never decrease along a log, so no later index can commit an entry of an earlier term.
             let later = self.pending.waiting(FIRST_ENTRY, Wait::Entry(Index(u64::MAX), term));
             let lost: Vec<_> =
@@ -91,16 +97,25 @@ impl<S: StateMachine> Replica<S> {
     /// A snapshot does not show whose entries it contains. Requests at its indices no longer wait for an entry, and time
     /// out as unknown. Writes in a session find their responses when they are repeated.
     pub(super) fn on_restored(&mut self) {
+        self.on_upgraded();
+        self.digests.is_stale = true;
         let last = Wait::Entry(self.applier.applied.index, Term(u64::MAX));
         while let Some((_, key)) = self.pending.first(FIRST_ENTRY, last) {
             self.pending.set_wait(key, Wait::Raft);
         }
     }
 
-    /// Answers the reads whose read index is applied.
-    pub(super) fn answer_reads(&mut self, cx: &mut impl Context<Self>) {
+    /// The next read whose read index is applied.
+    pub(super) fn ready_read(&self) -> Option<Key> {
         let applied = Wait::Applied(self.applier.applied.index);
-        while let Some((_, key)) = self.pending.first(Wait::Applied(Index(0)), applied) {
+        self.pending.first(Wait::Applied(Index(0)), applied).map(|(_, key)| key)
+    }
+
+    pub(super) fn answer_reads(&mut self, cx: &mut impl Context<Self>) {
+        while self.may_call()
+            && let Some(key) = self.ready_read()
+        {
+            self.budget.spend();
             if let Some(Pending { id, task: Task::Read(query), .. }) = self.finish(key, cx) {
                 cx.notify_immediate(Notice::Answered { id, answer: self.applier.state.query(query) });
             }

@@ -87,6 +87,10 @@ pub enum Request<C, Q> {
         /// Correlates the answer.
         id: RequestId,
     },
+    /// Gives up a session that another client may still use. Unless a write arrives, it expires after 3 s, and new sessions
+    /// replace it once [`max_sessions`](super::SessionLimits::max_sessions) are open. There is no answer, and no effect at
+    /// [level](super::Rules::level) 0.
+    ReleaseSession(SessionId),
 }
 
 /// A notice to the application, with responses `R` and answers `A`.
@@ -137,11 +141,26 @@ pub enum Notice<R, A> {
     },
     /// A notice of Raft for operators and for the transport: another leader, other members, a rejected message.
     Raft(raft::Notice<Operation>),
-    /// A part of a snapshot, or a retained response, cannot be encoded and decoded again: see [`Data`](super::Data). Nothing
-    /// is lost, but the log grows until the type is corrected.
+    /// A part of a snapshot, or at level 0 a retained response, does not read back as written: see [`Data`](super::Data).
+    /// Nothing is lost, but the log grows until the type is corrected.
     SnapshotFailed,
     /// This replica cannot follow the log, and has stopped as if it had crashed. Its disk is intact.
     Halted(Halt),
+    /// The [digests](super::StateMachine::digest) of two replicas differ: `apply` is not deterministic, or a snapshot is
+    /// incomplete. Both continue, since either may be right. Correct the state machine, and replace the wrong replicas.
+    Diverged {
+        /// The leader whose state differs from that of this replica.
+        peer: NodeId,
+        /// The entry at which they were compared.
+        index: Index,
+    },
+    /// At the leader: a member lacks the active [level](super::Rules::level). It cannot follow the log until it is upgraded.
+    Outdated {
+        /// The member.
+        peer: NodeId,
+        /// The level that it needs.
+        level: u32,
+    },
 }
 
 impl<R, A> Notice<R, A> {
@@ -154,7 +173,11 @@ impl<R, A> Notice<R, A> {
             | Self::Done { id }
             | Self::Status { id, .. }
             | Self::Failed { id, .. } => Some(*id),
-            Self::Raft(_) | Self::SnapshotFailed | Self::Halted(_) => None,
+            Self::Raft(_)
+            | Self::SnapshotFailed
+            | Self::Halted(_)
+            | Self::Diverged { .. }
+            | Self::Outdated { .. } => None,
         }
     }
 }
@@ -183,6 +206,15 @@ pub struct Status {
     pub sessions: usize,
     /// The number of unanswered requests at this node.
     pub pending: usize,
+    /// The active [level](super::Rules::level).
+    #[serde(default)]
+    pub level: u32,
+    /// The bytes of the responses that sessions retain.
+    #[serde(default)]
+    pub response_bytes: u64,
+    /// The first entry since the start at which this replica [differed](Notice::Diverged) from a leader.
+    #[serde(default)]
+    pub diverged: Option<Index>,
 }
 
 /// How a request has failed.
@@ -225,6 +257,13 @@ pub enum Cause {
     TooManySessions,
     /// The node has stopped.
     Stopped,
+    /// The command has run once. Its response exceeded [`max_response_bytes`](super::Config::max_response_bytes) or
+    /// [`max_session_bytes`](super::Config::max_session_bytes), or did not read back from a snapshot.
+    ResponseNotRetained,
+    /// The state machine has panicked in this query. The node continues.
+    QueryPanicked,
+    /// The [encoding](super::StateMachine::ENCODING) needs this [level](super::Rules::level), which is not active yet.
+    NeedsLevel(u32),
 }
 
 /// Why a replica has stopped.
@@ -238,6 +277,10 @@ pub enum Halt {
     UnreadableCommand(Index),
     /// The snapshot up to this index cannot be decoded.
     UnreadableSnapshot(Index),
+    /// The cluster has switched to this [level](super::Rules::level), which this node does not support.
+    UnsupportedLevel(u32),
+    /// The state machine has panicked in the entry at this index. The entry is never skipped: each start applies it again.
+    Panicked(Index),
 }
 
 /// The timers of a replica.
@@ -251,6 +294,41 @@ pub enum Timer {
     Retry,
     /// The leader advances log time, and asks the members for their versions.
     Clock,
+    /// Entries or reads have exceeded the budget of a step. The delay is usually zero.
+    Work,
+}
+
+impl Error {
+    /// Whether the same request may succeed later, or at another node. Stop repeating it otherwise. After
+    /// [`Unknown`](Self::Unknown), a repetition is safe only under the same [`CommandNumber`].
+    #[must_use]
+    pub const fn is_transient(&self) -> bool {
+        use raft::Refusal::{Full, MemberChange, NotLeader, TimedOut, Transferring};
+        let (Self::NotApplied(cause) | Self::Unknown(cause)) = self;
+        match cause {
+            Cause::Refused(refusal) => matches!(
+                refusal,
+                NotLeader { .. }
+                    | Full
+                    | Transferring
+                    | TimedOut
+                    | MemberChange(raft::ChangeError::InProgress)
+            ),
+            Cause::TimedOut
+            | Cause::Full
+            | Cause::Replaced
+            | Cause::NeedsVersion(_)
+            | Cause::NeedsLevel(_)
+            | Cause::SessionFull
+            | Cause::TooManySessions
+            | Cause::Stopped => true,
+            Cause::NotEncodable
+            | Cause::SessionExpired
+            | Cause::Acknowledged
+            | Cause::ResponseNotRetained
+            | Cause::QueryPanicked => false,
+        }
+    }
 }
 
 impl fmt::Display for Error {
@@ -272,7 +350,7 @@ impl fmt::Display for Cause {
             Self::Refused(refusal) => return refusal.fmt(f),
             Self::Replaced => "the leader changed, and another entry was committed instead: try again",
             Self::NotEncodable => {
-                "the command cannot be encoded and decoded: avoid serde's untagged, flatten and skip_serializing_if"
+                "the command does not read back as written: avoid serde's skip, untagged and flatten, or change ENCODING"
             }
             Self::NeedsVersion(version) => {
                 return write!(f, "the command needs version {version}: upgrade all members first");
@@ -286,6 +364,13 @@ impl fmt::Display for Cause {
             Self::Acknowledged => "this number was acknowledged, so its response is gone: use a new number",
             Self::TooManySessions => "max_sessions are open: close some, or wait until they expire",
             Self::Stopped => "the node has stopped: use another node",
+            Self::ResponseNotRetained => {
+                "the command has run, but its response was too large or unreadable: read the state instead"
+            }
+            Self::QueryPanicked => "the query has panicked: correct the state machine",
+            Self::NeedsLevel(level) => {
+                return write!(f, "ENCODING needs level {level}: upgrade and start all members first");
+            }
         })
     }
 }
@@ -298,6 +383,12 @@ impl fmt::Display for Halt {
                     f,
                     "the cluster runs version {version}: start a release that supports it, or raise max_version"
                 )
+            }
+            Self::UnsupportedLevel(level) => {
+                write!(f, "the cluster runs level {level}: upgrade quorate, or raise max_level")
+            }
+            Self::Panicked(index) => {
+                write!(f, "the state machine panicked in the entry at {index}: start a corrected release")
             }
             Self::UnreadableCommand(index) => {
                 write!(f, "the command at {index} cannot be decoded: start the release that wrote it")

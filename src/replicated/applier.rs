@@ -7,17 +7,19 @@ use alloc::vec::Vec;
 use core::mem::replace;
 
 use super::StateMachine;
+use super::backlog::Backlog;
 pub(crate) use super::codec::Encoder;
 use super::codec::take_parts;
 use crate::Payload;
 use crate::id::RequestId;
 use crate::machine::{Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine, Release};
-use crate::raft::{self, Entries, Index, Notice, Position, Raft, Request, SnapshotInfo, Term};
+use crate::raft::{self, Index, Notice, Position, Raft, Request, SnapshotInfo, Term};
+use crate::wire::Encoding;
 
 /// The id of all requests about snapshots. At most one of them is unanswered.
 const SNAPSHOT: RequestId = RequestId(u64::MAX);
-/// What each entry counts towards the next snapshot besides its command, so that empty entries are compacted as well.
-const ENTRY_BYTES: u64 = 32;
+/// The members' thresholds for a snapshot spread over this share. With a simple fraction, their snapshots would often coincide.
+const SPREAD_PERCENT: u64 = 37;
 
 /// The machine that contains an [`Applier`] with commands `C`.
 pub(crate) trait Host<C>: Machine<Cell = raft::Cell, Entry = raft::Entry<C>> {
@@ -25,6 +27,11 @@ pub(crate) trait Host<C>: Machine<Cell = raft::Cell, Entry = raft::Entry<C>> {
     const CHUNK_SAVED: Self::Message;
 
     fn message(message: raft::Message<C>) -> Self::Message;
+
+    /// As `message`, for a chunk of a snapshot from level 1 on.
+    fn snapshot_message(message: raft::Message<C>) -> Self::Message {
+        Self::message(message)
+    }
 
     fn timer(timer: raft::Timer) -> Self::Timer;
 }
@@ -46,8 +53,11 @@ pub(crate) struct Applier<T, C, E> {
     snapshot_bytes: u64,
     /// The notices of Raft that are not processed yet. Empty between steps.
     notices: VecDeque<(Notice<C>, Release)>,
-    /// Committed entries, and how many of them are applied. `None` between steps.
-    committed: Option<(Entries<C>, usize)>,
+    pub(super) backlog: Backlog<C>,
+    /// The encoding of new snapshots. `None` at level 0.
+    pub(super) encoding: Option<Encoding>,
+    /// Whether leaders must not prefer this node.
+    pub(crate) hides_priority: bool,
 }
 
 /// The snapshot that is being saved or restored. `chunk` is the number of its next chunk.
@@ -91,17 +101,29 @@ where
             log_bytes: 0,
             snapshot_bytes: 0,
             notices: VecDeque::new(),
-            committed: None,
+            backlog: Backlog::EMPTY,
+            encoding: None,
+            hides_priority: false,
         }
     }
 
     /// Steps Raft. Before its own step ends, the host calls [`next_event`](Self::next_event) until there is none.
     pub(crate) fn step<H: Host<C>>(&mut self, input: InputOf<Raft<C>>, cx: &mut impl Context<H>) {
+        let (is_leveled, is_restoring) = (self.encoding.is_some(), matches!(self.work, Work::Restore { .. }));
+        let hides_priority = self.hides_priority;
         let notices = &mut self.notices;
         let mut cx = InnerContext::new(cx, |effect: EffectOf<Raft<C>>, cx| {
             cx.emit(match effect {
                 Effect::Persist(record) => Effect::Persist(record),
-                Effect::Send { to, message, release } => {
+                Effect::Send { to, message, release } if is_leveled && is_snapshot(&message) => {
+                    Effect::Send { to, message: H::snapshot_message(message), release }
+                }
+                // The level of a snapshot is unknown until it is restored. Raft repeats the chunk.
+                Effect::Send { message, .. } if is_restoring && is_snapshot(&message) => return,
+                Effect::Send { to, mut message, release } => {
+                    if hides_priority && let raft::Message::HeartbeatReply { priority, .. } = &mut message {
+                        *priority = 0;
+                    }
                     Effect::Send { to, message: H::message(message), release }
                 }
                 Effect::SetTimer { timer, after } => Effect::SetTimer { timer: H::timer(timer), after },
@@ -117,19 +139,26 @@ where
         self.step(Input::Request(request), cx);
     }
 
-    /// Processes the notices of Raft up to the next event.
+    /// Processes the notices of Raft up to the next event. Unless `may_apply`, committed entries wait in the backlog.
     pub(crate) fn next_event<H: Host<C>>(
         &mut self,
+        may_apply: bool,
         cx: &mut impl Context<H>,
     ) -> Option<Event<C, T::Response>> {
         loop {
-            if let Some(event) = self.apply_next() {
+            if (may_apply || self.is_overfull())
+                && let Some(event) = self.apply_next()
+            {
                 return Some(event);
             }
             let Some((notice, release)) = self.notices.pop_front() else {
                 match self.work {
-                    Work::None if self.log_bytes > self.compact_after_bytes.max(self.snapshot_bytes) => {
-                        self.begin_save(cx);
+                    Work::None if self.is_snapshot_due() => {
+                        self.begin_save();
+                        continue;
+                    }
+                    Work::Save { chunk: 0, .. } if !self.state.is_copying_snapshot() => {
+                        self.save_chunk(cx);
                         continue;
                     }
                     Work::SaveFailed => {
@@ -145,18 +174,38 @@ where
         }
     }
 
+    /// Whether the limit of memory overrides the budget of a step.
+    fn is_overfull(&self) -> bool {
+        self.backlog.bytes / 2
+            > self
+                .compact_after_bytes
+                .max(self.snapshot_bytes)
+                .max(self.raft.config().max_cached_bytes as u64)
+    }
+
+    /// Whether entries, or the first chunk of a snapshot, wait for a later step.
+    pub(super) const fn has_work(&self) -> bool {
+        self.backlog.len > 0 || matches!(self.work, Work::Save { chunk: 0, .. })
+    }
+
+    fn is_snapshot_due(&self) -> bool {
+        let threshold = self.compact_after_bytes.max(self.snapshot_bytes);
+        if self.log_bytes <= threshold / 2 {
+            return false;
+        }
+        let members = self.raft.membership();
+        let share =
+            (threshold.saturating_mul(SPREAD_PERCENT) / 100).checked_div(members.members().len() as u64);
+        let earlier = share.unwrap_or(0).saturating_mul(members.slot_of(self.raft.id()).unwrap_or(0) as u64);
+        self.log_bytes > threshold.saturating_sub(earlier)
+    }
+
     fn apply_next(&mut self) -> Option<Event<C, T::Response>> {
-        let (entries, done) = self.committed.as_mut()?;
-        let Some(entry) = entries.get(*done) else {
-            self.committed = None;
-            return None;
-        };
-        *done += 1;
+        let (term, command, bytes) = self.backlog.pop()?;
         let index = Index(self.applied.index.0.saturating_add(1));
-        self.applied = Position { term: entry.term, index };
-        let bytes = entry.command().map_or(0, Payload::size_bytes) as u64;
-        self.log_bytes = self.log_bytes.saturating_add(bytes).saturating_add(ENTRY_BYTES);
-        Some(Event::Applied(entry.command().map(|command| self.state.apply(index, command.clone()))))
+        self.applied = Position { term, index };
+        self.log_bytes = self.log_bytes.saturating_add(bytes);
+        Some(Event::Applied(command.map(|command| self.state.apply(index, command))))
     }
 
     fn on_notice<H: Host<C>>(
@@ -166,7 +215,7 @@ where
         cx: &mut impl Context<H>,
     ) -> Option<Event<C, T::Response>> {
         match (notice, &self.work) {
-            (Notice::Committed { entries, .. }, _) => self.committed = Some((entries, 0)),
+            (Notice::Committed { entries, .. }, _) => self.backlog.push(entries),
             // The chunk is not durable yet. The message arrives when it is, so one chunk is in memory at a time.
             (Notice::SnapshotSaved { .. }, Work::Save { .. }) => cx.send(self.raft.id(), H::CHUNK_SAVED),
             (Notice::SnapshotSaved { .. }, _) => self.saved = self.saved.saturating_add(1),
@@ -187,11 +236,10 @@ where
         None
     }
 
-    fn begin_save<H: Host<C>>(&mut self, cx: &mut impl Context<H>) {
+    fn begin_save(&mut self) {
         (self.log_bytes, self.snapshot_bytes) = (0, 0);
-        let encoder = Encoder::new(self.state.snapshot().into_iter());
+        let encoder = Encoder::new(self.state.snapshot().into_iter(), self.encoding.unwrap_or_default());
         self.work = Work::Save { index: self.applied.index, chunk: 0, encoder };
-        self.save_chunk(cx);
     }
 
     /// Encodes and saves the next chunk, if a snapshot is being saved.
@@ -238,10 +286,16 @@ where
             return Some(Event::RestoreFailed(index));
         }
         (self.state, self.applied) = (state, snapshot.last);
+        // The snapshot contains the entries that still wait.
+        (self.backlog, self.log_bytes) = (Backlog::EMPTY, 0);
         self.restored = self.restored.saturating_add(1);
         self.request(Request::Restored { index }, cx);
         Some(Event::Restored)
     }
+}
+
+fn is_snapshot<C>(message: &raft::Message<C>) -> bool {
+    matches!(message, raft::Message::InstallSnapshot { .. })
 }
 
 /// Nodes inside encoded commands and snapshots are not renamed, so worlds with such bytes are not symmetric.

@@ -4,6 +4,7 @@ use alloc::collections::BTreeMap;
 use core::mem::take;
 use core::time::Duration;
 
+use super::level::Levels;
 use super::pending::IGNORED;
 use super::{Message, Operation, Replica, StateMachine, Timer};
 use crate::id::NodeId;
@@ -21,6 +22,7 @@ pub(super) struct Clock {
     /// The versions that members have reported in this interval. Older reports do not count: their sender may have been
     /// downgraded since.
     reports: BTreeMap<NodeId, u32>,
+    pub(super) levels: Levels,
 }
 
 impl<S: StateMachine> Replica<S> {
@@ -40,14 +42,17 @@ impl<S: StateMachine> Replica<S> {
     /// The leader has changed. A new leader counts from now on, since its predecessor has counted the time before.
     pub(super) fn restart_clock(&mut self, now: Time) {
         let counted = if self.raft().is_leader() { now } else { Time::ZERO };
-        self.clock = Clock { counted, reports: BTreeMap::new() };
+        self.clock = Clock { counted, ..Clock::default() };
     }
 
     pub(super) fn on_clock_timeout(&mut self, cx: &mut impl Context<Self>) {
         self.set_clock_timer(cx);
+        self.acknowledge_own_session(cx);
         if self.raft().is_leader() {
             self.advance_log_time(cx);
             self.raise_version(cx);
+            self.check_levels(cx);
+            self.request_digests(cx);
         }
     }
 
@@ -60,24 +65,29 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    pub(super) fn on_supports(&mut self, from: NodeId, version: u32) {
+    pub(super) fn on_supports(&mut self, from: NodeId, version: u32, cx: &mut impl Context<Self>) {
         if self.raft().is_leader() && self.raft().membership().get(from).is_some() {
             self.clock.reports.insert(from, version);
+            self.on_version_reported(from, cx);
         }
+    }
+
+    pub(super) fn other_members(&self) -> impl Iterator<Item = NodeId> {
+        let members = self.raft().membership().members().iter();
+        members
+            .filter(|member| member.node != self.raft().id() && member.status != Status::Removed)
+            .map(|member| member.node)
     }
 
     /// Proposes the highest version that all members support, learners included. Otherwise asks them again.
     fn raise_version(&mut self, cx: &mut impl Context<Self>) {
         let reports = take(&mut self.clock.reports);
-        let members = self.raft().membership().members().iter();
-        let others =
-            members.filter(|member| member.node != self.raft().id() && member.status != Status::Removed);
-        let versions = others.clone().map(|member| reports.get(&member.node).copied().unwrap_or(0));
+        let versions = self.other_members().map(|node| reports.get(&node).copied().unwrap_or(0));
         let version = versions.fold(self.supported_version(), u32::min);
         if version > self.version() {
             self.propose(IGNORED, Operation::SetVersion(version), cx);
         } else if self.supported_version() > self.version() {
-            others.for_each(|member| cx.send_immediate(member.node, Message::AskVersion));
+            self.other_members().for_each(|node| cx.send_immediate(node, Message::AskVersion));
         }
     }
 }

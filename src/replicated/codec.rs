@@ -13,7 +13,8 @@ use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::Data;
-use crate::{Payload, Run, wire};
+use crate::wire::Encoding;
+use crate::{Payload, Run};
 
 /// An encoded command. Clones share the bytes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -21,15 +22,19 @@ use crate::{Payload, Run, wire};
 pub struct Encoded(Arc<[u8]>);
 
 impl Encoded {
-    /// Encodes `command`. `None` if it cannot be encoded, or cannot be decoded again.
+    /// Encodes `command`. `None` if it cannot be encoded, or does not read back as written.
     pub fn new<C: Data>(command: &C) -> Option<Self> {
-        encode(command).map(|bytes| Self(bytes.into()))
+        Self::with(Encoding::Postcard, command)
+    }
+
+    pub(super) fn with<T: Data>(encoding: Encoding, value: &T) -> Option<Self> {
+        encoding.encode(value).ok().map(|bytes| Self(bytes.into()))
     }
 
     /// The command. `None` if the bytes are not a `C`.
     #[must_use]
     pub fn decode<C: Data>(&self) -> Option<C> {
-        decode(&self.0)
+        Encoding::decode(&self.0).ok()
     }
 }
 
@@ -39,16 +44,11 @@ impl Payload for Encoded {
     }
 }
 
-fn encode<T: Data>(value: &T) -> Option<Vec<u8>> {
-    let mut bytes = Vec::with_capacity(512);
-    wire::encode(value, usize::MAX, &mut bytes).ok()?;
-    decode::<T>(&bytes).map(|_| bytes)
-}
-
-/// Unlike [`wire::decode`], accepts bytes that are not canonical: a hashed container could pass the trial and fail later.
-fn decode<T: Data>(bytes: &[u8]) -> Option<T> {
-    let (value, rest) = postcard::take_from_bytes(bytes.strip_prefix(&[wire::VERSION])?).ok()?;
-    rest.is_empty().then_some(value)
+/// The size of `value`, measured without a copy where possible. `u32::MAX` if it cannot be encoded.
+pub(super) fn measure<T: Data>(encoding: Encoding, value: &T) -> u32 {
+    let size = postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default()).ok();
+    let size = size.or_else(|| Some(encoding.encode(value).ok()?.len()));
+    size.and_then(|size| u32::try_from(size).ok()).unwrap_or(u32::MAX)
 }
 
 /// Cuts the parts of a snapshot into chunks. Each part follows its length, and may span chunks.
@@ -58,13 +58,14 @@ fn decode<T: Data>(bytes: &[u8]) -> Option<T> {
 #[allow(unreachable_pub, reason = "the default of a public type parameter")]
 pub struct Encoder<I> {
     parts: core::iter::Fuse<I>,
+    encoding: Encoding,
     /// Encoded, but not in a chunk yet.
     bytes: VecDeque<u8>,
 }
 
 impl<I: Iterator<Item: Data>> Encoder<I> {
-    pub(super) fn new(parts: I) -> Self {
-        Self { parts: parts.fuse(), bytes: VecDeque::new() }
+    pub(super) fn new(parts: I, encoding: Encoding) -> Self {
+        Self { parts: parts.fuse(), encoding, bytes: VecDeque::new() }
     }
 
     /// The next chunk, and whether it is the last one. `None` if a part cannot be encoded.
@@ -72,7 +73,7 @@ impl<I: Iterator<Item: Data>> Encoder<I> {
         while self.bytes.len() <= max_bytes
             && let Some(part) = self.parts.next()
         {
-            let part = encode(&part)?;
+            let part = self.encoding.encode(&part).ok()?;
             self.bytes.extend(u32::try_from(part.len()).ok()?.to_le_bytes());
             self.bytes.extend(&part);
         }
@@ -87,7 +88,7 @@ pub(super) fn take_parts<T: Data>(bytes: &mut Vec<u8>, mut restore: impl FnMut(T
     while let Some((length, after)) = rest.split_first_chunk()
         && let Some((part, after)) = after.split_at_checked(u32::from_le_bytes(*length) as usize)
     {
-        let Some(part) = decode(part) else { return false };
+        let Ok(part) = Encoding::decode(part) else { return false };
         restore(part);
         rest = after;
     }

@@ -17,6 +17,7 @@ pub type Member = crate::config::Member<Config>;
 /// The configuration of a replica. See [`Config::new`] for the defaults. Timeouts and limits may differ between replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Config {
     /// The configuration of Raft.
@@ -35,16 +36,48 @@ pub struct Config {
     /// The most bytes of their commands. One command is always accepted.
     pub max_pending_bytes: usize,
     /// A snapshot replaces the log once the log has grown by this many bytes, and by the size of the last snapshot.
+    /// Each member subtracts another share of up to 37 %, so that they save at different times.
     pub compact_after_bytes: u64,
     /// This node supports no higher [version](super::StateMachine::VERSION). A low value postpones an upgrade, so that the
     /// previous release can still be started.
     pub max_version: u32,
+    /// As `max_version`, for the [level](super::Rules::level) of this library.
+    #[serde(default = "max_level")]
+    pub max_level: u32,
+    /// The most bytes of responses that all sessions retain. A response beyond it still answers the requests that wait for
+    /// it, but a retry fails with [`Cause::ResponseNotRetained`](super::Cause::ResponseNotRetained). The leader's value
+    /// counts, from level 1 on.
+    #[serde(default = "max_response_bytes")]
+    pub max_response_bytes: u64,
+    /// As `max_response_bytes`, for one session.
+    #[serde(default = "max_session_bytes")]
+    pub max_session_bytes: u64,
+    /// The most entries and reads that one step passes to the state machine. Together they must take much less than an
+    /// election timeout. `Service` ignores this value, and measures the time instead.
+    #[serde(default = "max_calls_per_step")]
+    pub max_calls_per_step: usize,
+}
+
+const fn max_level() -> u32 {
+    u32::MAX
+}
+
+const fn max_response_bytes() -> u64 {
+    64 << 20
+}
+
+const fn max_session_bytes() -> u64 {
+    16 << 20
+}
+
+const fn max_calls_per_step() -> usize {
+    64
 }
 
 impl Config {
     /// The defaults: requests time out after 5 s and are repeated after 250 ms; 4,096 of them or 64 MiB may be pending. Up to
     /// 4,096 sessions retain 4,096 responses each, and expire after 60 s, measured every second. The log is compacted after
-    /// 64 MiB.
+    /// 64 MiB. A session retains 16 MiB of responses, and all sessions 64 MiB. A step makes 64 calls.
     #[must_use]
     pub const fn new(raft: raft::Config) -> Self {
         Self {
@@ -57,6 +90,10 @@ impl Config {
             max_pending_bytes: 64 << 20,
             compact_after_bytes: 64 << 20,
             max_version: u32::MAX,
+            max_level: max_level(),
+            max_response_bytes: max_response_bytes(),
+            max_session_bytes: max_session_bytes(),
+            max_calls_per_step: max_calls_per_step(),
         }
     }
 
@@ -72,6 +109,7 @@ impl Config {
             (self.sessions.timeout_ms > 0, "sessions.timeout_ms"),
             (self.sessions.max_responses > 0, "sessions.max_responses"),
             (self.max_pending_requests > 0, "max_pending_requests"),
+            (self.max_calls_per_step > 0, "max_calls_per_step"),
         ];
         for (is_positive, field) in positive {
             require!(is_positive, field, "is 0, but must be greater");

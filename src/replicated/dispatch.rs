@@ -2,7 +2,7 @@
 
 use super::pending::{FENCE, IGNORED, Key, Pending, Task, Wait};
 use super::{
-    Cause, CommandNumber, Encoded, Error, Message, Notice, Operation, Replica, Request, SessionId,
+    Cause, CommandNumber, Encoded, Error, Halt, Message, Notice, Operation, Replica, Request, SessionId,
     SessionLimits, StateMachine, Timer,
 };
 use crate::id::RequestId;
@@ -38,7 +38,7 @@ impl<S: StateMachine> Replica<S> {
         let (id, task) = match request {
             Request::Write { id, command, number } => {
                 let version = S::version_of(&command);
-                let Some(command) = Encoded::new(&command) else {
+                let Some(command) = Encoded::with(S::ENCODING, &command) else {
                     let error = if number.is_some() { Error::Unknown } else { Error::NotApplied };
                     return cx.notify_immediate(Notice::Failed { id, error: error(Cause::NotEncodable) });
                 };
@@ -48,11 +48,22 @@ impl<S: StateMachine> Replica<S> {
             Request::OpenSession { id } => (id, Task::Open),
             Request::CloseSession(_) if self.halt.is_some() => return,
             Request::CloseSession(session) => return self.send_to_leader(Operation::Close(session), cx),
+            Request::ReleaseSession(_) if self.halt.is_some() || self.level() == 0 => return,
+            Request::ReleaseSession(session) => return self.send_to_leader(Operation::Release(session), cx),
             Request::ChangeMembers { id, changes } => {
                 return self.administer(id, |id| raft::Request::ChangeMembers { id, changes }, cx);
             }
             Request::TransferLeadership { id, to } => {
                 return self.administer(id, |id| raft::Request::TransferLeadership { id, to }, cx);
+            }
+            // A panic may have left the state half changed.
+            Request::ReadLocal { id, query }
+                if self.state().is_copying_snapshot() || matches!(self.halt, Some(Halt::Panicked(_))) =>
+            {
+                if let Some(key) = self.admit(Pending::new(id, Task::Read(query)), cx) {
+                    self.pending.set_wait(key, Wait::Applied(Index(0)));
+                }
+                return;
             }
             Request::ReadLocal { id, query } => {
                 return cx.notify_immediate(Notice::Answered { id, answer: self.state().query(query) });
@@ -104,6 +115,7 @@ impl<S: StateMachine> Replica<S> {
         let Some(request) = self.pending.get(key).filter(|_| self.raft().leader().is_some()) else { return };
         match (&request.task, request.wait()) {
             (Task::Write { version, .. }, _) if *version > self.version() => {}
+            (Task::Write { .. }, _) if self.lacks_encoding() || self.is_overloaded() => {}
             (Task::Write { command, number: None, .. }, Wait::Attempt) if self.raft().is_leader() => {
                 let operation = Operation::Write { command: command.clone(), number: None };
                 self.pending.set_wait(key, Wait::Raft);
@@ -158,6 +170,24 @@ impl<S: StateMachine> Replica<S> {
             _ => number,
         };
         CommandNumber { session, number, acknowledged }
+    }
+
+    /// Lets the replicas forget the responses that this node has delivered, if no later write has done so.
+    pub(super) fn acknowledge_own_session(&mut self, cx: &mut impl Context<Self>) {
+        let OwnSession::Open { session, next } = self.own_session else { return };
+        let CommandNumber { acknowledged, .. } = self.with_acknowledgement(session, next);
+        if self
+            .applier
+            .state
+            .open
+            .get(&session)
+            .is_some_and(|open| open.bytes > 0 && open.acknowledged < acknowledged)
+            && let Some(command) = Encoded::new(&())
+        {
+            // A write that acknowledges its own number is never decoded or run, at any level.
+            let number = Some(CommandNumber { session, number: 0, acknowledged });
+            self.send_to_leader(Operation::Write { command, number }, cx);
+        }
     }
 
     /// Whether `session` is this node's own, and has no room for a further write while `number` is pending.
@@ -231,6 +261,7 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn on_retry_timeout(&mut self, cx: &mut impl Context<Self>) {
         self.give_up_opening();
         let active = self.version();
+        let needs_level = self.lacks_encoding() && self.raft().leader().is_some();
         for key in self.pending.keys() {
             let Some(request) = self.pending.get_mut(key) else { continue };
             // The first expiry may come right after the request.
@@ -239,6 +270,7 @@ impl<S: StateMachine> Replica<S> {
             if waited >= self.config.request_timeout {
                 let cause = match request.task {
                     Task::Write { version, .. } if version > active => Cause::NeedsVersion(version),
+                    Task::Write { .. } if needs_level => Cause::NeedsLevel(1),
                     _ => Cause::TimedOut,
                 };
                 self.fail(key, cause, cx);

@@ -3,8 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::{CommandNumber, Encoded, SessionId};
+use crate::Payload;
 use crate::id::{NodeId, no_nodes_inside};
-use crate::{Payload, raft};
+use crate::raft::{self, Index};
 
 /// A message between replicas.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -23,6 +24,12 @@ pub enum Message {
     Supports(u32),
     /// From a node to itself: a chunk of a snapshot is durable, so the next one may be encoded.
     ChunkSaved,
+    /// The highest [level](Rules::level) that the sender supports. Only a leader that has asked for it receives it.
+    SupportsLevel(u32),
+    /// A message of Raft with a snapshot that a node of level 0 could store, but not restore.
+    Snapshot(raft::Message<Operation>),
+    /// From a node to itself: entries or reads have exceeded the budget of a step.
+    Continue,
 }
 
 /// The content of an entry in the log.
@@ -54,12 +61,42 @@ pub enum Operation {
     },
     /// Raises the version of the state machine.
     SetVersion(u32),
+    /// Raises the level, or changes the limits of responses. This operation and the following ones need level 1.
+    SetRules(Rules),
+    /// See [`Request::ReleaseSession`](super::Request::ReleaseSession).
+    Release(SessionId),
+    /// Each replica computes the [digest](super::StateMachine::digest) of its state.
+    TakeDigest,
+    /// Each replica compares its digest with that of the leader.
+    CompareDigest {
+        /// The leader.
+        node: NodeId,
+        /// The index of the [`TakeDigest`](Self::TakeDigest).
+        index: Index,
+        /// The leader's digest there.
+        digest: u64,
+    },
 }
 
 impl Operation {
     /// Whether a follower may forward this operation: a duplicate of it does no harm.
     pub(super) const fn is_repeatable(&self) -> bool {
-        matches!(self, Self::Write { number: Some(_), .. } | Self::Open { .. } | Self::Close(_))
+        matches!(
+            self,
+            Self::Write { number: Some(_), .. } | Self::Open { .. } | Self::Close(_) | Self::Release(_)
+        )
+    }
+
+    /// The level that introduced this operation.
+    pub(super) const fn level(&self) -> u32 {
+        match self {
+            Self::Write { .. }
+            | Self::Open { .. }
+            | Self::Close(_)
+            | Self::Advance { .. }
+            | Self::SetVersion(_) => 0,
+            Self::SetRules(_) | Self::Release(_) | Self::TakeDigest | Self::CompareDigest { .. } => 1,
+        }
     }
 }
 
@@ -87,4 +124,18 @@ pub struct SessionLimits {
     pub max_sessions: u32,
 }
 
-no_nodes_inside!(SessionLimits, Encoded);
+/// The rules by which this library applies the log. They are in the log, so all replicas change them at the same entry.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[non_exhaustive]
+pub struct Rules {
+    /// The version of this library's own operations and snapshots. A cluster begins at level 0, and the leader raises the
+    /// level once all members support it. Level 1 adds limits of responses, released sessions, digests and other encodings.
+    pub level: u32,
+    /// The leader's [`max_response_bytes`](super::Config::max_response_bytes).
+    pub max_response_bytes: u64,
+    /// The leader's [`max_session_bytes`](super::Config::max_session_bytes).
+    pub max_session_bytes: u64,
+}
+
+no_nodes_inside!(Rules, SessionLimits, Encoded);

@@ -1,16 +1,20 @@
 //! A replica, and one step of it.
 
 use super::applier::{Applier, Encoder, Event, Host};
+use super::budget::Budget;
 use super::clock::Clock;
+use super::digest::Digests;
 use super::dispatch::{Fence, OwnSession};
+use super::level;
+use super::parts::Parts;
 use super::pending::{FENCE, IGNORED, Table, Wait};
-use super::sessions::{Parts, Sessions};
+use super::sessions::Sessions;
 use super::{
     Cause, Config, Halt, Member, Message, Notice, Operation, Request, SessionId, StateMachine, Status, Timer,
 };
 use crate::durable::{DurableState, Image, Recover, RecoverError};
 use crate::id::NodeId;
-use crate::machine::{Context, Effect, Input, InputOf, Machine, Release};
+use crate::machine::{Capabilities, Context, Effect, Input, InputOf, Machine, Release};
 use crate::raft::{self, Index, Raft};
 use crate::shared::Shared;
 
@@ -29,6 +33,8 @@ pub struct Replica<S: StateMachine, E = EncoderOf<S>> {
     pub(super) fence: Fence,
     pub(super) own_session: OwnSession,
     pub(super) clock: Clock,
+    pub(super) budget: Budget,
+    pub(super) digests: Digests,
     /// Whether requests that waited for an attempt may succeed now. False between steps.
     pub(super) is_unblocked: bool,
     pub(super) halt: Option<Halt>,
@@ -43,11 +49,18 @@ impl<S: StateMachine> Machine for Replica<S> {
     type Entry = raft::Entry<Operation>;
     type Notice = Notice<S::Response, S::Answer>;
 
+    const CAPABILITIES: Capabilities = Raft::<Operation>::CAPABILITIES.union(level::LEVEL_1);
+
+    fn for_peer(message: Message, peer: Capabilities) -> Option<Message> {
+        level::for_peer(message, peer)
+    }
+
     fn is_urgent(message: &Message) -> bool {
         matches!(message, Message::Raft(message) if Raft::is_urgent(message))
     }
 
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
+        self.open_budget();
         match input {
             Input::Request(request) => self.on_request(request, cx),
             _ if self.halt.is_some() => {}
@@ -59,23 +72,35 @@ impl<S: StateMachine> Machine for Replica<S> {
             Input::Timer(Timer::Raft(timer)) => self.applier.step(Input::Timer(timer), cx),
             Input::Timer(Timer::Retry) => self.on_retry_timeout(cx),
             Input::Timer(Timer::Clock) => self.on_clock_timeout(cx),
+            Input::Timer(Timer::Work) => self.on_work_timeout(),
             Input::Loaded { log, from, entries } => {
                 self.applier.step(Input::Loaded { log, from, entries }, cx);
             }
         }
+        // Reads go first, or a steady flow of entries would use up every budget.
+        if self.applier.has_work() {
+            self.answer_reads(cx);
+        }
         self.process_events(cx);
+        self.close_budget(cx);
     }
 }
 
 impl<S: StateMachine> Replica<S> {
     fn on_message(&mut self, from: NodeId, message: Message, cx: &mut impl Context<Self>) {
         match message {
-            Message::Raft(message) => self.applier.step(Input::Message { from, message }, cx),
+            Message::Raft(message) | Message::Snapshot(message) => {
+                self.applier.step(Input::Message { from, message }, cx)
+            }
+            level::ASK_LEVEL => cx.send_immediate(from, Message::SupportsLevel(self.supported_level())),
+            Message::Forward(operation) if operation.level() > self.level() => {}
             Message::Forward(operation) if operation.is_repeatable() => self.propose(IGNORED, operation, cx),
             Message::AskVersion => cx.send_immediate(from, Message::Supports(self.supported_version())),
-            Message::Supports(version) => self.on_supports(from, version),
+            Message::Supports(version) => self.on_supports(from, version, cx),
+            Message::SupportsLevel(level) => self.on_level_reported(from, level, cx),
+            Message::Continue if from == self.raft().id() => self.on_continue(cx.now()),
             Message::ChunkSaved if from == self.raft().id() => self.applier.save_chunk(cx),
-            Message::Forward(_) | Message::ChunkSaved => {
+            Message::Forward(_) | Message::ChunkSaved | Message::Continue => {
                 let reason = raft::Rejection::MalformedEntries;
                 cx.notify_immediate(Notice::Raft(raft::Notice::Rejected { from, reason }));
             }
@@ -85,12 +110,18 @@ impl<S: StateMachine> Replica<S> {
     fn process_events(&mut self, cx: &mut impl Context<Self>) {
         while self.halt.is_none() {
             let term_before = self.applier.applied.term;
-            match self.applier.next_event(cx) {
+            match self.applier.next_event(self.may_call(), cx) {
                 // This check precedes the next entry, and every answer from the new state.
                 Some(_) if self.version() > self.supported_version() => {
                     self.stop(Halt::UnsupportedVersion(self.version()), cx);
                 }
-                Some(Event::Applied(outcome)) => self.on_applied(outcome, term_before, cx),
+                Some(_) if self.level() > self.supported_level() => {
+                    self.stop(Halt::UnsupportedLevel(self.level()), cx);
+                }
+                Some(Event::Applied(outcome)) => {
+                    self.budget.spend();
+                    self.on_applied(outcome, term_before, cx);
+                }
                 Some(Event::Restored) => self.on_restored(),
                 Some(Event::RestoreFailed(index)) => self.stop(Halt::UnreadableSnapshot(index), cx),
                 Some(Event::SaveFailed) => cx.notify_immediate(Notice::SnapshotFailed),
@@ -127,7 +158,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Stops for good. Raft stops as well, since a leader that applies nothing would keep its clients waiting.
-    pub(super) fn stop(&mut self, halt: Halt, cx: &mut impl Context<Self>) {
+    pub(crate) fn stop(&mut self, halt: Halt, cx: &mut impl Context<Self>) {
         self.halt = Some(halt);
         for key in self.pending.keys() {
             self.fail(key, Cause::Stopped, cx);
@@ -170,6 +201,9 @@ impl<S: StateMachine> Replica<S> {
             version: self.version(),
             sessions: self.applier.state.open.len(),
             pending: self.pending.len(),
+            level: self.level(),
+            response_bytes: self.applier.state.bytes,
+            diverged: self.digests.diverged,
         }
     }
 
@@ -179,7 +213,8 @@ impl<S: StateMachine> Replica<S> {
     /// The violated invariant. It indicates a bug in this crate.
     pub fn check(&self) -> Result<(), &'static str> {
         self.raft().check()?;
-        if self.halt.is_none() && self.applier.applied.index != self.raft().applying() {
+        let delivered = self.applier.applied.index.0.saturating_add(self.applier.backlog.len as u64);
+        if self.halt.is_none() && delivered != self.raft().applying().0 {
             return Err("the state lacks entries that Raft has delivered");
         }
         if self.pending.len() > self.config.max_pending_requests {
@@ -187,6 +222,12 @@ impl<S: StateMachine> Replica<S> {
         }
         if !self.applier.state.open.values().all(|session| session.is_within_limits()) {
             return Err("a session retains more than max_responses");
+        }
+        let state = &self.applier.state;
+        if state.bytes != state.count_bytes()
+            || (self.level() > 0 && state.bytes > state.rules.max_response_bytes)
+        {
+            return Err("the bytes of responses are miscounted, or exceed max_response_bytes");
         }
         Ok(())
     }
@@ -197,6 +238,10 @@ impl<S: StateMachine> Host<Operation> for Replica<S> {
 
     fn message(message: raft::Message<Operation>) -> Message {
         Message::Raft(message)
+    }
+
+    fn snapshot_message(message: raft::Message<Operation>) -> Message {
+        Message::Snapshot(message)
     }
 
     fn timer(timer: raft::Timer) -> Timer {
@@ -220,6 +265,8 @@ impl<S: StateMachine> Recover for Replica<S> {
             fence: Fence::Unknown,
             own_session: OwnSession::None,
             clock: Clock::default(),
+            budget: Budget::default(),
+            digests: Digests::default(),
             is_unblocked: false,
             halt: None,
         })

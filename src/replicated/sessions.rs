@@ -1,12 +1,15 @@
 //! Client sessions deduplicate commands (thesis, 6.3). They are a state machine around that of the application.
-#![allow(unreachable_pub, reason = "the default of a public type parameter names these types")]
 
 use alloc::collections::BTreeMap;
-use alloc::vec::{self, Vec};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Cause, CommandNumber, Encoded, Operation, PartOf, SessionId, SessionLimits, StateMachine};
+use super::codec::measure;
+use super::parts::{Part, Parts};
+use super::session::Session;
+use super::{
+    Cause, CommandNumber, Encoded, Operation, PartOf, Rules, SessionId, SessionLimits, StateMachine,
+};
 use crate::id::NodeId;
 use crate::raft::Index;
 
@@ -17,18 +20,9 @@ pub(crate) struct Sessions<S, R> {
     pub(super) application: S,
     pub(super) version: u32,
     pub(super) open: BTreeMap<SessionId, Session<R>>,
-}
-
-/// An open session.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[cfg_attr(feature = "check", derive(crate::id::Permute))]
-pub struct Session<R> {
-    pub(super) limits: SessionLimits,
-    /// The log time without a write. `None` after a write: the next advance began before the write, so it does not count.
-    idle_ms: Option<u32>,
-    acknowledged: u64,
-    /// The response to each number from `acknowledged` on that has run.
-    responses: BTreeMap<u64, R>,
+    pub(super) rules: Rules,
+    /// The bytes of all retained responses.
+    pub(super) bytes: u64,
 }
 
 /// The result of an operation.
@@ -42,43 +36,23 @@ pub(crate) enum Outcome<R> {
     Opened(NodeId, Option<SessionId>),
     /// The command cannot be decoded.
     Unreadable,
+    /// The version or the rules were set.
     VersionSet,
+    TakeDigest,
+    /// The digest of this node at this index.
+    CompareDigest(NodeId, Index, u64),
     Nothing,
-}
-
-/// A part of a snapshot.
-#[derive(Clone, Serialize, Deserialize)]
-pub enum Part<R, P> {
-    /// The version: always the first part.
-    Version(u32),
-    /// A session.
-    Session(SessionId, Session<R>),
-    /// A part of the application's state.
-    Application(P),
-}
-
-/// The parts of a snapshot.
-#[derive(Clone)]
-pub struct Parts<R, I> {
-    version: Option<u32>,
-    sessions: vec::IntoIter<(SessionId, Session<R>)>,
-    application: I,
-}
-
-impl<R, I: Iterator> Iterator for Parts<R, I> {
-    type Item = Part<R, I::Item>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let version = self.version.take().map(Part::Version);
-        version
-            .or_else(|| self.sessions.next().map(|(id, session)| Part::Session(id, session)))
-            .or_else(|| self.application.next().map(Part::Application))
-    }
 }
 
 impl<S: Default, R> Default for Sessions<S, R> {
     fn default() -> Self {
-        Self { application: S::default(), version: 0, open: BTreeMap::new() }
+        Self {
+            application: S::default(),
+            version: 0,
+            open: BTreeMap::new(),
+            rules: Rules::default(),
+            bytes: 0,
+        }
     }
 }
 
@@ -98,17 +72,28 @@ impl<S: StateMachine> StateMachine for Sessions<S, S::Response> {
             Operation::Write { command, number: Some(number) } => self.attempt(index, &command, number),
             Operation::Open { node, limits } => Outcome::Opened(node, self.open_session(index, limits)),
             Operation::Close(session) => {
-                self.open.remove(&session);
+                self.close(session);
                 Outcome::Nothing
             }
             Operation::Advance { elapsed_ms } => {
                 self.open.retain(|_, session| session.survives(elapsed_ms));
+                self.bytes = self.count_bytes();
                 Outcome::Nothing
             }
             Operation::SetVersion(version) => {
                 self.set_version(version);
                 Outcome::VersionSet
             }
+            Operation::SetRules(rules) => {
+                self.set_rules(rules);
+                Outcome::VersionSet
+            }
+            Operation::Release(session) => {
+                self.open.entry(session).and_modify(Session::release);
+                Outcome::Nothing
+            }
+            Operation::TakeDigest => Outcome::TakeDigest,
+            Operation::CompareDigest { node, index, digest } => Outcome::CompareDigest(node, index, digest),
         }
     }
 
@@ -117,17 +102,15 @@ impl<S: StateMachine> StateMachine for Sessions<S, S::Response> {
     }
 
     fn snapshot(&self) -> Self::Snapshot {
-        let sessions: Vec<_> = self.open.iter().map(|(id, session)| (*id, session.clone())).collect();
-        let application = self.application.snapshot().into_iter();
-        Parts { version: Some(self.version), sessions: sessions.into_iter(), application }
+        self.parts()
     }
 
     fn restore(&mut self, part: Part<S::Response, PartOf<S>>) {
-        match part {
-            Part::Version(version) => self.set_version(version),
-            Part::Session(id, session) => _ = self.open.insert(id, session),
-            Part::Application(part) => self.application.restore(part),
-        }
+        self.add_part(part);
+    }
+
+    fn is_copying_snapshot(&self) -> bool {
+        self.application.is_copying_snapshot()
     }
 
     fn set_version(&mut self, version: u32) {
@@ -142,20 +125,33 @@ impl<S: StateMachine> StateMachine for Sessions<S, S::Response> {
 impl<S: StateMachine> Sessions<S, S::Response> {
     fn open_session(&mut self, index: Index, limits: SessionLimits) -> Option<SessionId> {
         if self.open.len() >= limits.max_sessions as usize {
-            return None;
+            let released = self.open.iter().filter(|(_, session)| session.is_released);
+            let (&longest_idle, _) = released.rev().max_by_key(|(_, session)| session.idle_ms)?;
+            self.close(longest_idle);
         }
         let id = SessionId(index.0);
-        self.open.insert(id, Session { limits, idle_ms: None, acknowledged: 0, responses: BTreeMap::new() });
+        self.insert(id, Session::new(limits));
         Some(id)
+    }
+
+    pub(super) fn insert(&mut self, id: SessionId, session: Session<S::Response>) {
+        self.close(id);
+        self.open.insert(id, session);
+    }
+
+    fn close(&mut self, id: SessionId) {
+        self.bytes = self.bytes.saturating_sub(self.open.remove(&id).map_or(0, |session| session.bytes));
     }
 
     /// Runs the command, unless an earlier attempt has run or may have run.
     fn attempt(&mut self, index: Index, command: &Encoded, attempt: CommandNumber) -> Outcome<S::Response> {
         let refuse = |cause| Outcome::Attempted(attempt, Err(cause));
         let Some(session) = self.open.get_mut(&attempt.session) else { return refuse(Cause::SessionExpired) };
-        session.idle_ms = None;
-        session.acknowledge(attempt.acknowledged);
-        if let Some(response) = session.responses.get(&attempt.number) {
+        (session.idle_ms, session.is_released) = (None, false);
+        let freed = session.acknowledge(attempt.acknowledged);
+        self.bytes = self.bytes.saturating_sub(freed);
+        if let Some(retained) = session.responses.get(&attempt.number) {
+            let Some((response, _)) = retained else { return refuse(Cause::ResponseNotRetained) };
             return Outcome::Attempted(attempt, Ok(response.clone()));
         }
         let Some(ahead) = attempt.number.checked_sub(session.acknowledged) else {
@@ -166,33 +162,40 @@ impl<S: StateMachine> Sessions<S, S::Response> {
         }
         let Some(command) = command.decode() else { return Outcome::Unreadable };
         let response = self.application.apply(index, command);
-        session.responses.insert(attempt.number, response.clone());
+        self.record(attempt.session, attempt.number, Some(&response));
         Outcome::Attempted(attempt, Ok(response))
     }
-}
 
-impl<R> Session<R> {
-    /// Forgets the responses below `number`. A late attempt has an old number, which has no effect.
-    fn acknowledge(&mut self, number: u64) {
-        self.acknowledged = self.acknowledged.max(number);
-        while self.responses.first_key_value().is_some_and(|(first, _)| *first < number) {
-            self.responses.pop_first();
+    /// Records that a number has run, and retains its response if the limits allow it.
+    pub(super) fn record(&mut self, id: SessionId, number: u64, response: Option<&S::Response>) {
+        let Some(session) = self.open.get_mut(&id) else { return };
+        let Rules { level, max_response_bytes, max_session_bytes } = self.rules;
+        let retained = response.and_then(|response| {
+            let size = measure(S::ENCODING, response);
+            let [own, all] = [session.bytes, self.bytes].map(|bytes| bytes.saturating_add(size.into()));
+            if level > 0 && (own > max_session_bytes || all > max_response_bytes) {
+                return None;
+            }
+            (session.bytes, self.bytes) = (own, all);
+            Some((response.clone(), size))
+        });
+        session.responses.insert(number, retained);
+    }
+
+    /// The level never decreases. Lower limits also apply to the responses that are already retained.
+    pub(super) fn set_rules(&mut self, rules: Rules) {
+        if rules.level < self.rules.level.max(1) {
+            return;
+        }
+        (self.rules, self.bytes) = (rules, 0);
+        for session in self.open.values_mut() {
+            session
+                .shrink_to(rules.max_session_bytes.min(rules.max_response_bytes.saturating_sub(self.bytes)));
+            self.bytes = self.bytes.saturating_add(session.bytes);
         }
     }
 
-    /// Advances log time. Returns false if the session expires.
-    fn survives(&mut self, elapsed_ms: u32) -> bool {
-        let idle_ms = self.idle_ms.map_or(0, |idle_ms| idle_ms.saturating_add(elapsed_ms));
-        self.idle_ms = Some(idle_ms);
-        idle_ms < self.limits.timeout_ms
-    }
-
-    /// Whether at least half of the timeout is left.
-    pub(super) fn is_fresh(&self) -> bool {
-        self.idle_ms.unwrap_or(0) <= self.limits.timeout_ms / 2
-    }
-
-    pub(super) fn is_within_limits(&self) -> bool {
-        self.responses.len() <= self.limits.max_responses as usize
+    pub(super) fn count_bytes(&self) -> u64 {
+        self.open.values().map(|session| session.bytes).fold(0, u64::saturating_add)
     }
 }

@@ -4,11 +4,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::raft::Index;
+use crate::wire::Encoding;
 
 /// A value that can be stored and sent. Implemented for every type with serde's traits.
 ///
-/// The [format](crate::wire) does not describe itself. So add variants only at the end of an enum, and do not use
-/// `untagged`, `flatten` or `skip_serializing_if`.
+/// Stored values outlive a release. [`Encoding`] lists the types that each format can read, and how a type may change.
 pub trait Data: Serialize + DeserializeOwned {}
 impl<T: Serialize + DeserializeOwned> Data for T {}
 
@@ -18,7 +18,8 @@ pub type PartOf<S> = <<S as StateMachine>::Snapshot as IntoIterator>::Item;
 /// The state of a replicated service. [`Default`] is the state before the first command.
 ///
 /// Every method must be deterministic and must not panic: no clock, random number, I/O, or iteration over a hashed
-/// container. Otherwise replicas differ. The methods run inside a step, so a slow one delays heartbeats.
+/// container. Otherwise replicas differ. The methods run inside a step, so each call must take much less than an
+/// election timeout.
 pub trait StateMachine: Default {
     /// A change of the state.
     type Command: Data;
@@ -33,6 +34,12 @@ pub trait StateMachine: Default {
 
     /// The highest version of [`apply`](Self::apply) that this release supports. Raise it with each change of behaviour.
     const VERSION: u32 = 0;
+
+    /// The format of new commands, snapshots and retained responses. Stored values are read in the format that they have.
+    ///
+    /// With any format but the default, writes wait for [level](super::Rules::level) 1. In a running cluster, first deploy a
+    /// release with the format's feature to all members, and change this constant in the next one.
+    const ENCODING: Encoding = Encoding::Postcard;
 
     /// Applies the committed command at `index` of the log.
     fn apply(&mut self, index: Index, command: Self::Command) -> Self::Response;
@@ -59,5 +66,21 @@ pub trait StateMachine: Default {
     fn version_of(command: &Self::Command) -> u32 {
         let _ = command;
         0
+    }
+
+    /// A hash of the state, to detect replicas that [diverge](super::Notice::Diverged). The default switches this check off.
+    ///
+    /// While there are writes, all replicas call it at the same entry, once in each
+    /// [`clock_interval`](super::Config::clock_interval). For a large state, update the hash in `apply` and `restore`. Equal
+    /// states must have equal digests on all platforms, and in all releases with the same active version.
+    fn digest(&self) -> Option<u64> {
+        None
+    }
+
+    /// Whether the latest [`snapshot`](Self::snapshot) still copies the state in the background. Meanwhile Raft continues,
+    /// but commands, queries and the parts of the snapshot wait. `Service` does this for every state machine, and does not
+    /// call this method.
+    fn is_copying_snapshot(&self) -> bool {
+        false
     }
 }

@@ -1,13 +1,15 @@
 //! A replicated counter behind `Service`.
 
 use std::net::TcpListener;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate::driver::service::{Address, Event, Service, Setup};
 use quorate::driver::{MemoryStore, NodeError, StartError, StoreError};
 use quorate::id::NodeId;
 use quorate::raft::{Cell, Entry, Index, MemberChange, Status};
-use quorate::replicated::{Cause, Error, Operation, StateMachine};
+use quorate::replicated::{Cause, Error, Halt, Operation, StateMachine};
 
 use crate::tally::{CLUSTER, eventually, listener, runtime};
 
@@ -136,9 +138,13 @@ fn pending_requests_end_when_the_node_stops() {
 fn a_panic_in_apply_stops_the_node_and_answers_its_clients() {
     for host in [1, 2].map(Host::new) {
         let node = host.start(host.setup(&[]));
+        eventually("the version is set", || node.status().wait().unwrap().version == 1);
         assert_eq!(node.write(1).wait(), Ok(1));
+        let index = Index(node.status().wait().unwrap().applied.index.0 + 1);
         assert_eq!(node.write(u64::MAX).wait(), Err(Error::Unknown(Cause::Stopped)));
-        assert!(matches!(node.join(), Err(NodeError::Panicked("machine"))));
+        let names_entry = |node: &Node| matches!(node.join(), Err(NodeError::Halted(halt)) if halt.downcast_ref() == Some(&Halt::Panicked(index)));
+        assert!(names_entry(&node));
+        assert!(names_entry(&host.start(host.setup(&[]))), "a restart does not skip the entry");
         assert_eq!(node.write(1).wait(), Err(Error::NotApplied(Cause::Stopped)));
         while node.next_event().is_some() {}
     }
@@ -216,4 +222,84 @@ fn a_store_is_created_once_and_survives_a_restart() {
         stop(&node);
     }
     assert!(matches!(host.setup(&[]).create(&directory), Err(StartError::Store(StoreError::Exists { .. }))));
+}
+
+#[test]
+fn dropped_sessions_end_and_detached_ones_stay() {
+    let host = Host::new(1);
+    let mut setup = host.setup(&[]);
+    (setup.config.sessions.max_sessions, setup.config.sessions.max_responses) = (2, 2);
+    let node = host.start(setup);
+    let mut kept = node.open_session().wait().unwrap();
+    let (number, _) = (kept.begin(), kept.detach());
+    (0..5).for_each(|_| drop(node.open_session().wait().unwrap()));
+    let session = node.open_session().wait().unwrap();
+    // Tasks that are cancelled before their replies arrive.
+    (0..5).for_each(|_| drop(node.write_once(session.command().number(), 0)));
+    let command = session.command();
+    let last = command.number();
+    drop(session);
+    assert_eq!(node.write_once(last, 1).wait(), Ok(1));
+    drop(command);
+    assert_eq!(node.write_once(last, 1).wait(), Err(Error::Unknown(Cause::SessionExpired)));
+    assert_eq!(node.write_once(number, 1).wait(), Ok(2));
+}
+
+/// Counts commands. A query divides the count, and a snapshot waits for [`GATE`].
+#[derive(Default)]
+struct Awkward(u64);
+
+static GATE: Mutex<()> = Mutex::new(());
+static IS_AT_GATE: AtomicBool = AtomicBool::new(false);
+
+impl StateMachine for Awkward {
+    type Command = Vec<u8>;
+    type Response = ();
+    type Query = u64;
+    type Answer = u64;
+    type Snapshot = [u64; 1];
+
+    fn apply(&mut self, _: Index, _: Vec<u8>) {
+        self.0 += 1;
+    }
+    fn query(&self, divisor: u64) -> u64 {
+        self.0 / divisor
+    }
+    fn snapshot(&self) -> [u64; 1] {
+        IS_AT_GATE.store(true, Ordering::SeqCst);
+        drop(GATE.lock());
+        [self.0]
+    }
+    fn restore(&mut self, count: u64) {
+        self.0 = count;
+    }
+}
+
+#[test]
+fn a_panic_in_a_query_fails_only_that_query() {
+    for host in [1, 2].map(Host::new) {
+        let node = host.setup(&[]).start_with::<Awkward>(host.store.reopen()).unwrap();
+        let failed = Err(Error::NotApplied(Cause::QueryPanicked));
+        let replies = [node.read(0), node.read_local(0), node.read(1)];
+        assert_eq!(replies.map(|reply| reply.wait()), [failed, failed, Ok(0)]);
+    }
+}
+
+#[test]
+fn a_node_runs_while_its_snapshot_is_copied() {
+    let host = Host::new(1);
+    let mut setup = host.setup(&[]);
+    setup.config.compact_after_bytes = 1000;
+    let node = setup.start_with::<Awkward>(host.store.reopen()).unwrap();
+    let gate = GATE.lock();
+    let first = node.write(vec![0; 1000]);
+    eventually("the snapshot begins", || IS_AT_GATE.load(Ordering::SeqCst));
+    let (second, read) = (node.write(Vec::new()), node.read_local(1));
+    assert_eq!(node.status().wait_timeout(Duration::from_secs(60)).unwrap().unwrap().pending, 2);
+    drop(gate);
+    assert_eq!((first.wait(), second.wait(), read.wait().is_ok()), (Ok(()), Ok(()), true));
+    eventually("the snapshot is saved", || node.status().wait().unwrap().snapshots_saved == 1);
+    node.shutdown();
+    node.join().unwrap();
+    assert_eq!(host.setup(&[]).start_with::<Awkward>(host.store.reopen()).unwrap().read(1).wait(), Ok(2));
 }

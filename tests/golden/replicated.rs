@@ -6,8 +6,8 @@ use std::time::Duration;
 use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::raft::{self, EntryPayload, Index};
 use quorate::replicated::{
-    CommandNumber, Config, Encoded, Member, Message, Operation, Replica, Request, SessionId, SessionLimits,
-    StateMachine,
+    CommandNumber, Config, Encoded, Member, Message, Operation, Replica, Request, Rules, SessionId,
+    SessionLimits, StateMachine,
 };
 use quorate::testing::Cluster;
 
@@ -19,18 +19,25 @@ const NUMBER: Option<CommandNumber> =
 #[test]
 fn operations_and_messages() {
     let limits = SessionLimits { timeout_ms: 300, max_responses: 2, max_sessions: 3 };
+    let mut rules = Rules::default();
+    (rules.level, rules.max_response_bytes, rules.max_session_bytes) = (1, 300, 200);
     let operations = [
         ("write", Operation::Write { command: Encoded::new(&300_u64).unwrap(), number: NUMBER }),
         ("open", Operation::Open { node: NodeId(7), limits }),
         ("close", Operation::Close(SessionId(2))),
         ("advance", Operation::Advance { elapsed_ms: 1000 }),
         ("set-version", Operation::SetVersion(1)),
+        ("set-rules", Operation::SetRules(rules)),
+        ("release", Operation::Release(SessionId(2))),
+        ("take-digest", Operation::TakeDigest),
+        ("compare-digest", Operation::CompareDigest { node: NodeId(7), index: Index(5), digest: 300 }),
     ];
     same_values("replicated", &operations);
     let messages = [
         ("forward", Message::Forward(Operation::Close(SessionId(2)))),
         ("ask-version", Message::AskVersion),
         ("supports", Message::Supports(1)),
+        ("supports-level", Message::SupportsLevel(1)),
     ];
     same_values("replicated", &messages);
 }
@@ -62,15 +69,23 @@ impl StateMachine for Register {
 
 #[test]
 fn a_snapshot_with_a_session() {
+    same_snapshot("replicated-snapshot", 0, 64);
+    same_snapshot("replicated-snapshot-level-1", 1, 140);
+}
+
+fn same_snapshot(name: &str, level: u32, compact_after_bytes: u64) {
     let (me, id) = (NodeId(1), RequestId(1));
     let mut config = Config::new(raft::Config::new(ClusterId(1), [me]));
-    config.compact_after_bytes = 64;
+    (config.max_level, config.compact_after_bytes) = (level, compact_after_bytes);
     let mut cluster = Cluster::<Replica<Register>>::new(1);
     cluster.add(me, Member { me, config: Arc::new(config) });
     cluster.advance(Duration::from_secs(1));
     cluster.request(me, Request::OpenSession { id });
-    cluster.request(me, Request::Write { id, command: 9, number: NUMBER });
+    let session = cluster.machine(me).sessions().next().unwrap();
+    let number = NUMBER.map(|number| CommandNumber { session, ..number });
+    cluster.request(me, Request::Write { id, command: 9, number });
+    cluster.request(me, Request::ReleaseSession(session));
     let chunk = &cluster.disk(me).entry(raft::CHUNKS[0], 1).unwrap().payload;
     let EntryPayload::Chunk(chunk) = chunk else { panic!("{chunk:?}") };
-    same_bytes("replicated-snapshot", &chunk.data);
+    same_bytes(name, &chunk.data);
 }

@@ -2,5 +2,6 @@
 #![allow(unreachable_pub, reason = "a test binary has no public")]
 
 mod bench;
+mod failures;
 mod leadership;
 mod stories;

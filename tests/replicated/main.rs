@@ -2,7 +2,11 @@
 #![allow(unreachable_pub, reason = "a test binary has no public")]
 
 mod bench;
+mod budget;
+mod levels;
+mod responses;
 mod sessions;
 mod snapshots;
+mod values;
 mod versions;
 mod writes;

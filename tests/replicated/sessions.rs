@@ -72,3 +72,39 @@ fn clients_cannot_take_the_sessions_for_forwarding() {
     assert_eq!(bench.result(bench.other), Err(NotApplied(Cause::TooManySessions)));
     assert_eq!(bench.write(bench.other, item()), Ok(1));
 }
+
+#[test]
+fn a_released_session_survives_only_if_it_is_used() {
+    let mut bench = Bench::new(|_| {});
+    let node = bench.follower;
+    let (used, unused) = (bench.open(node), bench.open(node));
+    for session in [used, unused] {
+        bench.cluster.request(node, Request::ReleaseSession(session));
+    }
+    assert_eq!(bench.numbered(node, used, 0, 0), Ok(1));
+    bench.wait(10);
+    assert!(bench.cluster.machine(node).sessions().eq([used]));
+}
+
+#[test]
+fn a_released_session_makes_room_also_after_a_restore() {
+    let mut bench = Bench::new(|config| {
+        crate::snapshots::compacting(config);
+        config.sessions.max_sessions = 2;
+    });
+    let node = bench.leader;
+    let (held, released) = (bench.open(node), bench.open(node));
+    bench.cluster.request(node, Request::ReleaseSession(released));
+    (1..=9).for_each(|expected| assert_eq!(bench.write(node, item()), Ok(expected)));
+    bench.cluster.restart(bench.other);
+    let new = bench.open(node);
+    assert!(bench.cluster.nodes.values().all(|node| node.machine.sessions().eq([held, new])));
+}
+
+#[test]
+fn a_command_that_is_too_large_ends_its_retries() {
+    let mut bench = Bench::new(|config| config.raft.max_command_bytes = 3);
+    let session = bench.open(bench.leader);
+    assert!(!bench.numbered(bench.leader, session, 0, 0).unwrap_err().is_transient());
+    assert!(Unknown(Cause::TimedOut).is_transient());
+}

@@ -5,17 +5,19 @@ use core::task::Waker;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+use super::hosted::Hosted;
 use super::members::View;
 use super::reply::Promise;
+use super::session::Closer;
 use super::{Served, Session};
 use crate::driver::inbox::Stop;
 use crate::driver::monitor::Channel;
 use crate::driver::node::Shared;
 use crate::driver::stepper::Application;
 use crate::driver::{NodeError, lock};
-use crate::id::RequestId;
-use crate::raft::{self, Membership};
-use crate::replicated::{Cause, Error, Notice, Operation, Replica, Status};
+use crate::id::{NodeId, RequestId};
+use crate::raft::{self, Index, Membership};
+use crate::replicated::{Cause, Error, Notice, Operation, Status};
 
 /// The most events that wait for the application.
 const EVENTS_MAX: usize = 1024;
@@ -31,6 +33,20 @@ pub enum Event {
     Raft(raft::Notice<Operation>),
     /// See [`Notice::SnapshotFailed`].
     SnapshotFailed,
+    /// See [`Notice::Diverged`].
+    Diverged {
+        /// The leader whose state differs from that of this replica.
+        peer: NodeId,
+        /// The entry at which they were compared.
+        index: Index,
+    },
+    /// See [`Notice::Outdated`].
+    Outdated {
+        /// The member.
+        peer: NodeId,
+        /// The level that it needs.
+        level: u32,
+    },
 }
 
 /// The state that the router shares with the handles.
@@ -59,6 +75,8 @@ impl<S: Served> Router<S> {
         use raft::Notice::{LostEntries, NotRegistered, Rejected};
         match &event {
             Event::SnapshotFailed
+            | Event::Diverged { .. }
+            | Event::Outdated { .. }
             | Event::Raft(LostEntries { .. } | NotRegistered { .. } | Rejected { .. }) => {
                 event!(warn, "{event:?}");
             }
@@ -67,15 +85,15 @@ impl<S: Served> Router<S> {
         self.state.events.push(event, EVENTS_MAX);
     }
 
-    fn on_members_changed(&self, members: &Arc<Membership>, node: &Shared<Replica<S>>) {
+    fn on_members_changed(&self, members: &Arc<Membership>, node: &Shared<Hosted<S>>) {
         if let Err(error) = lock(&self.state.view).follow(Arc::clone(members), &node.peers) {
             node.inbox.stop(Stop::Failed(NodeError::Halted(Arc::new(error))));
         }
     }
 }
 
-impl<S: Served> Application<Replica<S>> for Router<S> {
-    fn on_notice(&mut self, notice: Notice<S::Response, S::Answer>, node: &Shared<Replica<S>>) {
+impl<S: Served> Application<Hosted<S>> for Router<S> {
+    fn on_notice(&mut self, notice: Notice<S::Response, Option<S::Answer>>, node: &Shared<Hosted<S>>) {
         match notice {
             Notice::Raft(notice) => {
                 match &notice {
@@ -86,6 +104,8 @@ impl<S: Served> Application<Replica<S>> for Router<S> {
                 self.report(Event::Raft(notice));
             }
             Notice::SnapshotFailed => self.report(Event::SnapshotFailed),
+            Notice::Diverged { peer, index } => self.report(Event::Diverged { peer, index }),
+            Notice::Outdated { peer, level } => self.report(Event::Outdated { peer, level }),
             Notice::Halted(halt) => node.inbox.stop(Stop::Failed(NodeError::Halted(Arc::new(halt)))),
             answer => {
                 let waiter = answer.request().and_then(|id| lock(&self.state.waiters).remove(id));
@@ -137,18 +157,20 @@ impl<S: Served> Waiters<S> {
 pub(super) enum Waiter<S: Served> {
     Write(Promise<S::Response>),
     Read(Promise<S::Answer>),
-    Open(Promise<Session>),
+    Open(Promise<Session>, Closer),
     Admin(Promise<()>),
     Status(Promise<Status>),
 }
 
 impl<S: Served> Waiter<S> {
-    fn answer(self, notice: Notice<S::Response, S::Answer>) -> Option<Waker> {
+    fn answer(self, notice: Notice<S::Response, Option<S::Answer>>) -> Option<Waker> {
         match (self, notice) {
             (Self::Write(promise), Notice::Applied { response, .. }) => promise.complete(Ok(response)),
-            (Self::Read(promise), Notice::Answered { answer, .. }) => promise.complete(Ok(answer)),
-            (Self::Open(promise), Notice::SessionOpened { session, .. }) => {
-                promise.complete(Ok(Session::new(session)))
+            (Self::Read(promise), Notice::Answered { answer, .. }) => {
+                promise.complete(answer.ok_or(Error::NotApplied(Cause::QueryPanicked)))
+            }
+            (Self::Open(promise, closer), Notice::SessionOpened { session, .. }) => {
+                promise.complete(Ok(Session::new(session, closer)))
             }
             (Self::Admin(promise), Notice::Done { .. }) => promise.complete(Ok(())),
             (Self::Status(promise), Notice::Status { status, .. }) => promise.complete(Ok(status)),
@@ -162,7 +184,7 @@ impl<S: Served> Waiter<S> {
         match self {
             Self::Write(promise) => promise.complete(Err(error)),
             Self::Read(promise) => promise.complete(Err(error)),
-            Self::Open(promise) => promise.complete(Err(error)),
+            Self::Open(promise, _) => promise.complete(Err(error)),
             Self::Admin(promise) => promise.complete(Err(error)),
             Self::Status(promise) => promise.complete(Err(error)),
         }

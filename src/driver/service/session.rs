@@ -1,7 +1,10 @@
 //! The client's side of a session: numbers for commands, and acknowledgements.
 
+use core::fmt;
 use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
 
+use crate::driver::lock;
 use crate::replicated::{CommandNumber, SessionId};
 
 /// A client session, for exactly-once retries. It belongs to no node.
@@ -9,48 +12,128 @@ use crate::replicated::{CommandNumber, SessionId};
 /// ```
 /// # use quorate::driver::service::{Served, Service};
 /// # fn run<S: Served<Command = u64>>(nodes: &[Service<S>]) -> Result<(), quorate::replicated::Error> {
-/// let mut session = nodes[0].open_session().wait()?;
-/// let number = session.begin();
-/// let response = nodes.iter().find_map(|node| node.write_once(number, 5).wait().ok());
-/// session.finish(number);
+/// let session = nodes[0].open_session().wait()?;
+/// let command = session.command();
+/// let response = nodes.iter().find_map(|node| node.write_once(command.number(), 5).wait().ok());
 /// # Ok(()) }
 /// ```
+///
+/// The session ends when it is dropped, after its last [`CommandGuard`]. If it has begun no command, or one is unfinished,
+/// another client may hold its id. Then it is only [released](crate::replicated::Request::ReleaseSession).
 #[derive(Debug)]
 pub struct Session {
     id: SessionId,
+    numbers: Arc<Mutex<Numbers>>,
+}
+
+/// One command of a [`Session`]. Dropping the guard [finishes](Session::finish) the command, also in a cancelled task.
+#[derive(Debug)]
+#[must_use = "once the guard is dropped, the command may no longer run"]
+pub struct CommandGuard {
+    number: u64,
+    numbers: Arc<Mutex<Numbers>>,
+}
+
+/// Ends a session through the node that opened it.
+pub(super) type Closer = Box<dyn FnOnce(SessionId, Ending) + Send>;
+
+pub(super) enum Ending {
+    Close,
+    Release,
+}
+
+struct Numbers {
+    session: SessionId,
     next: u64,
     unfinished: BTreeSet<u64>,
+    closer: Option<Closer>,
 }
 
 impl Session {
-    pub(super) const fn new(id: SessionId) -> Self {
-        Self { id, next: 0, unfinished: BTreeSet::new() }
+    pub(super) fn new(id: SessionId, closer: Closer) -> Self {
+        let numbers = Numbers { session: id, next: 0, unfinished: BTreeSet::new(), closer: Some(closer) };
+        Self { id, numbers: Arc::new(Mutex::new(numbers)) }
     }
 
-    /// The id. A remote client that receives it can number its commands itself.
+    /// The id. To hand the session to a remote client, use [`detach`](Self::detach).
     #[must_use]
     pub const fn id(&self) -> SessionId {
         self.id
     }
 
-    /// The number for all attempts of a new command.
+    /// Leaves the session open until it expires. A remote client that receives the id can number its commands itself.
+    #[must_use]
+    pub fn detach(self) -> SessionId {
+        lock(&self.numbers).closer = None;
+        self.id
+    }
+
+    /// Begins a command. Hold the guard until its last attempt has ended.
+    pub fn command(&self) -> CommandGuard {
+        CommandGuard { number: lock(&self.numbers).begin().number, numbers: Arc::clone(&self.numbers) }
+    }
+
+    /// The number for all attempts of a new command. In code that may be cancelled, use [`command`](Self::command).
     pub fn begin(&mut self) -> CommandNumber {
-        let number = self.next;
-        self.next = number.saturating_add(1);
-        self.unfinished.insert(number);
-        self.renew(CommandNumber { session: self.id, number, acknowledged: 0 })
+        lock(&self.numbers).begin()
     }
 
     /// The same number with the latest acknowledgements: for the next attempt after
     /// [`SessionFull`](crate::replicated::Cause::SessionFull).
     #[must_use]
     pub fn renew(&self, number: CommandNumber) -> CommandNumber {
-        CommandNumber { acknowledged: self.unfinished.first().copied().unwrap_or(self.next), ..number }
+        CommandNumber { session: number.session, ..lock(&self.numbers).attempt(number.number) }
     }
 
     /// Declares that a command will not be repeated, so the replicas may forget its response. Call this for every command:
     /// an unfinished one blocks the session after [`max_responses`](crate::replicated::SessionLimits::max_responses) more.
     pub fn finish(&mut self, number: CommandNumber) {
-        self.unfinished.remove(&number.number);
+        lock(&self.numbers).unfinished.remove(&number.number);
+    }
+}
+
+impl CommandGuard {
+    /// The number for the next attempt, with the latest acknowledgements.
+    #[must_use]
+    pub fn number(&self) -> CommandNumber {
+        lock(&self.numbers).attempt(self.number)
+    }
+}
+
+impl Drop for CommandGuard {
+    fn drop(&mut self) {
+        lock(&self.numbers).unfinished.remove(&self.number);
+    }
+}
+
+impl Numbers {
+    fn begin(&mut self) -> CommandNumber {
+        let number = self.next;
+        self.next = number.saturating_add(1);
+        self.unfinished.insert(number);
+        self.attempt(number)
+    }
+
+    fn attempt(&self, number: u64) -> CommandNumber {
+        let acknowledged = self.unfinished.first().copied().unwrap_or(self.next);
+        CommandNumber { session: self.session, number, acknowledged }
+    }
+}
+
+impl Drop for Numbers {
+    fn drop(&mut self) {
+        let is_finished = self.next > 0 && self.unfinished.is_empty();
+        if let Some(closer) = self.closer.take() {
+            closer(self.session, if is_finished { Ending::Close } else { Ending::Release });
+        }
+    }
+}
+
+impl fmt::Debug for Numbers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Numbers")
+            .field("next", &self.next)
+            .field("unfinished", &self.unfinished)
+            .finish_non_exhaustive()
     }
 }

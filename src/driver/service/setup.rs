@@ -6,6 +6,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
 
+use super::hosted::{Guarded, Hosted};
 use super::members::View;
 use super::router::Router;
 use super::{Address, Event, Node, Served, Service};
@@ -99,22 +100,27 @@ impl Setup {
         store: impl Store<Cell, Entry<Operation>> + 'static,
     ) -> Result<Service<S>, StartError> {
         self.validate().map_err(StartError::Options)?;
-        let Self { config, mut options, nodes } = self;
+        let Self { mut config, mut options, nodes } = self;
+        // `Hosted` reads the clock after each call.
+        config.max_calls_per_step = 1;
         if let (None, Some(own)) = (&options.listener, options.introduction) {
             let explain = |error: io::Error| {
                 io::Error::new(error.kind(), format!("cannot listen for other nodes on {own}: {error}"))
             };
             options.listener = Some(TcpListener::bind(own).map_err(explain)?);
         }
-        let replica =
-            Replica::<S>::recover(Member { me: options.identity.node, config: Arc::new(config) }, &store, 0)?;
+        let replica = Replica::<Guarded<S>>::recover(
+            Member { me: options.identity.node, config: Arc::new(config) },
+            &store,
+            0,
+        )?;
         let membership = Arc::clone(replica.raft().membership());
         let router = Router::new(View { configured: nodes, membership, joining: None });
         if matches!(replica.raft().role(), Role::Registering { .. }) {
             router.report(Event::Registering);
         }
         let state = Arc::clone(&router.state);
-        Ok(Service(Arc::new(Node { handle: launch(options, replica, store, router)?, state })))
+        Ok(Service(Arc::new(Node { handle: launch(options, Hosted(replica), store, router)?, state })))
     }
 
     fn validate(&self) -> Result<(), ConfigError> {

@@ -1,0 +1,150 @@
+//! Protects a node from its application, with what a pure machine lacks: a clock, a thread, and a way to catch panics.
+
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::{Arc, Mutex};
+use std::thread::{Builder, JoinHandle};
+use std::time::Instant;
+
+use super::Served;
+use crate::driver::lock;
+use crate::machine::{Capabilities, Context, EffectOf, InnerContext, Input, InputOf, Machine};
+use crate::raft::{Cell, Entry, Index};
+use crate::replicated::budget::TIME_SLICE;
+use crate::replicated::{Halt, Message, Notice, Operation, PartOf, Replica, Request, StateMachine, Timer};
+use crate::wire::Encoding;
+
+type PartsOf<S> = <<S as StateMachine>::Snapshot as IntoIterator>::IntoIter;
+
+/// A replica that makes one call of the state machine in each step, and is stepped for a [`TIME_SLICE`].
+pub(super) struct Hosted<S: Served>(pub(super) Replica<Guarded<S>>);
+
+impl<S: Served> Machine for Hosted<S> {
+    type Config = ();
+    type Message = Message;
+    type Timer = Timer;
+    type Request = Request<S::Command, S::Query>;
+    type Cell = Cell;
+    type Entry = Entry<Operation>;
+    type Notice = Notice<S::Response, Option<S::Answer>>;
+
+    const CAPABILITIES: Capabilities = Replica::<S>::CAPABILITIES;
+
+    fn for_peer(message: Message, peer: Capabilities) -> Option<Message> {
+        Replica::<S>::for_peer(message, peer)
+    }
+
+    fn is_urgent(message: &Message) -> bool {
+        Replica::<S>::is_urgent(message)
+    }
+
+    fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
+        let replica = &mut self.0;
+        let cx = &mut InnerContext::new(cx, |effect: EffectOf<Self>, cx| cx.emit(effect));
+        let begins_slice = matches!(input, Input::Timer(Timer::Work)) || !replica.has_work();
+        let start = Instant::now();
+        let stepped = catch_unwind(AssertUnwindSafe(|| {
+            replica.step(input, cx);
+            while begins_slice
+                && replica.has_work()
+                && !replica.state().is_copying_snapshot()
+                && start.elapsed() < TIME_SLICE
+            {
+                replica.step(Input::Timer(Timer::Work), cx);
+            }
+        }));
+        if let Err(panic) = stepped {
+            let Some(index) = replica.state().applying else { resume_unwind(panic) };
+            replica.stop(Halt::Panicked(index), cx);
+        }
+    }
+}
+
+/// The application's state machine. A query that panics has no answer, and another thread copies snapshots.
+#[derive(Default)]
+pub(super) struct Guarded<S> {
+    /// Shared only with the thread that copies a snapshot.
+    state: Arc<Mutex<S>>,
+    /// The entry inside `apply`. It stays after a panic.
+    applying: Option<Index>,
+}
+
+impl<S: Served> StateMachine for Guarded<S> {
+    type Command = S::Command;
+    type Response = S::Response;
+    type Query = S::Query;
+    type Answer = Option<S::Answer>;
+    type Snapshot = Copied<PartsOf<S>>;
+
+    const VERSION: u32 = S::VERSION;
+    const ENCODING: Encoding = S::ENCODING;
+
+    fn apply(&mut self, index: Index, command: S::Command) -> S::Response {
+        self.applying = Some(index);
+        let response = lock(&self.state).apply(index, command);
+        self.applying = None;
+        response
+    }
+
+    fn query(&self, query: S::Query) -> Option<S::Answer> {
+        let state = lock(&self.state);
+        catch_unwind(AssertUnwindSafe(|| state.query(query))).ok()
+    }
+
+    fn snapshot(&self) -> Self::Snapshot {
+        let state = Arc::clone(&self.state);
+        let (locked, wait) = std::sync::mpsc::channel::<()>();
+        let thread = Builder::new().name("snapshot".to_owned()).spawn(move || {
+            let state = lock(&state);
+            drop(locked);
+            state.snapshot().into_iter()
+        });
+        // Once the thread holds the lock, no later command can enter the snapshot.
+        let _ = wait.recv();
+        let parts = thread.is_err().then(|| lock(&self.state).snapshot().into_iter());
+        Copied { thread: thread.ok(), parts }
+    }
+
+    fn is_copying_snapshot(&self) -> bool {
+        Arc::strong_count(&self.state) > 1
+    }
+
+    fn restore(&mut self, part: PartOf<S>) {
+        lock(&self.state).restore(part);
+    }
+
+    fn set_version(&mut self, version: u32) {
+        lock(&self.state).set_version(version);
+    }
+
+    fn version_of(command: &S::Command) -> u32 {
+        S::version_of(command)
+    }
+
+    fn digest(&self) -> Option<u64> {
+        lock(&self.state).digest()
+    }
+}
+
+/// The parts of a snapshot, or the thread that returns them.
+pub(super) struct Copied<I> {
+    thread: Option<JoinHandle<I>>,
+    parts: Option<I>,
+}
+
+impl<I: Iterator> Iterator for Copied<I> {
+    type Item = I::Item;
+
+    fn next(&mut self) -> Option<I::Item> {
+        if let Some(thread) = self.thread.take() {
+            self.parts = Some(thread.join().unwrap_or_else(|panic| resume_unwind(panic)));
+        }
+        self.parts.as_mut()?.next()
+    }
+}
+
+/// No code of the application runs after its node has stopped.
+impl<I> Drop for Copied<I> {
+    fn drop(&mut self) {
+        drop(self.thread.take().map(JoinHandle::join));
+    }
+}

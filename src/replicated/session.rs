@@ -1,0 +1,80 @@
+//! One client session: the numbers that have run, and their responses.
+//!
+//! A number stays until it is acknowledged, even if its response does not. So sizes and encodings, which may differ between
+//! releases, never decide whether a command runs.
+
+use alloc::collections::BTreeMap;
+
+use super::SessionLimits;
+
+/// The log time within which a released session must be used.
+const GRACE_MS: u32 = 3000;
+
+/// An open session.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "check", derive(crate::id::Permute))]
+pub(super) struct Session<R> {
+    pub(super) limits: SessionLimits,
+    /// The log time without a write. `None` after a write: the next advance began before the write, so it does not count.
+    pub(super) idle_ms: Option<u32>,
+    pub(super) acknowledged: u64,
+    /// Each number from `acknowledged` on that has run, with its response and the size of it, if that is retained.
+    pub(super) responses: BTreeMap<u64, Option<(R, u32)>>,
+    /// The sum of the sizes.
+    pub(super) bytes: u64,
+    /// Whether a new session may replace this one.
+    pub(super) is_released: bool,
+}
+
+impl<R> Session<R> {
+    pub(super) const fn new(limits: SessionLimits) -> Self {
+        Self {
+            limits,
+            idle_ms: None,
+            acknowledged: 0,
+            responses: BTreeMap::new(),
+            bytes: 0,
+            is_released: false,
+        }
+    }
+
+    /// Forgets the responses below `number`, and returns their size. A late attempt has an old number, which has no effect.
+    pub(super) fn acknowledge(&mut self, number: u64) -> u64 {
+        self.acknowledged = self.acknowledged.max(number);
+        let before = self.bytes;
+        while let Some(first) = self.responses.first_entry().filter(|first| *first.key() < number) {
+            self.bytes = self.bytes.saturating_sub(first.remove().map_or(0, |(_, size)| size.into()));
+        }
+        before.saturating_sub(self.bytes)
+    }
+
+    /// Drops the oldest responses until at most `limit` bytes are left.
+    pub(super) fn shrink_to(&mut self, limit: u64) {
+        for response in self.responses.values_mut() {
+            if let Some((_, size)) = response.take_if(|_| self.bytes > limit) {
+                self.bytes = self.bytes.saturating_sub(size.into());
+            }
+        }
+    }
+
+    pub(super) fn release(&mut self) {
+        self.is_released = true;
+        self.idle_ms = self.idle_ms.max(self.limits.timeout_ms.checked_sub(GRACE_MS));
+    }
+
+    /// Advances log time. Returns false if the session expires.
+    pub(super) fn survives(&mut self, elapsed_ms: u32) -> bool {
+        let idle_ms = self.idle_ms.map_or(0, |idle_ms| idle_ms.saturating_add(elapsed_ms));
+        self.idle_ms = Some(idle_ms);
+        idle_ms < self.limits.timeout_ms
+    }
+
+    /// Whether at least half of the timeout is left.
+    pub(super) fn is_fresh(&self) -> bool {
+        self.idle_ms.unwrap_or(0) <= self.limits.timeout_ms / 2
+    }
+
+    pub(super) fn is_within_limits(&self) -> bool {
+        self.responses.len() <= self.limits.max_responses as usize
+    }
+}
