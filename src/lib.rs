@@ -5,6 +5,9 @@
 //! an ordered list of effects (records to persist, messages to send, timers to set). It does no I/O and reads no
 //! clock (*sans-I/O*). You write the event loop, for any runtime; the [`ledger`] decides when each effect may leave.
 //!
+//! [`Machine::stepped`](machine::Machine::stepped) is the pure form, `let (next, effects) = machine.stepped(..)`.
+//! [`Machine::step`](machine::Machine::step) does the same in place. The manual is in the folder `docs/` of the source.
+//!
 //! # Find a module
 //! | for | see |
 //! |---|---|
@@ -31,7 +34,7 @@
 //! | a ready-made event loop on threads or tokio, with TCP and an embedded store | `driver` (feature `std` or `tokio`) |
 //! | a replicated service with `write(command).await` and `read(query).await` | `driver::service` |
 //! | a cluster in memory, for tests of your application | `testing` (feature `testing`) |
-//! | model checking, deterministic simulation, fault injection | the package `quorate-models`: `cargo verify` |
+//! | model checking, deterministic simulation, fault injection | the package `quorate-check` |
 //!
 //! # Promises
 //! - **Total.** A step accepts every input in every state. Nothing that a peer, a disk or a caller supplies makes it
@@ -43,11 +46,12 @@
 //!   tests.
 //! - **Recoverable.** A node recovers from any prefix of the records that it wrote, or reports what is wrong with
 //!   them.
-//! - **Bounded.** Every queue, window and map has a limit in the configuration, and a defined behaviour when it is
-//!   full.
-//! - **Answered.** A request is answered once, under its correlation id, or refused with a reason; never dropped.
-//! - **Small.** `no_std` with `alloc`, no `unsafe`, one dependency. No allocation on hot paths once buffers have
-//!   grown.
+//! - **Bounded.** Queues, windows and tables have a limit in the configuration, and a defined behaviour when they are
+//!   full. Your own data has no limit. Raft has two exceptions: its log grows while the transfer of a snapshot delays
+//!   the next snapshot, and a voter with a hung disk queues one record for each new term.
+//! - **Answered.** A request with a correlation id is answered once, or refused with a reason. If its node crashes
+//!   first, the outcome is unknown.
+//! - **Small.** `no_std` with `alloc`, no `unsafe`, and one dependency with the default features.
 //! - **Checked as shipped.** There is no second, "model" version of a protocol: `quorate-models` explores these very
 //!   types. It also plants the classic bugs of each protocol, to show that the checks detect them.
 //!
@@ -144,14 +148,14 @@
 //!   `models/src/<protocol>.rs` has the properties that are checked, `models/mutants/<protocol>/` the planted bugs
 //!   that these properties detect.
 //! - The foundation (`machine`, `ledger`, `clock`, `config`, `durable`, `either`, `time`, `id`, `quorum`, `payload`, `run`)
-//!   depends on no protocol, no protocol depends on another, and none depends on the driver. Only `src/driver/` uses sockets, files,
-//!   clocks and threads.
+//!   depends on no protocol, and no protocol depends on the driver. Only [`replicated`] and the modules named `*on_raft`
+//!   build on other families. Only `src/driver/` uses sockets, files, clocks and threads.
 //! - The tests in `tests/absences` enforce this.
 //!
 //! # Features
 //! Features are additive: none changes existing behaviour.
 //! - `raft`, `commit`, `saga`, `resilience`, `crdt`: the families of protocols, all enabled by default. [`commit_on_raft`]
-//!   and [`saga_on_raft`] need both of their families. `crdt` brings the logical clocks as well.
+//!   and [`saga_on_raft`] need both of their families, and `wire`. `crdt` brings the logical clocks as well.
 //! - `std`: the driver, with threads, TCP and an embedded store. Enables `wire`.
 //! - `tokio`: the same driver on the tasks and sockets of tokio. Enables `std`.
 //! - `tower`: admission control as a `tower::Layer`. Enables `resilience` and `tokio`.
@@ -227,7 +231,34 @@ pub mod wire;
 pub use payload::Payload;
 pub use run::Run;
 
-/// The examples of the README compile and run.
-#[cfg(all(doctest, feature = "raft"))]
-#[doc = include_str!("../README.md")]
-mod readme {}
+/// Compiles and runs the code of the manual.
+#[cfg(doctest)]
+mod manual {
+    #[cfg(feature = "raft")]
+    #[doc = include_str!("../README.md")]
+    mod readme {}
+
+    #[cfg(all(feature = "raft", feature = "wire"))]
+    #[doc = include_str!("../docs/event-loop.md")]
+    mod event_loop {}
+
+    #[cfg(all(feature = "cbor", feature = "raft", feature = "std"))]
+    #[doc = include_str!("../docs/service.md")]
+    mod service {}
+
+    #[cfg(all(feature = "commit", feature = "saga", feature = "std"))]
+    #[doc = include_str!("../docs/transactions.md")]
+    mod transactions {}
+
+    #[cfg(all(feature = "crdt", feature = "std"))]
+    #[doc = include_str!("../docs/crdts.md")]
+    mod crdts {}
+
+    #[cfg(all(feature = "resilience", feature = "std"))]
+    #[doc = include_str!("../docs/admission.md")]
+    mod admission {}
+
+    #[cfg(all(feature = "raft", feature = "std"))]
+    #[doc = include_str!("../docs/operating.md")]
+    mod operating {}
+}

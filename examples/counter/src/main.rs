@@ -1,6 +1,6 @@
-use axum::{Router, extract::Path, http::StatusCode, routing};
+use axum::{Router, extract::Path, http::StatusCode, routing::get, routing::post};
 use quorate::id::{ClusterId, NodeId};
-use quorate::{driver::service::Setup, raft::Index, replicated::Error, replicated::StateMachine};
+use quorate::{driver::service::Setup, raft::Index, replicated::Error, replicated::StateMachine, wire};
 
 #[derive(Default)]
 struct Counter(u64);
@@ -11,6 +11,7 @@ impl StateMachine for Counter {
     type Query = ();
     type Answer = u64;
     type Snapshot = [u64; 1];
+    const ENCODING: wire::Encoding = wire::Encoding::SelfDescribing;
 
     fn apply(&mut self, _: Index, amount: u64) -> u64 {
         self.0 = self.0.saturating_add(amount);
@@ -46,9 +47,8 @@ async fn main() -> anyhow::Result<()> {
     }
     let counter = setup.on_tokio().start::<Counter>(dir)?;
     let (reader, writer) = (counter.clone(), counter.clone());
-    let read = routing::get(async move || respond(reader.read(()).await));
-    let add = routing::post(async move |Path(amount)| respond(writer.write(amount).await));
-    let routes = Router::new().route("/", read).route("/add/{amount}", add);
+    let routes = Router::new().route("/", get(async move || respond(reader.read(()).await)));
+    let routes = routes.route("/add/{n}", post(async move |Path(n)| respond(writer.write(n).await)));
     tokio::spawn(axum::serve(tokio::net::TcpListener::bind(http).await?, routes).into_future());
     Ok(counter.join_async().await?)
 }
