@@ -3,6 +3,7 @@
 
 mod creation;
 mod last_batch;
+mod migration;
 mod opening;
 mod staged;
 
@@ -11,7 +12,7 @@ use core::ops::RangeInclusive;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use redb::{Database, Durability, ReadableDatabase, ReadableTable, Table, TableDefinition};
+use redb::{Database, Durability, ReadableDatabase, ReadableTable, Table, TableDefinition, WriteTransaction};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -25,8 +26,10 @@ use crate::wire;
 const FORMAT: u64 = 2;
 /// The name of the database file.
 const FILE: &str = "quorate.redb";
-/// The maximum length of one encoded cell or entry, in bytes. The limit of the database is not much higher.
-const VALUE_BYTES_MAX: usize = 1 << 30;
+/// The maximum length of one encoded cell or entry, in bytes: the limit of the database.
+const VALUE_BYTES_MAX: usize = 3 << 30;
+/// The memory that the buffer for encoding retains between batches, in bytes.
+const SCRATCH_BYTES: usize = 2 << 20;
 /// The default memory for cached pages, in bytes. A log is written at its end and seldom read, so a larger cache only
 /// duplicates that of the operating system.
 const CACHE_BYTES: usize = 1 << 20;
@@ -42,7 +45,8 @@ const ENTRIES: TableDefinition<'_, (u8, u64), &[u8]> = TableDefinition::new("ent
 /// From a log to the index of its first entry and the number of its entries. An empty log keeps its next index.
 const LOGS: TableDefinition<'_, u8, (u64, u64)> = TableDefinition::new("logs");
 
-/// A durable store on disk. Each [`write`](Store::write) is one transaction with one sync.
+/// A durable store on disk. Each [`write`](Store::write) is one transaction with one sync. If a value would not
+/// read back as written, the write fails with [`StoreError::Encode`], and nothing of its batch is stored.
 ///
 /// [`create`](Self::create) creates the store, once in the life of a node; [`open`](Self::open) never does. Opening
 /// succeeds only if every acknowledged batch is there. `docs/reliability.md` describes what a power cut together with
@@ -91,15 +95,53 @@ impl<V, E> RedbStore<V, E> {
             values: PhantomData,
         }
     }
-}
 
-impl<V: Serialize, E: Serialize> RedbStore<V, E> {
-    /// Writes `records` in one transaction, as the next batch.
-    fn transact(&mut self, records: &[Record<V, E>]) -> Result<(), StoreError> {
-        let mut logs = self.logs.clone();
-        let batch = self.batch.saturating_add(1);
+    /// Runs `transact`, which commits one batch, and then records the number of that batch.
+    fn write_batch(
+        &mut self,
+        transact: impl FnOnce(&mut Self) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        if self.failed {
+            return Err(StoreError::PreviousWriteFailed);
+        }
+        // Set before the write: if this call ends early, even by a panic, the store refuses all later writes.
+        self.failed = true;
+        transact(self)?;
+        let noted = self.last_batch.write(self.batch);
+        noted.map_err(|error| io("writing the number of the batch", error))?;
+        self.failed = false;
+        Ok(())
+    }
+
+    fn begin(&self) -> Result<WriteTransaction, StoreError> {
         let mut write = self.database.begin_write().map_err(|error| io("beginning to write", error))?;
         write.set_durability(Durability::Immediate).map_err(|error| io("beginning to write", error))?;
+        Ok(write)
+    }
+
+    /// Commits `write` as the next batch.
+    fn commit(&mut self, write: WriteTransaction) -> Result<(), StoreError> {
+        let batch = self.batch.saturating_add(1);
+        let mut meta = write.open_table(META).map_err(|error| io("writing", error))?;
+        meta.insert(BATCH, batch).map_err(|error| io("writing", error))?;
+        if self.has_format_1() {
+            meta.insert("format", FORMAT).map_err(|error| io("writing", error))?;
+        }
+        drop(meta);
+        write.commit().map_err(|error| io("committing", error))?;
+        self.batch = batch;
+        Ok(())
+    }
+
+    /// Writes `records` in one transaction, as the next batch.
+    fn transact(
+        &mut self,
+        records: &[Record<V, E>],
+        encode_cell: Encode<V>,
+        encode_entry: Encode<E>,
+    ) -> Result<(), StoreError> {
+        let mut logs = self.logs.clone();
+        let write = self.begin()?;
         {
             let mut cells = write.open_table(CELLS).map_err(|error| io("writing", error))?;
             let mut entries = write.open_table(ENTRIES).map_err(|error| io("writing", error))?;
@@ -107,12 +149,7 @@ impl<V: Serialize, E: Serialize> RedbStore<V, E> {
                 match record {
                     Record::Put { cell, value } => {
                         self.scratch.clear();
-                        wire::encode_with_checksum(
-                            value,
-                            &cell_place(*cell),
-                            VALUE_BYTES_MAX,
-                            &mut self.scratch,
-                        )?;
+                        encode_cell(value, &cell_place(*cell), VALUE_BYTES_MAX, &mut self.scratch)?;
                         let put = cells.insert(cell.0, self.scratch.as_slice());
                         put.map_err(|error| io("writing a cell", error))?;
                     }
@@ -124,7 +161,7 @@ impl<V: Serialize, E: Serialize> RedbStore<V, E> {
                             extend(&mut logs, *log, index)?;
                             self.scratch.clear();
                             let place = entry_place(*log, index);
-                            wire::encode_with_checksum(entry, &place, VALUE_BYTES_MAX, &mut self.scratch)?;
+                            encode_entry(entry, &place, VALUE_BYTES_MAX, &mut self.scratch)?;
                             let put = entries.insert((log.0, index), self.scratch.as_slice());
                             put.map_err(|error| io("appending", error))?;
                         }
@@ -138,11 +175,11 @@ impl<V: Serialize, E: Serialize> RedbStore<V, E> {
                 let put = table.insert(log.0, (bounds.first, bounds.length));
                 put.map_err(|error| io("writing", error))?;
             }
-            let mut meta = write.open_table(META).map_err(|error| io("writing", error))?;
-            meta.insert(BATCH, batch).map_err(|error| io("writing", error))?;
         }
-        write.commit().map_err(|error| io("committing", error))?;
-        (self.batch, self.logs) = (batch, logs);
+        self.scratch.clear();
+        self.scratch.shrink_to(SCRATCH_BYTES);
+        self.commit(write)?;
+        self.logs = logs;
         Ok(())
     }
 }
@@ -173,7 +210,7 @@ impl<V, E: Serialize + DeserializeOwned> RedbStore<V, E> {
             if index != expected {
                 return Err(StoreError::Gap { log, expected, found: Some(index) });
             }
-            let entry = wire::decode_with_checksum(value.value(), &entry_place(log, index))?;
+            let entry = wire::decode_from_storage(value.value(), &entry_place(log, index))?;
             if !visit(index, value.value().len(), entry) {
                 return Ok(());
             }
@@ -199,7 +236,8 @@ where
             Err(_) => return Err(RecoverError::Unreadable),
         };
         let Some(value) = table.get(cell.0).map_err(|_| RecoverError::Unreadable)? else { return Ok(None) };
-        Ok(Some(wire::decode_with_checksum(value.value(), &cell_place(cell)).map_err(StoreError::from)?))
+        let decoded = wire::decode_from_storage(value.value(), &cell_place(cell));
+        decoded.map(Some).map_err(|error| self.unreadable_cell(error))
     }
 
     fn entries(
@@ -230,16 +268,7 @@ where
     E: Serialize + DeserializeOwned,
 {
     fn write(&mut self, records: &[Record<V, E>]) -> Result<(), StoreError> {
-        if self.failed {
-            return Err(StoreError::PreviousWriteFailed);
-        }
-        // Set before the write: if this call ends early, even by a panic, the store refuses all later writes.
-        self.failed = true;
-        self.transact(records)?;
-        let noted = self.last_batch.write(self.batch);
-        noted.map_err(|error| io("writing the number of the batch", error))?;
-        self.failed = false;
-        Ok(())
+        self.write_batch(|store| store.transact(records, wire::encode_for_storage, wire::encode_for_storage))
     }
 
     fn load(
@@ -266,6 +295,8 @@ where
     }
 }
 
+/// Appends a value with the checksum for its place, within a limit.
+type Encode<T> = fn(&T, &[u8], usize, &mut Vec<u8>) -> Result<(), wire::EncodeError>;
 type Entries<'a> = Table<'a, (u8, u64), &'static [u8]>;
 
 /// Checks that an append follows the last entry of its log, and extends the log by it.

@@ -128,6 +128,12 @@ pub enum StoreError {
     PreviousWriteFailed,
     /// A test injected this failure.
     Injected,
+    /// A store of format 1 cannot be migrated. Its content is unchanged.
+    #[non_exhaustive]
+    Migration {
+        /// The cause, and its remedy.
+        reason: String,
+    },
 }
 
 /// The remedy if a node lost records that it acknowledged.
@@ -182,6 +188,7 @@ impl fmt::Display for StoreError {
             Self::Io { doing, cause } => write!(f, "{doing}: {cause}"),
             Self::PreviousWriteFailed => f.write_str("a write failed before; the store must be opened anew"),
             Self::Injected => f.write_str("a failure that a test asked for"),
+            Self::Migration { reason } => write!(f, "the store was not migrated from format 1: {reason}"),
         }
     }
 }

@@ -27,6 +27,7 @@
 //! | `describe.rs` | `HELLO`, `INFO` and `CLUSTER` |
 //! | `resp.rs`, `reply.rs` | decode requests, and encode replies (RESP2 and RESP3) |
 //! | `command.rs`, `state.rs` | the replicated operations, and the state machine |
+//! | `migration.rs` | the commands in stores of format 1 |
 //!
 //! # Commands
 //! Every node serves `GET`, `SET` (with `NX` or `XX`), `MGET`, `MSET`, `DEL`, `UNLINK`, `EXISTS`, `INCR`, `INCRBY`, `DECR`,
@@ -62,6 +63,7 @@ mod cluster;
 mod command;
 mod describe;
 mod members;
+mod migration;
 mod node;
 mod pipeline;
 mod reply;

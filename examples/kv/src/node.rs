@@ -10,7 +10,7 @@ use quorate::driver::service::{Event, Service, Setup};
 use quorate::driver::{RedbStore, StartError, StoreError};
 use quorate::durable::{Identity, RecoverError};
 use quorate::id::NodeId;
-use quorate::raft::{Cell, Entry};
+use quorate::raft::{Cell, Entry, Member};
 use quorate::replicated::Operation;
 use quorate::time::Delay;
 
@@ -18,7 +18,7 @@ use crate::args::{Driver, NodeArgs};
 use crate::command::COMMAND_BYTES_MAX;
 use crate::reports::Reports;
 use crate::state::State;
-use crate::{client, members, print_error, print_line};
+use crate::{client, members, migration, print_error, print_line};
 
 /// A running node.
 #[derive(Clone)]
@@ -70,7 +70,7 @@ pub(crate) fn run(args: &NodeArgs) -> Result<(), String> {
 
 fn start(args: &NodeArgs) -> Result<Service<State>, String> {
     let NodeArgs { id: me @ NodeId(id), addresses, .. } = *args;
-    let store = open(args)?;
+    let mut store = open(args)?;
     let mut setup = match args.driver {
         Driver::Threads => setup(args),
         Driver::Tokio => setup(args).on_tokio(),
@@ -79,6 +79,9 @@ fn start(args: &NodeArgs) -> Result<Service<State>, String> {
     let clients = listen(addresses.client, "clients")?;
     let clients = clients.set_nonblocking(true).and_then(|()| clients.try_into());
     let clients = clients.map_err(|error| format!("cannot listen for clients: {error}"))?;
+    let member = Member { me, config: setup.config.raft.clone().into() };
+    let migrated = store.migrate_raft_with(&member, migration::convert);
+    migrated.map_err(|error| explain_start(&StartError::Store(error), &args.dir))?;
     let named = setup.config.raft.voters.iter().copied().collect();
     let service = setup.start_with(store).map_err(|error| explain_start(&error, &args.dir))?;
     if args.until_stdin_closes {

@@ -12,6 +12,7 @@ use super::last_batch::{self, LastBatch};
 use super::{FILE, FORMAT, META, RedbStore, io};
 use crate::driver::store::StoreError;
 use crate::durable::{Identity, Record};
+use crate::wire;
 
 /// The name of the database file until the store is complete. A directory with this file has no store yet.
 const UNFINISHED: &str = "quorate.redb.new";
@@ -50,7 +51,7 @@ impl<V: Serialize, E: Serialize> RedbStore<V, E> {
         let database = Database::builder().create_with_backend(backend).map_err(|error| io(DOING, error))?;
         write_identity(&database, identity)?;
         let mut store = Self::new(database, last_batch);
-        store.transact(records)?;
+        store.transact(records, wire::encode_with_checksum, wire::encode_with_checksum)?;
         drop(store);
         File::open(&unfinished).and_then(|file| file.sync_all()).map_err(|error| io(DOING, error))?;
         fs::rename(&unfinished, &path).map_err(|error| io(DOING, error))?;
@@ -86,7 +87,7 @@ fn write_identity(database: &Database, Identity { cluster, node }: Identity) -> 
 }
 
 /// Syncs a directory, so that the names in it are durable. Also syncs the directories above it, which may be new.
-fn sync_directories(directory: &Path) -> Result<(), StoreError> {
+pub(super) fn sync_directories(directory: &Path) -> Result<(), StoreError> {
     const DOING: &str = "syncing the directory";
     if cfg!(unix) {
         let directory: PathBuf = fs::canonicalize(directory).map_err(|error| io(DOING, error))?;

@@ -14,7 +14,7 @@ use redb::{Database, DatabaseError, ReadableDatabase, StorageBackend, StorageErr
 
 use super::last_batch::LastBatch;
 use super::staged::Staged;
-use super::{BATCH, CACHE_BYTES, FILE, FORMAT, META, RedbStore, io, read_bounds};
+use super::{BATCH, CACHE_BYTES, FILE, FORMAT, META, RedbStore, io, migration, read_bounds};
 use crate::driver::store::StoreError;
 use crate::durable::Identity;
 use crate::id::{ClusterId, NodeId};
@@ -30,6 +30,8 @@ impl<V, E> RedbStore<V, E> {
     /// Opens the store of the node `identity` in `directory`. Never creates a store: see [`create`](Self::create).
     ///
     /// Reads and checks the whole file, so the time depends on its size.
+    ///
+    /// The first write migrates a store of format 1. Nodes of Raft call `migrate_raft` or `migrate_on_raft` first.
     ///
     /// # Errors
     /// [`StoreError`]: the store is missing, incomplete or damaged, lacks an acknowledged batch, is open
@@ -92,7 +94,11 @@ impl Opening {
         let staged = Staged::new(backend).map_err(|error| io(DOING, error))?;
         require_recovery(&staged).map_err(|error| open_error(error.into(), &self.path))?;
         let database = self.check_pages(staged.clone())?;
-        self.check_identity(&database)?;
+        let format = self.check_identity(&database)?;
+        let logs = read_bounds(&database)?;
+        if format == migration::FORMAT {
+            migration::add_last_batch(directory)?;
+        }
         // Only after the format check: a store of another format may not have this file.
         let mut last_batch = LastBatch::open(directory)?;
         let found = read_meta(&database, BATCH)?.unwrap_or(0);
@@ -100,7 +106,6 @@ impl Opening {
         if let Some(acknowledged) = acknowledged.filter(|acknowledged| found < *acknowledged) {
             return Err(StoreError::LostBatch { path: self.path.clone(), found, acknowledged });
         }
-        let logs = read_bounds(&database)?;
 
         staged.release().map_err(|error| io(DOING, error))?;
         if acknowledged != Some(found) {
@@ -127,17 +132,17 @@ impl Opening {
         Ok(database)
     }
 
-    /// Compares the format and the identity of the store with the expected ones.
-    fn check_identity(&self, database: &Database) -> Result<(), StoreError> {
+    /// Compares the format and the identity of the store with the expected ones. Returns the format.
+    fn check_identity(&self, database: &Database) -> Result<u64, StoreError> {
         let value = |name: &str| {
             read_meta(database, name)?.ok_or_else(|| StoreError::NotAStore { path: self.path.clone() })
         };
-        match value("format")? {
-            FORMAT => {}
+        let format = match value("format")? {
+            known @ (FORMAT | migration::FORMAT) => known,
             found => return Err(StoreError::UnknownFormat { found }),
-        }
+        };
         let found = Identity { cluster: ClusterId(value("cluster")?), node: NodeId(value("node")?) };
-        if found == self.identity { Ok(()) } else { Err(StoreError::Foreign { found }) }
+        if found == self.identity { Ok(format) } else { Err(StoreError::Foreign { found }) }
     }
 
     fn damaged(&self, panic: &(dyn Any + Send)) -> StoreError {

@@ -1,5 +1,7 @@
 mod damage;
 mod disk;
+#[cfg(feature = "raft")]
+mod migration;
 mod power;
 mod starting;
 
@@ -141,4 +143,26 @@ fn a_failed_sync_is_an_error_and_no_later_write_is_tried() {
     assert!(matches!(store.write(&put), Err(StoreError::Io { doing: "committing", .. })));
     disk.fails.store(false, Ordering::SeqCst);
     assert!(matches!(store.write(&put), Err(StoreError::PreviousWriteFailed)));
+}
+
+#[test]
+fn a_value_that_would_not_read_back_is_not_written() {
+    /// Written as variant 1, which is read as `Withdraw`.
+    #[derive(Serialize, serde::Deserialize)]
+    enum Command {
+        #[serde(skip)]
+        _Local,
+        Deposit(u32),
+        Withdraw(u32),
+    }
+    let (cell, log, bad) = (CellId(0), LogId(0), || Some(Command::Deposit(100)));
+    let directory = tempfile::tempdir().unwrap();
+    drop(create(directory.path()));
+    let open = || RedbStore::open(directory.path(), IDENTITY).unwrap();
+    for record in [Record::Put { cell, value: bad() }, Record::append(log, 1, bad())] {
+        let error = open().write(&[Record::Put { cell, value: None }, record]).unwrap_err();
+        assert!(matches!(error, StoreError::Encode(wire::EncodeError::Unreadable)), "{error}");
+        let store = open();
+        assert!(store.cell(cell).unwrap().is_none() && store.last_entry(log).unwrap().is_none());
+    }
 }

@@ -59,6 +59,10 @@ impl Memory {
 
     /// Opens the store of this database.
     pub(super) fn open(&self) -> Result<Disk, StoreError> {
+        self.open_as()
+    }
+
+    pub(super) fn open_as<V, E>(&self) -> Result<RedbStore<V, E>, StoreError> {
         let path = self.directory.join(FILE);
         let opening = Opening { path, identity: IDENTITY, cache_bytes: 1 << 20 };
         opening.open(self.clone(), &self.directory)

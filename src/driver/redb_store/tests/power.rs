@@ -50,12 +50,12 @@ fn cut(bytes: &mut Vec<u8>, changes: &[Change], entropy: &mut Rng) {
 /// Cuts the power several times before each sync among `changes`, and once after the last. The store must open each
 /// time. `check` receives the store, and whether all changes were complete. `last_batches` has all states of the
 /// `last-batch` file before the changes; the later ones are added.
-fn cut_everywhere(
+pub(super) fn cut_everywhere<V, E>(
     mut durable: Vec<u8>,
     changes: &[Change],
     last_batches: &mut Vec<Vec<u8>>,
     entropy: &mut Rng,
-    mut check: impl FnMut(&Disk, bool),
+    mut check: impl FnMut(&mut RedbStore<V, E>, bool),
 ) {
     let directory = tempfile::tempdir().unwrap();
     for pending in changes.split_inclusive(|change| matches!(change, Change::Sync { .. })) {
@@ -68,13 +68,13 @@ fn cut_everywhere(
             let mut bytes = durable.clone();
             cut(&mut bytes, pending, entropy);
             leave_last_batch(last_batches, directory.path(), entropy);
-            let store = Memory::new(bytes, directory.path()).open();
-            check(&store.expect("a power cut is no damage"), false);
+            let store = Memory::new(bytes, directory.path()).open_as();
+            check(&mut store.expect("a power cut is no damage"), false);
         }
         pending.iter().for_each(|change| change.apply(&mut durable));
     }
     leave_last_batch(last_batches, directory.path(), entropy);
-    check(&Memory::new(durable, directory.path()).open().expect("nothing is missing"), true);
+    check(&mut Memory::new(durable, directory.path()).open_as().expect("nothing is missing"), true);
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn a_power_cut_loses_nothing_acknowledged_and_is_never_refused() {
         // Open the store. After the first round, this repairs the file of a killed process.
         let durable = disk.bytes();
         let mut store = disk.open().unwrap();
-        let same = |store: &Disk, _| assert_same(store, &image);
+        let same = |store: &mut Disk, _| assert_same(store, &image);
         cut_everywhere(durable, &disk.take_changes(), &mut last_batches, &mut entropy, same);
         for _ in 0..8 {
             let (durable, acknowledged) = (disk.bytes(), image.clone());
@@ -98,7 +98,7 @@ fn a_power_cut_loses_nothing_acknowledged_and_is_never_refused() {
             let records = (0..count).map(|_| damage::record_that_fits(&mut image, &mut entropy));
             store.write(&records.collect::<Vec<_>>()).unwrap();
             let (changes, batch) = (disk.take_changes(), store.batch);
-            let complete_or_not = |store: &Disk, complete: bool| {
+            let complete_or_not = |store: &mut Disk, complete: bool| {
                 let is_new = store.batch == batch;
                 assert!(is_new || !complete, "an acknowledged batch is lost");
                 assert_same(store, if is_new { &image } else { &acknowledged });
