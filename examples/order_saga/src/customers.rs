@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use example_support::Random;
+
 use crate::kill::KillSchedule;
 use crate::lines::Reply;
 use crate::processes::{Shop, TIMEOUT};
-use crate::random::Random;
 use crate::shop::Role;
 
 /// What a customer knows about an order.
@@ -66,7 +67,7 @@ fn random_order(random: &mut Random) -> String {
     let customers = ["alice", "alice", "alice", "alice", "alice", "bob", "bob", "carol", "dave", "dave"];
     let items = ["lamp", "lamp", "lamp", "lamp", "lamp", "lamp", "desk", "desk", "unicorn", "unicorn"];
     let zone = if random.one_in(12) { "island" } else { "town" };
-    let (customer, item) = (random.pick(&customers, "alice"), random.pick(&items, "lamp"));
+    let (customer, item) = (random.pick(&customers), random.pick(&items));
     format!("{customer} {item} {} {zone}", 1 + random.below(3))
 }
 

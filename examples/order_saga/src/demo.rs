@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use example_support::Random;
+
 use crate::args::DemoArgs;
 use crate::customers::{self, CustomerLog};
 use crate::kill::{self, KillSchedule};
 use crate::processes::{Shop, ShopConfig};
-use crate::random::Random;
 use crate::shop::Role;
 use crate::{audit, operator, print_line};
 
@@ -19,7 +20,7 @@ const CUSTOMERS: u64 = 4;
 
 /// Runs the demo. Without `--dir`, its temporary directory is removed, unless there was an error.
 pub(crate) fn run(args: &DemoArgs, port: u16) -> Result<(), String> {
-    let seed = args.seed.unwrap_or_else(|| Random::from_time(0).below(1_000_000));
+    let seed = args.seed.unwrap_or_else(|| Random::unseeded().below(1_000_000));
     let dir = directory(args)?;
     let program =
         std::env::current_exe().map_err(|error| format!("cannot find the path of this program: {error}"))?;

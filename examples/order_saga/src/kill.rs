@@ -4,8 +4,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use example_support::Random;
+
 use crate::processes::Shop;
-use crate::random::Random;
 use crate::shop::Role;
 
 /// Synchronises kills with orders, so that the share of kills does not depend on the speed of the machine.
@@ -74,11 +75,11 @@ pub(crate) fn kill_at_random(
 
 /// Usually one service, often the orchestrator and a service, sometimes all.
 fn random_roles(random: &mut Random) -> Vec<Role> {
-    let service = random.pick(&[&Role::Stock, &Role::Payment, &Role::Shipping], &Role::Stock);
+    let service = random.pick(&[Role::Stock, Role::Payment, Role::Shipping]);
     match random.below(8) {
         0 => Role::ALL.to_vec(),
-        1..=3 => vec![Role::Orders, *service],
+        1..=3 => vec![Role::Orders, service],
         4 => vec![Role::Orders],
-        _ => vec![*service],
+        _ => vec![service],
     }
 }

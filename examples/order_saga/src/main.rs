@@ -15,7 +15,7 @@
 //! | `services.rs` | the process of a service: the guard (`saga::Service`), and workers that carry tasks out |
 //! | `books.rs` | the accounts of a service: an effect and its idempotency key in one transaction |
 //! | `lines.rs` | the protocol of clients: one line a request, one or more lines a reply |
-//! | `disk.rs`, `random.rs` | a store with slow writes; random numbers from a seed |
+//! | `disk.rs` | a store with slow writes |
 //! | `demo.rs` | runs a shop, kills its processes, resolves stuck steps, checks the accounts |
 //! | `processes.rs`, `kill.rs`, `customers.rs`, `operator.rs`, `audit.rs` | parts of the demo, which the test uses too
 //! |
@@ -41,7 +41,6 @@ mod operator;
 mod order_book;
 mod orders;
 mod processes;
-mod random;
 mod services;
 mod shop;
 

@@ -1,19 +1,15 @@
 //! Starts, kills and restarts the four processes of a shop.
 
-use std::fs::{self, File};
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::ffi::OsString;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::thread;
-use std::time::{Duration, Instant};
+
+pub(crate) use example_support::TIMEOUT;
+use example_support::{Processes, run};
 
 use crate::lines::{self, Reply};
 use crate::node::client_port;
 use crate::shop::Role;
-
-/// The timeout of every wait. It is long, so that a slow machine does not fail a test.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The program, directory, ports and disks of a shop.
 #[derive(Clone, Debug)]
@@ -28,24 +24,15 @@ pub(crate) struct ShopConfig {
 }
 
 impl ShopConfig {
-    /// Runs `init` for a process.
-    fn create(&self, role: Role) -> Result<(), String> {
-        let mut command = Command::new(&self.program);
-        command.args(["init", role.name(), "--dir"]).arg(self.dir.join(role.name())).stdin(Stdio::null());
-        let output =
-            command.output().map_err(|error| format!("cannot run {}: {error}", self.program.display()))?;
-        if output.status.success() {
-            Ok(())
-        } else {
-            Err(String::from_utf8_lossy(&output.stderr).into_owned())
-        }
+    fn args(&self, command: &str, role: Role) -> Vec<OsString> {
+        vec![command.into(), role.name().into(), "--dir".into(), self.dir.join(role.name()).into()]
     }
 }
 
 /// A running shop. Dropping it kills all processes.
 pub(crate) struct Shop {
     config: ShopConfig,
-    children: [Mutex<Option<Child>>; 4],
+    processes: Processes,
     /// Whether a process ended without being killed, or could not be started.
     broken: AtomicBool,
 }
@@ -53,22 +40,21 @@ pub(crate) struct Shop {
 impl Shop {
     /// Creates a new shop, starts all processes, and waits until they accept clients.
     pub(crate) fn create(config: ShopConfig) -> Result<Self, String> {
-        Role::ALL.into_iter().try_for_each(|role| config.create(role))?;
-        let shop = Self { config, children: [const { Mutex::new(None) }; 4], broken: AtomicBool::new(false) };
+        Role::ALL.into_iter().try_for_each(|role| run(&config.program, config.args("init", role)))?;
+        Self::start(config)
+    }
+
+    /// Starts all processes of an existing shop, and waits until they accept clients.
+    pub(crate) fn start(config: ShopConfig) -> Result<Self, String> {
+        let processes = Processes::new(&config.program, &config.dir);
+        let shop = Self { config, processes, broken: AtomicBool::new(false) };
         Role::ALL.into_iter().try_for_each(|role| shop.start_process(role))?;
         shop.await_all()?;
         Ok(shop)
     }
 
-    fn child(&self, role: Role) -> MutexGuard<'_, Option<Child>> {
-        let [orders, stock, payment, shipping] = &self.children;
-        let child = match role {
-            Role::Orders => orders,
-            Role::Stock => stock,
-            Role::Payment => payment,
-            Role::Shipping => shipping,
-        };
-        child.lock().unwrap_or_else(PoisonError::into_inner)
+    fn note_failure<T>(&self, result: Result<T, String>) -> Result<T, String> {
+        result.inspect_err(|_| self.broken.store(true, Ordering::Relaxed))
     }
 
     /// Whether a process has failed, so that waiting for it is useless.
@@ -78,53 +64,19 @@ impl Shop {
 
     /// Starts a stopped process.
     pub(crate) fn start_process(&self, role: Role) -> Result<(), String> {
-        self.spawn(role).inspect_err(|_| self.broken.store(true, Ordering::Relaxed))
-    }
-
-    fn spawn(&self, role: Role) -> Result<(), String> {
-        let ShopConfig { program, dir, port, through, disk_ms } = &self.config;
-        let unusable = |error: std::io::Error| format!("cannot use {}: {error}", dir.display());
-        fs::create_dir_all(dir).map_err(unusable)?;
-        let log = File::options().create(true).append(true).open(log_path(dir, role)).map_err(unusable)?;
-        let mut command = Command::new(program);
-        command.args(["node", role.name(), "--until-stdin-closes", "--port", &port.to_string(), "--dir"]);
-        command.arg(dir.join(role.name())).stdin(Stdio::piped());
-        command.args(["--disk-ms", &disk_ms(role).to_string()]);
-        if let Some(through) = through {
-            command.args(["--through", &through.to_string()]);
-        }
-        command.stdout(log.try_clone().map_err(unusable)?).stderr(log);
-        let child = command.spawn().map_err(|error| format!("cannot start {}: {error}", role.name()))?;
-        *self.child(role) = Some(child);
-        Ok(())
+        let ShopConfig { port, through, disk_ms, .. } = self.config;
+        let mut args = self.config.args("node", role);
+        args.push("--until-stdin-closes".into());
+        args.extend([format!("--port={port}").into(), format!("--disk-ms={}", disk_ms(role)).into()]);
+        args.extend(through.map(|through| format!("--through={through}").into()));
+        self.note_failure(self.processes.start(role.name(), args))
     }
 
     /// Kills processes at the same time, with SIGKILL.
     pub(crate) fn kill(&self, roles: &[Role]) -> Result<(), String> {
-        let mut killed = Vec::new();
-        for role in roles {
-            let Some(mut child) = self.child(*role).take() else { continue };
-            if let Ok(Some(status)) = child.try_wait() {
-                return Err(self.unexpected_exit(*role, &status.to_string()));
-            }
-            child.kill().map_err(|error| format!("cannot kill {}: {error}", role.name()))?;
-            killed.push(child);
-        }
-        for mut child in killed {
-            let _ = child.wait();
-        }
+        self.note_failure(self.processes.check())?;
+        self.processes.kill(roles.iter().map(|role| role.name()));
         Ok(())
-    }
-
-    fn unexpected_exit(&self, role: Role, how: &str) -> String {
-        self.broken.store(true, Ordering::Relaxed);
-        let log = fs::read_to_string(log_path(&self.config.dir, role)).unwrap_or_default();
-        let lines: Vec<_> = log.lines().collect();
-        // The message of the first panic is more useful than the end of its backtrace.
-        let first = lines.iter().position(|line| line.contains("panicked at"));
-        let shown = lines.iter().skip(first.unwrap_or(lines.len().saturating_sub(3))).take(3);
-        let shown: Vec<_> = shown.copied().collect();
-        format!("{} ended without being killed ({how}): {}", role.name(), shown.join(" / "))
     }
 
     /// Waits until all processes accept clients.
@@ -142,32 +94,10 @@ impl Shop {
 
     /// Repeats a request until there is a reply. Returns its lines, or the error that the process replied.
     pub(crate) fn ask_until_answered(&self, role: Role, line: &str) -> Result<Vec<String>, String> {
-        let begun = Instant::now();
-        loop {
-            match self.ask(role, line) {
-                Ok(Reply::Ok(lines, _)) => return Ok(lines),
-                Ok(Reply::Error(error)) => return Err(format!("{} to `{line}`: {error}", role.name())),
-                Err(error) if begun.elapsed() > TIMEOUT => {
-                    return Err(format!("no reply from {} to `{line}`: {error}", role.name()));
-                }
-                Err(_) => {}
-            }
-            if let Some(child) = &mut *self.child(role)
-                && let Ok(Some(status)) = child.try_wait()
-            {
-                return Err(self.unexpected_exit(role, &status.to_string()));
-            }
-            thread::sleep(Duration::from_millis(20));
+        let what = format!("the reply of {} to `{line}`", role.name());
+        match self.note_failure(self.processes.wait(&what, || self.ask(role, line).ok()))? {
+            Reply::Ok(lines, _) => Ok(lines),
+            Reply::Error(error) => Err(format!("{} to `{line}`: {error}", role.name())),
         }
-    }
-}
-
-fn log_path(dir: &Path, role: Role) -> PathBuf {
-    dir.join(format!("{}.log", role.name()))
-}
-
-impl Drop for Shop {
-    fn drop(&mut self) {
-        let _ = self.kill(&Role::ALL);
     }
 }

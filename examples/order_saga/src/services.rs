@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
 use std::time::Duration;
 
+use example_support::Random;
 use quorate::driver::{Handle, Notices, RequestError};
 use quorate::saga::service::{Config, Member, Notice, Refusal, Request};
 use quorate::saga::{Action, IdempotencyKey, SagaId, Service, TaskId};
@@ -14,7 +15,6 @@ use crate::args::NodeArgs;
 use crate::books::{Books, TaskOutcome};
 use crate::lines::{self, LineService};
 use crate::node;
-use crate::random::Random;
 use crate::shop::{
     CLUSTER, NO_CARRIER_ZONE, NO_VOIDS_CUSTOMER, Order, Role, SLOW_BANK_CUSTOMER, STEP_TIMEOUT, Task,
 };
@@ -48,9 +48,9 @@ pub(crate) fn run(args: &NodeArgs, port: u16) -> Result<(), String> {
     // An unbounded channel: the guard has at most one task for each key, and a limited number of keys.
     let (sender, jobs) = channel();
     let jobs = Arc::new(Mutex::new(jobs));
-    for worker in 0..WORKERS {
+    for _ in 0..WORKERS {
         let (service, jobs) = (Arc::clone(&service), Arc::clone(&jobs));
-        node::spawn("worker", move || service.run_jobs(&jobs, Random::from_time(worker as u64)))?;
+        node::spawn("worker", move || service.run_jobs(&jobs, Random::unseeded()))?;
     }
     node::shut_down_with_stdin(args, &handle)?;
     node::spawn("clients", {

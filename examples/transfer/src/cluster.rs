@@ -1,24 +1,16 @@
 //! A cluster on one machine: two PostgreSQL servers, two banks and a coordinator, as processes that can be killed.
 
-use std::fs::{self, File};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::fs;
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::path::Path;
 
+pub use example_support::TIMEOUT;
+use example_support::{Processes, free_ports, run};
 use postgres::Client;
 use tempfile::TempDir;
 
 use crate::server::{Installation, Server};
-
-/// The timeout of every wait. It is long, so that a slow machine does not fail a test.
-pub const TIMEOUT: Duration = Duration::from_secs(90);
-/// The range to search for free ports. It is below the range of outgoing connections, so a process that restarts finds
-/// its ports still free.
-const PORTS: std::ops::Range<u16> = 12_000..30_000;
 
 /// A node of the cluster, which runs as a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -80,9 +72,8 @@ impl Process {
 #[derive(Debug)]
 pub struct Cluster {
     // Fields are dropped in this order: the processes before the directory that they write to.
-    nodes: [Option<Child>; 3],
+    nodes: Processes,
     servers: [Server; 2],
-    program: PathBuf,
     ports: u16,
     directory: TempDir,
 }
@@ -100,11 +91,10 @@ impl Cluster {
             .map_err(|error| format!("{}: {error}", directory.path().display()))?;
         let server = |bank: Bank| Server::create(installation, &directory.path().join(bank.name()));
         let servers = [server(Bank::A)?, server(Bank::B)?];
-        let ports = free_ports(6)?;
-        let mut cluster =
-            Self { nodes: [None, None, None], servers, program: program.to_owned(), ports, directory };
-        Process::ALL.into_iter().try_for_each(|process| cluster.create_node(process))?;
+        let nodes = Processes::new(program, directory.path());
+        let mut cluster = Self { nodes, servers, ports: free_ports(6), directory };
         for process in Process::ALL {
+            run(program, ["init".to_owned()].into_iter().chain(cluster.args(process)))?;
             cluster.start_node(process, &[])?;
         }
         for process in Process::ALL {
@@ -160,34 +150,13 @@ impl Cluster {
         args
     }
 
-    /// Runs `init` for a node.
-    fn create_node(&self, process: Process) -> Result<(), String> {
-        let output =
-            Command::new(&self.program).arg("init").args(self.args(process)).stdin(Stdio::null()).output();
-        let output = output.map_err(|error| format!("cannot run {}: {error}", self.program.display()))?;
-        if output.status.success() {
-            Ok(())
-        } else {
-            Err(String::from_utf8_lossy(&output.stderr).into_owned())
-        }
-    }
-
     /// Starts a stopped node, with additional arguments. Does not wait until the node answers.
     ///
     /// # Errors
     /// The program cannot be run.
     pub fn start_node(&mut self, process: Process, more: &[&str]) -> Result<(), String> {
-        let log = File::options().create(true).append(true).open(self.log_path(process));
-        let log = log.and_then(|log| Ok((log.try_clone()?, log)));
-        let (out, err) = log.map_err(|error| format!("{}: {error}", process.name()))?;
-        let mut command = Command::new(&self.program);
-        command.args(self.args(process)).args(more).arg("--until-stdin-closes");
-        let child = command.stdin(Stdio::piped()).stdout(out).stderr(err).spawn();
-        let child = child.map_err(|error| format!("cannot run {}: {error}", self.program.display()))?;
-        if let Some(place) = self.nodes.get_mut(process.index()) {
-            *place = Some(child);
-        }
-        Ok(())
+        let more = more.iter().copied().chain(["--until-stdin-closes"]).map(str::to_owned);
+        self.nodes.start(process.name(), self.args(process).into_iter().chain(more))
     }
 
     /// Waits until a node accepts clients.
@@ -195,16 +164,8 @@ impl Cluster {
     /// # Errors
     /// A node ended without being killed, or does not accept clients in time.
     pub fn await_node(&mut self, process: Process) -> Result<(), String> {
-        let begun = Instant::now();
         let address = self.client_address(process);
-        while begun.elapsed() < TIMEOUT {
-            self.check_nodes()?;
-            if TcpStream::connect(address).is_ok() {
-                return Ok(());
-            }
-            thread::sleep(Duration::from_millis(10));
-        }
-        Err(format!("{} does not accept clients: {}", process.name(), self.log(process)))
+        self.nodes.wait(process.name(), || TcpStream::connect(address).ok().map(drop))
     }
 
     /// Checks that no node has ended without being killed.
@@ -212,25 +173,12 @@ impl Cluster {
     /// # Errors
     /// The node that ended, and its log.
     pub fn check_nodes(&mut self) -> Result<(), String> {
-        for process in Process::ALL {
-            let child = self.nodes.get_mut(process.index()).and_then(Option::as_mut);
-            if let Some(Ok(Some(status))) = child.map(Child::try_wait) {
-                return Err(format!(
-                    "{} ended without being killed ({status}): {}",
-                    process.name(),
-                    self.log(process)
-                ));
-            }
-        }
-        Ok(())
+        self.nodes.check()
     }
 
     /// Kills a node with SIGKILL.
     pub fn kill_node(&mut self, process: Process) {
-        if let Some(mut child) = self.nodes.get_mut(process.index()).and_then(Option::take) {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        self.nodes.kill([process.name()]);
     }
 
     /// The database server of a bank.
@@ -280,32 +228,6 @@ impl Cluster {
     /// The log of a node, over all its restarts.
     #[must_use]
     pub fn log(&self, process: Process) -> String {
-        fs::read_to_string(self.log_path(process)).unwrap_or_default()
+        self.nodes.log(process.name())
     }
-
-    fn log_path(&self, process: Process) -> PathBuf {
-        self.directory.path().join(format!("{}.log", process.name()))
-    }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        Process::ALL.into_iter().for_each(|process| self.kill_node(process));
-    }
-}
-
-/// Finds `count` consecutive free ports, and returns the first.
-fn free_ports(count: u16) -> Result<u16, String> {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let all = PORTS.end - PORTS.start - count;
-    let start = u16::try_from(std::process::id().wrapping_mul(61) % u32::from(all)).unwrap_or_default();
-    for _ in 0..500 {
-        let offset = start.wrapping_add(NEXT.fetch_add(count, Ordering::Relaxed)) % all;
-        let first = PORTS.start + offset;
-        let free = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
-        if (first..first + count).all(free) {
-            return Ok(first);
-        }
-    }
-    Err("found no free ports from 12000 to 29999".to_owned())
 }

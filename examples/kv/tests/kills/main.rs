@@ -33,7 +33,6 @@ mod mistakes;
 mod outcomes;
 mod parsing;
 mod processes;
-#[path = "../../../common/programs.rs"]
-mod programs;
 mod protocol;
 mod starting;
+mod upgrades;

@@ -18,7 +18,7 @@ fn cluster_with_a_write() -> Cluster {
 }
 
 /// Sends a request to every node until one replies without an error.
-fn ask(cluster: &Cluster, request: &[&[u8]]) -> OwnedFrame {
+pub(crate) fn ask(cluster: &Cluster, request: &[&[u8]]) -> OwnedFrame {
     wait("a reply", || {
         let replies = cluster.clients().into_iter().filter_map(|client| {
             let mut connection = Connection::open(client).ok()?;

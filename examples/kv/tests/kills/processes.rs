@@ -2,17 +2,14 @@
 
 use std::ffi::OsStr;
 use std::fmt::Debug;
-use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::thread;
 
+use example_support::{Processes, run, unpack};
+pub(crate) use example_support::{free_ports, wait};
 use tempfile::TempDir;
 
 use crate::client;
-
-pub(crate) use crate::programs::{free_ports, wait};
 
 /// The program.
 pub(crate) fn program() -> &'static Path {
@@ -21,22 +18,22 @@ pub(crate) fn program() -> &'static Path {
 
 /// Runs the program with arguments that it must refuse. Returns its error message.
 pub(crate) fn refused(args: &[impl AsRef<OsStr> + Debug]) -> String {
-    let output = Command::new(program()).args(args).stdin(Stdio::null()).output().expect("the program runs");
-    assert!(!output.status.success(), "{args:?} was accepted");
-    String::from_utf8_lossy(&output.stderr).into_owned()
+    run(program(), args).expect_err(&format!("{args:?} was accepted"))
 }
 
 /// Runs the program with arguments that it must accept.
 pub(crate) fn accepted(args: &[String]) {
-    let output = Command::new(program()).args(args).stdin(Stdio::null()).output().expect("the program runs");
-    assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
+    assert_eq!(run(program(), args), Ok(()), "{args:?}");
 }
 
 /// A cluster with a process for each node. Dropping it kills the processes, and prints their output if the test failed.
 pub(crate) struct Cluster {
+    /// Dropped before the directory that they write to.
+    processes: Processes,
     directory: TempDir,
     ports: u16,
-    nodes: Vec<Option<Child>>,
+    /// The program of each node.
+    nodes: Vec<PathBuf>,
 }
 
 impl Cluster {
@@ -47,18 +44,39 @@ impl Cluster {
 
     /// The same with ports for `spare` nodes that join later.
     pub(crate) fn start_with_spare(nodes: u16, spare: u16) -> Self {
-        let directory = tempfile::tempdir().expect("a directory");
-        let ports = free_ports(2 * (nodes + spare));
-        let mut cluster = Self { directory, ports, nodes: (0..nodes).map(|_| None).collect() };
+        Self::start_program(program(), nodes, spare)
+    }
+
+    /// The same with any release of the program.
+    pub(crate) fn start_program(program: &Path, nodes: u16, spare: u16) -> Self {
+        let mut cluster = Self::new(program, nodes, free_ports(2 * (nodes + spare)));
         (0..cluster.len()).for_each(|node| cluster.init(node));
         cluster.start_all();
         cluster
     }
 
+    /// A stopped cluster with the stores that `release` wrote.
+    pub(crate) fn unpack(release: &str, nodes: u16, ports: u16) -> Self {
+        let cluster = Self::new(program(), nodes, ports);
+        unpack(release, "kv", cluster.directory.path()).expect("the archive is readable");
+        cluster
+    }
+
+    fn new(program: &Path, nodes: u16, ports: u16) -> Self {
+        let directory = tempfile::tempdir().expect("a directory");
+        let processes = Processes::new(program, directory.path());
+        Self { processes, directory, ports, nodes: vec![program.to_owned(); nodes.into()] }
+    }
+
+    /// From its next start on, the node runs the present program.
+    pub(crate) fn upgrade(&mut self, node: usize) {
+        self.nodes[node] = program().to_owned();
+    }
+
     /// Creates and starts a node that waits to join. Returns its number.
     pub(crate) fn start_joining(&mut self) -> usize {
         let node = self.len();
-        self.nodes.push(None);
+        self.nodes.push(program().to_owned());
         let mut args = self.args(node);
         args[0] = "init".to_owned();
         args.push("--join".to_owned());
@@ -112,12 +130,12 @@ impl Cluster {
     pub(crate) fn init(&self, node: usize) {
         let mut args = self.args(node);
         args[0] = "init".to_owned();
-        accepted(&args);
+        run(&self.nodes[node], args).expect("the store is created");
     }
 
     /// The output of a node.
     pub(crate) fn log(&self, node: usize) -> String {
-        fs::read_to_string(self.directory.path().join(format!("log-{node}"))).unwrap_or_default()
+        self.processes.log(node)
     }
 
     /// Starts a stopped node, and waits until it accepts clients.
@@ -132,56 +150,31 @@ impl Cluster {
     }
 
     fn spawn(&mut self, node: usize) {
-        assert!(self.nodes[node].is_none(), "node {node} is already running");
-        let path = self.directory.path().join(format!("log-{node}"));
-        let log = File::options().create(true).append(true).open(path).expect("a log file for the node");
-        let mut command = Command::new(program());
-        command.args(self.args(node)).stdin(Stdio::piped());
-        command.stdout(log.try_clone().expect("a file")).stderr(log);
-        self.nodes[node] = Some(command.spawn().expect("the program runs"));
+        self.processes.start_program(&self.nodes[node], node, self.args(node)).expect("the node starts");
     }
 
     fn await_start(&mut self, node: usize) {
         let address = self.clients()[node];
-        let child = self.nodes[node].as_mut().expect("it is running");
-        wait("a node to accept clients", || {
-            if let Ok(Some(status)) = child.try_wait() {
-                panic!("node {node} ended: {status}");
-            }
-            client::info(address)
-        });
+        self.processes.wait("a node to accept clients", || client::info(address)).expect("the node starts");
     }
 
     /// Kills a node with SIGKILL.
     pub(crate) fn kill(&mut self, node: usize) {
-        let mut child = self.nodes[node].take().expect("it runs");
-        child.kill().expect("it can be killed");
-        child.wait().expect("it ends");
+        self.processes.kill([node]);
     }
 
     /// Kills all nodes at the same time.
     pub(crate) fn kill_all(&mut self) {
-        self.nodes.iter_mut().flatten().for_each(|child| child.kill().expect("it can be killed"));
-        for child in &mut self.nodes {
-            child.take().map(|mut child| child.wait());
-        }
+        self.processes.kill(0..self.len());
     }
 
     /// Pauses the process of a node (Unix only).
     pub(crate) fn pause(&self, node: usize) {
-        self.signal(node, "STOP");
+        self.processes.signal(node, "STOP").expect("the node pauses");
     }
 
     pub(crate) fn resume(&self, node: usize) {
-        self.signal(node, "CONT");
-    }
-
-    fn signal(&self, node: usize, signal: &str) {
-        let pid = self.nodes[node].as_ref().map(Child::id).expect("it runs");
-        if cfg!(unix) {
-            let status = Command::new("sh").args(["-c", &format!("kill -s {signal} {pid}")]).status();
-            assert!(status.is_ok_and(|status| status.success()), "node {node} could not be sent {signal}");
-        }
+        self.processes.signal(node, "CONT").expect("the node resumes");
     }
 
     /// Waits until the other nodes follow a new leader.
@@ -224,19 +217,5 @@ impl Cluster {
             })
         });
         (index, digest)
-    }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        for child in self.nodes.iter_mut().flatten() {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-        if thread::panicking() {
-            for node in 0..self.len() {
-                println!("node {node}: {}", self.log(node));
-            }
-        }
     }
 }

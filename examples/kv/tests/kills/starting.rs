@@ -2,11 +2,12 @@
 
 use std::ffi::OsString;
 use std::fs;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use crate::args::{self, Invocation};
 use crate::client::{self, Connection};
 use crate::processes::{Cluster, free_ports, program, refused, wait};
+use example_support::Processes;
 use redis_protocol::resp2::types::OwnedFrame;
 
 fn parsed(line: &str) -> Result<Invocation, String> {
@@ -78,15 +79,6 @@ fn a_node_is_created_by_init_and_never_by_starting_it() {
     assert!(error.contains("is empty") && error.contains("do not create a new one"), "{error}");
 }
 
-struct Killed(Child);
-
-impl Drop for Killed {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 #[test]
 fn one_command_runs_a_cluster_and_stops_its_nodes() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -96,9 +88,9 @@ fn one_command_runs_a_cluster_and_stops_its_nodes() {
     let port = base.to_string();
     let first = ([127, 0, 0, 1], base + 1).into();
     let start = |args: &[&str]| {
-        let mut command = Command::new(program());
-        command.args(["cluster", "--dir", dir]).args(args).stdin(Stdio::null()).stdout(Stdio::null());
-        Killed(command.spawn().expect("the program runs"))
+        let processes = Processes::new(program(), directory.path());
+        processes.start("cluster", ["cluster", "--dir", dir].iter().chain(args)).expect("the program runs");
+        processes
     };
 
     let running = start(&["--nodes", "1", "--port", &port]);

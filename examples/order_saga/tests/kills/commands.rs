@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use clap::Parser;
+use example_support::{free_ports, wait};
 use tempfile::TempDir;
 
 use crate::PROGRAM;
@@ -14,7 +15,6 @@ use crate::args::{Command as Invocation, CommandLine};
 use crate::lines::Reply;
 use crate::node::{PORTS, client_port};
 use crate::processes::{Shop, ShopConfig};
-use crate::programs::{free_ports, wait};
 use crate::shop::Role;
 
 fn parsed(line: &str) -> Result<CommandLine, String> {

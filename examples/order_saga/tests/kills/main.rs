@@ -25,16 +25,13 @@ mod node;
 mod operator;
 #[path = "../../src/processes.rs"]
 mod processes;
-#[path = "../../src/random.rs"]
-mod random;
 #[path = "../../src/shop.rs"]
 mod shop;
 
 mod commands;
 mod network;
-#[path = "../../../common/programs.rs"]
-mod programs;
 mod random_kills;
+mod upgrades;
 
 /// The path of the program. Cargo builds it for this test.
 const PROGRAM: &str = env!("CARGO_BIN_EXE_order-saga");

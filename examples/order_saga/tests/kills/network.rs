@@ -8,10 +8,10 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use example_support::Random;
 use quorate::wire::frame::HEADER_LEN;
 
 use crate::node::peer_port;
-use crate::random::Random;
 use crate::shop::Role;
 
 /// The longest delay of a message.
@@ -100,7 +100,7 @@ impl Network {
 
     fn send_late(&self, to: u16, frame: Vec<u8>, random: &mut Random) {
         let due = Instant::now() + Duration::from_millis(random.below(DELAY_MS_MAX));
-        self.in_flight.lock().expect("no panic").insert((due, random.next()), (to, frame));
+        self.in_flight.lock().expect("no panic").insert((due, random.number()), (to, frame));
     }
 
     /// Delivers each delayed message on a new connection, to the process that listens there by then.

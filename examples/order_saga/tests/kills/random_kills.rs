@@ -7,14 +7,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use example_support::Random;
+use example_support::free_ports;
+
 use crate::PROGRAM;
 use crate::customers::{self, CustomerLog};
 use crate::kill::{self, KillSchedule};
 use crate::network::Network;
 use crate::node::PORTS;
 use crate::processes::{Shop, ShopConfig};
-use crate::programs::free_ports;
-use crate::random::Random;
 use crate::shop::Role;
 use crate::{audit, operator};
 
@@ -35,7 +36,7 @@ fn setting(name: &str) -> Option<u64> {
 
 #[test]
 fn orders_are_atomic_when_processes_are_killed() {
-    let seed = setting("QUORATE_SAGA_SEED").unwrap_or_else(|| Random::from_time(0).below(1_000_000));
+    let seed = setting("QUORATE_SAGA_SEED").unwrap_or_else(|| Random::unseeded().below(1_000_000));
     println!("QUORATE_SAGA_SEED={seed} repeats the orders and kills, but not their timing");
     let directory = tempfile::tempdir().expect("a directory");
     let (port, through) = (free_ports(PORTS + 1), free_ports(PORTS + 1));

@@ -6,11 +6,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use example_support::Random;
 use quorate_transfer::cluster::{Bank, TIMEOUT};
 use quorate_transfer::lines::Connection;
 use quorate_transfer::protocol::{AccountId, Answer, Request, Transfer};
-
-use crate::random::Random;
 
 /// The accounts at each bank, and their initial balance.
 pub(crate) const ACCOUNTS: [&str; 8] = ["acc0", "acc1", "acc2", "acc3", "acc4", "acc5", "acc6", "acc7"];
@@ -45,7 +44,7 @@ impl Load {
                 name,
                 coordinator,
                 caller: None,
-                random: Random::new(random.next()),
+                random: Random::new(random.number()),
                 stop: Arc::clone(&stop),
                 answered: Arc::clone(&answered),
             };

@@ -3,7 +3,6 @@
 
 mod check;
 mod load;
-mod random;
 mod random_kills;
 mod scenarios;
 
@@ -12,7 +11,7 @@ use std::path::Path;
 use quorate_transfer::cluster::Cluster;
 use quorate_transfer::server::Installation;
 
-/// Starts a cluster. Without PostgreSQL it prints the reason, and returns `None`.
+/// Starts a cluster. Without PostgreSQL it prints the reason, and returns `None`; with `CI=true` it panics.
 fn start_cluster() -> Option<Cluster> {
     match Installation::find() {
         Ok(installation) => {
@@ -20,6 +19,10 @@ fn start_cluster() -> Option<Cluster> {
             Some(Cluster::start(&installation, program).unwrap_or_else(|error| panic!("{error}")))
         }
         Err(reason) => {
+            assert!(
+                std::env::var_os("CI").is_none_or(|ci| ci != "true"),
+                "CI=true, so no test is skipped: {reason}"
+            );
             println!("skipped: {reason}");
             None
         }

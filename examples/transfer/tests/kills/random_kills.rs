@@ -8,11 +8,11 @@ use std::str::FromStr;
 use std::thread;
 use std::time::{Duration, SystemTime};
 
+use example_support::Random;
 use quorate_transfer::cluster::{Bank, Cluster, Process};
 
 use crate::check::{self, Tally};
 use crate::load::{ACCOUNTS, Load, OPENING_BALANCE};
-use crate::random::Random;
 
 const CLIENTS: usize = 8;
 const KILLS: u64 = 300;
@@ -31,7 +31,7 @@ fn money_is_conserved_when_processes_are_killed() {
         let accounts = ACCOUNTS.map(|account| (account, OPENING_BALANCE));
         run.cluster.open_accounts(bank, accounts).expect("a new database takes accounts");
     }
-    random.next();
+    random.number();
     let load = Load::start(run.cluster.client_address(Process::Coordinator), CLIENTS, &mut random);
     for bank in Bank::BOTH.into_iter().filter(|_| kills >= KILLS_FOR_COVERAGE) {
         run.kill_server(bank, &load);
@@ -61,7 +61,7 @@ fn setting<T: FromStr>(name: &str) -> Option<T> {
     Some(text.parse().unwrap_or_else(|_| panic!("{name}: {text:?} is not a number")))
 }
 
-fn seed_from_time() -> u64 {
+fn seed_unseeded() -> u64 {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     u64::from(now.subsec_nanos()) ^ now.as_secs() << 32
 }
