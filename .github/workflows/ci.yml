@@ -36,3 +36,22 @@ jobs:
           name: report
           path: target/report.html
           if-no-files-found: ignore
+
+  release:
+    strategy:
+      fail-fast: false
+      matrix:
+        check: [semver, upgrade, package]
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+          # The last release is built from the history.
+          fetch-depth: 0
+      - run: rustup toolchain install stable --profile minimal && rustup default stable
+      # Not pinned: it must read the rustdoc format of the latest toolchain.
+      - if: matrix.check == 'semver'
+        run: cargo install --locked cargo-semver-checks
+      - run: bash .ci/${{ matrix.check }}

@@ -30,7 +30,7 @@ jobs:
       - run: rustup toolchain install stable --profile minimal && rustup default stable
       - run: ${{ matrix.command }}
 
-  # The sample of docs/mutants.md, in shares.
+  # A sample of generated mutants, in shares.
   core-mutants:
     strategy:
       fail-fast: false
