@@ -9,7 +9,7 @@ use quorate::id::NodeId;
 use redis_protocol::resp2::decode::decode;
 use redis_protocol::resp2::types::OwnedFrame;
 
-use crate::args::Addresses;
+use crate::args::{Addresses, ChangeArgs};
 use crate::print_line;
 
 /// How long to try to reach a leader.
@@ -25,11 +25,11 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// Removes a node from the cluster, adds one, or replaces one by the other. Returns once the change has ended.
 pub(crate) fn change(
-    at: SocketAddr,
+    ChangeArgs { at, force }: ChangeArgs,
     old: Option<NodeId>,
     new: Option<(NodeId, Addresses)>,
 ) -> Result<(), String> {
-    let mut words = vec!["MEMBERS".to_owned(), "CHANGE".to_owned()];
+    let mut words = vec!["MEMBERS".to_owned(), if force { "FORCE" } else { "CHANGE" }.to_owned()];
     words.push(old.map_or_else(|| "-".to_owned(), |node| node.0.to_string()));
     if let Some((NodeId(id), Addresses { listen, client })) = new {
         let store = store_of(id, client)?;

@@ -53,9 +53,8 @@ pub(crate) struct AddArgs {
     /// The new node: its number, its address for nodes, and its address for clients. It must be running.
     #[arg(value_name = "ID=LISTEN=CLIENT", value_parser = peer)]
     pub(crate) node: (NodeId, Addresses),
-    /// The address for clients of any node of the cluster.
-    #[arg(long, value_name = "IP:PORT", value_parser = address)]
-    pub(crate) at: SocketAddr,
+    #[command(flatten)]
+    pub(crate) change: ChangeArgs,
 }
 
 /// `kv replace`.
@@ -67,9 +66,8 @@ pub(crate) struct ReplaceArgs {
     /// The new node, as for `kv add`.
     #[arg(long, value_name = "ID=LISTEN=CLIENT", value_parser = peer)]
     pub(crate) with: (NodeId, Addresses),
-    /// The address for clients of any node of the cluster.
-    #[arg(long, value_name = "IP:PORT", value_parser = address)]
-    pub(crate) at: SocketAddr,
+    #[command(flatten)]
+    pub(crate) change: ChangeArgs,
 }
 
 /// `kv remove`.
@@ -78,9 +76,19 @@ pub(crate) struct RemoveArgs {
     /// The number of the node.
     #[arg(value_parser = node_id)]
     pub(crate) node: NodeId,
+    #[command(flatten)]
+    pub(crate) change: ChangeArgs,
+}
+
+/// The options of every change of the nodes.
+#[derive(Debug, PartialEq, Eq, Args)]
+pub(crate) struct ChangeArgs {
     /// The address for clients of any node of the cluster.
     #[arg(long, value_name = "IP:PORT", value_parser = address)]
     pub(crate) at: SocketAddr,
+    /// Makes the change even if no majority of the resulting nodes replies. The cluster is then down until one does.
+    #[arg(long)]
+    pub(crate) force: bool,
 }
 
 /// `kv cluster`.

@@ -82,9 +82,9 @@ fn main() -> ExitCode {
         Invocation::Cluster(args) => cluster::run(&args),
         Invocation::Init(InitArgs { node, join }) => node::init(&node, join),
         Invocation::Node(args) => node::run(&args),
-        Invocation::Add(args) => admin::change(args.at, None, Some(args.node)),
-        Invocation::Replace(args) => admin::change(args.at, Some(args.old), Some(args.with)),
-        Invocation::Remove(args) => admin::change(args.at, Some(args.node), None),
+        Invocation::Add(args) => admin::change(args.change, None, Some(args.node)),
+        Invocation::Replace(args) => admin::change(args.change, Some(args.old), Some(args.with)),
+        Invocation::Remove(args) => admin::change(args.change, Some(args.node), None),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

@@ -19,10 +19,15 @@ pub(crate) struct ChangeRequest {
     pub(crate) old: Option<NodeId>,
     /// The node to add, with its store.
     pub(crate) new: Option<(NodeId, StoreId, Addresses)>,
+    /// Whether the change may leave the cluster without a running majority.
+    pub(crate) force: bool,
 }
 
 /// Changes the nodes. The reply comes once the first step is committed. A follower redirects to the leader.
-pub(crate) async fn change(service: &Service<State>, ChangeRequest { old, new }: ChangeRequest) -> Reply {
+pub(crate) async fn change(
+    service: &Service<State>,
+    ChangeRequest { old, new, force }: ChangeRequest,
+) -> Reply {
     let changes = match new {
         Some((node, store, addresses)) => vec![
             MemberChange::Add { node, store, address: Address::from(addresses).to_bytes() },
@@ -30,6 +35,7 @@ pub(crate) async fn change(service: &Service<State>, ChangeRequest { old, new }:
         ],
         None => old.into_iter().map(|node| MemberChange::Remove { node }).collect(),
     };
+    let changes = changes.into_iter().chain(force.then_some(MemberChange::Force));
     let Err(error) = service.change_members(changes).await else { return Reply::OK };
     if let Error::NotApplied(Cause::Refused(Refusal::NotLeader { leader: Some(leader) })) = error
         && let Some(address) = clients(service).get(&leader)

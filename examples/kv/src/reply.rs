@@ -102,6 +102,9 @@ impl From<Error> for Reply {
         let code = match cause {
             Cause::TimedOut | Cause::Stopped => "CLUSTERDOWN",
             Cause::Refused(Refusal::MemberChange(ChangeError::InProgress)) => "TRYAGAIN",
+            Cause::Refused(Refusal::MemberChange(ChangeError::NoLiveMajority(_))) => {
+                return Self::error(format!("ERR {cause} (--force); not applied"));
+            }
             Cause::Refused(Refusal::TooLarge { .. } | Refusal::MemberChange(_)) => "ERR",
             _ => "TRYAGAIN",
         };

@@ -235,7 +235,7 @@ fn cluster(words: &[Bytes]) -> Parsed {
     }))
 }
 
-/// `MEMBERS CHANGE OLD [ID STORE LISTEN CLIENT]`; OLD is `-` if no node is removed. `kv add`, `kv replace` and `kv remove` send
+/// `MEMBERS CHANGE|FORCE OLD [ID STORE LISTEN CLIENT]`; OLD is `-` if no node is removed. `kv add`, `kv replace` and `kv remove` send
 /// it.
 fn members(words: &[Bytes]) -> Parsed {
     let request = || {
@@ -248,7 +248,12 @@ fn members(words: &[Bytes]) -> Parsed {
             }
             _ => return None,
         };
-        is(&words[0], "change").then_some(Request::Local(Local::Change(ChangeRequest { old, new })))
+        let force = is(&words[0], "force");
+        (force || is(&words[0], "change")).then_some(Request::Local(Local::Change(ChangeRequest {
+            old,
+            new,
+            force,
+        })))
     };
     request().ok_or_else(|| Reply::error("ERR syntax error: use `kv add`, `kv replace` or `kv remove`"))
 }

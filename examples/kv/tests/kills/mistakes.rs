@@ -86,6 +86,27 @@ fn a_node_with_a_lost_disk_is_replaced_by_one_command() {
 }
 
 #[test]
+fn a_removal_that_leaves_no_running_majority_needs_force() {
+    let mut cluster = cluster_with_a_write();
+    let leader = cluster.leader();
+    let (dead, healthy) = ((leader + 1) % 3, (leader + 2) % 3);
+    cluster.kill(dead);
+    // Longer than the election timeout, so that the node counts as silent.
+    thread::sleep(Duration::from_secs(2));
+    let at = cluster.clients()[leader].to_string();
+    let args = ["remove", &(healthy + 1).to_string(), "--at", &at, "--force"].map(str::to_owned);
+    let error = refused(&args[..4]);
+    assert!(error.contains(&format!("n{} does not reply", dead + 1)) && error.contains("--force"), "{error}");
+    assert_goes_on(&cluster);
+
+    // The forced change is appended, but cannot be committed without the dead node.
+    let error = refused(&args);
+    assert!(error.contains("outcome unknown"), "{error}");
+    cluster.start_node(dead);
+    assert_goes_on(&cluster);
+}
+
+#[test]
 fn a_node_that_is_started_without_its_peers_is_refused() {
     let mut cluster = cluster_with_a_write();
     cluster.kill(2);
