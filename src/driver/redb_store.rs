@@ -49,7 +49,7 @@ const LOGS: TableDefinition<'_, u8, (u64, u64)> = TableDefinition::new("logs");
 /// read back as written, the write fails with [`StoreError::Encode`], and nothing of its batch is stored.
 ///
 /// [`create`](Self::create) creates the store, once in the life of a node; [`open`](Self::open) never does. Opening
-/// succeeds only if every acknowledged batch is there. `docs/reliability.md` describes what a power cut together with
+/// succeeds only if every acknowledged batch is there. `docs/operating.md` describes what a power cut together with
 /// damage can still hide.
 ///
 /// Each value has a checksum that also covers its key, so reading detects damaged and misplaced values. The database

@@ -83,6 +83,7 @@ fn raft_section(Node { me, service }: &Node, status: &Status) -> String {
         applied_term: status.applied.term.0,
         snapshots_saved: status.snapshots_saved,
         snapshots_restored: status.snapshots_restored,
+        level: status.level,
         sessions: status.sessions,
         requests_pending: status.pending,
     };

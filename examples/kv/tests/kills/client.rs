@@ -137,6 +137,8 @@ pub(crate) struct Info {
     /// The number of snapshots that the node has restored since its start.
     pub(crate) restored: u64,
     pub(crate) digest: String,
+    /// Whether the cluster has left level 0, that of the first release.
+    pub(crate) is_upgraded: bool,
 }
 
 /// `INFO` of a node, if it runs.
@@ -155,5 +157,6 @@ pub(crate) fn info(address: SocketAddr) -> Option<Info> {
     let leader = field("leader").parse::<usize>().ok().map(|leader| leader - 1);
     let applied = field("applied_index").parse().expect("a number");
     let restored = field("snapshots_restored").parse().expect("a number");
-    Some(Info { leader, applied, restored, digest: field("state_digest").to_owned() })
+    let is_upgraded = text.contains("\nlevel:") && field("level") != "0";
+    Some(Info { leader, applied, restored, digest: field("state_digest").to_owned(), is_upgraded })
 }

@@ -66,6 +66,8 @@ fn a_rolling_upgrade_keeps_every_acknowledged_write() {
             cluster.start_node(node);
         }
     }
+    wait("the new level", || client::info(cluster.clients()[0]).filter(|info| info.is_upgraded));
+    load.await_progress(progress);
     let journals = load.finish();
     println!("{}", load::summary(&journals));
     load::check(&cluster, &journals);
