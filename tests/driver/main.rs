@@ -6,9 +6,13 @@
 )]
 
 mod conformance;
+#[cfg(feature = "cbor")]
+mod encodings;
 mod link;
 #[cfg(all(feature = "metrics", feature = "tracing"))]
 mod observability;
+#[cfg(all(feature = "commit", feature = "saga"))]
+mod payloads;
 #[cfg(feature = "raft")]
 mod service;
 mod tally;
@@ -21,6 +25,7 @@ mod threads {
 
     mod disk;
     mod flow;
+    mod peers;
     mod sockets;
 }
 
@@ -32,5 +37,6 @@ mod on_tokio {
 
     mod disk;
     mod flow;
+    mod peers;
     mod sockets;
 }
