@@ -234,7 +234,7 @@ impl Call {
     }
 
     /// Makes the attempt that begins now the last one.
-    #[cfg(feature = "std")]
+    #[cfg(feature = "tower")]
     pub(crate) const fn forbid_retries(&mut self) {
         self.config.max_retries = 0;
     }
