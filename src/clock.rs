@@ -32,6 +32,8 @@
 mod context;
 mod hybrid;
 mod lamport;
+#[cfg(feature = "serde")]
+mod serial;
 mod vector;
 
 pub use context::{CausalContext, DotRange};

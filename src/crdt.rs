@@ -49,6 +49,10 @@
 //! - **Nothing is dropped by comparison.** A last-writer-wins register retains concurrent values, and compares them when it is read.
 //! - **A dot is never used twice.** This is why each start needs a new epoch, also after a restore from a backup.
 //!
+//! While a delta is missing, an entry that it supersedes remains. Readers see only the newest entry of each actor in a value, so no
+//! addition counts twice. An entry that *another* actor has overwritten or removed can be visible until the delta arrives:
+//! see [`Delta::follows`].
+//!
 //! A [`Delta`] contains only the keys that it touches, so joining it costs no more in a large state. Two complete states can be
 //! [merged](Crdt::merge) as well, and several deltas [grouped](Delta::join) into one.
 //!
@@ -63,7 +67,7 @@
 //! |---|---|
 //! | `kernel.rs` | states, deltas, and how they join |
 //! | `store.rs`, `sorted.rs` | the two stores that all types consist of |
-//! | `replica.rs` | the source of events |
+//! | `replica.rs`, `dot_set.rs` | the source of events, and what they supersede |
 //! | `collect.rs` | garbage collection in one state |
 //! | `sync.rs`, `sync/` | [anti-entropy](sync): replicas exchange their changes |
 //! | `register.rs`, `flag.rs`, `counter.rs`, `set.rs`, `map.rs` | the types |
@@ -72,6 +76,7 @@
 mod arbitrary_impls;
 mod collect;
 mod counter;
+mod dot_set;
 mod flag;
 mod kernel;
 mod map;

@@ -1,5 +1,7 @@
 //! The causal context: an exact set of events.
 
+use alloc::vec::Vec;
+
 use smallvec::SmallVec;
 
 use super::{Actor, Dot};
@@ -48,7 +50,6 @@ impl DotRange {
 /// A replica that receives events in any order needs to know exactly which ones it has. Events without a gap form one
 /// [`DotRange`], so the size is the number of actors and gaps, and not that of events. One actor needs 32 bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct CausalContext {
     /// Sorted and maximal: no run overlaps another, or follows another without a gap.
     runs: SmallVec<[DotRange; 1]>,
@@ -242,6 +243,9 @@ impl From<DotRange> for CausalContext {
 
 impl FromIterator<Dot> for CausalContext {
     fn from_iter<I: IntoIterator<Item = Dot>>(dots: I) -> Self {
+        // In ascending order, no insertion moves a run.
+        let mut dots: Vec<Dot> = dots.into_iter().collect();
+        dots.sort_unstable();
         let mut context = Self::default();
         dots.into_iter().for_each(|dot| context.insert(dot));
         context
@@ -250,22 +254,19 @@ impl FromIterator<Dot> for CausalContext {
 
 #[cfg(feature = "serde")]
 impl CausalContext {
-    /// Whether the runs are sorted and maximal, so that equal sets have equal bytes.
-    fn check(&self) -> Result<(), &'static str> {
+    /// Requires that the runs are sorted and maximal, so that equal sets have equal bytes.
+    pub(super) fn checked(runs: SmallVec<[DotRange; 1]>) -> Result<Self, &'static str> {
         let apart = |pair: &[DotRange]| match pair {
             [a, b] => a.start() < b.start() && !a.reaches(b),
             _ => true,
         };
-        if self.runs.iter().all(DotRange::is_valid) && self.runs.windows(2).all(apart) {
-            Ok(())
+        if runs.iter().all(DotRange::is_valid) && runs.windows(2).all(apart) {
+            Ok(Self { runs })
         } else {
             Err("the runs of a causal context are not sorted and maximal")
         }
     }
 }
-
-#[cfg(feature = "serde")]
-crate::serial::deserialize_checked! { CausalContext<> { runs } |context| context.check() }
 
 #[cfg(feature = "arbitrary")]
 impl<'a> arbitrary::Arbitrary<'a> for CausalContext {

@@ -46,14 +46,13 @@ impl<S: DotStore> Crdt<S> {
     pub(super) fn live(&self) -> CausalContext {
         let mut dots = Vec::new();
         self.store.dots(&mut dots);
-        dots.sort_unstable();
         dots.into_iter().collect()
     }
 
     /// Removes events and their entries. What they have superseded remains removed.
     pub(super) fn forget(&mut self, events: CausalContext) {
         self.history.seen = self.history.seen.difference(&events);
-        let theirs = History { seen: events, overtaken: CausalContext::default() };
-        self.store.join(&S::default(), &Join { mine: None, theirs: &theirs, scope: Scope::States });
+        let theirs = History::of(events);
+        self.store.join(&S::default(), &Join::new(None, &theirs, Scope::States));
     }
 }

@@ -2,6 +2,7 @@
 
 use alloc::collections::BTreeMap;
 
+use super::kernel::Part;
 use super::store::{Entries, dot_store, forward_to_store};
 use super::{Change, DotStore, Refusal};
 use crate::clock::CausalContext;
@@ -38,7 +39,7 @@ macro_rules! counter {
                 self.0.sum(ended, |total, more| total.checked_add(*more));
             }
 
-            forward_to_store!();
+            forward_to_store!(Part::Counter);
         }
     };
 }
@@ -176,5 +177,5 @@ impl DotStore for BoundedCounter {
         self.0.sum(ended, Account::checked_add);
     }
 
-    forward_to_store!();
+    forward_to_store!(Part::Counter);
 }

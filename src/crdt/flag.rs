@@ -75,7 +75,7 @@ impl DotStore for GrowFlag {
     type Op = bool;
 
     fn apply(&mut self, enabled: bool, change: &mut Change<'_>) -> Result<Self, Refusal> {
-        match (enabled, self.0.is_empty()) {
+        match (enabled, self.0.is_empty() || change.is_in_map) {
             (false, _) => Err(Refusal::Final),
             (true, true) => Ok(Self(self.0.replace((), change))),
             (true, false) => Ok(Self::default()),
@@ -96,10 +96,9 @@ impl DotStore for TwoPhaseFlag {
     fn apply(&mut self, enabled: bool, change: &mut Change<'_>) -> Result<Self, Refusal> {
         let is_new = self.0.is_empty();
         match (enabled, self.is_enabled()) {
-            (true, _) if is_new => Ok(Self(self.0.replace(true, change))),
-            (true, false) => Err(Refusal::Final),
-            (false, true) => Ok(Self(self.0.replace(false, change))),
-            (true, true) | (false, false) => Ok(Self::default()),
+            (true, false) if !is_new => Err(Refusal::Final),
+            (true, true) | (false, false) if !is_new && !change.is_in_map => Ok(Self::default()),
+            _ => Ok(Self(self.0.replace(enabled, change))),
         }
     }
 

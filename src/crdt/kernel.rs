@@ -3,7 +3,9 @@
 use alloc::vec::Vec;
 use core::fmt;
 use core::ops::Deref;
+use core::sync::atomic::{AtomicBool, Ordering};
 
+use super::dot_set::DotSet;
 use super::{Change, Collector, Replica};
 use crate::clock::{CausalContext, Dot};
 
@@ -18,13 +20,13 @@ pub trait DotStore: Clone + Default + PartialEq {
     fn is_empty(&self) -> bool;
 
     /// Applies an operation, and returns the store of its delta. That contains the new entries, and each key that has a new or
-    /// a superseded entry.
+    /// a superseded entry. If an operation changes one store several times, [combine](Change::combine) the results.
     ///
     /// # Errors
     /// [`Refusal`], if the operation is not possible. Nothing has changed.
     fn apply(&mut self, op: Self::Op, change: &mut Change<'_>) -> Result<Self, Refusal>;
 
-    /// Removes all entries, and returns the store of the delta: all keys, without any entry.
+    /// Removes all entries, and returns the store of the delta: all keys, without any new entry.
     fn clear(&mut self, change: &mut Change<'_>) -> Self;
 
     /// Joins the entries of another store.
@@ -67,6 +69,8 @@ pub enum Refusal {
     UnknownReplica,
     /// There are [`max_replicas`](super::sync::Config::max_replicas) replicas already.
     TooManyReplicas,
+    /// A key or a value does not [read back as written](crate::machine::Context::can_encode).
+    Unreadable,
 }
 crate::id::no_nodes_inside!(Refusal);
 
@@ -84,6 +88,9 @@ impl fmt::Display for Refusal {
             Self::Full => "too many changes wait for the disk: try again later",
             Self::UnknownReplica => "the node was never a replica: check its id",
             Self::TooManyReplicas => "max_replicas is reached: raise it on all nodes",
+            Self::Unreadable => {
+                "the value does not read back as written: check its serde attributes, or use SelfDescribing"
+            }
         })
     }
 }
@@ -92,17 +99,28 @@ impl core::error::Error for Refusal {}
 
 /// The events that a state or a delta contains.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 pub(super) struct History {
     /// The events.
     pub(super) seen: CausalContext,
     /// Entries that these events supersede, but whose own events are missing. If they counted as seen, nobody would request
     /// the missing events, and what these supersede would remain.
-    pub(super) overtaken: CausalContext,
+    pub(super) overtaken: DotSet,
 }
 
 impl History {
+    pub(super) fn of(seen: CausalContext) -> Self {
+        Self { seen, overtaken: DotSet::default() }
+    }
+
+    /// A copy of the store of a delta: all keys, but no entry that this history covers.
+    fn strip<S: DotStore>(&self, store: &S) -> S {
+        let mut rest = S::default();
+        rest.join(store, &Join::new(Some(self), self, Scope::Deltas));
+        rest
+    }
+
     /// Whether an entry with this dot either exists in the store, or must not.
     #[inline]
     fn covers(&self, dot: Dot) -> bool {
@@ -116,11 +134,12 @@ impl History {
 
     #[inline]
     fn absorb_overtaken(&mut self, other: &Self) {
-        if !other.overtaken.is_empty() && !self.seen.is_superset(&other.overtaken) {
-            self.overtaken.union(&other.overtaken);
-        }
         if !self.overtaken.is_empty() {
-            self.overtaken = self.overtaken.difference(&self.seen);
+            self.overtaken.subtract(&other.seen);
+        }
+        let theirs = other.overtaken.as_context();
+        if !self.seen.is_superset(&theirs) {
+            self.overtaken.union(&theirs.difference(&self.seen));
         }
     }
 }
@@ -136,6 +155,13 @@ pub(super) enum Scope {
     States,
 }
 
+/// A part of a store that [`Crdt::has`] can find.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Part {
+    EmptyValue,
+    Counter,
+}
+
 /// How to join two stores: which events each side has.
 #[derive(Clone, Copy, Debug)]
 pub struct Join<'a> {
@@ -143,13 +169,25 @@ pub struct Join<'a> {
     pub(super) mine: Option<&'a History>,
     pub(super) theirs: &'a History,
     pub(super) scope: Scope,
+    /// A part to find on the other side, and whether it was found. Atomic, so that the type is `Sync`.
+    search: Option<(Part, &'a AtomicBool)>,
 }
 
-impl Join<'_> {
-    /// Adds the entries of one delta's store to that of another. Both belong to one change.
-    pub(super) fn overlay<S: DotStore>(below: &mut S, above: &S) {
-        let none = History::default();
-        below.join(above, &Join { mine: None, theirs: &none, scope: Scope::Deltas });
+impl<'a> Join<'a> {
+    #[inline]
+    pub(super) const fn new(mine: Option<&'a History>, theirs: &'a History, scope: Scope) -> Self {
+        Self { mine, theirs, scope, search: None }
+    }
+
+    /// Reports whether the present value of the other side is such a part.
+    #[inline]
+    pub(super) fn report(&self, part: Part, is_here: impl FnOnce() -> bool) {
+        if let Some((wanted, found)) = self.search
+            && wanted == part
+            && is_here()
+        {
+            found.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Whether this side had the entry `dot`, or has overtaken it. A received entry is inserted only if not.
@@ -219,6 +257,49 @@ impl<S: DotStore> Crdt<S> {
         self.change(replica, |store, change| store.apply(op, change))
     }
 
+    /// As [`apply`](Self::apply), but undoes and refuses a change whose delta is not readable. An operation cannot be cloned for a
+    /// trial, so the stores return the entries that they remove.
+    pub(super) fn apply_checked(
+        &mut self,
+        replica: &mut Replica,
+        op: S::Op,
+        is_readable: impl FnOnce(&Delta<S>) -> bool,
+    ) -> Result<Delta<S>, Refusal> {
+        let mut with_removed = S::default();
+        let delta = self.change(replica, |store, change| {
+            change.returns_superseded = true;
+            let touched = store.apply(op, change)?;
+            if change.superseded.is_empty() {
+                return Ok(touched);
+            }
+            with_removed = touched;
+            Ok(History::of(change.superseded.as_context().into_owned()).strip(&with_removed))
+        })?;
+        if delta.is_empty() || is_readable(&delta) {
+            return Ok(delta);
+        }
+        let events = History::of(delta.events().clone());
+        let removed = Self { store: events.strip(&with_removed), history: History::default() };
+        // The operation has dropped the result of a store, so there is no way back. The disk refuses the record instead.
+        if removed.live() != *delta.history.overtaken.as_context() {
+            return Ok(delta);
+        }
+        for keys in [events.strip(&delta.store), removed.store] {
+            self.store.join(&keys, &Join::new(None, &events, Scope::Delta));
+        }
+        self.history.seen = self.history.seen.difference(&events.seen);
+        replica.take_back(events.seen.len());
+        Err(Refusal::Unreadable)
+    }
+
+    /// Whether the store has such a part. Only a join reaches all parts of an application's type; this one copies nothing.
+    pub(super) fn has(&self, part: Part) -> bool {
+        let found = AtomicBool::new(false);
+        let join = Join::new(Some(&self.history), &self.history, Scope::Delta);
+        S::default().join(&self.store, &Join { search: Some((part, &found)), ..join });
+        found.into_inner()
+    }
+
     // Without a call, the delta of a counter is built in place.
     #[inline(always)]
     pub(super) fn change(
@@ -235,10 +316,15 @@ impl<S: DotStore> Crdt<S> {
             return Err(Refusal::EpochInUse);
         };
         let mut change = Change::new(replica);
-        let store = mutate(&mut self.store, &mut change)?;
-        let Some((events, overtaken)) = change.finish() else {
+        let mut store = mutate(&mut self.store, &mut change)?;
+        let rewrites = change.rewrites;
+        let Some((events, mut overtaken)) = change.finish() else {
             return Ok(Delta::default());
         };
+        if rewrites {
+            store = History::of(overtaken.as_context().into_owned()).strip(&store);
+            overtaken.subtract(&events.into());
+        }
         match end {
             Some(end) => *end = events.last,
             None => self.history.seen.insert_run(events),
@@ -264,7 +350,7 @@ impl<S: DotStore> Crdt<S> {
             && self.history.overtaken.is_empty()
             && let Some(end) = self.history.seen.end_before(events.start())
         {
-            self.store.join(store, &Join { mine: None, theirs, scope });
+            self.store.join(store, &Join::new(None, theirs, scope));
             *end = events.last;
             self.history.absorb_overtaken(theirs);
             return true;
@@ -280,7 +366,7 @@ impl<S: DotStore> Crdt<S> {
     /// Joins another store, even if all of its events are known.
     pub(super) fn join_all(&mut self, store: &S, theirs: &History, scope: Scope) {
         // The store comes first: it needs the history as it was.
-        self.store.join(store, &Join { mine: Some(&self.history), theirs, scope });
+        self.store.join(store, &Join::new(Some(&self.history), theirs, scope));
         self.history.absorb(theirs);
     }
 
@@ -288,9 +374,9 @@ impl<S: DotStore> Crdt<S> {
     /// entries, as ranges of dots: after many scattered removals, deltas are much smaller.
     #[must_use]
     pub fn patch(&self, base: &CausalContext) -> Patch<S> {
-        let there = History { seen: base.clone(), overtaken: CausalContext::default() };
+        let there = History::of(base.clone());
         let mut store = S::default();
-        store.join(&self.store, &Join { mine: Some(&there), theirs: &self.history, scope: Scope::Delta });
+        store.join(&self.store, &Join::new(Some(&there), &self.history, Scope::Delta));
         // An entry that both have is left out. So its event must not count as seen here, or the receiver would remove it.
         let common = self.live().intersection(base);
         let seen = self.history.seen.difference(&common);
@@ -325,7 +411,7 @@ impl<S: DotStore> Delta<S> {
 
     /// Adds another delta, so that both are sent as one.
     pub fn join(&mut self, other: &Self) {
-        let join = Join { mine: Some(&self.history), theirs: &other.history, scope: Scope::Deltas };
+        let join = Join::new(Some(&self.history), &other.history, Scope::Deltas);
         self.store.join(&other.store, &join);
         self.history.absorb(&other.history);
     }
@@ -333,9 +419,9 @@ impl<S: DotStore> Delta<S> {
     /// Whether `state` has all entries that this delta supersedes.
     ///
     /// If not, an earlier delta is missing. Joining this one is safe all the same, but until the missing delta arrives, readers
-    /// can see an overwritten value next to the new one.
+    /// can see a value that another actor has overwritten or removed.
     #[must_use]
     pub fn follows(&self, state: &Crdt<S>) -> bool {
-        state.history.seen.is_superset(&self.history.overtaken)
+        state.history.seen.is_superset(&self.history.overtaken.as_context())
     }
 }

@@ -28,7 +28,8 @@ dot_store! {
     /// | two updates of a key | both have their effect, by the rules of the value's type |
     /// | update, remove | the update remains; what the remover had seen is gone |
     ///
-    /// A key exists while its value has any entry. A removed key leaves nothing behind.
+    /// A key exists while its value has any entry. A removed key leaves nothing behind. An update that writes nothing does not
+    /// retain its key: adding 0 to a counter, or a value that loses in a minimum or maximum register.
     pub OrMap<K: Ord + Clone, S>(DotMap<K, S>)
 }
 
@@ -49,6 +50,7 @@ impl<K: Ord + Clone, S: DotStore> DotStore for OrMap<K, S> {
     type Op = MapOp<K, S::Op>;
 
     fn apply(&mut self, op: Self::Op, change: &mut Change<'_>) -> Result<Self, Refusal> {
+        change.is_in_map = true;
         match op {
             MapOp::Update(key, op) => self.0.update(key, op, change).map(Self),
             MapOp::Remove(key) => Ok(Self(self.0.remove(&key, change))),
@@ -97,6 +99,7 @@ impl<K: Ord + Clone, S: DotStore> DotStore for LwwMap<K, S> {
     type Op = MapOp<K, S::Op>;
 
     fn apply(&mut self, op: Self::Op, change: &mut Change<'_>) -> Result<Self, Refusal> {
+        change.is_in_map = true;
         let (key, op) = match op {
             MapOp::Update(key, op) => (key, Some(op)),
             MapOp::Remove(key) => (key, None),
@@ -148,7 +151,7 @@ impl<S: DotStore> DotStore for Slot<S> {
                 let mut updated = S::default();
                 let delta = updated.apply(op, change)?;
                 let mut value = replace(&mut self.value, updated).clear(change);
-                Join::overlay(&mut value, &delta);
+                change.combine(&mut value, &delta);
                 value
             }
         };

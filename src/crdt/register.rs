@@ -1,5 +1,7 @@
 //! Registers: a single value that can be written.
 
+use smallvec::SmallVec;
+
 use super::store::{Entries, dot_store, forward_to_store};
 use super::{Change, DotStore, Refusal};
 use crate::clock::Timestamp;
@@ -16,7 +18,7 @@ dot_store! {
 impl<V> MvRegister<V> {
     /// The values of the last writes: none before the first write, and several after concurrent ones.
     pub fn values(&self) -> impl ExactSizeIterator<Item = &V> {
-        self.0.values()
+        self.0.values().collect::<SmallVec<[&V; 4]>>().into_iter()
     }
 }
 
@@ -89,7 +91,8 @@ impl<V: Ord + Clone> DotStore for MaxRegister<V> {
     type Op = V;
 
     fn apply(&mut self, value: V, change: &mut Change<'_>) -> Result<Self, Refusal> {
-        let is_greater = self.value().is_none_or(|greatest| value > *greatest);
+        let is_greater =
+            self.value().is_none_or(|greatest| value > *greatest || change.is_in_map && value == *greatest);
         Ok(if is_greater { Self(self.0.replace(value, change)) } else { Self::default() })
     }
 
@@ -117,7 +120,8 @@ impl<V: Ord + Clone> DotStore for MinRegister<V> {
     type Op = V;
 
     fn apply(&mut self, value: V, change: &mut Change<'_>) -> Result<Self, Refusal> {
-        let is_smaller = self.value().is_none_or(|least| value < *least);
+        let is_smaller =
+            self.value().is_none_or(|least| value < *least || change.is_in_map && value == *least);
         Ok(if is_smaller { Self(self.0.replace(value, change)) } else { Self::default() })
     }
 

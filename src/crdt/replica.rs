@@ -1,6 +1,9 @@
 //! The source of events: the handle of a replica, and one change by it.
 
-use crate::clock::{Actor, CausalContext, Dot, DotRange, Epoch, HybridClock, Timestamp};
+use super::dot_set::DotSet;
+use super::kernel::History;
+use super::{DotStore, Join, Scope};
+use crate::clock::{Actor, Dot, DotRange, Epoch, HybridClock, Timestamp};
 use crate::id::NodeId;
 
 /// How far the timestamps of a replica may be ahead of its wall clock.
@@ -49,6 +52,11 @@ impl Replica {
         self.wall_ms = wall_ms;
     }
 
+    /// Frees the numbers of the last events, which were undone before anything saw them.
+    pub(super) const fn take_back(&mut self, events: u64) {
+        self.seq = self.seq.saturating_sub(events);
+    }
+
     /// The next event.
     #[inline]
     pub(super) const fn next(&self) -> Dot {
@@ -74,13 +82,26 @@ pub struct Change<'a> {
     replica: &'a mut Replica,
     /// The number of the last event before this change.
     before: u64,
-    pub(super) superseded: CausalContext,
+    pub(super) superseded: DotSet,
+    /// Whether the change has superseded one of its own entries.
+    pub(super) rewrites: bool,
+    /// Whether stores return superseded entries together with the new ones, so that the change can be undone.
+    pub(super) returns_superseded: bool,
+    /// Whether the change updates a key of a map. A repeated write then needs a new entry, to outlive a concurrent removal of the key.
+    pub(super) is_in_map: bool,
 }
 
 impl<'a> Change<'a> {
     #[inline]
     pub(super) fn new(replica: &'a mut Replica) -> Self {
-        Self { before: replica.seq, replica, superseded: CausalContext::default() }
+        Self {
+            before: replica.seq,
+            replica,
+            superseded: DotSet::default(),
+            rewrites: false,
+            returns_superseded: false,
+            is_in_map: false,
+        }
     }
 
     /// The replica that makes the change.
@@ -101,7 +122,13 @@ impl<'a> Change<'a> {
     /// Removes the entry with this dot everywhere. The store that the change returns must contain its key.
     #[inline]
     pub fn supersede(&mut self, dot: Dot) {
-        self.superseded.insert(dot);
+        self.rewrites |= dot.seq > self.before && dot.actor == self.actor();
+        self.superseded.insert(DotRange::of(dot));
+    }
+
+    /// Adds `later` to `delta`. Both are results of one store in this change: of two additions to a set, for example.
+    pub fn combine<S: DotStore>(&self, delta: &mut S, later: &S) {
+        delta.join(later, &Join::new(None, &History::default(), Scope::Deltas));
     }
 
     /// A timestamp for a last-writer-wins entry that supersedes one with the timestamp `newest`.
@@ -119,7 +146,7 @@ impl<'a> Change<'a> {
 
     /// The events of this change, and the entries that they supersede. `None` if nothing changed.
     #[inline]
-    pub(super) fn finish(mut self) -> Option<(DotRange, CausalContext)> {
+    pub(super) fn finish(mut self) -> Option<(DotRange, DotSet)> {
         if self.before == self.replica.seq {
             if self.superseded.is_empty() {
                 return None;

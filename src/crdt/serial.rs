@@ -5,9 +5,9 @@ use alloc::vec::Vec;
 use serde::de::{Deserialize, Deserializer, Error};
 use serde::ser::{Serialize, SerializeSeq, Serializer};
 
-use super::kernel::{History, Scope};
+use super::kernel::{History, Part};
 use super::store::{DotMap, Entries};
-use super::{Crdt, Delta, DotStore, Join};
+use super::{Crdt, Delta, DotStore};
 use crate::clock::Dot;
 use crate::serial::deserialize_checked;
 
@@ -23,15 +23,11 @@ fn is_ascending<T: Ord>(items: impl Iterator<Item = T>) -> bool {
 
 impl<V> Entries<V> {
     fn check(&self) -> Checked {
-        require(is_ascending(self.iter().map(|(dot, _)| *dot)), "entries are not sorted by dot")
+        require(is_ascending(self.entries.iter().map(|(dot, _)| *dot)), "entries are not sorted by dot")
     }
 }
 
 impl History {
-    fn check(&self) -> Checked {
-        require(self.overtaken.difference(&self.seen) == self.overtaken, "an overtaken event was seen")
-    }
-
     /// Whether the dots of a store are distinct, and belong to these events.
     fn check_store<S: DotStore>(&self, store: &S) -> Checked {
         let mut dots = Vec::new();
@@ -45,14 +41,15 @@ impl History {
 impl<S: DotStore> Crdt<S> {
     fn check(&self) -> Checked {
         self.history.check_store(&self.store)?;
-        let mut joined = S::default();
-        joined.join(&self.store, &Join { mine: None, theirs: &self.history, scope: Scope::Delta });
-        require(joined == self.store, "a map has an empty value")
+        // A stored delta may name its own events as overtaken. A join removes them, so a state never does.
+        let overtaken = self.history.overtaken.as_context();
+        require(overtaken.difference(self.seen()) == *overtaken, "an overtaken event was seen")?;
+        // Values are not compared, because NaN differs from itself.
+        require(!self.has(Part::EmptyValue), "a map has an empty value")
     }
 }
 
 deserialize_checked! { Entries<V> { entries } |entries| entries.check() }
-deserialize_checked! { History<> { seen, overtaken } |history| history.check() }
 deserialize_checked! { Crdt<S: DotStore> { store, history } |state| state.check() }
 deserialize_checked! { Delta<S: DotStore> { store, history } |delta| delta.history.check_store(&delta.store) }
 

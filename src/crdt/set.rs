@@ -102,6 +102,6 @@ set! {
     /// |---|---|
     /// | add, remove | removed for good |
     ///
-    /// A removed element leaves a tombstone for good.
+    /// A removed element leaves a tombstone for good, also if the replica had not seen its addition.
     TwoPhaseSet, TwoPhaseFlag
 }

@@ -1,10 +1,11 @@
 //! The two stores that all types consist of: a list of entries, and a map of stores.
 
 use alloc::vec::Vec;
-use core::mem::take;
+use core::mem::{replace, take};
 
 use smallvec::SmallVec;
 
+use super::kernel::Part;
 use super::sorted::SortedMap;
 use super::{Change, Collector, DotStore, Join, Refusal, Scope};
 use crate::clock::{CausalContext, Dot};
@@ -30,7 +31,7 @@ pub(super) use dot_store;
 
 /// Implements the methods of [`DotStore`] that a type of one store passes on to it.
 macro_rules! forward_to_store {
-    () => {
+    ($($part:expr)?) => {
         #[inline]
         fn is_empty(&self) -> bool {
             self.0.is_empty()
@@ -42,6 +43,7 @@ macro_rules! forward_to_store {
 
         #[inline]
         fn join(&mut self, other: &Self, join: &$crate::crdt::Join<'_>) {
+            $(join.report($part, || !other.is_empty());)?
             self.0.join(&other.0, join);
         }
 
@@ -72,13 +74,14 @@ impl<V> Entries<V> {
         self.entries.is_empty()
     }
 
-    /// The entries, in the order of their dots.
-    pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = &(Dot, V)> {
-        self.entries.iter()
+    /// The entries that readers see, in the order of their dots: the newest of each actor. An older one is superseded by an
+    /// event that has not arrived yet.
+    pub(super) fn iter(&self) -> impl Iterator<Item = &(Dot, V)> {
+        self.entries.chunk_by(|(a, _), (b, _)| a.actor == b.actor).filter_map(<[_]>::last)
     }
 
-    pub(super) fn values(&self) -> impl ExactSizeIterator<Item = &V> {
-        self.entries.iter().map(|(_, value)| value)
+    pub(super) fn values(&self) -> impl Iterator<Item = &V> {
+        self.iter().map(|(_, value)| value)
     }
 
     /// Replaces all entries by a new one.
@@ -87,9 +90,11 @@ impl<V> Entries<V> {
     where
         V: Clone,
     {
-        self.clear(change);
-        self.entries.push((change.event(), value));
-        self.clone()
+        let mut delta = self.clear(change);
+        let dot = change.event();
+        delta.insert((dot, value.clone()));
+        self.entries.push((dot, value));
+        delta
     }
 
     /// Replaces the entry of the changing actor by an update of it, and leaves those of other actors.
@@ -103,15 +108,17 @@ impl<V> Entries<V> {
         V: Clone,
     {
         let actor = change.actor();
-        let own = self.entries.iter_mut().find(|(dot, _)| dot.actor == actor);
+        let own = self.entries.iter_mut().rfind(|(dot, _)| dot.actor == actor);
         let value = update(own.as_ref().map(|(_, value)| value))?;
         let entry = (change.event(), value);
         if let Some(own) = own {
             change.supersede(own.0);
-            own.clone_from(&entry);
+            let old = replace(own, entry.clone());
+            if change.returns_superseded {
+                return Ok(Self { entries: [old, entry].into_iter().collect() });
+            }
         } else {
-            let at = self.position(entry.0).unwrap_or_else(|at| at);
-            self.entries.insert(at, entry.clone());
+            self.insert(entry.clone());
         }
         Ok(Self { entries: SmallVec::from_buf([entry]) })
     }
@@ -119,8 +126,15 @@ impl<V> Entries<V> {
     /// Supersedes all entries.
     #[inline]
     pub(super) fn clear(&mut self, change: &mut Change<'_>) -> Self {
-        self.entries.drain(..).for_each(|(dot, _)| change.supersede(dot));
-        Self::default()
+        let old = take(self);
+        old.entries.iter().for_each(|(dot, _)| change.supersede(*dot));
+        if change.returns_superseded { old } else { Self::default() }
+    }
+
+    #[inline]
+    fn insert(&mut self, entry: (Dot, V)) {
+        let at = self.position(entry.0).unwrap_or_else(|at| at);
+        self.entries.insert(at, entry);
     }
 
     pub(super) fn dots(&self, dots: &mut Vec<Dot>) {
@@ -130,8 +144,13 @@ impl<V> Entries<V> {
     /// Adds the entries of `ended` to the first of them. An entry remains if `add` overflows.
     pub(super) fn sum(&mut self, ended: &CausalContext, add: impl Fn(&V, &V) -> Option<V>) {
         let mut first = None;
-        for (dot, value) in take(&mut self.entries) {
+        let mut entries = take(&mut self.entries).into_iter().peekable();
+        while let Some((dot, value)) = entries.next() {
             if ended.contains(dot) {
+                // The next entry of the same actor contains this one.
+                if entries.peek().is_some_and(|(next, _)| next.actor == dot.actor) {
+                    continue;
+                }
                 let at = *first.get_or_insert(self.entries.len());
                 if let Some((_, total)) = self.entries.get_mut(at)
                     && let Some(sum) = add(total, &value)
@@ -246,7 +265,8 @@ impl<K: Ord + Clone, S: DotStore> DotMap<K, S> {
             };
             deltas.extend(delta.map(|delta| (key.clone(), delta)));
         });
-        deltas.iter().for_each(|(key, _)| self.remove_if_empty(key));
+        // From the end, fewer leaves have to move.
+        deltas.iter().rev().for_each(|(key, _)| self.remove_if_empty(key));
         (!deltas.is_empty()).then(|| Self { values: deltas.into_iter().collect() })
     }
 
@@ -270,6 +290,7 @@ impl<K: Ord + Clone, S: DotStore> DotMap<K, S> {
     }
 
     fn join_value(&mut self, key: &K, theirs: &S, join: &Join<'_>) {
+        join.report(Part::EmptyValue, || theirs.is_empty());
         let retains_empty = join.scope == Scope::Deltas;
         match self.values.find(key) {
             Ok(found) => {
@@ -299,7 +320,7 @@ impl<K: Ord + Clone, S: DotStore> DotMap<K, S> {
                 emptied.push(key.clone());
             }
         });
-        emptied.iter().for_each(|key| self.remove_if_empty(key));
+        emptied.iter().rev().for_each(|key| self.remove_if_empty(key));
         missing_here.into_iter().for_each(|(key, value)| self.join_value(key, value, join));
     }
 }

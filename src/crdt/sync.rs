@@ -183,7 +183,13 @@ impl<S: DotStore> AntiEntropy<S> {
             return cx.notify_immediate(Notice::Refused { id, reason: Refusal::Full });
         }
         self.own.0.set_wall_time(wall_ms);
-        match self.data.state.apply(&mut self.own.0, op) {
+        let is_readable = |delta: &Delta<S>| {
+            cx.can_encode(&|| {
+                let changes = Changes::Delta(delta.clone());
+                Message::Exchange { digest: Digest::default(), purpose: Purpose::Push, changes }
+            })
+        };
+        match self.data.state.apply_checked(&mut self.own.0, op, is_readable) {
             Err(reason) => cx.notify_immediate(Notice::Refused { id, reason }),
             Ok(delta) => {
                 self.publish(delta, cx);
