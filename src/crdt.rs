@@ -41,6 +41,8 @@
 //! # }
 //! ```
 //!
+//! [`sync::AntiEntropy`] is the pure state machine that persists and exchanges the deltas. Its [module](sync) begins with one step.
+//!
 //! # How it works
 //! Each change is an *event* with a unique [dot](crate::clock::Dot). It inserts entries, and *supersedes* entries that its replica
 //! had seen. What a replica shows are the entries that none of its events supersedes. So the state is a function of the *set* of

@@ -85,7 +85,11 @@ impl<'a, S: DotStore<Op: Arbitrary<'a>>> Arbitrary<'a> for Changes<S> {
 impl<'a, S: DotStore<Op: Arbitrary<'a>>> Arbitrary<'a> for Message<S> {
     fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
         if u.ratio(1, 16)? {
-            return Ok(Self::Written { upto: u.arbitrary()? });
+            return Ok(if u.arbitrary()? {
+                Self::Transfer(u.arbitrary()?)
+            } else {
+                Self::Written { upto: u.arbitrary()? }
+            });
         }
         Ok(Self::Exchange { digest: u.arbitrary()?, purpose: u.arbitrary()?, changes: u.arbitrary()? })
     }
@@ -96,7 +100,11 @@ impl<'a, S: DotStore<Op: Arbitrary<'a>>> Arbitrary<'a> for Cell<S> {
         Ok(if u.ratio(1, 4)? {
             Self::Identity { owner: u.arbitrary()?, epoch: u.arbitrary()? }
         } else if u.ratio(1, 8)? {
-            Self::Members(u.arbitrary()?)
+            if u.arbitrary()? {
+                Self::Deferred(u.arbitrary()?, u.arbitrary()?)
+            } else {
+                Self::Members(u.arbitrary()?)
+            }
         } else {
             Self::State(u.arbitrary()?)
         })

@@ -72,3 +72,42 @@ impl<'de, K: Deserialize<'de> + Ord + Clone, S: Deserialize<'de>> Deserialize<'d
         Ok(Self { values: pairs.into_iter().collect() })
     }
 }
+
+/// Bytes that are copied as a whole, and not visited one by one.
+pub(super) mod bytes {
+    use alloc::vec::Vec;
+    use core::fmt;
+
+    use serde::de::{SeqAccess, Visitor};
+
+    pub(crate) fn serialize<Sink: serde::Serializer>(
+        bytes: &[u8],
+        sink: Sink,
+    ) -> Result<Sink::Ok, Sink::Error> {
+        sink.serialize_bytes(bytes)
+    }
+
+    pub(crate) fn deserialize<'de, Source: serde::Deserializer<'de>>(
+        source: Source,
+    ) -> Result<Vec<u8>, Source::Error> {
+        source.deserialize_byte_buf(Bytes)
+    }
+
+    struct Bytes;
+
+    impl<'de> Visitor<'de> for Bytes {
+        type Value = Vec<u8>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("bytes")
+        }
+
+        fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Vec<u8>, E> {
+            Ok(bytes.into())
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, mut bytes: A) -> Result<Vec<u8>, A::Error> {
+            core::iter::from_fn(|| bytes.next_element().transpose()).collect()
+        }
+    }
+}

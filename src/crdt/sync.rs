@@ -1,11 +1,31 @@
 //! Anti-entropy: the replicas of a [`Crdt`] exchange their changes until all have the same, whatever the network loses, delays
 //! and repeats, and whichever nodes crash. Then they are silent.
 //!
+//! ```
+//! use quorate::crdt::GCounter;
+//! use quorate::crdt::sync::{AntiEntropy, Config, Incarnation, Notice, Request};
+//! use quorate::id::{ClusterId, NodeId, RequestId};
+//! use quorate::machine::{Effect, Input, Machine};
+//! use quorate::{clock::Epoch, config::Member, time::Time};
+//!
+//! let member = Member { me: NodeId(1), config: Config::new(ClusterId(7), [1, 2].map(NodeId)).into() };
+//! let replica = AntiEntropy::<GCounter>::new(Incarnation { member, epoch: Epoch(0x5eed) })?;
+//! let (replica, _) = replica.stepped(Input::Start, Time::ZERO, &[]);
+//!
+//! let add = Request::Change { id: RequestId(1), wall_ms: 0, op: 5 };
+//! let (next, effects) = replica.stepped(Input::Request(add), Time::ZERO, &[]);
+//! assert_eq!((replica.state().value(), next.state().value()), (0, 5));
+//! // The answer follows the records, and waits for no other replica.
+//! assert!(matches!(effects[..], [Effect::Persist(_), .., Effect::Notify { notice: Notice::Changed { .. }, .. }]));
+//! # Ok::<(), quorate::durable::RecoverError>(())
+//! ```
+//!
 //! | file | concern |
 //! |---|---|
 //! | `api.rs` | requests, notices and messages |
 //! | `config.rs` | the configuration, with all limits |
 //! | `digest.rs`, `exchange.rs` | what is sent to whom |
+//! | `flight.rs`, `transfer.rs` | flow control, and long messages in chunks |
 //! | `members.rs` | admitting and retiring replicas |
 //! | `stability.rs`, `prune.rs` | garbage collection: when it is safe, and how epochs are pruned |
 //! | `recovery.rs` | durable records, log compaction and crash recovery |
@@ -21,12 +41,17 @@
 //! No message is repeated in full: an interval without an answer costs only another digest. While the disk writes, answers
 //! wait, at most one for each node. So a hung disk does not fill the memory.
 //!
+//! # Large states
+//! With the [codec](Context::codec) of a driver, a message above 1 MiB travels in chunks. A transfer resumes after a lost connection, and
+//! begins again after a restart. Both sides hold the whole message in memory. A peer that lacks this
+//! [capability](Machine::CAPABILITIES) receives one message, within the limit of the driver. On disk, the state is one record.
+//!
 //! # Promises
 //! - **Convergence.** Nodes that have the same events have the same state. Once every two nodes can exchange messages for long
 //!   enough, all have the same events.
 //! - **Durable first.** A change is answered and sent once it is durable. So is a digest, since others discard what it claims.
 //! - **Causal order.** A node has a change only together with those that its author had.
-//! - **No dot is used twice**, not even after a restore from a backup: each start has a new [`Epoch`](crate::clock::Epoch).
+//! - **No dot is used twice**, not even after a restore from a backup: each start has a new [`Epoch`].
 //!
 //! # Garbage collection
 //! Garbage is collected on *causal stability*: once every member has an event, and no concurrent change is still on its way.
@@ -51,13 +76,16 @@
 //!
 //! # Backups
 //! A node that starts from a backup or an empty disk returns in the same way, and gets back what it has lost. Replicas always
-//! converge, and the changes of the node's present run are retained. Bounded memory has a price in two cases:
+//! converge, and the changes of the node's present run are retained. Bounded memory has a price in three cases:
 //! - The disk is older than the node's last two prunings. Nobody can distinguish its unsent changes of *earlier* runs from pruned
 //!   ones. What they wrote is dropped, what they removed remains removed, and [`Notice::Outdated`] has the state before. So let a
 //!   restored node reach an up-to-date member before you restart it again. Another node that is just as old drops what it has
 //!   received from the restored one, without a notice. It gets these changes again from there, but its removals of them are undone.
 //! - A change or a pruning was lost with the disk and had reached no member, but appears after the node's next pruning. It may be
 //!   dropped, and removals of the node's entries that are concurrent with this pruning may be undone.
+//! - The restored node prunes before it reaches a replica that was admitted after the backup: twice as a sole member, which takes
+//!   [`Config::prune_after_epochs`] runs, or once with members that are as old. Its changes since the backup may then be dropped on
+//!   all nodes, not always with a notice. So after a restore, admit such replicas again: the node rejects those that it does not know.
 //!
 //! Sources: Almeida et al., "Delta state replicated data types" (2018), for delta intervals. Demers et al., "Epidemic algorithms for
 //! replicated database maintenance" (1987), for anti-entropy. Baquero et al., "Pure operation-based replicated data types" (2017),
@@ -67,19 +95,21 @@ mod api;
 mod config;
 mod digest;
 mod exchange;
+mod flight;
 mod members;
 mod prune;
 mod recovery;
 mod stability;
+mod transfer;
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::replica::OwnReplica;
 use super::{Crdt, Delta, DotStore, Refusal};
-use crate::clock::Actor;
+use crate::clock::{Actor, Epoch};
 use crate::durable::Identity;
 use crate::id::{NodeId, RequestId};
-use crate::machine::{Context, Input, InputOf, Machine};
+use crate::machine::{Capabilities, Context, Input, InputOf, Machine};
 use crate::shared::Shared;
 use crate::time::Delay;
 
@@ -89,6 +119,7 @@ pub use digest::Digest;
 pub use members::Membership;
 pub use prune::{Generation, Snapshot};
 pub use recovery::{Cell, STATE};
+pub use transfer::TransferMessage;
 
 /// One replica of a CRDT of type `S`, and its exchange with the others. See the [module](self).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -115,11 +146,19 @@ pub struct AntiEntropy<S> {
     known: BTreeMap<NodeId, Digest>,
     /// What to send once the disk has written.
     owed: BTreeMap<NodeId, Purpose>,
+    flights: BTreeMap<NodeId, flight::Flight>,
+    incoming: BTreeMap<NodeId, transfer::Incoming>,
+    /// The number of transfers that this run has begun.
+    transfers: u64,
+    /// The content of [`Cell::Deferred`].
+    deferred: Option<(Generation, BTreeSet<Epoch>)>,
     /// The number of entries at the end of the log that may not be durable.
     unwritten: usize,
     /// The last index of the log, and the number of its entries.
     log_end: u64,
     log_entries: u64,
+    /// The number of whole states that were appended since the log was discarded.
+    log_prunings: u32,
     /// Whether the sync timer is set.
     syncs: bool,
 }
@@ -219,6 +258,15 @@ where
     type Entry = Changes<S>;
     type Notice = Notice<S>;
 
+    const CAPABILITIES: Capabilities = transfer::CHUNKS;
+
+    fn for_peer(message: Message<S>, peer: Capabilities) -> Option<Message<S>> {
+        match message {
+            Message::Transfer(part) if !peer.contains(transfer::CHUNKS) => part.into_exchange(),
+            message => Some(message),
+        }
+    }
+
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         match input {
             Input::Start => {
@@ -231,6 +279,7 @@ where
                 if !self.decisions.is_empty() {
                     cx.notify(Notice::Members { members: self.members().collect() });
                 }
+                self.greet_retired(cx);
             }
             Input::Request(Request::Change { id, wall_ms, op }) => self.change(id, wall_ms, op, cx),
             Input::Request(Request::Retire { id, node }) => self.decide(id, node, false, cx),
@@ -243,9 +292,17 @@ where
             {
                 self.on_exchange(from, digest, purpose, changes, cx);
             }
+            Input::Message { from, message: Message::Transfer(part) }
+                if from != self.me && self.is_replica(from) =>
+            {
+                self.on_transfer(from, part, cx);
+            }
             Input::Message { from, .. } => cx.notify_immediate(Notice::Rejected { from }),
             Input::Timer(Timer::Sync) => self.on_sync(cx),
-            Input::Timer(Timer::Recheck) => self.known.clear(),
+            Input::Timer(Timer::Recheck) => {
+                self.known.clear();
+                self.greet_retired(cx);
+            }
             // Nothing is read back.
             Input::Loaded { .. } => {}
         }

@@ -134,3 +134,25 @@ fn ten_differences_among_many_elements_take_few_bytes() {
     assert!(old.join_patch(&patch) && old == new);
     assert!(total < 512, "{total} bytes");
 }
+
+#[test]
+fn json_with_rounded_numbers_is_refused() {
+    let mut set = Crdt::<AddWinsSet<u8>>::default();
+    let delta = set.apply(&mut Replica::new(NodeId(1), Epoch(u64::MAX - 7)), SetOp::Add(1)).unwrap();
+    let rounded = [("9007199254740993", "9007199254740992")];
+    assert_refused(&set, &rounded);
+    assert_refused(&delta, &rounded);
+    assert_refused(set.seen(), &rounded);
+    let unguarded = serde_json::to_string(&set).unwrap().replace(",\"precision\":9007199254740993", "");
+    assert_eq!(serde_json::from_str(&unguarded).ok(), Some(set));
+}
+
+#[test]
+fn a_stored_delta_may_overtake_its_own_event() {
+    let (mut replica, mut state) = (Replica::new(NodeId(1), Epoch(0)), Crdt::<MvRegister<u8>>::default());
+    let [_, second] = [1, 2].map(|value| state.apply(&mut replica, value).unwrap());
+    let both = serde_json::to_string(&second).unwrap().replace("\"first\":2", "\"first\":1");
+    let mut joined = Crdt::<MvRegister<u8>>::default();
+    joined.join(&serde_json::from_str(&both).unwrap());
+    assert_eq!(joined, state);
+}

@@ -52,7 +52,6 @@ impl Group {
 
     fn start(&mut self, node: NodeId) {
         self.0.add(node, incarnation(node));
-        self.draw_epoch(node);
     }
 
     fn settle(&mut self) {
@@ -72,15 +71,8 @@ impl Group {
         self.request(node, Request::Change { id: ID, wall_ms: 1000, op: MapOp::Remove(key) });
     }
 
-    /// Sets the epoch of the next recovery. It is unrelated to the order of the starts.
-    fn draw_epoch(&mut self, node: NodeId) {
-        let epoch = &mut self.0.node_mut(node).config.epoch.0;
-        *epoch = epoch.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-    }
-
     fn restart(&mut self, node: NodeId) {
         self.0.restart(node);
-        self.draw_epoch(node);
     }
 
     /// Each run adds 1 to key 0.

@@ -2,10 +2,21 @@
 #![cfg(feature = "crdt")]
 #![allow(missing_docs, unreachable_pub, reason = "a test")]
 
+#[cfg(feature = "wire")]
+mod backups;
 mod clocks;
 mod convergence;
+#[cfg(feature = "std")]
+mod driver;
 #[cfg(feature = "serde")]
 mod encoding;
 mod garbage;
 mod history;
+#[cfg(feature = "wire")]
+mod network;
+mod operations;
+#[cfg(feature = "wire")]
+mod transfer;
+#[cfg(feature = "wire")]
+mod unreadable;
 mod views;

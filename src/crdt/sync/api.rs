@@ -2,7 +2,7 @@
 
 use alloc::collections::BTreeSet;
 
-use super::{Digest, Snapshot};
+use super::{Digest, Snapshot, TransferMessage};
 use crate::crdt::{Crdt, Delta, DotStore, Patch, Refusal};
 use crate::id::{NodeId, RequestId};
 
@@ -88,13 +88,13 @@ pub enum Notice<S> {
     },
     /// The disk is a backup from before the last two prunings of this node. Changes of its earlier runs that the others do not have
     /// are about to be dropped: see [backups](super#backups). The notice is not repeated after a crash, so retain the backup until
-    /// the node is in sync.
+    /// the node is in sync. Also sent if a restored node has pruned without changes that this node has, and these are dropped.
     Outdated {
         /// The state with these changes, from which the application can make them again.
         state: Crdt<S>,
     },
     /// A message was dropped, because its sender was never a replica, or it names more than
-    /// [`max_replicas`](super::Config::max_replicas).
+    /// [`max_replicas`](super::Config::max_replicas), or its chunks do not decode.
     Rejected {
         /// The sender.
         from: NodeId,
@@ -123,6 +123,8 @@ pub enum Message<S> {
         /// The index.
         upto: u64,
     },
+    /// A part of a long exchange. Sent only if the driver provides a [codec](crate::machine::Context::codec).
+    Transfer(#[cfg_attr(feature = "check", permute(skip))] TransferMessage<S>),
 }
 
 /// Why a message is sent.

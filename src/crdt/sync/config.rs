@@ -21,7 +21,7 @@ pub struct Incarnation {
 
 /// The configuration of a replica. See [`Config::new`] for the defaults.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize), serde(deny_unknown_fields))]
 #[non_exhaustive]
 pub struct Config {
     /// The cluster. Recovery refuses durable state of another cluster.
@@ -49,11 +49,28 @@ pub struct Config {
     /// A node prunes its epochs after so many runs with changes. Each member then receives the whole state. A
     /// [backup](super#backups) is recent for at least so many runs.
     pub prune_after_epochs: usize,
+    /// What a node lacks is sent again only after so many sync intervals; after repeated losses, up to four times as many. With 0,
+    /// each request is answered in full.
+    #[cfg_attr(feature = "serde", serde(default = "resend_after_intervals"))]
+    pub resend_after_intervals: u32,
+    /// Each pruning appends the whole state to the log. After so many, the log before the last one is discarded.
+    #[cfg_attr(feature = "serde", serde(default = "discard_after_prunings"))]
+    pub discard_after_prunings: u32,
+}
+
+/// The first interval may end at once.
+const fn resend_after_intervals() -> u32 {
+    2
+}
+
+const fn discard_after_prunings() -> u32 {
+    1
 }
 
 impl Config {
     /// Replicas that ask each other once per second. They retain 1,024 deltas, and write the whole state after 65,536
     /// changes. They collect after 4,096 events, prune after 32 epochs, and are at most 1,024. Messages take at most two minutes.
+    /// Changes are sent again after 2 intervals, and each pruning discards the log.
     #[must_use]
     pub fn new(cluster: ClusterId, replicas: impl IntoIterator<Item = NodeId>) -> Self {
         let mut replicas: Vec<NodeId> = replicas.into_iter().collect();
@@ -70,6 +87,8 @@ impl Config {
             max_replicas: 1024,
             collect_after_events: 4096,
             prune_after_epochs: 32,
+            resend_after_intervals: resend_after_intervals(),
+            discard_after_prunings: discard_after_prunings(),
         }
     }
 
@@ -89,6 +108,7 @@ impl Config {
         );
         require!(self.collect_after_events > 0, "collect_after_events", "is 0, but must be at least 1");
         require!(self.prune_after_epochs > 0, "prune_after_epochs", "is 0, but must be at least 1");
+        require!(self.discard_after_prunings > 0, "discard_after_prunings", "is 0, but must be at least 1");
         Ok(())
     }
 }

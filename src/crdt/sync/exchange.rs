@@ -25,6 +25,7 @@ impl<S: DotStore> AntiEntropy<S> {
         }
         let mine = self.digest();
         let (lacks_here, lacks_there) = (mine.lacks(&digest), digest.lacks(&mine));
+        self.confirm_flight(from, &digest);
         // Not the union with what was known: a node that was restored from a backup has less than before.
         self.known.insert(from, digest);
         let reply = match purpose {
@@ -34,7 +35,7 @@ impl<S: DotStore> AntiEntropy<S> {
             Purpose::Answer if lacks_there => Some(Purpose::Push),
             Purpose::Push | Purpose::Answer => None,
         };
-        if let Some(reply) = reply {
+        if let Some(reply) = reply.filter(|_| !self.is_in_flight(from)) {
             let owed = self.owed.entry(from).or_insert(reply);
             *owed = reply.max(*owed);
         }
@@ -81,8 +82,8 @@ impl<S: DotStore> AntiEntropy<S> {
         }
         let others: Vec<NodeId> = self.others().collect();
         for peer in others {
-            // A node that is owed a message gets these changes with it.
-            if !self.owed.contains_key(&peer) {
+            // A node that is owed a message gets these changes with it. During a transfer, they would arrive too early.
+            if !self.owed.contains_key(&peer) && !self.is_transferring(peer) {
                 self.send(peer, Purpose::Push, Changes::Delta(delta.clone()), cx);
             }
         }
@@ -91,12 +92,28 @@ impl<S: DotStore> AntiEntropy<S> {
     fn send_owed(&mut self, cx: &mut impl Context<Self>) {
         for (peer, purpose) in take(&mut self.owed) {
             let changes = self.known.get(&peer).map_or(Changes::None, |known| self.lacking(known));
+            let has_changes = !matches!(changes, Changes::None);
             self.send(peer, purpose, changes, cx);
+            if has_changes && !self.is_transferring(peer) {
+                self.begin_flight(peer, None);
+            }
         }
     }
 
-    fn send(&self, to: NodeId, purpose: Purpose, changes: Changes<S>, cx: &mut impl Context<Self>) {
-        cx.send(to, Message::Exchange { digest: self.digest(), purpose, changes });
+    fn send(&mut self, to: NodeId, purpose: Purpose, changes: Changes<S>, cx: &mut impl Context<Self>) {
+        let message =
+            self.offer_if_long(to, Message::Exchange { digest: self.digest(), purpose, changes }, cx);
+        cx.send(to, message);
+    }
+
+    /// A sole member sends its digest to the retired replicas: its disk may be a backup from before their admission.
+    pub(super) fn greet_retired(&mut self, cx: &mut impl Context<Self>) {
+        if self.is_alone() && self.unwritten == 0 {
+            let retired: Vec<NodeId> =
+                self.decisions.keys().copied().filter(|node| *node != self.me).collect();
+            // An answer gets a reply only from a replica that has more.
+            retired.into_iter().for_each(|peer| self.send(peer, Purpose::Answer, Changes::None, cx));
+        }
     }
 
     /// The changes that a node with this digest lacks.
@@ -124,15 +141,21 @@ impl<S: DotStore> AntiEntropy<S> {
     /// Sends the digest to each node that may have other events.
     pub(super) fn on_sync(&mut self, cx: &mut impl Context<Self>) {
         self.syncs = false;
+        self.age_flights();
+        self.age_transfers(cx);
         // While the disk writes, the digest would wait in memory.
         if self.unwritten == 0 {
-            let others = self.others().filter(|peer| !self.is_equal(*peer));
-            others.for_each(|peer| self.send(peer, Purpose::Ask, Changes::None, cx));
+            let others: Vec<NodeId> = self.others().filter(|peer| !self.is_equal(*peer)).collect();
+            others.into_iter().for_each(|peer| self.send(peer, Purpose::Ask, Changes::None, cx));
         }
     }
 
     pub(super) fn set_sync_timer(&mut self, cx: &mut impl Context<Self>) {
-        match (self.syncs, self.is_in_sync()) {
+        // Exchanges with retired replicas need the timer too.
+        let is_idle = self.is_in_sync()
+            && self.flights.values().all(|flight| flight.left == 0)
+            && self.incoming.values().all(|incoming| !incoming.is_open());
+        match (self.syncs, is_idle) {
             (false, false) => {
                 self.syncs = true;
                 cx.set_timer(Timer::Sync, self.config.sync_interval);

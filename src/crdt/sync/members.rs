@@ -26,6 +26,11 @@ impl<S: DotStore> AntiEntropy<S> {
         self.undecided().chain(admitted.map(|(node, _)| *node))
     }
 
+    /// Whether no other node is a member.
+    pub(super) fn is_alone(&self) -> bool {
+        self.others().next().is_none()
+    }
+
     fn undecided(&self) -> impl Iterator<Item = NodeId> + use<'_, S> {
         self.config.replicas.iter().copied().filter(|node| !self.decisions.contains_key(node))
     }

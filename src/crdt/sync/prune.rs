@@ -7,15 +7,21 @@
 //! A forgotten event would look new. So replicas exchange deltas and patches only if their generations are equal. Otherwise they merge
 //! complete states, and for the epochs of each node, the side with its later generation decides.
 //!
+//! **A sole member defers.** Its disk may be a backup, which has only the beginning of its last epoch. A replica that was admitted later
+//! has the rest, and no digest reveals that. So a sole member closes only the epochs that had ended at its previous pruning.
+//!
 //! **Why replicas converge.** A replica that enters other generations creates an event without a delta, which stands for its whole state
 //! at that moment. Others get this event only with a patch. So among replicas with equal generations, the state is again a
 //! function of the events. This argument needs neither stability nor intact disks.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
-use super::{AntiEntropy, Changes, Notice};
+use super::recovery::DEFERRED;
+use super::{AntiEntropy, Cell, Changes, Notice};
 use crate::clock::{Actor, CausalContext, Epoch};
+use crate::crdt::kernel::Part;
 use crate::crdt::{Change, Crdt, Delta, DotStore, Scope};
+use crate::durable::Record;
 use crate::id::NodeId;
 use crate::machine::Context;
 
@@ -81,36 +87,32 @@ impl<S: DotStore> Snapshot<S> {
         newer.generation(node).is_some_and(|generation| generation.number > self.next_number(node))
     }
 
-    /// Whether the run `me` has an event, and so many earlier runs of its node are not closed.
-    pub(super) fn is_pruning_due(&self, me: Actor, epochs: usize) -> bool {
-        let seen = self.state.seen();
-        let open = seen.runs().iter().filter(|run| run.actor.node == me.node && !self.is_closed(run.actor));
-        seen.last(me) > 0 && open.count() > epochs
-    }
-
-    /// Closes the epochs before the run `me`. Returns false, and changes nothing, if they are not stable.
-    pub(super) fn prune(&mut self, me: Actor, stable: &CausalContext) -> bool {
-        let ended = self.state.seen().of_actors(|actor| actor.node == me.node && actor != me);
-        // An event of this run proves that the digests are not older than the run, which may have begun from a backup.
-        if stable.last(me) == 0 || !stable.is_superset(&ended) {
-            return false;
-        }
-        self.state.store.sum_entries(&ended);
+    /// Closes the epochs of the events `ended`, in the run `me` of their node.
+    fn close(&mut self, me: Actor, ended: &CausalContext, stable_events: u64) -> Generation {
+        self.state.store.sum_entries(ended);
         let live = self.state.live();
         self.state.forget(ended.of_actors(|actor| live.last(actor) == 0));
-        let stable_events = stable.of_actors(|actor| actor.node == me.node).len();
         let generation = Generation { number: self.next_number(me.node), stable_events, author: me.epoch };
-        let closed = ended.runs().iter().map(|run| run.actor.epoch).collect();
-        self.prunings.insert(me.node, Pruning { generation, closed });
-        true
+        self.prunings.insert(me.node, Pruning { generation, closed: epochs(ended) });
+        generation
+    }
+
+    /// Whether a later pruning of `other` has closed the epoch and retains it, but without some events that this state has.
+    fn was_cut_short(&self, other: &Self, actor: Actor) -> bool {
+        self.generation(actor.node) < other.generation(actor.node)
+            && other.is_closed(actor)
+            && (1..self.state.seen().last(actor)).contains(&other.state.seen().last(actor))
     }
 
     /// Forgets what the later prunings of `other` have removed or changed. No pruning has closed the present run `me`.
-    fn adopt_prunings(&mut self, other: &Self, me: Actor) {
+    ///
+    /// An epoch that was cut short remains whole, unless there are counters: its later totals would overlap a sum.
+    fn adopt_prunings(&mut self, other: &Self, me: Actor, has_counters: bool) {
         let is_behind = |actor: Actor| self.generation(actor.node) < other.generation(actor.node);
         let unknown = self.state.seen().difference(other.state.seen()).of_actors(is_behind);
         let mut obsolete = self.state.seen().of_actors(|actor| {
             let has_ended = other.is_closed(actor) || self.is_outdated(other, actor.node);
+            let has_ended = has_ended && (has_counters || !self.was_cut_short(other, actor));
             has_ended && actor != me && unknown.last(actor) > 0
         });
         // An entry that both have may be a sum there. The merge inserts it again.
@@ -124,7 +126,48 @@ impl<S: DotStore> Snapshot<S> {
     }
 }
 
+fn epochs(events: &CausalContext) -> BTreeSet<Epoch> {
+    events.runs().iter().map(|run| run.actor.epoch).collect()
+}
+
 impl<S: DotStore> AntiEntropy<S> {
+    /// Whether this run of the own node had ended at its latest pruning.
+    fn is_before_pruning(&self, actor: Actor) -> bool {
+        let deferred = self.deferred.as_ref().filter(|(by, _)| self.data.generation(self.me) == Some(*by));
+        self.data.is_closed(actor) || deferred.is_some_and(|(_, epochs)| epochs.contains(&actor.epoch))
+    }
+
+    /// Whether this run has an event, and enough runs have ended since the latest pruning.
+    pub(super) fn has_enough_epochs(&self) -> bool {
+        let seen = self.state().seen();
+        let since =
+            seen.runs().iter().filter(|run| run.actor.node == self.me && !self.is_before_pruning(run.actor));
+        seen.last(self.actor()) > 0 && since.count() > self.config.prune_after_epochs
+    }
+
+    /// Closes earlier epochs of this node. Returns false, and changes nothing, if they are not stable.
+    pub(super) fn prune(&mut self, stable: &CausalContext, cx: &mut impl Context<Self>) -> bool {
+        let me = self.actor();
+        let ended = self.state().seen().of_actors(|actor| actor.node == me.node && actor != me);
+        // An event of this run proves that the digests are not older than the run, which may have begun from a backup.
+        if stable.last(me) == 0 || !stable.is_superset(&ended) {
+            return false;
+        }
+        if self.is_alone() {
+            let old = ended.of_actors(|actor| self.is_before_pruning(actor));
+            // With fewer stable events, it loses against a confirmed pruning of the same number.
+            let generation = self.data.close(me, &old, old.len());
+            let deferred = epochs(&ended.difference(&old));
+            // If a crash loses the state that follows, the cell names no present generation, and is ignored.
+            cx.persist(Record::Put { cell: DEFERRED, value: Cell::Deferred(generation, deferred.clone()) });
+            self.deferred = Some((generation, deferred));
+        } else {
+            self.data.close(me, &ended, stable.of_actors(|actor| actor.node == me.node).len());
+        }
+        self.enter_generation(cx);
+        true
+    }
+
     /// Merges the state of another replica, if it has a later generation of some node.
     pub(super) fn join_snapshot(&mut self, mut theirs: Snapshot<S>, cx: &mut impl Context<Self>) {
         let is_newer = theirs.generations().any(|(node, theirs)| self.data.generation(node) < Some(theirs));
@@ -132,20 +175,25 @@ impl<S: DotStore> AntiEntropy<S> {
         if !is_newer || new_nodes.count() + self.data.prunings.len() > self.config.max_replicas {
             return;
         }
-        if self.data.is_outdated(&theirs, self.me) && !self.state().seen().is_empty() {
+        let has_counters = self.state().has(Part::Counter) || theirs.state.has(Part::Counter);
+        let is_cut = self.state().seen().runs().iter().any(|run| self.data.was_cut_short(&theirs, run.actor));
+        if has_counters && is_cut
+            || self.data.is_outdated(&theirs, self.me) && !self.state().seen().is_empty()
+        {
             cx.notify(Notice::Outdated { state: self.state().clone() });
         }
         let me = self.actor();
-        theirs.adopt_prunings(&self.data, me);
-        self.data.adopt_prunings(&theirs, me);
+        theirs.adopt_prunings(&self.data, me, has_counters);
+        self.data.adopt_prunings(&theirs, me, has_counters);
         self.data.state.join_all(&theirs.state.store, &theirs.state.history, Scope::States);
         self.enter_generation(cx);
     }
 
     /// Persists the state after a generation has changed.
-    pub(super) fn enter_generation(&mut self, cx: &mut impl Context<Self>) {
+    fn enter_generation(&mut self, cx: &mut impl Context<Self>) {
         self.data.state.history.seen.insert(Change::new(&mut self.own.0).event());
         self.unsent = Delta::default();
+        self.flights.clear();
         self.round = None;
         self.collected_at = 0;
         self.record(Changes::State(self.data.clone()), cx);

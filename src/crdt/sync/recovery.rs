@@ -1,8 +1,8 @@
 //! The durable state of a replica: the changes in a log, and now and then the whole state in a cell.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::{AntiEntropy, Changes, Incarnation, Membership, Message, Notice, Snapshot};
+use super::{AntiEntropy, Changes, Generation, Incarnation, Membership, Message, Notice, Snapshot};
 use crate::clock::Epoch;
 use crate::crdt::replica::OwnReplica;
 use crate::crdt::{Delta, DotStore, Replica};
@@ -16,6 +16,7 @@ use crate::shared::Shared;
 /// The cell of the whole state.
 pub const STATE: CellId = CellId(1);
 pub(super) const MEMBERS: CellId = CellId(2);
+pub(super) const DEFERRED: CellId = CellId(3);
 const LOG: LogId = LogId(0);
 
 /// The value of a durable cell.
@@ -36,6 +37,8 @@ pub enum Cell<S> {
     State(Snapshot<S>),
     /// The nodes that were admitted or retired.
     Members(BTreeMap<NodeId, Membership>),
+    /// The epochs that this pruning of a sole member has left to the next one.
+    Deferred(Generation, BTreeSet<Epoch>),
 }
 
 impl<S: DotStore> AntiEntropy<S> {
@@ -59,9 +62,14 @@ impl<S: DotStore> AntiEntropy<S> {
             unsent: Delta::default(),
             known: BTreeMap::new(),
             owed: BTreeMap::new(),
+            flights: BTreeMap::new(),
+            incoming: BTreeMap::new(),
+            transfers: 0,
+            deferred: None,
             unwritten: 0,
             log_end: 0,
             log_entries: 0,
+            log_prunings: 0,
             syncs: false,
         })
     }
@@ -77,11 +85,19 @@ impl<S: DotStore> AntiEntropy<S> {
         self.log_end = self.log_end.saturating_add(1);
         self.log_entries = self.log_entries.saturating_add(1);
         cx.persist(Record::append(LOG, self.log_end, changes.clone()));
-        if self.log_entries > self.config.max_log_entries {
-            cx.persist(Record::Put { cell: STATE, value: Cell::State(self.data.clone()) });
+        let is_whole = matches!(changes, Changes::State(_));
+        if self.log_entries > self.config.max_log_entries
+            || is_whole && self.log_prunings >= self.config.discard_after_prunings
+        {
+            cx.persist(if is_whole {
+                // Recovery replaces all earlier state by this entry.
+                Record::Remove { cell: STATE }
+            } else {
+                Record::Put { cell: STATE, value: Cell::State(self.data.clone()) }
+            });
             // The last entry remains: it says where the log continues.
             cx.persist(Record::Discard { log: LOG, upto: self.log_end.saturating_sub(1) });
-            self.log_entries = 1;
+            (self.log_entries, self.log_prunings) = (1, 0);
         }
         if !matches!(changes, Changes::None) {
             cx.notify(Notice::Joined { changes });
@@ -100,6 +116,7 @@ impl<S: DotStore> AntiEntropy<S> {
         } else if let Changes::State(_) = changes {
             // Deltas of earlier generations may contain pruned events.
             self.recent.clear();
+            self.log_prunings = self.log_prunings.saturating_add(1);
         }
     }
 
@@ -125,7 +142,7 @@ where
         let mut replica = Self::new(incarnation)?;
         let (owner, last) =
             read_cell!(stored, IDENTITY, Cell::Identity { owner, epoch } => (owner, epoch)).unzip();
-        replica.identity().recover(owner, stored, &[STATE, MEMBERS])?;
+        replica.identity().recover(owner, stored, &[STATE, MEMBERS, DEFERRED])?;
         if last == Some(epoch) {
             return Err(RecoverError::Inconsistent(
                 "the epoch was used in the last run: draw a new one at random at each start",
@@ -136,6 +153,7 @@ where
         }
         replica.decisions =
             read_cell!(stored, MEMBERS, Cell::Members(decisions) => decisions).unwrap_or_default();
+        replica.deferred = read_cell!(stored, DEFERRED, Cell::Deferred(by, epochs) => (by, epochs));
         replay(stored, LOG, |index, changes| {
             if replica.log_entries > 0 && index != replica.log_end.saturating_add(1) {
                 let expected = replica.log_end.saturating_add(1);
@@ -149,12 +167,24 @@ where
         Ok(replica)
     }
 
+    /// A linear congruential step, which visits all epochs before it repeats one.
+    fn renew(incarnation: &mut Incarnation) {
+        incarnation.epoch.0 = incarnation.epoch.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+    }
+
     fn check_durable_state(&self, image: &Image<Cell<S>, Changes<S>>) -> Result<(), &'static str> {
         let epoch = Epoch(self.own.0.actor().epoch.0.wrapping_add(1));
         let member = self.config.member(self.me);
         let stored = Self::recover(Incarnation { member, epoch }, image, 0);
         let Ok(stored) = stored else { return Err("recovery fails") };
-        if stored.data == self.data && stored.decisions == self.decisions && stored.log_end == self.log_end {
+        // A state with NaN differs from itself. Only its dots can be compared.
+        let is_same = stored.data == self.data
+            || self.data.ne(&self.data) && stored.state().live() == self.state().live();
+        if is_same
+            && stored.digest() == self.digest()
+            && stored.deferred == self.deferred
+            && stored.log_end == self.log_end
+        {
             Ok(())
         } else {
             Err("the durable state differs")

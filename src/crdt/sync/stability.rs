@@ -33,8 +33,7 @@ impl<S: DotStore> AntiEntropy<S> {
                     self.publish(delta, cx);
                 }
             }
-            if self.is_pruning_due() && self.data.prune(self.actor(), &stable) {
-                self.enter_generation(cx);
+            if self.is_pruning_due() && self.prune(&stable, cx) {
                 let others: BTreeSet<NodeId> = self.others().collect();
                 self.owed.extend(others.into_iter().map(|peer| (peer, Purpose::Ask)));
             }
@@ -48,8 +47,7 @@ impl<S: DotStore> AntiEntropy<S> {
     }
 
     fn is_pruning_due(&self) -> bool {
-        self.data.is_pruning_due(self.actor(), self.config.prune_after_epochs)
-            && self.members().any(|member| member == self.me)
+        self.has_enough_epochs() && self.members().any(|member| member == self.me)
     }
 
     /// Begins or continues a round. Returns its events once they are stable.

@@ -1,0 +1,61 @@
+//! Flow control: a replica that is behind receives what it lacks once.
+//!
+//! Such a replica replies to each push with a request. The first request is answered. Later ones are ignored until the replica has
+//! the answer, or the answer counts as lost. An ignored request is the same as a lost message, so safety does not depend on time.
+
+use super::transfer::Outgoing;
+use super::{AntiEntropy, Digest};
+use crate::crdt::DotStore;
+use crate::id::NodeId;
+
+/// The wait doubles with each loss, up to this multiple of the first.
+const MAX_BACKOFF: u32 = 4;
+
+/// Changes that were sent to a peer, which has not confirmed them.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "check", derive(crate::id::Permute))]
+pub(super) struct Flight {
+    /// What the peer has once they arrive.
+    pub(super) digest: Digest,
+    /// The sync intervals until they count as lost: in all, and from now on.
+    pub(super) wait: u32,
+    pub(super) left: u32,
+    /// Their bytes, while the peer fetches them in chunks.
+    #[cfg_attr(feature = "check", permute(skip))]
+    pub(super) transfer: Option<Outgoing>,
+}
+
+impl<S: DotStore> AntiEntropy<S> {
+    pub(super) fn is_in_flight(&self, peer: NodeId) -> bool {
+        self.flights.get(&peer).is_some_and(|flight| flight.left > 0)
+    }
+
+    pub(super) fn is_transferring(&self, peer: NodeId) -> bool {
+        self.flights.get(&peer).is_some_and(|flight| flight.transfer.is_some())
+    }
+
+    pub(super) fn begin_flight(&mut self, peer: NodeId, transfer: Option<Outgoing>) {
+        let first = self.config.resend_after_intervals;
+        let wait = self.flights.get(&peer).map_or(first, |lost| lost.wait.saturating_mul(2));
+        let wait = wait.min(first.saturating_mul(MAX_BACKOFF));
+        let left = if transfer.is_some() { wait.max(Outgoing::UNANSWERED_INTERVALS) } else { wait };
+        if left > 0 {
+            self.flights.insert(peer, Flight { digest: self.digest(), wait, left, transfer });
+        }
+    }
+
+    /// Ends the flight to `peer`, if its digest shows that it needs none of the changes.
+    pub(super) fn confirm_flight(&mut self, peer: NodeId, digest: &Digest) {
+        if self.flights.get(&peer).is_some_and(|flight| !digest.lacks(&flight.digest)) {
+            self.flights.remove(&peer);
+        }
+    }
+
+    /// Counts one sync interval.
+    pub(super) fn age_flights(&mut self) {
+        for flight in self.flights.values_mut() {
+            flight.left = flight.left.saturating_sub(1);
+            flight.transfer.take_if(|_| flight.left == 0);
+        }
+    }
+}

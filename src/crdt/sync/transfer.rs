@@ -1,0 +1,288 @@
+//! State transfer: a long message travels in chunks, and resumes after lost messages and connections.
+//!
+//! The sender encodes the message with the [codec](Context::codec) of its driver, and offers it. The receiver fetches one chunk after
+//! another, and then handles the message like any late one. So a single value may be longer than a frame.
+//!
+//! The sender repeats only the offer, once per sync interval. Each chunk flips a bit that the receiver echoes, and a request with
+//! the old bit is ignored (alternating bit). So a slow connection carries no chunk twice. Correctness rests on ids and offsets alone.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::mem::take;
+
+use super::{AntiEntropy, Changes, Digest, Message, Notice, Purpose};
+use crate::clock::Epoch;
+use crate::crdt::DotStore;
+use crate::id::NodeId;
+use crate::machine::{Capabilities, Context};
+
+/// The peer decodes [`Message::Transfer`].
+pub(super) const CHUNKS: Capabilities = Capabilities::bit(16);
+const MAX_CHUNK_BYTES: usize = 1 << 20;
+/// Both sides drop a transfer after so many sync intervals without a message.
+const ABANDONED_INTERVALS: u32 = 120;
+/// After so many sync intervals without a message, a transfer no longer delays those of other senders.
+const STALLED_INTERVALS: u32 = 4;
+/// Of the transfers with more chunks, a receiver fetches one at a time: they are likely to contain the same state.
+const LONG_CHUNKS: usize = 4;
+
+/// One message of a transfer in chunks.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize), serde(bound = ""))]
+pub struct TransferMessage<S> {
+    header: Header,
+    body: Body,
+    /// The changes of a first offer, for a peer that cannot fetch chunks. Never encoded.
+    #[cfg_attr(feature = "serde", serde(skip, default = "Option::default"))]
+    whole: Option<Box<Changes<S>>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+struct Header {
+    /// The run of the sender, and the number of the transfer in that run.
+    id: (Epoch, u64),
+    bit: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+enum Body {
+    Offer {
+        length: u64,
+        digest: Digest,
+    },
+    Chunk {
+        offset: u64,
+        #[cfg_attr(feature = "serde", serde(with = "crate::crdt::serial::bytes"))]
+        bytes: Vec<u8>,
+    },
+    Reply(Reply),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+enum Reply {
+    Fetch {
+        offset: u64,
+    },
+    /// The receiver is busy with another transfer, or its disk hangs.
+    Wait,
+    /// The receiver has the message, or does not need it.
+    Done,
+}
+
+impl Header {
+    const fn with<S>(self, body: Body) -> Message<S> {
+        Message::Transfer(TransferMessage { header: self, body, whole: None })
+    }
+}
+
+impl<S> TransferMessage<S> {
+    /// The form for a peer that cannot fetch chunks. Its answer ends the transfer.
+    pub(super) fn into_exchange(self) -> Option<Message<S>> {
+        let Body::Offer { digest, .. } = self.body else { return None };
+        Some(Message::Exchange { digest, purpose: Purpose::Ask, changes: *self.whole? })
+    }
+}
+
+#[cfg(feature = "arbitrary")]
+impl<'a, S> arbitrary::Arbitrary<'a> for TransferMessage<S> {
+    fn arbitrary(u: &mut arbitrary::Unstructured<'a>) -> arbitrary::Result<Self> {
+        Ok(Self { header: u.arbitrary()?, body: u.arbitrary()?, whole: None })
+    }
+}
+
+/// An encoded message that a peer fetches.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Outgoing {
+    header: Header,
+    bytes: Vec<u8>,
+    /// Whether the peer has replied. The first offer waits for the disk, so the content is durable then.
+    is_answered: bool,
+}
+
+impl Outgoing {
+    /// The sync intervals for which the sender waits for the first reply.
+    pub(super) const UNANSWERED_INTERVALS: u32 = 8;
+}
+
+/// The latest transfer from a peer.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Incoming {
+    id: (Epoch, u64),
+    length: u64,
+    bytes: Vec<u8>,
+    reply: Reply,
+    /// The sync intervals since the last message.
+    idle: u32,
+}
+crate::id::no_nodes_inside!(Incoming);
+
+impl Incoming {
+    pub(super) fn is_open(&self) -> bool {
+        self.reply != Reply::Done
+    }
+
+    fn close(&mut self) -> Vec<u8> {
+        self.reply = Reply::Done;
+        take(&mut self.bytes)
+    }
+}
+
+impl<S: DotStore> AntiEntropy<S> {
+    fn chunk_bytes(cx: &impl Context<Self>) -> usize {
+        cx.codec().map_or(MAX_CHUNK_BYTES, |codec| (codec.max_bytes / 2).clamp(1, MAX_CHUNK_BYTES))
+    }
+
+    /// Begins a transfer and returns its offer, if `message` is longer than a chunk. Otherwise returns `message`.
+    pub(super) fn offer_if_long(
+        &mut self,
+        to: NodeId,
+        message: Message<S>,
+        cx: &impl Context<Self>,
+    ) -> Message<S> {
+        let bytes = cx.codec().and_then(|codec| (codec.encode)(&message)).unwrap_or_default();
+        match message {
+            Message::Exchange { digest, changes, .. }
+                if bytes.len() > Self::chunk_bytes(cx) && !matches!(changes, Changes::None) =>
+            {
+                self.transfers = self.transfers.saturating_add(1);
+                let header = Header { id: (self.actor().epoch, self.transfers), bit: false };
+                let body = Body::Offer { length: bytes.len() as u64, digest };
+                self.begin_flight(to, Some(Outgoing { header, bytes, is_answered: false }));
+                Message::Transfer(TransferMessage { header, body, whole: Some(Box::new(changes)) })
+            }
+            short => short,
+        }
+    }
+
+    pub(super) fn on_transfer(
+        &mut self,
+        from: NodeId,
+        message: TransferMessage<S>,
+        cx: &mut impl Context<Self>,
+    ) {
+        let TransferMessage { header, body, .. } = message;
+        match body {
+            Body::Offer { length, digest } => self.on_offer(from, header, length, &digest, cx),
+            Body::Chunk { offset, bytes } => self.on_chunk(from, header, offset, &bytes, cx),
+            Body::Reply(reply) => self.on_reply(from, header, reply, cx),
+        }
+    }
+
+    fn on_offer(
+        &mut self,
+        from: NodeId,
+        header: Header,
+        length: u64,
+        digest: &Digest,
+        cx: &mut impl Context<Self>,
+    ) {
+        let (id, is_needed) = (header.id, self.digest().lacks(digest));
+        let new = Incoming { id, length, bytes: Vec::new(), reply: Reply::Wait, idle: 0 };
+        let incoming = self.incoming.entry(from).or_insert_with(|| new.clone());
+        if incoming.id.0 != id.0 || incoming.id.1 < id.1 {
+            *incoming = new;
+        }
+        if incoming.id == id {
+            if !is_needed {
+                incoming.close();
+            }
+            self.reply(from, header, cx);
+        }
+    }
+
+    fn on_chunk(
+        &mut self,
+        from: NodeId,
+        header: Header,
+        offset: u64,
+        bytes: &[u8],
+        cx: &mut impl Context<Self>,
+    ) {
+        // While the disk hangs, the complete message would be dropped.
+        let is_full = self.is_full();
+        let Some(incoming) = self.incoming.get_mut(&from) else { return };
+        if is_full || incoming.id != header.id || incoming.reply != (Reply::Fetch { offset }) {
+            return;
+        }
+        incoming.bytes.extend_from_slice(bytes);
+        let complete = (incoming.bytes.len() as u64 >= incoming.length).then(|| incoming.close());
+        self.reply(from, header, cx);
+        let Some(complete) = complete else { return };
+        if complete.len() > LONG_CHUNKS * Self::chunk_bytes(cx) {
+            // The senders that waited begin again, from the new digest.
+            self.incoming
+                .values_mut()
+                .filter(|other| other.reply == Reply::Wait)
+                .for_each(|other| drop(other.close()));
+        }
+        match cx.codec().and_then(move |codec| (codec.decode)(&complete)) {
+            // The sender waits for a digest, so each transfer is answered.
+            Some(Message::Exchange { digest, changes, .. }) if self.has_room_for(digest.decisions.keys()) => {
+                self.on_exchange(from, digest, Purpose::Ask, changes, cx);
+            }
+            _ => cx.notify_immediate(Notice::Rejected { from }),
+        }
+    }
+
+    fn reply(&mut self, to: NodeId, header: Header, cx: &mut impl Context<Self>) {
+        let long = (LONG_CHUNKS * Self::chunk_bytes(cx)) as u64;
+        let is_busy = self.incoming.iter().any(|(peer, other)| {
+            let is_running = matches!(other.reply, Reply::Fetch { .. }) && other.idle < STALLED_INTERVALS;
+            *peer != to && is_running && other.length > long
+        });
+        let is_full = self.is_full();
+        let Some(incoming) = self.incoming.get_mut(&to) else { return };
+        incoming.idle = 0;
+        if incoming.is_open() {
+            // On a slow link each transfer seems stalled now and then. One that has begun never waits for another.
+            let waits = is_full || is_busy && incoming.length > long && incoming.reply == Reply::Wait;
+            incoming.reply =
+                if waits { Reply::Wait } else { Reply::Fetch { offset: incoming.bytes.len() as u64 } };
+        }
+        // Immediate: only a digest confirms changes.
+        cx.send_immediate(to, header.with(Body::Reply(incoming.reply)));
+    }
+
+    fn on_reply(&mut self, from: NodeId, header: Header, reply: Reply, cx: &mut impl Context<Self>) {
+        let Some(flight) = self.flights.get_mut(&from) else { return };
+        let Some(outgoing) = flight.transfer.as_mut().filter(|outgoing| outgoing.header == header) else {
+            return;
+        };
+        (outgoing.is_answered, flight.left) = (true, ABANDONED_INTERVALS);
+        match reply {
+            Reply::Fetch { offset } => {
+                let rest = usize::try_from(offset).ok().and_then(|offset| outgoing.bytes.get(offset..));
+                let Some(bytes) = rest.and_then(|rest| rest.chunks(Self::chunk_bytes(cx)).next()) else {
+                    return;
+                };
+                outgoing.header.bit = !header.bit;
+                cx.send_immediate(from, outgoing.header.with(Body::Chunk { offset, bytes: bytes.into() }));
+            }
+            Reply::Wait => {}
+            // Requests from before the end may still arrive.
+            Reply::Done => (flight.transfer, flight.left) = (None, self.config.resend_after_intervals),
+        }
+    }
+
+    /// Counts one sync interval: repeats the offers, and drops abandoned transfers.
+    pub(super) fn age_transfers(&mut self, cx: &mut impl Context<Self>) {
+        for (peer, flight) in &self.flights {
+            if let Some(Outgoing { header, bytes, is_answered }) = &flight.transfer
+                && (*is_answered || self.unwritten == 0)
+            {
+                let offer = Body::Offer { length: bytes.len() as u64, digest: flight.digest.clone() };
+                cx.send_immediate(*peer, header.with(offer));
+            }
+        }
+        self.incoming.retain(|_, incoming| {
+            incoming.idle += u32::from(incoming.is_open());
+            incoming.idle < ABANDONED_INTERVALS
+        });
+    }
+}

@@ -1,0 +1,151 @@
+//! Replicas that exchange encoded messages through one queue.
+
+use std::collections::VecDeque;
+
+use quorate::clock::Epoch;
+use quorate::config::Member;
+use quorate::crdt::DotStore;
+use quorate::crdt::sync::{AntiEntropy, Cell, Changes, Config, Incarnation, Message, Notice, Request};
+use quorate::durable::{Image, Recover};
+use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::ledger::{LedgerOf, Output};
+use quorate::machine::{Capabilities, Codec, Input, InputOf, Machine};
+use quorate::time::Time;
+use quorate::wire;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+pub const ID: RequestId = RequestId(0);
+
+pub fn encoded(value: &impl Serialize) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    wire::encode(value, usize::MAX, &mut bytes).unwrap();
+    bytes
+}
+
+pub fn incarnation(me: usize, nodes: usize) -> Incarnation {
+    let config = Config::new(ClusterId(1), (0..nodes as u64).map(NodeId)).into();
+    Incarnation { member: Member { me: NodeId(me as u64), config }, epoch: Epoch(1) }
+}
+
+pub struct Peer<S: DotStore> {
+    run: Incarnation,
+    ledger: LedgerOf<AntiEntropy<S>>,
+    pub machine: AntiEntropy<S>,
+    pub disk: Image<Cell<S>, Changes<S>>,
+    pub notices: Vec<Notice<S>>,
+    /// An old peer neither sends nor receives chunks.
+    pub is_old: bool,
+}
+
+pub struct Network<S: DotStore> {
+    pub peers: Vec<Peer<S>>,
+    pub queue: VecDeque<(usize, usize, Vec<u8>)>,
+    pub max_bytes: usize,
+    pub delivered_bytes: usize,
+    now: Time,
+}
+
+impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
+    pub fn new(nodes: usize, max_bytes: usize) -> Self {
+        let peer = |run: Incarnation| Peer {
+            ledger: LedgerOf::<AntiEntropy<S>>::new(run.member.me),
+            machine: AntiEntropy::new(run.clone()).unwrap(),
+            run,
+            disk: Image::default(),
+            notices: Vec::new(),
+            is_old: false,
+        };
+        let peers = (0..nodes).map(|me| peer(incarnation(me, nodes))).collect();
+        let mut network =
+            Self { peers, queue: VecDeque::new(), max_bytes, delivered_bytes: 0, now: Time::ZERO };
+        (0..nodes).for_each(|node| network.step(node, Input::Start));
+        network
+    }
+
+    pub fn restart(&mut self, node: usize) {
+        let peer = &mut self.peers[node];
+        AntiEntropy::<S>::renew(&mut peer.run);
+        peer.machine = AntiEntropy::recover(peer.run.clone(), &peer.disk, 0).unwrap();
+        peer.ledger = LedgerOf::<AntiEntropy<S>>::new(peer.run.member.me);
+        self.step(node, Input::Start);
+    }
+
+    pub fn change(&mut self, node: usize, op: S::Op) {
+        self.step(node, Input::Request(Request::Change { id: ID, wall_ms: 0, op }));
+    }
+
+    pub fn step(&mut self, node: usize, input: InputOf<AntiEntropy<S>>) {
+        let Peer { ledger, machine, disk, is_old, .. } = &mut self.peers[node];
+        let cx = ledger.context(self.now, || 0).with_encoding_check(|message| wire::check(message).is_ok());
+        machine.step(input, &mut if *is_old { cx } else { cx.with_codec(Codec::wire(self.max_bytes)) });
+        if let Some(batch) = ledger.begin_batch(usize::MAX) {
+            ledger.batch().for_each(|record| disk.apply(record.clone()).unwrap());
+            ledger.complete(batch);
+        }
+        while let Some(output) = self.peers[node].ledger.next_output() {
+            match output {
+                Output::Send { to, message } => self.send(node, to.0.try_into().unwrap(), message),
+                Output::Loopback(message) => {
+                    self.step(node, Input::Message { from: NodeId(node as u64), message })
+                }
+                Output::Notify(notice) => self.peers[node].notices.push(notice),
+                Output::Load { .. } => unreachable!("replicas load nothing"),
+            }
+        }
+    }
+
+    fn send(&mut self, from: usize, to: usize, message: Message<S>) {
+        let is_old = self.peers[to].is_old;
+        let peer = if is_old { Capabilities::NONE } else { AntiEntropy::<S>::CAPABILITIES };
+        let Some(message) = AntiEntropy::for_peer(message, peer) else { return };
+        assert!(!is_old || matches!(message, Message::Exchange { .. }));
+        let bytes = encoded(&message);
+        assert!(bytes.len() <= self.max_bytes, "a message of {} bytes", bytes.len());
+        self.queue.push_back((from, to, bytes));
+    }
+
+    /// Delivers at most so many messages.
+    pub fn deliver(&mut self, messages: usize) {
+        for _ in 0..messages {
+            let Some((from, to, bytes)) = self.queue.pop_front() else { return };
+            self.delivered_bytes += bytes.len();
+            self.step(
+                to,
+                Input::Message { from: NodeId(from as u64), message: wire::decode(&bytes).unwrap() },
+            );
+        }
+    }
+
+    /// Lets one sync interval pass.
+    pub fn tick(&mut self) {
+        self.now = self.now.after(std::time::Duration::from_secs(1));
+        for node in 0..self.peers.len() {
+            while let Some(timer) = self.peers[node].ledger.expire(self.now) {
+                self.step(node, Input::Timer(timer));
+            }
+        }
+    }
+
+    pub fn are_equal(&self) -> bool {
+        self.peers.iter().all(|peer| peer.machine.digest() == self.peers[0].machine.digest())
+    }
+
+    /// All replicas must become equal within 30 intervals, and later cancel their timers.
+    #[track_caller]
+    pub fn settle(&mut self) {
+        for interval in 0..160 {
+            self.deliver(100_000);
+            assert!(self.queue.is_empty() && (interval < 30 || self.are_equal()));
+            self.tick();
+        }
+        for peer in &self.peers {
+            assert!(encoded(peer.machine.state()) == encoded(self.peers[0].machine.state()));
+            assert!(!peer.notices.iter().any(|notice| matches!(notice, Notice::Rejected { .. })));
+            assert_eq!(
+                (peer.ledger.next_due(), peer.machine.check_durable_state(&peer.disk)),
+                (None, Ok(()))
+            );
+        }
+    }
+}

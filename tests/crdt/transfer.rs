@@ -1,0 +1,143 @@
+//! Catching up: states above the limit of a message, and the copies that reach the network and the disk.
+
+use proptest::prelude::*;
+use quorate::crdt::sync::Request;
+use quorate::crdt::{LwwRegister, MapOp, OrMap};
+use quorate::id::NodeId;
+use quorate::machine::Input;
+
+use crate::network::{ID, Network, encoded};
+
+type Notes = Network<OrMap<usize, LwwRegister<String>>>;
+
+fn write(network: &mut Notes, node: usize, key: usize, bytes: usize) {
+    network.change(node, MapOp::Update(key, key.to_string().chars().cycle().take(bytes).collect()));
+}
+
+/// All nodes have 200 kB, except the last one.
+fn behind(nodes: usize, max_bytes: usize) -> Notes {
+    let mut network = Notes::new(nodes, max_bytes);
+    (0..100).for_each(|key| write(&mut network, 0, key, 2000));
+    network.queue.retain(|(_, to, _)| *to != nodes - 1);
+    network.deliver(usize::MAX);
+    network.delivered_bytes = 0;
+    network
+}
+
+#[track_caller]
+fn assert_settles_with_one_copy(mut network: Notes) {
+    network.settle();
+    let (sent, state) = (network.delivered_bytes, encoded(network.peers[0].machine.state()).len());
+    assert!(sent < state * 5 / 4, "{sent} bytes for a state of {state}");
+}
+
+#[test]
+fn pushes_to_lagging_replicas_cost_one_copy() {
+    for (max_bytes, is_old) in [(usize::MAX, false), (10_000, false), (300_000, true)] {
+        let mut network = behind(2, max_bytes);
+        network.peers[1].is_old = is_old;
+        write(&mut network, 1, 1000, 1);
+        network.queue.clear();
+        (100..200).for_each(|key| write(&mut network, key % 2, key, 1));
+        assert_settles_with_one_copy(network);
+    }
+}
+
+#[test]
+fn a_new_replica_fetches_from_one_of_four_members() {
+    assert_settles_with_one_copy(behind(5, 10_000));
+}
+
+#[test]
+fn a_transfer_resumes_after_lost_connections() {
+    let mut network = behind(2, 10_000);
+    for _ in 0..20 {
+        (0..30).for_each(|_| network.tick());
+        network.queue.clear();
+        network.tick();
+        network.deliver(15);
+    }
+    assert!(network.are_equal());
+    assert_settles_with_one_copy(network);
+}
+
+#[test]
+fn a_slow_link_carries_no_chunk_twice() {
+    let mut network = behind(2, 50_000);
+    for _ in 0..30 {
+        (0..3).for_each(|_| network.tick());
+        network.deliver(network.queue.len());
+    }
+    assert!(network.are_equal());
+    assert_settles_with_one_copy(network);
+}
+
+#[test]
+fn another_member_replaces_a_dead_sender() {
+    let mut network = behind(3, 10_000);
+    network.tick();
+    network.deliver(30);
+    let (from, to, _) = network.queue[0];
+    let dead = from.min(to);
+    for step in 0..1000 {
+        if step % 100 == 0 {
+            network.tick();
+        }
+        network.queue.retain(|(from, to, _)| *from != dead && *to != dead);
+        network.deliver(1);
+    }
+    assert!(network.are_equal());
+}
+
+#[test]
+fn a_lost_answer_to_a_retired_replica_is_repeated() {
+    let mut network = behind(2, usize::MAX);
+    network.step(0, Input::Request(Request::Retire { id: ID, node: NodeId(1) }));
+    network.tick();
+    network.deliver(1);
+    network.queue.clear();
+    assert_settles_with_one_copy(network);
+}
+
+#[test]
+fn prunings_leave_one_copy_on_each_disk() {
+    for nodes in [1, 2] {
+        let mut network = Notes::new(nodes, 10_000);
+        write(&mut network, 0, 0, 100_000);
+        for _ in 0..140 {
+            network.restart(0);
+            write(&mut network, 0, 1, 1);
+            network.tick();
+            network.deliver(usize::MAX);
+        }
+        network.settle();
+        for peer in &network.peers {
+            assert!(encoded(&peer.disk).len() < 110_000 && peer.machine.state().seen().runs().len() <= 66);
+        }
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn transfers_survive_any_faults(steps in prop::collection::vec((0..24, 0..3usize, 0..9000usize), 300)) {
+        let (mut network, mut written, mut late) = (Notes::new(3, 2000), Vec::new(), Vec::new());
+        for (action, node, number) in steps {
+            match action {
+                0 => {
+                    write(&mut network, node, written.len(), number);
+                    written.push(network.peers[node].machine.state().get(&written.len()).unwrap().clone());
+                }
+                1 if number < 3000 => network.restart(node),
+                2 => late.extend(network.queue.pop_front()),
+                3 | 4 => late.extend(network.queue.front().cloned()),
+                5..=7 => network.queue.extend(late.iter().rev().nth(number % 8).cloned()),
+                8 | 9 => network.tick(),
+                _ => network.deliver(2),
+            }
+        }
+        network.settle();
+        assert!(network.peers[0].machine.state().iter().map(|(_, note)| note).eq(&written));
+    }
+}
