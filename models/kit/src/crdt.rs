@@ -11,7 +11,7 @@
 //! | [`ORDER`] | deltas give the same state in any order |
 //! | [`DUPLICATES`] | a delta that arrives again changes nothing |
 //! | [`MERGE`] | two complete states merge to the state of all their changes |
-//! | [`VIEW`] | readers see what follows from the operations, and from who had seen which |
+//! | [`VIEW`] | readers see what follows from the operations, and from who had seen which; also [while deltas are missing](Replicated::allows_early) |
 //!
 //! Together they imply strong eventual consistency (Shapiro et al., "Conflict-free replicated data types", 2011). No interleaving of
 //! deliveries is explored, since the rules are about sets of changes.
@@ -123,6 +123,18 @@ pub trait Replicated: Send + Sync + 'static {
     fn expected(&self, seen: &Visible<'_, Self::Op>) -> Option<Self::View> {
         let _ = seen;
         None
+    }
+
+    /// Whether readers may see `view` while deltas are missing. `arrived` are the changes that the replica has, and `known` are these
+    /// with all that they had seen. True by default.
+    fn allows_early(
+        &self,
+        view: &Self::View,
+        arrived: &Visible<'_, Self::Op>,
+        known: &Visible<'_, Self::Op>,
+    ) -> bool {
+        let _ = (view, arrived, known);
+        true
     }
 
     /// Whether changes must arrive after those that their replica had seen, and once: types that replicate operations.

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use quorate::clock::{Actor, CausalContext};
-use quorate::crdt::sync::{Digest, Generation, Message, Notice, Request};
+use quorate::crdt::sync::{Changes, Digest, Generation, Message, Notice, Request};
 use quorate::crdt::{Crdt, Delta, DotStore};
 use quorate::id::{NodeId, Permutation, Permute};
 use quorate::ledger::Output;
 
-use super::spec::{CrdtSpec, Replica, last_epoch};
-use super::{Op, Store};
+use super::spec::{CrdtSpec, last_epoch};
+use super::{Op, Replica, Store};
 use quorate_check::liveness::{Fairness, LeadsTo};
 use quorate_check::spec::{Event, Liveness, Observation, Property, ensure};
 use quorate_check::world::{Action, ActionOf, World};
@@ -28,6 +28,8 @@ pub const TWIN: &str = "readers see the same as in a twin that never collects";
 pub const NOTHING_LOST: &str = "pruning loses no change";
 /// Holds whatever is retired, restored and collected.
 pub const DIGESTS_DECIDE: &str = "replicas with equal digests have equal states";
+/// A replica that is behind repeats its request after each push. Only a timer may let the patch count as lost.
+pub const SENT_ONCE: &str = "a repeated request does not cause a second patch";
 
 /// All changes that were ever made, as a twin that never collects made them, and the copies that applications have.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -36,6 +38,8 @@ pub struct History {
     copies: BTreeMap<NodeId, Crdt<Store>>,
     /// The events of its own that a node had at each pruning.
     pruned: BTreeMap<(NodeId, Generation), CausalContext>,
+    /// The latest digest that a node has received from a peer, if it has replied with a patch.
+    patched: BTreeMap<(NodeId, NodeId), Digest>,
     was_retired: bool,
     was_restored: bool,
     /// Whether one of the two cases has happened in which a backup loses changes. Then replicas only have to converge.
@@ -48,6 +52,7 @@ impl Permute for History {
         self.changes.sort_unstable();
         self.copies.permute(by);
         self.pruned.permute(by);
+        self.patched.permute(by);
     }
 }
 
@@ -158,6 +163,7 @@ pub(super) fn all(spec: &CrdtSpec) -> Vec<Property<CrdtSpec>> {
     } else {
         all.push(Property::observed(STATE_OF_EVENTS));
     }
+    all.extend((spec.config.resend_after_intervals > 0).then(|| Property::observed(SENT_ONCE)));
     all
 }
 
@@ -210,6 +216,9 @@ pub(super) fn observe(
     } else {
         inform(seen, history)?;
     }
+    if spec.config.resend_after_intervals > 0 {
+        count_patches(seen, history)?;
+    }
     // An unchanged state was checked when it changed.
     if !has_changed && !matches!(seen.event, Event::Recovered) {
         Ok(())
@@ -218,6 +227,23 @@ pub(super) fn observe(
     } else {
         ensure(history.state_of(state.seen()) == *state, STATE_OF_EVENTS)
     }
+}
+
+fn count_patches(seen: &Observation<'_, CrdtSpec>, history: &mut History) -> Result<(), &'static str> {
+    let Event::Received { from, message: Message::Exchange { digest, .. } } = seen.event else {
+        if !matches!(seen.event, Event::Requested(_) | Event::Flushed) {
+            history.patched.retain(|(node, _), _| *node != seen.node);
+        }
+        return Ok(());
+    };
+    let is_repeated = history.patched.remove(&(seen.node, from)).as_ref() == Some(digest);
+    let sends_patch = seen.outputs.iter().any(|output| {
+        matches!(output, Output::Send { to, message: Message::Exchange { changes: Changes::Patch(_), .. } } if *to == from)
+    });
+    if sends_patch || is_repeated {
+        history.patched.insert((seen.node, from), digest.clone());
+    }
+    ensure(!(sends_patch && is_repeated), SENT_ONCE)
 }
 
 /// Lets the application of a node join what it is told.
@@ -241,11 +267,11 @@ fn inform(seen: &Observation<'_, CrdtSpec>, history: &mut History) -> Result<(),
 
 /// Whether all replicas have the same state, and know it.
 pub(super) fn is_silent(world: &World<CrdtSpec>) -> bool {
-    world.machines().all(Replica::is_in_sync) && are_equal(world)
+    world.machines().all(|replica| replica.is_in_sync()) && are_equal(world)
 }
 
 fn are_equal(world: &World<CrdtSpec>) -> bool {
-    let mut states = world.machines().map(Replica::state);
+    let mut states = world.machines().map(|replica| replica.state());
     let first = states.next();
     states.all(|state| Some(state) == first)
 }

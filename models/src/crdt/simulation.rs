@@ -35,7 +35,13 @@ impl CrdtSpec {
             ops.extend((of(&[0, 1]) == 1).then_some(Op::Reset));
         }
         let spec = Self { retires: collects && of(&[0, 1]) == 1, ..Self::new(replicas) }.with_ops(&ops);
-        spec.configured(|config| {
+        let (resend, discards) = (to_u32(of(&[0, 1, 2, 2])), of(&[0, 0, 1]) == 1);
+        let message_bytes = (!collects && of(&[0, 1]) == 1).then(|| to_usize(of(&[64, 128])));
+        Self { message_bytes, ..spec }.configured(|config| {
+            config.resend_after_intervals = resend;
+            if discards {
+                config.discard_after_prunings = 1;
+            }
             if collects {
                 (config.collect_after_events, config.prune_after_epochs) = (events, to_usize(epochs));
             }

@@ -7,11 +7,12 @@ use quorate::config::Member;
 use quorate::crdt::Crdt;
 use quorate::crdt::sync::{AntiEntropy, Cell, Changes, Config, Incarnation, Request, STATE};
 use quorate::durable::{IDENTITY, Identity, Image, Record, Recover, RecoverError};
-use quorate::id::{ClusterId, LogId, NodeId, RequestId};
+use quorate::id::{CellId, ClusterId, LogId, NodeId, RequestId};
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, from_value, json};
 
 use super::properties::{self, History};
-use super::{Op, Store};
+use super::{Op, Replica, Store};
 use quorate_check::node::ImageOf;
 use quorate_check::simulate::to_usize;
 use quorate_check::spec::{
@@ -19,8 +20,21 @@ use quorate_check::spec::{
 };
 use quorate_check::world::{FoundState, Mistake, World};
 
-pub(super) type Replica = AntiEntropy<Store>;
 const LOG: LogId = LogId(0);
+const MEMBERS: CellId = CellId(2);
+const DEFERRED: CellId = CellId(3);
+
+/// What the disk of the first node contains beside the past.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FirstDisk {
+    /// Nothing else.
+    #[default]
+    Plain,
+    /// A pruning in the last past run has deferred the earlier epochs, so the node may close them as a sole member.
+    Deferred,
+    /// A backup of a sole member. Its last run has then admitted the second node, and sent it an increment.
+    SoleBackup,
+}
 
 /// Some replicas with a configuration.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -35,6 +49,12 @@ pub struct CrdtSpec {
     pub retires: bool,
     /// The node that makes each request. Any node makes those beyond this list.
     pub turns: Vec<NodeId>,
+    /// The disk of the first node at the beginning.
+    #[serde(default)]
+    pub first_disk: FirstDisk,
+    /// With a limit, long messages travel in chunks. Only without garbage collection, whose properties read whole messages.
+    #[serde(default)]
+    pub message_bytes: Option<usize>,
 }
 
 impl CrdtSpec {
@@ -45,12 +65,16 @@ impl CrdtSpec {
         (config.collect_after_events, config.prune_after_epochs) = (u64::MAX, usize::MAX);
         // Worlds have no bound on delays, and a second comparison would hide the bugs of the first.
         config.max_message_delay = None;
+        // An ignored request is a lost message, which all worlds have. A backup is a prefix of the log, so that must remain.
+        (config.resend_after_intervals, config.discard_after_prunings) = (0, u32::MAX);
         Self {
             config: Arc::new(config),
             ops: Default::default(),
             past: Vec::new(),
             retires: false,
             turns: Vec::new(),
+            first_disk: FirstDisk::Plain,
+            message_bytes: None,
         }
         .with_ops(&[Op::Write(0, 0)])
     }
@@ -64,6 +88,33 @@ impl CrdtSpec {
     /// Whether tombstones are collected or epochs pruned.
     pub(super) fn collects(&self) -> bool {
         self.config.collect_after_events < u64::MAX || self.config.prune_after_epochs < usize::MAX
+    }
+
+    /// Writes what [`Self::first_disk`] describes. `past` has the past changes.
+    fn prepare_disks(&self, initial: &mut InitialState<Self>, past: &Crdt<Store>) -> Option<()> {
+        let [(first, _), (second, _), ..] = &mut initial.disks[..] else { return Some(()) };
+        let put = |disk: &mut ImageOf<Self>, cell, value: Value| {
+            disk.apply(Record::Put { cell, value: from_value(value).ok()? }).ok()
+        };
+        let runs = self.past.len() as u64;
+        match self.first_disk {
+            FirstDisk::Plain => Some(()),
+            FirstDisk::Deferred => {
+                let generation = json!({ "number": 1, "stable_events": 0, "author": runs });
+                let prunings = json!({ "0": { "generation": generation, "closed": [] } });
+                let state = json!({ "State": { "state": past, "prunings": prunings } });
+                put(first, STATE, state.clone())?;
+                put(second, STATE, state)?;
+                put(first, DEFERRED, json!({ "Deferred": [generation, Vec::from_iter(1..runs)] }))
+            }
+            FirstDisk::SoleBackup => {
+                put(first, MEMBERS, json!({ "Members": { "1": { "version": 0, "is_member": false } } }))?;
+                put(second, MEMBERS, json!({ "Members": { "1": { "version": 1, "is_member": true } } }))?;
+                let actor = Actor { node: NodeId(0), epoch: Epoch(runs) };
+                let delta = initial.history.change(past.seen(), actor, Op::Increment).ok()?;
+                second.apply(Record::append(LOG, runs + 1, Changes::Delta(delta))).ok()
+            }
+        }
     }
 
     /// Changes the configuration.
@@ -115,7 +166,8 @@ impl Spec for CrdtSpec {
     fn recover(&self, node: NodeId, disk: &ImageOf<Self>, applied: u64) -> Result<Replica, RecoverError> {
         let member = Member { me: node, config: Arc::clone(&self.config) };
         let epoch = Epoch(last_epoch(disk).0 + 1);
-        Replica::recover(Incarnation { member, epoch }, disk, applied)
+        let machine = AntiEntropy::recover(Incarnation { member, epoch }, disk, applied)?;
+        Ok(Replica { machine, message_bytes: self.message_bytes })
     }
 
     fn check_durable_state(&self, machine: &Replica, disk: &ImageOf<Self>) -> Result<(), &'static str> {
@@ -173,7 +225,7 @@ impl Environment<Self> for CrdtSpec {
                 }
             }
         }
-        vec![initial]
+        self.prepare_disks(&mut initial, &state).map(|()| initial).into_iter().collect()
     }
 
     /// A replica survives the loss of its disk, and a backup: only changes that it had not sent are lost.
@@ -194,7 +246,9 @@ impl Environment<Self> for CrdtSpec {
             }
             Mistake::OlderDisk(lost) => {
                 // An older copy would have an earlier state, or none.
-                let last = disk.last_index(LOG).filter(|_| disk.get(STATE).is_none())?;
+                let last = disk
+                    .last_index(LOG)
+                    .filter(|_| disk.get(STATE).is_none() && disk.entry(LOG, 1).is_some())?;
                 let mut older = disk.clone();
                 older.apply(Record::Truncate { log: LOG, from: last.checked_sub(lost)? + 1 }).ok()?;
                 older
@@ -209,7 +263,11 @@ impl ReductionClaims<Self> for CrdtSpec {
     /// The member with the least id collects.
     fn is_symmetric(&self) -> bool {
         let [first, others] = &self.ops;
-        first == others && !self.collects() && !self.retires && self.turns.is_empty()
+        first == others
+            && !self.collects()
+            && !self.retires
+            && self.turns.is_empty()
+            && self.message_bytes.is_none()
     }
 
     fn faults_are_invisible(&self) -> bool {

@@ -1,11 +1,12 @@
 //! All histories of some changes, for the replicated types themselves.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 
 use quorate::clock::{Actor, Epoch};
 use quorate::crdt::{
-    AddWinsSet, Crdt, Delta, DotStore, LwwMap, LwwRegister, MapOp, MvRegister, OrMap, PnCounter,
-    RemoveWinsSet, Replica, SetOp, TwoPhaseSet,
+    AddWinsSet, BoundedCounter, BoundedOp, Crdt, Delta, DotStore, GSet, LwwMap, LwwRegister, MapOp,
+    MvRegister, OrMap, PnCounter, RemoveWinsSet, Replica, SetOp, TwoPhaseSet,
 };
 use quorate::id::NodeId;
 
@@ -19,8 +20,11 @@ pub struct Subject<S: DotStore, V> {
     ops: Vec<S::Op>,
     view: fn(&S) -> V,
     expected: fn(&Visible<'_, S::Op>) -> V,
+    early: AllowsEarly<S::Op, V>,
     wall_ms: fn(Origin) -> u64,
 }
+
+type AllowsEarly<O, V> = fn(&V, &Visible<'_, O>, &Visible<'_, O>) -> bool;
 
 impl<S, V> Replicated for Subject<S, V>
 where
@@ -40,7 +44,8 @@ where
         let actor = Actor { node: NodeId(origin.replica), epoch: Epoch(0) };
         let mut replica = Replica::resumed(actor, state.seen().last(actor));
         replica.set_wall_time((self.wall_ms)(origin));
-        state.apply(&mut replica, op.clone()).ok().filter(|delta| !delta.is_empty())
+        // An accepted operation counts for the oracle, even if its delta is empty. In longer histories that would cost too much.
+        state.apply(&mut replica, op.clone()).ok().filter(|delta| !delta.is_empty() || origin.time < 2)
     }
 
     fn join(&self, state: &mut Crdt<S>, delta: &Delta<S>) {
@@ -59,6 +64,29 @@ where
     fn expected(&self, seen: &Visible<'_, S::Op>) -> Option<V> {
         Some((self.expected)(seen))
     }
+
+    fn allows_early(&self, view: &V, arrived: &Visible<'_, S::Op>, known: &Visible<'_, S::Op>) -> bool {
+        (self.early)(view, arrived, known)
+    }
+}
+
+fn has<O: PartialEq>(seen: &Visible<'_, O>, op: &O) -> bool {
+    seen.all().any(|change| change.op == op)
+}
+
+/// The number of replicas that made one of the selected changes.
+fn writers<O>(seen: &Visible<'_, O>, select: impl Fn(&O) -> bool) -> usize {
+    seen.all().filter(|change| select(change.op)).map(|change| change.replica).collect::<BTreeSet<_>>().len()
+}
+
+/// The changes of each replica, up to its newest one that has arrived.
+fn prefixes<'a, O>(
+    arrived: &'a Visible<'a, O>,
+    known: &'a Visible<'a, O>,
+) -> impl Iterator<Item = &'a Change<'a, O>> {
+    known.all().filter(|change| {
+        arrived.all().any(|new| new.replica == change.replica && new.number >= change.number)
+    })
 }
 
 /// Wall clocks that agree: each change has a later time.
@@ -108,6 +136,7 @@ fn add_wins() -> Subject<AddWinsSet<u8>, Vec<u8>> {
         wall_ms: EXACT,
         ops: set_ops(),
         view: |set| set.iter().copied().collect(),
+        early: |view, arrived, _| view.iter().all(|x| has(arrived, &SetOp::Add(*x))),
         expected: |seen| elements(|x| seen.survives(|op| *op == SetOp::Add(x), |op| *op == SetOp::Remove(x))),
     }
 }
@@ -117,6 +146,7 @@ fn remove_wins() -> Subject<RemoveWinsSet<u8>, Vec<u8>> {
         wall_ms: EXACT,
         ops: set_ops(),
         view: |set| set.iter().copied().collect(),
+        early: |view, arrived, _| view.iter().all(|x| has(arrived, &SetOp::Add(*x))),
         expected: |seen| {
             elements(|x| {
                 let mut latest = seen.latest(|op| element(op) == x).peekable();
@@ -131,7 +161,48 @@ fn counter() -> Subject<PnCounter, i128> {
         wall_ms: EXACT,
         ops: vec![1, -2],
         view: PnCounter::value,
+        early: |view, arrived, known| {
+            *view == prefixes(arrived, known).map(|change| i128::from(*change.op)).sum::<i128>()
+        },
         expected: |seen| seen.all().map(|change| i128::from(*change.op)).sum(),
+    }
+}
+
+/// Readers see the value, and the rights of two nodes. With all causes, none of them is negative.
+fn bounded_counter() -> Subject<BoundedCounter, [i128; 3]> {
+    fn balance<'a>(changes: impl Iterator<Item = &'a Change<'a, BoundedOp>>) -> [i128; 3] {
+        changes.fold([0; 3], |[value, first, second], change| {
+            let own = Some(change.replica);
+            let (from, to, amount) = match *change.op {
+                BoundedOp::Add(amount) => (None, own, amount),
+                BoundedOp::Subtract(amount) => (own, None, amount),
+                BoundedOp::Transfer { to, amount } => (own, Some(to.0), amount),
+            };
+            let gain = |node| i128::from(amount) * (i128::from(to == node) - i128::from(from == node));
+            [value - gain(None), first + gain(Some(0)), second + gain(Some(1))]
+        })
+    }
+    let give = |to| BoundedOp::Transfer { to: NodeId(to), amount: 1 };
+    Subject {
+        wall_ms: EXACT,
+        ops: vec![BoundedOp::Add(2), BoundedOp::Subtract(1), give(0), give(1)],
+        view: |stock| {
+            [stock.value(), stock.rights(NodeId(0)), stock.rights(NodeId(1))].map(u128::cast_signed)
+        },
+        early: |view, arrived, known| *view == balance(prefixes(arrived, known)).map(|sum| sum.max(0)),
+        expected: |seen| balance(seen.all()),
+    }
+}
+
+/// Readers see whether the key exists. The oracle includes additions of an element that the set already has.
+fn grow_set_map() -> Subject<OrMap<u8, GSet<u8>>, bool> {
+    const ADD: MapOp<u8, SetOp<u8>> = MapOp::Update(0, SetOp::Add(0));
+    Subject {
+        wall_ms: EXACT,
+        ops: vec![ADD, MapOp::Remove(0)],
+        view: |map| map.get(&0).is_some(),
+        early: |exists, arrived, _| !exists || has(arrived, &ADD),
+        expected: |seen| seen.survives(|op| *op == ADD, |op| *op != ADD),
     }
 }
 
@@ -147,6 +218,11 @@ fn register_map() -> Subject<OrMap<u8, MvRegister<u8>>, Vec<Vec<u8>>> {
                 values
             };
             KEYS.map(values).into()
+        },
+        early: |view, arrived, _| {
+            KEYS.iter().zip(view).all(|(of, values)| {
+                values.len() <= writers(arrived, |op| matches!(op, MapOp::Update(key, _) if key == of))
+            })
         },
         expected: |seen| KEYS.map(|key| written(seen, key)).into(),
     }
@@ -165,6 +241,9 @@ fn set_map() -> Subject<SetMap, Vec<(u8, u8)>> {
         wall_ms: EXACT,
         ops: map_ops(&[SetOp::Add(0), SetOp::Remove(0)]),
         view: |map| paths(|key, x| map.get(&key).is_some_and(|set| set.contains(&x))),
+        early: |view, arrived, _| {
+            view.iter().all(|(key, x)| has(arrived, &MapOp::Update(*key, SetOp::Add(*x))))
+        },
         expected: |seen| {
             paths(|key, x| {
                 let removes = [MapOp::Update(key, SetOp::Remove(x)), MapOp::Remove(key)];
@@ -180,6 +259,11 @@ fn lww_map() -> Subject<LwwMap<u8, LwwRegister<u8>>, Vec<Option<u8>>> {
         wall_ms: EXACT,
         ops: map_ops(&[1, 2]),
         view: |map| KEYS.map(|key| map.get(&key).and_then(LwwRegister::value).copied()).into(),
+        early: |view, arrived, _| {
+            KEYS.iter()
+                .zip(view)
+                .all(|(key, value)| value.is_none_or(|value| has(arrived, &MapOp::Update(*key, value))))
+        },
         expected: |seen| {
             let value = |of| match seen.latest(|op| key(op) == of).next_back()?.op {
                 MapOp::Update(_, value) => Some(*value),
@@ -195,6 +279,7 @@ fn two_phase() -> Subject<TwoPhaseSet<u8>, Vec<u8>> {
         wall_ms: EXACT,
         ops: set_ops(),
         view: |set| set.iter().copied().collect(),
+        early: |view, arrived, _| view.iter().all(|x| has(arrived, &SetOp::Add(*x))),
         expected: |seen| {
             let has = |op| seen.all().any(|change| *change.op == op);
             elements(|x| has(SetOp::Add(x)) && !has(SetOp::Remove(x)))
@@ -215,6 +300,7 @@ fn lww_register() -> Subject<LwwRegister<u8>, Option<u8>> {
         wall_ms: |_| 0,
         ops: vec![1, 2],
         view: |register| register.value().copied(),
+        early: |view, arrived, _| view.is_some_and(|value| has(arrived, &value)),
         expected: |seen| {
             seen.all().max_by_key(|write| (depth(seen, write), write.replica)).map(|write| *write.op)
         },
@@ -236,6 +322,10 @@ fn counter_map() -> Subject<OrMap<u8, PnCounter>, [i128; 2]> {
         wall_ms: EXACT,
         ops: map_ops(&[1]),
         view: |map| KEYS.map(|key| map.get(&key).map_or(0, PnCounter::value)),
+        early: |view, arrived, known| {
+            let added = |key| prefixes(arrived, known).filter(|add| *add.op == MapOp::Update(key, 1)).count();
+            KEYS.iter().zip(view).all(|(key, count)| *count <= added(*key) as i128)
+        },
         expected: |seen| {
             KEYS.map(|key| {
                 seen.all()
@@ -257,6 +347,13 @@ fn map_map() -> Subject<MapMap, [[usize; 2]; 2]> {
         view: |map| {
             let writes = |outer, inner| Some(map.get(&outer)?.get(&inner)?.values().len());
             KEYS.map(|outer| KEYS.map(|inner| writes(outer, inner).unwrap_or(0)))
+        },
+        early: |view, arrived, _| {
+            let most =
+                |outer, inner| writers(arrived, |op| *op == MapOp::Update(outer, MapOp::Update(inner, 1)));
+            KEYS.iter().zip(view).all(|(outer, row)| {
+                KEYS.iter().zip(row).all(|(inner, writes)| *writes <= most(*outer, *inner))
+            })
         },
         expected: |seen| {
             let writes = |outer, inner| {
@@ -311,6 +408,8 @@ types! {
     "map-of-maps", "a map of maps", map_map, fewer;
     "two-phase-set", "a two-phase set", two_phase, fewer;
     "lww-register", "a register with equal wall times", lww_register, bounds;
+    "bounded-counter", "a bounded counter", bounded_counter, bounds;
+    "map-of-grow-sets", "a map of grow-only sets", grow_set_map, bounds;
 }
 
 /// Explores the history that these bytes describe, of the type that the first one selects.

@@ -2,7 +2,7 @@
 
 use quorate::id::NodeId;
 
-use super::{CrdtSpec, Op, types};
+use super::{CrdtSpec, FirstDisk, Op, types};
 use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::world::Limits;
 
@@ -20,6 +20,9 @@ pub fn protocol() -> Protocol {
         .world("confirmations", "a member confirms a tombstone, and crashes", confirmations)
         .world("pruning", "epochs are pruned and counters summed beside concurrent changes", pruning)
         .world("retirement", "a retired replica returns with a change", retirement)
+        .world("sole-backup", "a backup of a sole member prunes before it meets a later member", sole_backup)
+        .world("lagging", "repeated requests of a replica that is behind", lagging)
+        .liveness("lagging-settles", "lost patches are sent again", lagging_settles)
         .liveness("settles", "lost messages and a crash", settles)
         .liveness("pruning-settles", "lost messages around a pruning", pruning_settles)
         .simulated(CrdtSpec::sampled)
@@ -76,8 +79,24 @@ fn pruning(level: Level) -> (CrdtSpec, Limits) {
 }
 
 fn retirement(level: Level) -> (CrdtSpec, Limits) {
-    let spec = CrdtSpec { retires: true, ..about_to_prune(&[Op::Increment]) };
+    let spec =
+        CrdtSpec { retires: true, first_disk: FirstDisk::Deferred, ..about_to_prune(&[Op::Increment]) };
     (spec, limits(by_level(level, 1, 1, 2), 0, 0, 3))
+}
+
+fn sole_backup(level: Level) -> (CrdtSpec, Limits) {
+    let spec = CrdtSpec { first_disk: FirstDisk::SoleBackup, ..about_to_prune(&[]) };
+    (spec, limits(by_level(level, 2, 2, 3), 0, by_level(level, 0, 1, 1), 1))
+}
+
+fn lagging(level: Level) -> (CrdtSpec, Limits) {
+    let spec = CrdtSpec::new(2)
+        .configured(|config| (config.max_recent_deltas, config.resend_after_intervals) = (0, 1));
+    (spec, limits(2, 0, 0, by_level(level, 1, 2, 2)))
+}
+
+fn lagging_settles(level: Level) -> (CrdtSpec, Limits) {
+    (lagging(level).0, limits(2, by_level(level, 0, 1, 1), 0, 1))
 }
 
 fn pruning_settles(level: Level) -> (CrdtSpec, Limits) {

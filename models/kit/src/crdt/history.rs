@@ -23,7 +23,7 @@ impl<O> Change<'_, O> {
     }
 }
 
-/// The changes that a replica has, with all that these had seen.
+/// Some changes of a history, such as those that a replica has.
 #[derive(Debug)]
 pub struct Visible<'a, O> {
     pub(super) changes: Vec<Change<'a, O>>,

@@ -341,8 +341,16 @@ impl<'a, R: Replicated> History<'a, R> {
         if is_closed {
             self.check_view(set)?;
             self.check_merges(set)?;
+        } else if let Some(view) = self.state(set).map(|state| self.subject.view(state))
+            && !self.subject.allows_early(&view, &self.visible(set), &self.visible(self.closure(set)))
+        {
+            return Err(self.violation(VIEW, set, format!("readers see {view:?} while deltas are missing")));
         }
         Ok(())
+    }
+
+    fn visible(&self, set: Set) -> Visible<'_, R::Op> {
+        Visible::new(self.within(set).map(|(at, change)| (at, change.replica, &change.op, change.past)))
     }
 
     fn check_merges(&mut self, set: Set) -> Result<(), Violation> {
@@ -367,8 +375,7 @@ impl<'a, R: Replicated> History<'a, R> {
     }
 
     fn check_view(&self, set: Set) -> Result<(), Violation> {
-        let changes = self.within(set).map(|(at, change)| (at, change.replica, &change.op, change.past));
-        let (Some(expected), Some(state)) = (self.subject.expected(&Visible::new(changes)), self.state(set))
+        let (Some(expected), Some(state)) = (self.subject.expected(&self.visible(set)), self.state(set))
         else {
             return Ok(());
         };
