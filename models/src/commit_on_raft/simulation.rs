@@ -40,7 +40,8 @@ impl CommitOnRaftSpec {
         let (switches, window, reserved) = (of(&[0, 1, 2, 3]), of(&[1, 2, 64]), of(&[1, 2, 1024]));
         let (tombstones, slack) = (of(&[1, 4, 1024]), of(&[1, 4, 256]));
         let compact_after_bytes = of(&[500, u64::MAX]);
-        Self { compact_after_bytes, ..Self::simulated(replicas) }.configured(|raft, commit| {
+        let misconfigured = (of(&[0, 0, 1]) == 1 && replicas > 1).then_some(NodeId(0));
+        Self { compact_after_bytes, misconfigured, ..Self::simulated(replicas) }.configured(|raft, commit| {
             (raft.trailing_entries, raft.max_chunk_bytes) = (2, 256);
             raft.heartbeat_interval = heartbeat;
             raft.election_timeout = Delay::between(least, least * 2);

@@ -53,6 +53,9 @@ pub struct CommitOnRaftSpec {
     pub partitioned: bool,
     /// The growth of the log between two snapshots. Only simulations save any: symmetry cannot rename the nodes in them.
     pub compact_after_bytes: u64,
+    /// The replica whose coordinator has an invalid configuration, and cannot recover. Only in simulations.
+    #[serde(default)]
+    pub misconfigured: Option<NodeId>,
 }
 
 impl CommitOnRaftSpec {
@@ -78,6 +81,7 @@ impl CommitOnRaftSpec {
             transactions: 1,
             partitioned: false,
             compact_after_bytes: u64::MAX,
+            misconfigured: None,
         }
     }
 
@@ -122,6 +126,9 @@ impl Spec for CommitOnRaftSpec {
             let raft = raft::Member { me: node, config: Arc::clone(&self.raft) };
             let mut replica = Member::new(raft, COORDINATOR, member(COORDINATOR));
             replica.compact_after_bytes = self.compact_after_bytes;
+            if self.misconfigured == Some(node) {
+                Arc::make_mut(&mut replica.machine.config).numbers_reserved = 0;
+            }
             Either::Left(replica)
         } else {
             let leading = self.replicas.iter().copied().filter(|node| !self.is_witness(*node)).collect();

@@ -58,6 +58,10 @@ impl StateMachine for Counter {
     fn restore(&mut self, increment: Increment) {
         self.0.push(increment);
     }
+
+    fn digest(&self) -> Option<u64> {
+        Some(self.0.len() as u64)
+    }
 }
 
 /// The request for an increment.

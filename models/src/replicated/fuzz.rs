@@ -48,7 +48,11 @@ pub fn world(bytes: &[u8]) -> Outcome {
             script.push((u.int_in_range(0..=nodes - 1)?, call));
         }
         let spec = ReplicatedSpec { script, prepared: 1, ..ReplicatedSpec::new(nodes) };
-        Ok(spec.configured(|config| config.compact_after_bytes = compact_after_bytes))
+        Ok(spec.configured(|config| {
+            config.compact_after_bytes = compact_after_bytes;
+            (config.max_level, config.max_session_bytes, config.max_calls_per_step) =
+                ((compact_after_bytes % 2 == 1).into(), 1, 2);
+        }))
     })
 }
 
@@ -80,6 +84,7 @@ impl Subject for OneReplica {
         config.max_pending_requests = u.int_in_range(1..=4)?;
         config.compact_after_bytes = u.int_in_range(0..=255)?;
         config.sessions.max_responses = u.int_in_range(1..=3)?;
+        (config.max_calls_per_step, config.max_session_bytes) = (config.max_pending_requests, 1);
         Ok(Self(Member { me, config: Arc::new(config) }))
     }
 
@@ -91,7 +96,7 @@ impl Subject for OneReplica {
         let id = RequestId(0);
         Ok(match u.int_in_range(0..=9)? {
             0 => u.arbitrary()?,
-            1 => Input::Timer(*u.choose(&[Timer::Retry, Timer::Clock])?),
+            1 => Input::Timer(*u.choose(&[Timer::Retry, Timer::Clock, Timer::Work])?),
             2 => Input::Request(Request::OpenSession { id }),
             3 => {
                 let (number, acknowledged) = (u.int_in_range(0..=4)?, u.int_in_range(0..=2)?);

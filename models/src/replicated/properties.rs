@@ -29,6 +29,9 @@ const ANSWERED: &str = "a request is pending until its only answer";
 const LOG_TIME: &str = "a leader adds only the time for which it has led";
 const INVARIANTS: &str = "a node's own invariants";
 const NO_HALT: &str = "no replica halts, also during an upgrade";
+const LEVEL: &str = "no entry needs a level that a member lacks";
+const BUDGET: &str = "a step runs at most max_calls_per_step commands";
+const NO_ALARM: &str = "equal replicas report no divergence";
 
 type Seen<'a> = Observation<'a, ReplicatedSpec>;
 type Checked = Result<(), &'static str>;
@@ -85,6 +88,7 @@ pub(super) enum Goal {
     Restored,
     Upgraded,
     TransferTimedOut,
+    NotRetained,
 }
 
 pub(super) fn all(spec: &ReplicatedSpec) -> Vec<Property<ReplicatedSpec>> {
@@ -106,6 +110,7 @@ pub(super) fn all(spec: &ReplicatedSpec) -> Vec<Property<ReplicatedSpec>> {
         Restored => "a write is answered after a snapshot was restored",
         Upgraded => "the version rises",
         TransferTimedOut => "a transfer times out",
+        NotRetained => "a retry finds its response dropped",
     });
     let observed = [
         SAME_ORDER,
@@ -118,6 +123,9 @@ pub(super) fn all(spec: &ReplicatedSpec) -> Vec<Property<ReplicatedSpec>> {
         ANSWERED,
         LOG_TIME,
         NO_HALT,
+        LEVEL,
+        BUDGET,
+        NO_ALARM,
         INVARIANTS,
     ];
     let agree = Property::always("replicas at one index have the same sessions and version", replicas_agree);
@@ -127,9 +135,31 @@ pub(super) fn all(spec: &ReplicatedSpec) -> Vec<Property<ReplicatedSpec>> {
 fn replicas_agree(world: &World<ReplicatedSpec>) -> bool {
     let agree = |one: &Node, other: &Node| {
         let (this, that) = (one.status(), other.status());
-        this.applied != that.applied || (this.version == that.version && one.sessions().eq(other.sessions()))
+        this.applied != that.applied
+            || ((this.version, this.level, this.response_bytes)
+                == (that.version, that.level, that.response_bytes)
+                && one.sessions().eq(other.sessions()))
     };
     world.machines().enumerate().all(|(at, one)| world.machines().take(at).all(|other| agree(one, other)))
+}
+
+fn check_level(spec: &ReplicatedSpec, node: &Node) -> Checked {
+    use Operation::{Advance, Close, Open, SetVersion, Write};
+    let has_outdated = spec.outdated.is_some_and(|node| spec.config.raft.voters.contains(&NodeId(node)));
+    let mut operations = node.raft().cached().filter_map(|(_, entry)| entry.command());
+    ensure(
+        !has_outdated
+            || operations.all(|it| {
+                matches!(it, Write { .. } | Open { .. } | Close(_) | Advance { .. } | SetVersion(_))
+            }),
+        LEVEL,
+    )
+}
+
+fn check_budget(spec: &ReplicatedSpec, seen: &Seen<'_>) -> Checked {
+    let has_restored = seen.before.status().snapshots_restored != seen.after.status().snapshots_restored;
+    let commands = seen.after.state().0.len().saturating_sub(seen.before.state().0.len());
+    ensure(has_restored || commands <= spec.config.max_calls_per_step, BUDGET)
 }
 
 impl History {
@@ -140,6 +170,8 @@ impl History {
             _ => {}
         }
         self.on_state(&seen.after.state().0)?;
+        check_level(spec, seen.after)?;
+        check_budget(spec, seen)?;
         for output in seen.outputs {
             let Output::Notify(notice) = output else { continue };
             self.on_notice(seen.node, notice)?;
@@ -180,6 +212,7 @@ impl History {
     }
 
     fn on_notice(&mut self, node: NodeId, notice: &Notice) -> Checked {
+        ensure(!matches!(notice, Notice::Diverged { .. }), NO_ALARM)?;
         let Some(id) = notice.request() else { return ensure(matches!(notice, Notice::Raft(_)), NO_HALT) };
         match (self.calls.remove(&(node, id)).ok_or(ANSWERED)?, notice) {
             (Call::Write(increment), Notice::Applied { response, .. }) => {
@@ -204,6 +237,9 @@ impl History {
             (Error::NotApplied(_), _) => {
                 self.not_applied.insert(increment);
                 ensure(!self.order.contains(&increment), NOT_APPLIED)
+            }
+            (Error::Unknown(Cause::ResponseNotRetained), _) => {
+                ensure(self.order.contains(&increment), WRITES)
             }
             (Error::Unknown(Cause::Acknowledged), Increment::Numbered(session, number)) => ensure(
                 self.sessions.get(&session).is_some_and(|client| number < client.acknowledged),
@@ -242,6 +278,7 @@ impl Goal {
             Self::Replaced => fails(Error::NotApplied(Cause::Replaced)),
             Self::Expired => fails(Error::Unknown(Cause::SessionExpired)),
             Self::Full => fails(Error::Unknown(Cause::SessionFull)),
+            Self::NotRetained => fails(Error::Unknown(Cause::ResponseNotRetained)),
             Self::Restored => is_applied && node.status().snapshots_restored > 0,
             Self::Upgraded => node.status().version > 0,
             Self::TransferTimedOut => fails(Error::Unknown(Cause::Refused(Refusal::TimedOut))),

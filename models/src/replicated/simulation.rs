@@ -35,7 +35,10 @@ impl ReplicatedSpec {
             config.sessions.max_sessions = any(&[4, 64]);
             config.max_pending_requests = size(any(&[4, 64]));
             config.compact_after_bytes = any(&[100, 500, u32::MAX]).into();
-            config.max_version = 1;
+            (config.max_version, config.max_level) = (1, 1);
+            config.max_calls_per_step = size(any(&[1, 3, 64]));
+            config.max_session_bytes = any(&[0, 2, 1000]).into();
+            config.max_response_bytes = any(&[3, 1000]).into();
         });
         let goals = vec![
             Goal::Forwarded,
@@ -46,6 +49,7 @@ impl ReplicatedSpec {
             Goal::Restored,
             Goal::Upgraded,
             Goal::TransferTimedOut,
+            Goal::NotRetained,
         ];
         Self { outdated: Some(any(&[0, 9]).into()), goals, ..spec }
     }
@@ -76,6 +80,7 @@ impl Simulated for ReplicatedSpec {
             (2, _) => change(MemberChange::Promote { node, replaces: None }),
             (3..=17, _) => (node, write(id, None)),
             (18..=29, _) => (node, Request::Read { id, query: () }),
+            (30, Some((&session, _))) if rng.per_mille(500) => (node, Request::ReleaseSession(session)),
             (30, Some((&session, _))) => (node, Request::CloseSession(session)),
             (33.., Some((&session, client))) => {
                 // A new number, a gap, or a retry.
@@ -105,6 +110,7 @@ impl Simulated for ReplicatedSpec {
             Timer::Raft(raft::Timer::Heartbeat | raft::Timer::Probe) => {
                 Delay::exactly(self.config.raft.heartbeat_interval)
             }
+            Timer::Work => Delay::exactly(Duration::ZERO),
             Timer::Retry => Delay::exactly(self.config.retry_interval),
             Timer::Clock => Delay::exactly(self.config.clock_interval),
             _ => self.config.raft.election_timeout,

@@ -61,6 +61,7 @@ impl ReplicatedSpec {
         let mut config = Config::new(raft);
         (config.retry_interval, config.request_timeout) = (Duration::from_secs(1), Duration::from_secs(2));
         (config.sessions.timeout_ms, config.sessions.max_responses, config.max_version) = (1, 2, 0);
+        config.max_level = 0;
         Self {
             config: Arc::new(config),
             script: Vec::new(),
@@ -90,7 +91,8 @@ impl Spec for ReplicatedSpec {
     fn recover(&self, me: NodeId, disk: &ImageOf<Self>, applied: u64) -> Result<Node, RecoverError> {
         let mut config = Arc::clone(&self.config);
         if self.outdated == Some(me.0) {
-            Arc::make_mut(&mut config).max_version = 0;
+            let config = Arc::make_mut(&mut config);
+            (config.max_version, config.max_level) = (0, 0);
         }
         Node::recover(Member { me, config }, disk, applied)
     }

@@ -1,7 +1,7 @@
 //! The worlds of a replicated counter. Raft is checked alone elsewhere, so only the timers that matter to a world expire.
 
 use quorate::raft::Timer::{Election, Heartbeat, Transfer};
-use quorate::replicated::Timer::{self, Clock, Raft, Retry};
+use quorate::replicated::Timer::{self, Clock, Raft, Retry, Work};
 
 use super::ReplicatedSpec;
 use super::properties::Goal;
@@ -27,6 +27,9 @@ pub fn protocol() -> Protocol {
         .world("handover", "a forward during a transfer that may time out", handover)
         .world("upgrade", "all members support a new version", |level| upgrade(level, None))
         .world("upgrade-waits", "one member lacks the new version", |level| upgrade(level, Some(1)))
+        .world("level-waits", "one member lacks the new level of the library", level_waits)
+        .world("response-limit", "a retry whose response was dropped, also from a snapshot", response_limit)
+        .world("budget", "a read during a replay of one entry a step", budget)
         .simulated(ReplicatedSpec::sampled)
 }
 
@@ -105,4 +108,29 @@ fn upgrade(level: Level, outdated: Option<u64>) -> Bounded {
     let goal = if outdated.is_some() { Goal::Read } else { Goal::Upgraded };
     let spec = scripted(2, &[(0, Write)], &[(0, Read)], goal).configured(|config| config.max_version = 1);
     (ReplicatedSpec { outdated, ..spec.bounded(1, 4, &[(0, Clock)]) }, limits(level, 1, 0))
+}
+
+fn level_waits(level: Level) -> Bounded {
+    let spec =
+        scripted(2, &[], &[(0, Write), (0, Read)], Goal::Read).configured(|config| config.max_level = 1);
+    (
+        ReplicatedSpec { outdated: Some(1), ..spec.bounded(1, 3, &[(0, Clock)]) },
+        limits(level, by_level(level, 0, 1, 1), 0),
+    )
+}
+
+fn response_limit(level: Level) -> Bounded {
+    let calls = [(0, numbered(0, 0)), (0, numbered(0, 0))];
+    let spec =
+        scripted(by_level(level, 1, 1, 2), &[(0, Open)], &calls, Goal::NotRetained).configured(|config| {
+            (config.max_level, config.max_session_bytes, config.compact_after_bytes) = (1, 0, 100)
+        });
+    (spec.bounded(2, 6, &[]), limits(level, 1, 0))
+}
+
+fn budget(level: Level) -> Bounded {
+    let spec =
+        scripted(by_level(level, 1, 1, 2), &[(0, Write), (0, Write)], &[(0, Write), (0, Read)], Goal::Read)
+            .configured(|config| config.max_calls_per_step = 1);
+    (spec.bounded(2, 5, &[(0, Work)]), limits(level, 1, 0))
 }
