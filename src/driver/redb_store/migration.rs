@@ -158,7 +158,7 @@ mod raft {
                         .get(key)
                         .map_err(|error| io(DOING, error))?
                         .and_then(|old| convert(side, old.value(), &place))
-                        .filter(|new| wire::decode_with_checksum::<E>(new, &place).is_ok())
+                        .filter(|new| wire::decode_from_storage::<E>(new, &place).is_ok())
                         .ok_or_else(|| {
                             refuse(format!("entry {index} is unreadable: check the type of the commands"))
                         })?;
@@ -189,7 +189,7 @@ mod raft {
             let new = member.registered_records::<()>().into_iter().map(|record| {
                 let Record::Put { cell, value } = record else { return None };
                 let bytes = side.encode(&value, &cell_place(cell))?;
-                wire::decode_with_checksum::<V>(&bytes, &cell_place(cell)).ok().map(|_| (cell, bytes))
+                wire::decode_from_storage::<V>(&bytes, &cell_place(cell)).ok().map(|_| (cell, bytes))
             });
             Some((side, new.collect::<Option<Vec<_>>>()?))
         };
@@ -222,8 +222,8 @@ mod raft {
         const ALL: [Self; 3] = [Self(None), Self(Some(0)), Self(Some(1))];
 
         fn decode<T: Serialize + DeserializeOwned>(self, bytes: &[u8], place: &[u8]) -> Option<T> {
-            let Some(side) = self.0 else { return wire::decode_with_checksum(bytes, place).ok() };
-            let (found, value): (u8, T) = wire::decode_with_checksum(bytes, place).ok()?;
+            let Some(side) = self.0 else { return wire::decode_from_storage(bytes, place).ok() };
+            let (found, value): (u8, T) = wire::decode_from_storage(bytes, place).ok()?;
             (found == side).then_some(value)
         }
 
