@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::thread;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use example_support::Random;
 use quorate_transfer::cluster::{Bank, Cluster, Process};
@@ -22,7 +22,7 @@ const KILLS_FOR_COVERAGE: u64 = 100;
 #[test]
 fn money_is_conserved_when_processes_are_killed() {
     let Some(cluster) = crate::start_cluster() else { return };
-    let seed = setting("QUORATE_TRANSFER_SEED").unwrap_or_else(seed_from_time);
+    let seed = setting("QUORATE_TRANSFER_SEED").unwrap_or_else(|| Random::unseeded().number());
     let kills = setting("QUORATE_TRANSFER_KILLS").unwrap_or(KILLS);
     println!("QUORATE_TRANSFER_SEED={seed} QUORATE_TRANSFER_KILLS={kills}");
     let mut random = Random::new(seed);
@@ -59,11 +59,6 @@ fn money_is_conserved_when_processes_are_killed() {
 fn setting<T: FromStr>(name: &str) -> Option<T> {
     let text = std::env::var(name).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name}: {text:?} is not a number")))
-}
-
-fn seed_unseeded() -> u64 {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    u64::from(now.subsec_nanos()) ^ now.as_secs() << 32
 }
 
 struct RandomKills {
