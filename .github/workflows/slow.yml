@@ -18,6 +18,8 @@ jobs:
           - cargo verify check --bounds standard
           - cargo verify mutants
           - bash tests/loom/run
+          - cargo test --manifest-path benches/Cargo.toml
+          - cargo test --workspace --bench steps
           - cargo run --manifest-path examples/http_client/Cargo.toml -- chart.svg
           - cargo test --workspace --tests -- --ignored
           - cargo run --release -p quorate-models --example crdt_histories -- 500000 7 $GITHUB_RUN_ID
