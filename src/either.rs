@@ -40,7 +40,10 @@
 mod image;
 
 use crate::durable::{DurableState, Image, Record, Recover, RecoverError};
-use crate::machine::{Capabilities, Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine};
+use crate::id::NodeId;
+use crate::machine::{
+    Capabilities, Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine, Origin,
+};
 
 use image::StoredSide;
 
@@ -124,6 +127,20 @@ where
 
     fn for_peer(message: Self::Message, peer: Capabilities) -> Option<Self::Message> {
         B::for_peer(A::for_peer(message, peer)?, peer)
+    }
+
+    fn origin(&self) -> Option<Origin> {
+        match self {
+            Self::Left(machine) => machine.origin(),
+            Self::Right(machine) => machine.origin(),
+        }
+    }
+
+    fn admit_message(&mut self, from: NodeId, origin: Option<Origin>, message: &Self::Message) -> bool {
+        match self {
+            Self::Left(machine) => machine.admit_message(from, origin, message),
+            Self::Right(machine) => machine.admit_message(from, origin, message),
+        }
     }
 
     fn is_urgent(message: &Self::Message) -> bool {

@@ -59,6 +59,21 @@ pub trait Machine: Sized {
         false
     }
 
+    /// What identifies this node beyond its configured ids. A driver sends it beside the messages: the value that
+    /// accompanies a message must have been read after the step that emitted the message.
+    #[must_use]
+    fn origin(&self) -> Option<Origin> {
+        None
+    }
+
+    /// Whether a message from another node may be stepped. A driver calls this directly before the step, and drops the
+    /// message otherwise. `origin` is the [origin](Self::origin) that came with the message.
+    #[must_use]
+    fn admit_message(&mut self, from: NodeId, origin: Option<Origin>, message: &Self::Message) -> bool {
+        let _ = (from, origin, message);
+        true
+    }
+
     /// Processes one input: updates the state in place and emits the effects through `cx`.
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>);
 
@@ -74,6 +89,25 @@ pub trait Machine: Sized {
         let mut cx = Recorder::new(now, choices);
         next.step(input, &mut cx);
         (next, cx.effects)
+    }
+}
+
+/// The random ids that distinguish a sender from a node with the same configuration in another cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+pub struct Origin {
+    /// The id of the sender's store; 0 if it has no random one.
+    pub store: u64,
+    /// The identity of its cluster, if the sender knows one.
+    pub cluster: Option<u64>,
+}
+
+impl Origin {
+    /// The origin with these ids.
+    #[must_use]
+    pub const fn new(store: u64, cluster: Option<u64>) -> Self {
+        Self { store, cluster }
     }
 }
 

@@ -12,6 +12,7 @@
 //! | `api.rs` | requests of the application, notices to it | |
 //! | `log.rs` | the log: a suffix cached in memory, all of it on disk | paper, 5.3 |
 //! | `stores.rs` | registration: a node with an emptied disk is kept out | |
+//! | `identity.rs` | nodes of other clusters are kept out | |
 //! | `election.rs` | timeouts, pre-vote, votes | paper, 5.2 and 5.4.1; thesis, 4.2.3 and 9.6 |
 //! | `append.rs` | appends, commits and heartbeats at a follower | paper, 5.3 |
 //! | `lead.rs` | log replication at the leader | paper, 5.3 |
@@ -66,6 +67,7 @@ mod commit;
 mod config;
 mod disk;
 mod election;
+mod identity;
 mod invariants;
 mod lead;
 mod lease;
@@ -86,7 +88,7 @@ use alloc::sync::Arc;
 
 use crate::Payload;
 use crate::id::{LogId, NodeId, id};
-use crate::machine::{Context, Input, InputOf, Machine};
+use crate::machine::{Context, Input, InputOf, Machine, Origin};
 use crate::shared::Shared;
 
 pub use api::{Commands, Notice, Refusal, Rejection, Request, Timer};
@@ -100,12 +102,13 @@ pub use membership::{
 pub use message::{Message, Outcome};
 pub use progress::{Inflight, Mode, Progress, Transfer};
 pub use read::BatchId;
-pub use recovery::{Cell, HARD_STATE, INCARNATION, PROMISE, STORES};
+pub use recovery::{Cell, HARD_STATE, INCARNATION, LINEAGE, PROMISE, STORES};
 pub use snapshot::{CHUNKS, Chunk, RECEIVING, SNAPSHOT, SentChunk, SnapshotInfo};
 pub use stores::{StoreId, Stores};
 
 use append::LeaderSession;
 use election::FailedCampaigns;
+use identity::{Lineage, STORE_BITS};
 use lease::Promise;
 use log::Log;
 use progress::Contact;
@@ -169,6 +172,7 @@ pub struct Raft<C> {
     snapshots: Snapshots,
     /// What the next step persists first: set by recovery if there is a snapshot.
     log_repair: Option<LogRepair>,
+    lineage: Lineage,
 }
 
 impl<C: Payload> Raft<C> {
@@ -234,6 +238,7 @@ impl<C: Payload> Raft<C> {
             failed_transfers: FailedCampaigns::default(),
             snapshots: Snapshots::default(),
             log_repair: None,
+            lineage: Lineage::default(),
         })
     }
 
@@ -250,6 +255,7 @@ impl<C: Payload> Raft<C> {
                 }
             }
             _ if !self.is_registered() => {}
+            _ if self.is_for_other_store(&message) => self.reject_leader(from, cx),
             Message::PreVote { term, last } => self.on_pre_vote(from, term, last, cx),
             Message::RequestVote { term, last, transfer } => {
                 self.on_request_vote(from, term, last, transfer, cx);
@@ -305,7 +311,7 @@ impl<C: Payload> Raft<C> {
                 self.on_request_vote_reply(slot, term, granted, cx);
             }
             Message::AppendEntriesReply { term, session, outcome, .. } => {
-                self.on_append_entries_reply(slot, from, term, session, outcome, cx);
+                self.on_append_entries_reply(slot, from, term, session & !STORE_BITS, outcome, cx);
             }
             Message::HeartbeatReply { term, round, promise, priority, .. } => {
                 self.on_heartbeat_reply(slot, term, round, promise, priority, cx);
@@ -355,10 +361,20 @@ impl<C: Payload> Machine for Raft<C> {
         )
     }
 
+    fn origin(&self) -> Option<Origin> {
+        self.registered_store(self.me).map(|store| Origin::new(store.0, self.cluster_identity()))
+    }
+
+    /// Refuses the nodes of other clusters. The next step reports them: see [`Rejection::OtherCluster`].
+    fn admit_message(&mut self, from: NodeId, origin: Option<Origin>, message: &Message<C>) -> bool {
+        self.admit_sender(from, origin, Some(message))
+    }
+
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         // Before anything else is persisted: recovery refuses records without an identity.
         self.persist_identity(cx);
         self.repair_log(cx);
+        self.emit_lineage(cx);
         self.disk_hangs &= !matches!(input, Input::Loaded { .. });
         match input {
             Input::Start => self.start(cx),

@@ -6,7 +6,7 @@
 macro_rules! deserialize_checked {
     (
         $name:ident<$($param:ident $(: $bound:ident $(+ $more:ident)*)?),*>
-        { $($field:ident),+ $(; $($skipped:ident),+)? }
+        { $($(#[$attribute:meta])* $field:ident),+ $(; $($skipped:ident),+)? }
         |$value:ident| $($check:expr),+
     ) => {
         impl<'de, $($param: serde::Deserialize<'de> $(+ $bound $(+ $more)*)?),*> serde::Deserialize<'de>
@@ -19,7 +19,7 @@ macro_rules! deserialize_checked {
 
                 #[derive(Deserialize)]
                 struct $name<$($field),+> {
-                    $($field: $field),+
+                    $($(#[$attribute])* $field: $field),+
                 }
                 let $name { $($field),+ } = $name::deserialize(source)?;
                 let $value = Self { $($field,)+ $($($skipped: Default::default(),)+)? };

@@ -7,7 +7,10 @@ use std::collections::VecDeque;
 use super::error::{NodeError, RequestError};
 use super::monitor::Monitor;
 use crate::id::{LogId, NodeId};
-use crate::machine::{Machine, RecordOf};
+use crate::machine::{Machine, Origin, RecordOf};
+
+/// The sender of a message, and the origin that it has announced on that connection.
+pub(super) type Remote = (NodeId, Option<Origin>);
 
 /// Entries that were read from a log.
 pub(super) struct Loaded<E> {
@@ -41,7 +44,7 @@ impl<Mc: Machine> Queues<Mc> {
     }
 
     /// Takes `messages`, in order, until a queue has `max`. Returns whether there was room for the first one.
-    fn take(&mut self, from: NodeId, messages: &mut VecDeque<Mc::Message>, max: usize) -> bool {
+    fn take(&mut self, from: Remote, messages: &mut VecDeque<Mc::Message>, max: usize) -> bool {
         let before = messages.len();
         while let Some(message) = messages.pop_front() {
             let queue =
@@ -61,8 +64,8 @@ pub(super) struct Burst<Mc: Machine> {
     pub(super) written: Option<Vec<RecordOf<Mc>>>,
     pub(super) loaded: VecDeque<Loaded<Mc::Entry>>,
     /// The messages that are [urgent](Machine::is_urgent).
-    pub(super) urgent: VecDeque<(NodeId, Mc::Message)>,
-    pub(super) messages: VecDeque<(NodeId, Mc::Message)>,
+    pub(super) urgent: VecDeque<(Remote, Mc::Message)>,
+    pub(super) messages: VecDeque<(Remote, Mc::Message)>,
     pub(super) requests: VecDeque<Mc::Request>,
 }
 
@@ -102,7 +105,7 @@ impl<Mc: Machine> Inbox<Mc> {
     }
 
     /// Waits for room, and moves as many of `messages` to the queues as fit. Returns false if the node is stopping.
-    pub(super) async fn deliver(&self, from: NodeId, messages: &mut VecDeque<Mc::Message>) -> bool {
+    pub(super) async fn deliver(&self, from: Remote, messages: &mut VecDeque<Mc::Message>) -> bool {
         let attempt = |queues: &mut Queues<Mc>| match queues.stop {
             Some(_) => Some(false),
             None => queues.take(from, messages, self.messages_max).then_some(true),
@@ -151,7 +154,7 @@ impl<Mc: Machine> Inbox<Mc> {
     }
 
     /// Takes the urgent messages that wait.
-    pub(super) fn take_urgent(&self) -> VecDeque<(NodeId, Mc::Message)> {
+    pub(super) fn take_urgent(&self) -> VecDeque<(Remote, Mc::Message)> {
         self.queues.change(|queues| core::mem::take(&mut queues.inputs.urgent))
     }
 

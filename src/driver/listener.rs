@@ -19,6 +19,7 @@ use super::runtime::Tasks;
 use super::socket::{Acceptor, Stream, is_timeout};
 use super::undeliverable::{OnUndeliverable, Undeliverable};
 use crate::id::NodeId;
+use crate::machine::Origin;
 use crate::wire::frame::{self, Address, Decoder, Expected, FrameError};
 
 /// The number of bytes to read from a connection at a time.
@@ -184,6 +185,7 @@ impl<Mc: Driven> Listener<Mc> {
             incoming.sender = Some(from);
             incoming.has_frame = true;
             if frame.is_keep_alive() {
+                incoming.origin = frame.origin().or(incoming.origin);
                 continue;
             }
             if let Some(socket) = frame.introduction() {
@@ -212,7 +214,7 @@ impl<Mc: Driven> Listener<Mc> {
         let Expected { cluster, receiver: me, .. } = self.expected;
         loop {
             if !incoming.messages.is_empty() {
-                let delivered = self.inbox.deliver(peer, &mut incoming.messages);
+                let delivered = self.inbox.deliver((peer, incoming.origin), &mut incoming.messages);
                 if self.tasks.runtime.timeout(self.answer_interval(), delivered).await == Some(false) {
                     return false;
                 }
@@ -238,6 +240,7 @@ struct Incoming<M> {
     decoder: Decoder,
     /// The peer, known from the first frame on.
     sender: Option<NodeId>,
+    origin: Option<Origin>,
     /// Decoded messages that the machine has not received yet.
     messages: VecDeque<M>,
     /// Whether a complete frame has arrived since this was last reset.
@@ -249,7 +252,7 @@ struct Incoming<M> {
 impl<M> Incoming<M> {
     fn new(expected: Expected) -> Self {
         let (decoder, messages) = (Decoder::new(expected), VecDeque::new());
-        Self { decoder, sender: None, messages, has_frame: false, last_answer: None }
+        Self { decoder, sender: None, origin: None, messages, has_frame: false, last_answer: None }
     }
 }
 

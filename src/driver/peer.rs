@@ -23,7 +23,7 @@ use super::monitor::Monitor;
 use super::options::Limits;
 use super::runtime::Tasks;
 use super::undeliverable::{OnUndeliverable, Undeliverable};
-use crate::machine::Capabilities;
+use crate::machine::{Capabilities, Origin};
 use crate::wire::frame::{self, Address};
 
 /// The maximum number of attempts to connect to one peer that run at the same time.
@@ -38,6 +38,8 @@ pub(super) struct Outbox<M> {
 struct Queue<M> {
     messages: VecDeque<M>,
     stop: bool,
+    /// This node's origin when the latest message was queued.
+    origin: Option<Origin>,
     /// Whether the peer has answered on the open connection.
     is_answered: bool,
     /// The open connection. [`Outbox::stop`] closes it, which interrupts a blocked write.
@@ -46,16 +48,18 @@ struct Queue<M> {
 
 impl<M> Outbox<M> {
     pub(super) fn new(messages_max: usize) -> Self {
-        let queue = Queue { messages: VecDeque::new(), stop: false, is_answered: false, stream: None };
+        let queue =
+            Queue { messages: VecDeque::new(), stop: false, origin: None, is_answered: false, stream: None };
         Self { queue: Monitor::new(queue), messages_max: messages_max.max(1) }
     }
 
     /// Queues a message. If the queue is full, removes and returns the oldest message.
-    pub(super) fn push(&self, message: M) -> Option<M> {
+    pub(super) fn push(&self, message: M, origin: Option<Origin>) -> Option<M> {
         self.queue.change(|queue| {
             let full = queue.messages.len() >= self.messages_max;
             let dropped = if full { queue.messages.pop_front() } else { None };
             queue.messages.push_back(message);
+            queue.origin = origin;
             dropped
         })
     }
@@ -204,10 +208,19 @@ impl<M: Serialize + Send + 'static> Writer<M> {
             peer = connection.read_capabilities(self.address).await?;
             self.outbox.queue.change(|queue| queue.is_answered = true);
         }
+        let mut announced = None;
         loop {
             // Detect a restarted peer before messages are lost on the dead connection.
             connection.check()?;
-            self.outbox.queue.change(|queue| core::mem::swap(&mut taken, &mut queue.messages));
+            let origin = self.outbox.queue.change(|queue| {
+                core::mem::swap(&mut taken, &mut queue.messages);
+                queue.origin
+            });
+            if let Some(origin) = origin.filter(|_| origin != announced) {
+                announced = Some(origin);
+                let written = connection.write_all(&frame::origin_announcement(self.address, origin)).await;
+                written.inspect_err(|_| self.counters.messages_dropped.add(taken.len()))?;
+            }
             let written = self.write(&mut connection, peer, &mut taken, &mut bytes).await;
             self.counters.messages_dropped.add(taken.len());
             if !written? {
@@ -279,7 +292,7 @@ mod tests {
     #[test]
     fn a_full_queue_drops_its_oldest_message() {
         let outbox = Outbox::new(2);
-        assert_eq!([outbox.push('a'), outbox.push('b'), outbox.push('c')], [None, None, Some('a')]);
+        assert_eq!(['a', 'b', 'c'].map(|message| outbox.push(message, None)), [None, None, Some('a')]);
         assert!(block_on(outbox.wait()));
         outbox.stop();
         assert!(!block_on(outbox.wait()));

@@ -16,6 +16,7 @@ use super::socket::connect;
 use super::undeliverable::OnUndeliverable;
 use crate::durable::Identity;
 use crate::id::NodeId;
+use crate::machine::Origin;
 use crate::wire::frame::Address;
 
 /// The number of peers at which no further one is added because it introduces itself.
@@ -197,11 +198,11 @@ impl<M> Peers<M> {
     }
 
     /// Queues a message. It is dropped if the peer is unknown. If the queue is full, the oldest message is dropped.
-    pub(super) fn send(&self, to: NodeId, message: M, is_urgent: bool) {
+    pub(super) fn send(&self, to: NodeId, message: M, origin: Option<Origin>, is_urgent: bool) {
         let outboxes = self.outboxes.read().unwrap_or_else(PoisonError::into_inner);
         let lost = match outboxes.get(&to).and_then(Routes::preferred) {
-            Some(peer) if is_urgent => peer.urgent.push(message).is_some(),
-            Some(peer) => peer.others.push(message).is_some(),
+            Some(peer) if is_urgent => peer.urgent.push(message, origin).is_some(),
+            Some(peer) => peer.others.push(message, origin).is_some(),
             None => true,
         };
         if lost {

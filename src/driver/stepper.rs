@@ -9,7 +9,7 @@ use std::time::Instant;
 use super::Driven;
 use super::disk::Job;
 use super::error::NodeError;
-use super::inbox::{Burst, Loaded, Stop};
+use super::inbox::{Burst, Loaded, Remote, Stop};
 use super::node::Shared;
 use super::rng::Rng;
 use crate::id::NodeId;
@@ -74,14 +74,14 @@ impl<Mc: Driven> Stepper<Mc> {
                 self.complete(records);
             }
             for (from, message) in burst.urgent.drain(..) {
-                self.step(Input::Message { from, message });
+                self.receive(from, message);
             }
             for Loaded { log, from, entries } in burst.loaded.drain(..) {
                 self.step(Input::Loaded { log, from, entries });
                 self.interrupt_burst();
             }
             for (from, message) in burst.messages.drain(..) {
-                self.step(Input::Message { from, message });
+                self.receive(from, message);
                 self.interrupt_burst();
             }
             // Outputs come after all requests, so that a machine can combine what it sends for them.
@@ -120,10 +120,16 @@ impl<Mc: Driven> Stepper<Mc> {
         self.shared.counters.steps.increment();
     }
 
+    fn receive(&mut self, (from, origin): Remote, message: Mc::Message) {
+        if self.machine.admit_message(from, origin, &message) {
+            self.step(Input::Message { from, message });
+        }
+    }
+
     fn step_urgent_messages(&mut self) {
         if self.intake {
             for (from, message) in self.shared.inbox.take_urgent() {
-                self.step(Input::Message { from, message });
+                self.receive(from, message);
             }
         }
     }
@@ -148,7 +154,7 @@ impl<Mc: Driven> Stepper<Mc> {
             match output {
                 Output::Send { to, message } => {
                     let is_urgent = Mc::is_urgent(&message);
-                    self.shared.peers.send(to, message, is_urgent);
+                    self.shared.peers.send(to, message, self.machine.origin(), is_urgent);
                 }
                 Output::Loopback(message) => self.step_only(Input::Message { from: self.me, message }),
                 Output::Notify(notice) => {

@@ -5,7 +5,10 @@ use core::marker::PhantomData;
 use super::Group;
 use super::api::Message;
 use crate::durable::{DurableState, Image, Recover, RecoverError};
-use crate::machine::{Capabilities, Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine};
+use crate::id::NodeId;
+use crate::machine::{
+    Capabilities, Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine, Origin,
+};
 use crate::shared::Shared;
 
 /// Machine `M`, to which a group of replicas is one node. What `M` sends to that node goes to all replicas, and a
@@ -50,6 +53,19 @@ impl<M: Machine<Message: Clone>, C: PartialEq> Machine for GroupClient<M, C> {
         match message {
             Message::Inner(message) => M::for_peer(message, peer).map(Message::Inner),
             other => Some(other),
+        }
+    }
+
+    fn origin(&self) -> Option<Origin> {
+        self.machine.origin()
+    }
+
+    fn admit_message(&mut self, from: NodeId, origin: Option<Origin>, message: &Self::Message) -> bool {
+        match message {
+            Message::Inner(message) if !self.group.replicas.contains(&from) => {
+                self.machine.admit_message(from, origin, message)
+            }
+            _ => true,
         }
     }
 

@@ -7,9 +7,10 @@ use super::config::{Member, ReplicaConfig};
 use super::leadership::{Leadership, MachineContext, Wait};
 use super::{ChangeOf, ConfigError, OnRaft, Replicated};
 use crate::durable::{DurableState, Image, Recover, RecoverError};
+use crate::id::NodeId;
 use crate::id::RequestId;
 use crate::ledger::Output;
-use crate::machine::{Capabilities, Context, Effect, Input, InputOf, Machine, Release};
+use crate::machine::{Capabilities, Context, Effect, Input, InputOf, Machine, Origin, Release};
 use crate::raft::{self, Index, Raft};
 use crate::replicated::applier::{Applier, Event, Host};
 use crate::shared::Shared;
@@ -37,6 +38,16 @@ impl<M: Replicated> Machine for OnRaft<M> {
             Message::Inner(message) => M::for_peer(message, peer).map(Message::Inner),
             Message::ChunkSaved => Some(message),
         }
+    }
+
+    fn origin(&self) -> Option<Origin> {
+        self.raft().origin()
+    }
+
+    fn admit_message(&mut self, from: NodeId, origin: Option<Origin>, message: &Self::Message) -> bool {
+        // The machine's own peers are no members of the group.
+        let Message::Raft(message) = message else { return true };
+        self.applier.raft.admit_message(from, origin, message)
     }
 
     fn is_urgent(message: &Self::Message) -> bool {

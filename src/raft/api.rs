@@ -272,6 +272,8 @@ pub enum Refusal {
     NotAVoter,
     /// A read was not confirmed in time, or the target of a transfer was not elected in time. It may still be elected.
     TimedOut,
+    /// A command would not read back as it was written. Change its type or its encoding.
+    Unreadable,
 }
 
 impl fmt::Display for Refusal {
@@ -294,6 +296,7 @@ impl fmt::Display for Refusal {
             Self::Transferring => f.write_str("the leadership is being transferred: try again later"),
             Self::NotAVoter => f.write_str("the target is not a voter: promote it first"),
             Self::TimedOut => f.write_str("other nodes did not reply in time: try again"),
+            Self::Unreadable => f.write_str("a command does not read back as written: change its type or its encoding"),
             Self::UnexpectedChunk => {
                 f.write_str("no such chunk follows or exists: begin again at chunk 0 of the latest snapshot")
             }
@@ -331,6 +334,9 @@ pub enum Rejection {
     OtherVoters,
     /// The chunks of a snapshot do not have its hash. The transfer begins again.
     DamagedSnapshot,
+    /// The sender belongs to a cluster that was formed separately, or has recorded another store for this node. Most likely
+    /// an address was reused, or a node was started on the wrong directory. Each sender is reported once.
+    OtherCluster,
 }
 
 impl fmt::Display for Rejection {
@@ -346,6 +352,7 @@ impl fmt::Display for Rejection {
             Self::OtherStore => "another store is recorded for this node: its disk was emptied or replaced",
             Self::OtherVoters => "it was set up with other voters",
             Self::DamagedSnapshot => "the chunks of its snapshot are damaged",
+            Self::OtherCluster => "it belongs to another cluster, or expects another store here: check addresses and directories",
         })
     }
 }

@@ -53,6 +53,7 @@ impl<C: Payload> Raft<C> {
     /// are no longer in memory are first read from disk. Delivers nothing until the application has restored a snapshot that
     /// replaced the next entry.
     pub(super) fn notify_committed(&mut self, cx: &mut impl Context<Self>) {
+        self.commit_identity(cx);
         if self.is_restoring() {
             return;
         }

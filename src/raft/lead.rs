@@ -284,7 +284,7 @@ impl<C: Payload> Raft<C> {
             return;
         }
         cx.set_timer(Timer::Probe, Delay::exactly(self.config.heartbeat_interval));
-        if self.promote_learners(cx) {
+        if self.propose_identity(cx) || self.promote_learners(cx) {
             return;
         }
         self.append_gathered(cx);
@@ -363,7 +363,7 @@ impl<C: Payload> Raft<C> {
         if eager_commit {
             progress.commit_sent = progress.commit_sent.max(commit);
         }
-        let session = progress.session;
+        let session = progress.session | self.address_of(slot);
         cx.send_immediate(to, Message::Heartbeat { term, session, round, acknowledged, commit });
     }
 
@@ -384,7 +384,7 @@ impl<C: Payload> Raft<C> {
         if eager_commit {
             progress.commit_sent = progress.commit_sent.max(commit.min(last));
         }
-        let session = progress.session;
+        let session = progress.session | self.address_of(slot);
         cx.send_immediate(to, Message::AppendEntries { term, session, prev, entries, commit });
     }
 

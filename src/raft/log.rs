@@ -60,6 +60,8 @@ pub enum EntryPayload<C> {
     Chunk(#[cfg_attr(feature = "check", permute(skip))] Arc<Chunk>),
     /// The members of the cluster from here on.
     Members(Arc<Membership>),
+    /// The [identity](super::Raft::cluster_identity) of a cluster that was formed without one. Applications skip it.
+    Identity(#[cfg_attr(feature = "check", permute(skip))] u64),
 }
 
 /// Consecutive entries. The log, a record, a message and a notice share them.
@@ -70,7 +72,10 @@ impl<C> Entry<C> {
     #[must_use]
     pub const fn command(&self) -> Option<&C> {
         match &self.payload {
-            EntryPayload::Noop | EntryPayload::Chunk(_) | EntryPayload::Members(_) => None,
+            EntryPayload::Noop
+            | EntryPayload::Chunk(_)
+            | EntryPayload::Members(_)
+            | EntryPayload::Identity(_) => None,
             EntryPayload::Command(command) => Some(command),
         }
     }

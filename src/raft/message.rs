@@ -5,7 +5,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{BatchId, Entries, Index, Position, Rejection, SentChunk, StoreId, Term};
+use super::{BatchId, Entries, Index, Position, Rejection, STORE_BITS, SentChunk, StoreId, Term};
 use crate::id::{CellId, NodeId};
 
 /// A message between two nodes.
@@ -53,7 +53,8 @@ pub enum Message<C> {
     AppendEntries {
         /// The leader's term.
         term: Term,
-        /// The replication session: see [`Progress::session`](super::Progress::session).
+        /// The replication session: see [`Progress::session`](super::Progress::session). The upper 32 bits are those of
+        /// the receiver's store id, or 0.
         session: u64,
         /// The index and term of the entry before `entries`.
         prev: Position,
@@ -227,6 +228,21 @@ impl<C> Message<C> {
             | Self::InstallSnapshot { term, .. } => *term,
             Self::Register { .. } | Self::RegisterReply { .. } | Self::Persisted { .. } => Term(0),
         }
+    }
+
+    /// The bits that name the receiver's store, if this message makes the receiver follow its sender.
+    pub(super) const fn addressee(&self) -> Option<u64> {
+        match self {
+            Self::AppendEntries { session, .. }
+            | Self::Heartbeat { session, .. }
+            | Self::InstallSnapshot { session, .. } => Some(*session & STORE_BITS),
+            _ => None,
+        }
+    }
+
+    /// Whether this is a reply to a candidate or a leader.
+    pub(super) const fn is_reply(&self) -> bool {
+        self.store().is_some() || matches!(self, Self::PreVoteReply { .. })
     }
 
     /// The store that a reply comes from, if the reply can count for a quorum.

@@ -6,7 +6,10 @@
 
 use alloc::vec::Vec;
 
-use super::{Commands, Entry, EntryPayload, Index, Notice, Payload, Progress, Raft, Refusal, Role};
+use super::{
+    Commands, Entry, EntryPayload, Index, Message, Notice, Payload, Position, Progress, Raft, Refusal, Role,
+    Term,
+};
 use crate::id::RequestId;
 use crate::machine::Context;
 
@@ -52,7 +55,8 @@ impl<C: Payload> Gathered<C> {
 impl<C: Payload> Raft<C> {
     pub(super) fn propose(&mut self, id: RequestId, commands: Commands<C>, cx: &mut impl Context<Self>) {
         let bytes = match self.check_proposal(&commands) {
-            Ok(bytes) => bytes,
+            Ok(bytes) if cx.can_encode(&|| trial_append(&commands)) => bytes,
+            Ok(_) => return cx.notify_immediate(Notice::Refused { id, reason: Refusal::Unreadable }),
             Err(reason) => return cx.notify_immediate(Notice::Refused { id, reason }),
         };
         if let Role::Leader(leader) = &mut self.role {
@@ -149,4 +153,14 @@ impl<C: Payload> Raft<C> {
             || last >= u64::MAX - 1;
         if full { Err(Refusal::Full) } else { Ok(bytes) }
     }
+}
+
+/// A message that carries `commands`, for a trial of their encoding.
+fn trial_append<C: Payload>(commands: &[C]) -> Message<C> {
+    let term = Term(1);
+    let entries = commands
+        .iter()
+        .map(|command| Entry { term, payload: EntryPayload::Command(command.clone()) })
+        .collect();
+    Message::AppendEntries { term, session: 0, prev: Position::default(), entries, commit: Index(0) }
 }

@@ -5,8 +5,8 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{
-    Config, Entries, Entry, EntryPayload, Index, LOG, Member, Membership, Payload, Position, Promise, Raft,
-    SnapshotInfo, Stores, Term,
+    Config, Entries, Entry, EntryPayload, Index, LOG, Lineage, Member, Membership, Payload, Position,
+    Promise, Raft, SnapshotInfo, Stores, Term,
 };
 use crate::durable::{DurableState, IDENTITY, Identity, Image, Recover, RecoverError, read_cell};
 use crate::id::{CellId, LogId, NodeId};
@@ -20,6 +20,8 @@ pub const STORES: CellId = CellId(2);
 pub const INCARNATION: CellId = CellId(5);
 /// The cell of the duration that the node promises to leaders, for their leases.
 pub const PROMISE: CellId = CellId(6);
+/// The cell of the [identity](Raft::cluster_identity) of the cluster.
+pub const LINEAGE: CellId = CellId(7);
 
 /// The value of a durable cell.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -63,6 +65,8 @@ pub enum Cell {
     Incarnation(u64),
     /// For how long after a restart the node must elect no leader: see [`Config::lease`].
     Promise(Duration),
+    /// The [identity](Raft::cluster_identity) of the cluster.
+    Lineage(#[cfg_attr(feature = "check", permute(skip))] u64),
 }
 
 impl<C: Payload> Raft<C> {
@@ -94,7 +98,8 @@ impl<C: Payload> Raft<C> {
         let found = read_cell!(stored, IDENTITY, Cell::Identity { owner, voters } => (owner, voters));
         let (owner, voters) = found.unzip();
         let own = Identity { cluster: self.config.cluster, node: self.me };
-        self.identity_persisted = own.recover(owner, stored, &[HARD_STATE, STORES, INCARNATION, PROMISE])?;
+        self.identity_persisted =
+            own.recover(owner, stored, &[HARD_STATE, STORES, INCARNATION, PROMISE, LINEAGE])?;
         if let Some(voters) = voters.filter(|voters| *voters != self.config.voters) {
             let mut config = Config::clone(&self.config);
             config.voters = voters;
@@ -162,6 +167,7 @@ impl<C: Payload> Recover for Raft<C> {
         raft.reads.forwarded.incarnation = incarnation.unwrap_or_default();
         let promise = read_cell!(stored, PROMISE, Cell::Promise(duration) => duration);
         raft.promise = Promise::recovered(promise.unwrap_or_default());
+        raft.lineage = Lineage::recovered(read_cell!(stored, LINEAGE, Cell::Lineage(identity) => identity));
         // Applied entries and those of a snapshot were committed. The leader will tell which others are.
         raft.commit = Index(applied);
         raft.restore_log(stored)?;
@@ -206,6 +212,9 @@ impl<C: Payload> Recover for Raft<C> {
         let promise = image.get(PROMISE).unwrap_or(&Cell::Promise(Duration::ZERO));
         if *promise != Cell::Promise(self.promise.emitted) {
             return Err("the durable promise differs");
+        }
+        if image.get(LINEAGE) != self.lineage.emitted.map(Cell::Lineage).as_ref() {
+            return Err("the durable identity of the cluster differs");
         }
         self.check_durable_log(image)
     }

@@ -83,6 +83,7 @@ impl<C: Payload> Raft<C> {
             // A single voter has nobody to register with, and a node that joins a cluster is added with its store.
             let registered = self.config.voters.len() <= 1;
             self.persist_stores(Stores { registered, ids: [(self.me, own)].into() }, cx);
+            self.derive_identity(cx);
         }
     }
 
@@ -188,6 +189,7 @@ impl<C: Payload> Raft<C> {
         if recorded_by.len() == voters && stores.ids.len() == voters {
             let stores = Stores { registered: true, ..Stores::clone(stores) };
             self.persist_stores(stores, cx);
+            self.derive_identity(cx);
             self.failed_campaigns = FailedCampaigns::default();
             self.role = Role::Follower { leader: None };
             cx.set_timer(Timer::Election, self.config.election_timeout);

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::durable::{DurableState, Image, Recover, RecoverError};
 use crate::id::NodeId;
-use crate::machine::{Capabilities, Context, Effect, Input, InputOf, Machine, Release};
+use crate::machine::{Capabilities, Context, Effect, Input, InputOf, Machine, Origin, Release};
 use crate::raft::{self, Index, Raft};
 use crate::shared::Shared;
 
@@ -53,6 +53,18 @@ impl<S: StateMachine> Machine for Replica<S> {
 
     fn for_peer(message: Message, peer: Capabilities) -> Option<Message> {
         level::for_peer(message, peer)
+    }
+
+    fn origin(&self) -> Option<Origin> {
+        self.raft().origin()
+    }
+
+    fn admit_message(&mut self, from: NodeId, origin: Option<Origin>, message: &Self::Message) -> bool {
+        let of_raft = match message {
+            Message::Raft(message) | Message::Snapshot(message) => Some(message),
+            _ => None,
+        };
+        self.applier.raft.admit_sender(from, origin, of_raft)
     }
 
     fn is_urgent(message: &Message) -> bool {

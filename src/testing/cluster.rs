@@ -8,7 +8,7 @@ use core::time::Duration;
 use super::history::{Event, History};
 use super::{DiskOf, Envelope, Network, Node, Random, Testable};
 use crate::id::NodeId;
-use crate::machine::{Input, InputOf};
+use crate::machine::{Capabilities, Input, InputOf};
 use crate::time::Time;
 
 /// After this many steps without coming to rest, a cluster is taken to loop forever.
@@ -236,9 +236,22 @@ impl<M: Testable, A: Application<M>> Cluster<M, A> {
     }
 
     fn arrive(&mut self, (from, to, message): Envelope<M::Message>) {
-        if self.nodes.contains_key(&to) {
+        if self.nodes.contains_key(&to) && self.admits(to, from, &message) {
             self.deliver_to(to, from, message);
         }
+    }
+
+    /// Shows the receiver the origin of the sender, as a driver does. Fixtures without random store ids are exempt.
+    fn admits(&mut self, to: NodeId, from: NodeId, message: &M::Message) -> bool {
+        let (Some(sender), receiver) = (self.nodes.get(&from), self.node(to)) else { return true };
+        let is_fixture = |node: &Node<M>| node.machine.origin().is_some_and(|origin| origin.store == 0);
+        let is_old =
+            |node: &Node<M>| node.capabilities == Capabilities::NONE && M::CAPABILITIES != Capabilities::NONE;
+        if is_fixture(sender) || is_fixture(receiver) || is_old(receiver) || !receiver.is_up() {
+            return true;
+        }
+        let origin = sender.machine.origin().filter(|_| !is_old(sender));
+        self.node_mut(to).machine.admit_message(from, origin, message)
     }
 
     /// Delivers messages until none is in flight. No timer expires.

@@ -17,7 +17,7 @@
 //!
 //! An introduction contains the address of its sender, as text, so that a receiver which does not know the sender yet can answer.
 //! A keep-alive shows that its sender can still be reached. Its body is empty, or begins with the 64 bits of the sender's
-//! [`Capabilities`]; further bytes are ignored.
+//! [`Capabilities`]. An [`Origin`] may follow, in postcard's encoding; further bytes are ignored.
 //!
 //! Every frame names its cluster, sender and receiver. So a message that reaches the wrong node or cluster (a reused
 //! address, a wrong line in a configuration file) is rejected. This is no authentication: a client that reaches the port
@@ -33,7 +33,7 @@ use serde::de::DeserializeOwned;
 
 use super::{DecodeError, EncodeError, checksum};
 use crate::id::{ClusterId, NodeId};
-use crate::machine::Capabilities;
+use crate::machine::{Capabilities, Origin};
 
 /// The first bytes of every frame.
 pub const MAGIC: [u8; 4] = *b"QRTE";
@@ -156,6 +156,15 @@ pub fn announcement(address: Address, capabilities: Capabilities) -> Vec<u8> {
     }
     let body = capabilities.0.to_le_bytes();
     [&Header { kind: Kind::KeepAlive, length: 8, checksum: 0, address }.to_bytes(&body)[..], &body].concat()
+}
+
+/// A keep-alive that announces the origin of the messages after it on the same connection, and no capabilities.
+#[must_use]
+pub fn origin_announcement(address: Address, origin: Origin) -> Vec<u8> {
+    let mut body = [0; 32];
+    // Two varints and a tag take at most 21 bytes.
+    let _ = postcard::to_slice(&([0_u8; 8], origin), &mut body);
+    [&Header { kind: Kind::KeepAlive, length: 32, checksum: 0, address }.to_bytes(&body)[..], &body].concat()
 }
 
 /// Fills in the header of the frame that begins at `start`.
@@ -287,6 +296,12 @@ impl<'a> Frame<'a> {
     pub fn capabilities(&self) -> Option<Capabilities> {
         let bits = self.body.first_chunk().copied().map_or(0, u64::from_le_bytes);
         self.is_keep_alive().then_some(Capabilities(bits))
+    }
+
+    /// The origin of the sender, if this frame is an [`origin_announcement`].
+    #[must_use]
+    pub fn origin(&self) -> Option<Origin> {
+        postcard::from_bytes(self.body.get(8..).filter(|_| self.is_keep_alive())?).ok()
     }
 
     /// Decodes the message.

@@ -7,11 +7,14 @@ mod cluster;
 mod election;
 mod heartbeats;
 mod hostile;
+mod identity;
 mod large_log;
 mod losses;
 mod members;
 mod messages;
 mod node;
+#[cfg(feature = "std")]
+mod origins;
 mod outages;
 mod peers;
 mod proposals;

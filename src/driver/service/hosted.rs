@@ -7,7 +7,8 @@ use std::time::Instant;
 
 use super::Served;
 use crate::driver::lock;
-use crate::machine::{Capabilities, Context, EffectOf, InnerContext, Input, InputOf, Machine};
+use crate::id::NodeId;
+use crate::machine::{Capabilities, Context, EffectOf, InnerContext, Input, InputOf, Machine, Origin};
 use crate::raft::{Cell, Entry, Index};
 use crate::replicated::budget::TIME_SLICE;
 use crate::replicated::{Halt, Message, Notice, Operation, PartOf, Replica, Request, StateMachine, Timer};
@@ -31,6 +32,14 @@ impl<S: Served> Machine for Hosted<S> {
 
     fn for_peer(message: Message, peer: Capabilities) -> Option<Message> {
         Replica::<S>::for_peer(message, peer)
+    }
+
+    fn origin(&self) -> Option<Origin> {
+        self.0.origin()
+    }
+
+    fn admit_message(&mut self, from: NodeId, origin: Option<Origin>, message: &Self::Message) -> bool {
+        self.0.admit_message(from, origin, message)
     }
 
     fn is_urgent(message: &Message) -> bool {

@@ -18,6 +18,9 @@ pub(in crate::raft) struct Memberships {
     in_snapshot: (Index, Option<Arc<Membership>>),
     /// The entries after the snapshot that contain members.
     later: Vec<(Index, Arc<Membership>)>,
+    /// The entry with the identity of the cluster, if one was appended.
+    #[cfg_attr(feature = "serde", serde(default))]
+    identity: Option<(Index, u64)>,
 }
 
 /// The hash of the log covers the entries.
@@ -30,7 +33,11 @@ impl Hash for Memberships {
 impl Memberships {
     /// The memberships of a log whose snapshot ends at `last` and contains `members`.
     pub(in crate::raft) const fn after_snapshot(last: Index, members: Option<Arc<Membership>>) -> Self {
-        Self { in_snapshot: (last, members), later: Vec::new() }
+        Self { in_snapshot: (last, members), later: Vec::new(), identity: None }
+    }
+
+    pub(in crate::raft) const fn identity(&self) -> Option<(Index, u64)> {
+        self.identity
     }
 
     pub(in crate::raft) fn latest(&self) -> Option<&Arc<Membership>> {
@@ -55,12 +62,15 @@ impl Memberships {
                 && before >= self.in_snapshot.0.0
             {
                 self.later.push((Index(before.saturating_add(1)), Arc::clone(members)));
+            } else if let EntryPayload::Identity(identity) = entry.payload {
+                self.identity.get_or_insert((Index(before.saturating_add(1)), identity));
             }
         }
     }
 
     /// Removes those after `last`.
     pub(in crate::raft) fn truncate(&mut self, last: Index) {
+        self.identity.take_if(|(index, _)| *index > last);
         while self.later.last().is_some_and(|(index, _)| *index > last) {
             self.later.pop();
         }

@@ -63,7 +63,7 @@ impl<C: Payload> Raft<C> {
             && (transfer.last, transfer.chunk, transfer.sent) == (snapshot.last.index, chunk, false)
         {
             transfer.sent = true;
-            let (session, number) = (progress.session, chunk);
+            let (session, number) = (progress.session | self.address_of(slot), chunk);
             let chunk = Box::new(SentChunk { snapshot, number, data: Some(data), members });
             cx.send_immediate(to, Message::InstallSnapshot { term, session, chunk });
         }
@@ -81,7 +81,7 @@ impl<C: Payload> Raft<C> {
         let Some((to, progress)) = self.peer_mut(slot) else { return };
         match progress.mode {
             Mode::Snapshot(transfer) if transfer.last == snapshot.last.index => {
-                let (session, number) = (progress.session, transfer.chunk);
+                let (session, number) = (progress.session | self.address_of(slot), transfer.chunk);
                 let chunk = Box::new(SentChunk { snapshot, number, data: None, members });
                 cx.send_immediate(to, Message::InstallSnapshot { term, session, chunk });
             }
