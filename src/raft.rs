@@ -172,6 +172,9 @@ pub struct Raft<C> {
     snapshots: Snapshots,
     /// What the next step persists first: set by recovery if there is a snapshot.
     log_repair: Option<LogRepair>,
+    /// Whether a candidate with an older log has asked for the vote that this node does not know it has. Cleared when a
+    /// leader is known.
+    blocks_election: bool,
     lineage: Lineage,
 }
 
@@ -238,6 +241,7 @@ impl<C: Payload> Raft<C> {
             failed_transfers: FailedCampaigns::default(),
             snapshots: Snapshots::default(),
             log_repair: None,
+            blocks_election: false,
             lineage: Lineage::default(),
         })
     }

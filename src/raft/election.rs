@@ -201,6 +201,7 @@ impl<C: Payload> Raft<C> {
             return reject(from, Rejection::FromMyself, cx);
         }
         self.recall(from, cx);
+        self.observe_candidate(last);
         let is_bound = self.has_other_leader(from) || self.promise.is_binding(cx.now());
         let granted = term > self.term && last >= self.last() && !is_bound;
         let term = if granted { term } else { self.term };
@@ -249,6 +250,7 @@ impl<C: Payload> Raft<C> {
         if newer {
             self.become_follower(term, None, cx);
         }
+        self.observe_candidate(last);
         let free_to_vote = self.vote.is_none() || self.vote == Some(from);
         let granted = term == self.term && free_to_vote && last >= self.last();
         if granted {
@@ -329,6 +331,7 @@ impl<C: Payload> Raft<C> {
         cx.notify_immediate(Notice::LeaderChanged { term: self.term, leader });
         self.refuse_reads(cx);
         if leader.is_some() {
+            self.blocks_election = false;
             self.end_transfer(leader, cx);
         }
     }

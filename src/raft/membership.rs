@@ -24,7 +24,7 @@ use core::fmt;
 
 use smallvec::SmallVec;
 
-use super::{Index, Payload, Raft, Role, StoreId};
+use super::{Index, Payload, Position, Raft, Role, StoreId};
 use crate::Run;
 use crate::id::NodeId;
 use crate::quorum::{MAX_NODES, SlotSet, majority};
@@ -270,10 +270,22 @@ impl<C: Payload> Raft<C> {
         self.own_slot().is_some_and(|slot| self.membership().voters().contains(slot))
     }
 
+    /// Lets a learner campaign if it must refuse a candidate whose log ends at `last`.
+    ///
+    /// The candidate has an uncommitted promotion of this learner, and may be unable to win without it. The other voters
+    /// may in turn be unable to win without the candidate. The learner needs a quorum of the voters in its own log, like any
+    /// candidate, and its own vote does not count. It commits an entry and then hands over.
+    pub(super) fn observe_candidate(&mut self, last: Position) {
+        self.blocks_election |= last < self.last() && self.leader().is_none() && !self.may_campaign();
+    }
+
     /// Whether this node may become leader: it has a vote, or had one until the latest members, which may not be committed
     /// yet. In the second case it may be the only voter with the latest log. Then nobody else could be elected (thesis,
-    /// 4.2.2).
+    /// 4.2.2). For learners, see [`Self::observe_candidate`].
     pub(super) fn may_campaign(&self) -> bool {
+        if self.blocks_election && self.own_slot().is_some_and(|slot| !self.is_removed(slot)) {
+            return true;
+        }
         let memberships = self.log.memberships();
         let latest = memberships.latest_index();
         let had_vote = || {

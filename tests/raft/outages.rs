@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use quorate::id::NodeId;
-use quorate::raft::{ChangeError, Config, MemberChange, Raft, Refusal, Status, Timer};
+use quorate::raft::{ChangeError, Config, MemberChange, Message, Raft, Refusal, Status, Timer};
 
 use crate::cluster::n;
 use crate::members::{add, change, create, leader, members, promote, remove};
@@ -193,4 +193,27 @@ fn the_entries_behind_a_snapshot_are_limited_in_bytes() {
     write(&mut cluster, 25);
     let raft = cluster.machine(n(1));
     assert_eq!(raft.snapshot().unwrap().last.index.0 - raft.log_start().index.0, 3, "4 bytes each");
+}
+
+#[test]
+fn a_learner_that_blocks_the_election_campaigns() {
+    for pre_vote in [true, false] {
+        let mut cluster = started(&[4], |config| config.pre_vote = pre_vote);
+        change(&mut cluster, [promote(4, None)]).unwrap();
+        while !cluster.machine(n(1)).membership().is_joint() {
+            cluster.deliver_all();
+            cluster.expire_next();
+        }
+        // Only node 1 has the promotion, and only the learner receives the entry of the next leader.
+        cluster.crash(n(1), 0);
+        cluster.network.clear();
+        while cluster.find(Raft::is_leader).is_none() {
+            cluster.expire_next();
+            cluster.deliver_except(|_, to, sent| matches!(sent, Message::AppendEntries { .. }) && to != n(4));
+        }
+        cluster.crash(leader(&cluster), 0);
+        cluster.restart(n(1));
+        cluster.advance(Duration::from_secs(20));
+        assert_eq!(voters(&cluster), [1, 2, 3, 4]);
+    }
 }
