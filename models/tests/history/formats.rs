@@ -107,6 +107,14 @@ fn every_model_takes_an_initial_value() {
 }
 
 #[test]
+fn concurrent_appends_are_not_tried_in_every_order() {
+    let all = |kind| (0..10).map(|n| format!("{n} :{kind} :append {n}\n")).collect::<String>();
+    let history = all("invoke") + &all("ok") + &log(&[("get", "nil", "?")]);
+    assert_decides(&history, "--model string --budget 20000", "9081726354", "908172635");
+    assert_decides(&log(&[("put", "?", "?"), ("get", "nil", "nil")]), "--model string", "\"\"", "1");
+}
+
+#[test]
 fn several_files_are_checked_alone_or_merged() {
     let (stale, fresh) = (READ.replace('?', "null"), READ.replace('?', "5"));
     assert_eq!(command(&[&stale, WRITE], "").0, HOLDS);

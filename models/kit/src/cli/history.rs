@@ -128,16 +128,15 @@ impl std::fmt::Debug for RegisterValue {
 /// Runs `history`. Returns the exit status, or the reason why it could not run.
 pub(super) fn history(args: &HistoryArgs, screen: &mut Screen<'_>) -> Result<u8, String> {
     match args.model {
-        Model::Register => check_files(
-            Register::<RegisterValue> { initial: initial(args)?.unwrap_or_default() },
-            args,
-            screen,
-        ),
-        Model::Kv => check_files(Kv, args, screen),
-        Model::List => check_files(List::<Value>::default(), args, screen),
-        Model::Queue => check_files(Queue::<Value>::default(), args, screen),
-        Model::Lock => check_files(Lock, args, screen),
-        Model::String => check_files(Text, args, screen),
+        Model::Register => {
+            let initial: RegisterValue = initial(args)?.unwrap_or_default();
+            check_files(&|_| Register { initial: initial.clone() }, args, screen)
+        }
+        Model::Kv => check_files(&|_| Kv, args, screen),
+        Model::List => check_files(&|_| List::<Value>::default(), args, screen),
+        Model::Queue => check_files(&|_| Queue::<Value>::default(), args, screen),
+        Model::Lock => check_files(&|_| Lock, args, screen),
+        Model::String => check_files(&Text::of, args, screen),
     }
 }
 
@@ -147,10 +146,15 @@ fn initial<T: DeserializeOwned>(args: &HistoryArgs) -> Result<Option<T>, String>
         Model::Kv | Model::String => typed("--initial", &jepsen::text(&value)),
         _ => typed("--initial", &value),
     };
-    args.initial.as_deref().map(records::value).map(state).transpose()
+    args.initial.as_deref().map(records::value).filter(|value| !value.is_null()).map(state).transpose()
 }
 
-fn check_files<S>(object: S, args: &HistoryArgs, screen: &mut Screen<'_>) -> Result<u8, String>
+/// Checks each history against the `object` made for it.
+fn check_files<S>(
+    object: &dyn Fn(&HistoryOf<S>) -> S,
+    args: &HistoryArgs,
+    screen: &mut Screen<'_>,
+) -> Result<u8, String>
 where
     S: Sequential<
             State: DeserializeOwned,
@@ -158,13 +162,16 @@ where
             Outcome: DeserializeOwned + Display,
         >,
 {
-    let spec = Initialized { initial: initial(args)?.unwrap_or_else(|| object.initial()), object };
+    let initial: Option<S::State> = initial(args)?;
     let is_one = args.merge || args.files.len() == 1;
     let (mut status, mut warnings) = (HOLDS, Warnings::default());
     for files in args.files.chunks(if is_one { args.files.len() } else { 1 }) {
         let prefix = if is_one { String::new() } else { format!("{}: ", files[0].display()) };
-        let checked = events::read(files, args, &mut warnings)
-            .and_then(|history| check_all(&spec, &history, &prefix, args, screen));
+        let checked = events::read(files, args, &mut warnings).and_then(|history| {
+            let object = object(&history);
+            let spec = Initialized { initial: initial.clone().unwrap_or_else(|| object.initial()), object };
+            check_all(&spec, &history, &prefix, args, screen)
+        });
         let checked = checked.inspect_err(|why| screen.print_error(format_args!("error: {why}")));
         status = worse(status, checked.unwrap_or(UNDECIDED));
     }

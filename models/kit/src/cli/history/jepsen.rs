@@ -3,7 +3,6 @@
 use serde_json::{Value, json};
 
 use super::Model;
-use super::records::name;
 
 /// A call that waits for its completion.
 pub(super) struct Invocation {
@@ -53,8 +52,9 @@ fn translate(model: Model, function: &str, value: &Value) -> Option<(Value, Outc
         (Model::Register, "read" | "get") => (json!("read"), |value| json!({ "value": value })),
         (Model::Register, "write" | "put" | "set") => (json!({ "write": value }), done),
         (Model::Register, "cas") => (json!({ "cas": value }), |value| json!({ "swapped": value != false })),
-        (Model::String, "read" | "get") => (json!("get"), |value| json!({ "value": name(value) })),
-        (Model::Kv, "read" | "get") => (json!("get"), |value| json!({ "value": text(&value) })),
+        (Model::Kv | Model::String, "read" | "get") => {
+            (json!("get"), |value| json!({ "value": text(&value) }))
+        }
         (Model::Kv | Model::String, "write" | "put" | "set") => (json!({ "set": text(value) }), done),
         (Model::Kv, "del" | "delete") => (json!("del"), |value| json!({ "deleted": value })),
         (Model::Kv, "incr") => (json!("incr"), |value| json!({ "number": value })),

@@ -1,13 +1,29 @@
 //! Objects that only the command line has: a string with appends, and any object with another initial state.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::Deserialize;
 
-use crate::history::{Access, KvOutcome, NoHints, Observed, SearchHints, Sequential, Step};
+use crate::history::{Access, HistoryOf, KvOutcome, NoHints, Observed, SearchHints, Sequential, Step};
 
 /// A string, empty at first.
-pub(super) struct Text;
+///
+/// Each order of concurrent appends gives another string. A string with which no read of the history begins explains no
+/// read until it is replaced, so all such strings are one state, `None`.
+pub(super) struct Text {
+    reads: BTreeSet<String>,
+}
+
+impl Text {
+    pub(super) fn of(history: &HistoryOf<Self>) -> Self {
+        let reads = history.calls().iter().filter_map(|call| match call.returned()? {
+            (_, KvOutcome::Value(text)) => text.as_deref().map(str::to_owned),
+            _ => None,
+        });
+        Self { reads: reads.collect() }
+    }
+}
 
 #[derive(Clone, PartialEq, Eq, Hash, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -28,21 +44,48 @@ impl fmt::Display for TextOperation {
 }
 
 impl Sequential for Text {
-    type State = String;
+    type State = Option<String>;
     type Operation = TextOperation;
     type Outcome = KvOutcome;
 
-    fn initial(&self) -> String {
-        String::new()
+    fn initial(&self) -> Option<String> {
+        Some(String::new())
     }
 
-    fn apply(&self, state: &mut String, operation: &TextOperation) -> KvOutcome {
-        match operation {
-            TextOperation::Get => return KvOutcome::Value(Some(state.as_str().into())),
-            TextOperation::Set(text) => state.clone_from(text),
-            TextOperation::Append(text) => state.push_str(text),
-        }
+    fn apply(&self, state: &mut Option<String>, operation: &TextOperation) -> KvOutcome {
+        let next = match operation {
+            TextOperation::Get => return KvOutcome::Value(state.as_deref().map(Box::from)),
+            TextOperation::Set(text) => Some(text.clone()),
+            TextOperation::Append(text) => state.take().map(|before| before + text),
+        };
+        *state = next.filter(|text| {
+            text.is_empty()
+                || self.reads.range::<String, _>(text..).next().is_some_and(|read| read.starts_with(text))
+        });
         KvOutcome::Done
+    }
+
+    fn step(
+        &self,
+        state: &Self::State,
+        operation: &TextOperation,
+        outcome: Option<&KvOutcome>,
+    ) -> Step<Self::State> {
+        match (operation, outcome) {
+            // A read of null found the empty string.
+            (TextOperation::Get, Some(KvOutcome::Value(read)))
+                if state.as_deref() == read.as_deref().or(Some("")) =>
+            {
+                Step::Unchanged
+            }
+            (TextOperation::Get, None) => Step::Unchanged,
+            (TextOperation::Set(_) | TextOperation::Append(_), None | Some(KvOutcome::Done)) => {
+                let mut next = state.clone();
+                self.apply(&mut next, operation);
+                if next == *state { Step::Unchanged } else { Step::Becomes(next) }
+            }
+            _ => Step::Impossible,
+        }
     }
 
     fn is_read(&self, operation: &TextOperation, _: Option<&KvOutcome>) -> bool {
