@@ -61,7 +61,7 @@ pub fn registry() -> Registry {
         #[cfg(feature = "replicated")]
         replicated::protocol().cross_checked("forward-restart"),
         #[cfg(feature = "commit")]
-        commit::protocol().cross_checked("read-only-abort"),
+        commit::protocol().cross_checked("cancels"),
         #[cfg(feature = "commit-on-raft")]
         commit_on_raft::protocol().cross_checked("transaction-ids"),
         #[cfg(feature = "paxos-commit")]
@@ -71,13 +71,13 @@ pub fn registry() -> Registry {
         #[cfg(feature = "three-phase")]
         three_phase::protocol().cross_checked("synchronous"),
         #[cfg(feature = "saga")]
-        saga::protocol().cross_checked("diamond"),
+        saga::protocol().cross_checked("versions"),
         #[cfg(feature = "choreography")]
         choreography::protocol().cross_checked("deadline"),
         #[cfg(feature = "breaker")]
         breaker::protocol().cross_checked("one-probe"),
         #[cfg(feature = "policy")]
-        policy::protocol().cross_checked("queue"),
+        policy::protocol().cross_checked("hedged"),
         #[cfg(feature = "crdt")]
         crdt::protocol().cross_checked("two-replicas"),
     ]);
