@@ -16,6 +16,7 @@ jobs:
       matrix:
         command:
           - cargo verify check --bounds standard
+          - cargo verify check --engine both
           - cargo verify mutants
           - bash tests/loom/run
           - cargo test --manifest-path benches/Cargo.toml
