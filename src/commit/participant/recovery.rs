@@ -192,7 +192,7 @@ impl<W: Payload> Participant<W> {
 
     /// Compacts the journal if it is long.
     #[inline]
-    pub(super) fn compact(&mut self, cx: &mut impl Context<Self>) {
+    pub(in crate::commit) fn compact(&mut self, cx: &mut impl Context<Self>) {
         let limits = self.config.journal_limits(&self.journal);
         let copy = |node: &mut Self, tx, cx: &mut _| {
             if let Some(branch) = node.table.branch_mut(tx) {

@@ -75,6 +75,7 @@ impl<W: Payload> Coordinator<W> {
 
     fn abandon_service(&mut self, id: RequestId, tx: TxId, service: NodeId, cx: &mut impl Context<Self>) {
         let abandoned = self.inner.abandon_participant(tx, service, &mut inner_context(cx));
+        self.inner.compact(&mut inner_context(cx));
         match abandoned {
             Ok(()) => cx.notify(Notice::Accepted { id }),
             Err(reason) => cx.notify_immediate(Notice::Refused { id, reason }),

@@ -143,6 +143,7 @@ impl<W: Payload> Service<W> {
     pub(super) fn give_up(&mut self, tx: TxId, cx: &mut impl Context<Self>) {
         let given_up =
             self.is_stuck(tx) && self.inner.give_up(tx, &mut inner_context(cx, &mut Vec::new())).is_ok();
+        self.inner.compact(&mut inner_context(cx, &mut Vec::new()));
         if !given_up {
             return refuse(tx, cx);
         }

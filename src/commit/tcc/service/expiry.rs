@@ -32,6 +32,7 @@ impl<W: Payload> Service<W> {
         for tx in lapsed {
             // Refused if too many heuristic outcomes are stored. It is tried again after one or two more periods.
             let _ = self.inner.resolve(tx, Outcome::Abort, &mut inner_context(cx, &mut Vec::new()));
+            self.inner.compact(&mut inner_context(cx, &mut Vec::new()));
         }
         self.expiring = fresh;
         self.expiry_timer_set = false;
