@@ -3,7 +3,7 @@
 //!
 //! | file | concern |
 //! |---|---|
-//! | `spec.rs`, `replica.rs` | the replicas, their changes and their disks |
+//! | `spec.rs` | the replicas, their changes and their disks |
 //! | `properties.rs` | the past, and the safety and liveness properties |
 //! | `types.rs` | the types themselves: all histories of some changes |
 //! | `worlds.rs` | the list of worlds and their bounds |
@@ -14,7 +14,6 @@
 
 pub mod fuzz;
 pub mod properties;
-mod replica;
 mod simulation;
 mod spec;
 mod store;
@@ -22,7 +21,6 @@ pub mod types;
 mod worlds;
 
 pub use properties::History;
-pub use replica::Replica;
-pub use spec::{CrdtSpec, FirstDisk};
+pub use spec::CrdtSpec;
 pub use store::{Op, Store};
 pub use worlds::protocol;

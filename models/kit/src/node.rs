@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use quorate::durable::{ApplyError, Image};
 use quorate::id::{LogId, NodeId, Permutation, Permute};
 use quorate::ledger::{LedgerOf, Output, PendingEffect};
-use quorate::machine::{Context, Effect, EffectOf, InputOf, Machine, RecordOf};
+use quorate::machine::{Codec, Context, Effect, EffectOf, InputOf, Machine, RecordOf};
 use quorate::time::{Delay, Time};
 use smallvec::SmallVec;
 
@@ -177,9 +177,15 @@ impl<S: Spec> Node<S> {
     }
 
     /// Steps the machine with `input`. Its effects go to the ledger, its choices come from `script`.
-    pub(crate) fn step(&mut self, input: InputOf<S::Machine>, script: &[u32]) -> StepOutcome<TimerOf<S>> {
+    pub(crate) fn step(
+        &mut self,
+        spec: &S,
+        input: InputOf<S::Machine>,
+        script: &[u32],
+    ) -> StepOutcome<TimerOf<S>> {
         let outcome = StepOutcome { choice_ranges: Vec::new(), timers_set: SmallVec::new() };
-        let mut port = ScriptedContext::<S> { ledger: &mut self.ledger, now: self.now, script, outcome };
+        let mut port =
+            ScriptedContext::<S> { spec, ledger: &mut self.ledger, now: self.now, script, outcome };
         self.machine.step(input, &mut port);
         port.outcome
     }
@@ -204,6 +210,7 @@ pub(crate) struct StepOutcome<T> {
 
 /// The context of a step in a world: choices from a script, no jitter.
 struct ScriptedContext<'a, S: Spec> {
+    spec: &'a S,
     ledger: &'a mut LedgerOf<S::Machine>,
     now: Time,
     script: &'a [u32],
@@ -223,6 +230,10 @@ impl<S: Spec> Context<S::Machine> for ScriptedContext<'_, S> {
         let scripted = self.script.get(asked.len()).copied().unwrap_or(0);
         asked.push(upto);
         scripted.checked_rem(upto).unwrap_or(0)
+    }
+
+    fn codec(&self) -> Option<Codec<MessageOf<S>>> {
+        self.spec.extensions().environment.codec()
     }
 
     fn emit(&mut self, effect: EffectOf<S::Machine>) {

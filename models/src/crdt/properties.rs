@@ -8,8 +8,8 @@ use quorate::crdt::{Crdt, Delta, DotStore};
 use quorate::id::{NodeId, Permutation, Permute};
 use quorate::ledger::Output;
 
-use super::spec::{CrdtSpec, last_epoch};
-use super::{Op, Replica, Store};
+use super::spec::{CrdtSpec, Replica, last_epoch};
+use super::{Op, Store};
 use quorate_check::liveness::{Fairness, LeadsTo};
 use quorate_check::spec::{Event, Liveness, Observation, Property, ensure};
 use quorate_check::world::{Action, ActionOf, World};
@@ -267,11 +267,11 @@ fn inform(seen: &Observation<'_, CrdtSpec>, history: &mut History) -> Result<(),
 
 /// Whether all replicas have the same state, and know it.
 pub(super) fn is_silent(world: &World<CrdtSpec>) -> bool {
-    world.machines().all(|replica| replica.is_in_sync()) && are_equal(world)
+    world.machines().all(Replica::is_in_sync) && are_equal(world)
 }
 
 fn are_equal(world: &World<CrdtSpec>) -> bool {
-    let mut states = world.machines().map(|replica| replica.state());
+    let mut states = world.machines().map(Replica::state);
     let first = states.next();
     states.all(|state| Some(state) == first)
 }

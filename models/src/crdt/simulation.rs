@@ -36,8 +36,7 @@ impl CrdtSpec {
         }
         let spec = Self { retires: collects && of(&[0, 1]) == 1, ..Self::new(replicas) }.with_ops(&ops);
         let (resend, discards) = (to_u32(of(&[0, 1, 2, 2])), of(&[0, 0, 1]) == 1);
-        let message_bytes = (!collects && of(&[0, 1]) == 1).then(|| to_usize(of(&[64, 128])));
-        Self { message_bytes, ..spec }.configured(|config| {
+        spec.configured(|config| {
             config.resend_after_intervals = resend;
             if discards {
                 config.discard_after_prunings = 1;

@@ -5,14 +5,15 @@ use std::sync::Arc;
 use quorate::clock::{Actor, Epoch};
 use quorate::config::Member;
 use quorate::crdt::Crdt;
-use quorate::crdt::sync::{AntiEntropy, Cell, Changes, Config, Incarnation, Request, STATE};
+use quorate::crdt::sync::{AntiEntropy, Cell, Changes, Config, Incarnation, Message, Request, STATE};
 use quorate::durable::{IDENTITY, Identity, Image, Record, Recover, RecoverError};
 use quorate::id::{CellId, ClusterId, LogId, NodeId, RequestId};
+use quorate::machine::Codec;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, from_value, json};
 
 use super::properties::{self, History};
-use super::{Op, Replica, Store};
+use super::{Op, Store};
 use quorate_check::node::ImageOf;
 use quorate_check::simulate::to_usize;
 use quorate_check::spec::{
@@ -20,21 +21,12 @@ use quorate_check::spec::{
 };
 use quorate_check::world::{FoundState, Mistake, World};
 
+pub(super) type Replica = AntiEntropy<Store>;
+/// The limit of a message in runs with chunks.
+const MESSAGE_BYTES: usize = 96;
 const LOG: LogId = LogId(0);
 const MEMBERS: CellId = CellId(2);
 const DEFERRED: CellId = CellId(3);
-
-/// What the disk of the first node contains beside the past.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum FirstDisk {
-    /// Nothing else.
-    #[default]
-    Plain,
-    /// A pruning in the last past run has deferred the earlier epochs, so the node may close them as a sole member.
-    Deferred,
-    /// A backup of a sole member. Its last run has then admitted the second node, and sent it an increment.
-    SoleBackup,
-}
 
 /// Some replicas with a configuration.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -45,16 +37,11 @@ pub struct CrdtSpec {
     pub ops: [Vec<Op>; 2],
     /// The changes that all replicas have at the beginning. The first node made each in a run of its own.
     pub past: Vec<Op>,
-    /// Whether replicas are retired and admitted again.
+    /// Whether replicas are retired and admitted again. With a past, and no operations of the others, the first node starts from
+    /// a backup in which it is the sole member.
     pub retires: bool,
     /// The node that makes each request. Any node makes those beyond this list.
     pub turns: Vec<NodeId>,
-    /// The disk of the first node at the beginning.
-    #[serde(default)]
-    pub first_disk: FirstDisk,
-    /// With a limit, long messages travel in chunks. Only without garbage collection, whose properties read whole messages.
-    #[serde(default)]
-    pub message_bytes: Option<usize>,
 }
 
 impl CrdtSpec {
@@ -73,8 +60,6 @@ impl CrdtSpec {
             past: Vec::new(),
             retires: false,
             turns: Vec::new(),
-            first_disk: FirstDisk::Plain,
-            message_bytes: None,
         }
         .with_ops(&[Op::Write(0, 0)])
     }
@@ -90,16 +75,18 @@ impl CrdtSpec {
         self.config.collect_after_events < u64::MAX || self.config.prune_after_epochs < usize::MAX
     }
 
-    /// Writes what [`Self::first_disk`] describes. `past` has the past changes.
+    /// Completes the disks of a world in which the first node can be the sole member. `past` has the past changes.
     fn prepare_disks(&self, initial: &mut InitialState<Self>, past: &Crdt<Store>) -> Option<()> {
         let [(first, _), (second, _), ..] = &mut initial.disks[..] else { return Some(()) };
         let put = |disk: &mut ImageOf<Self>, cell, value: Value| {
             disk.apply(Record::Put { cell, value: from_value(value).ok()? }).ok()
         };
         let runs = self.past.len() as u64;
-        match self.first_disk {
-            FirstDisk::Plain => Some(()),
-            FirstDisk::Deferred => {
+        let [_, others] = &self.ops;
+        match (self.retires && runs > 0, others.is_empty()) {
+            (false, _) => Some(()),
+            // A pruning in the last run has deferred the earlier epochs, so the next one closes them.
+            (true, false) => {
                 let generation = json!({ "number": 1, "stable_events": 0, "author": runs });
                 let prunings = json!({ "0": { "generation": generation, "closed": [] } });
                 let state = json!({ "State": { "state": past, "prunings": prunings } });
@@ -107,7 +94,8 @@ impl CrdtSpec {
                 put(second, STATE, state)?;
                 put(first, DEFERRED, json!({ "Deferred": [generation, Vec::from_iter(1..runs)] }))
             }
-            FirstDisk::SoleBackup => {
+            // After the backup, its run has admitted the second node, and sent it an increment.
+            (true, true) => {
                 put(first, MEMBERS, json!({ "Members": { "1": { "version": 0, "is_member": false } } }))?;
                 put(second, MEMBERS, json!({ "Members": { "1": { "version": 1, "is_member": true } } }))?;
                 let actor = Actor { node: NodeId(0), epoch: Epoch(runs) };
@@ -166,8 +154,7 @@ impl Spec for CrdtSpec {
     fn recover(&self, node: NodeId, disk: &ImageOf<Self>, applied: u64) -> Result<Replica, RecoverError> {
         let member = Member { me: node, config: Arc::clone(&self.config) };
         let epoch = Epoch(last_epoch(disk).0 + 1);
-        let machine = AntiEntropy::recover(Incarnation { member, epoch }, disk, applied)?;
-        Ok(Replica { machine, message_bytes: self.message_bytes })
+        Replica::recover(Incarnation { member, epoch }, disk, applied)
     }
 
     fn check_durable_state(&self, machine: &Replica, disk: &ImageOf<Self>) -> Result<(), &'static str> {
@@ -207,6 +194,11 @@ impl Spec for CrdtSpec {
 }
 
 impl Environment<Self> for CrdtSpec {
+    /// Chunks need flow control. The properties of garbage collection read whole messages.
+    fn codec(&self) -> Option<Codec<Message<Store>>> {
+        (self.config.resend_after_intervals > 1 && !self.collects()).then(|| Codec::wire(MESSAGE_BYTES))
+    }
+
     fn initial_states(&self) -> Vec<InitialState<Self>> {
         let mut initial = InitialState::<Self>::default();
         initial.disks.resize(self.nodes(), (Image::default(), 0));
@@ -267,7 +259,7 @@ impl ReductionClaims<Self> for CrdtSpec {
             && !self.collects()
             && !self.retires
             && self.turns.is_empty()
-            && self.message_bytes.is_none()
+            && self.codec().is_none()
     }
 
     fn faults_are_invisible(&self) -> bool {

@@ -2,7 +2,7 @@
 
 use quorate::id::NodeId;
 
-use super::{CrdtSpec, FirstDisk, Op, types};
+use super::{CrdtSpec, Op, types};
 use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::world::Limits;
 
@@ -79,13 +79,12 @@ fn pruning(level: Level) -> (CrdtSpec, Limits) {
 }
 
 fn retirement(level: Level) -> (CrdtSpec, Limits) {
-    let spec =
-        CrdtSpec { retires: true, first_disk: FirstDisk::Deferred, ..about_to_prune(&[Op::Increment]) };
+    let spec = CrdtSpec { retires: true, ..about_to_prune(&[Op::Increment]) };
     (spec, limits(by_level(level, 1, 1, 2), 0, 0, 3))
 }
 
 fn sole_backup(level: Level) -> (CrdtSpec, Limits) {
-    let spec = CrdtSpec { first_disk: FirstDisk::SoleBackup, ..about_to_prune(&[]) };
+    let spec = CrdtSpec { retires: true, ..about_to_prune(&[]) };
     (spec, limits(by_level(level, 2, 2, 3), 0, by_level(level, 0, 1, 1), 1))
 }
 

@@ -1,8 +1,9 @@
 //! What may happen in a world: initial states, bounds, operators' mistakes, the network, clocks and timers.
 
 use quorate::id::NodeId;
+use quorate::machine::Codec;
 
-use super::{Spec, TimerOf};
+use super::{MessageOf, Spec, TimerOf};
 use crate::check::Bounds;
 use crate::node::ImageOf;
 use crate::world::{ActionOf, FoundState, Mistake, World};
@@ -72,6 +73,11 @@ pub trait Environment<S: Spec> {
     fn is_connected(&self, from: NodeId, to: NodeId) -> bool {
         let _ = (from, to);
         true
+    }
+
+    /// The encoding with which machines send long messages in chunks. None by default.
+    fn codec(&self) -> Option<Codec<MessageOf<S>>> {
+        None
     }
 
     /// Whether steps make choices ([`Context::choose`](quorate::machine::Context::choose)). Choices are enumerated only

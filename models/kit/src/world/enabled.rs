@@ -199,7 +199,7 @@ impl<S: Spec> Rules<S> {
         let mut script = Script::new();
         loop {
             let Some(input) = input() else { return };
-            let asked = Self::choice_ranges(node, input, &script);
+            let asked = self.choice_ranges(node, input, &script);
             script.resize(asked.len(), 0);
             each(script.clone());
             // The next script in lexicographic order: increment the last choice that has another value.
@@ -243,7 +243,7 @@ impl<S: Spec> Rules<S> {
         };
         let mut script = Script::new();
         // Later choices can depend on earlier ones.
-        while let Some(upto) = Self::choice_ranges(node, input.clone(), &script).get(script.len()) {
+        while let Some(upto) = self.choice_ranges(node, input.clone(), &script).get(script.len()) {
             script.push(draw(*upto));
         }
         if let Some(place) = action.script_mut() {
@@ -252,9 +252,11 @@ impl<S: Spec> Rules<S> {
     }
 
     /// The range of each choice in a step. Empty if the step panics: applying the action reports that.
-    fn choice_ranges(node: &Node<S>, input: InputOf<S::Machine>, script: &[u32]) -> Vec<u32> {
+    fn choice_ranges(&self, node: &Node<S>, input: InputOf<S::Machine>, script: &[u32]) -> Vec<u32> {
         let mut node = node.clone();
-        catch_panic(|| node.step(input, script)).map(|stepped| stepped.choice_ranges).unwrap_or_default()
+        catch_panic(|| node.step(&self.spec, input, script))
+            .map(|stepped| stepped.choice_ranges)
+            .unwrap_or_default()
     }
 }
 

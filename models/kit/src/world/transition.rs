@@ -358,7 +358,7 @@ impl<S: Spec> StepRunner<'_, S> {
     fn step(&mut self, mut node: Node<S>, input: InputOf<S::Machine>, script: &[u32]) -> Result<(), Refused> {
         let spec = &self.rules.spec;
         let mut broken = None;
-        let Some(stepped) = catch_panic(|| node.step(input, script)) else {
+        let Some(stepped) = catch_panic(|| node.step(spec, input, script)) else {
             // After a panic the state is undefined, so the node stays as it was.
             self.step.violated_property.get_or_insert(STEPS_NEVER_PANIC);
             return Ok(());
