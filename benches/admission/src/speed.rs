@@ -15,7 +15,6 @@ use quorate::resilience::bulkhead::{self, Admission, Bulkhead};
 use quorate::resilience::rate_limit::{Quota, RateLimiter};
 use quorate::resilience::retry::Class;
 use quorate::time::Time;
-use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::Semaphore;
 use tower::{Layer, ServiceExt, service_fn};
 
@@ -153,9 +152,10 @@ fn race(mut operation: &str, admits: bool, mut entrants: Vec<Entrant>) {
     entrants.iter_mut().for_each(|(_, run)| _ = run(0));
     for round in 1..=ROUNDS {
         for ((name, run), (_, best)) in entrants.iter_mut().zip(&mut times) {
-            let start = cpu_time();
-            assert_eq!(run(round), WINDOW * u64::from(admits), "{operation}: {name}");
-            *best = best.min((cpu_time() - start) / WINDOW as f64);
+            let time = harness::cpu_time(|| {
+                assert_eq!(run(round), WINDOW * u64::from(admits), "{operation}: {name}");
+            });
+            *best = best.min(time.as_nanos() as f64 / WINDOW as f64);
         }
     }
     let peers = times.iter().filter(|(name, _)| !name.starts_with("quorate"));
@@ -163,9 +163,4 @@ fn race(mut operation: &str, admits: bool, mut entrants: Vec<Entrant>) {
     for (name, time) in times {
         println!("| {} | {name} | {time:.1} | {:.2} |", std::mem::take(&mut operation), time / fastest);
     }
-}
-
-fn cpu_time() -> f64 {
-    let now = clock_gettime(ClockId::ThreadCPUTime);
-    now.tv_sec as f64 * 1e9 + now.tv_nsec as f64
 }

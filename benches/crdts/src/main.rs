@@ -6,15 +6,13 @@
 //!
 //! Both libraries take turns for some rounds, and the fastest round of each counts.
 
-mod heap;
-
 use std::hint::black_box;
 
 use crdts::{CmRDT, CvRDT, Orswot};
+use harness::{allocations, cpu_time};
 use quorate::clock::Epoch;
 use quorate::crdt::{AddWinsSet, Crdt, GCounter, Replica, SetOp};
 use quorate::id::NodeId;
-use rustix::time::{ClockId, clock_gettime};
 
 /// Elements in each set.
 const ELEMENTS: u64 = 100_000;
@@ -47,19 +45,12 @@ const LINES: [(&str, &str); 9] = [
     ("increment a counter of 3 actors", "ns"),
 ];
 
-/// The CPU time of this thread in nanoseconds, so that other processes count little.
-fn cpu_time() -> f64 {
-    let now = clock_gettime(ClockId::ThreadCPUTime);
-    now.tv_sec as f64 * 1e9 + now.tv_nsec as f64
-}
-
 /// The time of one operation in nanoseconds, in one of the faster windows of [`WINDOW`] operations.
 fn time(operations: u64, mut work: impl FnMut(u64)) -> f64 {
     let mut windows = Vec::new();
     for first in (0..operations).step_by(WINDOW as usize) {
-        let start = cpu_time();
-        (first..first + WINDOW).for_each(&mut work);
-        windows.push((cpu_time() - start) / WINDOW as f64);
+        let time = cpu_time(|| (first..first + WINDOW).for_each(&mut work));
+        windows.push(time.as_nanos() as f64 / WINDOW as f64);
     }
     windows.sort_by(f64::total_cmp);
     windows[windows.len() / 10]
@@ -73,9 +64,7 @@ fn time_short(mut work: impl FnMut()) -> f64 {
 
 /// The time of `work` in microseconds.
 fn time_once(work: impl FnOnce()) -> f64 {
-    let start = cpu_time();
-    work();
-    (cpu_time() - start) / 1000.0
+    cpu_time(work).as_secs_f64() * 1e6
 }
 
 /// A set of [`ELEMENTS`], and its replica.
@@ -89,9 +78,8 @@ fn our_set() -> (Ours, Replica) {
 }
 
 fn ours() -> Round {
-    let before = heap::bytes();
-    let (mut set, mut replica) = our_set();
-    let heap = (heap::bytes() - before) as f64 / ELEMENTS as f64;
+    let ((mut set, mut replica), allocated) = allocations::count(our_set);
+    let heap = allocated.retained as f64 / ELEMENTS as f64;
 
     let mut other = Replica::new(NodeId(2), Epoch(14));
     let mut remote = set.clone();
@@ -99,11 +87,12 @@ fn ours() -> Round {
         .filter_map(|number| remote.apply(&mut other, SetOp::Add(element(number))).ok())
         .collect();
     let mut joined = our_set().0;
-    let blocks = heap::blocks();
-    let join = time(OPERATIONS, |number| {
-        joined.join(&deltas[number as usize]);
+    let (join, allocated) = allocations::count(|| {
+        time(OPERATIONS, |number| {
+            joined.join(&deltas[number as usize]);
+        })
     });
-    let blocks = (heap::blocks() - blocks) as f64 / OPERATIONS as f64;
+    let blocks = allocated.blocks as f64 / OPERATIONS as f64;
 
     let mut one_more = set.clone();
     let _ = one_more.apply(&mut other, SetOp::Add(1));
@@ -151,10 +140,10 @@ fn their_set() -> Theirs {
     set
 }
 
+#[allow(clippy::redundant_clone, reason = "a change includes the copy of its operation for other replicas")]
 fn theirs() -> Round {
-    let before = heap::bytes();
-    let mut set = their_set();
-    let heap = (heap::bytes() - before) as f64 / ELEMENTS as f64;
+    let (mut set, allocated) = allocations::count(their_set);
+    let heap = allocated.retained as f64 / ELEMENTS as f64;
 
     let mut remote = set.clone();
     let operations: Vec<_> = (ELEMENTS..ELEMENTS + OPERATIONS)
@@ -165,12 +154,12 @@ fn theirs() -> Round {
         })
         .collect();
     let mut joined = their_set();
-    let blocks = heap::blocks();
     // An operation is applied by value. A caller that receives it owns it.
     let mut operations = operations.into_iter();
-    let join =
-        time(OPERATIONS, |_| operations.next().into_iter().for_each(|operation| joined.apply(operation)));
-    let blocks = (heap::blocks() - blocks) as f64 / OPERATIONS as f64;
+    let (join, allocated) = allocations::count(|| {
+        time(OPERATIONS, |_| operations.next().into_iter().for_each(|operation| joined.apply(operation)))
+    });
+    let blocks = allocated.blocks as f64 / OPERATIONS as f64;
 
     let mut one_more = set.clone();
     one_more.apply(one_more.add(1, one_more.read_ctx().derive_add_ctx(2)));

@@ -1,6 +1,5 @@
-//! Compares quorate's Raft with other replicated logs, in one process and one event loop. See README.md.
+//! Compares quorate's Raft with other replicated logs, in one process and one event loop. See `benches/README.md`.
 
-mod allocations;
 mod measure;
 mod peer;
 mod plan;

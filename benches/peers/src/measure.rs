@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use rustix::time::{ClockId, clock_gettime};
+use harness::allocations::{self, Allocated};
 
-use crate::allocations::{self, Allocated};
 use crate::pump::{Applied, Cluster, Failure, Peer, Spread};
 
 /// Entries in a chunk. Between chunks, commands are created and disks compacted, which is not measured.
@@ -63,7 +62,7 @@ pub(crate) fn measure<P: Peer>(workload: Workload, window: Duration) -> Result<S
 
     let sent = load.cluster.net.sent;
     let mut allocated = Allocated::default();
-    load.chunk(|run| allocated += allocations::count(run).1)?;
+    load.chunk(|run| allocated = allocations::count(run).1)?;
     let per_entry = |count: u64| count as f64 / CHUNK as f64;
     let mut sample = Sample {
         messages_per_entry: per_entry(load.cluster.net.sent - sent),
@@ -72,11 +71,7 @@ pub(crate) fn measure<P: Peer>(workload: Workload, window: Duration) -> Result<S
         ..Sample::default()
     };
     while sample.spent < window {
-        load.chunk(|run| {
-            let begun = thread_time();
-            run();
-            sample.spent += thread_time() - begun;
-        })?;
+        load.chunk(|run| sample.spent += harness::cpu_time(run))?;
         sample.entries += CHUNK as u64;
     }
     Ok(sample)
@@ -127,10 +122,4 @@ impl<P: Peer> Load<P> {
         self.cluster.compact();
         Ok(())
     }
-}
-
-fn thread_time() -> Duration {
-    let time = clock_gettime(ClockId::ThreadCPUTime);
-    let nanos = u32::try_from(time.tv_nsec).unwrap_or(0);
-    Duration::new(u64::try_from(time.tv_sec).unwrap_or(0), nanos)
 }

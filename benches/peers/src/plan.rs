@@ -120,10 +120,7 @@ impl Plan {
 impl Outcome {
     /// The median of the rounds, in committed entries per second of CPU time.
     pub(crate) fn entries_per_second(&self) -> f64 {
-        let mut speeds: Vec<_> = self.rounds.iter().map(Sample::entries_per_second).collect();
-        speeds.sort_by(f64::total_cmp);
-        let middle = speeds.len() / 2;
-        if speeds.len() % 2 == 1 { speeds[middle] } else { (speeds[middle - 1] + speeds[middle]) / 2.0 }
+        harness::median(self.rounds.iter().map(Sample::entries_per_second).collect())
     }
 
     /// The last round. Messages and allocations are the same in all rounds.

@@ -1,15 +1,17 @@
-//! The cost of a transaction and of a saga. See README.md.
+//! The cost of a transaction and of a saga. See `benches/README.md`.
 
+// `cargo bench` measures the same workloads.
+#[path = "../../steps/commit.rs"]
 mod commit;
-mod measure;
 mod peer;
+#[path = "../../steps/saga.rs"]
 mod saga;
 
 use std::error::Error;
 use std::time::Duration;
 
 use commit::Commit;
-use measure::{allocations, median, rate};
+use harness::{median, rate};
 use peer::Steno;
 use quorate::commit::Mode;
 use saga::QuorateSaga;
@@ -111,6 +113,11 @@ fn transactions(rounds: usize, window: Duration, mode: Mode) -> Result<(), Box<d
         "  R* (forced and unforced): {messages} messages, {records} records; ours adds one a participant: carried out"
     );
     Ok(())
+}
+
+/// Allocations per operation.
+fn allocations(operations: u64, work: impl FnOnce(u64)) -> f64 {
+    harness::allocations::count(|| work(operations)).1.blocks as f64 / operations as f64
 }
 
 /// Messages and records of a committed transaction (Mohan, Lindsay and Obermarck 1986, table 1).

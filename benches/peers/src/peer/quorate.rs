@@ -72,7 +72,8 @@ impl<const WINDOW: usize> Peer for QuorateNode<WINDOW> {
         config.trailing_entries = 0;
         config.max_inflight_messages = WINDOW;
         let me = NodeId(me);
-        let node = Raft::new(Member { me, config: Arc::new(config) }).expect("a valid configuration");
+        let node = Raft::preregistered_for_tests(Member { me, config: Arc::new(config) })
+            .expect("a valid configuration");
         let (ledger, disk) = (Ledger::new(me), Vec::new());
         let loopbacks = Vec::new();
         let mut node = Self { node, ledger, disk, loopbacks, proposals: 0, applied: Applied::new() };

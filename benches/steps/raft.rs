@@ -1,13 +1,10 @@
 //! The cost of a step of Raft, and of a commit among three nodes in memory: no disk, no network, one thread.
-//!
-//! Run it with `cargo bench --manifest-path benches/steps/Cargo.toml`. Add `-- commit` to select benchmarks by name.
 
 use std::collections::VecDeque;
 use std::hint::black_box;
 use std::sync::Arc;
 
-use divan::Bencher;
-use divan::counter::ItemsCount;
+use criterion::{BatchSize, Criterion};
 use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::ledger::{Ledger, LedgerOf, Output};
 use quorate::machine::{Input, InputOf, Machine, RecordOf};
@@ -16,11 +13,11 @@ use quorate::raft::{
 };
 use quorate::time::Time;
 
+use crate::bench;
+use crate::nodes::BATCH;
+
 type Bytes = Arc<[u8]>;
 type Node = Raft<Bytes>;
-
-/// Proposals in one measurement of a commit.
-const BATCH: u64 = 64;
 
 fn config() -> Config {
     let mut config = Config::new(ClusterId(1), (1..=3).map(NodeId));
@@ -49,7 +46,8 @@ impl Driven {
 
     fn with(config: Config, me: u64) -> Self {
         let me = NodeId(me);
-        let node = Raft::new(Member { me, config: Arc::new(config) }).expect("a valid configuration");
+        let node = Raft::preregistered_for_tests(Member { me, config: Arc::new(config) })
+            .expect("a valid configuration");
         let mut driven = Self { node, ledger: Ledger::new(me), disk: Vec::new(), committed: 0 };
         driven.step(Input::Start);
         driven
@@ -154,118 +152,83 @@ fn append(index: u64, command: &Bytes) -> Message<Bytes> {
     }
 }
 
-fn main() {
-    divan::main();
+pub(crate) fn steps(criterion: &mut Criterion) {
+    let command = command(16);
+    let (follower, steps) = follower_step(criterion, "follower appends 16 bytes", |index| Input::Message {
+        from: NodeId(1),
+        message: append(index, &command),
+    });
+    assert_eq!(follower.last().index, Index(steps));
+    follower_step(criterion, "follower refuses a proposal", |_| {
+        Input::Request(Request::Propose { id: RequestId(0), commands: [command.clone()].into() })
+    });
+    follower_step(criterion, "follower rejects a stranger", |_| Input::Message {
+        from: NodeId(9),
+        message: append(1, &command),
+    });
+    bench(criterion, "raft/step", "leader accepts 64 proposals", BATCH, |bencher| {
+        let propose = |cluster: &mut Cluster| (0..BATCH).for_each(|_| cluster.propose([command.clone()]));
+        bencher.iter_batched_ref(Cluster::elected, propose, BatchSize::LargeInput);
+    });
 }
 
-#[divan::bench_group]
-mod step {
-    use super::*;
-
-    #[divan::bench]
-    fn follower_appends_one_entry_of_16_bytes(bencher: Bencher<'_, '_>) {
-        let (command, mut follower, mut network, mut index) =
-            (command(16), Driven::new(2), VecDeque::new(), 0);
-        bencher.counter(ItemsCount::new(1_u32)).bench_local(|| {
-            index += 1;
-            let message = append(index, &command);
-            follower.step(Input::Message { from: NodeId(1), message });
+/// `input` receives the number of the step, from 1. Returns the follower, and the number of its steps.
+fn follower_step(criterion: &mut Criterion, name: &str, input: impl Fn(u64) -> InputOf<Node>) -> (Node, u64) {
+    let (mut follower, mut network, mut steps) = (Driven::new(2), VecDeque::new(), 0);
+    bench(criterion, "raft/step", name, 1, |bencher| {
+        bencher.iter(|| {
+            steps += 1;
+            follower.step(input(steps));
             follower.settle(&mut network);
             network.clear();
         });
-        assert_eq!(follower.node.last().index, Index(index));
-    }
+    });
+    (follower.node, steps)
+}
 
-    /// Only the leader's steps, without replication.
-    #[divan::bench]
-    fn leader_takes_64_proposals_of_16_bytes(bencher: Bencher<'_, '_>) {
-        let command = command(16);
-        bencher.counter(ItemsCount::new(BATCH)).with_inputs(Cluster::elected).bench_local_refs(|cluster| {
-            for _ in 0..BATCH {
-                cluster.propose([command.clone()]);
-            }
-        });
+/// From the proposal to the committed notice on all three nodes.
+pub(crate) fn commits(criterion: &mut Criterion) {
+    for bytes in [16, 1024] {
+        for (proposals, commands) in [(1, 1), (BATCH, 1), (1, BATCH)] {
+            let (mut cluster, command) = (Cluster::elected(), command(bytes));
+            let (before, mut entries) = (cluster.nodes[0].committed, 0);
+            let name = format!("{proposals} proposals of {commands} x {bytes} bytes");
+            bench(criterion, "raft/commit", &name, proposals * commands, |bencher| {
+                bencher.iter(|| {
+                    (0..proposals).for_each(|_| cluster.propose((0..commands).map(|_| command.clone())));
+                    cluster.pump();
+                    entries += proposals * commands;
+                });
+            });
+            cluster.check(before, entries);
+        }
     }
-
-    #[divan::bench]
-    fn follower_refuses_a_proposal(bencher: Bencher<'_, '_>) {
-        let (command, mut follower, mut network) = (command(16), Driven::new(2), VecDeque::new());
-        bencher.counter(ItemsCount::new(1_u32)).bench_local(|| {
-            let commands = [command.clone()].into_iter().collect();
-            follower.step(Input::Request(Request::Propose { id: RequestId(0), commands }));
-            follower.settle(&mut network);
-        });
-    }
-
-    #[divan::bench]
-    fn follower_rejects_a_stranger(bencher: Bencher<'_, '_>) {
-        let (command, mut follower, mut network) = (command(16), Driven::new(2), VecDeque::new());
-        bencher.counter(ItemsCount::new(1_u32)).bench_local(|| {
-            follower.step(Input::Message { from: NodeId(9), message: append(1, &command) });
-            follower.settle(&mut network);
-        });
+    for in_flight in [10, 10_000] {
+        beside_a_slow_follower(criterion, in_flight);
     }
 }
 
-/// From the proposal to the committed notice on all three nodes, by size of the command.
-#[divan::bench_group]
-mod commit {
-    use super::*;
-
-    #[divan::bench(args = [16, 1024])]
-    fn one_by_one(bencher: Bencher<'_, '_>, bytes: usize) {
-        committed(bencher, 1, |cluster| cluster.propose([command(bytes)]));
-    }
-
-    #[divan::bench(args = [16, 1024])]
-    fn as_64_proposals(bencher: Bencher<'_, '_>, bytes: usize) {
-        let command = command(bytes);
-        committed(bencher, BATCH, |cluster| {
-            for _ in 0..BATCH {
-                cluster.propose([command.clone()]);
+/// With so many entries in flight to a slow follower. The cost should not depend on them.
+fn beside_a_slow_follower(criterion: &mut Criterion, in_flight: usize) {
+    let command = command(16);
+    let mut config = config();
+    (config.max_inflight_messages, config.max_cached_entries) = (usize::MAX, 1 << 15);
+    let (mut cluster, mut late) = (Cluster::with(&config), VecDeque::new());
+    let mut commit = || {
+        cluster.propose([command.clone()]);
+        cluster.nodes[0].settle(&mut cluster.network);
+        while let Some(sent) = cluster.network.pop_front() {
+            if sent.1 != NodeId(3) {
+                cluster.deliver(sent);
+                continue;
             }
-        });
-    }
-
-    /// With so many entries in flight to a slow follower. The cost should not depend on them.
-    #[divan::bench(args = [10, 10_000])]
-    fn beside_a_slow_follower(bencher: Bencher<'_, '_>, in_flight: usize) {
-        let command = command(16);
-        let mut config = config();
-        (config.max_inflight_messages, config.max_cached_entries) = (usize::MAX, 1 << 15);
-        let (mut cluster, mut late) = (Cluster::with(&config), VecDeque::new());
-        let mut commit = || {
-            cluster.propose([command.clone()]);
-            cluster.nodes[0].settle(&mut cluster.network);
-            while let Some(sent) = cluster.network.pop_front() {
-                if sent.1 != NodeId(3) {
-                    cluster.deliver(sent);
-                    continue;
-                }
-                late.push_back(sent);
-                if late.len() > in_flight {
-                    late.pop_front().into_iter().for_each(|sent| cluster.deliver(sent));
-                }
+            late.push_back(sent);
+            if late.len() > in_flight {
+                late.pop_front().into_iter().for_each(|sent| cluster.deliver(sent));
             }
-        };
-        (0..in_flight * 2).for_each(|_| commit());
-        bencher.counter(ItemsCount::new(1_u32)).bench_local(commit);
-    }
-
-    #[divan::bench(args = [16, 1024])]
-    fn as_one_proposal_of_64(bencher: Bencher<'_, '_>, bytes: usize) {
-        let command = command(bytes);
-        committed(bencher, BATCH, |cluster| cluster.propose((0..BATCH).map(|_| command.clone())));
-    }
-
-    fn committed(bencher: Bencher<'_, '_>, commands: u64, propose: impl Fn(&mut Cluster)) {
-        let mut cluster = Cluster::elected();
-        let (before, mut entries) = (cluster.nodes[0].committed, 0);
-        bencher.counter(ItemsCount::new(commands)).bench_local(|| {
-            propose(&mut cluster);
-            cluster.pump();
-            entries += commands;
-        });
-        cluster.check(before, entries);
-    }
+        }
+    };
+    (0..in_flight * 2).for_each(|_| commit());
+    let name = format!("slow follower, {in_flight} in flight");
+    bench(criterion, "raft/commit", &name, 1, |bencher| bencher.iter(&mut commit));
 }

@@ -47,7 +47,7 @@ struct DirectContext<'a, M: Recover> {
     counts: &'a mut Counts,
 }
 
-impl<M: Recover<Message = Message<u64>>> Context<M> for DirectContext<'_, M> {
+impl<M: Recover<Message = Message<u64>, Entry: Clone>> Context<M> for DirectContext<'_, M> {
     fn now(&self) -> Time {
         Time::ZERO
     }
@@ -92,7 +92,7 @@ impl<M: Recover<Message = Message<u64>>> Context<M> for DirectContext<'_, M> {
     }
 }
 
-impl<M: Recover<Message = Message<u64>>> Node<M> {
+impl<M: Recover<Message = Message<u64>, Entry: Clone>> Node<M> {
     fn new(me: NodeId, machine: M, batches: bool) -> Self {
         let ledger = batches.then(|| LedgerOf::<M>::new(me));
         Self { machine, disk: Image::default(), timers: Timers::new(), ledger, me }
@@ -123,7 +123,7 @@ impl<M: Recover<Message = Message<u64>>> Node<M> {
 #[inline(never)]
 fn carry_out<M>(ledger: &mut LedgerOf<M>, port: &mut DirectContext<'_, M>)
 where
-    M: Recover<Message = Message<u64>>,
+    M: Recover<Message = Message<u64>, Entry: Clone>,
 {
     match ledger.begin_batch(usize::MAX) {
         // Outputs keep their order: a record is in the image before the effects that waited for it are carried out.
@@ -141,7 +141,10 @@ where
 
 /// Sends a message, or notifies the application.
 #[inline(always)]
-fn put_out<M: Recover<Message = Message<u64>>>(output: OutputOf<M>, port: &mut DirectContext<'_, M>) {
+fn put_out<M: Recover<Message = Message<u64>, Entry: Clone>>(
+    output: OutputOf<M>,
+    port: &mut DirectContext<'_, M>,
+) {
     match output {
         Output::Send { to, message } => port.send(to, message),
         Output::Notify(notice) => port.notify(notice),

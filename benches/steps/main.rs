@@ -1,0 +1,59 @@
+//! The cost of the steps of each protocol family, in memory and on one thread. `cargo bench -- raft/commit` selects
+//! benchmarks by name.
+
+mod commit;
+mod crdt;
+#[cfg(feature = "wire")]
+mod layers;
+mod nodes;
+mod raft;
+mod resilience;
+mod saga;
+
+use std::time::Duration;
+
+use criterion::{Bencher, Criterion, Throughput};
+use quorate::commit::Mode;
+
+fn main() {
+    let second = Duration::from_secs(1);
+    let mut criterion =
+        Criterion::default().warm_up_time(second).measurement_time(2 * second).configure_from_args();
+    for family in [raft::steps, raft::commits, transactions, sagas, crdt::all, resilience::all] {
+        family(&mut criterion);
+    }
+    #[cfg(feature = "wire")]
+    layers::all(&mut criterion);
+    criterion.final_summary();
+}
+
+/// Adds a benchmark in which one iteration has this many `operations`.
+fn bench(
+    criterion: &mut Criterion,
+    group: &str,
+    name: &str,
+    operations: u64,
+    run: impl FnMut(&mut Bencher<'_>),
+) {
+    criterion.benchmark_group(group).throughput(Throughput::Elements(operations)).bench_function(name, run);
+}
+
+fn transactions(criterion: &mut Criterion) {
+    for mode in [Mode::PresumedAbort, Mode::PresumedCommit] {
+        let mut nodes = commit::Commit::new(3, mode, true).expect("a valid configuration");
+        bench(criterion, "commit", &format!("3 participants, {mode:?}"), 1, |bencher| {
+            bencher.iter(|| {
+                let decided = nodes.counts.decided;
+                nodes.run(1, 1);
+                assert_eq!(nodes.counts.decided, decided + 1);
+            });
+        });
+    }
+}
+
+fn sagas(criterion: &mut Criterion) {
+    for (name, compensates) in [("10 steps, completed", false), ("10 steps, compensated", true)] {
+        let mut orchestrator = saga::QuorateSaga::new(compensates).expect("a valid definition");
+        bench(criterion, "saga", name, 1, |bencher| bencher.iter(|| orchestrator.run(1)));
+    }
+}
