@@ -6,7 +6,7 @@
 //! cargo run -p quorate-models --example hostile -- 1000 5000000    # 1,000 of them, from number 5,000,000 on
 //! ```
 //!
-//! The bytes of a sequence come from its number (SplitMix64), so the number is enough to reproduce a failure. The run
+//! The bytes of a sequence come from its number, so the number is enough to reproduce a failure. The run
 //! ends at the first panic or violation, and prints that number.
 
 use std::panic::catch_unwind;
@@ -53,15 +53,8 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// The bytes of sequence `number`, from SplitMix64 (Steele, Lea and Flood 2014) with a different seed for each.
+/// The bytes of sequence `number`.
 fn fill(bytes: &mut [u8], number: u64) {
-    let mut state = number.wrapping_mul(0xd134_2543_de82_ef95);
-    for chunk in bytes.chunks_mut(8) {
-        state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut word = state;
-        word = (word ^ word >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        word = (word ^ word >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        let word = (word ^ word >> 31).to_le_bytes();
-        chunk.iter_mut().zip(word).for_each(|(byte, drawn)| *byte = drawn);
-    }
+    let mut rng = oorandom::Rand32::new(number);
+    bytes.fill_with(|| rng.rand_u32().to_le_bytes()[0]);
 }
