@@ -146,13 +146,20 @@ pub struct Coverage {
     pub phase_transitions: BTreeMap<PhaseTransition, u64>,
     /// How often applications were notified of each outcome.
     pub outcomes: BTreeMap<&'static str, u64>,
+    /// In how many simulated runs each pair of features was in use at the same moment; 0 for a pair that never met.
+    pub feature_pairs: BTreeMap<(&'static str, &'static str), u64>,
 }
 
 impl Coverage {
     /// Empty coverage.
     #[must_use]
     pub const fn new(vocabulary: Vocabulary) -> Self {
-        Self { vocabulary, phase_transitions: BTreeMap::new(), outcomes: BTreeMap::new() }
+        Self {
+            vocabulary,
+            phase_transitions: BTreeMap::new(),
+            outcomes: BTreeMap::new(),
+            feature_pairs: BTreeMap::new(),
+        }
     }
 
     /// Whether the protocol defines a vocabulary.
@@ -174,6 +181,9 @@ impl Coverage {
         }
         for (meeting, times) in &other.phase_transitions {
             *self.phase_transitions.entry(*meeting).or_default() += times;
+        }
+        for (pair, runs) in &other.feature_pairs {
+            *self.feature_pairs.entry(*pair).or_default() += runs;
         }
         for (outcome, times) in &other.outcomes {
             *self.outcomes.entry(outcome).or_default() += times;

@@ -14,6 +14,7 @@
 //! | `phase.rs` | the event loop of a world under faults; `phase/network.rs`, `phase/nodes.rs`, `phase/targeted.rs` |
 //! | `host.rs` | the host of a node: up, paused or down, its disk, its clock |
 //! | `record.rs` | the record of a run: counts, open requests, reached properties |
+//! | `features.rs` | the pairs of features that met in a run |
 //! | `timeline.rs` | the times of past events, for properties that depend on time |
 //! | `digest.rs` | the trace hash |
 //! | `run.rs` | one seed: a phase with faults, one without |
@@ -30,10 +31,22 @@
 //! Two kinds of faults occur only where a protocol declares that it survives them ([`FaultModel`]), each in some of the
 //! seeds: an operator starts a node with the wrong disk or the wrong configuration
 //! ([`Mistake`](crate::world::Mistake)), and disks or links stay slow after all other faults have ended.
+//! Likewise, a protocol may declare [slow reads](Simulated::slowest_read), and [nodes that stay
+//! down](FaultModel::lost_max) from some moment of a run on.
+//!
+//! # Differences from a search
+//! - Crash and restart are one action of the world, so the simulator adds the downtime: until the node is up, messages
+//!   to it are lost and its timers wait.
+//! - The network is a set, so the simulator counts the copies of a message. Every arrival but the last is a
+//!   `Duplicate`, and a message without remaining copies is a `Drop`.
+//! - No reductions apply, because a long run never visits a state twice.
+//! - When the faults end, everything in flight, pending or set becomes due soon. So the trace up to that moment
+//!   reproduces a failure to heal.
 
 mod campaign;
 mod digest;
 mod faults;
+mod features;
 mod host;
 mod partition;
 mod phase;
@@ -59,6 +72,7 @@ pub use campaign::{
 };
 pub use digest::TraceHash;
 pub use faults::FaultModel;
+pub use features::Feature;
 pub use record::Tally;
 pub use rng::{Rng, to_u32, to_usize};
 pub use run::{ExplainedFailure, Options, SeedFailure, SeedReport, Seeds, Simulation};
@@ -95,6 +109,17 @@ pub trait Simulated: Spec + Data {
         FaultModel::intact_disks(self.nodes())
     }
 
+    /// The longest time that a read from disk may take while faults are injected. With `None`, reads are not slowed down.
+    fn slowest_read(&self) -> Option<Duration> {
+        None
+    }
+
+    /// The features of the protocol, in the same order for all parameters. A run reports which pairs of them and of its
+    /// faults were in use at the same moment: see [`Coverage::feature_pairs`](crate::coverage::Coverage::feature_pairs).
+    fn features(&self) -> &[Feature<Self>] {
+        &[]
+    }
+
     /// The node that targeted faults hit, usually the current leader, and the number of its leadership, such as its
     /// term: the number changes when a node is elected anew. `None` if there is no leader, or all nodes are alike.
     fn fault_target(&self, world: &World<Self>) -> Option<(NodeId, u64)> {
@@ -105,6 +130,11 @@ pub trait Simulated: Spec + Data {
     /// The largest number of requests while faults are injected, so that histories stay bounded.
     fn requests_max(&self) -> u64 {
         u64::MAX
+    }
+
+    /// A limit on the average time between two requests, for features that meet only under load. Each run draws its own.
+    fn longest_request_interval(&self) -> Duration {
+        Duration::MAX
     }
 
     /// The next request and the node that it goes to; `serial` is the number of requests made before. `None` if no

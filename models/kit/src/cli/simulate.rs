@@ -23,6 +23,8 @@ use super::{HOLDS, Registry, Screen, SimulateArgs, UNDECIDED, VIOLATED, coverage
 const POLL: Duration = Duration::from_millis(100);
 /// The most failing seeds that are listed without traces.
 const SEEDS_NAMED_MAX: usize = 20;
+/// The pairs of features that `--verbose` lists, besides those that never met.
+const RAREST_PAIRS: usize = 5;
 
 /// Parses `A..B`, the seeds from `A` up to but not including `B`, or one seed.
 pub(super) fn seeds(text: &str) -> Result<Range<u64>, String> {
@@ -262,9 +264,24 @@ fn overview(ran: &[ProtocolRun], width: u16) -> String {
             count(report.failures.len() as u64),
             verdict.to_owned(),
         ];
-        Row { cells, notes: warnings(ran) }
+        Row { cells, notes: pair_summary(report).into_iter().chain(warnings(ran)).collect() }
     };
     table(width, &columns, &ran.iter().map(row).collect::<Vec<_>>())
+}
+
+/// How many pairs of features met; `None` if the protocol names no features.
+fn pair_summary(report: &Report) -> Option<String> {
+    let pairs = &report.coverage.feature_pairs;
+    let met = pairs.values().filter(|seeds| **seeds > 0).count();
+    (!pairs.is_empty()).then(|| format!("{met} of {} pairs of features met", pairs.len()))
+}
+
+/// The pairs of features, those that met in the fewest seeds first.
+fn feature_pairs(report: &Report) -> Vec<FeaturePair> {
+    let pairs = report.coverage.feature_pairs.iter();
+    let mut pairs: Vec<_> = pairs.map(|(&features, &seeds)| FeaturePair { features, seeds }).collect();
+    pairs.sort_by_key(|pair| pair.seeds);
+    pairs
 }
 
 /// Warnings that change the meaning of a verdict.
@@ -360,6 +377,13 @@ fn row(ran: &ProtocolRun) -> Row {
         notes.push(format!("coverage: {}", coverage::coverage_summary(&report.coverage)));
         notes.extend(coverage::unmet(&report.coverage));
     }
+    if let Some(summary) = pair_summary(report) {
+        let pairs = feature_pairs(report);
+        let named = pairs.partition_point(|pair| pair.seeds == 0) + RAREST_PAIRS;
+        let text = |FeaturePair { features: (one, other), seeds }| format!("{one} + {other}: {seeds}");
+        let rarest: Vec<_> = pairs.into_iter().take(named).map(text).collect();
+        notes.push(format!("{summary}; seeds of the rarest: {}", rarest.join("; ")));
+    }
     notes.extend(warnings(ran));
     Row { cells, notes }
 }
@@ -387,10 +411,19 @@ struct Entry<'a> {
     reached: &'a BTreeMap<&'static str, Reached>,
     #[serde(skip_serializing_if = "Coverage::has_no_vocabulary")]
     coverage: &'a Coverage,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    feature_pairs: Vec<FeaturePair>,
     unreached: &'a [&'static str],
     violations: &'a [SeedFailure],
     explained: &'a [ExplainedFailure],
     trace_hash: String,
+}
+
+/// Two features, and the number of seeds in which they met.
+#[derive(Serialize)]
+struct FeaturePair {
+    features: (&'static str, &'static str),
+    seeds: u64,
 }
 
 impl<'a> Document<'a> {
@@ -403,6 +436,7 @@ impl<'a> Document<'a> {
             tally: &ran.report.tally,
             reached: &ran.report.reached,
             coverage: &ran.report.coverage,
+            feature_pairs: feature_pairs(&ran.report),
             unreached: &ran.unreached,
             violations: &ran.report.failures,
             explained: &ran.report.explained,

@@ -30,6 +30,8 @@ const SLOW_LINKS_PER_MILLE: u32 = 200;
 const NARROW_LINKS_PER_MILLE: u32 = 200;
 /// How many seeds of a thousand have nodes that are lost for good, where the protocol can do without some.
 const LOST_NODES_PER_MILLE: u32 = 250;
+/// How many seeds of a thousand have slow reads, where the protocol declares how slow they may be.
+const SLOW_READS_PER_MILLE: u32 = 300;
 /// The largest error of a clock's rate, in parts per million.
 pub(super) const DRIFT_PPM_MAX: u64 = 100_000;
 /// The latency of a disk that hangs: longer than any run.
@@ -180,6 +182,8 @@ pub(super) struct Faults {
     pub(super) wrong_starts: Option<Episodes>,
     /// The latency of a write, for each node's disk.
     pub(super) disks: Vec<Latency>,
+    /// The latency of a read from disk, if reads may be slow.
+    pub(super) reads: Option<Latency>,
     /// The most records in one write.
     pub(super) batch_max: usize,
     pub(super) clocks: Clocks,
@@ -227,6 +231,7 @@ impl Faults {
             wrong_starts: None,
             pauses: pauses.then(|| Episodes::sampled(dice, pace..=pace * 40, pace / 100..=pace * 10)),
             disks: (0..nodes).map(|_| disk(dice, slow_disks, pace)).collect(),
+            reads: None,
             batch_max: usize::try_from(dice.log_uniform(1, 64)).unwrap_or(1),
             clocks: Clocks {
                 drift_ppm: if drifts { dice.log_uniform(1, DRIFT_PPM_MAX) } else { 0 },
@@ -256,6 +261,7 @@ impl Faults {
             pauses: None,
             wrong_starts: None,
             disks: vec![soon; nodes],
+            reads: None,
             batch_max: usize::MAX,
             clocks: Clocks::default(),
             inbox_delay_max: pace / INBOX_DELAY_DIVISOR,
@@ -271,6 +277,13 @@ pub(super) fn wrong_starts(seed: u64, atlas: &FaultModel, pace: u64) -> Option<E
     let (mut dice, pace) = (Rng::new(seed, "wrong starts"), pace.clamp(1, DETECTION_TIME_MAX));
     let some = atlas.wrong_starts && atlas.down_max > 0 && dice.per_mille(WRONG_STARTS_PER_MILLE);
     some.then(|| Episodes::sampled(&mut dice, pace * 2..=pace * 80, pace / 100..=pace * 20))
+}
+
+/// The latency of reads from disk in the run of `seed`: `None` in most seeds.
+pub(super) fn slow_reads(seed: u64, slowest: Duration) -> Option<Latency> {
+    let (mut dice, slowest) = (Rng::new(seed, "slow reads"), nanos(slowest).min(DETECTION_TIME_MAX));
+    let usual = slowest / 64..=slowest / 32;
+    dice.per_mille(SLOW_READS_PER_MILLE).then_some(Latency { usual, slow_per_mille: 500, slowest })
 }
 
 /// Disks that stay slow: the latency of a write on each, in nanoseconds.
@@ -331,6 +344,8 @@ pub(super) struct LostNodes {
     pub(super) down: Vec<NodeId>,
     /// Those whose disks hang.
     hung: Vec<NodeId>,
+    /// The percentage of the events under faults after which nodes stay down. From 100 on, they do so when the faults end.
+    pub(super) after_percent: u64,
 }
 
 impl LostNodes {
@@ -349,6 +364,7 @@ impl LostNodes {
                 kind.push(all.swap_remove(at));
             }
         }
+        lost.after_percent = dice.below(150);
         lost
     }
 

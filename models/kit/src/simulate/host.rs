@@ -35,6 +35,8 @@ pub(super) struct Host<T> {
     pub(super) writing: usize,
     /// Whether a read of the inbox is scheduled.
     pub(super) inbox_scheduled: bool,
+    /// Until this time, the node waits for a slow read from its disk.
+    pub(super) reading_until: u64,
     /// The current expiry of each timer. Earlier expiries of the same timer were replaced.
     timers: SmallVec<[(T, u64); 2]>,
     /// The number of the last expiry; each setting of a timer gets the next number.
@@ -54,6 +56,7 @@ impl<T: Copy + PartialEq> Host<T> {
             incarnation: 0,
             writing: 0,
             inbox_scheduled: false,
+            reading_until: 0,
             timers: SmallVec::new(),
             last_expiry: 0,
         }
@@ -72,6 +75,11 @@ impl<T: Copy + PartialEq> Host<T> {
         matches!(self.state, State::Down(until) if now < until)
     }
 
+    /// Whether the node stays down for good.
+    pub(super) const fn is_lost(&self) -> bool {
+        matches!(self.state, State::Down(u64::MAX))
+    }
+
     /// The earliest time, `now` or later, at which the node runs.
     pub(super) fn next_running_time(&self, now: u64) -> u64 {
         self.stopped_until(now).unwrap_or(now)
@@ -80,6 +88,7 @@ impl<T: Copy + PartialEq> Host<T> {
     /// Marks the node as down until `until`.
     pub(super) fn crash(&mut self, until: u64) {
         self.state = State::Down(until);
+        self.reading_until = 0;
         self.incarnation += 1;
         self.writing = 0;
         self.inbox_scheduled = false;

@@ -16,6 +16,7 @@ use super::record::RunRecord;
 use super::rng::Rng;
 use super::targeted::TargetTracker;
 use super::{NOTHING_WITHHELD, Simulated, nanos};
+use crate::node::PendingInput;
 use crate::spec::{RequestOf, TimerOf};
 use crate::world::{Action, ActionOf, Rules, Script, Sent, Transition, World, node_index};
 
@@ -151,6 +152,11 @@ impl<'a, S: Simulated> Phase<'a, S> {
         self.schedule_own_work(id);
     }
 
+    /// Whether the protocol tolerates that this many more nodes are down.
+    pub(super) fn may_lose(&self, nodes: usize) -> bool {
+        self.hosts.iter().filter(|host| host.is_down(self.now)).count() + nodes <= self.fault_model.down_max
+    }
+
     /// Lets these nodes stay down.
     pub(super) fn lose(&mut self, nodes: &[NodeId]) {
         for node in nodes {
@@ -185,6 +191,26 @@ impl<'a, S: Simulated> Phase<'a, S> {
         }
         self.inject_targeted_fault()?;
         Ok(true)
+    }
+
+    /// Records the features that are in use now, and those faults that the protocol tolerates.
+    fn note_features(&mut self) {
+        let (spec, model, now, hosts) =
+            (self.rules.spec(), &self.fault_model, self.now, || self.hosts.iter());
+        if spec.features().is_empty() {
+            return;
+        }
+        let is_cut = self.cut.iter().any(|cut| *cut != 0)
+            || hosts().any(|host| now < host.incoming_cut_until.max(host.outgoing_cut_until));
+        let is_paused = hosts().any(|host| host.stopped_until(now).is_some() && !host.is_down(now));
+        let faults = [
+            (model.down_max > 0).then(|| ("crash", hosts().any(|host| host.is_down(now) && !host.is_lost()))),
+            (model.paused_max > 0).then_some(("pause", is_paused)),
+            model.network.then_some(("partition", is_cut)),
+            (model.lost_max > 0).then(|| ("lost node", hosts().any(Host::is_lost))),
+            spec.slowest_read().map(|_| ("slow read", hosts().any(|host| now < host.reading_until))),
+        ];
+        self.record.feature_pairs.note(spec.features(), &self.world, faults.into_iter().flatten());
     }
 
     /// Makes a request of `id` now.
@@ -263,6 +289,7 @@ impl<'a, S: Simulated> Phase<'a, S> {
             return Err(NOTHING_WITHHELD);
         };
         self.record.note(self.rules, self.now, &action, passage.as_deref(), &self.world)?;
+        self.note_features();
         match (passage, action.node()) {
             (Some(passage), Some(id)) => self.schedule_effects(id, &passage),
             _ => Ok(()),
@@ -314,7 +341,12 @@ impl<'a, S: Simulated> Phase<'a, S> {
         }
         if !node.inbox.is_empty() && !host.inbox_scheduled {
             host.inbox_scheduled = true;
-            let soon = self.rng.below(self.faults.inbox_delay_max + 1);
+            let mut soon = self.rng.below(self.faults.inbox_delay_max + 1);
+            if let (Some(reads), Some(PendingInput::Loaded { .. })) = (&self.faults.reads, node.inbox.front())
+            {
+                soon = reads.draw(&mut self.rng);
+                host.reading_until = at.saturating_add(soon);
+            }
             self.queue.push(at.saturating_add(soon), Scheduled::Inbox(id, host.incarnation));
         }
     }

@@ -8,6 +8,7 @@ use serde::Serialize;
 use smallvec::SmallVec;
 
 use super::digest::Digest;
+use super::features::FeaturePairs;
 use super::timeline::Timeline;
 use super::{ANSWERED_ONCE, CANARY, Simulated};
 use crate::check::Kind;
@@ -109,6 +110,7 @@ pub(super) struct RunRecord<S: Simulated> {
     pub(super) tally: Tally,
     pub(super) digest: Digest,
     pub(super) open_requests: OpenRequests,
+    pub(super) feature_pairs: FeaturePairs,
     timeline: Timeline,
     /// The number of requests drawn.
     pub(super) requests_drawn: u64,
@@ -128,6 +130,7 @@ impl<S: Simulated> RunRecord<S> {
             tally: Tally::default(),
             digest: Digest::new(),
             open_requests: OpenRequests::default(),
+            feature_pairs: FeaturePairs::default(),
             timeline: Timeline::default(),
             requests_drawn: 0,
             unreached: sometimes.map(|(at, _)| at).collect(),

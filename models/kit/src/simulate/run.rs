@@ -137,7 +137,8 @@ impl<S: Simulated> Simulation for Seeds<S> {
         let ended = run.run(&rules, false, stop)?;
         let reached = ended.record.reached(&rules);
         let property = ended.failure.as_ref().map(|fall| fall.property);
-        let coverage = rules.coverage();
+        let mut coverage = rules.coverage();
+        coverage.feature_pairs = ended.record.feature_pairs.counts();
         let RunRecord { tally, digest, .. } = ended.record;
         Some(SeedReport {
             tally,
@@ -288,7 +289,9 @@ impl Run {
         let faults = Faults::sampled(&mut dice, nodes, &atlas, pace);
         let targeted = TargetedFaults::sampled(seed, nodes, &atlas, pace);
         let wrong_starts = faults::wrong_starts(seed, &atlas, pace);
-        let mut faults = Faults { targeted, wrong_starts, ..faults };
+        let reads = spec.slowest_read().and_then(|slowest| faults::slow_reads(seed, slowest));
+        let mut faults = Faults { targeted, wrong_starts, reads, ..faults };
+        faults.request_every = faults.request_every.min(nanos(spec.longest_request_interval()));
         let mut no_faults = Faults::none(nodes, pace);
         let slow = SlowDisks::sampled(seed, nodes, &atlas, pace);
         if let Some(slow) = &slow {
@@ -334,10 +337,14 @@ impl Run {
         let mut phase =
             Phase::new(rules, &self.faults, false, world, 0, Rng::new(self.seed, "events"), record);
         let mut idle = 0;
+        let mut loss = Some(self.events.saturating_mul(self.lost.after_percent) / 100);
         while phase.record.tally.events < self.events && idle < IDLE_MAX {
             let before = phase.record.tally.events;
             if before.is_multiple_of(STOP_CHECK_INTERVAL) && stop.load(Ordering::Relaxed) {
                 return None;
+            }
+            if loss.take_if(|due| before >= *due && phase.may_lose(self.lost.down.len())).is_some() {
+                phase.lose(&self.lost.down);
             }
             let moved = phase.record.tally.events_without_crashes();
             match phase.next() {

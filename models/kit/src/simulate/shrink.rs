@@ -235,11 +235,9 @@ impl<'a, S: Simulated> Shrinking<'a, S> {
 
 /// The same trace with the nodes renamed, the busiest first: a simpler protocol may have fewer nodes.
 pub(super) fn busiest_first<S: Simulated>(nodes: usize, actions: &[Timed<S>]) -> Vec<Timed<S>> {
-    let mut order: Vec<usize> = (0..nodes).collect();
-    let busy = |node: &usize| {
-        actions.iter().filter(|(_, action)| action.node().map(node_index) == Some(*node)).count()
-    };
-    order.sort_by_cached_key(|node| Reverse(busy(node)));
+    let order = by_activity(nodes, &|node| {
+        actions.iter().filter(|(_, action)| action.node().map(node_index) == Some(node)).count()
+    });
     let mut names: Vec<u8> = vec![0; nodes];
     for (new, old) in (0..=u8::MAX).zip(&order) {
         if let Some(name) = names.get_mut(*old) {
@@ -252,6 +250,13 @@ pub(super) fn busiest_first<S: Simulated>(nodes: usize, actions: &[Timed<S>]) ->
         (*at, action)
     };
     actions.iter().map(renamed).collect()
+}
+
+/// The nodes, the busiest first. Not generic, so that the sort is compiled once.
+fn by_activity(nodes: usize, actions_of: &dyn Fn(usize) -> usize) -> Vec<usize> {
+    let mut order: Vec<usize> = (0..nodes).collect();
+    order.sort_by_cached_key(|node| Reverse(actions_of(*node)));
+    order
 }
 
 /// The same trace with consecutive ticks of one clock merged, at the time of the last; `None` if there are none.

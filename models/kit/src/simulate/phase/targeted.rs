@@ -42,7 +42,9 @@ impl<S: Simulated> Phase<'_, S> {
         {
             self.end_outage(before);
         }
-        let Some(host) = self.hosts.get_mut(node_index(id)) else { return Ok(()) };
+        let Some(host) = self.hosts.get_mut(node_index(id)).filter(|host| !host.is_lost()) else {
+            return Ok(());
+        };
         match strike {
             Fault::Crash => self.crash(id, lasts, tears)?,
             Fault::CrashAndLoseMessages => {
@@ -62,7 +64,7 @@ impl<S: Simulated> Phase<'_, S> {
 
     /// Ends a node's outage now: it runs again, and its links work.
     fn end_outage(&mut self, id: NodeId) {
-        let Some(host) = self.hosts.get_mut(node_index(id)) else { return };
+        let Some(host) = self.hosts.get_mut(node_index(id)).filter(|host| !host.is_lost()) else { return };
         host.outgoing_cut_until = self.now;
         host.incoming_cut_until = self.now;
         if host.stopped_until(self.now).is_some() {
