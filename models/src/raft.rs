@@ -13,6 +13,12 @@
 //! | `snapshots.rs` | the application saves and restores snapshots |
 //! | `members.rs` | nodes that join, and an operator who changes the members |
 //! | `reads.rs`, `read_worlds.rs` | reads, leases and leadership transfers: properties and worlds |
+//! | `member_properties.rs` | snapshots, notices and quorums agree with the members in the log |
+//! | `read_quorums.rs` | the quorum behind each read, and the promises behind each lease |
+//! | `outages.rs` | states from which no leader would be elected, or no learner promoted |
+//! | `foreign.rs` | messages of another cluster with the same ids |
+//! | `trial.rs` | inputs that a property tries on a copy of a node |
+//! | `pair_worlds.rs`, `features.rs` | two features at once: small worlds, and what simulations report |
 //! | `mistakes.rs` | operator errors when a node is started |
 //! | `liveness.rs` | liveness: what eventually happens once faults have ended |
 //! | `render.rs` | short forms of messages and records, for traces |
@@ -25,18 +31,25 @@ pub mod answers;
 mod application;
 pub mod availability;
 mod coverage;
+mod features;
+mod foreign;
 pub mod fuzz;
 mod history;
 pub mod liveness;
+mod member_properties;
 mod members;
 mod mistakes;
+mod outages;
+mod pair_worlds;
 pub mod properties;
+mod read_quorums;
 mod read_worlds;
 pub mod reads;
 mod render;
 mod simulation;
 mod snapshots;
 mod spec;
+mod trial;
 mod walks;
 mod worlds;
 

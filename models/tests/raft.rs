@@ -1,7 +1,10 @@
-//! The descriptions of actions in Raft traces, and the pinned state counts of Raft's worlds.
+//! The descriptions of actions in Raft traces, the pinned state counts of Raft's worlds, and pairs of features.
 #![allow(clippy::panic, clippy::expect_used, reason = "a test may fail loudly")]
 
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
 use quorate_check::check::{Level, Progress, RunOptions};
+use quorate_check::simulate::{Campaign, Options, campaign};
 use quorate_check::trace::Trace;
 use quorate_check::world::{Limits, Rules};
 use quorate_models::raft::{RaftSpec, protocol};
@@ -73,4 +76,20 @@ fn exhaustive_runs_count_the_same_worlds_every_time() {
             assert_eq!((report.unique, report.states), (unique, states), "{name} on {threads} threads");
         }
     }
+}
+
+#[test]
+fn every_pair_of_features_meets_in_simulations() {
+    let unmet = |seeds| {
+        let plan =
+            Campaign { seeds, options: Options { events: 1_000, canary: false }, ..Campaign::default() };
+        let simulation = protocol().simulation.expect("Raft is simulated");
+        let report = campaign(&*simulation, &plan, &AtomicU64::new(0), &AtomicBool::new(false));
+        assert_eq!(report.failures, []);
+        let pairs = report.coverage.feature_pairs;
+        (pairs.len(), pairs.into_iter().filter(|(_, seeds)| *seeds == 0).collect::<Vec<_>>())
+    };
+    assert_ne!(unmet(0..1).1, []);
+    // Twelve features and five faults.
+    assert_eq!(unmet(0..400), (17 * 16 / 2, vec![]));
 }

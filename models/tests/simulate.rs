@@ -74,7 +74,7 @@ fn the_hashes_of_a_few_seeds_are_pinned() {
     ];
     let hashes = simulations.map(|simulation| run(&*simulation, &plan(0..8, 1_000)).hash.to_string());
     let pinned = [
-        "b26184a7652a4138fc06bc9a34b7de5d",
+        "b75c121af71bdb8df3c0901db900356a",
         "6882603281bb7849ba3d31dd3d345b79",
         "96a55eb9972534fc192c42eee9ce7c65",
         "fde32a9e5b166e24465ef86ef17764c8",

@@ -121,7 +121,7 @@ const VOCABULARY: Vocabulary = Vocabulary {
         ),
     ],
     impossible_outcomes: &[
-        (&["refused: too large", "refused: empty"], NEVER_REQUESTED),
+        (&["refused: too large", "refused: empty", "refused: unreadable"], NEVER_REQUESTED),
         // The fuzz targets cause these.
         (
             &[
@@ -133,6 +133,7 @@ const VOCABULARY: Vocabulary = Vocabulary {
                 "rejected: from myself",
                 "rejected: unknown log",
                 "rejected: damaged snapshot",
+                "rejected: other cluster",
             ],
             "no correct node or driver sends it",
         ),
@@ -254,6 +255,8 @@ labels! {
         Notice::Rejected { reason: Rejection::OtherStore, .. } => "rejected: other store",
         Notice::Rejected { reason: Rejection::OtherVoters, .. } => "rejected: other voters",
         Notice::Rejected { reason: Rejection::DamagedSnapshot, .. } => "rejected: damaged snapshot",
+        Notice::Rejected { reason: Rejection::OtherCluster, .. } => "rejected: other cluster",
+        Notice::Refused { reason: Refusal::Unreadable, .. } => "refused: unreadable",
         Notice::NotRegistered { .. } => "not registered",
         Notice::LostEntries { .. } => "lost entries",
     }

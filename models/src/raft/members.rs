@@ -5,17 +5,21 @@
 use std::sync::Arc;
 
 use quorate::Payload;
+use quorate::durable::Record;
 use quorate::id::{NodeId, RequestId};
-use quorate::raft::{EntryPayload, Index, Member, MemberChange, Membership, Raft, Request, Status, StoreId};
+use quorate::raft::{
+    Entry, EntryPayload, Index, LOG, Member, MemberChange, Membership, Raft, Request, Status, StoreId, Timer,
+};
 
 use super::history::{History, NodeSet};
 use super::spec::Expect;
 use super::worlds::limits;
-use super::{Application, RaftOf, RaftSpec};
+use super::{Application, Call, RaftOf, RaftSpec};
 use quorate_check::check::{Level, by_level};
+use quorate_check::node::Node;
 use quorate_check::simulate::Rng;
 use quorate_check::spec::Property;
-use quorate_check::world::{Limits, World};
+use quorate_check::world::{Action, ActionOf, Limits, Script, World};
 
 /// The id of every request that changes members. No proposal has it.
 pub(super) const REQUEST: RequestId = RequestId((1 << 40) - 1);
@@ -23,7 +27,35 @@ pub(super) const REQUEST: RequestId = RequestId((1 << 40) - 1);
 /// The store of every node in these worlds.
 const STORE: StoreId = StoreId(0);
 
+/// Who votes in the old majority, and who in the new one.
+pub(super) const MAJORITIES: [fn(Status) -> bool; 2] = [
+    |status| matches!(status, Status::Voter | Status::Demoting | Status::Leaving),
+    |status| matches!(status, Status::Voter | Status::Joining),
+];
+
 impl<A: Application> RaftSpec<A> {
+    /// Whether the members can change in this world.
+    pub(super) fn changes_members(&self) -> bool {
+        self.joiners > 0
+            || !self.member_changes.is_empty()
+            || self.script.iter().flatten().any(|call| matches!(call, Call::Change(_)))
+    }
+
+    /// The next step of the changes that precede a script, once the leader is idle.
+    pub(super) fn prepare_members(&self, world: &World<Self>) -> Option<ActionOf<Self>> {
+        let leader = world.machines().find(|raft| raft.is_leader() && self.checks_reads)?;
+        if leader
+            .membership()
+            .members()
+            .iter()
+            .any(|member| matches!(member.status, Status::Promoting { .. }))
+        {
+            return Some(Action::Fire(leader.id(), Timer::Probe, Script::new()));
+        }
+        let changes = self.member_changes.get(usize::try_from(world.spent().requests).ok()?)?;
+        Some(Action::Request(leader.id(), forced(changes), Script::new()))
+    }
+
     /// This node and its configuration. A node that joins the cluster knows no voters.
     pub(super) fn member(&self, node: NodeId) -> Member {
         let mut config = Arc::clone(&self.config);
@@ -42,8 +74,13 @@ impl<A: Application> RaftSpec<A> {
         // A saved snapshot counts as a request, too.
         let asked = if self.saves_snapshots { asked.saturating_sub(1) } else { asked };
         let changes = self.member_changes.get(asked).filter(|_| !leader.is_changing_members())?;
-        Some(Request::ChangeMembers { id: REQUEST, changes: changes.clone() })
+        Some(forced(changes))
     }
+}
+
+/// A search forces its changes, since the times of replies are no part of a state. Simulations do not.
+pub(super) fn forced<C>(changes: &[MemberChange]) -> Request<C> {
+    Request::ChangeMembers { id: REQUEST, changes: [changes, &[MemberChange::Force]].concat() }
 }
 
 /// Adds `node` as a learner.
@@ -61,11 +98,70 @@ pub(super) const fn remove(node: u64) -> MemberChange {
 
 /// The latest committed members, and their index. `None` if they have never changed.
 pub(super) fn committed<C, R>(history: &History<C, R>) -> Option<(Index, &Membership)> {
-    let entries = history.committed.iter().enumerate().rev();
-    entries.into_iter().find_map(|(before, chosen)| match &chosen.entry.payload {
-        EntryPayload::Members(members) => Some((Index(before as u64 + 1), &**members)),
+    committed_up_to(history, Index(u64::MAX))
+}
+
+/// The same among the entries up to `last`.
+pub(super) fn committed_up_to<C, R>(history: &History<C, R>, last: Index) -> Option<(Index, &Membership)> {
+    let entries = history.committed.iter().take(usize::try_from(last.0).unwrap_or(usize::MAX));
+    entries.enumerate().rev().find_map(|(before, chosen)| members_in((before as u64 + 1, &chosen.entry)))
+}
+
+/// The members in a node's log, once its pending records are durable.
+pub(super) fn logged<A: Application>(node: &Node<RaftSpec<A>>) -> Vec<(Index, &Membership)> {
+    let mut all: Vec<_> = node.disk().log(LOG).filter_map(members_in).collect();
+    for record in node.pending_records() {
+        match record {
+            Record::Truncate { log: LOG, from } => all.retain(|(index, _)| index.0 < *from),
+            Record::Append { log: LOG, .. } => all.extend(record.appended().filter_map(members_in)),
+            _ => {}
+        }
+    }
+    all
+}
+
+fn members_in<C>((index, entry): (u64, &Entry<C>)) -> Option<(Index, &Membership)> {
+    match &entry.payload {
+        EntryPayload::Members(members) => Some((Index(index), members)),
         _ => None,
+    }
+}
+
+/// The voters of one of the [`MAJORITIES`].
+pub(super) fn voters(members: &Membership, majority: fn(Status) -> bool) -> impl Iterator<Item = NodeId> {
+    members.members().iter().filter(move |member| majority(member.status)).map(|member| member.node)
+}
+
+pub(super) fn votes(status: Status) -> bool {
+    MAJORITIES.iter().any(|majority| majority(status))
+}
+
+pub(super) fn has_joining<C: Payload>(raft: &Raft<C>) -> bool {
+    raft.membership().members().iter().any(|member| member.status == Status::Joining)
+}
+
+/// Whether the nodes that `agree` are both majorities.
+pub(super) fn is_quorum(members: &Membership, agree: impl Fn(NodeId) -> bool) -> bool {
+    MAJORITIES.into_iter().all(|majority| {
+        voters(members, majority).filter(|node| agree(*node)).count() > voters(members, majority).count() / 2
     })
+}
+
+/// A test of lost nodes: whether the others are a quorum of the committed members, and of later ones in any log.
+pub(super) fn has_quorum_without<A: Application>(world: &World<RaftSpec<A>>) -> impl Fn(&[NodeId]) -> bool {
+    let since = committed(world.history()).map_or(Index(0), |(index, _)| index);
+    let logs = world
+        .nodes()
+        .iter()
+        .flat_map(|node| node.disk().log(LOG).filter_map(members_in).chain(logged::<A>(node)));
+    let later: Vec<_> = logs.filter(|(index, _)| *index > since).collect();
+    let holders = holders(world);
+    move |lost| {
+        let is_left =
+            |voters: NodeSet| 2 * lost.iter().filter(|node| voters.contains(**node)).count() < voters.len();
+        holders.iter().all(|(voters, _)| is_left(*voters))
+            && later.iter().all(|(_, members)| is_quorum(members, |node| !lost.contains(&node)))
+    }
 }
 
 /// Who must hold the committed entries: for each set of voters, the last index that a majority of it must hold.
@@ -78,14 +174,11 @@ pub(super) fn holders<A: Application>(world: &World<RaftSpec<A>>) -> [(NodeSet, 
         let joined = world.machines().filter(|raft| !raft.config().voters.is_empty()).count();
         return [(NodeSet::first(joined), all); 2];
     };
-    let with = |votes: fn(Status) -> bool| {
+    let [old, new] = MAJORITIES.map(|majority| {
         let mut set = NodeSet::default();
-        let members = members.members().iter().filter(|member| votes(member.status));
-        members.for_each(|member| set.insert(member.node));
+        voters(members, majority).for_each(|node| set.insert(node));
         set
-    };
-    let new = with(|status| matches!(status, Status::Voter | Status::Joining));
-    let old = with(|status| matches!(status, Status::Voter | Status::Demoting | Status::Leaving));
+    });
     [(new, all), (old, index)]
 }
 
@@ -94,15 +187,24 @@ pub(super) fn properties<A: Application>(spec: &RaftSpec<A>) -> Vec<Property<Raf
     if spec.member_changes.is_empty() {
         return Vec::new();
     }
-    vec![Property::sometimes("a change of members ends", |world| {
-        let ended = |members: &Membership| {
-            members
-                .members()
-                .iter()
-                .all(|member| matches!(member.status, Status::Voter | Status::Learner | Status::Removed))
-        };
-        committed(world.history()).is_some_and(|(_, members)| ended(members))
-    })]
+    let mut all: Vec<Property<RaftSpec<A>>> =
+        vec![Property::sometimes("a change of members ends", |world| {
+            let ended = |members: &Membership| {
+                members
+                    .members()
+                    .iter()
+                    .all(|member| matches!(member.status, Status::Voter | Status::Learner | Status::Removed))
+            };
+            committed(world.history()).is_some_and(|(_, members)| ended(members))
+        })];
+    if spec.candidates.iter().any(|(_, node)| spec.config.slot_of(*node).is_none()) {
+        all.push(Property::sometimes("a learner leads", |world| {
+            world.machines().any(|raft| {
+                raft.is_leader() && raft.membership().get(raft.id()).is_some_and(|own| !votes(own.status))
+            })
+        }));
+    }
+    all
 }
 
 /// A change of random members, which may be invalid.
@@ -116,6 +218,25 @@ pub(super) fn any_change<C>(nodes: &[NodeId], dice: &mut Rng) -> Request<C> {
         4 => vec![add(node), promote(node, None), remove(other)],
         5 => vec![remove(node)],
         _ => vec![MemberChange::Demote { node: NodeId(node) }],
+    };
+    Request::ChangeMembers { id: REQUEST, changes }
+}
+
+/// A change that fits the status of a random node, as `raft` knows it.
+pub(super) fn fitting_change<C: Payload>(raft: &Raft<C>, nodes: &[NodeId], dice: &mut Rng) -> Request<C> {
+    let node = dice.pick(nodes).copied().unwrap_or_default();
+    let replaces =
+        dice.pick(raft.membership().members()).map(|member| member.node).filter(|_| dice.per_mille(300));
+    let changes = match (raft.membership().get(node).map(|member| member.status), dice.below(4)) {
+        (None | Some(Status::Removed), 0 | 1) => vec![add(node.0)],
+        (None | Some(Status::Removed), _) => vec![add(node.0), promote(node.0, replaces)],
+        (_, 0) => vec![remove(node.0)],
+        (Some(Status::Learner), 1) => {
+            [promote(node.0, None)].into_iter().chain(replaces.map(|other| remove(other.0))).collect()
+        }
+        (Some(Status::Learner), _) => vec![promote(node.0, replaces)],
+        (_, 1) => vec![MemberChange::Move { node, address: quorate::Run::one(u8::from(replaces.is_some())) }],
+        _ => vec![MemberChange::Demote { node }],
     };
     Request::ChangeMembers { id: REQUEST, changes }
 }

@@ -51,7 +51,12 @@ impl<A: Application> RaftSpec<A> {
     ) {
         let Some(raft) = world.node(node).map(|node| &node.machine) else { return };
         let id = world.history().reads.free_id(node);
-        let next = usize::try_from(world.spent().requests).ok().and_then(|at| self.script.get(at));
+        let next = usize::try_from(world.spent().requests)
+            .ok()
+            .and_then(|at| self.script.get(at.checked_sub(self.member_changes.len())?));
+        if next.is_some_and(Vec::is_empty) {
+            requests.extend(self.next_snapshot(world, node));
+        }
         for call in next.into_iter().flatten() {
             match call {
                 Read(at) if *at == node.0 && raft.leader().is_some() => requests.push(Request::Read { id }),
@@ -60,9 +65,7 @@ impl<A: Application> RaftSpec<A> {
                 Transfer(to) if *to != node.0 => {
                     requests.push(Request::TransferLeadership { id, to: NodeId(*to) });
                 }
-                Change(changes) => {
-                    requests.push(Request::ChangeMembers { id: members::REQUEST, changes: changes.clone() });
-                }
+                Change(changes) => requests.push(members::forced(changes)),
                 Read(_) | Transfer(_) => {}
             }
         }
@@ -78,7 +81,7 @@ impl<A: Application> RaftSpec<A> {
 }
 
 /// `candidates` has the only candidate of each term. Only reads send heartbeats, and lost appends are not repeated.
-fn led(nodes: u64, candidates: &[u64], script: &[&[Call]]) -> RaftSpec {
+pub(super) fn led(nodes: u64, candidates: &[u64], script: &[&[Call]]) -> RaftSpec {
     let candidates: Vec<_> = (1..).zip(candidates.iter().copied()).collect();
     RaftSpec {
         checks_reads: true,
@@ -97,7 +100,7 @@ fn bridged(spec: RaftSpec) -> RaftSpec {
 }
 
 /// A lease of three ticks. Clocks are at most one tick apart, so one gains at most two ticks on another.
-fn leased(spec: RaftSpec) -> RaftSpec {
+pub(super) fn leased(spec: RaftSpec) -> RaftSpec {
     RaftSpec { has_heartbeats: true, ends_with_election: true, ..spec }.configured(|config| {
         config.lease = Duration::from_nanos(3);
         config.max_clock_error = Duration::from_nanos(2);

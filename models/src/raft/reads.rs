@@ -1,10 +1,15 @@
 //! Properties of reads, leases and leadership transfers.
 
+use std::collections::BTreeMap;
+
 use quorate::id::{NodeId, Permutation, Permute, RequestId};
 use quorate::ledger::Output;
 use quorate::machine::{Effect, Input, Machine};
-use quorate::raft::{Index, Message, Notice, Request, Role, Status, Term, Timer};
+use quorate::raft::{Index, Message, Notice, Outcome, Request, Role, Status, Term, Timer};
+use quorate::time::Time;
 
+use super::read_quorums::{self, READS_NEED_QUORUM, is_confirmed};
+use super::trial::progress;
 use super::{Application, HistoryOf, RaftSpec};
 use quorate_check::spec::{Event, Observation, Property, ensure};
 use quorate_check::world::World;
@@ -37,13 +42,15 @@ pub(super) struct ReadHistory {
     /// The unanswered requests, sorted.
     open: Vec<(NodeId, RequestId, Open)>,
     /// The terms whose leaders have asked a node to campaign, sorted.
-    given_up: Vec<Term>,
+    pub(super) given_up: Vec<Term>,
+    /// The end of the latest promise of each node, on its own clock.
+    pub(super) promises: BTreeMap<NodeId, Time>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Open {
-    /// With the last committed index and the term of the latest leader when it arrived.
-    Read(Index, Term),
+    /// With the last committed index, the term of the latest leader and the node's round when it arrived.
+    Read(Index, Term, u64),
     /// With its target.
     Transfer(NodeId),
 }
@@ -68,6 +75,7 @@ impl ReadHistory {
 
 impl Permute for ReadHistory {
     fn permute(&mut self, by: &Permutation<'_>) {
+        self.promises = self.promises.iter().map(|(node, until)| (by.apply(*node), *until)).collect();
         for (node, _, open) in &mut self.open {
             node.permute(by);
             if let Open::Transfer(to) = open {
@@ -98,6 +106,7 @@ pub(super) fn properties<A: Application>(spec: &RaftSpec<A>) -> Vec<Property<Raf
             .with_premise(|seen, _| notices(seen).any(|notice| matches!(notice, Notice::Transferred { .. }))),
         Property::observed(PRIORITIES_RISE).with_premise(|seen, _| begins_unrequested_transfer(seen)),
     ];
+    all.extend(read_quorums::properties());
     if !spec.config.lease.is_zero() {
         all.push(Property::sometimes("a leader holds a promise", holds_promise));
     }
@@ -110,7 +119,7 @@ pub(super) fn properties<A: Application>(spec: &RaftSpec<A>) -> Vec<Property<Raf
     all
 }
 
-fn holds_promise<A: Application>(world: &World<RaftSpec<A>>) -> bool {
+pub(super) fn holds_promise<A: Application>(world: &World<RaftSpec<A>>) -> bool {
     world.nodes().iter().any(|node| match node.machine.role() {
         Role::Leader(leader) => leader.progress.iter().any(|peer| node.now < peer.promised_until),
         _ => false,
@@ -143,7 +152,8 @@ pub(super) fn observe<A: Application>(
     let is_refused = notices(seen).any(|notice| matches!(notice, Notice::Refused { .. }));
     ensure(!is_proposal_in_transfer(seen) || is_refused, TRANSFERS_REFUSE)?;
     let rises = seen.after.transfer_target().is_some_and(|to| spec.priority(to) > spec.priority(seen.node));
-    ensure(!begins_unrequested_transfer(seen) || rises, PRIORITIES_RISE)
+    ensure(!begins_unrequested_transfer(seen) || rises, PRIORITIES_RISE)?;
+    read_quorums::observe(seen, &mut history.reads)
 }
 
 fn check_answers<A: Application>(
@@ -154,7 +164,9 @@ fn check_answers<A: Application>(
     let latest = history.leaders.last().map_or(Term(0), |(term, _)| *term);
     let reads = &mut history.reads;
     match seen.event {
-        Event::Requested(Request::Read { id }) => reads.begin(node, *id, Open::Read(committed, latest)),
+        Event::Requested(Request::Read { id }) => {
+            reads.begin(node, *id, Open::Read(committed, latest, seen.before.rounds()))
+        }
         Event::Requested(Request::TransferLeadership { id, to }) => {
             reads.begin(node, *id, Open::Transfer(*to));
         }
@@ -164,9 +176,18 @@ fn check_answers<A: Application>(
     for notice in notices(seen) {
         match notice {
             Notice::ReadReady { id, index } => {
-                let Open::Read(earlier, led) = reads.end(node, *id)? else { return Err(ANSWERED_ONCE) };
+                let Open::Read(earlier, led, round) = reads.end(node, *id)? else {
+                    return Err(ANSWERED_ONCE);
+                };
                 ensure((earlier..=committed).contains(index), READS_ARE_FRESH)?;
                 ensure(term >= led, READS_BY_LATEST_LEADER)?;
+                let is_confirmed = match seen.event {
+                    Event::Received { message: Message::ReadIndexReply { index: confirmed, .. }, .. } => {
+                        index >= confirmed
+                    }
+                    _ => is_confirmed(seen.after, round, seen.node_after.now, reads.given_up.contains(&term)),
+                };
+                ensure(is_confirmed, READS_NEED_QUORUM)?;
             }
             Notice::Transferred { id } => {
                 let Open::Transfer(to) = reads.end(node, *id)? else { return Err(ANSWERED_ONCE) };
@@ -190,13 +211,7 @@ fn check_campaigns<A: Application>(
     for output in seen.outputs {
         match output {
             Output::Send { to, message: Message::TimeoutNow { term } } => {
-                let Role::Leader(leader) = seen.after.role() else { return Err(TARGET_IS_READY) };
-                let mut peers = seen.after.membership().members().iter().zip(&leader.progress);
-                let ready = (*to, Status::Voter, seen.after.last().index);
-                ensure(
-                    peers.any(|(member, peer)| (member.node, member.status, peer.matched) == ready),
-                    TARGET_IS_READY,
-                )?;
+                ensure(is_ready(seen, *to), TARGET_IS_READY)?;
                 if let Err(at) = reads.given_up.binary_search(term) {
                     reads.given_up.insert(at, *term);
                 }
@@ -208,6 +223,20 @@ fn check_campaigns<A: Application>(
         }
     }
     Ok(())
+}
+
+/// Whether `to` is a voter that has acknowledged the whole log. A leader without a vote steps down in the same step.
+fn is_ready<A: Application>(seen: &RaftObservation<'_, A>, to: NodeId) -> bool {
+    let Some(peer) = progress(seen.after, to).or_else(|| progress(seen.before, to)) else { return false };
+    let matched = match seen.event {
+        Event::Received {
+            from,
+            message: Message::AppendEntriesReply { outcome: Outcome::Matched(index), .. },
+        } if from == to && !seen.after.is_leader() => *index,
+        _ => peer.matched,
+    };
+    matched == seen.after.last().index
+        && seen.after.membership().get(to).is_some_and(|member| member.status == Status::Voter)
 }
 
 fn notices<'a, A: Application>(
@@ -223,9 +252,14 @@ fn answers_read<A: Application>(seen: &RaftObservation<'_, A>, _: &HistoryOf<A>)
     notices(seen).any(|notice| matches!(notice, Notice::ReadReady { .. }))
 }
 
-/// A leader takes a step after the election of a later one. In other events, a simulated clock is not up to date.
+/// The machine takes a step. In other events, a simulated clock is not up to date.
+pub(super) const fn is_timed<A: Application>(seen: &RaftObservation<'_, A>) -> bool {
+    matches!(seen.event, Event::Started | Event::Received { .. } | Event::Expired(_) | Event::Requested(_))
+}
+
+/// A leader takes a step after the election of a later one.
 fn is_deposed<A: Application>(seen: &RaftObservation<'_, A>, history: &HistoryOf<A>) -> bool {
-    matches!(seen.event, Event::Received { .. } | Event::Expired(_) | Event::Requested(_))
+    is_timed(seen)
         && seen.before.is_leader()
         && history.leaders.last().is_some_and(|(term, _)| *term > seen.before.term())
 }

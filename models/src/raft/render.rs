@@ -238,6 +238,7 @@ fn change(change: &MemberChange) -> String {
         MemberChange::Demote { node } => format!("demote {node}"),
         MemberChange::Remove { node } => format!("remove {node}"),
         MemberChange::Move { node, .. } => format!("move {node}"),
+        MemberChange::Force => "forced".to_owned(),
         other => format!("{other:?}"),
     }
 }

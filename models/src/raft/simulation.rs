@@ -4,17 +4,17 @@
 use std::time::Duration;
 
 use quorate::id::{NodeId, RequestId};
-use quorate::ledger::OutputOf;
+use quorate::ledger::{Output, OutputOf};
 use quorate::raft::{Config, EntryPayload, Message, Notice, Request, Status, Timer};
 use quorate::time::Delay;
 
 use super::answers::{command_of, probe_id};
 use super::snapshots::{self, is_about_snapshot};
 use super::spec::Expect;
-use super::{Command, Raft, RaftSpec, availability, members, reads};
-use quorate_check::simulate::{FaultModel, Rng, Simulated, Timeline, to_u32, to_usize};
-use quorate_check::spec::Spec as _;
-use quorate_check::world::{ActionOf, World};
+use super::{Command, Raft, RaftSpec, availability, features, members, outages, reads};
+use quorate_check::simulate::{FaultModel, Feature, Rng, Simulated, Timeline, to_u32, to_usize};
+use quorate_check::spec::{Spec as _, ensure};
+use quorate_check::world::{Action, ActionOf, World};
 
 /// The command that tests whether the cluster works again. No other request contains it.
 pub(super) const PROBE: Command = Command::MAX;
@@ -48,7 +48,7 @@ impl RaftSpec {
         let mut apart = |all: &[u64]| apart.pick(all).copied().unwrap_or(1);
         let joiners = if is_first_start { 0 } else { apart(&[0, 0, 0, 1, 2]) };
         // In a small cluster, each change matters more.
-        let nodes = if joiners > 0 { apart(&[1, 2, 2, 3]) } else { nodes };
+        let nodes = if joiners > 0 { apart(&[1, 2, 2, 3, 3, 3]) } else { nodes };
         let spec = Self {
             joiners,
             has_new_stores: is_first_start,
@@ -73,9 +73,10 @@ impl RaftSpec {
         .with_sampled_reads(for_reads)
     }
 
-    /// A third of the runs have reads and transfers. Half of these have leases, and a quarter have priorities.
+    /// A third of the runs have reads and transfers, and more where members change. Half of these have leases, and a quarter
+    /// have priorities.
     fn with_sampled_reads(mut self, mut dice: Rng) -> Self {
-        if !dice.per_mille(333) {
+        if !dice.per_mille(if self.joiners > 0 { 600 } else { 333 }) {
             return self;
         }
         let has_leases = dice.per_mille(500);
@@ -129,11 +130,19 @@ impl Simulated for RaftSpec {
             slowest_message: Some(self.config.election_timeout.min / 3),
             // A follower that lacks the whole log needs several timeouts to receive it.
             slowest_byte: Some(self.config.election_timeout.min / 4),
-            // Only a known majority can do without the others. New stores need every node once.
-            lost_max: if self.joiners == 0 && !self.has_new_stores { (self.nodes() - 1) / 2 } else { 0 },
+            // New stores need every node once.
+            lost_max: if self.has_new_stores { 0 } else { (self.config.voters.len() - 1) / 2 },
             largest_clock_step: self.has_clocks.then(|| self.config.lease / 8),
             ..FaultModel::intact_disks(self.nodes())
         }
+    }
+
+    fn slowest_read(&self) -> Option<Duration> {
+        Some(self.config.disk_timeout * 2)
+    }
+
+    fn features(&self) -> &[Feature<Self>] {
+        features::ALL
     }
 
     fn fault_target(&self, world: &World<Self>) -> Option<(NodeId, u64)> {
@@ -143,6 +152,14 @@ impl Simulated for RaftSpec {
     fn requests_max(&self) -> u64 {
         // Reads and transfers add nothing to the logs.
         if self.checks_reads { 3 * REQUESTS } else { REQUESTS }
+    }
+
+    fn longest_request_interval(&self) -> Duration {
+        match (self.checks_reads, self.joiners > 0) {
+            (true, true) => self.config.heartbeat_interval,
+            (false, false) => Duration::MAX,
+            _ => self.config.heartbeat_interval * 4,
+        }
     }
 
     /// Most requests go to a leader, some to any node. Most contain one command.
@@ -161,6 +178,9 @@ impl Simulated for RaftSpec {
         let anybody: Vec<NodeId> = world.ids().collect();
         let leaders = if dice.per_mille(850) { dice.pick(&leaders) } else { None };
         let node = leaders.or_else(|| dice.pick(&anybody)).copied()?;
+        if self.joiners > 0 && dice.per_mille(200) {
+            return Some((node, members::fitting_change(&world.node(node)?.machine, &anybody, dice)));
+        }
         if self.checks_reads && dice.per_mille(650) {
             let (id, any) = (RequestId(reads::IDS.start + serial), dice.pick(&anybody).copied()?);
             return Some(match dice.below(8) {
@@ -229,6 +249,13 @@ impl Simulated for RaftSpec {
         outputs: &[&OutputOf<Raft>],
         after: &World<Self>,
     ) -> Result<(), &'static str> {
+        let acknowledges = |output: &&OutputOf<Raft>| {
+            let (Output::Send { message, .. } | Output::Loopback(message)) = output else { return false };
+            matches!(message, Message::AppendEntriesReply { .. })
+        };
+        if self.joiners > 0 && matches!(action, Action::Flush(_)) && outputs.iter().any(acknowledges) {
+            ensure(outages::is_electable(after), outages::ELECTABLE)?;
+        }
         availability::observe_time(timeline, action, outputs, after)
     }
 
@@ -247,6 +274,10 @@ impl Simulated for RaftSpec {
     }
 
     fn is_settled_without(&self, world: &World<Self>, lost: &[NodeId]) -> bool {
+        // The members may have changed so that the lost nodes are no minority.
+        if self.joiners > 0 && !lost.is_empty() && !members::has_quorum_without(world)(lost) {
+            return true;
+        }
         let (history, committed) = (world.history(), world.history().committed.len() as u64);
         let Some(leader) = leader(world).filter(|raft| !lost.contains(&raft.id())) else { return false };
         let mut timers = world.node(leader.id()).into_iter().flat_map(|node| node.ledger.timers().iter());

@@ -11,6 +11,7 @@ use quorate::time::Time;
 use super::{Application, RaftOf, RaftSpec};
 use quorate_check::node::ImageOf;
 use quorate_check::spec::Spec as _;
+use quorate_check::world::World;
 
 /// The first id of a request about snapshots. All proposals have lower ids.
 const FIRST_ID: u64 = 1 << 40;
@@ -61,6 +62,15 @@ pub(super) fn is_about_snapshot(id: RequestId) -> bool {
 /// The request to save the first chunk of a snapshot up to `applied`.
 pub(super) fn save<C>(applied: u64) -> Request<C> {
     Part { snapshot: Index(applied), is_read: false, is_last: false }.request()
+}
+
+impl<A: Application> RaftSpec<A> {
+    /// The request to save a snapshot, if the application of `id` may save a newer one.
+    pub(super) fn next_snapshot(&self, world: &World<Self>, id: NodeId) -> Option<Request<A::Command>> {
+        let node = world.node(id).filter(|_| self.saves_snapshots)?;
+        let saved = node.machine.snapshot().map_or(0, |snapshot| snapshot.last.index.0);
+        (node.applied > saved).then(|| save(node.applied))
+    }
 }
 
 /// What the application does next to save or to restore a snapshot.

@@ -6,15 +6,16 @@ use quorate::Payload;
 use quorate::durable::{Image, Record, Recover, RecoverError};
 use quorate::id::{ClusterId, NodeId};
 use quorate::raft::{
-    Cell, Config, Entry, EntryPayload, HARD_STATE, LOG, MemberChange, Message, Mode, Notice, Raft, Request,
-    Role, StoreId, Term, Timer,
+    Cell, Config, Entry, EntryPayload, HARD_STATE, LINEAGE, LOG, MemberChange, Message, Mode, Notice, Raft,
+    Request, Role, StoreId, Term, Timer,
 };
 use quorate::time::Time;
 use serde::{Deserialize, Serialize};
 
 use super::history::CommittedEntry;
 use super::{
-    Application, Call, HistoryOf, NoApplication, RaftOf, members, mistakes, properties, reads, snapshots,
+    Application, Call, HistoryOf, NoApplication, RaftOf, foreign, member_properties, members, mistakes,
+    outages, properties, reads, snapshots,
 };
 use quorate_check::check::Bounds;
 use quorate_check::hash::fingerprint;
@@ -42,7 +43,7 @@ pub struct RaftSpec<A = NoApplication> {
     /// The number of nodes that are not voters at first. They wait until a leader adds them.
     pub joiners: u64,
     /// Changes of the members that an operator asks the leader for, in this order, and nothing else. Each counts as one
-    /// request.
+    /// request. Where [reads are checked](Self::checks_reads), they precede the exploration, up to the first promotion.
     pub member_changes: Vec<Vec<MemberChange>>,
     /// Whether applications may save snapshots. Each counts as one request.
     pub saves_snapshots: bool,
@@ -65,10 +66,10 @@ pub struct RaftSpec<A = NoApplication> {
     pub starts_with_leader: bool,
     /// Whether the world begins with new stores: no node takes part before all have registered.
     pub has_new_stores: bool,
-    /// Whether reads, leases and transfers are checked. Then the requests of a world are those of the [script](Self::script), and
-    /// a world that starts with a leader starts before the first of them.
+    /// Whether reads, leases, transfers and foreign messages are checked. Then the requests are those of the
+    /// [script](Self::script), and a world that starts with a leader starts before the first of them.
     pub checks_reads: bool,
-    /// The alternatives for each request, in order.
+    /// The alternatives for each request, in order. Where there are none, an application may save a snapshot.
     pub script: Vec<Vec<Call>>,
     /// The priority of each node. Empty if all have that of the configuration.
     pub priorities: Vec<u8>,
@@ -180,7 +181,11 @@ impl<A: Application> RaftSpec<A> {
             let entry = Entry { term: Term(*term), payload: EntryPayload::Noop };
             Record::append(LOG, index, entry)
         });
-        for record in member.registered_records().into_iter().chain(hard_state).chain(appends) {
+        let has_identity = self.checks_reads && !member.config.voters.is_empty();
+        let identity =
+            has_identity.then_some(Record::Put { cell: LINEAGE, value: Cell::Lineage(foreign::IDENTITY) });
+        for record in member.registered_records().into_iter().chain(identity).chain(hard_state).chain(appends)
+        {
             // An invalid record leaves a disk that the first check of the world refuses.
             let _ = disk.apply(record);
         }
@@ -217,10 +222,7 @@ impl<A: Application> Spec for RaftSpec<A> {
                 requests.extend(self.next_change(world, &node.machine));
             }
         }
-        let saved = node.machine.snapshot().map_or(0, |snapshot| snapshot.last.index.0);
-        if self.saves_snapshots && node.applied > saved {
-            requests.push(snapshots::save(node.applied));
-        }
+        requests.extend(self.next_snapshot(world, id));
     }
 
     fn response(&self, notice: &Notice<A::Command>) -> Option<Request<A::Command>> {
@@ -238,7 +240,14 @@ impl<A: Application> Spec for RaftSpec<A> {
         mistakes::record_disk_loss(seen, history);
         mistakes::observe(seen)?;
         properties::observe(&self.application, seen, history)?;
-        reads::observe(self, seen, history)
+        reads::observe(self, seen, history)?;
+        if self.changes_members() {
+            member_properties::observe(seen, history)?;
+        }
+        if self.checks_reads {
+            foreign::observe(seen)?;
+        }
+        outages::observe(self, seen)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
@@ -246,6 +255,11 @@ impl<A: Application> Spec for RaftSpec<A> {
         all.extend(mistakes::properties(self));
         all.extend(members::properties(self));
         all.extend(reads::properties(self));
+        if self.changes_members() {
+            all.extend(member_properties::properties());
+        }
+        all.extend(self.checks_reads.then(foreign::property));
+        all.extend(outages::properties(self));
         all
     }
 
@@ -298,11 +312,11 @@ impl<A: Application> Environment<Self> for RaftSpec<A> {
     /// The first node campaigns. Nothing is lost or late until it leads and all nodes have its first entry. The
     /// prologue ends with the request: its consequences are explored.
     fn prologue(&self, world: &World<Self>, offered: &[ActionOf<Self>]) -> Option<ActionOf<Self>> {
-        if !self.starts_with_leader {
+        if !self.starts_with_leader || world.machines().any(members::has_joining) {
             return None;
         }
         let led = world.machines().any(RaftOf::<A>::is_leader);
-        let asked = world.spent().requests > 0;
+        let asked = world.spent().requests > 0 && !self.checks_reads;
         let rank = |action: &&ActionOf<Self>| match action {
             Action::Flush(_) | Action::Inbox(..) | Action::Deliver(..) if asked => 4,
             Action::Flush(_) | Action::Inbox(..) => 0,
@@ -312,7 +326,8 @@ impl<A: Application> Environment<Self> for RaftSpec<A> {
             Action::Request(..) if !asked && !self.checks_reads => 3,
             _ => 4,
         };
-        offered.iter().min_by_key(rank).filter(|action| rank(action) < 4).cloned()
+        let next = offered.iter().min_by_key(rank).filter(|action| rank(action) < 4);
+        next.cloned().or_else(|| self.prepare_members(world))
     }
 
     fn exceeded_bound(&self, machine: &RaftOf<A>) -> Option<&'static str> {
@@ -347,13 +362,12 @@ impl<A: Application> Environment<Self> for RaftSpec<A> {
         if self.has_clocks { &[1] } else { &[] }
     }
 
-    /// A leader whose disk hangs steps down, as with the quorum check. That is explored in worlds with the quorum check
-    /// on.
+    /// The disk timer expires only in worlds that make it as short as an election timeout.
     fn can_expire(&self, _: NodeId, timer: &Timer) -> bool {
         match timer {
             Timer::Heartbeat => self.has_heartbeats,
             Timer::Probe => self.has_probes,
-            Timer::Disk => false,
+            Timer::Disk => self.config.disk_timeout <= self.config.election_timeout.max,
             _ => true,
         }
     }

@@ -1,7 +1,7 @@
 //! The worlds of Raft: many small state spaces, each explored completely, rather than one that is too large to finish.
 
 use super::application::Sizes;
-use super::{Expect, RaftSpec, members, mistakes, read_worlds};
+use super::{Expect, RaftSpec, members, mistakes, pair_worlds, read_worlds};
 use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::liveness::LivenessCheck;
 use quorate_check::world::Limits;
@@ -42,7 +42,7 @@ pub fn protocol() -> Protocol {
         .world("late-acks", "acknowledgements that arrive after their term", late_acks)
         .world("late-pre-votes", "pre-vote replies that arrive after the campaign has begun", late_pre_votes)
         .standard("late-conflicts", "conflict replies that arrive after their term", late_conflicts)
-        .world("late-loads", "entries read from disk by a node that no longer leads", late_loads)
+        .standard("late-loads", "entries read from disk by a node that no longer leads", late_loads)
         .world("late-loads-asking", "entries read from disk by a node in pre-vote", late_loads_asking)
         .world(
             "late-loads-truncated",
@@ -67,14 +67,18 @@ pub fn protocol() -> Protocol {
         .world("emptied-disk", "nodes started with the wrong disk or the wrong peers", mistakes::emptied_disk)
         .world("older-disk", "a node started with an older copy of its disk", mistakes::older_disk)
         .world("first-start", "nodes that register their new stores", mistakes::first_start)
-        .world("first-start-emptied", "a disk emptied while a cluster forms", mistakes::first_start_emptied)
+        .standard(
+            "first-start-emptied",
+            "a disk emptied while a cluster forms",
+            mistakes::first_start_emptied,
+        )
         .world("long-old-log", "a long log of an old term, and a short one of a later term", long_old_log)
-        .world("learner", "one voter, and a node that learns before it votes", members::learner)
+        .standard("learner", "one voter, and a node that learns before it votes", members::learner)
         .world("learner-snapshot", "a new node that needs a snapshot", members::learner_snapshot)
         .world("joint", "a new node that replaces a voter", members::joint)
         .world("membership", "a leader that removes itself", members::membership)
         .world("rejoin", "a member that is removed and added again in one term", members::rejoin);
-    read_worlds::add_to(protocol).simulated(RaftSpec::sampled)
+    pair_worlds::add_to(read_worlds::add_to(protocol)).simulated(RaftSpec::sampled)
 }
 
 pub(super) fn limits(in_flight: u64, crashes: u64, duplicates: u64, requests: u64) -> Limits {
@@ -154,7 +158,10 @@ fn two_nodes(level: Level) -> (RaftSpec, Limits) {
 /// The other worlds send a new commit index with the next append or heartbeat.
 fn eager_commit(level: Level) -> (RaftSpec, Limits) {
     let spec = RaftSpec { expect: COMMITS, ..RaftSpec::new(2, 2) };
-    (spec.configured(|config| config.eager_commit = true), limits(by_level(level, 2, 3, 4), 1, 1, 1))
+    (
+        spec.configured(|config| config.eager_commit = true),
+        limits(by_level(level, 2, 3, 4), by_level(level, 0, 1, 1), 1, 1),
+    )
 }
 
 fn five_nodes(level: Level) -> (RaftSpec, Limits) {

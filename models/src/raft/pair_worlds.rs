@@ -1,0 +1,128 @@
+//! Small worlds in which two features meet. Trials supply most reads and elections, so one term is usually enough.
+
+use quorate::Run;
+use quorate::id::NodeId;
+use quorate::raft::MemberChange;
+
+use super::Call::{self, Change, Read, Transfer};
+use super::RaftSpec;
+use super::members::{add, promote, remove};
+use super::read_worlds::{leased, led};
+use super::worlds::limits;
+use quorate_check::check::{Level, Protocol, by_level};
+use quorate_check::world::Limits;
+
+/// The step of a script in which an application saves a snapshot.
+const SAVE: &[Call] = &[];
+
+/// Adds the worlds of this module.
+#[cfg_attr(fuzzing, inline)]
+pub(super) fn add_to(protocol: Protocol) -> Protocol {
+    protocol
+        .world("lease-learner", "a learner's promises and reads", lease_learner)
+        .world("lease-changes", "a transfer and a change of members under a lease", lease_changes)
+        .world("lease-slots", "promises and rounds while a member leaves the list", lease_slots)
+        .world("lease-snapshot", "a node that promises and then installs a snapshot", lease_snapshot)
+        .world("lease-priorities", "an unrequested transfer under a lease", lease_priorities)
+        .world("deposed-reads", "a learner that forwards reads to a deposed leader", deposed_reads)
+        .world("members-snapshot", "snapshots before, between and after changes of members", members_snapshot)
+        .world("promotion", "a new leader during a promotion, and any minority lost", promotion)
+        .world("slow-disk", "reads that outlast the disk timeout", slow_disk)
+}
+
+fn under_lease(nodes: u64, script: &[&[Call]]) -> RaftSpec {
+    RaftSpec { ends_with_election: false, ..leased(led(nodes, &[0], script)) }
+}
+
+/// A change that leaves the voters as they are.
+fn new_address() -> Call {
+    Change(vec![MemberChange::Move { node: NodeId(0), address: Run::one(1) }])
+}
+
+fn lease_learner(level: Level) -> (RaftSpec, Limits) {
+    let spec = under_lease(2, &[&[Read(2), Transfer(1)]]);
+    let spec = RaftSpec { joiners: 1, member_changes: vec![vec![add(2)]], ..spec };
+    (
+        spec.configured(|config| config.check_quorum = true),
+        limits(2, by_level(level, 0, 1, 1), 0, by_level(level, 1, 2, 2)),
+    )
+}
+
+fn lease_changes(level: Level) -> (RaftSpec, Limits) {
+    let demote = |node| Change(vec![MemberChange::Demote { node: NodeId(node) }]);
+    let spec = under_lease(2, &[&[Transfer(1), Read(0)], &[demote(0), demote(1), Change(vec![remove(0)])]]);
+    (spec, limits(by_level(level, 1, 2, 2), by_level(level, 0, 0, 1), 0, 2))
+}
+
+/// A learner that has promised nothing moves to the slot of a removed voter.
+fn lease_slots(level: Level) -> (RaftSpec, Limits) {
+    let spec = RaftSpec {
+        member_changes: vec![vec![add(2)]],
+        joiners: 1,
+        cut_links: vec![(0, 2)],
+        ..under_lease(2, &[&[Change(vec![remove(1)])], &[new_address()]])
+    };
+    (spec, limits(by_level(level, 1, 2, 2), by_level(level, 0, 0, 1), 0, 3))
+}
+
+/// One voter, and a new node that may need its snapshot.
+fn joining(spec: RaftSpec) -> RaftSpec {
+    RaftSpec { joiners: 1, saves_snapshots: true, ..spec }.configured(|config| config.trailing_entries = 0)
+}
+
+fn lease_snapshot(level: Level) -> (RaftSpec, Limits) {
+    let spec = joining(under_lease(1, &[SAVE, &[Change(vec![add(1)])]]));
+    (spec, limits(2, by_level(level, 0, 1, 1), 0, 2))
+}
+
+fn lease_priorities(level: Level) -> (RaftSpec, Limits) {
+    let spec = RaftSpec { priorities: vec![0, 1], ..leased(led(2, &[0, 1], &[])) };
+    let spec = spec.configured(|config| (config.pre_vote, config.check_quorum) = (true, true));
+    (spec, limits(by_level(level, 1, 2, 2), 1, 0, 0))
+}
+
+/// The learner reaches only the first leader.
+fn deposed_reads(level: Level) -> (RaftSpec, Limits) {
+    let spec = RaftSpec {
+        joiners: 1,
+        member_changes: vec![vec![add(3)]],
+        cut_links: vec![(0, 2), (2, 0), (1, 3)],
+        ends_with_election: true,
+        ..led(3, &[0, 1], &[&[Read(3)], &[Read(0), Read(3)]])
+    };
+    (spec, limits(2, by_level(level, 0, 1, 1), by_level(level, 0, 1, 1), 3))
+}
+
+fn members_snapshot(level: Level) -> (RaftSpec, Limits) {
+    let spec = joining(led(1, &[0], &[&[new_address()], &[Change(vec![add(1)])], SAVE]));
+    (spec, limits(by_level(level, 1, 2, 2), 1, 0, 3))
+}
+
+/// Begins when only the first leader has the joint members. Above quick bounds, it campaigns again, and then the learner does.
+fn promotion(level: Level) -> (RaftSpec, Limits) {
+    let spec = RaftSpec {
+        joiners: 1,
+        member_changes: vec![vec![add(3), promote(3, None)]],
+        cut_links: vec![(0, 2), (2, 0), (3, 1)],
+        ..led(3, if level == Level::Quick { &[0, 1] } else { &[0, 1, 0, 3] }, &[])
+    };
+    (spec, limits(3, by_level(level, 0, 0, 1), 0, 1))
+}
+
+/// The leader reads chunks and entries for the only follower that it reaches.
+fn slow_disk(level: Level) -> (RaftSpec, Limits) {
+    let spec = RaftSpec {
+        initial_snapshots: vec![1, 1, 0],
+        cut_links: vec![(0, 1)],
+        has_probes: level != Level::Quick,
+        ..RaftSpec::new(3, 2)
+    }
+    .without_heartbeats()
+    .with_initial_disks(&[(1, &[1, 1]), (1, &[1]), (1, &[])])
+    .with_candidates(&[(2, 0)])
+    .configured(|config| {
+        config.disk_timeout = config.election_timeout.max;
+        (config.max_cached_entries, config.trailing_entries) = (1, 0);
+    });
+    (spec, limits(2, by_level(level, 0, 1, 1), 0, 0))
+}
