@@ -79,11 +79,15 @@ pub struct Bench {
 
 impl Bench {
     pub fn new(configure: impl FnOnce(&mut Config)) -> Self {
+        Self::seeded(1, configure)
+    }
+
+    pub fn seeded(seed: u32, configure: impl FnOnce(&mut Config)) -> Self {
         let mut nodes = [1, 2, 3].map(NodeId);
         let mut config = Config::new(raft::Config::new(ClusterId(1), nodes));
         config.max_version = 0;
         configure(&mut config);
-        let mut cluster = Cluster::<Replica<List>>::new(1);
+        let mut cluster = Cluster::<Replica<List>>::new(seed);
         for me in nodes {
             let member = Member { me, config: Arc::new(config.clone()) };
             cluster.add_node(Node::new(me, member).with_check(Replica::check));

@@ -86,3 +86,24 @@ fn bad_and_surplus_commands_are_refused() {
     assert_eq!(bench.write(node, item()), Err(NotApplied(Cause::Full)));
     assert_eq!(bench.result(node), Ok(1));
 }
+
+#[test]
+fn a_forward_from_another_cluster_is_dropped() {
+    let (mut ours, mut theirs) = (Bench::seeded(1, |_| {}), Bench::seeded(2, |_| {}));
+    let is_shared = |node: &_| *node != ours.leader && *node != theirs.leader;
+    let node = ours.cluster.ids().into_iter().find(is_shared).unwrap();
+    // Both clusters now have a session with the same id.
+    assert_eq!((ours.write(node, item()), theirs.write(node, item())), (Ok(1), Ok(1)));
+    theirs.submit(node);
+    let (.., forward) = theirs.cluster.network.pop_back().unwrap();
+    assert!(matches!(forward, Message::Forward(_)));
+    std::mem::swap(ours.cluster.node_mut(node), theirs.cluster.node_mut(node));
+    ours.cluster.network.push_back((node, ours.leader, forward.clone()));
+    ours.cluster.deliver_all();
+    assert_eq!(ours.read(ours.leader), Ok(1));
+    // The same message runs if our own member sends it.
+    std::mem::swap(ours.cluster.node_mut(node), theirs.cluster.node_mut(node));
+    ours.cluster.network.push_back((node, ours.leader, forward));
+    ours.cluster.deliver_all();
+    assert_eq!(ours.read(ours.leader), Ok(2));
+}
