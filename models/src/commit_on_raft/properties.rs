@@ -97,7 +97,7 @@ pub(super) fn observe(
             ensure(outcome == Outcome::Abort || (all && !fate.has_no_vote), VALIDITY)?;
         }
         if let Output::Notify(Notice::Left(on_raft::Notice::RecoveryFailed(_))) = output {
-            ensure(spec.misconfigured == Some(seen.node), RECOVERS)?;
+            ensure(spec.is_misconfigured(seen.node), RECOVERS)?;
         }
     }
     let holds = match seen.after {

@@ -10,7 +10,7 @@ use quorate::on_raft::Timer;
 use quorate::raft;
 use quorate::time::Delay;
 
-use super::spec::pending_answers;
+use super::spec::{MISCONFIGURED, pending_answers};
 use super::{CommitOnRaftSpec, properties};
 use quorate_check::simulate::{Rng, Simulated, to_usize};
 use quorate_check::spec::{RequestOf, TimerOf};
@@ -40,8 +40,8 @@ impl CommitOnRaftSpec {
         let (switches, window, reserved) = (of(&[0, 1, 2, 3]), of(&[1, 2, 64]), of(&[1, 2, 1024]));
         let (tombstones, slack) = (of(&[1, 4, 1024]), of(&[1, 4, 256]));
         let compact_after_bytes = of(&[500, u64::MAX]);
-        let misconfigured = (of(&[0, 0, 1]) == 1 && replicas > 1).then_some(NodeId(0));
-        Self { compact_after_bytes, misconfigured, ..Self::simulated(replicas) }.configured(|raft, commit| {
+        let max_term = if of(&[0, 0, 1]) == 1 && replicas > 1 { MISCONFIGURED } else { u64::MAX };
+        Self { compact_after_bytes, max_term, ..Self::simulated(replicas) }.configured(|raft, commit| {
             (raft.trailing_entries, raft.max_chunk_bytes) = (2, 256);
             raft.heartbeat_interval = heartbeat;
             raft.election_timeout = Delay::between(least, least * 2);

@@ -25,6 +25,8 @@ use quorate_check::world::{Action, ActionOf, World};
 const CLUSTER: ClusterId = ClusterId(1);
 /// The id of the coordinator on the group.
 const COORDINATOR: NodeId = NodeId(99);
+/// The `max_term` that marks a simulation whose first replica cannot recover its coordinator. No run reaches this term.
+pub(super) const MISCONFIGURED: u64 = u64::MAX - 1;
 
 /// The replicas, the participants, and the bounds of the world.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -53,9 +55,6 @@ pub struct CommitOnRaftSpec {
     pub partitioned: bool,
     /// The growth of the log between two snapshots. Only simulations save any: symmetry cannot rename the nodes in them.
     pub compact_after_bytes: u64,
-    /// The replica whose coordinator has an invalid configuration, and cannot recover. Only in simulations.
-    #[serde(default)]
-    pub misconfigured: Option<NodeId>,
 }
 
 impl CommitOnRaftSpec {
@@ -81,7 +80,6 @@ impl CommitOnRaftSpec {
             transactions: 1,
             partitioned: false,
             compact_after_bytes: u64::MAX,
-            misconfigured: None,
         }
     }
 
@@ -90,6 +88,11 @@ impl CommitOnRaftSpec {
     pub fn configured(mut self, change: impl FnOnce(&mut raft::Config, &mut commit::Config)) -> Self {
         change(Arc::make_mut(&mut self.raft), Arc::make_mut(&mut self.commit));
         self
+    }
+
+    /// Whether the coordinator at `node` has an invalid configuration.
+    pub(super) fn is_misconfigured(&self, node: NodeId) -> bool {
+        self.max_term == MISCONFIGURED && node == NodeId(0)
     }
 
     /// Whether `node` is the replica that never campaigns.
@@ -126,7 +129,7 @@ impl Spec for CommitOnRaftSpec {
             let raft = raft::Member { me: node, config: Arc::clone(&self.raft) };
             let mut replica = Member::new(raft, COORDINATOR, member(COORDINATOR));
             replica.compact_after_bytes = self.compact_after_bytes;
-            if self.misconfigured == Some(node) {
+            if self.is_misconfigured(node) {
                 Arc::make_mut(&mut replica.machine.config).numbers_reserved = 0;
             }
             Either::Left(replica)
