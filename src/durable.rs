@@ -1,5 +1,9 @@
 //! Durable state and crash recovery. The state that survives a crash consists of keyed cells and of logs. A machine
 //! changes it through [`Record`]s, and [recovers](Recover) from it.
+//!
+//! [`Image`] defines what records mean, and a store on disk implements the same. Recovery streams a log, which need not
+//! fit in memory. A store may write the entries of one record one by one: [`Record::split`] defines what a crash can
+//! separate.
 
 mod identity;
 pub mod journal;

@@ -14,6 +14,11 @@
 //! 3. if no batch is being written: [`Ledger::begin_batch`], write [`Ledger::batch`] and sync, then
 //!    [`Ledger::complete`] and go to 2. [`Ledger::complete_into`] does both in one call;
 //! 4. wait for a message, a request, the completion of the batch, or the time [`Ledger::next_due`].
+//!
+//! # How a machine learns that a record is durable
+//! No input reports a finished write. A node sends a message to itself instead, which the ledger releases behind all
+//! earlier records. A Raft leader acknowledges its own entries this way, so the code for followers counts them too, and
+//! a late completion is as harmless as any late message.
 
 #[cfg(feature = "arbitrary")]
 mod arbitrary_impls;

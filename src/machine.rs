@@ -3,6 +3,9 @@
 //!
 //! A machine does no I/O, reads no clock and draws no random number. An event loop feeds it [`Input`]s and carries
 //! out its [`Effect`]s, in the order and at the time that the [ledger](crate::ledger) allows.
+//!
+//! Inputs, effects, records and the ledger are generic over a machine's component types, with aliases such as
+//! [`EffectOf`]. With a parameter `M: Machine`, `derive` would require `Clone` and `Hash` of the machine itself.
 
 mod capabilities;
 mod codec;

@@ -1,4 +1,7 @@
 //! Garbage collection in one state: tombstones, and the events of epochs that have ended.
+//!
+//! Collecting a tombstone is an event. If each replica dropped tombstones by itself, an addition from a restored backup
+//! would be visible at only some of the replicas with equal contexts.
 
 use alloc::vec::Vec;
 

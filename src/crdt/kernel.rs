@@ -1,4 +1,8 @@
 //! The kernel: a store of entries with one causal context, and deltas that join in any order.
+//!
+//! Two rules differ from Almeida et al., so that equal causal contexts imply equal states. A removal has a dot. And a
+//! superseded dot whose event has not arrived is *overtaken*, not seen: otherwise no replica would request that event,
+//! and the entries that it supersedes would remain.
 
 use alloc::vec::Vec;
 use core::fmt;

@@ -1,4 +1,8 @@
 //! Registers: a single value that can be written.
+//!
+//! A last-writer-wins register retains concurrent values. If a join dropped the older one, removing the newer one from
+//! a map would give results that depend on the order. A write replaces all values that its replica has seen, whatever
+//! their timestamps, so a clock in the future cannot block the register.
 
 use smallvec::SmallVec;
 

@@ -1,4 +1,7 @@
 //! The peers of a node: their outgoing queues, and the senders from which frames are accepted.
+//!
+//! Urgent messages have a connection of their own. Overtaking in a queue would not suffice, because megabytes may
+//! already be in the buffers of a socket.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -2,6 +2,8 @@
 //!
 //! The rest of the driver is written once, as `async` functions. On threads each task has a thread of its own, and the
 //! functions of this module and of [`socket`](super::socket) block that thread.
+//!
+//! The runtime is a value and not a type parameter, so there is one type of handle.
 
 use core::time::Duration;
 use std::io;

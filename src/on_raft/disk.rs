@@ -1,4 +1,7 @@
 //! The machine's disk as a replicated state machine: commands are records, and a snapshot is the whole image.
+//!
+//! This state machine runs without sessions: the steps of the machine must stay in order, and are never forwarded or
+//! repeated.
 
 use super::Change;
 use crate::durable::Image;

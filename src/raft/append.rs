@@ -1,5 +1,8 @@
 //! Log replication at a follower: checks an append from the leader and adopts its entries (paper, 5.3 and figure 2),
 //! and handles heartbeats and new commit indices.
+//!
+//! A commit message names an entry's term as well as its index, because it may arrive after the follower's disk was
+//! replaced by an older copy. Equal terms show that the logs are equal up to that entry.
 
 use core::time::Duration;
 

@@ -1,4 +1,8 @@
 //! Leader election: election timeouts, pre-vote, votes, and stepping down (paper, 5.2 and 5.4.1).
+//!
+//! **No node leads a term that its disk can forget.** Otherwise it could lead that term again after a crash, and write
+//! other entries at the same indices. A candidate's requests wait until its vote is durable, so every reply proves that
+//! it is. A candidate that needs no other vote replies to itself, behind that record.
 
 use alloc::sync::Arc;
 use core::hash::{Hash, Hasher};

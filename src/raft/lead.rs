@@ -1,4 +1,13 @@
 //! Log replication at the leader: sends entries and heartbeats to followers, and handles their replies (paper, 5.3).
+//!
+//! **Heartbeats are separate from appends.** A heartbeat names only entries that its receiver has acknowledged, and the
+//! reply does not wait for the disk. So heartbeats may overtake appends, and a slow disk deposes no leader. Another
+//! timer finds lost appends by a tail probe. With one timer, a step would send a peer two messages, which a world with
+//! few messages in flight would withhold.
+//!
+//! **A follower proves that its disk lost entries.** A conflict that contradicts an acknowledgement may be a late
+//! message. But a follower without the entry that a heartbeat names has lost it, because a leader's log only grows.
+//! Each loss begins a new replication session, in which older acknowledgements do not count.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;

@@ -2,6 +2,10 @@
 //!
 //! When the cache is full, the oldest entries are evicted, and read from disk when needed. Terms never decrease along
 //! the log, so the first index of each term gives the terms of all evicted entries.
+//!
+//! Entries stay in the runs in which they were appended, so the log, the record, the messages and the notice share one
+//! allocation. A part of a run is a copy: a short run never retains a long one, and limits in bytes count the memory in
+//! use.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;

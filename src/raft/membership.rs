@@ -12,6 +12,8 @@
 //! | `membership/lead.rs` | a leader appends these steps |
 //! | `membership/leave.rs` | a removed leader hands over; replication to a removed member ends |
 //! | `membership/log.rs` | the memberships in the log |
+//!
+//! A change of a single voter is joint too. That costs one entry, and needs no second argument for its safety.
 
 mod change;
 mod lead;

@@ -3,6 +3,11 @@
 //! Proposals gather while the leader's disk and all other voters are busy with earlier entries. Then they are appended together:
 //! they share one record, one message to each follower and one acknowledgement. If the disk is idle, they gather until
 //! a message of the leader to itself arrives: at once, but after the requests that a driver already has.
+//!
+//! A gathered proposal is not in the log, so a deposed leader can refuse it as certainly not applied.
+//!
+//! The limit on uncommitted entries includes those that the leader's own disk lacks. Followers still commit while that
+//! disk hangs, and its records would otherwise accumulate.
 
 use alloc::vec::Vec;
 

@@ -5,6 +5,12 @@
 //! batch, since a message that was sent before a read arrived proves nothing about that read.
 //!
 //! All effects are immediate: a committed index stays committed, whatever this node's disk loses.
+//!
+//! Rounds advance with reads and not with heartbeats, since a number for each heartbeat would make every world
+//! infinite. They begin again in each term, so the reply to a heartbeat of an earlier term names none.
+//!
+//! Forwarded reads carry a durable incarnation. A random number alone would need no write, but no exhaustive check
+//! could cover it.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

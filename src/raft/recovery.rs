@@ -1,4 +1,8 @@
 //! The durable state of a Raft node, and crash recovery from it.
+//!
+//! Recovery cannot see at which index an empty log continues. If something other than this machine has emptied the log,
+//! the store may refuse the first append as a gap, and the node stops. The fuzz target `raft_recovery` omits such
+//! disks.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;

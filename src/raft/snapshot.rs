@@ -11,6 +11,11 @@
 //! | `snapshot/receive.rs` | a follower receives and installs a snapshot |
 //! | `snapshot/restore.rs` | the application reads a snapshot that was installed |
 //! | `snapshot/recovery.rs` | recovery, also after a crash in the middle of the above |
+//!
+//! Chunks are ordinary entries, so stores, the ledger and the checker need no third kind of durable state. The cell
+//! also names the start of the log of entries, so the two agree after every crash.
+//!
+//! A transfer in progress delays the next snapshot. The log has no limit meanwhile.
 
 mod receive;
 mod recovery;

@@ -11,6 +11,12 @@
 //!
 //! Why this is enough: if a node ever took part, each other voter had recorded its id, or has lost its disk since. So a
 //! second store of this node is refused by every voter that kept its disk.
+//!
+//! Registration is part of Raft and not of a driver, so the checker tests it. The id is not drawn when the directory is
+//! created, so a copy of an unused directory gets another one.
+//!
+//! **A node id never changes its store.** A vote on disk names only a node. Two stores under one node id could both win
+//! a term, because a voter would take the second request for a repetition.
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;

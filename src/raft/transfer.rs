@@ -6,6 +6,8 @@
 //!
 //! Priorities play no part in elections, so they cannot prevent one. A leader transfers its leadership when a voter reports
 //! a higher [priority](super::Config::priority).
+//!
+//! Each node reports its own priority, so configurations that disagree cannot pass the leadership back and forth.
 
 use super::{
     ChangeError, FailedCampaigns, Message, Notice, Payload, Raft, Refusal, Role, Status, Term, Timer,

@@ -1,4 +1,7 @@
 //! Applied entries answer the pending requests. Every replica computes every response, so no response is ever sent.
+//!
+//! A replica finds its own forwarded write by session and number. So a lost message, a new leader and a snapshot have
+//! one remedy: to send the same number again.
 
 use alloc::vec::Vec;
 

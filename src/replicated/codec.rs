@@ -2,6 +2,9 @@
 //!
 //! A value is decoded once on trial before it is stored. Otherwise one command that cannot be decoded would halt every
 //! replica, and one such snapshot would replace the only readable copy of the state.
+//!
+//! Commands are bytes in the log. So a release can replicate a command that it cannot apply, and the application's
+//! types need neither sizes nor cheap clones.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;

@@ -1,4 +1,6 @@
 //! Client sessions deduplicate commands (thesis, 6.3). They are a state machine around that of the application.
+//!
+//! The limits of sessions come through the log, so replicas with different configurations decide alike.
 
 use alloc::collections::BTreeMap;
 

@@ -21,6 +21,9 @@
 //! assert_eq!(limiter.reserve(2, second, now)?.wait(), second / 5);
 //! # Ok::<(), Box<dyn core::error::Error>>(())
 //! ```
+//!
+//! A reservation that waits makes earlier grants unrefundable. If the first of two waiting reservations were refunded,
+//! the next caller would get the time of the second, and together they would exceed the burst.
 
 mod keyed;
 mod quota;

@@ -20,7 +20,23 @@
 //! | `processes.rs`, `kill.rs`, `customers.rs`, `operator.rs`, `audit.rs` | parts of the demo, which the test uses too
 //! |
 //!
-//! The README in this directory explains the scenario and its guarantees.
+//! The README in this directory shows the saga and its commands.
+//!
+//! # Planted faults
+//! | order | fault | end |
+//! |---|---|---|
+//! | of a desk when none is left, or of a unicorn | `stock` refuses | compensated |
+//! | by bob, when his money is spent | `payment` refuses | compensated |
+//! | by carol | her bank exceeds the timeout | compensated |
+//! | by dave, if it must be undone | his bank cannot void the authorisation | stuck: `void`, then `resolve` |
+//! | to the island | no carrier, after the pivot | stuck: `mend`, then `resolve` |
+//!
+//! Each service also exceeds the timeout in one call of 16, and reports a failure for a finished task in another.
+//!
+//! # Guarantees
+//! An order that was answered with `ok` is durable. Each effect of a completed order happened once, and a compensated
+//! order leaves none. After the error `busy`, nothing was done. After `unknown` or a broken connection, repeat the
+//! request with the same token. Never create a process again after its directory was lost.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,

@@ -9,6 +9,20 @@
 //! Preparing waits for locks, which transactions hold until their outcome is known. So preparing has its own threads
 //! and connections, and another thread, which never waits for a lock, carries outcomes out. Otherwise the two could
 //! wait for each other. A vote that comes too late is refused, and its transaction is rolled back.
+//!
+//! # Notices
+//! | notice | action |
+//! |---|---|
+//! | `Prepare` | change the balances, `PREPARE TRANSACTION`, then vote |
+//! | `Commit`, `Abort` | `COMMIT PREPARED` or `ROLLBACK PREPARED`, then `Done` |
+//! | `Refused`: no vote is wanted, or the transaction has finished | `ROLLBACK PREPARED` |
+//!
+//! A transfer within one bank is prepared too, because the coordinator may still abort it.
+//!
+//! # Recovery
+//! The bank first ends the sessions of its previous process, because the server continues the last statement of a dead
+//! client. Then it sends `QueryOutcome` for each prepared transaction. It recognises repetitions by transaction names,
+//! since `COMMIT PREPARED` cannot store a log position atomically.
 
 mod accounts;
 mod database;

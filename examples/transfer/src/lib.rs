@@ -4,7 +4,7 @@
 //! cargo run --manifest-path examples/transfer/Cargo.toml -- demo
 //! ```
 //!
-//! The README in this directory shows a run, and explains the guarantees and what an application must do.
+//! The README in this directory has the requirements and the limits.
 //!
 //! | file | concern |
 //! |---|---|

@@ -1,4 +1,10 @@
 //! The requests and answers of the coordinator and the banks. Each is one line of text.
+//!
+//! The coordinator takes `transfer ID BANK/ACCOUNT BANK/ACCOUNT AMOUNT`. `committed` and `aborted` are final for the
+//! id; balances change a moment later. After `unknown` or no answer, repeat the id. After `error`, nothing was done.
+//!
+//! A bank takes `settle ID`: it reports the outcome, and permanently refuses a transfer that has not begun. This needs
+//! no commit protocol, because one row that refuses the id prevents every later yes vote.
 
 use std::fmt;
 use std::str::FromStr;

@@ -13,6 +13,9 @@
 //! **Why replicas converge.** A replica that enters other generations creates an event without a delta, which stands for its whole state
 //! at that moment. Others get this event only with a patch. So among replicas with equal generations, the state is again a
 //! function of the events. This argument needs neither stability nor intact disks.
+//!
+//! **Entries retain their dots.** A returning replica sends its changes under their old dots. Under new ones, an
+//! increment would count twice if only its acknowledgement was lost.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 

@@ -6,6 +6,10 @@
 //! The file has two slots, each with a checksum. They are written in turn, after their batch is durable, and without
 //! a sync. If the process is killed, the last number is still there. A power cut may leave an older number or a torn
 //! slot; an unreadable slot is ignored.
+//!
+//! So damage to the last commit can go unnoticed after a power cut. The database's two-phase commit would narrow that
+//! gap, at the cost of a second sync for each batch. It would not close it: the bit that selects the valid commit has
+//! no checksum.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};

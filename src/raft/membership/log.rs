@@ -1,4 +1,7 @@
 //! The memberships in the log: which one counts at which index.
+//!
+//! The latest entry counts, committed or not; else the members in the snapshot; else the first voters. New members
+//! delete no earlier ones, because a truncation can make those count again.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
