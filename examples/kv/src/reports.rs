@@ -49,6 +49,10 @@ fn refused_by(NodeId(by): NodeId, reason: Rejection) -> Option<String> {
 
 fn rejected(NodeId(from): NodeId, reason: Rejection) -> Option<String> {
     Some(match reason {
+        Rejection::OtherCluster => format!(
+            "node {from} is rejected: it belongs to another cluster, or expects another store here. Check --dir and \
+             --peer of both. If another cluster had a node at this address, remove that node there"
+        ),
         Rejection::OtherStore => {
             format!(
                 "node {from} is rejected: it came with another store than before, so its disk was emptied or \
