@@ -11,6 +11,8 @@
 //! hand.
 #![allow(clippy::disallowed_methods, reason = "an environment variable enables writing")]
 
+#[path = "golden/negotiated.rs"]
+mod negotiated;
 #[path = "golden/replicated.rs"]
 mod replicated;
 
