@@ -27,7 +27,7 @@ pub(crate) fn all(criterion: &mut Criterion) {
         Request::Change { id: ID, wall_ms: 0, op: SetOp::Add(element) }
     };
     bench(criterion, "crdt", "add to a set of 1000", BATCH, |bencher| {
-        sets.measure(bencher, 0, &mut add, is_answer)
+        sets.measure(bencher, 0, &mut add, is_answer);
     });
 }
 

@@ -87,7 +87,7 @@ pub enum Request<C, Q> {
         /// Correlates the answer.
         id: RequestId,
     },
-    /// Gives up a session that another client may still use. Unless a write arrives, it expires after 3 s, and new sessions
+    /// Gives up a session that another client may still use. Unless a write arrives, it expires as usual, and new sessions
     /// replace it once [`max_sessions`](super::SessionLimits::max_sessions) are open. There is no answer, and no effect at
     /// [level](super::Rules::level) 0.
     ReleaseSession(SessionId),

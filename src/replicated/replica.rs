@@ -102,7 +102,7 @@ impl<S: StateMachine> Replica<S> {
     fn on_message(&mut self, from: NodeId, message: Message, cx: &mut impl Context<Self>) {
         match message {
             Message::Raft(message) | Message::Snapshot(message) => {
-                self.applier.step(Input::Message { from, message }, cx)
+                self.applier.step(Input::Message { from, message }, cx);
             }
             level::ASK_LEVEL => cx.send_immediate(from, Message::SupportsLevel(self.supported_level())),
             Message::Forward(operation) if operation.level() > self.level() => {}

@@ -7,9 +7,6 @@ use alloc::collections::BTreeMap;
 
 use super::SessionLimits;
 
-/// The log time within which a released session must be used.
-const GRACE_MS: u32 = 3000;
-
 /// An open session.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
@@ -59,7 +56,6 @@ impl<R> Session<R> {
 
     pub(super) fn release(&mut self) {
         self.is_released = true;
-        self.idle_ms = self.idle_ms.max(self.limits.timeout_ms.checked_sub(GRACE_MS));
     }
 
     /// Advances log time. Returns false if the session expires.

@@ -43,7 +43,7 @@ fn run<M: Machine>(nodes: &mut [M], first: NodeId, input: InputOf<M>) -> Vec<(No
         for effect in effects.0 {
             match effect {
                 Effect::Send { to, message, release: _ } => {
-                    inputs.push_back((to, Input::Message { from, message }))
+                    inputs.push_back((to, Input::Message { from, message }));
                 }
                 Effect::Notify { notice, release: _ } => notices.push((from, notice)),
                 Effect::Persist(_)

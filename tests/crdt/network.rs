@@ -87,7 +87,7 @@ impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
             match output {
                 Output::Send { to, message } => self.send(node, to.0.try_into().unwrap(), message),
                 Output::Loopback(message) => {
-                    self.step(node, Input::Message { from: NodeId(node as u64), message })
+                    self.step(node, Input::Message { from: NodeId(node as u64), message });
                 }
                 Output::Notify(notice) => self.peers[node].notices.push(notice),
                 Output::Load { .. } => unreachable!("replicas load nothing"),

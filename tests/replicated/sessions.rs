@@ -74,16 +74,13 @@ fn clients_cannot_take_the_sessions_for_forwarding() {
 }
 
 #[test]
-fn a_released_session_survives_only_if_it_is_used() {
+fn a_released_session_stays_usable_for_its_timeout() {
     let mut bench = Bench::new(|_| {});
     let node = bench.follower;
-    let (used, unused) = (bench.open(node), bench.open(node));
-    for session in [used, unused] {
-        bench.cluster.request(node, Request::ReleaseSession(session));
-    }
-    assert_eq!(bench.numbered(node, used, 0, 0), Ok(1));
-    bench.wait(10);
-    assert!(bench.cluster.machine(node).sessions().eq([used]));
+    let session = bench.open(node);
+    bench.cluster.request(node, Request::ReleaseSession(session));
+    bench.wait(50);
+    assert_eq!(bench.numbered(node, session, 0, 0), Ok(1));
 }
 
 #[test]

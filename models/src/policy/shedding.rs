@@ -33,7 +33,7 @@ impl Machine for Shedding {
         let mut inner = Recorder::new(cx.now(), &[]);
         match self.limit {
             Some(limit) => {
-                self.policy.step_shedding(input, &mut inner, |it| sheds(limit, it.left, it.has_rivals))
+                self.policy.step_shedding(input, &mut inner, |it| sheds(limit, it.left, it.has_rivals));
             }
             None => self.policy.step(input, &mut inner),
         }

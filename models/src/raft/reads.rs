@@ -165,7 +165,7 @@ fn check_answers<A: Application>(
     let reads = &mut history.reads;
     match seen.event {
         Event::Requested(Request::Read { id }) => {
-            reads.begin(node, *id, Open::Read(committed, latest, seen.before.rounds()))
+            reads.begin(node, *id, Open::Read(committed, latest, seen.before.rounds()));
         }
         Event::Requested(Request::TransferLeadership { id, to }) => {
             reads.begin(node, *id, Open::Transfer(*to));

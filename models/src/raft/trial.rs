@@ -45,7 +45,7 @@ impl<C: Payload> Trial<C> {
                 match effect {
                     Effect::Send { to, message, .. } if to != self.raft.id() => sent.push((to, message)),
                     Effect::Send { to, message, .. } => {
-                        inputs.push_back(Input::Message { from: to, message })
+                        inputs.push_back(Input::Message { from: to, message });
                     }
                     Effect::Load { log, from, upto } => {
                         let entries = disk.range(log, from..=upto).cloned().collect();

@@ -123,7 +123,7 @@ fn response_limit(level: Level) -> Bounded {
     let calls = [(0, numbered(0, 0)), (0, numbered(0, 0))];
     let spec =
         scripted(by_level(level, 1, 1, 2), &[(0, Open)], &calls, Goal::NotRetained).configured(|config| {
-            (config.max_level, config.max_session_bytes, config.compact_after_bytes) = (1, 0, 100)
+            (config.max_level, config.max_session_bytes, config.compact_after_bytes) = (1, 0, 100);
         });
     (spec.bounded(2, 6, &[]), limits(level, 1, 0))
 }

@@ -1,8 +1,4 @@
 //! The event loop of a simulation: takes the next scheduled event and applies it to the world.
-//!
-//! Crash and restart are one action of the world, so downtime exists only here: a node recovers at once, and receives
-//! nothing until it is up. The world's network is a set, so the simulator counts the copies of a message: every arrival
-//! but the last is a duplicate. No reduction applies, because a long run does not revisit states.
 
 mod network;
 mod nodes;

@@ -97,7 +97,8 @@ impl<S: Spec> Hash for Cause<'_, S> {
 impl<S: Spec> Cause<'_, S> {
     fn fingerprint(&self, script: &Script) -> u64 {
         match self {
-            Self::Message(flying) if script.is_empty() => flying.fingerprint(),
+            // Inverted, because the fields of a message may hash like those of another cause.
+            Self::Message(flying) if script.is_empty() => !flying.fingerprint(),
             _ if script.is_empty() => fingerprint(self),
             _ => mix(fingerprint(self), fingerprint(script)),
         }

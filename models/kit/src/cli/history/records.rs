@@ -92,7 +92,7 @@ fn drop_zero_fractions(value: &mut Value) {
         (_, Value::Array(items)) => items.iter_mut().for_each(drop_zero_fractions),
         (_, Value::Object(fields)) => fields.values_mut().for_each(drop_zero_fractions),
         (Some(number), value) if number.fract() == 0.0 && number.abs() < 9e15 => {
-            *value = (number as i64).into()
+            *value = (number as i64).into();
         }
         _ => {}
     }
