@@ -124,12 +124,13 @@ fn promoting<A: Application>(raft: &RaftOf<A>) -> impl Iterator<Item = NodeId> {
     members.filter(|member| matches!(member.status, Status::Promoting { .. })).map(|member| member.node)
 }
 
-/// A leader has committed entries, and a learner waits for its vote.
+/// A leader has committed entries, and a learner waits for its vote. A leader without a vote leaves that to its successor.
 fn awaits_promotion<A: Application>(seen: &RaftObservation<'_, A>) -> bool {
     let raft = seen.after;
     raft.is_leader()
         && raft.commit() > seen.before.commit()
         && !raft.is_changing_members()
+        && raft.membership().get(raft.id()).is_some_and(|own| votes(own.status))
         && raft.transfer_target().is_none()
         && promoting::<A>(raft).next().is_some()
 }
