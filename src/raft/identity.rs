@@ -138,10 +138,9 @@ impl<C: Payload> Raft<C> {
             // A member that lacks the entry with the identity cannot be elected, but it must be able to reply.
             is_recorded && origin.cluster.is_none() && message.is_some_and(Message::is_reply)
         } else {
-            let waits_to_join = is_empty && own_bits != 0 && self.config.voters.is_empty();
             (is_recorded || recorded.is_none())
                 && addressee.is_none_or(|bits| bits == own_bits)
-                && !waits_to_join
+                && !self.waits_to_join()
         };
         // Voters derive different identities if a disk was emptied during their registration. Then the leader's counts.
         let leads = addressee.is_some() && message.is_some_and(|message| message.term() >= self.term);
@@ -154,6 +153,11 @@ impl<C: Payload> Raft<C> {
         is_proven || is_plausible
     }
 
+    fn waits_to_join(&self) -> bool {
+        let is_new = self.last().index.0 == 0 && self.lineage.identity.is_none();
+        is_new && self.own_store().0 & STORE_BITS != 0 && self.config.voters.is_empty()
+    }
+
     fn refuse_sender(
         &mut self,
         from: NodeId,
@@ -161,6 +165,10 @@ impl<C: Payload> Raft<C> {
         recorded: Option<StoreId>,
         message: Option<&Message<C>>,
     ) {
+        // A node that waits to join cannot recognise its own cluster before a leader has addressed it.
+        if self.waits_to_join() && message.and_then(Message::addressee).is_none() {
+            return;
+        }
         let is_anonymous = origin.is_none_or(|origin| origin.cluster.is_none());
         let names_store = message.and_then(Message::store).is_some();
         if is_anonymous && !names_store && self.lineage.identity.is_some() {

@@ -223,3 +223,13 @@ fn a_member_may_return_to_a_release_without_origins() {
     run(&mut cluster, &[]);
     assert!(!cluster.node_mut(n(3)).machine.admit_message(n(1), None, &vote(9, (9, 9))));
 }
+
+#[test]
+fn a_joining_node_does_not_report_its_own_cluster() {
+    let mut cluster = booted(1, false);
+    pass_time(&mut cluster);
+    create(&mut cluster, 4);
+    cluster.network.push_back((n(1), n(4), vote(1, (1, 1))));
+    pass_time(&mut cluster);
+    assert!(!has_reported(&cluster, n(4)));
+}
