@@ -13,8 +13,6 @@ use super::{DecodeError, EncodeError, fingerprint};
 
 /// The first byte of a value. It differs from every [`VERSION`](super::VERSION).
 pub(super) const MARK: u8 = 0xCB;
-/// The deepest nesting: it bounds the stack of the decoder.
-const MAX_DEPTH: usize = 128;
 
 pub(super) fn encode<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), EncodeError> {
     out.push(MARK);
@@ -36,7 +34,9 @@ pub(super) fn decode<T: Serialize + DeserializeOwned>(stored: &[u8]) -> Result<T
 }
 
 fn read<T: DeserializeOwned>(mut bytes: &[u8]) -> Result<T, DecodeError> {
-    match ciborium::de::from_reader_with_recursion_limit(&mut bytes, MAX_DEPTH) {
+    // A text that the type only borrows, such as a key or a URL, must fit into this buffer.
+    let mut scratch = alloc::vec![0; bytes.len().max(16)];
+    match ciborium::de::from_reader_with_buffer(&mut bytes, &mut scratch) {
         Ok(value) if bytes.is_empty() => Ok(value),
         Ok(_) => Err(DecodeError::TrailingBytes { count: bytes.len() }),
         Err(ciborium::de::Error::Io(_)) => Err(DecodeError::Truncated),
@@ -52,7 +52,7 @@ fn sorted_items(bytes: &[u8]) -> Result<Vec<Option<u64>>, DecodeError> {
         match value {
             Value::Array(elements) => unvisited.extend(elements.into_iter().map(|element| (path, element))),
             Value::Map(entries) => {
-                for (key, value) in entries {
+                for (key, value) in entries.into_iter().filter(|(_, value)| !is_empty(value)) {
                     unvisited.extend([(fingerprint::of(&(path, key.as_text())), value), (path, key)]);
                 }
             }
@@ -61,4 +61,11 @@ fn sorted_items(bytes: &[u8]) -> Result<Vec<Option<u64>>, DecodeError> {
     }
     items.sort_unstable();
     Ok(items)
+}
+
+/// Whether a field holds no data, so that a type may omit it.
+fn is_empty(value: &Value) -> bool {
+    value.is_null()
+        || value.as_array().is_some_and(Vec::is_empty)
+        || value.as_map().is_some_and(Vec::is_empty)
 }

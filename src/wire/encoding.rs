@@ -16,7 +16,7 @@ use super::{DecodeError, EncodeError, fingerprint};
 /// | a variant elsewhere; reordered variants or named fields | **may read another value** | works |
 /// | a new field that is an `Option` or has a default | **may read another value** | works |
 /// | another type of integer | **may read another value** | works if the number fits, else an error |
-/// | a renamed field or variant | works | an error; retain the name with `#[serde(rename)]` |
+/// | a renamed field or variant | works | an error; retain the name with `#[serde(rename)]`, not `alias` |
 /// | a removed field, or another type | **may read another value** | an error, unless the stored value is retained |
 ///
 /// Neither format can detect what `Serialize` does not show: a `#[serde(skip)]` field returns as its default, swapped
@@ -28,8 +28,11 @@ pub enum Encoding {
     /// your bytes in a test, with `testing::assert_pinned`.
     #[default]
     Postcard,
-    /// CBOR (RFC 8949), with the names of fields and variants. Values nest at most 128 levels deep. Needs the feature `cbor`
+    /// CBOR (RFC 8949), with the names of fields and variants. Values nest at most 256 levels deep. Needs the feature `cbor`
     /// on every node that reads them.
+    ///
+    /// It refuses `Some` around a null: `Some(None)`, `Some(())`, `Some(Value::Null)`. Inside `tag` and `flatten`, it also
+    /// refuses 128-bit numbers, and types with a compact form such as `IpAddr`.
     #[cfg(feature = "cbor")]
     SelfDescribing,
 }

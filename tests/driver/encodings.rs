@@ -66,6 +66,18 @@ fn added_fields_and_reordered_variants_work() {
 }
 
 #[test]
+fn long_keys_and_omitted_empty_fields_work() {
+    let long = json!({ "k".repeat(10_000): 1 });
+    assert_eq!(upgrade(&long), Ok(long));
+    let label = Second::Label { colour: None, text: "x".into() };
+    assert_eq!(upgrade(&label), Ok(First::Label { text: "x".into() }));
+    assert_eq!(
+        upgrade::<_, First>(&Second::Label { colour: Some(0), text: "x".into() }),
+        Err(DecodeError::Lossy)
+    );
+}
+
+#[test]
 fn a_change_that_loses_data_is_an_error() {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     #[serde(tag = "type")]
@@ -96,7 +108,7 @@ fn values_that_cbor_confuses_are_refused() {
     assert_eq!(cbor.encode(&Untagged::Debit(1)), Err(EncodeError::Unreadable));
     assert_eq!(cbor.encode(&[Some(None::<u8>)]), Err(EncodeError::Unreadable));
     assert_eq!(
-        cbor.encode(&(0..200).fold(json!(0), |inner, _| json!([inner]))),
+        cbor.encode(&(0..300).fold(json!(0), |inner, _| json!([inner]))),
         Err(EncodeError::Unreadable)
     );
 }

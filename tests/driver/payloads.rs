@@ -1,4 +1,4 @@
-//! Sagas and transactions refuse a payload that would read back as another one, and their node continues.
+//! Raft, sagas and transactions refuse a payload that would read back as another one, and their node continues.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -74,4 +74,18 @@ fn sagas_refuse_an_unreadable_input() {
     assert_refuses::<choreography::Participant<Booking>>(choreography::Member { me, config }, |input| {
         choreography::Request::Begin { id, saga, definition, version, input }
     });
+}
+
+#[cfg(feature = "raft")]
+#[test]
+fn a_leader_refuses_an_unreadable_command() {
+    use quorate::raft::{Config, Member, Notice, Raft, Refusal, Request};
+
+    let (id, me) = (RequestId(1), NodeId(1));
+    let member = Member { me, config: Config::new(CLUSTER, [me]).into() };
+    let (node, notices) =
+        driver::start::<Raft<Booking>, _>(Options::new(identity(1)), member, 0, MemoryStore::new()).unwrap();
+    notices.iter().find(|notice| matches!(notice, Notice::Committed { .. })).unwrap();
+    node.request(Request::Propose { id, commands: [Booking::Credit].into() }).unwrap();
+    assert_eq!(notices.recv(), Some(Notice::Refused { id, reason: Refusal::Unreadable }));
 }
