@@ -2,6 +2,7 @@
 //! file with the number of the last batch.
 
 mod creation;
+mod fences;
 mod last_batch;
 mod migration;
 mod opening;
@@ -16,6 +17,7 @@ use redb::{Database, Durability, ReadableDatabase, ReadableTable, Table, TableDe
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use self::fences::Fences;
 use self::last_batch::LastBatch;
 use super::store::{Store, StoreError};
 use crate::durable::{ApplyError, DurableState, Record, RecoverError};
@@ -145,6 +147,7 @@ impl<V, E> RedbStore<V, E> {
         {
             let mut cells = write.open_table(CELLS).map_err(|error| io("writing", error))?;
             let mut entries = write.open_table(ENTRIES).map_err(|error| io("writing", error))?;
+            let mut fences = Fences::default();
             for record in records {
                 match record {
                     Record::Put { cell, value } => {
@@ -159,6 +162,7 @@ impl<V, E> RedbStore<V, E> {
                     Record::Append { log, .. } => {
                         for (index, entry) in record.appended() {
                             extend(&mut logs, *log, index)?;
+                            fences.insert(&mut entries, &logs, *log)?;
                             self.scratch.clear();
                             let place = entry_place(*log, index);
                             encode_entry(entry, &place, VALUE_BYTES_MAX, &mut self.scratch)?;
@@ -170,6 +174,7 @@ impl<V, E> RedbStore<V, E> {
                     Record::Discard { log, upto } => discard(&mut logs, &mut entries, *log, *upto)?,
                 }
             }
+            fences.remove(&mut entries, &logs)?;
             let mut table = write.open_table(LOGS).map_err(|error| io("writing", error))?;
             for (log, bounds) in &logs {
                 let put = table.insert(log.0, (bounds.first, bounds.length));

@@ -166,3 +166,16 @@ fn a_value_that_would_not_read_back_is_not_written() {
         assert!(store.cell(cell).unwrap().is_none() && store.last_entry(log).unwrap().is_none());
     }
 }
+
+#[test]
+fn small_entries_before_a_large_one_share_pages() {
+    let directory = tempfile::tempdir().unwrap();
+    drop(create(directory.path()));
+    let mut store = RedbStore::<(), String>::open(directory.path(), IDENTITY).unwrap();
+    store.write(&[Record::append(LogId(1), 1, "x".repeat(500_000))]).unwrap();
+    let records: Vec<_> = (1..=500).map(|index| Record::append(LogId(0), index, index.to_string())).collect();
+    records.chunks(10).for_each(|batch| store.write(batch).unwrap());
+    let pages = store.begin().unwrap().stats().unwrap().leaf_pages();
+    assert!(pages < 25, "{pages} pages");
+    assert_eq!(store.last_entry(LogId(0)), Ok(Some((500, "500".to_owned()))));
+}
