@@ -33,6 +33,7 @@ pub(crate) fn change(
     words.push(old.map_or_else(|| "-".to_owned(), |node| node.0.to_string()));
     if let Some((NodeId(id), Addresses { listen, client })) = new {
         let store = store_of(id, client)?;
+        check_cluster(id, client, at)?;
         words.extend([id.to_string(), store, listen.to_string(), client.to_string()]);
     }
     let leader = ask_leader(at, &words)?;
@@ -47,6 +48,16 @@ pub(crate) fn change(
         (None, None) => {}
     }
     Ok(())
+}
+
+/// Refuses a new node that would reject every message of the cluster. Older releases do not report their cluster id.
+fn check_cluster(id: u64, client: SocketAddr, at: SocketAddr) -> Result<(), String> {
+    match [client, at].map(|node| field(&info(node).ok()?, "cluster_id").map(str::to_owned)) {
+        [Some(found), Some(expected)] if found != expected => Err(format!(
+            "node {id} has the cluster id {found}: create it again, and start it, with `--cluster {expected}`"
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// The store of a new node, which waits to join.

@@ -69,11 +69,12 @@ pub(crate) async fn info(node: &Node, names: &[Bytes]) -> Result<Reply, Error> {
     ))
 }
 
-fn raft_section(Node { me, service }: &Node, status: &Status) -> String {
+fn raft_section(Node { cluster, me, service }: &Node, status: &Status) -> String {
     let voters = service.members().into_iter().filter(|member| member.status == raft::Status::Voter);
     let leader_address = status.leader.and_then(|leader| members::clients(service).remove(&leader));
     let lines = lines! {
         node: me.0,
+        cluster_id: cluster.0,
         role: if status.leader == Some(*me) { "leader" } else { "follower" },
         term: status.term.0,
         voters: voters.map(|member| member.node.0.to_string()).collect::<Vec<_>>().join(","),
@@ -102,7 +103,7 @@ fn driver_section(metrics: &Metrics) -> String {
 }
 
 /// `CLUSTER`. A node without a leader names itself as the master: requests wait there for the election.
-pub(crate) async fn cluster(Node { me, service }: &Node, topology: Topology) -> Result<Reply, Error> {
+pub(crate) async fn cluster(Node { me, service, .. }: &Node, topology: Topology) -> Result<Reply, Error> {
     let (status, clients) = (service.status().await?, members::clients(service));
     let master = status.leader.filter(|leader| clients.contains_key(leader)).unwrap_or(*me);
     let mut nodes: Vec<_> =

@@ -9,7 +9,7 @@ use std::time::Duration;
 use quorate::driver::service::{Event, Service, Setup};
 use quorate::driver::{RedbStore, StartError, StoreError};
 use quorate::durable::{Identity, RecoverError};
-use quorate::id::NodeId;
+use quorate::id::{ClusterId, NodeId};
 use quorate::raft::{Cell, Entry, Member};
 use quorate::replicated::Operation;
 use quorate::time::Delay;
@@ -23,6 +23,7 @@ use crate::{client, members, migration, print_error, print_line};
 /// A running node.
 #[derive(Clone)]
 pub(crate) struct Node {
+    pub(crate) cluster: ClusterId,
     pub(crate) me: NodeId,
     pub(crate) service: Service<State>,
 }
@@ -84,12 +85,13 @@ fn start(args: &NodeArgs) -> Result<Service<State>, String> {
     let member = Member { me, config: setup.config.raft.clone().into() };
     let migrated = store.migrate_raft_with(&member, migration::convert);
     migrated.map_err(|error| explain_start(&StartError::Store(error), &args.dir))?;
+    let cluster = setup.options.identity.cluster;
     let named = setup.config.raft.voters.iter().copied().collect();
     let service = setup.start_with(store).map_err(|error| explain_start(&error, &args.dir))?;
     if args.until_stdin_closes {
         shut_down_with_stdin(service.clone())?;
     }
-    tokio::spawn(client::accept(Node { me, service: service.clone() }, clients));
+    tokio::spawn(client::accept(Node { cluster, me, service: service.clone() }, clients));
     print_line(&format!("node {id}: clients at {}, nodes at {}", addresses.client, addresses.listen));
     let members = service.members().iter().map(|member| member.node).collect();
     if let Some(difference) = members::difference(&members, &named) {

@@ -135,3 +135,22 @@ fn a_store_that_lost_its_last_batch_is_refused() {
     assert!(error.contains("acknowledged"), "{error}");
     assert_goes_on(&cluster);
 }
+
+#[test]
+fn a_new_node_with_another_cluster_id_is_refused() {
+    let (cluster, directory) = (cluster_with_a_write(), tempfile::tempdir().unwrap());
+    let port = example_support::free_ports(2);
+    let (listen, client, at) =
+        (format!("127.0.0.1:{port}"), format!("127.0.0.1:{}", port + 1), cluster.clients()[0]);
+    let options = format!("--cluster 99 --id 4 --listen {listen} --client {client}");
+    let args = |command: &str| {
+        let dir = format!("--dir={}/4", directory.path().display());
+        command.split(' ').chain(options.split(' ')).map(str::to_owned).chain([dir]).collect::<Vec<_>>()
+    };
+    accepted(&args("init --join"));
+    let processes = example_support::Processes::new(crate::processes::program(), directory.path());
+    processes.start(4, args("node")).unwrap();
+    processes.wait("the new node", || crate::client::info(client.parse().unwrap())).unwrap();
+    let error = refused(&["add", &format!("4={listen}={client}"), "--at", &at.to_string()]);
+    assert!(error.contains("has the cluster id 99"), "{error}");
+}
