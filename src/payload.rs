@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 /// protocols look at nothing but its size.
 ///
 /// It is cloned whenever it is sent, persisted, or passed to the application. Use a type with a cheap `Clone`
-/// (`Arc<[u8]>`, `bytes::Bytes`), or `()` if there is nothing to pass.
+/// (`Arc<[u8]>`, or a wrapper of `bytes::Bytes`), or `()` if there is nothing to pass.
 pub trait Payload: Clone + PartialEq {
     /// The size in bytes, as counted against the limits of a configuration. A payload that is a small part of a shared
     /// buffer keeps all of the buffer in memory, which this size should then include.
