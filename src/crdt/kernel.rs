@@ -7,7 +7,6 @@
 use alloc::vec::Vec;
 use core::fmt;
 use core::ops::Deref;
-use core::sync::atomic::{AtomicBool, Ordering};
 
 use super::dot_set::DotSet;
 use super::{Change, Collector, Replica};
@@ -173,25 +172,14 @@ pub struct Join<'a> {
     pub(super) mine: Option<&'a History>,
     pub(super) theirs: &'a History,
     pub(super) scope: Scope,
-    /// A part to find on the other side, and whether it was found. Atomic, so that the type is `Sync`.
-    search: Option<(Part, &'a AtomicBool)>,
+    /// Such parts of the other side are copied, whatever this side has seen.
+    pub(super) search: Option<Part>,
 }
 
 impl<'a> Join<'a> {
     #[inline]
     pub(super) const fn new(mine: Option<&'a History>, theirs: &'a History, scope: Scope) -> Self {
         Self { mine, theirs, scope, search: None }
-    }
-
-    /// Reports whether the present value of the other side is such a part.
-    #[inline]
-    pub(super) fn report(&self, part: Part, is_here: impl FnOnce() -> bool) {
-        if let Some((wanted, found)) = self.search
-            && wanted == part
-            && is_here()
-        {
-            found.store(true, Ordering::Relaxed);
-        }
     }
 
     /// Whether this side had the entry `dot`, or has overtaken it. A received entry is inserted only if not.
@@ -296,12 +284,12 @@ impl<S: DotStore> Crdt<S> {
         Err(Refusal::Unreadable)
     }
 
-    /// Whether the store has such a part. Only a join reaches all parts of an application's type; this one copies nothing.
+    /// Whether the store has such a part. Only a join reaches all parts of an application's type; this one copies nothing else.
     pub(super) fn has(&self, part: Part) -> bool {
-        let found = AtomicBool::new(false);
+        let mut found = S::default();
         let join = Join::new(Some(&self.history), &self.history, Scope::Delta);
-        S::default().join(&self.store, &Join { search: Some((part, &found)), ..join });
-        found.into_inner()
+        found.join(&self.store, &Join { search: Some(part), ..join });
+        !found.is_empty()
     }
 
     // Without a call, the delta of a counter is built in place.

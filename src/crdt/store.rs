@@ -43,7 +43,9 @@ macro_rules! forward_to_store {
 
         #[inline]
         fn join(&mut self, other: &Self, join: &$crate::crdt::Join<'_>) {
-            $(join.report($part, || !other.is_empty());)?
+            $(if join.search == Some($part) {
+                return self.clone_from(other);
+            })?
             self.0.join(&other.0, join);
         }
 
@@ -290,8 +292,8 @@ impl<K: Ord + Clone, S: DotStore> DotMap<K, S> {
     }
 
     fn join_value(&mut self, key: &K, theirs: &S, join: &Join<'_>) {
-        join.report(Part::EmptyValue, || theirs.is_empty());
-        let retains_empty = join.scope == Scope::Deltas;
+        let retains_empty =
+            join.scope == Scope::Deltas || (join.search == Some(Part::EmptyValue) && theirs.is_empty());
         match self.values.find(key) {
             Ok(found) => {
                 let Some(mine) = self.values.at_mut(found) else { return };
