@@ -190,13 +190,13 @@ fn a_removal_of_a_counter_leaves_concurrent_actors() {
             let removals = h.within(within).filter(|(_, event)| event.op == MapOp::Remove(x));
             removals.fold(0, |seen, (_, event)| seen | event.past)
         };
-        let Some((at, last)) = own.last() else { return 0 };
+        let Some(((at, last), earlier)) = own.split_last() else { return 0 };
         if removed(e) & (1 << at) != 0 {
             return 0;
         }
-        let before = removed(last.past);
-        let counted = own.iter().filter(|(at, _)| before & (1 << at) == 0);
-        counted.map(|(_, event)| if let MapOp::Update(_, by) = event.op { u128::from(by) } else { 0 }).sum()
+        // A removal that saw only an earlier total leaves the later one whole.
+        let MapOp::Update(_, by) = last.op else { return 0 };
+        contribution(h, last.past, x, earlier) + u128::from(by)
     }
 
     proptest!(|(steps in histories(map_ops(1..4u64)))| {
