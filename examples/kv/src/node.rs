@@ -62,8 +62,11 @@ pub(crate) fn run(args: &NodeArgs) -> Result<(), String> {
                         print_error(&format!("node {id}: {report}"));
                     }
                 }
-Event::Outdated { peer: NodeId(peer), .. } => { print_error(&format!("node {id}: node {peer} runs an older release, and gets no data: upgrade it")); }
-Event::Diverged { peer: NodeId(peer), index } => print_error(&format!("node {id}: its data differs from that of node {peer} at entry {}: replace the wrong node", index.0)),
+                Event::Outdated { peer: NodeId(peer), .. } => {
+                    print_error(&format!(
+                        "node {id}: node {peer} runs an older release, and gets no data: upgrade it"
+                    ));
+                }
                 other => print_error(&format!("node {id}: {other:?}")),
             }
         }

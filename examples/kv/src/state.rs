@@ -49,10 +49,6 @@ impl StateMachine for State {
         Box::new(entries.map(|(key, value)| (key.bytes, value)))
     }
 
-    fn digest(&self) -> Option<u64> {
-        Some(self.digest)
-    }
-
     fn restore(&mut self, (key, value): (Bytes, Bytes)) {
         self.put(key, value);
     }

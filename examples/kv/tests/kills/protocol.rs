@@ -54,6 +54,7 @@ fn every_node_serves_writes_and_linearizable_reads() {
 fn reads_write_nothing_to_the_log() {
     let cluster = Cluster::start(1);
     let mut connection = Connection::open(cluster.clients()[0]).expect("it takes clients");
+    wait("the entry that raises the level", || info(cluster.clients()[0]).filter(|info| info.is_upgraded));
     succeeds(&mut connection, "SET a 1");
     let applied = || info(cluster.clients()[0]).expect("it runs").applied;
     let before = applied();
