@@ -11,9 +11,7 @@
 //! hand.
 #![allow(clippy::disallowed_methods, reason = "an environment variable enables writing")]
 
-#[path = "golden/negotiated.rs"]
 mod negotiated;
-#[path = "golden/replicated.rs"]
 mod replicated;
 
 use std::fmt::Debug;
