@@ -150,7 +150,7 @@ fn a_new_node_with_another_cluster_id_is_refused() {
     accepted(&args("init --join"));
     let processes = example_support::Processes::new(crate::processes::program(), directory.path());
     processes.start(4, args("node")).unwrap();
-    processes.wait("the new node", || crate::client::info(client.parse().unwrap())).unwrap();
+    processes.wait("the new node", || client::info(client.parse().unwrap())).unwrap();
     let error = refused(&["add", &format!("4={listen}={client}"), "--at", &at.to_string()]);
     assert!(error.contains("has the cluster id 99"), "{error}");
 }
