@@ -20,11 +20,13 @@
 //! ```
 
 mod hosted;
+mod launch;
 mod members;
 mod reply;
 mod router;
 mod session;
 mod setup;
+mod storage;
 
 use core::fmt;
 use std::sync::Arc;

@@ -55,12 +55,16 @@ pub struct Member {
 
 /// One node's view of the members.
 pub(super) struct View {
-    pub(super) configured: BTreeMap<NodeId, Address>,
+    configured: BTreeMap<NodeId, Address>,
     pub(super) membership: Arc<Membership>,
     pub(super) joining: Option<StoreId>,
 }
 
 impl View {
+    pub(super) const fn new(configured: BTreeMap<NodeId, Address>, membership: Arc<Membership>) -> Self {
+        Self { configured, membership, joining: None }
+    }
+
     pub(super) fn members(&self) -> Vec<Member> {
         self.present()
             .map(|member| Member { node: member.node, status: member.status, address: self.address(member) })

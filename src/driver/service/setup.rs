@@ -1,22 +1,16 @@
-//! Creates the store of a replica, and starts it.
+//! The configuration and the addresses of a replica.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::net::TcpListener;
-use std::path::Path;
-use std::sync::Arc;
 
-use super::hosted::{Guarded, Hosted};
-use super::members::View;
-use super::router::Router;
-use super::{Address, Event, Node, Served, Service};
+use super::Address;
 use crate::config::{ConfigError, require};
-use crate::driver::node::launch;
-use crate::driver::{Options, RedbStore, StartError, Store};
-use crate::durable::{Identity, Recover};
+use crate::driver::Options;
+use crate::durable::Identity;
 use crate::id::{ClusterId, NodeId};
-use crate::raft::{self, Cell, Entry, Role};
-use crate::replicated::{Config, Member, Operation, Replica};
+use crate::raft;
+use crate::replicated::Config;
 
 /// An upper bound for the encoding of an entry without its command, and for that of a message without its entries.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
@@ -51,7 +45,7 @@ impl Setup {
         Self { config: Config::new(raft::Config::new(cluster, nodes.keys().copied())), options, nodes }
     }
 
-    /// For a node that joins a running cluster: it waits until it is [added](Service::change_members) there. It needs no
+    /// For a node that joins a running cluster: it waits until it is [added](super::Service::change_members) there. It needs no
     /// address but its own.
     #[must_use]
     pub fn joining(mut self) -> Self {
@@ -70,60 +64,19 @@ impl Setup {
         self
     }
 
-    /// Creates the store in `directory`, once in the life of a node. A node that has lost its store must join under a new id,
-    /// so do not call this whenever the store is missing.
-    ///
-    /// # Errors
-    /// The setup is invalid, the directory is not empty, or the disk failed.
-    pub fn create(&self, directory: impl AsRef<Path>) -> Result<(), StartError> {
-        self.validate().map_err(StartError::Options)?;
-        let identity = self.options.identity;
-        let first = self.config.raft_member(identity.node).identity_record::<Entry<Operation>>();
-        RedbStore::create(directory.as_ref(), identity, &[first]).map_err(StartError::Store)
-    }
-
-    /// Opens the store in `directory`, and starts the node. Blocks while it reads the store.
-    ///
-    /// # Errors
-    /// [`StartError`].
-    pub fn start<S: Served>(self, directory: impl AsRef<Path>) -> Result<Service<S>, StartError> {
-        let store = RedbStore::open(directory.as_ref(), self.options.identity).map_err(StartError::Store)?;
-        self.start_with(store)
-    }
-
-    /// Starts the node on any store.
-    ///
-    /// # Errors
-    /// [`StartError`].
-    pub fn start_with<S: Served>(
-        self,
-        store: impl Store<Cell, Entry<Operation>> + 'static,
-    ) -> Result<Service<S>, StartError> {
-        self.validate().map_err(StartError::Options)?;
-        let Self { mut config, mut options, nodes } = self;
-        // `Hosted` reads the clock after each call.
-        config.max_calls_per_step = 1;
+    /// Binds the node's address, unless there is a listener.
+    pub(super) fn listen(self) -> io::Result<(Config, Options, BTreeMap<NodeId, Address>)> {
+        let Self { config, mut options, nodes } = self;
         if let (None, Some(own)) = (&options.listener, options.introduction) {
             let explain = |error: io::Error| {
                 io::Error::new(error.kind(), format!("cannot listen for other nodes on {own}: {error}"))
             };
             options.listener = Some(TcpListener::bind(own).map_err(explain)?);
         }
-        let replica = Replica::<Guarded<S>>::recover(
-            Member { me: options.identity.node, config: Arc::new(config) },
-            &store,
-            0,
-        )?;
-        let membership = Arc::clone(replica.raft().membership());
-        let router = Router::new(View { configured: nodes, membership, joining: None });
-        if matches!(replica.raft().role(), Role::Registering { .. }) {
-            router.report(Event::Registering);
-        }
-        let state = Arc::clone(&router.state);
-        Ok(Service(Arc::new(Node { handle: launch(options, Hosted(replica), store, router)?, state })))
+        Ok((config, options, nodes))
     }
 
-    fn validate(&self) -> Result<(), ConfigError> {
+    pub(super) fn validate(&self) -> Result<(), ConfigError> {
         let (me, raft) = (self.options.identity.node, &self.config.raft);
         require!(self.nodes.contains_key(&me), "nodes", "lacks {me}, this node itself: add its address");
         self.config.validate(me)?;

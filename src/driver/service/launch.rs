@@ -1,0 +1,41 @@
+//! Recovers a replica, and runs it.
+
+use std::sync::Arc;
+
+use super::hosted::{Guarded, Hosted};
+use super::members::View;
+use super::router::Router;
+use super::{Event, Node, Served, Service, Setup};
+use crate::driver::node::launch;
+use crate::driver::{StartError, Store};
+use crate::durable::Recover;
+use crate::raft::{Cell, Entry, Role};
+use crate::replicated::{Member, Operation, Replica};
+
+impl Setup {
+    /// Starts the node on any store.
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub fn start_with<S: Served>(
+        self,
+        store: impl Store<Cell, Entry<Operation>> + 'static,
+    ) -> Result<Service<S>, StartError> {
+        self.validate().map_err(StartError::Options)?;
+        let (mut config, options, nodes) = self.listen()?;
+        // `Hosted` reads the clock after each call.
+        config.max_calls_per_step = 1;
+        let replica = Replica::<Guarded<S>>::recover(
+            Member { me: options.identity.node, config: Arc::new(config) },
+            &store,
+            0,
+        )?;
+        let membership = Arc::clone(replica.raft().membership());
+        let router = Router::new(View::new(nodes, membership));
+        if matches!(replica.raft().role(), Role::Registering { .. }) {
+            router.report(Event::Registering);
+        }
+        let state = Arc::clone(&router.state);
+        Ok(Service(Arc::new(Node { handle: launch(options, Hosted(replica), store, router)?, state })))
+    }
+}
