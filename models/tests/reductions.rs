@@ -109,6 +109,11 @@ fn late_losses_preserve_the_results_of_raft() {
         Rules::new(RaftSpec::new(2, 2).without_heartbeats(), limits(3, 0, 1, 0))
             .keeping_messages_without_effect()
     });
+}
+
+#[test]
+#[ignore = "takes a minute"]
+fn late_losses_preserve_the_results_of_three_raft_nodes() {
     check_late_losses(|| Rules::new(RaftSpec::new(3, 1).without_heartbeats(), limits(2, 1, 1, 1)));
     let diverged = || {
         RaftSpec::new(3, 3).without_heartbeats().with_initial_disks(&[(2, &[1, 2]), (2, &[1]), (2, &[1, 1])])

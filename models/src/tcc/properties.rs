@@ -226,7 +226,7 @@ fn check_message(
             Ok(())
         }
         Message::Done { tx, heuristic_outcome } => {
-            debug_assert_eq!(to, tx.coordinator);
+            assert_eq!(to, tx.coordinator);
             if let Some(branch) = history.branch_mut(seen.node, *tx) {
                 branch.finished = true;
                 branch.exempt |= heuristic_outcome.is_some();
