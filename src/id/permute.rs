@@ -98,6 +98,15 @@ impl<T: Permute> Permute for Option<T> {
     }
 }
 
+impl<T: Permute, E: Permute> Permute for Result<T, E> {
+    fn permute(&mut self, by: &Permutation<'_>) {
+        match self {
+            Ok(value) => value.permute(by),
+            Err(error) => error.permute(by),
+        }
+    }
+}
+
 impl<A: Permute, B: Permute> Permute for (A, B) {
     fn permute(&mut self, by: &Permutation<'_>) {
         self.0.permute(by);

@@ -1,0 +1,201 @@
+//! Request-response (remote procedure calls, RPC) between nodes, with correlation ids, deadlines, cancellation, and retries
+//! that the callee deduplicates: at-most-once execution.
+//!
+//! An [`Endpoint`] is both caller and callee. The module `driver::rpc` runs it with handlers and awaitable calls.
+//!
+//! ```
+//! use quorate::durable::{Image, Recover};
+//! use quorate::id::{NodeId, RequestId};
+//! use quorate::machine::{Effect, Input, Machine};
+//! use quorate::rpc::{CallError, Cause, Config, Endpoint, Incarnation, Notice, Request, Timer};
+//! use quorate::time::Time;
+//!
+//! let caller = Endpoint::<u64>::recover(Incarnation::new(Config::default(), 0), &Image::default(), 0)?;
+//! let id = RequestId(1);
+//! let call = Request::Call { id, to: NodeId(2), deadline: Time(1000), request: 7 };
+//! let (caller, _) = caller.stepped(Input::Request(call), Time(0), &[]);
+//!
+//! // The callee has not opened a session by the deadline, so the request has never left.
+//! let (_, effects) = caller.stepped(Input::Timer(Timer::Deadline), Time(1000), &[]);
+//! let ended = Notice::Ended { id, result: Err(CallError::NotRun(Cause::TimedOut)) };
+//! assert!(matches!(&effects[..], [Effect::Notify { notice, .. }] if *notice == ended));
+//! # Ok::<(), quorate::durable::RecoverError>(())
+//! ```
+//!
+//! # Promises
+//! - A call ends once, by its deadline. No answer reaches another call, also across restarts.
+//! - A call runs at most once. After [`CallError::NotRun`] it has not run, and never will.
+//! - A call does not start after its cancellation has arrived, even if the cancellation overtook it.
+//! - Every table has a limit in the [`Config`]. Only deadlines depend on clocks.
+//!
+//! # Sessions
+//! A callee stores calls in memory, so a restart forgets which ones have run. Therefore the caller first opens a *session*, whose
+//! id the callee never issues again, and sends each call in one session only. A callee that does not know the session runs nothing,
+//! and the call ends with [`Cause::SessionLost`]. So a callee may forget any session at any time.
+//!
+//! A caller holds new calls back while the callee is silent, and confirms the session again after an idle period. That costs a
+//! round trip, but these calls survive a restart of the callee, and time out as `NotRun`.
+//!
+//! # Progress
+//! One message, [`Message::Progress`], lists the calls that the caller still waits for. All other calls up to that moment are over:
+//! the callee releases their answers, abandons their handlers, and ignores their late copies. The list is both acknowledgement and
+//! cancellation, needs no tombstones, and a slow call does not delay the release of later ones.
+//!
+//! The same message drives retries. The callee replies with the listed calls that are not running, and the caller sends those
+//! again. So a slow handler or a slow link does not cause large payloads to be repeated.
+//!
+//! | file | concern |
+//! |---|---|
+//! | `caller.rs` | open calls, deadlines, retries |
+//! | `callee.rs` | sessions, deduplication, retained answers |
+//! | `message.rs` | ids, messages, requests and notices |
+//! | `error.rs` | why a call has no answer |
+//! | `config.rs` | limits and intervals |
+//!
+//! Sources: Birrell and Nelson, "Implementing Remote Procedure Calls", 1984; Lampson, "Reliable Messages and Connection
+//! Establishment", 1993.
+
+mod callee;
+mod caller;
+mod config;
+mod error;
+mod message;
+
+use alloc::string::ToString;
+
+use crate::Payload;
+use crate::durable::{DurableState, Image, Record, Recover, RecoverError};
+use crate::id::CellId;
+use crate::machine::{Context, Input, InputOf, Machine, Never};
+use crate::shared::Shared;
+use callee::Callee;
+use caller::Caller;
+
+pub use config::{Config, Incarnation};
+pub use error::{CallError, Cause};
+pub use message::{CallId, Message, Notice, Request, RunId, SessionId, Timer};
+
+/// The only durable cell: the id of the latest run.
+const RUN: CellId = CellId(0);
+
+/// One node that makes and serves calls. Requests and answers are payloads `P`. See the [module](self).
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[cfg_attr(feature = "check", derive(crate::id::Permute))]
+pub struct Endpoint<P> {
+    caller: Caller<P>,
+    callee: Callee<P>,
+    run: RunId,
+    is_run_persisted: bool,
+}
+
+#[cfg(feature = "serde")]
+crate::serial::deserialize_checked!(
+    Endpoint<P> { caller, callee, run, is_run_persisted } |endpoint| endpoint.check()
+);
+
+/// The sizes of an endpoint's tables.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Usage {
+    /// Calls of this node that have not ended.
+    pub open: usize,
+    /// Calls to this node for which the application has not replied, abandoned ones included.
+    pub running: usize,
+    /// Calls to this node that are retained for deduplication.
+    pub retained: usize,
+    /// The sessions of callers.
+    pub sessions: usize,
+    /// The sessions that this run has opened so far.
+    pub sessions_opened: u64,
+}
+
+impl<P> Endpoint<P> {
+    /// The sizes of the tables.
+    #[must_use]
+    pub fn usage(&self) -> Usage {
+        Usage { open: self.caller.open_calls(), ..self.callee.usage() }
+    }
+
+    /// Checks the invariants, and the limits of all tables.
+    ///
+    /// # Errors
+    /// The violated invariant.
+    pub fn check(&self) -> Result<(), &'static str> {
+        self.caller.check(self.run)?;
+        self.callee.check(self.run)
+    }
+}
+
+impl<P: Payload> Machine for Endpoint<P> {
+    type Config = Incarnation;
+    type Message = Message<P>;
+    type Timer = Timer;
+    type Request = Request<P>;
+    type Cell = RunId;
+    type Entry = Never;
+    type Notice = Notice<P>;
+
+    fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
+        // No effect is immediate, so no id of this run leaves before this record is durable.
+        if !core::mem::replace(&mut self.is_run_persisted, true) {
+            cx.persist(Record::Put { cell: RUN, value: self.run });
+        }
+        let Self { caller, callee, .. } = self;
+        match input {
+            Input::Start | Input::Loaded { .. } => {}
+            Input::Request(Request::Call { id, to, deadline, request }) => {
+                caller.call(id, to, deadline, request, cx);
+            }
+            Input::Request(Request::Cancel { id }) => caller.cancel(id, cx),
+            Input::Request(Request::Reply { to, call, result }) => callee.reply(to, call, result, cx),
+            Input::Timer(Timer::Deadline) => caller.expire(cx),
+            Input::Timer(Timer::Retry) => caller.retry(cx),
+            Input::Timer(Timer::Sweep) => callee.sweep(cx),
+            Input::Message { from, message } => match message {
+                Message::Open { nonce } => callee.open(from, nonce, cx),
+                Message::Opened { nonce, session } => caller.opened(from, nonce, session, cx),
+                Message::Call { session, call, time_left, request } => {
+                    callee.call((from, session), call, time_left, request, cx);
+                }
+                Message::Answer { call, result } => caller.answered(from, call, result, cx),
+                Message::Progress { session, next, open, is_probe } => {
+                    callee.progress((from, session), next, open, is_probe, cx);
+                }
+                Message::Resend { session, calls } => caller.resend(from, session, &calls, cx),
+                Message::SessionLost { session } => caller.session_lost(from, session, cx),
+            },
+        }
+    }
+}
+
+impl<P: Payload> Recover for Endpoint<P> {
+    fn recover(
+        Incarnation { config, entropy }: Incarnation,
+        stored: &(impl DurableState<RunId, Never> + ?Sized),
+        _applied: u64,
+    ) -> Result<Self, RecoverError> {
+        config.validate().map_err(|error| RecoverError::Config(error.to_string()))?;
+        // Adding the same odd number visits all 2^64 ids before one repeats.
+        let run = RunId(stored.cell(RUN)?.unwrap_or_default().0.wrapping_add(entropy | 1));
+        let (caller, callee) = (Caller::new(Shared(config.clone()), run), Callee::new(Shared(config), run));
+        Ok(Self { caller, callee, run, is_run_persisted: false })
+    }
+
+    fn check_durable_state(&self, image: &Image<RunId, Never>) -> Result<(), &'static str> {
+        let is_stored = !self.is_run_persisted || image.get(RUN) == Some(&self.run);
+        if is_stored { Ok(()) } else { Err("the id of the run differs") }
+    }
+}
+
+/// Checks that a request or an answer of `call` can be sent.
+fn check_payload<P: Payload>(
+    config: &Config,
+    call: CallId,
+    payload: &P,
+    cx: &impl Context<Endpoint<P>>,
+) -> Result<(), Cause> {
+    config.admit(payload)?;
+    let message = || Message::Answer { call, result: Ok(payload.clone()) };
+    if cx.can_encode(&message) { Ok(()) } else { Err(Cause::Unencodable) }
+}

@@ -1,0 +1,293 @@
+//! The calling side: open calls, their deadlines, and retries.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use super::{CallError, CallId, Cause, Config, Endpoint, Message, Notice, RunId, SessionId, Timer};
+use crate::Payload;
+use crate::id::{NodeId, RequestId};
+use crate::machine::Context;
+use crate::shared::Shared;
+use crate::time::{Delay, Time};
+
+/// A callee is silent after this many expiries of the retry timer without a message: at least one full interval.
+const SILENT: u8 = 2;
+/// An acknowledgement lists all open calls. One for each eighth of them keeps the cost of a call constant.
+const OPEN_PER_ACKNOWLEDGED: usize = 8;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "check", derive(crate::id::Permute))]
+pub(super) struct Caller<P> {
+    #[cfg_attr(feature = "check", permute(skip))]
+    config: Shared<Config>,
+    next: CallId,
+    links: BTreeMap<NodeId, Link<P>>,
+    /// When the deadline timer expires. Invariant: no open call has an earlier deadline.
+    alarm: Option<Time>,
+}
+
+/// The calls to one callee.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "check", derive(crate::id::Permute))]
+struct Link<P> {
+    /// Invariant: every call that was sent was sent in this session.
+    session: Option<SessionId>,
+    /// The nonce of the latest `Open`.
+    nonce: CallId,
+    /// By sequence number.
+    calls: BTreeMap<u64, Outgoing<P>>,
+    /// Calls that have ended since the last `Progress`.
+    unreported: usize,
+    /// Expiries of the retry timer since the callee's last message, up to [`SILENT`].
+    silence: u8,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "check", derive(crate::id::Permute))]
+struct Outgoing<P> {
+    id: RequestId,
+    deadline: Time,
+    request: P,
+    was_sent: bool,
+}
+
+impl<P> Caller<P> {
+    pub(super) const fn new(config: Shared<Config>, run: RunId) -> Self {
+        Self { config, next: CallId { run, sequence: 0 }, links: BTreeMap::new(), alarm: None }
+    }
+
+    pub(super) fn open_calls(&self) -> usize {
+        self.links.values().map(|link| link.calls.len()).sum()
+    }
+
+    pub(super) fn check(&self, run: RunId) -> Result<(), &'static str> {
+        self.config.validate().map_err(|_| "the configuration is invalid")?;
+        let is_valid = |link: &Link<P>| {
+            link.nonce.run == run
+                && link.calls.len() <= self.config.max_calls
+                && link.calls.iter().all(|(sequence, call)| {
+                    *sequence < self.next.sequence
+                        && self.alarm.is_some_and(|alarm| alarm <= call.deadline)
+                        && (link.session.is_some() || !call.was_sent)
+                })
+        };
+        let holds = self.next.run == run
+            && self.links.len() <= self.config.max_peers
+            && self.links.values().all(is_valid);
+        if holds { Ok(()) } else { Err("the open calls are inconsistent, or exceed a limit") }
+    }
+}
+
+impl<P: Payload> Caller<P> {
+    pub(super) fn call(
+        &mut self,
+        id: RequestId,
+        to: NodeId,
+        deadline: Time,
+        request: P,
+        cx: &mut impl Context<Endpoint<P>>,
+    ) {
+        if let Err(cause) = self.admit(to, &request, cx) {
+            return cx.notify(Notice::Ended { id, result: Err(CallError::NotRun(cause)) });
+        }
+        let call = self.next;
+        self.next.sequence = call.sequence.saturating_add(1);
+        if self.links.is_empty() {
+            cx.set_timer(Timer::Retry, Delay::exactly(self.config.retry_interval));
+        }
+        let link = self.links.entry(to).or_insert_with(|| {
+            cx.send(to, Message::Open { nonce: call });
+            Link { session: None, nonce: call, calls: BTreeMap::new(), unreported: 0, silence: 0 }
+        });
+        let mut outgoing = Outgoing { id, deadline, request, was_sent: false };
+        if let Some(session) = link.session.filter(|_| link.silence < SILENT) {
+            outgoing.send(to, session, call, cx);
+        }
+        link.calls.insert(call.sequence, outgoing);
+        if self.alarm.is_none_or(|alarm| deadline < alarm) {
+            self.set_alarm(deadline, cx);
+        }
+    }
+
+    fn admit(&self, to: NodeId, request: &P, cx: &impl Context<Endpoint<P>>) -> Result<(), Cause> {
+        let has_room = match self.links.get(&to) {
+            Some(link) => link.calls.len() < self.config.max_calls,
+            None => self.links.len() < self.config.max_peers,
+        };
+        if !has_room || self.next.sequence == u64::MAX {
+            return Err(Cause::CallerBusy);
+        }
+        super::check_payload(&self.config, self.next, request, cx)
+    }
+
+    fn set_alarm(&mut self, at: Time, cx: &mut impl Context<Endpoint<P>>) {
+        self.alarm = Some(at);
+        cx.set_timer(Timer::Deadline, Delay::exactly(at.since(cx.now())));
+    }
+
+    pub(super) fn cancel(&mut self, id: RequestId, cx: &mut impl Context<Endpoint<P>>) {
+        for (to, link) in &mut self.links {
+            if link.fail(Cause::Cancelled, |call| call.id == id, cx) {
+                link.report(*to, self.next, false, cx);
+            }
+        }
+    }
+
+    /// Ends the calls whose deadline has passed.
+    pub(super) fn expire(&mut self, cx: &mut impl Context<Endpoint<P>>) {
+        let now = cx.now();
+        for (to, link) in &mut self.links {
+            if link.fail(Cause::TimedOut, |call| call.deadline <= now, cx) {
+                link.report(*to, self.next, false, cx);
+            }
+        }
+        self.alarm = None;
+        let calls = self.links.values().flat_map(|link| link.calls.values());
+        if let Some(earliest) = calls.map(|call| call.deadline).min() {
+            self.set_alarm(earliest, cx);
+        }
+    }
+
+    /// Probes each callee that has open calls, and forgets idle ones.
+    pub(super) fn retry(&mut self, cx: &mut impl Context<Endpoint<P>>) {
+        self.links.retain(|to, link| {
+            link.silence = link.silence.saturating_add(1).min(SILENT);
+            let is_waiting = !link.calls.is_empty();
+            if link.session.is_none() && is_waiting {
+                cx.send(*to, Message::Open { nonce: link.nonce });
+            }
+            // Also without open calls: the last acknowledgement or cancellation may be lost.
+            link.report(*to, self.next, is_waiting, cx);
+            is_waiting || link.silence < SILENT
+        });
+        if !self.links.is_empty() {
+            cx.set_timer(Timer::Retry, Delay::exactly(self.config.retry_interval));
+        }
+    }
+
+    pub(super) fn opened(
+        &mut self,
+        from: NodeId,
+        nonce: CallId,
+        session: Option<SessionId>,
+        cx: &mut impl Context<Endpoint<P>>,
+    ) {
+        let Some(link) = self.links.get_mut(&from) else { return };
+        if link.session.is_some() || link.nonce != nonce {
+            return;
+        }
+        link.session = session;
+        if let Some(session) = session {
+            self.resend(from, session, &[], cx);
+        } else {
+            link.fail(Cause::CalleeBusy, |_| true, cx);
+            self.links.remove(&from);
+        }
+    }
+
+    /// The callee has confirmed `session`. Sends the `listed` calls, and those that were held back.
+    pub(super) fn resend(
+        &mut self,
+        from: NodeId,
+        session: SessionId,
+        listed: &[u64],
+        cx: &mut impl Context<Endpoint<P>>,
+    ) {
+        let Some(link) = self.links.get_mut(&from).filter(|link| link.session == Some(session)) else {
+            return;
+        };
+        if !listed.is_sorted() {
+            return cx.notify(Notice::Rejected { from });
+        }
+        link.silence = 0;
+        for (&sequence, call) in &mut link.calls {
+            if !call.was_sent || listed.binary_search(&sequence).is_ok() {
+                call.send(from, session, CallId { sequence, ..self.next }, cx);
+            }
+        }
+    }
+
+    pub(super) fn answered(
+        &mut self,
+        from: NodeId,
+        call: CallId,
+        result: Result<P, CallError>,
+        cx: &mut impl Context<Endpoint<P>>,
+    ) {
+        let Some(link) = self.links.get_mut(&from).filter(|_| call.run == self.next.run) else { return };
+        let Some(Outgoing { id, .. }) = link.calls.remove(&call.sequence) else { return };
+        cx.notify(Notice::Ended { id, result });
+        link.unreported = link.unreported.saturating_add(1);
+        if link.unreported > link.calls.len() / OPEN_PER_ACKNOWLEDGED {
+            link.report(from, self.next, false, cx);
+        }
+        if core::mem::take(&mut link.silence) >= SILENT
+            && let Some(session) = link.session
+        {
+            self.resend(from, session, &[], cx);
+        }
+    }
+
+    /// Ends the calls that were sent in `session`. Those that were held back continue in a new one.
+    pub(super) fn session_lost(
+        &mut self,
+        from: NodeId,
+        session: SessionId,
+        cx: &mut impl Context<Endpoint<P>>,
+    ) {
+        let Some(link) = self.links.get_mut(&from).filter(|link| link.session == Some(session)) else {
+            return;
+        };
+        link.fail(Cause::SessionLost, |call| call.was_sent, cx);
+        if link.calls.is_empty() {
+            self.links.remove(&from);
+        } else {
+            (link.session, link.nonce) = (None, self.next);
+            cx.send(from, Message::Open { nonce: link.nonce });
+        }
+    }
+}
+
+impl<P: Payload> Link<P> {
+    /// Ends the calls that `is_affected` selects. Returns whether there were any.
+    fn fail(
+        &mut self,
+        cause: Cause,
+        is_affected: impl Fn(&Outgoing<P>) -> bool,
+        cx: &mut impl Context<Endpoint<P>>,
+    ) -> bool {
+        let before = self.calls.len();
+        self.calls.retain(|_, call| {
+            let ends = is_affected(call);
+            if ends {
+                let error =
+                    if call.was_sent { CallError::MayHaveRun(cause) } else { CallError::NotRun(cause) };
+                cx.notify(Notice::Ended { id: call.id, result: Err(error) });
+            }
+            !ends
+        });
+        self.calls.len() < before
+    }
+
+    /// Sends the list of open calls, if there is a session.
+    fn report(&mut self, to: NodeId, next: CallId, is_probe: bool, cx: &mut impl Context<Endpoint<P>>) {
+        let Some(session) = self.session else { return };
+        self.unreported = 0;
+        let open: Vec<u64> = self.calls.keys().copied().collect();
+        cx.send(to, Message::Progress { session, next, open, is_probe });
+    }
+}
+
+impl<P: Payload> Outgoing<P> {
+    /// Sends the call, unless its deadline has passed.
+    fn send(&mut self, to: NodeId, session: SessionId, call: CallId, cx: &mut impl Context<Endpoint<P>>) {
+        let time_left = self.deadline.since(cx.now());
+        if !time_left.is_zero() {
+            self.was_sent = true;
+            cx.send(to, Message::Call { session, call, time_left, request: self.request.clone() });
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Why a call has no answer, and whether it may have run.
+
+use core::fmt;
+
+/// A call has ended without an answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[allow(clippy::exhaustive_enums, reason = "callers decide by it whether to call again")]
+pub enum CallError {
+    /// The handler has not run, and never will. A new call is safe.
+    NotRun(Cause),
+    /// The handler may have run, in part or in full, or may still run. A new call may repeat its effect.
+    MayHaveRun(Cause),
+}
+
+/// The cause of a [`CallError`]. A cause that is about a payload refers to the request with `NotRun`, and to the answer with
+/// `MayHaveRun`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[non_exhaustive]
+pub enum Cause {
+    /// The deadline has passed.
+    TimedOut,
+    /// The application cancelled the call.
+    Cancelled,
+    /// This node has too many open calls or callees.
+    CallerBusy,
+    /// The callee has too many running calls or callers.
+    CalleeBusy,
+    /// The callee has restarted, or has forgotten this caller after a long silence.
+    SessionLost,
+    /// The payload exceeds [`max_payload_bytes`](super::Config::max_payload_bytes).
+    TooLarge {
+        /// Its size.
+        bytes: u64,
+        /// The limit.
+        limit: u64,
+    },
+    /// The payload does not read back as written.
+    Unencodable,
+    /// The receiver cannot decode the payload as its type.
+    Unreadable,
+    /// The callee has no handler for the request.
+    NoHandler,
+    /// The handler panicked.
+    Panicked,
+    /// This node has stopped.
+    Stopped,
+}
+
+impl CallError {
+    /// Whether the handler may have run.
+    #[must_use]
+    pub const fn may_have_run(self) -> bool {
+        matches!(self, Self::MayHaveRun(_))
+    }
+
+    /// The cause.
+    #[must_use]
+    pub const fn cause(self) -> Cause {
+        let (Self::NotRun(cause) | Self::MayHaveRun(cause)) = self;
+        cause
+    }
+}
+
+impl fmt::Display for CallError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (verdict, payload) =
+            if self.may_have_run() { ("may have run", "answer") } else { ("did not run", "request") };
+        write!(f, "the call {verdict}: ")?;
+        match self.cause() {
+            Cause::TimedOut if self.may_have_run() => f.write_str("its deadline passed"),
+            Cause::TimedOut => f.write_str(
+                "the callee was not reached in time: check that each node has the other as a peer",
+            ),
+            Cause::Cancelled => f.write_str("it was cancelled"),
+            Cause::CallerBusy => f.write_str(
+                "this node has too many calls: wait, or raise max_calls, max_peers or limits.requests",
+            ),
+            Cause::CalleeBusy => {
+                f.write_str("the callee has too many calls: wait, or raise its max_running or max_peers")
+            }
+            Cause::SessionLost => f.write_str("the callee restarted, or its session_timeout passed"),
+            Cause::TooLarge { bytes, limit } => {
+                write!(
+                    f,
+                    "the {payload} has {bytes} bytes, but max_payload_bytes is {limit}: raise it on both nodes"
+                )
+            }
+            Cause::Unencodable => write!(
+                f,
+                "the {payload} does not read back as written: check its serde attributes, or use the self-describing encoding"
+            ),
+            Cause::Unreadable => {
+                write!(f, "the {payload} is unreadable: use the same types and features on both nodes")
+            }
+            Cause::NoHandler => f.write_str("the callee does not serve this method"),
+            Cause::Panicked => f.write_str("the handler panicked"),
+            Cause::Stopped => f.write_str("this node has stopped"),
+        }
+    }
+}
+
+impl core::error::Error for CallError {}
