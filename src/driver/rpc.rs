@@ -1,0 +1,274 @@
+//! Awaitable remote procedure calls (RPC): runs an [`Endpoint`] with your handlers and your serde types, on threads or on tokio.
+//!
+//! A [`Method`] names a request type and an answer type. A [`Setup`] registers handlers and starts the node. [`Rpc::call`] returns
+//! a [`Call`] to await or to block on. The node needs no disk. `docs/calls.md` has a client and a server.
+//!
+//! The [machine](crate::rpc) makes every decision. This module encodes values, runs handlers (`handler.rs`, `workers.rs`), and wakes
+//! callers (`call.rs`).
+
+mod call;
+mod handler;
+mod workers;
+
+use core::fmt;
+use core::marker::PhantomData;
+use core::time::Duration;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Instant;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::node::launch;
+use super::rng::Rng;
+use super::{Handle, MemoryStore, Metrics, NodeError, Options, StartError};
+use crate::config::{ConfigError, require};
+use crate::durable::Recover;
+use crate::id::NodeId;
+use crate::rpc::{Config, Endpoint, Incarnation};
+use crate::time::Time;
+use crate::wire::Encoding;
+use call::Calls;
+use handler::{Dispatcher, Handler};
+
+pub use crate::rpc::{CallError, Cause};
+pub use call::Call;
+pub use handler::Incoming;
+
+/// An encoded answer, or a request: the name of its method, [`NAME_END`], and the encoded value.
+type Bytes = Arc<[u8]>;
+/// No UTF-8 text contains this byte.
+const NAME_END: u8 = 0xff;
+/// An upper bound of the bytes in a message beside its payload or its list of calls.
+const HEADER_BYTES: usize = 128;
+/// The longest encoding of a sequence number.
+const SEQUENCE_BYTES: usize = 10;
+
+/// A named procedure with requests `Q` and answers `A`. Define it once, as a constant that caller and callee share.
+///
+/// For errors of your application, let `A` be a `Result`. Only the name is sent, so give a method a new name if its types change in
+/// a way that the [`Encoding`] does not allow.
+pub struct Method<Q, A> {
+    name: &'static str,
+    types: PhantomData<fn(Q) -> A>,
+}
+
+impl<Q, A> Method<Q, A> {
+    /// The method with this name.
+    #[must_use]
+    pub const fn new(name: &'static str) -> Self {
+        Self { name, types: PhantomData }
+    }
+}
+
+impl<Q, A> Clone for Method<Q, A> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<Q, A> Copy for Method<Q, A> {}
+
+impl<Q, A> fmt::Debug for Method<Q, A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Method").field(&self.name).finish()
+    }
+}
+
+/// A node before its start: its options, limits and handlers. A node without handlers is a pure client.
+#[must_use = "nothing runs before `start`"]
+pub struct Setup {
+    /// The identity, addresses and runtime. Answers travel on the callee's connection to the caller, so both nodes need a listener,
+    /// and each must be a peer of the other, or have an [introduction](Options::introduction).
+    /// [`Limits::requests`](super::Limits::requests) bounds the open calls to all callees.
+    pub options: Options,
+    /// The limits and intervals of calls.
+    pub config: Config,
+    /// The format of the requests and answers that this node sends.
+    pub encoding: Encoding,
+    handlers: Vec<(&'static str, Handler)>,
+}
+
+impl Setup {
+    /// A node with the default limits, and without handlers.
+    pub fn new(options: Options) -> Self {
+        Self { options, config: Config::default(), encoding: Encoding::default(), handlers: Vec::new() }
+    }
+
+    /// Serves `method` with an asynchronous handler. Each call is a task on tokio, and occupies a thread otherwise.
+    ///
+    /// If the call is cancelled or times out, **the future is dropped** at an `await`. Spawn work that must not be interrupted.
+    pub fn serve<Q, A, F>(
+        mut self,
+        method: Method<Q, A>,
+        handler: impl Fn(Q, Incoming) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        Q: Serialize + DeserializeOwned + Send + 'static,
+        A: Serialize + DeserializeOwned + 'static,
+        F: Future<Output = A> + Send + 'static,
+    {
+        self.handlers.push((method.name, Handler::new(handler, false)));
+        self
+    }
+
+    /// Serves `method` with a handler that may block. Each call occupies a thread, also on tokio. A handler that takes long should
+    /// check [`Incoming::is_abandoned`].
+    pub fn serve_blocking<Q, A>(
+        mut self,
+        method: Method<Q, A>,
+        handler: impl Fn(Q, Incoming) -> A + Send + Sync + 'static,
+    ) -> Self
+    where
+        Q: Serialize + DeserializeOwned + Send + 'static,
+        A: Serialize + DeserializeOwned + Send + 'static,
+    {
+        let handler = move |request, incoming| core::future::ready(handler(request, incoming));
+        self.handlers.push((method.name, Handler::new(handler, true)));
+        self
+    }
+
+    /// Starts the node.
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub fn start(self) -> Result<Rpc, StartError> {
+        self.validate().map_err(StartError::Options)?;
+        let Self { mut options, config, encoding, handlers } = self;
+        // A reply or a cancellation must never be refused. `Calls` and `max_running` bound the queue instead.
+        let max_open = core::mem::replace(&mut options.limits.requests, usize::MAX).max(1);
+        let mut rng = Rng::new();
+        let entropy = u64::from(rng.next_u32()) << 32 | u64::from(rng.next_u32());
+        let store = MemoryStore::new();
+        let endpoint = Endpoint::recover(Incarnation::new(config, entropy), &store, 0)?;
+        let calls = Mutex::new(Calls::new(max_open));
+        let node = Arc::new(Node { handle: OnceLock::new(), origin: Instant::now(), encoding, calls });
+        let handlers = BTreeMap::from_iter(handlers.into_iter().map(|(name, it)| (name.as_bytes(), it)));
+        let dispatcher = Dispatcher::new(Arc::clone(&node), handlers);
+        let handle = launch(options, endpoint, store, dispatcher)?;
+        node.handle.get_or_init(|| handle);
+        Ok(Rpc(Arc::new(Owner(node))))
+    }
+
+    fn validate(&self) -> Result<(), ConfigError> {
+        self.config.validate()?;
+        let Config { max_calls, max_payload_bytes, .. } = self.config;
+        let frame = self.options.limits.message_bytes;
+        for (field, value, bytes_each) in
+            [("max_payload_bytes", max_payload_bytes, 1), ("max_calls", max_calls, SEQUENCE_BYTES)]
+        {
+            let most = (frame as usize).saturating_sub(HEADER_BYTES) / bytes_each;
+            require!(
+                value <= most,
+                field,
+                "is {value}, but limits.message_bytes is {frame}: use at most {most}, or raise that limit"
+            );
+        }
+        for (at, (name, _)) in self.handlers.iter().enumerate() {
+            let is_first = self.handlers.iter().take(at).all(|(other, _)| other != name);
+            require!(is_first, "method", "{name:?} has two handlers: remove one, or rename its method");
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Debug for Setup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Setup")
+            .field("options", &self.options)
+            .field("config", &self.config)
+            .finish_non_exhaustive()
+    }
+}
+
+/// The handle of a running node. Clones refer to the same node, which stops when the last one is dropped.
+#[derive(Clone)]
+#[must_use = "the node stops when its last handle is dropped"]
+pub struct Rpc(Arc<Owner>);
+
+impl Rpc {
+    /// Calls `method` on the node `to`, which may be this one. The call begins at once, and ends within `timeout`.
+    pub fn call<Q, A>(&self, to: NodeId, method: Method<Q, A>, request: &Q, timeout: Duration) -> Call<A>
+    where
+        Q: Serialize + DeserializeOwned,
+    {
+        let node = &self.0.0;
+        Call::begin(node, to, method, request, node.now().after(timeout))
+    }
+
+    /// Adds `peer`, or changes its address: see [`Handle::set_peer`].
+    ///
+    /// # Errors
+    /// The operating system could not create a thread.
+    pub fn set_peer(&self, peer: NodeId, socket: std::net::SocketAddr) -> Result<(), std::io::Error> {
+        self.0.0.handle().set_peer(peer, socket)
+    }
+
+    /// Removes `peer`. Calls to it time out.
+    pub fn remove_peer(&self, peer: NodeId) {
+        self.0.0.handle().remove_peer(peer);
+    }
+
+    /// The node's counters since its start.
+    #[must_use]
+    pub fn metrics(&self) -> Metrics {
+        self.0.0.handle().metrics()
+    }
+
+    /// Stops the node; returns at once. Its open calls end with [`Cause::Stopped`], and its handlers are abandoned.
+    pub fn shutdown(&self) {
+        self.0.0.handle().shutdown();
+    }
+
+    /// Blocks until the node has stopped and its sockets are closed. Does not wait for abandoned handlers.
+    ///
+    /// # Errors
+    /// [`NodeError`], if the node stopped because of a failure.
+    pub fn join(&self) -> Result<(), NodeError> {
+        self.0.0.handle().join()
+    }
+
+    /// As [`join`](Self::join), for asynchronous code.
+    ///
+    /// # Errors
+    /// [`NodeError`], if the node stopped because of a failure.
+    pub async fn join_async(&self) -> Result<(), NodeError> {
+        self.0.0.handle().join_async().await
+    }
+}
+
+impl fmt::Debug for Rpc {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Rpc").field(self.0.0.handle()).finish()
+    }
+}
+
+/// Stops the node when it is dropped. Calls and handlers share only the [`Node`], so they do not keep it running.
+struct Owner(Arc<Node>);
+
+impl Drop for Owner {
+    fn drop(&mut self) {
+        self.0.handle().shutdown();
+    }
+}
+
+/// The state that handles, calls and handlers share.
+struct Node {
+    handle: OnceLock<Handle<Endpoint<Bytes>>>,
+    /// Read just before the event loop reads its own origin, so no call times out early.
+    origin: Instant,
+    encoding: Encoding,
+    calls: Mutex<Calls>,
+}
+
+impl Node {
+    /// A handler can start just before `launch` returns, and then waits for a moment.
+    fn handle(&self) -> &Handle<Endpoint<Bytes>> {
+        self.handle.wait()
+    }
+
+    fn now(&self) -> Time {
+        Time::ZERO.after(self.origin.elapsed())
+    }
+}

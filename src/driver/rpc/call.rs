@@ -1,0 +1,143 @@
+//! A call in progress, and the table of those that wait for the machine.
+
+use core::fmt;
+use core::marker::PhantomData;
+use core::pin::Pin;
+use core::task::{Context, Poll, ready};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{Bytes, CallError, Cause, Method, NAME_END, Node};
+use crate::driver::lock;
+use crate::driver::monitor::{Monitor, block_on};
+use crate::id::{NodeId, RequestId};
+use crate::rpc::Request;
+use crate::time::Time;
+use crate::wire::Encoding;
+
+type Outcome = Result<Bytes, CallError>;
+type Slot = Arc<Monitor<Option<Outcome>>>;
+
+/// A call in progress: a future of its answer, for any executor. **Dropping it cancels the call**, which may have run by then.
+#[must_use = "dropping a call cancels it"]
+pub struct Call<A> {
+    outcome: Pin<Box<dyn Future<Output = Outcome> + Send + Sync>>,
+    /// `None` once the call has ended.
+    open: Option<(Arc<Node>, RequestId)>,
+    answer: PhantomData<fn() -> A>,
+}
+
+impl<A> Call<A> {
+    pub(super) fn begin<Q: Serialize + DeserializeOwned>(
+        node: &Arc<Node>,
+        to: NodeId,
+        method: Method<Q, A>,
+        request: &Q,
+        deadline: Time,
+    ) -> Self {
+        let slot = Slot::default();
+        let submitted = node.encoding.encode(request).map_err(|_| Cause::Unencodable).and_then(|value| {
+            let request = [method.name.as_bytes(), &[NAME_END], &value].concat().into();
+            let id = lock(&node.calls).insert(Arc::clone(&slot))?;
+            let taken = node.handle().request(Request::Call { id, to, deadline, request });
+            taken.map(|()| id).map_err(|_| Cause::Stopped)
+        });
+        let outcome = Box::pin(async move {
+            submitted.map_err(CallError::NotRun)?;
+            slot.until(Option::take).await
+        });
+        Self { outcome, open: submitted.ok().map(|id| (Arc::clone(node), id)), answer: PhantomData }
+    }
+
+    /// Cancels the call without dropping it. Its result then shows whether it may have run, or is an answer that came first.
+    pub fn cancel(&mut self) {
+        if let Some((node, id)) = self.open.take()
+            && lock(&node.calls).slots.contains_key(&id)
+        {
+            // An error means that the node has stopped, which ends the call too.
+            let _ = node.handle().request(Request::Cancel { id });
+        }
+    }
+}
+
+impl<A: Serialize + DeserializeOwned> Call<A> {
+    /// Blocks until the call has ended. In asynchronous code use `.await`: the node may need this thread.
+    ///
+    /// # Errors
+    /// Whether the call may have run, and the cause.
+    pub fn wait(self) -> Result<A, CallError> {
+        block_on(self)
+    }
+}
+
+impl<A: Serialize + DeserializeOwned> Future for Call<A> {
+    type Output = Result<A, CallError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let outcome = ready!(self.outcome.as_mut().poll(cx));
+        self.open = None;
+        Poll::Ready(Encoding::decode(&outcome?).map_err(|_| CallError::MayHaveRun(Cause::Unreadable)))
+    }
+}
+
+impl<A> Drop for Call<A> {
+    fn drop(&mut self) {
+        self.cancel();
+    }
+}
+
+impl<A> fmt::Debug for Call<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Call").finish_non_exhaustive()
+    }
+}
+
+/// The calls that the machine has not ended yet.
+pub(super) struct Calls {
+    slots: BTreeMap<RequestId, Slot>,
+    last: RequestId,
+    max_open: usize,
+    is_stopped: bool,
+}
+
+impl Calls {
+    pub(super) const fn new(max_open: usize) -> Self {
+        Self { slots: BTreeMap::new(), last: RequestId(0), max_open, is_stopped: false }
+    }
+
+    fn insert(&mut self, slot: Slot) -> Result<RequestId, Cause> {
+        if self.is_stopped {
+            return Err(Cause::Stopped);
+        }
+        if self.slots.len() >= self.max_open {
+            return Err(Cause::CallerBusy);
+        }
+        self.last.0 += 1;
+        self.slots.insert(self.last, slot);
+        Ok(self.last)
+    }
+}
+
+/// Wakers are code of the user, so these functions run them without the lock.
+impl Node {
+    pub(super) fn end(&self, id: RequestId, outcome: Outcome) {
+        let slot = lock(&self.calls).slots.remove(&id);
+        if let Some(slot) = slot {
+            slot.change(|slot| *slot = Some(outcome));
+        }
+    }
+
+    /// Ends all open calls, and refuses further ones.
+    pub(super) fn end_all(&self) {
+        let mut calls = lock(&self.calls);
+        calls.is_stopped = true;
+        let slots = core::mem::take(&mut calls.slots);
+        drop(calls);
+        for slot in slots.into_values() {
+            slot.change(|slot| *slot = Some(Err(CallError::MayHaveRun(Cause::Stopped))));
+        }
+    }
+}

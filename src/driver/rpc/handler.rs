@@ -1,0 +1,207 @@
+//! Runs the application's handlers for the notices of the machine.
+
+use core::fmt;
+use core::future::poll_fn;
+use core::pin::{Pin, pin};
+use core::task::Poll;
+use core::time::Duration;
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, Mutex};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::workers::Workers;
+use super::{Bytes, Call, CallError, Cause, Method, NAME_END, Node};
+use crate::driver::monitor::Monitor;
+use crate::driver::node::Shared;
+use crate::driver::stepper::Application;
+use crate::driver::{Runtime, lock};
+use crate::id::NodeId;
+use crate::rpc::{CallId, Endpoint, Notice, Request};
+use crate::time::Time;
+use crate::wire::Encoding;
+
+type Answering = Pin<Box<dyn Future<Output = Result<Bytes, CallError>> + Send>>;
+/// For each running call, whether it is abandoned.
+type Running = Arc<Mutex<BTreeMap<(NodeId, CallId), Arc<Monitor<bool>>>>>;
+
+/// What a handler knows about its call.
+#[derive(Clone)]
+pub struct Incoming {
+    node: Arc<Node>,
+    caller: NodeId,
+    deadline: Time,
+    is_abandoned: Arc<Monitor<bool>>,
+}
+
+impl Incoming {
+    /// The calling node.
+    #[must_use]
+    pub const fn caller(&self) -> NodeId {
+        self.caller
+    }
+
+    /// The time until the caller's deadline. It does not account for the time in transit.
+    #[must_use]
+    pub fn time_left(&self) -> Duration {
+        self.deadline.since(self.node.now())
+    }
+
+    /// Whether the answer is no longer needed: the call was cancelled or has timed out, or this node has stopped.
+    #[must_use]
+    pub fn is_abandoned(&self) -> bool {
+        self.is_abandoned.read(|is_abandoned| *is_abandoned)
+    }
+
+    /// Makes a nested call from this node, with the same deadline.
+    pub fn call<Q, A>(&self, to: NodeId, method: Method<Q, A>, request: &Q) -> Call<A>
+    where
+        Q: Serialize + DeserializeOwned,
+    {
+        Call::begin(&self.node, to, method, request, self.deadline)
+    }
+}
+
+impl fmt::Debug for Incoming {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Incoming").field("caller", &self.caller).finish_non_exhaustive()
+    }
+}
+
+/// A handler without its types.
+#[derive(Clone)]
+pub(super) struct Handler {
+    #[allow(clippy::type_complexity, reason = "it is used only here")]
+    begin: Arc<dyn Fn(&[u8], Incoming) -> Result<Answering, CallError> + Send + Sync>,
+    may_block: bool,
+}
+
+impl Handler {
+    pub(super) fn new<Q, A, F>(
+        handler: impl Fn(Q, Incoming) -> F + Send + Sync + 'static,
+        may_block: bool,
+    ) -> Self
+    where
+        Q: Serialize + DeserializeOwned,
+        A: Serialize + DeserializeOwned,
+        F: Future<Output = A> + Send + 'static,
+    {
+        let begin = move |request: &[u8], incoming: Incoming| -> Result<Answering, CallError> {
+            let request = Encoding::decode(request).map_err(|_| CallError::NotRun(Cause::Unreadable))?;
+            let encoding = incoming.node.encoding;
+            let answer = handler(request, incoming);
+            Ok(Box::pin(async move {
+                encoding
+                    .encode(&answer.await)
+                    .map(Bytes::from)
+                    .map_err(|_| CallError::MayHaveRun(Cause::Unencodable))
+            }))
+        };
+        Self { begin: Arc::new(begin), may_block }
+    }
+
+    /// Runs the handler until it answers, panics or is abandoned.
+    async fn run(self, request: &[u8], incoming: Incoming) -> Result<Bytes, CallError> {
+        let is_abandoned = Arc::clone(&incoming.is_abandoned);
+        let mut abandoned = pin!(is_abandoned.until(|is_abandoned| is_abandoned.then_some(())));
+        let mut answer = pin!(async move { (self.begin)(request, incoming)?.await });
+        poll_fn(|cx| {
+            if abandoned.as_mut().poll(cx).is_ready() {
+                return Poll::Ready(Err(CallError::MayHaveRun(Cause::Cancelled)));
+            }
+            catch_unwind(AssertUnwindSafe(|| answer.as_mut().poll(cx)))
+                .unwrap_or(Poll::Ready(Err(CallError::MayHaveRun(Cause::Panicked))))
+        })
+        .await
+    }
+}
+
+/// Replies when it is dropped, so that the machine frees the call's place however its task ends.
+struct Responder {
+    node: Arc<Node>,
+    running: Running,
+    key: (NodeId, CallId),
+    result: Result<Bytes, CallError>,
+}
+
+impl Drop for Responder {
+    fn drop(&mut self) {
+        lock(&self.running).remove(&self.key);
+        let (to, call) = self.key;
+        // An error means that the node has stopped.
+        let _ = self.node.handle().request(Request::Reply { to, call, result: self.result.clone() });
+    }
+}
+
+/// Receives the notices inside the event loop. It runs no code of the application there, except for wakers.
+pub(super) struct Dispatcher {
+    node: Arc<Node>,
+    handlers: BTreeMap<&'static [u8], Handler>,
+    running: Running,
+    workers: Arc<Workers>,
+}
+
+impl Dispatcher {
+    pub(super) fn new(node: Arc<Node>, handlers: BTreeMap<&'static [u8], Handler>) -> Self {
+        Self { node, handlers, running: Running::default(), workers: Arc::default() }
+    }
+
+    fn dispatch(
+        &self,
+        key: (NodeId, CallId),
+        deadline: Time,
+        request: Bytes,
+        shared: &Shared<Endpoint<Bytes>>,
+    ) {
+        let name = request.split(|byte| *byte == NAME_END).next().unwrap_or_default();
+        let Some(handler) = self.handlers.get(name).cloned() else {
+            let result = Err(CallError::NotRun(Cause::NoHandler));
+            // An error means that the node is stopping.
+            let _ = shared.inbox.request(Request::Reply { to: key.0, call: key.1, result });
+            return;
+        };
+        let (node, running, start) = (Arc::clone(&self.node), Arc::clone(&self.running), name.len() + 1);
+        let incoming =
+            Incoming { node: Arc::clone(&node), caller: key.0, deadline, is_abandoned: Arc::default() };
+        lock(&running).insert(key, Arc::clone(&incoming.is_abandoned));
+        let may_block = handler.may_block;
+        let task = Box::pin(async move {
+            // The destructor of an abandoned future may panic too.
+            let mut responder =
+                Responder { node, running, key, result: Err(CallError::MayHaveRun(Cause::Panicked)) };
+            responder.result = handler.run(request.get(start..).unwrap_or_default(), incoming).await;
+        });
+        match (&shared.tasks.runtime, may_block) {
+            #[cfg(feature = "tokio")]
+            (Runtime::Tokio(runtime), false) => drop(runtime.spawn(task)),
+            (Runtime::Threads, false) | (_, true) => self.workers.run(task),
+        }
+    }
+}
+
+impl Application<Endpoint<Bytes>> for Dispatcher {
+    fn on_notice(&mut self, notice: Notice<Bytes>, shared: &Shared<Endpoint<Bytes>>) {
+        match notice {
+            Notice::Ended { id, result } => self.node.end(id, result),
+            Notice::Called { from, call, deadline, request } => {
+                self.dispatch((from, call), deadline, request, shared)
+            }
+            Notice::Abandoned { from, call } => {
+                let is_abandoned = lock(&self.running).remove(&(from, call));
+                is_abandoned.iter().for_each(|it| it.change(|is_abandoned| *is_abandoned = true));
+            }
+            Notice::Rejected { from } => event!(warn, "dropped an invalid message of {from}"),
+        }
+    }
+}
+
+impl Drop for Dispatcher {
+    fn drop(&mut self) {
+        self.node.end_all();
+        let running = core::mem::take(&mut *lock(&self.running));
+        running.values().for_each(|it| it.change(|is_abandoned| *is_abandoned = true));
+        self.workers.stop();
+    }
+}

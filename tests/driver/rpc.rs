@@ -1,0 +1,295 @@
+//! Awaitable calls between two nodes on loopback sockets. Each test runs on every runtime.
+#![allow(clippy::unwrap_used, reason = "a test may fail loudly")]
+
+use std::future::pending;
+use std::net::{SocketAddr, TcpListener};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Barrier};
+use std::time::Duration;
+
+use quorate::driver::rpc::CallError::{MayHaveRun, NotRun};
+use quorate::driver::rpc::{Cause, Method, Rpc, Setup};
+use quorate::driver::{self, MemoryStore, Options, Runtime, StartError};
+use quorate::durable::Identity;
+use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::rpc::{Config, Endpoint, Incarnation, Notice, Request};
+use quorate::time::Time;
+
+const SERVER: NodeId = NodeId(1);
+const CLIENT: NodeId = NodeId(2);
+const PATIENCE: Duration = Duration::from_secs(60);
+
+const DOUBLE: Method<u64, u64> = Method::new("double");
+const HANG: Method<(), ()> = Method::new("hang");
+
+fn on_each_runtime(test: impl Fn(&Runtime)) {
+    test(&Runtime::Threads);
+    #[cfg(feature = "tokio")]
+    {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let handle = Runtime::Tokio(runtime.handle().clone());
+        // The runtime ends with the process: nodes that have stopped leave nothing in it.
+        std::thread::spawn(move || runtime.block_on(pending::<()>()));
+        test(&handle);
+    }
+}
+
+/// A node that listens, and its address.
+fn node(node: NodeId, runtime: &Runtime) -> (Setup, SocketAddr) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let mut options = Options::new(Identity { cluster: ClusterId(1), node });
+    (options.listener, options.runtime) = (Some(listener), runtime.clone());
+    let mut setup = Setup::new(options);
+    setup.config.retry_interval = Duration::from_millis(20);
+    (setup.serve(DOUBLE, |number, _| async move { 2 * number }), address)
+}
+
+/// A server and a client that have each other as peers.
+fn pair(runtime: &Runtime) -> (Setup, Setup) {
+    let ((mut server, at_server), (mut client, at_client)) = (node(SERVER, runtime), node(CLIENT, runtime));
+    server.options.peers.insert(CLIENT, at_client);
+    client.options.peers.insert(SERVER, at_server);
+    (server, client)
+}
+
+/// Adds a handler that never answers. It reports "started", and "dropped" when its future is dropped.
+fn hanging(server: Setup) -> (Rpc, Receiver<&'static str>) {
+    struct Report(Sender<&'static str>);
+    impl Drop for Report {
+        fn drop(&mut self) {
+            let _ = self.0.send("dropped");
+        }
+    }
+    let (events, received) = channel();
+    let server = server.serve(HANG, move |(), _| {
+        let report = Report(events.clone());
+        async move {
+            report.0.send("started").unwrap();
+            pending::<()>().await;
+            drop(report);
+        }
+    });
+    (server.start().unwrap(), received)
+}
+
+#[test]
+fn many_calls_at_once_get_their_own_answers() {
+    on_each_runtime(|runtime| {
+        let (server, client) = pair(runtime);
+        let (server, client) = (server.start().unwrap(), client.start().unwrap());
+        for (from, to) in [(&client, SERVER), (&server, CLIENT), (&client, CLIENT)] {
+            let calls = Vec::from_iter((0..1000).map(|number| from.call(to, DOUBLE, &number, Duration::MAX)));
+            for (number, call) in (0..).zip(calls) {
+                assert_eq!(call.wait(), Ok(2 * number));
+            }
+        }
+    });
+}
+
+#[test]
+fn calls_run_once_although_queues_drop_messages() {
+    on_each_runtime(|runtime| {
+        let (mut server, mut client) = pair(runtime);
+        (server.options.limits.messages_out, client.options.limits.messages_out) = (8, 8);
+        let (record, ran) = channel();
+        const RECORD: Method<u64, ()> = Method::new("record");
+        let _server =
+            server.serve_blocking(RECORD, move |number, _| record.send(number).unwrap()).start().unwrap();
+        let client = client.start().unwrap();
+        let calls = Vec::from_iter((0..200).map(|number| client.call(SERVER, RECORD, &number, PATIENCE)));
+        calls.into_iter().for_each(|call| call.wait().unwrap());
+        let mut ran = Vec::from_iter(ran.try_iter());
+        ran.sort_unstable();
+        assert_eq!(ran, Vec::from_iter(0..200));
+    });
+}
+
+#[test]
+fn blocking_handlers_do_not_wait_for_each_other() {
+    on_each_runtime(|runtime| {
+        let ((server, client), barrier) = (pair(runtime), Barrier::new(16));
+        let _server = server.serve_blocking(HANG, move |(), _| _ = barrier.wait()).start().unwrap();
+        let client = client.start().unwrap();
+        for _ in 0..2 {
+            let calls = [(); 16].map(|()| client.call(SERVER, HANG, &(), PATIENCE));
+            assert_eq!(calls.map(|call| call.wait()), [Ok(()); 16]);
+        }
+    });
+}
+
+#[test]
+fn dropping_a_call_drops_its_handler() {
+    on_each_runtime(|runtime| {
+        let (server, client) = pair(runtime);
+        let ((_server, events), client) = (hanging(server), client.start().unwrap());
+        let call = client.call(SERVER, HANG, &(), Duration::MAX);
+        assert_eq!(events.recv_timeout(PATIENCE), Ok("started"));
+        drop(call);
+        assert_eq!(events.recv_timeout(PATIENCE), Ok("dropped"));
+    });
+}
+
+#[test]
+fn a_blocking_handler_sees_the_cancellation() {
+    on_each_runtime(|runtime| {
+        let ((server, client), (events, received)) = (pair(runtime), channel());
+        let server = server.serve_blocking(HANG, move |(), call| {
+            events.send(call.is_abandoned()).unwrap();
+            while !call.is_abandoned() {
+                std::thread::sleep(Duration::from_millis(2));
+            }
+            events.send(true).unwrap();
+        });
+        let (_server, client) = (server.start().unwrap(), client.start().unwrap());
+        let mut call = client.call(SERVER, HANG, &(), Duration::MAX);
+        assert_eq!(received.recv_timeout(PATIENCE), Ok(false));
+        call.cancel();
+        assert_eq!(call.wait(), Err(MayHaveRun(Cause::Cancelled)));
+        assert_eq!(received.recv_timeout(PATIENCE), Ok(true));
+    });
+}
+
+#[test]
+fn a_call_that_reaches_no_callee_has_not_run() {
+    on_each_runtime(|runtime| {
+        let client = node(CLIENT, runtime).0.start().unwrap();
+        for timeout in [Duration::ZERO, Duration::from_millis(30)] {
+            assert_eq!(client.call(SERVER, DOUBLE, &1, timeout).wait(), Err(NotRun(Cause::TimedOut)));
+        }
+    });
+}
+
+#[test]
+fn a_nested_call_inherits_the_deadline() {
+    const OUTER: Method<(), Duration> = Method::new("outer");
+    const LEFT: Method<(), Duration> = Method::new("left");
+    on_each_runtime(|runtime| {
+        let (server, client) = pair(runtime);
+        let server =
+            server.serve(OUTER, |(), call| async move { call.call(call.caller(), LEFT, &()).await.unwrap() });
+        let client = client.serve_blocking(LEFT, |(), call| call.time_left());
+        let (_server, client) = (server.start().unwrap(), client.start().unwrap());
+        let left = client.call(SERVER, OUTER, &(), 10 * PATIENCE).wait().unwrap();
+        assert!(9 * PATIENCE < left && left < 11 * PATIENCE, "{left:?}");
+    });
+}
+
+#[test]
+fn each_failure_says_whether_the_call_may_have_run() {
+    const GROW: Method<Vec<u8>, Vec<u8>> = Method::new("grow");
+    const JSON: Method<(), serde_json::Value> = Method::new("json");
+    const BLOCKING: Method<(), ()> = Method::new("blocking");
+    on_each_runtime(|runtime| {
+        let (mut server, client) = pair(runtime);
+        server.config.max_payload_bytes = 100;
+        // Each failure must free its place.
+        server.config.max_running = 1;
+        let server = server
+            .serve(HANG, |(), _| async { panic!("on purpose") })
+            .serve_blocking(BLOCKING, |(), _| panic!("on purpose"))
+            .serve_blocking(GROW, |bytes, _| bytes.repeat(2))
+            .serve_blocking(JSON, |(), _| serde_json::json!({ "a": 1 }));
+        let (_server, client) = (server.start().unwrap(), client.start().unwrap());
+        macro_rules! error {
+            ($method:expr, $request:expr) => {
+                client.call(SERVER, $method, &$request, PATIENCE).wait().unwrap_err()
+            };
+        }
+        assert_eq!(error!(HANG, ()), MayHaveRun(Cause::Panicked));
+        assert_eq!(error!(BLOCKING, ()), MayHaveRun(Cause::Panicked));
+        assert_eq!(error!(GROW, vec![0; 100]), NotRun(Cause::TooLarge { bytes: 107, limit: 100 }));
+        assert_eq!(error!(GROW, vec![0; 60]), MayHaveRun(Cause::TooLarge { bytes: 122, limit: 100 }));
+        assert_eq!(error!(JSON, ()), MayHaveRun(Cause::Unencodable));
+        assert_eq!(
+            error!(Method::<_, ()>::new("double"), serde_json::json!([1])),
+            NotRun(Cause::Unencodable)
+        );
+        assert_eq!(error!(Method::<_, u64>::new("double"), (1, 2)), NotRun(Cause::Unreadable));
+        assert_eq!(error!(Method::<u64, bool>::new("double"), 5), MayHaveRun(Cause::Unreadable));
+        assert_eq!(error!(Method::<u64, u64>::new("doubl"), 5), NotRun(Cause::NoHandler));
+        assert_eq!(client.call(SERVER, DOUBLE, &1, PATIENCE).wait(), Ok(2));
+    });
+}
+
+#[test]
+fn a_restarted_callee_does_not_run_a_call_again() {
+    on_each_runtime(|runtime| {
+        let (server, client) = pair(runtime);
+        let peers = server.options.peers.clone();
+        let ((server, events), client) = (hanging(server), client.start().unwrap());
+        let call = client.call(SERVER, HANG, &(), PATIENCE);
+        assert_eq!(events.recv_timeout(PATIENCE), Ok("started"));
+        drop(server);
+        assert_eq!(events.recv_timeout(PATIENCE), Ok("dropped"));
+
+        let (mut server, address) = node(SERVER, runtime);
+        server.options.peers = peers;
+        let (_server, events) = hanging(server);
+        client.set_peer(SERVER, address).unwrap();
+        assert_eq!(call.wait(), Err(MayHaveRun(Cause::SessionLost)));
+        assert_eq!(client.call(SERVER, DOUBLE, &1, PATIENCE).wait(), Ok(2));
+        assert_eq!(events.try_recv().ok(), None);
+    });
+}
+
+#[test]
+fn a_restarted_caller_gets_its_own_answers() {
+    on_each_runtime(|runtime| {
+        let (server, at_server) = node(SERVER, runtime);
+        let server = server.start().unwrap();
+        for number in 0..3 {
+            let (mut client, address) = node(CLIENT, runtime);
+            client.options.peers.insert(SERVER, at_server);
+            server.set_peer(CLIENT, address).unwrap();
+            let client = client.start().unwrap();
+            assert_eq!(client.call(SERVER, DOUBLE, &number, PATIENCE).wait(), Ok(2 * number));
+        }
+    });
+}
+
+#[test]
+fn a_full_or_stopped_node_ends_its_calls() {
+    on_each_runtime(|runtime| {
+        let (mut client, _) = node(CLIENT, runtime);
+        client.options.limits.requests = 1;
+        let client = client.start().unwrap();
+        let call = || client.call(SERVER, DOUBLE, &1, PATIENCE);
+        let open = call();
+        assert_eq!(call().wait(), Err(NotRun(Cause::CallerBusy)));
+        client.shutdown();
+        client.join().unwrap();
+        assert_eq!(open.wait(), Err(MayHaveRun(Cause::Stopped)));
+        assert_eq!(call().wait(), Err(NotRun(Cause::Stopped)));
+    });
+}
+
+#[test]
+fn an_invalid_setup_names_its_field() {
+    let field = |change: fn(Setup) -> Setup| match change(node(SERVER, &Runtime::Threads).0).start() {
+        Err(StartError::Options(error)) => error.field,
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(field(|setup| setup.serve_blocking(DOUBLE, |number, _| number)), "method");
+    let small_frames = |mut setup: Setup| {
+        setup.options.limits.message_bytes = 1 << 20;
+        setup
+    };
+    assert_eq!(field(small_frames), "max_payload_bytes");
+}
+
+/// Nodes of different releases must agree on these bytes.
+#[test]
+fn the_format_of_a_request_is_pinned() {
+    let (server, client) = pair(&Runtime::Threads);
+    let _server = server.start().unwrap();
+    let config = Incarnation::new(Config::default(), 0);
+    let (client, notices) =
+        driver::start::<Endpoint<Arc<[u8]>>, _>(client.options, config, 0, MemoryStore::new()).unwrap();
+    let (id, request) = (RequestId(1), Arc::from(*b"double\xff\x01\x15"));
+    client.request(Request::Call { id, to: SERVER, deadline: Time(u64::MAX), request }).unwrap();
+    assert_eq!(
+        notices.recv_timeout(PATIENCE),
+        Ok(Some(Notice::Ended { id, result: Ok(Arc::from([1, 42])) }))
+    );
+}
