@@ -23,6 +23,7 @@
 //! | local-first data that replicas change without coordination: CRDTs | [`crdt`] |
 //! | causality: Lamport, vector and hybrid logical clocks | [`clock`] |
 //! | admission control: circuit breaker, bulkhead, rate limiter, retries, hedging, backpressure | [`resilience`] |
+//! | request-response (RPC): deadlines, cancellation, retries that run at most once | [`rpc`], `driver::rpc` |
 //! | the contract of every state machine: inputs and effects | [`machine`] |
 //! | your own event loop: write-ahead ordering, group commit, timers | [`ledger`] |
 //! | durable state and crash recovery | [`durable`] |
@@ -154,7 +155,7 @@
 //!
 //! # Features
 //! Features are additive: none changes existing behaviour.
-//! - `raft`, `commit`, `saga`, `resilience`, `crdt`: the families of protocols, all enabled by default. [`commit_on_raft`]
+//! - `raft`, `commit`, `saga`, `resilience`, `crdt`, `rpc`: the families of protocols, all enabled by default. [`commit_on_raft`]
 //!   and [`saga_on_raft`] need both of their families, and `wire`. `crdt` brings the logical clocks as well.
 //! - `std`: the driver, with threads, TCP and an embedded store. Enables `wire`.
 //! - `tokio`: the same driver on the tasks and sockets of tokio. Enables `std`.
@@ -176,6 +177,7 @@
         feature = "saga",
         feature = "resilience",
         feature = "crdt",
+        feature = "rpc",
         feature = "wire"
     )),
     allow(rustdoc::broken_intra_doc_links, reason = "the documentation links to all families of protocols")
@@ -213,6 +215,8 @@ pub mod raft;
 pub mod replicated;
 #[cfg(feature = "resilience")]
 pub mod resilience;
+#[cfg(feature = "rpc")]
+pub mod rpc;
 mod run;
 #[cfg(feature = "saga")]
 pub mod saga;
@@ -220,7 +224,7 @@ pub mod saga;
 pub mod saga_on_raft;
 #[cfg(feature = "serde")]
 mod serial;
-#[cfg(any(feature = "commit", feature = "crdt", feature = "raft", feature = "saga"))]
+#[cfg(any(feature = "commit", feature = "crdt", feature = "raft", feature = "rpc", feature = "saga"))]
 mod shared;
 #[cfg(feature = "testing")]
 pub mod testing;
@@ -257,6 +261,10 @@ mod manual {
     #[cfg(all(feature = "resilience", feature = "std"))]
     #[doc = include_str!("../docs/admission.md")]
     mod admission {}
+
+    #[cfg(all(feature = "rpc", feature = "std"))]
+    #[doc = include_str!("../docs/calls.md")]
+    mod calls {}
 
     #[cfg(all(feature = "raft", feature = "std"))]
     #[doc = include_str!("../docs/operating.md")]

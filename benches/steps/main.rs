@@ -8,6 +8,7 @@ mod layers;
 mod nodes;
 mod raft;
 mod resilience;
+mod rpc;
 mod saga;
 
 use std::time::Duration;
@@ -19,7 +20,7 @@ fn main() {
     let second = Duration::from_secs(1);
     let mut criterion =
         Criterion::default().warm_up_time(second).measurement_time(2 * second).configure_from_args();
-    for family in [raft::steps, raft::commits, transactions, sagas, crdt::all, resilience::all] {
+    for family in [raft::steps, raft::commits, transactions, sagas, crdt::all, resilience::all, rpc::all] {
         family(&mut criterion);
     }
     #[cfg(feature = "wire")]

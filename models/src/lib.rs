@@ -12,6 +12,7 @@
 //! | [`saga`], [`choreography`] | sagas with an orchestrator, and without |
 //! | [`breaker`], [`policy`] | the circuit breaker; its composition with bulkhead, rate limit and retries |
 //! | [`crdt`] | replicated data types (CRDTs) |
+//! | [`rpc`] | request-response |
 //! | [`three_phase`] | three-phase commit: a counterexample, which must violate its property |
 //! | [`targets`] | the fuzz targets of all of them |
 #[cfg(feature = "breaker")]
@@ -38,6 +39,8 @@ pub mod raft;
 pub mod replicated;
 #[cfg(any(feature = "choreography", feature = "saga"))]
 mod request_id;
+#[cfg(feature = "rpc")]
+pub mod rpc;
 #[cfg(feature = "saga")]
 pub mod saga;
 pub mod targets;
@@ -80,6 +83,8 @@ pub fn registry() -> Registry {
         policy::protocol().cross_checked("hedged"),
         #[cfg(feature = "crdt")]
         crdt::protocol().cross_checked("two-replicas"),
+        #[cfg(feature = "rpc")]
+        rpc::protocol().cross_checked("restarts"),
     ]);
     Registry { test_path: "quorate_models::{}::protocol()", ..Registry::new("cargo verify", protocols) }
 }

@@ -9,7 +9,8 @@ use quorate_check::check::{Level, Progress, Protocol, RunOptions};
 use quorate_check::fuzz;
 use quorate_check::simulate::{Campaign, Options, campaign};
 use quorate_models::{
-    breaker, choreography, commit, commit_on_raft, crdt, paxos_commit, policy, raft, replicated, saga, tcc,
+    breaker, choreography, commit, commit_on_raft, crdt, paxos_commit, policy, raft, replicated, rpc, saga,
+    tcc,
 };
 
 /// The maximum number of distinct states of a world; some worlds are smaller.
@@ -38,6 +39,7 @@ fn protocols() -> Vec<Protocol> {
         saga::protocol(),
         choreography::protocol(),
         crdt::protocol(),
+        rpc::protocol(),
     ]
 }
 

@@ -13,6 +13,8 @@ mod link;
 mod observability;
 #[cfg(all(feature = "commit", feature = "saga"))]
 mod payloads;
+#[cfg(feature = "rpc")]
+mod rpc;
 #[cfg(feature = "raft")]
 mod service;
 mod tally;

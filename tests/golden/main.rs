@@ -13,6 +13,8 @@
 
 mod negotiated;
 mod replicated;
+#[cfg(feature = "rpc")]
+mod rpc;
 
 use std::fmt::Debug;
 use std::path::{Path, PathBuf};
