@@ -1,16 +1,16 @@
 //! Request-response (remote procedure calls, RPC) between nodes, with correlation ids, deadlines, cancellation, and retries
 //! that the callee deduplicates: at-most-once execution.
 //!
-//! An [`Endpoint`] is both caller and callee. The module `driver::rpc` runs it with handlers and awaitable calls.
+//! An [`RpcNode`] is both caller and callee. The module `driver::rpc` runs it with handlers and awaitable calls.
 //!
 //! ```
 //! use quorate::durable::{Image, Recover};
 //! use quorate::id::{NodeId, RequestId};
 //! use quorate::machine::{Effect, Input, Machine};
-//! use quorate::rpc::{CallError, Cause, Config, Endpoint, Incarnation, Notice, Request, Timer};
+//! use quorate::rpc::{CallError, Cause, Config, RpcNode, Incarnation, Notice, Request, Timer};
 //! use quorate::time::Time;
 //!
-//! let caller = Endpoint::<u64>::recover(Incarnation::new(Config::default(), 0), &Image::default(), 0)?;
+//! let caller = RpcNode::<u64>::recover(Incarnation::new(Config::default(), 0), &Image::default(), 0)?;
 //! let id = RequestId(1);
 //! let call = Request::Call { id, to: NodeId(2), deadline: Time(1000), request: 7 };
 //! let (caller, _) = caller.stepped(Input::Request(call), Time(0), &[]);
@@ -82,7 +82,7 @@ const RUN: CellId = CellId(0);
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
-pub struct Endpoint<P> {
+pub struct RpcNode<P> {
     caller: Caller<P>,
     callee: Callee<P>,
     run: RunId,
@@ -91,10 +91,10 @@ pub struct Endpoint<P> {
 
 #[cfg(feature = "serde")]
 crate::serial::deserialize_checked!(
-    Endpoint<P> { caller, callee, run, is_run_persisted } |endpoint| endpoint.check()
+    RpcNode<P> { caller, callee, run, is_run_persisted } |node| node.check()
 );
 
-/// The sizes of an endpoint's tables.
+/// The sizes of a node's tables.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Usage {
@@ -110,7 +110,7 @@ pub struct Usage {
     pub sessions_opened: u64,
 }
 
-impl<P> Endpoint<P> {
+impl<P> RpcNode<P> {
     /// The sizes of the tables.
     #[must_use]
     pub fn usage(&self) -> Usage {
@@ -127,7 +127,7 @@ impl<P> Endpoint<P> {
     }
 }
 
-impl<P: Payload> Machine for Endpoint<P> {
+impl<P: Payload> Machine for RpcNode<P> {
     type Config = Incarnation;
     type Message = Message<P>;
     type Timer = Timer;
@@ -169,7 +169,7 @@ impl<P: Payload> Machine for Endpoint<P> {
     }
 }
 
-impl<P: Payload> Recover for Endpoint<P> {
+impl<P: Payload> Recover for RpcNode<P> {
     fn recover(
         Incarnation { config, entropy }: Incarnation,
         stored: &(impl DurableState<RunId, Never> + ?Sized),
@@ -193,7 +193,7 @@ fn check_payload<P: Payload>(
     config: &Config,
     call: CallId,
     payload: &P,
-    cx: &impl Context<Endpoint<P>>,
+    cx: &impl Context<RpcNode<P>>,
 ) -> Result<(), Cause> {
     config.admit(payload)?;
     let message = || Message::Answer { call, result: Ok(payload.clone()) };

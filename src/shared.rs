@@ -14,7 +14,7 @@ pub(crate) struct Shared<T>(pub(crate) Arc<T>);
 
 impl<C> Shared<C> {
     /// The node `me` with this configuration.
-    #[allow(dead_code, reason = "an endpoint of `rpc` needs no id")]
+    #[allow(dead_code, reason = "a node of `rpc` needs no id")]
     pub(crate) fn member(&self, me: NodeId) -> Member<C> {
         Member { me, config: Arc::clone(&self.0) }
     }

@@ -8,11 +8,11 @@ use quorate::id::{NodeId, RequestId};
 use quorate::machine::{Effect, Input, InputOf, Machine, Recorder};
 use quorate::rpc::CallError::{self, MayHaveRun, NotRun};
 use quorate::rpc::{
-    CallId, Cause, Config, Endpoint, Incarnation, Message, Notice, Request, RunId, SessionId, Timer,
+    CallId, Cause, Config, Incarnation, Message, Notice, Request, RpcNode, RunId, SessionId, Timer,
 };
 use quorate::time::Time;
 
-type Node = Endpoint<Vec<u8>>;
+type Node = RpcNode<Vec<u8>>;
 const CALLER: usize = 0;
 const CALLEE: usize = 1;
 const NEVER: Time = Time(u64::MAX);

@@ -6,7 +6,7 @@ use criterion::Criterion;
 use quorate::durable::{Image, Recover};
 use quorate::id::NodeId;
 use quorate::machine::{Effect, Input, Machine, Recorder};
-use quorate::rpc::{Config, Endpoint, Incarnation, Notice, Request};
+use quorate::rpc::{Config, Incarnation, Notice, Request, RpcNode};
 use quorate::time::Time;
 
 use crate::bench;
@@ -14,8 +14,8 @@ use crate::nodes::{BATCH, ID};
 
 pub(crate) fn all(criterion: &mut Criterion) {
     for at_once in [1, BATCH] {
-        let endpoint = Endpoint::<u64>::recover(Incarnation::new(Config::default(), 0), &Image::default(), 0);
-        let mut nodes = [(); 2].map(|()| endpoint.clone().expect("a valid configuration"));
+        let node = RpcNode::<u64>::recover(Incarnation::new(Config::default(), 0), &Image::default(), 0);
+        let mut nodes = [(); 2].map(|()| node.clone().expect("a valid configuration"));
         let (mut inputs, mut cx) = (VecDeque::new(), Recorder::new(Time::ZERO, &[]));
         let call = Request::Call { id: ID, to: NodeId(1), deadline: Time(1), request: 7 };
         bench(criterion, "rpc", &format!("call and answer, {at_once} at once"), at_once, |bencher| {

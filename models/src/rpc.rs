@@ -7,7 +7,7 @@
 //! | `properties.rs` | the past of each call, and the properties |
 //! | `worlds.rs` | the list of worlds and their bounds |
 //! | `simulation.rs` | deterministic simulation of long runs by a seed |
-//! | `fuzz.rs` | fuzzing of one endpoint, of a world, and of decoders |
+//! | `fuzz.rs` | fuzzing of one node, of a world, and of decoders |
 //!
 //! A request is the unique number of its call, and a handler answers with that number. So an answer shows which call it belongs to.
 

@@ -1,4 +1,4 @@
-//! Awaitable remote procedure calls (RPC): runs an [`Endpoint`] with your handlers and your serde types, on threads or on tokio.
+//! Awaitable remote procedure calls (RPC): runs an [`RpcNode`] with your handlers and your serde types, on threads or on tokio.
 //!
 //! A [`Method`] names a request type and an answer type. A [`Setup`] registers handlers and starts the node. [`Rpc::call`] returns
 //! a [`Call`] to await or to block on. The node needs no disk. `docs/calls.md` has a client and a server.
@@ -26,7 +26,7 @@ use super::{Handle, MemoryStore, Metrics, NodeError, Options, StartError};
 use crate::config::{ConfigError, require};
 use crate::durable::Recover;
 use crate::id::NodeId;
-use crate::rpc::{Config, Endpoint, Incarnation};
+use crate::rpc::{Config, Incarnation, RpcNode};
 use crate::time::Time;
 use crate::wire::Encoding;
 use call::Calls;
@@ -141,12 +141,12 @@ impl Setup {
         let mut rng = Rng::new();
         let entropy = u64::from(rng.next_u32()) << 32 | u64::from(rng.next_u32());
         let store = MemoryStore::new();
-        let endpoint = Endpoint::recover(Incarnation::new(config, entropy), &store, 0)?;
+        let machine = RpcNode::recover(Incarnation::new(config, entropy), &store, 0)?;
         let calls = Mutex::new(Calls::new(max_open));
         let node = Arc::new(Node { handle: OnceLock::new(), origin: Instant::now(), encoding, calls });
         let handlers = BTreeMap::from_iter(handlers.into_iter().map(|(name, it)| (name.as_bytes(), it)));
         let dispatcher = Dispatcher::new(Arc::clone(&node), handlers);
-        let handle = launch(options, endpoint, store, dispatcher)?;
+        let handle = launch(options, machine, store, dispatcher)?;
         node.handle.get_or_init(|| handle);
         Ok(Rpc(Arc::new(Owner(node))))
     }
@@ -255,7 +255,7 @@ impl Drop for Owner {
 
 /// The state that handles, calls and handlers share.
 struct Node {
-    handle: OnceLock<Handle<Endpoint<Bytes>>>,
+    handle: OnceLock<Handle<RpcNode<Bytes>>>,
     /// Read just before the event loop reads its own origin, so no call times out early.
     origin: Instant,
     encoding: Encoding,
@@ -264,7 +264,7 @@ struct Node {
 
 impl Node {
     /// A handler can start just before `launch` returns, and then waits for a moment.
-    fn handle(&self) -> &Handle<Endpoint<Bytes>> {
+    fn handle(&self) -> &Handle<RpcNode<Bytes>> {
         self.handle.wait()
     }
 

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::time::Duration;
 
-use super::{CallError, CallId, Cause, Config, Endpoint, Message, Notice, RunId, SessionId, Timer, Usage};
+use super::{CallError, CallId, Cause, Config, Message, Notice, RpcNode, RunId, SessionId, Timer, Usage};
 use crate::Payload;
 use crate::id::NodeId;
 use crate::machine::Context;
@@ -92,7 +92,7 @@ impl<P> Callee<P> {
 }
 
 impl<P: Payload> Callee<P> {
-    pub(super) fn open(&mut self, from: NodeId, nonce: CallId, cx: &mut impl Context<Endpoint<P>>) {
+    pub(super) fn open(&mut self, from: NodeId, nonce: CallId, cx: &mut impl Context<RpcNode<P>>) {
         let is_full = self.callers.len() >= self.config.max_peers && !self.callers.contains_key(&from);
         if is_full || self.next.number == u64::MAX {
             return cx.send(from, Message::Opened { nonce, session: None });
@@ -128,7 +128,7 @@ impl<P: Payload> Callee<P> {
         call: CallId,
         time_left: Duration,
         request: P,
-        cx: &mut impl Context<Endpoint<P>>,
+        cx: &mut impl Context<RpcNode<P>>,
     ) {
         let Some(session) = resume(&mut self.callers, (from, id), call.run, cx) else { return };
         match session.calls.get(&call.sequence) {
@@ -161,7 +161,7 @@ impl<P: Payload> Callee<P> {
         to: NodeId,
         call: CallId,
         result: Result<P, CallError>,
-        cx: &mut impl Context<Endpoint<P>>,
+        cx: &mut impl Context<RpcNode<P>>,
     ) {
         self.running.remove(&(to, call));
         let session =
@@ -185,7 +185,7 @@ impl<P: Payload> Callee<P> {
         mut next: CallId,
         mut open: Vec<u64>,
         is_probe: bool,
-        cx: &mut impl Context<Endpoint<P>>,
+        cx: &mut impl Context<RpcNode<P>>,
     ) {
         if !open.iter().chain([&next.sequence]).is_sorted_by(|a, b| a < b) {
             return cx.notify(Notice::Rejected { from });
@@ -210,7 +210,7 @@ impl<P: Payload> Callee<P> {
     }
 
     /// Abandons the calls whose deadline has passed, and forgets the sessions of silent callers.
-    pub(super) fn sweep(&mut self, cx: &mut impl Context<Endpoint<P>>) {
+    pub(super) fn sweep(&mut self, cx: &mut impl Context<RpcNode<P>>) {
         let Config { retry_interval, session_timeout, .. } = *self.config;
         self.callers.retain(|from, sessions| {
             sessions.retain_mut(|session| {
@@ -235,7 +235,7 @@ fn resume<'a, P: Payload>(
     callers: &'a mut BTreeMap<NodeId, Vec<Session<P>>>,
     (from, id): (NodeId, SessionId),
     run: RunId,
-    cx: &mut impl Context<Endpoint<P>>,
+    cx: &mut impl Context<RpcNode<P>>,
 ) -> Option<&'a mut Session<P>> {
     let mut sessions = callers.get_mut(&from).into_iter().flatten();
     let Some(session) = sessions.find(|session| session.id == id && session.horizon.run == run) else {
@@ -262,7 +262,7 @@ impl<P: Payload> Session<P> {
         &mut self,
         from: NodeId,
         is_released: impl Fn(u64) -> bool,
-        cx: &mut impl Context<Endpoint<P>>,
+        cx: &mut impl Context<RpcNode<P>>,
     ) {
         self.calls.retain(|&sequence, stage| {
             let is_released = is_released(sequence);
@@ -274,7 +274,7 @@ impl<P: Payload> Session<P> {
     }
 
     /// Abandons late calls. They stay in the table: the caller's clock may be slower, so a retry may follow.
-    fn time_out(&mut self, from: NodeId, cx: &mut impl Context<Endpoint<P>>) {
+    fn time_out(&mut self, from: NodeId, cx: &mut impl Context<RpcNode<P>>) {
         for (&sequence, stage) in &mut self.calls {
             if matches!(stage, Stage::Running { deadline } if *deadline <= cx.now()) {
                 *stage = Stage::Done(Err(CallError::MayHaveRun(Cause::TimedOut)));

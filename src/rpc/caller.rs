@@ -3,7 +3,7 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::{CallError, CallId, Cause, Config, Endpoint, Message, Notice, RunId, SessionId, Timer};
+use super::{CallError, CallId, Cause, Config, Message, Notice, RpcNode, RunId, SessionId, Timer};
 use crate::Payload;
 use crate::id::{NodeId, RequestId};
 use crate::machine::Context;
@@ -88,7 +88,7 @@ impl<P: Payload> Caller<P> {
         to: NodeId,
         deadline: Time,
         request: P,
-        cx: &mut impl Context<Endpoint<P>>,
+        cx: &mut impl Context<RpcNode<P>>,
     ) {
         if let Err(cause) = self.admit(to, &request, cx) {
             return cx.notify(Notice::Ended { id, result: Err(CallError::NotRun(cause)) });
@@ -112,7 +112,7 @@ impl<P: Payload> Caller<P> {
         }
     }
 
-    fn admit(&self, to: NodeId, request: &P, cx: &impl Context<Endpoint<P>>) -> Result<(), Cause> {
+    fn admit(&self, to: NodeId, request: &P, cx: &impl Context<RpcNode<P>>) -> Result<(), Cause> {
         let has_room = match self.links.get(&to) {
             Some(link) => link.calls.len() < self.config.max_calls,
             None => self.links.len() < self.config.max_peers,
@@ -123,12 +123,12 @@ impl<P: Payload> Caller<P> {
         super::check_payload(&self.config, self.next, request, cx)
     }
 
-    fn set_alarm(&mut self, at: Time, cx: &mut impl Context<Endpoint<P>>) {
+    fn set_alarm(&mut self, at: Time, cx: &mut impl Context<RpcNode<P>>) {
         self.alarm = Some(at);
         cx.set_timer(Timer::Deadline, Delay::exactly(at.since(cx.now())));
     }
 
-    pub(super) fn cancel(&mut self, id: RequestId, cx: &mut impl Context<Endpoint<P>>) {
+    pub(super) fn cancel(&mut self, id: RequestId, cx: &mut impl Context<RpcNode<P>>) {
         for (to, link) in &mut self.links {
             if link.fail(Cause::Cancelled, |call| call.id == id, cx) {
                 link.report(*to, self.next, false, cx);
@@ -137,7 +137,7 @@ impl<P: Payload> Caller<P> {
     }
 
     /// Ends the calls whose deadline has passed.
-    pub(super) fn expire(&mut self, cx: &mut impl Context<Endpoint<P>>) {
+    pub(super) fn expire(&mut self, cx: &mut impl Context<RpcNode<P>>) {
         let now = cx.now();
         for (to, link) in &mut self.links {
             if link.fail(Cause::TimedOut, |call| call.deadline <= now, cx) {
@@ -152,7 +152,7 @@ impl<P: Payload> Caller<P> {
     }
 
     /// Probes each callee that has open calls, and forgets idle ones.
-    pub(super) fn retry(&mut self, cx: &mut impl Context<Endpoint<P>>) {
+    pub(super) fn retry(&mut self, cx: &mut impl Context<RpcNode<P>>) {
         self.links.retain(|to, link| {
             link.silence = link.silence.saturating_add(1).min(SILENT);
             let is_waiting = !link.calls.is_empty();
@@ -173,7 +173,7 @@ impl<P: Payload> Caller<P> {
         from: NodeId,
         nonce: CallId,
         session: Option<SessionId>,
-        cx: &mut impl Context<Endpoint<P>>,
+        cx: &mut impl Context<RpcNode<P>>,
     ) {
         let Some(link) = self.links.get_mut(&from) else { return };
         if link.session.is_some() || link.nonce != nonce {
@@ -194,7 +194,7 @@ impl<P: Payload> Caller<P> {
         from: NodeId,
         session: SessionId,
         listed: &[u64],
-        cx: &mut impl Context<Endpoint<P>>,
+        cx: &mut impl Context<RpcNode<P>>,
     ) {
         let Some(link) = self.links.get_mut(&from).filter(|link| link.session == Some(session)) else {
             return;
@@ -215,7 +215,7 @@ impl<P: Payload> Caller<P> {
         from: NodeId,
         call: CallId,
         result: Result<P, CallError>,
-        cx: &mut impl Context<Endpoint<P>>,
+        cx: &mut impl Context<RpcNode<P>>,
     ) {
         let Some(link) = self.links.get_mut(&from).filter(|_| call.run == self.next.run) else { return };
         let Some(Outgoing { id, .. }) = link.calls.remove(&call.sequence) else { return };
@@ -236,7 +236,7 @@ impl<P: Payload> Caller<P> {
         &mut self,
         from: NodeId,
         session: SessionId,
-        cx: &mut impl Context<Endpoint<P>>,
+        cx: &mut impl Context<RpcNode<P>>,
     ) {
         let Some(link) = self.links.get_mut(&from).filter(|link| link.session == Some(session)) else {
             return;
@@ -257,7 +257,7 @@ impl<P: Payload> Link<P> {
         &mut self,
         cause: Cause,
         is_affected: impl Fn(&Outgoing<P>) -> bool,
-        cx: &mut impl Context<Endpoint<P>>,
+        cx: &mut impl Context<RpcNode<P>>,
     ) -> bool {
         let before = self.calls.len();
         self.calls.retain(|_, call| {
@@ -273,7 +273,7 @@ impl<P: Payload> Link<P> {
     }
 
     /// Sends the list of open calls, if there is a session.
-    fn report(&mut self, to: NodeId, next: CallId, is_probe: bool, cx: &mut impl Context<Endpoint<P>>) {
+    fn report(&mut self, to: NodeId, next: CallId, is_probe: bool, cx: &mut impl Context<RpcNode<P>>) {
         let Some(session) = self.session else { return };
         self.unreported = 0;
         let open: Vec<u64> = self.calls.keys().copied().collect();
@@ -283,7 +283,7 @@ impl<P: Payload> Link<P> {
 
 impl<P: Payload> Outgoing<P> {
     /// Sends the call, unless its deadline has passed.
-    fn send(&mut self, to: NodeId, session: SessionId, call: CallId, cx: &mut impl Context<Endpoint<P>>) {
+    fn send(&mut self, to: NodeId, session: SessionId, call: CallId, cx: &mut impl Context<RpcNode<P>>) {
         let time_left = self.deadline.since(cx.now());
         if !time_left.is_zero() {
             self.was_sent = true;

@@ -1,4 +1,4 @@
-//! The limits and intervals of an endpoint.
+//! The limits and intervals of a node.
 
 use alloc::sync::Arc;
 use core::time::Duration;
@@ -7,7 +7,7 @@ use super::Cause;
 use crate::Payload;
 use crate::config::{ConfigError, require};
 
-/// The limits and intervals of an endpoint. They may differ between nodes.
+/// The limits and intervals of a node. They may differ between nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(
     feature = "serde",
@@ -80,7 +80,7 @@ impl Config {
     }
 }
 
-/// What one start of an endpoint needs.
+/// What one start of a node needs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Incarnation {

@@ -1,4 +1,4 @@
-//! The ids, messages, requests, notices and timers of an endpoint.
+//! The ids, messages, requests, notices and timers of a node.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -174,7 +174,7 @@ pub enum Notice<P> {
     },
 }
 
-/// The timers of an endpoint.
+/// The timers of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]

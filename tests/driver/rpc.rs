@@ -12,7 +12,7 @@ use quorate::driver::rpc::{Cause, Method, Rpc, Setup};
 use quorate::driver::{self, MemoryStore, Options, Runtime, StartError};
 use quorate::durable::Identity;
 use quorate::id::{ClusterId, NodeId, RequestId};
-use quorate::rpc::{Config, Endpoint, Incarnation, Notice, Request};
+use quorate::rpc::{Config, Incarnation, Notice, Request, RpcNode};
 use quorate::time::Time;
 
 const SERVER: NodeId = NodeId(1);
@@ -285,7 +285,7 @@ fn the_format_of_a_request_is_pinned() {
     let _server = server.start().unwrap();
     let config = Incarnation::new(Config::default(), 0);
     let (client, notices) =
-        driver::start::<Endpoint<Arc<[u8]>>, _>(client.options, config, 0, MemoryStore::new()).unwrap();
+        driver::start::<RpcNode<Arc<[u8]>>, _>(client.options, config, 0, MemoryStore::new()).unwrap();
     let (id, request) = (RequestId(1), Arc::from(*b"double\xff\x01\x15"));
     client.request(Request::Call { id, to: SERVER, deadline: Time(u64::MAX), request }).unwrap();
     assert_eq!(

@@ -1,4 +1,4 @@
-//! Fuzzing request-response: one endpoint among peers that may send anything, a whole world, and decoders.
+//! Fuzzing request-response: one node among peers that may send anything, a whole world, and decoders.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use arbitrary::{Result as Drawn, Unstructured};
 use quorate::id::NodeId;
 use quorate::machine::{Input, InputOf};
-use quorate::rpc::{CallId, Config, Endpoint, Incarnation, Message, Request, RunId, SessionId};
+use quorate::rpc::{CallId, Config, Incarnation, Message, Request, RpcNode, RunId, SessionId};
 use quorate::time::Time;
 
 use super::RpcSpec;
@@ -15,11 +15,11 @@ use quorate_check::fuzz_targets;
 use quorate_check::simulate::Rng;
 use quorate_check::world::Limits;
 
-type Node = Endpoint<Vec<u8>>;
+type Node = RpcNode<Vec<u8>>;
 
-fuzz_targets!("rpc": OneEndpoint; step, state, data, world);
+fuzz_targets!("rpc": OneNode; step, state, data, world);
 
-/// Walks through a world of endpoints. The first bytes configure them; the others select actions.
+/// Walks through a world of nodes. The first bytes configure them; the others select actions.
 ///
 /// # Errors
 /// The violated property, with a short trace.
@@ -33,11 +33,11 @@ pub fn world(bytes: &[u8]) -> Outcome {
     })
 }
 
-/// An endpoint with low limits.
+/// A node with low limits.
 #[derive(Clone, Debug)]
-pub struct OneEndpoint(Arc<Config>);
+pub struct OneNode(Arc<Config>);
 
-impl Subject for OneEndpoint {
+impl Subject for OneNode {
     type Machine = Node;
     // The harness does not advance the clock to each deadline, so `world` checks that calls end.
     type RequestKey = ();

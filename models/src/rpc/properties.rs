@@ -189,7 +189,8 @@ fn retains_only_needed_calls(world: &World<RpcSpec>) -> bool {
 fn counts_only_running_handlers(world: &World<RpcSpec>) -> bool {
     world.ids().zip(world.nodes()).all(|(id, node)| {
         let hanging = world.history().calls.iter().filter(|call| call.to == id && call.number & HANGS != 0);
-        node.machine.usage().running <= node.inbox.len() + hanging.count()
+        // The notice of a call may still wait for the disk.
+        node.machine.usage().running <= node.inbox.len() + node.ledger.pending().count() + hanging.count()
     })
 }
 

@@ -1,4 +1,4 @@
-//! Deterministic simulation of endpoints: after the faults a call must succeed, and all tables must become empty.
+//! Deterministic simulation of nodes: after the faults a call must succeed, and all tables must become empty.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,7 +56,12 @@ impl Simulated for RpcSpec {
     }
 
     fn requests_max(&self) -> u64 {
-        100
+        300
+    }
+
+    /// Late copies matter only if later calls have changed the session by then.
+    fn longest_request_interval(&self) -> Duration {
+        INTERVAL / 2
     }
 
     fn next_request(

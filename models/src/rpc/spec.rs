@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate::durable::{Recover, RecoverError};
 use quorate::id::{NodeId, RequestId};
-use quorate::rpc::{CallError, Cause, Config, Endpoint, Incarnation, Notice, Request, Timer};
+use quorate::rpc::{CallError, Cause, Config, Incarnation, Notice, Request, RpcNode, Timer};
 use quorate::time::Time;
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,7 @@ use quorate_check::world::{Action, ActionOf, World};
 /// A call with this bit in its number runs until it is abandoned.
 pub(super) const HANGS: u64 = 1 << 62;
 
-/// Endpoints that call each other.
+/// RpcNodes that call each other.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RpcSpec {
     /// The configuration of each node.
@@ -73,20 +73,20 @@ pub(super) fn call(
 }
 
 impl Spec for RpcSpec {
-    type Machine = Endpoint<u64>;
+    type Machine = RpcNode<u64>;
     type History = History;
 
     fn nodes(&self) -> usize {
         self.configs.len()
     }
 
-    fn recover(&self, node: NodeId, disk: &ImageOf<Self>, _: u64) -> Result<Endpoint<u64>, RecoverError> {
+    fn recover(&self, node: NodeId, disk: &ImageOf<Self>, _: u64) -> Result<RpcNode<u64>, RecoverError> {
         let config =
             (0..).zip(&self.configs).find(|(at, _)| *at == node.0).map(|(_, config)| Arc::clone(config));
-        Endpoint::recover(Incarnation::new(config.unwrap_or_default(), 0), disk, 0)
+        RpcNode::recover(Incarnation::new(config.unwrap_or_default(), 0), disk, 0)
     }
 
-    fn check_durable_state(&self, machine: &Endpoint<u64>, disk: &ImageOf<Self>) -> Result<(), &'static str> {
+    fn check_durable_state(&self, machine: &RpcNode<u64>, disk: &ImageOf<Self>) -> Result<(), &'static str> {
         machine.check_durable_state(disk)
     }
 
@@ -133,7 +133,7 @@ impl Environment<Self> for RpcSpec {
         offered.iter().find(|action| matches!(action, Action::Flush(_))).cloned()
     }
 
-    fn exceeded_bound(&self, machine: &Endpoint<u64>) -> Option<&'static str> {
+    fn exceeded_bound(&self, machine: &RpcNode<u64>) -> Option<&'static str> {
         (machine.usage().sessions_opened > self.sessions).then_some("sessions")
     }
 

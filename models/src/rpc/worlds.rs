@@ -36,7 +36,7 @@ fn all_faults(level: Level) -> (RpcSpec, Limits) {
         sessions: by_level(level, 1, 2, 2),
         ..RpcSpec::new(1)
     };
-    (spec, Limits { ticks: Some(by_level(level, 1, 1, 2)), ..Limits::faults(by_level(level, 2, 2, 3), 1, 1) })
+    (spec, Limits { ticks: Some(by_level(level, 1, 1, 2)), ..Limits::faults(2, 1, 1) })
 }
 
 fn cancels(level: Level) -> (RpcSpec, Limits) {

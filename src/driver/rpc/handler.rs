@@ -19,7 +19,7 @@ use crate::driver::node::Shared;
 use crate::driver::stepper::Application;
 use crate::driver::{Runtime, lock};
 use crate::id::NodeId;
-use crate::rpc::{CallId, Endpoint, Notice, Request};
+use crate::rpc::{CallId, Notice, Request, RpcNode};
 use crate::time::Time;
 use crate::wire::Encoding;
 
@@ -153,7 +153,7 @@ impl Dispatcher {
         key: (NodeId, CallId),
         deadline: Time,
         request: Bytes,
-        shared: &Shared<Endpoint<Bytes>>,
+        shared: &Shared<RpcNode<Bytes>>,
     ) {
         let name = request.split(|byte| *byte == NAME_END).next().unwrap_or_default();
         let Some(handler) = self.handlers.get(name).cloned() else {
@@ -181,8 +181,8 @@ impl Dispatcher {
     }
 }
 
-impl Application<Endpoint<Bytes>> for Dispatcher {
-    fn on_notice(&mut self, notice: Notice<Bytes>, shared: &Shared<Endpoint<Bytes>>) {
+impl Application<RpcNode<Bytes>> for Dispatcher {
+    fn on_notice(&mut self, notice: Notice<Bytes>, shared: &Shared<RpcNode<Bytes>>) {
         match notice {
             Notice::Ended { id, result } => self.node.end(id, result),
             Notice::Called { from, call, deadline, request } => {
