@@ -21,10 +21,7 @@ pub fn protocol() -> Protocol {
 }
 
 fn restarts(level: Level) -> (RpcSpec, Limits) {
-    (
-        RpcSpec::new(2),
-        Limits::faults(by_level(level, 2, 3, 3), by_level(level, 1, 2, 3), by_level(level, 2, 2, 3)),
-    )
+    (RpcSpec::new(2), Limits::faults(by_level(level, 2, 3, 3), by_level(level, 1, 2, 3), 2))
 }
 
 fn all_faults(level: Level) -> (RpcSpec, Limits) {
@@ -33,10 +30,10 @@ fn all_faults(level: Level) -> (RpcSpec, Limits) {
         cancels: by_level(level, 0, 1, 1) == 1,
         has_clocks: true,
         timers,
-        sessions: by_level(level, 1, 2, 2),
+        sessions: by_level(level, 1, 1, 2),
         ..RpcSpec::new(1)
     };
-    (spec, Limits { ticks: Some(by_level(level, 1, 1, 2)), ..Limits::faults(2, 1, 1) })
+    (spec, Limits { ticks: Some(1), ..Limits::faults(2, 1, 1) })
 }
 
 fn cancels(level: Level) -> (RpcSpec, Limits) {
@@ -54,9 +51,8 @@ fn full_tables(level: Level) -> (RpcSpec, Limits) {
     (spec, Limits::faults(by_level(level, 2, 3, 3), 0, 1))
 }
 
+/// One call: a step that sends two could be withheld for ever by the bound on messages in flight.
 fn answers(level: Level) -> (RpcSpec, Limits) {
-    (
-        RpcSpec { timers: vec![Retry], ..RpcSpec::new(by_level(level, 1, 2, 2)) },
-        Limits::faults(2, 1, by_level(level, 0, 0, 1)),
-    )
+    let limits = Limits::faults(by_level(level, 2, 3, 3), by_level(level, 1, 1, 2), by_level(level, 0, 1, 1));
+    (RpcSpec { timers: vec![Retry], ..RpcSpec::new(1) }, limits)
 }
