@@ -13,6 +13,8 @@ use quorate::rpc::{
 use quorate::time::Time;
 
 type Node = RpcNode<Vec<u8>>;
+type Change = fn(&mut Config);
+
 const CALLER: usize = 0;
 const CALLEE: usize = 1;
 const NEVER: Time = Time(u64::MAX);
@@ -27,14 +29,14 @@ struct Pair {
     ended: Vec<(u64, Result<Vec<u8>, CallError>)>,
 }
 
-fn node(entropy: u64, change: fn(&mut Config)) -> Node {
+fn node(entropy: u64, change: Change) -> Node {
     let mut config = Config::default();
     change(&mut config);
     Node::recover(Incarnation::new(config, entropy), &Image::default(), 0).unwrap()
 }
 
 impl Pair {
-    fn new(caller: fn(&mut Config), callee: fn(&mut Config)) -> Self {
+    fn new(caller: Change, callee: Change) -> Self {
         let nodes = [node(0, caller), node(0, callee)];
         Self { nodes, now: Time::ZERO, in_flight: vec![], called: vec![], abandoned: vec![], ended: vec![] }
     }
@@ -169,7 +171,7 @@ fn a_caller_that_restarts_often_has_two_sessions() {
 #[test]
 fn each_limit_refuses_a_call_before_it_runs() {
     let too_large = Cause::TooLarge { bytes: 4, limit: 3 };
-    let cases: [(fn(&mut Config), fn(&mut Config), Cause); 4] = [
+    let cases: [(Change, Change, Cause); 4] = [
         (|it| it.max_calls = 1, |_| (), Cause::CallerBusy),
         (|_| (), |it| it.max_running = 1, Cause::CalleeBusy),
         (|it| it.max_payload_bytes = 3, |_| (), too_large),
@@ -198,7 +200,7 @@ fn an_unsorted_list_is_rejected() {
 
 #[test]
 fn an_invalid_configuration_names_its_field() {
-    let cases: [(&str, fn(&mut Config)); 5] = [
+    let cases: [(&str, Change); 5] = [
         ("max_calls", |it| it.max_calls = 0),
         ("max_running", |it| it.max_running = 0),
         ("max_peers", |it| it.max_peers = 0),

@@ -39,7 +39,7 @@ pub(crate) fn all(criterion: &mut Criterion) {
                                 ));
                             }
                             Effect::Notify { notice: Notice::Ended { result: Ok(_), .. }, .. } => {
-                                answers += 1
+                                answers += 1;
                             }
                             _ => {}
                         }

@@ -108,9 +108,9 @@ impl History {
             }
             Event::Received { from, message: Message::Progress { session, next, open, .. } } => {
                 // The callee ignores the list of a lost session, and the end of a list that is too long.
-                let is_lost = |output| matches!(output, &Output::Send { message: Message::SessionLost { session: lost }, .. } if lost == *session);
+                let lost = Output::Send { to: from, message: Message::SessionLost { session: *session } };
                 let is_whole = spec.configs.iter().all(|config| open.len() <= config.max_calls);
-                if !is_whole || seen.outputs.iter().any(is_lost) || seen.node_after.ledger.has_pending() {
+                if !is_whole || seen.outputs.contains(&lost) || seen.node_after.ledger.has_pending() {
                     return;
                 }
                 for call in self.calls.iter_mut().filter(|call| (call.from, call.to) == (from, seen.node)) {

@@ -44,7 +44,7 @@ impl RpcSpec {
         let mut config = Config::default();
         config.session_timeout = 2 * config.retry_interval;
         Self {
-            configs: vec![Arc::new(config); 2],
+            configs: [config.clone(), config].map(Arc::new).into(),
             routes: vec![(NodeId(0), NodeId(1))],
             calls,
             cancels: false,

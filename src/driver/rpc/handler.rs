@@ -186,7 +186,7 @@ impl Application<RpcNode<Bytes>> for Dispatcher {
         match notice {
             Notice::Ended { id, result } => self.node.end(id, result),
             Notice::Called { from, call, deadline, request } => {
-                self.dispatch((from, call), deadline, request, shared)
+                self.dispatch((from, call), deadline, request, shared);
             }
             Notice::Abandoned { from, call } => {
                 let is_abandoned = lock(&self.running).remove(&(from, call));
