@@ -11,6 +11,7 @@
 //! hand.
 #![allow(clippy::disallowed_methods, reason = "an environment variable enables writing")]
 
+mod crdt;
 mod negotiated;
 mod replicated;
 #[cfg(feature = "rpc")]
@@ -603,50 +604,4 @@ fn choreography_messages() {
         ("over", Message::Forgotten { initiator: NodeId(3), low_watermark }),
     ];
     same_values("choreography-message", &messages);
-}
-
-#[test]
-fn crdt_messages_and_records() {
-    use quorate::clock::Epoch;
-    use quorate::crdt::sync::{Cell, Changes, Digest, Message, Purpose, Snapshot};
-    use quorate::crdt::{Crdt, LwwMap, LwwRegister, MapOp, Replica};
-    use serde_json::{from_value, json};
-
-    type Store = LwwMap<u8, LwwRegister<u64>>;
-    let mut state = Crdt::<Store>::default();
-    let mut replica = Replica::new(NodeId(300), Epoch(70_000));
-    replica.set_wall_time(1_000_000);
-    let first = state.apply(&mut replica, MapOp::Update(7, 70_001)).unwrap();
-    let base = state.seen().clone();
-    let second = state.apply(&mut replica, MapOp::Remove(7)).unwrap();
-    let generation = json!({ "number": 2, "stable_events": 300, "author": 70_000 });
-    let prunings = json!({ "300": { "generation": generation, "closed": [5, 70_002] } });
-    let decisions = json!({ "301": { "version": 3, "is_member": false } });
-    let digest =
-        json!({ "seen": state.seen(), "generations": { "300": generation }, "decisions": decisions });
-    let digest: Digest = from_value(digest).unwrap();
-    let snapshot: Snapshot<Store> = from_value(json!({ "state": state, "prunings": prunings })).unwrap();
-    let exchange = |purpose, changes| Message::Exchange { digest: digest.clone(), purpose, changes };
-    let patch = Changes::Patch(state.patch(&base));
-    same_values(
-        "crdt-message",
-        &[
-            ("push", exchange(Purpose::Push, Changes::Delta(first))),
-            ("answer", exchange(Purpose::Answer, patch.clone())),
-            ("ask", exchange(Purpose::Ask, Changes::None)),
-        ],
-    );
-    same_values(
-        "crdt-entry",
-        &[("delta", Changes::Delta(second)), ("patch", patch), ("state", Changes::State(snapshot.clone()))],
-    );
-    let owner = Identity { cluster: ClusterId(1), node: NodeId(300) };
-    same_values(
-        "crdt-cell",
-        &[
-            ("identity", Cell::Identity { owner, epoch: Epoch(70_000) }),
-            ("state", Cell::State(snapshot)),
-            ("members", Cell::Members(digest.decisions)),
-        ],
-    );
 }
