@@ -13,6 +13,7 @@
 //! | `coordinator.rs` | the state machine that decides | |
 //! | `coordinator/begin.rs` | beginning, prepares, resends, timeouts | |
 //! | `coordinator/decide.rs` | votes, decisions, acknowledgements, inquiries, forgetting | R\*, 2 to 4 |
+//! | `coordinator/write_off.rs` | participants that are lost for good | |
 //! | `participant.rs` | the state machine that votes | |
 //! | `participant/table.rs` | the state of each transaction; tombstones and low watermarks | |
 //! | `participant/vote.rs` | the first phase | R\*, 2 |
@@ -34,6 +35,11 @@
 //! each time it asks in vain. An operator may then [resolve](participant::Request::Resolve) the transaction. This is
 //! a *heuristic* decision: if it contradicts the outcome, the [damage](participant::Notice::HeuristicDamage) is reported once
 //! the outcome is known.
+//!
+//! # A participant that is lost for good
+//! The coordinator retains each outcome until it is acknowledged, so a lost participant fills it. An operator
+//! [writes it off](coordinator::Request::WriteOff) once, and gets a report of the affected transactions. If the
+//! participant returns, its inquiries are answered ["written off"](participant::Notice::WrittenOff).
 //!
 //! # What is durable before it is sent
 //! | | presumed abort | presumed commit |

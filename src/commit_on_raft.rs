@@ -33,6 +33,7 @@ use core::mem::size_of;
 use crate::Payload;
 use crate::commit::coordinator::{Cell, Coordinator, Entry};
 use crate::commit::{Message, Nodes, Participant, TxId};
+use crate::durable::Record;
 use crate::id::NodeId;
 use crate::machine::RecordOf;
 use crate::on_raft::{Change, GroupClient, OnRaft, Replicated};
@@ -57,6 +58,13 @@ impl<W: Payload> Replicated for Coordinator<W> {
             Entry::Decided { awaited, .. } => named(awaited),
             Entry::Finished { .. } => 0,
         });
-        RECORD_BYTES.saturating_mul(record.changes()).saturating_add(entries.fold(0, usize::saturating_add))
+        let reported = match record {
+            Record::Put { value: Cell::WrittenOff { participants, .. }, .. } => {
+                participants.iter().map(|lost| lost.transactions.len()).fold(0, usize::saturating_add)
+            }
+            _ => 0,
+        };
+        let items = record.changes().saturating_add(reported);
+        RECORD_BYTES.saturating_mul(items).saturating_add(entries.fold(0, usize::saturating_add))
     }
 }

@@ -51,6 +51,12 @@ pub struct Config {
     pub numbers_reserved: u64,
     /// The journal has at most about this many entries more than five times the needed ones.
     pub journal_slack: usize,
+    /// Whether a participant persists each prepare before it notifies its application, which costs one more sync. The
+    /// application is then asked at most once for each transaction. If a crash comes before the vote, it gets
+    /// [`Abort`](super::participant::Notice::Abort), also for work that it has done only in part. Off by default; TCC
+    /// always does this.
+    #[cfg_attr(feature = "serde", serde(default))]
+    pub record_prepares: bool,
 }
 
 impl Config {
@@ -75,6 +81,7 @@ impl Config {
             max_tombstones: 1024,
             numbers_reserved: 1024,
             journal_slack: 256,
+            record_prepares: false,
         }
     }
 

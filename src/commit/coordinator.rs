@@ -8,23 +8,26 @@ mod invariants;
 #[cfg(feature = "check")]
 mod permute;
 mod recovery;
+mod write_off;
 
 use alloc::collections::VecDeque;
+use alloc::vec::Vec;
 
 use smallvec::SmallVec;
 
 use super::config::{Config, ConfigError, Member};
 use super::ids::{Mode, Outcome, TxId, Vote};
-use super::message::Message;
+use super::message::{Message, WRITE_OFFS};
 use super::{Payload, Rejection};
 use crate::durable::{Identity, Journal};
 use crate::id::NodeId;
-use crate::machine::{Context, Input, InputOf, Machine};
+use crate::machine::{Capabilities, Context, Input, InputOf, Machine};
 use crate::shared::Shared;
 
 pub use api::{Notice, Refusal, Request, Timer};
 pub(super) use recovery::read_reserved_number;
 pub use recovery::{Cell, Entry, RESERVED};
+pub use write_off::WriteOff;
 
 /// Coordinates any number of transactions. See [the module](crate::commit).
 #[doc(alias = "two-phase commit")]
@@ -45,6 +48,8 @@ pub struct Coordinator<W> {
     /// Bytes of work in memory.
     bytes: usize,
     journal: Journal<TxId>,
+    /// The participants that are written off, ascending.
+    written_off: Vec<WriteOff>,
 }
 
 /// A transaction that is not forgotten.
@@ -80,6 +85,7 @@ struct Branch<W> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[cfg_attr(feature = "check", derive(crate::id::Permute))]
 #[allow(clippy::exhaustive_enums, reason = "before, after, and where another decides")]
 pub enum Phase {
     /// The only participant decides.
@@ -106,6 +112,7 @@ impl<W: Payload> Coordinator<W> {
             transactions: VecDeque::new(),
             bytes: 0,
             journal: Journal::default(),
+            written_off: Vec::new(),
         })
     }
 
@@ -114,7 +121,7 @@ impl<W: Payload> Coordinator<W> {
         if from == self.me {
             return reject(from, Rejection::Misdirected, cx);
         }
-        if !self.config.is_member(from) {
+        if !self.config.is_member(from) && !self.is_written_off(from) {
             return reject(from, Rejection::NotAMember, cx);
         }
         if tx.coordinator != self.me {
@@ -128,12 +135,14 @@ impl<W: Payload> Coordinator<W> {
             Message::Acknowledge { heuristic_outcome, .. } => {
                 self.on_acknowledge(from, tx, heuristic_outcome, cx);
             }
+            Message::Inquire { .. } if self.is_written_off(from) => cx.send(from, Message::WrittenOff { tx }),
             Message::Inquire { mode, .. } => self.on_inquire(from, tx, mode, cx),
             Message::Answer { outcome, .. } => self.on_answer(from, tx, outcome, cx),
             Message::Prepare { .. }
             | Message::OnePhase { .. }
             | Message::Decision { .. }
-            | Message::InquirePeer { .. } => reject(from, Rejection::Misdirected, cx),
+            | Message::InquirePeer { .. }
+            | Message::WrittenOff { .. } => reject(from, Rejection::Misdirected, cx),
         }
     }
 
@@ -161,6 +170,14 @@ impl<W: Payload> Machine for Coordinator<W> {
     type Entry = Entry;
     type Notice = Notice;
 
+    const CAPABILITIES: Capabilities = WRITE_OFFS;
+
+    fn for_peer(message: Message<W>, peer: Capabilities) -> Option<Message<W>> {
+        // An older participant gets no answer, so it reports its doubt and asks its peers. After an `Answer` without an
+        // outcome it would do neither.
+        (peer.contains(WRITE_OFFS) || !matches!(message, Message::WrittenOff { .. })).then_some(message)
+    }
+
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         Identity { cluster: self.config.cluster, node: self.me }.persist(
             &mut self.identified,
@@ -168,12 +185,19 @@ impl<W: Payload> Machine for Coordinator<W> {
             cx,
         );
         match input {
-            Input::Start => self.start(cx),
+            Input::Start => {
+                self.start(cx);
+                self.release_written_off(cx);
+            }
             Input::Message { from, message } => self.message(from, message, cx),
             Input::Timer(Timer::Votes) => self.on_votes_timeout(cx),
             Input::Timer(Timer::Resend) => self.on_resend_timeout(cx),
             Input::Request(Request::Begin { id, mode, branches }) => self.begin(id, mode, branches, cx),
             Input::Request(Request::Cancel { id, tx }) => self.cancel(id, tx, cx),
+            Input::Request(Request::WriteOff { id, participant }) => self.write_off(id, participant, cx),
+            Input::Request(Request::Query { id, tx }) => {
+                cx.notify(Notice::Status { id, phase: self.phase(tx), awaited: self.awaited(tx).collect() });
+            }
             Input::Loaded { .. } => reject(self.me, Rejection::UnexpectedLoad, cx),
         }
         self.compact(cx);

@@ -3,6 +3,10 @@
 use super::ids::{Mode, Nodes, Outcome, TxId, Vote};
 #[cfg(feature = "check")]
 use crate::id::{Permutation, Permute};
+use crate::machine::Capabilities;
+
+/// The node decodes [`Message::WrittenOff`].
+pub(super) const WRITE_OFFS: Capabilities = Capabilities::bit(24);
 
 /// A message between two nodes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -74,6 +78,12 @@ pub enum Message<W> {
         /// The outcome; `None` if the sender does not know it.
         outcome: Option<Outcome>,
     },
+    /// The answer to [`Message::Inquire`] for a participant that is written off: the coordinator no longer retains
+    /// outcomes for it.
+    WrittenOff {
+        /// The transaction.
+        tx: TxId,
+    },
 }
 
 impl<W> Message<W> {
@@ -88,6 +98,7 @@ impl<W> Message<W> {
             | Self::Acknowledge { tx, .. }
             | Self::Inquire { tx, .. }
             | Self::InquirePeer { tx }
+            | Self::WrittenOff { tx }
             | Self::Answer { tx, .. } => *tx,
         }
     }
@@ -112,6 +123,7 @@ impl<W: Permute> Permute for Message<W> {
             | Self::Acknowledge { tx, .. }
             | Self::Inquire { tx, .. }
             | Self::InquirePeer { tx }
+            | Self::WrittenOff { tx }
             | Self::Answer { tx, .. } => tx.permute(by),
         }
     }

@@ -13,11 +13,11 @@ mod vote;
 
 use super::config::{Config, ConfigError, Member};
 use super::ids::{Nodes, Outcome, TxId};
-use super::message::Message;
+use super::message::{Message, WRITE_OFFS};
 use super::{Payload, Rejection};
 use crate::durable::{Identity, Journal};
 use crate::id::NodeId;
-use crate::machine::{Context, Input, InputOf, Machine};
+use crate::machine::{Capabilities, Context, Input, InputOf, Machine};
 use crate::shared::Shared;
 
 pub use api::{Notice, Refusal, Request, Timer};
@@ -50,7 +50,7 @@ pub struct Participant<W> {
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[allow(clippy::exhaustive_enums, reason = "all that a participant can know")]
 pub enum Phase {
-    /// The application has not answered. Nothing is durable.
+    /// The application has not answered. No vote is durable.
     Preparing,
     /// The participant has voted yes and does not know the outcome.
     InDoubt {
@@ -111,6 +111,7 @@ impl<W: Payload> Participant<W> {
             Message::Decision { mode, outcome, .. } => self.on_decision(tx, mode, outcome, cx),
             Message::InquirePeer { .. } => self.on_inquire_peer(from, tx, cx),
             Message::Answer { outcome, .. } => self.on_answer(from, tx, outcome, cx),
+            Message::WrittenOff { .. } => self.on_written_off(tx, cx),
             Message::Vote { .. } | Message::Acknowledge { .. } | Message::Inquire { .. } => {
                 reject(from, Rejection::Misdirected, cx);
             }
@@ -120,6 +121,7 @@ impl<W: Payload> Participant<W> {
     fn request(&mut self, request: Request, cx: &mut impl Context<Self>) {
         let refusal = match request {
             Request::Vote { tx, vote } => self.on_vote(tx, vote, cx),
+            Request::Fail { tx } => self.fail(tx, cx),
             Request::Done { tx } => self.done(tx, cx),
             Request::Resolve { tx, outcome } => self.resolve(tx, outcome, cx),
             Request::QueryOutcome { tx } => self.query_outcome(tx, cx),
@@ -140,6 +142,8 @@ impl<W: Payload> Machine for Participant<W> {
     type Cell = Cell;
     type Entry = Entry<W>;
     type Notice = Notice<W>;
+
+    const CAPABILITIES: Capabilities = WRITE_OFFS;
 
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         Identity { cluster: self.config.cluster, node: self.me }.persist(

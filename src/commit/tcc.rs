@@ -40,6 +40,8 @@
 //!   damage until it is resolved.
 //! - **A try times out at its service while the application may be reserving.** The service refuses only after the
 //!   application has released the reservation.
+//! - **A service crashes in the middle of a try.** The try was durable before the application received it. After the
+//!   restart the application is instructed to cancel it, and the coordinator waits until that is done.
 //! - **Confirming or cancelling fails.** It is retried, then [stuck](service::Notice::Stuck) at the service and the
 //!   coordinator.
 //! - **The coordinator crashes while services try.** The list of services was durable before the first try was sent, so
@@ -61,14 +63,16 @@
 //!   use by then.
 //!
 //! # What is durable before it is sent
-//! The services, before the first try; a reservation or its refusal, before the reply; the decision and the awaited
-//! services, before the decision is sent; its execution, before the acknowledgement; and the end of a transaction. Only
-//! refusals, rejections, and notices of how long something lasts are immediate.
+//! The services, before the first try; a try, before the application receives it; a reservation or its refusal, before
+//! the reply; the decision and the awaited services, before the decision is sent; its execution, before the
+//! acknowledgement; and the end of a transaction. Only refusals, rejections, and notices of how long something lasts are
+//! immediate.
 //!
 //! # What an application must do
 //! A service's application must identify transactions by their [id](crate::commit::TxId), and carry out a repeated
-//! instruction only once. After a crash it must [ask](service::Request::QueryOutcome) about every reservation that it
-//! finds, since the service does not know those that were never reported.
+//! instruction only once. Its cancel must accept a try that has reserved a part, or nothing. A try that still runs when
+//! its cancel is done can leave a reservation behind: the application releases it when [`Reserved`](service::Request::Reserved)
+//! is refused, and after a crash it [asks](service::Request::QueryOutcome) about every reservation that it finds.
 //!
 //! # A flight and a hotel
 //! ```

@@ -3,6 +3,7 @@
 use alloc::vec::Vec;
 use core::fmt;
 
+use super::{Phase, WriteOff};
 use crate::commit::{Mode, Outcome, Rejection, TxId};
 use crate::id::{NodeId, RequestId, no_nodes_inside};
 
@@ -37,6 +38,26 @@ pub enum Request<W> {
     },
     /// Aborts a transaction that is not decided yet. Answered by [`Notice::Accepted`] or [`Notice::Refused`].
     Cancel {
+        /// Correlates the reply.
+        id: RequestId,
+        /// The transaction.
+        tx: TxId,
+    },
+    /// An operator states that a participant is lost for good. Its undecided transactions abort, its decided ones stop
+    /// waiting for it, and new ones with it are refused. This is permanent: a replacement needs a new node id.
+    ///
+    /// Answered by [`Notice::WrittenOff`] or [`Notice::Refused`]. Repeating the request repeats the report.
+    ///
+    /// A release without this request cannot read the store afterwards. So upgrade all replicas of a replicated
+    /// coordinator first.
+    WriteOff {
+        /// Correlates the reply.
+        id: RequestId,
+        /// The participant.
+        participant: NodeId,
+    },
+    /// Asks for the state of a transaction. Answered by [`Notice::Status`].
+    Query {
         /// Correlates the reply.
         id: RequestId,
         /// The transaction.
@@ -81,7 +102,8 @@ pub enum Notice {
         /// Its outcome.
         outcome: Outcome,
     },
-    /// The only participant no longer remembers what it decided: it was asked again too late.
+    /// The only participant no longer remembers what it decided, because it was asked again too late. Or it is written
+    /// off.
     OutcomeUnknown {
         /// The transaction.
         tx: TxId,
@@ -124,6 +146,23 @@ pub enum Notice {
         /// What was wrong.
         reason: Rejection,
     },
+    /// The request `id` wrote off a participant, or it was written off before.
+    WrittenOff {
+        /// The request.
+        id: RequestId,
+        /// The participant, and the affected transactions.
+        report: WriteOff,
+    },
+    /// The answer to [`Request::Query`].
+    Status {
+        /// The request.
+        id: RequestId,
+        /// `None` if the transaction is unknown. It may then have committed or aborted: the presumption holds only for
+        /// participants in doubt.
+        phase: Option<Phase>,
+        /// The participants whose acknowledgement is awaited.
+        awaited: Vec<NodeId>,
+    },
 }
 
 /// Why a coordinator refused a request. Shared with TCC and with the leaders of Paxos Commit.
@@ -161,6 +200,8 @@ pub enum Refusal {
     NotAwaited,
     /// The work for a participant does not [read back as written](crate::machine::Context::can_encode).
     Unreadable,
+    /// The participant is [written off](Request::WriteOff).
+    WrittenOff(NodeId),
 }
 
 impl fmt::Display for Refusal {
@@ -177,6 +218,7 @@ impl fmt::Display for Refusal {
             Self::Exhausted => f.write_str("no number is left for another transaction"),
             Self::NotPending => f.write_str("no such transaction is pending here"),
             Self::NotAwaited => f.write_str("no such participant of a decided transaction is awaited"),
+            Self::WrittenOff(node) => write!(f, "{node} is written off: its replacement needs a new id"),
             Self::Unreadable => f.write_str(
                 "the work does not read back as written: check its serde attributes, or use SelfDescribing",
             ),

@@ -62,6 +62,9 @@ impl<W: Payload> Coordinator<W> {
 
     /// Checks whether the transaction may begin, and returns the bytes of its work.
     fn validate_branches(&self, branches: &[(NodeId, W)], cx: &impl Context<Self>) -> Result<usize, Refusal> {
+        if let Some((lost, _)) = branches.iter().find(|(node, _)| self.is_written_off(*node)) {
+            return Err(Refusal::WrittenOff(*lost));
+        }
         let may_participate = |node| node != self.me && self.config.is_member(node);
         let bytes = self.config.check_branches(branches, self.bytes, may_participate)?;
         let (tx, mode) = (self.tx(0), Mode::PresumedNothing);

@@ -13,7 +13,13 @@ impl<W: Payload> Coordinator<W> {
         if !self.transactions.iter().is_sorted_by(|a, b| a.number < b.number) {
             return Err("the transactions are out of order");
         }
-        if !self.identified && (self.reserved > 0 || !self.journal.is_empty()) {
+        if !self.written_off.is_sorted_by(|a, b| a.participant < b.participant)
+            || self.is_written_off(self.me)
+        {
+            return Err("the write-offs are out of order, or this node is written off");
+        }
+        if !self.identified && (self.reserved > 0 || !self.journal.is_empty() || !self.written_off.is_empty())
+        {
             return Err("durable state exists without an identity");
         }
         if self.next == 0 || self.next > self.reserved.saturating_add(1) {
@@ -68,6 +74,8 @@ impl<W: Payload> Coordinator<W> {
 
 #[cfg(feature = "serde")]
 crate::serial::deserialize_checked!(
-    Coordinator<W: Payload> { me, config, identified, next, reserved, transactions, bytes, journal }
+    Coordinator<W: Payload> {
+        me, config, identified, next, reserved, transactions, bytes, journal, #[serde(default)] written_off
+    }
     |node| node.config.validate(node.me), node.check()
 );

@@ -1,8 +1,10 @@
 //! The durable records of a coordinator, and crash recovery from them.
 
+use alloc::vec::Vec;
+
 use smallvec::SmallVec;
 
-use super::{Branch, Coordinator, Phase, Transaction};
+use super::{Branch, Coordinator, Phase, Transaction, WriteOff};
 use crate::Payload;
 use crate::commit::config::Member;
 use crate::commit::ids::{Mode, Nodes, Outcome, TxId};
@@ -19,7 +21,6 @@ pub const RESERVED: CellId = CellId(1);
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
-#[cfg_attr(feature = "check", derive(crate::id::Permute))]
 #[non_exhaustive]
 pub enum Cell {
     /// The owner of the durable state.
@@ -28,6 +29,13 @@ pub enum Cell {
     Reserved {
         /// The last reserved number.
         upto: u64,
+    },
+    /// Replaces [`Cell::Identity`] once a participant is written off.
+    WrittenOff {
+        /// The owner of the durable state.
+        owner: Identity,
+        /// The participants that are written off, ascending.
+        participants: Vec<WriteOff>,
     },
 }
 
@@ -172,7 +180,8 @@ pub(in crate::commit) fn read_reserved_number<E>(
     stored: &(impl DurableState<Cell, E> + ?Sized),
 ) -> Result<Option<u64>, RecoverError> {
     let reserved = read_cell!(stored, RESERVED, Cell::Reserved { upto } => upto);
-    let found = read_cell!(stored, IDENTITY, Cell::Identity(found) => found);
+    let found =
+        read_cell!(stored, IDENTITY, Cell::Identity(found) | Cell::WrittenOff { owner: found, .. } => found);
     Ok(own.recover(found, stored, &[RESERVED])?.then(|| reserved.unwrap_or(0)))
 }
 
@@ -189,6 +198,16 @@ impl<W: Payload> Recover for Coordinator<W> {
         node.identified = found.is_some();
         node.reserved = found.unwrap_or(0);
         node.next = node.reserved.saturating_add(1);
+        if let Some(Cell::WrittenOff { participants, .. }) = stored.cell(IDENTITY)? {
+            node.written_off = participants;
+        }
+        if !node.written_off.is_sorted_by(|a, b| a.participant < b.participant)
+            || node.is_written_off(node.me)
+        {
+            return Err(RecoverError::Inconsistent(
+                "write-offs are out of order, or this node is written off",
+            ));
+        }
         replay(stored, JOURNAL, |index, entry| node.restore(index, entry))?;
         Ok(node)
     }
@@ -198,6 +217,9 @@ impl<W: Payload> Recover for Coordinator<W> {
         let durable = Self::recover(member, image, 0).map_err(|_| "what is durable does not recover")?;
         if durable.identified != self.identified {
             return Err("the durable identity differs");
+        }
+        if durable.written_off != self.written_off {
+            return Err("the durable write-offs differ");
         }
         if durable.reserved != self.reserved {
             return Err("the durable reservation differs");

@@ -71,6 +71,13 @@ pub enum Request {
         /// The transaction.
         tx: TxId,
     },
+    /// Answers [`Notice::Prepare`]: preparing failed, and may have left something behind. The transaction aborts.
+    ///
+    /// Answered by [`Notice::Abort`], or by [`Notice::Refused`] if no vote is awaited.
+    Fail {
+        /// The transaction.
+        tx: TxId,
+    },
 }
 
 /// A notice to the application.
@@ -81,7 +88,7 @@ pub enum Request {
 #[non_exhaustive]
 pub enum Notice<W> {
     /// Prepare to commit or abort. Answered by [`Request::Vote`]. Repeated after a crash if it was not answered
-    /// before.
+    /// before, unless [prepares are recorded](crate::commit::Config::record_prepares).
     Prepare {
         /// The transaction.
         tx: TxId,
@@ -142,6 +149,13 @@ pub enum Notice<W> {
         from: NodeId,
         /// What was wrong.
         reason: Rejection,
+    },
+    /// The coordinator has written this participant off, and will never send the outcome. The transaction stays in
+    /// doubt until a peer knows the outcome, or an operator [resolves](Request::Resolve) it from the coordinator's
+    /// [report](crate::commit::coordinator::WriteOff). Repeated with each inquiry.
+    WrittenOff {
+        /// The transaction.
+        tx: TxId,
     },
 }
 

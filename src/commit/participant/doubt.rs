@@ -75,6 +75,13 @@ impl<W: Payload> Participant<W> {
         }
     }
 
+    /// The coordinator has written this node off. That is no outcome: if it were stored as one, peers would learn it.
+    pub(super) fn on_written_off(&self, tx: TxId, cx: &mut impl Context<Self>) {
+        if matches!(self.lookup(tx), Lookup::Found(State::Prepared { .. })) {
+            cx.notify(Notice::WrittenOff { tx });
+        }
+    }
+
     /// Answers a peer in doubt. If this node has not voted, it can still abort, which resolves the peer's doubt too
     /// (cooperative termination).
     pub(super) fn on_inquire_peer(&mut self, from: NodeId, tx: TxId, cx: &mut impl Context<Self>) {

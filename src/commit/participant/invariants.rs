@@ -74,7 +74,10 @@ impl<W: Payload> Participant<W> {
                 return Err("an outcome has a position past its entry");
             }
             match &branch.state {
-                State::Preparing { .. } if branch.journal_index.is_some() => {
+                // A prepare that was recorded under an earlier configuration recovers as expired.
+                State::Preparing { prepare_timer_expired: false, .. }
+                    if branch.journal_index.is_some() && !self.config.record_prepares =>
+                {
                     Err("something is durable before the vote")
                 }
                 State::Preparing { .. } => Ok(()),

@@ -48,6 +48,10 @@ impl<W: Permute> Permute for Entry<W> {
                 tx.permute(by);
                 work.permute(by);
             }
+            Self::Preparing { tx, work } => {
+                tx.permute(by);
+                work.permute(by);
+            }
             Self::Finished { tx, .. } => tx.permute(by),
         }
     }

@@ -74,6 +74,14 @@ pub enum Entry<W> {
         /// An operator's heuristic decision, if it contradicts the outcome.
         heuristic_outcome: Option<Outcome>,
     },
+    /// The application is about to be asked, and [prepares are recorded](crate::commit::Config::record_prepares). If
+    /// this node crashes before its vote, the transaction aborts.
+    Preparing {
+        /// The transaction.
+        tx: TxId,
+        /// This participant's work.
+        work: W,
+    },
 }
 
 impl<W> Entry<W> {
@@ -81,7 +89,10 @@ impl<W> Entry<W> {
     #[must_use]
     pub const fn tx(&self) -> TxId {
         match self {
-            Self::Prepared { tx, .. } | Self::Decided { tx, .. } | Self::Finished { tx, .. } => *tx,
+            Self::Prepared { tx, .. }
+            | Self::Decided { tx, .. }
+            | Self::Finished { tx, .. }
+            | Self::Preparing { tx, .. } => *tx,
         }
     }
 }
@@ -95,15 +106,15 @@ pub(super) fn record<W: Payload>(
     journal: &mut Journal<TxId>,
     cx: &mut impl Context<Participant<W>>,
 ) {
-    let Some(entry) = entry(tx, &branch.state) else { return };
+    let entry = entry(tx, &branch.state);
     branch.journal_index = Some(journal.append(tx, branch.journal_index, entry, cx));
 }
 
-/// The journal entry for a transaction; `None` before the vote.
+/// The journal entry for a transaction.
 #[inline(always)]
-fn entry<W: Clone>(tx: TxId, state: &State<W>) -> Option<Entry<W>> {
-    Some(match state {
-        State::Preparing { .. } => return None,
+fn entry<W: Clone>(tx: TxId, state: &State<W>) -> Entry<W> {
+    match state {
+        State::Preparing { request, .. } => Entry::Preparing { tx, work: request.work.clone() },
         State::Prepared { request, heuristic, .. } => Entry::Prepared {
             tx,
             mode: request.mode,
@@ -122,12 +133,17 @@ fn entry<W: Clone>(tx: TxId, state: &State<W>) -> Option<Entry<W>> {
         State::Finished { outcome, heuristic_outcome } => {
             Entry::Finished { tx, outcome: *outcome, heuristic_outcome: *heuristic_outcome }
         }
-    })
+    }
 }
 
 /// The state that a journal entry describes.
 fn state<W>(entry: Entry<W>) -> State<W> {
     match entry {
+        // The start aborts it, which needs neither its mode nor its peers.
+        Entry::Preparing { work, .. } => State::Preparing {
+            request: PrepareRequest { one_phase: false, ..PrepareRequest::one_phase(work) },
+            prepare_timer_expired: true,
+        },
         Entry::Prepared { mode, peers, work, heuristic, .. } => State::Prepared {
             request: PrepareRequest { one_phase: false, mode, peers, work },
             heuristic,
@@ -165,8 +181,21 @@ impl<W: Payload> Participant<W> {
                 self.notify_outcome(tx, cx);
             }
         }
+        self.abort_interrupted(cx);
         if self.inquiry_timer_set {
             cx.set_timer(Timer::Inquiry, self.config.resend_interval);
+        }
+    }
+
+    /// Aborts the recorded prepares that have no vote: the application may have done a part of their work. These
+    /// instructions have new positions, so they follow the repeated ones.
+    fn abort_interrupted(&mut self, cx: &mut impl Context<Self>) {
+        let mut last = None;
+        while let Some(tx) = self.table.next_where(last, |state| matches!(state, State::Preparing { .. })) {
+            last = Some(tx);
+            if self.table.branch_mut(tx).is_some_and(|branch| branch.journal_index.is_some()) {
+                self.learn(tx, Outcome::Abort, cx);
+            }
         }
     }
 
@@ -211,7 +240,7 @@ impl<W: Payload> Participant<W> {
         let position = match &entry {
             Entry::Prepared { heuristic, .. } => heuristic.map(|heuristic| heuristic.position),
             Entry::Decided { position, .. } => Some(*position),
-            Entry::Finished { .. } => None,
+            Entry::Finished { .. } | Entry::Preparing { .. } => None,
         };
         if position.is_some_and(|position| position == 0 || position > index) {
             return Err(RecoverError::Inconsistent("an outcome has a position past its entry"));
@@ -266,6 +295,7 @@ impl<W: Payload> Recover for Participant<W> {
             return Err(RecoverError::AppliedBeyondLog { applied, last });
         }
         node.applied = applied;
+        node.prepare_timer_set = node.table.counts.preparing > 0;
         Ok(node)
     }
 

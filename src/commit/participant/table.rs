@@ -84,7 +84,7 @@ pub(super) struct Branch<W> {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 pub(super) enum State<W> {
-    /// The application was asked to prepare. Nothing is durable, so this node may abort alone.
+    /// The application was asked to prepare. No vote is durable, so this node may abort alone.
     Preparing { request: PrepareRequest<W>, prepare_timer_expired: bool },
     /// This node has voted yes. Only the outcome ends this state.
     Prepared { request: PrepareRequest<W>, heuristic: Option<Heuristic>, doubt: Doubt },
@@ -377,14 +377,17 @@ impl<W: Payload> Participant<W> {
         self.cancel_unused_timers(cx);
     }
 
-    /// Adds a transaction that the application is asked to prepare. Nothing is persisted.
+    /// Adds a transaction that the application is asked to prepare.
     pub(super) fn insert_preparing(
         &mut self,
         tx: TxId,
         request: PrepareRequest<W>,
         cx: &mut impl Context<Self>,
     ) {
-        self.table.set_state(tx, State::Preparing { request, prepare_timer_expired: false });
+        let branch = self.table.set_state(tx, State::Preparing { request, prepare_timer_expired: false });
+        if let Some(branch) = branch.filter(|_| self.config.record_prepares) {
+            record(tx, branch, &mut self.journal, cx);
+        }
         self.cancel_unused_timers(cx);
     }
 

@@ -54,8 +54,9 @@ impl<W: Payload> Participant<W> {
     }
 
     fn notify_prepare(&mut self, tx: TxId, ask: PrepareRequest<W>, cx: &mut impl Context<Self>) {
-        cx.notify(Notice::Prepare { tx, work: ask.work.clone() });
+        let work = ask.work.clone();
         self.insert_preparing(tx, ask, cx);
+        cx.notify(Notice::Prepare { tx, work });
         if !core::mem::replace(&mut self.prepare_timer_set, true) {
             cx.set_timer(Timer::Prepare, self.config.prepare_timeout);
         }
@@ -117,6 +118,16 @@ impl<W: Payload> Participant<W> {
                 send_vote(tx, given, cx);
             }
         }
+        Ok(())
+    }
+
+    /// The application failed to prepare, and needs the instruction to abort.
+    pub(super) fn fail(&mut self, tx: TxId, cx: &mut impl Context<Self>) -> Result<(), Refused> {
+        let Lookup::Found(State::Preparing { request, .. }) = self.lookup(tx) else {
+            // Refused for the same reason as a vote.
+            return self.on_vote(tx, Vote::No, cx);
+        };
+        self.abort_unilaterally(tx, request.one_phase, cx);
         Ok(())
     }
 

@@ -132,7 +132,9 @@ impl<W: Payload> Machine for ResourceManager<W> {
             Input::Message { from, message } => return self.message(from, message, cx),
             Input::Request(request) => {
                 let managers = match request {
-                    Request::Vote { tx, .. } => self.participant.peers(tx).map(|peers| (tx, peers.clone())),
+                    Request::Vote { tx, .. } | Request::Fail { tx } => {
+                        self.participant.peers(tx).map(|peers| (tx, peers.clone()))
+                    }
                     Request::Done { .. }
                     | Request::Resolve { .. }
                     | Request::QueryOutcome { .. }
@@ -199,6 +201,7 @@ impl Translator<'_> {
             | Said::Prepare { .. }
             | Said::OnePhase { .. }
             | Said::Decision { .. }
+            | Said::WrittenOff { .. }
             | Said::Answer { .. } => {}
         }
     }

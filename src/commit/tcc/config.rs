@@ -15,7 +15,9 @@ pub type Member = crate::config::Member<Config>;
 impl Member {
     /// The configuration of the inner machine of two-phase commit.
     pub(super) fn to_commit_member(&self) -> inner::Member {
-        inner::Member { me: self.me, config: Arc::new(self.config.commit.clone()) }
+        // A try is no atomic operation: one that a crash interrupts must be cancelled.
+        let config = inner::Config { record_prepares: true, ..self.config.commit.clone() };
+        inner::Member { me: self.me, config: Arc::new(config) }
     }
 }
 

@@ -68,6 +68,7 @@ impl<W: Payload> Coordinator<W> {
                 inner::Request::Begin { id, mode: Mode::PresumedNothing, branches }
             }
             Request::Cancel { id, tx } => inner::Request::Cancel { id, tx },
+            Request::WriteOff { id, service } => inner::Request::WriteOff { id, participant: service },
             Request::AbandonService { id, tx, service } => return self.abandon_service(id, tx, service, cx),
         };
         self.step_inner(Input::Request(request), cx);

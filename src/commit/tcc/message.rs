@@ -94,6 +94,7 @@ impl<W> Message<W> {
             Inner::OnePhase { .. }
             | Inner::Inquire { .. }
             | Inner::InquirePeer { .. }
+            | Inner::WrittenOff { .. }
             | Inner::Answer { .. } => return None,
         })
     }

@@ -40,4 +40,12 @@ pub enum Request<W> {
         /// The service.
         service: NodeId,
     },
+    /// An operator states that a service is lost for good, [as in two-phase commit](crate::commit::coordinator::Request::WriteOff).
+    /// Answered by [`Notice::WrittenOff`] or [`Notice::Refused`].
+    WriteOff {
+        /// Correlates the reply.
+        id: RequestId,
+        /// The service.
+        service: NodeId,
+    },
 }

@@ -97,8 +97,8 @@ pub enum Request {
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 #[non_exhaustive]
 pub enum Notice<W> {
-    /// Make a reservation. Answer with [`Request::Reserved`] or [`Request::NotReserved`]. Repeated after a crash, if it
-    /// was not answered before.
+    /// Make a reservation. Answer with [`Request::Reserved`] or [`Request::NotReserved`]. Never repeated: if the
+    /// node crashes before the answer is durable, [`Notice::Cancel`] follows.
     Try {
         /// The transaction.
         tx: TxId,
@@ -115,8 +115,8 @@ pub enum Notice<W> {
         /// What was reserved.
         work: W,
     },
-    /// Release the reservation, whether it is made or still being tried. Answered and repeated like
-    /// [`Notice::Confirm`].
+    /// Release the reservation, whether it is made, made in part, still being tried, or was never begun. Answered and
+    /// repeated like [`Notice::Confirm`].
     Cancel {
         /// The transaction.
         tx: TxId,
@@ -165,7 +165,7 @@ pub enum Notice<W> {
 }
 
 impl<W> Notice<W> {
-    /// Translates a notice of the inner machine. `None` for the doubt notice, since a service sends no inquiries.
+    /// Translates a notice of the inner machine. `None` for the notices of doubt, since a service sends no inquiries.
     pub(super) fn from_inner(notice: inner::Notice<W>) -> Option<Self> {
         Some(match notice {
             inner::Notice::Prepare { tx, work } => Self::Try { tx, work },
@@ -177,7 +177,7 @@ impl<W> Notice<W> {
             }
             inner::Notice::Refused { tx, reason } => Self::Refused { tx, reason },
             inner::Notice::Rejected { from, reason } => Self::Rejected { from, reason },
-            inner::Notice::InDoubt { .. } => return None,
+            inner::Notice::InDoubt { .. } | inner::Notice::WrittenOff { .. } => return None,
         })
     }
 }

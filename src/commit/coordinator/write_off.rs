@@ -1,0 +1,104 @@
+//! Writes off a participant that is lost for good, so that its transactions no longer fill the coordinator.
+//!
+//! **The presumption is false for a participant that is written off.** The coordinator forgets outcomes that this
+//! participant has not acknowledged. So the write-off is durable first, and is permanent.
+//!
+//! **The report is part of the same record.** A crash can lose a notice after the affected transactions are forgotten.
+//! The operator then repeats the request, and gets the same report.
+
+use alloc::vec::Vec;
+
+use super::{Cell, Coordinator, Notice, Phase, Refusal, Transaction};
+use crate::Payload;
+use crate::commit::ids::{Outcome, TxId};
+use crate::durable::{IDENTITY, Identity, Record};
+use crate::id::{NodeId, RequestId};
+use crate::machine::Context;
+
+/// A participant that is [written off](super::Request::WriteOff), and the transactions that waited for it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[cfg_attr(feature = "check", derive(crate::id::Permute))]
+#[non_exhaustive]
+pub struct WriteOff {
+    /// The participant.
+    pub participant: NodeId,
+    /// The transactions, ascending, with the outcome at all other participants. The outcome is `None` if this
+    /// participant was the only one, and decided alone.
+    ///
+    /// A transaction that the coordinator had already forgotten is not listed: the participant had acknowledged it, or
+    /// its outcome is the [presumption](crate::commit::Mode::presumption).
+    pub transactions: Vec<(TxId, Option<Outcome>)>,
+}
+
+impl<W: Payload> Coordinator<W> {
+    /// Whether `participant` is written off. The state runs ahead of the disk: never answer a client from it.
+    #[must_use]
+    pub fn is_written_off(&self, participant: NodeId) -> bool {
+        self.written_off.iter().any(|found| found.participant == participant)
+    }
+
+    pub(super) fn write_off(&mut self, id: RequestId, participant: NodeId, cx: &mut impl Context<Self>) {
+        let at = match self.written_off.binary_search_by_key(&participant, |found| found.participant) {
+            Ok(at) => at,
+            Err(at) => {
+                let transactions = self.waiting_for(participant);
+                // A participant that was removed from the configuration can still be awaited.
+                if participant == self.me || (!self.config.is_member(participant) && transactions.is_empty())
+                {
+                    let reason = Refusal::NotAParticipant(participant);
+                    return cx.notify_immediate(Notice::Refused { id, reason });
+                }
+                self.written_off.insert(at, WriteOff { participant, transactions });
+                self.persist_write_offs(cx);
+                self.release_written_off(cx);
+                at
+            }
+        };
+        if let Some(report) = self.written_off.get(at).cloned() {
+            cx.notify(Notice::WrittenOff { id, report });
+        }
+    }
+
+    /// Replaces the identity, which every release reads: one that does not know write-offs then refuses the store.
+    fn persist_write_offs(&self, cx: &mut impl Context<Self>) {
+        let owner = Identity { cluster: self.config.cluster, node: self.me };
+        let value = Cell::WrittenOff { owner, participants: self.written_off.clone() };
+        cx.persist(Record::Put { cell: IDENTITY, value });
+    }
+
+    /// The transactions that wait for `participant`, with the outcome that each has once it is written off.
+    fn waiting_for(&self, participant: NodeId) -> Vec<(TxId, Option<Outcome>)> {
+        let waits = |found: &&Transaction<W>| found.branches.iter().any(|branch| branch.node == participant);
+        let outcome = |phase| match phase {
+            Phase::OnePhase => None,
+            // Also after its yes vote: a commit would lack this participant's part.
+            Phase::Collecting => Some(Outcome::Abort),
+            Phase::Decided(outcome) => Some(outcome),
+        };
+        self.transactions
+            .iter()
+            .filter(waits)
+            .map(|found| (self.tx(found.number), outcome(found.phase)))
+            .collect()
+    }
+
+    /// Stops waiting for the participants that are written off. Repeated at each start, because a crash can separate
+    /// the write-off from the records that follow it.
+    pub(super) fn release_written_off(&mut self, cx: &mut impl Context<Self>) {
+        let lost: Vec<NodeId> = self.written_off.iter().map(|found| found.participant).collect();
+        for participant in lost {
+            for (tx, _) in self.waiting_for(participant) {
+                match self.phase(tx) {
+                    Some(Phase::OnePhase) => self.on_answer(participant, tx, None, cx),
+                    Some(Phase::Collecting) => self.abort(tx.number, cx),
+                    Some(Phase::Decided(_)) | None => {}
+                }
+                if self.awaited(tx).any(|awaited| awaited == participant) {
+                    self.on_acknowledge(participant, tx, None, cx);
+                }
+            }
+        }
+    }
+}
