@@ -65,6 +65,8 @@ mod options;
 mod peer;
 mod peers;
 mod redb_store;
+#[cfg(any(feature = "commit", feature = "saga"))]
+mod reply;
 mod rng;
 mod runtime;
 #[cfg(feature = "raft")]
@@ -72,6 +74,8 @@ pub mod service;
 mod socket;
 mod stepper;
 mod store;
+#[cfg(feature = "commit")]
+pub mod transactions;
 mod undeliverable;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -87,6 +91,8 @@ pub use metrics::Metrics;
 pub use node::{Handle, Notices, Stopped, start, start_recovered};
 pub use options::{Limits, Options};
 pub use redb_store::RedbStore;
+#[cfg(any(feature = "commit", feature = "saga"))]
+pub use reply::Reply;
 pub use runtime::Runtime;
 pub use store::{Store, StoreError};
 pub use undeliverable::{OnUndeliverable, Undeliverable};
