@@ -1,0 +1,201 @@
+//! Distributed transactions with two-phase commit (2PC), for asynchronous and for blocking code.
+//!
+//! Implement [`Resource`] for each database or service, add the resources to a [`Setup`], and
+//! [run](Transactions::run) transactions over them. `docs/transactions.md` has a complete program. The package
+//! `quorate-postgres` has a resource for PostgreSQL.
+//!
+//! A *local* resource is called by the coordinator's process, and needs no socket. A *remote* one is
+//! [served](Setup::serve) by another node. One transaction can have both. The machines of [`commit`](crate::commit)
+//! make every decision: each resource has a participant, and this module only calls what that instructs.
+//!
+//! # Recovery
+//! After a crash, a prepare without a durable vote is aborted. A branch with a yes vote gets the coordinator's outcome,
+//! or the presumption of its mode. A prepared branch that its participant does not know never had such a vote: a scan
+//! finds it, and it is aborted. The scan touches only [ids](BranchId) of this store.
+//!
+//! | file | concern |
+//! |---|---|
+//! | `resource.rs`, `reports.rs` | what the application implements, and what it receives |
+//! | `setup.rs` | configuration and start |
+//! | `host.rs`, `records.rs` | several machines on one store |
+//! | `router.rs`, `waiters.rs` | notices, and the requests that wait for them |
+//! | `calls.rs`, `worker.rs` | calls of the resources, their queues, and the scan |
+
+mod calls;
+mod host;
+mod records;
+mod reports;
+mod resource;
+mod router;
+mod setup;
+mod waiters;
+mod worker;
+
+use core::fmt;
+use std::sync::Arc;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::reply::Promise;
+use super::{Handle, Metrics, NodeError};
+use crate::Payload;
+use crate::commit::{Coordinator, Mode, Participant, coordinator, participant};
+use crate::id::{NodeId, RequestId};
+use host::{Host, Main, Request};
+use records::Slot;
+use waiters::{Waiter, Waiters};
+
+pub use crate::commit::coordinator::WriteOff;
+pub use crate::commit::{Outcome, TxId, Vote};
+pub use reports::{Error, Event, Status};
+pub use resource::{BranchId, InvalidBranchId, Resource, ResourceError};
+pub use setup::Setup;
+
+/// The future result of a request that is already submitted: `.await` it, or block with `.wait()`. Dropping it does
+/// not cancel the request.
+pub type Reply<T> = super::Reply<T, Error>;
+
+type OnEvent = Box<dyn Fn(Event) + Send + Sync>;
+
+/// One resource's part of a transaction. Use an enum for resources of different kinds. Implemented for every such type.
+///
+/// The work is stored until its transaction has finished, so a later release must still read it: see
+/// [`wire`](crate::wire).
+pub trait Work: Payload + Serialize + DeserializeOwned + Send + Sync + 'static {}
+
+impl<W: Payload + Serialize + DeserializeOwned + Send + Sync + 'static> Work for W {}
+
+/// A running coordinator. Clones refer to the same one, which stops when the last is dropped.
+#[doc(alias = "transaction manager")]
+#[derive(Clone, Debug)]
+pub struct Transactions<W: Work> {
+    node: Arc<Node<W, Coordinator<W>>>,
+    mode: Mode,
+}
+
+impl<W: Work> Transactions<W> {
+    /// Runs a transaction: all named resources commit their work, or none does. The reply is `Ok` if it has committed.
+    ///
+    /// The reply also waits until the local resources have carried out the outcome, so the caller reads its own writes.
+    /// It stops waiting for a resource whose call has failed once, or takes longer than `vote_timeout`. Remote resources
+    /// follow a moment later.
+    pub fn run(&self, branches: impl IntoIterator<Item = (impl AsRef<str>, W)>) -> Reply<TxId> {
+        let named = branches.into_iter().map(|(name, work)| Ok((self.node.find(name.as_ref())?, work)));
+        let branches = match named.collect::<Result<Vec<_>, _>>() {
+            Ok(branches) => branches,
+            Err(error) => return Reply::failed(error),
+        };
+        // The coordinator must retain a commit until a local resource has carried it out, or a write-off would miss it.
+        let has_local = branches.iter().any(|(node, _)| Slot::of(*node).is_some());
+        let forgets_commits = branches.len() == 1 || self.mode == Mode::PresumedCommit;
+        let mode = if has_local && forgets_commits { Mode::PresumedNothing } else { self.mode };
+        self.node.submit(Waiter::Run, |id| {
+            Request::Coordinator(coordinator::Request::Begin { id, mode, branches })
+        })
+    }
+
+    /// The state of a transaction. A finished one is forgotten, and then [unknown](Status::Unknown).
+    pub fn status(&self, tx: TxId) -> Reply<Status> {
+        self.node.submit(Waiter::Status, |id| Request::Coordinator(coordinator::Request::Query { id, tx }))
+    }
+
+    /// Writes off a resource that is lost for good, and reports the transactions that waited for it. It is never called
+    /// again, and its replacement needs a new name and a new node id. Repeating the request repeats the report.
+    pub fn write_off(&self, resource: &str) -> Reply<WriteOff> {
+        self.node.find(resource).map_or_else(Reply::failed, |participant| {
+            let request = |id| Request::Coordinator(coordinator::Request::WriteOff { id, participant });
+            self.node.submit(Waiter::WriteOff, request)
+        })
+    }
+}
+
+/// A running node that serves one resource to coordinators. Clones refer to the same one, which stops when the last is
+/// dropped.
+#[derive(Clone, Debug)]
+pub struct ResourceServer<W: Work> {
+    node: Arc<Node<W, Participant<W>>>,
+}
+
+impl<W: Work> ResourceServer<W> {
+    /// An operator decides a transaction in doubt (a heuristic decision), which releases its locks. A wrong guess causes
+    /// [damage](Event::HeuristicDamage). The reply follows once the decision is durable.
+    pub fn resolve(&self, tx: TxId, outcome: Outcome) -> Reply<()> {
+        self.node.submit(Waiter::Operator, |id| {
+            Request::Operator(id, participant::Request::Resolve { tx, outcome })
+        })
+    }
+
+    /// [Forgets](participant::Request::Forget) a heuristic decision that is carried out: its damage is corrected, or no
+    /// node is left that knows the outcome.
+    pub fn forget(&self, tx: TxId) -> Reply<()> {
+        self.node.submit(Waiter::Operator, |id| Request::Operator(id, participant::Request::Forget { tx }))
+    }
+}
+
+macro_rules! lifecycle {
+    ($($handle:ident),+) => {$(
+        impl<W: Work> $handle<W> {
+            /// The node's counters since its start.
+            #[must_use]
+            pub fn metrics(&self) -> Metrics {
+                self.node.handle.metrics()
+            }
+
+            /// Stops the node; returns at once. Prepared branches keep their locks until the next start.
+            pub fn shutdown(&self) {
+                self.node.handle.shutdown();
+            }
+
+            /// Blocks until the node has stopped, its store is closed, and all calls of resources have returned.
+            ///
+            /// # Errors
+            /// [`NodeError`], if the node stopped because of a failure.
+            pub fn join(&self) -> Result<(), NodeError> {
+                self.node.handle.join()
+            }
+
+            /// As [`join`](Self::join), for asynchronous code.
+            ///
+            /// # Errors
+            /// [`NodeError`], if the node stopped because of a failure.
+            pub async fn join_async(&self) -> Result<(), NodeError> {
+                self.node.handle.join_async().await
+            }
+        }
+    )+};
+}
+lifecycle!(Transactions, ResourceServer);
+
+struct Node<W: Work, M: Main<W>> {
+    handle: Handle<Host<W, M>>,
+    waiters: Arc<Waiters>,
+}
+
+impl<W: Work, M: Main<W>> Node<W, M> {
+    fn find(&self, resource: &str) -> Result<NodeId, Error> {
+        self.waiters.nodes.get(resource).copied().ok_or_else(|| Error::NoSuchResource(resource.to_owned()))
+    }
+
+    fn submit<T>(
+        &self,
+        waiter: fn(Promise<T, Error>) -> Waiter,
+        request: impl FnOnce(RequestId) -> Request<W>,
+    ) -> Reply<T> {
+        let (promise, reply) = Reply::new();
+        self.waiters.submit(waiter(promise), |id| self.handle.request(request(id)).is_ok());
+        reply
+    }
+}
+
+impl<W: Work, M: Main<W>> fmt::Debug for Node<W, M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.handle.fmt(f)
+    }
+}
+
+impl<W: Work, M: Main<W>> Drop for Node<W, M> {
+    fn drop(&mut self) {
+        self.handle.shutdown();
+    }
+}

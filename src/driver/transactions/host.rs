@@ -1,0 +1,283 @@
+//! Runs several machines of two-phase commit on one store: the main machine, and a participant for each local resource.
+//!
+//! The host makes no decision. It only moves records to their places, and is the network between its machines.
+//!
+//! **Local messages are delivered within the step, before the sender's records are durable.** All machines share one
+//! ledger. So what the receiver persists or emits follows the sender's records, and a crash that loses those loses the
+//! delivery too. The last vote, the decision and the instructions then share one sync.
+//!
+//! **A local acknowledgement is delayed until the resource has carried out the outcome.** The coordinator then still
+//! waits for a resource that is lost, and a write-off reports these transactions.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::Work;
+use super::records::{AdapterCell, CATALOG, Catalog, Part, Slot, Stored};
+use crate::commit::{Config, Coordinator, Member, Message, Participant, TxId, coordinator, participant};
+use crate::driver::Driven;
+use crate::durable::{DurableState, Record, Recover, RecoverError};
+use crate::id::{NodeId, RequestId};
+use crate::machine::{Capabilities, Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine};
+use crate::time::Delay;
+
+pub(super) enum Request<W> {
+    Coordinator(coordinator::Request<W>),
+    Participant(Slot, participant::Request),
+    /// An operator's request to the main participant, which has no id of its own. Followed by [`Notice::Handled`].
+    Operator(RequestId, participant::Request),
+}
+
+pub(super) enum Notice<W> {
+    Coordinator(coordinator::Notice),
+    Participant(Slot, participant::Notice<W>),
+    /// All notices for this request of an operator have been delivered.
+    Handled(RequestId),
+    /// Follows the notices of the start, and is then repeated regularly.
+    Tick,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Timer<T> {
+    Main(T),
+    Local(Slot, participant::Timer),
+    Tick,
+}
+
+/// The machine that other nodes see: a coordinator, or the participant of a served resource.
+pub(super) trait Main<W: Work>:
+    Driven
+    + Recover<
+        Config = Member,
+        Message = Message<W>,
+        Cell: Serialize + DeserializeOwned,
+        Entry: Serialize + DeserializeOwned,
+    >
+{
+    fn own_request(request: Request<W>) -> Option<Self::Request>;
+    fn host_notice(notice: Self::Notice) -> Notice<W>;
+    fn has_written_off(&self, node: NodeId) -> bool;
+    fn as_participant(&self) -> Option<&Participant<W>>;
+}
+
+impl<W: Work> Main<W> for Coordinator<W> {
+    fn own_request(request: Request<W>) -> Option<Self::Request> {
+        if let Request::Coordinator(request) = request { Some(request) } else { None }
+    }
+
+    fn host_notice(notice: Self::Notice) -> Notice<W> {
+        Notice::Coordinator(notice)
+    }
+
+    fn has_written_off(&self, node: NodeId) -> bool {
+        self.is_written_off(node)
+    }
+
+    fn as_participant(&self) -> Option<&Participant<W>> {
+        None
+    }
+}
+
+impl<W: Work> Main<W> for Participant<W> {
+    fn own_request(request: Request<W>) -> Option<Self::Request> {
+        if let Request::Participant(_, request) = request { Some(request) } else { None }
+    }
+
+    fn host_notice(notice: Self::Notice) -> Notice<W> {
+        Notice::Participant(Slot::MAIN, notice)
+    }
+
+    fn has_written_off(&self, _: NodeId) -> bool {
+        false
+    }
+
+    fn as_participant(&self) -> Option<&Self> {
+        Some(self)
+    }
+}
+
+pub(super) type Cell<M> = Stored<<M as Machine>::Cell, AdapterCell>;
+pub(super) type Entry<W, M> = Stored<<M as Machine>::Entry, participant::Entry<W>>;
+
+pub(super) struct Host<W, M> {
+    me: NodeId,
+    main: M,
+    locals: BTreeMap<Slot, Participant<W>>,
+    /// The catalog, until the start has persisted it.
+    catalog: Option<Catalog>,
+    /// Messages between the main machine and a local participant. Empty between steps.
+    mail: VecDeque<Mail<W>>,
+    /// The acknowledgements of outcomes that are not carried out yet.
+    delayed: BTreeMap<(Slot, TxId), Message<W>>,
+    tick: Delay,
+}
+
+enum Mail<W> {
+    To(Slot, Message<W>),
+    From(Slot, Message<W>),
+}
+
+impl<W: Work, M: Main<W>> Host<W, M> {
+    /// Recovers the main machine, and the participants in `slots` that are not written off.
+    pub(super) fn recover(
+        me: NodeId,
+        config: &Arc<Config>,
+        catalog: Catalog,
+        slots: impl Iterator<Item = Slot>,
+        store: &dyn DurableState<Cell<M>, Entry<W, M>>,
+    ) -> Result<Self, RecoverError> {
+        let member = |me| Member { me, config: Arc::clone(config) };
+        let part = Part { store, slot: Slot::MAIN, cell: Stored::into_main, entry: Stored::into_main };
+        let main = M::recover(member(me), &part, 0)?;
+        let mut locals = BTreeMap::new();
+        for slot in slots.filter(|slot| *slot != Slot::MAIN && !main.has_written_off(slot.node())) {
+            let cell =
+                |cell| if let Stored::Adapter(AdapterCell::Local(cell)) = cell { Some(cell) } else { None };
+            let part = Part { store, slot, cell, entry: Stored::into_adapter };
+            locals.insert(slot, Participant::recover(member(slot.node()), &part, 0)?);
+        }
+        let (mail, delayed, tick) = (VecDeque::new(), BTreeMap::new(), config.resend_interval);
+        Ok(Self { me, main, locals, catalog: Some(catalog), mail, delayed, tick })
+    }
+
+    pub(super) fn participant(&self, slot: Slot) -> Option<&Participant<W>> {
+        if slot == Slot::MAIN { self.main.as_participant() } else { self.locals.get(&slot) }
+    }
+
+    fn start(&mut self, cx: &mut impl Context<Self>) {
+        if let Some(catalog) = self.catalog.take() {
+            // No resource sees an id before this is durable: all calls follow a notice.
+            cx.persist(Record::Put { cell: CATALOG, value: Stored::Adapter(AdapterCell::Catalog(catalog)) });
+        }
+        self.step_main(Input::Start, cx);
+        for slot in self.locals.keys().copied().collect::<Vec<_>>() {
+            self.step_local(slot, Input::Start, cx);
+        }
+    }
+
+    fn request(&mut self, request: Request<W>, cx: &mut impl Context<Self>) {
+        match request {
+            Request::Operator(id, request) => {
+                self.request(Request::Participant(Slot::MAIN, request), cx);
+                cx.notify(Notice::Handled(id));
+            }
+            Request::Participant(slot, request) if slot != Slot::MAIN => {
+                self.step_local(slot, Input::Request(request), cx);
+                if let participant::Request::Done { tx } = request {
+                    self.mail
+                        .extend(self.delayed.remove(&(slot, tx)).map(|message| Mail::From(slot, message)));
+                }
+            }
+            request => {
+                if let Some(request) = M::own_request(request) {
+                    self.step_main(Input::Request(request), cx);
+                }
+            }
+        }
+    }
+
+    fn deliver_mail(&mut self, cx: &mut impl Context<Self>) {
+        while let Some(mail) = self.mail.pop_front() {
+            match mail {
+                Mail::To(slot, message) => {
+                    self.step_local(slot, Input::Message { from: self.me, message }, cx)
+                }
+                Mail::From(slot, message @ Message::Acknowledge { tx, .. })
+                    if self.is_carrying_out(slot, tx) =>
+                {
+                    self.delayed.insert((slot, tx), message);
+                }
+                Mail::From(slot, message) => {
+                    self.step_main(Input::Message { from: slot.node(), message }, cx)
+                }
+            }
+        }
+    }
+
+    fn is_carrying_out(&self, slot: Slot, tx: TxId) -> bool {
+        matches!(
+            self.locals.get(&slot).and_then(|local| local.phase(tx)),
+            Some(participant::Phase::Decided(_))
+        )
+    }
+
+    fn step_main<C: Context<Self>>(&mut self, input: InputOf<M>, cx: &mut C) {
+        let mail = &mut self.mail;
+        let emit = |effect: EffectOf<M>, cx: &mut C| match effect {
+            Effect::Persist(record) => cx.persist(Slot::MAIN.place(record, Stored::Main, Stored::Main)),
+            Effect::Send { to, message, release } => match Slot::of(to) {
+                Some(slot) => mail.push_back(Mail::To(slot, message)),
+                None => cx.emit(Effect::Send { to, message, release }),
+            },
+            Effect::SetTimer { timer, after } => cx.set_timer(Timer::Main(timer), after),
+            Effect::CancelTimer(timer) => cx.cancel_timer(Timer::Main(timer)),
+            Effect::Notify { notice, release } => {
+                cx.emit(Effect::Notify { notice: M::host_notice(notice), release })
+            }
+            // No machine of two-phase commit reads its journal back.
+            Effect::Load { .. } => {}
+        };
+        let cx = InnerContext::<Self, _, _, Message<W>>::new(cx, emit);
+        self.main.step(input, &mut cx.with_encoding(|message| message));
+    }
+
+    /// Steps a local participant. An input for one that does not run is lost, as for a node that is down.
+    fn step_local<C: Context<Self>>(&mut self, slot: Slot, input: InputOf<Participant<W>>, cx: &mut C) {
+        let Some(local) = self.locals.get_mut(&slot) else { return };
+        let (me, mail) = (self.me, &mut self.mail);
+        let emit = |effect: EffectOf<Participant<W>>, cx: &mut C| match effect {
+            Effect::Persist(record) => {
+                cx.persist(slot.place(
+                    record,
+                    |cell| Stored::Adapter(AdapterCell::Local(cell)),
+                    Stored::Adapter,
+                ));
+            }
+            Effect::Send { to, message, .. } if to == me => mail.push_back(Mail::From(slot, message)),
+            Effect::SetTimer { timer, after } => cx.set_timer(Timer::Local(slot, timer), after),
+            Effect::CancelTimer(timer) => cx.cancel_timer(Timer::Local(slot, timer)),
+            Effect::Notify { notice, release } => {
+                cx.emit(Effect::Notify { notice: Notice::Participant(slot, notice), release });
+            }
+            // Its coordinator is never down while it runs, so it needs no peers.
+            Effect::Send { .. } | Effect::Load { .. } => {}
+        };
+        local.step(input, &mut InnerContext::<Self, _, _, Message<W>>::new(cx, emit));
+    }
+}
+
+impl<W: Work, M: Main<W>> Machine for Host<W, M> {
+    type Config = ();
+    type Message = Message<W>;
+    type Timer = Timer<M::Timer>;
+    type Request = Request<W>;
+    type Cell = Cell<M>;
+    type Entry = Entry<W, M>;
+    type Notice = Notice<W>;
+
+    const CAPABILITIES: Capabilities = M::CAPABILITIES;
+
+    fn for_peer(message: Message<W>, peer: Capabilities) -> Option<Message<W>> {
+        M::for_peer(message, peer)
+    }
+
+    fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
+        let ticks = matches!(input, Input::Start | Input::Timer(Timer::Tick));
+        match input {
+            Input::Start => self.start(cx),
+            Input::Message { from, message } => self.step_main(Input::Message { from, message }, cx),
+            Input::Timer(Timer::Main(timer)) => self.step_main(Input::Timer(timer), cx),
+            Input::Timer(Timer::Local(slot, timer)) => self.step_local(slot, Input::Timer(timer), cx),
+            Input::Request(request) => self.request(request, cx),
+            Input::Timer(Timer::Tick) | Input::Loaded { .. } => {}
+        }
+        self.deliver_mail(cx);
+        if ticks {
+            cx.notify(Notice::Tick);
+            cx.set_timer(Timer::Tick, self.tick);
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! The layout of the store: the records of the main machine, the catalog, and one journal for each local resource.
+//!
+//! The main machine's records are encoded as if it ran alone. So the store of a plain coordinator or participant opens
+//! without a migration.
+
+use core::fmt;
+use core::marker::PhantomData;
+
+use serde::de::value::{EnumAccessDeserializer, U32Deserializer};
+use serde::de::{DeserializeSeed, EnumAccess, VariantAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::commit::participant;
+use crate::durable::{DurableState, Record, RecoverError};
+use crate::id::{CellId, LogId, NodeId};
+
+/// The cell of the [`Catalog`].
+pub(super) const CATALOG: CellId = CellId(15);
+/// The most local resources in the life of a store.
+pub(super) const SLOTS_MAX: u8 = 60;
+/// The variant number of [`Stored::Adapter`]. The enums of the main machines stay far below it.
+const ADAPTER_VARIANT: u32 = 127;
+
+/// The place of a machine in the store. Local resources have the slots from 1 to [`SLOTS_MAX`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct Slot(pub(super) u8);
+
+impl Slot {
+    pub(super) const MAIN: Self = Self(0);
+
+    /// The node id of a local resource's participant. No other node can reach it.
+    pub(super) fn node(self) -> NodeId {
+        NodeId(u64::MAX - u64::from(self.0))
+    }
+
+    /// The slot of `node`, if that is the id of a local resource.
+    pub(super) fn of(node: NodeId) -> Option<Self> {
+        u8::try_from(u64::MAX - node.0).ok().filter(|slot| (1..=SLOTS_MAX).contains(slot)).map(Self)
+    }
+
+    /// Each local resource has four cells, from 16 on.
+    fn cell(self, cell: CellId) -> CellId {
+        if self == Self::MAIN { cell } else { CellId(12 + 4 * self.0 + cell.0) }
+    }
+
+    /// Each local resource has one log, from 16 on.
+    fn log(self, log: LogId) -> LogId {
+        if self == Self::MAIN { log } else { LogId(15 + self.0) }
+    }
+
+    /// Moves a record of this slot's machine to its place in the store.
+    pub(super) fn place<V, E: Clone, X, F>(
+        self,
+        record: Record<V, E>,
+        wrap_cell: fn(V) -> X,
+        wrap_entry: fn(E) -> F,
+    ) -> Record<X, F> {
+        match record {
+            Record::Put { cell, value } => Record::Put { cell: self.cell(cell), value: wrap_cell(value) },
+            Record::Remove { cell } => Record::Remove { cell: self.cell(cell) },
+            Record::Append { log, index, entries } => {
+                Record::Append { log: self.log(log), index, entries: entries.map(wrap_entry) }
+            }
+            Record::Truncate { log, from } => Record::Truncate { log: self.log(log), from },
+            Record::Discard { log, upto } => Record::Discard { log: self.log(log), upto },
+        }
+    }
+}
+
+/// What makes the ids of branches unique and stable.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Catalog {
+    /// A random number.
+    pub(super) store: u64,
+    /// The names of all local resources that the store ever had, by slot from 1 on.
+    pub(super) names: Vec<String>,
+}
+
+/// A cell that is not the main machine's.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum AdapterCell {
+    Catalog(Catalog),
+    Local(participant::Cell),
+}
+
+/// A cell or an entry. `M` must be an enum.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Stored<M, A> {
+    Main(M),
+    Adapter(A),
+}
+
+impl<M, A> Stored<M, A> {
+    pub(super) fn into_main(self) -> Option<M> {
+        if let Self::Main(value) = self { Some(value) } else { None }
+    }
+
+    pub(super) fn into_adapter(self) -> Option<A> {
+        if let Self::Adapter(value) = self { Some(value) } else { None }
+    }
+}
+
+impl<M: Serialize, A: Serialize> Serialize for Stored<M, A> {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Main(value) => value.serialize(out),
+            Self::Adapter(value) => {
+                out.serialize_newtype_variant("Stored", ADAPTER_VARIANT, "Adapter", value)
+            }
+        }
+    }
+}
+
+impl<'de, M: Deserialize<'de>, A: Deserialize<'de>> Deserialize<'de> for Stored<M, A> {
+    fn deserialize<D: Deserializer<'de>>(source: D) -> Result<Self, D::Error> {
+        source.deserialize_enum("Stored", &[], ByVariant(PhantomData))
+    }
+}
+
+struct ByVariant<M, A>(PhantomData<(M, A)>);
+
+impl<'de, M: Deserialize<'de>, A: Deserialize<'de>> Visitor<'de> for ByVariant<M, A> {
+    type Value = Stored<M, A>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a record of atomic commit")
+    }
+
+    fn visit_enum<E: EnumAccess<'de>>(self, data: E) -> Result<Self::Value, E::Error> {
+        match data.variant()? {
+            (ADAPTER_VARIANT, content) => content.newtype_variant().map(Stored::Adapter),
+            (number, content) => {
+                M::deserialize(EnumAccessDeserializer::new(Variant { number, content })).map(Stored::Main)
+            }
+        }
+    }
+}
+
+/// A variant whose number was already read.
+struct Variant<C> {
+    number: u32,
+    content: C,
+}
+
+impl<'de, C: VariantAccess<'de>> EnumAccess<'de> for Variant<C> {
+    type Error = C::Error;
+    type Variant = C;
+
+    fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, C), C::Error> {
+        Ok((seed.deserialize(U32Deserializer::<C::Error>::new(self.number))?, self.content))
+    }
+}
+
+/// The durable state of the machine in one slot.
+pub(super) struct Part<'a, V, E, X, F> {
+    pub(super) store: &'a dyn DurableState<V, E>,
+    pub(super) slot: Slot,
+    pub(super) cell: fn(V) -> Option<X>,
+    pub(super) entry: fn(E) -> Option<F>,
+}
+
+pub(super) const MISPLACED: RecoverError =
+    RecoverError::Inconsistent("a record is in the place of another machine");
+
+impl<V, E, X, F> DurableState<X, F> for Part<'_, V, E, X, F> {
+    fn cell(&self, cell: CellId) -> Result<Option<X>, RecoverError> {
+        let found = self.store.cell(self.slot.cell(cell))?;
+        found.map(|value| (self.cell)(value).ok_or(MISPLACED)).transpose()
+    }
+
+    fn entries(
+        &self,
+        log: LogId,
+        from: u64,
+        visit: &mut dyn FnMut(u64, F) -> bool,
+    ) -> Result<(), RecoverError> {
+        let mut result = Ok(());
+        self.store.entries(self.slot.log(log), from, &mut |index, entry| {
+            let entry = (self.entry)(entry).ok_or_else(|| result = Err(MISPLACED));
+            entry.is_ok_and(|entry| visit(index, entry))
+        })?;
+        result
+    }
+}

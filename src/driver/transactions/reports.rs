@@ -1,0 +1,185 @@
+//! What the application receives: errors, the status of a transaction, and events for its operator.
+
+use core::fmt;
+use core::time::Duration;
+use std::io::Write;
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use super::OnEvent;
+use crate::commit::{Outcome, Rejection, TxId, coordinator, participant};
+use crate::driver::lock;
+use crate::id::NodeId;
+
+/// The least time between two events that are printed by default.
+const PRINT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Why a request failed. Only after [`Unknown`](Self::Unknown) may it have taken effect.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Error {
+    /// The transaction has aborted: no resource applies its work.
+    #[non_exhaustive]
+    Aborted {
+        /// The transaction.
+        tx: TxId,
+        /// The local resource that did not prepare. `None` after a timeout, a write-off, or a remote resource's vote.
+        resource: Option<String>,
+        /// The error of that resource; `None` if it voted no.
+        cause: Option<Arc<dyn core::error::Error + Send + Sync>>,
+    },
+    /// The node stopped before the answer, or the only resource is remote and did not answer. A transaction still
+    /// commits everywhere or nowhere. To repeat it safely, put a key of your own into its work.
+    #[non_exhaustive]
+    Unknown {
+        /// The transaction, if its id is known.
+        tx: Option<TxId>,
+    },
+    /// The setup has no resource of this name.
+    NoSuchResource(String),
+    /// The transaction names this resource twice.
+    DuplicateResource(String),
+    /// This resource is written off.
+    WrittenOff(String),
+    /// The coordinator refused the transaction.
+    Refused(coordinator::Refusal),
+    /// The participant refused an operator's request.
+    NotResolved(participant::Refusal),
+    /// `max_transactions` or `max_bytes` is reached.
+    Busy,
+    /// The node had stopped before the request.
+    Stopped,
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Aborted { tx, resource: Some(resource), cause: Some(cause) } => {
+                write!(f, "transaction {tx} aborted, because {resource:?} did not prepare: {cause}")
+            }
+            Self::Aborted { tx, resource: Some(resource), cause: None } => {
+                write!(f, "transaction {tx} aborted, because {resource:?} voted no")
+            }
+            Self::Aborted { tx, .. } => {
+                write!(f, "transaction {tx} aborted: a resource voted no, or not in time")
+            }
+            Self::Unknown { tx: Some(tx) } => write!(f, "the outcome of transaction {tx} is unknown"),
+            Self::Unknown { tx: None } => f.write_str("the node stopped: the request may have taken effect"),
+            Self::NoSuchResource(name) => write!(f, "there is no resource {name:?}: add it to the setup"),
+            Self::DuplicateResource(name) => write!(f, "resource {name:?} is listed twice: combine its work"),
+            Self::WrittenOff(name) => {
+                write!(
+                    f,
+                    "resource {name:?} is written off: its replacement needs a new name and a new node id"
+                )
+            }
+            Self::Refused(reason) => reason.fmt(f),
+            Self::NotResolved(reason) => reason.fmt(f),
+            Self::Busy => {
+                f.write_str("too many transactions are open: try again, or write off a resource that is lost")
+            }
+            Self::Stopped => f.write_str("the node has stopped"),
+        }
+    }
+}
+
+impl core::error::Error for Error {
+    fn source(&self) -> Option<&(dyn core::error::Error + 'static)> {
+        match self {
+            Self::Aborted { cause: Some(cause), .. } => Some(cause.as_ref()),
+            _ => None,
+        }
+    }
+}
+
+/// The state of a transaction at its coordinator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Status {
+    /// The votes are incomplete.
+    Undecided,
+    /// The outcome is final, and some resources have not confirmed it.
+    #[non_exhaustive]
+    Decided {
+        /// The outcome.
+        outcome: Outcome,
+        /// The names of these resources.
+        awaited: Vec<String>,
+    },
+    /// The coordinator has forgotten the transaction, or never began it. It may have committed or aborted.
+    Unknown,
+}
+
+/// Something that an operator should know. See [`Setup::on_event`](super::Setup::on_event).
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "the variants describe their fields")]
+pub enum Event {
+    /// A commit or an abort failed, or without `tx` the listing of prepared branches. The call is repeated.
+    #[non_exhaustive]
+    Failed { resource: String, tx: Option<TxId>, cause: Arc<dyn core::error::Error + Send + Sync> },
+    /// A prepare failed, and no caller receives its error.
+    #[non_exhaustive]
+    NotPrepared { resource: String, tx: TxId, cause: Arc<dyn core::error::Error + Send + Sync> },
+    /// The coordinator waits for a resource, which [`status`](super::Transactions::status) names. Repeated.
+    #[non_exhaustive]
+    Overdue { tx: TxId },
+    /// A served resource holds its locks, and the coordinator does not answer. Repeated.
+    #[non_exhaustive]
+    InDoubt { tx: TxId },
+    /// A served resource is in doubt, and the coordinator has written it off. Repeated.
+    #[non_exhaustive]
+    WrittenOff { tx: TxId },
+    /// An operator's decision at `participant` contradicts the outcome.
+    #[non_exhaustive]
+    HeuristicDamage { tx: TxId, participant: NodeId, heuristic_outcome: Outcome },
+    /// A message was dropped that no correct peer sends.
+    #[non_exhaustive]
+    Rejected { from: NodeId, reason: Rejection },
+}
+
+impl fmt::Display for Event {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Failed { resource, tx: Some(tx), cause } => {
+                write!(f, "{tx}: {resource:?} has not carried out the outcome, and tries again: {cause}")
+            }
+            Self::Failed { resource, tx: None, cause } => {
+                write!(f, "{resource:?} has not listed its prepared branches, and tries again: {cause}")
+            }
+            Self::NotPrepared { resource, tx, cause } => {
+                write!(f, "{tx}: {resource:?} did not prepare: {cause}")
+            }
+            Self::Overdue { tx } => {
+                write!(f, "{tx}: waits for a resource; if that is lost for good, write it off")
+            }
+            Self::InDoubt { tx } => write!(f, "{tx}: in doubt, and no reachable node knows the outcome"),
+            Self::WrittenOff { tx } => {
+                write!(
+                    f,
+                    "{tx}: in doubt, and this node is written off: resolve it from the coordinator's report"
+                )
+            }
+            Self::HeuristicDamage { tx, participant, heuristic_outcome } => write!(
+                f,
+                "{tx}: an operator decided {heuristic_outcome} at {participant}, which contradicts the outcome: \
+                 correct the data by hand"
+            ),
+            Self::Rejected { from, reason } => write!(f, "rejected a message from {from}: {reason}"),
+        }
+    }
+}
+
+/// Prints all damage to standard error, and one other event in each [`PRINT_INTERVAL`].
+pub(super) fn print_events() -> OnEvent {
+    let printed = Mutex::new(None::<Instant>);
+    Box::new(move |event| {
+        let mut printed = lock(&printed);
+        if matches!(event, Event::HeuristicDamage { .. })
+            || printed.is_none_or(|at| at.elapsed() >= PRINT_INTERVAL)
+        {
+            *printed = Some(Instant::now());
+            let _ = writeln!(std::io::stderr(), "quorate: {event}");
+        }
+    })
+}

@@ -1,0 +1,324 @@
+//! The configuration of a node, and its start: opens the store, recovers the machines, and attaches the resources.
+
+use core::fmt;
+use core::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use super::calls::{Attached, Resources};
+use super::host::{Cell, Entry, Host, Main};
+use super::records::{AdapterCell, CATALOG, Catalog, MISPLACED, SLOTS_MAX, Slot, Stored};
+use super::reports::print_events;
+use super::resource::{DynResource, Owner};
+use super::router::Router;
+use super::waiters::Waiters;
+use super::worker::Worker;
+use super::{Event, Node, OnEvent, Resource, ResourceServer, Transactions, Work};
+use crate::commit::participant::Phase;
+use crate::commit::{Config, Mode};
+use crate::config::{ConfigError, require};
+use crate::driver::node::launch;
+use crate::driver::rng::Rng;
+use crate::driver::{Options, RedbStore as Disk, StartError, StoreError};
+use crate::durable::{DurableState, Identity};
+use crate::id::{ClusterId, NodeId};
+
+/// An upper bound for the encoding of a prepare without its work and its participants, and for one participant.
+const MESSAGE_OVERHEAD_BYTES: usize = 1024;
+const NODE_BYTES: usize = 10;
+
+/// Everything that a coordinator or a served resource needs to start. See the [module](super).
+pub struct Setup<W> {
+    /// The timeouts and limits. The start adds the members, and turns `record_prepares` on. Failed calls are repeated
+    /// after `resend_interval`.
+    pub config: Config,
+    /// The runtime and the network. `limits.requests` does not apply: `config.max_transactions` limits the requests.
+    pub options: Options,
+    /// The presumption for remote resources; presumed abort by default.
+    pub mode: Mode,
+    /// The most prepares that run at one resource at the same time, and the most commits and aborts; 32 by default.
+    pub max_calls: usize,
+    /// The pause between two calls of [`Resource::prepared`]; 5 s by default.
+    pub scan_interval: Duration,
+    address: Option<SocketAddr>,
+    locals: Vec<(String, Box<dyn DynResource<W>>)>,
+    remotes: Vec<(String, NodeId)>,
+    on_event: OnEvent,
+}
+
+impl<W> fmt::Debug for Setup<W> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Setup")
+            .field("config", &self.config)
+            .field("options", &self.options)
+            .finish_non_exhaustive()
+    }
+}
+
+impl<W: Work> Default for Setup<W> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl<W: Work> Setup<W> {
+    /// A coordinator without a socket. It is node 1 of cluster 1. A resource has 5 to 10 s to prepare.
+    #[must_use]
+    pub fn new() -> Self {
+        let identity = Identity { cluster: ClusterId(1), node: NodeId(1) };
+        let mut config = Config::new(identity.cluster, []);
+        config.prepare_timeout = config.vote_timeout;
+        Self {
+            config,
+            options: Options::new(identity),
+            mode: Mode::PresumedAbort,
+            max_calls: 32,
+            scan_interval: Duration::from_secs(5),
+            address: None,
+            locals: Vec::new(),
+            remotes: Vec::new(),
+            on_event: print_events(),
+        }
+    }
+
+    /// Node `me`, which listens for other nodes at `address`, unless [`Options::listener`] is set.
+    #[must_use]
+    pub fn node(cluster: ClusterId, me: NodeId, address: SocketAddr) -> Self {
+        Self { options: Options::new(Identity { cluster, node: me }), address: Some(address), ..Self::new() }
+    }
+
+    /// Adds a resource of this process to a coordinator. The store knows it by its name, so never give the name to
+    /// another resource. A store has room for 60 names.
+    ///
+    /// If a later start lacks the resource, its unfinished transactions wait until it is added again or written off.
+    #[must_use]
+    pub fn resource(mut self, name: impl Into<String>, resource: impl Resource<W>) -> Self {
+        self.locals.push((name.into(), Box::new(resource)));
+        self
+    }
+
+    /// Adds a resource that `node` [serves](Self::serve) to a coordinator.
+    #[must_use]
+    pub fn remote(mut self, name: impl Into<String>, node: NodeId, address: SocketAddr) -> Self {
+        self.remotes.push((name.into(), node));
+        self.peer(node, address)
+    }
+
+    /// Adds another node to a served resource: each coordinator, and the other served resources. These may know an
+    /// outcome while the coordinator is down.
+    #[must_use]
+    pub fn peer(mut self, node: NodeId, address: SocketAddr) -> Self {
+        self.options.peers.insert(node, address);
+        self
+    }
+
+    /// Passes all events to `report`, which must not block. By default, at most one in a second is printed to standard
+    /// error, and all damage.
+    #[must_use]
+    pub fn on_event(mut self, report: impl Fn(Event) + Send + Sync + 'static) -> Self {
+        self.on_event = Box::new(report);
+        self
+    }
+
+    /// Runs the node and the calls of its resources on the current tokio runtime.
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
+    #[cfg(feature = "tokio")]
+    #[must_use]
+    pub fn on_tokio(mut self) -> Self {
+        self.options.runtime = crate::driver::Runtime::Tokio(tokio::runtime::Handle::current());
+        self
+    }
+
+    /// Creates the store of a [node](Self::node) in `directory`, once in its life. Other nodes rely on what it has
+    /// stored, so a node that has lost its store needs a new id.
+    ///
+    /// # Errors
+    /// The directory is not empty, or the disk failed.
+    pub fn create(&self, directory: impl AsRef<Path>) -> Result<(), StartError> {
+        Disk::<(), ()>::create(directory.as_ref(), self.options.identity, &[]).map_err(StartError::Store)
+    }
+
+    /// Starts a coordinator on the store in `directory`, and resumes its unfinished transactions. Blocks while it reads
+    /// the store. Without other nodes, it creates the store if there is none.
+    ///
+    /// The store is the only record of the outcomes. Never run a copy of it, and never restore an older one: it would
+    /// abort branches of transactions that have committed.
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub fn open(self, directory: impl AsRef<Path>) -> Result<Transactions<W>, StartError> {
+        let mode = self.mode;
+        Ok(Transactions { node: self.start(directory.as_ref(), false)?, mode })
+    }
+
+    /// Serves `resource` to the coordinators among the [peers](Self::peer), with the store that was
+    /// [created](Self::create) in `directory`. `name` appears in events.
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub fn serve(
+        self,
+        name: impl Into<String>,
+        resource: impl Resource<W>,
+        directory: impl AsRef<Path>,
+    ) -> Result<ResourceServer<W>, StartError> {
+        Ok(ResourceServer { node: self.resource(name, resource).start(directory.as_ref(), true)? })
+    }
+
+    fn start<M: Main<W>>(mut self, directory: &Path, is_served: bool) -> Result<Arc<Node<W, M>>, StartError> {
+        self.validate(is_served).map_err(StartError::Options)?;
+        let store = self.open_store::<M>(directory)?;
+        let mut catalog = match store.cell(CATALOG)? {
+            Some(Stored::Adapter(AdapterCell::Catalog(catalog))) => catalog,
+            Some(_) => return Err(MISPLACED.into()),
+            None => Catalog { store: random_id(), names: Vec::new() },
+        };
+        let slots = if is_served {
+            vec![Slot::MAIN]
+        } else {
+            self.assign_slots(&mut catalog).map_err(StartError::Options)?
+        };
+        let (me, config) = (self.options.identity.node, Arc::new(self.complete_config(&slots)));
+        let known = catalog.names.iter().zip(1..).map(|(name, slot)| (name.clone(), Slot(slot).node()));
+        let nodes = known.chain(self.remotes.iter().cloned()).collect();
+        let waiters = Arc::new(Waiters::new(nodes, config.vote_timeout.max, config.max_transactions));
+        let owner = catalog.store;
+        let host = Host::<W, M>::recover(me, &config, catalog, slots.iter().copied(), &store)?;
+        self.listen()?;
+
+        let Self { mut options, max_calls, scan_interval, locals, on_event, .. } = self;
+        let mut attached = BTreeMap::new();
+        for (slot, (name, resource)) in slots.into_iter().zip(locals) {
+            let Some(participant) = host.participant(slot) else { continue };
+            let in_doubt =
+                participant.transactions().filter(|(_, phase)| *phase == Phase::InDoubt { heuristic: None });
+            let worker = Mutex::new(Some(Worker::new(max_calls, in_doubt.map(|(tx, _)| tx))));
+            let (owner, next_scan) = (Owner { store: owner, slot }, Mutex::new(Some(Instant::now())));
+            attached.insert(slot, Arc::new(Attached { name, owner, resource, worker, next_scan }));
+        }
+        let resources =
+            Resources { me, attached, waiters: Arc::clone(&waiters), on_event, max_calls, scan_interval };
+        // The results of calls must never be refused. The waiters and the workers limit what is submitted.
+        options.limits.requests = usize::MAX;
+        let handle = launch(options, host, store, Router { resources: Arc::new(resources), calls: None })?;
+        Ok(Arc::new(Node { handle, waiters }))
+    }
+
+    fn open_store<M: Main<W>>(&self, directory: &Path) -> Result<Disk<Cell<M>, Entry<W, M>>, StartError> {
+        let open = || Disk::open(directory, self.options.identity);
+        match open() {
+            // A new store has a new prefix, so it leaves the branches of a lost one alone.
+            Err(StoreError::Missing { .. }) if !self.has_network() => {
+                self.create(directory)?;
+                open()
+            }
+            opened => opened,
+        }
+        .map_err(StartError::Store)
+    }
+
+    fn has_network(&self) -> bool {
+        self.address.is_some() || self.options.listener.is_some()
+    }
+
+    /// The slots of the local resources, in their order. Adds new names to the catalog.
+    fn assign_slots(&self, catalog: &mut Catalog) -> Result<Vec<Slot>, ConfigError> {
+        for (name, _) in &self.remotes {
+            require!(
+                !catalog.names.contains(name),
+                "remote",
+                "{name:?} is a local resource in this store: rename it"
+            );
+        }
+        let mut slots = Vec::new();
+        for (name, _) in &self.locals {
+            if !catalog.names.contains(name) {
+                catalog.names.push(name.clone());
+            }
+            let fits = catalog.names.len() <= usize::from(SLOTS_MAX);
+            require!(
+                fits,
+                "resource",
+                "{name:?} exceeds the {SLOTS_MAX} names of a store: serve it as a remote one"
+            );
+            slots.extend(
+                catalog.names.iter().zip(1..).find(|(known, _)| *known == name).map(|(_, slot)| Slot(slot)),
+            );
+        }
+        Ok(slots)
+    }
+
+    fn complete_config(&self, slots: &[Slot]) -> Config {
+        let Identity { cluster, node: me } = self.options.identity;
+        let locals = slots.iter().filter(|slot| **slot != Slot::MAIN).map(|slot| slot.node());
+        let others = self.config.members.iter().chain(self.options.peers.keys()).copied();
+        let members: BTreeSet<NodeId> = others.chain(locals).chain([me]).collect();
+        Config {
+            cluster,
+            members: members.into_iter().collect(),
+            record_prepares: true,
+            ..self.config.clone()
+        }
+    }
+
+    fn listen(&mut self) -> io::Result<()> {
+        if let (None, Some(address)) = (&self.options.listener, self.address) {
+            let listener = TcpListener::bind(address).map_err(|error| {
+                io::Error::new(error.kind(), format!("cannot listen for other nodes on {address}: {error}"))
+            });
+            self.options.listener = Some(listener?);
+        }
+        Ok(())
+    }
+
+    fn validate(&self, is_served: bool) -> Result<(), ConfigError> {
+        let (me, config) = (self.options.identity.node, self.complete_config(&[]));
+        config.validate(me)?;
+        require!(self.max_calls > 0, "max_calls", "is 0, but must be at least 1");
+        require!(!config.resend_interval.min.is_zero(), "resend_interval", "is 0: the node would never rest");
+        for node in &config.members {
+            require!(
+                Slot::of(*node).is_none(),
+                "peers",
+                "has {node}, an id for local resources: use a lower one"
+            );
+        }
+        let (mut names, mut nodes) = (BTreeSet::new(), BTreeSet::new());
+        for name in self.locals.iter().map(|(name, _)| name).chain(self.remotes.iter().map(|(name, _)| name))
+        {
+            require!(names.insert(name), "resource", "{name:?} is added twice: give each one its own name");
+        }
+        for (name, node) in &self.remotes {
+            require!(
+                nodes.insert(node),
+                "remote",
+                "{name:?} is the second at {node}: give each one its own node"
+            );
+        }
+        require!(!is_served || names.len() == 1, "resource", "is for coordinators: a node serves only one");
+        let is_alone = config.members.len() == 1;
+        require!(!(is_served && is_alone), "peers", "is empty: add the coordinator");
+        require!(is_alone || self.has_network(), "peers", "cannot reach this node: begin with Setup::node");
+        let overhead =
+            config.max_participants.saturating_mul(NODE_BYTES).saturating_add(MESSAGE_OVERHEAD_BYTES);
+        let (limit, needed) =
+            (self.options.limits.message_bytes as usize, config.max_work_bytes.saturating_add(overhead));
+        require!(
+            is_alone || limit >= needed,
+            "limits.message_bytes",
+            "is {limit}, but max_work_bytes needs {needed}"
+        );
+        Ok(())
+    }
+}
+
+fn random_id() -> u64 {
+    let mut rng = Rng::new();
+    u64::from(rng.next_u32()) << 32 | u64::from(rng.next_u32())
+}

@@ -1,0 +1,127 @@
+//! The queues of calls to one resource: one call at a time for each branch, a limit on all, and retries.
+//!
+//! Prepares have a limit of their own. They may wait for locks that only a commit or an abort releases.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use crate::commit::TxId;
+
+/// A call of a resource for one branch.
+#[derive(Clone)]
+pub(super) enum Call<W> {
+    Prepare(Arc<W>),
+    Commit(Arc<W>),
+    Abort,
+}
+
+/// A branch that is not finished.
+struct Branch<W> {
+    next: Option<Call<W>>,
+    is_running: bool,
+    /// Whether it has an instruction to commit or abort.
+    is_ending: bool,
+    has_failed: bool,
+}
+
+impl<W> Branch<W> {
+    const IDLE: Self = Self { next: None, is_running: false, is_ending: false, has_failed: false };
+}
+
+/// Calls with a common limit.
+#[derive(Default)]
+struct Lane {
+    waiting: BTreeSet<TxId>,
+    running: usize,
+}
+
+pub(super) struct Worker<W> {
+    /// Bounded by the participant's `max_transactions`, and by what a scan finds.
+    branches: BTreeMap<TxId, Branch<W>>,
+    prepares: Lane,
+    endings: Lane,
+    /// The branches whose commit or abort has failed, the longest waiting first.
+    failed: VecDeque<TxId>,
+    max_calls: usize,
+}
+
+impl<W> Worker<W> {
+    pub(super) fn new(max_calls: usize, in_doubt: impl Iterator<Item = TxId>) -> Self {
+        let branches = in_doubt.map(|tx| (tx, Branch::IDLE)).collect();
+        Self {
+            branches,
+            prepares: Lane::default(),
+            endings: Lane::default(),
+            failed: VecDeque::new(),
+            max_calls,
+        }
+    }
+
+    pub(super) fn knows(&self, tx: TxId) -> bool {
+        self.branches.contains_key(&tx)
+    }
+
+    /// Queues a call. An abort replaces a prepare that has not begun. A repeated instruction is ignored.
+    pub(super) fn push(&mut self, tx: TxId, call: Call<W>) {
+        let branch = self.branches.entry(tx).or_insert(Branch::IDLE);
+        if branch.is_ending {
+            return;
+        }
+        branch.is_ending = !matches!(call, Call::Prepare(_));
+        branch.next = Some(call);
+        self.prepares.waiting.remove(&tx);
+        if !branch.is_running {
+            let lane = if branch.is_ending { &mut self.endings } else { &mut self.prepares };
+            lane.waiting.insert(tx);
+        }
+    }
+
+    /// The next call that may begin.
+    pub(super) fn pop(&mut self) -> Option<(TxId, Call<W>)> {
+        let is_ready = |lane: &&mut Lane| lane.running < self.max_calls && !lane.waiting.is_empty();
+        let lane = [&mut self.endings, &mut self.prepares].into_iter().find(is_ready)?;
+        let tx = lane.waiting.pop_first()?;
+        let branch = self.branches.get_mut(&tx)?;
+        let call = branch.next.take()?;
+        branch.is_running = true;
+        lane.running += 1;
+        Some((tx, call))
+    }
+
+    /// A prepare has returned. `is_finished` if it has left nothing behind. Returns whether its vote is still wanted.
+    pub(super) fn prepare_returned(&mut self, tx: TxId, is_finished: bool) -> bool {
+        self.prepares.running -= 1;
+        let Some(branch) = self.branches.get_mut(&tx) else { return false };
+        branch.is_running = false;
+        if branch.is_ending {
+            self.endings.waiting.insert(tx);
+            return false;
+        }
+        if is_finished {
+            self.branches.remove(&tx);
+        }
+        true
+    }
+
+    /// A commit or an abort has succeeded.
+    pub(super) fn ended(&mut self, tx: TxId) {
+        self.endings.running -= 1;
+        // The resource works again, so the other failed calls need not wait for the next round.
+        if self.branches.remove(&tx).is_some_and(|branch| branch.has_failed) {
+            self.retry(1);
+        }
+    }
+
+    /// A commit or an abort has failed. It waits for [`retry`](Self::retry).
+    pub(super) fn failed(&mut self, tx: TxId, call: Call<W>) {
+        self.endings.running -= 1;
+        self.branches
+            .insert(tx, Branch { next: Some(call), is_running: false, is_ending: true, has_failed: true });
+        self.failed.push_back(tx);
+    }
+
+    /// Queues up to `most` failed calls again.
+    pub(super) fn retry(&mut self, most: usize) {
+        self.endings.waiting.extend(self.failed.drain(..most.min(self.failed.len())));
+    }
+}
