@@ -7,6 +7,7 @@
 //! | `history.rs` | the ghost state of the properties |
 //! | `properties.rs` | the properties of a world, and the premise of each |
 //! | `observe.rs` | the properties that are checked at each event |
+//! | `ways_out.rs` | write-offs and recorded prepares: their requests and properties |
 //! | `coverage.rs` | the phases, inputs and transitions to cover |
 //! | `fuzz.rs`, `fuzz/` | fuzz targets: single machines, whole worlds, and the decoders |
 //! | `liveness.rs` | liveness properties, once faults have ended |
@@ -24,9 +25,12 @@ pub mod properties;
 mod render;
 mod simulation;
 mod spec;
+pub mod ways_out;
 mod worlds;
 
-pub use history::{ApplicationState, History, Instruction, ParticipantHistory, TransactionHistory};
+pub use history::{
+    ApplicationState, History, Instruction, ParticipantHistory, TransactionHistory, WriteOffHistory,
+};
 pub use spec::{CommitSpec, Expect, PlannedTransaction};
 pub use worlds::protocol;
 

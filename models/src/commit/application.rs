@@ -48,6 +48,7 @@ fn coordinator_requests(
         let id = RequestId(history.requested);
         requests.push(Either::Left(coordinator::Request::Begin { id, mode: planned.mode, branches }));
     }
+    super::ways_out::requests(spec, world, coordinator, requests);
     if spec.cancels {
         // Includes decided transactions, for which the request is refused.
         let cancel = |tx| coordinator::Request::Cancel { id: CANCELS, tx };
@@ -67,6 +68,7 @@ pub(super) fn participant_requests(
             ApplicationState::Preparing => {
                 let ready = |vote: &_| participant::Request::Vote { tx, vote: *vote };
                 requests.extend(spec.votes.iter().map(ready).map(Either::Right));
+                requests.extend(spec.fails.then_some(Either::Right(participant::Request::Fail { tx })));
             }
             ApplicationState::Executing | ApplicationState::HeuristicDamage if !spec.minimal_applications => {
                 requests.push(Either::Right(participant::Request::Done { tx }));

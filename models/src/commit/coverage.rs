@@ -119,6 +119,8 @@ impl CoverageClasses<Self> for CommitSpec {
 labels! {
     TO_COORDINATORS = fn coordinator_input(event: &Event<'_, CommitSpec>) {
         Event::Requested(Either::Left(coordinator::Request::Begin { .. })) => "begin",
+        Event::Requested(Either::Left(coordinator::Request::WriteOff { .. })) => "write off",
+        Event::Requested(Either::Left(coordinator::Request::Query { .. })) => "query",
         Event::Requested(Either::Left(_)) => "cancel",
         Event::Expired(Either::Left(coordinator::Timer::Votes)) => "votes timeout",
         Event::Expired(Either::Left(_)) => "resend timeout",
@@ -138,6 +140,7 @@ labels! {
         Event::Requested(Either::Right(participant::Request::Vote { vote: Vote::Yes, .. })) => "vote: yes",
         Event::Requested(Either::Right(participant::Request::Vote { vote: Vote::No, .. })) => "vote: no",
         Event::Requested(Either::Right(participant::Request::Vote { .. })) => "vote: read-only",
+        Event::Requested(Either::Right(participant::Request::Fail { .. })) => "fail",
         Event::Requested(Either::Right(participant::Request::Done { .. })) => "done",
         Event::Requested(Either::Right(participant::Request::Resolve { .. })) => "resolve",
         Event::Requested(Either::Right(participant::Request::QueryOutcome { .. })) => "query outcome",
@@ -148,6 +151,7 @@ labels! {
         Event::Received { message: Message::Decision { outcome: Outcome::Commit, .. }, .. } => "Decision commit",
         Event::Received { message: Message::Decision { .. }, .. } => "Decision abort",
         Event::Received { message: Message::InquirePeer { .. }, .. } => "InquirePeer",
+        Event::Received { message: Message::WrittenOff { .. }, .. } => "WrittenOff",
     }
 }
 
@@ -168,6 +172,9 @@ labels! {
         Left(FromCoordinator::OutcomeUnknown { .. }) => "outcome unknown",
         Left(FromCoordinator::Forgotten { .. }) => "forgotten",
         Left(FromCoordinator::Overdue { .. }) => "overdue",
+        Left(FromCoordinator::WrittenOff { .. }) => "coordinator: written off",
+        Left(FromCoordinator::Status { .. }) => "status",
+        Right(FromParticipant::WrittenOff { .. }) => "participant: written off",
         Left(FromCoordinator::HeuristicDamage { .. }) => "coordinator: heuristic damage",
         Left(FromCoordinator::Refused { reason: coordinator::Refusal::NotPending, .. }) => "refused: cancel",
         Left(FromCoordinator::Refused { .. }) => "refused: begin",

@@ -42,6 +42,7 @@ pub(crate) fn arbitrary_config(u: &mut Unstructured<'_>) -> Drawn<Config> {
     let members = u.int_in_range(2..=4)?;
     let mut config = Config::new(ClusterId(u.int_in_range(0..=1)?), (1..=members).map(NodeId));
     set_small_limits(u, &mut config)?;
+    config.record_prepares = config.numbers_reserved == 3;
     Ok(config)
 }
 
@@ -94,6 +95,7 @@ pub(crate) fn any_message(
         }
         7 => Message::OnePhase { tx, work: pick::payload(u)? },
         8 => Message::Decision { tx, mode, outcome: u.arbitrary()? },
+        _ if mode == Mode::PresumedNothing => Message::WrittenOff { tx },
         _ => Message::InquirePeer { tx },
     })
 }

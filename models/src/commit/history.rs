@@ -17,6 +17,19 @@ pub struct History {
     pub pending: SmallVec<[Pending; 1]>,
     /// The transactions whose ids are known to their applications, ascending.
     pub transactions: SmallVec<[TransactionHistory; 2]>,
+    /// The write-off that an operator has requested.
+    pub write_off: Option<Box<WriteOffHistory>>,
+}
+
+/// A requested write-off.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct WriteOffHistory {
+    /// The participant.
+    pub participant: NodeId,
+    /// The numbers of the transactions that waited for it.
+    pub numbers: Vec<u64>,
+    /// Whether it was requested since the coordinator last started.
+    pub is_requested: bool,
 }
 
 /// A requested transaction that has no id yet.
@@ -179,6 +192,7 @@ impl History {
 
 impl Permute for History {
     fn permute(&mut self, by: &Permutation<'_>) {
+        self.write_off.iter_mut().for_each(|write_off| write_off.participant.permute(by));
         for pending in &mut self.pending {
             pending.coordinator.permute(by);
             pending.participants.iter_mut().for_each(|node| node.permute(by));

@@ -32,7 +32,7 @@ pub(super) fn observe(spec: &CommitSpec, seen: &CommitObservation<'_>, history: 
                 check_message(seen, *to == message.tx().coordinator, message, history)?;
             }
             Output::Notify(Notice::Left(notice)) => on_coordinator_notice(seen, notice, history)?,
-            Output::Notify(Notice::Right(notice)) => on_participant_notice(seen, notice, history)?,
+            Output::Notify(Notice::Right(notice)) => on_participant_notice(spec, seen, notice, history)?,
             Output::Notify(Notice::Misdirected) => return Err(VALID_MESSAGES_ACCEPTED),
             Output::Loopback(_) | Output::Load { .. } => {}
         }
@@ -42,6 +42,7 @@ pub(super) fn observe(spec: &CommitSpec, seen: &CommitObservation<'_>, history: 
     } else if !matches!(seen.event, Event::Recovered) {
         check_no_unilateral_decision(seen)?;
     }
+    super::ways_out::observe(spec, seen, history)?;
     reset_minimal_applications(spec, history);
     let checked = match seen.after {
         Either::Left(coordinator) => coordinator.check(),
@@ -75,6 +76,12 @@ fn on_request(
             part.app = if *vote == Vote::Yes { ApplicationState::Ready } else { ApplicationState::Declined };
             if one_phase && awaited {
                 part.vote = Some(*vote);
+            }
+        }
+        Either::Right(participant::Request::Fail { tx }) => {
+            // Like an application that is prepared, it waits for an instruction.
+            if let Some(part) = history.participant_mut(*tx, seen.node) {
+                part.app = ApplicationState::Ready;
             }
         }
         Either::Right(participant::Request::Done { tx }) => {
@@ -138,7 +145,7 @@ fn reset_minimal_applications(spec: &CommitSpec, history: &mut History) {
 }
 
 /// Checks that an outcome is valid and agrees with every earlier one.
-fn check_outcome(deal: &mut TransactionHistory, outcome: Outcome) -> CheckResult {
+pub(super) fn check_outcome(deal: &mut TransactionHistory, outcome: Outcome) -> CheckResult {
     let in_favour = |part: &ParticipantHistory| matches!(part.vote, Some(Vote::Yes | Vote::ReadOnly));
     ensure(outcome == Outcome::Abort || deal.participants.iter().all(in_favour), VALIDITY)?;
     ensure(*deal.outcome.get_or_insert(outcome) == outcome, AGREEMENT)
@@ -246,7 +253,8 @@ fn on_coordinator_notice(
             ensure(deal.outcome_notified, OUTCOME_ONCE)?;
             let awaited = deal.outcome.is_some_and(|outcome| deal.mode.requires_acknowledgement(outcome));
             let untold = |part: &ParticipantHistory| {
-                part.is_damaged_by(deal.outcome) && !part.damage_notified_at_coordinator
+                let is_lost = seen.after.left().is_some_and(|after| after.is_written_off(part.node));
+                part.is_damaged_by(deal.outcome) && !part.damage_notified_at_coordinator && !is_lost
             };
             ensure(!awaited || deal.is_one_phase() || !deal.participants.iter().any(untold), DAMAGE)?;
         }
@@ -267,6 +275,7 @@ fn on_coordinator_notice(
 }
 
 fn on_participant_notice(
+    spec: &CommitSpec,
     seen: &CommitObservation<'_>,
     notice: &participant::Notice<super::Work>,
     history: &mut History,
@@ -282,6 +291,7 @@ fn on_participant_notice(
                 ),
                 PREPARED_ONCE,
             )?;
+            ensure(!spec.config.record_prepares || part.app == ApplicationState::Idle, PREPARED_ONCE)?;
             part.app = ApplicationState::Preparing;
         }
         participant::Notice::Commit { tx, position, heuristic, .. } => {
@@ -489,8 +499,8 @@ fn has_participant_entry(
     like: impl Fn(&participant::Entry<super::Work>) -> bool,
 ) -> bool {
     let like = |entry: &_| match entry {
+        Either::Right(participant::Entry::Preparing { .. }) | Either::Left(_) => false,
         Either::Right(entry) => participant::Entry::tx(entry) == tx && like(entry),
-        Either::Left(_) => false,
     };
     appended_entries(seen).any(like) || seen.node_after.disk().log(JOURNAL).any(|(_, entry)| like(entry))
 }

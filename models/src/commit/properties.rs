@@ -27,7 +27,7 @@ pub const LEARNED_DURABLE: &str = "an outcome is durable before it is acknowledg
 /// A participant that has voted yes learns the outcome only from a message.
 pub const NO_UNILATERAL_DECISION: &str = "an in-doubt participant never decides alone";
 /// A coordinator forgets an outcome that contradicts the presumption only once no participant is in doubt, or would
-/// be after a crash.
+/// be after a crash. A participant that is written off is exempt, but still never gets a wrong answer.
 pub const REMEMBERED: &str = "no needed outcome is forgotten while a participant is in doubt";
 /// No message in flight to a participant in doubt contradicts the outcome.
 pub const ANSWERS_ARE_TRUE: &str = "no wrong outcome is sent to an in-doubt participant";
@@ -72,6 +72,7 @@ pub(super) fn all(spec: &CommitSpec) -> Vec<Property<CommitSpec>> {
     if spec.resolutions > 0 {
         all.push(Property::always(DAMAGE, damage_is_told).with_premise(notifies_damage));
     }
+    all.extend(super::ways_out::properties(spec));
     all.extend(expected(spec));
     all
 }
@@ -136,9 +137,12 @@ fn nothing_is_forgotten(world: &World<CommitSpec>) -> bool {
         let contradicts = deal.outcome.is_some_and(|outcome| outcome != deal.mode.presumption());
         let holds =
             || coordinator_of(world, deal.tx).is_none_or(|coordinator| coordinator.phase(deal.tx).is_some());
+        let counts = |part: &&super::ParticipantHistory| {
+            coordinator_of(world, deal.tx).is_none_or(|coordinator| !coordinator.is_written_off(part.node))
+        };
         !contradicts
             || holds()
-            || !deal.participants.iter().filter_map(|part| world.node(part.node)).any(|node| {
+            || !deal.participants.iter().filter(counts).filter_map(|part| world.node(part.node)).any(|node| {
                 node.machine.right().is_some_and(|participant| is_in_doubt(participant, node.disk(), deal.tx))
             })
     })

@@ -8,7 +8,7 @@ use quorate::either::{Either, Notice};
 use quorate::id::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::{Coordinator, History, Message, Node, Participant, application, observe, properties};
+use super::{Coordinator, History, Message, Node, Participant, application, observe, properties, ways_out};
 use quorate_check::check::Bounds;
 use quorate_check::hash::fingerprint;
 use quorate_check::node::{Frozen, ImageOf};
@@ -54,6 +54,12 @@ pub struct CommitSpec {
     /// Whether messages without effect stay in flight. Otherwise they are removed, which hides a receiver that wrongly
     /// acts on them.
     pub late_messages: bool,
+    /// Whether an operator may write off one participant, and the application asks for forgotten transactions.
+    #[serde(default)]
+    pub writes_off: bool,
+    /// Whether applications may fail to prepare.
+    #[serde(default)]
+    pub fails: bool,
     /// The states that the world must reach.
     pub expect: Expect,
 }
@@ -97,6 +103,8 @@ impl CommitSpec {
             positions: false,
             minimal_applications: false,
             late_messages: false,
+            writes_off: false,
+            fails: false,
             expect: Expect::default(),
         }
     }
@@ -153,6 +161,15 @@ impl Spec for CommitSpec {
             Notice::Right(
                 participant::Notice::Commit { position, .. } | participant::Notice::Abort { position, .. },
             ) if self.positions => Some(*position),
+            _ => None,
+        }
+    }
+
+    fn response(&self, notice: &NoticeOf<Self>) -> Option<RequestOf<Self>> {
+        match notice {
+            Notice::Left(coordinator::Notice::Forgotten { tx }) if self.writes_off => {
+                Some(ways_out::query(*tx))
+            }
             _ => None,
         }
     }
@@ -222,6 +239,7 @@ impl ReductionClaims<Self> for CommitSpec {
             Message::Inquire { mode, .. } => fingerprint(&(5, number, mode)),
             Message::InquirePeer { .. } => fingerprint(&(6, number)),
             Message::Answer { outcome, .. } => fingerprint(&(7, number, outcome)),
+            Message::WrittenOff { .. } => fingerprint(&(8, number)),
             _ => 0,
         }
     }
@@ -284,12 +302,13 @@ pub(super) fn last_coordinator_entry(disk: &ImageOf<CommitSpec>, tx: TxId) -> Op
     disk.log(JOURNAL).filter_map(|(_, entry)| entry.left()).rfind(|entry| entry.tx() == tx)
 }
 
-/// The last entry of a transaction on a participant's disk.
+/// The last entry of a transaction on a participant's disk, from its vote on.
 pub(super) fn last_participant_entry(
     disk: &ImageOf<CommitSpec>,
     tx: TxId,
 ) -> Option<&participant::Entry<super::Work>> {
-    disk.log(JOURNAL).filter_map(|(_, entry)| entry.right()).rfind(|entry| entry.tx() == tx)
+    let last = disk.log(JOURNAL).filter_map(|(_, entry)| entry.right()).rfind(|entry| entry.tx() == tx);
+    last.filter(|entry| !matches!(entry, participant::Entry::Preparing { .. }))
 }
 
 fn has_open_entry(disk: &ImageOf<CommitSpec>, tx: TxId) -> bool {

@@ -44,6 +44,18 @@ pub fn protocol() -> Protocol {
         .standard("operator-three", "an operator, and three participants, presumed abort", operator_three)
         .world("positions", "an operator, and applications that store positions", positions)
         .world("cancels", "transactions that are cancelled", cancels)
+        .world("write-off-abort", "an operator who writes a participant off, presumed abort", |level| {
+            write_off(level, 2, PresumedAbort)
+        })
+        .standard("write-off-commit", "the same, presumed commit", |level| {
+            write_off(level, 2, PresumedCommit)
+        })
+        .world(
+            "write-off-alone",
+            "the same for a single participant, in one phase and in two",
+            write_off_alone,
+        )
+        .world("recorded", "prepares that are recorded, fail, or are interrupted by a crash", recorded)
         .world("late", "messages that arrive after the transaction finished", late)
         .world(
             "in-a-row-one-phase",
@@ -133,6 +145,24 @@ fn positions(level: Level) -> Setup {
 fn cancels(level: Level) -> Setup {
     let spec = CommitSpec { cancels: true, ..minimal(2).with_transaction(PresumedAbort) };
     (spec, Limits::faults(2, by_level(level, 1, 2, 2), by_level(level, 0, 0, 1)))
+}
+
+fn write_off(level: Level, participants: u64, mode: Mode) -> Setup {
+    let spec = CommitSpec { votes: vec![Vote::Yes], writes_off: true, ..minimal(participants) };
+    (spec.with_transaction(mode), Limits::faults(2, by_level(level, 1, 1, 2), by_level(level, 0, 1, 1)))
+}
+
+/// The second transaction may also be requested after the write-off.
+fn write_off_alone(level: Level) -> Setup {
+    let (spec, limits) = write_off(level, 1, PresumedAbort);
+    (spec.with_transaction(PresumedNothing), limits)
+}
+
+fn recorded(level: Level) -> Setup {
+    let spec = CommitSpec::new(by_level(level, 1, 2, 2)).with_transaction(PresumedAbort);
+    let spec = spec.configured(|config| (config.record_prepares, config.journal_slack) = (true, 1));
+    let limits = Limits::faults(2, by_level(level, 2, 1, 2), by_level(level, 1, 0, 1));
+    (CommitSpec { fails: true, expect: ENDS, ..spec }, limits)
 }
 
 fn late(level: Level) -> Setup {

@@ -57,7 +57,6 @@ const VOCABULARY: Vocabulary = Vocabulary {
     impossible: &[
         (COORDINATORS, TO_SERVICES, "only services receive it"),
         (SERVICES, TO_COORDINATORS, "only coordinators receive it"),
-        (&[ASKED], &[START], "a try that is not answered is not durable"),
     ],
     impossible_outcomes: &[],
 };

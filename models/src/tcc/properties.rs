@@ -30,6 +30,8 @@ pub const ENDS: &str = "a transaction ends only after every service has finished
 pub const DAMAGE: &str = "damage is reported before the transaction ends";
 /// Only the coordinator, an operator or a configured timeout releases a reservation.
 pub const RESERVATION_KEPT: &str = "a reservation does not expire without a timeout";
+/// A try that a crash has interrupted may have reserved a part. The service instructs its application to cancel it.
+pub const CANCELLED: &str = "a try without a recorded result reaches the cancel";
 /// Each machine's own invariants hold.
 pub const INVARIANTS: &str = "a node's own invariants";
 
@@ -55,6 +57,8 @@ pub(super) fn all(spec: &TccSpec) -> Vec<Property<TccSpec>> {
         Property::observed(ENDS).with_premise(ends),
         Property::observed(DAMAGE).with_premise(ends),
         Property::observed(RESERVATION_KEPT).with_premise(carries_out),
+        Property::always(CANCELLED, interrupted_tries_are_open)
+            .with_premise(|seen, _| matches!(seen.event, Event::Recovered)),
         Property::always(INVARIANTS, invariants_hold).with_premise(|_, _| true),
         Property::sometimes("a transaction is confirmed and finished", |world| {
             is_over(world, Reservation::Confirmed)
@@ -88,6 +92,19 @@ fn is_over(world: &World<TccSpec>, held: Reservation) -> bool {
     });
     let so = |transaction: &Transaction| transaction.branches.iter().any(|branch| branch.reservation == held);
     over && world.history().transactions.iter().any(so)
+}
+
+/// Whether each reservation that may exist unreported is about to be cancelled, unless an operator gave up.
+fn interrupted_tries_are_open(world: &World<TccSpec>) -> bool {
+    world.machines().filter_map(Either::right).all(|service| {
+        world.history().branches(service.id()).all(|(tx, _, branch)| {
+            let is_open = matches!(
+                service.phase(tx),
+                Some(service::Phase::Preparing | service::Phase::Decided(Outcome::Abort))
+            );
+            branch.reservation != Reservation::Unknown || branch.exempt || is_open
+        })
+    })
 }
 
 fn invariants_hold(world: &World<TccSpec>) -> bool {
@@ -254,13 +271,8 @@ fn check_finished_branch(decided: Option<Outcome>, branch: &Branch) -> Result<()
     let carried_out = match decided {
         _ if branch.exempt => return Ok(()),
         Some(Outcome::Commit) => branch.reservation == Reservation::Confirmed,
-        // A reservation that may have been made and was never reported is allowed: the application asks about it when
-        // it recovers.
         Some(Outcome::Abort) => {
-            matches!(
-                branch.reservation,
-                Reservation::NeverMade | Reservation::Unknown | Reservation::Released
-            )
+            matches!(branch.reservation, Reservation::NeverMade | Reservation::Released)
         }
         None => false,
     };

@@ -127,7 +127,10 @@ impl TccSpec {
             _ => {}
         }
         let over = matches!(machine.phase(tx), None | Some(Phase::Finished(_) | Phase::Forgotten));
-        if branch.reservation == Reservation::Unknown && over && !branch.has_inquired {
+        // No reservation outlives its transaction, but an application may still ask.
+        let asks = branch.reservation == Reservation::Unknown
+            || (self.operates && branch.reservation == Reservation::Released);
+        if asks && over && !branch.has_inquired {
             requests.push(service::Request::QueryOutcome { tx });
         }
     }

@@ -23,7 +23,7 @@ pub struct OneCoordinator {
 
 impl Subject for OneCoordinator {
     type Machine = Coordinator;
-    answers_by_id!(Request::{Begin, Cancel} => Notice::{Begun, Refused, Accepted});
+    answers_by_id!(Request::{Begin, Cancel, WriteOff, Query} => Notice::{Begun, Refused, Accepted, WrittenOff, Status});
 
     fn arbitrary(u: &mut Unstructured<'_>) -> Drawn<Self> {
         let config = Arc::new(arbitrary_config(u)?);
@@ -48,10 +48,14 @@ impl Subject for OneCoordinator {
             1 => Input::Start,
             2 => Input::Timer(Timer::Votes),
             3 => Input::Timer(Timer::Resend),
-            4 => Input::Request(Request::Cancel {
-                id: pick::request(u)?,
-                tx: any_tx(u, &known, &[self.member.me], last)?,
-            }),
+            4 => {
+                let (id, tx) = (pick::request(u)?, any_tx(u, &known, &[self.member.me], last)?);
+                Input::Request(match u.int_in_range(0..=5)? {
+                    0..=3 => Request::Cancel { id, tx },
+                    4 => Request::Query { id, tx },
+                    _ => Request::WriteOff { id, participant: pick::known(u, members)? },
+                })
+            }
             5..=7 => {
                 let others: Vec<NodeId> =
                     members.iter().copied().filter(|node| *node != self.member.me).collect();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arbitrary::{Result as Drawn, Unstructured};
 use quorate::commit::participant::{Notice, Phase, Request, Timer};
-use quorate::commit::{Config, Member, TxId};
+use quorate::commit::{Config, Member, TxId, Vote};
 use quorate::id::NodeId;
 use quorate::machine::{Input, InputOf};
 
@@ -91,7 +91,14 @@ pub(super) fn arbitrary_transaction(
 /// A request of an application or an operator.
 pub(crate) fn any_request(u: &mut Unstructured<'_>, tx: TxId) -> Drawn<Request> {
     Ok(match u.int_in_range(0..=7)? {
-        0..=3 => Request::Vote { tx, vote: u.arbitrary()? },
+        0..=2 => Request::Vote { tx, vote: u.arbitrary()? },
+        3 => {
+            if u.ratio(3, 4)? {
+                Request::Vote { tx, vote: Vote::Yes }
+            } else {
+                Request::Fail { tx }
+            }
+        }
         4 | 5 => Request::Done { tx },
         6 => Request::Resolve { tx, outcome: u.arbitrary()? },
         _ if u.arbitrary()? => Request::Forget { tx },

@@ -21,7 +21,7 @@ pub struct OneCoordinator {
 
 impl Subject for OneCoordinator {
     type Machine = Coordinator;
-    answers_by_id!(Request::{Begin, Cancel, AbandonService} => Notice::{Begun, Refused, Accepted});
+    answers_by_id!(Request::{Begin, Cancel, AbandonService, WriteOff} => Notice::{Begun, Refused, Accepted, WrittenOff});
 
     fn arbitrary(u: &mut Unstructured<'_>) -> Drawn<Self> {
         Ok(Self { member: arbitrary_member(u)? })
