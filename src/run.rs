@@ -92,7 +92,7 @@ impl<E> FromIterator<E> for Run<E> {
 
 impl<E> From<Vec<E>> for Run<E> {
     fn from(values: Vec<E>) -> Self {
-        values.into_iter().collect()
+        if values.len() < 2 { values.into_iter().collect() } else { Self(Values::Many(values.into())) }
     }
 }
 
