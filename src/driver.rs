@@ -73,6 +73,7 @@ mod socket;
 mod stepper;
 mod store;
 mod undeliverable;
+mod wal_store;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -90,6 +91,7 @@ pub use redb_store::RedbStore;
 pub use runtime::Runtime;
 pub use store::{Store, StoreError};
 pub use undeliverable::{OnUndeliverable, Undeliverable};
+pub use wal_store::{StoreReader, WalStore};
 
 /// A machine that this driver can run: its types can be serialised and sent between threads.
 /// Implemented for every such machine.

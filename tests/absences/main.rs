@@ -16,9 +16,9 @@ const FOUNDATION: &[&str] = &[
     "clock", "config", "durable", "either", "shared", "id", "ledger", "machine", "payload", "quorum",
     "serial", "time", "wire",
 ];
-/// The layers above Raft, and the modules that each may use besides those in its name.
+/// The layers above Raft and the suite for stores, and the modules that each may use besides those in its name.
 const LAYERS: &[(&str, &str)] =
-    &[("replicated", "raft"), ("on_raft", "replicated"), ("saga_on_raft", "replicated")];
+    &[("replicated", "raft"), ("on_raft", "replicated"), ("saga_on_raft", "replicated"), (TESTING, DRIVER)];
 const DRIVER: &str = "driver";
 /// The cluster in memory for tests. It panics to fail a test, and prints what happened.
 const TESTING: &str = "testing";
