@@ -64,6 +64,8 @@ mod node;
 #[cfg(feature = "wire")]
 mod pinned;
 mod random;
+#[cfg(feature = "std")]
+mod store;
 #[cfg(test)]
 mod tests;
 
@@ -73,3 +75,5 @@ pub use node::{CarriedOut, DiskOf, Node, Testable};
 #[cfg(feature = "wire")]
 pub use pinned::assert_pinned;
 pub use random::Random;
+#[cfg(feature = "std")]
+pub use store::check_store;

@@ -232,7 +232,7 @@ pub fn decode_from_storage<T: Serialize + DeserializeOwned>(
 }
 
 /// Checks version and checksum, and returns the bytes before the checksum.
-fn without_checksum<'a>(bytes: &'a [u8], place: &[u8]) -> Result<&'a [u8], DecodeError> {
+pub(crate) fn without_checksum<'a>(bytes: &'a [u8], place: &[u8]) -> Result<&'a [u8], DecodeError> {
     let (encoded, found) = bytes.split_last_chunk::<CHECKSUM_LEN>().ok_or(DecodeError::Truncated)?;
     match encoded.first() {
         Some(&VERSION) => {}
@@ -246,7 +246,7 @@ fn without_checksum<'a>(bytes: &'a [u8], place: &[u8]) -> Result<&'a [u8], Decod
 }
 
 /// CRC-32 (ISO-HDLC) over the concatenation of `parts`.
-fn checksum(parts: &[&[u8]]) -> u32 {
+pub(crate) fn checksum(parts: &[&[u8]]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     for part in parts {
         hasher.update(part);

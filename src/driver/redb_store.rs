@@ -3,6 +3,7 @@
 
 mod creation;
 mod fences;
+mod interface;
 mod last_batch;
 mod migration;
 mod opening;
@@ -11,6 +12,7 @@ mod staged;
 use core::marker::PhantomData;
 use core::ops::RangeInclusive;
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, Table, TableDefinition, WriteTransaction};
@@ -24,10 +26,16 @@ use crate::durable::{ApplyError, DurableState, Record, RecoverError};
 use crate::id::{CellId, LogId};
 use crate::wire;
 
+pub(super) use self::creation::sync_directories;
+pub use self::interface::RedbStore;
+pub(super) use self::last_batch::FILE as LAST_BATCH;
+
 /// The format version of the tables below and of the files in the directory.
 const FORMAT: u64 = 2;
 /// The name of the database file.
-const FILE: &str = "quorate.redb";
+pub(super) const FILE: &str = "quorate.redb";
+/// The root of a new volume has this directory.
+pub(super) const LOST_AND_FOUND: &str = "lost+found";
 /// The maximum length of one encoded cell or entry, in bytes: the limit of the database.
 const VALUE_BYTES_MAX: usize = 3 << 30;
 /// The memory that the buffer for encoding retains between batches, in bytes.
@@ -47,21 +55,16 @@ const ENTRIES: TableDefinition<'_, (u8, u64), &[u8]> = TableDefinition::new("ent
 /// From a log to the index of its first entry and the number of its entries. An empty log keeps its next index.
 const LOGS: TableDefinition<'_, u8, (u64, u64)> = TableDefinition::new("logs");
 
-/// A durable store on disk. Each [`write`](Store::write) is one transaction with one sync. If a value would not
-/// read back as written, the write fails with [`StoreError::Encode`], and nothing of its batch is stored.
-///
-/// [`create`](Self::create) creates the store, once in the life of a node; [`open`](Self::open) never does. Opening
-/// succeeds only if every acknowledged batch is there. `docs/operating.md` describes what a power cut together with
-/// damage can still hide.
-///
-/// Each value has a checksum that also covers its key, so reading detects damaged and misplaced values. The database
-/// locks its file: a second process, or a second handle in the same process, cannot open it.
+/// The database of a [`RedbStore`].
 #[derive(Debug)]
-pub struct RedbStore<V, E> {
+pub(super) struct Tables<V, E> {
     /// Declared before `database`, so it is dropped first: if the database was closed cleanly, this number is
     /// durable.
-    last_batch: LastBatch,
+    /// `None` if the store is only read.
+    last_batch: Option<LastBatch>,
     database: Database,
+    /// The file of the database.
+    path: PathBuf,
     /// The number of the last batch.
     batch: u64,
     logs: BTreeMap<LogId, Bounds>,
@@ -84,12 +87,13 @@ impl Bounds {
     }
 }
 
-impl<V, E> RedbStore<V, E> {
+impl<V, E> Tables<V, E> {
     /// A store without any batch.
-    fn new(database: Database, last_batch: LastBatch) -> Self {
+    fn new(database: Database, path: PathBuf, last_batch: Option<LastBatch>) -> Self {
         Self {
             last_batch,
             database,
+            path,
             batch: 0,
             logs: BTreeMap::new(),
             failed: false,
@@ -109,10 +113,27 @@ impl<V, E> RedbStore<V, E> {
         // Set before the write: if this call ends early, even by a panic, the store refuses all later writes.
         self.failed = true;
         transact(self)?;
-        let noted = self.last_batch.write(self.batch);
+        let noted = self.last_batch.as_mut().map_or(Ok(()), |file| file.write(self.batch));
         noted.map_err(|error| io("writing the number of the batch", error))?;
         self.failed = false;
         Ok(())
+    }
+
+    /// The index of the first entry of each log. For an empty log, that of the next entry.
+    pub(super) fn first_indices(&self) -> impl Iterator<Item = (LogId, u64)> {
+        self.logs.iter().map(|(log, bounds)| (*log, bounds.first))
+    }
+
+    /// Commits the format of the write-ahead log, so that no release opens this database again.
+    pub(super) fn supersede(&mut self) -> Result<(), StoreError> {
+        const DOING: &str = "superseding the database";
+        self.write_batch(|store| {
+            let write = store.begin()?;
+            let mut meta = write.open_table(META).map_err(|error| io(DOING, error))?;
+            meta.insert("format", super::wal_store::FORMAT).map_err(|error| io(DOING, error))?;
+            drop(meta);
+            write.commit().map_err(|error| io(DOING, error))
+        })
     }
 
     fn begin(&self) -> Result<WriteTransaction, StoreError> {
@@ -189,7 +210,21 @@ impl<V, E> RedbStore<V, E> {
     }
 }
 
-impl<V, E: Serialize + DeserializeOwned> RedbStore<V, E> {
+impl<V: Serialize + DeserializeOwned, E> Tables<V, E> {
+    pub(super) fn read_cell(&self, cell: CellId) -> Result<Option<V>, StoreError> {
+        let read = self.database.begin_read().map_err(|error| io("reading", error))?;
+        let table = match read.open_table(CELLS) {
+            Ok(table) => table,
+            Err(redb::TableError::TableDoesNotExist(_)) => return Ok(None),
+            Err(error) => return Err(io("reading", error)),
+        };
+        let Some(value) = table.get(cell.0).map_err(|error| io("reading", error))? else { return Ok(None) };
+        let decoded = wire::decode_from_storage(value.value(), &cell_place(cell));
+        decoded.map(Some).map_err(|error| self.unreadable_cell(error))
+    }
+}
+
+impl<V, E: Serialize + DeserializeOwned> Tables<V, E> {
     /// Visits the entries of a log in order, with the length of their encoding, from index `from` until `visit`
     /// returns false.
     fn visit(
@@ -228,21 +263,16 @@ impl<V, E: Serialize + DeserializeOwned> RedbStore<V, E> {
     }
 }
 
-impl<V, E> DurableState<V, E> for RedbStore<V, E>
+impl<V, E> DurableState<V, E> for Tables<V, E>
 where
     V: Serialize + DeserializeOwned,
     E: Serialize + DeserializeOwned,
 {
     fn cell(&self, cell: CellId) -> Result<Option<V>, RecoverError> {
-        let read = self.database.begin_read().map_err(|_| RecoverError::Unreadable)?;
-        let table = match read.open_table(CELLS) {
-            Ok(table) => table,
-            Err(redb::TableError::TableDoesNotExist(_)) => return Ok(None),
-            Err(_) => return Err(RecoverError::Unreadable),
-        };
-        let Some(value) = table.get(cell.0).map_err(|_| RecoverError::Unreadable)? else { return Ok(None) };
-        let decoded = wire::decode_from_storage(value.value(), &cell_place(cell));
-        decoded.map(Some).map_err(|error| self.unreadable_cell(error))
+        self.read_cell(cell).map_err(|error| match error {
+            StoreError::Migration { .. } => RecoverError::Inconsistent(migration::UNCONVERTED),
+            _ => RecoverError::Unreadable,
+        })
     }
 
     fn entries(
@@ -267,7 +297,7 @@ where
     }
 }
 
-impl<V, E> Store<V, E> for RedbStore<V, E>
+impl<V, E> Store<V, E> for Tables<V, E>
 where
     V: Serialize + DeserializeOwned,
     E: Serialize + DeserializeOwned,
@@ -297,6 +327,14 @@ where
             left = fits.unwrap_or(0);
             true
         })
+    }
+
+    fn used_bytes(&self) -> Option<u64> {
+        std::fs::metadata(&self.path).ok().map(|file| file.len())
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        super::wal_store::free_bytes(&self.path)
     }
 }
 

@@ -35,6 +35,16 @@ pub trait Store<V, E>: DurableState<V, E> + Send {
         max_bytes: usize,
         entries: &mut Vec<E>,
     ) -> Result<(), StoreError>;
+
+    /// The bytes that the store occupies on its volume, if known.
+    fn used_bytes(&self) -> Option<u64> {
+        None
+    }
+
+    /// The bytes that are still available on its volume, if known.
+    fn free_bytes(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// Why a store could not be created, opened, read or written.
@@ -134,6 +144,12 @@ pub enum StoreError {
         /// The cause, and its remedy.
         reason: String,
     },
+    /// A database lies beside the write-ahead log that has superseded it: an old copy was put back.
+    #[non_exhaustive]
+    Superseded {
+        /// The database.
+        path: PathBuf,
+    },
 }
 
 /// The remedy if a node lost records that it acknowledged.
@@ -189,6 +205,12 @@ impl fmt::Display for StoreError {
             Self::PreviousWriteFailed => f.write_str("a write failed before; the store must be opened anew"),
             Self::Injected => f.write_str("a failure that a test asked for"),
             Self::Migration { reason } => write!(f, "the store was not migrated from format 1: {reason}"),
+            Self::Superseded { path } => write!(
+                f,
+                "{} is an old copy: the write-ahead log beside it has superseded it. Remove this file, and never \
+                 start a node on it",
+                path.display()
+            ),
         }
     }
 }

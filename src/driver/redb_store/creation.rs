@@ -9,7 +9,7 @@ use redb::{Database, Durability};
 use serde::Serialize;
 
 use super::last_batch::{self, LastBatch};
-use super::{FILE, FORMAT, META, RedbStore, io};
+use super::{FILE, FORMAT, LOST_AND_FOUND, META, RedbStore, Tables, io};
 use crate::driver::store::StoreError;
 use crate::durable::{Identity, Record};
 use crate::wire;
@@ -27,8 +27,8 @@ impl<V: Serialize, E: Serialize> RedbStore<V, E> {
     /// Creation is atomic: after a crash there is no store to open, and the call can be repeated.
     ///
     /// # Errors
-    /// [`StoreError::Exists`] if the directory is not empty; it is then unchanged. [`StoreError::Apply`] and
-    /// [`StoreError::Encode`] if a record is invalid. [`StoreError::Io`] if the disk failed, or another creation is
+    /// [`StoreError::Exists`] if the directory holds anything but `lost+found`; it is then unchanged.
+    /// [`StoreError::Apply`] and [`StoreError::Encode`] if a record is invalid. [`StoreError::Io`] if the disk failed, or another creation is
     /// running.
     pub fn create(directory: &Path, identity: Identity, records: &[Record<V, E>]) -> Result<(), StoreError> {
         fs::create_dir_all(directory).map_err(|error| io(DOING, error))?;
@@ -50,7 +50,7 @@ impl<V: Serialize, E: Serialize> RedbStore<V, E> {
         let backend = FileBackend::new(file).map_err(|error| io(DOING, error))?;
         let database = Database::builder().create_with_backend(backend).map_err(|error| io(DOING, error))?;
         write_identity(&database, identity)?;
-        let mut store = Self::new(database, last_batch);
+        let mut store = Tables::new(database, unfinished.clone(), Some(last_batch));
         store.transact(records, wire::encode_with_checksum, wire::encode_with_checksum)?;
         drop(store);
         File::open(&unfinished).and_then(|file| file.sync_all()).map_err(|error| io(DOING, error))?;
@@ -67,7 +67,7 @@ fn refuse_existing(directory: &Path) -> Result<(), StoreError> {
         .map_err(|error| io(DOING, error))?;
     let interrupted = names.iter().any(|name| name == UNFINISHED);
     let is_left_over = |name: &OsString| name == UNFINISHED || (interrupted && name == last_batch::FILE);
-    match names.iter().find(|name| !is_left_over(name)) {
+    match names.iter().find(|name| !is_left_over(name) && *name != LOST_AND_FOUND) {
         Some(name) => Err(StoreError::Exists { path: directory.join(name) }),
         None => Ok(()),
     }
@@ -87,7 +87,7 @@ fn write_identity(database: &Database, Identity { cluster, node }: Identity) -> 
 }
 
 /// Syncs a directory, so that the names in it are durable. Also syncs the directories above it, which may be new.
-pub(super) fn sync_directories(directory: &Path) -> Result<(), StoreError> {
+pub(in crate::driver) fn sync_directories(directory: &Path) -> Result<(), StoreError> {
     const DOING: &str = "syncing the directory";
     if cfg!(unix) {
         let directory: PathBuf = fs::canonicalize(directory).map_err(|error| io(DOING, error))?;

@@ -19,7 +19,7 @@ use crate::driver::store::StoreError;
 use crate::wire;
 
 /// The name of the file in the store's directory.
-pub(super) const FILE: &str = "last-batch";
+pub(in crate::driver) const FILE: &str = "last-batch";
 /// The distance between the slots, in bytes: a write to one slot never touches a disk block of the other.
 const SLOT_BYTES: u64 = 4096;
 const SLOTS: u64 = 2;

@@ -9,12 +9,13 @@ use std::path::Path;
 
 use super::creation::sync_directories;
 use super::last_batch::LastBatch;
-use super::{RedbStore, io};
+use super::{Tables, io};
 use crate::driver::store::StoreError;
-use crate::durable::RecoverError;
 use crate::wire::DecodeError;
 
 pub(super) const FORMAT: u64 = 1;
+pub(super) const UNCONVERTED: &str =
+    "the store has format 1: call `migrate_raft` or `migrate_on_raft` on it before recovery";
 const DOING: &str = "migrating the store from format 1";
 
 /// Creates the file for the number of the last batch. The caller holds the lock of the database.
@@ -34,18 +35,16 @@ pub(super) fn add_last_batch(directory: &Path) -> Result<(), StoreError> {
     sync_directories(directory)
 }
 
-impl<V, E> RedbStore<V, E> {
+impl<V, E> Tables<V, E> {
     pub(super) const fn has_format_1(&self) -> bool {
         self.batch == 0
     }
 
-    pub(super) fn unreadable_cell(&self, error: DecodeError) -> RecoverError {
+    pub(super) fn unreadable_cell(&self, error: DecodeError) -> StoreError {
         if self.has_format_1() && error != DecodeError::Checksum {
-            return RecoverError::Inconsistent(
-                "the store has format 1: call `migrate_raft` or `migrate_on_raft` on it before recovery",
-            );
+            return StoreError::Migration { reason: UNCONVERTED.to_owned() };
         }
-        RecoverError::Unreadable
+        StoreError::Decode(error)
     }
 }
 
@@ -55,8 +54,8 @@ mod raft {
     use serde::de::DeserializeOwned;
     use serde::{Deserialize, Serialize};
 
-    use super::super::{CELLS, ENTRIES, VALUE_BYTES_MAX, cell_place, entry_place};
-    use super::{DOING, RedbStore, StoreError, io};
+    use super::super::{CELLS, ENTRIES, RedbStore, VALUE_BYTES_MAX, cell_place, entry_place};
+    use super::{DOING, StoreError, Tables, io};
     use crate::durable::{DurableState, IDENTITY, Identity, Record};
     use crate::id::{CellId, LogId, NodeId};
     use crate::on_raft::Replicated;
@@ -96,7 +95,7 @@ mod raft {
         /// [`StoreError::Migration`] if `member` or the types do not fit the store. It then still has format 1.
         /// [`StoreError::Io`] if the disk failed.
         pub fn migrate_raft(&mut self, member: &Member) -> Result<(), StoreError> {
-            self.migrate(member, |_, bytes, _| Some(bytes.to_vec()))
+            self.tables().map_or(Ok(()), |tables| tables.migrate(member, |_, bytes, _| Some(bytes.to_vec())))
         }
 
         /// As [`migrate_raft`](Self::migrate_raft), for a replica of [`OnRaft<M>`](crate::on_raft::OnRaft).
@@ -126,7 +125,8 @@ mod raft {
             member: &Member,
             convert: impl Fn(Old) -> Option<New>,
         ) -> Result<(), StoreError> {
-            self.migrate(member, |side, bytes, place| {
+            let Some(tables) = self.tables() else { return Ok(()) };
+            tables.migrate(member, |side, bytes, place| {
                 let (term, command): OldEntry<Old> = side.decode(bytes, place)?;
                 let payload = match command {
                     Some(command) => EntryPayload::Command(convert(command)?),
@@ -135,7 +135,9 @@ mod raft {
                 side.encode(&Entry { term, payload }, place)
             })
         }
+    }
 
+    impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> Tables<V, E> {
         /// `convert` receives the bytes of an entry and their place.
         fn migrate(
             &mut self,

@@ -14,8 +14,9 @@ use redb::{Database, DatabaseError, ReadableDatabase, StorageBackend, StorageErr
 
 use super::last_batch::LastBatch;
 use super::staged::Staged;
-use super::{BATCH, CACHE_BYTES, FILE, FORMAT, META, RedbStore, io, migration, read_bounds};
+use super::{BATCH, CACHE_BYTES, FILE, FORMAT, META, RedbStore, Tables, io, migration, read_bounds};
 use crate::driver::store::StoreError;
+use crate::driver::wal_store::{WalStore, open_tables};
 use crate::durable::Identity;
 use crate::id::{ClusterId, NodeId};
 
@@ -32,6 +33,8 @@ impl<V, E> RedbStore<V, E> {
     /// Reads and checks the whole file, so the time depends on its size.
     ///
     /// The first write migrates a store of format 1. Nodes of Raft call `migrate_raft` or `migrate_on_raft` first.
+    ///
+    /// If the directory belongs to a [`WalStore`], for example after a migration, the result reads and writes that store.
     ///
     /// # Errors
     /// [`StoreError`]: the store is missing, incomplete or damaged, lacks an acknowledged batch, is open
@@ -50,20 +53,34 @@ impl<V, E> RedbStore<V, E> {
         identity: Identity,
         cache_bytes: usize,
     ) -> Result<Self, StoreError> {
-        let path = directory.join(FILE);
-        let file = match OpenOptions::new().read(true).write(true).open(&path) {
-            Ok(file) => file,
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                return Err(StoreError::Missing { path });
-            }
-            Err(error) => return Err(io(DOING, error)),
-        };
-        if file.metadata().map_err(|error| io(DOING, error))?.len() == 0 {
-            return Err(StoreError::Emptied { path });
+        let opening = Opening { path: directory.join(FILE), identity, cache_bytes };
+        match open_tables(directory, || opening.open(opening.backend()?, directory))? {
+            Some(tables) => Ok(Self::of_tables(tables)),
+            None => WalStore::open_migrated(directory, identity).map(Self::of_wal),
         }
-        let backend = FileBackend::new(file).map_err(|error| open_error(error, &path))?;
-        let opening = Opening { path, identity, cache_bytes };
-        opening.open(backend, directory)
+    }
+}
+
+impl<V, E> Tables<V, E> {
+    pub(in crate::driver) fn open(directory: &Path, identity: Identity) -> Result<Self, StoreError> {
+        let opening = Opening { path: directory.join(FILE), identity, cache_bytes: CACHE_BYTES };
+        opening.open(opening.backend()?, directory)
+    }
+
+    /// Opens the store of any node for reading, and sets `identity` to that node. The changes that opening makes to a
+    /// database stay in memory.
+    pub(in crate::driver) fn inspect(directory: &Path, identity: &mut Identity) -> Result<Self, StoreError> {
+        let opening = Opening { path: directory.join(FILE), identity: *identity, cache_bytes: CACHE_BYTES };
+        opening.guard(|| {
+            let (_, database) = opening.stage(opening.backend()?)?;
+            let format;
+            (format, *identity) = opening.read_identity(&database)?;
+            let tables = opening.read(database)?;
+            if format != migration::FORMAT {
+                opening.check_last_batch(&mut LastBatch::open(directory)?, tables.batch)?;
+            }
+            Ok(tables)
+        })
     }
 }
 
@@ -75,45 +92,74 @@ pub(super) struct Opening {
 }
 
 impl Opening {
+    fn backend(&self) -> Result<FileBackend, StoreError> {
+        let path = self.path.clone();
+        let file = match OpenOptions::new().read(true).write(true).open(&path) {
+            Ok(file) => file,
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                return Err(StoreError::Missing { path });
+            }
+            Err(error) => return Err(io(DOING, error)),
+        };
+        if file.metadata().map_err(|error| io(DOING, error))?.len() == 0 {
+            return Err(StoreError::Emptied { path });
+        }
+        FileBackend::new(file).map_err(|error| open_error(error, &path))
+    }
+
     /// Opens the store on `backend`. Changes nothing there if the store is refused.
     pub(super) fn open<V, E>(
         &self,
         backend: impl StorageBackend,
         directory: &Path,
-    ) -> Result<RedbStore<V, E>, StoreError> {
-        // The database asserts some properties of the data that it reads, so damaged data can make it panic.
-        catch_unwind(AssertUnwindSafe(|| self.open_unguarded(backend, directory)))
-            .unwrap_or_else(|panic| Err(self.damaged(panic.as_ref())))
+    ) -> Result<Tables<V, E>, StoreError> {
+        self.guard(|| {
+            let (staged, database) = self.stage(backend)?;
+            let (format, found) = self.read_identity(&database)?;
+            if found != self.identity {
+                return Err(StoreError::Foreign { found });
+            }
+            let mut tables = self.read(database)?;
+            if format == migration::FORMAT {
+                migration::add_last_batch(directory)?;
+            }
+            // Only after the format check: a store of another format may not have this file.
+            let mut last_batch = LastBatch::open(directory)?;
+            let acknowledged = self.check_last_batch(&mut last_batch, tables.batch)?;
+
+            staged.release().map_err(|error| io(DOING, error))?;
+            if acknowledged != Some(tables.batch) {
+                last_batch.write(tables.batch).map_err(|error| io(DOING, error))?;
+            }
+            tables.last_batch = Some(last_batch);
+            Ok(tables)
+        })
     }
 
-    fn open_unguarded<V, E>(
-        &self,
-        backend: impl StorageBackend,
-        directory: &Path,
-    ) -> Result<RedbStore<V, E>, StoreError> {
+    /// The database asserts some properties of the data that it reads, so damaged data can make it panic.
+    fn guard<T>(&self, open: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
+        catch_unwind(AssertUnwindSafe(open)).unwrap_or_else(|panic| Err(self.damaged(panic.as_ref())))
+    }
+
+    fn stage<B: StorageBackend>(&self, backend: B) -> Result<(Staged<B>, Database), StoreError> {
         let staged = Staged::new(backend).map_err(|error| io(DOING, error))?;
         require_recovery(&staged).map_err(|error| open_error(error.into(), &self.path))?;
-        let database = self.check_pages(staged.clone())?;
-        let format = self.check_identity(&database)?;
-        let logs = read_bounds(&database)?;
-        if format == migration::FORMAT {
-            migration::add_last_batch(directory)?;
-        }
-        // Only after the format check: a store of another format may not have this file.
-        let mut last_batch = LastBatch::open(directory)?;
-        let found = read_meta(&database, BATCH)?.unwrap_or(0);
-        let acknowledged = last_batch.read().map_err(|error| io(DOING, error))?;
-        if let Some(acknowledged) = acknowledged.filter(|acknowledged| found < *acknowledged) {
-            return Err(StoreError::LostBatch { path: self.path.clone(), found, acknowledged });
-        }
+        Ok((staged.clone(), self.check_pages(staged)?))
+    }
 
-        staged.release().map_err(|error| io(DOING, error))?;
-        if acknowledged != Some(found) {
-            last_batch.write(found).map_err(|error| io(DOING, error))?;
+    fn read<V, E>(&self, database: Database) -> Result<Tables<V, E>, StoreError> {
+        let (logs, batch) = (read_bounds(&database)?, read_meta(&database, BATCH)?.unwrap_or(0));
+        Ok(Tables { batch, logs, ..Tables::new(database, self.path.clone(), None) })
+    }
+
+    /// Checks that no batch after `found` was acknowledged. Returns the last one that was.
+    fn check_last_batch(&self, file: &mut LastBatch, found: u64) -> Result<Option<u64>, StoreError> {
+        match file.read().map_err(|error| io(DOING, error))? {
+            Some(acknowledged) if found < acknowledged => {
+                Err(StoreError::LostBatch { path: self.path.clone(), found, acknowledged })
+            }
+            acknowledged => Ok(acknowledged),
         }
-        let mut store = RedbStore::new(database, last_batch);
-        (store.batch, store.logs) = (found, logs);
-        Ok(store)
     }
 
     /// Opens the database, and verifies the checksums of all its pages.
@@ -132,8 +178,8 @@ impl Opening {
         Ok(database)
     }
 
-    /// Compares the format and the identity of the store with the expected ones. Returns the format.
-    fn check_identity(&self, database: &Database) -> Result<u64, StoreError> {
+    /// The format, if it is known, and the identity of the store.
+    fn read_identity(&self, database: &Database) -> Result<(u64, Identity), StoreError> {
         let value = |name: &str| {
             read_meta(database, name)?.ok_or_else(|| StoreError::NotAStore { path: self.path.clone() })
         };
@@ -141,8 +187,7 @@ impl Opening {
             known @ (FORMAT | migration::FORMAT) => known,
             found => return Err(StoreError::UnknownFormat { found }),
         };
-        let found = Identity { cluster: ClusterId(value("cluster")?), node: NodeId(value("node")?) };
-        if found == self.identity { Ok(format) } else { Err(StoreError::Foreign { found }) }
+        Ok((format, Identity { cluster: ClusterId(value("cluster")?), node: NodeId(value("node")?) }))
     }
 
     fn damaged(&self, panic: &(dyn Any + Send)) -> StoreError {

@@ -17,14 +17,15 @@ use disk::Memory;
 
 const IDENTITY: Identity = Identity { cluster: ClusterId(1), node: NodeId(2) };
 
-type Disk = RedbStore<u32, u32>;
+type Disk = Tables<u32, u32>;
+type Public = RedbStore<u32, u32>;
 
 fn open(directory: &Path) -> Result<Disk, StoreError> {
     Disk::open(directory, IDENTITY)
 }
 
 fn create(directory: &Path) -> Disk {
-    Disk::create(directory, IDENTITY, &[]).unwrap();
+    Public::create(directory, IDENTITY, &[]).unwrap();
     open(directory).unwrap()
 }
 
@@ -171,7 +172,7 @@ fn a_value_that_would_not_read_back_is_not_written() {
 fn small_entries_before_a_large_one_share_pages() {
     let directory = tempfile::tempdir().unwrap();
     drop(create(directory.path()));
-    let mut store = RedbStore::<(), String>::open(directory.path(), IDENTITY).unwrap();
+    let mut store = Tables::<(), String>::open(directory.path(), IDENTITY).unwrap();
     store.write(&[Record::append(LogId(1), 1, "x".repeat(500_000))]).unwrap();
     let records: Vec<_> = (1..=500).map(|index| Record::append(LogId(0), index, index.to_string())).collect();
     records.chunks(10).for_each(|batch| store.write(batch).unwrap());

@@ -62,7 +62,7 @@ impl Memory {
         self.open_as()
     }
 
-    pub(super) fn open_as<V, E>(&self) -> Result<RedbStore<V, E>, StoreError> {
+    pub(super) fn open_as<V, E>(&self) -> Result<Tables<V, E>, StoreError> {
         let path = self.directory.join(FILE);
         let opening = Opening { path, identity: IDENTITY, cache_bytes: 1 << 20 };
         opening.open(self.clone(), &self.directory)

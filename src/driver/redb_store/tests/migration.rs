@@ -52,12 +52,12 @@ fn a_migration_survives_a_power_cut_at_any_point() {
     write_format_1(directory.path());
     let disk = Memory::copy(directory.path());
     let durable = disk.bytes();
-    migrate(&mut disk.open_as().unwrap());
+    migrate(&mut RaftStore::of_tables(disk.open_as().unwrap()));
     let mut seen = [false; 2];
-    let check = |store: &mut RaftStore, complete: bool| {
+    let check = |store: Tables<_, _>, complete: bool| {
         assert!(!(complete && store.has_format_1()));
         seen[usize::from(store.has_format_1())] = true;
-        migrate(store);
+        migrate(&mut RaftStore::of_tables(store));
     };
     cut_everywhere(durable, &disk.take_changes(), &mut Vec::new(), &mut Rng::seeded(1), check);
     assert_eq!(seen, [true; 2]);

@@ -55,7 +55,7 @@ pub(super) fn cut_everywhere<V, E>(
     changes: &[Change],
     last_batches: &mut Vec<Vec<u8>>,
     entropy: &mut Rng,
-    mut check: impl FnMut(&mut RedbStore<V, E>, bool),
+    mut check: impl FnMut(Tables<V, E>, bool),
 ) {
     let directory = tempfile::tempdir().unwrap();
     for pending in changes.split_inclusive(|change| matches!(change, Change::Sync { .. })) {
@@ -69,12 +69,12 @@ pub(super) fn cut_everywhere<V, E>(
             cut(&mut bytes, pending, entropy);
             leave_last_batch(last_batches, directory.path(), entropy);
             let store = Memory::new(bytes, directory.path()).open_as();
-            check(&mut store.expect("a power cut is no damage"), false);
+            check(store.expect("a power cut is no damage"), false);
         }
         pending.iter().for_each(|change| change.apply(&mut durable));
     }
     leave_last_batch(last_batches, directory.path(), entropy);
-    check(&mut Memory::new(durable, directory.path()).open_as().expect("nothing is missing"), true);
+    check(Memory::new(durable, directory.path()).open_as().expect("nothing is missing"), true);
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn a_power_cut_loses_nothing_acknowledged_and_is_never_refused() {
         // Open the store. After the first round, this repairs the file of a killed process.
         let durable = disk.bytes();
         let mut store = disk.open().unwrap();
-        let same = |store: &mut Disk, _| assert_same(store, &image);
+        let same = |store: Disk, _| assert_same(&store, &image);
         cut_everywhere(durable, &disk.take_changes(), &mut last_batches, &mut entropy, same);
         for _ in 0..8 {
             let (durable, acknowledged) = (disk.bytes(), image.clone());
@@ -98,10 +98,10 @@ fn a_power_cut_loses_nothing_acknowledged_and_is_never_refused() {
             let records = (0..count).map(|_| damage::record_that_fits(&mut image, &mut entropy));
             store.write(&records.collect::<Vec<_>>()).unwrap();
             let (changes, batch) = (disk.take_changes(), store.batch);
-            let complete_or_not = |store: &mut Disk, complete: bool| {
+            let complete_or_not = |store: Disk, complete: bool| {
                 let is_new = store.batch == batch;
                 assert!(is_new || !complete, "an acknowledged batch is lost");
-                assert_same(store, if is_new { &image } else { &acknowledged });
+                assert_same(&store, if is_new { &image } else { &acknowledged });
                 early += usize::from(is_new && !complete);
             };
             cut_everywhere(durable, &changes, &mut last_batches, &mut entropy, complete_or_not);

@@ -54,20 +54,20 @@ fn a_store_is_created_once_and_only_in_an_empty_directory() {
     assert!(matches!(refused(&path), StoreError::Missing { .. }));
     assert!(!path.exists());
     let first = [Record::Put { cell: CellId(1), value: 7 }, Record::append(LogId(0), 1, 8)];
-    Disk::create(&path, IDENTITY, &first).unwrap();
+    Public::create(&path, IDENTITY, &first).unwrap();
     let mut image = Image::default();
     first.into_iter().for_each(|record| image.apply(record).unwrap());
     assert_same(&open(&path).unwrap(), &image);
 
     let before = contents(&path);
     for name in [FILE, last_batch::FILE, "notes.txt"] {
-        let refused = Disk::create(&path, IDENTITY, &[]).unwrap_err();
+        let refused = Public::create(&path, IDENTITY, &[]).unwrap_err();
         assert!(matches!(refused, StoreError::Exists { .. }), "{refused}");
         assert_eq!(contents(&path), before);
         // Each file alone is the rest of a store that was partly lost.
         contents(&path).keys().for_each(|path| fs::remove_file(path).unwrap());
         fs::write(path.join(name), "").unwrap();
-        assert!(matches!(Disk::create(&path, IDENTITY, &[]), Err(StoreError::Exists { .. })), "{name}");
+        assert!(matches!(Public::create(&path, IDENTITY, &[]), Err(StoreError::Exists { .. })), "{name}");
         fs::remove_file(path.join(name)).unwrap();
         before.iter().for_each(|(path, bytes)| fs::write(path, bytes).unwrap());
     }
@@ -77,7 +77,7 @@ fn a_store_is_created_once_and_only_in_an_empty_directory() {
 fn an_interrupted_creation_leaves_no_store_and_can_be_repeated() {
     let directory = tempfile::tempdir().unwrap();
     let misfit = [3, 5].map(|index| Record::append(LogId(0), index, 0));
-    let create = |records: &[_]| Disk::create(directory.path(), IDENTITY, records);
+    let create = |records: &[_]| Public::create(directory.path(), IDENTITY, records);
     for _ in 0..2 {
         assert!(matches!(create(&misfit), Err(StoreError::Apply { .. })));
         assert!(matches!(refused(directory.path()), StoreError::Missing { .. }));

@@ -1,0 +1,365 @@
+//! The default store on disk: a segmented write-ahead log (WAL) with group commit.
+//!
+//! # Files (format 3)
+//! | name | content |
+//! |---|---|
+//! | `quorate.wal` | the *head*: format, identity, a random salt, and the number of the last batch. It carries the lock |
+//! | `N.log` | a *segment* of about 4 MiB: frames, with the values of cells and entries |
+//! | `N.snap` | entries of log 1 or of log 2, where Raft stores the chunks of its snapshots |
+//! | `quorate.redb` | a short text, which stops releases that know only the formats 1 and 2 |
+//!
+//! A batch is one *frame*: one write and one sync. The frame holds the new values, and ends with the changes of the
+//! *index*, which maps cells and ranges of entries to bytes in files. `frame.rs` has the layout. Chunks of snapshots
+//! are synced before their frame, so such a batch costs a second sync. The frame is the only commit point.
+//!
+//! The first frame of a segment is a *checkpoint*: all cells and the whole index. So recovery replays only the newest
+//! segment, and any other file is dead once the index no longer refers to it. A background thread deletes dead files, in
+//! any order. Committed bytes never change, and values never move, except for cells. So one live entry retains its
+//! segment: a machine that never discards a log also retains every earlier value of its cells.
+//!
+//! # A torn write, or damage?
+//! The sectors of the last write reach the disk in any order, so an invalid last frame is normal after a power cut. It
+//! is damage, and opening is refused, if the header of a later frame follows, or if the head names its batch.
+//! - A header has its own checksum. Otherwise a damaged length would hide the later frames.
+//! - Checksums cover the salt and the position. So neither a value nor old bytes pass for a frame.
+//! - The head is written after each batch, but synced only with each segment and at shutdown. So damage to the last
+//!   batches can pass for a torn write, if a power cut also reverted the head.
+//!
+//! A write must not harm the bytes beside it in the same sector. If it does, opening treats that as damage.
+//!
+//! # A full disk
+//! The segment is filled with zeros ahead of its end. A sync is then cheaper, because the length of the file stays. The
+//! zeros are also a reserve: on a full disk the store opens, and accepts the small batches of an election.
+
+mod frame;
+mod head;
+mod index;
+mod installation;
+mod reading;
+mod recovery;
+mod volume;
+mod writing;
+
+use core::fmt;
+use core::marker::PhantomData;
+use core::ops::RangeInclusive;
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use self::head::Head;
+use self::index::{FileId, Index};
+use self::reading::Cache;
+use self::recovery::Mode;
+use self::volume::{Directory, Volume, VolumeFile};
+use super::redb_store::{RedbStore, Tables};
+use super::store::{Store, StoreError};
+use crate::durable::{DurableState, Identity, Record, RecoverError};
+use crate::id::{CellId, ClusterId, LogId, NodeId};
+use crate::wire;
+
+pub(super) use self::volume::free_bytes;
+
+/// The format version of the directory. The formats 1 and 2 are those of [`RedbStore`].
+pub(super) const FORMAT: u64 = 3;
+/// The logs that have files of their own. Readers follow the index, so this is no part of the format.
+const SNAPSHOT_LOGS: [LogId; 2] = [LogId(1), LogId(2)];
+
+/// The default store on disk: an append-only, segmented write-ahead log.
+///
+/// Each [`write`](Store::write) is atomic, and costs one sync. The logs 1 and 2, which hold the snapshots of Raft,
+/// have files of their own: a batch that appends to one of them costs another sync.
+///
+/// Truncating or discarding entries frees their files in the background.
+/// If a value would not read back as written, the write fails with [`StoreError::Encode`], and nothing is stored.
+///
+/// Opening accepts a torn last write. It refuses a store that lacks an acknowledged batch, or has a damaged value.
+///
+/// ```
+/// use quorate::driver::{Store, WalStore};
+/// use quorate::durable::{DurableState, Identity, Record};
+/// use quorate::id::{ClusterId, LogId, NodeId};
+///
+/// # let directory = tempfile::tempdir()?;
+/// # let directory = directory.path();
+/// let identity = Identity { cluster: ClusterId(1), node: NodeId(1) };
+/// WalStore::<(), u32>::create(directory, identity, &[])?; // once in the life of a node
+/// let mut store = WalStore::<(), u32>::open(directory, identity)?;
+/// store.write(&[Record::append(LogId(0), 1, 42)])?;
+/// assert_eq!(store.last_entry(LogId(0))?, Some((1, 42)));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+pub struct WalStore<V, E> {
+    wal: Wal,
+    /// Whether each value is decoded on trial before it is written.
+    checks_values: bool,
+    values: PhantomData<fn() -> (V, E)>,
+}
+
+/// The store without the types of its values.
+struct Wal {
+    /// Declared before `head`, so its deletions end before the lock is released.
+    volume: Box<dyn Volume>,
+    head: Head,
+    sizes: Sizes,
+    index: Index,
+    /// The length of each file of values.
+    files: BTreeMap<FileId, u64>,
+    /// The highest number of a file so far.
+    last_number: u64,
+    segment: Segment,
+    /// The file to which each log of snapshots appends. After a restart or a truncation, a log begins a new file.
+    growing: BTreeMap<LogId, FileId>,
+    /// The number of the last frame.
+    batch: u64,
+    /// The buffer of the last frame, for reuse.
+    buffer: Vec<u8>,
+    cache: Cache,
+    failed: bool,
+}
+
+/// The newest segment.
+struct Segment {
+    id: FileId,
+    file: Box<dyn VolumeFile>,
+    checkpoint_bytes: u64,
+    /// The offset of the next frame. Only zeros follow.
+    end: u64,
+}
+
+/// No part of the format: tests use small values.
+#[derive(Clone, Copy)]
+struct Sizes {
+    /// The length at which a file is followed by the next one.
+    file_bytes: u64,
+    /// The length up to which neighbouring entries share one extent of the index, and one read.
+    extent_bytes: u64,
+    /// The least number of zeros ahead of the last frame.
+    reserve_bytes: u64,
+}
+
+impl Sizes {
+    const DEFAULT: Self = Self { file_bytes: 4 << 20, extent_bytes: 256 << 10, reserve_bytes: 128 << 10 };
+}
+
+impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> WalStore<V, E> {
+    /// Creates the store of the node `identity` in `directory`, with `records` as its first batch.
+    ///
+    /// Call this once in the life of a node, when its cluster is set up. A node that lost its disk must not get a new
+    /// store under its old id, because it would contradict what it acknowledged before.
+    ///
+    /// Creation is atomic: after a crash, either the store opens or the call can be repeated.
+    ///
+    /// # Errors
+    /// [`StoreError::Exists`] if the directory holds anything but `lost+found`; it is then unchanged.
+    /// [`StoreError::Apply`] and [`StoreError::Encode`] if a record is invalid. [`StoreError::Locked`] if another
+    /// creation is running. [`StoreError::Io`] if the disk failed.
+    pub fn create(directory: &Path, identity: Identity, records: &[Record<V, E>]) -> Result<(), StoreError> {
+        std::fs::create_dir_all(directory).map_err(failed("creating the store"))?;
+        super::redb_store::sync_directories(directory)?;
+        installation::create(Directory::boxed(directory), Sizes::DEFAULT, identity, records)
+    }
+
+    /// Opens the store of the node `identity` in `directory`. Never creates a store, but [migrates](Self::migrate) that of
+    /// a [`RedbStore`].
+    ///
+    /// Reads and checks all live values, so the time depends on their size. Needs no free space, unless it migrates.
+    ///
+    /// # Errors
+    /// [`StoreError`]: the store is missing, incomplete or damaged, lacks an acknowledged batch, is open already, belongs
+    /// to another node or cluster, has an unknown format, or the disk failed. A refused store is unchanged.
+    pub fn open(directory: &Path, identity: Identity) -> Result<Self, StoreError> {
+        Self::migrate(directory, identity, |_| Ok(()))?;
+        Self::open_migrated(directory, identity)
+    }
+
+    /// Migrates the directory of a [`RedbStore`], after `prepare` has run on it. Has no effect on a migrated directory.
+    /// A Raft node with a store of format 1 calls `migrate_raft` or one of its variants in `prepare`.
+    ///
+    /// The migration copies all values, so it needs free space for them, and `V` and `E` must be their real types. After
+    /// a crash at any point, it continues or begins again. Afterwards, releases without `WalStore` refuse the directory.
+    ///
+    /// # Errors
+    /// As [`open`](Self::open), and the error of `prepare`. If the copy fails, the old store remains in use.
+    pub fn migrate(
+        directory: &Path,
+        identity: Identity,
+        prepare: impl FnOnce(&mut RedbStore<V, E>) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        let mut old = match open_tables(directory, || Tables::open(directory, identity))? {
+            Some(tables) => RedbStore::of_tables(tables),
+            None => return Ok(()),
+        };
+        prepare(&mut old)?;
+        let volume = Directory::boxed(directory);
+        old.tables().map_or(Ok(()), |old| installation::migrate(volume, Sizes::DEFAULT, identity, old))
+    }
+}
+
+impl<V, E> WalStore<V, E> {
+    pub(super) fn open_migrated(directory: &Path, identity: Identity) -> Result<Self, StoreError> {
+        Self::recover(Directory::boxed(directory), Sizes::DEFAULT, Mode::Write(identity))
+    }
+
+    /// Opens a migrated store for a replica of Raft, whose values are types of this crate and always read back. The caller
+    /// must read all of log 0 before it writes: only that read checks the older segments.
+    #[cfg(feature = "raft")]
+    pub(super) fn open_for_service(directory: &Path, identity: Identity) -> Result<Self, StoreError> {
+        let store = Self::recover(Directory::boxed(directory), Sizes::DEFAULT, Mode::Replay(identity))?;
+        Ok(Self { checks_values: false, ..store })
+    }
+
+    fn recover(volume: Box<dyn Volume>, sizes: Sizes, mode: Mode) -> Result<Self, StoreError> {
+        Ok(Self { wal: Wal::recover(volume, sizes, mode)?, checks_values: true, values: PhantomData })
+    }
+}
+
+/// Calls `open` for the database in `directory`. `None` if a write-ahead log has superseded the database.
+pub(super) fn open_tables<V, E>(
+    directory: &Path,
+    open: impl FnOnce() -> Result<Tables<V, E>, StoreError>,
+) -> Result<Option<Tables<V, E>>, StoreError> {
+    if installation::is_installed(&*Directory::boxed(directory))? {
+        return Ok(None);
+    }
+    match open() {
+        Err(StoreError::UnknownFormat { found: FORMAT }) => Ok(None),
+        opened => opened.map(Some),
+    }
+}
+
+impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> DurableState<V, E> for WalStore<V, E> {
+    fn cell(&self, cell: CellId) -> Result<Option<V>, RecoverError> {
+        let Some(bytes) = self.wal.cell(cell)? else { return Ok(None) };
+        let value = wire::decode_from_storage(&bytes, &self.wal.head.salt.of_cell(cell));
+        Ok(Some(value.map_err(StoreError::Decode)?))
+    }
+
+    fn entries(
+        &self,
+        log: LogId,
+        from: u64,
+        visit: &mut dyn FnMut(u64, E) -> bool,
+    ) -> Result<(), RecoverError> {
+        Ok(self.wal.visit(log, from, |entry| Ok(visit(entry.index, entry.decode()?)))?)
+    }
+
+    fn last_entry(&self, log: LogId) -> Result<Option<(u64, E)>, RecoverError> {
+        let last = self.wal.index.logs.get(&log).and_then(|log| log.extents.back());
+        let mut found = None;
+        self.entries(log, last.map_or(0, |extent| extent.last), &mut |index, entry| {
+            found = Some((index, entry));
+            false
+        })?;
+        Ok(found)
+    }
+}
+
+impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> Store<V, E> for WalStore<V, E> {
+    fn write(&mut self, records: &[Record<V, E>]) -> Result<(), StoreError> {
+        self.wal.write(records, self.checks_values)
+    }
+
+    fn load(
+        &self,
+        log: LogId,
+        range: RangeInclusive<u64>,
+        max_bytes: usize,
+        entries: &mut Vec<E>,
+    ) -> Result<(), StoreError> {
+        let (mut left, from) = (max_bytes, *range.start());
+        let mut next = from;
+        self.wal.visit(log, from, |entry| {
+            let fits = entry.index == from || entry.bytes.len() <= left;
+            if entry.index != next || !range.contains(&next) || !fits {
+                return Ok(false);
+            }
+            entries.push(entry.decode()?);
+            (left, next) = (left.saturating_sub(entry.bytes.len()), next.saturating_add(1));
+            Ok(entry.index < *range.end())
+        })
+    }
+
+    fn used_bytes(&self) -> Option<u64> {
+        Some(head::BYTES + self.wal.files.values().sum::<u64>())
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        self.wal.volume.free_bytes()
+    }
+}
+
+impl<V, E> fmt::Debug for WalStore<V, E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Wal { volume, batch, .. } = &self.wal;
+        f.debug_struct("WalStore").field("directory", &volume.path()).field("batch", batch).finish()
+    }
+}
+
+/// The store of a stopped node, opened only for reading: that of a [`WalStore`] or of a [`RedbStore`].
+///
+/// It checks the store as opening does, but changes no byte and migrates nothing. While it exists, the node cannot start.
+pub struct StoreReader<V, E> {
+    identity: Identity,
+    store: RedbStore<V, E>,
+}
+
+impl<V, E> StoreReader<V, E> {
+    /// Opens the store in `directory`, of any node.
+    ///
+    /// # Errors
+    /// As [`WalStore::open`].
+    pub fn open(directory: &Path) -> Result<Self, StoreError> {
+        let mut identity = Identity { cluster: ClusterId(0), node: NodeId(0) };
+        if let Some(tables) = open_tables(directory, || Tables::inspect(directory, &mut identity))? {
+            return Ok(Self { identity, store: RedbStore::of_tables(tables) });
+        }
+        let store = WalStore::recover(Directory::boxed(directory), Sizes::DEFAULT, Mode::Read)?;
+        Ok(Self { identity: store.wal.head.identity, store: RedbStore::of_wal(store) })
+    }
+
+    /// The node that the store belongs to.
+    #[must_use]
+    pub const fn identity(&self) -> Identity {
+        self.identity
+    }
+}
+
+impl<V, E> DurableState<V, E> for StoreReader<V, E>
+where
+    V: Serialize + DeserializeOwned,
+    E: Serialize + DeserializeOwned,
+{
+    fn cell(&self, cell: CellId) -> Result<Option<V>, RecoverError> {
+        self.store.cell(cell)
+    }
+
+    fn entries(
+        &self,
+        log: LogId,
+        from: u64,
+        visit: &mut dyn FnMut(u64, E) -> bool,
+    ) -> Result<(), RecoverError> {
+        self.store.entries(log, from, visit)
+    }
+
+    fn last_entry(&self, log: LogId) -> Result<Option<(u64, E)>, RecoverError> {
+        self.store.last_entry(log)
+    }
+}
+
+impl<V, E> fmt::Debug for StoreReader<V, E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("StoreReader").field("identity", &self.identity).finish_non_exhaustive()
+    }
+}
+
+/// Converts an I/O error of the operation `doing`.
+fn failed(doing: &'static str) -> impl Fn(std::io::Error) -> StoreError {
+    move |error| StoreError::Io { doing, cause: std::sync::Arc::new(error) }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,153 @@
+//! The bytes of records and frames. Integers are little-endian.
+//!
+//! Every file of values is a sequence of records, so a read can begin at any of them:
+//!
+//! | bytes | 4 | 1 | 1 | 4 | length |
+//! |---|---|---|---|---|---|
+//! | field | length | [`Kind`], from 1 | the log of an entry, else 0 | group | content |
+//!
+//! The group is for machines that share a store. In this format it is always 0.
+//!
+//! A frame is a [`Kind::Header`] and a body: any number of values, and one [`Kind::Changes`].
+
+use super::index::{Change, FileId};
+use crate::id::{CellId, LogId};
+use crate::wire::{self, EncodeError};
+
+const GROUP: u32 = 0;
+const PREFIX_BYTES: usize = 10;
+/// The content of a header: three words and their checksum.
+const HEADER_CONTENT_BYTES: u32 = 28;
+pub(super) const HEADER_BYTES: usize = PREFIX_BYTES + HEADER_CONTENT_BYTES as usize;
+/// The maximum length of the content of a record.
+pub(super) const CONTENT_BYTES_MAX: usize = 3 << 30;
+
+#[derive(Clone, Copy)]
+pub(super) enum Kind {
+    /// The number of the batch, and the length and the checksum of the body, as [sealed](seal) words.
+    Header,
+    /// A value, with the checksum for its place.
+    Cell,
+    Entry(LogId),
+    /// A sequence of [`Change`]s.
+    Changes,
+}
+
+/// A random number of each store. With a position, it gives the *place* that a checksum covers.
+#[derive(Clone, Copy)]
+pub(super) struct Salt(pub(super) u64);
+
+pub(super) type Place = [u8; 26];
+
+impl Salt {
+    /// Without the file, so that a checkpoint can copy the bytes.
+    pub(super) fn of_cell(self, cell: CellId) -> Place {
+        self.place([b'c', cell.0], 0, 0)
+    }
+
+    pub(super) fn of_entry(self, file: FileId, log: LogId, index: u64) -> Place {
+        self.place([b'e', log.0], file.number, index)
+    }
+
+    pub(super) fn of_frame(self, file: FileId, offset: u64) -> Place {
+        self.place([b'f', 0], file.number, offset)
+    }
+
+    pub(super) fn of_slot(self, offset: u64) -> Place {
+        self.place([b's', 0], 0, offset)
+    }
+
+    fn place(self, name: [u8; 2], file: u64, position: u64) -> Place {
+        let mut place = [0; 26];
+        place[..8].copy_from_slice(&self.0.to_le_bytes());
+        place[8..10].copy_from_slice(&name);
+        place[10..18].copy_from_slice(&file.to_le_bytes());
+        place[18..].copy_from_slice(&position.to_le_bytes());
+        place
+    }
+}
+
+/// `words`, and a CRC-32 over `place` and them.
+pub(super) fn seal(words: &[u64], place: &[u8]) -> Vec<u8> {
+    let mut bytes: Vec<u8> = words.iter().flat_map(|word| word.to_le_bytes()).collect();
+    bytes.extend(wire::checksum(&[place, &bytes]).to_le_bytes());
+    bytes
+}
+
+/// The sealed words at the start of `bytes`, if their checksum matches.
+pub(super) fn unseal<const N: usize>(bytes: &[u8], place: &[u8]) -> Option<[u64; N]> {
+    let words = bytes.as_chunks().0.first_chunk::<N>()?.map(u64::from_le_bytes);
+    bytes.starts_with(&seal(&words, place)).then_some(words)
+}
+
+fn prefix(kind: Kind, length: u32) -> [u8; PREFIX_BYTES] {
+    let ([a, b, c, d], [e, f, g, h]) = (length.to_le_bytes(), GROUP.to_le_bytes());
+    let (kind, log) = match kind {
+        Kind::Header => (1, 0),
+        Kind::Cell => (2, 0),
+        Kind::Entry(log) => (3, log.0),
+        Kind::Changes => (4, 0),
+    };
+    [a, b, c, d, kind, log, e, f, g, h]
+}
+
+/// Appends a record, whose content `fill` appends.
+pub(super) fn push(
+    out: &mut Vec<u8>,
+    kind: Kind,
+    fill: impl FnOnce(&mut Vec<u8>) -> Result<(), EncodeError>,
+) -> Result<(), EncodeError> {
+    let content = out.len() + PREFIX_BYTES;
+    out.resize(content, 0);
+    fill(out)?;
+    let length = u32::try_from(out.len() - content);
+    let length = length.map_err(|_| EncodeError::TooLong { limit: CONTENT_BYTES_MAX })?;
+    out[content - PREFIX_BYTES..content].copy_from_slice(&prefix(kind, length));
+    Ok(())
+}
+
+/// The contents of the records of this kind in `bytes`. Ends early at a record that is cut off.
+pub(super) fn contents(mut bytes: &[u8], kind: Kind) -> impl Iterator<Item = &[u8]> {
+    core::iter::from_fn(move || {
+        loop {
+            let (found, rest) = bytes.split_first_chunk::<PREFIX_BYTES>()?;
+            let length = u32::from_le_bytes(*found.first_chunk()?);
+            let content;
+            (content, bytes) = rest.split_at_checked(length as usize)?;
+            if *found == prefix(kind, length) {
+                return Some(content);
+            }
+        }
+    })
+}
+
+/// Completes a frame. `frame` has room for the header, and then the values.
+pub(super) fn finish(
+    frame: &mut Vec<u8>,
+    changes: &[Change],
+    batch: u64,
+    place: &Place,
+) -> Result<(), EncodeError> {
+    push(frame, Kind::Changes, |out| wire::encode(changes, CONTENT_BYTES_MAX, out))?;
+    let (header, body) = frame.split_at_mut(HEADER_BYTES);
+    let words = [batch, body.len() as u64, wire::checksum(&[place, body]).into()];
+    header[..PREFIX_BYTES].copy_from_slice(&prefix(Kind::Header, HEADER_CONTENT_BYTES));
+    header[PREFIX_BYTES..].copy_from_slice(&seal(&words, place));
+    Ok(())
+}
+
+/// A frame with a valid header.
+pub(super) struct Frame<'a> {
+    pub(super) batch: u64,
+    /// `None` if the body is torn or damaged.
+    pub(super) body: Option<&'a [u8]>,
+}
+
+/// The frame at `offset` in the bytes of a segment.
+pub(super) fn parse(segment: &[u8], offset: usize, salt: Salt, file: FileId) -> Option<Frame<'_>> {
+    let header = segment.get(offset..)?.strip_prefix(&prefix(Kind::Header, HEADER_CONTENT_BYTES))?;
+    let place = salt.of_frame(file, offset as u64);
+    let [batch, length, checksum] = unseal(header, &place)?;
+    let body = usize::try_from(length).ok().and_then(|length| segment[offset + HEADER_BYTES..].get(..length));
+    Some(Frame { batch, body: body.filter(|body| checksum == u64::from(wire::checksum(&[&place, body]))) })
+}

@@ -1,0 +1,157 @@
+//! The index: where each live value is. The serialised form of these types is a part of the format.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use serde::{Deserialize, Serialize};
+
+use crate::driver::store::StoreError;
+use crate::durable::ApplyError;
+use crate::id::{CellId, LogId};
+
+/// A file of values. A new file has a higher number than all existing ones.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct FileId {
+    pub(super) number: u64,
+    pub(super) is_segment: bool,
+}
+
+impl FileId {
+    pub(super) fn name(self) -> String {
+        format!("{:012}.{}", self.number, if self.is_segment { "log" } else { "snap" })
+    }
+
+    pub(super) fn parse(name: &str) -> Option<Self> {
+        let (number, extension) = name.split_once('.')?;
+        let id = Self { number: number.parse().ok()?, is_segment: extension == "log" };
+        (id.name() == name).then_some(id)
+    }
+}
+
+/// Whole records in a file.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Span {
+    pub(super) file: FileId,
+    pub(super) start: u64,
+    pub(super) end: u64,
+}
+
+/// Consecutive entries: the first ones in `span`. Records of other kinds may lie between them.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Extent {
+    pub(super) first: u64,
+    pub(super) last: u64,
+    pub(super) span: Span,
+    /// Whether truncated entries follow in the file. The extent then cannot grow.
+    pub(super) is_closed: bool,
+}
+
+impl Extent {
+    /// Grows by `next` if that follows it closely.
+    pub(super) fn absorb(&mut self, next: &Self, max_bytes: u64) -> bool {
+        let absorbs = !self.is_closed
+            && self.last.checked_add(1) == Some(next.first)
+            && self.span.file == next.span.file
+            && next.span.end.saturating_sub(self.span.start) <= max_bytes;
+        if absorbs {
+            (self.last, self.span.end) = (next.last, next.span.end);
+        }
+        absorbs
+    }
+}
+
+/// Invariant: the extents are consecutive, and the first one contains the entry `first`.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Log {
+    /// The index of the first entry. In an empty log, that of the next one.
+    pub(super) first: u64,
+    pub(super) extents: VecDeque<Extent>,
+}
+
+impl Log {
+    pub(super) const fn empty(first: u64) -> Self {
+        Self { first, extents: VecDeque::new() }
+    }
+
+    fn append(&mut self, extent: Extent, max_bytes: u64) -> Result<(), ApplyError> {
+        let expected = self.extents.back().map_or(Some(self.first), |back| back.last.checked_add(1));
+        let expected = expected.ok_or(ApplyError::Exhausted)?;
+        if extent.first != expected {
+            return Err(ApplyError::Gap { expected, found: extent.first });
+        }
+        if !self.extents.back_mut().is_some_and(|back| back.absorb(&extent, max_bytes)) {
+            self.extents.push_back(extent);
+        }
+        Ok(())
+    }
+
+    fn truncate(&mut self, from: u64) {
+        if self.extents.back().is_none_or(|back| back.last < from) {
+            return;
+        }
+        self.extents.truncate(self.extents.partition_point(|extent| extent.first.max(self.first) < from));
+        if let Some(back) = self.extents.back_mut() {
+            (back.last, back.is_closed) = (back.last.min(from.saturating_sub(1)), true);
+        }
+    }
+
+    fn discard(&mut self, upto: u64) -> Result<(), ApplyError> {
+        self.first = self.first.max(upto.checked_add(1).ok_or(ApplyError::Exhausted)?);
+        self.extents.drain(..self.extents.partition_point(|extent| extent.last <= upto));
+        Ok(())
+    }
+
+    fn is_valid(&self) -> bool {
+        let mut pairs = self.extents.iter().zip(self.extents.iter().skip(1));
+        self.extents.front().is_none_or(|front| (front.first..=front.last).contains(&self.first))
+            && self.extents.iter().all(|extent| extent.first <= extent.last)
+            && pairs.all(|(before, after)| before.last.checked_add(1) == Some(after.first))
+    }
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Index {
+    pub(super) cells: BTreeMap<CellId, Span>,
+    pub(super) logs: BTreeMap<LogId, Log>,
+}
+
+/// A [`Record`](crate::durable::Record) with positions instead of values, or a checkpoint.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Change {
+    Checkpoint(Index),
+    Put(CellId, Span),
+    Remove(CellId),
+    Append(LogId, Extent),
+    Truncate(LogId, u64),
+    Discard(LogId, u64),
+}
+
+impl Index {
+    /// Applies a change, both for a write and during recovery.
+    pub(super) fn apply(&mut self, change: &Change, extent_bytes: u64) -> Result<(), StoreError> {
+        match *change {
+            Change::Checkpoint(ref index) => self.clone_from(index),
+            Change::Put(cell, span) => _ = self.cells.insert(cell, span),
+            Change::Remove(cell) => _ = self.cells.remove(&cell),
+            Change::Append(log, extent) => {
+                let found = self.logs.entry(log).or_insert(Log::empty(extent.first));
+                found.append(extent, extent_bytes).map_err(|error| StoreError::Apply { log, error })?;
+            }
+            Change::Truncate(log, from) => _ = self.logs.get_mut(&log).map(|found| found.truncate(from)),
+            Change::Discard(log, upto) => {
+                let discarded = self.logs.get_mut(&log).map_or(Ok(()), |found| found.discard(upto));
+                discarded.map_err(|error| StoreError::Apply { log, error })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The spans of all live values.
+    pub(super) fn spans(&self) -> impl Iterator<Item = Span> {
+        let extents = self.logs.values().flat_map(|log| &log.extents);
+        self.cells.values().copied().chain(extents.map(|extent| extent.span))
+    }
+
+    pub(super) fn is_valid(&self) -> bool {
+        self.logs.values().all(Log::is_valid) && self.spans().all(|span| span.start < span.end)
+    }
+}

@@ -1,0 +1,176 @@
+//! Creation of a store, and migration from a database of format 1 or 2. Both are atomic.
+//!
+//! | step | after a crash |
+//! |---|---|
+//! | 1. Write the store, with its head under a temporary name | the files are discarded and written again |
+//! | 2. Migration only: commit the format 3 to the database | no release opens the database again; opening continues at 3 |
+//! | 3. Replace the database by [`NOTICE`] | opening continues at 4 |
+//! | 4. Rename the head | the store is live |
+//!
+//! Step 2 stops an older process that has opened the database already, and locks it later. A store is written only
+//! after step 4, and then never discarded: a database beside a live store is an old copy, and opening is refused.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::head::{self, Head};
+use super::index::{FileId, Index, Log};
+use super::volume::{Access, Volume};
+use super::writing::{Checkpoint, NEXT_SEGMENT};
+use super::{Sizes, Wal, failed};
+use crate::driver::redb_store::{FILE as DATABASE, LOST_AND_FOUND, Tables};
+use crate::driver::store::{Store, StoreError};
+use crate::durable::{Identity, Record};
+use crate::id::CellId;
+
+pub(super) use crate::driver::redb_store::LAST_BATCH as OLD_LAST_BATCH;
+
+const NOTICE: &[u8] =
+    b"This store has format 3: see quorate.wal. This file stops older releases. Do not remove it.\n";
+const NEXT_NOTICE: &str = "notice.new";
+const DATABASE_MAGIC: &[u8] = b"redb";
+/// The bytes of entries that a migration copies in one batch.
+const COPY_BYTES: usize = 1 << 20;
+const DOING: &str = "creating the files of the store";
+
+/// Whether the directory is past step 3.
+pub(super) fn is_installed(volume: &dyn Volume) -> Result<bool, StoreError> {
+    let names = volume.list().map_err(failed("opening the store"))?;
+    // Data files without any head are the rest of a live store.
+    let is_orphaned =
+        !names.contains_key(head::UNFINISHED) && names.keys().any(|name| FileId::parse(name).is_some());
+    Ok(names.contains_key(head::NAME) || is_orphaned || database_begins_with(volume, &names, NOTICE)?)
+}
+
+/// The name of the head of a store that is past step 2.
+pub(super) fn find_head(volume: &dyn Volume) -> Result<&'static str, StoreError> {
+    let names = volume.list().map_err(failed("opening the store"))?;
+    if !names.contains_key(head::NAME) {
+        let incomplete = || StoreError::Incomplete { path: volume.path().join(head::NAME) };
+        return names.contains_key(head::UNFINISHED).then_some(head::UNFINISHED).ok_or_else(incomplete);
+    }
+    if database_begins_with(volume, &names, DATABASE_MAGIC)? {
+        return Err(StoreError::Superseded { path: volume.path().join(DATABASE) });
+    }
+    Ok(head::NAME)
+}
+
+fn database_begins_with(
+    volume: &dyn Volume,
+    names: &BTreeMap<String, u64>,
+    start: &[u8],
+) -> Result<bool, StoreError> {
+    if names.get(DATABASE).is_none_or(|length| *length < start.len() as u64) {
+        return Ok(false);
+    }
+    let mut found = vec![0; start.len()];
+    let read = volume.open(DATABASE, Access::Read).and_then(|mut file| file.read(0, &mut found));
+    read.map(|()| found == start).map_err(failed("opening the store"))
+}
+
+pub(super) fn create<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned>(
+    volume: Box<dyn Volume>,
+    sizes: Sizes,
+    identity: Identity,
+    records: &[Record<V, E>],
+) -> Result<(), StoreError> {
+    refuse_existing(&*volume)?;
+    let file = head::lock(&*volume, head::UNFINISHED, Access::Create)?;
+    // Another creation may have finished since the first check.
+    refuse_existing(&*volume)?;
+    let head = Head::create(file, identity).map_err(failed(DOING))?;
+    let mut wal = begin(volume, head, sizes, Index::default())?;
+    wal.write(records, true)?;
+    wal.head.sync().and_then(|()| publish(&*wal.volume)).map_err(failed(DOING))
+}
+
+/// Refuses a directory that is not empty, except for the files of an interrupted creation.
+fn refuse_existing(volume: &dyn Volume) -> Result<(), StoreError> {
+    let names = volume.list().map_err(failed(DOING))?;
+    let is_interrupted = names.contains_key(head::UNFINISHED);
+    let is_allowed =
+        |name: &str| [LOST_AND_FOUND, head::UNFINISHED].contains(&name) || (is_interrupted && is_data(name));
+    match names.keys().rfind(|name| !is_allowed(name)) {
+        Some(name) => Err(StoreError::Exists { path: volume.path().join(name) }),
+        None => Ok(()),
+    }
+}
+
+fn is_data(name: &str) -> bool {
+    FileId::parse(name).is_some() || [NEXT_SEGMENT, NEXT_NOTICE].contains(&name)
+}
+
+/// Deletes the files of step 1, except for the head.
+fn discard(volume: &dyn Volume) -> io::Result<()> {
+    volume.list()?.keys().filter(|name| is_data(name)).try_for_each(|name| volume.remove(name))?;
+    volume.sync()
+}
+
+/// Writes the first segment. `index` has no values.
+fn begin(volume: Box<dyn Volume>, head: Head, sizes: Sizes, index: Index) -> Result<Wal, StoreError> {
+    let id = FileId { number: 1, is_segment: true };
+    let checkpoint = Checkpoint::new(head.salt, id, 1, index.clone(), core::iter::empty())?;
+    // This also makes the name of the head durable, before that of any data file.
+    discard(&*volume).map_err(failed(DOING))?;
+    let written = checkpoint.write(&*volume, sizes).inspect_err(|_| drop(discard(&*volume)));
+    let (segment, length) = written.map_err(failed(DOING))?;
+    volume.rename(NEXT_SEGMENT, &id.name()).and_then(|()| volume.sync()).map_err(failed(DOING))?;
+    Ok(Wal::new(volume, head, sizes, index, segment, [(id, length)].into()))
+}
+
+/// The lock of `old` excludes other migrations.
+pub(super) fn migrate<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned>(
+    volume: Box<dyn Volume>,
+    sizes: Sizes,
+    identity: Identity,
+    old: &mut Tables<V, E>,
+) -> Result<(), StoreError> {
+    let head = Head::create(head::lock(&*volume, head::UNFINISHED, Access::Create)?, identity);
+    // An empty log retains its next index.
+    let logs = old.first_indices().map(|(log, first)| (log, Log::empty(first))).collect();
+    let mut wal = begin(volume, head.map_err(failed(DOING))?, sizes, Index { logs, ..Index::default() })?;
+    // On a full disk, the database needs the space back.
+    copy(old, &mut wal).inspect_err(|_| drop(discard(&*wal.volume)))?;
+    old.supersede()?;
+    publish(&*wal.volume).map_err(failed(DOING))
+}
+
+fn copy<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned>(
+    old: &Tables<V, E>,
+    wal: &mut Wal,
+) -> Result<(), StoreError> {
+    let mut cells = Vec::<Record<V, E>>::new();
+    for cell in (0..=u8::MAX).map(CellId) {
+        cells.extend(old.read_cell(cell)?.map(|value| Record::Put { cell, value }));
+    }
+    wal.write(&cells, true)?;
+    for (log, first) in old.first_indices() {
+        let mut next = Some(first);
+        while let Some(index) = next {
+            let mut entries = Vec::new();
+            old.load(log, index..=u64::MAX, COPY_BYTES, &mut entries)?;
+            next = index.checked_add(entries.len() as u64).filter(|_| !entries.is_empty());
+            wal.write::<V, E>(&[Record::Append { log, index, entries: entries.into() }], true)?;
+        }
+    }
+    // Once the database is superseded, nothing else may need free space.
+    wal.head.sync().and_then(|()| write_notice(&*wal.volume)).map_err(failed(DOING))
+}
+
+fn write_notice(volume: &dyn Volume) -> io::Result<()> {
+    let mut file = volume.open(NEXT_NOTICE, Access::Create)?;
+    file.write(0, NOTICE)?;
+    file.sync()
+}
+
+/// The steps 3 and 4. They can be repeated.
+pub(super) fn publish(volume: &dyn Volume) -> io::Result<()> {
+    write_notice(volume)?;
+    volume.rename(NEXT_NOTICE, DATABASE)?;
+    volume.sync()?;
+    volume.rename(head::UNFINISHED, head::NAME)?;
+    volume.sync()
+}

@@ -1,0 +1,171 @@
+//! Reads values. Each read checks the checksum of the value.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::sync::{Arc, Mutex};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::frame::{self, Kind, Place};
+use super::index::{Extent, FileId, Span};
+use super::volume::{Access, Volume};
+use super::{Wal, failed};
+use crate::driver::lock;
+use crate::driver::store::StoreError;
+use crate::id::{CellId, LogId};
+use crate::wire::{self, DecodeError};
+
+/// The length of the longest extent that is cached.
+const CACHED_BYTES_MAX: usize = 2 << 20;
+
+/// Bytes that were read already, so that a restart reads none of them more than twice.
+#[derive(Default)]
+pub(super) struct Cache {
+    /// The frames of the newest segment, as recovery has read them. Empty from the next segment on.
+    pub(super) recovered: Vec<u8>,
+    extents: Mutex<BTreeMap<(LogId, Slot), Cached>>,
+}
+
+type Cached = (Span, Arc<Vec<u8>>);
+
+/// The cached extents of a log. Recovery inspects both ends of a log first, and loads then continue within an extent.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Slot {
+    First,
+    Middle,
+    Last,
+}
+
+/// An encoded entry.
+pub(super) struct Stored<'a> {
+    pub(super) index: u64,
+    pub(super) bytes: &'a [u8],
+    place: Place,
+    file: FileId,
+    wal: &'a Wal,
+}
+
+impl Stored<'_> {
+    pub(super) fn decode<E: Serialize + DeserializeOwned>(&self) -> Result<E, StoreError> {
+        wire::decode_from_storage(self.bytes, &self.place).map_err(|error| match self.check() {
+            Ok(()) => StoreError::Decode(error),
+            Err(damage) => damage,
+        })
+    }
+
+    fn check(&self) -> Result<(), StoreError> {
+        let damaged =
+            |error: DecodeError| self.wal.damaged(self.file, format!("entry {}: {error}", self.index));
+        wire::without_checksum(self.bytes, &self.place).map(drop).map_err(damaged)
+    }
+}
+
+pub(super) fn read(volume: &dyn Volume, Span { file, start, end }: Span) -> Result<Vec<u8>, StoreError> {
+    let incomplete = || StoreError::Incomplete { path: volume.path().join(file.name()) };
+    let mut bytes = vec![0; usize::try_from(end - start).map_err(|_| incomplete())?];
+    match volume.open(&file.name(), Access::Read).and_then(|mut file| file.read(start, &mut bytes)) {
+        Ok(()) => Ok(bytes),
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof) => {
+            Err(incomplete())
+        }
+        Err(error) => Err(failed("reading the store")(error)),
+    }
+}
+
+impl Wal {
+    /// The encoded value of a cell.
+    pub(super) fn cell(&self, cell: CellId) -> Result<Option<Vec<u8>>, StoreError> {
+        self.refuse_after_failure()?;
+        self.index.cells.get(&cell).map(|span| self.read_cell(cell, *span)).transpose()
+    }
+
+    pub(super) fn read_cell(&self, cell: CellId, span: Span) -> Result<Vec<u8>, StoreError> {
+        let (bytes, place) = (self.read(span)?, self.head.salt.of_cell(cell));
+        let value = frame::contents(&bytes, Kind::Cell).next();
+        let value = value.filter(|value| wire::without_checksum(value, &place).is_ok());
+        value.map(<[u8]>::to_vec).ok_or_else(|| self.damaged(span.file, format!("{cell} is unreadable")))
+    }
+
+    /// Visits the entries of a log in order, from index `from` until `visit` returns false.
+    pub(super) fn visit(
+        &self,
+        name: LogId,
+        from: u64,
+        mut visit: impl FnMut(Stored<'_>) -> Result<bool, StoreError>,
+    ) -> Result<(), StoreError> {
+        self.refuse_after_failure()?;
+        let Some(log) = self.index.logs.get(&name) else { return Ok(()) };
+        let (from, extents) = (from.max(log.first), &log.extents);
+        for at in extents.partition_point(|extent| extent.last < from)..extents.len() {
+            let slot = match at {
+                0 => Slot::First,
+                _ if at + 1 == extents.len() => Slot::Last,
+                _ => Slot::Middle,
+            };
+            let bytes = self.read_cached((name, slot), extents[at].span)?;
+            for entry in self.entries(name, &extents[at], &bytes) {
+                let entry = entry?;
+                if entry.index >= from && !visit(entry)? {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the entries of a log that are outside of the newest segment.
+    pub(super) fn verify(&self, name: LogId) -> Result<(), StoreError> {
+        let extents = self.index.logs.get(&name).into_iter().flat_map(|log| &log.extents);
+        for extent in extents.filter(|extent| extent.span.file != self.segment.id) {
+            let bytes = self.read(extent.span)?;
+            self.entries(name, extent, &bytes).try_for_each(|entry| entry?.check())?;
+        }
+        Ok(())
+    }
+
+    /// The entries of `extent`, whose span contains `bytes`.
+    fn entries<'a>(
+        &'a self,
+        log: LogId,
+        extent: &Extent,
+        bytes: &'a [u8],
+    ) -> impl Iterator<Item = Result<Stored<'a>, StoreError>> {
+        let (file, mut values) = (extent.span.file, frame::contents(bytes, Kind::Entry(log)));
+        (extent.first..=extent.last).map(move |index| {
+            let bytes =
+                values.next().ok_or_else(|| self.damaged(file, format!("entry {index} is missing")))?;
+            Ok(Stored { index, bytes, place: self.head.salt.of_entry(file, log, index), file, wal: self })
+        })
+    }
+
+    fn read_cached(&self, key: (LogId, Slot), span: Span) -> Result<Arc<Vec<u8>>, StoreError> {
+        let mut extents = lock(&self.cache.extents);
+        if let Some((_, bytes)) = extents.get(&key).filter(|(cached, _)| *cached == span) {
+            return Ok(Arc::clone(bytes));
+        }
+        let bytes = Arc::new(self.read(span)?);
+        if bytes.len() <= CACHED_BYTES_MAX {
+            extents.insert(key, (span, Arc::clone(&bytes)));
+        }
+        Ok(bytes)
+    }
+
+    fn read(&self, span: Span) -> Result<Vec<u8>, StoreError> {
+        let range = usize::try_from(span.start).ok().zip(usize::try_from(span.end).ok());
+        let recovered = range.and_then(|(start, end)| self.cache.recovered.get(start..end));
+        match recovered.filter(|_| span.file == self.segment.id) {
+            Some(bytes) => Ok(bytes.to_vec()),
+            None => read(&*self.volume, span),
+        }
+    }
+
+    fn damaged(&self, file: FileId, found: String) -> StoreError {
+        StoreError::Damaged { path: self.volume.path().join(file.name()), found }
+    }
+
+    /// After a failed write, the index may be ahead of the disk.
+    pub(super) const fn refuse_after_failure(&self) -> Result<(), StoreError> {
+        if self.failed { Err(StoreError::PreviousWriteFailed) } else { Ok(()) }
+    }
+}

@@ -1,0 +1,181 @@
+//! Crash recovery: replays the newest segment, checks the store, and only then repairs the effects of a crash.
+
+use core::ops::Range;
+use std::collections::BTreeMap;
+use std::io;
+
+use super::frame::{self, HEADER_BYTES, Kind, Salt};
+use super::head::{self, Head};
+use super::index::{Change, FileId, Index, Span};
+use super::reading::{self, Cache};
+use super::volume::{Access, Volume, is_full};
+use super::writing::{NEXT_SEGMENT, write_zeros};
+use super::{Segment, Sizes, Wal, failed, installation};
+use crate::driver::store::StoreError;
+use crate::durable::Identity;
+use crate::id::LogId;
+use crate::wire;
+
+const DOING: &str = "opening the store";
+
+#[derive(Clone, Copy)]
+pub(super) enum Mode {
+    /// For any node. Changes nothing.
+    Read,
+    Write(Identity),
+    /// As `Write`, but leaves the check of log 0 to the caller's first read.
+    #[cfg_attr(not(feature = "raft"), allow(dead_code, reason = "for services"))]
+    Replay(Identity),
+}
+
+/// The valid frames of a segment.
+#[derive(Default)]
+struct Replayed {
+    index: Index,
+    batch: u64,
+    checkpoint_bytes: usize,
+    last_frame: Range<usize>,
+    /// The end of the bytes that are not zero, if those of a torn frame follow the last valid one.
+    torn_end: Option<usize>,
+}
+
+impl Wal {
+    pub(super) fn recover(volume: Box<dyn Volume>, sizes: Sizes, mode: Mode) -> Result<Self, StoreError> {
+        let (identity, access) = match mode {
+            Mode::Read => (None, Access::Read),
+            Mode::Write(identity) | Mode::Replay(identity) => (Some(identity), Access::Write),
+        };
+        let head_name = installation::find_head(&*volume)?;
+        let head = Head::open(&*volume, head_name, access)?;
+        if identity.is_some_and(|identity| identity != head.identity) {
+            return Err(StoreError::Foreign { found: head.identity });
+        }
+        // Listed under the lock.
+        let names = volume.list().map_err(failed(DOING))?;
+        let files: BTreeMap<_, _> =
+            names.iter().filter_map(|(name, length)| Some((FileId::parse(name)?, *length))).collect();
+        let Some((&id, &length)) = files.iter().rfind(|(file, _)| file.is_segment) else {
+            return Err(StoreError::Incomplete { path: volume.path().join("*.log") });
+        };
+        let path = volume.path().join(id.name());
+        let mut bytes = reading::read(&*volume, Span { file: id, start: 0, end: length })?;
+        let Replayed { index, batch, checkpoint_bytes, last_frame, torn_end } =
+            replay(&bytes, head.salt, id, sizes)
+                .map_err(|found| StoreError::Damaged { path: path.clone(), found })?;
+        if batch < head.last_batch {
+            return Err(StoreError::LostBatch { path, found: batch, acknowledged: head.last_batch });
+        }
+        let is_missing = |span: &Span| files.get(&span.file).is_none_or(|length| *length < span.end);
+        if let Some(span) = index.spans().find(is_missing) {
+            return Err(StoreError::Incomplete { path: volume.path().join(span.file.name()) });
+        }
+        bytes.truncate(last_frame.end);
+        let file = volume.open(&id.name(), access).map_err(failed(DOING))?;
+        let segment =
+            Segment { id, file, checkpoint_bytes: checkpoint_bytes as u64, end: last_frame.end as u64 };
+        let mut wal = Self { batch, ..Self::new(volume, head, sizes, index, segment, files) };
+        wal.cache.recovered = bytes;
+        for log in wal.index.logs.keys().filter(|log| **log != LogId(0) || !matches!(mode, Mode::Replay(_))) {
+            wal.verify(*log)?;
+        }
+        if access == Access::Write {
+            wal.repair(last_frame.start, torn_end).map_err(failed(DOING))?;
+            if head_name == head::UNFINISHED {
+                installation::publish(&*wal.volume).map_err(failed(DOING))?;
+            }
+            let dead = wal.take_dead_files().into_iter().map(FileId::name);
+            let left_over = [NEXT_SEGMENT, installation::OLD_LAST_BATCH].map(str::to_owned);
+            for name in dead.chain(left_over).filter(|name| names.contains_key(name)) {
+                wal.volume.remove(&name).map_err(failed("deleting a dead file of the store"))?;
+            }
+        }
+        if wal.segment.end > 2 * sizes.file_bytes {
+            wal.cache = Cache::default();
+        }
+        Ok(wal)
+    }
+
+    /// A store whose last batch is the first one.
+    pub(super) fn new(
+        volume: Box<dyn Volume>,
+        head: Head,
+        sizes: Sizes,
+        index: Index,
+        segment: Segment,
+        files: BTreeMap<FileId, u64>,
+    ) -> Self {
+        let last_number = files.keys().next_back().map_or(0, |file| file.number);
+        let (growing, buffer, cache) = Default::default();
+        Self {
+            volume,
+            head,
+            sizes,
+            index,
+            files,
+            last_number,
+            segment,
+            growing,
+            batch: 1,
+            buffer,
+            cache,
+            failed: false,
+        }
+    }
+
+    /// Makes the recovered state durable, and erases a torn frame. Needs no free space.
+    fn repair(&mut self, last_frame: usize, torn_end: Option<usize>) -> io::Result<()> {
+        let Segment { id, file, end, .. } = &mut self.segment;
+        let is_recorded = self.head.last_batch == self.batch;
+        if !is_recorded {
+            // The frame may be only in the page cache. If its sync failed, another sync alone would not write it.
+            file.write(last_frame as u64, &self.cache.recovered[last_frame..])?;
+        }
+        match write_zeros(&mut **file, &mut { *end }, torn_end.unwrap_or(0) as u64) {
+            // A torn frame can have holes.
+            Err(error) if is_full(&error) => {
+                file.set_len(*end)?;
+                self.files.insert(*id, *end);
+            }
+            erased => erased?,
+        }
+        file.sync()?;
+        self.volume.sync()?;
+        if !is_recorded {
+            self.head.record(self.batch)?;
+        }
+        self.head.sync()
+    }
+}
+
+/// Applies the frames of a segment up to the first invalid one. The error describes the damage.
+fn replay(segment: &[u8], salt: Salt, file: FileId, sizes: Sizes) -> Result<Replayed, String> {
+    let (mut state, mut offset) = (Replayed::default(), 0);
+    while let Some(frame::Frame { batch, body: Some(body) }) = frame::parse(segment, offset, salt, file) {
+        let invalid = || format!("batch {batch} contradicts the batches before it");
+        let changes = frame::contents(body, Kind::Changes).next().ok_or_else(invalid)?;
+        let changes: Vec<Change> =
+            wire::decode(changes).map_err(|error| format!("batch {batch}: {error}"))?;
+        let is_checkpoint = matches!(changes[..], [Change::Checkpoint(_)]);
+        if is_checkpoint != (offset == 0) || (offset > 0 && state.batch.checked_add(1) != Some(batch)) {
+            return Err(invalid());
+        }
+        for change in &changes {
+            state.index.apply(change, sizes.extent_bytes).map_err(|_| invalid())?;
+        }
+        (state.batch, state.last_frame) = (batch, offset..offset + HEADER_BYTES + body.len());
+        offset = state.last_frame.end;
+        if is_checkpoint {
+            state.checkpoint_bytes = offset;
+        }
+    }
+    if offset == 0 || !state.index.is_valid() {
+        return Err("its checkpoint is invalid".to_owned());
+    }
+    state.torn_end = segment[offset..].iter().rposition(|byte| *byte != 0).map(|last| offset + last + 1);
+    match (offset + 1..state.torn_end.unwrap_or(0)).find_map(|at| frame::parse(segment, at, salt, file)) {
+        Some(later) => {
+            Err(format!("the batch at byte {offset} is invalid, but batch {} follows", later.batch))
+        }
+        None => Ok(state),
+    }
+}
