@@ -173,12 +173,12 @@ where
         entries: &mut Vec<E>,
     ) -> Result<(), StoreError> {
         let state = lock(&self.disk.state);
-        let mut left = max_bytes;
+        let (mut left, earlier) = (max_bytes, entries.len());
         for entry in state.image.range(log, range) {
             let mut bytes = Vec::new();
             crate::wire::encode(entry, usize::MAX, &mut bytes)?;
             let fits = left.checked_sub(bytes.len());
-            if fits.is_none() && left < max_bytes {
+            if fits.is_none() && entries.len() > earlier {
                 break;
             }
             entries.push(entry.clone());

@@ -85,6 +85,11 @@ impl Bounds {
     const fn end(self) -> Option<u64> {
         self.first.checked_add(self.length)
     }
+
+    /// The index of the last entry, if there is one.
+    fn last(self) -> Option<u64> {
+        self.first.checked_add(self.length.checked_sub(1)?)
+    }
 }
 
 impl<V, E> Tables<V, E> {
@@ -234,7 +239,6 @@ impl<V, E: Serialize + DeserializeOwned> Tables<V, E> {
         mut visit: impl FnMut(u64, usize, E) -> bool,
     ) -> Result<(), StoreError> {
         let Some(bounds) = self.logs.get(&log).copied() else { return Ok(()) };
-        let Some(end) = bounds.end() else { return Err(apply_error(log, ApplyError::Exhausted)) };
         let read = self.database.begin_read().map_err(|error| io("reading", error))?;
         let table = match read.open_table(ENTRIES) {
             Ok(table) => table,
@@ -251,12 +255,12 @@ impl<V, E: Serialize + DeserializeOwned> Tables<V, E> {
                 return Err(StoreError::Gap { log, expected, found: Some(index) });
             }
             let entry = wire::decode_from_storage(value.value(), &entry_place(log, index))?;
-            if !visit(index, value.value().len(), entry) {
+            if !visit(index, value.value().len(), entry) || index == u64::MAX {
                 return Ok(());
             }
             expected = expected.saturating_add(1);
         }
-        if expected < end {
+        if bounds.last().is_some_and(|last| expected <= last) {
             return Err(StoreError::Gap { log, expected, found: None });
         }
         Ok(())
@@ -285,7 +289,7 @@ where
     }
 
     fn last_entry(&self, log: LogId) -> Result<Option<(u64, E)>, RecoverError> {
-        let last = self.logs.get(&log).and_then(|bounds| bounds.end()).and_then(|end| end.checked_sub(1));
+        let last = self.logs.get(&log).and_then(|bounds| bounds.last());
         let mut found = None;
         if let Some(last) = last {
             self.visit(log, last, |index, _, entry| {
