@@ -9,7 +9,8 @@ use quorate_models::targets::targets;
 use quorate_models::{breaker, commit, raft, saga, tcc};
 
 /// Targets outside this package, with the test that replays their corpus.
-const EXTERNAL_TARGETS: [(&str, &str); 1] = [("kv_requests", "examples/kv/tests/kills/parsing.rs")];
+const EXTERNAL_TARGETS: [(&str, &str); 2] =
+    [("kv_requests", "examples/kv/tests/kills/parsing.rs"), ("wal_recovery", "tests/store/main.rs")];
 /// The minimum number of inputs in a corpus.
 const INPUTS_MIN: usize = 5;
 /// The minimum that the inputs of a corpus reach together: steps, or decoded values. A few inputs may be invalid.

@@ -4,16 +4,18 @@
 //! - `commit` and `on-raft`: a transfer of 50 is committed, but no participant has received the decision. A transfer
 //!   of 7 has only the vote of the first participant.
 
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::MutexGuard;
 use std::time::Duration;
 
 use quorate::commit::{self, Coordinator, Participant, participant};
 use quorate::commit_on_raft::{CoordinatorOnRaft, ParticipantGroupClient};
-use quorate::driver::{RedbStore, Store, StoreError};
+use quorate::driver::{RedbStore, Store, StoreError, StoreReader, WalStore};
 use quorate::durable::{DurableState, Identity, Image, Record, Recover};
 use quorate::either::{self, Either};
 use quorate::id::{CellId, ClusterId, LogId, NodeId};
+use quorate::machine::Machine;
 use quorate::on_raft;
 use quorate::raft::{self, Cell, Entry, Raft, Term};
 use quorate::testing::{Cluster, Node};
@@ -44,9 +46,12 @@ impl Fixture {
         fixture
     }
 
+    fn path(&self, name: &str, node: NodeId) -> PathBuf {
+        self.directory.path().join(format!("{name}-{}", node.0))
+    }
+
     fn open<V, E>(&self, name: &str, node: NodeId) -> RedbStore<V, E> {
-        let path = self.directory.path().join(format!("{name}-{}", node.0));
-        RedbStore::open(&path, Identity { cluster: CLUSTER, node }).unwrap()
+        RedbStore::open(&self.path(name, node), Identity { cluster: CLUSTER, node }).unwrap()
     }
 }
 
@@ -167,4 +172,37 @@ fn a_mistake_in_a_migration_can_be_corrected() {
     open().migrate_raft(&right).unwrap();
     assert!(image(&open()).log(raft::LOG).filter_map(|(_, entry)| entry.command()).eq(&[10, 20, 30]));
     Raft::recover(right, &open(), 0).unwrap();
+}
+
+#[test]
+fn raft_migrates_to_the_log_only_with_converted_values() {
+    type Wal = WalStore<Cell, Entry<u64>>;
+    for release in RELEASES {
+        let (fixture, me) = (Fixture::unpack(release), NodeId(2));
+        let (path, identity) = (fixture.path("raft", me), Identity { cluster: CLUSTER, node: me });
+        let refusal = Wal::open(&path, identity).err().map(|error| error.to_string());
+        assert_eq!(
+            refusal.is_some_and(|error| error.contains("call `migrate_raft`")),
+            release == RELEASES[0]
+        );
+        Wal::migrate(&path, identity, |old| old.migrate_raft(&member(me, &VOTERS))).unwrap();
+        let store = Wal::open(&path, identity).unwrap();
+        assert!(image(&store).log(raft::LOG).filter_map(|(_, entry)| entry.command()).eq(&[10, 20, 30]));
+        Raft::recover(member(me, &VOTERS), &store, 0).unwrap();
+    }
+}
+
+#[test]
+fn transactions_migrate_to_the_log_whole() {
+    type Side = Either<Coordinator<i64>, Participant<i64>>;
+    type Stored = Image<<Side as Machine>::Cell, <Side as Machine>::Entry>;
+    for release in RELEASES {
+        let fixture = Fixture::unpack(release);
+        for node in VOTERS {
+            let path = fixture.path("commit", node);
+            let before: Stored = image(&StoreReader::open(&path).unwrap());
+            let after = image(&WalStore::open(&path, Identity { cluster: CLUSTER, node }).unwrap());
+            assert!(!before.is_empty() && before == after, "{release}, {node}");
+        }
+    }
 }

@@ -1,0 +1,103 @@
+//! The store of a service.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use quorate::driver::StartError;
+use quorate::driver::service::{Service, Setup};
+use quorate::durable::RecoverError;
+use quorate::raft::Index;
+use quorate::replicated::StateMachine;
+
+use super::*;
+
+#[derive(Default)]
+struct Length(usize);
+
+impl StateMachine for Length {
+    type Command = String;
+    type Response = usize;
+    type Query = ();
+    type Answer = ();
+    type Snapshot = [usize; 1];
+
+    fn apply(&mut self, _: Index, text: String) -> usize {
+        self.0 += text.len();
+        self.0
+    }
+
+    fn query(&self, (): ()) {}
+
+    fn snapshot(&self) -> [usize; 1] {
+        [self.0]
+    }
+
+    fn restore(&mut self, length: usize) {
+        self.0 = length;
+    }
+}
+
+fn setup() -> Setup {
+    let address = SocketAddr::from(([127, 0, 0, 1], 0));
+    let mut setup = Setup::new(IDENTITY.cluster, IDENTITY.node, [(IDENTITY.node, address)]);
+    setup.config.request_timeout = Duration::from_secs(120);
+    setup
+}
+
+/// Writes `texts`, stops the node, and returns the last response.
+fn run(service: Result<Service<Length>, StartError>, texts: &[&str]) -> usize {
+    let service = service.unwrap();
+    let responses: Vec<_> =
+        texts.iter().map(|text| service.write((*text).to_owned()).wait().unwrap()).collect();
+    service.shutdown();
+    service.join().unwrap();
+    responses[texts.len() - 1]
+}
+
+#[test]
+fn a_service_migrates_and_both_ways_to_start_it_work() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path();
+    let on_redb = || setup().start_with(RedbStore::open(path, IDENTITY).unwrap());
+    setup().create(path).unwrap();
+    assert_eq!((run(on_redb(), &["a"]), path.join("quorate.wal").exists()), (1, false));
+    assert_eq!((run(setup().start(path), &["b"]), path.join("quorate.wal").exists()), (2, true));
+    assert_eq!(run(on_redb(), &["c"]), 3);
+    assert_eq!(run(setup().start(path), &["d"]), 4);
+}
+
+#[test]
+fn a_store_that_the_service_cannot_run_is_not_superseded() {
+    let directory = tempfile::tempdir().unwrap();
+    setup().create(directory.path()).unwrap();
+    let mut other_voters = setup();
+    other_voters.config.raft.voters.push(NodeId(7));
+    let error = other_voters.start::<Length>(directory.path()).err();
+    assert!(matches!(error, Some(StartError::Recover(RecoverError::OtherVoters { .. }))), "{error:?}");
+    assert!(!directory.path().join("quorate.wal").exists());
+}
+
+#[test]
+fn a_service_runs_on_the_database_if_the_copy_fails() {
+    let directory = tempfile::tempdir().unwrap();
+    setup().create(directory.path()).unwrap();
+    fs::create_dir(directory.path().join("quorate.wal.new")).unwrap();
+    assert_eq!(run(setup().start(directory.path()), &["a"]), 1);
+    assert!(!directory.path().join("quorate.wal").exists());
+}
+
+#[test]
+fn a_start_names_the_damaged_segment() {
+    let directory = tempfile::tempdir().unwrap();
+    setup().create(directory.path()).unwrap();
+    run(setup().start(directory.path()), &["x".repeat(900_000).as_str(); 7]);
+    let oldest = directory.path().join("000000000001.log");
+    let mut bytes = fs::read(&oldest).unwrap();
+    bytes[2_000_000] ^= 1;
+    fs::write(&oldest, bytes).unwrap();
+    let error = setup().start::<Length>(directory.path()).err();
+    assert!(
+        matches!(&error, Some(StartError::Store(StoreError::Damaged { path, .. })) if *path == oldest),
+        "{error:?}"
+    );
+}
