@@ -12,6 +12,8 @@ use crate::{Result, VALUE};
 pub trait Client: Sized + 'static {
     /// Returns once the server has replied on this connection.
     async fn open(stream: TcpStream) -> Result<Self>;
+    /// A round trip that the server answers without its cluster.
+    async fn ping(&mut self) -> Result<()>;
     /// Writes [`VALUE`].
     async fn put(&mut self, key: &str) -> Result<()>;
     /// A linearizable read, which must return [`VALUE`].
@@ -26,8 +28,12 @@ pub struct Redis {
 impl Client for Redis {
     async fn open(stream: TcpStream) -> Result<Self> {
         let mut client = Self { stream: BufReader::new(stream), buffer: Vec::new() };
-        client.call(&[b"PING"], &[b"+PONG"]).await?;
+        client.ping().await?;
         Ok(client)
+    }
+
+    async fn ping(&mut self) -> Result<()> {
+        self.call(&[b"PING"], &[b"+PONG"]).await
     }
 
     async fn put(&mut self, key: &str) -> Result<()> {
@@ -60,15 +66,20 @@ impl Redis {
     }
 }
 
-pub struct Etcd(h2::client::SendRequest<Bytes>);
+pub struct Etcd(h2::client::SendRequest<Bytes>, h2::PingPong);
 
 impl Client for Etcd {
     async fn open(stream: TcpStream) -> Result<Self> {
         let (requests, mut connection) = h2::client::handshake(stream).await?;
-        let mut pings = connection.ping_pong().ok_or("the connection has no pings")?;
+        let pings = connection.ping_pong().ok_or("the connection has no pings")?;
         tokio::task::spawn_local(connection);
-        pings.ping(h2::Ping::opaque()).await?;
-        Ok(Self(requests))
+        let mut client = Self(requests, pings);
+        client.ping().await?;
+        Ok(client)
+    }
+
+    async fn ping(&mut self) -> Result<()> {
+        Ok(self.1.ping(h2::Ping::opaque()).await.map(drop)?)
     }
 
     async fn put(&mut self, key: &str) -> Result<()> {

@@ -12,7 +12,7 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 const KEYS: usize = 10_000;
 const VALUE: [u8; 256] = [b'v'; 256];
-const USAGE: &str = "usage: load resp|grpc fill|put|get ADDRESS CLIENTS SECONDS";
+const USAGE: &str = "usage: load resp|grpc fill|put|get|ping ADDRESS CLIENTS SECONDS";
 
 #[derive(Clone, Copy, PartialEq)]
 enum Work {
@@ -20,6 +20,7 @@ enum Work {
     Fill,
     Put,
     Get,
+    Ping,
 }
 
 fn main() -> Result<()> {
@@ -29,6 +30,7 @@ fn main() -> Result<()> {
         "fill" => Work::Fill,
         "put" => Work::Put,
         "get" => Work::Get,
+        "ping" => Work::Ping,
         _ => return Err(USAGE.into()),
     };
     let (clients, window) = (clients.parse()?, Duration::try_from_secs_f64(seconds.parse()?)?);
@@ -59,8 +61,9 @@ async fn measure<C: Client>(work: Work, address: &str, clients: usize, window: D
     }
     let (count, seconds) = (latencies.len(), start.elapsed().as_secs_f64());
     latencies.sort_unstable();
-    let [p50, p99] = [50, 99].map(|percent| latencies[count * percent / 100].as_secs_f64() * 1e3);
-    println!(r#"{{"count": {count}, "seconds": {seconds}, "p50": {p50}, "p99": {p99}}}"#);
+    let [p50, p99, max] =
+        [50, 99, 100].map(|percent| latencies[(count - 1) * percent / 100].as_secs_f64() * 1e3);
+    println!(r#"{{"count": {count}, "seconds": {seconds}, "p50": {p50}, "p99": {p99}, "max": {max}}}"#);
     Ok(())
 }
 
@@ -78,9 +81,10 @@ async fn run(
         let sent = Instant::now();
         match work {
             Work::Fill if number >= KEYS => break,
-            Work::Put | Work::Get if sent >= end => break,
+            Work::Put | Work::Get | Work::Ping if sent >= end => break,
             Work::Fill | Work::Put => client.put(&key).await?,
             Work::Get => client.get(&key).await?,
+            Work::Ping => client.ping().await?,
         }
         latencies.push(sent.elapsed());
     }
