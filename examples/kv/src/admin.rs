@@ -1,16 +1,16 @@
 //! Commands of an operator for a running cluster. They speak the Redis protocol, like every client.
 
-use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::io;
+use std::net::SocketAddr;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate::id::NodeId;
-use redis_protocol::resp2::decode::decode;
 use redis_protocol::resp2::types::OwnedFrame;
 
 use crate::args::{Addresses, ChangeArgs};
 use crate::print_line;
+use crate::remote::Access;
 
 /// How long to try to reach a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
@@ -18,28 +18,27 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 const START_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a new node may take to receive all data.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3600);
-/// How long one request may take.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Removes a node from the cluster, adds one, or replaces one by the other. Returns once the change has ended.
 pub(crate) fn change(
-    ChangeArgs { at, force }: ChangeArgs,
+    ChangeArgs { at, force, access }: ChangeArgs,
     old: Option<NodeId>,
     new: Option<(NodeId, Addresses)>,
 ) -> Result<(), String> {
+    let access = &Access::load(&access)?;
     let mut words = vec!["MEMBERS".to_owned(), if force { "FORCE" } else { "CHANGE" }.to_owned()];
     words.push(old.map_or_else(|| "-".to_owned(), |node| node.0.to_string()));
     if let Some((NodeId(id), Addresses { listen, client })) = new {
-        let store = store_of(id, client)?;
-        check_cluster(id, client, at)?;
+        let store = store_of(access, id, client)?;
+        check_cluster(access, id, client, at)?;
         words.extend([id.to_string(), store, listen.to_string(), client.to_string()]);
     }
-    let leader = ask_leader(at, &words)?;
+    let leader = ask_leader(access, at, &words)?;
     if let Some((id, _)) = new {
         print_line(&format!("node {}: receives the data", id.0));
-        await_vote(leader, id)?;
+        await_vote(access, leader, id)?;
     }
     match (old, new) {
         (Some(old), Some((new, _))) => print_line(&format!("node {} has replaced node {}", new.0, old.0)),
@@ -51,8 +50,8 @@ pub(crate) fn change(
 }
 
 /// Refuses a new node that would reject every message of the cluster. Older releases do not report their cluster id.
-fn check_cluster(id: u64, client: SocketAddr, at: SocketAddr) -> Result<(), String> {
-    match [client, at].map(|node| field(&info(node).ok()?, "cluster_id").map(str::to_owned)) {
+fn check_cluster(access: &Access, id: u64, client: SocketAddr, at: SocketAddr) -> Result<(), String> {
+    match [client, at].map(|node| field(&info(access, node).ok()?, "cluster_id").map(str::to_owned)) {
         [Some(found), Some(expected)] if found != expected => Err(format!(
             "node {id} has the cluster id {found}: create it again, and start it, with `--cluster {expected}`"
         )),
@@ -61,10 +60,10 @@ fn check_cluster(id: u64, client: SocketAddr, at: SocketAddr) -> Result<(), Stri
 }
 
 /// The store of a new node, which waits to join.
-fn store_of(id: u64, client: SocketAddr) -> Result<String, String> {
+fn store_of(access: &Access, id: u64, client: SocketAddr) -> Result<String, String> {
     let deadline = Instant::now() + START_TIMEOUT;
     loop {
-        let info = info(client).map_err(|error| {
+        let info = info(access, client).map_err(|error| {
             format!("node {id} does not answer at {client}: {error}. Start it first: `kv init --join`, then `kv node`")
         })?;
         match (field(&info, "node"), field(&info, "joining_store")) {
@@ -84,10 +83,10 @@ fn store_of(id: u64, client: SocketAddr) -> Result<String, String> {
 }
 
 /// Sends a request to the leader, which any node names. Returns the leader's address.
-fn ask_leader(mut at: SocketAddr, words: &[String]) -> Result<SocketAddr, String> {
+fn ask_leader(access: &Access, mut at: SocketAddr, words: &[String]) -> Result<SocketAddr, String> {
     let deadline = Instant::now() + LEADER_TIMEOUT;
     loop {
-        let reply = call(at, words).map_err(|error| format!("no answer from {at}: {error}"))?;
+        let reply = access.call(at, words).map_err(|error| format!("no answer from {at}: {error}"))?;
         let OwnedFrame::Error(error) = reply else { return Ok(at) };
         let parts: Vec<&str> = error.split(' ').collect();
         match parts.as_slice() {
@@ -99,11 +98,11 @@ fn ask_leader(mut at: SocketAddr, words: &[String]) -> Result<SocketAddr, String
 }
 
 /// Waits until the node at `at` counts `node` as a voter.
-fn await_vote(at: SocketAddr, node: NodeId) -> Result<(), String> {
+fn await_vote(access: &Access, at: SocketAddr, node: NodeId) -> Result<(), String> {
     let deadline = Instant::now() + CATCH_UP_TIMEOUT;
     while Instant::now() < deadline {
         // The node may be restarting.
-        let voters = info(at).ok().and_then(|info| field(&info, "voters").map(str::to_owned));
+        let voters = info(access, at).ok().and_then(|info| field(&info, "voters").map(str::to_owned));
         if voters.is_some_and(|voters| voters.split(',').any(|voter| voter == node.0.to_string())) {
             return Ok(());
         }
@@ -112,8 +111,8 @@ fn await_vote(at: SocketAddr, node: NodeId) -> Result<(), String> {
     Err(format!("node {} has not received all data after an hour. The cluster goes on trying", node.0))
 }
 
-fn info(at: SocketAddr) -> io::Result<String> {
-    match call(at, &["INFO".to_owned()])? {
+fn info(access: &Access, at: SocketAddr) -> io::Result<String> {
+    match access.call(at, &["INFO"])? {
         OwnedFrame::BulkString(text) => String::from_utf8(text).map_err(io::Error::other),
         other => Err(io::Error::other(format!("unexpected reply: {other:?}"))),
     }
@@ -121,26 +120,4 @@ fn info(at: SocketAddr) -> io::Result<String> {
 
 fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
-}
-
-/// Sends one request over a connection of its own, and returns the reply.
-fn call(at: SocketAddr, words: &[String]) -> io::Result<OwnedFrame> {
-    let mut stream = TcpStream::connect_timeout(&at, REQUEST_TIMEOUT)?;
-    stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
-    let mut request = format!("*{}\r\n", words.len());
-    for word in words {
-        request.push_str(&format!("${}\r\n{word}\r\n", word.len()));
-    }
-    stream.write_all(request.as_bytes())?;
-    let (mut received, mut chunk) = (Vec::new(), [0; 4096]);
-    loop {
-        let read = stream.read(&mut chunk)?;
-        if read == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        received.extend_from_slice(chunk.get(..read).unwrap_or_default());
-        if let Some((reply, _)) = decode(&received).map_err(io::Error::other)? {
-            return Ok(reply);
-        }
-    }
 }

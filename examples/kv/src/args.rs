@@ -13,6 +13,8 @@ use quorate::id::{ClusterId, NodeId};
 
 /// The default of `--compact-after`.
 pub(crate) const COMPACT_AFTER: u64 = 64 << 20;
+/// The default of `--max-backlog`.
+const MAX_BACKLOG: usize = 1 << 30;
 
 /// A replicated key-value store. The nodes replicate with Raft; clients use the Redis protocol.
 #[derive(Debug, PartialEq, Eq, Parser)]
@@ -89,6 +91,36 @@ pub(crate) struct ChangeArgs {
     /// Makes the change even if no majority of the resulting nodes replies. The cluster is then down until one does.
     #[arg(long)]
     pub(crate) force: bool,
+    #[command(flatten)]
+    pub(crate) access: AccessArgs,
+}
+
+/// How an operator's command reaches the nodes.
+#[derive(Debug, PartialEq, Eq, Args)]
+pub(crate) struct AccessArgs {
+    /// A file with the password of the nodes. The default is the environment variable KV_PASSWORD.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) password_file: Option<PathBuf>,
+    /// Connects with TLS, and trusts the authorities in this PEM file.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) client_ca: Option<PathBuf>,
+}
+
+/// How a node serves clients.
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub(crate) struct ClientArgs {
+    /// A file with the password that clients and operators must send. The default is the environment variable KV_PASSWORD.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) password_file: Option<PathBuf>,
+    /// Requires TLS of clients, and shows them the certificate chain in this PEM file. It is read again when it changes.
+    #[arg(long, value_name = "FILE", requires = "client_key")]
+    pub(crate) client_cert: Option<PathBuf>,
+    /// A PEM file with the key of --client-cert.
+    #[arg(long, value_name = "FILE", requires = "client_cert")]
+    pub(crate) client_key: Option<PathBuf>,
+    /// The memory for the requests of all clients that write a pipeline before they read its replies.
+    #[arg(long, value_name = "BYTES", default_value_t = MAX_BACKLOG)]
+    pub(crate) max_backlog: usize,
 }
 
 /// `kv cluster`.
@@ -106,6 +138,8 @@ pub(crate) struct ClusterArgs {
     /// Where Raft and the connections between nodes run.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) driver: Driver,
+    #[command(flatten)]
+    pub(crate) clients: ClientArgs,
 }
 
 /// `kv init` and `kv node`.
@@ -135,6 +169,8 @@ pub(crate) struct NodeArgs {
     /// Stops the node when its standard input closes.
     #[arg(long)]
     pub(crate) until_stdin_closes: bool,
+    #[command(flatten)]
+    pub(crate) clients: ClientArgs,
 }
 
 /// The driver of a node. The nodes of a cluster may use different ones.
@@ -212,6 +248,15 @@ impl NodeArgs {
         }
         if self.driver == Driver::Threads {
             option("--driver", "threads".into());
+        }
+        let ClientArgs { password_file, client_cert, client_key, max_backlog } = &self.clients;
+        for (name, file) in
+            [("--password-file", password_file), ("--client-cert", client_cert), ("--client-key", client_key)]
+        {
+            file.iter().for_each(|file| option(name, file.into()));
+        }
+        if *max_backlog != MAX_BACKLOG {
+            option("--max-backlog", max_backlog.to_string().into());
         }
         if self.compact_after != COMPACT_AFTER {
             words.extend(["--compact-after".into(), self.compact_after.to_string().into()]);

@@ -7,34 +7,50 @@ use std::vec;
 
 use bytes::Bytes;
 use quorate::replicated::Error;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
+use tokio_rustls::TlsAcceptor;
 
+use crate::args::ClientArgs;
 use crate::command::{Op, Outcome};
 use crate::node::Node;
-use crate::pipeline::{Pending, Pipeline};
+use crate::password::Password;
+use crate::pipeline::{Batch, Pending, Pipeline};
 use crate::reply::{Protocol, Reply};
 use crate::requests::{self, Local};
+use crate::socket::{Backlog, CHUNK_BYTES, Socket, Stream};
+use crate::tls::Certificate;
 use crate::{describe, members};
 
 /// The most clients at a time: half of the usual limit of open files.
 const CLIENTS_MAX: usize = 512;
-/// A connection without a request for this long is closed.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
-/// How long one write of a reply may take.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long to read from a client after the last reply, before the connection is closed.
-const LINGER: Duration = Duration::from_secs(1);
-/// The most bytes read at a time. Replies are also written once they reach this size.
-const CHUNK_BYTES: usize = 64 << 10;
+/// The time for the TLS handshake and the password together. Without it, anyone could occupy the places of clients.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The outcomes of a batch that have no reply yet.
 type Outcomes = Result<vec::IntoIter<Outcome>, Error>;
 
+/// The conditions for clients.
+pub(crate) struct Admission {
+    pub(crate) password: Option<Password>,
+    certificate: Option<Certificate>,
+    backlog: Backlog,
+}
+
+impl Admission {
+    pub(crate) fn load(args: &ClientArgs) -> Result<Self, String> {
+        let files = args.client_cert.as_ref().zip(args.client_key.as_ref());
+        Ok(Self {
+            password: Password::load(args.password_file.as_deref())?,
+            certificate: files.map(|(certificate, key)| Certificate::load(certificate, key)).transpose()?,
+            backlog: Backlog::new(args.max_backlog),
+        })
+    }
+}
+
 /// Accepts clients until the process ends.
-pub(crate) async fn accept(node: Node, listener: TcpListener) {
+pub(crate) async fn accept(node: Node, listener: TcpListener, mut admission: Admission) {
     let places = Arc::new(Semaphore::new(CLIENTS_MAX));
     for id in 1.. {
         let Ok((stream, _)) = listener.accept().await else {
@@ -48,19 +64,31 @@ pub(crate) async fn accept(node: Node, listener: TcpListener) {
             let _ = stream.into_std().and_then(|mut stream| stream.write(error.as_bytes()));
             continue;
         };
-        let (node, name, out) = (node.clone(), Bytes::new(), Vec::new());
-        let connection = Connection { node, stream, id, name, protocol: Protocol::Resp2, out };
+        let (node, backlog) = (node.clone(), admission.backlog.clone());
+        let tls = admission.certificate.as_mut().map(Certificate::acceptor);
+        let pipeline = Pipeline::new(admission.password.clone());
+        // An error is not reported: the client notices itself when its connection breaks.
         tokio::spawn(async move {
-            // Nothing to report: the client notices itself when its connection breaks.
-            let _ = connection.serve().await;
-            drop(place);
+            let (_place, deadline) = (place, Instant::now() + LOGIN_TIMEOUT);
+            let socket = Socket::new(timeout_at(deadline, handshake(stream, tls)).await??, backlog);
+            let (name, protocol, out) = (Bytes::new(), Protocol::Resp2, Vec::new());
+            Connection { node, socket, pipeline, id, name, protocol, out }.serve(deadline).await
         });
     }
 }
 
+async fn handshake(stream: TcpStream, tls: Option<TlsAcceptor>) -> io::Result<Box<dyn Stream>> {
+    stream.set_nodelay(true)?;
+    Ok(match tls {
+        Some(tls) => Box::new(tls.accept(stream).await?),
+        None => Box::new(stream),
+    })
+}
+
 struct Connection {
     node: Node,
-    stream: TcpStream,
+    socket: Socket,
+    pipeline: Pipeline,
     id: i64,
     name: Bytes,
     protocol: Protocol,
@@ -69,30 +97,44 @@ struct Connection {
 }
 
 impl Connection {
-    /// Serves the client until it disconnects or sends a malformed request.
-    async fn serve(mut self) -> io::Result<()> {
-        self.stream.set_nodelay(true)?;
-        let (mut pipeline, mut chunk) = (Pipeline::default(), Vec::with_capacity(CHUNK_BYTES));
-        while timeout(IDLE_TIMEOUT, self.stream.read_buf(&mut chunk)).await?? > 0 {
-            pipeline.requests.push(&chunk);
-            chunk.clear();
-            while let Some(batch) = pipeline.next_batch() {
-                let mut outcomes = self.run(batch.ops, batch.writes).await.map(Vec::into_iter);
-                for pending in batch.replies {
-                    let reply = self.reply(pending, &mut outcomes).await;
-                    self.send(reply).await?;
+    /// Serves the client until it disconnects, sends a malformed request, or has not sent the password by the deadline.
+    async fn serve(mut self, deadline: Instant) -> io::Result<()> {
+        loop {
+            let goes_on = match self.pipeline.next_batch() {
+                batch if self.pipeline.requests.is_unauthenticated => {
+                    timeout_at(deadline, self.step(batch)).await?
                 }
-                self.flush().await?;
-                if batch.is_last {
-                    return self.close().await;
-                }
+                batch => self.step(batch).await,
+            };
+            if !goes_on? {
+                return self.socket.close().await;
             }
         }
-        Ok(())
+    }
+
+    /// Answers a batch, or receives more requests if there is none. Returns whether the connection stays open.
+    async fn step(&mut self, batch: Option<Batch>) -> io::Result<bool> {
+        let Some(batch) = batch else {
+            return self.socket.receive(|bytes| self.pipeline.requests.push(bytes)).await;
+        };
+        let mut outcomes = self.run(batch.ops, batch.writes).await.map(Vec::into_iter);
+        for pending in batch.replies {
+            match pending {
+                Pending::Exec(queued) if outcomes.is_ok() => {
+                    Reply::write_array_head(queued.len(), &mut self.out);
+                    for pending in queued {
+                        self.answer(pending, &mut outcomes).await?;
+                    }
+                }
+                pending => self.answer(pending, &mut outcomes).await?,
+            }
+        }
+        self.flush().await?;
+        Ok(!batch.is_last)
     }
 
     /// Runs operations atomically and in order: as one entry of the log, or as one linearizable read.
-    async fn run(&self, ops: Vec<Op>, writes: bool) -> Result<Vec<Outcome>, Error> {
+    async fn run(&mut self, ops: Vec<Op>, writes: bool) -> Result<Vec<Outcome>, Error> {
         if writes {
             self.node.service.write(ops).await
         } else if ops.is_empty() {
@@ -104,18 +146,14 @@ impl Connection {
         }
     }
 
-    async fn reply(&mut self, pending: Pending, outcomes: &mut Outcomes) -> Reply {
-        let next = |outcomes: &mut vec::IntoIter<Outcome>| outcomes.next().map_or(Reply::Null, Reply::from);
-        match (pending, outcomes) {
+    async fn answer(&mut self, pending: Pending, outcomes: &mut Outcomes) -> io::Result<()> {
+        let reply = match (pending, outcomes) {
             (Pending::Reply(reply), _) => reply,
             (Pending::Local(request), _) => self.on_local(request).await.unwrap_or_else(Reply::from),
-            (Pending::Outcome | Pending::Exec(_), Err(error)) => Reply::from(*error),
-            (Pending::Outcome, Ok(outcomes)) => next(outcomes),
-            (Pending::Exec(queued), Ok(outcomes)) => {
-                let reply = |queued| if let Pending::Reply(reply) = queued { reply } else { next(outcomes) };
-                Reply::Array(queued.into_iter().map(reply).collect())
-            }
-        }
+            (_, Err(error)) => Reply::from(*error),
+            (_, Ok(outcomes)) => outcomes.next().map_or(Reply::Null, Reply::from),
+        };
+        self.send(reply).await
     }
 
     async fn on_local(&mut self, request: Local) -> Result<Reply, Error> {
@@ -152,15 +190,9 @@ impl Connection {
     }
 
     async fn flush(&mut self) -> io::Result<()> {
-        timeout(WRITE_TIMEOUT, self.stream.write_all(&self.out)).await??;
+        // A client without the password gets no part of the backlog.
+        self.socket.send(&self.out, !self.pipeline.requests.is_unauthenticated).await?;
         self.out.clear();
         Ok(())
-    }
-
-    /// Closes the connection after the last reply. Reads and drops input for a while first: a socket that is closed
-    /// with unread input resets the connection, and the client might lose the reply.
-    async fn close(mut self) -> io::Result<()> {
-        self.stream.shutdown().await?;
-        timeout(LINGER, tokio::io::copy(&mut self.stream, &mut tokio::io::sink())).await?.map(drop)
     }
 }

@@ -139,7 +139,18 @@ impl Layout {
             let peers = peers.into_iter().collect();
             let dir = args.dir.join(format!("node-{}", id.0));
             let (cluster, compact_after, driver) = (self.cluster, COMPACT_AFTER, args.driver);
-            NodeArgs { id, cluster, dir, addresses, peers, compact_after, driver, until_stdin_closes: false }
+            let (clients, until_stdin_closes) = (args.clients.clone(), false);
+            NodeArgs {
+                id,
+                cluster,
+                dir,
+                addresses,
+                peers,
+                compact_after,
+                driver,
+                until_stdin_closes,
+                clients,
+            }
         };
         self.nodes.iter().map(args).collect()
     }

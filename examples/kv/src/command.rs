@@ -57,3 +57,9 @@ pub(crate) enum Outcome {
 pub(crate) fn parse_word<T: std::str::FromStr>(word: &[u8]) -> Option<T> {
     std::str::from_utf8(word).ok()?.parse().ok()
 }
+
+/// Parses a decimal number as Redis does: `+5`, `007` and `-0` are not numbers.
+pub(crate) fn parse_integer(word: &[u8]) -> Option<i64> {
+    let is_canonical = matches!(word, b"0" | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
+    parse_word(word).filter(|_| is_canonical)
+}

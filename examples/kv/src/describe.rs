@@ -85,6 +85,7 @@ fn raft_section(Node { cluster, me, service }: &Node, status: &Status) -> String
         snapshots_saved: status.snapshots_saved,
         snapshots_restored: status.snapshots_restored,
         level: status.level,
+        state_version: status.version,
         sessions: status.sessions,
         requests_pending: status.pending,
     };

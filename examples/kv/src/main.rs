@@ -65,12 +65,16 @@ mod describe;
 mod members;
 mod migration;
 mod node;
+mod password;
 mod pipeline;
+mod remote;
 mod reply;
 mod reports;
 mod requests;
 mod resp;
+mod socket;
 mod state;
+mod tls;
 
 use std::io::Write;
 use std::process::ExitCode;

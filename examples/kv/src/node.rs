@@ -15,6 +15,7 @@ use quorate::replicated::Operation;
 use quorate::time::Delay;
 
 use crate::args::{Driver, NodeArgs};
+use crate::client::Admission;
 use crate::command::COMMAND_BYTES_MAX;
 use crate::reports::Reports;
 use crate::state::State;
@@ -76,6 +77,8 @@ pub(crate) fn run(args: &NodeArgs) -> Result<(), String> {
 
 fn start(args: &NodeArgs) -> Result<Service<State>, String> {
     let NodeArgs { id: me @ NodeId(id), addresses, .. } = *args;
+    let admission = Admission::load(&args.clients)?;
+    let is_exposed = admission.password.is_none() && !addresses.client.ip().is_loopback();
     let mut store = open(args)?;
     let mut setup = match args.driver {
         Driver::Threads => setup(args),
@@ -94,8 +97,13 @@ fn start(args: &NodeArgs) -> Result<Service<State>, String> {
     if args.until_stdin_closes {
         shut_down_with_stdin(service.clone())?;
     }
-    tokio::spawn(client::accept(Node { cluster, me, service: service.clone() }, clients));
+    tokio::spawn(client::accept(Node { cluster, me, service: service.clone() }, clients, admission));
     print_line(&format!("node {id}: clients at {}, nodes at {}", addresses.client, addresses.listen));
+    if is_exposed {
+        print_error(&format!(
+            "node {id}: anyone who reaches this address has all rights: set --password-file"
+        ));
+    }
     let members = service.members().iter().map(|member| member.node).collect();
     if let Some(difference) = members::difference(&members, &named) {
         print_error(&format!("node {id}: {difference}"));

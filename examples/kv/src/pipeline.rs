@@ -6,9 +6,10 @@
 use bytes::Bytes;
 
 use crate::command::{COMMAND_BYTES_MAX, Op, READ_BYTES_MAX, Read};
+use crate::password::Password;
 use crate::reply::Reply;
 use crate::requests::{self, Local, Request};
-use crate::resp::{ARGUMENT_BYTES_MAX, Requests};
+use crate::resp::{ARGUMENT_BYTES_MAX, Malformed, Requests};
 
 /// The most requests of one batch. Further ones are not read until these are answered (backpressure).
 const REQUESTS_MAX: usize = 512;
@@ -19,6 +20,7 @@ const WORD_BYTES: usize = 4;
 #[derive(Debug, Default)]
 pub(crate) struct Pipeline {
     pub(crate) requests: Requests,
+    password: Option<Password>,
     transaction: Transaction,
     /// The request that did not fit into the last batch.
     next: Batch,
@@ -60,6 +62,13 @@ pub(crate) enum Pending {
 }
 
 impl Pipeline {
+    /// With a password, all requests but `AUTH`, `HELLO AUTH` and `QUIT` are refused until the client has sent it.
+    pub(crate) fn new(password: Option<Password>) -> Self {
+        let mut requests = Requests::default();
+        requests.is_unauthenticated = password.is_some();
+        Self { requests, password, ..Self::default() }
+    }
+
     /// The next batch, if a complete request has arrived.
     pub(crate) fn next_batch(&mut self) -> Option<Batch> {
         let mut batch = std::mem::take(&mut self.next);
@@ -67,6 +76,7 @@ impl Pipeline {
             let next = match self.requests.next() {
                 Ok(Some(words)) => self.on_request(&words.into_iter().map(Bytes::from).collect::<Vec<_>>()),
                 Ok(None) => break,
+                Err(Malformed::Http) => Batch { is_last: true, ..Batch::default() },
                 Err(malformed) => Batch { is_last: true, ..Batch::reply(Reply::error(malformed)) },
             };
             if batch.replies.is_empty() {
@@ -78,23 +88,27 @@ impl Pipeline {
                 break;
             }
         }
-        (!batch.replies.is_empty()).then_some(batch)
+        (!batch.replies.is_empty() || batch.is_last).then_some(batch)
     }
 
     fn on_request(&mut self, words: &[Bytes]) -> Batch {
         let Some((name, arguments)) = words.split_first() else { return Batch::default() };
         let bytes = words.iter().map(|word| word.len() + WORD_BYTES).sum();
         let in_transaction = !matches!(self.transaction, Transaction::None);
-        match requests::parse(name, arguments) {
+        match requests::parse(name, arguments).and_then(|request| self.admit(request)) {
             Err(error) => self.refuse(error),
             Ok(Request::Op(op)) => self.run_or_queue(Batch { bytes, ..Batch::op(op) }),
             Ok(Request::Reply(reply)) => self.run_or_queue(Batch { bytes, ..Batch::reply(reply) }),
             Ok(Request::Quit) => Batch { is_last: true, ..Batch::reply(Reply::OK) },
-            Ok(Request::Local(_) | Request::Multi) if in_transaction => {
+            Ok(Request::Auth { .. }) => unreachable!("`admit` has replaced it"),
+            Ok(Request::Local(Local::Change(_))) if in_transaction => {
                 self.refuse(Reply::error("ERR Command not allowed inside a transaction"))
             }
             Ok(Request::Local(request)) => {
-                Batch { replies: vec![Pending::Local(request)], ..Batch::default() }
+                self.run_or_queue(Batch { bytes, replies: vec![Pending::Local(request)], ..Batch::default() })
+            }
+            Ok(Request::Multi) if in_transaction => {
+                Batch::reply(Reply::error("ERR MULTI calls can not be nested"))
             }
             Ok(Request::Multi) => {
                 self.transaction = Transaction::Open(Batch::default());
@@ -112,6 +126,28 @@ impl Pipeline {
                 }
             },
         }
+    }
+
+    /// Checks the password. Every request passes here in the order of arrival, before it can join a batch.
+    fn admit(&mut self, request: Request) -> Result<Request, Reply> {
+        let Request::Auth { user, password, then } = request else {
+            let is_refused = self.requests.is_unauthenticated && request != Request::Quit;
+            return if is_refused {
+                Err(Reply::error("NOAUTH Authentication required."))
+            } else {
+                Ok(request)
+            };
+        };
+        let is_right = self.password.as_ref().is_none_or(|expected| expected.matches(&password));
+        let error = match user {
+            None if self.password.is_none() => "ERR Client sent AUTH, but no password is set",
+            _ if is_right && user.as_ref().is_none_or(|user| user == "default") => {
+                self.requests.is_unauthenticated = false;
+                return Ok(*then);
+            }
+            _ => "WRONGPASS invalid username-password pair",
+        };
+        Ok(Request::Reply(Reply::error(error)))
     }
 
     fn run_or_queue(&mut self, request: Batch) -> Batch {

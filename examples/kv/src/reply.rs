@@ -49,6 +49,11 @@ impl Reply {
         Self::Map(fields.into_iter().flat_map(|(name, value)| [Self::bulk(name), value]).collect())
     }
 
+    /// Appends the start of an array, whose elements must follow.
+    pub(crate) fn write_array_head(length: usize, out: &mut Vec<u8>) {
+        let _ = write!(out, "*{length}\r\n");
+    }
+
     /// Appends this reply to `out` without its elements, and returns the elements, which must follow. So the encoding of
     /// many large values is never in memory as a whole.
     pub(crate) fn write_head(self, protocol: Protocol, out: &mut Vec<u8>) -> Vec<Self> {

@@ -4,9 +4,10 @@ use bytes::Bytes;
 use quorate::id::NodeId;
 use quorate::raft::StoreId;
 use redis_protocol::redis_keyslot;
+use wildmatch::WildMatch;
 
 use crate::args::Addresses;
-use crate::command::{Op, Outcome, Read, parse_word};
+use crate::command::{Op, Outcome, Read, parse_integer, parse_word};
 use crate::members::ChangeRequest;
 use crate::reply::{Protocol, Reply};
 
@@ -15,9 +16,17 @@ use crate::reply::{Protocol, Reply};
 pub(crate) enum Request {
     /// An operation of the state machine.
     Op(Op),
-    /// A request whose reply is known already.
+    /// A request whose reply is known already. If that is an error, the rest of a transaction still runs.
     Reply(Reply),
     Local(Local),
+    /// `AUTH`, or `HELLO` with that option.
+    Auth {
+        /// Absent in `AUTH PASSWORD`.
+        user: Option<Bytes>,
+        password: Bytes,
+        /// What to do if they are right.
+        then: Box<Self>,
+    },
     Multi,
     Exec,
     Discard,
@@ -86,7 +95,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     ("echo", 2, "fast", NONE, ping),
     ("quit", -1, "fast", NONE, |_| Ok(Request::Quit)),
     ("hello", -1, "fast", NONE, hello),
-    ("auth", -2, "fast", NONE, |_| Err(Reply::error(NO_PASSWORD))),
+    ("auth", -2, "fast", NONE, auth),
     ("select", 2, "fast", NONE, select),
     ("client", -2, "stale", NONE, client),
     ("command", -1, "stale", NONE, command),
@@ -105,9 +114,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     ("unwatch", 1, "fast", NONE, |_| reply(Reply::OK)),
 ];
 
-const NO_PASSWORD: &str = "ERR Client sent AUTH, but no password is set";
-
-/// Parses a request.
+/// Parses a request. An error aborts a transaction: the request is malformed, or asks for a feature that is missing here.
 pub(crate) fn parse(name: &[u8], arguments: &[Bytes]) -> Parsed {
     let Some(&(name, arity, _, _, parser)) = find(name) else {
         return Err(Reply::error(format!("ERR unknown command '{}'", shortened(name))));
@@ -147,21 +154,23 @@ fn set(words: &[Bytes]) -> Parsed {
 }
 
 fn set_pairs(words: &[Bytes]) -> Parsed {
-    let (pairs, []) = words.as_chunks::<2>() else { return Err(wrong_arity("mset")) };
+    let (pairs, []) = words.as_chunks::<2>() else { return reply(wrong_arity("mset")) };
     Ok(Request::Op(Op::Set(pairs.iter().cloned().map(Into::into).collect())))
 }
 
 fn incr(words: &[Bytes], sign: i64) -> Parsed {
-    let amount = words.get(1).map_or(Some(1), |amount| parse_word(amount)).ok_or(Outcome::NotAnInteger)?;
-    let by = sign.checked_mul(amount).ok_or(Outcome::Overflow)?;
-    Ok(Request::Op(Op::Incr { key: words[0].clone(), by }))
+    let amount = words.get(1).map_or(Some(1), |amount| parse_integer(amount)).ok_or(Outcome::NotAnInteger);
+    match amount.and_then(|amount| sign.checked_mul(amount).ok_or(Outcome::Overflow)) {
+        Ok(by) => Ok(Request::Op(Op::Incr { key: words[0].clone(), by })),
+        Err(error) => reply(error.into()),
+    }
 }
 
 fn ping(words: &[Bytes]) -> Parsed {
     match words {
         [] => reply(Reply::Simple("PONG")),
         [text] => reply(Reply::Bulk(text.clone())),
-        _ => Err(wrong_arity("ping")),
+        _ => reply(wrong_arity("ping")),
     }
 }
 
@@ -172,14 +181,32 @@ fn hello(words: &[Bytes]) -> Parsed {
         Some(b"3") => Some(Protocol::Resp3),
         Some(_) => return Err(Reply::error("NOPROTO unsupported protocol version: use 2 or 3")),
     };
-    match words {
-        [] | [_] => local(Local::Hello { protocol, name: None }),
-        [_, option, name] if is(option, "setname") => {
-            local(Local::Hello { protocol, name: Some(name.clone()) })
-        }
-        _ if words.iter().any(|option| is(option, "auth")) => Err(Reply::error(NO_PASSWORD)),
-        _ => Err(Reply::error("ERR syntax error: the only option of HELLO is SETNAME")),
+    let (mut options, mut name, mut login) = (words.get(1..).unwrap_or_default(), None, None);
+    loop {
+        options = match options {
+            [] => break,
+            [option, value, rest @ ..] if is(option, "setname") => {
+                name = Some(value.clone());
+                rest
+            }
+            [option, user, password, rest @ ..] if is(option, "auth") => {
+                login = Some((Some(user.clone()), password.clone()));
+                rest
+            }
+            _ => return Err(Reply::error("ERR syntax error: the options of HELLO are AUTH and SETNAME")),
+        };
     }
+    let hello = Request::Local(Local::Hello { protocol, name });
+    Ok(match login {
+        Some((user, password)) => Request::Auth { user, password, then: Box::new(hello) },
+        None => hello,
+    })
+}
+
+fn auth(words: &[Bytes]) -> Parsed {
+    let ([password] | [_, password]) = words else { return reply(Reply::error("ERR syntax error")) };
+    let user = (words.len() == 2).then(|| words[0].clone());
+    Ok(Request::Auth { user, password: password.clone(), then: Box::new(Request::Reply(Reply::OK)) })
 }
 
 fn select(words: &[Bytes]) -> Parsed {
@@ -206,7 +233,7 @@ fn command(words: &[Bytes]) -> Parsed {
     }
 }
 
-/// `CONFIG GET`, for the settings that clients and benchmarks ask for when they connect.
+/// `CONFIG GET`, for the settings that clients and benchmarks ask for when they connect. Patterns have `*` and `?`.
 fn config(words: &[Bytes]) -> Parsed {
     if !is(&words[0], "get") {
         return Err(unknown_subcommand(&words[0], "GET"));
@@ -218,8 +245,9 @@ fn config(words: &[Bytes]) -> Parsed {
         ("databases", "1"),
         ("save", ""),
     ];
-    let named =
-        settings.into_iter().filter(|(name, _)| words.iter().any(|word| is(word, name) || word == "*"));
+    let pattern = |word: &Bytes| WildMatch::new(&String::from_utf8_lossy(word).to_ascii_lowercase());
+    let patterns: Vec<_> = words[1..].iter().map(pattern).collect();
+    let named = settings.into_iter().filter(|(name, _)| patterns.iter().any(|pattern| pattern.matches(name)));
     reply(Reply::map(named.map(|(name, value)| (name, Reply::bulk(value)))))
 }
 

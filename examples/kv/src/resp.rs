@@ -9,12 +9,16 @@ use std::fmt;
 use redis_protocol::resp2::decode::decode;
 use redis_protocol::resp2::types::OwnedFrame;
 
+use crate::command::parse_integer;
+
 /// The longest argument, in bytes.
 pub(crate) const ARGUMENT_BYTES_MAX: usize = 512 << 10;
 /// The longest request, in bytes. Its encoding as a command is never longer.
 pub(crate) const REQUEST_BYTES_MAX: usize = 1 << 20;
-/// The most arguments of a request.
-pub(crate) const ARGUMENTS_MAX: usize = 1024;
+/// The longest request of a client that has not sent the password yet, in bytes.
+pub(crate) const UNAUTHENTICATED_BYTES_MAX: usize = 16 << 10;
+/// The most arguments of a request: as many empty ones as fit.
+pub(crate) const ARGUMENTS_MAX: usize = REQUEST_BYTES_MAX / "$0\r\n\r\n".len();
 /// The longest inline request (a line of words), in bytes.
 pub(crate) const INLINE_BYTES_MAX: usize = 4096;
 /// The longest line with a length: the type, the digits of an `i64`, and the line end.
@@ -27,7 +31,11 @@ pub(crate) enum Malformed {
     ArgumentLength,
     ArgumentType,
     RequestLength,
+    Unauthenticated,
     Inline,
+    Quotes,
+    /// A web page can make a browser send requests to this port, with commands in their bodies.
+    Http,
     Codec,
 }
 
@@ -42,6 +50,9 @@ impl fmt::Display for Malformed {
             Self::ArgumentType => f.write_str("an argument must be a bulk string, '$'"),
             Self::RequestLength => write!(f, "too big request: the limit is {REQUEST_BYTES_MAX} bytes"),
             Self::Inline => write!(f, "too big inline request: the limit is {INLINE_BYTES_MAX} bytes"),
+            Self::Unauthenticated => f.write_str("too big request before AUTH"),
+            Self::Quotes => f.write_str("unbalanced quotes in request"),
+            Self::Http => f.write_str("this port does not serve HTTP"),
             Self::Codec => f.write_str("not a request"),
         }
     }
@@ -57,6 +68,8 @@ pub(crate) struct Requests {
     scanned: usize,
     /// The number of arguments still to scan; `None` until the first line is complete.
     left: Option<usize>,
+    /// Whether the client must still send the password.
+    pub(crate) is_unauthenticated: bool,
 }
 
 impl Requests {
@@ -88,8 +101,10 @@ impl Requests {
             return if window.len() < INLINE_BYTES_MAX { Ok(None) } else { Err(Malformed::Inline) };
         };
         let line = window.get(..end).unwrap_or_default();
-        let words = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
-        let words = words.map(<[u8]>::to_vec).collect();
+        if is_http(line) {
+            return Err(Malformed::Http);
+        }
+        let words = inline_words(line).ok_or(Malformed::Quotes)?;
         self.start += end + 1;
         Ok(Some(words))
     }
@@ -117,6 +132,9 @@ impl Requests {
                     if end > REQUEST_BYTES_MAX {
                         return Err(Malformed::RequestLength);
                     }
+                    if self.is_unauthenticated && end > UNAUTHENTICATED_BYTES_MAX {
+                        return Err(Malformed::Unauthenticated);
+                    }
                     match self.rest().get(end - 2..end) {
                         None => return Ok(None),
                         Some(b"\r\n") => {}
@@ -127,10 +145,62 @@ impl Requests {
                 }
             }
         }
-        let words = words(self.rest().get(..self.scanned).unwrap_or_default())?;
+        let request = self.rest().get(..self.scanned).unwrap_or_default();
+        let words = if request.starts_with(b"*-") { Vec::new() } else { words(request)? };
         self.start += self.scanned;
         (self.scanned, self.left) = (0, None);
         Ok(Some(words))
+    }
+}
+
+/// Whether this is the first line of an HTTP request, or its header `Host`. None of these is a valid command.
+fn is_http(line: &[u8]) -> bool {
+    let line = line.to_ascii_uppercase();
+    let mut words = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
+    match words.next().unwrap_or_default() {
+        b"GET" | b"HEAD" | b"PUT" | b"PATCH" | b"DELETE" | b"OPTIONS" | b"CONNECT" | b"TRACE" | b"PRI" => {
+            words.nth(1).is_some_and(|version| version.starts_with(b"HTTP/"))
+        }
+        first => first == b"POST" || first.starts_with(b"HOST:"),
+    }
+}
+
+/// Splits a line into words. A word may end with a part in single or double quotes. `None` if quotes are unbalanced.
+fn inline_words(mut line: &[u8]) -> Option<Vec<Vec<u8>>> {
+    let mut words = Vec::new();
+    while let start @ [_, ..] = line.trim_ascii_start() {
+        let plain = start.iter().take_while(|byte| !byte.is_ascii_whitespace() && !b"'\"".contains(byte));
+        let mut word: Vec<u8> = plain.copied().collect();
+        line = match &start[word.len()..] {
+            [quote @ (b'\'' | b'"'), quoted @ ..] => unquote(*quote, quoted, &mut word)?,
+            rest => rest,
+        };
+        words.push(word);
+    }
+    Some(words)
+}
+
+/// Appends `text` up to the closing `quote` to `word`, and returns the rest. Only double quotes have escapes such as `\n`.
+fn unquote<'a>(quote: u8, mut text: &'a [u8], word: &mut Vec<u8>) -> Option<&'a [u8]> {
+    let hex = |digit: &u8| char::from(*digit).to_digit(16).and_then(|value| u8::try_from(value).ok());
+    loop {
+        let (byte, rest) = match (quote, text) {
+            (b'"', [b'\\', b'x', high, low, rest @ ..]) if hex(high).and(hex(low)).is_some() => {
+                (hex(high)? << 4 | hex(low)?, rest)
+            }
+            (b'"', [b'\\', escaped, rest @ ..]) => {
+                let control = b"nrtba".iter().position(|letter| letter == escaped);
+                (control.map_or(*escaped, |at| b"\n\r\t\x08\x07"[at]), rest)
+            }
+            (b'\'', [b'\\', b'\'', rest @ ..]) => (b'\'', rest),
+            (_, [byte, rest @ ..]) if *byte == quote => {
+                return rest.first().is_none_or(u8::is_ascii_whitespace).then_some(rest);
+            }
+            (_, [byte, rest @ ..]) => (*byte, rest),
+            (_, []) => return None,
+        };
+        word.push(byte);
+        text = rest;
     }
 }
 
@@ -153,7 +223,12 @@ fn length_line(bytes: &[u8], kind: u8, max: usize) -> Result<Option<(usize, usiz
         return if window.len() < LENGTH_LINE_BYTES_MAX { Ok(None) } else { Err(()) };
     };
     let digits = window.get(..end).and_then(|line| line.strip_prefix(&[kind])?.strip_suffix(b"\r"));
-    let digits = digits.filter(|digits| !digits.is_empty() && digits.iter().all(u8::is_ascii_digit));
-    let number = digits.and_then(|digits| std::str::from_utf8(digits).ok()?.parse::<usize>().ok());
-    number.filter(|number| *number <= max).map(|number| Some((end + 1, number))).ok_or(())
+    let number = digits.and_then(parse_integer).ok_or(())?;
+    // As in Redis, an array of negative length is empty.
+    let number = if kind == b'*' { number.max(0) } else { number };
+    usize::try_from(number)
+        .ok()
+        .filter(|number| *number <= max)
+        .map(|number| Some((end + 1, number)))
+        .ok_or(())
 }

@@ -8,7 +8,7 @@ use quorate::raft::Index;
 use quorate::replicated::StateMachine;
 use rapidhash::v3::rapidhash_v3;
 
-use crate::command::{Op, Outcome, READ_BYTES_MAX, Read, parse_word};
+use crate::command::{Op, Outcome, READ_BYTES_MAX, Read, parse_integer, parse_word};
 
 /// The number of maps. While a snapshot is being saved, a change copies at most one of them.
 const MAPS: usize = 1024;
@@ -19,11 +19,12 @@ pub(crate) struct State {
     maps: Vec<Arc<BTreeMap<Key, Bytes>>>,
     keys: i64,
     digest: u64,
+    version: u32,
 }
 
 impl Default for State {
     fn default() -> Self {
-        Self { maps: vec![Arc::default(); MAPS], keys: 0, digest: 0 }
+        Self { maps: vec![Arc::default(); MAPS], keys: 0, digest: 0, version: 0 }
     }
 }
 
@@ -34,6 +35,9 @@ impl StateMachine for State {
     type Query = Vec<Read>;
     type Answer = Vec<Outcome>;
     type Snapshot = Box<dyn Iterator<Item = (Bytes, Bytes)> + Send>;
+
+    /// From version 1 on, `INCR` refuses values such as `007`.
+    const VERSION: u32 = 1;
 
     fn apply(&mut self, _: Index, ops: Vec<Op>) -> Vec<Outcome> {
         let mut bytes_left = READ_BYTES_MAX;
@@ -52,6 +56,10 @@ impl StateMachine for State {
     fn restore(&mut self, (key, value): (Bytes, Bytes)) {
         self.put(key, value);
     }
+
+    fn set_version(&mut self, version: u32) {
+        self.version = version;
+    }
 }
 
 impl State {
@@ -69,7 +77,8 @@ impl State {
             Op::SetIf { .. } => Outcome::Value(None),
             Op::Del(keys) => Outcome::Integer(keys.into_iter().map(|key| i64::from(self.remove(key))).sum()),
             Op::Incr { key, by } => {
-                let old = self.get(key.clone()).map_or(Some(0), |value| parse_word::<i64>(value));
+                let parse = if self.version == 0 { parse_word } else { parse_integer };
+                let old = self.get(key.clone()).map_or(Some(0), |value| parse(value));
                 let Some(old) = old else { return Outcome::NotAnInteger };
                 let Some(new) = old.checked_add(by) else { return Outcome::Overflow };
                 self.put(key, new.to_string().into());

@@ -137,7 +137,7 @@ pub(crate) struct Info {
     /// The number of snapshots that the node has restored since its start.
     pub(crate) restored: u64,
     pub(crate) digest: String,
-    /// Whether the cluster has left level 0, that of the first release.
+    /// Whether the cluster has left level 0 and version 0, those of the first release.
     pub(crate) is_upgraded: bool,
 }
 
@@ -157,6 +157,8 @@ pub(crate) fn info(address: SocketAddr) -> Option<Info> {
     let leader = field("leader").parse::<usize>().ok().map(|leader| leader - 1);
     let applied = field("applied_index").parse().expect("a number");
     let restored = field("snapshots_restored").parse().expect("a number");
-    let is_upgraded = text.contains("\nlevel:") && field("level") != "0";
+    let is_upgraded = ["level", "state_version"]
+        .iter()
+        .all(|name| text.contains(&format!("\n{name}:")) && field(name) != "0");
     Some(Info { leader, applied, restored, digest: field("state_digest").to_owned(), is_upgraded })
 }

@@ -9,7 +9,7 @@ use crate::client::Connection;
 use crate::processes::{Cluster, wait};
 
 /// Pipelines requests, separated by commas, on a new connection. Returns the replies with spaces for line ends.
-fn replies(node: SocketAddr, requests: &str) -> String {
+pub(crate) fn replies(node: SocketAddr, requests: &str) -> String {
     let mut stream = Connection::open(node).expect("it takes clients").stream;
     stream.write_all(format!("{requests},QUIT,").replace(',', "\r\n").as_bytes()).expect("it reads");
     let mut text = String::new();
@@ -54,7 +54,8 @@ fn handshakes_have_the_replies_of_redis() {
         ("HELLO 3, COMMAND DOCS, CONFIG GET databases", "%0 %1 $9 databases $1 1"),
         ("HELLO 3, INFO cluster", "=34 txt:# Cluster cluster_enabled:1 "),
         ("INFO REPLICATION", "$48 # Replication role:master connected_slaves:0 "),
-        ("HELLO 3 AUTH default secret, CLIENT GETNAME", "no password is set $-1"),
+        ("HELLO 3 AUTH default secret, CLIENT GETNAME", "modules *0 _"),
+        ("AUTH secret", "no password is set"),
         ("SELECT 1", "-ERR DB index is out of range: use 0"),
     ] {
         let found = replies(cluster.clients()[0], requests);

@@ -13,6 +13,8 @@ mod args;
 mod command;
 #[path = "../../src/members.rs"]
 mod members;
+#[path = "../../src/password.rs"]
+mod password;
 #[path = "../../src/pipeline.rs"]
 mod pipeline;
 #[path = "../../src/reply.rs"]
@@ -24,6 +26,7 @@ mod resp;
 #[path = "../../src/state.rs"]
 mod state;
 
+mod access;
 mod bytes;
 mod client;
 mod handshakes;
@@ -34,5 +37,6 @@ mod outcomes;
 mod parsing;
 mod processes;
 mod protocol;
+mod redis;
 mod starting;
 mod upgrades;

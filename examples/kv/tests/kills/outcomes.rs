@@ -49,7 +49,7 @@ fn a_transaction_is_never_split() {
 
 #[test]
 fn an_aborted_transaction_runs_nothing() {
-    for refused in ["GET,", "UNKNOWN,", "INFO,", "MULTI,", &set_largest().repeat(2)] {
+    for refused in ["GET,", "UNKNOWN,", "MEMBERS CHANGE 1,", "SET a 1 EX 5,", &set_largest().repeat(2)] {
         let found = batches(&format!("MULTI, INCR a, {refused} INCR a, EXEC"));
         let [Batch { ops, replies, .. }] = &found[..] else { panic!("{} batches", found.len()) };
         assert!(ops.is_empty());
@@ -68,6 +68,15 @@ fn only_a_transaction_can_exceed_the_limit_of_reads() {
     };
     assert_eq!(refused(&requests), 0);
     assert_eq!(refused(&format!("MULTI, {requests} EXEC")), 6);
+}
+
+#[test]
+fn incr_refuses_padded_numbers_from_version_1_on() {
+    let mut state = State::default();
+    let requests = "SET a 007, INCR a";
+    assert_eq!(run(&mut state, requests)[1], Outcome::Integer(8), "old logs must replay as they ran");
+    state.set_version(1);
+    assert_eq!(run(&mut state, requests)[1], Outcome::NotAnInteger);
 }
 
 #[test]

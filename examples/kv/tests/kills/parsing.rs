@@ -35,7 +35,7 @@ fn nearly_requests() -> impl Strategy<Value = Vec<u8>> {
     let piece = prop_oneof![
         4 => whole,
         1 => "[*$+:-]?[0-9]{0,3}(\r\n)?".prop_map(String::into_bytes),
-        1 => "(PING|GET a| )\r?\n".prop_map(String::into_bytes),
+        1 => r#"(PING|GET a|POST|[ a'"\\x4]{0,6})\r?\n"#.prop_map(String::into_bytes),
         1 => vec(any::<u8>(), 0..6),
     ];
     vec(piece, 0..6).prop_map(|pieces| pieces.concat())
@@ -63,7 +63,7 @@ proptest! {
     }
 
     #[test]
-    fn any_arguments_are_a_request_or_an_error(words in vec("[-0-3{}]{0,3}|nx|change|info|get|keyslot|setname", 7)) {
+    fn any_arguments_are_a_request_or_an_error(words in vec("[-0-3{}]{0,3}|nx|change|info|get|keyslot|setname|auth", 7)) {
         let words: Vec<Bytes> = words.into_iter().map(Bytes::from).collect();
         for (name, ..) in COMMANDS {
             (0..=words.len()).for_each(|count| drop(parse(name.as_bytes(), &words[..count])));

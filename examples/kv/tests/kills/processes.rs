@@ -34,6 +34,8 @@ pub(crate) struct Cluster {
     ports: u16,
     /// The program of each node.
     nodes: Vec<PathBuf>,
+    /// Further options of every node, from its next start on.
+    pub(crate) options: Vec<String>,
 }
 
 impl Cluster {
@@ -65,7 +67,13 @@ impl Cluster {
     fn new(program: &Path, nodes: u16, ports: u16) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         let processes = Processes::new(program, directory.path());
-        Self { processes, directory, ports, nodes: vec![program.to_owned(); nodes.into()] }
+        Self {
+            processes,
+            directory,
+            ports,
+            nodes: vec![program.to_owned(); nodes.into()],
+            options: Vec::new(),
+        }
     }
 
     /// From its next start on, the node runs the present program.
@@ -123,6 +131,7 @@ impl Cluster {
         // Both drivers in one cluster.
         args.extend(["--driver", ["tokio", "threads"][node % 2]].map(str::to_owned));
         args.push("--until-stdin-closes".to_owned());
+        args.extend_from_slice(&self.options);
         args
     }
 
@@ -149,7 +158,8 @@ impl Cluster {
         (0..self.len()).for_each(|node| self.await_start(node));
     }
 
-    fn spawn(&mut self, node: usize) {
+    /// Starts a stopped node, and returns at once.
+    pub(crate) fn spawn(&mut self, node: usize) {
         self.processes.start_program(&self.nodes[node], node, self.args(node)).expect("the node starts");
     }
 

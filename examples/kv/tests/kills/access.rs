@@ -1,0 +1,95 @@
+//! The password and TLS, for clients and for operators.
+
+use std::fs;
+use std::io::Write;
+use std::path::Path;
+use std::process::Command;
+
+use crate::client::Connection;
+use crate::handshakes::replies;
+use crate::password::Password;
+use crate::processes::{Cluster, program, refused, wait};
+
+/// Restarts the only node with more options.
+fn restart(cluster: &mut Cluster, options: &[&str]) {
+    cluster.kill(0);
+    cluster.options = options.iter().map(|word| (*word).to_owned()).collect();
+    cluster.spawn(0);
+    wait("the node", || Connection::open(cluster.clients()[0]).ok());
+}
+
+/// Writes `text` to a file in `directory`, and returns its path.
+fn file(directory: &Path, name: &str, text: &str) -> String {
+    fs::write(directory.join(name), text).unwrap();
+    directory.join(name).display().to_string()
+}
+
+#[test]
+fn nothing_runs_before_the_password() {
+    let (mut cluster, directory) = (Cluster::start(1), tempfile::tempdir().unwrap());
+    restart(&mut cluster, &["--password-file", &file(directory.path(), "password", "secret\r\n")]);
+    let node = cluster.clients()[0];
+    let (no, wrong) = ("-NOAUTH Authentication required.", "-WRONGPASS invalid username-password pair");
+    for request in
+        ["SET a 1", "GET a", "PING", "INFO", "HELLO 3", "MULTI", "CLUSTER NODES", "MEMBERS FORCE 1"]
+    {
+        assert_eq!(replies(node, request), no, "{request}");
+    }
+    for login in ["AUTH secre", "AUTH secrets", "AUTH \"\"", "AUTH other secret", "HELLO 3 AUTH default x"] {
+        assert_eq!(replies(node, &format!("{login}, SET a 1")), format!("{wrong} {no}"), "{login}");
+    }
+    assert_eq!(replies(node, "SET a 1, AUTH secret, GET a, SET a 2"), format!("{no} +OK $-1 +OK"));
+    assert!(replies(node, "HELLO 3 AUTH default secret SETNAME n, GET a").ends_with("modules *0 $1 2"));
+
+    let mut large = Connection::open(node).unwrap();
+    large.stream.write_all(b"*2\r\n$4\r\nAUTH\r\n$500000\r\n").unwrap();
+    assert!(format!("{:?}", large.reply()).contains("too big request before AUTH"));
+}
+
+#[test]
+fn a_password_is_one_line() {
+    for text in ["a b", "a b\n", "\u{feff}a b\r\n\r\n"] {
+        assert!(Password::new(text).unwrap().matches(b"a b"), "{text:?}");
+    }
+    for text in ["", "\n", "a\nb", "a \n", "a\0", &"a".repeat(5000)] {
+        assert!(Password::new(text).is_err(), "{text:?}");
+    }
+}
+
+#[test]
+fn operators_need_the_authority_and_the_password() {
+    let (mut cluster, directory) = (Cluster::start(1), tempfile::tempdir().unwrap());
+    let file = |name: &str, text: &str| file(directory.path(), name, text);
+    let issue = |name: &str| {
+        let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+        let key = file("key", &made.signing_key.serialize_pem());
+        (file(name, &made.cert.pem()), file("certificate", &made.cert.pem()), key)
+    };
+    let (password, (first, certificate, key)) = (file("password", "secret"), issue("first"));
+    restart(
+        &mut cluster,
+        &["--password-file", &password, "--client-cert", &certificate, "--client-key", &key],
+    );
+    let at = cluster.clients()[0].to_string();
+    let remove = |options: &[&str]| refused(&[&["remove", "7", "--at", &at], options].concat());
+    let expect = |options: &[&str], expected: &str| {
+        let error = remove(options);
+        assert!(error.contains(expected), "{options:?}: {error}");
+    };
+    expect(&[], "it requires TLS");
+    expect(&["--client-ca", &first], "it requires a password");
+    expect(&["--client-ca", &first, "--password-file", &file("other", "guess")], "the password is wrong");
+    // The request reaches Raft, which knows no node 7.
+    expect(&["--client-ca", &first, "--password-file", &password], "the cluster refuses");
+    let mut command = Command::new(program());
+    command.args(["remove", "7", "--at", &at, "--client-ca", &first]).env("KV_PASSWORD", "secret");
+    assert!(String::from_utf8_lossy(&command.output().unwrap().stderr).contains("the cluster refuses"));
+
+    let (second, ..) = issue("second");
+    expect(&["--client-ca", &first, "--password-file", &password], "invalid peer certificate");
+    expect(&["--client-ca", &second, "--password-file", &password], "the cluster refuses");
+    file("key", "");
+    expect(&["--client-ca", &second, "--password-file", &password], "the cluster refuses");
+    cluster.kill(0);
+    assert!(refused(&cluster.args(0)).contains("name a PEM file with a private key"));
+}
