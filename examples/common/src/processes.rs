@@ -81,6 +81,22 @@ impl Processes {
         if cfg!(unix) { run("sh", ["-c", &format!("kill -s {signal} {id}")]) } else { Ok(()) }
     }
 
+    /// Sends SIGTERM, and waits for the end of the process. Fails unless it ends with success. For Unix only.
+    pub fn stop(&self, name: impl Display) -> Result<(), String> {
+        self.signal(&name, "TERM")?;
+        let Some(mut child) = self.children().get_mut(&name.to_string()).and_then(Option::take) else {
+            return Ok(());
+        };
+        let status = self.wait("a process to stop", || child.try_wait().ok()?);
+        let _ = child.kill().and_then(|()| child.wait());
+        let status = status?;
+        if status.success() {
+            Ok(())
+        } else {
+            Err(format!("process {name} stopped with {status}:\n{}", self.log(&name)))
+        }
+    }
+
     /// Fails if a process has ended without being killed.
     pub fn check(&self) -> Result<(), String> {
         for (name, child) in self.children().iter_mut() {

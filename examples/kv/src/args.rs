@@ -156,6 +156,9 @@ pub(crate) struct NodeArgs {
     pub(crate) dir: PathBuf,
     #[command(flatten)]
     pub(crate) addresses: Addresses,
+    /// The address at which other nodes reach this one, if it differs from --listen.
+    #[arg(long, value_name = "IP:PORT", value_parser = address)]
+    pub(crate) advertise: Option<SocketAddr>,
     /// Another node: its number, its address for nodes, and its address for clients. Repeat it for each of them.
     #[arg(long = "peer", value_name = "ID=LISTEN=CLIENT", value_parser = peer)]
     pub(crate) peers: Vec<(NodeId, Addresses)>,
@@ -169,6 +172,9 @@ pub(crate) struct NodeArgs {
     /// Stops the node when its standard input closes.
     #[arg(long)]
     pub(crate) until_stdin_closes: bool,
+    /// Breaks linearizability on purpose, for the negative control of `cargo chaos`.
+    #[arg(long, hide = true, requires = "until_stdin_closes")]
+    pub(crate) planted_bug_stale_reads: bool,
     #[command(flatten)]
     pub(crate) clients: ClientArgs,
 }
@@ -243,6 +249,7 @@ impl NodeArgs {
         option("--dir", self.dir.clone().into());
         option("--listen", self.addresses.listen.to_string().into());
         option("--client", self.addresses.client.to_string().into());
+        self.advertise.iter().for_each(|address| option("--advertise", address.to_string().into()));
         for (id, Addresses { listen, client }) in &self.peers {
             option("--peer", format!("{}={listen}={client}", id.0).into());
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use std::vec;
 
 use bytes::Bytes;
+use quorate::driver::service::Service;
 use quorate::replicated::Error;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
@@ -142,7 +143,8 @@ impl Connection {
         } else {
             let reads =
                 ops.into_iter().filter_map(|op| if let Op::Read(read) = op { Some(read) } else { None });
-            self.node.service.read(reads.collect()).await
+            let read = if self.node.has_planted_bug { Service::read_local } else { Service::read };
+            read(&self.node.service, reads.collect()).await
         }
     }
 

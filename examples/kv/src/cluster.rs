@@ -145,6 +145,8 @@ impl Layout {
                 cluster,
                 dir,
                 addresses,
+                advertise: None,
+                planted_bug_stale_reads: false,
                 peers,
                 compact_after,
                 driver,

@@ -69,7 +69,7 @@ pub(crate) async fn info(node: &Node, names: &[Bytes]) -> Result<Reply, Error> {
     ))
 }
 
-fn raft_section(Node { cluster, me, service }: &Node, status: &Status) -> String {
+fn raft_section(Node { cluster, me, service, .. }: &Node, status: &Status) -> String {
     let voters = service.members().into_iter().filter(|member| member.status == raft::Status::Voter);
     let leader_address = status.leader.and_then(|leader| members::clients(service).remove(&leader));
     let lines = lines! {

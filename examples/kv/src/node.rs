@@ -14,7 +14,7 @@ use quorate::raft::{Cell, Entry, Member};
 use quorate::replicated::Operation;
 use quorate::time::Delay;
 
-use crate::args::{Driver, NodeArgs};
+use crate::args::{Addresses, Driver, NodeArgs};
 use crate::client::Admission;
 use crate::command::COMMAND_BYTES_MAX;
 use crate::reports::Reports;
@@ -27,6 +27,8 @@ pub(crate) struct Node {
     pub(crate) cluster: ClusterId,
     pub(crate) me: NodeId,
     pub(crate) service: Service<State>,
+    /// For the negative control of `cargo chaos`.
+    pub(crate) has_planted_bug: bool,
 }
 
 /// Creates the store of a node. Fails if there is one: a store is created once, when the cluster is new.
@@ -97,8 +99,15 @@ fn start(args: &NodeArgs) -> Result<Service<State>, String> {
     if args.until_stdin_closes {
         shut_down_with_stdin(service.clone())?;
     }
-    tokio::spawn(client::accept(Node { cluster, me, service: service.clone() }, clients, admission));
+    tokio::spawn(client::accept(
+        Node { cluster, me, service: service.clone(), has_planted_bug: args.planted_bug_stale_reads },
+        clients,
+        admission,
+    ));
     print_line(&format!("node {id}: clients at {}, nodes at {}", addresses.client, addresses.listen));
+    if args.planted_bug_stale_reads {
+        print_error(&format!("node {id}: a bug is planted: reads are stale"));
+    }
     if is_exposed {
         print_error(&format!(
             "node {id}: anyone who reaches this address has all rights: set --password-file"
@@ -112,7 +121,8 @@ fn start(args: &NodeArgs) -> Result<Service<State>, String> {
 }
 
 fn setup(args: &NodeArgs) -> Setup {
-    let nodes = args.peers.iter().copied().chain([(args.id, args.addresses)]);
+    let own = Addresses { listen: args.advertise.unwrap_or(args.addresses.listen), ..args.addresses };
+    let nodes = args.peers.iter().copied().chain([(args.id, own)]);
     let mut setup = Setup::new(args.cluster, args.id, nodes);
     setup.config.compact_after_bytes = args.compact_after;
     let raft = &mut setup.config.raft;

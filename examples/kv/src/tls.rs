@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::crypto::ring::default_provider;
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
@@ -48,8 +48,7 @@ pub(crate) fn trusting(file: &Path) -> Result<Arc<ClientConfig>, String> {
     for authority in certificates("--client-ca", file)? {
         roots.add(authority).map_err(|error| format!("--client-ca {}: {error}", file.display()))?;
     }
-    let builder =
-        ClientConfig::builder_with_provider(default_provider().into()).with_safe_default_protocol_versions();
+    let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     Ok(Arc::new(
         builder.map_err(|error| error.to_string())?.with_root_certificates(roots).with_no_client_auth(),
     ))
@@ -60,11 +59,15 @@ fn acceptor([certificate, key]: &[PathBuf; 2]) -> Result<TlsAcceptor, String> {
     let option = format!("--client-key {}", key.display());
     let key = PrivateKeyDer::from_pem_file(key)
         .map_err(|error| format!("{option}: {error}; name a PEM file with a private key"))?;
-    let builder =
-        ServerConfig::builder_with_provider(default_provider().into()).with_safe_default_protocol_versions();
+    let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let config = builder.and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key));
     let config = config.map_err(|error| format!("{option}: {error}; name the key of --client-cert"))?;
     Ok(Arc::new(config).into())
+}
+
+#[allow(deprecated, reason = "ring lacks post-quantum key exchange, but it is small and simple to build")]
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
 }
 
 fn certificates(option: &str, file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {

@@ -1,22 +1,12 @@
-//! A client that moves to the next node after a failure, and records for each request whether it was applied.
+//! A client of one node.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use redis_protocol::resp2::decode::decode;
 use redis_protocol::resp2::types::OwnedFrame;
-
-/// What a client knows about a request.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum RequestOutcome {
-    /// It was applied, with this reply.
-    Done(OwnedFrame),
-    /// It was not applied, and never will be.
-    NotApplied,
-    /// It may have been applied, or may be later.
-    Unknown,
-}
 
 /// One connection.
 pub(crate) struct Connection {
@@ -74,60 +64,6 @@ pub(crate) fn request(words: &[&[u8]]) -> Vec<u8> {
     bytes
 }
 
-/// A client of a cluster.
-pub(crate) struct Client {
-    nodes: Vec<SocketAddr>,
-    at: SocketAddr,
-    connection: Option<Connection>,
-}
-
-impl Client {
-    pub(crate) fn new(nodes: Vec<SocketAddr>, first: usize) -> Self {
-        let at = nodes[first % nodes.len()];
-        Self { nodes, at, connection: None }
-    }
-
-    /// Sends a request once.
-    pub(crate) fn try_once(&mut self, words: &[&[u8]]) -> RequestOutcome {
-        if self.connection.is_none() {
-            self.connection = Connection::open(self.at).ok();
-        }
-        let Some(connection) = &mut self.connection else {
-            self.try_next_node();
-            return RequestOutcome::NotApplied;
-        };
-        match connection.call(words) {
-            Ok(OwnedFrame::Error(error)) => self.failed(&error),
-            Ok(reply) => RequestOutcome::Done(reply),
-            // The request may have arrived before the connection broke.
-            Err(_) => {
-                self.try_next_node();
-                RequestOutcome::Unknown
-            }
-        }
-    }
-
-    fn failed(&mut self, error: &str) -> RequestOutcome {
-        let words: Vec<&str> = error.split(' ').collect();
-        match words[..] {
-            ["TRYAGAIN" | "CLUSTERDOWN", ..] => {
-                self.try_next_node();
-                RequestOutcome::NotApplied
-            }
-            _ if error.ends_with("outcome unknown") => RequestOutcome::Unknown,
-            _ => panic!("an unexpected error: {error}"),
-        }
-    }
-
-    /// Selects the next node for the next attempt.
-    pub(crate) fn try_next_node(&mut self) {
-        let here = self.nodes.iter().position(|node| *node == self.at).unwrap_or(0);
-        self.at = self.nodes[(here + 1) % self.nodes.len()];
-        self.connection = None;
-        std::thread::sleep(Duration::from_millis(5));
-    }
-}
-
 /// The reply to `INFO`.
 #[derive(Clone, Debug)]
 pub(crate) struct Info {
@@ -141,24 +77,28 @@ pub(crate) struct Info {
     pub(crate) is_upgraded: bool,
 }
 
+/// The lines of `INFO`, by name.
+pub(crate) type Fields = BTreeMap<String, String>;
+
 /// `INFO` of a node, if it runs.
-pub(crate) fn info(address: SocketAddr) -> Option<Info> {
-    let reply = Connection::open(address).ok()?.call(&[b"INFO"]).ok()?;
-    let text = match reply {
-        OwnedFrame::BulkString(text) => text,
-        OwnedFrame::Error(error) if error.contains("has stopped") => return None,
-        other => panic!("unexpected reply to INFO: {other:?}"),
+pub(crate) fn fields(address: SocketAddr) -> Option<Fields> {
+    let OwnedFrame::BulkString(text) = Connection::open(address).ok()?.call(&[b"INFO"]).ok()? else {
+        return None;
     };
     let text = String::from_utf8(text).expect("INFO is text");
-    let field = |name: &str| {
-        let found = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-        found.unwrap_or_else(|| panic!("INFO has no field {name}:\n{text}"))
-    };
-    let leader = field("leader").parse::<usize>().ok().map(|leader| leader - 1);
-    let applied = field("applied_index").parse().expect("a number");
-    let restored = field("snapshots_restored").parse().expect("a number");
-    let is_upgraded = ["level", "state_version"]
-        .iter()
-        .all(|name| text.contains(&format!("\n{name}:")) && field(name) != "0");
-    Some(Info { leader, applied, restored, digest: field("state_digest").to_owned(), is_upgraded })
+    let lines = text.lines().filter_map(|line| line.split_once(':'));
+    Some(lines.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+}
+
+/// A summary of [`fields`].
+pub(crate) fn info(address: SocketAddr) -> Option<Info> {
+    let fields = fields(address)?;
+    let number = |name: &str| fields[name].parse::<u64>().expect("a number");
+    Some(Info {
+        leader: fields["leader"].parse::<usize>().ok().map(|leader| leader - 1),
+        applied: number("applied_index"),
+        restored: number("snapshots_restored"),
+        digest: fields.get("state_digest")?.clone(),
+        is_upgraded: number("level") > 0 && number("state_version") > 0,
+    })
 }

@@ -9,6 +9,8 @@
 
 #[path = "../../src/args.rs"]
 mod args;
+#[path = "../../chaos/mod.rs"]
+mod chaos;
 #[path = "../../src/command.rs"]
 mod command;
 #[path = "../../src/members.rs"]
@@ -29,9 +31,8 @@ mod state;
 mod access;
 mod bytes;
 mod client;
+mod faults;
 mod handshakes;
-mod kill;
-mod load;
 mod mistakes;
 mod outcomes;
 mod parsing;

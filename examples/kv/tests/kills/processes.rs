@@ -32,8 +32,7 @@ pub(crate) struct Cluster {
     processes: Processes,
     directory: TempDir,
     ports: u16,
-    /// The program of each node.
-    nodes: Vec<PathBuf>,
+    nodes: usize,
     /// Further options of every node, from its next start on.
     pub(crate) options: Vec<String>,
 }
@@ -46,12 +45,7 @@ impl Cluster {
 
     /// The same with ports for `spare` nodes that join later.
     pub(crate) fn start_with_spare(nodes: u16, spare: u16) -> Self {
-        Self::start_program(program(), nodes, spare)
-    }
-
-    /// The same with any release of the program.
-    pub(crate) fn start_program(program: &Path, nodes: u16, spare: u16) -> Self {
-        let mut cluster = Self::new(program, nodes, free_ports(2 * (nodes + spare)));
+        let mut cluster = Self::new(nodes, free_ports(2 * (nodes + spare)));
         (0..cluster.len()).for_each(|node| cluster.init(node));
         cluster.start_all();
         cluster
@@ -59,32 +53,21 @@ impl Cluster {
 
     /// A stopped cluster with the stores that `release` wrote.
     pub(crate) fn unpack(release: &str, nodes: u16, ports: u16) -> Self {
-        let cluster = Self::new(program(), nodes, ports);
+        let cluster = Self::new(nodes, ports);
         unpack(release, "kv", cluster.directory.path()).expect("the archive is readable");
         cluster
     }
 
-    fn new(program: &Path, nodes: u16, ports: u16) -> Self {
+    pub(crate) fn new(nodes: u16, ports: u16) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
-        let processes = Processes::new(program, directory.path());
-        Self {
-            processes,
-            directory,
-            ports,
-            nodes: vec![program.to_owned(); nodes.into()],
-            options: Vec::new(),
-        }
-    }
-
-    /// From its next start on, the node runs the present program.
-    pub(crate) fn upgrade(&mut self, node: usize) {
-        self.nodes[node] = program().to_owned();
+        let processes = Processes::new(program(), directory.path());
+        Self { processes, directory, ports, nodes: nodes.into(), options: Vec::new() }
     }
 
     /// Creates and starts a node that waits to join. Returns its number.
     pub(crate) fn start_joining(&mut self) -> usize {
         let node = self.len();
-        self.nodes.push(program().to_owned());
+        self.nodes += 1;
         let mut args = self.args(node);
         args[0] = "init".to_owned();
         args.push("--join".to_owned());
@@ -99,7 +82,7 @@ impl Cluster {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.nodes.len()
+        self.nodes
     }
 
     /// The client addresses of the nodes.
@@ -139,7 +122,7 @@ impl Cluster {
     pub(crate) fn init(&self, node: usize) {
         let mut args = self.args(node);
         args[0] = "init".to_owned();
-        run(&self.nodes[node], args).expect("the store is created");
+        run(program(), args).expect("the store is created");
     }
 
     /// The output of a node.
@@ -160,7 +143,7 @@ impl Cluster {
 
     /// Starts a stopped node, and returns at once.
     pub(crate) fn spawn(&mut self, node: usize) {
-        self.processes.start_program(&self.nodes[node], node, self.args(node)).expect("the node starts");
+        self.processes.start(node, self.args(node)).expect("the node starts");
     }
 
     fn await_start(&mut self, node: usize) {
@@ -178,25 +161,9 @@ impl Cluster {
         self.processes.kill(0..self.len());
     }
 
-    /// Pauses the process of a node (Unix only).
-    pub(crate) fn pause(&self, node: usize) {
-        self.processes.signal(node, "STOP").expect("the node pauses");
-    }
-
-    pub(crate) fn resume(&self, node: usize) {
-        self.processes.signal(node, "CONT").expect("the node resumes");
-    }
-
-    /// Waits until the other nodes follow a new leader.
-    pub(crate) fn await_other_leader(&self, paused: usize) {
-        let clients = self.clients();
-        let others: Vec<_> = (0..self.len()).filter(|node| *node != paused).collect();
-        if cfg!(unix) {
-            wait("another leader", || {
-                let mut infos = others.iter().filter_map(|node| client::info(clients[*node]));
-                infos.any(|info| info.leader.is_some_and(|leader| leader != paused)).then_some(())
-            });
-        }
+    /// Stops a node with SIGTERM, and waits for its successful exit.
+    pub(crate) fn stop(&mut self, node: usize) {
+        self.processes.stop(node).expect("the node stops");
     }
 
     /// Waits for a leader that all running nodes agree on.

@@ -1,0 +1,20 @@
+//! `cargo chaos`: see `mod.rs`. It is a test target, so cargo builds the server for it, and the server needs no checker.
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "processes run in real time")]
+
+#[path = "mod.rs"]
+mod chaos;
+#[path = "../tests/kills/client.rs"]
+#[allow(dead_code, reason = "the other tests use the rest")]
+mod client;
+
+use std::process::ExitCode;
+
+use clap::Parser;
+
+fn main() -> ExitCode {
+    ExitCode::from(match chaos::run(&chaos::Options::parse()) {
+        chaos::Verdict::Linearizable => 0,
+        chaos::Verdict::Violated(_) | chaos::Verdict::Failed(_) => 1,
+        chaos::Verdict::Incomplete(_) => 3,
+    })
+}
