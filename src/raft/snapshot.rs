@@ -10,6 +10,7 @@
 //! | `snapshot/send.rs` | a leader sends its snapshot to a follower that needs entries from before the start of its log |
 //! | `snapshot/receive.rs` | a follower receives and installs a snapshot |
 //! | `snapshot/restore.rs` | the application reads a snapshot that was installed |
+//! | `snapshot/bytes.rs` | chunks are serialised as a whole |
 //! | `snapshot/recovery.rs` | recovery, also after a crash in the middle of the above |
 //!
 //! Chunks are ordinary entries, so stores, the ledger and the checker need no third kind of durable state. The cell
@@ -17,6 +18,8 @@
 //!
 //! A transfer in progress delays the next snapshot. The log has no limit meanwhile.
 
+#[cfg(feature = "serde")]
+mod bytes;
 mod receive;
 mod recovery;
 mod restore;
@@ -66,6 +69,7 @@ pub struct Chunk {
     /// The hash of this chunk and of all before it. So a transfer continues after a crash without reading them again.
     pub hash: u64,
     /// The bytes.
+    #[cfg_attr(feature = "serde", serde(with = "bytes"))]
     pub data: Run<u8>,
 }
 
@@ -204,10 +208,12 @@ fn extend_hash(before: u64, data: &[u8]) -> u64 {
     };
     // The length comes first, so that the same bytes in other chunks have another hash.
     let start = mix(before, data.len() as u64 + 1);
-    data.chunks(8).fold(start, |hash, bytes| {
-        let word = bytes.iter().rev().fold(0, |word, byte| (word << 8) | u64::from(*byte));
-        mix(hash, word)
-    })
+    let (words, rest) = data.as_chunks();
+    let hash = words.iter().fold(start, |hash, word| mix(hash, u64::from_le_bytes(*word)));
+    if rest.is_empty() {
+        return hash;
+    }
+    mix(hash, rest.iter().rev().fold(0, |word, byte| (word << 8) | u64::from(*byte)))
 }
 
 #[cfg(test)]

@@ -72,7 +72,7 @@ impl<I: Iterator<Item: Data>> Encoder<I> {
     }
 
     /// The next chunk, and whether it is the last one. `None` if a part cannot be encoded.
-    pub(super) fn next_chunk(&mut self, max_bytes: usize) -> Option<(Run<u8>, bool)> {
+    pub(crate) fn next_chunk(&mut self, max_bytes: usize) -> Option<(Run<u8>, bool)> {
         while self.bytes.len() <= max_bytes
             && let Some(part) = self.parts.next()
         {
@@ -80,8 +80,12 @@ impl<I: Iterator<Item: Data>> Encoder<I> {
             self.bytes.extend(u32::try_from(part.len()).ok()?.to_le_bytes());
             self.bytes.extend(&part);
         }
-        let chunk = self.bytes.drain(..max_bytes.min(self.bytes.len())).collect();
-        Some((chunk, self.bytes.is_empty()))
+        let length = max_bytes.min(self.bytes.len());
+        let (front, back) = self.bytes.as_slices();
+        let front = front.get(..length).unwrap_or(front);
+        let chunk = [front, back.get(..length - front.len())?].concat();
+        self.bytes.drain(..length);
+        Some((chunk.into(), self.bytes.is_empty()))
     }
 }
 

@@ -21,6 +21,7 @@ pub struct SentChunk {
     /// The number of the chunk. The first is 0.
     pub number: u64,
     /// Its bytes. `None` asks whether the chunk has arrived.
+    #[cfg_attr(feature = "serde", serde(with = "super::bytes::optional"))]
     pub data: Option<Run<u8>>,
     /// The latest members in the entries that the snapshot contains. `None` if they had never changed.
     pub members: Option<Arc<Membership>>,
