@@ -69,6 +69,14 @@
 //! Unused sessions expire by *log time*: each leader appends the time that has passed on its own monotonic clock. So all
 //! replicas expire a session at the same entry, and the clocks of two nodes are never compared.
 //!
+//! # The quota
+//! A node whose disk runs full stops. So a write that [may grow](StateMachine::may_grow) the state fails with
+//! [`Cause::DiskFull`] once its node or a running voter would have no room for its next snapshot. Reads and deletions go
+//! on. A node with little room compacts its log early, so deleting makes writes possible again.
+//!
+//! The node that receives a request decides before it proposes the command. A committed command runs on every replica,
+//! whatever its disk. The size of a disk comes from [`Request::DiskSpace`] and [`Config::max_disk_bytes`].
+//!
 //! # Which effects wait for the disk
 //! Answers and forwarded commands are immediate. An answer depends only on committed entries, which a majority has on disk.
 //!
@@ -85,6 +93,7 @@
 //! | `answer.rs` | applied entries answer requests |
 //! | `backlog.rs`, `budget.rs` | long runs of entries and reads are spread over steps |
 //! | `clock.rs`, `level.rs` | log time; rolling upgrades of the application and of this library |
+//! | `quota.rs` | growth is refused before a disk is full |
 //! | `digest.rs` | detection of replicas that diverge |
 
 mod answer;
@@ -101,6 +110,7 @@ mod level;
 mod message;
 mod parts;
 mod pending;
+mod quota;
 mod replica;
 mod session;
 mod sessions;

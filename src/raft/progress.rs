@@ -139,6 +139,12 @@ impl Inflight {
 }
 
 impl Progress {
+    /// When the peer last replied to this leader, on the leader's clock. `None` before its first reply.
+    #[must_use]
+    pub const fn last_reply(&self) -> Option<Time> {
+        if self.contact.has_replied { Some(self.contact.at) } else { None }
+    }
+
     /// Checks the invariants, for a leader whose log ends at `last`.
     pub(super) fn check(&self, last: Index, config: &Config) -> Result<(), &'static str> {
         let next_max = last.0.saturating_add(1);

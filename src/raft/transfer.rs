@@ -9,12 +9,15 @@
 //!
 //! Each node reports its own priority, so configurations that disagree cannot pass the leadership back and forth.
 
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+
 use super::{
     ChangeError, FailedCampaigns, Message, Notice, Payload, Raft, Refusal, Role, Status, Term, Timer,
 };
 use crate::id::{NodeId, RequestId};
 use crate::machine::Context;
-use crate::time::Delay;
+use crate::time::{Delay, Time};
 
 /// For how many timeouts of a transfer a node ignores priorities, after a transfer to a preferred voter has failed. Further
 /// failures double this, since a voter whose disk is slower than the election timeout may never win.
@@ -42,6 +45,21 @@ impl<C: Payload> Raft<C> {
             Handover::Active { to, .. } => Some(to),
             Handover::Idle | Handover::Backoff => None,
         }
+    }
+
+    /// The voters to which this leader could transfer its leadership: those that have replied within an election timeout. The
+    /// longest log comes first. Empty if this node does not lead.
+    #[must_use]
+    pub fn successors(&self, now: Time) -> Vec<NodeId> {
+        let Role::Leader(leader) = &self.role else { return Vec::new() };
+        let is_recent = |at| now.since(at) <= self.config.election_timeout.max;
+        let peers = self.membership().members().iter().zip(&leader.progress);
+        let mut voters: Vec<_> = peers
+            .filter(|(member, _)| member.status == Status::Voter && member.node != self.me)
+            .filter(|(_, peer)| peer.last_reply().is_some_and(is_recent))
+            .collect();
+        voters.sort_by_key(|(_, peer)| Reverse(peer.matched));
+        voters.into_iter().map(|(member, _)| member.node).collect()
     }
 
     pub(super) fn transfer_leadership(&mut self, id: RequestId, to: NodeId, cx: &mut impl Context<Self>) {

@@ -27,7 +27,10 @@ impl<S: StateMachine> Replica<S> {
     ) {
         let Position { index, term } = self.applier.applied;
         self.is_unblocked |= self.fence == Fence::At(index);
-        self.digests.is_stale |= matches!(outcome, Some(Outcome::Written(_) | Outcome::Attempted(_, Ok(_))));
+        if matches!(outcome, Some(Outcome::Written(_) | Outcome::Attempted(_, Ok(_)))) {
+            self.digests.is_stale = true;
+            self.quota.on_state_changed();
+        }
         let mut response = None;
         match outcome {
             Some(Outcome::Unreadable) => return self.stop(Halt::UnreadableCommand(index), cx),

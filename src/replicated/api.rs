@@ -91,6 +91,14 @@ pub enum Request<C, Q> {
     /// replace it once [`max_sessions`](super::SessionLimits::max_sessions) are open. There is no answer, and no effect at
     /// [level](super::Rules::level) 0.
     ReleaseSession(SessionId),
+    /// Reports the space on this node's disk, for the [quota](super#the-quota). Send it at the start, after large writes, and
+    /// about once a second. There is no answer.
+    DiskSpace {
+        /// The size of the store.
+        used_bytes: u64,
+        /// By how much the store can still grow.
+        free_bytes: u64,
+    },
 }
 
 /// A notice to the application, with responses `R` and answers `A`.
@@ -264,6 +272,8 @@ pub enum Cause {
     QueryPanicked,
     /// The [encoding](super::StateMachine::ENCODING) needs this [level](super::Rules::level), which is not active yet.
     NeedsLevel(u32),
+    /// The [quota](super#the-quota): this node has no room for the command.
+    DiskFull(NodeId),
 }
 
 /// Why a replica has stopped.
@@ -326,6 +336,7 @@ impl Error {
             | Cause::SessionExpired
             | Cause::Acknowledged
             | Cause::ResponseNotRetained
+            | Cause::DiskFull(_)
             | Cause::QueryPanicked => false,
         }
     }
@@ -366,6 +377,9 @@ impl fmt::Display for Cause {
             Self::Stopped => "the node has stopped: use another node",
             Self::ResponseNotRetained => {
                 "the command has run, but its response was too large or unreadable: read the state instead"
+            }
+            Self::DiskFull(node) => {
+                return write!(f, "the disk of {node} is nearly full: delete data, or enlarge the disk or max_disk_bytes");
             }
             Self::QueryPanicked => "the query has panicked: correct the state machine",
             Self::NeedsLevel(level) => {

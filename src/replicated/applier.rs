@@ -20,6 +20,9 @@ use crate::wire::Encoding;
 const SNAPSHOT: RequestId = RequestId(u64::MAX);
 /// The members' thresholds for a snapshot spread over this share. With a simple fraction, their snapshots would often coincide.
 const SPREAD_PERCENT: u64 = 37;
+/// The log may grow as large as a snapshot of up to this size, and half as large as a greater one. During a compaction the
+/// disk holds two snapshots and the log.
+const SMALL_SNAPSHOT_BYTES: u64 = 64 << 20;
 
 /// The machine that contains an [`Applier`] with commands `C`.
 pub(crate) trait Host<C>: Machine<Cell = raft::Cell, Entry = raft::Entry<C>> {
@@ -49,8 +52,12 @@ pub(crate) struct Applier<T, C, E> {
     work: Work<T, E>,
     compact_after_bytes: u64,
     /// The growth of the log since the last snapshot, and the size of that snapshot.
-    log_bytes: u64,
+    pub(super) log_bytes: u64,
     snapshot_bytes: u64,
+    /// The earlier growth of the log, for which a snapshot was begun but not completed.
+    pub(super) unsaved_bytes: u64,
+    /// Whether the disk has no room for another chunk.
+    pub(super) is_disk_full: bool,
     /// The notices of Raft that are not processed yet. Empty between steps.
     notices: VecDeque<(Notice<C>, Release)>,
     pub(super) backlog: Backlog<C>,
@@ -100,6 +107,8 @@ where
             compact_after_bytes,
             log_bytes: 0,
             snapshot_bytes: 0,
+            unsaved_bytes: 0,
+            is_disk_full: false,
             notices: VecDeque::new(),
             backlog: Backlog::EMPTY,
             encoding: None,
@@ -153,7 +162,7 @@ where
             }
             let Some((notice, release)) = self.notices.pop_front() else {
                 match self.work {
-                    Work::None if self.is_snapshot_due() => {
+                    Work::None if self.is_snapshot_due() && self.may_save() => {
                         self.begin_save();
                         continue;
                     }
@@ -189,7 +198,8 @@ where
     }
 
     fn is_snapshot_due(&self) -> bool {
-        let threshold = self.compact_after_bytes.max(self.snapshot_bytes);
+        let of_snapshot = self.snapshot_bytes.min(SMALL_SNAPSHOT_BYTES).max(self.snapshot_bytes / 2);
+        let threshold = self.compact_after_bytes.max(of_snapshot);
         if self.log_bytes <= threshold / 2 {
             return false;
         }
@@ -236,7 +246,43 @@ where
         None
     }
 
+    /// A backup may be copying the state.
+    fn may_save(&self) -> bool {
+        !self.is_disk_full && !self.state.is_copying_snapshot()
+    }
+
+    /// Begins a snapshot before it is due, unless there is nothing to save or another one is in progress. Returns whether it did.
+    pub(super) fn compact(&mut self) -> bool {
+        let is_newer = self.applied.index > self.raft.snapshot().map_or(Index(0), |it| it.last.index);
+        let begins = is_newer && matches!(self.work, Work::None) && self.may_save();
+        if begins {
+            self.begin_save();
+        }
+        begins
+    }
+
+    /// Gives up the snapshot that is being saved, and frees its chunks. Returns their size.
+    pub(super) fn abandon_save<H: Host<C>>(&mut self, cx: &mut impl Context<H>) -> Option<u64> {
+        let Work::Save { .. } = self.work else { return None };
+        self.work = Work::None;
+        self.raft.abandon_snapshot().into_iter().for_each(|record| cx.persist(record));
+        Some(self.snapshot_bytes)
+    }
+
+    /// The chunks that are restored, and all chunks, while the state waits for a snapshot.
+    #[cfg(feature = "std")]
+    pub(crate) fn restored_chunks(&self) -> Option<(u64, u64)> {
+        match (&self.work, self.raft.snapshot()) {
+            (Work::Restore { snapshot, chunk, .. }, _) => Some((*chunk, snapshot.chunks)),
+            (_, Some(snapshot)) if self.raft.applying() < self.raft.log_start().index => {
+                Some((0, snapshot.chunks))
+            }
+            _ => None,
+        }
+    }
+
     fn begin_save(&mut self) {
+        self.unsaved_bytes = self.unsaved_bytes.saturating_add(self.log_bytes);
         (self.log_bytes, self.snapshot_bytes) = (0, 0);
         let encoder = Encoder::new(self.state.snapshot().into_iter(), self.encoding.unwrap_or_default());
         self.work = Work::Save { index: self.applied.index, chunk: 0, encoder };
@@ -250,12 +296,16 @@ where
             return;
         };
         self.snapshot_bytes = self.snapshot_bytes.saturating_add(data.len() as u64);
-        let request = Request::SaveSnapshot { id: SNAPSHOT, index: *index, chunk: *chunk, data, is_last };
+        let index = *index;
+        let request = Request::SaveSnapshot { id: SNAPSHOT, index, chunk: *chunk, data, is_last };
         *chunk = chunk.saturating_add(1);
         if is_last {
             self.work = Work::None;
         }
         self.request(request, cx);
+        if self.raft.snapshot().is_some_and(|snapshot| snapshot.last.index >= index) {
+            self.unsaved_bytes = 0;
+        }
     }
 
     fn begin_restore<H: Host<C>>(&mut self, snapshot: SnapshotInfo, cx: &mut impl Context<H>) {
@@ -287,7 +337,7 @@ where
         }
         (self.state, self.applied) = (state, snapshot.last);
         // The snapshot contains the entries that still wait.
-        (self.backlog, self.log_bytes) = (Backlog::EMPTY, 0);
+        (self.backlog, self.log_bytes, self.unsaved_bytes) = (Backlog::EMPTY, 0, 0);
         self.restored = self.restored.saturating_add(1);
         self.request(Request::Restored { index }, cx);
         Some(Event::Restored)

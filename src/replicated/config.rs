@@ -35,8 +35,8 @@ pub struct Config {
     pub max_pending_requests: usize,
     /// The most bytes of their commands. One command is always accepted.
     pub max_pending_bytes: usize,
-    /// A snapshot replaces the log once the log has grown by this many bytes, and by the size of the last snapshot.
-    /// Each member subtracts another share of up to 37 %, so that they save at different times.
+    /// A snapshot replaces the log once the log has grown by this many bytes, and by the size of the last snapshot (by
+    /// half of it, for a large one). Each member subtracts another share of up to 37 %, so that they save at different times.
     pub compact_after_bytes: u64,
     /// This node supports no higher [version](super::StateMachine::VERSION). A low value postpones an upgrade, so that the
     /// previous release can still be started.
@@ -56,6 +56,21 @@ pub struct Config {
     /// election timeout. `Service` ignores this value, and measures the time instead.
     #[serde(default = "max_calls_per_step")]
     pub max_calls_per_step: usize,
+    /// The [quota](super#the-quota) treats the disk as no larger than this. The state can reach less than half of it.
+    #[serde(default = "max_disk_bytes")]
+    pub max_disk_bytes: u64,
+    /// Whether this node refuses writes for lack of room. Switch it off to delete data with commands that
+    /// [count as growth](super::StateMachine::may_grow). A node whose disk runs full stops.
+    #[serde(default = "enforce_quota")]
+    pub enforce_quota: bool,
+}
+
+const fn max_disk_bytes() -> u64 {
+    u64::MAX
+}
+
+const fn enforce_quota() -> bool {
+    true
 }
 
 const fn max_level() -> u32 {
@@ -94,6 +109,8 @@ impl Config {
             max_response_bytes: max_response_bytes(),
             max_session_bytes: max_session_bytes(),
             max_calls_per_step: max_calls_per_step(),
+            max_disk_bytes: max_disk_bytes(),
+            enforce_quota: enforce_quota(),
         }
     }
 
@@ -110,6 +127,7 @@ impl Config {
             (self.sessions.max_responses > 0, "sessions.max_responses"),
             (self.max_pending_requests > 0, "max_pending_requests"),
             (self.max_calls_per_step > 0, "max_calls_per_step"),
+            (self.max_disk_bytes > 0, "max_disk_bytes"),
         ];
         for (is_positive, field) in positive {
             require!(is_positive, field, "is 0, but must be greater");

@@ -37,12 +37,18 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn on_request(&mut self, request: Request<S::Command, S::Query>, cx: &mut impl Context<Self>) {
         let (id, task) = match request {
             Request::Write { id, command, number } => {
-                let version = S::version_of(&command);
-                let Some(command) = Encoded::with(S::ENCODING, &command) else {
-                    let error = if number.is_some() { Error::Unknown } else { Error::NotApplied };
-                    return cx.notify_immediate(Notice::Failed { id, error: error(Cause::NotEncodable) });
-                };
-                (id, Task::Write { command, number, version })
+                let (version, may_grow) = (S::version_of(&command), S::may_grow(&command));
+                let encoded = Encoded::with(S::ENCODING, &command).ok_or(Cause::NotEncodable);
+                match encoded.and_then(|it| self.check_quota(&it, may_grow, number).map(|()| it)) {
+                    Ok(command) => (id, Task::Write { command, number, version }),
+                    Err(cause) => {
+                        let error = if number.is_some() { Error::Unknown } else { Error::NotApplied };
+                        return cx.notify_immediate(Notice::Failed { id, error: error(cause) });
+                    }
+                }
+            }
+            Request::DiskSpace { used_bytes, free_bytes } => {
+                return self.on_disk_space(used_bytes, free_bytes);
             }
             Request::Read { id, query } => (id, Task::Read(query)),
             Request::OpenSession { id } => (id, Task::Open),

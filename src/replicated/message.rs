@@ -30,6 +30,9 @@ pub enum Message {
     Snapshot(raft::Message<Operation>),
     /// From a node to itself: entries or reads have exceeded the budget of a step.
     Continue,
+    /// The bytes of commands for which the sender's disk has room: see the [quota](super#the-quota). Only a node with little
+    /// room sends it.
+    Room(u64),
 }
 
 /// The content of an entry in the log.

@@ -8,6 +8,7 @@ use super::dispatch::{Fence, OwnSession};
 use super::level;
 use super::parts::Parts;
 use super::pending::{FENCE, IGNORED, Table, Wait};
+use super::quota::{self, Quota};
 use super::sessions::Sessions;
 use super::{
     Cause, Config, Halt, Member, Message, Notice, Operation, Request, SessionId, StateMachine, Status, Timer,
@@ -27,7 +28,7 @@ type EncoderOf<S> =
 /// `Clone` exactly if the iterator over its snapshot is.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Replica<S: StateMachine, E = EncoderOf<S>> {
-    pub(super) applier: Applier<Sessions<S, S::Response>, Operation, E>,
+    pub(crate) applier: Applier<Sessions<S, S::Response>, Operation, E>,
     pub(super) config: Shared<Config>,
     pub(super) pending: Table<S::Query>,
     pub(super) fence: Fence,
@@ -35,6 +36,7 @@ pub struct Replica<S: StateMachine, E = EncoderOf<S>> {
     pub(super) clock: Clock,
     pub(super) budget: Budget,
     pub(super) digests: Digests,
+    pub(super) quota: Quota,
     /// Whether requests that waited for an attempt may succeed now. False between steps.
     pub(super) is_unblocked: bool,
     pub(super) halt: Option<Halt>,
@@ -49,7 +51,8 @@ impl<S: StateMachine> Machine for Replica<S> {
     type Entry = raft::Entry<Operation>;
     type Notice = Notice<S::Response, S::Answer>;
 
-    const CAPABILITIES: Capabilities = Raft::<Operation>::CAPABILITIES.union(level::LEVEL_1);
+    const CAPABILITIES: Capabilities =
+        Raft::<Operation>::CAPABILITIES.union(level::LEVEL_1).union(quota::ROOM);
 
     fn for_peer(message: Message, peer: Capabilities) -> Option<Message> {
         level::for_peer(message, peer)
@@ -94,6 +97,7 @@ impl<S: StateMachine> Machine for Replica<S> {
             self.answer_reads(cx);
         }
         self.process_events(cx);
+        self.watch_quota(cx);
         self.close_budget(cx);
     }
 }
@@ -111,7 +115,11 @@ impl<S: StateMachine> Replica<S> {
             Message::Supports(version) => self.on_supports(from, version, cx),
             Message::SupportsLevel(level) => self.on_level_reported(from, level, cx),
             Message::Continue if from == self.raft().id() => self.on_continue(cx.now()),
-            Message::ChunkSaved if from == self.raft().id() => self.applier.save_chunk(cx),
+            Message::ChunkSaved if from == self.raft().id() => {
+                self.abandon_oversized_snapshot(cx);
+                self.applier.save_chunk(cx);
+            }
+            Message::Room(bytes) => self.on_room(from, bytes),
             Message::Forward(_) | Message::ChunkSaved | Message::Continue => {
                 let reason = raft::Rejection::MalformedEntries;
                 cx.notify_immediate(Notice::Raft(raft::Notice::Rejected { from, reason }));
@@ -184,6 +192,11 @@ impl<S: StateMachine> Replica<S> {
     /// The Raft node of this replica.
     pub const fn raft(&self) -> &Raft<Operation> {
         &self.applier.raft
+    }
+
+    /// The configuration.
+    pub fn config(&self) -> &Config {
+        &self.config
     }
 
     /// The state after the last applied entry.
@@ -272,6 +285,7 @@ impl<S: StateMachine> Recover for Replica<S> {
         let raft = Raft::recover(config.raft_member(me), stored, 0)?;
         Ok(Self {
             applier: Applier::new(raft, config.compact_after_bytes),
+            quota: Quota::new(config.max_disk_bytes),
             config: Shared(config),
             pending: Table::EMPTY,
             fence: Fence::Unknown,
@@ -297,5 +311,6 @@ impl<S: StateMachine<Response: crate::id::Permute> + crate::id::Permute + Clone>
     fn permute(&mut self, by: &crate::id::Permutation<'_>) {
         self.applier.permute(by);
         self.clock.permute(by);
+        self.quota.permute(by);
     }
 }

@@ -41,6 +41,9 @@ pub trait StateMachine: Default {
     /// release with the format's feature to all members, and change this constant in the next one.
     const ENCODING: Encoding = Encoding::Postcard;
 
+    /// A name for backups. An application refuses to restore a backup with another name, unless that name is empty.
+    const APPLICATION: &'static str = "";
+
     /// Applies the committed command at `index` of the log.
     fn apply(&mut self, index: Index, command: Self::Command) -> Self::Response;
 
@@ -66,6 +69,21 @@ pub trait StateMachine: Default {
     fn version_of(command: &Self::Command) -> u32 {
         let _ = command;
         0
+    }
+
+    /// Whether `command` may enlarge the state. Return false for deletions: the [quota](super#the-quota) admits only those
+    /// while a disk is nearly full.
+    fn may_grow(command: &Self::Command) -> bool {
+        let _ = command;
+        true
+    }
+
+    /// This state, as of the entry at `from`, founds a new cluster whose log continues after `to`. It is called once for each
+    /// restored backup or recovered disk, before the first snapshot of the new cluster.
+    ///
+    /// The old cluster may have issued further revisions, tokens or ids. Raise such counters by `to - from`, so that none repeats.
+    fn index_jumped(&mut self, from: Index, to: Index) {
+        let _ = (from, to);
     }
 
     /// A hash of the state, to detect replicas that [diverge](super::Notice::Diverged). The default switches this check off.

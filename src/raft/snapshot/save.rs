@@ -56,6 +56,29 @@ impl<C: Payload> Raft<C> {
         if begins || follows { Ok(last) } else { Err(Refusal::UnexpectedChunk) }
     }
 
+    /// Gives up the snapshot that the application is saving. Returns the record that frees its chunks.
+    #[cfg(feature = "wire")]
+    pub(crate) fn abandon_snapshot(&mut self) -> Option<crate::machine::RecordOf<Self>> {
+        self.snapshots.incoming.take_if(|incoming| matches!(incoming.source, Source::Application(_)))?;
+        Some(crate::durable::Record::Truncate { log: self.spare_log(), from: 0 })
+    }
+
+    /// Replaces the configured [`trailing_bytes`](crate::raft::Config::trailing_bytes).
+    #[cfg(feature = "wire")]
+    pub(crate) fn set_trailing_bytes(&mut self, bytes: usize) {
+        if bytes != self.config.trailing_bytes {
+            alloc::sync::Arc::make_mut(&mut self.config.0).trailing_bytes = bytes;
+        }
+    }
+
+    /// The chunks that have arrived of the snapshot that a leader is sending, and the number of all its chunks.
+    #[must_use]
+    pub fn received_chunks(&self) -> Option<(u64, u64)> {
+        let incoming = self.snapshots.incoming.filter(|_| self.is_receiving())?;
+        let Source::Leader { snapshot, .. } = incoming.source else { return None };
+        Some((incoming.chunks, snapshot.chunks))
+    }
+
     /// Whether a leader is sending a snapshot. Once the commit index rises again, the transfer was given up.
     fn is_receiving(&self) -> bool {
         matches!(self.snapshots.incoming, Some(Incoming { source: Source::Leader { commit, .. }, .. })
