@@ -17,6 +17,13 @@ macro_rules! counters {
             $($(#[doc = $doc])* pub $name: u64,)*
         }
 
+        impl Metrics {
+            /// The name and the value of each counter.
+            pub fn counters(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
+                [$((stringify!($name), self.$name),)*].into_iter()
+            }
+        }
+
         /// The counters that the tasks update.
         #[derive(Debug)]
         pub(super) struct Counters {

@@ -19,17 +19,22 @@
 //! # Ok(()) }
 //! ```
 
+mod health;
 mod hosted;
 mod launch;
 mod members;
+mod prometheus;
 mod reply;
 mod router;
 mod session;
 mod setup;
+mod stopping;
 mod storage;
+mod watch;
 
 use core::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::monitor::block_on;
 use super::{Handle, Metrics, NodeError, RequestError, lock};
@@ -38,9 +43,10 @@ use crate::raft::{MemberChange, StoreId};
 use crate::replicated::{Cause, CommandNumber, Error, Request, StateMachine, Status};
 use hosted::Hosted;
 use reply::Promise;
-use router::{State, Waiter};
+use router::{State, UNANSWERED, Waiter};
 use session::Ending;
 
+pub use health::{Condition, Health, MemberHealth, Obstacle, Progress};
 pub use members::{Address, Member};
 pub use reply::Reply;
 pub use router::Event;
@@ -141,6 +147,9 @@ impl<S: Served> Service<S> {
         request: impl FnOnce(RequestId) -> Request<S::Command, S::Query>,
     ) -> Reply<T> {
         let Node { handle, state } = &*self.0;
+        if state.is_stopping.load(Ordering::Relaxed) {
+            return Reply::failed(refused(Cause::Stopped));
+        }
         let (promise, reply) = Reply::new();
         let id = lock(&state.waiters).insert(waiter(promise));
         let cause = match handle.request(request(id)) {
@@ -171,6 +180,18 @@ impl<S: Served> Service<S> {
     /// This node's term, leader and progress.
     pub fn status(&self) -> Reply<Status> {
         self.submit(Waiter::Status, Error::NotApplied, |id| Request::Status { id })
+    }
+
+    /// Whether this node is ready or what it waits for, and what it knows about each member. It never waits for the node, so it
+    /// also answers while the node loads a snapshot, hangs in the state machine, or has stopped.
+    #[must_use]
+    pub fn health(&self) -> Health {
+        let is_stopping = self.0.state.is_stopping.load(Ordering::Relaxed);
+        let mut health = lock(&self.0.state.health).read(is_stopping, self.metrics());
+        if let Condition::Joining { store } = &mut health.condition {
+            *store = self.joining_store();
+        }
+        health
     }
 
     /// The members, as far as this node knows. Empty while it waits to join.
@@ -207,6 +228,16 @@ impl<S: Served> Service<S> {
     /// Stops the node; returns at once. Pending requests fail with [`Cause::Stopped`].
     pub fn shutdown(&self) {
         self.0.handle.shutdown();
+    }
+
+    /// Stops the node without an election timeout, for example at `SIGTERM`; returns at once. Then call [`join`](Self::join).
+    ///
+    /// New requests fail with [`Cause::Stopped`]. A leader transfers its leadership to a running voter. The node stops once its
+    /// pending requests are answered, or else after [`request_timeout`](crate::replicated::Config::request_timeout).
+    pub fn shutdown_gracefully(&self) {
+        self.0.state.is_stopping.store(true, Ordering::Relaxed);
+        // Any step notices the flag. If the queue is full, one follows anyway.
+        let _ = self.0.handle.request(Request::Status { id: UNANSWERED });
     }
 
     /// Blocks until the node has stopped, and has closed its sockets and its store.

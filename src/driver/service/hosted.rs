@@ -1,14 +1,20 @@
 //! Protects a node from its application, with what a pure machine lacks: a clock, a thread, and a way to catch panics.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::thread::{Builder, JoinHandle};
 use std::time::Instant;
 
 use super::Served;
+use super::router::State;
+use super::stopping::Stopping;
+use super::watch::Watch;
 use crate::driver::lock;
 use crate::id::NodeId;
-use crate::machine::{Capabilities, Context, EffectOf, InnerContext, Input, InputOf, Machine, Origin};
+use crate::machine::{
+    Capabilities, Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine, Origin,
+};
 use crate::raft::{Cell, Entry, Index};
 use crate::replicated::budget::TIME_SLICE;
 use crate::replicated::{Halt, Message, Notice, Operation, PartOf, Replica, Request, StateMachine, Timer};
@@ -17,40 +23,30 @@ use crate::wire::Encoding;
 type PartsOf<S> = <<S as StateMachine>::Snapshot as IntoIterator>::IntoIter;
 
 /// A replica that makes one call of the state machine in each step, and is stepped for a [`TIME_SLICE`].
-pub(super) struct Hosted<S: Served>(pub(super) Replica<Guarded<S>>);
+pub(super) struct Hosted<S: Served> {
+    replica: Replica<Guarded<S>>,
+    state: Arc<State<S>>,
+    watch: Watch,
+    stopping: Option<Stopping>,
+}
 
-impl<S: Served> Machine for Hosted<S> {
-    type Config = ();
-    type Message = Message;
-    type Timer = Timer;
-    type Request = Request<S::Command, S::Query>;
-    type Cell = Cell;
-    type Entry = Entry<Operation>;
-    type Notice = Notice<S::Response, Option<S::Answer>>;
+/// A notice to the router.
+pub(super) enum Report<S: Served> {
+    Replica(Notice<S::Response, Option<S::Answer>>),
+    /// During a graceful stop: whether the cluster can do without this node now.
+    HandedOver(bool),
+    StopOverdue,
+}
 
-    const CAPABILITIES: Capabilities = Replica::<S>::CAPABILITIES;
-
-    fn for_peer(message: Message, peer: Capabilities) -> Option<Message> {
-        Replica::<S>::for_peer(message, peer)
+impl<S: Served> Hosted<S> {
+    pub(super) fn new(replica: Replica<Guarded<S>>, state: Arc<State<S>>) -> Self {
+        Self { replica, state, watch: Watch::default(), stopping: None }
     }
 
-    fn origin(&self) -> Option<Origin> {
-        self.0.origin()
-    }
-
-    fn admit_message(&mut self, from: NodeId, origin: Option<Origin>, message: &Self::Message) -> bool {
-        self.0.admit_message(from, origin, message)
-    }
-
-    fn is_urgent(message: &Message) -> bool {
-        Replica::<S>::is_urgent(message)
-    }
-
-    fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
-        let replica = &mut self.0;
-        let cx = &mut InnerContext::new(cx, |effect: EffectOf<Self>, cx| cx.emit(effect));
+    fn step_replica(&mut self, input: InputOf<Self>, start: Instant, cx: &mut impl Context<Self>) {
+        let replica = &mut self.replica;
+        let cx = &mut InnerContext::new(cx, |effect, cx| cx.emit(lift(effect)));
         let begins_slice = matches!(input, Input::Timer(Timer::Work)) || !replica.has_work();
-        let start = Instant::now();
         let stepped = catch_unwind(AssertUnwindSafe(|| {
             replica.step(input, cx);
             while begins_slice
@@ -64,6 +60,73 @@ impl<S: Served> Machine for Hosted<S> {
         if let Err(panic) = stepped {
             let Some(index) = replica.state().applying else { resume_unwind(panic) };
             replica.stop(Halt::Panicked(index), cx);
+        }
+    }
+
+    fn continue_stop(&mut self, start: Instant, cx: &mut impl Context<Self>) {
+        // Otherwise the next leader could return the leadership.
+        self.replica.applier.hides_priority = true;
+        let mut stopping = self.stopping.unwrap_or_else(|| Stopping::new(self.replica.config(), cx.now()));
+        if let Some(request) = stopping.next_transfer(self.replica.raft(), cx.now()) {
+            self.step_replica(Input::Request(request), start, cx);
+        }
+        if let Some(report) = stopping.report(self.replica.raft(), cx.now()) {
+            cx.notify_immediate(report);
+        }
+        self.stopping = Some(stopping);
+    }
+}
+
+fn lift<S: Served>(effect: EffectOf<Replica<Guarded<S>>>) -> EffectOf<Hosted<S>> {
+    match effect {
+        Effect::Notify { notice, release } => Effect::Notify { notice: Report::Replica(notice), release },
+        Effect::Persist(record) => Effect::Persist(record),
+        Effect::Send { to, message, release } => Effect::Send { to, message, release },
+        Effect::SetTimer { timer, after } => Effect::SetTimer { timer, after },
+        Effect::CancelTimer(timer) => Effect::CancelTimer(timer),
+        Effect::Load { log, from, upto } => Effect::Load { log, from, upto },
+    }
+}
+
+impl<S: Served> Machine for Hosted<S> {
+    type Config = ();
+    type Message = Message;
+    type Timer = Timer;
+    type Request = Request<S::Command, S::Query>;
+    type Cell = Cell;
+    type Entry = Entry<Operation>;
+    type Notice = Report<S>;
+
+    const CAPABILITIES: Capabilities = Replica::<S>::CAPABILITIES;
+
+    fn for_peer(message: Message, peer: Capabilities) -> Option<Message> {
+        Replica::<S>::for_peer(message, peer)
+    }
+
+    fn origin(&self) -> Option<Origin> {
+        self.replica.origin()
+    }
+
+    fn admit_message(&mut self, from: NodeId, origin: Option<Origin>, message: &Self::Message) -> bool {
+        self.replica.admit_message(from, origin, message)
+    }
+
+    fn is_urgent(message: &Message) -> bool {
+        Replica::<S>::is_urgent(message)
+    }
+
+    fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
+        let (start, is_request) = (Instant::now(), matches!(input, Input::Request(_)));
+        if let Input::Message { from, message } = &input {
+            self.watch.on_message(*from, message, self.replica.raft(), cx.now());
+        }
+        self.step_replica(input, start, cx);
+        if self.state.is_stopping.load(Ordering::Relaxed) {
+            self.continue_stop(start, cx);
+        }
+        // Requests are the most frequent input, and messages or timers follow them soon.
+        if !is_request {
+            self.watch.publish(&self.replica, cx.now(), &mut lock(&self.state.health));
         }
     }
 }
@@ -86,6 +149,7 @@ impl<S: Served> StateMachine for Guarded<S> {
 
     const VERSION: u32 = S::VERSION;
     const ENCODING: Encoding = S::ENCODING;
+    const APPLICATION: &'static str = S::APPLICATION;
 
     fn apply(&mut self, index: Index, command: S::Command) -> S::Response {
         self.applying = Some(index);
@@ -127,6 +191,10 @@ impl<S: Served> StateMachine for Guarded<S> {
 
     fn version_of(command: &S::Command) -> u32 {
         S::version_of(command)
+    }
+
+    fn may_grow(command: &S::Command) -> bool {
+        S::may_grow(command)
     }
 
     fn digest(&self) -> Option<u64> {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::health::Published;
 use super::hosted::{Guarded, Hosted};
 use super::members::View;
 use super::router::Router;
@@ -31,11 +32,12 @@ impl Setup {
             0,
         )?;
         let membership = Arc::clone(replica.raft().membership());
-        let router = Router::new(View::new(nodes, membership));
+        let router = Router::new(View::new(nodes, membership), Published::new(&replica));
         if matches!(replica.raft().role(), Role::Registering { .. }) {
             router.report(Event::Registering);
         }
         let state = Arc::clone(&router.state);
-        Ok(Service(Arc::new(Node { handle: launch(options, Hosted(replica), store, router)?, state })))
+        let hosted = Hosted::new(replica, Arc::clone(&state));
+        Ok(Service(Arc::new(Node { handle: launch(options, hosted, store, router)?, state })))
     }
 }

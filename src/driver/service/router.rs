@@ -3,9 +3,11 @@
 
 use core::task::Waker;
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
-use super::hosted::Hosted;
+use super::health::Published;
+use super::hosted::{Hosted, Report};
 use super::members::View;
 use super::reply::Promise;
 use super::session::Closer;
@@ -21,6 +23,8 @@ use crate::replicated::{Cause, Error, Notice, Operation, Status};
 
 /// The most events that wait for the application.
 const EVENTS_MAX: usize = 1024;
+/// The id of requests whose answers nobody waits for.
+pub(super) const UNANSWERED: RequestId = RequestId(0);
 
 /// An event for operators. With the feature `tracing`, each is logged as well.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,20 +58,32 @@ pub(super) struct State<S: Served> {
     pub(super) waiters: Mutex<Waiters<S>>,
     pub(super) view: Mutex<View>,
     pub(super) events: Channel<Event>,
+    pub(super) health: Mutex<Published>,
+    /// Whether a graceful stop has begun.
+    pub(super) is_stopping: AtomicBool,
 }
 
 pub(super) struct Router<S: Served> {
     pub(super) state: Arc<State<S>>,
     /// The clients with new results. They are woken after the burst, so that each finds all of its results at once.
     wakers: Vec<Waker>,
+    /// Whether the node stops once all requests are answered.
+    is_handed_over: bool,
 }
 
 impl<S: Served> Router<S> {
-    pub(super) fn new(view: View) -> Self {
+    pub(super) fn new(view: View, health: Published) -> Self {
         let waiters = Mutex::new(Waiters { last: 0, by_id: BTreeMap::new() });
         Self {
-            state: Arc::new(State { waiters, view: Mutex::new(view), events: Channel::new() }),
+            state: Arc::new(State {
+                waiters,
+                view: Mutex::new(view),
+                events: Channel::new(),
+                health: Mutex::new(health),
+                is_stopping: AtomicBool::new(false),
+            }),
             wakers: Vec::new(),
+            is_handed_over: false,
         }
     }
 
@@ -90,10 +106,8 @@ impl<S: Served> Router<S> {
             node.inbox.stop(Stop::Failed(NodeError::Halted(Arc::new(error))));
         }
     }
-}
 
-impl<S: Served> Application<Hosted<S>> for Router<S> {
-    fn on_notice(&mut self, notice: Notice<S::Response, Option<S::Answer>>, node: &Shared<Hosted<S>>) {
+    fn route(&mut self, notice: Notice<S::Response, Option<S::Answer>>, node: &Shared<Hosted<S>>) {
         match notice {
             Notice::Raft(notice) => {
                 match &notice {
@@ -113,6 +127,19 @@ impl<S: Served> Application<Hosted<S>> for Router<S> {
             }
         }
     }
+}
+
+impl<S: Served> Application<Hosted<S>> for Router<S> {
+    fn on_notice(&mut self, report: Report<S>, node: &Shared<Hosted<S>>) {
+        match report {
+            Report::Replica(notice) => self.route(notice, node),
+            Report::HandedOver(is_handed_over) => self.is_handed_over = is_handed_over,
+            Report::StopOverdue => node.inbox.stop(Stop::Requested),
+        }
+        if self.is_handed_over && lock(&self.state.waiters).by_id.is_empty() {
+            node.inbox.stop(Stop::Requested);
+        }
+    }
 
     fn after_burst(&mut self) {
         self.wakers.drain(..).for_each(Waker::wake);
@@ -122,6 +149,7 @@ impl<S: Served> Application<Hosted<S>> for Router<S> {
 /// The node refuses requests before it drops its router. So no request is left without an answer.
 impl<S: Served> Drop for Router<S> {
     fn drop(&mut self) {
+        lock(&self.state.health).is_stopped = true;
         let waiters = core::mem::take(&mut lock(&self.state.waiters).by_id);
         for waiter in waiters.into_values() {
             let error = if matches!(waiter, Waiter::Write(_) | Waiter::Admin(_)) {

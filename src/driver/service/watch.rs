@@ -1,0 +1,130 @@
+//! Derives the health of a node from its replica. Nothing here affects the protocol.
+
+use core::time::Duration;
+use std::time::Instant;
+
+use super::health::Published;
+use super::{Condition, MemberHealth, Obstacle, Progress};
+use crate::id::NodeId;
+use crate::raft::{self, Index, MemberInfo, Mode, Raft, Role, Status};
+use crate::replicated::{Message, Operation, Replica, StateMachine};
+use crate::time::Time;
+
+/// A member is live, and a state is current, for this many election timeouts.
+const PATIENCE: u32 = 4;
+
+/// What a node observes besides the state of Raft.
+#[derive(Default)]
+pub(super) struct Watch {
+    /// The latest message of a leader.
+    contact: Option<(NodeId, Time)>,
+    /// The highest commit index that a leader has sent. That of Raft ends with the node's own log.
+    commit: Index,
+    /// A committed index, and when the node learned of it. Under load, a node has never applied the very latest one.
+    goal: Option<(Index, Time)>,
+    is_current: bool,
+}
+
+impl Watch {
+    pub(super) fn on_message(&mut self, from: NodeId, message: &Message, raft: &Raft<Operation>, now: Time) {
+        if raft.leader() == Some(from) {
+            self.contact = Some((from, now));
+            if let Message::Raft(raft::Message::AppendEntries { commit, .. }) = message {
+                self.commit = self.commit.max(*commit);
+            }
+        }
+    }
+
+    pub(super) fn publish<S: StateMachine>(&mut self, replica: &Replica<S>, now: Time, to: &mut Published) {
+        let (raft, health, room) = (replica.raft(), &mut to.health, replica.room());
+        to.at = Instant::now();
+        self.commit = self.commit.max(raft.commit());
+        (health.status, health.commit) = (replica.status(), self.commit);
+        self.follow_goal(raft, health.status.applied, now);
+        health.condition = self.condition(replica);
+        health.room_bytes = room.map(|(_, bytes)| bytes);
+        let largest = raft.config().max_command_bytes as u64;
+        health.full_disk = room.filter(|(_, bytes)| *bytes < largest).map(|(node, _)| node);
+        let members = raft.membership().members().iter().enumerate();
+        let present = members.filter(|(_, member)| member.status != Status::Removed);
+        health.members.clear();
+        health.members.extend(present.map(|(slot, member)| self.member(raft, slot, member, now)));
+    }
+
+    fn follow_goal(&mut self, raft: &Raft<Operation>, applied: raft::Position, now: Time) {
+        let Some((goal, since)) = self.goal else {
+            return self.goal = raft.leader().map(|_| (self.commit, now));
+        };
+        let is_recent = now.since(since) <= patience(raft);
+        // Before an entry of the current term is committed, the commit index may be far too low.
+        if applied.index >= goal && applied.term == raft.term() {
+            self.is_current = applied.index >= self.commit || (is_recent && goal > Index(0));
+            self.goal = Some((self.commit, now));
+        } else {
+            self.is_current &= is_recent;
+        }
+    }
+
+    fn condition<S: StateMachine>(&self, replica: &Replica<S>) -> Condition {
+        let raft = replica.raft();
+        if let Role::Registering { recorded_by, .. } = raft.role() {
+            let is_known = |node| raft.stores().is_some_and(|stores| stores.ids.contains_key(node));
+            let others = raft.config().voters.iter().enumerate().filter(|(_, node)| **node != raft.id());
+            let missing = others.filter(|(slot, node)| !recorded_by.contains(*slot) || !is_known(*node));
+            return Condition::Registering { missing: missing.map(|(_, node)| *node).collect() };
+        }
+        let own = raft.membership().get(raft.id()).map(|member| member.status);
+        let is_removed = own == Some(Status::Removed) || (own.is_none() && !raft.config().voters.is_empty());
+        // A leader must still commit its own removal.
+        if is_removed && !raft.is_leader() {
+            Condition::Removed
+        } else if let Some(chunks) = replica.applier.restored_chunks() {
+            Condition::Loading(Progress::of(chunks))
+        } else if raft.leader().is_none() {
+            if own.is_none() { Condition::Joining { store: None } } else { Condition::NoLeader }
+        } else if let Some(chunks) = raft.received_chunks() {
+            Condition::Receiving(Progress::of(chunks))
+        } else if self.is_current && own.is_some() {
+            Condition::Ready
+        } else {
+            Condition::CatchingUp(Progress::of((replica.applier.applied.index.0, self.commit.0)))
+        }
+    }
+
+    fn member(&self, raft: &Raft<Operation>, slot: usize, member: &MemberInfo, now: Time) -> MemberHealth {
+        let MemberInfo { node, status, .. } = *member;
+        let leader = if let Role::Leader(leader) = raft.role() { Some(leader) } else { None };
+        let peer = leader.and_then(|leader| leader.progress.get(slot));
+        let (contact, is_expected) = match peer {
+            _ if node == raft.id() => (Some(now), true),
+            Some(peer) => (peer.last_reply(), true),
+            None => (self.contact.filter(|(from, _)| *from == node).map(|(_, at)| at), false),
+        };
+        let last_contact = contact.map(|at| now.since(at));
+        let is_live = last_contact.is_some_and(|silence| silence <= patience(raft));
+        let matched = peer.map(|peer| peer.matched).filter(|matched| matched.0 > 0);
+        let lag = matched.map(|matched| raft.last().index.0.saturating_sub(matched.0));
+        let is_promoted = matches!(status, Status::Promoting { .. } | Status::Joining);
+        let usual_lag = if is_promoted { 0 } else { raft.config().max_append_entries as u64 };
+        let waits_for = leader.zip(peer).and_then(|(leader, peer)| match (&peer.mode, lag) {
+            _ if !is_live && leader.other_stores.contains(slot) => Some(Obstacle::OtherStore),
+            _ if !is_live => Some(Obstacle::Contact),
+            (Mode::Snapshot(transfer), _) => {
+                let total = raft.snapshot().map(|snapshot| snapshot.chunks);
+                Some(Obstacle::Snapshot(Progress { done: transfer.chunk, total }))
+            }
+            (_, Some(lag)) if lag > usual_lag => Some(Obstacle::Entries(lag)),
+            (_, None) => {
+                Some(Obstacle::Entries(raft.last().index.0.saturating_sub(raft.log_start().index.0)))
+            }
+            _ => is_promoted.then_some(Obstacle::Promotion),
+        });
+        // A former leader may be alive, and silent like any follower.
+        let is_known = is_expected || (raft.leader() == Some(node) && contact.is_some());
+        MemberHealth { node, status, lag, last_contact, is_live: is_known.then_some(is_live), waits_for }
+    }
+}
+
+fn patience(raft: &Raft<Operation>) -> Duration {
+    raft.config().election_timeout.max.saturating_mul(PATIENCE)
+}
