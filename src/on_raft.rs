@@ -15,6 +15,7 @@
 //! | `replica.rs` | Raft and the machine above it, one step at a time |
 //! | `leadership.rs` | the machine while this replica leads, and outputs that wait for commits |
 //! | `group_client.rs` | a machine outside of the group that communicates with the machine on it |
+//! | `managed.rs` | requests of operators: a group replaces its members |
 //! | `permute.rs` | a replica with its nodes renamed: for checks |
 //!
 //! # Which effects wait for a commit
@@ -34,7 +35,7 @@
 //! # The id of the machine
 //! The machine on the group has an id of its own, which is no replica's ([`Member::machine_id`]). Nodes outside of the
 //! group send messages for that id to every replica, and treat messages of any replica as sent by it: [`GroupClient`]
-//! does both. A replica that does not lead drops them, as any message may be lost.
+//! does both. A replica that does not lead drops them, as any message may be lost. To replace a replica, see [`Managed`].
 //!
 #![cfg_attr(feature = "commit", doc = "```")]
 #![cfg_attr(not(feature = "commit"), doc = "```ignore")]
@@ -62,6 +63,7 @@ mod config;
 mod disk;
 mod group_client;
 mod leadership;
+mod managed;
 #[cfg(feature = "check")]
 mod permute;
 mod replica;
@@ -77,6 +79,7 @@ pub use api::{Message, Notice, Timer};
 pub use change::Change;
 pub use config::{ConfigError, Group, Member};
 pub use group_client::GroupClient;
+pub use managed::{ClientRequest, Managed, Request};
 
 use config::ReplicaConfig;
 use disk::Disk;
@@ -120,6 +123,7 @@ pub struct Replica<M, F, V, E, X, N> {
     /// Whether a read is in progress. It may be that of an earlier leadership.
     is_reading: bool,
     leadership: Option<Leadership<M, X, N>>,
+    order: Option<managed::Order>,
 }
 
 /// Read-only views of a replica, for checks, metrics and tests.

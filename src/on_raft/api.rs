@@ -1,7 +1,9 @@
 //! Messages between replicas and the nodes that communicate with them, timers, and notices to the application.
 
+use alloc::sync::Arc;
+
 use crate::durable::RecoverError;
-use crate::id::NodeId;
+use crate::id::{NodeId, RequestId};
 use crate::raft::{self, Term};
 
 /// A message to or from a replica.
@@ -103,4 +105,31 @@ pub enum Notice<R, N> {
     /// A record of the machine does not read back as written: see [`Data`](crate::replicated::Data). Its whole step is
     /// dropped, and the machine recovers as after a crash.
     UnreadableRecord,
+    /// As [`raft::Notice::MembersChanged`]. Give the transport the addresses of these members.
+    MembersChanged {
+        /// The members.
+        members: Arc<raft::Membership>,
+    },
+    /// As [`raft::Notice::Joining`].
+    Joining {
+        /// This replica's store.
+        store: raft::StoreId,
+    },
+    /// The [request of an operator](super::Request) has succeeded.
+    Done {
+        /// The request.
+        id: RequestId,
+    },
+    /// The request of an operator was refused.
+    Refused {
+        /// The request.
+        id: RequestId,
+        /// The reason, and the remedy.
+        reason: raft::Refusal,
+    },
+    /// The leader has stepped down before a change of the members was committed. The next leader may still commit it.
+    Interrupted {
+        /// The request.
+        id: RequestId,
+    },
 }

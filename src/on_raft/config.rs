@@ -43,7 +43,7 @@ impl<F> Member<F> {
     pub fn validate(&self) -> Result<(), ConfigError> {
         self.raft.config.validate(self.raft.me)?;
         let (machine_id, pending) = (self.machine_id, self.max_pending_steps);
-        let is_replica = self.raft.config.slot_of(machine_id).is_some();
+        let is_replica = machine_id == self.raft.me || self.raft.config.slot_of(machine_id).is_some();
         require!(
             !is_replica,
             "machine_id",

@@ -1,5 +1,6 @@
 //! A client of the group: a machine that sees all replicas as one node.
 
+use alloc::vec::Vec;
 use core::marker::PhantomData;
 
 use super::Group;
@@ -29,6 +30,16 @@ impl<M, C> GroupClient<M, C> {
     #[must_use]
     pub fn new(machine: M, group: Group) -> Self {
         Self { machine, group: Shared(group.into()), commands: PhantomData }
+    }
+
+    /// The group, as this client knows it.
+    #[must_use]
+    pub fn group(&self) -> &Group {
+        &self.group
+    }
+
+    pub(super) fn set_replicas(&mut self, replicas: Vec<NodeId>) {
+        self.group = Shared(Group { replicas: replicas.into(), ..*self.group }.into());
     }
 
     /// The machine itself.

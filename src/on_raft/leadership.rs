@@ -61,6 +61,17 @@ impl<M, X, N> Leadership<M, X, N> {
         is_changed
     }
 
+    /// Raft has appended members at `index`, ahead of the proposals that it had gathered. Each of them moves by one.
+    pub(super) fn shift_commits(&mut self, index: Index) {
+        for step in &mut self.pending {
+            if let Wait::Commit(last) = &mut step.wait
+                && *last >= index
+            {
+                last.0 = last.0.saturating_add(1);
+            }
+        }
+    }
+
     /// Takes the outputs of the oldest step, if they may leave.
     pub(super) fn pop_released(&mut self, applied: Index) -> Option<Vec<Output<X, N>>> {
         match self.pending.front()?.wait {

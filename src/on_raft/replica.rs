@@ -5,13 +5,14 @@ use alloc::collections::VecDeque;
 use super::api::{Message, Notice, Timer};
 use super::config::{Member, ReplicaConfig};
 use super::leadership::{Leadership, MachineContext, Wait};
+use super::managed::{ORDER, Order};
 use super::{ChangeOf, ConfigError, OnRaft, Replicated};
 use crate::durable::{DurableState, Image, Recover, RecoverError};
 use crate::id::NodeId;
 use crate::id::RequestId;
 use crate::ledger::Output;
 use crate::machine::{Capabilities, Context, Effect, Input, InputOf, Machine, Origin, Release};
-use crate::raft::{self, Index, Raft};
+use crate::raft::{self, Index, Position, Raft};
 use crate::replicated::applier::{Applier, Event, Host};
 use crate::shared::Shared;
 use crate::wire::Encoding;
@@ -108,6 +109,7 @@ impl<M: Replicated> OnRaft<M> {
             handovers: 0,
             is_reading: false,
             leadership: None,
+            order: None,
         }
     }
 
@@ -158,7 +160,7 @@ impl<M: Replicated> OnRaft<M> {
     }
 
     /// Processes all events of Raft, and the inputs of the machine that follow from them.
-    fn process_events(&mut self, cx: &mut impl Context<Self>) {
+    pub(super) fn process_events(&mut self, cx: &mut impl Context<Self>) {
         let mut inputs = VecDeque::new();
         // Begin at most one leadership in a step. Otherwise one whose first proposal is refused would begin again for
         // ever.
@@ -182,7 +184,7 @@ impl<M: Replicated> OnRaft<M> {
                 self.is_reading = true;
                 self.applier.request(raft::Request::Read { id: READ }, cx);
             } else {
-                return;
+                return self.continue_order(cx);
             }
         }
     }
@@ -213,7 +215,25 @@ impl<M: Replicated> OnRaft<M> {
             raft::Notice::LostEntries { peer, acknowledged, intact } => {
                 Notice::LostEntries { peer, acknowledged, intact }
             }
-            // The replicas are fixed, and `step_machine` knows the answers to proposals.
+            raft::Notice::Joining { store } => Notice::Joining { store },
+            raft::Notice::MembersChanged { members } => {
+                let index = self.raft().members_index();
+                self.leadership.iter_mut().for_each(|leadership| leadership.shift_commits(index));
+                Notice::MembersChanged { members }
+            }
+            raft::Notice::Accepted { id: ORDER, index, term } => {
+                self.order = self.order.map(|order| Order { entry: Some(Position { term, index }), ..order });
+                return;
+            }
+            raft::Notice::Transferred { id: ORDER } => {
+                let Some(Order { id, .. }) = self.order.take() else { return };
+                Notice::Done { id }
+            }
+            raft::Notice::Refused { id: ORDER, reason } => {
+                let Some(Order { id, .. }) = self.order.take() else { return };
+                Notice::Refused { id, reason }
+            }
+            // `step_machine` knows the answers to proposals.
             _ => return,
         };
         cx.emit(Effect::Notify { notice, release });
@@ -249,7 +269,7 @@ impl<M: Replicated> OnRaft<M> {
         }
     }
 
-    fn is_leader_in(&self, term: raft::Term) -> bool {
+    pub(super) fn is_leader_in(&self, term: raft::Term) -> bool {
         self.raft().is_leader() && self.raft().term() == term
     }
 

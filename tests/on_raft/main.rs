@@ -4,4 +4,5 @@
 mod bench;
 mod failures;
 mod leadership;
+mod members;
 mod stories;

@@ -74,6 +74,12 @@ impl<C: Payload> Raft<C> {
         self.log.memberships().latest_index() > self.commit || self.membership().is_joint()
     }
 
+    /// The index of the entry with the latest members, or of a snapshot that contains it.
+    #[cfg(feature = "wire")]
+    pub(crate) fn members_index(&self) -> Index {
+        self.log.memberships().latest_index()
+    }
+
     /// The current members. Until the first change, registration has recorded their stores.
     fn members_with_stores(&self) -> Membership {
         let mut members = Membership::clone(self.membership());

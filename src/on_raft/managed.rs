@@ -1,0 +1,218 @@
+//! A replica and a client that also accept the requests of operators, so that a group can replace its members.
+
+use alloc::vec::Vec;
+use core::convert::identity;
+
+use super::{GroupClient, Notice, OnRaft, Replicated};
+use crate::durable::{DurableState, Image, Recover, RecoverError};
+use crate::id::{NodeId, RequestId};
+use crate::machine::{Capabilities, Context, EffectOf, InnerContext, Input, InputOf, Machine, Origin};
+use crate::raft::{self, ChangeError, MemberChange, Position, Refusal};
+
+/// The id of an operator's request to Raft.
+pub(super) const ORDER: RequestId = RequestId(3);
+
+/// An [`OnRaft`] replica or a [`GroupClient`] that also accepts requests of operators: [`Request`] or [`ClientRequest`].
+///
+/// Its configuration, messages, notices and disk are those of `N`. So a node can be restarted as either type.
+///
+/// # Replacing a replica
+/// 1. Start the new replica with an empty list of voters. It reports its store by [`Notice::Joining`].
+/// 2. Give each client the old and the new replicas ([`ClientRequest::SetReplicas`]), and the transport their addresses.
+/// 3. At the leader, request [`MemberChange::Add`] and [`MemberChange::Promote`] with `replaces`.
+/// 4. Once [`Notice::MembersChanged`] shows the old replica as removed, stop it, and remove it from the clients.
+///
+/// A client that lacks the leader in its list waits, as in a partition. A removed replica in the list does no harm.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "check", derive(crate::id::Permute))]
+pub struct Managed<N>(N);
+
+/// A request to a [`Managed`] replica. One request of an operator may be pending at a time.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "check", derive(crate::id::Permute))]
+#[non_exhaustive]
+pub enum Request<R> {
+    /// A request to the machine.
+    Inner(R),
+    /// As [`raft::Request::ChangeMembers`], at the leader. Answered by [`Notice::Done`] once its first entry is committed, or by
+    /// [`Notice::Refused`] or [`Notice::Interrupted`].
+    ChangeMembers {
+        /// Correlates the answer.
+        id: RequestId,
+        /// The changes.
+        changes: Vec<MemberChange>,
+    },
+    /// As [`raft::Request::TransferLeadership`], at the leader: for example before it stops, to one of its
+    /// [successors](raft::Raft::successors). Answered by [`Notice::Done`] or [`Notice::Refused`].
+    TransferLeadership {
+        /// Correlates the answer.
+        id: RequestId,
+        /// The next leader.
+        to: NodeId,
+    },
+}
+
+/// A request to a [`Managed`] client.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "check", derive(crate::id::Permute))]
+#[non_exhaustive]
+pub enum ClientRequest<R> {
+    /// A request to the machine.
+    Inner(R),
+    /// Replaces [`Group::replicas`](super::Group::replicas), without an answer. The list is not durable: change the configuration
+    /// for the next start as well.
+    SetReplicas(Vec<NodeId>),
+}
+
+/// The pending request of an operator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Order {
+    pub(super) id: RequestId,
+    /// The first entry of a change of the members.
+    pub(super) entry: Option<Position>,
+}
+
+impl<N> Managed<N> {
+    /// Wraps a replica or a client.
+    pub const fn new(node: N) -> Self {
+        Self(node)
+    }
+
+    /// The replica or the client.
+    pub const fn node(&self) -> &N {
+        &self.0
+    }
+}
+
+/// The items of [`Machine`] that a wrapper shares with `$node`.
+macro_rules! like {
+    ($node:ty) => {
+        type Config = <$node as Machine>::Config;
+        type Message = <$node as Machine>::Message;
+        type Timer = <$node as Machine>::Timer;
+        type Cell = <$node as Machine>::Cell;
+        type Entry = <$node as Machine>::Entry;
+        type Notice = <$node as Machine>::Notice;
+
+        const CAPABILITIES: Capabilities = <$node>::CAPABILITIES;
+
+        fn for_peer(message: Self::Message, peer: Capabilities) -> Option<Self::Message> {
+            <$node>::for_peer(message, peer)
+        }
+
+        fn origin(&self) -> Option<Origin> {
+            self.0.origin()
+        }
+
+        fn admit_message(&mut self, from: NodeId, origin: Option<Origin>, message: &Self::Message) -> bool {
+            self.0.admit_message(from, origin, message)
+        }
+
+        fn is_urgent(message: &Self::Message) -> bool {
+            <$node>::is_urgent(message)
+        }
+    };
+}
+
+impl<M: Replicated> Machine for Managed<OnRaft<M>> {
+    type Request = Request<M::Request>;
+    like!(OnRaft<M>);
+
+    fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
+        let cx =
+            &mut InnerContext::new(cx, |effect: EffectOf<Self>, cx| cx.emit(effect)).with_encoding(identity);
+        match split::<OnRaft<M>, _>(input) {
+            Ok(input) => self.0.step(input, cx),
+            Err(Request::Inner(request)) => self.0.step(Input::Request(request), cx),
+            Err(Request::ChangeMembers { id, changes }) => {
+                self.0.begin_order(id, raft::Request::ChangeMembers { id: ORDER, changes }, cx);
+            }
+            Err(Request::TransferLeadership { id, to }) => {
+                self.0.begin_order(id, raft::Request::TransferLeadership { id: ORDER, to }, cx);
+            }
+        }
+    }
+}
+
+impl<M: Machine<Message: Clone>, C: PartialEq> Machine for Managed<GroupClient<M, C>> {
+    type Request = ClientRequest<M::Request>;
+    like!(GroupClient<M, C>);
+
+    fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
+        let cx =
+            &mut InnerContext::new(cx, |effect: EffectOf<Self>, cx| cx.emit(effect)).with_encoding(identity);
+        match split::<GroupClient<M, C>, _>(input) {
+            Ok(input) => self.0.step(input, cx),
+            Err(ClientRequest::Inner(request)) => self.0.step(Input::Request(request), cx),
+            Err(ClientRequest::SetReplicas(replicas)) => self.0.set_replicas(replicas),
+        }
+    }
+}
+
+/// The input for the wrapped node, or else the request.
+fn split<N: Machine, R>(input: Input<N::Message, N::Timer, R, N::Entry>) -> Result<InputOf<N>, R> {
+    match input {
+        Input::Start => Ok(Input::Start),
+        Input::Message { from, message } => Ok(Input::Message { from, message }),
+        Input::Timer(timer) => Ok(Input::Timer(timer)),
+        Input::Loaded { log, from, entries } => Ok(Input::Loaded { log, from, entries }),
+        Input::Request(request) => Err(request),
+    }
+}
+
+impl<N: Recover> Recover for Managed<N>
+where
+    Self: Machine<Config = N::Config, Cell = N::Cell, Entry = N::Entry>,
+{
+    fn recover(
+        config: N::Config,
+        stored: &(impl DurableState<N::Cell, N::Entry> + ?Sized),
+        applied: u64,
+    ) -> Result<Self, RecoverError> {
+        N::recover(config, stored, applied).map(Self)
+    }
+
+    fn renew(config: &mut N::Config) {
+        N::renew(config);
+    }
+
+    fn check_durable_state(&self, image: &Image<N::Cell, N::Entry>) -> Result<(), &'static str> {
+        self.0.check_durable_state(image)
+    }
+}
+
+impl<M: Replicated> OnRaft<M> {
+    fn begin_order(
+        &mut self,
+        id: RequestId,
+        request: raft::Request<super::ChangeOf<M>>,
+        cx: &mut impl Context<Self>,
+    ) {
+        let machine = self.config.machine_id;
+        let adds_machine = matches!(&request, raft::Request::ChangeMembers { changes, .. }
+            if changes.iter().any(|change| matches!(change, MemberChange::Add { node, .. } if *node == machine)));
+        let reason = if adds_machine {
+            ChangeError::AlreadyAMember(machine)
+        } else if self.order.is_some() {
+            ChangeError::InProgress
+        } else {
+            self.order = Some(Order { id, entry: None });
+            self.applier.request(request, cx);
+            return self.process_events(cx);
+        };
+        cx.notify_immediate(Notice::Refused { id, reason: Refusal::MemberChange(reason) });
+    }
+
+    /// Answers a change of the members whose entry is committed, or whose leader has stepped down.
+    pub(super) fn continue_order(&mut self, cx: &mut impl Context<Self>) {
+        let Some(Order { id, entry: Some(Position { term, index }) }) = self.order else { return };
+        let (raft, is_leader) = (self.raft(), self.is_leader_in(term));
+        if index <= raft.commit() && (is_leader || raft.term_at(index) == Some(term)) {
+            self.order = None;
+            cx.notify(Notice::Done { id });
+        } else if !is_leader {
+            self.order = None;
+            cx.notify_immediate(Notice::Interrupted { id });
+        }
+    }
+}
