@@ -4,6 +4,7 @@
 mod bench;
 mod budget;
 mod levels;
+mod quota;
 mod responses;
 mod sessions;
 mod snapshots;
