@@ -55,6 +55,7 @@ mod backpressure;
 mod connection;
 mod disk;
 mod error;
+mod gauge;
 mod inbox;
 mod listener;
 mod memory_store;

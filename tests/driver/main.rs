@@ -11,6 +11,8 @@ mod encodings;
 mod link;
 #[cfg(all(feature = "metrics", feature = "tracing"))]
 mod observability;
+#[cfg(feature = "raft")]
+mod operating;
 #[cfg(all(feature = "commit", feature = "saga"))]
 mod payloads;
 #[cfg(feature = "raft")]
