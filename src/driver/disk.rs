@@ -2,10 +2,11 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::sync::mpsc::Receiver;
-use std::time::Instant;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::time::{Duration, Instant};
 
 use super::error::NodeError;
+use super::gauge::{self, Gauge};
 use super::inbox::{Inbox, Loaded, Stop};
 use super::metrics::Counters;
 use super::store::{Store, StoreError};
@@ -28,12 +29,17 @@ pub(super) fn work<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>>(
     inbox: &Arc<Inbox<Mc>>,
     counters: &Counters,
     load_bytes: usize,
+    mut gauge: Option<Gauge>,
 ) {
     let result = catch_unwind(AssertUnwindSafe(move || {
-        for job in jobs {
-            carry_out(&mut store, job, inbox, counters, load_bytes)?;
+        let patience = if gauge.is_some() { gauge::INTERVAL } else { Duration::MAX };
+        loop {
+            match jobs.recv_timeout(patience) {
+                Ok(job) => carry_out(&mut store, job, inbox, counters, load_bytes, &mut gauge)?,
+                Err(RecvTimeoutError::Timeout) => gauge.iter_mut().for_each(|gauge| gauge.measure(&store)),
+                Err(RecvTimeoutError::Disconnected) => return Ok(()),
+            }
         }
-        Ok(())
     }));
     match result {
         Ok(Ok(())) => {}
@@ -48,6 +54,7 @@ fn carry_out<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>>(
     inbox: &Inbox<Mc>,
     counters: &Counters,
     load_bytes: usize,
+    gauge: &mut Option<Gauge>,
 ) -> Result<(), StoreError> {
     match job {
         Job::Write(mut records) => {
@@ -59,6 +66,8 @@ fn carry_out<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>>(
             counters.batches.increment();
             counters.records.add(records.len());
             records.clear();
+            // First, so that the machine knows the space before it writes more.
+            gauge.iter_mut().for_each(|gauge| gauge.measure(store));
             inbox.push_written(records);
         }
         Job::Load { log, from, upto } => {

@@ -72,10 +72,21 @@ where
 
 /// Runs a machine whose notices go to `application`.
 pub(super) fn launch<Mc: Driven>(
+    options: Options,
+    machine: Mc,
+    store: impl Store<Mc::Cell, Mc::Entry> + 'static,
+    application: impl Application<Mc>,
+) -> Result<Handle<Mc>, StartError> {
+    launch_gauged(options, machine, store, application, None)
+}
+
+/// As [`launch`], and measures the space on the disk.
+pub(super) fn launch_gauged<Mc: Driven>(
     mut options: Options,
     machine: Mc,
     store: impl Store<Mc::Cell, Mc::Entry> + 'static,
     application: impl Application<Mc>,
+    gauge: Option<super::gauge::Gauge>,
 ) -> Result<Handle<Mc>, StartError> {
     let me = options.identity.node;
     if options.peers.contains_key(&me) {
@@ -90,7 +101,7 @@ pub(super) fn launch<Mc: Driven>(
     thread::Builder::new().name(format!("{me}-disk")).spawn(move || {
         #[cfg(feature = "tracing")]
         let _span = tracing::info_span!("quorate", task = thread::current().name()).entered();
-        disk::work(store, &jobs, &node.inbox, &node.counters, load_bytes);
+        disk::work(store, &jobs, &node.inbox, &node.counters, load_bytes, gauge);
         drop(store_open);
         node.finish();
     })?;

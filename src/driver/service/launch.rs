@@ -7,7 +7,8 @@ use super::hosted::{Guarded, Hosted};
 use super::members::View;
 use super::router::Router;
 use super::{Event, Node, Served, Service, Setup};
-use crate::driver::node::launch;
+use crate::driver::gauge::Gauge;
+use crate::driver::node::launch_gauged;
 use crate::driver::{StartError, Store};
 use crate::durable::Recover;
 use crate::raft::{Cell, Entry, Role};
@@ -37,7 +38,12 @@ impl Setup {
             router.report(Event::Registering);
         }
         let state = Arc::clone(&router.state);
-        let hosted = Hosted::new(replica, Arc::clone(&state));
-        Ok(Service(Arc::new(Node { handle: launch(options, hosted, store, router)?, state })))
+        let mut gauge = Gauge::default();
+        gauge.measure(&store);
+        let hosted = Hosted::new(replica, Arc::clone(&state), Arc::clone(&gauge.reading));
+        Ok(Service(Arc::new(Node {
+            handle: launch_gauged(options, hosted, store, router, Some(gauge))?,
+            state,
+        })))
     }
 }
