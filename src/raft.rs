@@ -106,6 +106,9 @@ pub use recovery::{Cell, HARD_STATE, INCARNATION, LINEAGE, PROMISE, STORES};
 pub use snapshot::{CHUNKS, Chunk, RECEIVING, SNAPSHOT, SentChunk, SnapshotInfo};
 pub use stores::{StoreId, Stores};
 
+#[cfg(feature = "std")]
+pub(crate) use {log::MAX_SNAPSHOT_INDEX, snapshot::Founding};
+
 use append::LeaderSession;
 use election::FailedCampaigns;
 use identity::{Lineage, STORE_BITS};

@@ -94,6 +94,7 @@
 //! | `backlog.rs`, `budget.rs` | long runs of entries and reads are spread over steps |
 //! | `clock.rs`, `level.rs` | log time; rolling upgrades of the application and of this library |
 //! | `quota.rs` | growth is refused before a disk is full |
+//! | `detached.rs` | the state outside of a replica, for backups and recovery |
 //! | `digest.rs` | detection of replicas that diverge |
 
 mod answer;
@@ -104,6 +105,8 @@ pub(crate) mod budget;
 mod clock;
 mod codec;
 mod config;
+#[cfg(feature = "std")]
+pub(crate) mod detached;
 mod digest;
 mod dispatch;
 mod level;

@@ -19,6 +19,7 @@
 //! # Ok(()) }
 //! ```
 
+mod backup;
 mod health;
 mod hosted;
 mod launch;
@@ -46,6 +47,7 @@ use reply::Promise;
 use router::{State, UNANSWERED, Waiter};
 use session::Ending;
 
+pub use backup::{BackupError, BackupInfo, Restored, Stage};
 pub use health::{Condition, Health, MemberHealth, Obstacle, Progress};
 pub use members::{Address, Member};
 pub use reply::Reply;
@@ -110,12 +112,12 @@ impl<S: Served> Service<S> {
 
     /// A linearizable read: it sees every write that has finished at any node.
     pub fn read(&self, query: S::Query) -> Reply<S::Answer> {
-        self.submit(Waiter::Read, Error::NotApplied, |id| Request::Read { id, query })
+        self.submit(Waiter::Read, Error::NotApplied, |id| Request::Read { id, query: Some(query) })
     }
 
     /// A stale read of this node's state, which may be of any age. It needs no other node.
     pub fn read_local(&self, query: S::Query) -> Reply<S::Answer> {
-        self.submit(Waiter::Read, Error::NotApplied, |id| Request::ReadLocal { id, query })
+        self.submit(Waiter::Read, Error::NotApplied, |id| Request::ReadLocal { id, query: Some(query) })
     }
 
     /// Opens a session, which is valid at every node. Dropping it ends it through this node.
@@ -144,7 +146,7 @@ impl<S: Served> Service<S> {
         &self,
         waiter: impl FnOnce(Promise<T>) -> Waiter<S>,
         refused: fn(Cause) -> Error,
-        request: impl FnOnce(RequestId) -> Request<S::Command, S::Query>,
+        request: impl FnOnce(RequestId) -> Request<S::Command, Option<S::Query>>,
     ) -> Reply<T> {
         let Node { handle, state } = &*self.0;
         if state.is_stopping.load(Ordering::Relaxed) {

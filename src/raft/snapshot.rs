@@ -10,6 +10,7 @@
 //! | `snapshot/send.rs` | a leader sends its snapshot to a follower that needs entries from before the start of its log |
 //! | `snapshot/receive.rs` | a follower receives and installs a snapshot |
 //! | `snapshot/restore.rs` | the application reads a snapshot that was installed |
+//! | `snapshot/founding.rs` | a new cluster begins with a snapshot |
 //! | `snapshot/bytes.rs` | chunks are serialised as a whole |
 //! | `snapshot/recovery.rs` | recovery, also after a crash in the middle of the above |
 //!
@@ -20,6 +21,8 @@
 
 #[cfg(feature = "serde")]
 mod bytes;
+#[cfg(feature = "std")]
+mod founding;
 mod receive;
 mod recovery;
 mod restore;
@@ -34,6 +37,8 @@ use crate::durable::Record;
 use crate::id::{CellId, LogId};
 use crate::machine::Context;
 
+#[cfg(feature = "std")]
+pub(crate) use founding::Founding;
 pub use receive::SentChunk;
 pub(super) use recovery::LogRepair;
 use restore::ChunkRead;

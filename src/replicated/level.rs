@@ -13,7 +13,7 @@ use crate::raft::{self, Raft};
 use crate::wire::Encoding;
 
 /// The highest level of this release.
-const LEVEL: u32 = 1;
+pub(super) const LEVEL: u32 = 1;
 /// The messages, operations and snapshots of level 1.
 pub(super) const LEVEL_1: Capabilities = Capabilities::bit(8);
 /// Asks for the receiver's level. A node of level 0 can decode this message, which has no effect there: no session has id 0.

@@ -83,12 +83,21 @@ impl<S: StateMachine> Sessions<S, S::Response> {
             released.extend(session.is_released.then_some(id));
         }
         Parts {
-            encoding: S::ENCODING,
-            version: Some(self.version),
-            rules: (self.rules.level > 0).then_some(self.rules),
             sessions: sessions.into_iter(),
             released: released.into_iter(),
             responses: responses.into_iter(),
+            ..self.parts_without_sessions()
+        }
+    }
+
+    pub(super) fn parts_without_sessions(&self) -> <Self as StateMachine>::Snapshot {
+        Parts {
+            encoding: S::ENCODING,
+            version: Some(self.version),
+            rules: (self.rules.level > 0).then_some(self.rules),
+            sessions: vec::IntoIter::default(),
+            released: vec::IntoIter::default(),
+            responses: vec::IntoIter::default(),
             application: self.application.snapshot().into_iter(),
         }
     }

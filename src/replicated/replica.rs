@@ -19,7 +19,7 @@ use crate::machine::{Capabilities, Context, Effect, Input, InputOf, Machine, Ori
 use crate::raft::{self, Index, Raft};
 use crate::shared::Shared;
 
-type EncoderOf<S> =
+pub(super) type EncoderOf<S> =
     Encoder<Parts<<S as StateMachine>::Response, <<S as StateMachine>::Snapshot as IntoIterator>::IntoIter>>;
 
 /// One node of a replicated service: a Raft node, and a copy of the state `S`. See the [module](super).

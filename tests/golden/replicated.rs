@@ -38,6 +38,7 @@ fn operations_and_messages() {
         ("ask-version", Message::AskVersion),
         ("supports", Message::Supports(1)),
         ("supports-level", Message::SupportsLevel(1)),
+        ("room", Message::Room(300)),
     ];
     same_values("replicated", &messages);
 }

@@ -7,11 +7,13 @@ use std::thread::{Builder, JoinHandle};
 use std::time::Instant;
 
 use super::Served;
+use super::backup::Capture;
 use super::router::State;
 use super::stopping::Stopping;
 use super::watch::Watch;
+use crate::driver::gauge::Reading;
 use crate::driver::lock;
-use crate::id::NodeId;
+use crate::id::{NodeId, RequestId};
 use crate::machine::{
     Capabilities, Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine, Origin,
 };
@@ -26,26 +28,43 @@ type PartsOf<S> = <<S as StateMachine>::Snapshot as IntoIterator>::IntoIter;
 pub(super) struct Hosted<S: Served> {
     replica: Replica<Guarded<S>>,
     state: Arc<State<S>>,
+    space: Reading,
     watch: Watch,
     stopping: Option<Stopping>,
+    /// The backups whose reads have ended. They wait while another snapshot is copied.
+    backups: Vec<RequestId>,
+}
+
+/// The result of a query.
+pub(super) enum Answer<A> {
+    Given(A),
+    Panicked,
+    /// The read had no query: it precedes a backup.
+    Barrier,
 }
 
 /// A notice to the router.
 pub(super) enum Report<S: Served> {
-    Replica(Notice<S::Response, Option<S::Answer>>),
+    Replica(Notice<S::Response, Answer<S::Answer>>),
+    Captured(RequestId, Capture),
     /// During a graceful stop: whether the cluster can do without this node now.
     HandedOver(bool),
     StopOverdue,
 }
 
 impl<S: Served> Hosted<S> {
-    pub(super) fn new(replica: Replica<Guarded<S>>, state: Arc<State<S>>) -> Self {
-        Self { replica, state, watch: Watch::default(), stopping: None }
+    pub(super) fn new(replica: Replica<Guarded<S>>, state: Arc<State<S>>, space: Reading) -> Self {
+        Self { replica, state, space, watch: Watch::default(), stopping: None, backups: Vec::new() }
     }
 
     fn step_replica(&mut self, input: InputOf<Self>, start: Instant, cx: &mut impl Context<Self>) {
-        let replica = &mut self.replica;
-        let cx = &mut InnerContext::new(cx, |effect, cx| cx.emit(lift(effect)));
+        let Self { replica, backups, .. } = self;
+        let cx = &mut InnerContext::new(cx, |effect, cx| match effect {
+            Effect::Notify { notice: Notice::Answered { id, answer: Answer::Barrier }, .. } => {
+                backups.push(id)
+            }
+            effect => cx.emit(lift(effect)),
+        });
         let begins_slice = matches!(input, Input::Timer(Timer::Work)) || !replica.has_work();
         let stepped = catch_unwind(AssertUnwindSafe(|| {
             replica.step(input, cx);
@@ -60,6 +79,25 @@ impl<S: Served> Hosted<S> {
         if let Err(panic) = stepped {
             let Some(index) = replica.state().applying else { resume_unwind(panic) };
             replica.stop(Halt::Panicked(index), cx);
+        }
+    }
+
+    fn report_space(&mut self, start: Instant, cx: &mut impl Context<Self>) {
+        let reading = lock(&self.space).take();
+        if let Some((used_bytes, free_bytes)) = reading {
+            self.step_replica(Input::Request(Request::DiskSpace { used_bytes, free_bytes }), start, cx);
+        }
+    }
+
+    /// Hands the state to a backup, which encodes it on its own thread.
+    fn capture(&mut self, cx: &mut impl Context<Self>) {
+        if self.replica.halt().is_none()
+            && !self.replica.state().is_copying_snapshot()
+            && let Some(id) = self.backups.pop()
+        {
+            let (status, mut encoder) = (self.replica.status(), self.replica.export());
+            let next_chunk = Box::new(move |max_bytes| encoder.next_chunk(max_bytes));
+            cx.notify_immediate(Report::Captured(id, Capture { status, next_chunk }));
         }
     }
 
@@ -92,7 +130,7 @@ impl<S: Served> Machine for Hosted<S> {
     type Config = ();
     type Message = Message;
     type Timer = Timer;
-    type Request = Request<S::Command, S::Query>;
+    type Request = Request<S::Command, Option<S::Query>>;
     type Cell = Cell;
     type Entry = Entry<Operation>;
     type Notice = Report<S>;
@@ -120,7 +158,17 @@ impl<S: Served> Machine for Hosted<S> {
         if let Input::Message { from, message } = &input {
             self.watch.on_message(*from, message, self.replica.raft(), cx.now());
         }
+        let is_start = matches!(input, Input::Start);
+        if !is_request && !is_start {
+            self.report_space(start, cx);
+        }
         self.step_replica(input, start, cx);
+        if is_start {
+            self.report_space(start, cx);
+        }
+        if !self.backups.is_empty() {
+            self.capture(cx);
+        }
         if self.state.is_stopping.load(Ordering::Relaxed) {
             self.continue_stop(start, cx);
         }
@@ -143,8 +191,8 @@ pub(super) struct Guarded<S> {
 impl<S: Served> StateMachine for Guarded<S> {
     type Command = S::Command;
     type Response = S::Response;
-    type Query = S::Query;
-    type Answer = Option<S::Answer>;
+    type Query = Option<S::Query>;
+    type Answer = Answer<S::Answer>;
     type Snapshot = Copied<PartsOf<S>>;
 
     const VERSION: u32 = S::VERSION;
@@ -158,9 +206,10 @@ impl<S: Served> StateMachine for Guarded<S> {
         response
     }
 
-    fn query(&self, query: S::Query) -> Option<S::Answer> {
+    fn query(&self, query: Option<S::Query>) -> Answer<S::Answer> {
+        let Some(query) = query else { return Answer::Barrier };
         let state = lock(&self.state);
-        catch_unwind(AssertUnwindSafe(|| state.query(query))).ok()
+        catch_unwind(AssertUnwindSafe(|| state.query(query))).map_or(Answer::Panicked, Answer::Given)
     }
 
     fn snapshot(&self) -> Self::Snapshot {

@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
+use super::backup::Capture;
 use super::health::Published;
-use super::hosted::{Hosted, Report};
+use super::hosted::{Answer, Hosted, Report};
 use super::members::View;
 use super::reply::Promise;
 use super::session::Closer;
@@ -61,6 +62,8 @@ pub(super) struct State<S: Served> {
     pub(super) health: Mutex<Published>,
     /// Whether a graceful stop has begun.
     pub(super) is_stopping: AtomicBool,
+    /// Locked during a backup. Each one may hold a copy of the state.
+    pub(super) backup: Mutex<()>,
 }
 
 pub(super) struct Router<S: Served> {
@@ -81,6 +84,7 @@ impl<S: Served> Router<S> {
                 events: Channel::new(),
                 health: Mutex::new(health),
                 is_stopping: AtomicBool::new(false),
+                backup: Mutex::new(()),
             }),
             wakers: Vec::new(),
             is_handed_over: false,
@@ -107,7 +111,7 @@ impl<S: Served> Router<S> {
         }
     }
 
-    fn route(&mut self, notice: Notice<S::Response, Option<S::Answer>>, node: &Shared<Hosted<S>>) {
+    fn route(&mut self, notice: Notice<S::Response, Answer<S::Answer>>, node: &Shared<Hosted<S>>) {
         match notice {
             Notice::Raft(notice) => {
                 match &notice {
@@ -133,6 +137,12 @@ impl<S: Served> Application<Hosted<S>> for Router<S> {
     fn on_notice(&mut self, report: Report<S>, node: &Shared<Hosted<S>>) {
         match report {
             Report::Replica(notice) => self.route(notice, node),
+            Report::Captured(id, capture) => {
+                let waiter = lock(&self.state.waiters).remove(id);
+                if let Some(Waiter::Backup(promise)) = waiter {
+                    self.wakers.extend(promise.complete(Ok(capture)));
+                }
+            }
             Report::HandedOver(is_handed_over) => self.is_handed_over = is_handed_over,
             Report::StopOverdue => node.inbox.stop(Stop::Requested),
         }
@@ -188,15 +198,17 @@ pub(super) enum Waiter<S: Served> {
     Open(Promise<Session>, Closer),
     Admin(Promise<()>),
     Status(Promise<Status>),
+    Backup(Promise<Capture>),
 }
 
 impl<S: Served> Waiter<S> {
-    fn answer(self, notice: Notice<S::Response, Option<S::Answer>>) -> Option<Waker> {
+    fn answer(self, notice: Notice<S::Response, Answer<S::Answer>>) -> Option<Waker> {
         match (self, notice) {
             (Self::Write(promise), Notice::Applied { response, .. }) => promise.complete(Ok(response)),
-            (Self::Read(promise), Notice::Answered { answer, .. }) => {
-                promise.complete(answer.ok_or(Error::NotApplied(Cause::QueryPanicked)))
+            (Self::Read(promise), Notice::Answered { answer: Answer::Given(answer), .. }) => {
+                promise.complete(Ok(answer))
             }
+            (waiter, Notice::Answered { .. }) => waiter.fail(Error::NotApplied(Cause::QueryPanicked)),
             (Self::Open(promise, closer), Notice::SessionOpened { session, .. }) => {
                 promise.complete(Ok(Session::new(session, closer)))
             }
@@ -215,6 +227,7 @@ impl<S: Served> Waiter<S> {
             Self::Open(promise, _) => promise.complete(Err(error)),
             Self::Admin(promise) => promise.complete(Err(error)),
             Self::Status(promise) => promise.complete(Err(error)),
+            Self::Backup(promise) => promise.complete(Err(error)),
         }
     }
 }

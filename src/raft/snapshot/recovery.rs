@@ -177,6 +177,11 @@ fn check_first_chunk<C: Payload>(
 
 /// Checks the content of the cell [`SNAPSHOT`].
 fn check_snapshot(snapshot: &SnapshotInfo, chunks: LogId, log_start: Position) -> Result<(), RecoverError> {
+    if snapshot.chunks == 0 {
+        return Err(RecoverError::Inconsistent(
+            "a restore was interrupted: delete this store, and restore again",
+        ));
+    }
     let last = snapshot.last;
     let is_valid = CHUNKS.contains(&chunks)
         && (1..=MAX_SNAPSHOT_INDEX).contains(&last.index.0)
