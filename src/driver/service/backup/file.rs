@@ -55,7 +55,8 @@ impl Chain {
     }
 
     fn describe(self, header: &Header) -> BackupInfo {
-        let (Header { source, last, version, unix_seconds, .. }, Self { bytes, checksum }) = (*header, self);
+        let Header { source, last, version, unix_seconds, .. } = *header;
+        let Self { bytes, checksum } = self;
         BackupInfo {
             source,
             application: header.application.clone(),
