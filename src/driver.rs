@@ -53,9 +53,13 @@ macro_rules! event {
 pub mod admission;
 mod backpressure;
 mod connection;
+mod dialer;
 mod disk;
+mod endpoint;
 mod error;
 mod inbox;
+mod introduction;
+mod link_error;
 mod listener;
 mod memory_store;
 mod metrics;
@@ -66,9 +70,11 @@ mod peer;
 mod peers;
 mod redb_store;
 mod rng;
+mod routes;
 mod runtime;
 #[cfg(feature = "raft")]
 pub mod service;
+mod slots;
 mod socket;
 mod stepper;
 mod store;
@@ -81,7 +87,10 @@ use serde::de::DeserializeOwned;
 
 use crate::machine::Machine;
 
+pub use dialer::Resolver;
+pub use endpoint::{Endpoint, InvalidEndpoint};
 pub use error::{NodeError, RequestError, StartError};
+pub use link_error::{LinkError, LinkErrorKind, OnLinkError};
 pub use memory_store::MemoryStore;
 pub use metrics::Metrics;
 pub use node::{Handle, Notices, Stopped, start, start_recovered};
