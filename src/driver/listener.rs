@@ -1,21 +1,23 @@
 //! Incoming connections: accepts them, reads frames from them, and answers with keep-alives.
 
 use core::time::Duration;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
-use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use super::Driven;
 use super::connection::SILENT_INTERVALS;
+use super::endpoint::Endpoint;
 use super::inbox::Inbox;
-use super::lock;
+use super::link_error::{LinkError, LinkErrorKind, OnLinkError};
 use super::metrics::Counters;
 use super::options::Limits;
 use super::peers::Peers;
 use super::runtime::Tasks;
+use super::slots::Slots;
 use super::socket::{Acceptor, Stream, is_timeout};
 use super::undeliverable::{OnUndeliverable, Undeliverable};
 use crate::id::NodeId;
@@ -34,10 +36,10 @@ pub(super) struct Listener<Mc: Driven> {
     pub(super) counters: Arc<Counters>,
     pub(super) inbox: Arc<Inbox<Mc>>,
     pub(super) peers: Arc<Peers<Mc::Message>>,
-    /// The open connections, so that a stopping node can interrupt their reads.
-    pub(super) connections: Mutex<BTreeMap<u64, Arc<TcpStream>>>,
+    pub(super) slots: Slots,
     pub(super) tasks: Arc<Tasks>,
     pub(super) on_undeliverable: OnUndeliverable,
+    pub(super) on_link_error: OnLinkError,
 }
 
 /// Why a connection ends.
@@ -45,7 +47,7 @@ pub(super) struct Listener<Mc: Driven> {
 enum CloseReason {
     /// The peer closed it, it broke, or the node is stopping.
     Closed,
-    /// Nothing arrived for several keep-alive intervals, or a frame was incomplete for too long.
+    /// Nothing arrived for several keep-alive intervals, or a frame or the handshake was incomplete for too long.
     Silent,
     /// A frame was invalid.
     Rejected(FrameError),
@@ -73,29 +75,45 @@ impl<Mc: Driven> Listener<Mc> {
             if self.inbox.is_stopping() {
                 break;
             }
-            let Ok(socket) = accepted.map(Arc::new) else {
-                self.tasks.runtime.timeout(REFUSED_PAUSE, core::future::pending::<()>()).await;
-                continue;
+            let socket = match accepted {
+                Ok(socket) => socket,
+                Err(error) => {
+                    self.on_accept_failed(&error).await;
+                    continue;
+                }
             };
-            let has_room = lock(&self.connections).len() < self.limits.connections.max(1);
-            if has_room && self.spawn_reader(id, Arc::clone(&socket)).is_ok() {
+            if !self.slots.has_room() && self.slots.evict(&self.tasks.runtime).await {
+                self.counters.connections_refused.increment();
+            }
+            if self.slots.has_room() && self.spawn_reader(id, Arc::new(socket)).is_ok() {
                 self.counters.connections_accepted.increment();
             } else {
                 event!(warn, "connection refused: too many are open");
                 self.counters.connections_refused.increment();
             }
         }
-        for socket in lock(&self.connections).values() {
-            let _ = socket.shutdown(Shutdown::Both);
+        self.slots.close_all();
+    }
+
+    async fn on_accept_failed(&self, error: &io::Error) {
+        use io::ErrorKind::{ConnectionAborted, ConnectionReset, Interrupted};
+        if !matches!(error.kind(), ConnectionAborted | ConnectionReset | Interrupted) {
+            let text = format!(
+                "cannot accept connections of peers ({error}): limit the clients, or raise the limit of open files"
+            );
+            self.on_link_error.report(LinkError::new(LinkErrorKind::Accept, None, text));
         }
+        self.tasks.runtime.timeout(REFUSED_PAUSE, core::future::pending::<()>()).await;
     }
 
     /// Starts the task that reads from a connection. A panic while it decodes ends only that connection.
     fn spawn_reader(self: &Arc<Self>, id: u64, socket: Arc<TcpStream>) -> io::Result<()> {
-        lock(&self.connections).insert(id, Arc::clone(&socket));
+        self.slots.insert(id, Arc::clone(&socket));
         let guard = ConnectionGuard { listener: Arc::clone(self), id };
         self.tasks.spawn(format!("{}-in", self.expected.receiver), None, async move {
-            let reason = guard.listener.read(&socket).await;
+            // Dropped before the guard, so a free slot means a free descriptor.
+            let socket = socket;
+            let reason = guard.listener.read(guard.id, &socket).await;
             let counters = &guard.listener.counters;
             let counter = match reason {
                 CloseReason::Closed => return,
@@ -120,11 +138,11 @@ impl<Mc: Driven> Listener<Mc> {
     }
 
     /// Reads frames from a connection until it ends.
-    async fn read(&self, socket: &TcpStream) -> CloseReason {
+    async fn read(&self, id: u64, socket: &TcpStream) -> CloseReason {
         let Ok(mut stream) = Stream::new(&self.tasks.runtime, socket, self.answer_interval()) else {
             return CloseReason::Closed;
         };
-        let mut incoming = Incoming::new(self.expected);
+        let mut incoming = Incoming::new(id, self.expected);
         let mut chunk = vec![0; READ_BYTES];
         let mut last_read = Instant::now();
         // Since when the rest of a frame is awaited.
@@ -153,6 +171,9 @@ impl<Mc: Driven> Listener<Mc> {
             }
             if let Some(end) = end {
                 return end;
+            }
+            if incoming.stranger_since.is_some_and(|since| since.elapsed() >= self.limits.handshake_timeout) {
+                return CloseReason::Silent;
             }
             if core::mem::take(&mut incoming.has_frame) || incoming.decoder.pending() == 0 {
                 incomplete_since = Instant::now();
@@ -184,12 +205,18 @@ impl<Mc: Driven> Listener<Mc> {
             let from = frame.address().sender;
             incoming.sender = Some(from);
             incoming.has_frame = true;
-            if frame.is_keep_alive() {
-                incoming.origin = frame.origin().or(incoming.origin);
-                continue;
+            let name = frame.name().and_then(|name| name.parse().ok());
+            incoming.is_named |= name.is_some();
+            let socket = frame.introduction();
+            if let Some(endpoint) = name.or_else(|| socket.filter(|_| !incoming.is_named).map(Endpoint::from))
+            {
+                self.peers.meet(from, &endpoint);
             }
-            if let Some(socket) = frame.introduction() {
-                self.peers.meet(from, socket);
+            if incoming.stranger_since.take_if(|_| self.peers.contains(from)).is_some() {
+                self.slots.recognise(incoming.id);
+            }
+            if frame.is_keep_alive() || socket.is_some() {
+                incoming.origin = frame.origin().or(incoming.origin);
                 continue;
             }
             if !self.peers.contains(from) {
@@ -237,7 +264,13 @@ impl<Mc: Driven> Listener<Mc> {
 
 /// What has arrived on a connection.
 struct Incoming<M> {
+    /// The number of its slot.
+    id: u64,
     decoder: Decoder,
+    /// When it was accepted, until it has delivered a valid frame of a peer.
+    stranger_since: Option<Instant>,
+    /// Whether the peer has announced a host name, which overrides the IP address in its introduction.
+    is_named: bool,
     /// The peer, known from the first frame on.
     sender: Option<NodeId>,
     origin: Option<Origin>,
@@ -250,9 +283,18 @@ struct Incoming<M> {
 }
 
 impl<M> Incoming<M> {
-    fn new(expected: Expected) -> Self {
-        let (decoder, messages) = (Decoder::new(expected), VecDeque::new());
-        Self { decoder, sender: None, origin: None, messages, has_frame: false, last_answer: None }
+    fn new(id: u64, expected: Expected) -> Self {
+        Self {
+            id,
+            decoder: Decoder::new(expected),
+            stranger_since: Some(Instant::now()),
+            is_named: false,
+            sender: None,
+            origin: None,
+            messages: VecDeque::new(),
+            has_frame: false,
+            last_answer: None,
+        }
     }
 }
 
@@ -264,7 +306,7 @@ struct ConnectionGuard<Mc: Driven> {
 
 impl<Mc: Driven> Drop for ConnectionGuard<Mc> {
     fn drop(&mut self) {
-        lock(&self.listener.connections).remove(&self.id);
+        self.listener.slots.remove(self.id);
     }
 }
 

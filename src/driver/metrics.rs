@@ -106,10 +106,12 @@ counters! {
     rejected_damaged,
     /// Connections accepted.
     connections_accepted,
-    /// Connections refused because there were too many, or because no thread could be started.
+    /// Connections refused or [replaced](super::Limits::handshakes) because there were too many,
+    /// or because no thread could be started.
     connections_refused,
     /// Connections closed because nothing arrived for three [keep-alive intervals](super::Limits::keep_alive), or a
-    /// frame was [incomplete](super::Limits::frame_timeout) for too long. Both sides of a connection count.
+    /// frame was [incomplete](super::Limits::frame_timeout) for too long, or the
+    /// [handshake](super::Limits::handshake_timeout) took too long. Both sides of a connection count.
     connections_silent,
     /// Connections established to peers.
     connects,

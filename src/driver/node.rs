@@ -12,6 +12,7 @@ use std::time::Instant;
 use super::Driven;
 use super::backpressure::Backpressure;
 use super::disk;
+use super::endpoint::Endpoint;
 use super::error::{NodeError, RequestError, StartError};
 use super::inbox::{Inbox, Stop};
 use super::listener::{Accepting, Listener};
@@ -20,9 +21,10 @@ use super::metrics::{Counters, Metrics};
 use super::monitor::{Channel, Monitor, block_for, block_on};
 use super::options::Options;
 use super::peer::Adapter;
-use super::peers::{Peers, Source};
+use super::peers::Peers;
 use super::rng::Rng;
 use super::runtime::Tasks;
+use super::slots::Slots;
 use super::stepper::{Application, Stepper};
 use super::store::Store;
 use crate::config::ConfigError;
@@ -78,7 +80,7 @@ pub(super) fn launch<Mc: Driven>(
     application: impl Application<Mc>,
 ) -> Result<Handle<Mc>, StartError> {
     let me = options.identity.node;
-    if options.peers.contains_key(&me) {
+    if options.peer_endpoints().contains_key(&me) {
         let problem = format!("contains {me}, this node itself: remove it");
         return Err(StartError::Options(ConfigError { field: "peers", problem }));
     }
@@ -156,20 +158,21 @@ impl<Mc: Driven> Shared<Mc> {
 
     /// Starts the tasks of the network.
     fn connect(&self, options: Options) -> io::Result<()> {
-        let Options { identity, listener, peers, limits, on_undeliverable, .. } = options;
-        peers.into_iter().try_for_each(|(peer, socket)| self.peers.set(peer, socket, Source::Application))?;
+        options.peer_endpoints().iter().try_for_each(|(peer, endpoint)| self.peers.set(*peer, endpoint))?;
+        let Options { identity, listener, limits, on_undeliverable, on_link_error, .. } = options;
         let state = Listener {
             expected: Expected {
                 cluster: identity.cluster,
                 receiver: identity.node,
                 max_body: limits.message_bytes,
             },
+            slots: Slots::new(&limits),
             limits,
             counters: Arc::clone(&self.counters),
             inbox: Arc::clone(&self.inbox),
             peers: Arc::clone(&self.peers),
-            connections: Mutex::default(),
             on_undeliverable,
+            on_link_error,
             tasks: Arc::clone(&self.tasks),
         };
         *lock(&self.accepting) = listener.map(|listener| state.start(listener)).transpose()?;
@@ -248,7 +251,15 @@ impl<Mc: Driven> Handle<Mc> {
     /// # Errors
     /// The operating system could not create a thread.
     pub fn set_peer(&self, peer: NodeId, socket: SocketAddr) -> Result<(), io::Error> {
-        self.shared.peers.set(peer, socket, Source::Application)
+        self.set_peer_endpoint(peer, socket.into())
+    }
+
+    /// As [`set_peer`](Self::set_peer), also for a host name.
+    ///
+    /// # Errors
+    /// The operating system could not create a thread.
+    pub fn set_peer_endpoint(&self, peer: NodeId, endpoint: Endpoint) -> Result<(), io::Error> {
+        self.shared.peers.set(peer, &endpoint)
     }
 
     /// Removes `peer`. Messages to it are dropped, and its next frame closes its connection.

@@ -4,11 +4,22 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
 
+use super::dialer::Resolver;
+use super::endpoint::Endpoint;
+use super::link_error::OnLinkError;
 use super::runtime::Runtime;
 use super::undeliverable::OnUndeliverable;
+use crate::config::{ConfigError, require};
 use crate::durable::Identity;
 use crate::id::NodeId;
 use crate::wire::frame;
+
+/// The file descriptors that [`Options::max_clients`] reserves for the store, the runtime and the standard streams.
+const OWN_DESCRIPTORS: usize = 64;
+/// Those for one peer: four connections with two each on tokio, and attempts to connect.
+const PEER_DESCRIPTORS: usize = 16;
+/// The fewest peers that it reserves descriptors for. A node that joins a cluster knows none of them.
+const PEERS_MIN: usize = 4;
 
 /// The identity of a node, its listener, its peers and its limits.
 #[derive(Debug)]
@@ -19,11 +30,12 @@ pub struct Options {
     /// The bound socket on which peers connect; `None` if no peer connects to this node.
     pub listener: Option<TcpListener>,
     /// The other nodes and their addresses. Frames from other senders are rejected, messages to other receivers are
-    /// dropped.
+    /// dropped. [`add_peer`](Self::add_peer) also takes host names.
     pub peers: BTreeMap<NodeId, SocketAddr>,
     /// The address at which the other nodes reach this one, for clusters whose members change. The node introduces itself with
     /// it on each connection. It also adds senders that introduce themselves to its peers, until there are 64: they may have
-    /// become members while it was down. `None` by default.
+    /// become members while it was down. `None` by default. A wildcard is replaced by the local IP address of each
+    /// connection. [`introduce_as`](Self::introduce_as) also takes a host name.
     pub introduction: Option<SocketAddr>,
     /// The limits of the node.
     pub limits: Limits,
@@ -31,6 +43,14 @@ pub struct Options {
     pub runtime: Runtime,
     /// Reports messages that are too long or unreadable: on standard error by default.
     pub on_undeliverable: OnUndeliverable,
+    /// Reports problems with host names, certificates and file descriptors: on standard error by default.
+    pub on_link_error: OnLinkError,
+    /// Resolves host names.
+    pub resolver: Resolver,
+    /// The peers with host names. An entry in `peers` overrides one here.
+    peer_names: BTreeMap<NodeId, Endpoint>,
+    /// This node's host name. `introduction` overrides it.
+    own_name: Option<Endpoint>,
 }
 
 impl Options {
@@ -46,7 +66,63 @@ impl Options {
             limits,
             runtime: Runtime::Threads,
             on_undeliverable: OnUndeliverable::default(),
+            on_link_error: OnLinkError::default(),
+            resolver: Resolver::default(),
+            peer_names: BTreeMap::new(),
+            own_name: None,
         }
+    }
+
+    /// Adds a peer, or replaces its address. A host name need not resolve yet.
+    pub fn add_peer(&mut self, peer: NodeId, endpoint: Endpoint) {
+        self.peers.remove(&peer);
+        self.peer_names.remove(&peer);
+        match endpoint.socket() {
+            Some(socket) => drop(self.peers.insert(peer, socket)),
+            None => drop(self.peer_names.insert(peer, endpoint)),
+        }
+    }
+
+    /// Sets the address of this node's [`introduction`](Self::introduction).
+    pub fn introduce_as(&mut self, endpoint: Endpoint) {
+        self.introduction = endpoint.socket();
+        self.own_name = self.introduction.is_none().then_some(endpoint);
+    }
+
+    /// How many connections of clients the process can accept, so that this node still has the file descriptors for its peers and
+    /// its store. Close further connections at once: a node without descriptors cannot elect a leader or write a file.
+    ///
+    /// It assumes one node in the process, and one descriptor for each client. Subtract what else the application opens. The result
+    /// is [`usize::MAX`] if the system has no limit of open files.
+    ///
+    /// # Errors
+    /// The limit of open files leaves no room for a client.
+    pub fn max_clients(&self) -> Result<usize, ConfigError> {
+        #[cfg(unix)]
+        let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+        #[cfg(not(unix))]
+        let limit: Option<u64> = None;
+        let Some(limit) = limit.and_then(|limit| usize::try_from(limit).ok()) else { return Ok(usize::MAX) };
+        // One more peer, for the time in which a member is replaced.
+        let peers = (self.peer_endpoints().len() + 1).max(PEERS_MIN);
+        let strangers = self.limits.handshakes.min(self.limits.connections).saturating_mul(2);
+        let reserved = strangers.saturating_add(OWN_DESCRIPTORS + peers * PEER_DESCRIPTORS);
+        require!(
+            limit > reserved,
+            "RLIMIT_NOFILE",
+            "is {limit}, but the node needs {reserved} open files before its first client: raise it with `ulimit -n`"
+        );
+        Ok(limit - reserved)
+    }
+
+    pub(super) fn peer_endpoints(&self) -> BTreeMap<NodeId, Endpoint> {
+        let mut all = self.peer_names.clone();
+        all.extend(self.peers.iter().map(|(peer, socket)| (*peer, Endpoint::from(*socket))));
+        all
+    }
+
+    pub(super) fn own_endpoint(&self) -> Option<Endpoint> {
+        self.introduction.map(Endpoint::from).or_else(|| self.own_name.clone())
     }
 }
 
@@ -74,6 +150,11 @@ pub struct Limits {
     pub write_bytes: usize,
     /// The maximum number of open incoming connections. A peer opens one, and another for urgent messages.
     pub connections: usize,
+    /// The maximum number of incoming connections that have not yet delivered a valid frame of a peer. At this limit, or at
+    /// that of `connections`, a new connection replaces one of them. So idle sockets cannot lock peers out.
+    pub handshakes: usize,
+    /// How long a TLS handshake may take, and how long an incoming connection may be without a valid frame of a peer.
+    pub handshake_timeout: Duration,
     /// Each side of a connection sends at least one frame in this interval. A connection on which nothing arrives for
     /// three intervals is closed, and the node that opened it connects again. Use the same interval on all nodes. A shorter
     /// one than 1 ms is treated as 1 ms.
@@ -81,7 +162,8 @@ pub struct Limits {
     /// How long the rest of an incomplete frame may take to arrive. The longest message must pass the slowest link in
     /// this time: otherwise its connection is closed again and again.
     pub frame_timeout: Duration,
-    /// The timeout of an attempt to connect to a peer. It must be longer than a round trip.
+    /// The timeout of an attempt to connect to a peer. It must be longer than a round trip. Before it, an attempt waits as long
+    /// for the lookup of a host name.
     pub connect_timeout: Duration,
     /// The time between the starts of two attempts to connect to a peer. An attempt that has no answer by then
     /// continues beside the next one. At most 8 run at the same time: if necessary, attempts start less often.
@@ -100,6 +182,8 @@ impl Default for Limits {
             load_bytes: 1 << 20,
             write_bytes: 256 << 10,
             connections: 256,
+            handshakes: 32,
+            handshake_timeout: Duration::from_secs(10),
             keep_alive: Duration::from_millis(500),
             frame_timeout: Duration::from_secs(60),
             connect_timeout: Duration::from_secs(1),

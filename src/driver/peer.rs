@@ -11,13 +11,14 @@ use core::pin::Pin;
 use core::time::Duration;
 use std::collections::VecDeque;
 use std::io;
-use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
 use std::time::Instant;
 
 use serde::Serialize;
 
 use super::connection::Connection;
+use super::introduction::Introduction;
 use super::metrics::Counters;
 use super::monitor::Monitor;
 use super::options::Limits;
@@ -120,13 +121,13 @@ pub(super) type Adapter<M> = Option<fn(M, Capabilities) -> Option<M>>;
 pub(super) struct Writer<M> {
     pub(super) outbox: Arc<Outbox<M>>,
     pub(super) tasks: Arc<Tasks>,
-    /// Tries to connect to the peer once.
-    pub(super) connect: Box<dyn Fn() -> Attempt + Send + Sync>,
+    /// Tries to connect to the peer once. It gets the number of the attempt.
+    pub(super) connect: Box<dyn Fn(usize) -> Attempt + Send + Sync>,
     /// Whether to connect only once there is a message.
     pub(super) waits_for_message: bool,
     pub(super) address: Address,
     /// This node's own address, if it introduces itself.
-    pub(super) introduction: Option<SocketAddr>,
+    pub(super) introduction: Option<Introduction>,
     pub(super) limits: Limits,
     pub(super) counters: Arc<Counters>,
     pub(super) adapter: Adapter<M>,
@@ -139,6 +140,7 @@ impl<M: Serialize + Send + 'static> Writer<M> {
         let interval = self.limits.connect_interval.max(self.limits.connect_timeout / ATTEMPTS_MAX);
         let mut last_attempt: Option<Instant> = None;
         let mut connected_before = false;
+        let mut attempts = 0usize;
         if self.waits_for_message {
             self.outbox.wait().await;
         }
@@ -157,16 +159,17 @@ impl<M: Serialize + Send + 'static> Writer<M> {
             } else if pause.is_zero() {
                 last_attempt = Some(Instant::now());
                 let name = format!("{}-dials-{}", self.address.sender, self.address.receiver);
-                if self.tasks.spawn(name, Some("peer"), Arc::clone(&self).attempt()).is_err() {
+                if self.tasks.spawn(name, Some("peer"), Arc::clone(&self).attempt(attempts)).is_err() {
                     self.on_attempt_failed();
                 }
+                attempts = attempts.wrapping_add(1);
             }
         }
     }
 
     /// Tries to connect once.
-    async fn attempt(self: Arc<Self>) {
-        match (self.connect)().await {
+    async fn attempt(self: Arc<Self>, number: usize) {
+        match (self.connect)(number).await {
             Ok(stream) => self.outbox.connected(stream),
             Err(error) => {
                 event!(debug, "cannot connect: {error}");
@@ -198,8 +201,8 @@ impl<M: Serialize + Send + 'static> Writer<M> {
         let mut taken = VecDeque::new();
         let mut bytes = Vec::new();
         // The first frame tells the peer who has connected.
-        match self.introduction {
-            Some(own) => frame::encode_introduction(self.address, own, &mut bytes),
+        match &self.introduction {
+            Some(own) => own.encode(self.address, stream.local_addr()?, &mut bytes),
             None => bytes.extend(frame::keep_alive(self.address)),
         }
         connection.write_all(&bytes).await?;
@@ -320,7 +323,7 @@ mod tests {
         let writer = Writer {
             outbox: Arc::clone(&outbox),
             tasks: Arc::clone(&tasks),
-            connect: Box::new(move || Box::pin(core::future::ready(connect()))),
+            connect: Box::new(move |_| Box::pin(core::future::ready(connect()))),
             waits_for_message: false,
             address: Address { cluster: ClusterId(1), sender: NodeId(1), receiver: NodeId(2) },
             introduction: None,

@@ -5,17 +5,19 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use serde::Serialize;
 
+use super::dialer::{Dialer, Dialing};
+use super::endpoint::Endpoint;
+use super::introduction::Introduction;
 use super::lock;
 use super::metrics::Counters;
 use super::options::{Limits, Options};
 use super::peer::{Adapter, Outbox, Writer};
+use super::routes::{Open, Route, Routes};
 use super::runtime::Tasks;
-use super::socket::connect;
 use super::undeliverable::OnUndeliverable;
 use crate::durable::Identity;
 use crate::id::NodeId;
@@ -29,7 +31,8 @@ const INTRODUCED_MAX: usize = 64;
 pub(super) struct Peers<M> {
     identity: Identity,
     /// This node's address, if it introduces itself.
-    introduction: Option<SocketAddr>,
+    introduction: Option<Introduction>,
+    dialing: Dialing,
     limits: Limits,
     counters: Arc<Counters>,
     adapter: Adapter<M>,
@@ -37,51 +40,6 @@ pub(super) struct Peers<M> {
     outboxes: RwLock<BTreeMap<NodeId, Routes<M>>>,
     is_stopped: Mutex<bool>,
     tasks: Arc<Tasks>,
-}
-
-/// The origin of a peer's address.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Source {
-    /// An introduction with another address is ignored: the application may reach the peer through a proxy.
-    Application,
-    /// It replaces no introduction: a node with an outdated log must reach its leader to receive the rest.
-    #[cfg_attr(not(feature = "raft"), allow(dead_code, reason = "only a service has a log of members"))]
-    Log,
-    /// The peer itself.
-    Introduction,
-}
-
-/// The addresses of one peer. An introduction never replaces the assigned address: it may come from a node of another cluster
-/// with the same ids.
-struct Routes<M> {
-    /// From the application or the log.
-    assigned: Option<Outboxes<M>>,
-    /// Used while the peer does not answer at the assigned address.
-    introduced: Option<Outboxes<M>>,
-    /// The address is the application's, and the peer has not confirmed it as its own.
-    is_pinned: bool,
-}
-
-impl<M> Routes<M> {
-    fn preferred(&self) -> Option<&Outboxes<M>> {
-        let assigned = self.assigned.as_ref();
-        self.introduced.as_ref().filter(|_| !assigned.is_some_and(|it| it.others.is_answered())).or(assigned)
-    }
-}
-
-/// The queues to one address, each with a connection of its own. So no urgent message waits behind others, neither here nor in the
-/// buffers of a socket.
-struct Outboxes<M> {
-    socket: SocketAddr,
-    urgent: Arc<Outbox<M>>,
-    others: Arc<Outbox<M>>,
-}
-
-impl<M> Drop for Outboxes<M> {
-    fn drop(&mut self) {
-        self.urgent.stop();
-        self.others.stop();
-    }
 }
 
 impl<M: Serialize + Send + 'static> Peers<M> {
@@ -93,7 +51,8 @@ impl<M: Serialize + Send + 'static> Peers<M> {
     ) -> Self {
         Self {
             identity: options.identity,
-            introduction: options.introduction,
+            introduction: Introduction::new(options),
+            dialing: Dialing::new(options),
             limits: options.limits.clone(),
             counters,
             adapter,
@@ -104,57 +63,44 @@ impl<M: Serialize + Send + 'static> Peers<M> {
         }
     }
 
-    /// Adds `peer` with the address `socket`, and starts its tasks. Replaces an earlier address, if its [`Source`] allows.
-    pub(super) fn set(&self, peer: NodeId, socket: SocketAddr, source: Source) -> io::Result<()> {
+    /// Adds `peer` with an address from the application, which replaces all earlier ones.
+    pub(super) fn set(&self, peer: NodeId, endpoint: &Endpoint) -> io::Result<()> {
+        self.change(peer, |routes, open| routes.pin(endpoint, open))
+    }
+
+    /// Adds `peer` if necessary, and changes its routes.
+    pub(super) fn change(
+        &self,
+        peer: NodeId,
+        change: impl FnOnce(&mut Routes<M>, Open<'_, M>) -> io::Result<()>,
+    ) -> io::Result<()> {
         let is_stopped = lock(&self.is_stopped);
         if *is_stopped || peer == self.identity.node {
             return Ok(());
         }
         let mut peers = self.outboxes.write().unwrap_or_else(PoisonError::into_inner);
-        let routes =
-            peers.entry(peer).or_insert(Routes { assigned: None, introduced: None, is_pinned: false });
-        let leads_there = |route: &Option<Outboxes<M>>| route.as_ref().is_some_and(|it| it.socket == socket);
-        if source == Source::Introduction {
-            if leads_there(&routes.assigned) {
-                (routes.introduced, routes.is_pinned) = (None, false);
-            } else if !routes.is_pinned && !leads_there(&routes.introduced) {
-                routes.introduced = Some(self.start_writers(peer, socket)?);
-            }
-            return Ok(());
-        }
-        if leads_there(&routes.introduced) {
-            routes.assigned = routes.introduced.take();
-        } else if !leads_there(&routes.assigned) {
-            let replaced = routes.assigned.replace(self.start_writers(peer, socket)?);
-            // The log may be outdated, so the earlier address remains in use until the new one works.
-            routes.introduced = routes.introduced.take().or(replaced.filter(|_| !routes.is_pinned));
-        }
-        routes.is_pinned = source == Source::Application;
-        if routes.is_pinned {
-            routes.introduced = None;
-        }
-        Ok(())
+        change(peers.entry(peer).or_insert_with(Routes::new), &|endpoint| self.open(peer, endpoint))
     }
 
-    fn start_writers(&self, peer: NodeId, socket: SocketAddr) -> io::Result<Outboxes<M>> {
-        let others = self.start_writer(peer, socket, false)?;
-        let urgent = self.start_writer(peer, socket, true).inspect_err(|_| others.stop())?;
-        Ok(Outboxes { socket, urgent, others })
+    fn open(&self, peer: NodeId, endpoint: &Endpoint) -> io::Result<Route<M>> {
+        let dialer = self.dialing.to(peer, endpoint.clone());
+        let others = self.start_writer(peer, Arc::clone(&dialer), false)?;
+        let urgent = self.start_writer(peer, dialer, true).inspect_err(|_| others.stop())?;
+        Ok(Route { endpoint: endpoint.clone(), urgent, others })
     }
 
     /// Starts a task that writes to `peer`, and returns its queue.
-    fn start_writer(&self, peer: NodeId, socket: SocketAddr, is_urgent: bool) -> io::Result<Arc<Outbox<M>>> {
+    fn start_writer(&self, peer: NodeId, dialer: Arc<Dialer>, is_urgent: bool) -> io::Result<Arc<Outbox<M>>> {
         let Identity { cluster, node: me } = self.identity;
         let outbox = Arc::new(Outbox::new(self.limits.messages_out));
-        let (runtime, timeout) = (self.tasks.runtime.clone(), self.limits.connect_timeout);
         let writer = Writer {
             outbox: Arc::clone(&outbox),
-            connect: Box::new(move || Box::pin(connect(runtime.clone(), socket, timeout))),
+            connect: Box::new(move |attempt| Box::pin(Arc::clone(&dialer).connect(attempt))),
             tasks: Arc::clone(&self.tasks),
             // Most machines have no urgent messages.
             waits_for_message: is_urgent,
             address: Address { cluster, sender: me, receiver: peer },
-            introduction: self.introduction,
+            introduction: self.introduction.clone(),
             limits: self.limits.clone(),
             counters: Arc::clone(&self.counters),
             adapter: self.adapter,
@@ -167,13 +113,12 @@ impl<M: Serialize + Send + 'static> Peers<M> {
     }
 
     /// Adds a sender that has introduced itself, or updates its address, unless there are too many.
-    pub(super) fn meet(&self, peer: NodeId, socket: SocketAddr) {
+    pub(super) fn meet(&self, peer: NodeId, endpoint: &Endpoint) {
         let known = self.outboxes.read().unwrap_or_else(PoisonError::into_inner).len();
-        let is_usable =
-            if self.contains(peer) { !socket.ip().is_unspecified() } else { known < INTRODUCED_MAX };
+        let is_usable = if self.contains(peer) { !endpoint.is_wildcard() } else { known < INTRODUCED_MAX };
         if self.accepts_introductions() && is_usable {
             // If there is no thread for it now, it introduces itself again.
-            let _ = self.set(peer, socket, Source::Introduction);
+            let _ = self.change(peer, |routes, open| routes.introduce(endpoint, open));
         }
     }
 
@@ -198,6 +143,19 @@ impl<M> Peers<M> {
     /// Whether `peer` is a known peer.
     pub(super) fn contains(&self, peer: NodeId) -> bool {
         self.outboxes.read().unwrap_or_else(PoisonError::into_inner).contains_key(&peer)
+    }
+
+    #[cfg(feature = "raft")]
+    pub(super) const fn me(&self) -> NodeId {
+        self.identity.node
+    }
+
+    /// The address at which `peer` answers.
+    #[cfg(feature = "raft")]
+    pub(super) fn answers_at(&self, peer: NodeId) -> Option<Endpoint> {
+        let outboxes = self.outboxes.read().unwrap_or_else(PoisonError::into_inner);
+        let route = outboxes.get(&peer)?.preferred()?;
+        route.others.is_answered().then(|| route.endpoint.clone())
     }
 
     /// Queues a message. It is dropped if the peer is unknown. If the queue is full, the oldest message is dropped.

@@ -8,7 +8,7 @@
 //! # use quorate::driver::service::{Served, Setup};
 //! # use quorate::id::{ClusterId, NodeId};
 //! # fn run<Counter: Served<Command = u64, Query = ()>>(is_first_start: bool) -> Result<(), Box<dyn std::error::Error>> {
-//! let nodes = [1, 2, 3].map(|id| (NodeId(id.into()), std::net::SocketAddr::from(([10, 0, 0, id], 7100))));
+//! let nodes = [(NodeId(1), "db1:7100"), (NodeId(2), "db2:7100"), (NodeId(3), "db3:7100")];
 //! let setup = Setup::new(ClusterId(1), NodeId(2), nodes);
 //! if is_first_start {
 //!     setup.create("data")?;
@@ -41,7 +41,7 @@ use reply::Promise;
 use router::{State, Waiter};
 use session::Ending;
 
-pub use members::{Address, Member};
+pub use members::{Address, Location, Member};
 pub use reply::Reply;
 pub use router::Event;
 pub use session::{CommandGuard, Session};
@@ -155,11 +155,14 @@ impl<S: Served> Service<S> {
 
 /// Requests and views of operators.
 impl<S: Served> Service<S> {
-    /// Changes the members, at the leader. Write each address with [`Address::to_bytes`]: all nodes connect to it. The reply
+    /// Changes the members, at the leader. Write each address with [`Location::to_bytes`]: all nodes connect to it. The reply
     /// arrives once the first entry is committed; [`members`](Self::members) shows the progress of a promotion.
     pub fn change_members(&self, changes: impl IntoIterator<Item = MemberChange>) -> Reply<()> {
-        let mut all = lock(&self.0.state.view).unrecorded_addresses();
-        all.extend(changes);
+        let changes = changes.into_iter().collect();
+        let all = match lock(&self.0.state.view).with_addresses(changes) {
+            Ok(all) => all,
+            Err(refusal) => return Reply::failed(Error::NotApplied(Cause::Refused(refusal))),
+        };
         self.submit(Waiter::Admin, Error::NotApplied, |id| Request::ChangeMembers { id, changes: all })
     }
 

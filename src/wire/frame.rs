@@ -17,7 +17,8 @@
 //!
 //! An introduction contains the address of its sender, as text, so that a receiver which does not know the sender yet can answer.
 //! A keep-alive shows that its sender can still be reached. Its body is empty, or begins with the 64 bits of the sender's
-//! [`Capabilities`]. An [`Origin`] may follow, in postcard's encoding; further bytes are ignored.
+//! [`Capabilities`]. An [`Origin`] may follow, in postcard's encoding; further bytes are ignored. If ten bytes `0xFF` follow,
+//! which are no origin, the rest is the sender's host name and port, as text. It precedes an introduction, and overrides it.
 //!
 //! Every frame names its cluster, sender and receiver. So a message that reaches the wrong node or cluster (a reused
 //! address, a wrong line in a configuration file) is rejected. This is no authentication: a client that reaches the port
@@ -43,6 +44,9 @@ pub const VERSION: u8 = 1;
 pub const HEADER_LEN: usize = 40;
 /// The default limit for the length of a body, in bytes.
 pub const DEFAULT_MAX_BODY: u32 = 8 << 20;
+/// The start of a keep-alive's body before a host name: no capabilities, and an invalid varint in the place of an origin.
+#[cfg(feature = "std")]
+const NAME_PREFIX: &[u8] = b"\0\0\0\0\0\0\0\0\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF";
 
 /// The cluster, sender and receiver of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -165,6 +169,16 @@ pub fn origin_announcement(address: Address, origin: Origin) -> Vec<u8> {
     // Two varints and a tag take at most 21 bytes.
     let _ = postcard::to_slice(&([0_u8; 8], origin), &mut body);
     [&Header { kind: Kind::KeepAlive, length: 32, checksum: 0, address }.to_bytes(&body)[..], &body].concat()
+}
+
+/// A keep-alive that announces the host name and port of its sender. A release without host names ignores it, whereas it would
+/// close the connection after an introduction with a name.
+#[cfg(feature = "std")]
+pub(crate) fn name_announcement(address: Address, name: &str) -> Vec<u8> {
+    let mut out = [&[0; HEADER_LEN], NAME_PREFIX, name.as_bytes()].concat();
+    // The body is short, so this cannot fail.
+    let _ = write_header(Kind::KeepAlive, address, 0, &mut out);
+    out
 }
 
 /// Fills in the header of the frame that begins at `start`.
@@ -302,6 +316,12 @@ impl<'a> Frame<'a> {
     #[must_use]
     pub fn origin(&self) -> Option<Origin> {
         postcard::from_bytes(self.body.get(8..).filter(|_| self.is_keep_alive())?).ok()
+    }
+
+    /// The host name and port of the sender, if this frame is a [`name_announcement`].
+    #[cfg(feature = "std")]
+    pub(crate) fn name(&self) -> Option<&'a str> {
+        core::str::from_utf8(self.body.strip_prefix(NAME_PREFIX).filter(|_| self.is_keep_alive())?).ok()
     }
 
     /// Decodes the message.

@@ -289,8 +289,10 @@ fn an_urgent_message_overtakes_a_long_one() {
 #[test]
 fn connections_over_the_limit_are_closed_at_once() {
     let (node, address) = victim(|options| options.limits.connections = 1);
-    let first = TcpStream::connect(address).unwrap();
-    eventually("the first is accepted", || node.handle.metrics().connections_accepted == 1);
+    let mut first = TcpStream::connect(address).unwrap();
+    // Only the connection of a peer retains its place.
+    first.write_all(&frame_bytes(7, 2, 1)).unwrap();
+    assert_eq!(node.next(), Notice::Padded(3));
     let mut second = TcpStream::connect(address).unwrap();
     let _ = second.read(&mut [0]);
     assert_eq!(node.handle.metrics().connections_refused, 1);

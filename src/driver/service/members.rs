@@ -6,12 +6,77 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::Run;
-use crate::driver::peers::{Peers, Source};
+use crate::driver::peers::Peers;
+use crate::driver::{Endpoint, InvalidEndpoint};
 use crate::id::NodeId;
-use crate::raft::{MemberChange, MemberInfo, Membership, Status, StoreId};
+use crate::raft::{ChangeError, MemberChange, MemberInfo, Membership, Refusal, Status, StoreId};
 use crate::replicated::Message;
 
-/// The address of a member.
+/// The address of a member: a host name or an IP address with a port, and a text of the application.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Location {
+    /// Where the other nodes connect.
+    pub endpoint: Endpoint,
+    /// A short text of the application, for example the address for its clients.
+    pub metadata: String,
+}
+
+impl Location {
+    /// An endpoint with a text of the application.
+    #[must_use]
+    pub fn new(endpoint: Endpoint, metadata: impl Into<String>) -> Self {
+        Self { endpoint, metadata: metadata.into() }
+    }
+
+    /// The bytes for a [`MemberChange`]: the endpoint as text, a space, and the metadata. A change is refused if they exceed
+    /// [`MAX_ADDRESS_BYTES`](crate::raft::MAX_ADDRESS_BYTES).
+    #[must_use]
+    pub fn to_bytes(&self) -> Run<u8> {
+        format!("{} {}", self.endpoint, self.metadata).into_bytes().into()
+    }
+
+    /// Reads what [`to_bytes`](Self::to_bytes) wrote.
+    #[must_use]
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let text = str::from_utf8(bytes).ok()?;
+        let (endpoint, metadata) = text.split_once(' ').unwrap_or((text, ""));
+        Some(Self::new(endpoint.parse().ok()?, metadata))
+    }
+}
+
+impl From<Endpoint> for Location {
+    fn from(endpoint: Endpoint) -> Self {
+        Self::new(endpoint, "")
+    }
+}
+
+impl<A: Into<Address>> From<A> for Location {
+    fn from(address: A) -> Self {
+        let Address { socket, metadata } = address.into();
+        Self::new(socket.into(), metadata)
+    }
+}
+
+/// Parses an [`Endpoint`].
+impl TryFrom<&str> for Location {
+    type Error = InvalidEndpoint;
+
+    fn try_from(text: &str) -> Result<Self, InvalidEndpoint> {
+        text.parse::<Endpoint>().map(Self::from)
+    }
+}
+
+/// Parses an [`Endpoint`].
+impl TryFrom<String> for Location {
+    type Error = InvalidEndpoint;
+
+    fn try_from(text: String) -> Result<Self, InvalidEndpoint> {
+        Self::try_from(text.as_str())
+    }
+}
+
+/// A [`Location`] with an IP address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "made by the application")]
 pub struct Address {
@@ -25,13 +90,7 @@ impl Address {
     /// The bytes for a [`MemberChange`]: the socket as text, a space, and the metadata.
     #[must_use]
     pub fn to_bytes(&self) -> Run<u8> {
-        format!("{} {}", self.socket, self.metadata).into_bytes().into()
-    }
-
-    fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        let text = str::from_utf8(bytes).ok()?;
-        let (socket, metadata) = text.split_once(' ').unwrap_or((text, ""));
-        Some(Self { socket: socket.parse().ok()?, metadata: metadata.to_owned() })
+        Location::from(self.clone()).to_bytes()
     }
 }
 
@@ -49,47 +108,80 @@ pub struct Member {
     pub node: NodeId,
     /// Whether it votes. Never [`Status::Removed`].
     pub status: Status,
-    /// Its address in the log, or else in the [`Setup`](super::Setup).
+    /// Its [`location`](Self::location), unless that is a host name.
     pub address: Option<Address>,
+    /// Its address in the log, or else in the [`Setup`](super::Setup). For a member that has moved since the log recorded it, the
+    /// address at which it answers.
+    pub location: Option<Location>,
 }
 
 /// One node's view of the members.
 pub(super) struct View {
-    configured: BTreeMap<NodeId, Address>,
+    configured: BTreeMap<NodeId, Location>,
+    /// The members when the node started.
+    recovered: Arc<Membership>,
     pub(super) membership: Arc<Membership>,
     pub(super) joining: Option<StoreId>,
+    /// Known once the node runs.
+    peers: Option<Arc<Peers<Message>>>,
 }
 
 impl View {
-    pub(super) const fn new(configured: BTreeMap<NodeId, Address>, membership: Arc<Membership>) -> Self {
-        Self { configured, membership, joining: None }
+    pub(super) fn new(configured: BTreeMap<NodeId, Location>, membership: Arc<Membership>) -> Self {
+        Self { configured, recovered: Arc::clone(&membership), membership, joining: None, peers: None }
     }
 
     pub(super) fn members(&self) -> Vec<Member> {
-        self.present()
-            .map(|member| Member { node: member.node, status: member.status, address: self.address(member) })
-            .collect()
+        let describe = |member: &MemberInfo| {
+            let location = self.location(member);
+            let address = location.as_ref().and_then(|Location { endpoint, metadata }| {
+                Some(Address { socket: endpoint.socket()?, metadata: metadata.clone() })
+            });
+            Member { node: member.node, status: member.status, address, location }
+        };
+        self.present().map(describe).collect()
     }
 
-    /// The changes that record the addresses of the first voters in the log, for nodes that join later.
-    pub(super) fn unrecorded_addresses(&self) -> Vec<MemberChange> {
+    /// `changes`, after those that record missing and outdated addresses in the log, for nodes that join later.
+    pub(super) fn with_addresses(&self, changes: Vec<MemberChange>) -> Result<Vec<MemberChange>, Refusal> {
+        for change in &changes {
+            if let MemberChange::Add { node, address, .. } | MemberChange::Move { node, address } = change
+                && Location::from_bytes(address).is_some_and(|it| it.endpoint.is_wildcard())
+            {
+                return Err(Refusal::MemberChange(ChangeError::WildcardAddress(*node)));
+            }
+        }
         let record = |member: &MemberInfo| {
-            Some(MemberChange::Move { node: member.node, address: self.address(member)?.to_bytes() })
+            let logged = Location::from_bytes(&member.address);
+            // Bytes in another format belong to the application.
+            let is_ours = logged.is_some() || member.address.is_empty();
+            // An introduced address is not recorded: it may come from a node of another cluster.
+            let location = self.configured.get(&member.node).filter(|it| !it.endpoint.is_wildcard())?;
+            let is_news =
+                logged.as_ref() != Some(location) && self.location(member).as_ref() == Some(location);
+            (is_ours && is_news)
+                .then(|| MemberChange::Move { node: member.node, address: location.to_bytes() })
         };
-        self.present().filter(|member| member.address.is_empty()).filter_map(record).collect()
+        Ok(self.present().filter_map(record).chain(changes).collect())
     }
 
     /// Adopts new members: connects to them, and disconnects from nodes that have left the list. Other peers stay, since a node
     /// that catches up sees old lists without its leader.
-    pub(super) fn follow(&mut self, membership: Arc<Membership>, peers: &Peers<Message>) -> io::Result<()> {
+    pub(super) fn follow(
+        &mut self,
+        membership: Arc<Membership>,
+        peers: &Arc<Peers<Message>>,
+    ) -> io::Result<()> {
         let left = self.membership.members().iter().filter(|old| membership.get(old.node).is_none());
         left.for_each(|old| peers.remove(old.node));
         self.joining.take_if(|store| membership.members().iter().any(|member| member.store == *store));
-        self.membership = membership;
+        (self.membership, self.peers) = (membership, Some(Arc::clone(peers)));
         for member in self.membership.members() {
-            let Some(Address { socket, .. }) = self.address(member) else { continue };
-            let is_configured = self.configured.get(&member.node).is_some_and(|own| own.socket == socket);
-            peers.set(member.node, socket, if is_configured { Source::Application } else { Source::Log })?;
+            let configured = self.configured.get(&member.node).map(|it| &it.endpoint);
+            let logged = self.logged(member).map(|it| it.endpoint);
+            if configured.is_some() || logged.is_some() {
+                peers.change(member.node, |routes, open| routes.assign(configured, logged.as_ref(), open))?;
+            }
         }
         Ok(())
     }
@@ -98,7 +190,29 @@ impl View {
         self.membership.members().iter().filter(|member| member.status != Status::Removed)
     }
 
-    fn address(&self, member: &MemberInfo) -> Option<Address> {
-        Address::from_bytes(&member.address).or_else(|| self.configured.get(&member.node).cloned())
+    /// The address in the log. A wildcard counts only if there is no other address: it works among nodes of one machine.
+    fn logged(&self, member: &MemberInfo) -> Option<Location> {
+        let logged = Location::from_bytes(&member.address)?;
+        (!logged.endpoint.is_wildcard() || !self.configured.contains_key(&member.node)).then_some(logged)
+    }
+
+    fn location(&self, member: &MemberInfo) -> Option<Location> {
+        let configured = self.configured.get(&member.node);
+        let Some(logged) = self.logged(member) else { return configured.cloned() };
+        let Some(peers) = &self.peers else { return Some(logged) };
+        // An address that the log has received since the start is newer than the setup, even if the member has yet to move there.
+        let is_old = self.recovered.get(member.node).is_some_and(|then| then.address == member.address);
+        let in_use = if member.node == peers.me() {
+            configured.map(|own| own.endpoint.clone()).filter(|own| !own.is_wildcard())
+        } else {
+            peers.answers_at(member.node)
+        };
+        Some(match in_use.filter(|endpoint| is_old && *endpoint != logged.endpoint) {
+            Some(endpoint) => configured
+                .filter(|it| it.endpoint == endpoint)
+                .cloned()
+                .unwrap_or(Location { endpoint, ..logged }),
+            None => logged,
+        })
     }
 }

@@ -1,12 +1,13 @@
 //! The configuration and the addresses of a replica.
 
+use core::fmt;
 use std::collections::BTreeMap;
 use std::io;
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 
-use super::Address;
+use super::Location;
 use crate::config::{ConfigError, require};
-use crate::driver::Options;
+use crate::driver::{Endpoint, Options};
 use crate::durable::Identity;
 use crate::id::{ClusterId, NodeId};
 use crate::raft;
@@ -23,26 +24,53 @@ pub struct Setup {
     pub config: Config,
     /// The runtime and the limits of the driver. Without a listener, the node binds its own address.
     pub options: Options,
-    nodes: BTreeMap<NodeId, Address>,
+    nodes: BTreeMap<NodeId, Location>,
+    /// The first address that could not be parsed.
+    invalid: Option<ConfigError>,
+    listen_on: Option<SocketAddr>,
 }
 
 impl Setup {
     /// The defaults for node `me`. `nodes` are the voters that the cluster is created with, including `me`. Once the members
-    /// have changed, the log overrides this list.
+    /// have changed, the log overrides this list. Its addresses still serve for members that do not answer at those in the log.
     ///
-    /// Each address must be one that the other nodes can reach. To listen on `0.0.0.0`, set [`Options::listener`].
+    /// An address is a text such as `"db1:7100"`, a [`SocketAddr`], or a [`Location`]. Invalid text is an error of
+    /// [`create`](Self::create) and [`start`](Self::start). Each address must be one that the other nodes can reach: see
+    /// [`listen_on`](Self::listen_on).
     #[must_use]
     pub fn new(
         cluster: ClusterId,
         me: NodeId,
-        nodes: impl IntoIterator<Item = (NodeId, impl Into<Address>)>,
+        nodes: impl IntoIterator<Item = (NodeId, impl TryInto<Location, Error: fmt::Display>)>,
     ) -> Self {
-        let nodes: BTreeMap<NodeId, Address> =
-            nodes.into_iter().map(|(node, address)| (node, address.into())).collect();
         let mut options = Options::new(Identity { cluster, node: me });
-        options.peers = nodes.iter().map(|(node, address)| (*node, address.socket)).collect();
-        options.introduction = options.peers.remove(&me);
-        Self { config: Config::new(raft::Config::new(cluster, nodes.keys().copied())), options, nodes }
+        let (mut locations, mut invalid) = (BTreeMap::<NodeId, Location>::new(), None);
+        for (node, address) in nodes {
+            match address.try_into() {
+                Ok(location) => drop(locations.insert(node, location)),
+                Err(error) => {
+                    let problem = format!("has an invalid address for {node}: {error}");
+                    invalid.get_or_insert(ConfigError { field: "nodes", problem });
+                }
+            }
+        }
+        for (node, Location { endpoint, .. }) in &locations {
+            if *node == me {
+                options.introduce_as(endpoint.clone());
+            } else {
+                options.add_peer(*node, endpoint.clone());
+            }
+        }
+        let config = Config::new(raft::Config::new(cluster, locations.keys().copied()));
+        Self { config, options, nodes: locations, invalid, listen_on: None }
+    }
+
+    /// Listens for other nodes on `socket`, for example `0.0.0.0:7100`, and not on the node's own address. That address remains
+    /// the one that the node advertises. [`Options::listener`] overrides both.
+    #[must_use]
+    pub const fn listen_on(mut self, socket: SocketAddr) -> Self {
+        self.listen_on = Some(socket);
+        self
     }
 
     /// For a node that joins a running cluster: it waits until it is [added](super::Service::change_members) there. It needs no
@@ -65,19 +93,28 @@ impl Setup {
     }
 
     /// Binds the node's address, unless there is a listener.
-    pub(super) fn listen(self) -> io::Result<(Config, Options, BTreeMap<NodeId, Address>)> {
-        let Self { config, mut options, nodes } = self;
-        if let (None, Some(own)) = (&options.listener, options.introduction) {
+    pub(super) fn listen(self) -> io::Result<(Config, Options, BTreeMap<NodeId, Location>)> {
+        let Self { config, mut options, nodes, listen_on, .. } = self;
+        let own = listen_on.map(Endpoint::from).or_else(|| options.own_endpoint());
+        if let (None, Some(own)) = (&options.listener, own) {
             let explain = |error: io::Error| {
-                io::Error::new(error.kind(), format!("cannot listen for other nodes on {own}: {error}"))
+                let remedy = match error.kind() {
+                    io::ErrorKind::AddrInUse => "stop the process that uses the port, or choose another one",
+                    _ => "check the address, or listen on another one, such as 0.0.0.0",
+                };
+                io::Error::new(
+                    error.kind(),
+                    format!("cannot listen for other nodes on {own}: {error}; {remedy}"),
+                )
             };
-            options.listener = Some(TcpListener::bind(own).map_err(explain)?);
+            options.listener = Some(options.resolver.resolve(&own).and_then(bind).map_err(explain)?);
         }
         Ok((config, options, nodes))
     }
 
     pub(super) fn validate(&self) -> Result<(), ConfigError> {
         let (me, raft) = (self.options.identity.node, &self.config.raft);
+        self.invalid.clone().map_or(Ok(()), Err)?;
         require!(self.nodes.contains_key(&me), "nodes", "lacks {me}, this node itself: add its address");
         self.config.validate(me)?;
         // Raft would repeat a message for ever that the driver drops as too long.
@@ -94,4 +131,16 @@ impl Setup {
         );
         Ok(())
     }
+}
+
+/// Binds the first of `sockets` that belongs to this machine. If that one is in use, another process runs under the same name.
+fn bind(sockets: Vec<SocketAddr>) -> io::Result<TcpListener> {
+    let mut failure = io::ErrorKind::AddrNotAvailable.into();
+    for socket in sockets {
+        match TcpListener::bind(socket) {
+            Err(error) if error.kind() != io::ErrorKind::AddrInUse => failure = error,
+            result => return result,
+        }
+    }
+    Err(failure)
 }

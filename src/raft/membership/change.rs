@@ -86,6 +86,8 @@ pub enum ChangeError {
     NoLiveMajority(NodeId),
     /// This learner has not caught up, and the request demotes a voter, or removes more voters than it promotes learners.
     NotCaughtUp(NodeId),
+    /// The address of this node is `0.0.0.0` or `::`. The driver refuses it: Raft itself does not read addresses.
+    WildcardAddress(NodeId),
 }
 
 impl fmt::Display for ChangeError {
@@ -105,6 +107,12 @@ impl fmt::Display for ChangeError {
             ),
             Self::NotCaughtUp(node) => {
                 write!(f, "{node} has not caught up: add and promote it first, then remove or demote voters")
+            }
+            Self::WildcardAddress(node) => {
+                write!(
+                    f,
+                    "the address of {node} is a wildcard, such as 0.0.0.0: name one that the other nodes can reach"
+                )
             }
         }
     }

@@ -1,0 +1,87 @@
+//! Reports of problems with the connections between nodes that only an operator can solve.
+
+use core::fmt;
+use core::panic::RefUnwindSafe;
+use core::time::Duration;
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use super::lock;
+use crate::id::NodeId;
+
+/// The shortest time between two lines on standard error about one problem. A node tries to connect several times a second.
+const PRINT_INTERVAL: Duration = Duration::from_secs(60);
+
+/// A problem with the connections between nodes. The node continues, and tries again. The text names the remedy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LinkError {
+    /// What has failed.
+    pub kind: LinkErrorKind,
+    /// The peer that this node tried to reach. `None` for an incoming connection, and for a problem of this node.
+    pub peer: Option<NodeId>,
+    text: String,
+}
+
+/// The kind of a [`LinkError`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum LinkErrorKind {
+    /// A host name does not resolve.
+    Unresolved,
+    /// The node cannot accept connections, most likely because the process has no free file descriptor.
+    Accept,
+}
+
+impl LinkError {
+    pub(super) const fn new(kind: LinkErrorKind, peer: Option<NodeId>, text: String) -> Self {
+        Self { kind, peer, text }
+    }
+}
+
+impl fmt::Display for LinkError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+impl core::error::Error for LinkError {}
+
+/// Receives each [`LinkError`]. The default prints to standard error, at most one line a minute for each kind and peer.
+#[derive(Clone)]
+pub struct OnLinkError(Arc<dyn Fn(LinkError) + Send + Sync + RefUnwindSafe>);
+
+impl OnLinkError {
+    /// Calls `report` in a task of the node, so it must not block. Any host that reaches the node's port can cause calls.
+    pub fn new(report: impl FnMut(LinkError) + Send + 'static) -> Self {
+        let report = Mutex::new(report);
+        Self(Arc::new(move |error| lock(&report)(error)))
+    }
+
+    pub(super) fn report(&self, error: LinkError) {
+        event!(warn, "{error}");
+        self.0(error);
+    }
+}
+
+impl Default for OnLinkError {
+    fn default() -> Self {
+        let mut printed = BTreeMap::<_, Instant>::new();
+        Self::new(move |error| {
+            printed.retain(|_, at| at.elapsed() < PRINT_INTERVAL);
+            printed.entry((error.kind, error.peer)).or_insert_with(|| {
+                // A closed standard error must not stop the node.
+                let _ = writeln!(std::io::stderr(), "quorate: {error}");
+                Instant::now()
+            });
+        })
+    }
+}
+
+impl fmt::Debug for OnLinkError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("OnLinkError").finish_non_exhaustive()
+    }
+}

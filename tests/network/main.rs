@@ -1,0 +1,10 @@
+//! The connections between the nodes of a service: addresses, file descriptors and TLS. Even nodes run on tokio.
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "a driver under test runs on real time and threads"
+)]
+
+mod addresses;
+mod descriptors;
+mod fixture;
