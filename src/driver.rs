@@ -11,7 +11,7 @@
 //!   never for the disk, a peer or the application.
 //! - One writes to the store, always on a thread. The records that accumulate during a sync form the next batch (group commit).
 //! - One for each peer maintains a connection and writes frames to it, many at a time. While there is no connection,
-//!   each attempt to connect has a task of its own.
+//!   each attempt to connect has a task of its own, and the lookup of a [host name](Endpoint) a thread.
 //! - One accepts connections; one more for each connection reads frames.
 //!
 //! # Promises
@@ -21,7 +21,8 @@
 //!   The store is not used again, because a sync that succeeds after a failed one proves nothing (Rebello et al.,
 //!   "Can Applications Recover from fsync Failures?", ATC 2020).
 //! - **Identity checks.** A frame of another cluster, for another node or from an unknown one closes its connection.
-//!   This protects against mistakes, not against attackers: connections are neither authenticated nor encrypted.
+//!   This protects against mistakes. Against attackers, set `Options::tls` (feature `tls`): without it, connections are
+//!   neither authenticated nor encrypted.
 //! - **Silent partitions.** If the network drops packets without an error, each connection is closed after three
 //!   keep-alive intervals without a byte, and replaced soon after the network works again. TCP alone may need as long
 //!   as the partition lasted. Slow links and slow applications do not close a connection.
@@ -78,6 +79,8 @@ mod slots;
 mod socket;
 mod stepper;
 mod store;
+#[cfg(feature = "tls")]
+mod tls;
 mod undeliverable;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -98,6 +101,8 @@ pub use options::{Limits, Options};
 pub use redb_store::RedbStore;
 pub use runtime::Runtime;
 pub use store::{Store, StoreError};
+#[cfg(feature = "tls")]
+pub use tls::{Tls, TlsError, TlsMode};
 pub use undeliverable::{OnUndeliverable, Undeliverable};
 
 /// A machine that this driver can run: its types can be serialised and sent between threads.

@@ -261,4 +261,8 @@ mod manual {
     #[cfg(all(feature = "raft", feature = "std"))]
     #[doc = include_str!("../docs/operating.md")]
     mod operating {}
+
+    #[cfg(all(feature = "raft", feature = "tls"))]
+    #[doc = include_str!("../docs/network.md")]
+    mod network {}
 }
