@@ -44,6 +44,18 @@ impl<'a> Connection<'a> {
         Ok(Self { stream, keep_alive, checked: now, received: now })
     }
 
+    /// Runs the TLS handshake with `peer`.
+    #[cfg(feature = "tls")]
+    pub(super) async fn secure(
+        &mut self,
+        tls: &super::tls::Handshaker,
+        peer: crate::id::NodeId,
+    ) -> io::Result<()> {
+        tls.connect(&mut self.stream, peer).await?;
+        self.received = Instant::now();
+        Ok(())
+    }
+
     /// Waits for the first keep-alive of the receiver at `address`, and returns its capabilities. They hold as long as the
     /// connection: a peer changes its release only by a restart.
     pub(super) async fn read_capabilities(&mut self, address: Address) -> io::Result<Capabilities> {
@@ -73,7 +85,7 @@ impl<'a> Connection<'a> {
             return Ok(());
         }
         self.checked = now;
-        match self.stream.try_read(&mut [0; 1024]) {
+        match self.stream.try_discard() {
             Ok(0) => Err(io::ErrorKind::UnexpectedEof.into()),
             Ok(_) => {
                 self.received = now;
@@ -91,16 +103,15 @@ impl<'a> Connection<'a> {
 
     /// Writes all of `bytes`, however long it takes, as long as the peer is not silent.
     pub(super) async fn write_all(&mut self, mut bytes: &[u8]) -> io::Result<()> {
-        while !bytes.is_empty() {
+        loop {
             self.check()?;
-            match self.stream.write(bytes).await {
-                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(written) => bytes = bytes.get(written..).unwrap_or_default(),
+            match self.stream.write(&mut bytes).await {
+                Ok(true) => return Ok(()),
+                Ok(false) => {}
                 Err(error) if is_timeout(&error) || error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
             }
         }
-        Ok(())
     }
 }
 

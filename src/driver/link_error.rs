@@ -33,6 +33,16 @@ pub enum LinkErrorKind {
     Unresolved,
     /// The node cannot accept connections, most likely because the process has no free file descriptor.
     Accept,
+    /// The other side's certificate is not valid, or names another node or cluster.
+    WrongCertificate,
+    /// TLS has failed for another reason: the other side has refused this node's certificate, or has no TLS.
+    Handshake,
+    /// A connection is in plain text, but this node requires TLS.
+    PlainText,
+    /// This node's certificate files have changed, and are invalid.
+    Reload,
+    /// This node's certificate has expired, or will soon.
+    Expiring,
 }
 
 impl LinkError {

@@ -19,6 +19,8 @@ use super::peers::Peers;
 use super::runtime::Tasks;
 use super::slots::Slots;
 use super::socket::{Acceptor, Stream, is_timeout};
+#[cfg(feature = "tls")]
+use super::tls::Opening;
 use super::undeliverable::{OnUndeliverable, Undeliverable};
 use crate::id::NodeId;
 use crate::machine::Origin;
@@ -142,7 +144,13 @@ impl<Mc: Driven> Listener<Mc> {
         let Ok(mut stream) = Stream::new(&self.tasks.runtime, socket, self.answer_interval()) else {
             return CloseReason::Closed;
         };
+        // A socket that was reset no longer knows this address.
+        let other = socket.peer_addr().ok();
         let mut incoming = Incoming::new(id, self.expected);
+        #[cfg(feature = "tls")]
+        if let Err(reason) = self.secure(other, &mut stream, &mut incoming).await {
+            return reason;
+        }
         let mut chunk = vec![0; READ_BYTES];
         let mut last_read = Instant::now();
         // Since when the rest of a frame is awaited.
@@ -154,18 +162,25 @@ impl<Mc: Driven> Listener<Mc> {
                     last_read = Instant::now();
                     incoming.decoder.push(chunk.get(..read).unwrap_or_default());
                 }
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => last_read = Instant::now(),
                 Err(error) if is_timeout(&error) => {
                     if last_read.elapsed() >= self.limits.keep_alive.saturating_mul(SILENT_INTERVALS) {
                         return CloseReason::Silent;
                     }
                 }
-                Err(_) => return CloseReason::Closed,
+                Err(error) => return self.on_broken(other, &error),
             }
             if self.inbox.is_stopping() {
                 return CloseReason::Closed;
             }
             let end = self.decode(&mut incoming);
+            #[cfg(feature = "tls")]
+            if let (Some(tls), Some(certified)) = (&self.peers.tls, incoming.certified)
+                && let Some(CloseReason::Rejected(FrameError::UnknownSender { found })) = end
+                && found != certified
+            {
+                tls.report_sender(other, certified, found);
+            }
             if !self.deliver(&mut stream, &mut incoming).await {
                 return CloseReason::Closed;
             }
@@ -183,11 +198,38 @@ impl<Mc: Driven> Listener<Mc> {
         }
     }
 
-    /// Decodes all complete frames. Returns a reason if the connection must be closed. The first frame determines the
-    /// peer: later frames must have the same sender.
+    /// Runs the TLS handshake, if this node has TLS.
+    #[cfg(feature = "tls")]
+    async fn secure(
+        &self,
+        other: Option<SocketAddr>,
+        stream: &mut Stream<'_>,
+        incoming: &mut Incoming<Mc::Message>,
+    ) -> Result<(), CloseReason> {
+        let Some(tls) = &self.peers.tls else { return Ok(()) };
+        match tls.accept(stream).await {
+            Ok(Opening::Certified(node)) => incoming.certified = Some(node),
+            Ok(Opening::Plain(first)) => incoming.decoder.push(&[first]),
+            Err(error) => return Err(self.on_broken(other, &error)),
+        }
+        Ok(())
+    }
+
+    /// Reports an error of a connection, if TLS is the cause.
+    fn on_broken(&self, other: Option<SocketAddr>, error: &io::Error) -> CloseReason {
+        event!(debug, "connection from {other:?} broke: {error}");
+        #[cfg(feature = "tls")]
+        if let Some(tls) = &self.peers.tls {
+            tls.report_failure(error, None, other);
+        }
+        if is_timeout(error) { CloseReason::Silent } else { CloseReason::Closed }
+    }
+
+    /// Decodes all complete frames. Returns a reason if the connection must be closed. The certificate determines the peer, or else
+    /// the first frame: all frames must have that sender.
     fn decode(&self, incoming: &mut Incoming<Mc::Message>) -> Option<CloseReason> {
         loop {
-            let same = incoming.sender;
+            let same = incoming.certified.or(incoming.sender);
             let known = |from| {
                 same.is_none_or(|same| same == from)
                     && (self.peers.contains(from) || self.peers.accepts_introductions())
@@ -214,6 +256,7 @@ impl<Mc: Driven> Listener<Mc> {
             }
             if incoming.stranger_since.take_if(|_| self.peers.contains(from)).is_some() {
                 self.slots.recognise(incoming.id);
+                self.counters.connections_plain.add(incoming.certified.is_none().into());
             }
             if frame.is_keep_alive() || socket.is_some() {
                 incoming.origin = frame.origin().or(incoming.origin);
@@ -250,7 +293,7 @@ impl<Mc: Driven> Listener<Mc> {
                 let address = Address { cluster, sender: me, receiver: peer };
                 let answer = frame::announcement(address, Mc::CAPABILITIES);
                 // The buffer of the socket is full only if the peer has not read thousands of keep-alives.
-                if stream.write(&answer).await.ok() != Some(answer.len()) {
+                if stream.write(&mut &answer[..]).await.ok() != Some(true) {
                     return false;
                 }
                 incoming.last_answer = Some(Instant::now());
@@ -271,6 +314,8 @@ struct Incoming<M> {
     stranger_since: Option<Instant>,
     /// Whether the peer has announced a host name, which overrides the IP address in its introduction.
     is_named: bool,
+    /// The node that the certificate names; `None` for plain text.
+    certified: Option<NodeId>,
     /// The peer, known from the first frame on.
     sender: Option<NodeId>,
     origin: Option<Origin>,
@@ -289,6 +334,7 @@ impl<M> Incoming<M> {
             decoder: Decoder::new(expected),
             stranger_since: Some(Instant::now()),
             is_named: false,
+            certified: None,
             sender: None,
             origin: None,
             messages: VecDeque::new(),

@@ -104,8 +104,12 @@ counters! {
     rejected_too_long,
     /// Connections closed because a frame or its message was damaged or had an unknown format.
     rejected_damaged,
+    /// Connections closed because of a certificate, another error of TLS, or plain text where TLS is required. Both sides count.
+    rejected_tls,
     /// Connections accepted.
     connections_accepted,
+    /// Connections of peers that were accepted without TLS.
+    connections_plain,
     /// Connections refused or [replaced](super::Limits::handshakes) because there were too many,
     /// or because no thread could be started.
     connections_refused,

@@ -84,6 +84,8 @@ pub(super) fn launch<Mc: Driven>(
         let problem = format!("contains {me}, this node itself: remove it");
         return Err(StartError::Options(ConfigError { field: "peers", problem }));
     }
+    #[cfg(feature = "tls")]
+    options.tls.iter().try_for_each(|tls| tls.validate(options.identity)).map_err(StartError::Options)?;
     options.limits.keep_alive = options.limits.keep_alive.max(Duration::from_millis(1));
     let shared = Arc::new(Shared::new(&options));
     let (disk, jobs) = channel();
@@ -130,6 +132,9 @@ pub(super) struct Shared<Mc: Machine> {
     pub(super) peers: Arc<Peers<Mc::Message>>,
     pub(super) tasks: Arc<Tasks>,
     accepting: Mutex<Option<Accepting>>,
+    /// The thread that reloads certificates runs until this is dropped.
+    #[cfg(feature = "tls")]
+    reloading: Mutex<Option<std::sync::mpsc::Sender<()>>>,
     notices: Channel<Mc::Notice>,
     outcome: Monitor<Option<Result<(), NodeError>>>,
 }
@@ -151,6 +156,8 @@ impl<Mc: Driven> Shared<Mc> {
             peers: Arc::new(peers),
             tasks,
             accepting: Mutex::default(),
+            #[cfg(feature = "tls")]
+            reloading: Mutex::default(),
             notices: Channel::new(),
             outcome: Monitor::default(),
         }
@@ -159,6 +166,10 @@ impl<Mc: Driven> Shared<Mc> {
     /// Starts the tasks of the network.
     fn connect(&self, options: Options) -> io::Result<()> {
         options.peer_endpoints().iter().try_for_each(|(peer, endpoint)| self.peers.set(*peer, endpoint))?;
+        #[cfg(feature = "tls")]
+        if let Some(tls) = options.tls {
+            *lock(&self.reloading) = Some(tls.watch(options.on_link_error.clone())?);
+        }
         let Options { identity, listener, limits, on_undeliverable, on_link_error, .. } = options;
         let state = Listener {
             expected: Expected {
@@ -185,6 +196,8 @@ impl<Mc: Driven> Shared<Mc> {
         if let Some(accepting) = lock(&self.accepting).take() {
             accepting.stop();
         }
+        #[cfg(feature = "tls")]
+        lock(&self.reloading).take();
         self.tasks.join();
         let failure = self.inbox.failure();
         match &failure {

@@ -47,6 +47,9 @@ pub struct Options {
     pub on_link_error: OnLinkError,
     /// Resolves host names.
     pub resolver: Resolver,
+    /// The certificates for mutual TLS. With `None`, the default, any host that reaches the listener can act as a peer.
+    #[cfg(feature = "tls")]
+    pub tls: Option<super::Tls>,
     /// The peers with host names. An entry in `peers` overrides one here.
     peer_names: BTreeMap<NodeId, Endpoint>,
     /// This node's host name. `introduction` overrides it.
@@ -68,6 +71,8 @@ impl Options {
             on_undeliverable: OnUndeliverable::default(),
             on_link_error: OnLinkError::default(),
             resolver: Resolver::default(),
+            #[cfg(feature = "tls")]
+            tls: None,
             peer_names: BTreeMap::new(),
             own_name: None,
         }

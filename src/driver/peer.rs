@@ -132,6 +132,8 @@ pub(super) struct Writer<M> {
     pub(super) counters: Arc<Counters>,
     pub(super) adapter: Adapter<M>,
     pub(super) on_undeliverable: OnUndeliverable,
+    #[cfg(feature = "tls")]
+    pub(super) tls: Option<super::tls::Handshaker>,
 }
 
 impl<M: Serialize + Send + 'static> Writer<M> {
@@ -186,8 +188,13 @@ impl<M: Serialize + Send + 'static> Writer<M> {
 
     /// Writes to a connection until it ends, then closes it.
     async fn use_connection(&self, stream: &TcpStream) {
+        let other = stream.peer_addr().ok();
         if let Err(error) = self.write_until_closed(stream).await {
-            event!(info, "connection lost: {error}");
+            event!(info, "connection to {other:?} lost: {error}");
+            #[cfg(feature = "tls")]
+            if let Some(tls) = self.tls.as_ref().filter(|_| !self.outbox.is_stopped()) {
+                tls.report_failure(&error, Some(self.address.receiver), other);
+            }
             if error.kind() == io::ErrorKind::TimedOut {
                 self.counters.connections_silent.increment();
             }
@@ -198,6 +205,10 @@ impl<M: Serialize + Send + 'static> Writer<M> {
     /// Writes queued messages and keep-alives until the task must end. Fails if the connection breaks.
     async fn write_until_closed(&self, stream: &TcpStream) -> io::Result<()> {
         let mut connection = Connection::new(&self.tasks.runtime, stream, self.limits.keep_alive)?;
+        #[cfg(feature = "tls")]
+        if let Some(tls) = &self.tls {
+            connection.secure(tls, self.address.receiver).await?;
+        }
         let mut taken = VecDeque::new();
         let mut bytes = Vec::new();
         // The first frame tells the peer who has connected.
@@ -329,6 +340,8 @@ mod tests {
             introduction: None,
             limits: Limits::default(),
             adapter: None,
+            #[cfg(feature = "tls")]
+            tls: None,
             on_undeliverable: OnUndeliverable::default(),
             counters: Arc::new(Counters::new(Identity { cluster: ClusterId(1), node: NodeId(1) })),
         };

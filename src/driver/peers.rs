@@ -33,6 +33,8 @@ pub(super) struct Peers<M> {
     /// This node's address, if it introduces itself.
     introduction: Option<Introduction>,
     dialing: Dialing,
+    #[cfg(feature = "tls")]
+    pub(super) tls: Option<super::tls::Handshaker>,
     limits: Limits,
     counters: Arc<Counters>,
     adapter: Adapter<M>,
@@ -53,6 +55,8 @@ impl<M: Serialize + Send + 'static> Peers<M> {
             identity: options.identity,
             introduction: Introduction::new(options),
             dialing: Dialing::new(options),
+            #[cfg(feature = "tls")]
+            tls: super::tls::Handshaker::new(options, &counters),
             limits: options.limits.clone(),
             counters,
             adapter,
@@ -105,6 +109,8 @@ impl<M: Serialize + Send + 'static> Peers<M> {
             counters: Arc::clone(&self.counters),
             adapter: self.adapter,
             on_undeliverable: self.on_undeliverable.clone(),
+            #[cfg(feature = "tls")]
+            tls: self.tls.clone(),
         };
         let name = if is_urgent { format!("{me}-urgent-{peer}") } else { format!("{me}-to-{peer}") };
         // A panic stops the node. A node that silently no longer reaches a peer would be worse.

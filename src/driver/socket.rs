@@ -1,5 +1,5 @@
 //! TCP sockets, on threads or on tokio. All bytes between nodes pass through [`Stream`], which each connection creates in its
-//! own task: that is the place for a TLS handshake and for encryption.
+//! own task. After a TLS handshake, it encrypts them.
 
 use core::time::Duration;
 #[cfg(feature = "tokio")]
@@ -11,6 +11,8 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::runtime::Runtime;
+#[cfg(feature = "tls")]
+use super::tls::Session;
 
 /// Tries to connect once.
 pub(super) async fn connect(runtime: Runtime, to: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
@@ -54,15 +56,87 @@ impl Acceptor {
 
 /// Reads from and writes to a connection, with a timeout. A shutdown of the socket interrupts both.
 pub(super) struct Stream<'a> {
+    socket: Socket<'a>,
+    /// `None` for plain text.
+    #[cfg(feature = "tls")]
+    pub(super) session: Option<Box<Session>>,
+}
+
+impl<'a> Stream<'a> {
+    /// Wraps a socket from [`connect`] or [`Acceptor::accept`].
+    pub(super) fn new(runtime: &Runtime, socket: &'a TcpStream, timeout: Duration) -> io::Result<Self> {
+        Ok(Self {
+            socket: Socket::new(runtime, socket, timeout)?,
+            #[cfg(feature = "tls")]
+            session: None,
+        })
+    }
+
+    /// Reads some bytes, or fails with a [timeout](is_timeout). Fails with [`io::ErrorKind::Interrupted`] if only a part of a TLS
+    /// record has arrived: on a slow link, that shows that the peer is alive.
+    pub(super) async fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        #[cfg(feature = "tls")]
+        {
+            let is_empty = self.session.as_ref().is_some_and(|session| !session.has_received());
+            if is_empty && self.receive(buffer).await? == 0 {
+                return Ok(0);
+            }
+            if let Some(session) = &mut self.session {
+                return session.read(buffer);
+            }
+        }
+        self.socket.read(buffer).await
+    }
+
+    /// Passes some bytes from the socket to the session, by way of `buffer`. Returns their number.
+    #[cfg(feature = "tls")]
+    pub(super) async fn receive(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.socket.read(buffer).await?;
+        self.decrypt(buffer.get(..read).unwrap_or_default())?;
+        Ok(read)
+    }
+
+    #[cfg(feature = "tls")]
+    fn decrypt(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.session.as_mut().map_or(Ok(()), |session| session.decrypt(bytes))
+    }
+
+    /// Discards some bytes that have arrived already and returns their number, or fails with [`io::ErrorKind::WouldBlock`].
+    pub(super) fn try_discard(&mut self) -> io::Result<usize> {
+        let mut buffer = [0; 1024];
+        let read = self.socket.try_read(&mut buffer)?;
+        #[cfg(feature = "tls")]
+        {
+            self.decrypt(buffer.get(..read).unwrap_or_default())?;
+            while self.session.as_mut().is_some_and(|session| session.read(&mut buffer).is_ok()) {}
+        }
+        Ok(read)
+    }
+
+    /// Writes the start of `bytes` and removes it, or fails with a [timeout](is_timeout). Call it until it returns true: encrypted
+    /// bytes may be left when `bytes` is empty.
+    pub(super) async fn write(&mut self, bytes: &mut &[u8]) -> io::Result<bool> {
+        #[cfg(feature = "tls")]
+        if let Some(session) = &mut self.session {
+            let written = self.socket.write(session.encrypt(bytes)?).await?;
+            return Ok(session.sent(written) && bytes.is_empty());
+        }
+        let written = self.socket.write(bytes).await?;
+        *bytes = bytes.get(written..).unwrap_or_default();
+        Ok(bytes.is_empty())
+    }
+}
+
+/// The socket of a [`Stream`], on either runtime.
+struct Socket<'a> {
     socket: &'a TcpStream,
     /// The same socket, registered with tokio, and the timeout.
     #[cfg(feature = "tokio")]
     registered: Option<(tokio::net::TcpStream, Duration)>,
 }
 
-impl<'a> Stream<'a> {
-    /// Wraps a socket from [`connect`] or [`Acceptor::accept`].
-    pub(super) fn new(runtime: &Runtime, socket: &'a TcpStream, timeout: Duration) -> io::Result<Self> {
+impl<'a> Socket<'a> {
+    fn new(runtime: &Runtime, socket: &'a TcpStream, timeout: Duration) -> io::Result<Self> {
         socket.set_nodelay(true)?;
         match runtime {
             Runtime::Threads => {
@@ -82,7 +156,7 @@ impl<'a> Stream<'a> {
     }
 
     /// Reads some bytes, or fails with a [timeout](is_timeout).
-    pub(super) async fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+    async fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         #[cfg(feature = "tokio")]
         if let Some((stream, timeout)) = &mut self.registered {
             let mut buffer = ReadBuf::new(buffer);
@@ -96,7 +170,7 @@ impl<'a> Stream<'a> {
     }
 
     /// Reads bytes that have arrived already, or fails with [`io::ErrorKind::WouldBlock`].
-    pub(super) fn try_read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+    fn try_read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         #[cfg(feature = "tokio")]
         if self.registered.is_some() {
             return self.socket.read(buffer);
@@ -108,15 +182,19 @@ impl<'a> Stream<'a> {
     }
 
     /// Writes some bytes, or fails with a [timeout](is_timeout).
-    pub(super) async fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+    async fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if bytes.is_empty() {
+            return Ok(0);
+        }
+        let some = |written| if written == 0 { Err(io::ErrorKind::WriteZero.into()) } else { Ok(written) };
         #[cfg(feature = "tokio")]
         if let Some((stream, timeout)) = &mut self.registered {
             let write = poll_fn(|cx| Pin::new(&mut *stream).poll_write(cx, bytes));
             if let Ok(written) = tokio::time::timeout(*timeout, write).await {
-                return written;
+                return written.and_then(some);
             }
         }
-        self.socket.write(bytes)
+        self.socket.write(bytes).and_then(some)
     }
 }
 

@@ -6,5 +6,11 @@
 )]
 
 mod addresses;
+#[cfg(feature = "tls")]
+mod authority;
+#[cfg(feature = "tls")]
+mod certificate_files;
 mod descriptors;
 mod fixture;
+#[cfg(feature = "tls")]
+mod tls;

@@ -1,0 +1,249 @@
+//! Reads the PEM files of a node, and checks its certificate as its peers will. So a mistake shows at the node that has it, with the
+//! name of the file.
+
+use core::time::Duration;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use rustls::client::danger::ServerCertVerifier;
+use rustls::client::{Resumption, WebPkiServerVerifier};
+use rustls::pki_types::pem::{self, PemObject};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::{CertificateError, ClientConfig, Error, RootCertStore, ServerConfig};
+
+use super::{TlsError, name};
+use crate::durable::Identity;
+
+const HOUR_SECONDS: u64 = 3600;
+const DAY_SECONDS: u64 = 24 * HOUR_SECONDS;
+/// The earliest warning before a certificate expires.
+const WARNING_SECONDS_MAX: u64 = 30 * DAY_SECONDS;
+
+#[derive(Debug)]
+pub(super) struct Files {
+    pub(super) authorities: PathBuf,
+    pub(super) certificate: PathBuf,
+    pub(super) key: PathBuf,
+}
+
+/// The text of the [`Files`], in their order.
+pub(super) type Contents = [String; 3];
+
+impl Files {
+    pub(super) fn read(&self) -> Result<Contents, TlsError> {
+        Ok([read(&self.authorities)?, read(&self.certificate)?, read(&self.key)?])
+    }
+}
+
+/// The text of a file without a byte order mark and indentation, which editors and templates add.
+fn read(path: &Path) -> Result<String, TlsError> {
+    let bytes = std::fs::read(path).map_err(|error| {
+        TlsError::new(path, format!("cannot be read ({error}): check the path and its permissions"))
+    })?;
+    let text = String::from_utf8_lossy(&bytes);
+    Ok(text.lines().flat_map(|line| [line.trim_start_matches('\u{feff}').trim(), "\n"]).collect())
+}
+
+/// One valid version of the files.
+pub(super) struct Credentials {
+    pub(super) contents: Contents,
+    pub(super) identity: Identity,
+    pub(super) client: Arc<ClientConfig>,
+    pub(super) server: Arc<ServerConfig>,
+    /// Cleared when one of `authorities` is removed, which ends the connections that they admitted.
+    pub(super) is_trusted: Arc<AtomicBool>,
+    authorities: Vec<CertificateDer<'static>>,
+    /// The first and the last second of the certificate, in Unix time.
+    validity: Option<(u64, u64)>,
+}
+
+impl Credentials {
+    pub(super) fn new(files: &Files, contents: Contents) -> Result<Self, TlsError> {
+        let authorities = certificates(&files.authorities, &contents[0])?;
+        let chain = certificates(&files.certificate, &contents[1])?;
+        let key = private_key(&files.key, &contents[2])?;
+        let verifiers = Verifiers::new(&authorities).map_err(|error| {
+            TlsError::new(
+                &files.authorities,
+                format!("holds an invalid certificate ({error}): copy the file again"),
+            )
+        })?;
+        let identity =
+            verifiers.check(&chain).map_err(|problem| TlsError::new(&files.certificate, problem))?;
+        let validity = verifiers.validity(&chain);
+        let (client, server) = verifiers.configure(chain, key).map_err(|error| {
+            let problem = match error {
+                Error::InconsistentKeys(_) => {
+                    format!(
+                        "is not the key of {}: use the key that it was issued for",
+                        files.certificate.display()
+                    )
+                }
+                _ => format!(
+                    "is not usable ({error}): use P-256, P-384, Ed25519, or RSA with 2048 to 4096 bits"
+                ),
+            };
+            TlsError::new(&files.key, problem)
+        })?;
+        let (client, server, is_trusted) =
+            (Arc::new(client), Arc::new(server), Arc::new(AtomicBool::new(true)));
+        Ok(Self { contents, identity, client, server, is_trusted, authorities, validity })
+    }
+
+    /// Takes the place of `old`. Its connections remain if all of its authorities do.
+    pub(super) fn succeed(mut self, old: &Self) -> Self {
+        if old.authorities.iter().all(|authority| self.authorities.contains(authority)) {
+            self.is_trusted = Arc::clone(&old.is_trusted);
+        } else {
+            old.is_trusted.store(false, Ordering::Relaxed);
+        }
+        self
+    }
+
+    /// A sentence without its subject, if the certificate has expired or will soon.
+    pub(super) fn expiry_warning(&self) -> Option<String> {
+        let (first, last) = self.validity?;
+        let Some(left) = last.checked_sub(UnixTime::now().as_secs()) else {
+            return Some("has expired, so new connections fail: renew it".to_owned());
+        };
+        let is_soon = left <= (last.saturating_sub(first) / 10).min(WARNING_SECONDS_MAX);
+        is_soon.then(|| format!("expires in {}: renew it", roughly(left)))
+    }
+}
+
+fn certificates(path: &Path, text: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
+    match found.map_err(|_| damaged(path))? {
+        found if found.is_empty() => Err(TlsError::new(
+            path,
+            "has no section BEGIN CERTIFICATE: check the order of the files, and convert DER or PKCS#12 to PEM",
+        )),
+        found => Ok(found),
+    }
+}
+
+fn private_key(path: &Path, text: &str) -> Result<PrivateKeyDer<'static>, TlsError> {
+    if ["BEGIN ENCRYPTED PRIVATE KEY", "Proc-Type: 4,ENCRYPTED"].iter().any(|mark| text.contains(mark)) {
+        return Err(TlsError::new(path, "has a password: remove it with `openssl pkey -in OLD -out NEW`"));
+    }
+    PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|error| match error {
+        pem::Error::NoItemsFound => TlsError::new(
+            path,
+            "has no section BEGIN PRIVATE KEY: check the order of the files, and convert DER or PKCS#12 to PEM",
+        ),
+        _ => damaged(path),
+    })
+}
+
+/// The parser's own error is left out, because it may quote a line of a key.
+fn damaged(path: &Path) -> TlsError {
+    TlsError::new(path, "has a PEM section that is incomplete or damaged: copy the file again")
+}
+
+/// The checks of certificates for both sides of a connection.
+struct Verifiers {
+    of_servers: Arc<WebPkiServerVerifier>,
+    of_clients: Arc<dyn ClientCertVerifier>,
+}
+
+impl Verifiers {
+    fn new(authorities: &[CertificateDer<'static>]) -> Result<Self, Box<dyn core::error::Error>> {
+        let mut roots = RootCertStore::empty();
+        authorities.iter().try_for_each(|authority| roots.add(authority.clone()))?;
+        let roots = Arc::new(roots);
+        Ok(Self {
+            of_servers: WebPkiServerVerifier::builder_with_provider(Arc::clone(&roots), provider())
+                .build()?,
+            of_clients: WebPkiClientVerifier::builder_with_provider(roots, provider()).build()?,
+        })
+    }
+
+    /// The node of a valid chain. The error is a sentence without its subject.
+    fn check(&self, chain: &[CertificateDer<'_>]) -> Result<Identity, String> {
+        let (own, intermediates) = chain.split_first().ok_or("is empty")?;
+        let (now, refused) = (UnixTime::now(), |error| explain(&error));
+        self.of_clients.verify_client_cert(own, intermediates, now).map_err(refused)?;
+        let identity = name::identity_in(own)?;
+        let name = ServerName::try_from(name::of(identity)).map_err(|error| error.to_string())?;
+        self.of_servers.verify_server_cert(own, intermediates, &name, &[], now).map_err(refused)?;
+        Ok(identity)
+    }
+
+    /// The verifier reveals the dates of a certificate only in its errors, so it is asked about the first and the last time.
+    fn validity(&self, chain: &[CertificateDer<'_>]) -> Option<(u64, u64)> {
+        let (own, intermediates) = chain.split_first()?;
+        let bound = |seconds| {
+            let time = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
+            match self.of_clients.verify_client_cert(own, intermediates, time) {
+                Err(Error::InvalidCertificate(
+                    CertificateError::NotValidYetContext { not_before: bound, .. }
+                    | CertificateError::ExpiredContext { not_after: bound, .. },
+                )) => Some(bound.as_secs()),
+                _ => None,
+            }
+        };
+        Some((bound(0).unwrap_or(0), bound(u64::MAX)?))
+    }
+
+    fn configure(
+        self,
+        chain: Vec<CertificateDer<'static>>,
+        key: PrivateKeyDer<'static>,
+    ) -> Result<(ClientConfig, ServerConfig), Error> {
+        let versions = [&rustls::version::TLS13];
+        let mut client = ClientConfig::builder_with_provider(provider())
+            .with_protocol_versions(&versions)?
+            .with_webpki_verifier(self.of_servers)
+            .with_client_auth_cert(chain.clone(), key.clone_key())?;
+        let mut server = ServerConfig::builder_with_provider(provider())
+            .with_protocol_versions(&versions)?
+            .with_client_cert_verifier(self.of_clients)
+            .with_single_cert(chain, key)?;
+        // A resumed session would skip the check of the certificate.
+        client.resumption = Resumption::disabled();
+        (server.session_storage, server.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
+        Ok((client, server))
+    }
+}
+
+/// Never the process's default: the application may have installed another one, or none.
+#[allow(deprecated, reason = "ring lacks post-quantum key exchange, as SECURITY.md says")]
+fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
+/// Why a certificate was refused, in a sentence without its subject.
+pub(super) fn explain(error: &Error) -> String {
+    use CertificateError as Reason;
+    let between = |early: &UnixTime, late: &UnixTime| roughly(late.as_secs().saturating_sub(early.as_secs()));
+    match error {
+        Error::InvalidCertificate(Reason::ExpiredContext { time, not_after }) => {
+            format!("expired {} ago: renew it, or correct the clock", between(not_after, time))
+        }
+        Error::InvalidCertificate(Reason::NotValidYetContext { time, not_before }) => {
+            format!("becomes valid in {}: wait, or correct the clock", between(time, not_before))
+        }
+        Error::InvalidCertificate(Reason::UnknownIssuer | Reason::BadSignature) => {
+            "is not signed by a trusted authority: add its authority to the file of authorities, or append the \
+             intermediate certificates to it"
+                .to_owned()
+        }
+        Error::InvalidCertificate(Reason::InvalidPurpose | Reason::InvalidPurposeContext { .. }) => {
+            "is not valid for servers and clients: issue it with the extended key usages serverAuth and clientAuth".to_owned()
+        }
+        _ => format!(
+            "is not valid for a node ({error}): begin the file with the node's own certificate, of X.509 version 3 and no authority's"
+        ),
+    }
+}
+
+fn roughly(seconds: u64) -> String {
+    match seconds {
+        ..HOUR_SECONDS => "less than an hour".to_owned(),
+        HOUR_SECONDS..DAY_SECONDS => format!("{} h", seconds / HOUR_SECONDS),
+        _ => format!("{} d", seconds / DAY_SECONDS),
+    }
+}

@@ -1,0 +1,45 @@
+//! The name that binds a certificate to one node of one cluster.
+
+use rustls::pki_types::CertificateDer;
+
+use crate::durable::Identity;
+use crate::id::{ClusterId, NodeId};
+
+/// `.internal` is reserved for private use, so no public authority issues such a name.
+const SUFFIX: &str = ".quorate.internal";
+
+pub(super) fn of(Identity { cluster, node }: Identity) -> String {
+    format!("node-{}.cluster-{}{SUFFIX}", node.0, cluster.0)
+}
+
+/// The one node that a certificate names. The usual matching of names is not enough: a wildcard would stand for every node.
+///
+/// The error is a sentence without its subject, the certificate.
+pub(super) fn identity_in(certificate: &CertificateDer<'_>) -> Result<Identity, String> {
+    let parsed = webpki::EndEntityCert::try_from(certificate)
+        .map_err(|error| format!("cannot be parsed ({error}): issue an X.509 version 3 certificate"))?;
+    let mut found = parsed.valid_dns_names().filter_map(parse);
+    let first = found.next().ok_or_else(|| {
+        format!(
+            "names no node: it needs the DNS name node-ID.cluster-ID{SUFFIX} as a subject alternative name"
+        )
+    })?;
+    match found.find(|other| *other != first) {
+        Some(other) => {
+            Err(format!("names {} and {}: issue one certificate for each node", of(first), of(other)))
+        }
+        None => Ok(first),
+    }
+}
+
+fn parse(name: &str) -> Option<Identity> {
+    let name = name.to_ascii_lowercase();
+    let (node, cluster) = name.strip_prefix("node-")?.strip_suffix(SUFFIX)?.split_once(".cluster-")?;
+    let identity = Identity { cluster: ClusterId(cluster.parse().ok()?), node: NodeId(node.parse().ok()?) };
+    (of(identity) == name).then_some(identity)
+}
+
+/// Describes a certificate of the wrong node, in a sentence without its subject.
+pub(super) fn mismatch(found: Identity, expected: Identity) -> String {
+    format!("names {}, not {}: give each node its own certificate", of(found), of(expected))
+}
