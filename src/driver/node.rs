@@ -12,6 +12,7 @@ use std::time::Instant;
 use super::Driven;
 use super::backpressure::Backpressure;
 use super::disk;
+use super::endpoint::Endpoint;
 use super::error::{NodeError, RequestError, StartError};
 use super::inbox::{Inbox, Stop};
 use super::listener::{Accepting, Listener};
@@ -20,9 +21,10 @@ use super::metrics::{Counters, Metrics};
 use super::monitor::{Channel, Monitor, block_for, block_on};
 use super::options::Options;
 use super::peer::Adapter;
-use super::peers::{Peers, Source};
+use super::peers::Peers;
 use super::rng::Rng;
 use super::runtime::Tasks;
+use super::slots::Slots;
 use super::stepper::{Application, Stepper};
 use super::store::Store;
 use crate::config::ConfigError;
@@ -72,16 +74,29 @@ where
 
 /// Runs a machine whose notices go to `application`.
 pub(super) fn launch<Mc: Driven>(
-    mut options: Options,
+    options: Options,
     machine: Mc,
     store: impl Store<Mc::Cell, Mc::Entry> + 'static,
     application: impl Application<Mc>,
 ) -> Result<Handle<Mc>, StartError> {
+    launch_gauged(options, machine, store, application, None)
+}
+
+/// As [`launch`], and measures the space on the disk.
+pub(super) fn launch_gauged<Mc: Driven>(
+    mut options: Options,
+    machine: Mc,
+    store: impl Store<Mc::Cell, Mc::Entry> + 'static,
+    application: impl Application<Mc>,
+    gauge: Option<super::gauge::Gauge>,
+) -> Result<Handle<Mc>, StartError> {
     let me = options.identity.node;
-    if options.peers.contains_key(&me) {
+    if options.peer_endpoints().contains_key(&me) {
         let problem = format!("contains {me}, this node itself: remove it");
         return Err(StartError::Options(ConfigError { field: "peers", problem }));
     }
+    #[cfg(feature = "tls")]
+    options.tls.iter().try_for_each(|tls| tls.validate(options.identity)).map_err(StartError::Options)?;
     options.limits.keep_alive = options.limits.keep_alive.max(Duration::from_millis(1));
     let shared = Arc::new(Shared::new(&options));
     let (disk, jobs) = channel();
@@ -90,7 +105,7 @@ pub(super) fn launch<Mc: Driven>(
     thread::Builder::new().name(format!("{me}-disk")).spawn(move || {
         #[cfg(feature = "tracing")]
         let _span = tracing::info_span!("quorate", task = thread::current().name()).entered();
-        disk::work(store, &jobs, &node.inbox, &node.counters, load_bytes);
+        disk::work(store, &jobs, &node.inbox, &node.counters, load_bytes, gauge);
         drop(store_open);
         node.finish();
     })?;
@@ -128,6 +143,9 @@ pub(super) struct Shared<Mc: Machine> {
     pub(super) peers: Arc<Peers<Mc::Message>>,
     pub(super) tasks: Arc<Tasks>,
     accepting: Mutex<Option<Accepting>>,
+    /// The thread that reloads certificates runs until this is dropped.
+    #[cfg(feature = "tls")]
+    reloading: Mutex<Option<std::sync::mpsc::Sender<()>>>,
     notices: Channel<Mc::Notice>,
     outcome: Monitor<Option<Result<(), NodeError>>>,
 }
@@ -149,6 +167,8 @@ impl<Mc: Driven> Shared<Mc> {
             peers: Arc::new(peers),
             tasks,
             accepting: Mutex::default(),
+            #[cfg(feature = "tls")]
+            reloading: Mutex::default(),
             notices: Channel::new(),
             outcome: Monitor::default(),
         }
@@ -156,20 +176,25 @@ impl<Mc: Driven> Shared<Mc> {
 
     /// Starts the tasks of the network.
     fn connect(&self, options: Options) -> io::Result<()> {
-        let Options { identity, listener, peers, limits, on_undeliverable, .. } = options;
-        peers.into_iter().try_for_each(|(peer, socket)| self.peers.set(peer, socket, Source::Application))?;
+        options.peer_endpoints().iter().try_for_each(|(peer, endpoint)| self.peers.set(*peer, endpoint))?;
+        #[cfg(feature = "tls")]
+        if let Some(tls) = options.tls {
+            *lock(&self.reloading) = Some(tls.watch(options.on_link_error.clone())?);
+        }
+        let Options { identity, listener, limits, on_undeliverable, on_link_error, .. } = options;
         let state = Listener {
             expected: Expected {
                 cluster: identity.cluster,
                 receiver: identity.node,
                 max_body: limits.message_bytes,
             },
+            slots: Slots::new(&limits),
             limits,
             counters: Arc::clone(&self.counters),
             inbox: Arc::clone(&self.inbox),
             peers: Arc::clone(&self.peers),
-            connections: Mutex::default(),
             on_undeliverable,
+            on_link_error,
             tasks: Arc::clone(&self.tasks),
         };
         *lock(&self.accepting) = listener.map(|listener| state.start(listener)).transpose()?;
@@ -182,6 +207,8 @@ impl<Mc: Driven> Shared<Mc> {
         if let Some(accepting) = lock(&self.accepting).take() {
             accepting.stop();
         }
+        #[cfg(feature = "tls")]
+        lock(&self.reloading).take();
         self.tasks.join();
         let failure = self.inbox.failure();
         match &failure {
@@ -248,7 +275,15 @@ impl<Mc: Driven> Handle<Mc> {
     /// # Errors
     /// The operating system could not create a thread.
     pub fn set_peer(&self, peer: NodeId, socket: SocketAddr) -> Result<(), io::Error> {
-        self.shared.peers.set(peer, socket, Source::Application)
+        self.set_peer_endpoint(peer, socket.into())
+    }
+
+    /// As [`set_peer`](Self::set_peer), also for a host name.
+    ///
+    /// # Errors
+    /// The operating system could not create a thread.
+    pub fn set_peer_endpoint(&self, peer: NodeId, endpoint: Endpoint) -> Result<(), io::Error> {
+        self.shared.peers.set(peer, &endpoint)
     }
 
     /// Removes `peer`. Messages to it are dropped, and its next frame closes its connection.
