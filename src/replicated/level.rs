@@ -13,7 +13,7 @@ use crate::raft::{self, Raft};
 use crate::wire::Encoding;
 
 /// The highest level of this release.
-const LEVEL: u32 = 1;
+pub(super) const LEVEL: u32 = 1;
 /// The messages, operations and snapshots of level 1.
 pub(super) const LEVEL_1: Capabilities = Capabilities::bit(8);
 /// Asks for the receiver's level. A node of level 0 can decode this message, which has no effect there: no session has id 0.
@@ -109,6 +109,7 @@ pub(super) fn for_peer(message: Message, peer: Capabilities) -> Option<Message> 
         Message::Snapshot(message) => Raft::for_peer(message, peer).map(Message::Snapshot),
         Message::Forward(operation) if is_old && operation.level() > 0 => None,
         Message::SupportsLevel(_) if is_old => None,
+        Message::Room(_) if !peer.contains(super::quota::ROOM) => None,
         // The reply distinguishes an outdated member from one that is down.
         ASK_LEVEL if is_old => Some(Message::AskVersion),
         message => Some(message),

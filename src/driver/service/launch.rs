@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use super::health::Published;
 use super::hosted::{Guarded, Hosted};
 use super::members::View;
 use super::router::Router;
 use super::{Event, Node, Served, Service, Setup};
-use crate::driver::node::launch;
+use crate::driver::gauge::Gauge;
+use crate::driver::node::launch_gauged;
 use crate::driver::{StartError, Store};
 use crate::durable::Recover;
 use crate::raft::{Cell, Entry, Role};
@@ -31,11 +33,17 @@ impl Setup {
             0,
         )?;
         let membership = Arc::clone(replica.raft().membership());
-        let router = Router::new(View::new(nodes, membership));
+        let router = Router::new(View::new(nodes, membership), Published::new(&replica));
         if matches!(replica.raft().role(), Role::Registering { .. }) {
             router.report(Event::Registering);
         }
         let state = Arc::clone(&router.state);
-        Ok(Service(Arc::new(Node { handle: launch(options, Hosted(replica), store, router)?, state })))
+        let mut gauge = Gauge::default();
+        gauge.measure(&store);
+        let hosted = Hosted::new(replica, Arc::clone(&state), Arc::clone(&gauge.reading));
+        Ok(Service(Arc::new(Node {
+            handle: launch_gauged(options, hosted, store, router, Some(gauge))?,
+            state,
+        })))
     }
 }

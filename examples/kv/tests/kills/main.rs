@@ -9,10 +9,14 @@
 
 #[path = "../../src/args.rs"]
 mod args;
+#[path = "../../chaos/mod.rs"]
+mod chaos;
 #[path = "../../src/command.rs"]
 mod command;
 #[path = "../../src/members.rs"]
 mod members;
+#[path = "../../src/password.rs"]
+mod password;
 #[path = "../../src/pipeline.rs"]
 mod pipeline;
 #[path = "../../src/reply.rs"]
@@ -24,15 +28,16 @@ mod resp;
 #[path = "../../src/state.rs"]
 mod state;
 
+mod access;
 mod bytes;
 mod client;
+mod faults;
 mod handshakes;
-mod kill;
-mod load;
 mod mistakes;
 mod outcomes;
 mod parsing;
 mod processes;
 mod protocol;
+mod redis;
 mod starting;
 mod upgrades;
