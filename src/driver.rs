@@ -82,10 +82,10 @@ mod slots;
 mod socket;
 mod stepper;
 mod store;
-#[cfg(feature = "commit")]
-pub mod transactions;
 #[cfg(feature = "tls")]
 mod tls;
+#[cfg(feature = "commit")]
+pub mod transactions;
 mod undeliverable;
 mod wal_store;
 

@@ -23,7 +23,7 @@ use crate::commit::{Config, Mode};
 use crate::config::{ConfigError, require};
 use crate::driver::node::launch;
 use crate::driver::rng::Rng;
-use crate::driver::{Options, RedbStore as Disk, StartError, StoreError};
+use crate::driver::{Endpoint, Options, StartError, StoreError, WalStore};
 use crate::durable::{DurableState, Identity};
 use crate::id::{ClusterId, NodeId};
 
@@ -103,7 +103,7 @@ impl<W: Work> Setup<W> {
 
     /// Adds a resource that `node` [serves](Self::serve) to a coordinator.
     #[must_use]
-    pub fn remote(mut self, name: impl Into<String>, node: NodeId, address: SocketAddr) -> Self {
+    pub fn remote(mut self, name: impl Into<String>, node: NodeId, address: impl Into<Endpoint>) -> Self {
         self.remotes.push((name.into(), node));
         self.peer(node, address)
     }
@@ -111,8 +111,8 @@ impl<W: Work> Setup<W> {
     /// Adds another node to a served resource: each coordinator, and the other served resources. These may know an
     /// outcome while the coordinator is down.
     #[must_use]
-    pub fn peer(mut self, node: NodeId, address: SocketAddr) -> Self {
-        self.options.peers.insert(node, address);
+    pub fn peer(mut self, node: NodeId, address: impl Into<Endpoint>) -> Self {
+        self.options.add_peer(node, address.into());
         self
     }
 
@@ -141,7 +141,7 @@ impl<W: Work> Setup<W> {
     /// # Errors
     /// The directory is not empty, or the disk failed.
     pub fn create(&self, directory: impl AsRef<Path>) -> Result<(), StartError> {
-        Disk::<(), ()>::create(directory.as_ref(), self.options.identity, &[]).map_err(StartError::Store)
+        WalStore::<(), ()>::create(directory.as_ref(), self.options.identity, &[]).map_err(StartError::Store)
     }
 
     /// Starts a coordinator on the store in `directory`, and resumes its unfinished transactions. Blocks while it reads
@@ -210,8 +210,8 @@ impl<W: Work> Setup<W> {
         Ok(Arc::new(Node { handle, waiters }))
     }
 
-    fn open_store<M: Main<W>>(&self, directory: &Path) -> Result<Disk<Cell<M>, Entry<W, M>>, StartError> {
-        let open = || Disk::open(directory, self.options.identity);
+    fn open_store<M: Main<W>>(&self, directory: &Path) -> Result<WalStore<Cell<M>, Entry<W, M>>, StartError> {
+        let open = || WalStore::open(directory, self.options.identity);
         match open() {
             // A new store has a new prefix, so it leaves the branches of a lost one alone.
             Err(StoreError::Missing { .. }) if !self.has_network() => {
@@ -257,7 +257,7 @@ impl<W: Work> Setup<W> {
     fn complete_config(&self, slots: &[Slot]) -> Config {
         let Identity { cluster, node: me } = self.options.identity;
         let locals = slots.iter().filter(|slot| **slot != Slot::MAIN).map(|slot| slot.node());
-        let others = self.config.members.iter().chain(self.options.peers.keys()).copied();
+        let others = self.config.members.iter().copied().chain(self.options.peer_endpoints().into_keys());
         let members: BTreeSet<NodeId> = others.chain(locals).chain([me]).collect();
         Config {
             cluster,
