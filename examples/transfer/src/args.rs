@@ -167,7 +167,6 @@ fn part<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node;
 
     fn parsed(line: &str) -> Result<Invocation, String> {
         let words = ["transfer"].into_iter().chain(line.split(' '));
@@ -210,7 +209,7 @@ mod tests {
             let Ok(Invocation::Serve(Role::Bank(args))) = parsed(&format!("{line} {more}")) else {
                 panic!("{line} {more}")
             };
-            let error = node::configure(&args.node, args.peers).map(drop).expect_err(more);
+            let error = args.node.setup(args.peers).map(drop).expect_err(more);
             assert!(error.contains("is given twice"), "{error}");
         }
     }

@@ -1,200 +1,181 @@
-//! A bank: a participant of two-phase commit, with its accounts in a PostgreSQL database.
-//!
-//! | file | concern |
-//! |---|---|
-//! | `bank/accounts.rs` | prepares, commits, rolls back and settles transfers, in SQL |
-//! | `bank/database.rs` | database connections that reconnect |
-//!
-//! # Separate connections
-//! Preparing waits for locks, which transactions hold until their outcome is known. So preparing has its own threads
-//! and connections, and another thread, which never waits for a lock, carries outcomes out. Otherwise the two could
-//! wait for each other. A vote that comes too late is refused, and its transaction is rolled back.
-//!
-//! # Notices
-//! | notice | action |
-//! |---|---|
-//! | `Prepare` | change the balances, `PREPARE TRANSACTION`, then vote |
-//! | `Commit`, `Abort` | `COMMIT PREPARED` or `ROLLBACK PREPARED`, then `Done` |
-//! | `Refused`: no vote is wanted, or the transaction has finished | `ROLLBACK PREPARED` |
-//!
-//! A transfer within one bank is prepared too, because the coordinator may still abort it.
-//!
-//! # Recovery
-//! The bank first ends the sessions of its previous process, because the server continues the last statement of a dead
-//! client. Then it sends `QueryOutcome` for each prepared transaction. It recognises repetitions by transaction names,
-//! since `COMMIT PREPARED` cannot store a log position atomically.
+//! A bank: a resource of two-phase commit, with its accounts in a PostgreSQL database.
 
-mod accounts;
-mod database;
-
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::thread;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use std::{fmt, process, thread};
 
-use quorate::commit::participant::{Cell, Entry, Notice, Refusal, Request};
-use quorate::commit::{Participant, TxId};
-use quorate::driver::{self, Handle, Notices, RequestError};
+use quorate::driver::transactions::{BranchId, Outcome, Resource, ResourceError, TxId, Vote};
+use quorate::id::NodeId;
+use quorate_postgres::tokio_postgres::{Client, error::SqlState};
+use quorate_postgres::{Error, Postgres};
 
 use crate::args::BankArgs;
-use crate::branch::Branch;
-use crate::lines;
-use crate::node::{self, spawn};
+use crate::branch::{Branch, CHANGES_MAX};
 use crate::print_line;
-use crate::protocol::{self, Answer};
-use accounts::InconsistentDatabase;
-use database::Database;
+use crate::protocol::{Answer, GIVEN_UP, Request};
 
-/// The number of threads that prepare transactions.
-const PREPARERS: usize = 4;
-/// How long preparing waits for a lock.
-const PREPARE_TIMEOUT: Duration = Duration::from_millis(400);
-/// How long `settle` waits for a transfer in progress.
-const SETTLE_TIMEOUT: Duration = Duration::from_millis(50);
-/// The pause before a request that the node was too busy for is repeated.
-const BUSY_PAUSE: Duration = Duration::from_millis(2);
-
-type Node = Participant<Branch>;
+/// A row of `transfer` has the outcome of a transfer: `tx` carried it out, or it was `refused` for ever. Its unique id
+/// ensures that a transfer happens at most once. `entry` is the ledger.
+const SCHEMA: &str = "
+    CREATE TABLE IF NOT EXISTS account (name text PRIMARY KEY, balance bigint NOT NULL CHECK (balance >= 0));
+    CREATE TABLE IF NOT EXISTS transfer (
+        id text PRIMARY KEY, tx text UNIQUE, refused text, CHECK ((tx IS NULL) <> (refused IS NULL)));
+    CREATE TABLE IF NOT EXISTS entry (
+        transfer text NOT NULL REFERENCES transfer, account text NOT NULL REFERENCES account,
+        amount bigint NOT NULL, PRIMARY KEY (transfer, account))";
+const PREPARED: &str =
+    "SELECT gid FROM pg_prepared_xacts WHERE database = current_database() AND gid ^@ 'quorate-'";
 
 /// Runs a bank until it is killed or fails.
-///
-/// # Errors
-/// What is wrong, and how to correct it.
 pub fn run(args: &BankArgs) -> Result<(), String> {
-    let config: postgres::Config = args
-        .database
-        .parse()
-        .map_err(|error| format!("--database: {error}; write it as host=DIR user=NAME dbname=NAME"))?;
-    let (options, member) = node::configure(&args.node, args.peers.iter().copied())?;
-    // Open the store first: only one process can hold it. So the database sessions that are ended next belong to a dead
-    // process.
-    let store = node::open::<Cell, Entry<Branch>>(&args.node)?;
-    let connection = |purpose: &str, timeout| Database::new(&config, args.name.as_str(), purpose, timeout);
-    let found =
-        connection("open", PREPARE_TIMEOUT).open(args.name.as_str()).and_then(accounts::open).map_err(
-            |error| format!("--database: {error}: check that it exists, and that its user may create tables"),
-        )?;
-    let clients = node::listen(args.node.client, "clients")?;
-    // Recover from position 0: repeated instructions are recognised by the names of their transactions.
-    let (handle, notices) = driver::start(options, member, 0, store)
-        .map_err(|error| node::explain_start(&error, &args.node.dir))?;
-    print_line(&format!("bank {}: {} prepared transactions found", args.name, found.len()));
-    let settling = Mutex::new(connection("settle", SETTLE_TIMEOUT));
-    spawn("clients", move || {
-        lines::serve(&clients, move |request| match request {
-            protocol::Request::Settle(id) => {
-                accounts::settle(&mut settling.lock().unwrap_or_else(PoisonError::into_inner), &id)
-            }
-            protocol::Request::Transfer(_) => {
-                Answer::Error("a bank takes only `settle`: send transfers to the coordinator".to_owned())
-            }
-        });
-    })?;
-    let (preparing, to_prepare) = channel();
-    let to_prepare = Arc::new(Mutex::new(to_prepare));
-    for number in 0..PREPARERS {
-        let (handle, to_prepare) = (handle.clone(), Arc::clone(&to_prepare));
-        let mut database = connection(&format!("prepare {number}"), PREPARE_TIMEOUT);
-        spawn("prepare", move || prepare_all(&handle, &to_prepare, &mut database))?;
-    }
-    let (finishing, to_finish) = channel();
-    let mut database = connection("finish", PREPARE_TIMEOUT);
-    spawn("finish", {
-        let handle = handle.clone();
-        move || exit_if_inconsistent(finish_all(&handle, &to_finish, &mut database))
-    })?;
-    // A transaction may have been prepared without a vote. No other node knows of it, so ask for its outcome.
-    for tx in found {
-        send_request(&handle, Request::QueryOutcome { tx });
-    }
-    dispatch_notices(&notices, &preparing, &finishing);
-    handle.join().map_err(|error| format!("bank {} stopped: {error}", args.name))
-}
-
-/// An instruction to end a prepared transaction.
-enum Outcome {
-    Commit(TxId),
-    Abort(TxId),
-    /// The transaction has finished without this bank's vote. Roll back what may still be prepared.
-    Discard(TxId),
-}
-
-/// Passes notices to the worker threads. It never waits for the database, which would block the state machine.
-fn dispatch_notices(
-    notices: &Notices<Node>,
-    preparing: &Sender<(TxId, Branch)>,
-    finishing: &Sender<Outcome>,
-) {
-    // The worker threads live as long as the process, so sending succeeds.
-    while let Some(notice) = notices.recv() {
-        match notice {
-            Notice::Prepare { tx, work } => drop(preparing.send((tx, work))),
-            Notice::Commit { tx, .. } => drop(finishing.send(Outcome::Commit(tx))),
-            Notice::Abort { tx, .. } => drop(finishing.send(Outcome::Abort(tx))),
-            Notice::Refused { tx, reason: Refusal::NoVoteWanted | Refusal::AlreadyFinished } => {
-                drop(finishing.send(Outcome::Discard(tx)));
-            }
-            Notice::InDoubt { tx } => {
-                print_line(&format!("{tx}: in doubt, and no reachable node knows the outcome"));
-            }
-            Notice::HeuristicDamage { tx, heuristic_outcome, outcome } => {
-                print_line(&format!(
-                    "{tx}: an operator decided {heuristic_outcome}, but the outcome is {outcome}: correct the \
-                     accounts by hand"
-                ));
-            }
-            Notice::Rejected { from, reason } => {
-                print_line(&format!("rejected a message from {from}: {reason}"));
-            }
-            // Nothing to do: a transaction that is still in doubt stays prepared, and other refusals are repetitions.
-            _ => {}
+    let setup = args.node.setup(args.peers.iter().copied())?;
+    let (bank, found) = loop {
+        match Bank::open(&args.database) {
+            Err(error) if error.is_unavailable() => print_line(&format!("waiting for the database: {error}")),
+            opened => break opened.map_err(|error| format!("--database: {error}"))?,
         }
-    }
+        thread::sleep(Duration::from_millis(200));
+    };
+    let server = setup.serve(args.name.as_str(), Arc::clone(&bank), &args.node.dir);
+    let server = server.map_err(|error| args.node.explain(&error))?;
+    print_line(&format!("bank {}: {found} prepared transactions found", args.name));
+    args.node.serve_clients(move |request| match request {
+        Request::Settle(id) => bank.settle(id.to_string(), GIVEN_UP).wait().unwrap_or_else(|error| {
+            let is_locked = error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE);
+            Answer::Unknown(if is_locked { "it is in progress".to_owned() } else { error.to_string() })
+        }),
+        Request::Transfer(_) => {
+            Answer::Error("a bank takes only `settle`: send transfers to the coordinator".to_owned())
+        }
+    })?;
+    server.join().map_err(|error| format!("bank {} stopped: {error}", args.name))
 }
 
-fn prepare_all(handle: &Handle<Node>, to_prepare: &Mutex<Receiver<(TxId, Branch)>>, database: &mut Database) {
-    loop {
-        let next = to_prepare.lock().unwrap_or_else(PoisonError::into_inner).recv();
-        let Ok((tx, branch)) = next else { return };
-        let vote = accounts::prepare(database, tx, &branch);
-        send_request(handle, Request::Vote { tx, vote });
+/// Makes the changes of `branch` in the open transaction.
+async fn apply(database: &Client, id: &BranchId, branch: &Branch) -> Result<(), ResourceError> {
+    if branch.changes.is_empty() || branch.changes.len() > CHANGES_MAX {
+        return Err(Refusal("it changes no account, or too many").into());
     }
-}
-
-fn finish_all(
-    handle: &Handle<Node>,
-    to_finish: &Receiver<Outcome>,
-    database: &mut Database,
-) -> Result<(), InconsistentDatabase> {
-    for outcome in to_finish {
-        let tx = match outcome {
-            Outcome::Commit(tx) => accounts::commit(database, tx).map(|()| tx)?,
-            Outcome::Abort(tx) => accounts::roll_back(database, tx).map(|()| tx)?,
-            Outcome::Discard(tx) => {
-                accounts::discard(database, tx);
-                continue;
-            }
-        };
-        send_request(handle, Request::Done { tx });
+    database.batch_execute("SET LOCAL lock_timeout = 400").await?;
+    let claim = "INSERT INTO transfer (id, tx) VALUES ($1, $2) ON CONFLICT (id) DO NOTHING";
+    if database.execute(claim, &[&branch.transfer, &id.to_string()]).await? == 0 {
+        return Err(Refusal("it has an outcome already").into());
+    }
+    // Lock accounts in a fixed order, so that two transfers do not deadlock here.
+    let mut changes: Vec<_> = branch.changes.iter().collect();
+    changes.sort();
+    for change in changes {
+        let (account, amount) = (&change.account, change.amount);
+        let row =
+            database.query_opt("SELECT balance FROM account WHERE name = $1 FOR UPDATE", &[account]).await?;
+        let balance: i64 = row.ok_or(Refusal("there is no such account"))?.get(0);
+        let balance = balance.checked_add(amount).ok_or(Refusal("the account cannot hold that much"))?;
+        if balance < 0 {
+            return Err(Refusal("insufficient funds").into());
+        }
+        database.execute("UPDATE account SET balance = $2 WHERE name = $1", &[account, &balance]).await?;
+        database
+            .execute("INSERT INTO entry VALUES ($1, $2, $3)", &[&branch.transfer, account, &amount])
+            .await?;
     }
     Ok(())
 }
 
-/// Sends a request to the node, and repeats it while the node is busy. If the node has stopped, the process is about to
-/// end.
-fn send_request(handle: &Handle<Node>, mut request: Request) {
-    while let Err(RequestError::Full(returned)) = handle.request(request) {
-        request = returned;
-        thread::sleep(BUSY_PAUSE);
+/// Why a transfer can never happen.
+#[derive(Debug)]
+struct Refusal(&'static str);
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.0)
     }
 }
 
-/// Stops the process if the database contradicts the node: its further votes would be worthless.
-fn exit_if_inconsistent(outcome: Result<(), InconsistentDatabase>) {
-    if let Err(error) = outcome {
-        eprintln!(
-            "error: {error}. Check that --database and --dir belong to the same bank; otherwise this is a bug"
-        );
-        std::process::exit(1);
+impl std::error::Error for Refusal {}
+
+/// Adds to [`Postgres`] that refusals are stored, and that the short names of earlier releases are found.
+struct Bank {
+    database: Postgres<Branch>,
+    /// The transactions that were found under a short name: `quorate-COORDINATOR-NUMBER`.
+    short: Mutex<BTreeSet<TxId>>,
+}
+
+impl Bank {
+    /// Connects, and creates the tables if needed. Also returns the number of prepared transactions.
+    fn open(address: &str) -> Result<(Arc<Self>, usize), Error> {
+        let database = Postgres::connect(address, apply)?;
+        let found = database.transaction(async |database| {
+            database.batch_execute(SCHEMA).await?;
+            Ok(database.query(PREPARED, &[]).await?)
+        });
+        let found = found.wait()?;
+        let short = Mutex::new(found.iter().filter_map(|row| parse_short(row.get(0))).collect());
+        Ok((Arc::new(Self { database, short }), found.len()))
     }
+
+    /// The outcome of a transfer. If it has not happened and is not in progress, it is refused for ever.
+    fn settle(&self, transfer: String, reason: &'static str) -> quorate_postgres::Call<Answer> {
+        self.database.transaction(async move |database| {
+            database.batch_execute("SET LOCAL lock_timeout = 50").await?;
+            let refuse = "INSERT INTO transfer (id, refused) VALUES ($1, $2) ON CONFLICT (id) DO NOTHING";
+            database.execute(refuse, &[&transfer, &reason]).await?;
+            let row = database.query_one("SELECT refused FROM transfer WHERE id = $1", &[&transfer]).await?;
+            Ok(row.get::<_, Option<String>>(0).map_or(Answer::Committed, Answer::Aborted))
+        })
+    }
+
+    fn short(&self) -> MutexGuard<'_, BTreeSet<TxId>> {
+        self.short.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Ends a branch under each name that it may have. Returns false if it was not prepared.
+    async fn resolve(&self, id: &BranchId, outcome: Outcome) -> Result<bool, Error> {
+        let tx = id.tx();
+        let short = self.short().contains(&tx).then(|| format!("quorate-{}-{}", tx.coordinator.0, tx.number));
+        let mut found = false;
+        for name in short.into_iter().chain([id.to_string()]) {
+            found |= self.database.resolve(&name, outcome).await?;
+        }
+        Ok(found)
+    }
+}
+
+impl Resource<Branch> for Bank {
+    async fn prepare(&self, id: &BranchId, branch: &Branch) -> Result<Vote, ResourceError> {
+        let Err(error) = self.database.prepare(id, branch).await else { return Ok(Vote::Yes) };
+        self.settle(branch.transfer.clone(), error.downcast::<Refusal>()?.0).await?;
+        Ok(Vote::No)
+    }
+
+    async fn commit(&self, id: &BranchId, branch: &Branch) -> Result<(), ResourceError> {
+        if !self.resolve(id, Outcome::Commit).await?
+            && self.settle(branch.transfer.clone(), GIVEN_UP).await? != Answer::Committed
+        {
+            // Further votes of this bank would mean nothing.
+            eprintln!(
+                "error: {id} is neither prepared nor committed: check that --database and --dir belong together"
+            );
+            process::exit(1);
+        }
+        Ok(())
+    }
+
+    async fn abort(&self, id: &BranchId) -> Result<(), ResourceError> {
+        Ok(self.resolve(id, Outcome::Abort).await.map(drop)?)
+    }
+
+    async fn prepared(&self, prefix: &str) -> Result<Vec<String>, ResourceError> {
+        let rename = |name: String| {
+            let Some(tx) = parse_short(&name) else { return name };
+            self.short().insert(tx);
+            format!("{prefix}{}-{}", tx.coordinator.0, tx.number)
+        };
+        Ok(self.database.prepared("quorate-").await?.into_iter().map(rename).collect())
+    }
+}
+
+fn parse_short(name: &str) -> Option<TxId> {
+    let (coordinator, number) = name.strip_prefix("quorate-")?.split_once('-')?;
+    Some(TxId { coordinator: NodeId(coordinator.parse().ok()?), number: number.parse().ok()? })
 }

@@ -8,9 +8,8 @@ use std::path::Path;
 pub use example_support::TIMEOUT;
 use example_support::{Processes, free_ports, run};
 use postgres::Client;
+use quorate_postgres::testing::{Installation, Server};
 use tempfile::TempDir;
-
-use crate::server::{Installation, Server};
 
 /// A node of the cluster, which runs as a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,9 +5,10 @@ use std::io::Read;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use quorate_postgres::testing::Installation;
+
 use crate::cluster::{Bank, Cluster, Process, TIMEOUT};
 use crate::protocol::{Answer, Request};
-use crate::server::Installation;
 use crate::{lines, print_line};
 
 /// Runs the demonstration.

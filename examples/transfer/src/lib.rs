@@ -1,4 +1,4 @@
-//! Transfers between two PostgreSQL databases with two-phase commit: [`quorate::commit`] on [`quorate::driver`].
+//! Transfers between two PostgreSQL databases with two-phase commit: [`quorate::driver::transactions`] and [`quorate_postgres`].
 //!
 //! ```sh
 //! cargo run --manifest-path examples/transfer/Cargo.toml -- demo
@@ -9,12 +9,11 @@
 //! | file | concern |
 //! |---|---|
 //! | `args.rs` | the command line |
-//! | `coordinator.rs`, `coordinator/` | the coordinator: a distributed transaction for each transfer |
-//! | `bank.rs`, `bank/` | a bank: a participant, and its accounts in PostgreSQL |
-//! | `node.rs` | what both share: configuration, store and sockets |
+//! | `coordinator.rs` | the coordinator: a distributed transaction for each transfer |
+//! | `bank.rs` | a bank: a resource, and its accounts in PostgreSQL |
+//! | `node.rs` | what both share: the setup, and the socket for clients |
 //! | `branch.rs` | the part of a transfer that one bank carries out |
 //! | `protocol.rs`, `lines.rs` | the requests and answers of clients, as lines over TCP |
-//! | `server.rs` | a temporary PostgreSQL server |
 //! | `cluster.rs` | two database servers, two banks and a coordinator, as processes that can be killed |
 //! | `demo.rs` | the demonstration |
 
@@ -25,9 +24,8 @@ pub mod cluster;
 pub mod coordinator;
 pub mod demo;
 pub mod lines;
-pub mod node;
+mod node;
 pub mod protocol;
-pub mod server;
 
 use std::io::Write;
 

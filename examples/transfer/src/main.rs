@@ -6,7 +6,7 @@ use std::thread;
 
 use clap::Parser;
 use quorate_transfer::args::{Invocation, Role};
-use quorate_transfer::{bank, coordinator, demo, lines, node, print_line};
+use quorate_transfer::{bank, coordinator, demo, lines, print_line};
 
 fn main() -> ExitCode {
     match run(Invocation::parse()) {
@@ -28,7 +28,7 @@ fn run(invocation: Invocation) -> Result<(), String> {
             })?;
             print_line(&answer.to_string());
         }
-        Invocation::Init { role } => node::init(role.node())?,
+        Invocation::Init { role } => role.node().init()?,
         Invocation::Serve(role) => {
             if role.node().until_stdin_closes {
                 thread::spawn(exit_with_stdin);

@@ -1,120 +1,68 @@
-//! What the coordinator and the banks share: configuration, store and sockets.
+//! What the coordinator and the banks share: the setup, and the socket for clients.
 
 use std::net::{SocketAddr, TcpListener};
-use std::path::Path;
-use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use quorate::commit::{Config, Member};
-use quorate::driver::{Options, RedbStore, StartError, StoreError};
-use quorate::durable::Identity;
+use quorate::driver::transactions::{Event, Setup};
+use quorate::driver::{StartError, StoreError};
 use quorate::id::NodeId;
 use quorate::time::Delay;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 use crate::args::NodeArgs;
-use crate::print_line;
-
-/// The most concurrent transactions. PostgreSQL must allow more prepared transactions than this, because some are still
-/// being rolled back.
-pub const TRANSACTIONS_MAX: usize = 64;
+use crate::branch::Branch;
+use crate::protocol::{Answer, Request};
+use crate::{lines, print_line};
 
 impl NodeArgs {
-    const fn identity(&self) -> Identity {
-        Identity { cluster: self.cluster, node: self.id }
+    /// The setup of this node. The peers are all other nodes.
+    pub(crate) fn setup(
+        &self,
+        peers: impl IntoIterator<Item = (NodeId, SocketAddr)>,
+    ) -> Result<Setup<Branch>, String> {
+        let mut setup = Setup::node(self.cluster, self.id, self.listen).on_event(|event| {
+            if !matches!(event, Event::Overdue { .. }) {
+                print_line(&event.to_string());
+            }
+        });
+        for (id, address) in peers {
+            if id == self.id || setup.options.peers.insert(id, address).is_some() {
+                return Err(format!("node {} is given twice: name each other node once, and not --id", id.0));
+            }
+        }
+        // Nodes restart quickly here.
+        setup.options.limits.connect_interval = Duration::from_millis(100);
+        setup.config.vote_timeout = Delay::exactly(Duration::from_millis(1500));
+        setup.config.prepare_timeout = Delay::exactly(Duration::from_millis(1200));
+        setup.config.resend_interval = Delay::between(Duration::from_millis(150), Duration::from_millis(250));
+        setup.scan_interval = Duration::from_millis(500);
+        // PostgreSQL must allow more prepared transactions than this, because some are still being rolled back.
+        setup.config.max_transactions = 64;
+        Ok(setup)
     }
-}
 
-/// The driver's options, with the socket bound, and the machine's configuration. The peers are all other nodes.
-///
-/// # Errors
-/// A node is given twice, or the address cannot be bound.
-pub(crate) fn configure(
-    args: &NodeArgs,
-    peers: impl IntoIterator<Item = (NodeId, SocketAddr)>,
-) -> Result<(Options, Member), String> {
-    let mut options = Options::new(args.identity());
-    for (id, address) in peers {
-        if id == args.id || options.peers.insert(id, address).is_some() {
-            return Err(format!("node {} is given twice: name each other node once, and not --id", id.0));
-        }
+    /// Creates the store of a new node. Never use it to replace a store that was lost.
+    pub fn init(&self) -> Result<(), String> {
+        self.setup([])?.create(&self.dir).map_err(|error| self.explain(&error))?;
+        print_line(&format!("node {}: created in {}", self.id.0, self.dir.display()));
+        Ok(())
     }
-    options.listener = Some(listen(args.listen, "other nodes")?);
-    // Nodes restart quickly here.
-    options.limits.connect_interval = Duration::from_millis(100);
-    let mut config = Config::new(args.cluster, options.peers.keys().copied().chain([args.id]));
-    config.vote_timeout = Delay::exactly(Duration::from_millis(1500));
-    config.prepare_timeout = Delay::exactly(Duration::from_millis(1200));
-    config.resend_interval = Delay::between(Duration::from_millis(150), Duration::from_millis(250));
-    config.max_transactions = TRANSACTIONS_MAX;
-    Ok((options, Member { me: args.id, config: Arc::new(config) }))
-}
 
-/// Creates the store of a new node. Never use it to replace a store that was lost.
-///
-/// # Errors
-/// The directory is not empty, or cannot be written.
-pub fn init(args: &NodeArgs) -> Result<(), String> {
-    let dir = args.dir.display();
-    // The state machines need no initial records.
-    RedbStore::<(), ()>::create(&args.dir, args.identity(), &[])
-        .map_err(|error| format!("cannot create the store in {dir}: {error}"))?;
-    print_line(&format!("node {}: created in {dir}", args.id.0));
-    Ok(())
-}
+    /// The message for a node that does not start.
+    pub(crate) fn explain(&self, error: &StartError) -> String {
+        let is_missing = matches!(error, StartError::Store(StoreError::Missing { .. }));
+        let hint =
+            if is_missing { "\nTo create it, run `transfer init` with the same command line." } else { "" };
+        format!("node {} in {}: {error}{hint}", self.id.0, self.dir.display())
+    }
 
-/// Opens a node's store.
-///
-/// # Errors
-/// What is wrong with the directory, and how to correct it.
-pub(crate) fn open<V, E>(args: &NodeArgs) -> Result<RedbStore<V, E>, String>
-where
-    V: Serialize + DeserializeOwned,
-    E: Serialize + DeserializeOwned,
-{
-    let dir = args.dir.display();
-    RedbStore::open(&args.dir, args.identity()).map_err(|error| match error {
-        StoreError::Missing { .. } => format!(
-            "{dir} holds no store of node {}.\n\
-             - If the node is new, create it first: run `transfer init` with the same command line.\n\
-             - If there was one, its disk is lost. Do not create a new one: the others rely on the lost data.",
-            args.id.0
-        ),
-        StoreError::Locked { .. } => {
-            format!("another process uses {dir}: stop it first, or choose another --dir")
-        }
-        StoreError::Foreign { found: Identity { cluster, node } } => {
-            format!("{dir} belongs to node {} of cluster {}: check --dir, --id and --cluster", node.0, cluster.0)
-        }
-        error => format!("cannot open the store in {dir}: {error}"),
-    })
-}
-
-/// Listens at `address`.
-///
-/// # Errors
-/// The address cannot be bound.
-pub(crate) fn listen(address: SocketAddr, callers: &str) -> Result<TcpListener, String> {
-    TcpListener::bind(address).map_err(|error| {
-        format!(
-            "cannot listen for {callers} on {address}: {error}; stop the process that uses it, or choose another \
-             port"
-        )
-    })
-}
-
-/// The message for a node that does not start.
-pub(crate) fn explain_start(error: &StartError, dir: &Path) -> String {
-    format!("cannot start the node from {}: {error}", dir.display())
-}
-
-/// Starts a thread.
-///
-/// # Errors
-/// The operating system has no more threads.
-pub(crate) fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Result<(), String> {
-    let spawned = thread::Builder::new().name(name.to_owned()).spawn(work);
-    spawned.map(drop).map_err(|error| format!("cannot start a thread: {error}"))
+    /// Answers clients in the background.
+    pub(crate) fn serve_clients(
+        &self,
+        answer: impl Fn(Request) -> Answer + Send + Sync + 'static,
+    ) -> Result<(), String> {
+        let serve = |listener| thread::Builder::new().spawn(move || lines::serve(&listener, answer));
+        let serving = TcpListener::bind(self.client).and_then(serve);
+        serving.map(drop).map_err(|error| format!("cannot listen for clients on {}: {error}", self.client))
+    }
 }

@@ -4,6 +4,12 @@ use std::process::Command;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use quorate::commit::participant::{Cell, Entry};
+use quorate::commit::{JOURNAL, Outcome, TxId};
+use quorate::driver::RedbStore;
+use quorate::durable::{IDENTITY, Identity, Record};
+use quorate::id::{ClusterId, NodeId};
+use quorate_transfer::branch::Branch;
 use quorate_transfer::cluster::{Bank, Cluster, Process, TIMEOUT};
 use quorate_transfer::lines;
 use quorate_transfer::protocol::Answer;
@@ -45,10 +51,11 @@ fn transfers_are_atomic_and_leave_nothing_prepared() {
     a_transfer_settled_before_it_is_sent_never_happens(&cluster);
     a_transfer_to_a_locked_account_is_aborted(&cluster);
     a_prepared_transaction_without_a_vote_is_rolled_back(&mut cluster);
-    an_unfinished_prepare_of_a_killed_bank_is_stopped(&mut cluster);
+    an_unfinished_prepare_of_a_killed_bank_is_rolled_back(&mut cluster);
     a_bank_in_doubt_waits_until_it_learns_the_outcome(&mut cluster);
     a_crashed_server_loses_no_money(&mut cluster);
     a_killed_server_starts_again_past_a_hung_orphan(&mut cluster);
+    the_store_and_the_names_of_an_earlier_release_are_resumed(&mut cluster);
 }
 
 fn the_same_id_is_the_same_transfer(cluster: &Cluster) {
@@ -120,9 +127,9 @@ fn a_prepared_transaction_without_a_vote_is_rolled_back(cluster: &mut Cluster) {
     assert_eq!((balance(cluster, Bank::A, "x"), balance(cluster, Bank::B, "x")), (74, 131));
 }
 
-/// The server continues the last statement of a killed process. The restarted bank must stop it, or a transaction would
-/// be prepared after the bank has checked for prepared ones.
-fn an_unfinished_prepare_of_a_killed_bank_is_stopped(cluster: &mut Cluster) {
+/// The server continues the last statement of a killed process. So a transaction is prepared after the restarted bank has
+/// checked for prepared ones.
+fn an_unfinished_prepare_of_a_killed_bank_is_rolled_back(cluster: &mut Cluster) {
     prepare_slowly(cluster, Bank::A, -7);
     let asking = ask_in_background(cluster, "transfer slow a/x b/x 7");
     let mut client = cluster.connect(Bank::A).expect("the database is there");
@@ -227,4 +234,33 @@ fn a_killed_server_starts_again_past_a_hung_orphan(cluster: &mut Cluster) {
     let server = cluster.server_mut(Bank::A);
     server.kill();
     server.start().expect("the server starts again");
+}
+
+/// A plain participant has learned of a commit, whose transaction is prepared under a short name.
+fn the_store_and_the_names_of_an_earlier_release_are_resumed(cluster: &mut Cluster) {
+    let bank = Process::Bank(Bank::B);
+    await_nothing_prepared(cluster);
+    cluster.kill_node(bank);
+    let dir =
+        cluster.args(bank).into_iter().skip_while(|arg| arg != "--dir").nth(1).expect("it has a directory");
+    std::fs::remove_dir_all(&dir).expect("it is removed");
+    let (owner, tx) =
+        (Identity { cluster: ClusterId(1), node: NodeId(3) }, TxId { coordinator: NodeId(1), number: 600 });
+    let work = Some(Branch { transfer: "old".to_owned(), changes: Vec::new() });
+    let entry = Entry::Decided {
+        tx,
+        outcome: Outcome::Commit,
+        heuristic_outcome: None,
+        done: false,
+        position: 1,
+        work,
+    };
+    let records =
+        [Record::Put { cell: IDENTITY, value: Cell::Identity(owner) }, Record::append(JOURNAL, 1, entry)];
+    RedbStore::create(dir.as_ref(), owner, &records).expect("it is created");
+    let prepare =
+        "BEGIN; UPDATE account SET balance = 7 WHERE name = 'y'; PREPARE TRANSACTION 'quorate-1-600'";
+    cluster.connect(Bank::B).expect("the database is there").batch_execute(prepare).expect("it prepares");
+    start(cluster, bank);
+    assert_eq!(balance(cluster, Bank::B, "y"), 7);
 }

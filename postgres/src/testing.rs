@@ -1,4 +1,4 @@
-//! A temporary PostgreSQL server: finds the installation, initialises a directory, starts and kills the server.
+//! A temporary PostgreSQL server for tests: finds the installation, initialises a directory, starts and kills the server.
 //!
 //! The server listens only on a socket in its directory, which only its own user and root can reach. PostgreSQL refuses
 //! to run as root, so if this process is root, the server runs as an unprivileged user.
@@ -14,11 +14,15 @@ use std::time::{Duration, Instant};
 
 use postgres::{Client, Config, NoTls};
 
-use crate::node::TRANSACTIONS_MAX;
-
 /// The superuser of the server, and the name of the database.
-const USER: &str = "bank";
+const USER: &str = "postgres";
 const DATABASE: &str = "postgres";
+/// Small, for a quick start. The settings for durability keep their defaults, so fsync is on.
+const SETTINGS: &str = "listen_addresses = ''
+unix_socket_permissions = 0700
+max_prepared_transactions = 80
+shared_buffers = 16MB
+";
 /// The users to try instead of root, in this order.
 const UNPRIVILEGED_USERS: [&str; 2] = ["postgres", "nobody"];
 /// How long a server may take to start, including recovery.
@@ -53,6 +57,22 @@ impl Installation {
             None
         };
         Ok(Self { binaries, identity })
+    }
+
+    /// As [`find`](Self::find), for a test that is skipped without PostgreSQL: it then prints the reason.
+    ///
+    /// # Panics
+    /// If there is no installation, and the environment has `CI=true`.
+    #[must_use]
+    pub fn for_test() -> Option<Self> {
+        let skip = |reason: &String| {
+            assert!(
+                std::env::var_os("CI").is_none_or(|ci| ci != "true"),
+                "CI=true, so no test is skipped: {reason}"
+            );
+            println!("skipped: {reason}");
+        };
+        Self::find().inspect_err(skip).ok()
     }
 
     fn command(&self, program: &str) -> Command {
@@ -108,7 +128,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// Creates the directory `dir`, initialises a server in it, and starts the server.
+    /// Creates the directory `dir`, initialises a server in it, and starts the server. If this process is root, other
+    /// users must be able to enter the parent of `dir`.
     ///
     /// # Errors
     /// The step that failed.
@@ -131,6 +152,8 @@ impl Server {
         if !done.status.success() {
             return Err(format!("initdb failed: {}", String::from_utf8_lossy(&done.stderr)));
         }
+        fs::write(dir.join("data/postgresql.conf"), SETTINGS)
+            .map_err(|error| format!("{}: {error}", dir.display()))?;
         let mut server = Self {
             installation: installation.clone(),
             dir: dir.to_owned(),
@@ -171,16 +194,6 @@ impl Server {
         let log = File::options().create(true).append(true).open(self.dir.join("log"))?;
         let mut command = self.installation.command("postgres");
         command.current_dir(&self.dir).arg("-D").arg(self.dir.join("data")).arg("-k").arg(&self.dir);
-        for setting in [
-            "listen_addresses=".to_owned(),
-            "unix_socket_permissions=0700".to_owned(),
-            format!("max_prepared_transactions={}", TRANSACTIONS_MAX + TRANSACTIONS_MAX / 4),
-            // Small, for a quick start. The settings for durability keep their defaults, so fsync is on.
-            "shared_buffers=16MB".to_owned(),
-            "max_connections=40".to_owned(),
-        ] {
-            command.arg("-c").arg(setting);
-        }
         command.stdout(log.try_clone()?).stderr(log).spawn()
     }
 
@@ -207,7 +220,7 @@ impl Server {
         }
     }
 
-    /// The connection string of the database, for `--database`.
+    /// The connection string of the database.
     #[must_use]
     pub fn database(&self) -> String {
         format!("host={} user={USER} dbname={DATABASE}", self.dir.display())

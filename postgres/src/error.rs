@@ -1,0 +1,109 @@
+//! The errors of a database, with their causes.
+
+use std::error::Error as _;
+use std::time::Duration;
+use std::{fmt, io};
+
+use quorate::driver::transactions::ResourceError;
+use tokio_postgres::error::SqlState;
+
+/// Why a call of the database failed. Its text includes the server's message.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Error {
+    /// The connection or a statement failed.
+    Database(tokio_postgres::Error),
+    /// Your function returned this error of its own.
+    Application(ResourceError),
+    /// The call took longer than this [timeout](crate::Options::timeout). It may have taken effect.
+    Timeout(Duration),
+    /// The server has `max_prepared_transactions = 0`.
+    PreparingDisabled,
+    /// Your function committed or rolled back.
+    TransactionEnded,
+    /// The prepared transaction of this name was missing at its first commit.
+    Vanished(String),
+    /// This field of the [options](crate::Options) is 0.
+    ZeroLimit(&'static str),
+    /// Your function panicked, or the database was dropped during the call.
+    Interrupted,
+    /// The operating system could not create the thread of the connections.
+    Io(io::Error),
+}
+
+impl Error {
+    /// The server's code for the error.
+    #[must_use]
+    pub fn code(&self) -> Option<&SqlState> {
+        if let Self::Database(error) = self { error.code() } else { None }
+    }
+
+    /// Whether the server is down, starting or full, so that a later attempt may succeed. A wrong password, user or
+    /// database is not such an error.
+    #[must_use]
+    pub fn is_unavailable(&self) -> bool {
+        let Self::Database(error) = self else { return matches!(self, Self::Timeout(_)) };
+        match error.code().map(SqlState::code) {
+            // A failed connection, a server that starts or stops, and too many connections.
+            Some(code) => code.starts_with("08") || code.starts_with("57P") || code == "53300",
+            None => error.is_closed() || error.source().is_some_and(|cause| cause.is::<io::Error>()),
+        }
+    }
+
+    pub(crate) fn from_statements(error: ResourceError) -> Self {
+        error.downcast().map_or_else(Self::Application, |error| Self::Database(*error))
+    }
+
+    /// The application's own errors reach the caller of a transaction as they are.
+    pub(crate) fn into_resource_error(self) -> ResourceError {
+        if let Self::Application(error) = self { error } else { self.into() }
+    }
+}
+
+impl From<tokio_postgres::Error> for Error {
+    fn from(error: tokio_postgres::Error) -> Self {
+        Self::Database(error)
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            // The client's own text is only the kind of error.
+            Self::Database(error) => match error.source() {
+                Some(cause) => write!(f, "{error}: {cause}"),
+                None => error.fmt(f),
+            },
+            Self::Application(error) => error.fmt(f),
+            Self::Timeout(timeout) => {
+                write!(f, "the database did not answer within the timeout of {timeout:?}")
+            }
+            Self::PreparingDisabled => {
+                f.write_str("max_prepared_transactions is 0: raise it, and restart the server")
+            }
+            Self::TransactionEnded => {
+                f.write_str("the statements ended their transaction: remove COMMIT or ROLLBACK")
+            }
+            Self::Vanished(name) => write!(
+                f,
+                "the prepared transaction {name} is gone, by a failover or by hand: check the data, then restart this node"
+            ),
+            Self::ZeroLimit(field) => write!(f, "{field} is 0: nothing could ever run"),
+            Self::Interrupted => {
+                f.write_str("the function with the statements panicked, or its database was dropped")
+            }
+            Self::Io(error) => write!(f, "cannot start the thread of the connections: {error}"),
+        }
+    }
+}
+
+impl std::error::Error for Error {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            Self::Database(error) => Some(error),
+            Self::Application(error) => Some(error.as_ref()),
+            Self::Io(error) => Some(error),
+            _ => None,
+        }
+    }
+}

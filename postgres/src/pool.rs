@@ -1,0 +1,168 @@
+//! The connections of one database, on a thread of their own. So callers need no particular runtime.
+
+use std::cell::RefCell;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::{self, Thread};
+use std::time::Duration;
+
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::task::{JoinHandle, LocalSet, spawn_local};
+use tokio_postgres::tls::MakeTlsConnect;
+use tokio_postgres::{Client, Socket};
+
+use crate::{Error, Options};
+
+/// Changes only the settings that would lose an acknowledged commit, or let the statement of a caller that gave up wait
+/// for ever.
+const SESSION: &str = "SELECT set_config(name, value, false)
+    FROM (VALUES ('synchronous_commit', 'off', 'on'), ('statement_timeout', '0', $1)) AS change (name, old, value)
+    WHERE current_setting(name) = old";
+
+/// Work may wait for locks that only the end of a prepared transaction releases, so each has its own connections.
+#[derive(Clone, Copy)]
+pub(crate) enum Lane {
+    Work,
+    Ending,
+}
+
+type Job = Box<dyn FnOnce(Rc<Connections>) + Send>;
+type Connect = Box<dyn Fn() -> Pin<Box<dyn Future<Output = Result<Session, Error>>>>>;
+
+/// Dropping it ends the thread, and closes the connections.
+pub(crate) struct Pool(mpsc::UnboundedSender<Job>);
+
+struct Connections {
+    connect: Connect,
+    idle: RefCell<Vec<Session>>,
+    lanes: [Semaphore; 2],
+    timeout: Duration,
+}
+
+/// A connection, and the task that drives its socket.
+struct Session {
+    client: Client,
+    task: JoinHandle<()>,
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl Pool {
+    pub(crate) fn start(
+        options: Options,
+        tls: impl MakeTlsConnect<Socket, Stream: 'static> + Clone + Send + 'static,
+    ) -> Result<Self, Error> {
+        let Options { config, connections, timeout } = options;
+        if connections == 0 || timeout.is_zero() {
+            return Err(Error::ZeroLimit(if connections == 0 { "connections" } else { "timeout" }));
+        }
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Error::Io)?;
+        let (sender, mut jobs) = mpsc::unbounded_channel::<Job>();
+        let serve = move || {
+            let connect: Connect = Box::new(move || {
+                let (config, tls) = (config.clone(), tls.clone());
+                Box::pin(async move {
+                    let (client, socket) = config.connect(tls).await?;
+                    // The client reports a failed socket at its next statement.
+                    let session = Session { client, task: spawn_local(async { drop(socket.await) }) };
+                    let millis = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX).to_string();
+                    session.client.execute(SESSION, &[&millis]).await?;
+                    Ok(session)
+                })
+            });
+            let lanes = [(); 2].map(|()| Semaphore::new(connections.min(Semaphore::MAX_PERMITS)));
+            let shared = Rc::new(Connections { connect, idle: RefCell::default(), lanes, timeout });
+            LocalSet::new().block_on(&runtime, async {
+                while let Some(job) = jobs.recv().await {
+                    job(Rc::clone(&shared));
+                }
+            });
+        };
+        thread::Builder::new().name("quorate-postgres".to_owned()).spawn(serve).map_err(Error::Io)?;
+        Ok(Self(sender))
+    }
+
+    /// Runs `call` on a connection. It must leave no transaction open.
+    pub(crate) fn call<T: Send + 'static>(
+        &self,
+        lane: Lane,
+        call: impl AsyncFnOnce(&Client) -> Result<T, Error> + Send + 'static,
+    ) -> Call<T> {
+        let (reply, result) = oneshot::channel();
+        // The thread lives as long as the sender.
+        let _ = self.0.send(Box::new(move |shared| {
+            spawn_local(async move {
+                let result = tokio::time::timeout(shared.timeout, shared.run(lane, call)).await;
+                let _ = reply.send(result.unwrap_or(Err(Error::Timeout(shared.timeout))));
+            });
+        }));
+        Call(result)
+    }
+}
+
+impl Connections {
+    /// After a timeout or a panic the session is dropped, so its state never reaches another call.
+    async fn run<T>(
+        &self,
+        lane: Lane,
+        call: impl AsyncFnOnce(&Client) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let _permit = self.lanes[lane as usize].acquire().await;
+        let idle = std::iter::from_fn(|| self.idle.borrow_mut().pop()).find(|idle| !idle.client.is_closed());
+        let session = match idle {
+            Some(session) => session,
+            None => (self.connect)().await?,
+        };
+        let result = call(&session.client).await;
+        if !result.as_ref().is_err_and(Error::is_unavailable) {
+            self.idle.borrow_mut().push(session);
+        }
+        result
+    }
+}
+
+/// The future result of a call that is already submitted. It works with any executor. Dropping it does not cancel the
+/// call, but dropping the database does.
+#[derive(Debug)]
+#[must_use = "the call may fail"]
+pub struct Call<T>(oneshot::Receiver<Result<T, Error>>);
+
+impl<T> Call<T> {
+    /// Blocks until the call has ended.
+    ///
+    /// # Errors
+    /// The error of the call.
+    pub fn wait(mut self) -> Result<T, Error> {
+        // tokio's blocking receive would panic in asynchronous code, where programs may connect.
+        let waker = Waker::from(Arc::new(Unpark(thread::current())));
+        loop {
+            match Pin::new(&mut self).poll(&mut Context::from_waker(&waker)) {
+                Poll::Ready(result) => return result,
+                Poll::Pending => thread::park(),
+            }
+        }
+    }
+}
+
+impl<T> Future for Call<T> {
+    type Output = Result<T, Error>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        Pin::new(&mut self.0).poll(cx).map(|result| result.unwrap_or(Err(Error::Interrupted)))
+    }
+}
+
+struct Unpark(Thread);
+
+impl Wake for Unpark {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
+    }
+}
