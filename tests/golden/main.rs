@@ -13,6 +13,7 @@
 
 mod negotiated;
 mod replicated;
+mod write_offs;
 
 use std::fmt::Debug;
 use std::path::{Path, PathBuf};
