@@ -16,3 +16,4 @@ mod random;
 mod recovery;
 #[path = "../support/resource.rs"]
 mod resource;
+mod write_off;

@@ -177,3 +177,36 @@ fn a_late_answer_after_the_end_changes_nothing() {
     assert_eq!(bench.coordinator().in_flight(), 0);
     assert_eq!(bench.service(n(2)).phase(tx(1)), Some(participant::Phase::Finished(Some(Outcome::Commit))));
 }
+
+#[test]
+fn a_try_that_died_half_done_is_cancelled_before_the_end() {
+    let mut bench = Bench::new(2);
+    // The application has no reservation to find, so it does not ask.
+    bench.tries(n(2), Tries::Waits);
+    bench.begin();
+    bench.deliver_all();
+    bench.application(n(2)).answers = false;
+    for cancels in 1..=2 {
+        bench.restart(n(2));
+        bench.resend();
+        bench.deliver_all();
+        assert_eq!((bench.try_count(n(2), tx(1)), bench.command_count(n(2), tx(1))), (1, cancels));
+        assert!(!bench.ended(tx(1)));
+    }
+    bench.ask(n(2), quorate::commit::tcc::service::Request::Done { tx: tx(1) });
+    bench.deliver_all();
+    assert_eq!(bench.decided(), [(tx(1), Outcome::Abort)]);
+    assert!(bench.ended(tx(1)));
+}
+
+#[test]
+fn a_lost_service_is_written_off_for_all_transactions() {
+    let mut bench = Bench::new(2);
+    bench.application(n(3)).answers = false;
+    let begun = [bench.begin(), bench.begin()];
+    bench.deliver_all();
+    let id = quorate::id::RequestId(0);
+    bench
+        .request(C, Either::Left(quorate::commit::tcc::coordinator::Request::WriteOff { id, service: n(3) }));
+    assert!(begun.iter().all(|tx| bench.ended(*tx)));
+}

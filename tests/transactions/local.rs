@@ -232,7 +232,7 @@ fn mistakes_are_refused_with_the_name() {
         let error = answer(transactions.run(branches)).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }
-    let address = ([127, 0, 0, 1], 25_001).into();
+    let address = std::net::SocketAddr::from(([127, 0, 0, 1], 25_001));
     let many = (0..61).fold(Setup::new(), |setup, name| setup.resource(name.to_string(), a.clone()));
     for (setup, dir, expected) in [
         (setup(&a, &b), dir.path().to_owned(), "is open in another process"),

@@ -1,0 +1,31 @@
+//! The records and the message of write-offs and of recorded prepares.
+
+use quorate::commit::{self, Coordinator, Member, Message, Mode, coordinator, participant};
+use quorate::durable::Record;
+use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::machine::{Effect, Input, Machine};
+use quorate::time::Time;
+
+use crate::{a_transaction, same_values};
+
+#[test]
+fn write_offs_and_recorded_prepares() {
+    let (tx, _) = a_transaction();
+    same_values("commit-message", &[("written-off", Message::<Vec<u8>>::WrittenOff { tx })]);
+    same_values(
+        "participant-entry",
+        &[("preparing", participant::Entry::Preparing { tx, work: b"pay 5".to_vec() })],
+    );
+
+    let (nodes @ [me, other, participant], id) = ([1, 2, 300].map(NodeId), RequestId(1));
+    let mut node =
+        Coordinator::new(Member { me, config: commit::Config::new(ClusterId(7), nodes).into() }).unwrap();
+    for branches in [vec![(other, ()), (participant, ())], vec![(participant, ())]] {
+        let begin = coordinator::Request::Begin { id, mode: Mode::PresumedAbort, branches };
+        node = node.stepped(Input::Request(begin), Time::ZERO, &[]).0;
+    }
+    let (_, effects) =
+        node.stepped(Input::Request(coordinator::Request::WriteOff { id, participant }), Time::ZERO, &[]);
+    let Effect::Persist(Record::Put { value, .. }) = &effects[0] else { panic!("{effects:?}") };
+    same_values("coordinator-cell", &[("written-off", value.clone())]);
+}
