@@ -3,7 +3,7 @@
 //!
 //! After *Sagas* (Garcia-Molina and Salem 1987): a saga is a set of steps, each with a compensation that undoes it. The
 //! orchestrator and the three kinds of steps around a *pivot* are Richardson's (*Microservices Patterns*, 2018, chapter
-//! 4). What each file holds:
+//! 4). To run sagas of your own functions, use `driver::sagas`. What each file holds:
 //!
 //! | file | concern | source |
 //! |---|---|---|
@@ -20,6 +20,7 @@
 //! | `invariants.rs` | the invariants of one orchestrator | |
 //! | `permute.rs`, `canonical.rs` | state reduction for model checkers | |
 //! | `service.rs`, `service/` | the service side of a call: deduplication and fencing | |
+//! | `workflow.rs`, `workflow/` | sagas of one application: keys, results, sleeps and signals | |
 //! | `choreography.rs` | sagas without an orchestrator: participants that react to events | Richardson, 4.2.1 |
 //!
 //! # Promises
@@ -128,6 +129,7 @@ mod request;
 #[cfg(feature = "serde")]
 mod serial;
 pub mod service;
+pub mod workflow;
 
 use alloc::collections::BTreeMap;
 

@@ -32,10 +32,14 @@ use crate::Payload;
 use crate::machine::RecordOf;
 use crate::on_raft::{OnRaft, Replicated};
 use crate::replicated::Data;
+use crate::saga::workflow::{self, Engine, Event, MAX_NAME_BYTES};
 use crate::saga::{Entry, Orchestrator};
 
 /// A replica of an orchestrator.
 pub type OrchestratorOnRaft<D> = OnRaft<Orchestrator<D>>;
+
+/// A replica of an engine of [workflows](workflow).
+pub type EngineOnRaft = OnRaft<Engine>;
 
 /// The size of a record without the saga's own data.
 const RECORD_BYTES: usize = 32;
@@ -49,6 +53,23 @@ impl<D: Payload + Data> Replicated for Orchestrator<D> {
                 own.saturating_add(failed_attempts).saturating_add(state.input.size_bytes())
             }
             Entry::Event { .. } | Entry::Forgotten { .. } => 0,
+        });
+        RECORD_BYTES.saturating_mul(record.changes()).saturating_add(entries.fold(0, usize::saturating_add))
+    }
+}
+
+impl Replicated for Engine {
+    fn size_bytes(record: &RecordOf<Self>) -> usize {
+        let entries = record.appended().map(|(_, entry)| match entry {
+            workflow::Entry::Saga(saga) => {
+                let errors = saga.steps.iter().filter_map(|step| step.error.as_ref());
+                let texts = errors.chain(&saga.outline.steps).chain([&saga.key, &saga.outline.name]);
+                let own = size_of_val(&**saga).saturating_add(size_of_val(&*saga.steps));
+                texts.map(|text| text.len()).fold(own.saturating_add(saga.size_bytes()), usize::saturating_add)
+            }
+            workflow::Entry::Event(_, Event::Done(_, value) | Event::Signalled(_, value)) => value.len(),
+            workflow::Entry::Event(_, Event::Refused(..) | Event::Failed(..)) => MAX_NAME_BYTES,
+            _ => 0,
         });
         RECORD_BYTES.saturating_mul(record.changes()).saturating_add(entries.fold(0, usize::saturating_add))
     }

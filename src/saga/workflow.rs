@@ -1,0 +1,214 @@
+//! Durable workflows: sagas whose steps are functions of one application, and return results.
+//!
+//! The [`Engine`] follows the same rules of compensation as an [`Orchestrator`](super::Orchestrator), and shares their code.
+//! It calls no other nodes. Instead, it stores what an application otherwise needs a second database for: keys, results,
+//! sleeps and signals. `driver::sagas` runs it with your functions.
+//!
+//! | file | concern |
+//! |---|---|
+//! | `config.rs` | plans, and all limits |
+//! | `api.rs` | requests, calls and notices |
+//! | `state.rs` | the durable state of a saga, and its events |
+//! | `decide.rs` | which event follows from a state |
+//! | `execution.rs` | calls, their answers, and alarms |
+//! | `request.rs` | requests of applications and operators |
+//! | `recovery.rs` | records, crash recovery and invariants |
+//!
+//! # Promises
+//! - **A result is durable with its outcome**, in one record, and never changes.
+//! - **A key names one saga** until [`Config::retention`] after its end. [Idempotency keys](Call::idempotency_key) never repeat.
+//! - **One call at a time for each step.** A compensation waits for the answer to the step, and receives its result.
+//! - **An unknown outcome is never "not done".** A step that has failed or was interrupted is compensated, or stuck.
+//! - **Restarts during a step have a limit**, [`Config::max_restarts`]. Each call is recorded before it leaves, so only steps that
+//!   were running are counted.
+//! - **A signal or its deadline wins, never both.** Sleeps and deadlines are recorded as wall-clock times, and survive restarts.
+//! - **The end of a saga that was given up names its remaining effects.**
+//! - **A saga runs only under the plan with which it began.** Without that plan, it is paused.
+//!
+//! # Duties of the application
+//! 1. Put the wall-clock time into each [`Request`]. Answer [`Notice::TimeWanted`] with [`Command::Tick`].
+//! 2. Answer each [`Notice::Call`], at the latest after the timeout of its step, then with [`Returned::Failed`].
+//!
+//! ```
+//! use quorate::id::{ClusterId, NodeId, RequestId};
+//! use quorate::machine::{Effect, Input, Machine};
+//! use quorate::saga::workflow::{Command, Config, Engine, Member, Notice, Plan, PlanStep, Request, WallTime, Work};
+//! use quorate::saga::{Kind, Version};
+//! use quorate::time::Time;
+//!
+//! let plan = Plan::new("order", Version(1), None, vec![PlanStep::new("charge", Kind::Pivot, Work::Call, vec![])])?;
+//! let engine = Engine::new(Member { me: NodeId(1), config: Config::new(ClusterId(1), vec![plan], 0x5eed).into() })?;
+//!
+//! let (key, name, input) = ("order-17".into(), "order".into(), [4, 7].into());
+//! let start = Command::Start { id: RequestId(1), key, name, version: Version(1), input };
+//! let (_next, effects) = engine.stepped(Input::Request(Request { now: WallTime(0), command: start }), Time::ZERO, &[]);
+//! assert!(effects.iter().any(|effect| matches!(effect, Effect::Notify { notice: Notice::Call(_), .. })));
+//! # Ok::<(), quorate::config::ConfigError>(())
+//! ```
+
+mod api;
+mod config;
+mod decide;
+mod execution;
+mod recovery;
+mod request;
+mod state;
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
+use core::time::Duration;
+
+use super::{SagaId, StepId};
+use crate::config::ConfigError;
+use crate::durable::{Identity, Journal, Limits, compact};
+use crate::id::{NodeId, id, no_nodes_inside};
+use crate::machine::{Context, Input, InputOf, Machine, Never};
+use crate::shared::Shared;
+use crate::time::{Delay, nanos};
+
+pub use api::{Call, Command, Filter, Notice, Refusal, Remedy, Request, Returned};
+pub use config::{Config, MAX_NAME_BYTES, Member, Plan, PlanStep, Work};
+pub use recovery::{Cell, Entry};
+pub use state::{Event, Outline, Status, StepState, Workflow};
+
+id!(
+    /// A wall-clock time, in nanoseconds since 1970. Unlike [`Time`](crate::time::Time), it has a meaning after a restart.
+    WallTime(u64), "ns-"
+);
+
+impl WallTime {
+    /// The time `by` later; saturates.
+    #[must_use]
+    pub fn after(self, by: Duration) -> Self {
+        Self(self.0.saturating_add(nanos(by)))
+    }
+}
+
+/// The engine asks for the time at least this often while anything waits, because the wall clock may jump.
+const MAX_NAP: Duration = Duration::from_secs(1);
+
+/// Runs sagas under the keys of the application. See [the module](self).
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Engine {
+    me: NodeId,
+    config: Shared<Config>,
+    /// Whether the identity has been emitted to disk.
+    identified: bool,
+    /// Whether this run has resumed its sagas. That needs the time, so it waits for the first request.
+    resumed: bool,
+    next_id: SagaId,
+    /// The durable lower bound of `next_id`. It is above all forgotten sagas.
+    id_floor: SagaId,
+    journal: Journal<SagaId>,
+    sagas: BTreeMap<SagaId, Retained>,
+    keys: BTreeMap<Arc<str>, SagaId>,
+    /// The next time at which each saga needs attention. One timer serves all of them.
+    alarms: BTreeSet<(WallTime, SagaId)>,
+    /// The alarm for which the timer is set.
+    armed: Option<(WallTime, SagaId)>,
+    /// The steps that wait for a free call. An entry may be outdated.
+    ready: BTreeSet<(SagaId, StepId)>,
+    /// The same for the steps that may have caused restarts. They run one at a time.
+    suspects: BTreeSet<(SagaId, StepId)>,
+    running_suspect: Option<(SagaId, StepId)>,
+    /// The number of calls without an answer.
+    calls: usize,
+}
+
+/// A saga in the table.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Retained {
+    /// Shared with notices and records, and copied on write.
+    state: Arc<Workflow>,
+    /// The index of its plan in the configuration. `None` while it is paused.
+    plan: Option<usize>,
+    /// The index of its last full entry in the journal.
+    log_index: u64,
+    alarm: Option<WallTime>,
+}
+
+impl Engine {
+    /// A new engine without durable state.
+    ///
+    /// # Errors
+    /// [`ConfigError`], if the configuration is invalid.
+    pub fn new(member: Member) -> Result<Self, ConfigError> {
+        member.config.validate()?;
+        Ok(Self {
+            me: member.me,
+            config: Shared(member.config),
+            identified: false,
+            resumed: false,
+            next_id: SagaId(1),
+            id_floor: SagaId(1),
+            journal: Journal::default(),
+            sagas: BTreeMap::new(),
+            keys: BTreeMap::new(),
+            alarms: BTreeSet::new(),
+            armed: None,
+            ready: BTreeSet::new(),
+            suspects: BTreeSet::new(),
+            running_suspect: None,
+            calls: 0,
+        })
+    }
+
+    /// The retained sagas, for checks and tests. This state is ahead of the disk: answer clients only from notices.
+    #[must_use]
+    pub fn sagas(&self) -> impl ExactSizeIterator<Item = &Workflow> {
+        self.sagas.values().map(|saga| &*saga.state)
+    }
+
+    /// The number of entries in the log.
+    #[must_use]
+    pub const fn log_entries(&self) -> u64 {
+        self.journal.len()
+    }
+
+    fn on_request(&mut self, Request { now, command }: Request, cx: &mut impl Context<Self>) {
+        let identity = Identity { cluster: self.config.cluster, node: self.me };
+        identity.persist(&mut self.identified, Cell::Identity, cx);
+        if !core::mem::replace(&mut self.resumed, true) {
+            self.resume(now, cx);
+        }
+        self.on_command(command, now, cx);
+        self.ring_alarms(now, cx);
+        self.call_ready_steps(now, cx);
+        let first = self.alarms.first().copied();
+        if core::mem::replace(&mut self.armed, first) != first {
+            let nap = first.map(|(at, _)| Duration::from_nanos(at.0.saturating_sub(now.0)).min(MAX_NAP));
+            match nap {
+                Some(nap) => cx.set_timer((), Delay::exactly(nap)),
+                None => cx.cancel_timer(()),
+            }
+        }
+        let sagas = (self.sagas.len() as u64).saturating_add(64);
+        let limits = Limits::soft(self.config.log_entries_per_saga.saturating_mul(sagas));
+        compact(self, |engine| &mut engine.journal, limits, Self::copy, cx);
+    }
+}
+
+impl Machine for Engine {
+    type Config = Member;
+    type Message = Never;
+    type Timer = ();
+    type Request = Request;
+    type Cell = Cell;
+    type Entry = Entry;
+    type Notice = Notice;
+
+    fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
+        match input {
+            Input::Request(request) => self.on_request(request, cx),
+            Input::Start | Input::Timer(()) if !self.resumed || !self.alarms.is_empty() => {
+                // Immediate: the notice states nothing. It is repeated, in case the application drops its tick.
+                cx.notify_immediate(Notice::TimeWanted);
+                cx.set_timer((), Delay::exactly(MAX_NAP));
+                self.armed = None;
+            }
+            _ => {}
+        }
+    }
+}
+
+no_nodes_inside!(Engine, Cell, Entry, Notice, Request, WallTime, Workflow);

@@ -1,0 +1,303 @@
+//! Requests to an engine, and its notices.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::fmt;
+
+use super::{MAX_NAME_BYTES, WallTime, Workflow};
+use crate::id::RequestId;
+use crate::saga::{Action, SagaId, StepId, Version};
+
+/// A command, and the time at which it was made.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[allow(clippy::exhaustive_structs, reason = "made by the embedder")]
+pub struct Request {
+    /// The time on the wall clock. It may go back: sleeps and retries then take longer.
+    pub now: WallTime,
+    /// The command.
+    pub command: Command,
+}
+
+/// What the application asks of an engine. A command with an `id` gets one reply with that id, and may be repeated safely.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[non_exhaustive]
+pub enum Command {
+    /// Starts a saga, unless `key` names one already.
+    Start {
+        /// Correlates the reply.
+        id: RequestId,
+        /// The application's name for this saga.
+        key: Arc<str>,
+        /// The name of the plan.
+        name: Arc<str>,
+        /// The version of the plan. A saga that has started already retains its own.
+        version: Version,
+        /// The input for every step.
+        input: Arc<[u8]>,
+    },
+    /// Reads a saga.
+    Get {
+        /// Correlates the reply.
+        id: RequestId,
+        /// The saga.
+        key: Arc<str>,
+    },
+    /// Lists sagas in the order of their start. The reply is [`Notice::Listed`].
+    List {
+        /// Correlates the reply.
+        id: RequestId,
+        /// The sagas to list.
+        filter: Filter,
+        /// Only sagas with a higher id are listed. Ids begin at 1.
+        after: SagaId,
+        /// The most sagas in the reply.
+        limit: usize,
+    },
+    /// Compensates a saga, unless it has reached its pivot.
+    Cancel {
+        /// Correlates the reply.
+        id: RequestId,
+        /// The saga.
+        key: Arc<str>,
+    },
+    /// Delivers a signal, before or while its step waits. The first one wins.
+    Signal {
+        /// Correlates the reply.
+        id: RequestId,
+        /// The saga.
+        key: Arc<str>,
+        /// The name of the step.
+        step: Arc<str>,
+        /// The result of the step.
+        value: Arc<[u8]>,
+    },
+    /// An operator's remedy for a stuck step.
+    Resolve {
+        /// Correlates the reply.
+        id: RequestId,
+        /// The saga.
+        key: Arc<str>,
+        /// The name of the step.
+        step: Arc<str>,
+        /// The remedy.
+        remedy: Remedy,
+    },
+    /// The answer to a call: see [`Call::answer`]. Ignored unless the call is the current one of its step.
+    Answer {
+        /// The saga.
+        saga: SagaId,
+        /// The step.
+        step: StepId,
+        /// The number of the call.
+        number: u32,
+        /// What the function returned.
+        returned: Returned,
+    },
+    /// Only reports the time.
+    Tick,
+}
+
+impl Command {
+    /// The id that correlates the reply, if there is one.
+    #[must_use]
+    pub const fn id(&self) -> Option<RequestId> {
+        match self {
+            Self::Start { id, .. }
+            | Self::Get { id, .. }
+            | Self::List { id, .. }
+            | Self::Cancel { id, .. }
+            | Self::Signal { id, .. }
+            | Self::Resolve { id, .. } => Some(*id),
+            Self::Answer { .. } | Self::Tick => None,
+        }
+    }
+}
+
+/// Which sagas to list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[non_exhaustive]
+pub enum Filter {
+    /// All retained sagas.
+    All,
+    /// Those that have not ended.
+    Open,
+    /// Those that are stuck, or paused because their plan is missing.
+    NeedsOperator,
+}
+
+/// What an operator found out, did or decided about a stuck step.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[non_exhaustive]
+pub enum Remedy {
+    /// Try again, with all attempts and restarts.
+    Retry,
+    /// The step is done, with this result.
+    Done(Arc<[u8]>),
+    /// The step was undone by hand.
+    Undone,
+    /// The pivot has no effect and never will have one: compensate the saga.
+    WithoutEffect,
+    /// It will never succeed. After a compensation, the earlier steps are still compensated. After any other step, those that
+    /// depend on it are skipped, and nothing is compensated. The saga ends as [`Status::GivenUp`](super::Status::GivenUp).
+    GiveUp,
+}
+
+/// What a step or a compensation returned.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[non_exhaustive]
+pub enum Returned {
+    /// It succeeded. The result of a compensation is ignored.
+    Done(Arc<[u8]>),
+    /// It will never succeed under this idempotency key, for this reason.
+    Refused(Arc<str>),
+    /// It failed or timed out, for this reason. It may have had an effect.
+    Failed(Arc<str>),
+}
+
+/// A call of a step or of its compensation.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct Call {
+    /// The saga, with its input and its durable results.
+    pub saga: Arc<Workflow>,
+    /// The step.
+    pub step: StepId,
+    /// [`Action::Do`] or [`Action::Undo`].
+    pub action: Action,
+    /// Counts the calls of the step and its compensation from 1, across restarts: a fencing token.
+    pub number: u32,
+}
+
+impl Call {
+    /// The same for all calls of this step and of its compensation, and for no other step of any saga. It has at most 40
+    /// characters: digits, `a` to `f`, and `-`.
+    #[must_use]
+    pub fn idempotency_key(&self) -> String {
+        format!("{:016x}-{}-{}", self.saga.nonce, self.saga.id.0, self.step.0)
+    }
+
+    /// The answer to this call.
+    #[must_use]
+    pub fn answer(&self, returned: Returned) -> Command {
+        Command::Answer { saga: self.saga.id, step: self.step, number: self.number, returned }
+    }
+}
+
+/// A notice to the application. All sagas in it are durable.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Notice {
+    /// The command was carried out.
+    Accepted {
+        /// The command.
+        id: RequestId,
+        /// The saga afterwards.
+        saga: Arc<Workflow>,
+    },
+    /// The key of a [`Command::Start`] names a saga with another name or other input bytes. Nothing has changed.
+    Conflict {
+        /// The command.
+        id: RequestId,
+        /// That saga.
+        saga: Arc<Workflow>,
+    },
+    /// The command was refused, and changed nothing.
+    Refused {
+        /// The command.
+        id: RequestId,
+        /// The reason.
+        reason: Refusal,
+    },
+    /// The reply to [`Command::List`].
+    Listed {
+        /// The command.
+        id: RequestId,
+        /// The sagas, ascending by id.
+        sagas: Vec<Arc<Workflow>>,
+    },
+    /// Call a function, and send [`Call::answer`].
+    Call(Call),
+    /// The saga has just ended, or one of its steps has become stuck. Not repeated after a restart.
+    Settled(Arc<Workflow>),
+    /// Send any request, such as [`Command::Tick`].
+    TimeWanted,
+}
+
+/// Why an engine refused a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Refusal {
+    /// [`Config::max_sagas`](super::Config::max_sagas) sagas are retained.
+    Full {
+        /// The limit.
+        limit: usize,
+    },
+    /// The saga would exceed [`Config::max_saga_bytes`](super::Config::max_saga_bytes).
+    TooLarge {
+        /// The size that it would have.
+        bytes: usize,
+        /// The limit.
+        limit: usize,
+    },
+    /// The key is empty, or longer than [`MAX_NAME_BYTES`].
+    InvalidKey {
+        /// Its length.
+        bytes: usize,
+    },
+    /// The plan is not configured in this version, or has changed since the saga began.
+    UnknownPlan,
+    /// No retained saga has this key.
+    UnknownKey,
+    /// The saga has no step of this name. For a signal: none that waits for one.
+    UnknownStep,
+    /// The saga has reached its pivot or is completed, so it cannot be cancelled.
+    PastPivot,
+    /// The signal's deadline has passed, or the saga no longer runs forward.
+    SignalTooLate,
+    /// The step has received another signal.
+    AlreadySignalled,
+    /// The step is not stuck.
+    NotStuck,
+    /// The remedy does not fit the step, or its direction.
+    InvalidRemedy,
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Full { limit } => {
+                return write!(f, "max_sagas, {limit}, are retained: raise it, shorten the retention, or wait");
+            }
+            Self::TooLarge { bytes, limit } => {
+                return write!(f, "the saga would have {bytes} bytes, but max_saga_bytes is {limit}: store less in it");
+            }
+            Self::InvalidKey { bytes } => {
+                return write!(f, "the key has {bytes} bytes, but must have 1 to {MAX_NAME_BYTES}");
+            }
+            Self::UnknownPlan => "the saga's definition is missing or has changed: register it in that version",
+            Self::UnknownKey => "no saga has this key: it was never started, or its retention has passed",
+            Self::UnknownStep => "the saga has no such step or signal: check the name",
+            Self::PastPivot => "the saga has reached its pivot, or is completed: too late to cancel it",
+            Self::SignalTooLate => "too late: the signal's deadline has passed, or the saga no longer runs forward",
+            Self::AlreadySignalled => "the step has received another signal, which stays in force",
+            Self::NotStuck => "the step is not stuck",
+            Self::InvalidRemedy => {
+                "only a pivot can be without effect, only a stuck compensation undone, and only a stuck step done"
+            }
+        })
+    }
+}
+
+impl core::error::Error for Refusal {}

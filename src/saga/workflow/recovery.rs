@@ -1,0 +1,178 @@
+//! The durable records of an engine, crash recovery, and invariants. All sagas share one [journal](crate::durable::Journal).
+
+use alloc::collections::BTreeSet;
+use alloc::sync::Arc;
+
+use super::{Engine, Event, Member, Retained, Workflow};
+use crate::durable::{
+    DurableState, IDENTITY, Identity, Image, JOURNAL, Record, Recover, RecoverError, read_cell, replay,
+};
+use crate::id::CellId;
+use crate::machine::Context;
+use crate::saga::{EPOCH, MAX_STEPS, SagaId, StepSet};
+
+/// The cell of [`Cell::IdFloor`]. Orchestrators use the cells below it.
+const ID_FLOOR: CellId = CellId(3);
+
+/// The value of a durable cell.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[non_exhaustive]
+pub enum Cell {
+    /// The owner of the durable state.
+    Identity(Identity),
+    /// An id above all forgotten sagas. Written before a saga is removed.
+    IdFloor(SagaId),
+}
+
+/// An entry of the log.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[non_exhaustive]
+pub enum Entry {
+    /// The complete state of a saga with its key, written at its start and again at compaction.
+    Saga(Arc<Workflow>),
+    /// An event of a saga.
+    Event(SagaId, Event),
+    /// The retention of the saga has passed.
+    Forgotten(SagaId),
+}
+
+impl Engine {
+    /// Applies an event and records it.
+    pub(super) fn record(&mut self, id: SagaId, event: Event, cx: &mut impl Context<Self>) {
+        let Some(saga) = self.sagas.get_mut(&id) else { return };
+        Arc::make_mut(&mut saga.state).apply(&event);
+        self.journal.append_event(Entry::Event(id, event), cx);
+    }
+
+    /// Appends the current state of a saga again, for compaction.
+    pub(super) fn copy(&mut self, id: SagaId, cx: &mut impl Context<Self>) {
+        let Some(saga) = self.sagas.get_mut(&id) else { return };
+        saga.log_index = self.journal.append(id, Some(saga.log_index), Entry::Saga(Arc::clone(&saga.state)), cx);
+    }
+
+    pub(super) fn forget(&mut self, id: SagaId, cx: &mut impl Context<Self>) {
+        let Some(saga) = self.sagas.remove(&id) else { return };
+        // Before the removal: without this record, a later saga could get the same id.
+        if id >= self.id_floor {
+            self.id_floor = self.next_id;
+            cx.persist(Record::Put { cell: ID_FLOOR, value: Cell::IdFloor(self.id_floor) });
+        }
+        self.keys.remove(&saga.state.key);
+        self.journal.release(Some(saga.log_index));
+        self.journal.append_event(Entry::Forgotten(id), cx);
+    }
+
+    /// Restores one entry. `orphans` collects the sagas whose first entry was discarded: a later one must restate or forget them.
+    fn restore(&mut self, index: u64, entry: Entry, orphans: &mut BTreeSet<SagaId>) -> Result<(), RecoverError> {
+        self.journal.restore(index)?;
+        match entry {
+            Entry::Saga(mut state) => {
+                let (id, plan) = (state.id, self.config.plan_of(&state));
+                if let Some(plan) = plan.and_then(|plan| self.config.plans.get(plan)) {
+                    // Equal names, which all sagas of the plan then share.
+                    Arc::make_mut(&mut state).outline = Arc::clone(&plan.outline);
+                }
+                orphans.remove(&id);
+                self.next_id = self.next_id.max(SagaId(id.0.saturating_add(1)));
+                let old = self.sagas.insert(id, Retained { state, plan, log_index: index, alarm: None });
+                self.journal.set_owner(id, old.map(|old| old.log_index));
+            }
+            Entry::Event(id, event) => match self.sagas.get_mut(&id) {
+                Some(saga) => Arc::make_mut(&mut saga.state).apply(&event),
+                None => _ = orphans.insert(id),
+            },
+            Entry::Forgotten(id) => {
+                orphans.remove(&id);
+                self.journal.release(self.sagas.remove(&id).map(|saga| saga.log_index));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the engine's own invariants.
+    ///
+    /// # Errors
+    /// The violated invariant: a bug in this crate.
+    pub fn check(&self) -> Result<(), &'static str> {
+        let mut running = 0;
+        for (id, Retained { state, alarm, .. }) in &self.sagas {
+            if self.keys.get(&state.key) != Some(id) || *id >= self.next_id {
+                return Err("two sagas have the same key, or an id is out of range");
+            }
+            self.check_saga(state)?;
+            let calls = state.steps_where(|step| step.running.is_some()).len();
+            running += calls;
+            let queued = |queue: &BTreeSet<_>| {
+                StepSet::first(state.steps.len()).iter().any(|step| queue.contains(&(*id, step)))
+            };
+            let goes_on = calls > 0 || queued(&self.ready) || queued(&self.suspects);
+            let wakes = alarm.is_some_and(|at| self.alarms.contains(&(at, *id)));
+            if self.resumed && self.planned(*id).is_some() && !goes_on && !wakes && state.stuck().is_empty() {
+                return Err("a saga makes no progress, but is not stuck");
+            }
+        }
+        if self.resumed && (running != self.calls || running > self.config.max_calls) {
+            return Err("the running calls are miscounted, or above their limit");
+        }
+        if self.keys.len() != self.sagas.len() || self.alarms.len() > self.sagas.len() {
+            return Err("a key or an alarm has no saga");
+        }
+        self.journal.check(self.sagas.iter().map(|(id, saga)| (*id, saga.log_index)))
+    }
+
+    fn check_saga(&self, saga: &Workflow) -> Result<(), &'static str> {
+        let steps = saga.steps.len();
+        if steps > MAX_STEPS || steps != saga.outline.steps.len() || steps != saga.progress.failed_attempts.len() {
+            return Err("a saga has too many steps, or not one state for each");
+        }
+        let Some((_, plan)) = self.planned(saga.id) else { return Ok(()) };
+        saga.progress.check(&plan.definition)?;
+        let turn = saga.progress.steps_to_call(&plan.definition);
+        if !turn.is_superset(saga.steps_where(|step| step.running.is_some())) {
+            return Err("a step runs out of turn");
+        }
+        if saga.ended_at.is_some() && !turn.union(saga.stuck()).is_empty() {
+            return Err("a saga has ended before its steps");
+        }
+        Ok(())
+    }
+}
+
+impl Recover for Engine {
+    /// `applied` is ignored.
+    fn recover(
+        member: Member,
+        stored: &(impl DurableState<Cell, Entry> + ?Sized),
+        _applied: u64,
+    ) -> Result<Self, RecoverError> {
+        let mut engine = Self::new(member).map_err(RecoverError::config)?;
+        let found = read_cell!(stored, IDENTITY, Cell::Identity(found) => found);
+        let own = Identity { cluster: engine.config.cluster, node: engine.me };
+        engine.identified = own.recover(found, stored, &[ID_FLOOR])?;
+        if stored.cell(EPOCH)?.is_some() {
+            return Err(RecoverError::Inconsistent("the store belongs to an orchestrator"));
+        }
+        engine.id_floor = read_cell!(stored, ID_FLOOR, Cell::IdFloor(id) => id).unwrap_or(engine.id_floor);
+        engine.next_id = engine.id_floor;
+        let mut orphans = BTreeSet::new();
+        replay(stored, JOURNAL, |index, entry| engine.restore(index, entry, &mut orphans))?;
+        if !orphans.is_empty() {
+            return Err(RecoverError::Inconsistent("the log has events of a saga, but not its state"));
+        }
+        engine.keys = engine.sagas().map(|saga| (Arc::clone(&saga.key), saga.id)).collect();
+        engine.check().map_err(RecoverError::Inconsistent)?;
+        Ok(engine)
+    }
+
+    fn check_durable_state(&self, image: &Image<Cell, Entry>) -> Result<(), &'static str> {
+        let twin = Self::recover(self.config.member(self.me), image, 0).map_err(|_| "durable state is invalid")?;
+        if (twin.identified, twin.next_id, &twin.journal) != (self.identified, self.next_id, &self.journal) {
+            return Err("the durable identity, next id or log differs");
+        }
+        if twin.sagas().eq(self.sagas()) { Ok(()) } else { Err("the durable state of a saga differs") }
+    }
+}

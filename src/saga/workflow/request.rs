@@ -1,0 +1,156 @@
+//! Handles the commands of applications and operators. Every reply waits for the records before it.
+
+use alloc::sync::Arc;
+use core::ops::Bound;
+
+use super::{
+    Command, Engine, Entry, Event, Filter, MAX_NAME_BYTES, Notice, Refusal, Remedy, Retained, Status, WallTime, Work,
+    Workflow,
+};
+use crate::machine::Context;
+use crate::saga::{Action, Cause, Event as Progress, Kind, SagaId, Version};
+
+impl Engine {
+    pub(super) fn on_command(&mut self, command: Command, now: WallTime, cx: &mut impl Context<Self>) {
+        let (id, outcome) = match command {
+            Command::Start { id, key, name, version, input } => match self.saga_of(&key) {
+                Some(saga) if saga.outline.name == name && saga.progress.input == input => (id, Ok(saga.id)),
+                Some(saga) => return cx.notify(Notice::Conflict { id, saga: Arc::clone(saga) }),
+                None => (id, self.start(key, (&name, version), input, now, cx)),
+            },
+            Command::Get { id, key } => (id, self.saga_of(&key).map(|saga| saga.id).ok_or(Refusal::UnknownKey)),
+            Command::Cancel { id, key } => (id, self.change(&key, now, cx, Self::cancel)),
+            Command::Signal { id, key, step, value } => {
+                (id, self.change(&key, now, cx, |engine, saga| engine.signal(saga, &step, value)))
+            }
+            Command::Resolve { id, key, step, remedy } => {
+                (id, self.change(&key, now, cx, |engine, saga| engine.resolve(saga, &step, remedy)))
+            }
+            Command::List { id, filter, after, limit } => {
+                let later = self.sagas.range((Bound::Excluded(after), Bound::Unbounded)).map(|(_, saga)| saga);
+                let listed = later.filter(|saga| is_listed(saga, filter)).take(limit);
+                return cx.notify(Notice::Listed { id, sagas: listed.map(|saga| Arc::clone(&saga.state)).collect() });
+            }
+            Command::Answer { saga, step, number, returned } => {
+                return self.on_answer((saga, step, number), returned, now, cx);
+            }
+            Command::Tick => return,
+        };
+        cx.notify(match outcome.and_then(|saga| self.sagas.get(&saga).ok_or(Refusal::UnknownKey)) {
+            Ok(saga) => Notice::Accepted { id, saga: Arc::clone(&saga.state) },
+            Err(reason) => Notice::Refused { id, reason },
+        });
+    }
+
+    fn saga_of(&self, key: &str) -> Option<&Arc<Workflow>> {
+        Some(&self.sagas.get(self.keys.get(key)?)?.state)
+    }
+
+    fn start(
+        &mut self,
+        key: Arc<str>,
+        (name, version): (&str, Version),
+        input: Arc<[u8]>,
+        now: WallTime,
+        cx: &mut impl Context<Self>,
+    ) -> Result<SagaId, Refusal> {
+        if !(1..=MAX_NAME_BYTES).contains(&key.len()) {
+            return Err(Refusal::InvalidKey { bytes: key.len() });
+        }
+        self.check_size(0, &input)?;
+        let index = self.config.find(name, version);
+        let plan = index.and_then(|index| self.config.plans.get(index)).ok_or(Refusal::UnknownPlan)?;
+        let id = self.next_id;
+        let next = id.0.checked_add(1).filter(|_| self.sagas.len() < self.config.max_sagas);
+        self.next_id = SagaId(next.ok_or(Refusal::Full { limit: self.config.max_sagas })?);
+        let state = Arc::new(Workflow::new(id, self.config.nonce, Arc::clone(&key), plan, input, now));
+        let log_index = self.journal.append(id, None, Entry::Saga(Arc::clone(&state)), cx);
+        self.sagas.insert(id, Retained { state, plan: index, log_index, alarm: None });
+        self.keys.insert(key, id);
+        self.advance(id, now, cx);
+        Ok(id)
+    }
+
+    /// Records the event that `decide` returns for the saga of `key`; none if the command is a repetition.
+    fn change(
+        &mut self,
+        key: &str,
+        now: WallTime,
+        cx: &mut impl Context<Self>,
+        decide: impl FnOnce(&Self, SagaId) -> Result<Option<Event>, Refusal>,
+    ) -> Result<SagaId, Refusal> {
+        let id = *self.keys.get(key).ok_or(Refusal::UnknownKey)?;
+        // A deadline that has passed comes first, even if its alarm is late.
+        self.advance(id, now, cx);
+        if let Some(event) = decide(self, id)? {
+            self.record(id, event, cx);
+            self.advance(id, now, cx);
+        }
+        Ok(id)
+    }
+
+    fn cancel(&self, id: SagaId) -> Result<Option<Event>, Refusal> {
+        let (saga, plan) = self.planned(id).ok_or(Refusal::UnknownPlan)?;
+        match saga.progress.cause {
+            Some(_) => Ok(None),
+            None if saga.progress.can_start_compensation(&plan.definition) => {
+                Ok(Some(Event::compensate(Cause::Cancelled)))
+            }
+            None => Err(Refusal::PastPivot),
+        }
+    }
+
+    fn signal(&self, id: SagaId, name: &str, value: Arc<[u8]>) -> Result<Option<Event>, Refusal> {
+        let (saga, plan) = self.planned(id).ok_or(Refusal::UnknownPlan)?;
+        let waits = |step: &_| matches!(plan.work(*step), Some(Work::Signal(_) | Work::OptionalSignal(_)));
+        let step = saga.step_named(name).filter(waits).ok_or(Refusal::UnknownStep)?;
+        if let Some(first) = saga.step(step).and_then(|step| step.result.as_ref()) {
+            return if *first == value { Ok(None) } else { Err(Refusal::AlreadySignalled) };
+        }
+        let has_expired = saga.progress.done.union(saga.progress.stuck).contains(step);
+        if has_expired || saga.progress.cause.is_some() || saga.ended_at.is_some() {
+            return Err(Refusal::SignalTooLate);
+        }
+        self.check_size(saga.size_bytes(), &value)?;
+        Ok(Some(Event::Signalled(step, value)))
+    }
+
+    fn resolve(&self, id: SagaId, name: &str, remedy: Remedy) -> Result<Option<Event>, Refusal> {
+        let (saga, plan) = self.planned(id).ok_or(Refusal::UnknownPlan)?;
+        let step = saga.step_named(name).ok_or(Refusal::UnknownStep)?;
+        if remedy == Remedy::GiveUp && saga.given_up.contains(step) {
+            return Ok(None);
+        }
+        if !saga.stuck().contains(step) {
+            return Err(Refusal::NotStuck);
+        }
+        let kind = plan.definition.step(step).map(|step| step.kind);
+        Ok(Some(match (remedy, saga.progress.direction()) {
+            (Remedy::Retry, _) => Event::Progress(Progress::Unstuck(step)),
+            (Remedy::GiveUp, _) => Event::GivenUp(step),
+            (Remedy::Undone, Action::Undo) => Event::Progress(Progress::Undone(step)),
+            (Remedy::WithoutEffect, Action::Do) if kind == Some(Kind::Pivot) => {
+                Event::Progress(Progress::Refused(step))
+            }
+            (Remedy::Done(result), Action::Do) => {
+                self.check_size(saga.size_bytes(), &result)?;
+                Event::Done(step, result)
+            }
+            _ => return Err(Refusal::InvalidRemedy),
+        }))
+    }
+
+    /// Checks that `value` fits into a saga of `used` bytes.
+    pub(super) fn check_size(&self, used: usize, value: &[u8]) -> Result<(), Refusal> {
+        let (bytes, limit) = (used.saturating_add(value.len()), self.config.max_saga_bytes);
+        if bytes <= limit { Ok(()) } else { Err(Refusal::TooLarge { bytes, limit }) }
+    }
+}
+
+fn is_listed(saga: &Retained, filter: Filter) -> bool {
+    match filter {
+        Filter::All => true,
+        Filter::Open => saga.state.ended_at.is_none(),
+        Filter::NeedsOperator => matches!(saga.state.status(saga.plan.is_some()), Status::Stuck | Status::Paused),
+    }
+}

@@ -1,0 +1,269 @@
+//! The durable state of a saga, and the events that change it. Applying an event needs no plan, so a saga recovers without one.
+
+use alloc::sync::Arc;
+use alloc::vec;
+use alloc::vec::Vec;
+
+use super::{Plan, WallTime};
+use crate::saga::{Action, Cause, Event as Progress, SagaId, SagaState, StepId, StepSet};
+
+/// The names of a plan. Each saga stores them, so that it can be reported after its plan was removed.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[non_exhaustive]
+pub struct Outline {
+    /// The name of the plan.
+    pub name: Arc<str>,
+    /// The names of its steps.
+    pub steps: Vec<Arc<str>>,
+}
+
+/// The durable state of a saga.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[non_exhaustive]
+pub struct Workflow {
+    /// Counts the sagas of the store from 1. Never reused.
+    pub id: SagaId,
+    /// The [`Config::nonce`](super::Config::nonce) at its start.
+    pub nonce: u64,
+    /// The application's name for it.
+    pub key: Arc<str>,
+    /// The names of its plan.
+    pub outline: Arc<Outline>,
+    /// Its input, its direction, and which steps are done.
+    pub progress: SagaState<Arc<[u8]>>,
+    /// The rest of the state of each step.
+    pub steps: Vec<StepState>,
+    /// The steps that an operator gave up.
+    pub given_up: StepSet,
+    /// The time of its start.
+    pub started_at: WallTime,
+    /// The time of its end.
+    pub ended_at: Option<WallTime>,
+}
+
+/// The durable state of a step.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[non_exhaustive]
+pub struct StepState {
+    /// What it returned, or its signal.
+    pub result: Option<Arc<[u8]>>,
+    /// The reason of its last refusal or failure, unless it succeeded afterwards.
+    pub error: Option<Arc<str>>,
+    /// The end of its sleep, of its wait for a signal, or of its backoff.
+    pub wakes_at: Option<WallTime>,
+    /// The call that has no answer yet.
+    pub running: Option<Action>,
+    /// The number of its calls, in both directions.
+    pub calls: u32,
+    /// The restarts during its calls, in the current direction.
+    pub restarts: u16,
+    /// Whether it was refused in the current direction.
+    pub is_refused: bool,
+    /// Whether a call has succeeded or has an unknown outcome, and no compensation has succeeded.
+    pub may_have_effect: bool,
+}
+
+/// An event of a saga: one record.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[non_exhaustive]
+pub enum Event {
+    /// An event that orchestrators have as well.
+    Progress(Progress),
+    /// The step or its compensation is called.
+    Called(StepId),
+    /// The step is done, with this result.
+    Done(StepId, Arc<[u8]>),
+    /// The call was refused, or a signal did not arrive.
+    Refused(StepId, Arc<str>),
+    /// The call failed, with an unknown outcome. The next one is not made before this time.
+    Failed(StepId, Arc<str>, WallTime),
+    /// The engine restarted during the call.
+    Interrupted(StepId),
+    /// The step begins to wait, until this time.
+    WaitsUntil(StepId, WallTime),
+    /// The step's signal has arrived.
+    Signalled(StepId, Arc<[u8]>),
+    /// An operator gave the step up.
+    GivenUp(StepId),
+    /// The saga has ended.
+    Ended(WallTime),
+}
+
+/// How far a saga is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Status {
+    /// It runs forward, sleeps, or waits for a signal.
+    Running,
+    /// Its steps are being undone.
+    Compensating,
+    /// A step can be neither finished nor undone, and needs an operator.
+    Stuck,
+    /// Its definition is missing or has changed. It continues after a restart with the original one.
+    Paused,
+    /// An end: every step is done.
+    Completed,
+    /// An end: no step has an effect.
+    Compensated,
+    /// An end: an operator gave a step up. Effects may remain.
+    GivenUp,
+}
+
+impl Workflow {
+    pub(super) fn new(id: SagaId, nonce: u64, key: Arc<str>, plan: &Plan, input: Arc<[u8]>, now: WallTime) -> Self {
+        Self {
+            id,
+            nonce,
+            key,
+            outline: Arc::clone(&plan.outline),
+            progress: SagaState::new(&plan.definition, input),
+            steps: vec![StepState::default(); plan.outline.steps.len()],
+            given_up: StepSet::EMPTY,
+            started_at: now,
+            ended_at: None,
+        }
+    }
+
+    /// How far the saga is. `has_plan`: whether [its plan](super::Config::plan_of) is configured.
+    #[must_use]
+    pub fn status(&self, has_plan: bool) -> Status {
+        match (self.ended_at, self.progress.cause) {
+            (Some(_), _) if !self.given_up.is_empty() => Status::GivenUp,
+            (Some(_), Some(_)) => Status::Compensated,
+            (Some(_), None) => Status::Completed,
+            (None, _) if !has_plan => Status::Paused,
+            (None, _) if !self.stuck().is_empty() => Status::Stuck,
+            (None, Some(_)) => Status::Compensating,
+            (None, None) => Status::Running,
+        }
+    }
+
+    /// The steps that need an operator.
+    #[must_use]
+    pub const fn stuck(&self) -> StepSet {
+        self.progress.stuck.difference(self.given_up)
+    }
+
+    /// The steps whose effect exists or may exist.
+    #[must_use]
+    pub fn effects(&self) -> StepSet {
+        self.steps_where(|step| step.may_have_effect || step.running.is_some())
+    }
+
+    /// The step with this name.
+    #[must_use]
+    pub fn step_named(&self, name: &str) -> Option<StepId> {
+        let at = self.outline.steps.iter().position(|step| **step == *name)?;
+        u8::try_from(at).ok().map(StepId)
+    }
+
+    /// The state of a step.
+    #[must_use]
+    pub fn step(&self, step: StepId) -> Option<&StepState> {
+        self.steps.get(usize::from(step.0))
+    }
+
+    /// The bytes of the input and of all results.
+    #[must_use]
+    pub fn size_bytes(&self) -> usize {
+        let results = self.steps.iter().filter_map(|step| step.result.as_ref());
+        results.fold(self.progress.input.len(), |sum, result| sum.saturating_add(result.len()))
+    }
+
+    pub(super) fn steps_where(&self, holds: impl Fn(&StepState) -> bool) -> StepSet {
+        (0..=u8::MAX).zip(&self.steps).filter(|(_, step)| holds(step)).map(|(id, _)| StepId(id)).collect()
+    }
+
+    /// Applies an event, when it happens and again at recovery.
+    pub(super) fn apply(&mut self, event: &Event) {
+        let direction = self.progress.direction();
+        match event {
+            Event::Progress(event) => self.apply_progress(*event),
+            Event::Called(id) => self.change(*id, |step| {
+                (step.running, step.wakes_at, step.calls) = (Some(direction), None, step.calls.saturating_add(1));
+            }),
+            Event::Done(id, result) => {
+                self.change(*id, |step| {
+                    (step.running, step.result, step.may_have_effect) = (None, Some(Arc::clone(result)), true);
+                });
+                // During compensation the step stays pending: otherwise the steps after it would count as called.
+                if direction == Action::Do {
+                    self.apply_progress(Progress::Done(*id));
+                }
+            }
+            Event::Refused(id, reason) => self.change(*id, |step| {
+                step.is_refused = step.running.take().is_none_or(|action| action == direction);
+                step.error = Some(Arc::clone(reason));
+            }),
+            Event::Failed(id, reason, retry_at) => {
+                if self.end_in_doubt(*id) {
+                    let failed = self.progress.failed_attempts.get(*id).saturating_add(1);
+                    self.progress.apply(Progress::AttemptFailed(*id, failed));
+                    self.change(*id, |step| step.wakes_at = Some(*retry_at));
+                }
+                self.change(*id, |step| step.error = Some(Arc::clone(reason)));
+            }
+            Event::Interrupted(id) => {
+                let counts = u16::from(self.end_in_doubt(*id));
+                self.change(*id, |step| {
+                    step.restarts = step.restarts.saturating_add(counts);
+                    step.error = Some("the process stopped, or lost its leadership, during the call".into());
+                });
+            }
+            Event::WaitsUntil(id, at) => self.change(*id, |step| step.wakes_at = Some(*at)),
+            Event::Signalled(id, value) => self.change(*id, |step| step.result = Some(Arc::clone(value))),
+            Event::GivenUp(id) => {
+                self.given_up.insert(*id);
+                // A compensation makes way for the earlier ones. Any other step stays stuck, and so blocks the later ones.
+                if direction == Action::Undo {
+                    self.progress.apply(Progress::Undone(*id));
+                }
+            }
+            Event::Ended(at) => self.ended_at = Some(*at),
+        }
+    }
+
+    fn apply_progress(&mut self, event: Progress) {
+        let before = self.progress.direction();
+        self.progress.apply(event);
+        let renew = |step: &mut StepState| (step.is_refused, step.restarts, step.wakes_at) = (false, 0, None);
+        match event {
+            Progress::Undone(id) | Progress::Refused(id) => {
+                self.change(id, |step| (step.running, step.may_have_effect) = (None, false));
+            }
+            Progress::Done(id) => self.change(id, |step| step.error = None),
+            Progress::Unstuck(id) => self.change(id, renew),
+            _ => {}
+        }
+        if self.progress.direction() != before {
+            self.steps.iter_mut().for_each(renew);
+        }
+    }
+
+    /// Ends a call whose outcome is unknown. Returns whether it went in the saga's current direction.
+    fn end_in_doubt(&mut self, id: StepId) -> bool {
+        let action = self.step(id).and_then(|step| step.running);
+        self.change(id, |step| (step.running, step.may_have_effect) = (None, true));
+        action == Some(self.progress.direction())
+    }
+
+    fn change(&mut self, id: StepId, change: impl FnOnce(&mut StepState)) {
+        if let Some(step) = self.steps.get_mut(usize::from(id.0)) {
+            change(step);
+        }
+    }
+}
+
+impl Event {
+    pub(super) const fn compensate(cause: Cause) -> Self {
+        Self::Progress(Progress::CompensationStarted(cause))
+    }
+}
