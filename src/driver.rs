@@ -65,8 +65,12 @@ mod options;
 mod peer;
 mod peers;
 mod redb_store;
+#[cfg(feature = "saga")]
+mod reply;
 mod rng;
 mod runtime;
+#[cfg(feature = "saga")]
+pub mod sagas;
 #[cfg(feature = "raft")]
 pub mod service;
 mod socket;
@@ -87,6 +91,8 @@ pub use metrics::Metrics;
 pub use node::{Handle, Notices, Stopped, start, start_recovered};
 pub use options::{Limits, Options};
 pub use redb_store::RedbStore;
+#[cfg(feature = "saga")]
+pub use reply::Reply;
 pub use runtime::Runtime;
 pub use store::{Store, StoreError};
 pub use undeliverable::{OnUndeliverable, Undeliverable};

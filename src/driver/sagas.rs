@@ -1,0 +1,243 @@
+//! Durable sagas of your own functions (durable execution, workflows): in one directory, or replicated with Raft.
+//!
+//! Define a [`Saga`], open [`Sagas`] with a [`Setup`], and start sagas under your own keys. The model-checked
+//! [`Engine`](crate::saga::workflow) makes every decision and states the promises. This module only calls your functions.
+//!
+//! ```
+//! use quorate::driver::sagas::{Failure, Saga, Setup, Status, Step};
+//!
+//! fn reserve(step: Step<u32>) -> Result<String, Failure> {
+//!     Ok(format!("{} lamps under {}", step.input, step.idempotency_key()))
+//! }
+//! fn release(_: Step<u32>, reservation: Option<String>) -> Result<(), Failure> {
+//!     Ok(println!("released {reservation:?}"))
+//! }
+//! fn charge(_: Step<u32>) -> Result<u64, Failure> {
+//!     Err(Failure::refused("the card has expired"))
+//! }
+//!
+//! let order = Saga::new("order").blocking_step("reserve", reserve, release).blocking_pivot("charge", charge);
+//! # let directory = tempfile::tempdir()?;
+//! let sagas = Setup::new().with(&order).open(&directory)?;
+//! let report = sagas.run(&order, "order-17", &2).wait()?;
+//! assert_eq!((report.status(), report.error("charge")), (Status::Compensated, Some("the card has expired")));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! # Duties of your functions
+//! - **Deduplicate by [`Step::idempotency_key`].** A function is called again after a failure, a timeout or a crash.
+//! - **A compensation without a result must bar the key** at the other system. The step's request may still be on its way, or
+//!   running on a deposed leader. Within one process, no two calls for a key overlap.
+//!
+//! | file | concern |
+//! |---|---|
+//! | `definition.rs` | a saga, and its functions without their types |
+//! | `step.rs` | what a function receives and returns |
+//! | `report.rs`, `error.rs` | what a caller receives |
+//! | `setup.rs` | the configuration; opens the store, and starts the node |
+//! | `router.rs` | passes notices to the callers and the workers |
+//! | `workers.rs` | runs functions on threads or on tokio, with timeouts |
+
+mod definition;
+mod error;
+mod report;
+mod router;
+mod setup;
+mod step;
+mod workers;
+
+use core::any::{TypeId, type_name};
+use core::fmt;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::NodeError;
+use super::monitor::block_on;
+use crate::id::RequestId;
+use crate::saga::workflow::{Command, Remedy, Request, WallTime};
+use crate::saga::{Resolution, SagaId};
+
+pub use crate::saga::workflow::{Filter, Refusal, Status};
+pub use definition::Saga;
+pub use error::Error;
+pub use report::Report;
+pub use setup::Setup;
+pub use step::{Failure, Step};
+
+use router::{Expect, Requests};
+use setup::Running;
+use workers::Workers;
+
+/// The future result of a request to [`Sagas`]: `.await` it, or block with `.wait()`.
+pub type Reply<T> = super::reply::Reply<T, Error>;
+
+/// An input, a result or a signal. Implemented for every type that serde can write and read.
+pub trait Value: Serialize + DeserializeOwned + Send + 'static {}
+impl<T: Serialize + DeserializeOwned + Send + 'static> Value for T {}
+
+/// The handle of a running store of sagas. Clones share it, and dropping the last one stops the node.
+///
+/// Each method submits its request at once. Replies report only what is durable. After any [`Error`], a request may be repeated.
+#[derive(Clone)]
+pub struct Sagas(Arc<Node>);
+
+struct Node {
+    running: Running,
+    requests: Arc<Requests>,
+    workers: Arc<Workers>,
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        self.running.shutdown();
+    }
+}
+
+impl fmt::Debug for Sagas {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Sagas").finish_non_exhaustive()
+    }
+}
+
+impl Sagas {
+    /// Starts `saga` under `key`, such as an order number, and replies once that is durable.
+    ///
+    /// Until the [retention](crate::saga::workflow::Config::retention) after its end has passed, the key names this saga. Starting
+    /// it again with an equal input returns it, even from a later version. Any other start fails with [`Error::KeyInUse`].
+    pub fn start<I: Value + PartialEq>(&self, saga: &Saga<I>, key: &str, input: &I) -> Reply<Report> {
+        self.begin(saga, key, input, false)
+    }
+
+    /// [Starts](Self::start) a saga, and [waits](Self::wait) for its end.
+    pub fn run<I: Value + PartialEq>(&self, saga: &Saga<I>, key: &str, input: &I) -> Reply<Report> {
+        self.begin(saga, key, input, true)
+    }
+
+    fn begin<I: Value + PartialEq>(&self, saga: &Saga<I>, key: &str, input: &I, awaits: bool) -> Reply<Report> {
+        let (name, version, catalog) = (Arc::clone(&saga.defined.name), saga.defined.version, &self.0.requests.catalog);
+        let is_it = |other: &&definition::Defined| other.name == name && other.version == version;
+        if catalog.definitions.iter().find(is_it).is_some_and(|other| other.input != TypeId::of::<I>()) {
+            return Reply::failed(Error::WrongType { name: name.to_string(), found: type_name::<I>() });
+        }
+        let input = match catalog.encode(input) {
+            Ok(input) => input,
+            Err(error) => return Reply::failed(error),
+        };
+        let (promise, reply) = Reply::new();
+        let start = Some(router::Start { name: Arc::clone(&name), input: Arc::clone(&input), are_equal: are_equal::<I> });
+        self.submit(Expect::Saga { promise, awaits, start }, |id| Command::Start { id, key: key.into(), name, version, input });
+        reply
+    }
+
+    /// Waits until the saga has ended. Fails with [`Error::NeedsOperator`] if it is stuck or paused, or becomes stuck.
+    pub fn wait(&self, key: &str) -> Reply<Report> {
+        self.ask(true, |id| Command::Get { id, key: key.into() })
+    }
+
+    /// Reports how far the saga is.
+    pub fn get(&self, key: &str) -> Reply<Report> {
+        self.ask(false, |id| Command::Get { id, key: key.into() })
+    }
+
+    /// Lists up to `limit` sagas in the order of their start. `after` is the [id](Report::id) of the last one of the previous
+    /// page.
+    pub fn list(&self, filter: Filter, after: Option<SagaId>, limit: usize) -> Reply<Vec<Report>> {
+        let (promise, reply) = Reply::new();
+        self.submit(Expect::List(promise), |id| Command::List { id, filter, after: after.unwrap_or_default(), limit });
+        reply
+    }
+
+    /// Starts the compensation, unless the saga has reached its pivot. A running step is awaited, then compensated.
+    pub fn cancel(&self, key: &str) -> Reply<Report> {
+        self.ask(false, |id| Command::Cancel { id, key: key.into() })
+    }
+
+    /// Delivers the [signal](Saga::signal) `name`, before or while the saga waits for it. The first signal wins, unless the
+    /// deadline has passed. A repetition is recognised by its encoded bytes.
+    pub fn signal<T: Value>(&self, key: &str, name: &str, value: &T) -> Reply<Report> {
+        match self.0.requests.catalog.encode_result(name, value) {
+            Ok(value) => self.ask(false, |id| Command::Signal { id, key: key.into(), step: name.into(), value }),
+            Err(error) => Reply::failed(error),
+        }
+    }
+
+    /// Resolves a stuck step. [`Resolution::Succeeded`] is for a compensation that was done by hand; a step needs a result, so
+    /// use [`complete`](Self::complete) for it.
+    pub fn resolve(&self, key: &str, step: &str, resolution: Resolution) -> Reply<Report> {
+        let remedy = match resolution {
+            Resolution::Retry => Remedy::Retry,
+            Resolution::Succeeded => Remedy::Undone,
+            Resolution::WithoutEffect => Remedy::WithoutEffect,
+        };
+        self.remedy(key, step, remedy)
+    }
+
+    /// Records that a stuck step has happened, by hand or after all, with this result.
+    pub fn complete<T: Value>(&self, key: &str, step: &str, result: &T) -> Reply<Report> {
+        match self.0.requests.catalog.encode_result(step, result) {
+            Ok(result) => self.remedy(key, step, Remedy::Done(result)),
+            Err(error) => Reply::failed(error),
+        }
+    }
+
+    /// Gives up a stuck step or compensation for good: see [`Remedy::GiveUp`]. [`Report::effects`] names what remains at the end.
+    pub fn give_up(&self, key: &str, step: &str) -> Reply<Report> {
+        self.remedy(key, step, Remedy::GiveUp)
+    }
+
+    fn remedy(&self, key: &str, step: &str, remedy: Remedy) -> Reply<Report> {
+        self.ask(false, |id| Command::Resolve { id, key: key.into(), step: step.into(), remedy })
+    }
+
+    fn ask(&self, awaits: bool, command: impl FnOnce(RequestId) -> Command) -> Reply<Report> {
+        let (promise, reply) = Reply::new();
+        self.submit(Expect::Saga { promise, awaits, start: None }, command);
+        reply
+    }
+
+    fn submit(&self, expect: Expect, command: impl FnOnce(RequestId) -> Command) {
+        if let Some(id) = self.0.requests.register(expect)
+            && let Err(error) = self.0.running.request(stamped(command(id)))
+        {
+            self.0.requests.fail(id, error);
+        }
+    }
+
+    /// Stops the node, and returns at once. As in a crash, running steps count a
+    /// [restart](crate::saga::workflow::Config::max_restarts). Asynchronous ones are dropped.
+    pub fn shutdown(&self) {
+        self.0.running.shutdown();
+    }
+
+    /// Blocks until the node has stopped, its store is closed, and none of your functions runs.
+    ///
+    /// # Errors
+    /// [`NodeError`], if the node stopped because of a failure.
+    pub fn join(&self) -> Result<(), NodeError> {
+        block_on(self.join_async())
+    }
+
+    /// As [`join`](Self::join), for asynchronous code.
+    ///
+    /// # Errors
+    /// [`NodeError`], if the node stopped because of a failure.
+    pub async fn join_async(&self) -> Result<(), NodeError> {
+        let outcome = self.0.running.join().await;
+        self.0.workers.join().await;
+        outcome
+    }
+}
+
+/// Adds the time to a command.
+fn stamped(command: Command) -> Request {
+    Request { now: WallTime(0).after(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()), command }
+}
+
+/// Equal values may have different bytes: those of a hashed container do.
+fn are_equal<I: Value + PartialEq>(one: &[u8], other: &[u8]) -> bool {
+    let decode = crate::wire::Encoding::decode::<I>;
+    matches!((decode(one), decode(other)), (Ok(one), Ok(other)) if one == other)
+}

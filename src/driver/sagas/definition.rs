@@ -1,0 +1,337 @@
+//! Defines a saga from named functions, and erases their types.
+
+use core::any::{TypeId, type_name};
+use core::fmt;
+use core::marker::PhantomData;
+use core::time::Duration;
+use std::sync::Arc;
+
+use super::step::Invocation;
+use super::{Error, Failure, Step, Value};
+use crate::config::ConfigError;
+use crate::saga::workflow::{Config, Plan, PlanStep, Work, Workflow};
+use crate::saga::{Kind, Policy, StepId, Version};
+use crate::time::Delay;
+use crate::wire::Encoding;
+
+/// The definition of a saga with the input `I`: steps that run in the order in which they are added.
+///
+/// Compensatable steps come first, then at most one pivot, then retriable steps. [`Setup::open`](super::Setup::open) reports
+/// mistakes.
+///
+/// By default a call times out after 60 s, and the pause between attempts doubles from 100 ms to 30 s. A compensatable step has
+/// 10 attempts; other steps and compensations have 100. A timeout drops an asynchronous function. A blocking one continues,
+/// its result is discarded, and the next call for its key waits for it.
+pub struct Saga<I> {
+    pub(super) defined: Defined,
+    input: PhantomData<fn(I)>,
+}
+
+#[derive(Clone)]
+pub(super) struct Defined {
+    pub(super) name: Arc<str>,
+    pub(super) version: Version,
+    pub(super) input: TypeId,
+    deadline: Option<Duration>,
+    pub(super) steps: Vec<DefinedStep>,
+    mistake: Option<String>,
+}
+
+#[derive(Clone)]
+pub(super) struct DefinedStep {
+    pub(super) plan: PlanStep,
+    pub(super) result: TypeId,
+    pub(super) forward: Option<Function>,
+    pub(super) undo: Option<Function>,
+}
+
+pub(super) type Outcome = Result<Arc<[u8]>, Failure>;
+
+/// A function of the user that decodes its arguments and encodes its result.
+#[derive(Clone)]
+pub(super) enum Function {
+    Blocking(Arc<dyn Fn(Invocation) -> Outcome + Send + Sync>),
+    #[cfg(feature = "tokio")]
+    Async(Arc<dyn Fn(Invocation) -> core::pin::Pin<Box<dyn Future<Output = Outcome> + Send>> + Send + Sync>),
+}
+
+impl<I: Value> Saga<I> {
+    /// Version 1 of the saga `name`, without steps.
+    #[must_use]
+    pub fn new(name: &str) -> Self {
+        let (version, input, steps) = (Version(1), TypeId::of::<I>(), Vec::new());
+        let defined = Defined { name: name.into(), version, input, deadline: None, steps, mistake: None };
+        Self { defined, input: PhantomData }
+    }
+
+    /// Sets the version. Raise it when the names, order or kinds of steps change, or a stored type does. Register the old version
+    /// too, until its sagas have ended: they are [paused](super::Status::Paused) otherwise.
+    #[must_use]
+    pub const fn version(mut self, version: u32) -> Self {
+        self.defined.version = Version(version);
+        self
+    }
+
+    /// Compensates a saga that has not reached its pivot (or, without one, its end) this long after its start.
+    #[must_use]
+    pub const fn deadline(mut self, deadline: Duration) -> Self {
+        self.defined.deadline = Some(deadline);
+        self
+    }
+
+    /// Adds a compensatable step. `undo` receives the step's result, or `None` if its outcome is unknown.
+    #[cfg(feature = "tokio")]
+    #[must_use]
+    pub fn step<T: Value, F, U>(
+        self,
+        name: &str,
+        run: impl Fn(Step<I>) -> F + Send + Sync + 'static,
+        undo: impl Fn(Step<I>, Option<T>) -> U + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<T, Failure>> + Send + 'static,
+        U: Future<Output = Result<(), Failure>> + Send + 'static,
+    {
+        let undo = asynchronous(move |step: Step<I>| {
+            let undone = step.own_result().map(|result| undo(step, result));
+            async move { undone?.await }
+        });
+        self.add::<T>(name, Kind::Compensatable, Work::Call, Some(asynchronous(run)), Some(undo))
+    }
+
+    /// Adds the step that decides the saga. If it is refused, the saga is compensated; once it is done, nothing is.
+    #[cfg(feature = "tokio")]
+    #[must_use]
+    pub fn pivot<T: Value, F>(self, name: &str, run: impl Fn(Step<I>) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<T, Failure>> + Send + 'static,
+    {
+        self.add::<T>(name, Kind::Pivot, Work::Call, Some(asynchronous(run)), None)
+    }
+
+    /// Adds a step behind the pivot. It is stuck if it is refused, or its attempts are used up.
+    #[cfg(feature = "tokio")]
+    #[must_use]
+    pub fn retriable<T: Value, F>(self, name: &str, run: impl Fn(Step<I>) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<T, Failure>> + Send + 'static,
+    {
+        self.add::<T>(name, Kind::Retriable, Work::Call, Some(asynchronous(run)), None)
+    }
+
+    /// Adds a compensatable step that runs on a thread. `undo` receives the step's result, or `None` if its outcome is unknown.
+    #[must_use]
+    pub fn blocking_step<T: Value>(
+        self,
+        name: &str,
+        run: impl Fn(Step<I>) -> Result<T, Failure> + Send + Sync + 'static,
+        undo: impl Fn(Step<I>, Option<T>) -> Result<(), Failure> + Send + Sync + 'static,
+    ) -> Self {
+        let undo = blocking(move |step: Step<I>| {
+            let result = step.own_result()?;
+            undo(step, result)
+        });
+        self.add::<T>(name, Kind::Compensatable, Work::Call, Some(blocking(run)), Some(undo))
+    }
+
+    /// Adds the pivot, which runs on a thread. If it is refused, the saga is compensated; once it is done, nothing is.
+    #[must_use]
+    pub fn blocking_pivot<T: Value>(
+        self,
+        name: &str,
+        run: impl Fn(Step<I>) -> Result<T, Failure> + Send + Sync + 'static,
+    ) -> Self {
+        self.add::<T>(name, Kind::Pivot, Work::Call, Some(blocking(run)), None)
+    }
+
+    /// Adds a step behind the pivot that runs on a thread. It is stuck if it is refused, or its attempts are used up.
+    #[must_use]
+    pub fn blocking_retriable<T: Value>(
+        self,
+        name: &str,
+        run: impl Fn(Step<I>) -> Result<T, Failure> + Send + Sync + 'static,
+    ) -> Self {
+        self.add::<T>(name, Kind::Retriable, Work::Call, Some(blocking(run)), None)
+    }
+
+    /// Adds a durable sleep. It holds no thread or task, and continues across restarts.
+    #[must_use]
+    pub fn sleep(self, name: &str, duration: Duration) -> Self {
+        self.add_wait::<()>(name, Work::Sleep(duration))
+    }
+
+    /// Adds a wait for a [signal](super::Sagas::signal), which becomes the step's result. If none arrives within `deadline`, the
+    /// saga is compensated or, behind the pivot, stuck.
+    #[must_use]
+    pub fn signal<T: Value>(self, name: &str, deadline: Duration) -> Self {
+        self.add_wait::<T>(name, Work::Signal(deadline))
+    }
+
+    /// As [`signal`](Self::signal), but after the deadline the saga continues: see [`Step::optional_result`].
+    #[must_use]
+    pub fn optional_signal<T: Value>(self, name: &str, deadline: Duration) -> Self {
+        self.add_wait::<T>(name, Work::OptionalSignal(deadline))
+    }
+
+    /// Lets the step that was added last wait for these earlier steps, in place of the previous one. Steps that do not depend on
+    /// each other run in parallel.
+    #[must_use]
+    pub fn after(self, names: &[&str]) -> Self {
+        let find = |name: &&str| self.defined.position(name).ok_or_else(|| format!("{name:?}, which is no earlier step"));
+        match names.iter().map(find).collect() {
+            Ok(after) => self.change_last("after", |step| step.after = after),
+            Err(what) => self.with_mistake(format!("wait for {what}")),
+        }
+    }
+
+    /// Changes the timeout and the retries of the step that was added last, and of its compensation.
+    #[must_use]
+    pub fn policy(self, change: impl FnOnce(&mut Policy)) -> Self {
+        self.change_last("policy", |step| change(&mut step.policy))
+    }
+
+    fn change_last(mut self, method: &str, change: impl FnOnce(&mut PlanStep)) -> Self {
+        let Some(step) = self.defined.steps.last_mut() else {
+            return self.with_mistake(format!("begin with `{method}`: add the step first"));
+        };
+        change(&mut step.plan);
+        self
+    }
+
+    fn with_mistake(mut self, mistake: String) -> Self {
+        self.defined.mistake.get_or_insert(mistake);
+        self
+    }
+
+    fn add_wait<T: Value>(self, name: &str, work: Work) -> Self {
+        let is_behind = self.defined.steps.iter().any(|step| step.plan.kind == Kind::Pivot);
+        self.add::<T>(name, if is_behind { Kind::Retriable } else { Kind::Compensatable }, work, None, None)
+    }
+
+    fn add<T: Value>(mut self, name: &str, kind: Kind, work: Work, forward: Option<Function>, undo: Option<Function>) -> Self {
+        let steps = &mut self.defined.steps;
+        let previous = steps.len().checked_sub(1).and_then(|at| u8::try_from(at).ok()).map(StepId);
+        let mut plan = PlanStep::new(name, kind, work, previous.into_iter().collect());
+        plan.policy.timeout = Delay::exactly(Duration::from_secs(60));
+        plan.policy.max_attempts = if kind == Kind::Compensatable { 10 } else { 100 };
+        plan.policy.max_undo_attempts = 100;
+        steps.push(DefinedStep { plan, result: TypeId::of::<T>(), forward, undo });
+        self
+    }
+}
+
+impl<I> Clone for Saga<I> {
+    fn clone(&self) -> Self {
+        Self { defined: self.defined.clone(), input: PhantomData }
+    }
+}
+
+impl<I> fmt::Debug for Saga<I> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.defined.fmt(f)
+    }
+}
+
+impl fmt::Debug for Defined {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {} ", self.name, self.version)?;
+        f.debug_list().entries(self.steps.iter().map(|step| &step.plan.name)).finish()
+    }
+}
+
+fn blocking<I: Value, T: Value>(run: impl Fn(Step<I>) -> Result<T, Failure> + Send + Sync + 'static) -> Function {
+    Function::Blocking(Arc::new(move |invocation| {
+        let catalog = Arc::clone(&invocation.catalog);
+        Ok(catalog.encode(&run(Step::new(invocation)?)?)?)
+    }))
+}
+
+#[cfg(feature = "tokio")]
+fn asynchronous<I: Value, T: Value, F>(run: impl Fn(Step<I>) -> F + Send + Sync + 'static) -> Function
+where
+    F: Future<Output = Result<T, Failure>> + Send + 'static,
+{
+    let run = Arc::new(run);
+    Function::Async(Arc::new(move |invocation| {
+        let (run, catalog) = (Arc::clone(&run), Arc::clone(&invocation.catalog));
+        Box::pin(async move {
+            let result = run(Step::new(invocation)?).await?;
+            Ok(catalog.encode(&result)?)
+        })
+    }))
+}
+
+impl Defined {
+    pub(super) fn plan(&self) -> Result<Plan, ConfigError> {
+        if let Some(mistake) = &self.mistake {
+            return Err(ConfigError { field: "steps", problem: format!("of {:?} {mistake}", self.name) });
+        }
+        Plan::new(&self.name, self.version, self.deadline, self.steps.iter().map(|step| step.plan.clone()).collect())
+    }
+
+    fn position(&self, name: &str) -> Option<StepId> {
+        let at = self.steps.iter().position(|step| *step.plan.name == *name)?;
+        u8::try_from(at).ok().map(StepId)
+    }
+
+    pub(super) fn step(&self, step: StepId) -> Option<&DefinedStep> {
+        self.steps.get(usize::from(step.0))
+    }
+
+    /// Whether `step` depends on `earlier`, directly or not.
+    pub(super) fn depends_on(&self, step: StepId, earlier: StepId) -> bool {
+        // A step depends only on steps that were added before it.
+        let mut needed = crate::saga::StepSet::of(step);
+        for id in (0..=step.0).rev().map(StepId) {
+            if let Some(found) = self.step(id).filter(|_| needed.contains(id)) {
+                needed = needed.union(found.plan.after.iter().copied().collect());
+            }
+        }
+        step != earlier && needed.contains(earlier)
+    }
+}
+
+/// All definitions of a node, in the order of the plans in `config`.
+pub(super) struct Catalog {
+    pub(super) config: Arc<Config>,
+    pub(super) definitions: Vec<Defined>,
+    pub(super) encoding: Encoding,
+}
+
+impl Catalog {
+    pub(super) fn definition_of(&self, saga: &Workflow) -> Option<&Defined> {
+        self.definitions.get(self.config.plan_of(saga)?)
+    }
+
+    pub(super) fn encode<T: Value>(&self, value: &T) -> Result<Arc<[u8]>, Error> {
+        self.encoding.encode(value).map(Arc::from).map_err(|cause| Error::Encode { found: type_name::<T>(), cause })
+    }
+
+    /// Encodes a result that comes from outside. The saga is not known yet, so the type must fit a step of this name in any
+    /// definition.
+    pub(super) fn encode_result<T: Value>(&self, name: &str, value: &T) -> Result<Arc<[u8]>, Error> {
+        let steps = self.definitions.iter().flat_map(|defined| &defined.steps);
+        let mut named = steps.filter(|step| *step.plan.name == *name).peekable();
+        if named.peek().is_some() && !named.any(|step| step.result == TypeId::of::<T>()) {
+            return Err(Error::WrongType { name: name.to_owned(), found: type_name::<T>() });
+        }
+        self.encode(value)
+    }
+
+    /// The result of the step `name`. Its type is checked as long as the saga's definition is registered.
+    pub(super) fn result<T: Value>(&self, saga: &Workflow, name: &str) -> Result<Option<T>, Error> {
+        let step = saga.step_named(name).ok_or_else(|| Error::NoResult { step: name.to_owned() })?;
+        let defined = self.definition_of(saga).and_then(|defined| defined.step(step));
+        let bytes = saga.step(step).and_then(|step| step.result.as_deref());
+        bytes.map(|bytes| decode(name, defined.map(|step| step.result), bytes)).transpose()
+    }
+}
+
+/// Decodes the value that `name` has stored, whose type is `defined`.
+pub(super) fn decode<T: Value>(name: &str, defined: Option<TypeId>, bytes: &[u8]) -> Result<T, Error> {
+    let found = type_name::<T>();
+    if defined.is_some_and(|defined| defined != TypeId::of::<T>()) {
+        return Err(Error::WrongType { name: name.to_owned(), found });
+    }
+    Encoding::decode(bytes).map_err(|cause| Error::Decode { name: name.to_owned(), found, cause })
+}

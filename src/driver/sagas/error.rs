@@ -1,0 +1,84 @@
+//! Why a request about a saga failed.
+
+use core::fmt;
+
+use super::{Refusal, Report};
+use crate::id::NodeId;
+use crate::wire::{DecodeError, EncodeError};
+
+/// Why a request failed. It has changed nothing, except after [`Unknown`](Self::Unknown) and
+/// [`NeedsOperator`](Self::NeedsOperator).
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Error {
+    /// The request is not possible.
+    Refused(Refusal),
+    /// The key names this saga, which has another name or input.
+    KeyInUse(Report),
+    /// The awaited saga is stuck or paused. Resolve that, and wait again.
+    NeedsOperator(Report),
+    /// Only the leader of a replicated store accepts requests.
+    NotLeader {
+        /// The leader. If none is known, try again later.
+        leader: Option<NodeId>,
+    },
+    /// [`Limits::requests`](crate::driver::Limits::requests) requests wait for their replies. Try again later.
+    Busy,
+    /// The node has stopped. [`Sagas::join`](super::Sagas::join) returns the reason.
+    Stopped,
+    /// The node stopped or lost its leadership before the reply. The request may have taken effect: repeat it.
+    Unknown,
+    /// The step has no result, or none that the asking step may use.
+    NoResult {
+        /// The name that was asked for.
+        step: String,
+    },
+    /// The definition has another type for this value.
+    WrongType {
+        /// The step, or the saga for its input.
+        name: String,
+        /// The type that was used.
+        found: &'static str,
+    },
+    /// A value does not read back as written.
+    Encode {
+        /// Its type.
+        found: &'static str,
+        /// The cause.
+        cause: EncodeError,
+    },
+    /// A stored value cannot be read: its type has changed.
+    Decode {
+        /// The step, or the saga for its input.
+        name: String,
+        /// The type that was used.
+        found: &'static str,
+        /// The cause.
+        cause: DecodeError,
+    },
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Refused(refusal) => refusal.fmt(f),
+            Self::KeyInUse(saga) => write!(f, "the key {:?} names a different saga: use a new key", saga.key()),
+            Self::NeedsOperator(saga) => write!(f, "an operator is needed: {saga}"),
+            Self::NotLeader { leader: Some(leader) } => write!(f, "this node does not lead: ask {leader}"),
+            Self::NotLeader { leader: None } => f.write_str("no leader is known: try again later"),
+            Self::Busy => f.write_str("too many requests are waiting: try again later"),
+            Self::Stopped => f.write_str("the node has stopped"),
+            Self::Unknown => f.write_str("the node stopped or lost its leadership before the reply: repeat the request"),
+            Self::NoResult { step } => write!(f, "{step:?} has no result here: name a step that is done before"),
+            Self::WrongType { name, found } => write!(f, "{name:?} is not defined with {found}: use its own type"),
+            Self::Encode { found, cause } => {
+                write!(f, "{found} cannot be stored: {cause}; check its serde attributes, and Setup::encoding")
+            }
+            Self::Decode { name, found, cause } => {
+                write!(f, "{name:?} is not stored as {found}: {cause}; give a changed type a new version of the saga")
+            }
+        }
+    }
+}
+
+impl core::error::Error for Error {}

@@ -1,0 +1,119 @@
+//! The state of a saga, as callers and operators receive it.
+
+use core::fmt;
+use std::sync::Arc;
+
+use super::definition::{Catalog, decode};
+use super::{Error, Status, Value};
+use crate::saga::workflow::Workflow;
+use crate::saga::{Cause, SagaId, StepId, StepSet};
+
+/// The durable state of a saga at one moment. It displays as a line for an operator.
+#[derive(Clone)]
+pub struct Report {
+    pub(super) saga: Arc<Workflow>,
+    pub(super) catalog: Arc<Catalog>,
+}
+
+impl Report {
+    /// The key under which the saga was started.
+    #[must_use]
+    pub fn key(&self) -> &str {
+        &self.saga.key
+    }
+
+    /// The saga's number in its store: they count from 1, in the order of their start.
+    #[must_use]
+    pub fn id(&self) -> SagaId {
+        self.saga.id
+    }
+
+    /// How far the saga is.
+    #[must_use]
+    pub fn status(&self) -> Status {
+        self.saga.status(self.catalog.definition_of(&self.saga).is_some())
+    }
+
+    /// Why the saga is compensated, if it is. Steps count from 0, in the order of the definition.
+    #[must_use]
+    pub fn cause(&self) -> Option<Cause> {
+        self.saga.progress.cause
+    }
+
+    /// The input of the saga.
+    ///
+    /// # Errors
+    /// It has another type.
+    pub fn input<I: Value>(&self) -> Result<I, Error> {
+        let defined = self.catalog.definition_of(&self.saga).map(|defined| defined.input);
+        decode(&self.saga.outline.name, defined, &self.saga.progress.input)
+    }
+
+    /// The result of the step or signal `name`. It stays after a compensation.
+    ///
+    /// # Errors
+    /// The step has no result, or one of another type.
+    pub fn result<T: Value>(&self, name: &str) -> Result<T, Error> {
+        self.catalog.result(&self.saga, name)?.ok_or_else(|| Error::NoResult { step: name.to_owned() })
+    }
+
+    /// The reason of the last refusal or failure of the step `name` or of its compensation, cut to 256 bytes.
+    #[must_use]
+    pub fn error(&self, name: &str) -> Option<&str> {
+        self.saga.step(self.saga.step_named(name)?)?.error.as_deref()
+    }
+
+    /// The steps that need an operator. If there is a [cause](Self::cause), their compensations are stuck.
+    #[must_use]
+    pub fn stuck(&self) -> Vec<&str> {
+        self.names(self.saga.stuck())
+    }
+
+    /// The steps whose effect exists or may exist. After [`Status::GivenUp`], these are what remains to be cleared up.
+    #[must_use]
+    pub fn effects(&self) -> Vec<&str> {
+        self.names(self.saga.effects())
+    }
+
+    /// Everything that is stored: the name and version of the definition, times, and the state of each step.
+    #[must_use]
+    pub fn state(&self) -> &Workflow {
+        &self.saga
+    }
+
+    fn names(&self, steps: StepSet) -> Vec<&str> {
+        steps.iter().map(|step| self.name(step)).collect()
+    }
+
+    fn name(&self, step: StepId) -> &str {
+        self.saga.outline.steps.get(usize::from(step.0)).map_or("", |name| name)
+    }
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (saga, status) = (&self.saga, self.status());
+        write!(f, "{:?} ({} {}): {status:?}", saga.key, saga.outline.name, saga.progress.version)?;
+        match self.cause() {
+            None => {}
+            Some(Cause::Refused(step)) => write!(f, "; {} was refused", self.name(step))?,
+            Some(Cause::Exhausted(step)) => write!(f, "; the outcome of {} is unknown", self.name(step))?,
+            Some(Cause::Cancelled) => f.write_str("; cancelled")?,
+            Some(Cause::DeadlineExceeded) => f.write_str("; a deadline passed")?,
+        }
+        let effects = if status == Status::GivenUp { saga.effects() } else { StepSet::EMPTY };
+        for (label, steps) in [("stuck", saga.stuck()), ("given up", saga.given_up), ("may remain", effects)] {
+            if !steps.is_empty() {
+                write!(f, "; {label}: {}", self.names(steps).join(", "))?;
+            }
+        }
+        let mut errors = saga.outline.steps.iter().filter_map(|name| Some((name, self.error(name)?)));
+        errors.try_for_each(|(name, error)| write!(f, "; {name}: {error:?}"))
+    }
+}
+
+impl fmt::Debug for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Report({self})")
+    }
+}

@@ -1,0 +1,205 @@
+//! Passes the notices of an engine on: replies to the callers that wait for them, and calls to the workers.
+
+use std::collections::BTreeMap;
+use std::panic::catch_unwind;
+use std::sync::{Arc, Mutex};
+
+use super::definition::Catalog;
+use super::workers::Workers;
+use super::{Error, Report, Status, stamped};
+use crate::driver::node::Shared;
+use crate::driver::reply::Promise;
+use crate::driver::stepper::Application;
+use crate::driver::{Driven, lock};
+use crate::id::RequestId;
+use crate::saga::SagaId;
+use crate::saga::workflow::{Command, Engine, Notice, Request, Workflow};
+#[cfg(feature = "raft")]
+use crate::{driver::NodeError, driver::inbox::Stop, on_raft, saga_on_raft::EngineOnRaft};
+
+/// What a caller waits for.
+pub(super) enum Expect {
+    /// A saga; if it `awaits`, one that has ended.
+    Saga { promise: Promise<Report, Error>, awaits: bool, start: Option<Start> },
+    List(Promise<Vec<Report>, Error>),
+}
+
+/// A start, for the comparison with the saga that has its key.
+pub(super) struct Start {
+    pub(super) name: Arc<str>,
+    pub(super) input: Arc<[u8]>,
+    pub(super) are_equal: fn(&[u8], &[u8]) -> bool,
+}
+
+impl Expect {
+    fn fail(self, error: Error) {
+        match self {
+            Self::Saga { promise, .. } => promise.complete(Err(error)),
+            Self::List(promise) => promise.complete(Err(error)),
+        }
+    }
+}
+
+/// The requests without a reply.
+pub(super) struct Requests {
+    pub(super) catalog: Arc<Catalog>,
+    limit: usize,
+    /// The last id, and the callers.
+    table: Mutex<(u64, BTreeMap<RequestId, Expect>)>,
+}
+
+impl Requests {
+    pub(super) fn new(catalog: Arc<Catalog>, limit: usize) -> Self {
+        Self { catalog, limit, table: Mutex::default() }
+    }
+
+    /// Returns the id for a request, or fails it if the table is full.
+    pub(super) fn register(&self, expect: Expect) -> Option<RequestId> {
+        let mut table = lock(&self.table);
+        if table.1.len() >= self.limit {
+            drop(table);
+            expect.fail(Error::Busy);
+            return None;
+        }
+        table.0 = table.0.wrapping_add(1);
+        let id = RequestId(table.0);
+        table.1.insert(id, expect);
+        Some(id)
+    }
+
+    pub(super) fn fail(&self, id: RequestId, error: Error) {
+        if let Some(expect) = self.take(id) {
+            expect.fail(error);
+        }
+    }
+
+    fn take(&self, id: RequestId) -> Option<Expect> {
+        lock(&self.table).1.remove(&id)
+    }
+}
+
+/// Runs inside the event loop, and is dropped when the node stops.
+pub(super) struct Router {
+    requests: Arc<Requests>,
+    workers: Arc<Workers>,
+    /// The callers that wait for the end of a saga.
+    waiters: BTreeMap<SagaId, Vec<Promise<Report, Error>>>,
+    /// The leaderships gained, less those lost. A loss can overtake the notices of its leadership, even the first.
+    leaderships: i64,
+}
+
+impl Router {
+    pub(super) const fn new(requests: Arc<Requests>, workers: Arc<Workers>) -> Self {
+        Self { requests, workers, waiters: BTreeMap::new(), leaderships: 0 }
+    }
+
+    fn route<M: Driven<Request = Request>>(&mut self, notice: Notice, node: &Shared<M>) {
+        match notice {
+            Notice::Accepted { id, saga } => self.reply(id, saga, false),
+            Notice::Conflict { id, saga } => self.reply(id, saga, true),
+            Notice::Refused { id, reason } => self.requests.fail(id, Error::Refused(reason)),
+            Notice::Listed { id, sagas } => {
+                if let Some(Expect::List(promise)) = self.requests.take(id) {
+                    promise.complete(Ok(sagas.into_iter().map(|saga| self.report(saga)).collect()));
+                }
+            }
+            Notice::Settled(saga) => {
+                let report = self.report(saga);
+                if report.status() == Status::Stuck {
+                    event!(warn, "{} is stuck at {:?}", report.id(), report.stuck());
+                }
+                for promise in self.waiters.remove(&report.id()).unwrap_or_default() {
+                    self.await_end(promise, report.clone());
+                }
+            }
+            Notice::Call(call) => {
+                self.workers.answer_to(|| {
+                    let inbox = Arc::clone(&node.inbox);
+                    // Fails only if the node has stopped.
+                    Box::new(move |answer| drop(inbox.request(stamped(answer))))
+                });
+                self.workers.submit(call);
+            }
+            Notice::TimeWanted => drop(node.inbox.request(stamped(Command::Tick))),
+        }
+    }
+
+    fn report(&self, saga: Arc<Workflow>) -> Report {
+        Report { saga, catalog: Arc::clone(&self.requests.catalog) }
+    }
+
+    fn reply(&mut self, id: RequestId, saga: Arc<Workflow>, bytes_differ: bool) {
+        let Some(Expect::Saga { promise, awaits, start }) = self.requests.take(id) else { return };
+        let is_equal = |Start { name, input, are_equal }| {
+            name == saga.outline.name && catch_unwind(|| are_equal(&input, &saga.progress.input)).unwrap_or(false)
+        };
+        if bytes_differ && !start.is_some_and(is_equal) {
+            promise.complete(Err(Error::KeyInUse(self.report(saga))));
+        } else if awaits {
+            self.await_end(promise, self.report(saga));
+        } else {
+            promise.complete(Ok(self.report(saga)));
+        }
+    }
+
+    fn await_end(&mut self, promise: Promise<Report, Error>, report: Report) {
+        match report.status() {
+            Status::Completed | Status::Compensated | Status::GivenUp => promise.complete(Ok(report)),
+            Status::Stuck | Status::Paused => promise.complete(Err(Error::NeedsOperator(report))),
+            Status::Running | Status::Compensating => {
+                let waiters = self.waiters.entry(report.id()).or_default();
+                waiters.retain(|waiter| !waiter.is_abandoned());
+                waiters.push(promise);
+            }
+        }
+    }
+
+    /// The engine is gone: no reply will arrive, and no call counts.
+    fn abandon_all(&mut self) {
+        self.workers.cancel_all();
+        let pending = core::mem::take(&mut lock(&self.requests.table).1);
+        pending.into_values().for_each(|expect| expect.fail(Error::Unknown));
+        let waiters = core::mem::take(&mut self.waiters);
+        waiters.into_values().flatten().for_each(|promise| promise.complete(Err(Error::Unknown)));
+    }
+}
+
+impl Drop for Router {
+    fn drop(&mut self) {
+        self.abandon_all();
+        self.workers.stop();
+    }
+}
+
+impl Application<Engine> for Router {
+    fn on_notice(&mut self, notice: Notice, node: &Shared<Engine>) {
+        self.route(notice, node);
+    }
+}
+
+#[cfg(feature = "raft")]
+impl Application<EngineOnRaft> for Router {
+    fn on_notice(&mut self, notice: on_raft::Notice<Request, Notice>, node: &Shared<EngineOnRaft>) {
+        match notice {
+            on_raft::Notice::Inner(notice) if self.leaderships > 0 => self.route(notice, node),
+            on_raft::Notice::LeadershipGained { .. } => self.leaderships += 1,
+            on_raft::Notice::LeadershipLost { .. } => {
+                self.leaderships -= 1;
+                self.abandon_all();
+            }
+            on_raft::Notice::NotLeader { request, leader } => {
+                if let Some(id) = request.command.id() {
+                    self.requests.fail(id, Error::NotLeader { leader });
+                }
+            }
+            on_raft::Notice::Full { request } => match request.command.id() {
+                Some(id) => self.requests.fail(id, Error::Busy),
+                None if request.command == Command::Tick => {}
+                None => drop(node.inbox.request(request)),
+            },
+            on_raft::Notice::RecoveryFailed(cause) => node.inbox.stop(Stop::Failed(NodeError::Halted(Arc::new(cause)))),
+            on_raft::Notice::Inner(_) | on_raft::Notice::LeaderChanged { .. } => {}
+            problem => event!(warn, "{problem:?}"),
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! The configuration of a store of sagas. Opens the store, and starts the node.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::definition::{Catalog, Defined};
+use super::router::{Requests, Router};
+use super::workers::Workers;
+use super::{Error, Node, Saga, Sagas};
+use crate::config::{ConfigError, Member};
+use crate::driver::node::launch;
+use crate::driver::rng::Rng;
+use crate::driver::stepper::Application;
+use crate::driver::{Driven, Handle, NodeError, Options, RedbStore, RequestError, StartError, StoreError};
+use crate::durable::{Identity, Recover};
+use crate::id::{ClusterId, NodeId};
+use crate::saga::workflow::{Config, Engine, Request};
+use crate::wire::Encoding;
+#[cfg(feature = "raft")]
+use crate::{on_raft, raft, saga_on_raft::EngineOnRaft};
+
+type Disk<V, E> = RedbStore<V, E>;
+
+/// The owner of a store that is not replicated. No other kind of store has it, so a wrong directory is refused.
+const LOCAL: Identity = Identity { cluster: ClusterId(u64::from_be_bytes(*b"\0\0\0sagas")), node: NodeId(0) };
+
+/// Everything that [`Sagas`] needs to start.
+#[derive(Debug)]
+pub struct Setup {
+    /// The retention and the limits. Its plans and its cluster are set for you. Use the same limits on all replicas.
+    pub config: Config,
+    /// The runtime and the limits of the driver. Asynchronous steps run on this runtime if it is tokio, and otherwise on the one
+    /// that calls [`open`](Self::open).
+    pub options: Options,
+    /// The format of new inputs, results and signals. Stored values are read in the format that they have.
+    pub encoding: Encoding,
+    /// The timeouts and limits of Raft, once the setup is [replicated](Self::replicated).
+    #[cfg(feature = "raft")]
+    pub raft: Option<raft::Config>,
+    #[cfg(feature = "raft")]
+    address: Option<std::net::SocketAddr>,
+    definitions: Vec<Defined>,
+}
+
+impl Default for Setup {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl Setup {
+    /// The defaults: one directory, no socket, and no definition yet.
+    #[must_use]
+    pub fn new() -> Self {
+        let mut rng = Rng::new();
+        let nonce = u64::from(rng.next_u32()) << 32 | u64::from(rng.next_u32());
+        Self {
+            config: Config::new(LOCAL.cluster, Vec::new(), nonce),
+            options: Options::new(LOCAL),
+            encoding: Encoding::default(),
+            #[cfg(feature = "raft")]
+            raft: None,
+            #[cfg(feature = "raft")]
+            address: None,
+            definitions: Vec::new(),
+        }
+    }
+
+    /// Registers a definition. Register each version that has sagas in progress.
+    #[must_use]
+    pub fn with<I>(mut self, saga: &Saga<I>) -> Self {
+        self.definitions.push(saga.defined.clone());
+        self
+    }
+
+    /// Opens the store in `directory`, and resumes its sagas. Blocks while it reads the store. Unless the setup is replicated, it
+    /// creates the store if there is none.
+    ///
+    /// # Errors
+    /// A definition or a limit is invalid, another process has the store open, or the disk failed.
+    pub fn open(mut self, directory: impl AsRef<Path>) -> Result<Sagas, StartError> {
+        let (directory, identity) = (directory.as_ref(), self.options.identity);
+        let catalog = Arc::new(self.catalog().map_err(StartError::Options)?);
+        let workers = Workers::start(Arc::clone(&catalog), &self.options.runtime)?;
+        // The table of requests and `max_calls` bound the inbox, which must never refuse the answer to a call.
+        let max_requests = core::mem::replace(&mut self.options.limits.requests, usize::MAX).max(1);
+        let config = Arc::clone(&catalog.config);
+        let requests = Arc::new(Requests::new(catalog, max_requests));
+        let router = Router::new(Arc::clone(&requests), Arc::clone(&workers));
+        #[cfg(feature = "raft")]
+        if let Some(member) = self.replica(&config, max_requests).map_err(StartError::Options)? {
+            self.listen()?;
+            let running = Running::Replicated(run(self.options, member, open(directory, identity)?, router)?);
+            return Ok(Sagas(Arc::new(Node { running, requests, workers })));
+        }
+        let store = match open(directory, identity) {
+            Err(StartError::Store(StoreError::Missing { .. })) => {
+                Disk::<(), ()>::create(directory, identity, &[]).map_err(StartError::Store)?;
+                open(directory, identity)
+            }
+            opened => opened,
+        };
+        let running = Running::Local(run(self.options, Member { me: identity.node, config }, store?, router)?);
+        Ok(Sagas(Arc::new(Node { running, requests, workers })))
+    }
+
+    fn catalog(&self) -> Result<Catalog, ConfigError> {
+        let mut config = self.config.clone();
+        config.cluster = self.options.identity.cluster;
+        config.plans = self.definitions.iter().map(Defined::plan).collect::<Result<_, _>>()?;
+        config.validate()?;
+        Ok(Catalog { config: Arc::new(config), definitions: self.definitions.clone(), encoding: self.encoding })
+    }
+}
+
+#[cfg(feature = "raft")]
+impl Setup {
+    /// The id of the engine on the group.
+    const ENGINE: NodeId = NodeId(u64::MAX);
+    /// An upper bound for the record of a saga without its input and results: 64 steps with their names and errors.
+    const OVERHEAD_BYTES: usize = 64 << 10;
+
+    /// Replicates the store on `nodes`, which include `me` and are fixed. The leader runs the steps. On other nodes, requests
+    /// fail with [`Error::NotLeader`]. The node listens on its own address, unless there is an [`Options::listener`].
+    #[must_use]
+    pub fn replicated(
+        mut self,
+        cluster: ClusterId,
+        me: NodeId,
+        nodes: impl IntoIterator<Item = (NodeId, std::net::SocketAddr)>,
+    ) -> Self {
+        self.options.identity = Identity { cluster, node: me };
+        self.options.peers = nodes.into_iter().collect();
+        self.raft = Some(raft::Config::new(cluster, self.options.peers.keys().copied()));
+        self.address = self.options.peers.remove(&me);
+        self
+    }
+
+    /// Creates the store of a replica, once in its life. A replica that has lost its store cannot rejoin with a new one.
+    ///
+    /// # Errors
+    /// The setup is invalid, the directory is not empty, or the disk failed.
+    pub fn create(&self, directory: impl AsRef<Path>) -> Result<(), StartError> {
+        let config = self.catalog().map_err(StartError::Options)?.config;
+        let member = self.replica(&config, self.options.limits.requests).map_err(StartError::Options)?;
+        let first = member.map(|member| member.raft.identity_record::<()>());
+        Disk::create(directory.as_ref(), self.options.identity, first.as_slice()).map_err(StartError::Store)
+    }
+
+    fn replica(
+        &self,
+        config: &Arc<Config>,
+        max_requests: usize,
+    ) -> Result<Option<on_raft::Member<Member<Config>>>, ConfigError> {
+        use crate::config::require;
+
+        let (Some(raft), me) = (&self.raft, self.options.identity.node) else { return Ok(None) };
+        require!(self.address.is_some(), "nodes", "lacks {me}, this node itself: add its address");
+        let (limit, needed) = (raft.max_command_bytes, config.max_saga_bytes.saturating_add(Self::OVERHEAD_BYTES));
+        require!(limit >= needed, "raft.max_command_bytes", "is {limit}, but max_saga_bytes needs {needed}");
+        // Raft would repeat a message for ever that the driver drops as too long.
+        let payload = limit.max(raft.max_append_bytes).max(raft.max_chunk_bytes);
+        let needed = payload.saturating_add(raft.max_append_entries.saturating_add(16).saturating_mul(64));
+        let limit = self.options.limits.message_bytes as usize;
+        require!(limit >= needed, "limits.message_bytes", "is {limit}, but the limits of Raft need {needed}");
+        let engine = Member { me: Self::ENGINE, config: Arc::clone(config) };
+        let mut member = on_raft::Member::new(Member { me, config: Arc::new(raft.clone()) }, Self::ENGINE, engine);
+        member.max_pending_steps = member.max_pending_steps.saturating_add(max_requests).saturating_add(config.max_calls);
+        member.validate()?;
+        Ok(Some(member))
+    }
+
+    fn listen(&mut self) -> std::io::Result<()> {
+        if let (None, Some(own)) = (&self.options.listener, self.address) {
+            let listener = std::net::TcpListener::bind(own).map_err(|error| {
+                std::io::Error::new(error.kind(), format!("cannot listen for other nodes on {own}: {error}"))
+            });
+            self.options.listener = Some(listener?);
+        }
+        Ok(())
+    }
+}
+
+fn open<V, E>(directory: &Path, identity: Identity) -> Result<Disk<V, E>, StartError>
+where
+    V: Serialize + DeserializeOwned,
+    E: Serialize + DeserializeOwned,
+{
+    Disk::open(directory, identity).map_err(StartError::Store)
+}
+
+fn run<M>(options: Options, config: M::Config, store: Disk<M::Cell, M::Entry>, router: Router) -> Result<Handle<M>, StartError>
+where
+    M: Driven + Recover<Cell: Serialize + DeserializeOwned, Entry: Serialize + DeserializeOwned>,
+    Router: Application<M>,
+{
+    launch(options, M::recover(config, &store, 0)?, store, router)
+}
+
+/// The driver of an engine, or of a replica of one.
+pub(super) enum Running {
+    Local(Handle<Engine>),
+    #[cfg(feature = "raft")]
+    Replicated(Handle<EngineOnRaft>),
+}
+
+impl Running {
+    pub(super) fn request(&self, request: Request) -> Result<(), Error> {
+        let submitted = match self {
+            Self::Local(handle) => handle.request(request),
+            #[cfg(feature = "raft")]
+            Self::Replicated(handle) => handle.request(request),
+        };
+        submitted.map_err(|error| if matches!(error, RequestError::Full(_)) { Error::Busy } else { Error::Stopped })
+    }
+
+    pub(super) fn shutdown(&self) {
+        match self {
+            Self::Local(handle) => handle.shutdown(),
+            #[cfg(feature = "raft")]
+            Self::Replicated(handle) => handle.shutdown(),
+        }
+    }
+
+    pub(super) async fn join(&self) -> Result<(), NodeError> {
+        match self {
+            Self::Local(handle) => handle.join_async().await,
+            #[cfg(feature = "raft")]
+            Self::Replicated(handle) => handle.join_async().await,
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! What a step or a compensation receives, and how it fails.
+
+use core::fmt;
+use std::sync::Arc;
+
+use super::definition::{Catalog, decode};
+use super::{Error, Value};
+use crate::saga::SagaId;
+use crate::saga::workflow::{Call, Returned};
+
+/// The argument of a step, and of its compensation.
+pub struct Step<I> {
+    /// The input of the saga.
+    pub input: I,
+    invocation: Invocation,
+}
+
+/// A call before its input is decoded.
+pub(super) struct Invocation {
+    pub(super) call: Call,
+    pub(super) catalog: Arc<Catalog>,
+}
+
+impl<I: Value> Step<I> {
+    pub(super) fn new(invocation: Invocation) -> Result<Self, Error> {
+        let saga = &invocation.call.saga;
+        Ok(Self { input: decode(&saga.outline.name, None, &saga.progress.input)?, invocation })
+    }
+
+    /// Pass this to the system that has the effect. It is the same for all calls of this step and of its compensation, and for
+    /// no other step: not in another store, and not when the saga's key is used again. It has at most 40 characters.
+    #[must_use]
+    pub fn idempotency_key(&self) -> String {
+        self.invocation.call.idempotency_key()
+    }
+
+    /// The key under which the saga was started.
+    #[must_use]
+    pub fn key(&self) -> &str {
+        &self.invocation.call.saga.key
+    }
+
+    /// The saga's number in its store.
+    #[must_use]
+    pub fn id(&self) -> SagaId {
+        self.invocation.call.saga.id
+    }
+
+    /// Counts the calls of this step and then of its compensation, from 1, across restarts and leaders: a fencing token.
+    #[must_use]
+    pub const fn call_number(&self) -> u32 {
+        self.invocation.call.number
+    }
+
+    /// The recorded result of the earlier step or signal `name`.
+    ///
+    /// # Errors
+    /// This step does not depend on `name`, or `name` has no result of type `T`.
+    pub fn result<T: Value>(&self, name: &str) -> Result<T, Error> {
+        self.optional_result(name)?.ok_or_else(|| Error::NoResult { step: name.to_owned() })
+    }
+
+    /// As [`result`](Self::result), but `None` for an optional signal that did not arrive.
+    ///
+    /// # Errors
+    /// This step does not depend on `name`, or the result has another type.
+    pub fn optional_result<T: Value>(&self, name: &str) -> Result<Option<T>, Error> {
+        let Invocation { call, catalog } = &self.invocation;
+        // The result of a parallel step would be there in some runs only.
+        let named = catalog.definition_of(&call.saga).zip(call.saga.step_named(name));
+        if !named.is_some_and(|(defined, earlier)| defined.depends_on(call.step, earlier)) {
+            return Err(Error::NoResult { step: name.to_owned() });
+        }
+        catalog.result(&call.saga, name)
+    }
+
+    pub(super) fn own_result<T: Value>(&self) -> Result<Option<T>, Error> {
+        let Invocation { call, catalog } = &self.invocation;
+        let name = call.saga.outline.steps.get(usize::from(call.step.0));
+        name.map_or(Ok(None), |name| catalog.result(&call.saga, name))
+    }
+}
+
+impl<I: fmt::Debug> fmt::Debug for Step<I> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Call { saga, step, .. } = &self.invocation.call;
+        f.debug_struct("Step").field("key", &saga.key).field("step", step).field("input", &self.input).finish()
+    }
+}
+
+/// Why a step or a compensation did not succeed.
+///
+/// Every error or text converts into one, so `?` works. Such a failure has an **unknown outcome**, as a panic or a timeout has:
+/// the function is called again. Only [`Failure::refused`] is final.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failure {
+    reason: Arc<str>,
+    is_refusal: bool,
+}
+
+impl Failure {
+    /// The step has no effect under its idempotency key, not from an earlier call either, and never will have one. The saga is
+    /// compensated. A compensation, or a step behind the pivot, is stuck instead.
+    #[must_use]
+    pub fn refused(reason: impl fmt::Display) -> Self {
+        Self { reason: reason.to_string().into(), is_refusal: true }
+    }
+
+    pub(super) fn into_returned(self) -> Returned {
+        if self.is_refusal { Returned::Refused(self.reason) } else { Returned::Failed(self.reason) }
+    }
+}
+
+impl<E: Into<Box<dyn core::error::Error + Send + Sync>>> From<E> for Failure {
+    fn from(error: E) -> Self {
+        let error = error.into();
+        let mut reason = error.to_string();
+        for cause in core::iter::successors(error.source(), |cause| cause.source()).take(8) {
+            let cause = cause.to_string();
+            if !reason.contains(&cause) {
+                reason = format!("{reason}: {cause}");
+            }
+        }
+        Self { reason: reason.into(), is_refusal: false }
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.reason)
+    }
+}
