@@ -65,7 +65,9 @@ impl Replicated for Engine {
                 let errors = saga.steps.iter().filter_map(|step| step.error.as_ref());
                 let texts = errors.chain(&saga.outline.steps).chain([&saga.key, &saga.outline.name]);
                 let own = size_of_val(&**saga).saturating_add(size_of_val(&*saga.steps));
-                texts.map(|text| text.len()).fold(own.saturating_add(saga.size_bytes()), usize::saturating_add)
+                texts
+                    .map(|text| text.len())
+                    .fold(own.saturating_add(saga.size_bytes()), usize::saturating_add)
             }
             workflow::Entry::Event(_, Event::Done(_, value) | Event::Signalled(_, value)) => value.len(),
             workflow::Entry::Event(_, Event::Refused(..) | Event::Failed(..)) => MAX_NAME_BYTES,

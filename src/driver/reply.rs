@@ -74,6 +74,7 @@ impl<T, E> Promise<T, E> {
     }
 
     /// Whether the reply was dropped.
+    #[cfg(feature = "saga")]
     pub(super) fn is_abandoned(&self) -> bool {
         Arc::strong_count(&self.0) == 1
     }

@@ -116,8 +116,15 @@ impl Sagas {
         self.begin(saga, key, input, true)
     }
 
-    fn begin<I: Value + PartialEq>(&self, saga: &Saga<I>, key: &str, input: &I, awaits: bool) -> Reply<Report> {
-        let (name, version, catalog) = (Arc::clone(&saga.defined.name), saga.defined.version, &self.0.requests.catalog);
+    fn begin<I: Value + PartialEq>(
+        &self,
+        saga: &Saga<I>,
+        key: &str,
+        input: &I,
+        awaits: bool,
+    ) -> Reply<Report> {
+        let (name, version, catalog) =
+            (Arc::clone(&saga.defined.name), saga.defined.version, &self.0.requests.catalog);
         let is_it = |other: &&definition::Defined| other.name == name && other.version == version;
         if catalog.definitions.iter().find(is_it).is_some_and(|other| other.input != TypeId::of::<I>()) {
             return Reply::failed(Error::WrongType { name: name.to_string(), found: type_name::<I>() });
@@ -127,8 +134,18 @@ impl Sagas {
             Err(error) => return Reply::failed(error),
         };
         let (promise, reply) = Reply::new();
-        let start = Some(router::Start { name: Arc::clone(&name), input: Arc::clone(&input), are_equal: are_equal::<I> });
-        self.submit(Expect::Saga { promise, awaits, start }, |id| Command::Start { id, key: key.into(), name, version, input });
+        let start = Some(router::Start {
+            name: Arc::clone(&name),
+            input: Arc::clone(&input),
+            are_equal: are_equal::<I>,
+        });
+        self.submit(Expect::Saga { promise, awaits, start }, |id| Command::Start {
+            id,
+            key: key.into(),
+            name,
+            version,
+            input,
+        });
         reply
     }
 
@@ -146,7 +163,12 @@ impl Sagas {
     /// page.
     pub fn list(&self, filter: Filter, after: Option<SagaId>, limit: usize) -> Reply<Vec<Report>> {
         let (promise, reply) = Reply::new();
-        self.submit(Expect::List(promise), |id| Command::List { id, filter, after: after.unwrap_or_default(), limit });
+        self.submit(Expect::List(promise), |id| Command::List {
+            id,
+            filter,
+            after: after.unwrap_or_default(),
+            limit,
+        });
         reply
     }
 
@@ -159,7 +181,9 @@ impl Sagas {
     /// deadline has passed. A repetition is recognised by its encoded bytes.
     pub fn signal<T: Value>(&self, key: &str, name: &str, value: &T) -> Reply<Report> {
         match self.0.requests.catalog.encode_result(name, value) {
-            Ok(value) => self.ask(false, |id| Command::Signal { id, key: key.into(), step: name.into(), value }),
+            Ok(value) => {
+                self.ask(false, |id| Command::Signal { id, key: key.into(), step: name.into(), value })
+            }
             Err(error) => Reply::failed(error),
         }
     }

@@ -67,7 +67,7 @@ use crate::shared::Shared;
 use crate::time::{Delay, nanos};
 
 pub use api::{Call, Command, Filter, Notice, Refusal, Remedy, Request, Returned};
-pub use config::{Config, MAX_NAME_BYTES, Member, Plan, PlanStep, Work};
+pub use config::{Config, MAX_KEY_BYTES, MAX_NAME_BYTES, Member, Plan, PlanStep, Work};
 pub use recovery::{Cell, Entry};
 pub use state::{Event, Outline, Status, StepState, Workflow};
 

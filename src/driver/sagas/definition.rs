@@ -112,7 +112,11 @@ impl<I: Value> Saga<I> {
     /// Adds a step behind the pivot. It is stuck if it is refused, or its attempts are used up.
     #[cfg(feature = "tokio")]
     #[must_use]
-    pub fn retriable<T: Value, F>(self, name: &str, run: impl Fn(Step<I>) -> F + Send + Sync + 'static) -> Self
+    pub fn retriable<T: Value, F>(
+        self,
+        name: &str,
+        run: impl Fn(Step<I>) -> F + Send + Sync + 'static,
+    ) -> Self
     where
         F: Future<Output = Result<T, Failure>> + Send + 'static,
     {
@@ -177,7 +181,9 @@ impl<I: Value> Saga<I> {
     /// each other run in parallel.
     #[must_use]
     pub fn after(self, names: &[&str]) -> Self {
-        let find = |name: &&str| self.defined.position(name).ok_or_else(|| format!("{name:?}, which is no earlier step"));
+        let find = |name: &&str| {
+            self.defined.position(name).ok_or_else(|| format!("{name:?}, which is no earlier step"))
+        };
         match names.iter().map(find).collect() {
             Ok(after) => self.change_last("after", |step| step.after = after),
             Err(what) => self.with_mistake(format!("wait for {what}")),
@@ -208,7 +214,14 @@ impl<I: Value> Saga<I> {
         self.add::<T>(name, if is_behind { Kind::Retriable } else { Kind::Compensatable }, work, None, None)
     }
 
-    fn add<T: Value>(mut self, name: &str, kind: Kind, work: Work, forward: Option<Function>, undo: Option<Function>) -> Self {
+    fn add<T: Value>(
+        mut self,
+        name: &str,
+        kind: Kind,
+        work: Work,
+        forward: Option<Function>,
+        undo: Option<Function>,
+    ) -> Self {
         let steps = &mut self.defined.steps;
         let previous = steps.len().checked_sub(1).and_then(|at| u8::try_from(at).ok()).map(StepId);
         let mut plan = PlanStep::new(name, kind, work, previous.into_iter().collect());
@@ -239,7 +252,9 @@ impl fmt::Debug for Defined {
     }
 }
 
-fn blocking<I: Value, T: Value>(run: impl Fn(Step<I>) -> Result<T, Failure> + Send + Sync + 'static) -> Function {
+fn blocking<I: Value, T: Value>(
+    run: impl Fn(Step<I>) -> Result<T, Failure> + Send + Sync + 'static,
+) -> Function {
     Function::Blocking(Arc::new(move |invocation| {
         let catalog = Arc::clone(&invocation.catalog);
         Ok(catalog.encode(&run(Step::new(invocation)?)?)?)
@@ -266,7 +281,12 @@ impl Defined {
         if let Some(mistake) = &self.mistake {
             return Err(ConfigError { field: "steps", problem: format!("of {:?} {mistake}", self.name) });
         }
-        Plan::new(&self.name, self.version, self.deadline, self.steps.iter().map(|step| step.plan.clone()).collect())
+        Plan::new(
+            &self.name,
+            self.version,
+            self.deadline,
+            self.steps.iter().map(|step| step.plan.clone()).collect(),
+        )
     }
 
     fn position(&self, name: &str) -> Option<StepId> {
@@ -304,7 +324,10 @@ impl Catalog {
     }
 
     pub(super) fn encode<T: Value>(&self, value: &T) -> Result<Arc<[u8]>, Error> {
-        self.encoding.encode(value).map(Arc::from).map_err(|cause| Error::Encode { found: type_name::<T>(), cause })
+        self.encoding
+            .encode(value)
+            .map(Arc::from)
+            .map_err(|cause| Error::Encode { found: type_name::<T>(), cause })
     }
 
     /// Encodes a result that comes from outside. The saga is not known yet, so the type must fit a step of this name in any

@@ -62,20 +62,34 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Refused(refusal) => refusal.fmt(f),
-            Self::KeyInUse(saga) => write!(f, "the key {:?} names a different saga: use a new key", saga.key()),
+            Self::KeyInUse(saga) => {
+                write!(f, "the key {:?} names a different saga: use a new key", saga.key())
+            }
             Self::NeedsOperator(saga) => write!(f, "an operator is needed: {saga}"),
             Self::NotLeader { leader: Some(leader) } => write!(f, "this node does not lead: ask {leader}"),
             Self::NotLeader { leader: None } => f.write_str("no leader is known: try again later"),
             Self::Busy => f.write_str("too many requests are waiting: try again later"),
             Self::Stopped => f.write_str("the node has stopped"),
-            Self::Unknown => f.write_str("the node stopped or lost its leadership before the reply: repeat the request"),
-            Self::NoResult { step } => write!(f, "{step:?} has no result here: name a step that is done before"),
-            Self::WrongType { name, found } => write!(f, "{name:?} is not defined with {found}: use its own type"),
+            Self::Unknown => {
+                f.write_str("the node stopped or lost its leadership before the reply: repeat the request")
+            }
+            Self::NoResult { step } => {
+                write!(f, "{step:?} has no result here: name a step that is done before")
+            }
+            Self::WrongType { name, found } => {
+                write!(f, "{name:?} is not defined with {found}: use its own type")
+            }
             Self::Encode { found, cause } => {
-                write!(f, "{found} cannot be stored: {cause}; check its serde attributes, and Setup::encoding")
+                write!(
+                    f,
+                    "{found} cannot be stored: {cause}; check its serde attributes, and Setup::encoding"
+                )
             }
             Self::Decode { name, found, cause } => {
-                write!(f, "{name:?} is not stored as {found}: {cause}; give a changed type a new version of the saga")
+                write!(
+                    f,
+                    "{name:?} is not stored as {found}: {cause}; give a changed type a new version of the saga"
+                )
             }
         }
     }

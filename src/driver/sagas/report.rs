@@ -102,7 +102,8 @@ impl fmt::Display for Report {
             Some(Cause::DeadlineExceeded) => f.write_str("; a deadline passed")?,
         }
         let effects = if status == Status::GivenUp { saga.effects() } else { StepSet::EMPTY };
-        for (label, steps) in [("stuck", saga.stuck()), ("given up", saga.given_up), ("may remain", effects)] {
+        for (label, steps) in [("stuck", saga.stuck()), ("given up", saga.given_up), ("may remain", effects)]
+        {
             if !steps.is_empty() {
                 write!(f, "; {label}: {}", self.names(steps).join(", "))?;
             }

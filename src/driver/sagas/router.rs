@@ -20,7 +20,11 @@ use crate::{driver::NodeError, driver::inbox::Stop, on_raft, saga_on_raft::Engin
 /// What a caller waits for.
 pub(super) enum Expect {
     /// A saga; if it `awaits`, one that has ended.
-    Saga { promise: Promise<Report, Error>, awaits: bool, start: Option<Start> },
+    Saga {
+        promise: Promise<Report, Error>,
+        awaits: bool,
+        start: Option<Start>,
+    },
     List(Promise<Vec<Report>, Error>),
 }
 
@@ -131,7 +135,8 @@ impl Router {
     fn reply(&mut self, id: RequestId, saga: Arc<Workflow>, bytes_differ: bool) {
         let Some(Expect::Saga { promise, awaits, start }) = self.requests.take(id) else { return };
         let is_equal = |Start { name, input, are_equal }| {
-            name == saga.outline.name && catch_unwind(|| are_equal(&input, &saga.progress.input)).unwrap_or(false)
+            name == saga.outline.name
+                && catch_unwind(|| are_equal(&input, &saga.progress.input)).unwrap_or(false)
         };
         if bytes_differ && !start.is_some_and(is_equal) {
             promise.complete(Err(Error::KeyInUse(self.report(saga))));
@@ -197,7 +202,9 @@ impl Application<EngineOnRaft> for Router {
                 None if request.command == Command::Tick => {}
                 None => drop(node.inbox.request(request)),
             },
-            on_raft::Notice::RecoveryFailed(cause) => node.inbox.stop(Stop::Failed(NodeError::Halted(Arc::new(cause)))),
+            on_raft::Notice::RecoveryFailed(cause) => {
+                node.inbox.stop(Stop::Failed(NodeError::Halted(Arc::new(cause))))
+            }
             on_raft::Notice::Inner(_) | on_raft::Notice::LeaderChanged { .. } => {}
             problem => event!(warn, "{problem:?}"),
         }

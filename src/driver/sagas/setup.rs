@@ -103,7 +103,8 @@ impl Setup {
             }
             opened => opened,
         };
-        let running = Running::Local(run(self.options, Member { me: identity.node, config }, store?, router)?);
+        let running =
+            Running::Local(run(self.options, Member { me: identity.node, config }, store?, router)?);
         Ok(Sagas(Arc::new(Node { running, requests, workers })))
     }
 
@@ -112,7 +113,11 @@ impl Setup {
         config.cluster = self.options.identity.cluster;
         config.plans = self.definitions.iter().map(Defined::plan).collect::<Result<_, _>>()?;
         config.validate()?;
-        Ok(Catalog { config: Arc::new(config), definitions: self.definitions.clone(), encoding: self.encoding })
+        Ok(Catalog {
+            config: Arc::new(config),
+            definitions: self.definitions.clone(),
+            encoding: self.encoding,
+        })
     }
 }
 
@@ -159,7 +164,8 @@ impl Setup {
 
         let (Some(raft), me) = (&self.raft, self.options.identity.node) else { return Ok(None) };
         require!(self.address.is_some(), "nodes", "lacks {me}, this node itself: add its address");
-        let (limit, needed) = (raft.max_command_bytes, config.max_saga_bytes.saturating_add(Self::OVERHEAD_BYTES));
+        let (limit, needed) =
+            (raft.max_command_bytes, config.max_saga_bytes.saturating_add(Self::OVERHEAD_BYTES));
         require!(limit >= needed, "raft.max_command_bytes", "is {limit}, but max_saga_bytes needs {needed}");
         // Raft would repeat a message for ever that the driver drops as too long.
         let payload = limit.max(raft.max_append_bytes).max(raft.max_chunk_bytes);
@@ -167,8 +173,10 @@ impl Setup {
         let limit = self.options.limits.message_bytes as usize;
         require!(limit >= needed, "limits.message_bytes", "is {limit}, but the limits of Raft need {needed}");
         let engine = Member { me: Self::ENGINE, config: Arc::clone(config) };
-        let mut member = on_raft::Member::new(Member { me, config: Arc::new(raft.clone()) }, Self::ENGINE, engine);
-        member.max_pending_steps = member.max_pending_steps.saturating_add(max_requests).saturating_add(config.max_calls);
+        let mut member =
+            on_raft::Member::new(Member { me, config: Arc::new(raft.clone()) }, Self::ENGINE, engine);
+        member.max_pending_steps =
+            member.max_pending_steps.saturating_add(max_requests).saturating_add(config.max_calls);
         member.validate()?;
         Ok(Some(member))
     }
@@ -192,7 +200,12 @@ where
     Disk::open(directory, identity).map_err(StartError::Store)
 }
 
-fn run<M>(options: Options, config: M::Config, store: Disk<M::Cell, M::Entry>, router: Router) -> Result<Handle<M>, StartError>
+fn run<M>(
+    options: Options,
+    config: M::Config,
+    store: Disk<M::Cell, M::Entry>,
+    router: Router,
+) -> Result<Handle<M>, StartError>
 where
     M: Driven + Recover<Cell: Serialize + DeserializeOwned, Entry: Serialize + DeserializeOwned>,
     Router: Application<M>,
@@ -214,7 +227,9 @@ impl Running {
             #[cfg(feature = "raft")]
             Self::Replicated(handle) => handle.request(request),
         };
-        submitted.map_err(|error| if matches!(error, RequestError::Full(_)) { Error::Busy } else { Error::Stopped })
+        submitted.map_err(
+            |error| if matches!(error, RequestError::Full(_)) { Error::Busy } else { Error::Stopped },
+        )
     }
 
     pub(super) fn shutdown(&self) {

@@ -84,7 +84,11 @@ impl<I: Value> Step<I> {
 impl<I: fmt::Debug> fmt::Debug for Step<I> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Call { saga, step, .. } = &self.invocation.call;
-        f.debug_struct("Step").field("key", &saga.key).field("step", step).field("input", &self.input).finish()
+        f.debug_struct("Step")
+            .field("key", &saga.key)
+            .field("step", step)
+            .field("input", &self.input)
+            .finish()
     }
 }
 

@@ -75,7 +75,10 @@ fn key(call: &Call) -> Key {
 }
 
 impl Workers {
-    #[cfg_attr(not(feature = "tokio"), allow(unused_variables, reason = "only asynchronous steps need a runtime"))]
+    #[cfg_attr(
+        not(feature = "tokio"),
+        allow(unused_variables, reason = "only asynchronous steps need a runtime")
+    )]
     pub(super) fn start(catalog: Arc<Catalog>, runtime: &Runtime) -> Result<Arc<Self>, StartError> {
         let workers = Arc::new(Self {
             #[cfg(feature = "tokio")]
@@ -99,7 +102,8 @@ impl Workers {
 
     pub(super) fn submit(self: &Arc<Self>, call: Call) {
         let step = self.catalog.definition_of(&call.saga).and_then(|defined| defined.step(call.step));
-        let deadline = step.and_then(|step| Instant::now().checked_add(step.plan.policy.timeout.at(u32::MAX)));
+        let deadline =
+            step.and_then(|step| Instant::now().checked_add(step.plan.policy.timeout.at(u32::MAX)));
         let mut state = lock(&self.state);
         if deadline.is_some_and(|deadline| state.next_watch.is_some_and(|watch| deadline < watch)) {
             self.has_deadline.notify_one();
@@ -123,13 +127,16 @@ impl Workers {
     fn run(self: &Arc<Self>, call: Call) {
         let mut turn = Turn { workers: Arc::clone(self), call: call.clone(), outcome: None };
         let step = self.catalog.definition_of(&call.saga).and_then(|defined| defined.step(call.step));
-        let function = step.and_then(|step| if call.action == Action::Undo { &step.undo } else { &step.forward }.clone());
+        let function = step
+            .and_then(|step| if call.action == Action::Undo { &step.undo } else { &step.forward }.clone());
         let invocation = Invocation { call: call.clone(), catalog: Arc::clone(&self.catalog) };
         match function {
             None => {}
             Some(Function::Blocking(function)) => self.enqueue(Box::new(move || {
                 if turn.is_open() {
-                    turn.end(catch_unwind(AssertUnwindSafe(|| function(invocation))).unwrap_or_else(panicked));
+                    turn.end(
+                        catch_unwind(AssertUnwindSafe(|| function(invocation))).unwrap_or_else(panicked),
+                    );
                 }
             })),
             #[cfg(feature = "tokio")]
@@ -149,7 +156,9 @@ impl Workers {
     #[cfg(feature = "tokio")]
     fn spawn(&self, call: &Call, task: impl Future<Output = ()> + Send + 'static) {
         let Some(task) = self.tokio.as_ref().map(|tokio| tokio.spawn(task).abort_handle()) else { return };
-        if let Some(open) = lock(&self.state).open.get_mut(&key(call)).filter(|open| open.call.number == call.number) {
+        if let Some(open) =
+            lock(&self.state).open.get_mut(&key(call)).filter(|open| open.call.number == call.number)
+        {
             open.task = Some(task);
             return;
         }
@@ -185,7 +194,8 @@ impl Workers {
                 return;
             } else {
                 state.idle_threads += 1;
-                let (woken, wait) = self.has_job.wait_timeout(state, IDLE).unwrap_or_else(PoisonError::into_inner);
+                let (woken, wait) =
+                    self.has_job.wait_timeout(state, IDLE).unwrap_or_else(PoisonError::into_inner);
                 (state, is_idle) = (woken, wait.timed_out());
                 state.idle_threads -= 1;
             }
@@ -198,17 +208,27 @@ impl Workers {
         while !state.is_stopped {
             let now = Instant::now();
             let is_late = |open: &Open| open.deadline.is_some_and(|deadline| deadline <= now);
-            let late: Vec<Key> = state.open.iter().filter(|(_, open)| is_late(open)).map(|(key, _)| *key).collect();
+            let late: Vec<Key> =
+                state.open.iter().filter(|(_, open)| is_late(open)).map(|(key, _)| *key).collect();
             let late: Vec<Open> = late.iter().filter_map(|key| state.open.remove(key)).collect();
             if late.is_empty() {
-                let next = state.open.values().filter_map(|open| open.deadline).fold(now + WATCH, Instant::min);
+                let next =
+                    state.open.values().filter_map(|open| open.deadline).fold(now + WATCH, Instant::min);
                 state.next_watch = Some(next);
-                state = self.has_deadline.wait_timeout(state, next - now).unwrap_or_else(PoisonError::into_inner).0;
+                state = self
+                    .has_deadline
+                    .wait_timeout(state, next - now)
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .0;
                 continue;
             }
             drop(state);
             for open in late {
-                let reason = if open.waits_for_lock { "timed out: an earlier call is still running" } else { "timed out" };
+                let reason = if open.waits_for_lock {
+                    "timed out: an earlier call is still running"
+                } else {
+                    "timed out"
+                };
                 self.answer(&open.abort(), Returned::Failed(reason.into()));
             }
             state = lock(&self.state);
@@ -253,7 +273,10 @@ struct Turn {
 
 impl Turn {
     fn is_open(&self) -> bool {
-        lock(&self.workers.state).open.get(&key(&self.call)).is_some_and(|open| open.call.number == self.call.number)
+        lock(&self.workers.state)
+            .open
+            .get(&key(&self.call))
+            .is_some_and(|open| open.call.number == self.call.number)
     }
 
     fn end(&mut self, outcome: Outcome) {
@@ -274,7 +297,10 @@ impl Drop for Turn {
         let (open, is_stopped) = (state.open.remove(&key), state.is_stopped);
         drop(state);
         if open.is_some() {
-            let outcome = self.outcome.take().unwrap_or_else(|| Err("the runtime has stopped, or lacks a thread".into()));
+            let outcome = self
+                .outcome
+                .take()
+                .unwrap_or_else(|| Err("the runtime has stopped, or lacks a thread".into()));
             self.workers.answer(&self.call, outcome.map_or_else(Failure::into_returned, Returned::Done));
         }
         if is_stopped {
@@ -284,20 +310,30 @@ impl Drop for Turn {
 }
 
 fn panicked(panic: Box<dyn Any + Send>) -> Outcome {
-    let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
+    let text =
+        panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
     Err(format!("panicked: {}", text.unwrap_or("without a message")).into())
 }
 
 /// The runtime for asynchronous steps, if there are any.
 #[cfg(feature = "tokio")]
-fn tokio_for(catalog: &Catalog, runtime: &Runtime) -> Result<Option<tokio::runtime::Handle>, crate::config::ConfigError> {
+fn tokio_for(
+    catalog: &Catalog,
+    runtime: &Runtime,
+) -> Result<Option<tokio::runtime::Handle>, crate::config::ConfigError> {
     let mut steps = catalog.definitions.iter().flat_map(|defined| &defined.steps);
-    let Some(step) = steps.find(|step| matches!(step.forward, Some(Function::Async(_)))) else { return Ok(None) };
+    let Some(step) = steps.find(|step| matches!(step.forward, Some(Function::Async(_)))) else {
+        return Ok(None);
+    };
     let handle = match runtime {
         Runtime::Tokio(handle) => Some(handle.clone()),
         Runtime::Threads => tokio::runtime::Handle::try_current().ok(),
     };
     let name = &step.plan.name;
-    crate::config::require!(handle.is_some(), "runtime", "is not tokio, which the step {name:?} needs: open it inside one");
+    crate::config::require!(
+        handle.is_some(),
+        "runtime",
+        "is not tokio, which the step {name:?} needs: open it inside one"
+    );
     Ok(handle)
 }

@@ -6,7 +6,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 
-use super::{MAX_NAME_BYTES, WallTime, Workflow};
+use super::{MAX_KEY_BYTES, WallTime, Workflow};
 use crate::id::RequestId;
 use crate::saga::{Action, SagaId, StepId, Version};
 
@@ -251,7 +251,7 @@ pub enum Refusal {
         /// The limit.
         limit: usize,
     },
-    /// The key is empty, or longer than [`MAX_NAME_BYTES`].
+    /// The key is empty, or longer than [`MAX_KEY_BYTES`].
     InvalidKey {
         /// Its length.
         bytes: usize,
@@ -284,7 +284,7 @@ impl fmt::Display for Refusal {
                 return write!(f, "the saga would have {bytes} bytes, but max_saga_bytes is {limit}: store less in it");
             }
             Self::InvalidKey { bytes } => {
-                return write!(f, "the key has {bytes} bytes, but must have 1 to {MAX_NAME_BYTES}");
+                return write!(f, "the key has {bytes} bytes, but must have 1 to {MAX_KEY_BYTES}");
             }
             Self::UnknownPlan => "the saga's definition is missing or has changed: register it in that version",
             Self::UnknownKey => "no saga has this key: it was never started, or its retention has passed",

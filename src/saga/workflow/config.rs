@@ -10,7 +10,9 @@ use crate::config::{ConfigError, require};
 use crate::id::{ClusterId, NodeId};
 use crate::saga::{Definition, DefinitionId, Kind, Policy, Step, StepGraph, StepId, TaskId, Version};
 
-/// The longest key, name or retained error message, in bytes.
+/// The longest key, in bytes.
+pub const MAX_KEY_BYTES: usize = 1024;
+/// The longest name or retained error message, in bytes.
 pub const MAX_NAME_BYTES: usize = 256;
 
 /// An engine and its configuration.
@@ -85,7 +87,8 @@ impl Config {
     pub fn plan_of(&self, saga: &Workflow) -> Option<usize> {
         let at = self.find(&saga.outline.name, saga.progress.version)?;
         let plan = self.plans.get(at)?;
-        (plan.definition.fingerprint() == saga.progress.fingerprint && plan.outline == saga.outline).then_some(at)
+        (plan.definition.fingerprint() == saga.progress.fingerprint && plan.outline == saga.outline)
+            .then_some(at)
     }
 }
 
@@ -149,9 +152,14 @@ impl Plan {
         deadline: Option<Duration>,
         steps: Vec<PlanStep>,
     ) -> Result<Self, ConfigError> {
-        let outline = Outline { name: name.into(), steps: steps.iter().map(|step| Arc::clone(&step.name)).collect() };
+        let outline =
+            Outline { name: name.into(), steps: steps.iter().map(|step| Arc::clone(&step.name)).collect() };
         for text in outline.steps.iter().chain([&outline.name]) {
-            require!(text.len() <= MAX_NAME_BYTES, "name", "{text:?} has more than {MAX_NAME_BYTES} bytes: shorten it");
+            require!(
+                text.len() <= MAX_NAME_BYTES,
+                "name",
+                "{text:?} has more than {MAX_NAME_BYTES} bytes: shorten it"
+            );
         }
         let (mut graph, work) = (StepGraph::new(), steps.iter().map(|step| step.work).collect());
         for PlanStep { name: step, kind, work, after, policy } in steps {

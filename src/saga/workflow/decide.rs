@@ -42,7 +42,12 @@ impl Workflow {
     }
 
     /// What is due for each step whose turn it is.
-    pub(super) fn due(&self, plan: &Plan, config: &Config, now: WallTime) -> impl Iterator<Item = (StepId, Due)> {
+    pub(super) fn due(
+        &self,
+        plan: &Plan,
+        config: &Config,
+        now: WallTime,
+    ) -> impl Iterator<Item = (StepId, Due)> {
         self.progress.steps_to_call(&plan.definition).iter().filter_map(move |id| {
             let (step, kind) = (self.step(id)?, plan.definition.step(id)?.kind);
             let due = if step.running.is_some() {
@@ -63,7 +68,9 @@ impl Workflow {
 
     fn after_refusal(&self, id: StepId, kind: Kind, work: Work) -> Event {
         match (self.progress.direction(), kind) {
-            (Action::Do, Kind::Compensatable) if work != Work::Call => Event::compensate(Cause::DeadlineExceeded),
+            (Action::Do, Kind::Compensatable) if work != Work::Call => {
+                Event::compensate(Cause::DeadlineExceeded)
+            }
             // The step itself is compensated too, if an earlier call may have had an effect.
             (Action::Do, Kind::Compensatable) => Event::compensate(Cause::Refused(id)),
             (Action::Do, Kind::Pivot) => Event::Progress(Progress::Refused(id)),
@@ -72,7 +79,8 @@ impl Workflow {
     }
 
     fn due_for_call(&self, id: StepId, plan: &Plan, config: &Config, now: WallTime) -> Option<Due> {
-        let (step, defined, direction) = (self.step(id)?, plan.definition.step(id)?, self.progress.direction());
+        let (step, defined, direction) =
+            (self.step(id)?, plan.definition.step(id)?, self.progress.direction());
         let is_fatal = step.restarts >= config.max_restarts;
         let failed = if is_fatal { u16::MAX } else { self.progress.failed_attempts.get(id) };
         Some(match defined.after_failure(direction, failed) {
@@ -92,7 +100,9 @@ fn due_for_wait(id: StepId, step: &StepState, work: Work, now: WallTime) -> Due 
             Due::Event(Event::WaitsUntil(id, now.after(wait)))
         }
         (_, Some(at)) if at > now => Due::At(at),
-        (Work::Signal(_), _) => Due::Event(Event::Refused(id, "no signal arrived before the deadline".into())),
+        (Work::Signal(_), _) => {
+            Due::Event(Event::Refused(id, "no signal arrived before the deadline".into()))
+        }
         _ => done,
     }
 }

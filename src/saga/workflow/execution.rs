@@ -31,7 +31,9 @@ impl Engine {
     /// Records all events that are due, queues the steps to call, and sets the saga's alarm.
     pub(super) fn advance(&mut self, id: SagaId, now: WallTime, cx: &mut impl Context<Self>) {
         let mut has_settled = false;
-        while let Some(event) = self.planned(id).and_then(|(saga, plan)| saga.next_event(plan, &self.config, now)) {
+        while let Some(event) =
+            self.planned(id).and_then(|(saga, plan)| saga.next_event(plan, &self.config, now))
+        {
             has_settled |= matches!(event, Event::Ended(_) | Event::Progress(Progress::Stuck(_)));
             self.record(id, event, cx);
         }
@@ -40,12 +42,15 @@ impl Engine {
             cx.notify(Notice::Settled(Arc::clone(&saga.state)));
         }
         let mut alarm = saga.state.ended_at.map(|at| at.after(self.config.retention));
-        if let Some(plan) = saga.plan.and_then(|plan| self.config.plans.get(plan)).filter(|_| alarm.is_none()) {
+        if let Some(plan) = saga.plan.and_then(|plan| self.config.plans.get(plan)).filter(|_| alarm.is_none())
+        {
             alarm = saga.state.deadline(plan);
             for (step, due) in saga.state.due(plan, &self.config, now) {
                 let restarts = saga.state.step(step).map_or(0, |step| step.restarts);
                 match due {
-                    Due::Call if restarts >= self.config.max_restarts.div_ceil(2) => _ = self.suspects.insert((id, step)),
+                    Due::Call if restarts >= self.config.max_restarts.div_ceil(2) => {
+                        _ = self.suspects.insert((id, step))
+                    }
                     Due::Call => _ = self.ready.insert((id, step)),
                     Due::At(at) => alarm = Some(alarm.map_or(at, |other| other.min(at))),
                     Due::Event(_) | Due::Answer => {}
@@ -77,7 +82,8 @@ impl Engine {
             let suspect = if self.running_suspect.is_none() { self.suspects.pop_first() } else { None };
             let Some((id, step)) = suspect.or_else(|| self.ready.pop_first()) else { return };
             let is_due = self.planned(id).is_some_and(|(saga, plan)| {
-                saga.due(plan, &self.config, now).any(|(other, due)| other == step && matches!(due, Due::Call))
+                saga.due(plan, &self.config, now)
+                    .any(|(other, due)| other == step && matches!(due, Due::Call))
             });
             if !is_due {
                 // The saga has moved on, or the clock has gone back into the step's backoff: then it needs an alarm.
@@ -104,7 +110,8 @@ impl Engine {
         let current = saga.step(step).filter(|step| step.calls == number).and_then(|step| step.running);
         let (Some(action), Some(defined)) = (current, plan.definition.step(step)) else { return };
         let failed = |reason: &str| {
-            let backoff = defined.policy.backoff_after(saga.progress.failed_attempts.get(step).saturating_add(1));
+            let backoff =
+                defined.policy.backoff_after(saga.progress.failed_attempts.get(step).saturating_add(1));
             Event::Failed(step, shortened(reason), now.after(backoff.at(jitter(id, number))))
         };
         let event = match returned {

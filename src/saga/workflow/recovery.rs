@@ -51,7 +51,8 @@ impl Engine {
     /// Appends the current state of a saga again, for compaction.
     pub(super) fn copy(&mut self, id: SagaId, cx: &mut impl Context<Self>) {
         let Some(saga) = self.sagas.get_mut(&id) else { return };
-        saga.log_index = self.journal.append(id, Some(saga.log_index), Entry::Saga(Arc::clone(&saga.state)), cx);
+        saga.log_index =
+            self.journal.append(id, Some(saga.log_index), Entry::Saga(Arc::clone(&saga.state)), cx);
     }
 
     pub(super) fn forget(&mut self, id: SagaId, cx: &mut impl Context<Self>) {
@@ -67,7 +68,12 @@ impl Engine {
     }
 
     /// Restores one entry. `orphans` collects the sagas whose first entry was discarded: a later one must restate or forget them.
-    fn restore(&mut self, index: u64, entry: Entry, orphans: &mut BTreeSet<SagaId>) -> Result<(), RecoverError> {
+    fn restore(
+        &mut self,
+        index: u64,
+        entry: Entry,
+        orphans: &mut BTreeSet<SagaId>,
+    ) -> Result<(), RecoverError> {
         self.journal.restore(index)?;
         match entry {
             Entry::Saga(mut state) => {
@@ -126,7 +132,10 @@ impl Engine {
 
     fn check_saga(&self, saga: &Workflow) -> Result<(), &'static str> {
         let steps = saga.steps.len();
-        if steps > MAX_STEPS || steps != saga.outline.steps.len() || steps != saga.progress.failed_attempts.len() {
+        if steps > MAX_STEPS
+            || steps != saga.outline.steps.len()
+            || steps != saga.progress.failed_attempts.len()
+        {
             return Err("a saga has too many steps, or not one state for each");
         }
         let Some((_, plan)) = self.planned(saga.id) else { return Ok(()) };
@@ -169,7 +178,8 @@ impl Recover for Engine {
     }
 
     fn check_durable_state(&self, image: &Image<Cell, Entry>) -> Result<(), &'static str> {
-        let twin = Self::recover(self.config.member(self.me), image, 0).map_err(|_| "durable state is invalid")?;
+        let twin =
+            Self::recover(self.config.member(self.me), image, 0).map_err(|_| "durable state is invalid")?;
         if (twin.identified, twin.next_id, &twin.journal) != (self.identified, self.next_id, &self.journal) {
             return Err("the durable identity, next id or log differs");
         }

@@ -4,8 +4,8 @@ use alloc::sync::Arc;
 use core::ops::Bound;
 
 use super::{
-    Command, Engine, Entry, Event, Filter, MAX_NAME_BYTES, Notice, Refusal, Remedy, Retained, Status, WallTime, Work,
-    Workflow,
+    Command, Engine, Entry, Event, Filter, MAX_KEY_BYTES, Notice, Refusal, Remedy, Retained, Status,
+    WallTime, Work, Workflow,
 };
 use crate::machine::Context;
 use crate::saga::{Action, Cause, Event as Progress, Kind, SagaId, Version};
@@ -18,7 +18,9 @@ impl Engine {
                 Some(saga) => return cx.notify(Notice::Conflict { id, saga: Arc::clone(saga) }),
                 None => (id, self.start(key, (&name, version), input, now, cx)),
             },
-            Command::Get { id, key } => (id, self.saga_of(&key).map(|saga| saga.id).ok_or(Refusal::UnknownKey)),
+            Command::Get { id, key } => {
+                (id, self.saga_of(&key).map(|saga| saga.id).ok_or(Refusal::UnknownKey))
+            }
             Command::Cancel { id, key } => (id, self.change(&key, now, cx, Self::cancel)),
             Command::Signal { id, key, step, value } => {
                 (id, self.change(&key, now, cx, |engine, saga| engine.signal(saga, &step, value)))
@@ -27,9 +29,13 @@ impl Engine {
                 (id, self.change(&key, now, cx, |engine, saga| engine.resolve(saga, &step, remedy)))
             }
             Command::List { id, filter, after, limit } => {
-                let later = self.sagas.range((Bound::Excluded(after), Bound::Unbounded)).map(|(_, saga)| saga);
+                let later =
+                    self.sagas.range((Bound::Excluded(after), Bound::Unbounded)).map(|(_, saga)| saga);
                 let listed = later.filter(|saga| is_listed(saga, filter)).take(limit);
-                return cx.notify(Notice::Listed { id, sagas: listed.map(|saga| Arc::clone(&saga.state)).collect() });
+                return cx.notify(Notice::Listed {
+                    id,
+                    sagas: listed.map(|saga| Arc::clone(&saga.state)).collect(),
+                });
             }
             Command::Answer { saga, step, number, returned } => {
                 return self.on_answer((saga, step, number), returned, now, cx);
@@ -54,7 +60,7 @@ impl Engine {
         now: WallTime,
         cx: &mut impl Context<Self>,
     ) -> Result<SagaId, Refusal> {
-        if !(1..=MAX_NAME_BYTES).contains(&key.len()) {
+        if !(1..=MAX_KEY_BYTES).contains(&key.len()) {
             return Err(Refusal::InvalidKey { bytes: key.len() });
         }
         self.check_size(0, &input)?;
@@ -151,6 +157,8 @@ fn is_listed(saga: &Retained, filter: Filter) -> bool {
     match filter {
         Filter::All => true,
         Filter::Open => saga.state.ended_at.is_none(),
-        Filter::NeedsOperator => matches!(saga.state.status(saga.plan.is_some()), Status::Stuck | Status::Paused),
+        Filter::NeedsOperator => {
+            matches!(saga.state.status(saga.plan.is_some()), Status::Stuck | Status::Paused)
+        }
     }
 }

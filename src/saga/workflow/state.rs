@@ -118,7 +118,14 @@ pub enum Status {
 }
 
 impl Workflow {
-    pub(super) fn new(id: SagaId, nonce: u64, key: Arc<str>, plan: &Plan, input: Arc<[u8]>, now: WallTime) -> Self {
+    pub(super) fn new(
+        id: SagaId,
+        nonce: u64,
+        key: Arc<str>,
+        plan: &Plan,
+        input: Arc<[u8]>,
+        now: WallTime,
+    ) -> Self {
         Self {
             id,
             nonce,
@@ -188,11 +195,13 @@ impl Workflow {
         match event {
             Event::Progress(event) => self.apply_progress(*event),
             Event::Called(id) => self.change(*id, |step| {
-                (step.running, step.wakes_at, step.calls) = (Some(direction), None, step.calls.saturating_add(1));
+                (step.running, step.wakes_at, step.calls) =
+                    (Some(direction), None, step.calls.saturating_add(1));
             }),
             Event::Done(id, result) => {
                 self.change(*id, |step| {
-                    (step.running, step.result, step.may_have_effect) = (None, Some(Arc::clone(result)), true);
+                    (step.running, step.result, step.may_have_effect) =
+                        (None, Some(Arc::clone(result)), true);
                 });
                 // During compensation the step stays pending: otherwise the steps after it would count as called.
                 if direction == Action::Do {
