@@ -13,6 +13,7 @@
 //! | `simulation.rs` | deterministic simulation of long runs with injected faults |
 //! | `worlds.rs` | the portfolio of worlds and the bounds of each |
 //! | `canonicalize.rs` | state-space reduction by canonical logs |
+//! | `workflow.rs`, `workflow/` | the same for the engine of workflows |
 //! | `render.rs` | short text for nodes and messages |
 
 mod application;
@@ -25,6 +26,7 @@ pub mod properties;
 mod render;
 mod simulation;
 mod spec;
+pub mod workflow;
 mod worlds;
 
 use quorate::either::Either;

@@ -15,7 +15,7 @@ use quorate_check::world::Limits;
 pub fn protocol() -> Protocol {
     let source =
         "Garcia-Molina and Salem, Sagas, SIGMOD 1987; Richardson, Microservices Patterns, 2018, chapter 4";
-    Protocol::new("saga", source)
+    let protocol = Protocol::new("saga", source)
         .world("diamond", "two parallel steps before a pivot: done, refused, unknown, and crashes", diamond)
         .standard("retries", "the same, with two attempts to do and to undo each step", retries)
         .world("probes", "the same, with unknown outcomes probed", probes)
@@ -30,7 +30,8 @@ pub fn protocol() -> Protocol {
         .world("forgotten", "forgotten sagas, and late calls for them", forgotten)
         .liveness("settles", "a saga that ends, or is reported as stuck without any answers", settles)
         .liveness("settles-services", "the same, with a service on a node of its own", settles_services)
-        .simulated(SagaSpec::sampled)
+        .simulated(SagaSpec::sampled);
+    super::workflow::add_worlds(protocol)
 }
 
 /// Limits for a world of one node, whose application carries out all steps.

@@ -1,0 +1,2 @@
+#![no_main]
+quorate_check::fuzz_target!(quorate_check::fuzz::recovery::<quorate_models::saga::workflow::fuzz::OneEngine>);

@@ -1,0 +1,140 @@
+//! The model of a workflow engine: one node, whose application answers calls in any way and follows a script in any order.
+//!
+//! | file | concern |
+//! |---|---|
+//! | `properties.rs` | the ghost state and the safety properties |
+//! | `worlds.rs` | the worlds and their scripts |
+//! | `fuzz.rs` | fuzz targets: one engine with arbitrary inputs or disks, and a whole world |
+
+pub mod fuzz;
+mod properties;
+mod worlds;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate::durable::{IDENTITY, Recover, RecoverError};
+use quorate::id::{ClusterId, NodeId};
+use quorate::saga::workflow::{
+    Command, Config, Engine, Member, Plan, PlanStep, Request, Returned, Status, WallTime,
+};
+use quorate::saga::{Action, Version};
+use serde::{Deserialize, Serialize};
+
+use quorate_check::node::ImageOf;
+use quorate_check::spec::{Observation, Property, Spec};
+use quorate_check::world::World;
+
+pub use properties::History;
+pub(super) use worlds::add_worlds;
+
+/// The name of the only plan.
+const NAME: &str = "plan";
+/// The unit of time. Durations are small multiples of it.
+const TICK: Duration = Duration::from_nanos(1);
+/// The result in the answer to a call of an earlier run. Other results are the numbers of their calls.
+const STALE: u8 = 99;
+
+/// An engine with one plan, and what its application may do.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct WorkflowSpec {
+    /// The steps of the plan.
+    pub steps: Vec<PlanStep>,
+    /// The deadline of a saga.
+    pub deadline: Option<Duration>,
+    /// The steps that are deployed at a restart, under the same name and version.
+    pub changed_steps: Option<Vec<PlanStep>>,
+    /// Commands that are sent at most once each, at any time. The id of each is its position.
+    pub script: Vec<Command>,
+    /// The latest time.
+    pub max_time: u64,
+    /// The retention, if it can pass.
+    pub retention: Option<Duration>,
+    /// As [`Config::max_restarts`].
+    pub max_restarts: u16,
+    /// As [`Config::max_calls`].
+    pub max_calls: usize,
+    /// Whether calls may fail with an unknown outcome.
+    pub failures: bool,
+    /// Whether calls may be refused.
+    pub refusals: bool,
+    /// Whether a call of an earlier run may still be answered.
+    pub stale_answers: bool,
+    /// Whether the log retains events. Otherwise it is compacted in each step, which merges many states.
+    pub long_log: bool,
+    /// Whether a saga must be completed, compensated and given up in some run.
+    pub expect: [bool; 3],
+}
+
+impl WorkflowSpec {
+    fn member(&self, steps: &[PlanStep]) -> Result<Member, RecoverError> {
+        let plan =
+            Plan::new(NAME, Version(1), self.deadline, steps.to_vec()).map_err(RecoverError::config)?;
+        let mut config = Config::new(ClusterId(1), vec![plan], 7);
+        config.retention = self.retention.unwrap_or(config.retention);
+        (config.max_restarts, config.max_calls) = (self.max_restarts, self.max_calls);
+        config.log_entries_per_saga = u64::from(self.long_log);
+        Ok(Member { me: NodeId(0), config: Arc::new(config) })
+    }
+}
+
+impl Spec for WorkflowSpec {
+    type Machine = Engine;
+    type History = History;
+
+    fn nodes(&self) -> usize {
+        1
+    }
+
+    fn recover(&self, _: NodeId, disk: &ImageOf<Self>, applied: u64) -> Result<Engine, RecoverError> {
+        let changed = self.changed_steps.as_ref().filter(|_| disk.get(IDENTITY).is_some());
+        Engine::recover(self.member(changed.unwrap_or(&self.steps))?, disk, applied)
+    }
+
+    fn check_durable_state(&self, engine: &Engine, disk: &ImageOf<Self>) -> Result<(), &'static str> {
+        engine.check_durable_state(disk)
+    }
+
+    fn requests(&self, world: &World<Self>, _: NodeId, requests: &mut Vec<Request>) {
+        let history = world.history();
+        let unsent = self.script.iter().filter(|command| !history.has_sent(command));
+        let mut commands: Vec<Command> = unsent.cloned().collect();
+        for call in &history.open {
+            commands.push(call.answer(Returned::Done([call.number.to_le_bytes()[0]].into())));
+            commands.extend(self.failures.then(|| call.answer(Returned::Failed("".into()))));
+            commands.extend(self.refusals.then(|| call.answer(Returned::Refused("".into()))));
+        }
+        let stale = history.stale.iter().filter(|call| call.action == Action::Do);
+        commands.extend(stale.map(|call| call.answer(Returned::Done([STALE].into()))));
+        // Any command may be the first to bring a later time.
+        if history.clock < self.max_time {
+            let later = commands.iter().cloned().chain([Command::Tick]);
+            requests.extend(later.map(|command| Request { now: WallTime(history.clock + 1), command }));
+        }
+        commands.extend(history.needs_tick.then_some(Command::Tick));
+        requests
+            .extend(commands.into_iter().map(|command| Request { now: WallTime(history.clock), command }));
+    }
+
+    fn observe(&self, seen: &Observation<'_, Self>, history: &mut History) -> Result<(), &'static str> {
+        history.observe(self, seen)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        let ends = [
+            Property::sometimes("a workflow is completed", |world| has_end(world, Status::Completed)),
+            Property::sometimes("a workflow is compensated", |world| has_end(world, Status::Compensated)),
+            Property::sometimes("a workflow is given up", |world| has_end(world, Status::GivenUp)),
+        ];
+        let ends =
+            ends.into_iter().zip(self.expect).filter_map(|(end, is_expected)| is_expected.then_some(end));
+        let valid = Property::always("an engine is consistent", |world: &World<Self>| {
+            world.machines().all(|engine| engine.check().is_ok())
+        });
+        properties::ALL.into_iter().map(Property::observed).chain([valid]).chain(ends).collect()
+    }
+}
+
+fn has_end(world: &World<WorkflowSpec>, status: Status) -> bool {
+    world.machines().flat_map(Engine::sagas).any(|saga| saga.status(true) == status)
+}

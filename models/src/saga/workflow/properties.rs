@@ -1,0 +1,341 @@
+//! The safety properties of a workflow engine. The ghost state is what the application has done and received.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate::id::{Permutation, Permute};
+use quorate::ledger::Output;
+use quorate::saga::workflow::{
+    Call, Command, Engine, Notice, PlanStep, Remedy, Request, Returned, Status, StepState, WallTime, Work,
+    Workflow,
+};
+use quorate::saga::{Action, Cause, Kind, SagaId, StepId};
+
+use super::{STALE, WorkflowSpec};
+use quorate_check::spec::{Event, Observation, ensure};
+
+const RESULT_STAYS: &str = "a reported result or signal never changes or disappears";
+const RESULT_REACHES: &str = "a result reaches later steps and its compensation";
+const ONE_CALL: &str = "calls of a step never overlap, and no step follows its compensation";
+const REVERSE_ORDER: &str = "a step is compensated after those that depend on it, and never behind the pivot";
+const TRUE_END: &str = "the end of a workflow names every effect that may remain";
+const RESTART_LIMIT: &str = "a step is not called again after max_restarts";
+const FAIR_RESTARTS: &str = "only running steps count restarts, and suspects run one at a time";
+const ONE_SAGA: &str = "a key names one saga, with one input, during the retention";
+const FRESH_IDS: &str = "the id of a saga is never used again";
+const ONE_WINNER: &str = "a signal or its deadline wins, never both";
+const ON_TIME: &str = "a wait ends at its recorded time, not earlier, and restarts do not move it";
+const SAME_PLAN: &str = "a saga runs only under the plan with which it began";
+
+pub(super) const ALL: [&str; 12] = [
+    RESULT_STAYS,
+    RESULT_REACHES,
+    ONE_CALL,
+    REVERSE_ORDER,
+    TRUE_END,
+    RESTART_LIMIT,
+    FAIR_RESTARTS,
+    ONE_SAGA,
+    FRESH_IDS,
+    ONE_WINNER,
+    ON_TIME,
+    SAME_PLAN,
+];
+
+type Verdict = Result<(), &'static str>;
+
+/// What the application has done and received.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct History {
+    /// The time of the last request.
+    pub(super) clock: u64,
+    /// Whether the engine has restarted, and has had no request since.
+    pub(super) needs_tick: bool,
+    /// The calls of this run without an answer.
+    pub(super) open: Vec<OpenCall>,
+    /// Those of the previous run.
+    pub(super) stale: Vec<OpenCall>,
+    has_crashed: bool,
+    /// Whether the engine has recovered a saga.
+    is_redeployed: bool,
+    /// One bit for each command of the script.
+    sent: u64,
+    sagas: BTreeMap<SagaId, SagaPast>,
+}
+
+impl Permute for History {
+    fn permute(&mut self, _by: &Permutation<'_>) {}
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct OpenCall {
+    saga: SagaId,
+    step: StepId,
+    pub(super) number: u32,
+    pub(super) action: Action,
+    is_suspect: bool,
+    /// Whether the step may have had an effect before this call.
+    had_effect: bool,
+}
+
+impl OpenCall {
+    pub(super) const fn answer(&self, returned: Returned) -> Command {
+        Command::Answer { saga: self.saga, step: self.step, number: self.number, returned }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct SagaPast {
+    key: Arc<str>,
+    ended_at: Option<WallTime>,
+    steps: Vec<StepPast>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct StepPast {
+    /// The truth, as the application knows it.
+    may_have_effect: bool,
+    reported_result: Option<Arc<[u8]>>,
+    /// Whether a call has returned a result in this run.
+    has_returned: bool,
+    is_undoing: bool,
+    /// The crashes during its calls, in the current direction, since the last retry by an operator.
+    crashes: u16,
+}
+
+impl History {
+    pub(super) fn has_sent(&self, command: &Command) -> bool {
+        command.id().is_some_and(|id| self.sent >> id.0 & 1 == 1)
+    }
+
+    pub(super) fn observe(&mut self, spec: &WorkflowSpec, seen: &Observation<'_, WorkflowSpec>) -> Verdict {
+        if let Event::Requested(request) = seen.event {
+            self.on_request(spec, request, seen.before);
+            check_waits(spec, request.now, seen.before, seen.after)?;
+        }
+        for output in seen.outputs {
+            match output {
+                Output::Notify(Notice::Call(call)) => self.on_call(spec, call)?,
+                Output::Notify(Notice::Accepted { id, saga }) => {
+                    self.on_report(spec, saga)?;
+                    check_reply(usize::try_from(id.0).ok().and_then(|at| spec.script.get(at)), saga)?;
+                }
+                Output::Notify(Notice::Conflict { saga, .. } | Notice::Settled(saga)) => {
+                    self.on_report(spec, saga)?
+                }
+                _ => {}
+            }
+        }
+        match seen.event {
+            Event::Crashed => self.on_crash(spec),
+            Event::Recovered => {
+                self.is_redeployed = seen.after.sagas().len() > 0;
+                self.check_recovered(spec, seen.after)?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn step(&mut self, saga: SagaId, step: StepId) -> Option<&mut StepPast> {
+        self.sagas.get_mut(&saga)?.steps.get_mut(usize::from(step.0))
+    }
+
+    fn on_request(&mut self, spec: &WorkflowSpec, Request { now, command }: &Request, before: &Engine) {
+        (self.clock, self.needs_tick) = (now.0, false);
+        self.sent |= command.id().map_or(0, |id| 1 << id.0);
+        match command {
+            Command::Answer { saga, step, number, returned } => {
+                let is_it = |call: &OpenCall| (call.saga, call.step, call.number) == (*saga, *step, *number);
+                self.stale.retain(|call| !is_it(call));
+                let Some(call) = self.open.iter().position(is_it).map(|at| self.open.remove(at)) else {
+                    return;
+                };
+                let Some(past) = self.step(*saga, *step) else { return };
+                match (call.action, returned) {
+                    (Action::Undo, Returned::Done(_)) => past.may_have_effect = false,
+                    (Action::Do, Returned::Done(_)) => past.has_returned = true,
+                    // Only the refusal of a pivot is trusted for earlier calls too.
+                    (Action::Do, Returned::Refused(_)) => {
+                        past.may_have_effect = call.had_effect && kind(spec, *step) != Some(Kind::Pivot);
+                    }
+                    _ => {}
+                }
+            }
+            Command::Resolve { key, step, remedy, .. } => {
+                let saga = before.sagas().find(|saga| saga.key == *key);
+                let stuck = saga.and_then(|saga| Some((saga.id, saga.step_named(step)?)));
+                // The operator's word counts. A request that is refused only weakens the properties for this run.
+                let Some(past) = stuck.and_then(|(saga, step)| self.step(saga, step)) else { return };
+                match remedy {
+                    Remedy::Retry => past.crashes = 0,
+                    Remedy::Undone | Remedy::WithoutEffect => past.may_have_effect = false,
+                    _ => {}
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn on_crash(&mut self, spec: &WorkflowSpec) {
+        (self.needs_tick, self.has_crashed) = (true, true);
+        let open = std::mem::take(&mut self.open);
+        for call in &open {
+            self.step(call.saga, call.step).into_iter().for_each(|past| past.crashes += 1);
+        }
+        self.sagas.values_mut().flat_map(|saga| &mut saga.steps).for_each(|step| step.has_returned = false);
+        self.stale = if spec.stale_answers { open } else { Vec::new() };
+    }
+
+    fn on_call(&mut self, spec: &WorkflowSpec, Call { saga, step, action, number, .. }: &Call) -> Verdict {
+        self.on_report(spec, saga)?;
+        let deployed = spec.changed_steps.as_ref().filter(|_| self.is_redeployed);
+        let began_with = |steps: &Vec<PlanStep>| steps.iter().map(|step| &step.name).eq(&saga.outline.steps);
+        ensure(deployed.is_none_or(began_with), SAME_PLAN)?;
+        let (Some(state), Some(defined)) = (saga.step(*step), spec.steps.get(usize::from(step.0))) else {
+            return Err(SAME_PLAN);
+        };
+        let is_suspect = state.restarts >= spec.max_restarts.div_ceil(2);
+        ensure(!(is_suspect && self.open.iter().any(|call| call.is_suspect)), FAIR_RESTARTS)?;
+        ensure(!self.open.iter().any(|call| (call.saga, call.step) == (saga.id, *step)), ONE_CALL)?;
+        if *action == Action::Undo {
+            let steps = self.sagas.get(&saga.id).into_iter().flat_map(|past| &past.steps);
+            let blocks = |((at, other), past): ((u8, &PlanStep), &StepPast)| {
+                let is_later = other.after.contains(step) || other.kind == Kind::Pivot;
+                is_later && past.may_have_effect && !saga.given_up.contains(StepId(at))
+            };
+            ensure(!(0..).zip(&spec.steps).zip(steps).any(blocks), REVERSE_ORDER)?;
+        } else {
+            let has_result = |earlier: &StepId| {
+                let returns = matches!(work(spec, *earlier), Some(Work::Call | Work::Signal(_)));
+                !returns || saga.step(*earlier).is_some_and(|earlier| earlier.result.is_some())
+            };
+            ensure(defined.after.iter().all(has_result), RESULT_REACHES)?;
+        }
+        let past = self.step(saga.id, *step).ok_or(SAME_PLAN)?;
+        let had_effect = past.may_have_effect;
+        if *action == Action::Undo {
+            ensure(!past.has_returned || state.result.is_some(), RESULT_REACHES)?;
+            if !std::mem::replace(&mut past.is_undoing, true) {
+                past.crashes = 0;
+            }
+        } else {
+            ensure(!past.is_undoing, ONE_CALL)?;
+            past.may_have_effect = true;
+        }
+        ensure(past.crashes < spec.max_restarts, RESTART_LIMIT)?;
+        self.open.push(OpenCall {
+            saga: saga.id,
+            step: *step,
+            number: *number,
+            action: *action,
+            is_suspect,
+            had_effect,
+        });
+        self.open.sort_unstable();
+        Ok(())
+    }
+
+    fn may_have_expired(&self, spec: &WorkflowSpec, past: &SagaPast) -> bool {
+        // A crash can swallow the notice of an end.
+        let ended_at = past.ended_at.or(self.has_crashed.then_some(WallTime(0)));
+        ended_at.zip(spec.retention).is_some_and(|(at, retention)| at.after(retention).0 <= self.clock)
+    }
+
+    /// Checks a saga that the application receives.
+    fn on_report(&mut self, spec: &WorkflowSpec, saga: &Workflow) -> Verdict {
+        let mut others = self.sagas.iter().filter(|(id, past)| **id < saga.id && past.key == saga.key);
+        ensure(others.all(|(_, past)| self.may_have_expired(spec, past)), ONE_SAGA)?;
+        let steps = vec![StepPast::default(); saga.steps.len()];
+        let past = self.sagas.entry(saga.id).or_insert(SagaPast {
+            key: Arc::clone(&saga.key),
+            ended_at: None,
+            steps,
+        });
+        ensure(past.key == saga.key && past.ended_at.is_none_or(|at| saga.ended_at == Some(at)), FRESH_IDS)?;
+        past.ended_at = saga.ended_at;
+        let status = saga.status(true);
+        for ((at, state), past) in (0..).zip(&saga.steps).zip(&mut past.steps) {
+            ensure(past.reported_result.is_none() || past.reported_result == state.result, RESULT_STAYS)?;
+            ensure(state.result.as_deref() != Some(&[STALE]), RESULT_STAYS)?;
+            past.reported_result.clone_from(&state.result);
+            ensure(u32::from(state.restarts) <= state.calls, FAIR_RESTARTS)?;
+            let is_true = match status {
+                Status::Completed => saga.progress.done.contains(StepId(at)),
+                Status::Compensated => !past.may_have_effect,
+                Status::GivenUp => !past.may_have_effect || saga.effects().contains(StepId(at)),
+                _ => true,
+            };
+            ensure(is_true, TRUE_END)?;
+            let is_required = matches!(work(spec, StepId(at)), Some(Work::Signal(_)));
+            let has_expired = spec.deadline.is_none() && saga.progress.cause == Some(Cause::DeadlineExceeded);
+            ensure(!(is_required && has_expired && state.result.is_some()), ONE_WINNER)?;
+        }
+        Ok(())
+    }
+
+    /// Everything that was reported survives a crash.
+    fn check_recovered(&self, spec: &WorkflowSpec, engine: &Engine) -> Verdict {
+        for (id, past) in &self.sagas {
+            let Some(saga) = engine.sagas().find(|saga| saga.id == *id) else {
+                ensure(self.may_have_expired(spec, past), ONE_SAGA)?;
+                continue;
+            };
+            let stays = |(past, state): (&StepPast, &StepState)| {
+                past.reported_result.is_none() || past.reported_result == state.result
+            };
+            ensure(past.steps.iter().zip(&saga.steps).all(stays), RESULT_STAYS)?;
+        }
+        Ok(())
+    }
+}
+
+/// An accepted command shows in the saga of its reply.
+fn check_reply(command: Option<&Command>, saga: &Workflow) -> Verdict {
+    match command {
+        Some(Command::Start { key, input, .. }) => {
+            ensure((key, input) == (&saga.key, &saga.progress.input), ONE_SAGA)
+        }
+        Some(Command::Signal { step, value, .. }) => {
+            let recorded = saga.step_named(step).and_then(|step| saga.step(step)?.result.as_ref());
+            ensure(recorded == Some(value), ONE_WINNER)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Compares the sleeps and the waits for signals before and after a request.
+fn check_waits(spec: &WorkflowSpec, now: WallTime, before: &Engine, after: &Engine) -> Verdict {
+    for new in after.sagas() {
+        let Some(old) = before.sagas().find(|old| old.id == new.id) else { continue };
+        for ((id, was), is) in (0..).map(StepId).zip(&old.steps).zip(&new.steps) {
+            let Some(Work::Sleep(wait) | Work::Signal(wait) | Work::OptionalSignal(wait)) = work(spec, id)
+            else {
+                continue;
+            };
+            let has_passed = was.wakes_at.is_some_and(|at| at <= now);
+            let was_stuck = old.progress.stuck.contains(id);
+            let is_signalled = was.result.is_none() && is.result.is_some() && !was_stuck;
+            ensure(!(is_signalled && (has_passed || old.progress.done.contains(id))), ONE_WINNER)?;
+            let has_ended =
+                |saga: &Workflow| saga.progress.done.contains(id) || saga.progress.stuck.contains(id);
+            let expires = !has_ended(old) && has_ended(new) || is.error.is_some() && was.error.is_none();
+            ensure(!expires || is.result.is_some() || has_passed, ON_TIME)?;
+            if is.wakes_at.is_some() && is.wakes_at != was.wakes_at {
+                ensure(
+                    (was.wakes_at.is_none() || was_stuck) && is.wakes_at == Some(now.after(wait)),
+                    ON_TIME,
+                )?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn kind(spec: &WorkflowSpec, step: StepId) -> Option<Kind> {
+    spec.steps.get(usize::from(step.0)).map(|step| step.kind)
+}
+
+fn work(spec: &WorkflowSpec, step: StepId) -> Option<Work> {
+    spec.steps.get(usize::from(step.0)).map(|step| step.work)
+}

@@ -1,0 +1,139 @@
+//! The worlds of the workflow engine. All have crashes at any point between two records.
+
+use std::time::Duration;
+
+use quorate::id::RequestId;
+use quorate::saga::Kind::{self, Compensatable, Pivot, Retriable};
+use quorate::saga::workflow::{Command, PlanStep, Remedy, Work};
+use quorate::saga::{StepId, Version};
+
+use super::{NAME, TICK, WorkflowSpec};
+use quorate_check::check::{Level, Protocol, by_level};
+use quorate_check::world::Limits;
+
+/// Adds the worlds to those of orchestrators.
+#[cfg_attr(fuzzing, inline)]
+pub(in crate::saga) fn add_worlds(protocol: Protocol) -> Protocol {
+    protocol
+        .world("results", "a workflow's results, with failures, a cancellation and late answers", results)
+        .world("keys", "a key that is started again, before and after its retention", keys)
+        .world("restarts", "parallel steps and compensations that crash their process", restarts)
+        .world("signals", "a sleep, then two signals that race with their deadline", signals)
+        .world("giving-up", "an operator who gives up a compensation, a pivot or a later step", giving_up)
+        .world("changed-plan", "a workflow whose steps are renamed at a restart", changed_plan)
+        .standard("workflow", "a workflow with all faults and a log that retains its events", general)
+}
+
+/// What a script can hold. Steps are named by their positions.
+#[derive(Clone, Debug)]
+pub(super) enum Line {
+    Start(&'static str, u8),
+    Cancel,
+    Signal(u8, u8),
+    Resolve(u8, Remedy),
+}
+
+use Line::{Cancel, Resolve, Signal, Start};
+
+/// A chain of steps with one attempt each and no backoff, and a script about the saga `a`.
+pub(super) fn chain(steps: &[(Kind, Work)], script: &[Line]) -> WorkflowSpec {
+    let steps = (0_u8..).zip(steps).map(|(at, (kind, work))| {
+        let after = at.checked_sub(1).map(StepId).into_iter().collect();
+        let mut step = PlanStep::new(&at.to_string(), *kind, *work, after);
+        (step.policy.max_attempts, step.policy.max_undo_attempts, step.policy.backoff) =
+            (1, 1, Duration::ZERO);
+        step
+    });
+    let script = (0..).map(RequestId).zip(script).map(|(id, line)| command(id, line.clone()));
+    let (steps, script) = (steps.collect(), script.collect());
+    WorkflowSpec { steps, script, max_restarts: 4, max_calls: 2, ..WorkflowSpec::default() }
+}
+
+pub(super) fn command(id: RequestId, line: Line) -> Command {
+    let key = "a".into();
+    match line {
+        Start(key, input) => Command::Start {
+            id,
+            key: key.into(),
+            name: NAME.into(),
+            version: Version(1),
+            input: [input].into(),
+        },
+        Cancel => Command::Cancel { id, key },
+        Signal(step, value) => {
+            Command::Signal { id, key, step: step.to_string().into(), value: [value].into() }
+        }
+        Resolve(step, remedy) => Command::Resolve { id, key, step: step.to_string().into(), remedy },
+    }
+}
+
+fn crashes(crashes: u64) -> Limits {
+    Limits::faults(0, crashes, 0)
+}
+
+const UNDOABLE: (Kind, Work) = (Compensatable, Work::Call);
+const PIVOT: (Kind, Work) = (Pivot, Work::Call);
+
+fn results(level: Level) -> (WorkflowSpec, Limits) {
+    let mut spec = chain(&[UNDOABLE, PIVOT], &[Start("a", 0), Cancel]);
+    spec.steps.iter_mut().take(1).for_each(|step| step.policy.max_attempts = 2);
+    let expect = [true, true, false];
+    (
+        WorkflowSpec { failures: true, refusals: true, stale_answers: true, expect, ..spec },
+        crashes(by_level(level, 1, 2, 3)),
+    )
+}
+
+fn keys(level: Level) -> (WorkflowSpec, Limits) {
+    let spec = chain(&[PIVOT], &[Start("a", 0), Start("a", 1)]);
+    let (retention, max_time) = (Some(TICK), by_level(level, 1, 2, 3));
+    let spec = WorkflowSpec { retention, max_time, long_log: true, expect: [true, false, false], ..spec };
+    (spec, crashes(by_level(level, 1, 2, 2)))
+}
+
+fn restarts(level: Level) -> (WorkflowSpec, Limits) {
+    let mut spec = chain(&[UNDOABLE, UNDOABLE], &[Start("a", 0)]);
+    spec.steps.iter_mut().for_each(|step| step.after.clear());
+    (
+        WorkflowSpec { max_restarts: 2, refusals: true, expect: [true, true, false], ..spec },
+        crashes(by_level(level, 2, 4, 5)),
+    )
+}
+
+fn signals(level: Level) -> (WorkflowSpec, Limits) {
+    let steps = [(Compensatable, Work::Sleep(TICK)), (Compensatable, Work::Signal(TICK))];
+    let spec = chain(&steps, &[Start("a", 0), Signal(1, 1), Signal(1, 2)]);
+    let spec = WorkflowSpec { max_time: by_level(level, 2, 3, 3), expect: [true, true, false], ..spec };
+    (spec, crashes(by_level(level, 1, 2, 3)))
+}
+
+fn giving_up(level: Level) -> (WorkflowSpec, Limits) {
+    let script =
+        [Start("a", 0), Resolve(0, Remedy::GiveUp), Resolve(1, Remedy::GiveUp), Resolve(2, Remedy::GiveUp)];
+    let spec = chain(&[UNDOABLE, PIVOT, (Retriable, Work::Call)], &script);
+    (WorkflowSpec { failures: true, expect: [true; 3], ..spec }, crashes(by_level(level, 0, 1, 2)))
+}
+
+fn changed_plan(level: Level) -> (WorkflowSpec, Limits) {
+    let spec = chain(&[UNDOABLE, PIVOT], &[Start("a", 0), Cancel]);
+    let mut changed = spec.steps.clone();
+    changed.iter_mut().take(1).for_each(|step| step.name = "renamed".into());
+    let spec = WorkflowSpec { changed_steps: Some(changed), expect: [true, true, false], ..spec };
+    (spec, crashes(by_level(level, 1, 2, 2)))
+}
+
+fn general(level: Level) -> (WorkflowSpec, Limits) {
+    let steps = [UNDOABLE, PIVOT, (Retriable, Work::Signal(TICK))];
+    let script = [Start("a", 0), Signal(2, 1), Resolve(1, Remedy::Retry), Resolve(2, Remedy::GiveUp)];
+    let spec = WorkflowSpec {
+        deadline: Some(TICK),
+        max_time: 1,
+        max_restarts: 1,
+        failures: true,
+        refusals: true,
+        long_log: true,
+        expect: [true; 3],
+        ..chain(&steps, &script)
+    };
+    (spec, crashes(by_level(level, 1, 1, 2)))
+}

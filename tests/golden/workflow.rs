@@ -1,0 +1,60 @@
+//! The records of the workflow engine.
+
+use quorate::durable::Identity;
+use quorate::id::{ClusterId, NodeId};
+use quorate::saga::workflow::{Cell, Config, Entry, Event, Plan, PlanStep, WallTime, Work, Workflow};
+use quorate::saga::{self, Kind, SagaId, StepId, Version};
+use serde_json::{from_value, json};
+
+use crate::same_values;
+
+fn workflow() -> Workflow {
+    let step = json!({ "result": [1, 255], "error": "é", "wakes_at": 300, "running": "Undo", "calls": 70_000,
+        "restarts": 2, "is_refused": false, "may_have_effect": true });
+    let progress = json!({ "definition": 0, "version": 3, "fingerprint": 0_u64, "input": [4, 7], "cause": "Cancelled",
+        "done": 1, "refused": 2, "undone": 4, "stuck": 8, "failed_attempts": [5] });
+    let saga = json!({ "id": 300, "nonce": u64::MAX, "key": "order-17", "outline": { "name": "order", "steps": ["wait"] },
+        "progress": progress, "steps": [step], "given_up": 16, "started_at": 70_000, "ended_at": 80_000 });
+    from_value(saga).unwrap()
+}
+
+#[test]
+fn workflow_records() {
+    let identity = Cell::Identity(Identity { cluster: ClusterId(70_000), node: NodeId(3) });
+    same_values("workflow-cell", &[("identity", identity), ("id-floor", Cell::IdFloor(SagaId(300)))]);
+    let (step, at, event) = (StepId(2), WallTime(70_000), |event| Entry::Event(SagaId(300), event));
+    let entries = [
+        ("saga", Entry::Saga(workflow().into())),
+        ("progress", event(Event::Progress(saga::Event::Undone(step)))),
+        ("called", event(Event::Called(step))),
+        ("done", event(Event::Done(step, [1, 255].into()))),
+        ("refused", event(Event::Refused(step, "no".into()))),
+        ("failed", event(Event::Failed(step, "é".into(), at))),
+        ("interrupted", event(Event::Interrupted(step))),
+        ("waits-until", event(Event::WaitsUntil(step, at))),
+        ("signalled", event(Event::Signalled(step, [1, 255].into()))),
+        ("given-up", event(Event::GivenUp(step))),
+        ("ended", event(Event::Ended(at))),
+        ("forgotten", Entry::Forgotten(SagaId(300))),
+    ];
+    same_values("workflow-entry", &entries);
+}
+
+/// Another fingerprint would pause every stored saga.
+#[test]
+fn workflow_fingerprints() {
+    let second = std::time::Duration::from_secs(1);
+    let works = [Work::Call, Work::Sleep(second), Work::Signal(second), Work::OptionalSignal(second)];
+    let plans = works.map(|work| {
+        Plan::new("order", Version(3), None, vec![PlanStep::new("wait", Kind::Compensatable, work, vec![])])
+            .unwrap()
+    });
+    let fingerprints = plans.each_ref().map(|plan| plan.definition().fingerprint());
+    same_values("workflow-plan", &[("fingerprints", fingerprints)]);
+    let (config, mut saga) = (Config::new(ClusterId(1), plans[1..2].to_vec(), 0), workflow());
+    let found = fingerprints.map(|fingerprint| {
+        saga.progress.fingerprint = fingerprint;
+        config.plan_of(&saga)
+    });
+    assert_eq!(found, [None, Some(0), None, None]);
+}
