@@ -16,6 +16,7 @@
 //! | distributed transactions: two-phase commit (2PC) | [`commit`] |
 //! | non-blocking atomic commit: Paxos Commit | [`commit::paxos`] |
 //! | reservations that are all confirmed or all cancelled: try-confirm-cancel (TCC) | [`commit::tcc`] |
+//! | durable sagas of your own functions, with results, sleeps and signals | `driver::sagas` |
 //! | long-running transactions with compensation: sagas with an orchestrator | [`saga`] |
 //! | event-driven sagas without an orchestrator: choreography | [`saga::choreography`] |
 //! | high availability: replicate a durable state machine with Raft | [`on_raft`] |
@@ -249,6 +250,10 @@ mod manual {
     #[cfg(all(feature = "commit", feature = "saga", feature = "std"))]
     #[doc = include_str!("../docs/transactions.md")]
     mod transactions {}
+
+    #[cfg(all(feature = "raft", feature = "saga", feature = "tokio"))]
+    #[doc = include_str!("../docs/sagas.md")]
+    mod sagas {}
 
     #[cfg(all(feature = "crdt", feature = "std"))]
     #[doc = include_str!("../docs/crdts.md")]

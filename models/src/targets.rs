@@ -37,6 +37,8 @@ pub fn targets() -> Vec<Target> {
         crate::saga::fuzz::targets(),
         #[cfg(feature = "saga")]
         crate::saga::fuzz::choreography::targets(),
+        #[cfg(feature = "saga")]
+        crate::saga::workflow::fuzz::targets(),
         #[cfg(feature = "replicated")]
         crate::replicated::fuzz::targets(),
         #[cfg(feature = "tcc")]

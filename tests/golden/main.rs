@@ -13,6 +13,7 @@
 
 mod negotiated;
 mod replicated;
+mod workflow;
 
 use std::fmt::Debug;
 use std::path::{Path, PathBuf};
