@@ -13,7 +13,7 @@ use crate::shop::Role;
 pub(crate) struct CommandLine {
     #[command(subcommand)]
     pub(crate) command: Command,
-    /// The processes listen for each other on ports BASE+1 to BASE+4, and for clients on BASE+11 to BASE+14.
+    /// The processes listen for each other on ports BASE+2 to BASE+4, and for clients on BASE+11 to BASE+14.
     #[arg(long, global = true, value_name = "BASE", default_value_t = 6500)]
     #[arg(value_parser = value_parser!(u16).range(1..=i64::from(u16::MAX - PORTS)))]
     pub(crate) port: u16,
@@ -69,7 +69,7 @@ pub(crate) struct NodeArgs {
     /// Reaches the others on the ports after OTHER, where a test network forwards messages.
     #[arg(long, value_name = "OTHER", value_parser = value_parser!(u16).range(1..=i64::from(u16::MAX - PORTS)))]
     pub(crate) through: Option<u16>,
-    /// Delays every write to the saga store by N milliseconds.
+    /// Delays every write of a step's outcome by N milliseconds.
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = value_parser!(u64).range(..=10_000))]
     pub(crate) disk_ms: u64,
     /// Stops the process when its standard input closes.
@@ -90,7 +90,7 @@ pub(crate) enum Request {
     Cancel { number: String },
     /// Lists the steps that need an operator.
     Stuck,
-    /// Resolves a stuck step: retry, succeeded, or without-effect (for capture only).
+    /// Resolves a stuck step: retry, succeeded, without-effect (for capture only), or give-up.
     Resolve { number: String, step: String, resolution: String },
     /// Shows the accounts and effects of a service.
     Books { role: Role },

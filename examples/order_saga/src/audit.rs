@@ -69,7 +69,7 @@ pub(crate) fn stuck(shop: &Shop) -> Result<Vec<(u64, Task, bool)>, String> {
     let read = |line: &String| {
         let words: Vec<_> = line.split(' ').collect();
         let &["stuck", number, task, direction] = words.as_slice() else { return None };
-        Some((number.parse().ok()?, Task::from_name(task)?, direction == "undo"))
+        Some((number.parse().ok()?, Task::parse(task).ok()?, direction == "undo"))
     };
     lines
         .iter()

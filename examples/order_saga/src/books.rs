@@ -1,17 +1,18 @@
 //! The accounts of a service: balances, and the state of each idempotency key.
 //!
-//! An effect and its key are written in one transaction of an embedded database. The guard needs nothing else: if the
-//! process crashes after an effect and before its report, the guard asks again, and the key shows that it was done.
+//! An effect and its key are written in one transaction of an embedded database, so a repeated call has no second effect. A
+//! refusal or an undo bars its key, so a late call has none either.
 
 use std::path::Path;
 
-use quorate::saga::IdempotencyKey;
-use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
+use quorate::saga::SagaId;
+use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
 
+use crate::node::{self, BOOKS};
 use crate::shop::{Role, Task};
 
-/// The file in the directory of the process.
-const FILE: &str = "books.redb";
+/// An idempotency key: an order, and one of its steps.
+type Key = (SagaId, Task);
 
 /// From the name of an account to its free, held and taken amounts.
 const ACCOUNTS: TableDefinition<'_, &str, (u64, u64, u64)> = TableDefinition::new("accounts");
@@ -25,6 +26,7 @@ const MENDED: TableDefinition<'_, &str, ()> = TableDefinition::new("mended");
 const DONE: u8 = 1;
 /// Done. An undo was requested, and has failed so far.
 const UNDO_FAILED: u8 = 2;
+/// Undone, or never to be done.
 const UNDONE: u8 = 3;
 
 /// The result of a task.
@@ -47,8 +49,7 @@ pub(crate) struct Books {
 impl Books {
     /// Creates the accounts in `dir`, with the initial balances.
     pub(crate) fn create(dir: &Path, role: Role) -> Result<(), redb::Error> {
-        let books = Self { database: Database::create(dir.join(FILE))? };
-        let write = books.begin()?;
+        let write = Database::create(dir.join(BOOKS))?.begin_write()?;
         {
             let (mut accounts, _) = (write.open_table(ACCOUNTS)?, write.open_table(KEYS)?);
             let _ = (write.open_table(JOURNAL)?, write.open_table(MENDED)?);
@@ -59,24 +60,36 @@ impl Books {
         Ok(write.commit()?)
     }
 
-    pub(crate) fn open(dir: &Path) -> Result<Self, redb::Error> {
-        Ok(Self { database: Database::open(dir.join(FILE))? })
-    }
-
-    fn begin(&self) -> Result<WriteTransaction, redb::Error> {
-        let mut write = self.database.begin_write()?;
-        write.set_durability(Durability::Immediate).map_err(|_| redb::Error::TransactionInProgress)?;
-        Ok(write)
+    pub(crate) fn open(dir: &Path, role: Role) -> Result<Self, String> {
+        let open = || {
+            let database = Database::open(dir.join(BOOKS))?;
+            let accounts = database.begin_read()?.open_table(ACCOUNTS)?;
+            let is_owner = |role: &Role| {
+                role.opening_balances().iter().all(|(name, _)| matches!(accounts.get(name), Ok(Some(_))))
+            };
+            Ok((Role::SERVICES.into_iter().find(is_owner), database))
+        };
+        let (name, role_name) = (dir.display(), role.name());
+        match open() {
+            Ok((Some(owner), database)) if owner == role => Ok(Self { database }),
+            Ok((owner, _)) => {
+                let process = owner.map_or(0, |owner| owner as u8 + 1);
+                Err(format!(
+                    "{name} belongs to process {process} of the shop, not to {role_name}: check --dir"
+                ))
+            }
+            Err(redb::Error::DatabaseAlreadyOpen) => Err(node::in_use(dir)),
+            Err(error) => Err(format!("cannot open the database in {name}: {error}; name another --dir")),
+        }
     }
 
     /// Carries a task out, at most once for each key.
     pub(crate) fn carry_out(
         &self,
-        key: IdempotencyKey,
-        task: Task,
+        key: Key,
         (account, amount): (&str, u64),
     ) -> Result<TaskOutcome, redb::Error> {
-        let write = self.begin()?;
+        let write = self.database.begin_write()?;
         let outcome = {
             let mut keys = write.open_table(KEYS)?;
             let known = keys.get(key_columns(key))?.map(|known| known.value());
@@ -84,14 +97,14 @@ impl Books {
                 Some(DONE | UNDO_FAILED) => TaskOutcome::Done,
                 Some(_) => TaskOutcome::Refused,
                 None if update_account(&write, account, |columns| {
-                    columns_after_do(task, columns, amount)
+                    columns_after_do(key.1, columns, amount)
                 })? =>
                 {
                     keys.insert(key_columns(key), DONE)?;
                     append_to_journal(&write, key, false, (account, amount))?;
                     TaskOutcome::Done
                 }
-                None => TaskOutcome::Refused,
+                None => keys.insert(key_columns(key), UNDONE).map(|_| TaskOutcome::Refused)?,
             }
         };
         write.commit()?;
@@ -101,11 +114,11 @@ impl Books {
     /// Undoes a task if it was done, at most once for each key. `blocked`: the undo must fail now.
     pub(crate) fn undo(
         &self,
-        key: IdempotencyKey,
+        key: Key,
         (account, amount): (&str, u64),
         blocked: bool,
     ) -> Result<TaskOutcome, redb::Error> {
-        let write = self.begin()?;
+        let write = self.database.begin_write()?;
         let outcome = {
             let mut keys = write.open_table(KEYS)?;
             let known = keys.get(key_columns(key))?.map(|known| known.value());
@@ -122,7 +135,7 @@ impl Books {
                     TaskOutcome::Undone
                 }
                 Some(DONE | UNDO_FAILED) => TaskOutcome::Failed,
-                _ => TaskOutcome::Undone,
+                _ => keys.insert(key_columns(key), UNDONE).map(|_| TaskOutcome::Undone)?,
             }
         };
         write.commit()?;
@@ -131,7 +144,7 @@ impl Books {
 
     /// Undoes a task by hand. Only a task whose undo has failed may be undone this way, since any other may still be in
     /// progress. If it was undone before, the result is the same: the operator may not have received the reply.
-    pub(crate) fn void(&self, key: IdempotencyKey) -> Result<TaskOutcome, redb::Error> {
+    pub(crate) fn void(&self, key: Key) -> Result<TaskOutcome, redb::Error> {
         let read = self.database.begin_read()?;
         match read.open_table(KEYS)?.get(key_columns(key))?.map(|known| known.value()) {
             Some(UNDO_FAILED) => {}
@@ -142,7 +155,7 @@ impl Books {
         for item in read.open_table(JOURNAL)?.iter()? {
             let (_, effect) = item?;
             let (saga, step, _, amount, account) = effect.value();
-            if (saga, step) == (key.saga.0, key.step.0) {
+            if (saga, step) == (key.0.0, key.1.step().0) {
                 done = Some((account.to_owned(), amount));
             }
         }
@@ -151,7 +164,7 @@ impl Books {
     }
 
     pub(crate) fn mend(&self, name: &str) -> Result<(), redb::Error> {
-        let write = self.begin()?;
+        let write = self.database.begin_write()?;
         write.open_table(MENDED)?.insert(name, ())?;
         Ok(write.commit()?)
     }
@@ -179,8 +192,9 @@ impl Books {
     }
 }
 
-const fn key_columns(key: IdempotencyKey) -> (u64, u64, u8) {
-    (key.owner.0, key.saga.0, key.step.0)
+/// The first column is the id of the orders process.
+const fn key_columns(key: Key) -> (u64, u64, u8) {
+    (1, key.0.0, key.1.step().0)
 }
 
 type Columns = (u64, u64, u64);
@@ -216,12 +230,12 @@ fn columns_after_undo((free, held, taken): Columns, amount: u64) -> Option<Colum
 
 fn append_to_journal(
     write: &WriteTransaction,
-    key: IdempotencyKey,
+    key: Key,
     is_undo: bool,
     (account, amount): (&str, u64),
 ) -> Result<(), redb::Error> {
     let mut journal = write.open_table(JOURNAL)?;
     let next = journal.last()?.map_or(0, |(last, _)| last.value().saturating_add(1));
-    journal.insert(next, (key.saga.0, key.step.0, is_undo, amount, account))?;
+    journal.insert(next, (key.0.0, key.1.step().0, is_undo, amount, account))?;
     Ok(())
 }

@@ -13,21 +13,17 @@ const LINE_BYTES_MAX: u64 = 512;
 /// The longest reply that a client reads, in bytes.
 const ANSWER_BYTES_MAX: u64 = 64 << 20;
 /// The most clients at a time. Each has a thread.
-const CLIENTS_MAX: usize = 64;
+const CLIENTS_MAX: usize = 256;
 /// How long a connection may be idle, or take to accept a reply.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Answers requests with the lines of the reply, and the text of its last line.
-pub(crate) trait LineService: Send + Sync + 'static {
-    /// Answers a request, given as words.
-    ///
-    /// # Errors
-    /// What is wrong with the request, and how to correct it.
-    fn answer(&self, words: &[&str]) -> Result<(Vec<String>, String), String>;
-}
+/// The lines of a reply and the text of its last line; or what is wrong with the request, and how to correct it.
+pub(crate) type Answer = Result<(Vec<String>, String), String>;
+/// Answers a request, given as words.
+pub(crate) type Service = Arc<dyn Fn(&[&str]) -> Answer + Send + Sync>;
 
 /// Serves clients until the process ends.
-pub(crate) fn serve(listener: &TcpListener, service: &Arc<impl LineService>) {
+pub(crate) fn serve(listener: &TcpListener, service: &Service) -> ! {
     let clients = Arc::new(AtomicUsize::new(0));
     loop {
         let Ok((stream, _)) = listener.accept() else {
@@ -43,7 +39,7 @@ pub(crate) fn serve(listener: &TcpListener, service: &Arc<impl LineService>) {
         let (service, active_clients) = (Arc::clone(service), Arc::clone(&clients));
         let spawned = thread::Builder::new().name("client".to_owned()).spawn(move || {
             // Nothing to report: the client notices itself when its connection breaks.
-            let _ = serve_connection(stream, &*service);
+            let _ = serve_connection(stream, &service);
             active_clients.fetch_sub(1, Ordering::Relaxed);
         });
         if spawned.is_err() {
@@ -52,7 +48,7 @@ pub(crate) fn serve(listener: &TcpListener, service: &Arc<impl LineService>) {
     }
 }
 
-fn serve_connection(stream: TcpStream, service: &impl LineService) -> io::Result<()> {
+fn serve_connection(stream: TcpStream, service: &Service) -> io::Result<()> {
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(IDLE_TIMEOUT))?;
     stream.set_write_timeout(Some(IDLE_TIMEOUT))?;
@@ -71,7 +67,7 @@ fn serve_connection(stream: TcpStream, service: &impl LineService) -> io::Result
         let line = String::from_utf8_lossy(&line);
         let words: Vec<&str> = line.split_whitespace().collect();
         let mut out = String::new();
-        match service.answer(&words) {
+        match service(&words) {
             Ok((lines, last)) => {
                 lines.iter().for_each(|line| out.extend([line, "\n"]));
                 out.extend([if last.is_empty() { "ok" } else { "ok " }, &last, "\n"]);
@@ -95,10 +91,15 @@ pub(crate) enum Reply {
 /// The connection failed. The request may have arrived, unless the connection was refused
 /// ([`io::ErrorKind::ConnectionRefused`]).
 pub(crate) fn ask(port: u16, line: &str) -> io::Result<Reply> {
+    ask_within(port, line, IDLE_TIMEOUT)
+}
+
+/// As [`ask`], with a timeout for the reply.
+pub(crate) fn ask_within(port: u16, line: &str, timeout: Duration) -> io::Result<Reply> {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let stream = TcpStream::connect_timeout(&address, Duration::from_secs(2))?;
     stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(IDLE_TIMEOUT))?;
+    stream.set_read_timeout(Some(timeout))?;
     (&stream).write_all(format!("{line}\n").as_bytes())?;
     let mut lines = Vec::new();
     for line in BufReader::new(stream.take(ANSWER_BYTES_MAX)).lines() {

@@ -1,4 +1,4 @@
-//! Orders of a shop as sagas: [`quorate::saga`] on [`quorate::driver`]. Each of the three services is a process.
+//! Orders of a shop as sagas: [`quorate::driver::sagas`]. Each of the three services is a process.
 //!
 //! ```sh
 //! cargo run --release -p order-saga -- demo
@@ -7,15 +7,13 @@
 //! | file | concern |
 //! |---|---|
 //! | `args.rs` | the command line |
-//! | `shop.rs` | items, customers and zones; the saga of an order |
-//! | `init.rs` | creates the data of a process, once |
-//! | `node.rs` | what all processes share: store, sockets, shutdown |
-//! | `orders.rs` | the orders process: the saga orchestrator, and requests of clients and operators |
-//! | `order_book.rs` | the durable table of orders |
-//! | `services.rs` | the process of a service: the guard (`saga::Service`), and workers that carry tasks out |
+//! | `shop.rs` | items, customers, zones and steps |
+//! | `orders.rs` | the orders process: the saga, and requests of clients and operators |
+//! | `import.rs` | imports the orders of a directory with an orchestrator's store |
+//! | `node.rs` | what all processes share: directories, ports, shutdown |
+//! | `services.rs` | the process of a service |
 //! | `books.rs` | the accounts of a service: an effect and its idempotency key in one transaction |
 //! | `lines.rs` | the protocol of clients: one line a request, one or more lines a reply |
-//! | `disk.rs` | a store with slow writes |
 //! | `demo.rs` | runs a shop, kills its processes, resolves stuck steps, checks the accounts |
 //! | `processes.rs`, `kill.rs`, `customers.rs`, `operator.rs`, `audit.rs` | parts of the demo, which the test uses too
 //! |
@@ -48,19 +46,18 @@ mod audit;
 mod books;
 mod customers;
 mod demo;
-mod disk;
-mod init;
+mod import;
 mod kill;
 mod lines;
 mod node;
 mod operator;
-mod order_book;
 mod orders;
 mod processes;
 mod services;
 mod shop;
 
 use std::io::Write;
+use std::path::Path;
 use std::process::ExitCode;
 
 use args::{Command, CommandLine};
@@ -72,9 +69,12 @@ fn main() -> ExitCode {
     let CommandLine { command, port } = CommandLine::parse();
     let outcome = match command {
         Command::Demo(args) => demo::run(&args, port),
-        Command::Init(args) => init::run(&args),
-        Command::Node(args) if args.role == Role::Orders => orders::run(&args, port),
-        Command::Node(args) => services::run(&args, port),
+        Command::Init(args) => node::create(&args.dir, |dir| create(dir, args.role))
+            .map(|()| print_line(&format!("{}: created in {}", args.role.name(), args.dir.display()))),
+        Command::Node(args) => node::check_directory(&args).and_then(|()| match args.role {
+            Role::Orders => orders::run(&args, port),
+            _ => services::run(&args, port),
+        }),
         Command::Ask(request) => {
             let (role, line) = request.line();
             ask(port, role, &line)
@@ -87,6 +87,17 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Creates the data of a process.
+fn create(dir: &Path, role: Role) -> Result<(), String> {
+    if role != Role::Orders {
+        return books::Books::create(dir, role)
+            .map_err(|error| format!("cannot create the accounts: {error}"));
+    }
+    let sagas = orders::open(dir, quorate::driver::sagas::Setup::new())?;
+    sagas.shutdown();
+    sagas.join().map_err(|error| error.to_string())
 }
 
 fn ask(port: u16, role: Role, line: &str) -> Result<(), String> {

@@ -70,8 +70,8 @@ fn resolve(
     let line = format!("resolve {number} {} {resolution}", task.name());
     match shop.ask_until_answered(Role::Orders, &line) {
         Ok(_) => on_action(&line),
-        // The step was resolved twice, or a late reply has completed it.
-        Err(error) if error.contains("not stuck") || error.contains("no saga has this id") => {}
+        // The step was resolved twice.
+        Err(error) if error.contains("not stuck") => {}
         Err(error) => return Err(error),
     }
     Ok(())

@@ -1,345 +1,208 @@
-//! The orders process: the saga orchestrator, the table of orders, and the requests of clients and operators.
+//! The orders process: the saga of an order, and the requests of clients and operators.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::driver::{Handle, Notices, RequestError};
-use quorate::id::RequestId;
-use quorate::saga::{Action, End, Notice, Orchestrator, Refusal, Request, Resolution, SagaId, StepId};
+use quorate::driver::StartError;
+use quorate::driver::sagas::{Error, Failure, Filter, Refusal, Report, Saga, Sagas, Setup, Status, Step};
+use quorate::saga::{Cause, Policy, Resolution, SagaId, StepId};
+use serde::{Deserialize, Serialize};
 
 use crate::args::NodeArgs;
-use crate::lines::{self, LineService};
+use crate::import::{self, Imported};
+use crate::lines::{self, Answer, Reply};
 use crate::node;
-use crate::order_book::OrderBook;
-use crate::shop::{self, DEFINITION, Order, Task};
+use crate::shop::{Order, STEP_TIMEOUT, Task};
 
-/// The most open orders. The limit of the orchestrator is higher.
-const OPEN_MAX: usize = 500;
-/// The most notices processed at a time, before clients get the lock.
-const NOTICES_AT_ONCE: usize = 256;
-/// How long a client waits for the reply of the orchestrator.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause before requests that the orchestrator was too busy for are repeated.
-const RETRY_PAUSE: Duration = Duration::from_millis(20);
+/// The input of a saga. Its key is the client's token, and its id is the number of the order.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Placed {
+    pub(crate) order: Order,
+    pub(crate) imported: Option<Imported>,
+}
 
-type Machine = Orchestrator<Order>;
-
-/// Runs the process until it is shut down or fails.
+/// Runs the process until it fails.
 pub(crate) fn run(args: &NodeArgs, port: u16) -> Result<(), String> {
-    let (handle, notices, clients) = node::start::<Machine>(args, port, shop::orchestrator()?)?;
-    let book = OrderBook::open(&args.dir).map_err(|error| node::explain_books(&error, &args.dir))?;
-    let service = Arc::new(OrderService { handle: handle.clone(), book, state: Mutex::default() });
-    service.begin_open_orders().map_err(|error| node::explain_books(&error, &args.dir))?;
-    node::shut_down_with_stdin(args, &handle)?;
-    node::spawn("clients", {
-        let service = Arc::clone(&service);
-        move || lines::serve(&clients, &service)
-    })?;
-    node::announce(args, port);
-    service.process_notices(&notices)?;
-    handle.join().map_err(|error| format!("orders stopped: {error}"))
+    let steps = define(args.through.unwrap_or(port), Duration::from_millis(args.disk_ms));
+    // An imported order may be behind its pivot already, so it has no deadline.
+    let (order, imported) = (steps.clone().deadline(Duration::from_secs(30)), steps.version(0));
+    let sagas = open(&args.dir, Setup::new().with(&order).with(&imported))?;
+    import::run(&args.dir, &sagas, &imported)?;
+    let desk = sagas.clone();
+    node::serve_clients(args, port, Arc::new(move |words| answer(&desk, &order, words)))?;
+    sagas.join().map_err(|error| format!("orders stopped: {error}"))
 }
 
-/// Accepts orders, and starts their sagas.
-struct OrderService {
-    handle: Handle<Machine>,
-    book: OrderBook,
-    state: Mutex<State>,
+/// Opens the store of the orders, or creates it.
+pub(crate) fn open(dir: &Path, mut setup: Setup) -> Result<Sagas, String> {
+    (setup.config.retention, setup.config.max_calls) = (Duration::MAX, 1024);
+    setup.open(dir.join(node::SAGAS)).map_err(|error| match error {
+        StartError::Store(quorate::driver::StoreError::Locked { .. }) => node::in_use(dir),
+        error => format!("cannot open the store in {}: {error}", dir.display()),
+    })
 }
 
-#[derive(Default)]
-struct State {
-    requests: u64,
-    pending: BTreeMap<RequestId, PendingRequest>,
-    /// Orders whose saga has not been sent to the orchestrator yet. Ids of sagas must ascend, so this is a queue.
-    to_begin: VecDeque<(SagaId, Order)>,
-    to_forget: VecDeque<SagaId>,
-    open: usize,
-    /// The stuck steps. Not durable: the orchestrator reports them again after a restart. A late reply may complete a
-    /// step that is listed here. The entry is then removed when an operator resolves it, or when its saga ends.
-    stuck: BTreeMap<(SagaId, StepId), Action>,
-}
-
-/// A request to the orchestrator, and the client that waits for the reply.
-struct PendingRequest {
-    kind: RequestKind,
-    waiter: Option<Sender<Result<(), Refusal>>>,
-}
-
-#[derive(Clone, Copy)]
-enum RequestKind {
-    Begin(SagaId),
-    Forget,
-    Cancel,
-    Resolve(SagaId, StepId),
-}
-
-impl State {
-    fn request(&mut self, kind: RequestKind, waiter: Option<Sender<Result<(), Refusal>>>) -> RequestId {
-        let id = RequestId(self.requests);
-        self.requests += 1;
-        self.pending.insert(id, PendingRequest { kind, waiter });
-        id
-    }
-}
-
-impl OrderService {
-    /// Locks the state. Aborts if a thread panicked while it held the lock: the state may be half changed.
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(|_| std::process::abort())
-    }
-
-    /// Begins the sagas of all open orders, before any new one. It is unknown which of them began before the restart.
-    fn begin_open_orders(&self) -> Result<(), redb::Error> {
-        let mut state = self.lock();
-        let open = self.book.all()?.into_iter().filter(|stored| stored.end.is_empty());
-        state.to_begin.extend(open.map(|stored| (stored.saga, stored.order)));
-        state.open = state.to_begin.len();
-        self.send_queued(&mut state);
-        Ok(())
-    }
-
-    /// Sends queued requests to the orchestrator, until it is busy.
-    fn send_queued(&self, state: &mut State) {
-        while let Some(&(saga, input)) = state.to_begin.front() {
-            let id = state.request(RequestKind::Begin(saga), None);
-            let (definition, version) = DEFINITION;
-            if self.handle.request(Request::Begin { id, saga, definition, version, input }).is_err() {
-                state.pending.remove(&id);
-                return;
-            }
-            state.to_begin.pop_front();
+/// The saga of an order. The services listen on the ports after `base`.
+fn define(base: u16, delay: Duration) -> Saga<Placed> {
+    let run = |task| move |step| call(base, "do", task, &step).inspect(|()| std::thread::sleep(delay));
+    let undo = |task| move |step, _| call(base, "undo", task, &step);
+    let attempts = |most| {
+        move |policy: &mut Policy| {
+            (policy.backoff, policy.max_backoff) = (Duration::from_millis(40), Duration::from_millis(400));
+            (policy.max_attempts, policy.max_undo_attempts) = (most, 10);
         }
-        while let Some(&saga) = state.to_forget.front() {
-            let id = state.request(RequestKind::Forget, None);
-            if self.handle.request(Request::Forget { id, saga }).is_err() {
-                state.pending.remove(&id);
-                return;
-            }
-            state.to_forget.pop_front();
-        }
-    }
+    };
+    Saga::new("order")
+        .blocking_step("reserve", run(Task::Reserve), undo(Task::Reserve))
+        .policy(attempts(4))
+        .blocking_step("authorise", run(Task::Authorise), undo(Task::Authorise))
+        .policy(attempts(4))
+        .after(&[])
+        .blocking_pivot("capture", run(Task::Capture))
+        .policy(attempts(10))
+        .after(&["reserve", "authorise"])
+        .blocking_retriable("ship", run(Task::Ship))
+        .policy(attempts(10))
+        .blocking_retriable("hand-over", run(Task::HandOver))
+        .policy(attempts(10))
+}
 
-    /// Processes the notices of the orchestrator, until it stops.
-    fn process_notices(&self, notices: &Notices<Machine>) -> Result<(), String> {
-        while let Ok(first) = notices.recv_timeout(RETRY_PAUSE) {
-            let more = std::iter::from_fn(|| notices.try_recv().ok().flatten());
-            let received: Vec<_> = first.into_iter().chain(more.take(NOTICES_AT_ONCE)).collect();
-            let mut state = self.lock();
-            let mut ends = Vec::new();
-            for notice in received {
-                on_notice(&mut state, notice, &mut ends)?;
-            }
-            if !ends.is_empty() {
-                let ended = self
-                    .book
-                    .record_ends(&ends)
-                    .map_err(|error| format!("cannot store ended orders: {error}"))?;
-                state.open = state.open.saturating_sub(ended);
-                state.to_forget.extend(ends.iter().map(|(saga, _)| *saga));
-            }
-            self.send_queued(&mut state);
-        }
-        Ok(())
+/// Asks a service to do or undo a task. The services belong to this one shop, so the order's number serves as idempotency key.
+fn call(base: u16, action: &str, task: Task, step: &Step<Placed>) -> Result<(), Failure> {
+    if let Some(known) = step.input.imported.as_ref().and_then(|imported| imported.outcome(action, task)) {
+        return known;
     }
-
-    fn place(&self, token: &str, order: Order) -> Result<SagaId, String> {
-        let mut state = self.lock();
-        if let Some(known) = self.book.find(token).map_err(|error| storage_error(&error))? {
-            let same = known.order == order;
-            return same.then_some(known.saga).ok_or_else(|| {
-                format!(
-                    "`{token}` is the token of order {}, which is different: take a new token",
-                    known.saga.0
-                )
-            });
+    let (account, amount) = task.posting(&step.input.order).ok_or("the order is invalid")?;
+    let line = format!("{action} {} {} {account} {amount}", step.id().0, task.name());
+    match lines::ask_within(node::peer_port(base, task.role()), &line, STEP_TIMEOUT)? {
+        Reply::Ok(_, outcome) if outcome == "refused" => {
+            Err(Failure::refused(format!("{account} has too little")))
         }
-        if state.open >= OPEN_MAX {
+        Reply::Ok(..) => Ok(()),
+        Reply::Error(error) => Err(error.into()),
+    }
+}
+
+fn answer(sagas: &Sagas, saga: &Saga<Placed>, words: &[&str]) -> Answer {
+    let list = |filter| sagas.list(filter, None, usize::MAX).wait().map_err(explain);
+    match *words {
+        ["place", token, customer, item, quantity, zone] => {
+            let order = Order::parse(customer, item, quantity, zone)?;
+            let report = match sagas.start(saga, token, &Placed { order, imported: None }).wait() {
+                Err(Error::KeyInUse(known)) if placed(&known)?.order == order => known,
+                started => started.map_err(explain)?,
+            };
+            Ok((Vec::new(), report.id().0.to_string()))
+        }
+        ["order", number] => Ok((vec![order_line(&find(sagas, number)?)?], String::new())),
+        ["orders"] => {
+            Ok((list(Filter::All)?.iter().map(order_line).collect::<Result<_, _>>()?, String::new()))
+        }
+        ["stuck"] => Ok((list(Filter::NeedsOperator)?.iter().flat_map(stuck_lines).collect(), String::new())),
+        ["cancel", number] => cancel(sagas, &find(sagas, number)?).map(|text| (Vec::new(), text)),
+        ["resolve", number, step, word] => resolve(sagas, number, step, word).map(|()| Default::default()),
+        _ => Err(
+            "invalid request; the requests are: place TOKEN CUSTOMER ITEM QUANTITY ZONE, order N, orders, \
+                  cancel N, stuck, resolve N STEP retry|succeeded|without-effect|give-up"
+                .to_owned(),
+        ),
+    }
+}
+
+fn find(sagas: &Sagas, number: &str) -> Result<Report, String> {
+    let id: u64 = number.parse().map_err(|_| format!("`{number}` is not the number of an order"))?;
+    let next = sagas.list(Filter::All, id.checked_sub(1).map(SagaId), 1).wait().map_err(explain)?;
+    let found = next.into_iter().find(|report| report.id().0 == id);
+    found.ok_or_else(|| format!("there is no order {id}: `orders` lists all"))
+}
+
+fn cancel(sagas: &Sagas, report: &Report) -> Result<String, String> {
+    match end(report)? {
+        end if end.starts_with("compensated") => Ok(end),
+        end if end != "open" => Err(format!("too late: it is {end}")),
+        _ if placed(report)?.imported.is_some_and(|imported| imported.has_reached_pivot()) => {
+            Err(Refusal::PastPivot.to_string())
+        }
+        _ => sagas.cancel(report.key()).wait().map(|_| "it is being cancelled".to_owned()).map_err(explain),
+    }
+}
+
+fn resolve(sagas: &Sagas, number: &str, step: &str, word: &str) -> Result<(), String> {
+    Task::parse(step)?;
+    let report = find(sagas, number).map_err(|error| format!("{error}, and `stuck` lists the stuck steps"));
+    let key = report.as_ref().map_or("", Report::key);
+    let reply = match word {
+        "retry" => sagas.resolve(key, step, Resolution::Retry),
+        "succeeded" if report.as_ref().is_ok_and(|report| report.cause().is_none()) => {
+            sagas.complete(key, step, &())
+        }
+        "succeeded" => sagas.resolve(key, step, Resolution::Succeeded),
+        "without-effect" => sagas.resolve(key, step, Resolution::WithoutEffect),
+        "give-up" => sagas.give_up(key, step),
+        _ => {
             return Err(format!(
-                "busy: {OPEN_MAX} orders are open, this one was not accepted: place it again later"
+                "`{word}` is not a resolution; use retry, succeeded, without-effect or give-up"
             ));
         }
-        let saga = self.book.insert(token, order).map_err(|error| storage_error(&error))?;
-        state.open += 1;
-        state.to_begin.push_back((saga, order));
-        self.send_queued(&mut state);
-        Ok(saga)
-    }
+    };
+    report.and_then(|_| reply.wait().map(drop).map_err(explain))
+}
 
-    fn cancel(&self, saga: SagaId) -> Result<String, String> {
-        let outcome = {
-            let mut state = self.lock();
-            if state.to_begin.iter().any(|(waiting, _)| *waiting == saga) {
-                return Err("busy: the saga of this order has not begun: cancel it again later".to_owned());
-            }
-            self.ask(&mut state, RequestKind::Cancel, |id| Request::Cancel { id, saga })?
-        };
-        match self.await_reply(&outcome)? {
-            Ok(()) => Ok("it is being cancelled".to_owned()),
-            // Most likely the saga has ended and was forgotten. The table has its end.
-            Err(Refusal::UnknownSaga) => match self.book.get(saga).map_err(|error| storage_error(&error))? {
-                Some(stored) if stored.end.starts_with("compensated") => Ok(stored.end),
-                Some(stored) if stored.end == "completed" => Err("too late: it is completed".to_owned()),
-                Some(_) => {
-                    Err("busy: the saga of this order has not begun: cancel it again later".to_owned())
-                }
-                None => Err(no_order(saga)),
-            },
-            Err(reason) => Err(reason.to_string()),
+fn explain(error: Error) -> String {
+    match error {
+        Error::KeyInUse(known) => {
+            format!(
+                "`{}` is the token of order {}, which is different: take a new token",
+                known.key(),
+                known.id().0
+            )
         }
-    }
-
-    fn resolve(&self, saga: SagaId, step: StepId, resolution: Resolution) -> Result<(), String> {
-        let outcome = {
-            let mut state = self.lock();
-            self.ask(&mut state, RequestKind::Resolve(saga, step), |id| Request::Resolve {
-                id,
-                saga,
-                step,
-                resolution,
-            })?
-        };
-        self.await_reply(&outcome)?.map_err(|reason| match reason {
-            Refusal::NotStuck | Refusal::UnknownSaga => format!("{reason}: `stuck` lists the stuck steps"),
-            reason => reason.to_string(),
-        })
-    }
-
-    fn ask(
-        &self,
-        state: &mut State,
-        what: RequestKind,
-        request: impl FnOnce(RequestId) -> Request<Order>,
-    ) -> Result<Receiver<Result<(), Refusal>>, String> {
-        let (waiter, outcome) = channel();
-        let id = state.request(what, Some(waiter));
-        self.handle.request(request(id)).map_err(|error| {
-            state.pending.remove(&id);
-            match error {
-                RequestError::Full(_) => "busy: nothing was changed: try again later".to_owned(),
-                RequestError::Stopped(_) => {
-                    "the process is stopping: nothing was changed: try again later".to_owned()
-                }
-            }
-        })?;
-        Ok(outcome)
-    }
-
-    fn await_reply(&self, outcome: &Receiver<Result<(), Refusal>>) -> Result<Result<(), Refusal>, String> {
-        let reply = outcome.recv_timeout(REPLY_TIMEOUT);
-        reply.map_err(|_| "unknown: no answer in time, it may have been done: send it again".to_owned())
-    }
-
-    fn stuck(&self) -> Vec<String> {
-        let line = |(&(saga, step), action): (&(SagaId, StepId), &Action)| {
-            let name = Task::from_step(step).map_or("?", Task::name);
-            let direction = if *action == Action::Undo { "undo" } else { "do" };
-            format!("stuck {} {name} {direction}", saga.0)
-        };
-        self.lock().stuck.iter().map(line).collect()
+        Error::Refused(Refusal::NotStuck) => format!("{error}: `stuck` lists the stuck steps"),
+        Error::Busy | Error::Stopped => format!("busy: {error}"),
+        Error::Unknown => format!("unknown: {error}"),
+        error => error.to_string(),
     }
 }
 
-/// Processes one notice. Ends are collected in `ends`, to store them in one transaction.
-fn on_notice(state: &mut State, notice: Notice<Order>, ends: &mut Vec<(SagaId, End)>) -> Result<(), String> {
-    match notice {
-        Notice::Accepted { id } => on_reply(state, id, Ok(()))?,
-        Notice::Refused { id, reason } => on_reply(state, id, Err(reason))?,
-        Notice::Ended { saga, end } => {
-            state.stuck.retain(|(stuck, _), _| *stuck != saga);
-            ends.push((saga, end));
-        }
-        Notice::Stuck { saga, step, action } => {
-            state.stuck.insert((saga, step), action);
-        }
-        Notice::CompensationStarted { saga, .. } => state.stuck.retain(|(stuck, _), _| *stuck != saga),
-        Notice::DefinitionMissing { saga, definition, version } => {
-            let what = format!("order {} runs under {definition} {version}", saga.0);
-            return Err(format!(
-                "{what}, which this program does not know: start the version that accepted the order"
-            ));
-        }
-        Notice::Superseded { epoch } => {
-            return Err(format!("another process runs these orders, in {epoch}: this one stops"));
-        }
-        // The other notices report late or invalid messages, which the orchestrator has dropped.
-        _ => {}
-    }
-    Ok(())
+fn placed(report: &Report) -> Result<Placed, String> {
+    report.input().map_err(explain)
 }
 
-fn on_reply(state: &mut State, id: RequestId, reply: Result<(), Refusal>) -> Result<(), String> {
-    let Some(PendingRequest { kind, waiter }) = state.pending.remove(&id) else { return Ok(()) };
-    match (kind, reply) {
-        (RequestKind::Resolve(saga, step), Ok(()) | Err(Refusal::NotStuck | Refusal::UnknownSaga)) => {
-            state.stuck.remove(&(saga, step));
-        }
-        (RequestKind::Begin(saga), Err(reason)) => {
-            return Err(format!("cannot begin the saga of order {}: {reason}", saga.0));
-        }
-        _ => {}
-    }
-    if let Some(waiter) = waiter {
-        // The client may have stopped waiting.
-        let _ = waiter.send(reply);
-    }
-    Ok(())
+fn order_line(report: &Report) -> Result<String, String> {
+    let order @ Order { quantity, cents, .. } = placed(report)?.order;
+    let [customer, item, zone] = order.names().unwrap_or(["?"; 3]);
+    Ok(format!(
+        "order {} {} {customer} {item} {quantity} {zone} {cents} {}",
+        report.id().0,
+        report.key(),
+        end(report)?
+    ))
 }
 
-fn storage_error(error: &redb::Error) -> String {
-    format!("cannot use the table of orders: {error}")
+fn stuck_lines(report: &Report) -> Vec<String> {
+    let direction = if report.cause().is_some() { "undo" } else { "do" };
+    report.stuck().iter().map(|step| format!("stuck {} {step} {direction}", report.id().0)).collect()
 }
 
-fn no_order(saga: SagaId) -> String {
-    format!("there is no order {}: `orders` lists all", saga.0)
+/// The end of an order as one word, or `open`.
+fn end(report: &Report) -> Result<String, String> {
+    Ok(match (report.status(), placed(report)?.imported) {
+        (_, Some(Imported::Ended(end))) => end,
+        (Status::Compensated, Some(Imported::Compensating(cause))) => compensated(cause),
+        (Status::Compensated, _) => report.cause().map(compensated).unwrap_or_default(),
+        (Status::Completed, _) => "completed".to_owned(),
+        (Status::GivenUp, _) => format!("given-up:{}", report.effects().join(",")),
+        _ => "open".to_owned(),
+    })
 }
 
-fn number(text: &str) -> Result<SagaId, String> {
-    text.parse().map(SagaId).map_err(|_| format!("`{text}` is not the number of an order"))
-}
-
-fn step(text: &str) -> Result<StepId, String> {
-    let names: Vec<_> = Task::ALL.iter().map(|task| task.name()).collect();
-    let known = Task::from_name(text).map(Task::step);
-    known.ok_or_else(|| format!("`{text}` is not a step; the steps are {}", names.join(", ")))
-}
-
-fn resolution(text: &str) -> Result<Resolution, String> {
-    match text {
-        "retry" => Ok(Resolution::Retry),
-        "succeeded" => Ok(Resolution::Succeeded),
-        "without-effect" => Ok(Resolution::WithoutEffect),
-        other => Err(format!("`{other}` is not a resolution; use `retry`, `succeeded` or `without-effect`")),
-    }
-}
-
-impl LineService for OrderService {
-    fn answer(&self, words: &[&str]) -> Result<(Vec<String>, String), String> {
-        match *words {
-            ["place", token, customer, item, quantity, zone] => {
-                let saga = self.place(token, Order::parse(customer, item, quantity, zone)?)?;
-                Ok((Vec::new(), saga.0.to_string()))
-            }
-            ["order", number_] => {
-                let saga = number(number_)?;
-                let stored = self.book.get(saga).map_err(|error| storage_error(&error))?;
-                Ok((vec![stored.ok_or_else(|| no_order(saga))?.line()], String::new()))
-            }
-            ["orders"] => {
-                let all = self.book.all().map_err(|error| storage_error(&error))?;
-                Ok((all.iter().map(crate::order_book::StoredOrder::line).collect(), String::new()))
-            }
-            ["cancel", number_] => Ok((Vec::new(), self.cancel(number(number_)?)?)),
-            ["stuck"] => Ok((self.stuck(), String::new())),
-            ["resolve", number_, step_, word] => {
-                self.resolve(number(number_)?, step(step_)?, resolution(word)?)?;
-                Ok((Vec::new(), String::new()))
-            }
-            _ => Err("invalid request; the requests are: place TOKEN CUSTOMER ITEM QUANTITY ZONE, order N, orders, \
-                      cancel N, stuck, resolve N STEP retry|succeeded|without-effect"
-                .to_owned()),
-        }
+fn compensated(cause: Cause) -> String {
+    let name = |step: StepId| Task::from_step(step).map_or("?", Task::name);
+    match cause {
+        Cause::Refused(step) => format!("compensated:refused-{}", name(step)),
+        Cause::Exhausted(step) => format!("compensated:unknown-{}", name(step)),
+        Cause::Cancelled => "compensated:cancelled".to_owned(),
+        _ => "compensated:deadline-exceeded".to_owned(),
     }
 }

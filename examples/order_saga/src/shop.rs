@@ -1,23 +1,14 @@
-//! Items, customers and zones of the shop, and the definition of the saga of an order.
+//! Items, customers and zones of the shop, and the steps of an order.
 //!
 //! Some customers, items and zones have planted faults, so that a saga can end in every possible way.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use clap::ValueEnum;
 use quorate::Payload;
-use quorate::durable::Identity;
-use quorate::id::{ClusterId, NodeId};
-use quorate::saga::{
-    Config, Definition, DefinitionError, DefinitionId, Kind, Member, OnUnknownOutcome, Policy, Step,
-    StepGraph, StepId, TaskId, Version,
-};
-use quorate::time::Delay;
+use quorate::saga::StepId;
 use serde::{Deserialize, Serialize};
 
-pub(crate) const CLUSTER: ClusterId = ClusterId(1);
-pub(crate) const DEFINITION: (DefinitionId, Version) = (DefinitionId(1), Version(1));
 /// The timeout of one attempt at a step.
 pub(crate) const STEP_TIMEOUT: Duration = Duration::from_millis(300);
 
@@ -42,19 +33,6 @@ impl Role {
             Self::Payment => "payment",
             Self::Shipping => "shipping",
         }
-    }
-
-    pub(crate) const fn identity(self) -> Identity {
-        Identity { cluster: CLUSTER, node: self.node() }
-    }
-
-    pub(crate) const fn node(self) -> NodeId {
-        NodeId(match self {
-            Self::Orders => 1,
-            Self::Stock => 2,
-            Self::Payment => 3,
-            Self::Shipping => 4,
-        })
     }
 
     /// The accounts of a service and their initial balances.
@@ -84,7 +62,7 @@ pub(crate) const NO_VOIDS_CUSTOMER: &str = "dave";
 /// The zone without a carrier, until an operator mends it.
 pub(crate) const NO_CARRIER_ZONE: &str = "island";
 
-/// The input of a saga, which every step receives.
+/// What a customer has ordered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Order {
     pub(crate) customer: u8,
@@ -162,20 +140,15 @@ impl Task {
         StepId(self as u8)
     }
 
-    pub(crate) const fn id(self) -> TaskId {
-        TaskId(self as u64 + 1)
-    }
-
     pub(crate) fn from_step(step: StepId) -> Option<Self> {
         Self::ALL.into_iter().find(|task| task.step() == step)
     }
 
-    pub(crate) fn from_id(id: TaskId) -> Option<Self> {
-        Self::ALL.into_iter().find(|task| task.id() == id)
-    }
-
-    pub(crate) fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|task| task.name() == name)
+    pub(crate) fn parse(name: &str) -> Result<Self, String> {
+        let known = Self::ALL.into_iter().find(|task| task.name() == name);
+        known.ok_or_else(|| {
+            format!("`{name}` is not a step; the steps are {}", Self::ALL.map(Self::name).join(", "))
+        })
     }
 
     pub(crate) const fn role(self) -> Role {
@@ -183,39 +156,6 @@ impl Task {
             Self::Reserve | Self::HandOver => Role::Stock,
             Self::Authorise | Self::Capture => Role::Payment,
             Self::Ship => Role::Shipping,
-        }
-    }
-
-    const fn kind(self) -> Kind {
-        match self {
-            Self::Reserve | Self::Authorise => Kind::Compensatable,
-            Self::Capture => Kind::Pivot,
-            Self::Ship | Self::HandOver => Kind::Retriable,
-        }
-    }
-
-    /// The steps that must be done before. Reserving and authorising run in parallel; after the capture, the saga can
-    /// only go forward.
-    fn dependencies(self) -> Vec<StepId> {
-        match self {
-            Self::Reserve | Self::Authorise => Vec::new(),
-            Self::Capture => vec![Self::Reserve.step(), Self::Authorise.step()],
-            Self::Ship => vec![Self::Capture.step()],
-            Self::HandOver => vec![Self::Ship.step()],
-        }
-    }
-
-    /// After an unknown outcome, payment steps are probed, and all others are retried. Both are safe, because the key
-    /// of the step is the same.
-    fn policy(self) -> Policy {
-        let money = self.role() == Role::Payment;
-        Policy {
-            timeout: Delay::exactly(STEP_TIMEOUT),
-            backoff: Duration::from_millis(40),
-            max_backoff: Duration::from_millis(400),
-            max_attempts: if self.kind() == Kind::Compensatable { 4 } else { 10 },
-            max_undo_attempts: 10,
-            on_unknown_outcome: if money { OnUnknownOutcome::Probe } else { OnUnknownOutcome::Retry },
         }
     }
 
@@ -228,21 +168,4 @@ impl Task {
             Role::Shipping | Role::Orders => (zone, 1),
         })
     }
-}
-
-/// The definition of the saga of an order.
-pub(crate) fn definition() -> Result<Definition, DefinitionError> {
-    let mut graph = StepGraph::new();
-    for task in Task::ALL {
-        let (kind, after, policy) = (task.kind(), task.dependencies(), task.policy());
-        graph.add_step(Step { task: task.id(), service: task.role().node(), kind, after, policy });
-    }
-    let (id, version) = DEFINITION;
-    Ok(Definition::new(id, version, graph)?.with_deadline(Duration::from_secs(30)))
-}
-
-/// The orchestrator and its configuration.
-pub(crate) fn orchestrator() -> Result<Member, String> {
-    let definition = definition().map_err(|error| format!("invalid saga definition: {error}"))?;
-    Ok(Member { me: Role::Orders.node(), config: Arc::new(Config::new(CLUSTER, [definition])) })
 }

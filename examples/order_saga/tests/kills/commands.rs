@@ -161,6 +161,15 @@ fn a_stuck_step_is_listed_until_an_operator_resolves_it() {
     assert_eq!(crate::audit::violations(&shop, &[]).expect("the books can be read"), Vec::<String>::new());
 }
 
+#[test]
+fn an_order_that_is_given_up_names_its_effects() {
+    let (_directory, _port, shop) = open();
+    let island = place(&shop, "a alice lamp 1 island");
+    await_stuck(&shop, &format!("stuck {island} ship do"));
+    shop.ask_until_answered(Role::Orders, &format!("resolve {island} ship give-up")).expect("it is stuck");
+    await_end(&shop, island, "given-up:reserve,authorise,capture,ship");
+}
+
 fn refused(args: &[&str]) -> String {
     let output = Command::new(PROGRAM).args(args).stdin(Stdio::null()).output();
     let output = output.expect("the program runs");

@@ -13,8 +13,6 @@ mod args;
 mod audit;
 #[path = "../../src/customers.rs"]
 mod customers;
-#[path = "../../src/disk.rs"]
-mod disk;
 #[path = "../../src/kill.rs"]
 mod kill;
 #[path = "../../src/lines.rs"]

@@ -54,7 +54,7 @@ fn orders_are_atomic_when_processes_are_killed() {
     shop.await_all().expect("all processes run");
     operator::await_settled(&shop).expect("every order ends, or is stuck and listed");
     let ends = count_ends(&shop);
-    println!("{} processes killed; {:?}; {ends:?}", schedule.kills(), network.faults);
+    println!("{} processes killed; {:?}; {ends:?}", schedule.kills(), network);
     assert_no_violations(&shop, &logs);
     for end in ["completed", "compensated", "open"] {
         // With few orders, some ends may not occur.
