@@ -130,6 +130,9 @@ impl Setup {
 
     /// Replicates the store on `nodes`, which include `me` and are fixed. The leader runs the steps. On other nodes, requests
     /// fail with [`Error::NotLeader`]. The node listens on its own address, unless there is an [`Options::listener`].
+    ///
+    /// A new leader reads all retained sagas in one step, which must take less than an election timeout. So the defaults become
+    /// 100,000 sagas, 4 log entries for each, and an election timeout of 1 to 2 s. Raise that timeout with the number of sagas.
     #[must_use]
     pub fn replicated(
         mut self,
@@ -137,9 +140,17 @@ impl Setup {
         me: NodeId,
         nodes: impl IntoIterator<Item = (NodeId, std::net::SocketAddr)>,
     ) -> Self {
+        use core::time::Duration;
+
         self.options.identity = Identity { cluster, node: me };
         self.options.peers = nodes.into_iter().collect();
-        self.raft = Some(raft::Config::new(cluster, self.options.peers.keys().copied()));
+        let mut raft = raft::Config::new(cluster, self.options.peers.keys().copied());
+        raft.election_timeout = crate::time::Delay::between(Duration::from_secs(1), Duration::from_secs(2));
+        self.raft = Some(raft);
+        let (config, local) = (&mut self.config, Self::new().config);
+        if (config.max_sagas, config.log_entries_per_saga) == (local.max_sagas, local.log_entries_per_saga) {
+            (config.max_sagas, config.log_entries_per_saga) = (100_000, 4);
+        }
         self.address = self.options.peers.remove(&me);
         self
     }
