@@ -66,20 +66,19 @@ impl Redis {
     }
 }
 
-pub struct Etcd(h2::client::SendRequest<Bytes>, h2::PingPong);
+pub struct Etcd(h2::client::SendRequest<Bytes>);
 
 impl Client for Etcd {
     async fn open(stream: TcpStream) -> Result<Self> {
         let (requests, mut connection) = h2::client::handshake(stream).await?;
-        let pings = connection.ping_pong().ok_or("the connection has no pings")?;
+        let mut pings = connection.ping_pong().ok_or("the connection has no pings")?;
         tokio::task::spawn_local(connection);
-        let mut client = Self(requests, pings);
-        client.ping().await?;
-        Ok(client)
+        pings.ping(h2::Ping::opaque()).await?;
+        Ok(Self(requests))
     }
 
     async fn ping(&mut self) -> Result<()> {
-        Ok(self.1.ping(h2::Ping::opaque()).await.map(drop)?)
+        Err("etcd closes a connection that sends many pings".into())
     }
 
     async fn put(&mut self, key: &str) -> Result<()> {
