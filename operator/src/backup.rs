@@ -1,0 +1,98 @@
+//! The commands `backup` and `verify`. The command writes the file, so no path of a client reaches the node.
+
+use std::fs::File;
+use std::io::{self, BufReader, Read};
+use std::path::{Path, PathBuf};
+
+use quorate::driver::service::BackupInfo;
+
+use crate::Error;
+use crate::error::cannot;
+use crate::output::{Ticker, log, print};
+use crate::protocol::{Call, Request, Response, SILENCE_TIMEOUT, unexpected};
+
+/// Writes a backup of a running cluster to a new file, through any node.
+///
+/// The file holds every write that was acknowledged before the command began. It appears only once it is complete and verified.
+/// It is not encrypted, and only its owner can read it.
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
+pub struct Backup {
+    /// The file to create.
+    file: PathBuf,
+    /// The directory of a running node.
+    #[arg(long)]
+    dir: PathBuf,
+}
+
+impl Backup {
+    /// Runs the command.
+    ///
+    /// # Errors
+    /// The file exists or cannot be written, or the node does not reach a majority.
+    pub fn run(&self) -> Result<(), Error> {
+        let (file, parent) = (&self.file, parent(&self.file));
+        let failed = cannot(format!("write {}", file.display()));
+        if file.symlink_metadata().is_ok() {
+            return Err(Error::Exists(file.clone()));
+        }
+        let target = parent.canonicalize().map_err(&failed)?;
+        if self.dir.canonicalize().is_ok_and(|node| target.starts_with(node)) {
+            return Err(
+                format!("{} is inside the node's directory: choose another disk", file.display()).into()
+            );
+        }
+        let mut call = Call::start(&self.dir, &Request::Backup, SILENCE_TIMEOUT)?;
+        let mut partial = tempfile::Builder::new().suffix(".partial").tempfile_in(parent).map_err(&failed)?;
+        log("waiting for a majority to confirm the latest write");
+        let (mut received, mut ticker) = (0, Ticker::default());
+        loop {
+            match call.response()? {
+                Response::Bytes(bytes) => {
+                    received += io::copy(&mut (&mut call.0).take(bytes), &mut partial).map_err(&failed)?;
+                    ticker.show(format_args!("received {received} bytes"));
+                }
+                Response::Done => break,
+                _ => return Err(unexpected()),
+            }
+        }
+        partial.as_file().sync_all().map_err(&failed)?;
+        let info = verify(partial.path())?;
+        partial.persist_noclobber(file).map_err(|refused| failed(refused.error))?;
+        sync_directory(parent).map_err(&failed)?;
+        print(format_args!("wrote {}: {info}", file.display()));
+        Ok(())
+    }
+}
+
+/// Checks that a backup is complete and undamaged, and shows its origin.
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
+pub struct Verify {
+    /// The backup.
+    file: PathBuf,
+}
+
+impl Verify {
+    /// Runs the command.
+    ///
+    /// # Errors
+    /// The file cannot be read, or is not an intact backup.
+    pub fn run(&self) -> Result<(), Error> {
+        print(format_args!("{} is intact: {}", self.file.display(), verify(&self.file)?));
+        Ok(())
+    }
+}
+
+fn verify(path: &Path) -> Result<BackupInfo, Error> {
+    let file = File::open(path).map_err(cannot(format_args!("read {}", path.display())))?;
+    log("verifying the checksum");
+    Ok(BackupInfo::verify(BufReader::new(file))?)
+}
+
+fn parent(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+/// Makes new names in a directory durable. Only Unix can open a directory.
+pub(crate) fn sync_directory(directory: &Path) -> io::Result<()> {
+    if cfg!(unix) { File::open(directory)?.sync_all() } else { Ok(()) }
+}

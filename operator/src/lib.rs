@@ -1,0 +1,91 @@
+//! Operator commands for any [replicated service](quorate::driver::service): a program mounts them in its `clap` command line.
+//!
+//! Flatten [`Command`] to get all of them, and add [`Run`] to run a node. `docs/commands.md` in quorate's source has the program.
+//!
+//! Each command is also a type of its own, so a program can mount some of them. Commands that need the description of a node
+//! take [`NodeArgs`], or the program's own [`NodeOptions`]. A program that starts its service itself calls [`Server::mount`] and
+//! [`stop_on_signals`].
+//!
+//! All commands block. They print results to standard output, and progress to standard error.
+//!
+//! # Access
+//! [`Status`], [`Members`] and [`Backup`] reach a running node through the Unix socket `operator/socket` in its directory. Only the
+//! node's user and the superuser can open it. Other systems have no such socket, and these three commands fail there.
+//! The [HTTP endpoint](Monitoring) changes nothing, and exports no data of the state machine.
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "an application around the machines: clocks, threads and sockets live here"
+)]
+
+mod acceptor;
+mod backup;
+#[cfg(feature = "tls")]
+mod certificates;
+mod error;
+mod http;
+mod members;
+mod node;
+mod output;
+mod protocol;
+mod report;
+mod restore;
+mod server;
+mod signals;
+mod socket;
+mod status;
+
+use quorate::driver::service::Served;
+
+pub use backup::{Backup, Verify};
+#[cfg(feature = "tls")]
+pub use certificates::Certificates;
+pub use error::Error;
+pub use http::Monitoring;
+pub use members::Members;
+pub use node::{Init, NodeArgs, NodeOptions, Run};
+pub use restore::{Recover, Restore};
+pub use server::Server;
+pub use signals::stop_on_signals;
+pub use status::Status;
+
+/// All operator commands, for `#[command(flatten)]`. A command of the program must not share a name with one of them.
+#[derive(Clone, Debug, PartialEq, Eq, clap::Subcommand)]
+#[command(about = None, long_about = None)]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "a comment on a variant would replace the help text of its command")]
+pub enum Command<N: NodeOptions = NodeArgs> {
+    Init(Init<N>),
+    Status(Status),
+    Members(Members),
+    Backup(Backup),
+    Verify(Verify),
+    Restore(Restore<N>),
+    Recover(Recover<N>),
+    #[cfg(feature = "tls")]
+    Certificates(Certificates),
+}
+
+impl<N: NodeOptions> Command<N> {
+    /// Runs the command for a service with the state machine `S`.
+    ///
+    /// # Errors
+    /// Those of the command. Return them from `main`, which prints them and exits with a failure.
+    pub fn run<S: Served>(&self) -> Result<(), Error> {
+        match self {
+            Self::Init(init) => init.run(),
+            Self::Status(status) => status.run(),
+            Self::Members(members) => members.run(),
+            Self::Backup(backup) => backup.run(),
+            Self::Verify(verify) => verify.run(),
+            Self::Restore(restore) => restore.run::<S>(),
+            Self::Recover(recover) => recover.run::<S>(),
+            #[cfg(feature = "tls")]
+            Self::Certificates(certificates) => certificates.run(),
+        }
+    }
+}
+
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/commands.md")]
+struct Manual;

@@ -1,0 +1,258 @@
+//! The command `members`: membership changes, followed to their end.
+
+use std::path::PathBuf;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use quorate::driver::Endpoint;
+use quorate::driver::service::Location;
+use quorate::id::NodeId;
+use quorate::raft::{MemberChange, StoreId};
+
+use crate::Error;
+use crate::node::{node_id, peer};
+use crate::output::{Ticker, print};
+use crate::protocol::{Call, Request, Response, SILENCE_TIMEOUT, unexpected};
+use crate::report::{Report, Role};
+use crate::status::{PAUSE, ask};
+
+/// Lists the members, or changes them.
+///
+/// A change runs at the leader, which every other node names. Create a new node with `init --join`, and start it first.
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
+pub struct Members {
+    /// The directory of a running node. It is required.
+    #[arg(long, global = true)]
+    dir: Option<PathBuf>,
+    /// Gives up after this time without a leader, or without a reply of the new node. A node that receives data may take longer.
+    #[arg(long, global = true, value_name = "SECONDS", default_value_t = 15)]
+    timeout: u64,
+    /// Makes the change even if no majority of the resulting voters replies. The cluster is then down until one does.
+    #[arg(long, global = true)]
+    force: bool,
+    #[command(subcommand)]
+    change: Option<Change>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, clap::Subcommand)]
+enum Change {
+    /// Adds a node. It votes once it has all data.
+    Add {
+        /// The number and the address of the new node.
+        #[arg(value_name = "ID=HOST:PORT", value_parser = peer)]
+        new: (NodeId, Endpoint),
+        #[command(flatten)]
+        details: Newcomer,
+    },
+    /// Replaces a node by a new one, for example because its disk is lost.
+    Replace {
+        /// The number of the node to replace. It may be down.
+        #[arg(value_parser = node_id)]
+        old: NodeId,
+        /// The number and the address of the new node.
+        #[arg(long, value_name = "ID=HOST:PORT", value_parser = peer)]
+        with: (NodeId, Endpoint),
+        #[command(flatten)]
+        details: Newcomer,
+    },
+    /// Removes a node. Stop it afterwards.
+    Remove {
+        /// The number of the node.
+        #[arg(value_parser = node_id)]
+        old: NodeId,
+    },
+    /// Changes the address of a node. Restart it there afterwards.
+    Move {
+        /// The number and the new address of the node.
+        #[arg(value_name = "ID=HOST:PORT", value_parser = peer)]
+        to: (NodeId, Endpoint),
+        /// Replaces the text that the service keeps with the address.
+        #[arg(long, value_name = "TEXT")]
+        metadata: Option<String>,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
+struct Newcomer {
+    /// The store of the new node, which its output and its `status` show.
+    #[arg(long, value_parser = store_id)]
+    store: StoreId,
+    /// A text that the service keeps with the address, such as the address for its clients.
+    #[arg(long, value_name = "TEXT")]
+    metadata: Option<String>,
+}
+
+fn store_id(text: &str) -> Result<StoreId, &'static str> {
+    let number = text.strip_prefix("store-").unwrap_or(text).parse();
+    number.map(StoreId).map_err(|_| "it is not store-NUMBER: copy it from the `status` of the new node")
+}
+
+impl Members {
+    /// Runs the command. It returns once the change is complete.
+    ///
+    /// # Errors
+    /// The node is not the leader, the leader refuses the change, or the change makes no progress.
+    pub fn run(&self) -> Result<(), Error> {
+        let Some(change) = &self.change else {
+            list(&self.report()?);
+            return Ok(());
+        };
+        self.submit(change)?;
+        print(match *change {
+            Change::Add { new: (new, _), .. } => {
+                self.follow(Some(new), None)?;
+                format!("node {} is a voter", new.0)
+            }
+            Change::Replace { old, with: (new, _), .. } => {
+                self.follow(Some(new), Some(old))?;
+                format!("node {} has replaced node {}: stop that one, if it runs", new.0, old.0)
+            }
+            Change::Remove { old } => {
+                self.follow(None, Some(old))?;
+                format!("node {} is removed: stop it, if it runs", old.0)
+            }
+            Change::Move { to: (node, ref address), .. } => {
+                format!("node {} is now expected at {address}", node.0)
+            }
+        });
+        Ok(())
+    }
+
+    /// Sends the change to the leader, and returns once its first entry is committed.
+    fn submit(&self, change: &Change) -> Result<(), Error> {
+        let (begun, mut ticker) = (Instant::now(), Ticker::default());
+        loop {
+            let report = self.report()?;
+            let obstacle = match report.leader {
+                None => report.detail,
+                Some(leader) if leader != report.node => return Err(not_leader(&report, leader)),
+                Some(_) => {
+                    let mut changes = change.steps(&report);
+                    changes.extend(self.force.then_some(MemberChange::Force));
+                    match Call::start(self.directory()?, &Request::Change(changes), SILENCE_TIMEOUT)?
+                        .response()?
+                    {
+                        Response::Done => return Ok(()),
+                        Response::Busy(reason) => reason,
+                        _ => return Err(unexpected()),
+                    }
+                }
+            };
+            if begun.elapsed().as_secs() >= self.timeout {
+                return Err(Error::TimedOut(format!(
+                    "nothing was changed within {} s: {obstacle}. If a majority of the disks is lost, see `recover`",
+                    self.timeout
+                )));
+            }
+            ticker.show(format_args!("waiting: {obstacle}"));
+            thread::sleep(PAUSE);
+        }
+    }
+
+    /// Waits until `new` votes and `old` has left.
+    fn follow(&self, new: Option<NodeId>, old: Option<NodeId>) -> Result<(), Error> {
+        let (mut progressed, mut ticker) = (Instant::now(), Ticker::default());
+        loop {
+            let report = self.report()?;
+            let newcomer = new.map(|new| {
+                report
+                    .member(new)
+                    .ok_or_else(|| Error::Refused(format!("node {} was removed meanwhile", new.0)))
+            });
+            let learner = newcomer.transpose()?.filter(|member| member.role != Role::Voter);
+            // A leader that removes itself is needed until that is committed.
+            let has_left = |old| report.member(old).is_none() && report.leader != Some(old);
+            let obstacle = match learner {
+                None if old.is_none_or(has_left) => return Ok(()),
+                None => "a majority of the old and of the new voters must confirm the change".to_owned(),
+                Some(member) => {
+                    if member.waits_for.is_some() && !member.blocked {
+                        progressed = Instant::now();
+                    }
+                    format!(
+                        "node {}: {}",
+                        member.node.0,
+                        member.waits_for.as_deref().unwrap_or("the leader has changed")
+                    )
+                }
+            };
+            if progressed.elapsed() >= Duration::from_secs(self.timeout) {
+                let remedy = learner.map(|member| {
+                    format!(
+                        ". Repeat this command at the leader to wait again or to correct the address. To cancel it, run \
+                         `members remove {}`. After a wrong --store, cancel it, and create the node under a new number",
+                        member.node.0
+                    )
+                });
+                return Err(Error::TimedOut(format!(
+                    "no progress for {} s: {obstacle}. The cluster keeps trying{}",
+                    self.timeout,
+                    remedy.unwrap_or_default()
+                )));
+            }
+            ticker.show(format_args!("waiting: {obstacle}"));
+            thread::sleep(PAUSE);
+        }
+    }
+
+    fn report(&self) -> Result<Report, Error> {
+        Ok(ask(self.directory()?)?.1)
+    }
+
+    /// An option that may follow a subcommand cannot be required by the parser.
+    fn directory(&self) -> Result<&PathBuf, Error> {
+        self.dir
+            .as_ref()
+            .ok_or_else(|| "--dir is missing: name the directory of a running node".to_owned().into())
+    }
+}
+
+impl Change {
+    fn steps(&self, report: &Report) -> Vec<MemberChange> {
+        let locate = |(node, endpoint): &(NodeId, Endpoint), metadata: &Option<String>| {
+            let metadata = metadata.clone().or_else(|| report.member(*node)?.metadata.clone());
+            (*node, Location::new(endpoint.clone(), metadata.unwrap_or_default()).to_bytes())
+        };
+        let admit = |new, details: &Newcomer, replaces| {
+            let (node, address) = locate(new, &details.metadata);
+            let first = match report.member(node).map(|member| member.role) {
+                // The command is repeated, perhaps with a corrected address.
+                Some(Role::Promoting | Role::Learner) => MemberChange::Move { node, address },
+                _ => MemberChange::Add { node, store: details.store, address },
+            };
+            vec![first, MemberChange::Promote { node, replaces }]
+        };
+        match self {
+            Self::Add { new, details } => admit(new, details, None),
+            Self::Replace { old, with, details } => admit(with, details, Some(*old)),
+            Self::Remove { old } => vec![MemberChange::Remove { node: *old }],
+            Self::Move { to, metadata } => {
+                let (node, address) = locate(to, metadata);
+                vec![MemberChange::Move { node, address }]
+            }
+        }
+    }
+}
+
+fn not_leader(report: &Report, leader: NodeId) -> Error {
+    let address = report.member(leader).and_then(|member| member.address.as_deref());
+    Error::Refused(format!(
+        "node {} is not the leader: run this command at node {} ({})",
+        report.node.0,
+        leader.0,
+        address.unwrap_or("address unknown")
+    ))
+}
+
+fn list(report: &Report) {
+    if report.members.is_empty() {
+        print(&report.detail);
+    }
+    for member in &report.members {
+        let is_leader = report.leader == Some(member.node);
+        let role = if is_leader { "leader".to_owned() } else { format!("{:?}", member.role).to_lowercase() };
+        let [address, metadata] =
+            [&member.address, &member.metadata].map(|text| text.as_deref().unwrap_or("-"));
+        print(format_args!("{:<3} {role:<9} {address} {metadata}", member.node.0));
+    }
+}

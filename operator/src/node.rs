@@ -1,0 +1,205 @@
+//! The options of a node, and the commands `init` and `run`.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::num::ParseIntError;
+use std::path::{Path, PathBuf};
+
+use quorate::driver::service::{Served, Setup};
+use quorate::driver::{Endpoint, StartError, StoreError};
+#[cfg(feature = "tls")]
+use quorate::driver::{Tls, TlsMode};
+use quorate::id::{ClusterId, NodeId};
+
+use crate::output::{log, print};
+use crate::{Error, Monitoring, Server, stop_on_signals};
+
+/// The command-line options that describe a node. To add options or change timeouts, flatten [`NodeArgs`] into a type of your own.
+pub trait NodeOptions: clap::Args {
+    /// The directory of the node's store.
+    fn directory(&self) -> &Path;
+
+    /// The node's configuration. Commands that start no node call this too, so it must not bind a port.
+    ///
+    /// # Errors
+    /// The options are invalid. A `String` converts into the error.
+    fn setup(&self) -> Result<Setup, Error>;
+}
+
+/// The usual options of a node: its directory, ids, addresses and certificate.
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
+#[group(skip)]
+pub struct NodeArgs {
+    /// The directory with the data of this node.
+    #[arg(long)]
+    dir: PathBuf,
+    /// The number of this node. A node with a new disk needs a new number.
+    #[arg(long, value_parser = node_id)]
+    id: NodeId,
+    /// The number of the cluster. A restored or recovered cluster needs a new one.
+    #[arg(long, default_value_t = 1)]
+    cluster: u64,
+    /// Where the other nodes reach this node.
+    #[arg(long, value_name = "HOST:PORT", value_parser = endpoint)]
+    address: Endpoint,
+    /// Where this node listens for them, if not at --address.
+    #[arg(long, value_name = "IP:PORT")]
+    listen: Option<SocketAddr>,
+    /// Another node that the cluster is created with. Repeat it for each of them.
+    #[arg(long = "peer", value_name = "ID=HOST:PORT", value_parser = peer)]
+    peers: Vec<(NodeId, Endpoint)>,
+    /// Refuses growth before the store exceeds this size. By default the limit is the free space of the volume.
+    #[arg(long, value_name = "BYTES")]
+    max_disk_bytes: Option<u64>,
+    /// Accepts writes although a disk is nearly full. A node whose disk is full stops.
+    #[arg(long, conflicts_with = "max_disk_bytes")]
+    no_quota: bool,
+    /// Switches on mutual TLS between the nodes: the authority that signs their certificates, as PEM.
+    #[cfg(feature = "tls")]
+    #[arg(long, value_name = "FILE", requires_all = ["tls_cert", "tls_key"])]
+    tls_ca: Option<PathBuf>,
+    /// The certificate of this node.
+    #[cfg(feature = "tls")]
+    #[arg(long, value_name = "FILE", requires = "tls_ca")]
+    tls_cert: Option<PathBuf>,
+    /// The private key of this node.
+    #[cfg(feature = "tls")]
+    #[arg(long, value_name = "FILE", requires = "tls_ca")]
+    tls_key: Option<PathBuf>,
+    /// To switch a running cluster to TLS, restart all nodes with `accept`, then with `dial`, then with `require` (the default).
+    #[cfg(feature = "tls")]
+    #[arg(long, value_name = "MODE", requires = "tls_ca")]
+    tls_mode: Option<TlsMode>,
+}
+
+impl NodeOptions for NodeArgs {
+    fn directory(&self) -> &Path {
+        &self.dir
+    }
+
+    fn setup(&self) -> Result<Setup, Error> {
+        let mut nodes = BTreeMap::from([(self.id, self.address.clone())]);
+        for (node, address) in &self.peers {
+            if nodes.insert(*node, address.clone()).is_some() {
+                return Err(format!("--peer names node {} again: name each other node once", node.0).into());
+            }
+        }
+        let mut setup = Setup::new(ClusterId(self.cluster), self.id, nodes);
+        setup.config.max_disk_bytes = self.max_disk_bytes.unwrap_or(setup.config.max_disk_bytes);
+        setup.config.enforce_quota = !self.no_quota;
+        if let Some(listen) = self.listen {
+            setup = setup.listen_on(listen);
+        }
+        #[cfg(feature = "tls")]
+        if let (Some(authority), Some(certificate), Some(key)) = (&self.tls_ca, &self.tls_cert, &self.tls_key)
+        {
+            let tls = Tls::from_pem_files(authority, certificate, key).map_err(|error| error.to_string())?;
+            setup.options.tls = Some(tls.with_mode(self.tls_mode.unwrap_or(TlsMode::Require)));
+        }
+        Ok(setup)
+    }
+}
+
+/// Creates the store of a node, once in its life.
+///
+/// Run it for each node of a new cluster, with all the others as peers. A node that has lost its directory returns under a new
+/// number, with --join.
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
+#[group(skip)]
+pub struct Init<N: NodeOptions = NodeArgs> {
+    /// The options of the node.
+    #[command(flatten)]
+    pub node: N,
+    /// The node will join a running cluster.
+    #[arg(long)]
+    join: bool,
+}
+
+impl<N: NodeOptions> Init<N> {
+    /// Runs the command.
+    ///
+    /// # Errors
+    /// The options are invalid, the directory is not empty, or the disk failed.
+    pub fn run(&self) -> Result<(), Error> {
+        let (directory, setup) = (self.node.directory(), self.node.setup()?);
+        let setup = if self.join { setup.joining() } else { setup };
+        setup.create(directory).map_err(|error| match error {
+            StartError::Store(StoreError::Exists { .. }) => Error::Exists(directory.to_owned()),
+            error => error.into(),
+        })?;
+        let next = match setup.config.raft.voters.len() {
+            0 => "Start it: it prints the store to name in `members add` or `members replace`".to_owned(),
+            1 => "It is a new cluster of one node. To join a running cluster instead, create it with --join"
+                .to_owned(),
+            voters => format!("The new cluster serves once all {voters} nodes have started"),
+        };
+        print(format_args!(
+            "created node {} in {}. {next}",
+            setup.options.identity.node.0,
+            directory.display()
+        ));
+        Ok(())
+    }
+}
+
+/// Runs a node, whose store `init`, `restore` or `recover` has created.
+///
+/// SIGTERM or SIGINT stops it. A leader first transfers its leadership.
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
+#[group(skip)]
+pub struct Run<N: NodeOptions = NodeArgs> {
+    /// The options of the node.
+    #[command(flatten)]
+    pub node: N,
+    #[command(flatten)]
+    monitoring: Monitoring,
+}
+
+impl<N: NodeOptions> Run<N> {
+    /// Starts the service, [mounts](Server::mount) the server, and [handles signals](stop_on_signals).
+    /// Then serve your clients on other threads, and call [`Server::join`].
+    ///
+    /// # Errors
+    /// The options are invalid, the store cannot be opened, or a port is in use.
+    pub fn start<S: Served>(&self) -> Result<Server<S>, Error> {
+        let (directory, setup) = (self.node.directory(), self.node.setup()?);
+        let me = setup.options.identity.node.0;
+        log(format_args!("node {me}: opens its store in {}", directory.display()));
+        let service = setup.start::<S>(directory).map_err(|error| match error {
+            StartError::Store(StoreError::Missing { .. }) => Error::Invalid(format!(
+                "{} holds no store. For a new node, run `init` first. If node {me} had a store, replace it by a node with a \
+                 new number: `init --join`, then `members replace`",
+                directory.display()
+            )),
+            StartError::Store(StoreError::Foreign { found }) => Error::Invalid(format!(
+                "{} belongs to node {} of cluster {}: correct the node's number, its cluster, or its directory",
+                directory.display(),
+                found.node.0,
+                found.cluster.0
+            )),
+            error => error.into(),
+        })?;
+        let server = Server::mount(&service, directory, &self.monitoring)?;
+        stop_on_signals(&service)?;
+        Ok(server)
+    }
+}
+
+pub(crate) fn node_id(text: &str) -> Result<NodeId, ParseIntError> {
+    text.parse().map(NodeId)
+}
+
+fn endpoint(text: &str) -> Result<Endpoint, String> {
+    match text.parse::<Endpoint>() {
+        Ok(endpoint) if endpoint.is_wildcard() || endpoint.port() == 0 => {
+            Err("other nodes cannot connect to it: name a host and a fixed port".to_owned())
+        }
+        parsed => parsed.map_err(|error| error.to_string()),
+    }
+}
+
+pub(crate) fn peer(text: &str) -> Result<(NodeId, Endpoint), String> {
+    let parts = text.split_once('=').and_then(|(id, address)| Some((node_id(id).ok()?, address)));
+    let (id, address) = parts.ok_or("it is not ID=HOST:PORT, such as 2=db2:7100")?;
+    Ok((id, endpoint(address)?))
+}

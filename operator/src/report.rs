@@ -1,0 +1,107 @@
+//! The health of a node as JSON. Scripts read it, so fields are only ever added.
+
+use quorate::driver::service::{Health, Member, MemberHealth, Obstacle};
+use quorate::id::{ClusterId, NodeId};
+use quorate::raft::{Status, StoreId};
+use serde::{Deserialize, Serialize};
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Report {
+    pub(crate) cluster: ClusterId,
+    pub(crate) node: NodeId,
+    pub(crate) ready: bool,
+    /// The name of the condition, and its explanation.
+    pub(crate) condition: String,
+    pub(crate) detail: String,
+    /// Set while the node waits to join. It is text, since many readers of JSON round large numbers.
+    pub(crate) store: Option<String>,
+    pub(crate) leader: Option<NodeId>,
+    term: u64,
+    commit: u64,
+    applied: u64,
+    snapshot: u64,
+    version: u32,
+    diverged: Option<u64>,
+    room_bytes: Option<u64>,
+    full_disk: Option<NodeId>,
+    pub(crate) members: Vec<MemberReport>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct MemberReport {
+    pub(crate) node: NodeId,
+    pub(crate) role: Role,
+    pub(crate) address: Option<String>,
+    pub(crate) metadata: Option<String>,
+    live: Option<bool>,
+    lag: Option<u64>,
+    last_contact_seconds: Option<f64>,
+    pub(crate) waits_for: Option<String>,
+    /// Whether the member cannot catch up until something is started or corrected.
+    pub(crate) blocked: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Role {
+    Voter,
+    Learner,
+    Promoting,
+    Joining,
+    Demoting,
+    Leaving,
+}
+
+impl Report {
+    pub(crate) fn new(health: &Health, members: &[Member], joining: Option<StoreId>) -> Self {
+        Self {
+            cluster: health.cluster,
+            node: health.node,
+            ready: health.is_ready(),
+            condition: health.condition.name().to_owned(),
+            detail: health.condition.to_string(),
+            store: joining.map(|store| store.to_string()),
+            leader: health.status.leader,
+            term: health.status.term.0,
+            commit: health.commit.0,
+            applied: health.status.applied.index.0,
+            snapshot: health.status.snapshot.0,
+            version: health.status.version,
+            diverged: health.status.diverged.map(|index| index.0),
+            room_bytes: health.room_bytes,
+            full_disk: health.full_disk,
+            members: health.members.iter().filter_map(|member| MemberReport::new(member, members)).collect(),
+        }
+    }
+
+    pub(crate) fn member(&self, node: NodeId) -> Option<&MemberReport> {
+        self.members.iter().find(|member| member.node == node)
+    }
+}
+
+impl MemberReport {
+    /// `None` for a member that was removed.
+    fn new(health: &MemberHealth, members: &[Member]) -> Option<Self> {
+        let member = members.iter().find(|member| member.node == health.node);
+        let location = member.and_then(|member| member.location.as_ref());
+        Some(Self {
+            node: health.node,
+            role: match health.status {
+                Status::Voter => Role::Voter,
+                Status::Learner => Role::Learner,
+                Status::Promoting { .. } => Role::Promoting,
+                Status::Joining => Role::Joining,
+                Status::Demoting => Role::Demoting,
+                Status::Leaving => Role::Leaving,
+                Status::Removed => return None,
+            },
+            address: location.map(|location| location.endpoint.to_string()),
+            metadata: location.map(|location| location.metadata.clone()),
+            live: health.is_live,
+            lag: health.lag,
+            last_contact_seconds: health.last_contact.map(|time| time.as_secs_f64()),
+            waits_for: health.waits_for.as_ref().map(ToString::to_string),
+            blocked: matches!(health.waits_for, Some(Obstacle::Contact | Obstacle::OtherStore)),
+        })
+    }
+}

@@ -1,0 +1,127 @@
+//! Disaster recovery: the commands `restore` and `recover`. Each founds a new cluster of one node.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use quorate::driver::service::{Progress, Restored, Served, Setup, Stage};
+use quorate::durable::Identity;
+
+use crate::backup::sync_directory;
+use crate::error::cannot;
+use crate::output::{Ticker, print};
+use crate::{Error, NodeArgs, NodeOptions};
+
+/// Founds a new cluster of one node from a backup. Stop all old nodes first.
+///
+/// Writes after the backup are lost, and so are all sessions. Give the options of the new node, with a new cluster number, an empty
+/// directory and no peers. Run this command once: the other nodes join that node.
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
+#[group(skip)]
+pub struct Restore<N: NodeOptions = NodeArgs> {
+    /// The backup.
+    #[arg(value_name = "FILE")]
+    backup: PathBuf,
+    /// The options of the new node.
+    #[command(flatten)]
+    pub node: N,
+}
+
+impl<N: NodeOptions> Restore<N> {
+    /// Runs the command for a service with the state machine `S`.
+    ///
+    /// # Errors
+    /// The backup is damaged or of another service, the options name peers, or the directory is not empty.
+    pub fn run<S: Served>(&self) -> Result<(), Error> {
+        let (directory, setup) = (self.node.directory(), self.node.setup()?);
+        conclude(&setup.restore::<S>(&self.backup, directory, progress())?, &setup);
+        Ok(())
+    }
+}
+
+/// Founds a new cluster of one node from the disk of a stopped node, when a majority is lost for good. Stop all old nodes first.
+///
+/// Acknowledged writes that this disk lacks are lost, and so are all sessions. Writes that were never acknowledged may appear.
+/// Give the options of the new node, with a new cluster number and no peers. Run this command once: the other nodes join that
+/// node.
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
+#[group(skip)]
+pub struct Recover<N: NodeOptions = NodeArgs> {
+    /// The directory of the old node, which is only read. By default it is the new node's own directory, whose old content is
+    /// then kept as DIR.old.
+    #[arg(long, value_name = "OLD_DIR")]
+    from: Option<PathBuf>,
+    /// The options of the new node.
+    #[command(flatten)]
+    pub node: N,
+}
+
+impl<N: NodeOptions> Recover<N> {
+    /// Runs the command for a service with the state machine `S`.
+    ///
+    /// # Errors
+    /// The old node runs or its store is damaged, the options name peers, or a directory would be overwritten.
+    pub fn run<S: Served>(&self) -> Result<(), Error> {
+        let (directory, setup) = (self.node.directory(), self.node.setup()?);
+        let restored = match &self.from {
+            Some(old) => setup.recover::<S>(old, directory, progress())?,
+            None => recover_in_place::<S>(&setup, directory)?,
+        };
+        conclude(&restored, &setup);
+        Ok(())
+    }
+}
+
+/// The old directory is renamed only once the new store is complete, so a refusal leaves it in place.
+fn recover_in_place<S: Served>(setup: &Setup, directory: &Path) -> Result<Restored, Error> {
+    let directory = directory.canonicalize().map_err(cannot(format_args!("read {}", directory.display())))?;
+    let [old, new] = [".old", ".new"].map(|suffix| {
+        let mut name = directory.clone().into_os_string();
+        name.push(suffix);
+        PathBuf::from(name)
+    });
+    if let Some(taken) = [&old, &new].into_iter().find(|path| path.symlink_metadata().is_ok()) {
+        return Err(Error::Exists(taken.clone()));
+    }
+    let Some(parent) = directory.parent().filter(|parent| is_same_volume(parent, &directory)) else {
+        return Err(Error::Invalid(format!(
+            "{} is the root of a volume, and cannot be renamed: name it with --from, and give the node another directory",
+            directory.display()
+        )));
+    };
+    let restored = setup.recover::<S>(&directory, &new, progress())?;
+    let [shown, shown_old, shown_new] = [&directory, &old, &new].map(|path| path.display());
+    fs::metadata(&directory)
+        .and_then(|found| fs::set_permissions(&new, found.permissions()))
+        .and_then(|()| fs::rename(&directory, &old))
+        .and_then(|()| fs::rename(&new, &directory))
+        .and_then(|()| sync_directory(parent))
+        .map_err(cannot(format_args!("move the recovered store from {shown_new} to {shown}")))?;
+    print(format_args!("The old store is kept in {shown_old}. Never start a node from it."));
+    Ok(restored)
+}
+
+#[cfg(unix)]
+fn is_same_volume(one: &Path, other: &Path) -> bool {
+    let device = |path: &Path| path.metadata().ok().map(|found| std::os::unix::fs::MetadataExt::dev(&found));
+    device(one) == device(other)
+}
+
+#[cfg(not(unix))]
+fn is_same_volume(_: &Path, _: &Path) -> bool {
+    true
+}
+
+fn progress() -> impl FnMut(Stage, Progress) {
+    let mut ticker = Ticker::default();
+    move |stage, progress| ticker.show(format_args!("{stage}: {progress}"))
+}
+
+fn conclude(restored: &Restored, setup: &Setup) {
+    let Identity { cluster, node } = setup.options.identity;
+    print(restored);
+    print(format_args!(
+        "Next, start node {} without peers. Create each further node with `init --join`, start it, and run `members add`. All of \
+         them belong to cluster {}.",
+        node.0, cluster.0
+    ));
+}

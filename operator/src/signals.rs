@@ -1,0 +1,36 @@
+//! Graceful shutdown on a signal.
+
+use quorate::driver::service::{Served, Service};
+
+use crate::Error;
+
+/// Makes SIGTERM and SIGINT [stop the node gracefully](Service::shutdown_gracefully): a leader first transfers its leadership.
+/// A second signal ends the process at once. The program must exit when [`Service::join`] returns.
+///
+/// The handlers last as long as the process. On other systems than Unix this function does nothing.
+///
+/// # Errors
+/// The operating system refuses the handlers or their thread.
+pub fn stop_on_signals<S: Served>(service: &Service<S>) -> Result<(), Error> {
+    #[cfg(unix)]
+    {
+        use signal_hook::consts::{SIGINT, SIGTERM};
+        use signal_hook::{iterator::Signals, low_level::emulate_default_handler};
+
+        let failed = crate::error::cannot("handle signals");
+        let mut signals = Signals::new([SIGTERM, SIGINT]).map_err(&failed)?;
+        let service = service.clone();
+        let handle = move || {
+            for (earlier, signal) in signals.forever().enumerate() {
+                match earlier {
+                    0 => service.shutdown_gracefully(),
+                    _ => drop(emulate_default_handler(signal)),
+                }
+            }
+        };
+        std::thread::Builder::new().name("signals".to_owned()).spawn(handle).map_err(failed)?;
+    }
+    #[cfg(not(unix))]
+    let _ = service;
+    Ok(())
+}

@@ -1,0 +1,87 @@
+//! The Unix socket of a running node. It lies in a private directory, which guards it from the moment of its creation, and also on
+//! systems that ignore the permissions of a socket.
+
+pub(crate) use system::{Stream, connect, listen};
+
+#[cfg(unix)]
+mod system {
+    use std::fs::{self, DirBuilder, Permissions};
+    use std::io::{self, ErrorKind};
+    use std::os::unix::fs::{DirBuilderExt, FileTypeExt, PermissionsExt, symlink};
+    use std::os::unix::net::{SocketAddr, UnixListener};
+    use std::path::{self, Path};
+
+    pub(crate) use std::os::unix::net::UnixStream as Stream;
+
+    use crate::acceptor::Acceptor;
+
+    const DIRECTORY: &str = "operator";
+    const SOCKET: &str = "socket";
+    const OWNER_ONLY: u32 = 0o700;
+
+    pub(crate) fn connect(node_directory: &Path) -> io::Result<Stream> {
+        with_short_path(&node_directory.join(DIRECTORY), |path| Stream::connect(path))
+    }
+
+    /// Dropping the result removes the socket.
+    pub(crate) fn listen(
+        node_directory: &Path,
+        serve: impl Fn(Stream) -> io::Result<()> + Send + Sync + 'static,
+    ) -> io::Result<Option<Acceptor>> {
+        let private = path::absolute(node_directory.join(DIRECTORY))?;
+        if let Err(error) = DirBuilder::new().mode(OWNER_ONLY).create(&private) {
+            if !fs::symlink_metadata(&private).is_ok_and(|found| found.is_dir()) {
+                return Err(error);
+            }
+            fs::set_permissions(&private, Permissions::from_mode(OWNER_ONLY))?;
+        }
+        if connect(node_directory).is_ok() {
+            return Err(io::Error::new(ErrorKind::AddrInUse, "another node answers there"));
+        }
+        // A node that was killed leaves its socket behind.
+        let socket = private.join(SOCKET);
+        if fs::symlink_metadata(&socket).is_ok_and(|found| found.file_type().is_socket()) {
+            fs::remove_file(&socket)?;
+        }
+        let listener = with_short_path(&private, |path| UnixListener::bind(path))?;
+        let close = move || {
+            let is_woken = with_short_path(&private, |path| Stream::connect(path)).is_ok();
+            let _ = fs::remove_file(&socket).and_then(|()| fs::remove_dir(&private));
+            is_woken
+        };
+        Acceptor::spawn("operator", move || Ok(listener.accept()?.0), close, serve).map(Some)
+    }
+
+    /// The address of a socket holds about 100 bytes. A longer path is reached through a temporary link, which grants no access.
+    fn with_short_path<T>(private: &Path, action: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
+        let socket = private.join(SOCKET);
+        if SocketAddr::from_pathname(&socket).is_ok() {
+            return action(&socket);
+        }
+        // `TMPDIR` may be too long itself.
+        let short =
+            tempfile::Builder::new().permissions(Permissions::from_mode(OWNER_ONLY)).tempdir_in("/tmp")?;
+        let link = short.path().join(DIRECTORY);
+        symlink(path::absolute(private)?, &link)?;
+        action(&link.join(SOCKET))
+    }
+}
+
+#[cfg(not(unix))]
+mod system {
+    use std::io::{self, ErrorKind};
+    use std::path::Path;
+
+    /// Never connected: it only has the same methods.
+    pub(crate) use std::net::TcpStream as Stream;
+
+    use crate::acceptor::Acceptor;
+
+    pub(crate) fn connect(_: &Path) -> io::Result<Stream> {
+        Err(io::Error::new(ErrorKind::Unsupported, "this command needs Unix sockets"))
+    }
+
+    pub(crate) fn listen(_: &Path, _: impl Fn(Stream) -> io::Result<()>) -> io::Result<Option<Acceptor>> {
+        Ok(None)
+    }
+}

@@ -1,0 +1,10 @@
+//! The commands, on real processes of `tests/operated.rs`.
+#![cfg(unix)]
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "processes run in real time")]
+
+mod cluster;
+mod disasters;
+mod members;
+mod running;
+#[cfg(feature = "tls")]
+mod tls;
