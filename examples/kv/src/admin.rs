@@ -1,10 +1,10 @@
 //! Commands of an operator for a running cluster. They speak the Redis protocol, like every client.
 
 use std::io;
-use std::net::SocketAddr;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use quorate::driver::Endpoint;
 use quorate::id::NodeId;
 use redis_protocol::resp2::types::OwnedFrame;
 
@@ -18,6 +18,10 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 const START_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a new node may take to receive all data.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3600);
+/// How long to wait for a new node that the leader does not reach.
+const BLOCKED_TIMEOUT: Duration = Duration::from_secs(15);
+/// The shortest time between two lines of progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -30,15 +34,15 @@ pub(crate) fn change(
     let access = &Access::load(&access)?;
     let mut words = vec!["MEMBERS".to_owned(), if force { "FORCE" } else { "CHANGE" }.to_owned()];
     words.push(old.map_or_else(|| "-".to_owned(), |node| node.0.to_string()));
-    if let Some((NodeId(id), Addresses { listen, client })) = new {
-        let store = store_of(access, id, client)?;
-        check_cluster(access, id, client, at)?;
+    if let Some((NodeId(id), Addresses { listen, client })) = &new {
+        let store = store_of(access, *id, client)?;
+        check_cluster(access, *id, client, &at)?;
         words.extend([id.to_string(), store, listen.to_string(), client.to_string()]);
     }
     let leader = ask_leader(access, at, &words)?;
-    if let Some((id, _)) = new {
+    if let Some((id, addresses)) = &new {
         print_line(&format!("node {}: receives the data", id.0));
-        await_vote(access, leader, id)?;
+        await_vote(access, leader, *id, &addresses.client)?;
     }
     match (old, new) {
         (Some(old), Some((new, _))) => print_line(&format!("node {} has replaced node {}", new.0, old.0)),
@@ -50,7 +54,7 @@ pub(crate) fn change(
 }
 
 /// Refuses a new node that would reject every message of the cluster. Older releases do not report their cluster id.
-fn check_cluster(access: &Access, id: u64, client: SocketAddr, at: SocketAddr) -> Result<(), String> {
+fn check_cluster(access: &Access, id: u64, client: &Endpoint, at: &Endpoint) -> Result<(), String> {
     match [client, at].map(|node| field(&info(access, node).ok()?, "cluster_id").map(str::to_owned)) {
         [Some(found), Some(expected)] if found != expected => Err(format!(
             "node {id} has the cluster id {found}: create it again, and start it, with `--cluster {expected}`"
@@ -60,10 +64,13 @@ fn check_cluster(access: &Access, id: u64, client: SocketAddr, at: SocketAddr) -
 }
 
 /// The store of a new node, which waits to join.
-fn store_of(access: &Access, id: u64, client: SocketAddr) -> Result<String, String> {
+fn store_of(access: &Access, id: u64, client: &Endpoint) -> Result<String, String> {
     let deadline = Instant::now() + START_TIMEOUT;
     loop {
         let info = info(access, client).map_err(|error| {
+            if error.kind() == io::ErrorKind::PermissionDenied {
+                return format!("node {id} at {client}: {error}");
+            }
             format!("node {id} does not answer at {client}: {error}. Start it first: `kv init --join`, then `kv node`")
         })?;
         match (field(&info, "node"), field(&info, "joining_store")) {
@@ -83,10 +90,10 @@ fn store_of(access: &Access, id: u64, client: SocketAddr) -> Result<String, Stri
 }
 
 /// Sends a request to the leader, which any node names. Returns the leader's address.
-fn ask_leader(access: &Access, mut at: SocketAddr, words: &[String]) -> Result<SocketAddr, String> {
+fn ask_leader(access: &Access, mut at: Endpoint, words: &[String]) -> Result<Endpoint, String> {
     let deadline = Instant::now() + LEADER_TIMEOUT;
     loop {
-        let reply = access.call(at, words).map_err(|error| format!("no answer from {at}: {error}"))?;
+        let reply = access.call(&at, words).map_err(|error| format!("no answer from {at}: {error}"))?;
         let OwnedFrame::Error(error) = reply else { return Ok(at) };
         let parts: Vec<&str> = error.split(' ').collect();
         match parts.as_slice() {
@@ -97,22 +104,48 @@ fn ask_leader(access: &Access, mut at: SocketAddr, words: &[String]) -> Result<S
     }
 }
 
-/// Waits until the node at `at` counts `node` as a voter.
-fn await_vote(access: &Access, at: SocketAddr, node: NodeId) -> Result<(), String> {
-    let deadline = Instant::now() + CATCH_UP_TIMEOUT;
-    while Instant::now() < deadline {
-        // The node may be restarting.
-        let voters = info(access, at).ok().and_then(|info| field(&info, "voters").map(str::to_owned));
-        if voters.is_some_and(|voters| voters.split(',').any(|voter| voter == node.0.to_string())) {
+/// Waits until `node` votes, and prints what the leader waits for. `own` is the node's address for clients.
+fn await_vote(access: &Access, mut at: Endpoint, NodeId(node): NodeId, own: &Endpoint) -> Result<(), String> {
+    let (begun, mut unblocked, mut last) = (Instant::now(), Instant::now(), (Instant::now(), String::new()));
+    while begun.elapsed() < CATCH_UP_TIMEOUT {
+        thread::sleep(PAUSE);
+        let info = info(access, &at).unwrap_or_default();
+        if field(&info, "voters")
+            .is_some_and(|voters| voters.split(',').any(|voter| voter == node.to_string()))
+        {
             return Ok(());
         }
-        thread::sleep(PAUSE);
+        let (text, is_blocked) = if field(&info, "role") != Some("leader") {
+            at = field(&info, "leader_address").and_then(|leader| leader.parse().ok()).unwrap_or(own.clone());
+            ("waiting for a leader", true)
+        } else if field(&info, &format!("member_{node}")).is_none() {
+            return Err(format!("node {node} was removed before it voted"));
+        } else if let Some(obstacle) = field(&info, &format!("blocked_{node}")) {
+            (obstacle, true)
+        } else {
+            (field(&info, &format!("progress_{node}")).unwrap_or("catching up"), false)
+        };
+        if !is_blocked {
+            unblocked = Instant::now();
+        } else if unblocked.elapsed() > BLOCKED_TIMEOUT {
+            return Err(format!("node {node} makes no progress: {text}. {}", goes_on(node)));
+        }
+        if last.0.elapsed() > PROGRESS_INTERVAL && last.1 != text {
+            print_line(&format!("node {node}: {text}"));
+            last = (Instant::now(), text.to_owned());
+        }
     }
-    Err(format!("node {} has not received all data after an hour. The cluster goes on trying", node.0))
+    Err(format!("node {node} has not received all data after an hour. {}", goes_on(node)))
 }
 
-fn info(access: &Access, at: SocketAddr) -> io::Result<String> {
-    match access.call(at, &["INFO"])? {
+fn goes_on(node: u64) -> String {
+    format!(
+        "The cluster goes on trying: `kv members move` corrects an address, and `kv remove {node}` ends the attempt"
+    )
+}
+
+fn info(access: &Access, at: &Endpoint) -> io::Result<String> {
+    match access.call(at, &["INFO", "raft", "members"])? {
         OwnedFrame::BulkString(text) => String::from_utf8(text).map_err(io::Error::other),
         other => Err(io::Error::other(format!("unexpected reply: {other:?}"))),
     }

@@ -2,23 +2,24 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::net::SocketAddr;
 use std::num::ParseIntError;
 use std::path::PathBuf;
 
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory, Error, Parser, ValueEnum, value_parser};
-use quorate::durable::Identity;
+use quorate::driver::{Endpoint, TlsMode};
 use quorate::id::{ClusterId, NodeId};
+use quorate_operator::{Backup, Certificates, Members, Monitoring, Recover, Restore, Status, Verify};
 
 /// The default of `--compact-after`.
-pub(crate) const COMPACT_AFTER: u64 = 64 << 20;
+const COMPACT_AFTER: u64 = 64 << 20;
 /// The default of `--max-backlog`.
 const MAX_BACKLOG: usize = 1 << 30;
 
 /// A replicated key-value store. The nodes replicate with Raft; clients use the Redis protocol.
 #[derive(Debug, PartialEq, Eq, Parser)]
 #[command(name = "kv")]
+#[allow(clippy::large_enum_variant, reason = "there is one value")]
 pub(crate) enum Invocation {
     /// Starts a cluster on this machine, with a process for each node. They stop when this command stops.
     ///
@@ -29,21 +30,41 @@ pub(crate) enum Invocation {
     /// Run it once for each node of a new cluster. For a node that joins a running cluster, add --join, start it with
     /// `kv node`, and then run `kv replace` or `kv add`. A node that lost its directory is replaced by one with a new number.
     Init(InitArgs),
-    /// Runs one node, whose store `kv init` created.
-    Node(NodeArgs),
+    /// Runs one node, whose store `kv init` created. SIGTERM stops it; a leader first hands over.
+    Node(RunArgs),
     /// Adds a new node to a running cluster. It votes once it has all data.
     Add(AddArgs),
     /// Replaces a node of a running cluster by a new one, for example because its disk is lost.
     Replace(ReplaceArgs),
     /// Removes a node from a running cluster. Stop it afterwards.
     Remove(RemoveArgs),
+    // The commands of every service, with their own help.
+    Status(Status),
+    Members(Members),
+    Backup(Backup),
+    Verify(Verify),
+    Restore(Restore<NodeArgs>),
+    Recover(Recover<NodeArgs>),
+    Certificates(Certificates),
+}
+
+/// `kv node`.
+#[derive(Debug, PartialEq, Eq, Args)]
+pub(crate) struct RunArgs {
+    #[command(flatten)]
+    pub(crate) node: NodeArgs,
+    #[command(flatten)]
+    pub(crate) monitoring: Monitoring,
+    /// Breaks linearizability on purpose, for the negative control of `cargo chaos`.
+    #[arg(long, hide = true, requires = "until_stdin_closes")]
+    pub(crate) planted_bug_stale_reads: bool,
 }
 
 /// `kv init`.
 #[derive(Debug, PartialEq, Eq, Args)]
 pub(crate) struct InitArgs {
     #[command(flatten)]
-    pub(crate) node: NodeArgs,
+    pub(crate) run: RunArgs,
     /// The node joins a running cluster, whose nodes are named by --peer.
     #[arg(long)]
     pub(crate) join: bool,
@@ -86,8 +107,8 @@ pub(crate) struct RemoveArgs {
 #[derive(Debug, PartialEq, Eq, Args)]
 pub(crate) struct ChangeArgs {
     /// The address for clients of any node of the cluster.
-    #[arg(long, value_name = "IP:PORT", value_parser = address)]
-    pub(crate) at: SocketAddr,
+    #[arg(long, value_name = "HOST:PORT", value_parser = address)]
+    pub(crate) at: Endpoint,
     /// Makes the change even if no majority of the resulting nodes replies. The cluster is then down until one does.
     #[arg(long)]
     pub(crate) force: bool,
@@ -142,23 +163,27 @@ pub(crate) struct ClusterArgs {
     pub(crate) clients: ClientArgs,
 }
 
-/// `kv init` and `kv node`.
-#[derive(Debug, PartialEq, Eq, Args)]
+/// The options that describe a node.
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub(crate) struct NodeArgs {
     /// The number of this node.
     #[arg(long, value_parser = node_id)]
     pub(crate) id: NodeId,
-    /// The number of the cluster.
-    #[arg(long, default_value = "1", value_parser = |text: &str| text.parse().map(ClusterId))]
-    pub(crate) cluster: ClusterId,
+    /// The number of the cluster. By default it is 1 for `init`, a new one for `restore` and `recover`, and that in the store for
+    /// `node`.
+    #[arg(long, value_parser = |text: &str| text.parse().map(ClusterId))]
+    pub(crate) cluster: Option<ClusterId>,
     /// The directory with the data of this node.
     #[arg(long)]
     pub(crate) dir: PathBuf,
     #[command(flatten)]
     pub(crate) addresses: Addresses,
     /// The address at which other nodes reach this one, if it differs from --listen.
-    #[arg(long, value_name = "IP:PORT", value_parser = address)]
-    pub(crate) advertise: Option<SocketAddr>,
+    #[arg(long, value_name = "HOST:PORT", value_parser = reachable)]
+    advertise: Option<Endpoint>,
+    /// The address at which clients reach this node, if it differs from --client.
+    #[arg(long, value_name = "HOST:PORT", value_parser = reachable)]
+    advertise_client: Option<Endpoint>,
     /// Another node: its number, its address for nodes, and its address for clients. Repeat it for each of them.
     #[arg(long = "peer", value_name = "ID=LISTEN=CLIENT", value_parser = peer)]
     pub(crate) peers: Vec<(NodeId, Addresses)>,
@@ -172,9 +197,24 @@ pub(crate) struct NodeArgs {
     /// Stops the node when its standard input closes.
     #[arg(long)]
     pub(crate) until_stdin_closes: bool,
-    /// Breaks linearizability on purpose, for the negative control of `cargo chaos`.
-    #[arg(long, hide = true, requires = "until_stdin_closes")]
-    pub(crate) planted_bug_stale_reads: bool,
+    /// Refuses growth before the store exceeds this size. By default the limit is the free space of the volume.
+    #[arg(long, value_name = "BYTES")]
+    pub(crate) max_disk_bytes: Option<u64>,
+    /// Accepts writes although a disk is nearly full. A node whose disk is full stops.
+    #[arg(long, conflicts_with = "max_disk_bytes")]
+    pub(crate) no_quota: bool,
+    /// Mutual TLS between the nodes: a PEM file with the authority of their certificates. See `kv certificates`.
+    #[arg(long, value_name = "FILE", requires_all = ["tls_cert", "tls_key"])]
+    pub(crate) tls_ca: Option<PathBuf>,
+    /// The certificate that this node shows to other nodes.
+    #[arg(long, value_name = "FILE", requires = "tls_ca")]
+    pub(crate) tls_cert: Option<PathBuf>,
+    /// The key of --tls-cert.
+    #[arg(long, value_name = "FILE", requires = "tls_ca")]
+    pub(crate) tls_key: Option<PathBuf>,
+    /// A running cluster switches to TLS in three rolling restarts: with `accept`, with `dial`, and with the default, `require`.
+    #[arg(long, value_name = "MODE", requires = "tls_ca")]
+    pub(crate) tls_mode: Option<TlsMode>,
     #[command(flatten)]
     pub(crate) clients: ClientArgs,
 }
@@ -190,20 +230,22 @@ pub(crate) enum Driver {
 }
 
 /// The addresses of a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Args)]
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub(crate) struct Addresses {
     /// The address for other nodes, for example 127.0.0.1:7001.
-    #[arg(long, value_name = "IP:PORT", value_parser = address)]
-    pub(crate) listen: SocketAddr,
+    #[arg(long, value_name = "HOST:PORT", value_parser = address)]
+    pub(crate) listen: Endpoint,
     /// The address for clients.
-    #[arg(long, value_name = "IP:PORT", value_parser = address)]
-    pub(crate) client: SocketAddr,
+    #[arg(long, value_name = "HOST:PORT", value_parser = address)]
+    pub(crate) client: Endpoint,
 }
 
 /// Parses the arguments; the first one is the name of the program.
 pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, Error> {
     let invocation = Invocation::try_parse_from(args)?;
-    if let Invocation::Init(InitArgs { node, .. }) | Invocation::Node(node) = &invocation {
+    if let Invocation::Init(InitArgs { run: RunArgs { node, .. }, .. })
+    | Invocation::Node(RunArgs { node, .. }) = &invocation
+    {
         let mut nodes = BTreeSet::from([node.id]);
         if let Some((NodeId(id), _)) = node.peers.iter().find(|(id, _)| !nodes.insert(*id)) {
             let error = format!("--peer: node {id} is given twice; name each other node once, and not --id");
@@ -217,11 +259,19 @@ fn node_id(text: &str) -> Result<NodeId, ParseIntError> {
     text.parse().map(NodeId)
 }
 
-fn address(text: &str) -> Result<SocketAddr, &'static str> {
-    match text.parse::<SocketAddr>() {
-        Ok(address) if address.port() == 0 => Err("others must know the port; choose a fixed one"),
-        Ok(address) => Ok(address),
-        Err(_) => Err("it is not IP:PORT, such as 127.0.0.1:7001"),
+fn address(text: &str) -> Result<Endpoint, String> {
+    match text.parse::<Endpoint>() {
+        Ok(address) if address.port() == 0 => Err("others must know the port; choose a fixed one".to_owned()),
+        parsed => parsed.map_err(|error| error.to_string()),
+    }
+}
+
+fn reachable(text: &str) -> Result<Endpoint, String> {
+    let address = address(text)?;
+    if address.is_wildcard() {
+        Err("nobody can connect to a wildcard; name a host".to_owned())
+    } else {
+        Ok(address)
     }
 }
 
@@ -236,41 +286,26 @@ fn peer(text: &str) -> Result<(NodeId, Addresses), String> {
 }
 
 impl NodeArgs {
-    pub(crate) const fn identity(&self) -> Identity {
-        Identity { cluster: self.cluster, node: self.id }
+    /// The addresses at which others reach this node.
+    pub(crate) fn advertised(&self) -> Addresses {
+        Addresses {
+            listen: self.advertise.as_ref().unwrap_or(&self.addresses.listen).clone(),
+            client: self.advertise_client.as_ref().unwrap_or(&self.addresses.client).clone(),
+        }
     }
+}
 
-    /// The arguments that run `command` (`node` or `init`) with these options, without the name of the program.
-    pub(crate) fn command_line(&self, command: &str) -> Vec<OsString> {
-        let mut words: Vec<OsString> = vec![command.into()];
-        let mut option = |name: &str, value: OsString| words.extend([name.into(), value]);
-        option("--cluster", self.cluster.0.to_string().into());
-        option("--id", self.id.0.to_string().into());
-        option("--dir", self.dir.clone().into());
-        option("--listen", self.addresses.listen.to_string().into());
-        option("--client", self.addresses.client.to_string().into());
-        self.advertise.iter().for_each(|address| option("--advertise", address.to_string().into()));
-        for (id, Addresses { listen, client }) in &self.peers {
-            option("--peer", format!("{}={listen}={client}", id.0).into());
-        }
-        if self.driver == Driver::Threads {
-            option("--driver", "threads".into());
-        }
-        let ClientArgs { password_file, client_cert, client_key, max_backlog } = &self.clients;
-        for (name, file) in
-            [("--password-file", password_file), ("--client-cert", client_cert), ("--client-key", client_key)]
-        {
-            file.iter().for_each(|file| option(name, file.into()));
-        }
-        if *max_backlog != MAX_BACKLOG {
-            option("--max-backlog", max_backlog.to_string().into());
-        }
-        if self.compact_after != COMPACT_AFTER {
-            words.extend(["--compact-after".into(), self.compact_after.to_string().into()]);
-        }
-        if self.until_stdin_closes {
-            words.push("--until-stdin-closes".into());
-        }
-        words
+impl ClusterArgs {
+    /// The options that all nodes take over, with their values. Defaults are omitted.
+    pub(crate) fn node_options(&self) -> impl Iterator<Item = (&str, OsString)> {
+        let ClientArgs { password_file, client_cert, client_key, max_backlog } = self.clients.clone();
+        let options = [
+            ("--driver", (self.driver == Driver::Threads).then(|| "threads".into())),
+            ("--password-file", password_file.map(Into::into)),
+            ("--client-cert", client_cert.map(Into::into)),
+            ("--client-key", client_key.map(Into::into)),
+            ("--max-backlog", (max_backlog != MAX_BACKLOG).then(|| max_backlog.to_string().into())),
+        ];
+        options.into_iter().filter_map(|(name, value)| Some((name, value?)))
     }
 }

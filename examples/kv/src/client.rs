@@ -6,8 +6,8 @@ use std::time::Duration;
 use std::vec;
 
 use bytes::Bytes;
-use quorate::driver::service::Service;
-use quorate::replicated::Error;
+use quorate::driver::service::{Condition, Service};
+use quorate::replicated::{Cause, Error};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -24,8 +24,12 @@ use crate::socket::{Backlog, CHUNK_BYTES, Socket, Stream};
 use crate::tls::Certificate;
 use crate::{describe, members};
 
-/// The most clients at a time: half of the usual limit of open files.
+/// The most clients at a time, if the limit of open files allows.
 const CLIENTS_MAX: usize = 512;
+/// This many are admitted under any limit.
+const CLIENTS_MIN: usize = 8;
+/// The most descriptors that [`quorate_operator::Server`] uses.
+const OPERATOR_DESCRIPTORS: usize = 20;
 /// The time for the TLS handshake and the password together. Without it, anyone could occupy the places of clients.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -37,6 +41,7 @@ pub(crate) struct Admission {
     pub(crate) password: Option<Password>,
     certificate: Option<Certificate>,
     backlog: Backlog,
+    clients_max: usize,
 }
 
 impl Admission {
@@ -46,13 +51,19 @@ impl Admission {
             password: Password::load(args.password_file.as_deref())?,
             certificate: files.map(|(certificate, key)| Certificate::load(certificate, key)).transpose()?,
             backlog: Backlog::new(args.max_backlog),
+            clients_max: CLIENTS_MAX,
         })
+    }
+
+    /// Shares the `descriptors` that peers and store leave between clients and the operator.
+    pub(crate) fn limit_clients(&mut self, descriptors: usize) {
+        self.clients_max = descriptors.saturating_sub(OPERATOR_DESCRIPTORS).clamp(CLIENTS_MIN, CLIENTS_MAX);
     }
 }
 
 /// Accepts clients until the process ends.
 pub(crate) async fn accept(node: Node, listener: TcpListener, mut admission: Admission) {
-    let places = Arc::new(Semaphore::new(CLIENTS_MAX));
+    let places = Arc::new(Semaphore::new(admission.clients_max));
     for id in 1.. {
         let Ok((stream, _)) = listener.accept().await else {
             // Most likely there are no file descriptors left: wait until clients disconnect.
@@ -61,7 +72,7 @@ pub(crate) async fn accept(node: Node, listener: TcpListener, mut admission: Adm
         };
         let Ok(place) = Arc::clone(&places).try_acquire_owned() else {
             // The socket does not block: the reply normally fits into its buffer, and is optional.
-            let error = format!("-ERR max number of clients reached: {CLIENTS_MAX}\r\n");
+            let error = format!("-ERR max number of clients reached: {}\r\n", admission.clients_max);
             let _ = stream.into_std().and_then(|mut stream| stream.write(error.as_bytes()));
             continue;
         };
@@ -118,8 +129,15 @@ impl Connection {
         let Some(batch) = batch else {
             return self.socket.receive(|bytes| self.pipeline.requests.push(bytes)).await;
         };
-        let mut outcomes = self.run(batch.ops, batch.writes).await.map(Vec::into_iter);
+        let is_mixed = batch.ops.iter().any(Op::may_grow) && !batch.ops.iter().all(Op::may_grow);
+        let mut copy = is_mixed.then(|| batch.ops.clone().into_iter());
+        let mut outcomes = self.run(batch.ops).await;
+        copy.take_if(|_| !matches!(outcomes, Err(Error::NotApplied(Cause::DiskFull(_)))));
         for pending in batch.replies {
+            // The quota has refused the batch as a whole. Its reads and deletions must go on, so each request runs alone.
+            if let Some(ops) = &mut copy {
+                outcomes = self.run(ops.take(pending.operations()).collect()).await;
+            }
             match pending {
                 Pending::Exec(queued) if outcomes.is_ok() => {
                     Reply::write_array_head(queued.len(), &mut self.out);
@@ -135,31 +153,36 @@ impl Connection {
     }
 
     /// Runs operations atomically and in order: as one entry of the log, or as one linearizable read.
-    async fn run(&mut self, ops: Vec<Op>, writes: bool) -> Result<Vec<Outcome>, Error> {
-        if writes {
-            self.node.service.write(ops).await
-        } else if ops.is_empty() {
-            Ok(Vec::new())
-        } else {
+    async fn run(&mut self, ops: Vec<Op>) -> Outcomes {
+        let Node { service, has_planted_bug } = &self.node;
+        let outcomes = if ops.is_empty() {
+            Vec::new()
+        } else if ops.iter().all(|op| matches!(op, Op::Read(_))) {
             let reads =
                 ops.into_iter().filter_map(|op| if let Op::Read(read) = op { Some(read) } else { None });
-            let read = if self.node.has_planted_bug { Service::read_local } else { Service::read };
-            read(&self.node.service, reads.collect()).await
-        }
+            let read = if *has_planted_bug { Service::read_local } else { Service::read };
+            read(service, reads.collect()).await?
+        } else {
+            service.write(ops).await?
+        };
+        Ok(outcomes.into_iter())
     }
 
     async fn answer(&mut self, pending: Pending, outcomes: &mut Outcomes) -> io::Result<()> {
         let reply = match (pending, outcomes) {
             (Pending::Reply(reply), _) => reply,
-            (Pending::Local(request), _) => self.on_local(request).await.unwrap_or_else(Reply::from),
+            (Pending::Local(request), _) => self.on_local(request).await,
+            (_, Err(Error::NotApplied(_))) if self.node.service.health().condition == Condition::Removed => {
+                Reply::error("CLUSTERDOWN this node was removed from the cluster; not applied")
+            }
             (_, Err(error)) => Reply::from(*error),
             (_, Ok(outcomes)) => outcomes.next().map_or(Reply::Null, Reply::from),
         };
         self.send(reply).await
     }
 
-    async fn on_local(&mut self, request: Local) -> Result<Reply, Error> {
-        Ok(match request {
+    async fn on_local(&mut self, request: Local) -> Reply {
+        match request {
             Local::Hello { protocol, name } => {
                 self.protocol = protocol.unwrap_or(self.protocol);
                 self.name = name.unwrap_or_else(|| self.name.clone());
@@ -173,10 +196,10 @@ impl Connection {
             Local::GetName => Reply::Bulk(self.name.clone()),
             Local::Id => Reply::Integer(self.id),
             Local::Commands(names) => requests::describe(&names),
-            Local::Info(sections) => describe::info(&self.node, &sections).await?,
-            Local::Cluster(topology) => describe::cluster(&self.node, topology).await?,
+            Local::Info(sections) => describe::info(&self.node.service, &sections).await,
+            Local::Cluster(topology) => describe::cluster(&self.node.service, topology),
             Local::Change(request) => members::change(&self.node.service, request).await,
-        })
+        }
     }
 
     async fn send(&mut self, reply: Reply) -> io::Result<()> {

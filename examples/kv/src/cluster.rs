@@ -1,6 +1,7 @@
 //! Runs a cluster on one machine: one process for each node, and a file that stores the cluster's addresses.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::fs;
 use std::io::{ErrorKind, Write as _};
@@ -12,8 +13,8 @@ use std::time::{Duration, SystemTime};
 
 use quorate::id::{ClusterId, NodeId};
 
-use crate::args::{Addresses, COMPACT_AFTER, ClusterArgs, NodeArgs};
-use crate::{node, print_line};
+use crate::args::{self, Addresses, ClusterArgs};
+use crate::print_line;
 
 /// The first line of the cluster file.
 const HEADER: &str = "kv cluster, format 1";
@@ -38,18 +39,14 @@ pub(crate) fn run(args: &ClusterArgs) -> Result<(), String> {
     let program =
         std::env::current_exe().map_err(|error| format!("cannot find the path of this program: {error}"))?;
     let mut children = Vec::new();
-    for node in layout.node_args(args) {
+    for (&NodeId(id), addresses) in &layout.nodes {
+        let words = layout.command_line("node", NodeId(id), args);
         let mut command = Command::new(&program);
         // The pipe closes however this process ends, and the child then stops.
-        command.args(node.command_line("node")).arg("--until-stdin-closes").stdin(Stdio::piped());
-        let child = command.spawn().map_err(|error| format!("cannot start node {}: {error}", node.id.0))?;
-        print_line(&format!(
-            "node {}: process {}, clients at {}",
-            node.id.0,
-            child.id(),
-            node.addresses.client
-        ));
-        children.push((node, child));
+        command.args(&words).arg("--until-stdin-closes").stdin(Stdio::piped());
+        let child = command.spawn().map_err(|error| format!("cannot start node {id}: {error}"))?;
+        print_line(&format!("node {id}: process {}, clients at {}", child.id(), addresses.client));
+        children.push((id, words, child));
     }
     if let Some(first) = layout.nodes.values().next() {
         print_line(&format!("try:  redis-cli -p {} set greeting hello", first.client.port()));
@@ -57,14 +54,12 @@ pub(crate) fn run(args: &ClusterArgs) -> Result<(), String> {
     print_line("Ctrl-C stops the cluster. The same command starts it again.");
     while !children.is_empty() {
         thread::sleep(Duration::from_millis(100));
-        children.retain_mut(|(node, child)| match child.try_wait() {
+        children.retain_mut(|(id, words, child)| match child.try_wait() {
             Ok(None) => true,
             Ok(Some(status)) => {
-                let restart = node.command_line("node");
-                let restart: Vec<_> = restart.iter().map(|word| word.to_string_lossy()).collect();
+                let restart: Vec<_> = words.iter().map(|word| word.to_string_lossy()).collect();
                 print_line(&format!(
-                    "node {} stopped ({status}). To start it again:\n    {} {}",
-                    node.id.0,
+                    "node {id} stopped ({status}). To start it again:\n    {} {}",
                     program.display(),
                     restart.join(" ")
                 ));
@@ -89,7 +84,10 @@ impl Layout {
             }
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 let layout = Self::new(args)?;
-                layout.node_args(args).iter().try_for_each(|node| node::init(node, false))?;
+                for node in layout.nodes.keys() {
+                    let words = ["kv".into()].into_iter().chain(layout.command_line("init", *node, args));
+                    crate::run(args::parse(words).map_err(|error| error.to_string())?)?;
+                }
                 // Written last: if this file exists, all stores were created, and none is ever created again.
                 layout.write(&args.dir)?;
                 Ok(layout)
@@ -108,7 +106,7 @@ impl Layout {
                  a new directory"
             ));
         }
-        let at = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        let at = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)).into();
         let addresses =
             |node: u16| Addresses { listen: at(base + PEER_PORTS + node), client: at(base + node) };
         let nodes = (1..=nodes).map(|node| (NodeId(node.into()), addresses(node))).collect();
@@ -131,30 +129,23 @@ impl Layout {
         Ok(())
     }
 
-    /// The arguments that run each node.
-    fn node_args(&self, args: &ClusterArgs) -> Vec<NodeArgs> {
-        let args = |(&id, &addresses): (&NodeId, &Addresses)| {
-            let mut peers = self.nodes.clone();
-            peers.remove(&id);
-            let peers = peers.into_iter().collect();
-            let dir = args.dir.join(format!("node-{}", id.0));
-            let (cluster, compact_after, driver) = (self.cluster, COMPACT_AFTER, args.driver);
-            let (clients, until_stdin_closes) = (args.clients.clone(), false);
-            NodeArgs {
-                id,
-                cluster,
-                dir,
-                addresses,
-                advertise: None,
-                planted_bug_stale_reads: false,
-                peers,
-                compact_after,
-                driver,
-                until_stdin_closes,
-                clients,
+    /// The arguments that run `command` for a node, without the name of the program.
+    fn command_line(&self, command: &str, me: NodeId, args: &ClusterArgs) -> Vec<OsString> {
+        let mut words: Vec<OsString> = vec![command.into()];
+        let mut option = |name: &str, value: OsString| words.extend([name.into(), value]);
+        option("--cluster", self.cluster.0.to_string().into());
+        option("--id", me.0.to_string().into());
+        option("--dir", args.dir.join(format!("node-{}", me.0)).into());
+        for (node, Addresses { listen, client }) in &self.nodes {
+            if *node == me {
+                option("--listen", listen.to_string().into());
+                option("--client", client.to_string().into());
+            } else {
+                option("--peer", format!("{}={listen}={client}", node.0).into());
             }
-        };
-        self.nodes.iter().map(args).collect()
+        }
+        args.node_options().for_each(|(name, value)| option(name, value));
+        words
     }
 
     fn write(&self, dir: &Path) -> Result<(), String> {
@@ -192,7 +183,7 @@ impl Layout {
 }
 
 /// A new cluster id from the clock: two clusters are not created within the same nanosecond.
-fn new_cluster_id() -> ClusterId {
+pub(crate) fn new_cluster_id() -> ClusterId {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     ClusterId(now.as_secs().wrapping_mul(1_000_000_000).wrapping_add(now.subsec_nanos().into()))
 }

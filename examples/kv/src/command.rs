@@ -25,6 +25,13 @@ pub(crate) enum Op {
     SetIf { key: Bytes, value: Bytes, exists: bool },
 }
 
+impl Op {
+    /// Whether the quota may refuse it.
+    pub(crate) const fn may_grow(&self) -> bool {
+        !matches!(self, Self::Read(_) | Self::Del(_))
+    }
+}
+
 /// An operation that changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Read {

@@ -5,23 +5,21 @@
 //! redis-cli -p 6301 set greeting hello
 //! ```
 //!
-//! A new node replaces one whose disk is lost:
-//!
-//! ```sh
-//! kv init --join --id 4 --dir /tmp/kv/4 --listen 127.0.0.1:7004 --client 127.0.0.1:6304 --peer 1=127.0.0.1:7001=127.0.0.1:6301
-//! kv node --id 4 --dir /tmp/kv/4 ..   # the same options
-//! kv replace 2 --with 4=127.0.0.1:7004=127.0.0.1:6304 --at 127.0.0.1:6301
-//! ```
+//! `README.md` shows how to secure and operate it. The commands `status`, `members`, `backup`, `verify`, `restore`, `recover` and
+//! `certificates` are those of [`quorate_operator`].
 //!
 //! | file | concern |
 //! |---|---|
 //! | `args.rs` | the command line |
 //! | `cluster.rs` | a cluster on one machine: one process for each node, and a file with their addresses |
-//! | `node.rs` | creates and runs one node |
+//! | `node.rs`, `setup.rs` | create, configure and run one node |
 //! | `members.rs` | the nodes of the cluster, their addresses, and changes of them |
 //! | `admin.rs` | the commands that add, replace and remove nodes |
+//! | `remote.rs` | their connections to the nodes |
 //! | `reports.rs` | warnings for the operator |
 //! | `client.rs` | one client connection: passes its requests to the service |
+//! | `socket.rs` | its bytes, and pipelines that are written before any reply is read |
+//! | `password.rs`, `tls.rs` | the password, and TLS for clients |
 //! | `pipeline.rs` | pipelines and transactions become batches |
 //! | `requests.rs` | the table of Redis commands |
 //! | `describe.rs` | `HELLO`, `INFO` and `CLUSTER` |
@@ -31,7 +29,7 @@
 //!
 //! # Commands
 //! Every node serves `GET`, `SET` (with `NX` or `XX`), `MGET`, `MSET`, `DEL`, `UNLINK`, `EXISTS`, `INCR`, `INCRBY`, `DECR`,
-//! `DECRBY`, `DBSIZE`, `MULTI`, `EXEC`, `DISCARD`, and the handshakes of plain and of cluster clients.
+//! `DECRBY`, `DBSIZE`, `MULTI`, `EXEC`, `DISCARD`, `AUTH`, and the handshakes of plain and of cluster clients.
 //! `examples/kv/clients/run` tries unmodified clients.
 //!
 //! # Guarantees
@@ -48,8 +46,9 @@
 //!   an `INCR` then may add twice.
 //!
 //! # Limitations
-//! All data must fit into memory. Values are strings, keys do not expire, and there is no `WATCH`. Connections are neither
-//! authenticated nor encrypted.
+//! All data must fit into memory. Values are strings, keys do not expire, and there is no `WATCH`. One password gives all
+//! rights, and wrong guesses are not slowed down, so choose a long random one. A client that reads no reply until it has written
+//! its pipeline needs that much room in `--max-backlog`.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
@@ -72,6 +71,7 @@ mod reply;
 mod reports;
 mod requests;
 mod resp;
+mod setup;
 mod socket;
 mod state;
 mod tls;
@@ -80,23 +80,41 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use args::{InitArgs, Invocation};
+use state::State;
 
 fn main() -> ExitCode {
-    let outcome = match args::parse(std::env::args_os()).unwrap_or_else(|error| error.exit()) {
-        Invocation::Cluster(args) => cluster::run(&args),
-        Invocation::Init(InitArgs { node, join }) => node::init(&node, join),
-        Invocation::Node(args) => node::run(&args),
-        Invocation::Add(args) => admin::change(args.change, None, Some(args.node)),
-        Invocation::Replace(args) => admin::change(args.change, Some(args.old), Some(args.with)),
-        Invocation::Remove(args) => admin::change(args.change, Some(args.node), None),
-    };
-    match outcome {
+    match run(args::parse(std::env::args_os()).unwrap_or_else(|error| error.exit())) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             print_error(&format!("error: {error}"));
             ExitCode::FAILURE
         }
     }
+}
+
+fn run(invocation: Invocation) -> Result<(), String> {
+    let outcome = match invocation {
+        Invocation::Cluster(args) => return cluster::run(&args),
+        Invocation::Init(InitArgs { run, join }) => return node::init(&run.node, join),
+        Invocation::Node(args) => return node::run(&args),
+        Invocation::Add(args) => return admin::change(args.change, None, Some(args.node)),
+        Invocation::Replace(args) => return admin::change(args.change, Some(args.old), Some(args.with)),
+        Invocation::Remove(args) => return admin::change(args.change, Some(args.node), None),
+        Invocation::Status(command) => command.run(),
+        Invocation::Members(command) => command.run(),
+        Invocation::Backup(command) => command.run(),
+        Invocation::Verify(command) => command.run(),
+        Invocation::Certificates(command) => command.run(),
+        Invocation::Restore(mut command) => {
+            command.node.cluster.get_or_insert_with(cluster::new_cluster_id);
+            command.run::<State>()
+        }
+        Invocation::Recover(mut command) => {
+            command.node.cluster.get_or_insert_with(cluster::new_cluster_id);
+            command.run::<State>()
+        }
+    };
+    outcome.map_err(|error| error.to_string())
 }
 
 /// Prints a line to stderr, for the operator.

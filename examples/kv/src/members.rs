@@ -1,9 +1,9 @@
 //! The nodes of the cluster: their addresses, and changes of them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 
-use quorate::driver::service::{Address, Service};
+use quorate::driver::Endpoint;
+use quorate::driver::service::{Location, Service};
 use quorate::id::NodeId;
 use quorate::raft::{MemberChange, Refusal, StoreId};
 use quorate::replicated::{Cause, Error};
@@ -30,7 +30,7 @@ pub(crate) async fn change(
 ) -> Reply {
     let changes = match new {
         Some((node, store, addresses)) => vec![
-            MemberChange::Add { node, store, address: Address::from(addresses).to_bytes() },
+            MemberChange::Add { node, store, address: location(addresses).to_bytes() },
             MemberChange::Promote { node, replaces: old },
         ],
         None => old.into_iter().map(|node| MemberChange::Remove { node }).collect(),
@@ -46,15 +46,18 @@ pub(crate) async fn change(
 }
 
 /// The addresses for clients.
-pub(crate) fn clients(service: &Service<State>) -> BTreeMap<NodeId, SocketAddr> {
+pub(crate) fn clients(service: &Service<State>) -> BTreeMap<NodeId, Endpoint> {
     let members = service.members().into_iter();
-    members.filter_map(|member| Some((member.node, member.address?.metadata.parse().ok()?))).collect()
+    members.filter_map(|member| Some((member.node, member.location?.metadata.parse().ok()?))).collect()
 }
 
-impl From<Addresses> for Address {
-    fn from(Addresses { listen, client }: Addresses) -> Self {
-        Self { socket: listen, metadata: client.to_string() }
-    }
+/// The address for clients is the metadata. Clients are sent there, so a wildcard is replaced by the host of the node.
+pub(crate) fn location(Addresses { listen, client }: Addresses) -> Location {
+    let metadata = match listen.to_string().rsplit_once(':') {
+        Some((host, _)) if client.is_wildcard() => format!("{host}:{}", client.port()),
+        _ => client.to_string(),
+    };
+    Location::new(listen, metadata)
 }
 
 /// Describes how the members in the log differ from the nodes that the command line names.
@@ -73,6 +76,18 @@ pub(crate) fn difference(members: &BTreeSet<NodeId>, named: &BTreeSet<NodeId>) -
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn clients_are_never_sent_to_a_wildcard() {
+        for (listen, client, expected) in [
+            ("db1:7", "0.0.0.0:6", "db1:6"),
+            ("[::1]:7", "[::]:6", "[::1]:6"),
+            ("db1:7", "front:6", "front:6"),
+        ] {
+            let addresses = Addresses { listen: listen.parse().unwrap(), client: client.parse().unwrap() };
+            assert_eq!(location(addresses).metadata, expected);
+        }
+    }
 
     #[test]
     fn another_list_of_nodes_is_described() {

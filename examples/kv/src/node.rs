@@ -1,31 +1,30 @@
 //! Creates and runs one node of the cluster.
 
 use std::io;
-use std::net::{SocketAddr, TcpListener};
-use std::path::Path;
+use std::net::{TcpListener, ToSocketAddrs};
 use std::thread;
 use std::time::Duration;
 
-use quorate::driver::service::{Event, Service, Setup};
-use quorate::driver::{RedbStore, StartError, StoreError};
+use quorate::driver::service::{Service, Setup};
+use quorate::driver::{Endpoint, RedbStore, StartError, StoreError};
 use quorate::durable::{Identity, RecoverError};
-use quorate::id::{ClusterId, NodeId};
+use quorate::id::NodeId;
 use quorate::raft::{Cell, Entry, Member};
 use quorate::replicated::Operation;
-use quorate::time::Delay;
+use quorate_operator::{Server, stop_on_signals};
 
-use crate::args::{Addresses, Driver, NodeArgs};
+use crate::args::{Driver, NodeArgs, RunArgs};
 use crate::client::Admission;
-use crate::command::COMMAND_BYTES_MAX;
-use crate::reports::Reports;
+use crate::setup::setup;
 use crate::state::State;
-use crate::{client, members, migration, print_error, print_line};
+use crate::{client, members, migration, print_error, print_line, reports};
+
+/// The time in which clients get their last replies, after the service has stopped.
+const FAREWELL: Duration = Duration::from_millis(50);
 
 /// A running node.
 #[derive(Clone)]
 pub(crate) struct Node {
-    pub(crate) cluster: ClusterId,
-    pub(crate) me: NodeId,
     pub(crate) service: Service<State>,
     /// For the negative control of `cargo chaos`.
     pub(crate) has_planted_bug: bool,
@@ -33,8 +32,8 @@ pub(crate) struct Node {
 
 /// Creates the store of a node. Fails if there is one: a store is created once, when the cluster is new.
 pub(crate) fn init(args: &NodeArgs, joins: bool) -> Result<(), String> {
-    let dir = args.dir.display();
-    let setup = if joins { setup(args).joining() } else { setup(args) };
+    let (dir, setup) = (args.dir.display(), setup(args, args.cluster)?);
+    let setup = if joins { setup.joining() } else { setup };
     setup.create(&args.dir).map_err(|error| match error {
         StartError::Store(StoreError::Exists { path }) => format!(
             "{} exists: a store is created once, and in an empty directory. If it belongs to this node, start the node \
@@ -48,143 +47,117 @@ pub(crate) fn init(args: &NodeArgs, joins: bool) -> Result<(), String> {
 }
 
 /// Runs a node until it is shut down or fails. Client connections are tasks on this thread, with either driver.
-pub(crate) fn run(args: &NodeArgs) -> Result<(), String> {
+pub(crate) fn run(args: &RunArgs) -> Result<(), String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(|error| format!("cannot start tokio: {error}"))?.block_on(async {
-        let (id, service) = (args.id.0, start(args)?);
-        let mut reports = Reports::default();
-        while let Some(event) = service.next_event_async().await {
-            match event {
-                Event::Registering => {
-                    print_line(&format!(
-                        "node {id}: new; the first start of a cluster needs every node once"
-                    ));
-                }
-                Event::Raft(notice) => {
-                    if let Some(report) = reports.report(&notice) {
-                        print_error(&format!("node {id}: {report}"));
-                    }
-                }
-                Event::Outdated { peer: NodeId(peer), .. } => {
-                    print_error(&format!(
-                        "node {id}: node {peer} runs an older release, and gets no data: upgrade it"
-                    ));
-                }
-                other => print_error(&format!("node {id}: {other:?}")),
-            }
-        }
-        service.join_async().await.map_err(|error| format!("node {id} stopped: {error}"))
+        let server = start(args)?;
+        let service = server.service();
+        tokio::spawn(reports::watch_health(service.clone()));
+        reports::print_events(args.node.id, service).await;
+        let stopped = service.join_async().await;
+        tokio::time::sleep(FAREWELL).await;
+        stopped.map_err(|error| format!("node {} stopped: {error}", args.node.id.0))
     })
 }
 
-fn start(args: &NodeArgs) -> Result<Service<State>, String> {
-    let NodeArgs { id: me @ NodeId(id), addresses, .. } = *args;
-    let admission = Admission::load(&args.clients)?;
-    let is_exposed = admission.password.is_none() && !addresses.client.ip().is_loopback();
-    let mut store = open(args)?;
-    let mut setup = match args.driver {
-        Driver::Threads => setup(args),
-        Driver::Tokio => setup(args).on_tokio(),
-    };
-    setup.options.listener = Some(listen(addresses.listen, "other nodes")?);
-    let clients = listen(addresses.client, "clients")?;
-    let clients = clients.set_nonblocking(true).and_then(|()| clients.try_into());
-    let clients = clients.map_err(|error| format!("cannot listen for clients: {error}"))?;
-    let member = Member { me, config: setup.config.raft.clone().into() };
-    let migrated = store.migrate_raft_with(&member, migration::convert);
-    migrated.map_err(|error| explain_start(&StartError::Store(error), &args.dir))?;
-    let cluster = setup.options.identity.cluster;
+fn start(
+    RunArgs { node: args, monitoring, planted_bug_stale_reads }: &RunArgs,
+) -> Result<Server<State>, String> {
+    let (NodeId(id), addresses) = (args.id, &args.addresses);
+    let warn = |text: &str| print_error(&format!("node {id}: {text}"));
+    let (setup, mut admission) = (setup(args, args.cluster)?, Admission::load(&args.clients)?);
+    admission.limit_clients(
+        setup.options.max_clients().inspect_err(|error| warn(&error.to_string())).unwrap_or(0),
+    );
     let named = setup.config.raft.voters.iter().copied().collect();
-    let service = setup.start_with(store).map_err(|error| explain_start(&error, &args.dir))?;
+    let service = match launch(setup, args) {
+        // Without --cluster, the store names the cluster.
+        Err(StartError::Store(StoreError::Foreign { found })) if args.cluster.is_none() => {
+            launch(self::setup(args, Some(found.cluster))?, args)
+        }
+        launched => launched,
+    };
+    let service = service.map_err(|error| explain_start(error, args))?;
+    let clients = listen(&addresses.client)?;
+    if admission.password.is_none() && clients.local_addr().is_ok_and(|address| !address.ip().is_loopback()) {
+        warn(&format!("anyone who reaches {} has all rights: set --password-file", addresses.client));
+    }
+    let server = Server::mount(&service, &args.dir, monitoring).map_err(|error| error.to_string())?;
+    stop_on_signals(&service).map_err(|error| error.to_string())?;
     if args.until_stdin_closes {
         shut_down_with_stdin(service.clone())?;
     }
+    let members = service.members().iter().map(|member| member.node).collect();
     tokio::spawn(client::accept(
-        Node { cluster, me, service: service.clone(), has_planted_bug: args.planted_bug_stale_reads },
+        Node { service, has_planted_bug: *planted_bug_stale_reads },
         clients,
         admission,
     ));
     print_line(&format!("node {id}: clients at {}, nodes at {}", addresses.client, addresses.listen));
-    if args.planted_bug_stale_reads {
-        print_error(&format!("node {id}: a bug is planted: reads are stale"));
+    if *planted_bug_stale_reads {
+        warn("a bug is planted: reads are stale");
     }
-    if is_exposed {
-        print_error(&format!(
-            "node {id}: anyone who reaches this address has all rights: set --password-file"
-        ));
-    }
-    let members = service.members().iter().map(|member| member.node).collect();
-    if let Some(difference) = members::difference(&members, &named) {
-        print_error(&format!("node {id}: {difference}"));
-    }
-    Ok(service)
+    members::difference(&members, &named).inspect(|difference| warn(difference));
+    Ok(server)
 }
 
-fn setup(args: &NodeArgs) -> Setup {
-    let own = Addresses { listen: args.advertise.unwrap_or(args.addresses.listen), ..args.addresses };
-    let nodes = args.peers.iter().copied().chain([(args.id, own)]);
-    let mut setup = Setup::new(args.cluster, args.id, nodes);
-    setup.config.compact_after_bytes = args.compact_after;
-    let raft = &mut setup.config.raft;
-    // Long timeouts: several nodes may share a busy machine, and a slow leader must not cause elections.
-    raft.election_timeout = Delay::between(Duration::from_millis(300), Duration::from_millis(600));
-    raft.disk_timeout = Duration::from_secs(6);
-    raft.heartbeat_interval = Duration::from_millis(60);
-    raft.max_command_bytes = COMMAND_BYTES_MAX;
-    // Each client has at most one entry in progress. A follower that lags further behind is served from the disk.
-    raft.max_cached_entries = 4096;
-    // What stays in the log behind a snapshot is less than what a snapshot replaces, for commands of 100 bytes and more.
-    raft.trailing_entries = raft.trailing_entries.min(args.compact_after / 100);
-    setup
+fn launch(mut setup: Setup, args: &NodeArgs) -> Result<Service<State>, StartError> {
+    // `start` migrates old stores, but only this program can convert its commands of format 1.
+    if !args.dir.join("quorate.wal").exists() {
+        let member = Member { me: args.id, config: setup.config.raft.clone().into() };
+        let old = RedbStore::<Cell, Entry<Operation>>::open(&args.dir, setup.options.identity);
+        old.and_then(|mut old| old.migrate_raft_with(&member, migration::convert))
+            .map_err(StartError::Store)?;
+    }
+    if args.advertised().listen != args.addresses.listen
+        && let Some(socket) = args.addresses.listen.to_socket_addrs()?.next()
+    {
+        setup = setup.listen_on(socket);
+    }
+    if args.driver == Driver::Tokio { setup.on_tokio() } else { setup }.start(&args.dir)
 }
 
-type Stored = RedbStore<Cell, Entry<Operation>>;
+fn listen(address: &Endpoint) -> Result<tokio::net::TcpListener, String> {
+    let bound =
+        TcpListener::bind(address).and_then(|listener| listener.set_nonblocking(true).map(|()| listener));
+    bound.and_then(TryInto::try_into).map_err(|error| {
+        let remedy = match error.kind() {
+            io::ErrorKind::AddrInUse => "stop the process that uses the port, or choose another one",
+            _ => "name an address of this machine, and any other one with --advertise-client",
+        };
+        format!("cannot listen for clients on {address}: {error}; {remedy}")
+    })
+}
 
-fn open(args: &NodeArgs) -> Result<Stored, String> {
-    let dir = args.dir.display();
-    Stored::open(&args.dir, args.identity()).map_err(|error| match error {
-        StoreError::Missing { .. } => {
-            let program = std::env::args().next().unwrap_or_else(|| "kv".to_owned());
-            let init = args.command_line("init");
-            let init: Vec<_> = init.iter().map(|word| word.to_string_lossy()).collect();
+fn explain_start(error: StartError, args: &NodeArgs) -> String {
+    let (NodeId(id), dir) = (args.id, args.dir.display());
+    match error {
+        StartError::Store(StoreError::Missing { .. }) => {
+            let mut init: Vec<_> =
+                std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
+            "init".clone_into(&mut init[1]);
             format!(
-                "{dir} holds no store of node {}.\n\
-                 - In a new cluster, create it first:\n    {program} {}\n\
+                "{dir} holds no store of node {id}.\n\
+                 - In a new cluster, create it first:\n    {}\n\
                  - If there was one, its disk is lost. Do not create a new store: the others go on without this node.",
-                args.id.0,
                 init.join(" ")
             )
         }
-        StoreError::Locked { .. } => {
+        StartError::Store(StoreError::Locked { .. }) => {
             format!("another process uses {dir}: stop it first, or choose another --dir")
         }
-        StoreError::Foreign { found: Identity { cluster, node } } => format!(
-            "{dir} belongs to node {} of cluster {}, not to node {} of cluster {}: check --dir, --id and --cluster",
-            node.0, cluster.0, args.id.0, args.cluster.0
+        StartError::Store(StoreError::Foreign { found: Identity { cluster, node } }) => format!(
+            "{dir} belongs to node {} of cluster {}, not to node {id} of cluster {}: check --dir, --id and --cluster",
+            node.0,
+            cluster.0,
+            args.cluster.unwrap_or(cluster).0
         ),
-        StoreError::NotAStore { path } => {
+        StartError::Store(StoreError::NotAStore { path }) => {
             format!("{} is damaged, or not a store: name another --dir", path.display())
         }
-        error => format!("cannot open the store in {dir}: {error}"),
-    })
-}
-
-fn listen(address: SocketAddr, callers: &str) -> Result<TcpListener, String> {
-    TcpListener::bind(address).map_err(|error| {
-        format!(
-            "cannot listen for {callers} on {address}: {error}; stop the process that uses the port, or choose \
-             another one"
-        )
-    })
-}
-
-fn explain_start(error: &StartError, dir: &Path) -> String {
-    match error {
-        StartError::Options(what) => {
-            format!("invalid configuration: {what}; check --id and --peer")
-        }
+        StartError::Options(what) => format!("invalid configuration: {what}; check the options"),
         StartError::Recover(other @ RecoverError::OtherVoters { .. }) => format!("--peer: {other}"),
-        error => format!("cannot start the node from {}: {error}", dir.display()),
+        error => format!("cannot start the node from {dir}: {error}"),
     }
 }
 

@@ -42,7 +42,7 @@ pub(crate) struct Batch {
     /// One for each request.
     pub(crate) replies: Vec<Pending>,
     /// Whether an operation changes the state.
-    pub(crate) writes: bool,
+    writes: bool,
     /// Whether the connection must be closed after these replies.
     pub(crate) is_last: bool,
     bytes: usize,
@@ -59,6 +59,17 @@ pub(crate) enum Pending {
     Local(Local),
     /// The replies of a transaction.
     Exec(Vec<Self>),
+}
+
+impl Pending {
+    /// The number of operations whose outcomes this reply needs.
+    pub(crate) fn operations(&self) -> usize {
+        match self {
+            Self::Outcome => 1,
+            Self::Reply(_) | Self::Local(_) => 0,
+            Self::Exec(queued) => queued.iter().map(Self::operations).sum(),
+        }
+    }
 }
 
 impl Pipeline {

@@ -1,10 +1,11 @@
 //! A connection of an operator to a node. It passes the same TLS and password as that of every client.
 
 use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate::driver::Endpoint;
 use redis_protocol::resp2::decode::decode;
 use redis_protocol::resp2::types::OwnedFrame;
 use tokio_rustls::rustls::{ClientConfig, ClientConnection, StreamOwned};
@@ -22,7 +23,7 @@ pub(crate) struct Access {
     tls: Option<Arc<ClientConfig>>,
 }
 
-pub(crate) trait Stream: Read + Write + Send {}
+trait Stream: Read + Write + Send {}
 
 impl<S: Read + Write + Send> Stream for S {}
 
@@ -33,16 +34,20 @@ impl Access {
     }
 
     /// Sends one request over a connection of its own, and returns the reply.
-    pub(crate) fn call(&self, at: SocketAddr, words: &[impl AsRef<str>]) -> io::Result<OwnedFrame> {
+    pub(crate) fn call(&self, at: &Endpoint, words: &[impl AsRef<str>]) -> io::Result<OwnedFrame> {
         call(&mut self.connect(at)?, words)
     }
 
-    fn connect(&self, at: SocketAddr) -> io::Result<Box<dyn Stream>> {
-        let socket = TcpStream::connect_timeout(&at, REQUEST_TIMEOUT)?;
+    fn connect(&self, at: &Endpoint) -> io::Result<Box<dyn Stream>> {
+        let connect = |address| TcpStream::connect_timeout(&address, REQUEST_TIMEOUT);
+        let nowhere = Err(io::ErrorKind::AddrNotAvailable.into());
+        let socket =
+            at.to_socket_addrs()?.fold(nowhere, |socket, address| socket.or_else(|_| connect(address)))?;
         socket.set_read_timeout(Some(REQUEST_TIMEOUT))?;
         let mut stream: Box<dyn Stream> = match &self.tls {
             Some(config) => {
-                let connection = ClientConnection::new(Arc::clone(config), at.ip().into());
+                let name = at.host().try_into().map_err(io::Error::other)?;
+                let connection = ClientConnection::new(Arc::clone(config), name);
                 Box::new(StreamOwned::new(connection.map_err(io::Error::other)?, socket))
             }
             None => Box::new(socket),

@@ -106,6 +106,7 @@ impl From<Error> for Reply {
         };
         let code = match cause {
             Cause::TimedOut | Cause::Stopped => "CLUSTERDOWN",
+            Cause::DiskFull(_) => "OOM",
             Cause::Refused(Refusal::MemberChange(ChangeError::InProgress)) => "TRYAGAIN",
             Cause::Refused(Refusal::MemberChange(ChangeError::NoLiveMajority(_))) => {
                 return Self::error(format!("ERR {cause} (--force); not applied"));

@@ -1,19 +1,81 @@
-//! Messages for the operator: rejected nodes, lost log entries, and a node that waits to join. Each is reported once.
+//! Messages for the operator: rejected nodes, lost log entries, silent members, and what this node waits for.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use quorate::driver::service::{Event, Health, Service};
 use quorate::id::NodeId;
 use quorate::raft::{Notice, Rejection};
 
+use crate::state::State;
+use crate::{print_error, print_line};
+
+/// How often the health is compared with the last one.
+const HEALTH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Prints the events of the node until it has stopped.
+pub(crate) async fn print_events(NodeId(id): NodeId, service: &Service<State>) {
+    let mut reports = Reports::default();
+    while let Some(event) = service.next_event_async().await {
+        match event {
+            Event::Registering => {
+                print_line(&format!("node {id}: new; the first start of a cluster needs every node once"));
+            }
+            Event::Raft(notice) => {
+                if let Some(report) = reports.report(&notice) {
+                    print_error(&format!("node {id}: {report}"));
+                }
+            }
+            Event::Outdated { peer: NodeId(peer), .. } => {
+                print_error(&format!(
+                    "node {id}: node {peer} runs an older release, and gets no data: upgrade it"
+                ));
+            }
+            other => print_error(&format!("node {id}: {other:?}")),
+        }
+    }
+}
+
+/// Prints the changes of the health, and the progress of a node that loads or catches up.
+pub(crate) async fn watch_health(service: Service<State>) {
+    let mut last = BTreeMap::new();
+    loop {
+        tokio::time::sleep(HEALTH_INTERVAL).await;
+        let Health { node: NodeId(id), condition, members, full_disk, .. } = service.health();
+        let mut report = |subject, normal: String, text: String| {
+            if last.insert(subject, text.clone()).unwrap_or(normal) != text {
+                print_error(&format!("node {id}: {text}"));
+            }
+        };
+        report(Subject::Condition, "ready".to_owned(), condition.to_string());
+        let room = || "all disks have room".to_owned();
+        let full =
+            |NodeId(node)| format!("the disk of node {node} is nearly full: only reads and deletions go on");
+        report(Subject::Disks, room(), full_disk.map_or_else(room, full));
+        for (node, is_live) in members.iter().filter_map(|member| Some((member.node, member.is_live?))) {
+            let text =
+                |is_live| format!("node {} {}", node.0, if is_live { "replies" } else { "does not reply" });
+            report(Subject::Member(node), text(true), text(is_live));
+        }
+    }
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Subject {
+    Condition,
+    Disks,
+    Member(NodeId),
+}
+
 /// The warnings reported so far: peers repeat their requests, and so the notices repeat.
 #[derive(Debug, Default)]
-pub(crate) struct Reports {
+struct Reports {
     made: BTreeSet<String>,
 }
 
 impl Reports {
     /// The warning for a notice, unless it was reported before.
-    pub(crate) fn report<C>(&mut self, notice: &Notice<C>) -> Option<String> {
+    fn report<C>(&mut self, notice: &Notice<C>) -> Option<String> {
         let report = match notice {
             Notice::NotRegistered { peer: by, reason } => refused_by(*by, *reason)?,
             Notice::Rejected { from, reason } => rejected(*from, *reason)?,

@@ -38,6 +38,7 @@ impl StateMachine for State {
 
     /// From version 1 on, `INCR` refuses values such as `007`.
     const VERSION: u32 = 1;
+    const APPLICATION: &'static str = "kv";
 
     fn apply(&mut self, _: Index, ops: Vec<Op>) -> Vec<Outcome> {
         let mut bytes_left = READ_BYTES_MAX;
@@ -55,6 +56,10 @@ impl StateMachine for State {
 
     fn restore(&mut self, (key, value): (Bytes, Bytes)) {
         self.put(key, value);
+    }
+
+    fn may_grow(ops: &Vec<Op>) -> bool {
+        ops.iter().any(Op::may_grow)
     }
 
     fn set_version(&mut self, version: u32) {

@@ -8,7 +8,7 @@ use std::process::Command;
 use crate::client::Connection;
 use crate::handshakes::replies;
 use crate::password::Password;
-use crate::processes::{Cluster, program, refused, wait};
+use crate::processes::{Cluster, output, program, refused, wait};
 
 /// Restarts the only node with more options.
 fn restart(cluster: &mut Cluster, options: &[&str]) {
@@ -60,12 +60,15 @@ fn a_password_is_one_line() {
 fn operators_need_the_authority_and_the_password() {
     let (mut cluster, directory) = (Cluster::start(1), tempfile::tempdir().unwrap());
     let file = |name: &str, text: &str| file(directory.path(), name, text);
+    let (password, certificate, key) = (file("password", "secret"), file("certificate", ""), file("key", ""));
+    // Installs a certificate of a new authority, and returns the file of that.
     let issue = |name: &str| {
-        let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
-        let key = file("key", &made.signing_key.serialize_pem());
-        (file(name, &made.cert.pem()), file("certificate", &made.cert.pem()), key)
+        let out = directory.path().join(name);
+        output("certificates --nodes 1 --out", &[&out]);
+        fs::copy(out.join("node-1.pem"), &certificate).and(fs::copy(out.join("node-1.key"), &key)).unwrap();
+        out.join("ca.pem").display().to_string()
     };
-    let (password, (first, certificate, key)) = (file("password", "secret"), issue("first"));
+    let first = issue("first");
     restart(
         &mut cluster,
         &["--password-file", &password, "--client-cert", &certificate, "--client-key", &key],
@@ -85,7 +88,7 @@ fn operators_need_the_authority_and_the_password() {
     command.args(["remove", "7", "--at", &at, "--client-ca", &first]).env("KV_PASSWORD", "secret");
     assert!(String::from_utf8_lossy(&command.output().unwrap().stderr).contains("the cluster refuses"));
 
-    let (second, ..) = issue("second");
+    let second = issue("second");
     expect(&["--client-ca", &first, "--password-file", &password], "invalid peer certificate");
     expect(&["--client-ca", &second, "--password-file", &password], "the cluster refuses");
     file("key", "");

@@ -25,6 +25,8 @@ mod reply;
 mod requests;
 #[path = "../../src/resp.rs"]
 mod resp;
+#[path = "../../src/setup.rs"]
+mod setup;
 #[path = "../../src/state.rs"]
 mod state;
 
@@ -34,6 +36,8 @@ mod client;
 mod faults;
 mod handshakes;
 mod mistakes;
+#[cfg(unix)]
+mod operating;
 mod outcomes;
 mod parsing;
 mod processes;

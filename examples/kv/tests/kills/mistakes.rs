@@ -125,11 +125,12 @@ fn a_store_that_lost_its_last_batch_is_refused() {
     let mut cluster = cluster_with_a_write();
     let damaged = (cluster.leader() + 1) % 3;
     cluster.kill(damaged);
-    let path = cluster.directory(damaged).join("quorate.redb");
+    let files = fs::read_dir(cluster.directory(damaged)).unwrap().map(|entry| entry.unwrap().path());
+    let path =
+        files.filter(|path| path.extension().is_some_and(|end| end == "log")).max().expect("a segment");
     let mut bytes = fs::read(&path).expect("it can be read");
-    // The header has two slots for commits, of 128 bytes each, and a bit that selects the last one.
-    let last_commit = 64 + 128 * usize::from(bytes[9] & 1);
-    bytes[last_commit + 16] ^= 1;
+    // Zeros follow the last batch.
+    *bytes.iter_mut().rfind(|byte| **byte != 0).expect("a batch") ^= 1;
     fs::write(&path, bytes).expect("it can be written");
     let error = refused(&cluster.args(damaged));
     assert!(error.contains("acknowledged"), "{error}");

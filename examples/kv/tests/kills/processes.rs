@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 use std::fmt::Debug;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use example_support::{Processes, run, unpack};
 pub(crate) use example_support::{free_ports, wait};
@@ -26,15 +27,24 @@ pub(crate) fn accepted(args: &[String]) {
     assert_eq!(run(program(), args), Ok(()), "{args:?}");
 }
 
+/// Runs the program with the words of `line`, and then `more`. It must succeed. Returns what it printed to stdout.
+pub(crate) fn output(line: &str, more: &[impl AsRef<OsStr>]) -> String {
+    let output = Command::new(program()).args(line.split(' ')).args(more).output().expect("the program runs");
+    assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
 /// A cluster with a process for each node. Dropping it kills the processes, and prints their output if the test failed.
 pub(crate) struct Cluster {
     /// Dropped before the directory that they write to.
-    processes: Processes,
+    pub(crate) processes: Processes,
     directory: TempDir,
     ports: u16,
     nodes: usize,
-    /// Further options of every node, from its next start on.
+    /// Further options of every node, from its next start on. `{id}` stands for its number.
     pub(crate) options: Vec<String>,
+    /// The host in the arguments.
+    pub(crate) host: &'static str,
 }
 
 impl Cluster {
@@ -61,7 +71,7 @@ impl Cluster {
     pub(crate) fn new(nodes: u16, ports: u16) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         let processes = Processes::new(program(), directory.path());
-        Self { processes, directory, ports, nodes: nodes.into(), options: Vec::new() }
+        Self { processes, directory, ports, nodes: nodes.into(), options: Vec::new(), host: "127.0.0.1" }
     }
 
     /// Creates and starts a node that waits to join. Returns its number.
@@ -78,7 +88,7 @@ impl Cluster {
 
     /// The number and the addresses of a node, as an argument.
     pub(crate) fn peer(&self, node: usize) -> String {
-        format!("{}={}={}", node + 1, self.address(2 * node + 1), self.address(2 * node))
+        format!("{}={}={}", node + 1, self.endpoint(2 * node + 1), self.endpoint(2 * node))
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -95,13 +105,17 @@ impl Cluster {
         (Ipv4Addr::LOCALHOST, port).into()
     }
 
+    fn endpoint(&self, port: usize) -> String {
+        format!("{}:{}", self.host, self.address(port).port())
+    }
+
     pub(crate) fn directory(&self, node: usize) -> PathBuf {
         self.directory.path().join(format!("node-{node}"))
     }
 
     /// The arguments that run a node. Nodes are numbered from 0 here, and from 1 on the command line.
     pub(crate) fn args(&self, node: usize) -> Vec<String> {
-        let at = |option: &str, port| [option.to_owned(), self.address(port).to_string()];
+        let at = |option: &str, port| [option.to_owned(), self.endpoint(port)];
         let mut args = vec!["node".to_owned(), "--id".to_owned(), (node + 1).to_string(), "--dir".to_owned()];
         args.push(self.directory(node).to_str().expect("a plain path").to_owned());
         args.extend(at("--client", 2 * node));
@@ -114,7 +128,7 @@ impl Cluster {
         // Both drivers in one cluster.
         args.extend(["--driver", ["tokio", "threads"][node % 2]].map(str::to_owned));
         args.push("--until-stdin-closes".to_owned());
-        args.extend_from_slice(&self.options);
+        args.extend(self.options.iter().map(|word| word.replace("{id}", &(node + 1).to_string())));
         args
     }
 

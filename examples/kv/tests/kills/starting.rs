@@ -27,7 +27,10 @@ fn command_line_errors_name_the_wrong_argument() {
         ("cluster --dir d --port 70000".to_owned(), "70000 is not in 1..=64000"),
         ("cluster --nodes 3".to_owned(), "--dir <DIR>"),
         ("cluster --dir".to_owned(), "a value is required for '--dir <DIR>'"),
-        ("node --id 1 --dir d --listen here".to_owned(), "it is not IP:PORT"),
+        ("node --id 1 --dir d --listen here".to_owned(), "'here' for '--listen <HOST:PORT>'"),
+        (format!("{node} --advertise 0.0.0.0:1"), "name a host"),
+        (format!("{node} --client-cert c"), "--client-key <FILE>"),
+        (format!("{node} --planted-bug-stale-reads"), "--until-stdin-closes"),
         ("node --id 1 --dir d --listen 127.0.0.1:0".to_owned(), "must know the port"),
         (format!("{node} --peer 2=127.0.0.1:3"), "it is not ID=LISTEN=CLIENT"),
         (format!("{node} --peer 1=127.0.0.1:3=127.0.0.1:4"), "node 1 is given twice"),
@@ -49,6 +52,10 @@ fn a_directory_in_use_or_of_another_node_is_refused() {
     args[2] = "2";
     let error = refused(&args);
     assert!(error.contains("belongs to node 1 of cluster 1, not to node 2"), "{error}");
+    fs::write(cluster.directory(0).join("quorate.wal"), "something else").expect("it can be written");
+    let error = refused(&args);
+    assert!(error.contains("quorate.wal is missing or too short"), "{error}");
+    fs::remove_dir_all(cluster.directory(0)).and_then(|()| fs::create_dir(cluster.directory(0))).unwrap();
     fs::write(cluster.directory(0).join("quorate.redb"), "something else").expect("it can be written");
     let error = refused(&args);
     assert!(error.contains("is damaged, or not a store"), "{error}");

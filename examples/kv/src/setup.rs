@@ -1,0 +1,52 @@
+//! The configuration of the service, from the options of a node.
+
+use std::path::Path;
+use std::time::Duration;
+
+use quorate::driver::service::Setup;
+use quorate::driver::{Tls, TlsMode};
+use quorate::id::ClusterId;
+use quorate::time::Delay;
+use quorate_operator::NodeOptions;
+
+use crate::args::NodeArgs;
+use crate::command::COMMAND_BYTES_MAX;
+use crate::members;
+
+/// The cluster of a node that is created without `--cluster`.
+const CLUSTER: ClusterId = ClusterId(1);
+
+pub(crate) fn setup(args: &NodeArgs, cluster: Option<ClusterId>) -> Result<Setup, String> {
+    let nodes = args.peers.iter().cloned().chain([(args.id, args.advertised())]);
+    let nodes = nodes.map(|(node, addresses)| (node, members::location(addresses)));
+    let mut setup = Setup::new(cluster.unwrap_or(CLUSTER), args.id, nodes);
+    if let (Some(authority), Some(certificate), Some(key)) = (&args.tls_ca, &args.tls_cert, &args.tls_key) {
+        let tls = Tls::from_pem_files(authority, certificate, key).map_err(|error| error.to_string())?;
+        setup.options.tls = Some(tls.with_mode(args.tls_mode.unwrap_or(TlsMode::Require)));
+    }
+    setup.config.max_disk_bytes = args.max_disk_bytes.unwrap_or(setup.config.max_disk_bytes);
+    setup.config.enforce_quota = !args.no_quota;
+    setup.config.compact_after_bytes = args.compact_after;
+    let raft = &mut setup.config.raft;
+    // Long timeouts: several nodes may share a busy machine, and a slow leader must not cause elections.
+    raft.election_timeout = Delay::between(Duration::from_millis(300), Duration::from_millis(600));
+    raft.disk_timeout = Duration::from_secs(6);
+    raft.heartbeat_interval = Duration::from_millis(60);
+    raft.max_command_bytes = COMMAND_BYTES_MAX;
+    // Each client has at most one entry in progress. A follower that lags further behind is served from the disk.
+    raft.max_cached_entries = 4096;
+    // What stays in the log behind a snapshot is less than what a snapshot replaces, for commands of 100 bytes and more.
+    raft.trailing_entries = raft.trailing_entries.min(args.compact_after / 100);
+    Ok(setup)
+}
+
+/// `kv restore` and `kv recover` take the options of `kv node`.
+impl NodeOptions for NodeArgs {
+    fn directory(&self) -> &Path {
+        &self.dir
+    }
+
+    fn setup(&self) -> Result<Setup, quorate_operator::Error> {
+        Ok(setup(self, self.cluster)?)
+    }
+}
