@@ -292,13 +292,3 @@ mod other_machines {
         }
     }
 }
-
-#[test]
-fn bless() {
-    let host = Host::new(OLD, 1);
-    let node = host.create(host.setup(&[]));
-    eventually("v", || read(&node).version == 1);
-    put(&node, 1, 1);
-    put(&node, 2, 2);
-    node.backup_to(fs::File::create("tests/golden/backup-1.bin").unwrap(), |_, _| {}).unwrap();
-}
