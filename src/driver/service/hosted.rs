@@ -146,7 +146,9 @@ impl<S: Served> Machine for Hosted<S> {
     }
 
     fn admit_message(&mut self, from: NodeId, origin: Option<Origin>, message: &Self::Message) -> bool {
-        self.replica.admit_message(from, origin, message)
+        let is_admitted = self.replica.admit_message(from, origin, message);
+        self.watch.on_admission(from, message, is_admitted, self.replica.raft());
+        is_admitted
     }
 
     fn is_urgent(message: &Message) -> bool {

@@ -1,6 +1,7 @@
 //! Derives the health of a node from its replica. Nothing here affects the protocol.
 
 use core::time::Duration;
+use std::collections::BTreeSet;
 use std::time::Instant;
 
 use super::health::Published;
@@ -23,9 +24,24 @@ pub(super) struct Watch {
     /// A committed index, and when the node learned of it. Under load, a node has never applied the very latest one.
     goal: Option<(Index, Time)>,
     is_current: bool,
+    /// The members whose latest reply to a heartbeat was not admitted: it came from another store or cluster.
+    strangers: BTreeSet<NodeId>,
 }
 
 impl Watch {
+    pub(super) fn on_admission(
+        &mut self,
+        from: NodeId,
+        message: &Message,
+        is_admitted: bool,
+        raft: &Raft<Operation>,
+    ) {
+        if let Message::Raft(raft::Message::HeartbeatReply { .. }) = message {
+            self.strangers.retain(|node| *node != from && raft.membership().get(*node).is_some());
+            self.strangers.extend((!is_admitted).then_some(from));
+        }
+    }
+
     pub(super) fn on_message(&mut self, from: NodeId, message: &Message, raft: &Raft<Operation>, now: Time) {
         if raft.leader() == Some(from) {
             self.contact = Some((from, now));
@@ -107,7 +123,9 @@ impl Watch {
         let is_promoted = matches!(status, Status::Promoting { .. } | Status::Joining);
         let usual_lag = if is_promoted { 0 } else { raft.config().max_append_entries as u64 };
         let waits_for = leader.zip(peer).and_then(|(leader, peer)| match (&peer.mode, lag) {
-            _ if !is_live && leader.other_stores.contains(slot) => Some(Obstacle::OtherStore),
+            _ if !is_live && (leader.other_stores.contains(slot) || self.strangers.contains(&node)) => {
+                Some(Obstacle::OtherStore)
+            }
             _ if !is_live => Some(Obstacle::Contact),
             (Mode::Snapshot(transfer), _) => {
                 let total = raft.snapshot().map(|snapshot| snapshot.chunks);
