@@ -42,7 +42,10 @@ impl Backup {
             );
         }
         let mut call = Call::start(&self.dir, &Request::Backup, SILENCE_TIMEOUT)?;
-        let mut partial = tempfile::Builder::new().suffix(".partial").tempfile_in(parent).map_err(&failed)?;
+        // A command that is killed leaves this file behind, so its name shows what it is.
+        let name = file.file_name().unwrap_or_default();
+        let partial = tempfile::Builder::new().prefix(name).suffix(".partial").tempfile_in(parent);
+        let mut partial = partial.map_err(&failed)?;
         log("waiting for a majority to confirm the latest write");
         let (mut received, mut ticker) = (0, Ticker::default());
         loop {

@@ -73,7 +73,8 @@ impl<N: NodeOptions> Recover<N> {
 
 /// The old directory is renamed only once the new store is complete, so a refusal leaves it in place.
 fn recover_in_place<S: Served>(setup: &Setup, directory: &Path) -> Result<Restored, Error> {
-    let directory = directory.canonicalize().map_err(cannot(format_args!("read {}", directory.display())))?;
+    let missing = format!("read the old store in {} (--from names another one)", directory.display());
+    let directory = directory.canonicalize().map_err(cannot(missing))?;
     let [old, new] = [".old", ".new"].map(|suffix| {
         let mut name = directory.clone().into_os_string();
         name.push(suffix);

@@ -52,12 +52,12 @@ fn one_disk_of_three_recovers_and_old_nodes_are_rejected() {
     let all: BTreeSet<u64> = (0..20).collect();
     assert_eq!(cluster.read(1), all);
     cluster.processes.kill([2, 3]);
-    cluster.fails("backup file --dir @1", "majority");
+    cluster.fails("backup file --dir @1", "cannot confirm");
     wait("the loss of the leader", || cluster.status(1).filter(|status| status["leader"].is_null()));
     cluster.fails("members remove 2 --dir @1 --timeout 0", "see `recover`");
-    cluster.fails(&format!("recover {} --cluster 2", cluster.node(1)), "open");
+    cluster.fails(&format!("recover {} --cluster 2", cluster.node(1)), "open in another process");
     cluster.processes.kill([1]);
-    cluster.fails(&format!("recover {}", cluster.node(1)), "cluster");
+    cluster.fails(&format!("recover {}", cluster.node(1)), "another id");
     assert_eq!(names(&cluster), ["1", "2", "3"], "failed commands leave nothing behind");
 
     assert_warns(&cluster.create("recover", 1, "--cluster 2"));
@@ -98,8 +98,10 @@ fn nothing_is_overwritten_and_damage_is_refused() {
     cluster.fails("backup other --dir @1", "no node answers");
     cluster.fails(&format!("init {}", cluster.node(1)), "never overwritten");
     cluster.fails(&format!("restore file {} --cluster 2", cluster.node(1)), "exists");
-    cluster
-        .fails(&format!("restore file {} --cluster 2 --peer {}", cluster.node(2), cluster.named(3)), "only");
+    cluster.fails(
+        &format!("restore file {} --cluster 2 --peer {}", cluster.node(2), cluster.named(3)),
+        "must name only",
+    );
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     fs::write(cluster.path("file"), bytes).unwrap();
