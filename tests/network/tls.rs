@@ -260,9 +260,10 @@ fn a_running_node_replaces_its_certificate_and_authority() {
     files.write(AUTHORITIES, &new.pem);
     tls.reload().unwrap();
     assert!(works(&new, &new_peer) && !works(&new, &old_peer));
-    early.sock.set_read_timeout(Some(PATIENCE)).unwrap();
-    let _ = greet(&host, &mut early);
-    assert_eq!(early.read_to_end(&mut Vec::new()).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+    let keep_alive = frame::keep_alive(Address { cluster: CLUSTER, sender: PEER, receiver: host.id });
+    eventually("the old connection is closed", || {
+        early.write_all(&keep_alive).and_then(|()| early.flush()).is_err()
+    });
 }
 
 #[test]
