@@ -17,6 +17,13 @@ macro_rules! counters {
             $($(#[doc = $doc])* pub $name: u64,)*
         }
 
+        impl Metrics {
+            /// The name and the value of each counter.
+            pub fn counters(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
+                [$((stringify!($name), self.$name),)*].into_iter()
+            }
+        }
+
         /// The counters that the tasks update.
         #[derive(Debug)]
         pub(super) struct Counters {
@@ -104,12 +111,18 @@ counters! {
     rejected_too_long,
     /// Connections closed because a frame or its message was damaged or had an unknown format.
     rejected_damaged,
+    /// Connections closed because of a certificate, another error of TLS, or plain text where TLS is required. Both sides count.
+    rejected_tls,
     /// Connections accepted.
     connections_accepted,
-    /// Connections refused because there were too many, or because no thread could be started.
+    /// Connections of peers that were accepted without TLS.
+    connections_plain,
+    /// Connections refused or [replaced](super::Limits::handshakes) because there were too many,
+    /// or because no thread could be started.
     connections_refused,
     /// Connections closed because nothing arrived for three [keep-alive intervals](super::Limits::keep_alive), or a
-    /// frame was [incomplete](super::Limits::frame_timeout) for too long. Both sides of a connection count.
+    /// frame was [incomplete](super::Limits::frame_timeout) for too long, or the
+    /// [handshake](super::Limits::handshake_timeout) took too long. Both sides of a connection count.
     connections_silent,
     /// Connections established to peers.
     connects,

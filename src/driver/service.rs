@@ -8,7 +8,7 @@
 //! # use quorate::driver::service::{Served, Setup};
 //! # use quorate::id::{ClusterId, NodeId};
 //! # fn run<Counter: Served<Command = u64, Query = ()>>(is_first_start: bool) -> Result<(), Box<dyn std::error::Error>> {
-//! let nodes = [1, 2, 3].map(|id| (NodeId(id.into()), std::net::SocketAddr::from(([10, 0, 0, id], 7100))));
+//! let nodes = [(NodeId(1), "db1:7100"), (NodeId(2), "db2:7100"), (NodeId(3), "db3:7100")];
 //! let setup = Setup::new(ClusterId(1), NodeId(2), nodes);
 //! if is_first_start {
 //!     setup.create("data")?;
@@ -19,17 +19,23 @@
 //! # Ok(()) }
 //! ```
 
+mod backup;
+mod health;
 mod hosted;
 mod launch;
 mod members;
+mod prometheus;
 mod reply;
 mod router;
 mod session;
 mod setup;
+mod stopping;
 mod storage;
+mod watch;
 
 use core::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::monitor::block_on;
 use super::{Handle, Metrics, NodeError, RequestError, lock};
@@ -38,10 +44,12 @@ use crate::raft::{MemberChange, StoreId};
 use crate::replicated::{Cause, CommandNumber, Error, Request, StateMachine, Status};
 use hosted::Hosted;
 use reply::Promise;
-use router::{State, Waiter};
+use router::{State, UNANSWERED, Waiter};
 use session::Ending;
 
-pub use members::{Address, Member};
+pub use backup::{BackupError, BackupInfo, Restored, Stage};
+pub use health::{Condition, Health, MemberHealth, Obstacle, Progress};
+pub use members::{Address, Location, Member};
 pub use reply::Reply;
 pub use router::Event;
 pub use session::{CommandGuard, Session};
@@ -104,12 +112,12 @@ impl<S: Served> Service<S> {
 
     /// A linearizable read: it sees every write that has finished at any node.
     pub fn read(&self, query: S::Query) -> Reply<S::Answer> {
-        self.submit(Waiter::Read, Error::NotApplied, |id| Request::Read { id, query })
+        self.submit(Waiter::Read, Error::NotApplied, |id| Request::Read { id, query: Some(query) })
     }
 
     /// A stale read of this node's state, which may be of any age. It needs no other node.
     pub fn read_local(&self, query: S::Query) -> Reply<S::Answer> {
-        self.submit(Waiter::Read, Error::NotApplied, |id| Request::ReadLocal { id, query })
+        self.submit(Waiter::Read, Error::NotApplied, |id| Request::ReadLocal { id, query: Some(query) })
     }
 
     /// Opens a session, which is valid at every node. Dropping it ends it through this node.
@@ -138,9 +146,12 @@ impl<S: Served> Service<S> {
         &self,
         waiter: impl FnOnce(Promise<T>) -> Waiter<S>,
         refused: fn(Cause) -> Error,
-        request: impl FnOnce(RequestId) -> Request<S::Command, S::Query>,
+        request: impl FnOnce(RequestId) -> Request<S::Command, Option<S::Query>>,
     ) -> Reply<T> {
         let Node { handle, state } = &*self.0;
+        if state.is_stopping.load(Ordering::Relaxed) {
+            return Reply::failed(refused(Cause::Stopped));
+        }
         let (promise, reply) = Reply::new();
         let id = lock(&state.waiters).insert(waiter(promise));
         let cause = match handle.request(request(id)) {
@@ -155,11 +166,14 @@ impl<S: Served> Service<S> {
 
 /// Requests and views of operators.
 impl<S: Served> Service<S> {
-    /// Changes the members, at the leader. Write each address with [`Address::to_bytes`]: all nodes connect to it. The reply
+    /// Changes the members, at the leader. Write each address with [`Location::to_bytes`]: all nodes connect to it. The reply
     /// arrives once the first entry is committed; [`members`](Self::members) shows the progress of a promotion.
     pub fn change_members(&self, changes: impl IntoIterator<Item = MemberChange>) -> Reply<()> {
-        let mut all = lock(&self.0.state.view).unrecorded_addresses();
-        all.extend(changes);
+        let changes = changes.into_iter().collect();
+        let all = match lock(&self.0.state.view).with_addresses(changes) {
+            Ok(all) => all,
+            Err(refusal) => return Reply::failed(Error::NotApplied(Cause::Refused(refusal))),
+        };
         self.submit(Waiter::Admin, Error::NotApplied, |id| Request::ChangeMembers { id, changes: all })
     }
 
@@ -171,6 +185,18 @@ impl<S: Served> Service<S> {
     /// This node's term, leader and progress.
     pub fn status(&self) -> Reply<Status> {
         self.submit(Waiter::Status, Error::NotApplied, |id| Request::Status { id })
+    }
+
+    /// Whether this node is ready or what it waits for, and what it knows about each member. It never waits for the node, so it
+    /// also answers while the node loads a snapshot, hangs in the state machine, or has stopped.
+    #[must_use]
+    pub fn health(&self) -> Health {
+        let is_stopping = self.0.state.is_stopping.load(Ordering::Relaxed);
+        let mut health = lock(&self.0.state.health).read(is_stopping, self.metrics());
+        if let Condition::Joining { store } = &mut health.condition {
+            *store = self.joining_store();
+        }
+        health
     }
 
     /// The members, as far as this node knows. Empty while it waits to join.
@@ -207,6 +233,16 @@ impl<S: Served> Service<S> {
     /// Stops the node; returns at once. Pending requests fail with [`Cause::Stopped`].
     pub fn shutdown(&self) {
         self.0.handle.shutdown();
+    }
+
+    /// Stops the node without an election timeout, for example at `SIGTERM`; returns at once. Then call [`join`](Self::join).
+    ///
+    /// New requests fail with [`Cause::Stopped`]. A leader transfers its leadership to a running voter. The node stops once its
+    /// pending requests are answered, or else after [`request_timeout`](crate::replicated::Config::request_timeout).
+    pub fn shutdown_gracefully(&self) {
+        self.0.state.is_stopping.store(true, Ordering::Relaxed);
+        // Any step notices the flag. If the queue is full, one follows anyway.
+        let _ = self.0.handle.request(Request::Status { id: UNANSWERED });
     }
 
     /// Blocks until the node has stopped, and has closed its sockets and its store.

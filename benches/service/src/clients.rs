@@ -12,6 +12,8 @@ use crate::{Result, VALUE};
 pub trait Client: Sized + 'static {
     /// Returns once the server has replied on this connection.
     async fn open(stream: TcpStream) -> Result<Self>;
+    /// A round trip that the server answers without its cluster.
+    async fn ping(&mut self) -> Result<()>;
     /// Writes [`VALUE`].
     async fn put(&mut self, key: &str) -> Result<()>;
     /// A linearizable read, which must return [`VALUE`].
@@ -26,8 +28,12 @@ pub struct Redis {
 impl Client for Redis {
     async fn open(stream: TcpStream) -> Result<Self> {
         let mut client = Self { stream: BufReader::new(stream), buffer: Vec::new() };
-        client.call(&[b"PING"], &[b"+PONG"]).await?;
+        client.ping().await?;
         Ok(client)
+    }
+
+    async fn ping(&mut self) -> Result<()> {
+        self.call(&[b"PING"], &[b"+PONG"]).await
     }
 
     async fn put(&mut self, key: &str) -> Result<()> {
@@ -69,6 +75,10 @@ impl Client for Etcd {
         tokio::task::spawn_local(connection);
         pings.ping(h2::Ping::opaque()).await?;
         Ok(Self(requests))
+    }
+
+    async fn ping(&mut self) -> Result<()> {
+        Err("etcd closes a connection that sends many pings".into())
     }
 
     async fn put(&mut self, key: &str) -> Result<()> {

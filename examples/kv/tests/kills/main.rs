@@ -9,10 +9,14 @@
 
 #[path = "../../src/args.rs"]
 mod args;
+#[path = "../../chaos/mod.rs"]
+mod chaos;
 #[path = "../../src/command.rs"]
 mod command;
 #[path = "../../src/members.rs"]
 mod members;
+#[path = "../../src/password.rs"]
+mod password;
 #[path = "../../src/pipeline.rs"]
 mod pipeline;
 #[path = "../../src/reply.rs"]
@@ -21,18 +25,23 @@ mod reply;
 mod requests;
 #[path = "../../src/resp.rs"]
 mod resp;
+#[path = "../../src/setup.rs"]
+mod setup;
 #[path = "../../src/state.rs"]
 mod state;
 
+mod access;
 mod bytes;
 mod client;
+mod faults;
 mod handshakes;
-mod kill;
-mod load;
 mod mistakes;
+#[cfg(unix)]
+mod operating;
 mod outcomes;
 mod parsing;
 mod processes;
 mod protocol;
+mod redis;
 mod starting;
 mod upgrades;

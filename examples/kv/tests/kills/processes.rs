@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 use std::fmt::Debug;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use example_support::{Processes, run, unpack};
 pub(crate) use example_support::{free_ports, wait};
@@ -26,14 +27,24 @@ pub(crate) fn accepted(args: &[String]) {
     assert_eq!(run(program(), args), Ok(()), "{args:?}");
 }
 
+/// Runs the program with the words of `line`, and then `more`. It must succeed. Returns what it printed to stdout.
+pub(crate) fn output(line: &str, more: &[impl AsRef<OsStr>]) -> String {
+    let output = Command::new(program()).args(line.split(' ')).args(more).output().expect("the program runs");
+    assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
 /// A cluster with a process for each node. Dropping it kills the processes, and prints their output if the test failed.
 pub(crate) struct Cluster {
     /// Dropped before the directory that they write to.
-    processes: Processes,
+    pub(crate) processes: Processes,
     directory: TempDir,
     ports: u16,
-    /// The program of each node.
-    nodes: Vec<PathBuf>,
+    nodes: usize,
+    /// Further options of every node, from its next start on. `{id}` stands for its number.
+    pub(crate) options: Vec<String>,
+    /// The host in the arguments.
+    pub(crate) host: &'static str,
 }
 
 impl Cluster {
@@ -44,12 +55,7 @@ impl Cluster {
 
     /// The same with ports for `spare` nodes that join later.
     pub(crate) fn start_with_spare(nodes: u16, spare: u16) -> Self {
-        Self::start_program(program(), nodes, spare)
-    }
-
-    /// The same with any release of the program.
-    pub(crate) fn start_program(program: &Path, nodes: u16, spare: u16) -> Self {
-        let mut cluster = Self::new(program, nodes, free_ports(2 * (nodes + spare)));
+        let mut cluster = Self::new(nodes, free_ports(2 * (nodes + spare)));
         (0..cluster.len()).for_each(|node| cluster.init(node));
         cluster.start_all();
         cluster
@@ -57,26 +63,21 @@ impl Cluster {
 
     /// A stopped cluster with the stores that `release` wrote.
     pub(crate) fn unpack(release: &str, nodes: u16, ports: u16) -> Self {
-        let cluster = Self::new(program(), nodes, ports);
+        let cluster = Self::new(nodes, ports);
         unpack(release, "kv", cluster.directory.path()).expect("the archive is readable");
         cluster
     }
 
-    fn new(program: &Path, nodes: u16, ports: u16) -> Self {
+    pub(crate) fn new(nodes: u16, ports: u16) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
-        let processes = Processes::new(program, directory.path());
-        Self { processes, directory, ports, nodes: vec![program.to_owned(); nodes.into()] }
-    }
-
-    /// From its next start on, the node runs the present program.
-    pub(crate) fn upgrade(&mut self, node: usize) {
-        self.nodes[node] = program().to_owned();
+        let processes = Processes::new(program(), directory.path());
+        Self { processes, directory, ports, nodes: nodes.into(), options: Vec::new(), host: "127.0.0.1" }
     }
 
     /// Creates and starts a node that waits to join. Returns its number.
     pub(crate) fn start_joining(&mut self) -> usize {
         let node = self.len();
-        self.nodes.push(program().to_owned());
+        self.nodes += 1;
         let mut args = self.args(node);
         args[0] = "init".to_owned();
         args.push("--join".to_owned());
@@ -87,11 +88,11 @@ impl Cluster {
 
     /// The number and the addresses of a node, as an argument.
     pub(crate) fn peer(&self, node: usize) -> String {
-        format!("{}={}={}", node + 1, self.address(2 * node + 1), self.address(2 * node))
+        format!("{}={}={}", node + 1, self.endpoint(2 * node + 1), self.endpoint(2 * node))
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.nodes.len()
+        self.nodes
     }
 
     /// The client addresses of the nodes.
@@ -104,13 +105,17 @@ impl Cluster {
         (Ipv4Addr::LOCALHOST, port).into()
     }
 
+    fn endpoint(&self, port: usize) -> String {
+        format!("{}:{}", self.host, self.address(port).port())
+    }
+
     pub(crate) fn directory(&self, node: usize) -> PathBuf {
         self.directory.path().join(format!("node-{node}"))
     }
 
     /// The arguments that run a node. Nodes are numbered from 0 here, and from 1 on the command line.
     pub(crate) fn args(&self, node: usize) -> Vec<String> {
-        let at = |option: &str, port| [option.to_owned(), self.address(port).to_string()];
+        let at = |option: &str, port| [option.to_owned(), self.endpoint(port)];
         let mut args = vec!["node".to_owned(), "--id".to_owned(), (node + 1).to_string(), "--dir".to_owned()];
         args.push(self.directory(node).to_str().expect("a plain path").to_owned());
         args.extend(at("--client", 2 * node));
@@ -123,6 +128,7 @@ impl Cluster {
         // Both drivers in one cluster.
         args.extend(["--driver", ["tokio", "threads"][node % 2]].map(str::to_owned));
         args.push("--until-stdin-closes".to_owned());
+        args.extend(self.options.iter().map(|word| word.replace("{id}", &(node + 1).to_string())));
         args
     }
 
@@ -130,7 +136,7 @@ impl Cluster {
     pub(crate) fn init(&self, node: usize) {
         let mut args = self.args(node);
         args[0] = "init".to_owned();
-        run(&self.nodes[node], args).expect("the store is created");
+        run(program(), args).expect("the store is created");
     }
 
     /// The output of a node.
@@ -149,8 +155,9 @@ impl Cluster {
         (0..self.len()).for_each(|node| self.await_start(node));
     }
 
-    fn spawn(&mut self, node: usize) {
-        self.processes.start_program(&self.nodes[node], node, self.args(node)).expect("the node starts");
+    /// Starts a stopped node, and returns at once.
+    pub(crate) fn spawn(&mut self, node: usize) {
+        self.processes.start(node, self.args(node)).expect("the node starts");
     }
 
     fn await_start(&mut self, node: usize) {
@@ -168,25 +175,9 @@ impl Cluster {
         self.processes.kill(0..self.len());
     }
 
-    /// Pauses the process of a node (Unix only).
-    pub(crate) fn pause(&self, node: usize) {
-        self.processes.signal(node, "STOP").expect("the node pauses");
-    }
-
-    pub(crate) fn resume(&self, node: usize) {
-        self.processes.signal(node, "CONT").expect("the node resumes");
-    }
-
-    /// Waits until the other nodes follow a new leader.
-    pub(crate) fn await_other_leader(&self, paused: usize) {
-        let clients = self.clients();
-        let others: Vec<_> = (0..self.len()).filter(|node| *node != paused).collect();
-        if cfg!(unix) {
-            wait("another leader", || {
-                let mut infos = others.iter().filter_map(|node| client::info(clients[*node]));
-                infos.any(|info| info.leader.is_some_and(|leader| leader != paused)).then_some(())
-            });
-        }
+    /// Stops a node with SIGTERM, and waits for its successful exit.
+    pub(crate) fn stop(&mut self, node: usize) {
+        self.processes.stop(node).expect("the node stops");
     }
 
     /// Waits for a leader that all running nodes agree on.
