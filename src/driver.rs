@@ -76,6 +76,8 @@ mod reply;
 mod rng;
 mod routes;
 mod runtime;
+#[cfg(feature = "saga")]
+pub mod sagas;
 #[cfg(feature = "raft")]
 pub mod service;
 mod slots;

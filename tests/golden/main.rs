@@ -13,6 +13,7 @@
 
 mod negotiated;
 mod replicated;
+mod workflow;
 mod write_offs;
 
 use std::fmt::Debug;
