@@ -247,7 +247,7 @@ mod manual {
     #[doc = include_str!("../docs/service.md")]
     mod service {}
 
-    #[cfg(all(feature = "commit", feature = "saga", feature = "std"))]
+    #[cfg(all(feature = "commit", feature = "std"))]
     #[doc = include_str!("../docs/transactions.md")]
     mod transactions {}
 
