@@ -1,6 +1,12 @@
 //! The program of the guide, killed with SIGKILL at random moments.
 //!
 //! `QUORATE_GUIDE_KILLS` sets the number of kills.
+//!
+//! A binary of its own: a child that is being started shares the locks of all open stores, so another test could not
+//! reopen its store.
+#![cfg(unix)]
+#![allow(clippy::disallowed_methods, reason = "processes run in real time")]
+#![allow(clippy::disallowed_types, reason = "kills need real randomness")]
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -12,15 +18,14 @@ use std::{env, fs, thread};
 
 use quorate::driver::transactions::{BranchId, TxId};
 
-use crate::fixture::{TIMEOUT, wait};
-
+const TIMEOUT: Duration = Duration::from_secs(120);
 const DIRECTORY: &str = "QUORATE_GUIDE_DIRECTORY";
 
 #[allow(dead_code, reason = "the doctest of the guide runs its main")]
 mod guide {
     include!("guide.rs");
 
-    pub fn run(dir: &Path, amount: i64) -> Result<()> {
+    pub(super) fn run(dir: &Path, amount: i64) -> Result<()> {
         transfer(dir, amount)
     }
 }
@@ -38,6 +43,10 @@ fn files(dir: &Path, account: &str, state: &str) -> BTreeMap<TxId, String> {
     let files = fs::read_dir(dir.join(account).join(state)).unwrap().map(Result::unwrap);
     let tx = |file: &fs::DirEntry| file.file_name().to_str().unwrap().parse::<BranchId>().unwrap().tx();
     files.map(|file| (tx(&file), fs::read_to_string(file.path()).unwrap())).collect()
+}
+
+fn is_anything_held(dir: &Path) -> bool {
+    ["alice", "bob"].iter().any(|account| !files(dir, account, "held").is_empty())
 }
 
 #[test]
@@ -61,7 +70,7 @@ fn the_program_of_the_guide_survives_kills() {
     let (mut round_trip, dir) = (Duration::ZERO, dir.path());
     while round < kills || interrupted == 0 {
         let mut command = Command::new(env::current_exe().unwrap());
-        command.args(["--exact", "kills::the_program_of_the_guide_survives_kills", "--nocapture", "--quiet"]);
+        command.args(["--exact", "the_program_of_the_guide_survives_kills", "--nocapture", "--quiet"]);
         let mut child = command.env(DIRECTORY, dir).stdout(Stdio::piped()).spawn().unwrap();
         let (begun, lines) = (Instant::now(), BufReader::new(child.stdout.take().unwrap()).lines());
         let mut commits =
@@ -75,14 +84,14 @@ fn the_program_of_the_guide_survives_kills() {
         child.kill().unwrap();
         assert!(child.wait().unwrap().code().is_none(), "the program failed");
         confirmed.extend(commits);
-        interrupted +=
-            usize::from(["alice", "bob"].iter().any(|account| !files(dir, account, "held").is_empty()));
+        interrupted += usize::from(is_anything_held(dir));
         round += 1;
     }
-    wait("recovery", || {
+    let begun = Instant::now();
+    while is_anything_held(dir) {
+        assert!(begun.elapsed() < TIMEOUT, "branches stay prepared");
         guide::run(dir, 1).unwrap();
-        ["alice", "bob"].iter().all(|account| files(dir, account, "held").is_empty())
-    });
+    }
     let (paid, received) = (files(dir, "alice", "booked"), files(dir, "bob", "booked"));
     assert_eq!(paid, received.iter().map(|(tx, amount)| (*tx, format!("-{amount}"))).collect());
     assert!(received.values().all(|amount| amount != "101"));

@@ -7,8 +7,6 @@
 #![allow(unreachable_pub, reason = "a test binary has no public")]
 
 mod fixture;
-#[cfg(unix)]
-mod kills;
 mod local;
 mod remote;
 mod stores;
