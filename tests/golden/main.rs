@@ -16,6 +16,8 @@ mod negotiated;
 mod replicated;
 #[cfg(feature = "rpc")]
 mod rpc;
+mod workflow;
+mod write_offs;
 
 use std::fmt::Debug;
 use std::path::{Path, PathBuf};

@@ -25,6 +25,13 @@ pub(crate) enum Op {
     SetIf { key: Bytes, value: Bytes, exists: bool },
 }
 
+impl Op {
+    /// Whether the quota may refuse it.
+    pub(crate) const fn may_grow(&self) -> bool {
+        !matches!(self, Self::Read(_) | Self::Del(_))
+    }
+}
+
 /// An operation that changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Read {
@@ -56,4 +63,10 @@ pub(crate) enum Outcome {
 /// Parses a word, for example as a decimal number.
 pub(crate) fn parse_word<T: std::str::FromStr>(word: &[u8]) -> Option<T> {
     std::str::from_utf8(word).ok()?.parse().ok()
+}
+
+/// Parses a decimal number as Redis does: `+5`, `007` and `-0` are not numbers.
+pub(crate) fn parse_integer(word: &[u8]) -> Option<i64> {
+    let is_canonical = matches!(word, b"0" | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
+    parse_word(word).filter(|_| is_canonical)
 }
