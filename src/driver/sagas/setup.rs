@@ -14,7 +14,7 @@ use crate::config::{ConfigError, Member};
 use crate::driver::node::launch;
 use crate::driver::rng::Rng;
 use crate::driver::stepper::Application;
-use crate::driver::{Driven, Handle, NodeError, Options, RedbStore, RequestError, StartError, StoreError};
+use crate::driver::{Driven, Handle, NodeError, Options, WalStore, RequestError, StartError, StoreError};
 use crate::durable::{Identity, Recover};
 use crate::id::{ClusterId, NodeId};
 use crate::saga::workflow::{Config, Engine, Request};
@@ -22,7 +22,7 @@ use crate::wire::Encoding;
 #[cfg(feature = "raft")]
 use crate::{on_raft, raft, saga_on_raft::EngineOnRaft};
 
-type Disk<V, E> = RedbStore<V, E>;
+type Disk<V, E> = WalStore<V, E>;
 
 /// The owner of a store that is not replicated. No other kind of store has it, so a wrong directory is refused.
 const LOCAL: Identity = Identity { cluster: ClusterId(u64::from_be_bytes(*b"\0\0\0sagas")), node: NodeId(0) };
