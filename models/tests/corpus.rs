@@ -120,6 +120,8 @@ fn every_step_corpus_reaches_all_notices_and_roles() {
     let notices =
         "Begun, Refused .., Accepted, Decided .., OutcomeUnknown, Forgotten, Overdue, HeuristicDamage ..";
     assert_reached(&commit.notices, "Coordinator", notices);
+    assert_reached(&commit.notices, "Coordinator", "WrittenOff, Status");
+    assert_reached(&commit.notices, "Participant", "WrittenOff");
     assert_reached(&commit.roles, "Coordinator", "OnePhase, Collecting, Decided ..");
     let notices =
         "Prepare, Commit, Commit heuristic, Abort, Abort heuristic, Undecided, InDoubt, HeuristicDamage ..";
