@@ -183,7 +183,7 @@ impl<W: Work, M: Main<W>> Host<W, M> {
         while let Some(mail) = self.mail.pop_front() {
             match mail {
                 Mail::To(slot, message) => {
-                    self.step_local(slot, Input::Message { from: self.me, message }, cx)
+                    self.step_local(slot, Input::Message { from: self.me, message }, cx);
                 }
                 Mail::From(slot, message @ Message::Acknowledge { tx, .. })
                     if self.is_carrying_out(slot, tx) =>
@@ -191,7 +191,7 @@ impl<W: Work, M: Main<W>> Host<W, M> {
                     self.delayed.insert((slot, tx), message);
                 }
                 Mail::From(slot, message) => {
-                    self.step_main(Input::Message { from: slot.node(), message }, cx)
+                    self.step_main(Input::Message { from: slot.node(), message }, cx);
                 }
             }
         }
@@ -215,7 +215,7 @@ impl<W: Work, M: Main<W>> Host<W, M> {
             Effect::SetTimer { timer, after } => cx.set_timer(Timer::Main(timer), after),
             Effect::CancelTimer(timer) => cx.cancel_timer(Timer::Main(timer)),
             Effect::Notify { notice, release } => {
-                cx.emit(Effect::Notify { notice: M::host_notice(notice), release })
+                cx.emit(Effect::Notify { notice: M::host_notice(notice), release });
             }
             // No machine of two-phase commit reads its journal back.
             Effect::Load { .. } => {}
