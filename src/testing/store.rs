@@ -85,6 +85,7 @@ fn cases() -> Vec<(String, Vec<Batch>)> {
                 ],
             ),
             ("the highest index", vec![vec![append(log, u64::MAX - 1, 2)], vec![truncate(u64::MAX)]]),
+            ("a replaced entry", vec![vec![append(log, 1, 2), truncate(2), append(log, 2, 1)]]),
             ("large entries", vec![vec![large(1), append(log, 2, 2), large(4)]]),
         ];
         cases.extend(logs.map(|(case, batches)| (format!("{case} ({log})"), batches)));

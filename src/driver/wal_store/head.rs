@@ -95,5 +95,6 @@ impl Drop for Head {
             // After a failure, a power cut may leave an older number.
             let _ = self.sync();
         }
+        let _ = self.file.unlock();
     }
 }

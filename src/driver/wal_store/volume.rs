@@ -29,6 +29,8 @@ pub(super) trait VolumeFile: Send + Sync {
     fn sync(&mut self) -> io::Result<()>;
     /// Locks the file until it is closed. False if it is locked already.
     fn try_lock(&mut self) -> io::Result<bool>;
+    /// Closing alone may not release the lock: a child process that is being started shares the open file.
+    fn unlock(&mut self) -> io::Result<()>;
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -168,5 +170,9 @@ impl VolumeFile for File {
             Err(TryLockError::WouldBlock) => Ok(false),
             Err(TryLockError::Error(error)) => Err(error),
         }
+    }
+
+    fn unlock(&mut self) -> io::Result<()> {
+        Self::unlock(self)
     }
 }

@@ -111,6 +111,7 @@ fn a_creation_is_atomic_and_can_be_repeated() {
         for volume in outcomes(volume, &mut rng) {
             let exists = installation::is_installed(&volume).unwrap();
             assert!(exists || created.is_err());
+            assert_eq!(exists, volume.files().contains_key("quorate.redb"), "older releases are stopped");
             assert_eq!(create(&volume).is_err(), exists);
             assert_eq!(content(&open(&volume).unwrap()).unwrap(), contents()[1]);
         }

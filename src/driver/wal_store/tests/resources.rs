@@ -47,7 +47,9 @@ fn a_full_disk_opens_and_accepts_small_batches() {
             (1..).take_while(|index| store.write(&[append(0, *index..=*index, &large)]).is_ok()).count();
         volume.state().capacity = Some(0);
         let mut store = open();
-        (0..20).for_each(|term| store.write(&[put(1, &term.to_string())]).unwrap());
+        let votes = (0..).take_while(|term| store.write(&[put(1, &term.to_string())]).is_ok()).count();
+        assert!(votes > 40, "{votes} batches fit in the reserve");
+        assert!(store.wal.files[&store.wal.segment.id] - store.wal.segment.end < 100, "the reserve is used");
         assert_eq!(content(&open()).unwrap().1.len(), written);
     }
 }

@@ -278,4 +278,8 @@ impl VolumeFile for Open {
     fn try_lock(&mut self) -> io::Result<bool> {
         self.volume.state().call(format!("lock {}", self.name)).map(|()| true)
     }
+
+    fn unlock(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
