@@ -11,7 +11,7 @@ use rapidhash::v3::rapidhash_v3;
 use crate::command::{Op, Outcome, READ_BYTES_MAX, Read, parse_integer, parse_word};
 
 /// The number of maps. While a snapshot is being saved, a change copies at most one of them.
-const MAPS: usize = 1024;
+const MAPS: usize = 16_384;
 
 /// The state after a prefix of the log. Keys are spread over many maps, which a snapshot shares until they change.
 #[derive(Debug)]
