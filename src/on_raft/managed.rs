@@ -28,7 +28,8 @@ pub(super) const ORDER: RequestId = RequestId(3);
 pub struct Managed<N>(N);
 
 /// A request to a [`Managed`] replica. One request of an operator may be pending at a time.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 #[non_exhaustive]
 pub enum Request<R> {
@@ -53,7 +54,8 @@ pub enum Request<R> {
 }
 
 /// A request to a [`Managed`] client.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 #[non_exhaustive]
 pub enum ClientRequest<R> {

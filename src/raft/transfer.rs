@@ -55,7 +55,7 @@ impl<C: Payload> Raft<C> {
         let is_recent = |at| now.since(at) <= self.config.election_timeout.max;
         let peers = self.membership().members().iter().zip(&leader.progress);
         let mut voters: Vec<_> = peers
-            .filter(|(member, _)| member.status == Status::Voter && member.node != self.me)
+            .filter(|(member, _)| member.node != self.me && matches!(member.status, Status::Voter))
             .filter(|(_, peer)| peer.last_reply().is_some_and(is_recent))
             .collect();
         voters.sort_by_key(|(_, peer)| Reverse(peer.matched));
