@@ -87,7 +87,7 @@ fn mounting_keeps_the_help_and_listens_on_loopback() {
         /// Serves.
         Serve(Monitoring),
         #[command(flatten)]
-        Operate(Command),
+        Operate(Box<Command>),
     }
     Cli::command().debug_assert();
     let help = Cli::command().render_help().to_string();
