@@ -65,7 +65,7 @@ fn the_program_of_the_guide_survives_kills() {
         }
         return;
     }
-    let kills = env::var("QUORATE_GUIDE_KILLS").map_or(25, |kills| kills.parse().unwrap());
+    let kills = env::var("QUORATE_GUIDE_KILLS").map_or(100, |kills| kills.parse().unwrap());
     let (dir, mut confirmed, mut interrupted, mut round) = (tempfile::tempdir().unwrap(), Vec::new(), 0, 0);
     let (mut round_trip, dir) = (Duration::ZERO, dir.path());
     while round < kills || interrupted == 0 {
