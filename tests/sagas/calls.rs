@@ -122,10 +122,8 @@ fn a_hung_step_keeps_its_compensation_out_and_is_stuck() {
 
 #[test]
 fn no_more_than_max_calls_run_at_once() {
-    let (log, (open, wait)) = (Log::default(), gate());
-    let logged = log.clone();
-    let saga = Saga::new("s").blocking_pivot("a", move |step: Step<()>| {
-        logged.add(step.key());
+    let (open, wait) = gate();
+    let saga = Saga::new("s").blocking_pivot("a", move |_: Step<()>| {
         wait();
         Ok(())
     });
@@ -180,7 +178,7 @@ fn a_timeout_drops_an_async_step_before_its_compensation() {
     };
     let saga = Saga::new("s").step("a", hangs, move |step, result| std::future::ready(undo(step, result)));
     let saga = saga.policy(|policy| {
-        (policy.timeout, policy.max_attempts) = (Delay::exactly(Duration::from_millis(400)), 1)
+        (policy.timeout, policy.max_attempts) = (Delay::exactly(Duration::from_millis(400)), 1);
     });
     let directory = tempdir().unwrap();
     let error = Setup::new().with(&saga).open(&directory).unwrap_err().to_string();

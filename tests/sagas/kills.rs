@@ -91,8 +91,7 @@ fn the_program_of_the_guide_survives_random_kills() {
     }
 }
 
-/// Crashes its process, unless its saga is the bystander. That one runs until the others have reached the limit, or it is
-/// suspected too.
+/// Crashes its process, unless its saga is the bystander. That one is running during two crashes, and then returns.
 fn poison(step: Step<()>) -> Result<(), Failure> {
     if step.key() == "bystander" {
         std::thread::sleep(if step.call_number() > 2 { Duration::ZERO } else { crate::PATIENCE });

@@ -46,7 +46,7 @@ fn a_new_leader_continues_with_the_same_keys_and_results() {
             match outcome(request(&nodes[at].1)) {
                 Ok(report) => return Some((at, report)),
                 Err(Error::NotLeader { leader: Some(leader) }) => {
-                    at = nodes.iter().position(|(id, _)| *id == leader)?
+                    at = nodes.iter().position(|(id, _)| *id == leader)?;
                 }
                 Err(Error::NotLeader { .. } | Error::Unknown) => {}
                 Err(Error::Stopped) => at = (at + 1) % 3,

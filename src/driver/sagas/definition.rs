@@ -46,13 +46,15 @@ pub(super) struct DefinedStep {
 }
 
 pub(super) type Outcome = Result<Arc<[u8]>, Failure>;
+#[cfg(feature = "tokio")]
+type Task = core::pin::Pin<Box<dyn Future<Output = Outcome> + Send>>;
 
 /// A function of the user that decodes its arguments and encodes its result.
 #[derive(Clone)]
 pub(super) enum Function {
     Blocking(Arc<dyn Fn(Invocation) -> Outcome + Send + Sync>),
     #[cfg(feature = "tokio")]
-    Async(Arc<dyn Fn(Invocation) -> core::pin::Pin<Box<dyn Future<Output = Outcome> + Send>> + Send + Sync>),
+    Async(Arc<dyn Fn(Invocation) -> Task + Send + Sync>),
 }
 
 impl<I: Value> Saga<I> {

@@ -203,7 +203,7 @@ impl Application<EngineOnRaft> for Router {
                 None => drop(node.inbox.request(request)),
             },
             on_raft::Notice::RecoveryFailed(cause) => {
-                node.inbox.stop(Stop::Failed(NodeError::Halted(Arc::new(cause))))
+                node.inbox.stop(Stop::Failed(NodeError::Halted(Arc::new(cause))));
             }
             on_raft::Notice::Inner(_) | on_raft::Notice::LeaderChanged { .. } => {}
             problem => event!(warn, "{problem:?}"),

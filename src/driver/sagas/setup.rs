@@ -14,7 +14,7 @@ use crate::config::{ConfigError, Member};
 use crate::driver::node::launch;
 use crate::driver::rng::Rng;
 use crate::driver::stepper::Application;
-use crate::driver::{Driven, Handle, NodeError, Options, WalStore, RequestError, StartError, StoreError};
+use crate::driver::{Driven, Handle, NodeError, Options, RequestError, StartError, StoreError, WalStore};
 use crate::durable::{Identity, Recover};
 use crate::id::{ClusterId, NodeId};
 use crate::saga::workflow::{Config, Engine, Request};

@@ -49,7 +49,7 @@ impl Engine {
                 let restarts = saga.state.step(step).map_or(0, |step| step.restarts);
                 match due {
                     Due::Call if restarts >= self.config.max_restarts.div_ceil(2) => {
-                        _ = self.suspects.insert((id, step))
+                        _ = self.suspects.insert((id, step));
                     }
                     Due::Call => _ = self.ready.insert((id, step)),
                     Due::At(at) => alarm = Some(alarm.map_or(at, |other| other.min(at))),

@@ -121,7 +121,7 @@ impl History {
                     check_reply(usize::try_from(id.0).ok().and_then(|at| spec.script.get(at)), saga)?;
                 }
                 Output::Notify(Notice::Conflict { saga, .. } | Notice::Settled(saga)) => {
-                    self.on_report(spec, saga)?
+                    self.on_report(spec, saga)?;
                 }
                 _ => {}
             }
