@@ -1,5 +1,6 @@
 //! The stores on real files: conformance, migration, and the pinned format of the write-ahead log.
 #![cfg(feature = "std")]
+#![allow(clippy::disallowed_types, reason = "two closures of a test share a directory")]
 
 mod recovery;
 #[cfg(feature = "raft")]

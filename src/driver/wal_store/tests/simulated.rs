@@ -142,7 +142,7 @@ impl Simulated {
                 while start < data.len() {
                     let end = data.len().min((offset + start + 1).next_multiple_of(SECTOR_BYTES) - offset);
                     survives().then(|| {
-                        Edit::Write(offset + start, data[start..end].into()).apply(&mut bytes, 0xa5)
+                        Edit::Write(offset + start, data[start..end].into()).apply(&mut bytes, 0xa5);
                     });
                     start = end;
                 }
