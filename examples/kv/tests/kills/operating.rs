@@ -133,11 +133,11 @@ fn at_the_quota_reads_and_deletions_go_on() {
 fn leaked_connections_leave_descriptors_for_the_store() {
     let cluster = Cluster::new(1, free_ports(2));
     cluster.init(0);
-    let shell = ["-c", "ulimit -n 256 && exec \"$@\"", "sh", program().to_str().unwrap()].map(str::to_owned);
+    let shell = ["-c", "ulimit -n 220 && exec \"$@\"", "sh", program().to_str().unwrap()].map(str::to_owned);
     cluster.processes.start_program("sh".as_ref(), 0, [shell.into(), cluster.args(0)].concat()).unwrap();
     set(&cluster, "a");
-    let mut open: Vec<_> = (0..260).map(|_| Connection::open(cluster.clients()[0]).unwrap()).collect();
-    assert!(format!("{:?}", open[259].reply()).contains("max number of clients"));
+    let mut open: Vec<_> = (0..221).map(|_| Connection::open(cluster.clients()[0]).unwrap()).collect();
+    assert!(format!("{:?}", open[220].reply()).contains("max number of clients"));
     // Each snapshot needs a new file.
     wait("a snapshot", || {
         open[0].call(&[b"SET", b"a", &[b'x'; 10_000]]).unwrap();
