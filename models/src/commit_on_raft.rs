@@ -21,6 +21,7 @@ mod worlds;
 
 use quorate::commit_on_raft::{CoordinatorOnRaft, MessageOnRaft, ParticipantGroupClient};
 use quorate::either::Either;
+use quorate::on_raft::Managed;
 
 pub use history::{History, TransactionHistory};
 pub use spec::CommitOnRaftSpec;
@@ -29,6 +30,6 @@ pub use worlds::protocol;
 /// Participants are known by their ids alone.
 type Work = ();
 /// A node: a replica of the coordinator, or a participant.
-pub type Node = Either<CoordinatorOnRaft<Work>, ParticipantGroupClient<Work>>;
+pub type Node = Either<Managed<CoordinatorOnRaft<Work>>, ParticipantGroupClient<Work>>;
 /// The messages between nodes.
 pub type Message = MessageOnRaft<Work>;

@@ -46,7 +46,7 @@ pub(super) fn all() -> Vec<Property<CommitOnRaftSpec>> {
 pub(super) fn replicas(
     world: &World<CommitOnRaftSpec>,
 ) -> impl Iterator<Item = &quorate::commit_on_raft::CoordinatorOnRaft<()>> {
-    world.machines().filter_map(Either::left)
+    world.machines().filter_map(Either::left).map(on_raft::Managed::node)
 }
 
 fn has_outcome(world: &World<CommitOnRaftSpec>, outcome: Outcome) -> bool {
@@ -69,7 +69,9 @@ pub(super) fn observe(
     seen: &StackObservation<'_>,
     history: &mut History,
 ) -> Result<(), &'static str> {
-    if let Event::Requested(Either::Left(coordinator::Request::Begin { .. })) = seen.event {
+    if let Event::Requested(Either::Left(on_raft::Request::Inner(coordinator::Request::Begin { .. }))) =
+        seen.event
+    {
         history.requested = history.requested.saturating_add(1).min(spec.transactions);
     }
     // A single participant decides by its vote, and sends the outcome rather than a vote.
@@ -101,7 +103,7 @@ pub(super) fn observe(
         }
     }
     let holds = match seen.after {
-        Either::Left(replica) => replica.check(),
+        Either::Left(replica) => replica.node().check(),
         Either::Right(participant) => participant.machine().check(),
     };
     ensure(holds.is_ok(), INVARIANTS)
@@ -139,7 +141,9 @@ fn repeats_outcome(seen: &StackObservation<'_>, history: &History) -> bool {
 
 fn applies_entries(seen: &StackObservation<'_>, _: &History) -> bool {
     match (seen.before, seen.after) {
-        (Either::Left(before), Either::Left(after)) => after.raft().applying() > before.raft().applying(),
+        (Either::Left(before), Either::Left(after)) => {
+            after.node().raft().applying() > before.node().raft().applying()
+        }
         _ => false,
     }
 }
@@ -149,6 +153,7 @@ fn starts_new_leadership(seen: &StackObservation<'_>, _: &History) -> bool {
     let crashed = matches!(seen.event, Event::Crashed | Event::Recovered);
     match (seen.before, seen.after) {
         (Either::Left(before), Either::Left(after)) => {
+            let (before, after) = (before.node(), after.node());
             !crashed && before.machine().is_none() && after.machine().is_some() && after.raft().term().0 > 1
         }
         _ => false,

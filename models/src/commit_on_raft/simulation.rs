@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use quorate::commit::{self, Mode, Vote, coordinator, participant};
 use quorate::either::Either;
-use quorate::id::NodeId;
-use quorate::on_raft::Timer;
+use quorate::id::{NodeId, RequestId};
+use quorate::on_raft::{Request, Timer};
 use quorate::raft;
 use quorate::time::Delay;
 
@@ -41,21 +41,43 @@ impl CommitOnRaftSpec {
         let (tombstones, slack) = (of(&[1, 4, 1024]), of(&[1, 4, 256]));
         let compact_after_bytes = of(&[500, u64::MAX]);
         let max_term = if of(&[0, 0, 1]) == 1 && replicas > 1 { MISCONFIGURED } else { u64::MAX };
-        Self { compact_after_bytes, max_term, ..Self::simulated(replicas) }.configured(|raft, commit| {
-            (raft.trailing_entries, raft.max_chunk_bytes) = (2, 256);
-            raft.heartbeat_interval = heartbeat;
-            raft.election_timeout = Delay::between(least, least * 2);
-            raft.disk_timeout = raft.election_timeout.max * 10;
-            (raft.pre_vote, raft.check_quorum) = (switches & 1 != 0, switches & 2 != 0);
-            raft.eager_commit = true;
-            raft.max_inflight_messages = to_usize(window);
-            (raft.max_append_entries, raft.max_gathered_entries) = (1024, 1024);
-            (commit.vote_timeout, commit.prepare_timeout) =
-                (Delay::exactly(patience), Delay::exactly(patience / 2));
-            commit.resend_interval = Delay::between(patience / 4, patience / 2);
-            commit.numbers_reserved = reserved;
-            (commit.max_tombstones, commit.journal_slack) = (to_usize(tombstones), to_usize(slack));
-        })
+        let changes_members = replicas > 1 && slack == 4 && max_term != MISCONFIGURED;
+        Self { compact_after_bytes, max_term, changes_members, ..Self::simulated(replicas) }.configured(
+            |raft, commit| {
+                (raft.trailing_entries, raft.max_chunk_bytes) = (2, 256);
+                raft.heartbeat_interval = heartbeat;
+                raft.election_timeout = Delay::between(least, least * 2);
+                raft.disk_timeout = raft.election_timeout.max * 10;
+                (raft.pre_vote, raft.check_quorum) = (switches & 1 != 0, switches & 2 != 0);
+                raft.eager_commit = true;
+                raft.max_inflight_messages = to_usize(window);
+                (raft.max_append_entries, raft.max_gathered_entries) = (1024, 1024);
+                (commit.vote_timeout, commit.prepare_timeout) =
+                    (Delay::exactly(patience), Delay::exactly(patience / 2));
+                commit.resend_interval = Delay::between(patience / 4, patience / 2);
+                commit.numbers_reserved = reserved;
+                (commit.max_tombstones, commit.journal_slack) = (to_usize(tombstones), to_usize(slack));
+            },
+        )
+    }
+}
+
+impl CommitOnRaftSpec {
+    /// Demotes a replica, or promotes it if it has no vote as far as `leader` knows.
+    fn random_change(
+        &self,
+        world: &World<Self>,
+        leader: NodeId,
+        serial: u64,
+        dice: &mut Rng,
+    ) -> Option<RequestOf<Self>> {
+        let node = *dice.pick(&self.replicas)?;
+        let members = world.node(leader)?.machine.left()?.node().raft().membership();
+        let change = match members.get(node)?.status {
+            raft::Status::Learner => raft::MemberChange::Promote { node, replaces: None },
+            _ => raft::MemberChange::Demote { node },
+        };
+        Some(Either::Left(Request::ChangeMembers { id: RequestId(serial), changes: vec![change] }))
     }
 }
 
@@ -105,6 +127,9 @@ impl Simulated for CommitOnRaftSpec {
         }
         let leads = self.fault_target(world).map(|(node, _)| node).filter(|_| dice.per_mille(900));
         let node = leads.or_else(|| dice.pick(&self.replicas).copied())?;
+        if self.changes_members && dice.per_mille(300) {
+            return Some((node, self.random_change(world, node, serial, dice)?));
+        }
         let mode = if dice.per_mille(500) { Mode::PresumedAbort } else { Mode::PresumedCommit };
         Some((node, self.begin(serial, mode)))
     }

@@ -6,7 +6,7 @@ use quorate::commit::{self, Mode, TxId, Vote, coordinator, participant};
 use quorate::durable::{Image, Recover, RecoverError};
 use quorate::either::Either;
 use quorate::id::{ClusterId, NodeId, RequestId};
-use quorate::on_raft::{Group, Member};
+use quorate::on_raft::{Group, Member, Request};
 use quorate::raft::{self, Cell, HARD_STATE, Term};
 use serde::{Deserialize, Serialize};
 
@@ -55,6 +55,9 @@ pub struct CommitOnRaftSpec {
     pub partitioned: bool,
     /// The growth of the log between two snapshots. Only simulations save any: symmetry cannot rename the nodes in them.
     pub compact_after_bytes: u64,
+    /// Whether an operator demotes and promotes replicas. Only in simulations.
+    #[serde(default)]
+    pub changes_members: bool,
 }
 
 impl CommitOnRaftSpec {
@@ -80,6 +83,7 @@ impl CommitOnRaftSpec {
             transactions: 1,
             partitioned: false,
             compact_after_bytes: u64::MAX,
+            changes_members: false,
         }
     }
 
@@ -103,7 +107,7 @@ impl CommitOnRaftSpec {
     /// A transaction of all participants.
     pub(super) fn begin(&self, id: u64, mode: Mode) -> RequestOf<Self> {
         let branches = self.participants.iter().map(|node| (*node, ())).collect();
-        Either::Left(coordinator::Request::Begin { id: RequestId(id), mode, branches })
+        Either::Left(Request::Inner(coordinator::Request::Begin { id: RequestId(id), mode, branches }))
     }
 }
 
@@ -148,7 +152,7 @@ impl Spec for CommitOnRaftSpec {
     fn requests(&self, world: &World<Self>, node: NodeId, requests: &mut Vec<RequestOf<Self>>) {
         let Some(machine) = world.node(node).map(|node| &node.machine) else { return };
         if let Either::Left(replica) = machine {
-            if replica.machine().is_some() && world.history().requested < self.transactions {
+            if replica.node().machine().is_some() && world.history().requested < self.transactions {
                 requests.push(self.begin(0, self.mode));
             }
             return;
@@ -230,7 +234,7 @@ impl Environment<Self> for CommitOnRaftSpec {
     }
 
     fn exceeded_bound(&self, machine: &Node) -> Option<&'static str> {
-        let replica = machine.left()?;
+        let replica = machine.left()?.node();
         let raft = replica.raft();
         if raft.term().0 > self.max_term {
             return Some("terms");
@@ -266,7 +270,7 @@ impl ReductionClaims<Self> for CommitOnRaftSpec {
     fn signature(&self, machine: &Node) -> u64 {
         match machine {
             Either::Left(replica) => {
-                let raft = replica.raft();
+                let (replica, raft) = (replica.node(), replica.node().raft());
                 let role = (raft.is_leader(), raft.term(), raft.last(), raft.applying());
                 let life = replica.machine().map(|machine| machine.transactions().collect::<Vec<_>>());
                 fingerprint(&(role, raft.vote() == Some(raft.id()), replica.pending_steps(), life))
@@ -282,6 +286,7 @@ impl ReductionClaims<Self> for CommitOnRaftSpec {
     /// As for Raft alone. Besides, messages for the coordinator have no effect at a replica that never leads.
     fn is_without_effect(&self, receiver: &Frozen<Self>, _from: NodeId, message: &Message) -> bool {
         let Either::Left(replica) = &receiver.machine else { return false };
+        let replica = replica.node();
         let Message::Raft(message) = message else { return self.is_witness(replica.raft().id()) };
         let durable = match receiver.disk().get(HARD_STATE) {
             Some(Either::Left(Cell::HardState { term, .. })) => *term,
@@ -298,7 +303,7 @@ impl ReductionClaims<Self> for CommitOnRaftSpec {
 
 impl Rendering<Self> for CommitOnRaftSpec {
     fn phase_label(&self, machine: &Node) -> Option<PhaseLabel> {
-        let replica = machine.left()?;
+        let replica = machine.left()?.node();
         let term = replica.raft().term();
         let (label, hue) = match (replica.raft().is_leader(), replica.machine().is_some()) {
             (true, true) => (format!("coordinates, {term}"), 145),
@@ -311,7 +316,7 @@ impl Rendering<Self> for CommitOnRaftSpec {
     fn summary(&self, machine: &Node) -> String {
         match machine {
             Either::Left(replica) => {
-                let raft = replica.raft();
+                let (replica, raft) = (replica.node(), replica.node().raft());
                 let machine = replica.machine().map(|machine| machine.transactions().collect::<Vec<_>>());
                 format!(
                     "{}, last {}, applied {}, pending {}, {machine:?}",
