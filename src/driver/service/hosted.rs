@@ -61,7 +61,7 @@ impl<S: Served> Hosted<S> {
         let Self { replica, backups, .. } = self;
         let cx = &mut InnerContext::new(cx, |effect, cx| match effect {
             Effect::Notify { notice: Notice::Answered { id, answer: Answer::Barrier }, .. } => {
-                backups.push(id)
+                backups.push(id);
             }
             effect => cx.emit(lift(effect)),
         });

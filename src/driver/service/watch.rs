@@ -43,7 +43,10 @@ impl Watch {
     }
 
     pub(super) fn on_message(&mut self, from: NodeId, message: &Message, raft: &Raft<Operation>, now: Time) {
-        if raft.leader() == Some(from) {
+        // The leader of another cluster may have the same id. Raft rejects its messages only in the step.
+        let is_foreign =
+            matches!(message, Message::Raft(it) | Message::Snapshot(it) if raft.is_for_other_store(it));
+        if raft.leader() == Some(from) && !is_foreign {
             self.contact = Some((from, now));
             if let Message::Raft(raft::Message::AppendEntries { commit, .. }) = message {
                 self.commit = self.commit.max(*commit);

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use quorate::driver::service::{Condition, Health, Obstacle};
+use quorate::driver::service::{Condition, Event, Health, Obstacle};
 use quorate::id::NodeId;
-use quorate::raft::{MemberChange, Status, StoreId};
+use quorate::raft::{MemberChange, Notice, Status, StoreId};
 use quorate::replicated::{Cause, Error};
 use quorate::time::Delay;
 
@@ -173,4 +173,20 @@ fn the_quota_measures_the_volume_and_follows_deletions() {
     eventually("health names the disk", || node.health().full_disk == Some(host.id));
     read(&node).values.into_keys().for_each(|key| _ = node.write((key, None)).wait().unwrap());
     eventually("there is room", || node.health().full_disk.is_none() && write(0).is_ok());
+}
+
+#[test]
+fn the_leader_of_another_cluster_does_not_count() {
+    let [own, foreign, host] = [1, 1, 2].map(|id| Host::new(OLD, id));
+    let leaders = [&own, &foreign].map(|it| it.create(it.setup(&[])));
+    let node = host.join(&leaders[0], &host.address());
+    eventually("it is ready", || node.health().is_ready());
+    let index = (0..50).map(|key| put(&leaders[1], key, 1)).max().unwrap();
+    let add =
+        MemberChange::Add { node: host.id, store: StoreId(u64::MAX), address: host.address().to_bytes() };
+    leaders[1].change_members([add]).wait().unwrap();
+    while !matches!(node.next_event().unwrap(), Event::Raft(Notice::Rejected { .. })) {}
+    let steps = node.metrics().steps;
+    eventually("an append follows", || node.metrics().steps > steps + 40);
+    assert!(node.health().commit < index);
 }
