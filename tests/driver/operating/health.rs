@@ -28,7 +28,7 @@ fn a_leader_shows_the_lag_and_the_silence_of_a_dead_member() {
     let all =
         |it: &Health| it.members.iter().all(|member| member.is_live == Some(true) && member.lag == Some(0));
     let leader = of_leader(&nodes, "all are up to date", all).node;
-    let dead = leader.0 as usize % 3;
+    let dead = usize::try_from(leader.0).unwrap() % 3;
     stop(&nodes[dead]);
     assert_eq!(
         (nodes[dead].health().condition, nodes[dead].health().status.leader),
@@ -71,7 +71,7 @@ fn a_promotion_says_what_it_waits_for_and_a_removal_shows() {
     let [first, second, third, nobody] = [1, 2, 3, 4].map(|id| Host::new(OLD, id));
     let nodes = [first.create(first.setup(&[]))];
     let change = |change: MemberChange| {
-        eventually("changed", || nodes[0].change_members([change.clone()]).wait().is_ok())
+        eventually("changed", || nodes[0].change_members([change.clone()]).wait().is_ok());
     };
     let waits_for =
         |obstacle| of_leader(&nodes, "it waits", |it| it.members.last().unwrap().waits_for == Some(obstacle));
