@@ -13,6 +13,7 @@ use quorate_postgres::tokio_postgres::{Client, NoTls};
 use quorate_postgres::{Error, Options, Postgres};
 
 /// The work is a statement. Its error is ignored if it begins with a comment.
+#[allow(clippy::ptr_arg, reason = "the type of the work")]
 async fn execute(client: &Client, _: &BranchId, statement: &String) -> Result<(), ResourceError> {
     let result = client.batch_execute(statement).await;
     if statement.starts_with("/*") { Ok(()) } else { Ok(result?) }
