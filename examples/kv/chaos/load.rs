@@ -162,7 +162,7 @@ impl Client {
                     is_open = false;
                 }
                 Ok(OwnedFrame::Error(error)) if error.ends_with("outcome unknown") => {
-                    log.unknown(shared.now())
+                    log.unknown(shared.now());
                 }
                 Ok(OwnedFrame::Error(error))
                     if error.starts_with("TRYAGAIN ") || error.starts_with("CLUSTERDOWN ") =>
