@@ -1,0 +1,49 @@
+//! [Routing](crate::routing) for threads, tokio and tower.
+//!
+//! | to | use |
+//! |---|---|
+//! | share a load balancer between threads or tasks | [`SharedBalancer`] |
+//! | run active health checks | `SharedBalancer::run_checks` (feature `tokio`) |
+//! | balance over tower services | `BalanceService` (feature `tower`) |
+//! | load each missing key of your cache once | `Cache` (feature `tokio`) |
+//!
+//! ```
+//! use quorate::driver::routing::SharedBalancer;
+//! use quorate::routing::Endpoint;
+//! use quorate::routing::balancer::{Config, Outcome};
+//!
+//! let servers = SharedBalancer::new(Config::default())?;
+//! servers.update([(Endpoint::new("a"), "http://a.example"), (Endpoint::new("b"), "http://b.example")])?;
+//! let server = servers.pick()?;
+//! assert!(server.starts_with("http://")); // make the call here
+//! server.finish(Outcome::Succeeded);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! Each type is a model-checked machine behind a mutex.
+
+#[cfg(feature = "tokio")]
+mod cache;
+#[cfg(feature = "tower")]
+mod service;
+mod shared;
+
+#[cfg(not(feature = "tokio"))]
+use std::time::Instant;
+// The same clock, unless a test has paused it.
+#[cfg(feature = "tokio")]
+use tokio::time::Instant;
+
+use super::rng::Rng;
+
+#[cfg(feature = "tokio")]
+pub use cache::{Cache, CacheError, Storage};
+#[cfg(feature = "tower")]
+pub use service::{BalanceError, BalanceService, RouteRules, Tried};
+pub use shared::{Picked, SharedBalancer};
+
+/// A random number below `upto`.
+#[inline]
+fn choose(rng: &mut Rng, upto: u32) -> u32 {
+    u32::try_from((u64::from(rng.next_u32()) * u64::from(upto)) >> 32).unwrap_or(0)
+}

@@ -1,0 +1,334 @@
+//! The awaitable form of [`Flights`], over a storage of the user.
+
+use core::error::Error;
+use core::fmt;
+use core::time::Duration;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use tokio::time::timeout;
+
+use super::{Instant, Rng, choose};
+use crate::config::ConfigError;
+use crate::driver::lock;
+use crate::driver::monitor::Channel;
+use crate::id::RequestId;
+use crate::machine::{Effect, Input, Machine, Recorder};
+use crate::routing::flights::{Config, Entry, Flights, Freshness, Notice, Request};
+use crate::time::Time;
+
+/// Where a [`Cache`] stores its entries: a concurrent map such as moka's, or a server. It bounds its own size, and may evict any
+/// entry at any time.
+///
+/// **A write must not take effect after its future has ended.** The cache always runs writes to their end.
+pub trait Storage<K, V>: Send + Sync + 'static {
+    /// Why entries could not be removed.
+    type Error: Send + Sync + 'static;
+
+    /// Reads an entry. Return `None` if the read fails.
+    fn get(&self, key: &K) -> impl Future<Output = Option<Entry<V>>> + Send;
+
+    /// Writes an entry. A write that fails only causes another load.
+    fn put(&self, key: K, entry: Entry<V>) -> impl Future<Output = ()> + Send;
+
+    /// Removes an entry.
+    fn remove(&self, key: &K) -> impl Future<Output = Result<(), Self::Error>> + Send;
+
+    /// Removes all entries.
+    fn clear(&self) -> impl Future<Output = Result<(), Self::Error>> + Send;
+
+    /// The time to live of this value, in place of [`Config::fresh_for`]. With 0 the value is not stored, but the callers that
+    /// wait for its load still receive it.
+    fn fresh_for(&self, _key: &K, _value: &V) -> Option<Duration> {
+        None
+    }
+}
+
+/// Why a [`Cache`] has no value, or an invalidation is incomplete.
+#[derive(Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CacheError<E> {
+    /// The error of the loader, which its waiters share; for an invalidation, the error of the storage.
+    Failed(Arc<E>),
+    /// This caller's own load took longer than [`Config::load_timeout`].
+    TimedOut,
+    /// There are [`Config::max_callers`].
+    Overloaded,
+}
+
+impl<E> Clone for CacheError<E> {
+    fn clone(&self) -> Self {
+        match self {
+            Self::Failed(error) => Self::Failed(Arc::clone(error)),
+            Self::TimedOut => Self::TimedOut,
+            Self::Overloaded => Self::Overloaded,
+        }
+    }
+}
+
+impl<E: fmt::Display> fmt::Display for CacheError<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Failed(error) => error.fmt(f),
+            Self::TimedOut => f.write_str("the load took longer than load_timeout"),
+            Self::Overloaded => f.write_str("the cache has max_callers waiting: retry later, or raise it"),
+        }
+    }
+}
+
+impl<E: fmt::Debug + fmt::Display> Error for CacheError<E> {}
+
+/// A read-through cache with [single-flight loading](crate::routing::flights), for keys `K`, values `V` and errors `E` of the
+/// source. Clones share the flights. All methods need a tokio runtime with timers.
+///
+/// Loads and invalidations are ordered among the clones of one cache. Another process that uses the same storage is not ordered
+/// with them: it may store an old value after an invalidation here, until that value expires. [`Entry::expires`] counts from the
+/// Unix epoch.
+pub struct Cache<K, V, E, S>(Arc<Inner<K, V, E, S>>);
+
+type Loaded<V, E> = Result<Option<V>, CacheError<E>>;
+/// The machine clones only this pointer, so no value is cloned under the lock.
+type SharedResult<V, E> = Arc<Loaded<V, E>>;
+type Mailbox<V, E> = Arc<Channel<Notice<SharedResult<V, E>>>>;
+
+struct Inner<K, V, E, S> {
+    config: Config,
+    storage: S,
+    /// One moment on the monotonic clock, and since the Unix epoch.
+    origin: (Instant, Time),
+    state: Mutex<State<K, V, E>>,
+}
+
+struct State<K, V, E> {
+    flights: Flights<K, SharedResult<V, E>>,
+    mailboxes: BTreeMap<RequestId, Mailbox<V, E>>,
+    next_id: RequestId,
+    rng: Rng,
+}
+
+impl<K, V, E, S> Cache<K, V, E, S>
+where
+    K: Ord + Clone + Send + Sync + 'static,
+    V: Clone + Send + Sync + 'static,
+    E: Send + Sync + 'static,
+    S: Storage<K, V>,
+{
+    /// Creates a cache over `storage`.
+    ///
+    /// # Errors
+    /// A field of `config` is invalid.
+    pub fn new(config: Config, storage: S) -> Result<Self, ConfigError> {
+        let (flights, mailboxes) = (Flights::new(config)?, BTreeMap::new());
+        let state = Mutex::new(State { flights, mailboxes, next_id: RequestId(0), rng: Rng::new() });
+        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        Ok(Self(Arc::new(Inner {
+            config,
+            storage,
+            origin: (Instant::now(), Time::ZERO.after(since_epoch)),
+            state,
+        })))
+    }
+
+    /// Returns the stored value, or waits for the key's load, or runs `loader`. `Ok(None)` means that the source has no value.
+    ///
+    /// If the value is stale or expires soon, it is returned at once, and `loader` may run in a task of its own; an error of that
+    /// refresh leaves the entry as it is. If a caller is dropped, panics or times out during its load, one waiter runs its own
+    /// loader instead.
+    ///
+    /// # Errors
+    /// [`CacheError`]. Errors are not stored.
+    pub async fn get_or_load<F>(
+        &self,
+        key: K,
+        loader: impl FnOnce() -> F + Send + 'static,
+    ) -> Result<Option<V>, CacheError<E>>
+    where
+        F: Future<Output = Result<Option<V>, E>> + Send + 'static,
+    {
+        if let Some(entry) = self.0.storage.get(&key).await {
+            let draw = |upto| choose(&mut lock(&self.0.state).rng, upto);
+            match self.0.config.freshness(&entry, self.0.now(), draw) {
+                Freshness::Fresh => return Ok(entry.value),
+                Freshness::Refresh => {
+                    let caller = Caller::new(&self.0, |id| Request::Refresh { id, key: key.clone() });
+                    if let Some(Notice::Load(_)) = caller.mailbox.pop().await {
+                        tokio::spawn(caller.load(key, entry.expires, loader));
+                    }
+                    return Ok(entry.value);
+                }
+                Freshness::Expired => {}
+            }
+        }
+        let caller = Caller::new(&self.0, |id| Request::Get { id, key: key.clone() });
+        loop {
+            match timeout(self.0.config.load_timeout, caller.mailbox.pop()).await {
+                Ok(Some(Notice::Load(_))) => return caller.load(key, Time::ZERO, loader).await,
+                Ok(Some(Notice::Answer(_, result))) => return Arc::unwrap_or_clone(result),
+                Ok(_) => return Err(CacheError::Overloaded),
+                // A loader that is not polled cannot notice its own timeout.
+                Err(_) => self.0.step(Request::Poll(caller.id)),
+            }
+        }
+    }
+
+    /// Removes a key. Call it after you have changed the source. Once it has succeeded, no new caller receives a value whose
+    /// load began before it. It waits for writes to the storage, but not for loads. Once polled, it continues if it is dropped.
+    ///
+    /// # Errors
+    /// The old value may still be stored, so repeat the call.
+    pub async fn invalidate(&self, key: K) -> Result<(), CacheError<S::Error>> {
+        self.remove(Some(key)).await
+    }
+
+    /// [Invalidates](Self::invalidate) all keys.
+    ///
+    /// # Errors
+    /// Old values may still be stored, so repeat the call.
+    pub async fn invalidate_all(&self) -> Result<(), CacheError<S::Error>> {
+        self.remove(None).await
+    }
+
+    async fn remove(&self, key: Option<K>) -> Result<(), CacheError<S::Error>> {
+        let caller = Caller::new(&self.0, |id| Request::Invalidate { id, key: key.clone() });
+        to_the_end(async move {
+            let Some(Notice::Invalidated(_)) = caller.mailbox.pop().await else {
+                return Err(CacheError::Overloaded);
+            };
+            let removed = match &key {
+                Some(key) => caller.cache.storage.remove(key).await,
+                None => caller.cache.storage.clear().await,
+            };
+            caller.cache.step(Request::Detach(key));
+            removed.map_err(|error| CacheError::Failed(Arc::new(error)))
+        })
+        .await
+    }
+}
+
+impl<K, V, E, S> Clone for Cache<K, V, E, S> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<K, V, E, S> fmt::Debug for Cache<K, V, E, S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Cache").field("config", &self.0.config).finish_non_exhaustive()
+    }
+}
+
+/// Runs `work` in a task of its own, so that dropping the caller does not interrupt it.
+async fn to_the_end<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> T {
+    match tokio::spawn(work).await.map_err(tokio::task::JoinError::try_into_panic) {
+        Ok(result) => result,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        // The runtime is shutting down, and drops this task too.
+        Err(Err(_)) => core::future::pending().await,
+    }
+}
+
+impl<K: Ord + Clone, V, E, S> Inner<K, V, E, S> {
+    fn now(&self) -> Time {
+        self.origin.1.after(self.origin.0.elapsed())
+    }
+
+    /// Steps the machine, and delivers its notices after the lock is released.
+    fn step(&self, request: Request<K, SharedResult<V, E>>) {
+        let mut deliveries = Vec::new();
+        let mut state = lock(&self.state);
+        let mut cx = Recorder::new(self.now(), &[]);
+        state.flights.step(Input::Request(request), &mut cx);
+        for effect in cx.effects {
+            if let Effect::Notify { notice, .. } = effect {
+                deliveries.push((state.mailboxes.get(&notice.id()).cloned(), notice));
+            }
+        }
+        drop(state);
+        for (mailbox, notice) in deliveries {
+            if let Some(mailbox) = mailbox {
+                mailbox.push(notice, usize::MAX);
+            }
+        }
+    }
+}
+
+/// One caller of the machine. Dropping it ends its part, also in a panic.
+struct Caller<K: Ord + Clone, V, E, S> {
+    cache: Arc<Inner<K, V, E, S>>,
+    id: RequestId,
+    mailbox: Mailbox<V, E>,
+}
+
+impl<K, V, E, S> Caller<K, V, E, S>
+where
+    K: Ord + Clone + Send + Sync + 'static,
+    V: Clone + Send + Sync + 'static,
+    E: Send + Sync + 'static,
+    S: Storage<K, V>,
+{
+    fn new(
+        cache: &Arc<Inner<K, V, E, S>>,
+        request: impl FnOnce(RequestId) -> Request<K, SharedResult<V, E>>,
+    ) -> Self {
+        let mailbox = Arc::new(Channel::new());
+        let mut state = lock(&cache.state);
+        let id = state.next_id;
+        state.next_id.0 += 1;
+        state.mailboxes.insert(id, Arc::clone(&mailbox));
+        drop(state);
+        let caller = Self { cache: Arc::clone(cache), id, mailbox };
+        cache.step(request(id));
+        caller
+    }
+
+    /// Loads the key, unless the storage now has a fresh entry that expires after `seen`.
+    async fn load<F>(self, key: K, seen: Time, loader: impl FnOnce() -> F) -> Loaded<V, E>
+    where
+        F: Future<Output = Result<Option<V>, E>>,
+    {
+        let (cache, began) = (&self.cache, self.cache.now());
+        let load = async {
+            match cache.storage.get(&key).await.filter(|entry| entry.expires > seen.max(cache.now())) {
+                Some(entry) => (Ok(entry.value), false),
+                None => (loader().await.map_err(|error| CacheError::Failed(Arc::new(error))), true),
+            }
+        };
+        let (result, is_new) =
+            timeout(cache.config.load_timeout, load).await.map_err(|_| CacheError::TimedOut)?;
+        let fresh_for = match &result {
+            Ok(Some(value)) if is_new => {
+                cache.storage.fresh_for(&key, value).unwrap_or(cache.config.fresh_for)
+            }
+            Ok(None) if is_new => cache.config.absent_for,
+            _ => Duration::ZERO,
+        };
+        cache.step(Request::Loaded {
+            id: self.id,
+            value: Arc::new(result.clone()),
+            store: !fresh_for.is_zero(),
+        });
+        if let (Some(Notice::Store(_)), Ok(value)) = (self.mailbox.pop().await, &result) {
+            let now = cache.now();
+            let entry = Entry::new(value.clone(), now.after(fresh_for), now.since(began));
+            // The task owns the caller, so the machine learns of the end of the write only when it has ended. A slow
+            // storage delays the result for at most the timeout.
+            let limit = cache.config.load_timeout;
+            let write = async move {
+                self.cache.storage.put(key, entry).await;
+                drop(self);
+            };
+            let _ = timeout(limit, to_the_end(write)).await;
+        }
+        result
+    }
+}
+
+impl<K: Ord + Clone, V, E, S> Drop for Caller<K, V, E, S> {
+    /// The machine ignores the request that does not apply.
+    fn drop(&mut self) {
+        self.cache.step(Request::Cancel(self.id));
+        self.cache.step(Request::Stored(self.id));
+        lock(&self.cache.state).mailboxes.remove(&self.id);
+    }
+}

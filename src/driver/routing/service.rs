@@ -1,0 +1,117 @@
+//! A balancer as a tower service.
+
+use core::error::Error;
+use core::fmt;
+use core::future::poll_fn;
+use core::pin::Pin;
+use core::task::{Context, Poll};
+use std::sync::{Arc, Mutex};
+
+use tower_service::Service;
+
+use super::SharedBalancer;
+use crate::driver::lock;
+use crate::routing::EndpointId;
+use crate::routing::balancer::{Outcome, Refusal};
+
+/// What a [`BalanceService`] must know about requests and results. `()` has all defaults: no affinity, and every error is a
+/// failure of the endpoint.
+pub trait RouteRules<Request, Response, Error> {
+    /// The key for [affinity](crate::routing::balancer::Strategy::Hash).
+    fn key<'a>(&self, _request: &'a Request) -> Option<&'a [u8]> {
+        None
+    }
+
+    /// The endpoints of the request's earlier attempts. Without them, a retry or a hedge may go to the same endpoint.
+    fn tried<'a>(&self, _request: &'a Request) -> Option<&'a Tried> {
+        None
+    }
+
+    /// What a result shows about its endpoint.
+    fn outcome(&self, result: &Result<Response, Error>) -> Outcome {
+        if result.is_ok() { Outcome::Succeeded } else { Outcome::Failed }
+    }
+}
+
+impl<Request, Response, Error> RouteRules<Request, Response, Error> for () {}
+
+/// The endpoints that one request was sent to. Put a new one into each request; the copies of that request share it.
+#[derive(Clone, Debug, Default)]
+pub struct Tried(Arc<Mutex<Vec<EndpointId>>>);
+
+/// Why a [`BalanceService`] has no response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum BalanceError<E> {
+    /// The request was not sent.
+    Refused(Refusal),
+    /// The error of the endpoint.
+    Failed(E),
+}
+
+impl<E: fmt::Display> fmt::Display for BalanceError<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Refused(refusal) => refusal.fmt(f),
+            Self::Failed(error) => error.fmt(f),
+        }
+    }
+}
+
+impl<E: fmt::Debug + fmt::Display> Error for BalanceError<E> {}
+
+/// A tower service that sends each request to one of the services of a [`SharedBalancer`].
+///
+/// Wrap it in a [`PolicyLayer`](crate::driver::admission::PolicyLayer) for deadlines and retries: each attempt picks anew. It is
+/// always ready. A call waits for a clone of its endpoint's service to be ready, and that wait counts as load and latency.
+#[derive(Debug)]
+pub struct BalanceService<S, R = ()> {
+    balancer: SharedBalancer<S>,
+    rules: R,
+}
+
+impl<S, R> BalanceService<S, R> {
+    /// Creates the service. [Update](SharedBalancer::update) the endpoints through a clone of `balancer`.
+    pub const fn new(balancer: SharedBalancer<S>, rules: R) -> Self {
+        Self { balancer, rules }
+    }
+}
+
+impl<S, R: Clone> Clone for BalanceService<S, R> {
+    fn clone(&self) -> Self {
+        Self::new(self.balancer.clone(), self.rules.clone())
+    }
+}
+
+impl<S, R, Request> Service<Request> for BalanceService<S, R>
+where
+    S: Service<Request, Error: Send, Future: Send> + Clone + Send + Sync + 'static,
+    R: RouteRules<Request, S::Response, S::Error> + Clone + Send + 'static,
+    Request: Send + 'static,
+{
+    type Response = S::Response;
+    type Error = BalanceError<S::Error>;
+    type Future = Pin<Box<dyn Future<Output = Result<S::Response, Self::Error>> + Send>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request) -> Self::Future {
+        let (rules, key) = (self.rules.clone(), self.rules.key(&request));
+        let picked = match rules.tried(&request).map(|tried| lock(&tried.0)) {
+            Some(mut tried) => self.balancer.pick_for(key, &tried).inspect(|picked| tried.push(picked.id())),
+            None => self.balancer.pick_for(key, &[]),
+        };
+        Box::pin(async move {
+            let picked = picked.map_err(BalanceError::Refused)?;
+            let mut service = S::clone(&picked);
+            let result = match poll_fn(|cx| service.poll_ready(cx)).await {
+                Ok(()) => service.call(request).await,
+                Err(error) => Err(error),
+            };
+            picked.finish(rules.outcome(&result));
+            result.map_err(BalanceError::Failed)
+        })
+    }
+}

@@ -1,0 +1,179 @@
+//! A balancer that threads and tasks share, with a target of yours for each endpoint.
+
+use core::fmt;
+use core::ops::Deref;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use super::{Instant, Rng, choose};
+use crate::config::ConfigError;
+use crate::driver::lock;
+use crate::routing::balancer::{Balancer, Config, EndpointStatus, Outcome, Refusal, Token};
+use crate::routing::{Endpoint, EndpointId};
+use crate::time::Time;
+
+/// A [`Balancer`] whose endpoints each have a target `T`: an address, a connection pool or a service. Clones share the balancer.
+pub struct SharedBalancer<T>(Arc<Inner<T>>);
+
+struct Inner<T> {
+    origin: Instant,
+    state: Mutex<State<T>>,
+}
+
+struct State<T> {
+    balancer: Balancer,
+    /// Sorted by id.
+    targets: Vec<(EndpointId, Arc<T>)>,
+    rng: Rng,
+}
+
+impl<T> SharedBalancer<T> {
+    /// Creates a balancer without endpoints.
+    ///
+    /// # Errors
+    /// A field of `config` is invalid.
+    pub fn new(config: Config) -> Result<Self, ConfigError> {
+        let state = State { balancer: Balancer::new(config)?, targets: Vec::new(), rng: Rng::new() };
+        Ok(Self(Arc::new(Inner { origin: Instant::now(), state: Mutex::new(state) })))
+    }
+
+    /// Replaces the set of endpoints, and all targets. An endpoint whose name remains retains its load and health. An old target
+    /// is dropped when its last call ends. Picks wait during the update.
+    ///
+    /// # Errors
+    /// As [`Balancer::update`].
+    pub fn update(&self, endpoints: impl IntoIterator<Item = (Endpoint, T)>) -> Result<(), ConfigError> {
+        let (endpoints, targets): (Vec<_>, Vec<_>) = endpoints.into_iter().unzip();
+        let names = endpoints.iter().map(|endpoint| Arc::clone(&endpoint.name));
+        let mut targets: BTreeMap<_, _> = names.zip(targets.into_iter().map(Arc::new)).collect();
+        // Targets are code of the user, so they are dropped after the lock is released.
+        let _old = self.step(|state, now| {
+            state.balancer.update(endpoints, now)?;
+            let current = state.balancer.status().filter(|status| !status.is_draining);
+            let new = current.filter_map(|status| Some((status.id, targets.remove(&status.endpoint.name)?)));
+            Ok::<_, ConfigError>(core::mem::replace(&mut state.targets, new.collect()))
+        })?;
+        Ok(())
+    }
+
+    /// Picks the endpoint of a call.
+    ///
+    /// # Errors
+    /// As [`Balancer::pick`].
+    pub fn pick(&self) -> Result<Picked<T>, Refusal> {
+        self.pick_for(None, &[])
+    }
+
+    /// Picks the endpoint of a call with a key for affinity, and endpoints to avoid.
+    ///
+    /// # Errors
+    /// As [`Balancer::pick_for`].
+    pub fn pick_for(&self, key: Option<&[u8]>, avoid: &[EndpointId]) -> Result<Picked<T>, Refusal> {
+        self.step(|State { balancer, targets, rng }, now| {
+            let token = balancer.pick_for(key, avoid, now, |upto| choose(rng, upto))?;
+            // Each current endpoint has a target.
+            let target = Arc::clone(&targets[targets.partition_point(|(id, _)| *id < token.endpoint())].1);
+            Ok(Picked { balancer: self.clone(), target, token, outcome: Outcome::Cancelled })
+        })
+    }
+
+    /// Records an active health check.
+    pub fn checked(&self, endpoint: EndpointId, passed: bool) {
+        self.step(|state, now| state.balancer.checked(endpoint, passed, now));
+    }
+
+    /// The state of all endpoints, including those that are draining.
+    #[must_use]
+    pub fn status(&self) -> Vec<EndpointStatus> {
+        self.step(|state, now| {
+            state.balancer.poll(now);
+            state.balancer.status().collect()
+        })
+    }
+
+    /// Checks all endpoints concurrently, waits for `interval`, and repeats until the future is dropped. A check fails if it
+    /// returns false, panics, or takes longer than `timeout`.
+    ///
+    /// # Panics
+    /// Outside a tokio runtime with timers.
+    #[cfg(feature = "tokio")]
+    pub async fn run_checks<F>(
+        &self,
+        interval: core::time::Duration,
+        timeout: core::time::Duration,
+        mut check: impl FnMut(Arc<T>) -> F,
+    ) where
+        F: Future<Output = bool> + Send + 'static,
+    {
+        loop {
+            let (mut checks, mut endpoints) = (tokio::task::JoinSet::new(), std::collections::HashMap::new());
+            let targets = lock(&self.0.state).targets.clone();
+            for (endpoint, target) in targets {
+                endpoints.insert(checks.spawn(tokio::time::timeout(timeout, check(target))).id(), endpoint);
+            }
+            while let Some(ended) = checks.join_next_with_id().await {
+                let (task, passed) = ended
+                    .map_or_else(|panic| (panic.id(), false), |(task, result)| (task, result == Ok(true)));
+                if let Some(endpoint) = endpoints.get(&task) {
+                    self.checked(*endpoint, passed);
+                }
+            }
+            tokio::time::sleep(interval).await;
+        }
+    }
+
+    /// Reads the clock under the lock, so that the machine receives the readings in order.
+    fn step<R>(&self, step: impl FnOnce(&mut State<T>, Time) -> R) -> R {
+        let mut state = lock(&self.0.state);
+        step(&mut state, Time::ZERO.after(self.0.origin.elapsed()))
+    }
+}
+
+impl<T> Clone for SharedBalancer<T> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<T> fmt::Debug for SharedBalancer<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("SharedBalancer").field(&self.status()).finish()
+    }
+}
+
+/// The target of one call, which counts as load until this is finished. Dropping it counts as [`Outcome::Cancelled`].
+#[derive(Debug)]
+#[must_use = "dropping it cancels the call"]
+pub struct Picked<T> {
+    balancer: SharedBalancer<T>,
+    target: Arc<T>,
+    token: Token,
+    outcome: Outcome,
+}
+
+impl<T> Picked<T> {
+    /// The id of the endpoint.
+    #[must_use]
+    pub const fn id(&self) -> EndpointId {
+        self.token.endpoint()
+    }
+
+    /// Ends the call.
+    pub fn finish(mut self, outcome: Outcome) {
+        self.outcome = outcome;
+    }
+}
+
+impl<T> Deref for Picked<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.target
+    }
+}
+
+impl<T> Drop for Picked<T> {
+    fn drop(&mut self) {
+        self.balancer.step(|state, now| state.balancer.finish(self.token.clone(), self.outcome, now));
+    }
+}

@@ -1,0 +1,435 @@
+//! Load balancing: picks an endpoint for each call, by one of six [strategies](Strategy), among those that are
+//! [healthy](super::health).
+//!
+//! ```
+//! use quorate::id::RequestId;
+//! use quorate::machine::{Effect, Input, Machine};
+//! use quorate::routing::Endpoint;
+//! use quorate::routing::balancer::{Balancer, Config, Notice, Outcome, Request};
+//! use quorate::time::Time;
+//!
+//! let mut balancer = Balancer::new(Config::default())?;
+//! balancer.update([Endpoint::new("a"), Endpoint::new("b").weight(2)], Time::ZERO)?;
+//!
+//! let pick = Request::Pick { id: RequestId(1), key: None, avoid: Vec::new() };
+//! let (mut balancer, mut effects) = balancer.stepped(Input::Request(pick), Time::ZERO, &[]);
+//! let Some(Effect::Notify { notice: Notice::Picked { token, .. }, .. }) = effects.pop() else { panic!() };
+//! assert_eq!(balancer.endpoint(token.endpoint()).map(|endpoint| &*endpoint.name), Some("b"));
+//!
+//! // The methods are the same steps, without requests and notices.
+//! assert!(balancer.finish(token.clone(), Outcome::Succeeded, Time(5_000)));
+//! assert!(!balancer.finish(token, Outcome::Succeeded, Time(6_000))); // a token ends once
+//! # Ok::<(), quorate::config::ConfigError>(())
+//! ```
+//!
+//! # Rules
+//! - **A pick returns a [`Token`], which ends once.** The calls in flight are exactly the tokens that have not ended.
+//! - **Endpoints change while calls are in flight.** An endpoint retains its id, load and health for as long as each update
+//!   names it. A removed endpoint receives no more calls, and is [draining](EndpointStatus::is_draining) until its last call
+//!   ends. If it is added again, it has a new [`EndpointId`], which the old calls do not affect.
+//! - **A pick and its end do not allocate**, except when more calls are in flight than ever before, or the eligible endpoints
+//!   change.
+//!
+//! | file | concern |
+//! |---|---|
+//! | `config.rs` | the strategies and their parameters |
+//! | `select.rs` | the choice of an endpoint; slow start |
+//! | `schedule.rs` | the smooth order of weighted turns |
+//! | `machine.rs` | requests and notices |
+
+mod config;
+mod machine;
+mod schedule;
+mod select;
+
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::fmt;
+
+use super::hashing::Placement;
+use super::health::Health;
+use super::math::decay;
+use super::{Endpoint, EndpointId, normalize};
+use crate::config::ConfigError;
+use crate::shared::Shared;
+use crate::time::{Time, nanos};
+
+pub use config::{Config, Strategy};
+pub use machine::{Notice, Request};
+
+/// The latency that is assumed before any call has ended, in nanoseconds.
+const INITIAL_LATENCY: u64 = 1_000_000;
+
+/// One call to one endpoint. Must be [finished](Balancer::finish), or it counts as load for ever.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[must_use = "a token counts as load until it ends"]
+pub struct Token {
+    endpoint: EndpointId,
+    slot: usize,
+    /// Distinguishes the calls that use one slot.
+    serial: u64,
+}
+
+impl Token {
+    /// The endpoint to call.
+    #[must_use]
+    pub const fn endpoint(&self) -> EndpointId {
+        self.endpoint
+    }
+}
+
+/// What a call has shown about its endpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[non_exhaustive]
+pub enum Outcome {
+    /// The endpoint works, even if it rejected the request.
+    Succeeded,
+    /// The endpoint failed. Counts towards its ejection, and as a slow call.
+    Failed,
+    /// The caller gave up. The time so far may raise the estimate of the latency. See also [`Config::hang_after`].
+    Cancelled,
+}
+
+/// Why no endpoint was picked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+pub enum Refusal {
+    /// There is no endpoint with a weight above 0.
+    NoEndpoints,
+    /// There are [`Config::max_in_flight`] calls.
+    Full,
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::NoEndpoints => "the balancer has no endpoint with a weight above 0",
+            Self::Full => "the balancer has max_in_flight calls: retry later, or raise it",
+        })
+    }
+}
+
+impl core::error::Error for Refusal {}
+
+/// The state of an endpoint, for operators.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[non_exhaustive]
+pub struct EndpointStatus {
+    /// Its id.
+    pub id: EndpointId,
+    /// Its name and parameters.
+    pub endpoint: Endpoint,
+    /// Its calls that have not ended.
+    pub in_flight: u32,
+    /// Whether it is up according to its checks.
+    pub is_up: bool,
+    /// Whether it is ejected for failed calls.
+    pub is_ejected: bool,
+    /// Whether it receives new calls.
+    pub is_eligible: bool,
+    /// Whether it was removed, and remains only for its calls in flight.
+    pub is_draining: bool,
+}
+
+/// A load balancer over a changing set of endpoints.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Balancer {
+    config: Config,
+    /// The rate at which estimates decay.
+    decay_rate: u64,
+    health: Health,
+    /// Sorted by id, like the endpoints of `health`. A *position* is an index into this.
+    entries: Vec<Entry>,
+    /// Removed endpoints with calls in flight.
+    draining: BTreeMap<EndpointId, Entry>,
+    next_id: EndpointId,
+    /// The positions of the eligible endpoints, in order.
+    eligible: Vec<usize>,
+    eligible_weight: u64,
+    /// One period of weighted turns, as positions. Empty if the strategy needs none.
+    schedule: Vec<u32>,
+    /// Counts the turns. A change of the endpoints does not reset it, which would favour the first ones.
+    turn: u64,
+    /// For [`Strategy::Hash`]: the ring, and the position of each of its endpoints.
+    ring: Option<Shared<(Placement, Vec<usize>)>>,
+    /// The end of the last slow start.
+    all_warm_at: Time,
+    /// Memory for the candidates of a pick; empty between picks.
+    scratch: Vec<usize>,
+    calls: Vec<Option<Call>>,
+    free_slots: Vec<usize>,
+    next_serial: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Entry {
+    id: EndpointId,
+    endpoint: Endpoint,
+    in_flight: u32,
+    is_eligible: bool,
+    /// The end of its slow start.
+    warm_at: Time,
+    /// The peak EWMA in nanoseconds, and the time of its latest sample.
+    latency: u64,
+    sampled: Time,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Call {
+    token: Token,
+    /// The position of the endpoint at the pick. An update may have changed it.
+    position: usize,
+    began: Time,
+}
+
+impl Balancer {
+    /// Creates a balancer without endpoints.
+    ///
+    /// # Errors
+    /// A field of `config` is invalid.
+    pub fn new(config: Config) -> Result<Self, ConfigError> {
+        config.validate()?;
+        Ok(Self {
+            config,
+            decay_rate: u64::MAX / nanos(config.half_life),
+            health: Health::new(config.health)?,
+            entries: Vec::new(),
+            draining: BTreeMap::new(),
+            next_id: EndpointId(0),
+            eligible: Vec::new(),
+            eligible_weight: 0,
+            schedule: Vec::new(),
+            turn: 0,
+            ring: None,
+            all_warm_at: Time::ZERO,
+            scratch: Vec::new(),
+            calls: Vec::new(),
+            free_slots: Vec::new(),
+            next_serial: 0,
+        })
+    }
+
+    /// Replaces the set of endpoints. Their order does not matter, and a repeated update changes nothing.
+    ///
+    /// # Errors
+    /// A name occurs twice, or the weights are too large for the [strategy](Strategy). Then nothing changes.
+    pub fn update(
+        &mut self,
+        endpoints: impl IntoIterator<Item = Endpoint>,
+        now: Time,
+    ) -> Result<(), ConfigError> {
+        let endpoints = normalize(endpoints)?;
+        let find = |entry: &Entry| endpoints.binary_search_by(|new| new.name.cmp(&entry.endpoint.name)).ok();
+        let is_unchanged = |entry: &Entry| find(entry).is_some_and(|at| endpoints[at] == entry.endpoint);
+        if endpoints.len() == self.entries.len() && self.entries.iter().all(is_unchanged) {
+            return Ok(());
+        }
+        if self.config.strategy.has_weighted_turns() {
+            schedule::check(&endpoints)?;
+        }
+        let ring = (self.config.strategy == Strategy::Hash)
+            .then(|| Placement::ring(endpoints.clone()))
+            .transpose()?;
+
+        // The position of each of `endpoints`. Retained entries stay in the order of their ids, and new ones follow.
+        let mut positions = alloc::vec![None; endpoints.len()];
+        for entry in core::mem::take(&mut self.entries) {
+            if let Some(at) = find(&entry) {
+                positions[at] = Some(self.entries.len());
+                self.entries.push(Entry { endpoint: endpoints[at].clone(), ..entry });
+            } else if entry.in_flight > 0 {
+                self.draining.insert(entry.id, Entry { is_eligible: false, ..entry });
+            }
+        }
+        self.health.poll(now);
+        let sum = self.entries.iter().fold(0, |sum: u64, entry| sum.saturating_add(entry.latency));
+        let latency = sum.checked_div(self.entries.len() as u64).unwrap_or(INITIAL_LATENCY);
+        let positions = positions
+            .into_iter()
+            .zip(endpoints)
+            .map(|(at, new)| at.unwrap_or_else(|| self.add(new, latency)));
+        let positions = positions.collect();
+        self.ring = ring.map(|ring| Shared(Arc::new((ring, positions))));
+        self.scratch.reserve(self.entries.len());
+        self.health.update(self.entries.iter().map(|entry| (entry.id, entry.endpoint.priority)), now);
+        self.adopt_eligible();
+        Ok(())
+    }
+
+    /// Picks the endpoint of a call.
+    ///
+    /// # Errors
+    /// [`Refusal`]. Bad health never causes one.
+    #[inline]
+    pub fn pick(&mut self, now: Time, choose: impl FnMut(u32) -> u32) -> Result<Token, Refusal> {
+        self.pick_for(None, &[], now, choose)
+    }
+
+    /// Picks the endpoint of a call with a `key` for [`Strategy::Hash`]. The endpoints in `avoid`, such as those of earlier
+    /// attempts, are picked only if no other is eligible.
+    ///
+    /// # Errors
+    /// As [`pick`](Self::pick).
+    #[inline]
+    pub fn pick_for(
+        &mut self,
+        key: Option<&[u8]>,
+        avoid: &[EndpointId],
+        now: Time,
+        mut choose: impl FnMut(u32) -> u32,
+    ) -> Result<Token, Refusal> {
+        self.poll(now);
+        if self.in_flight() >= self.config.max_in_flight {
+            return Err(Refusal::Full);
+        }
+        let position = self.select(key, avoid, &mut choose).ok_or(Refusal::NoEndpoints)?;
+        let entry = &mut self.entries[position];
+        entry.in_flight += 1;
+        let slot = self.free_slots.pop().unwrap_or_else(|| {
+            self.calls.push(None);
+            self.calls.len() - 1
+        });
+        let token = Token { endpoint: entry.id, slot, serial: self.next_serial };
+        self.next_serial = self.next_serial.wrapping_add(1);
+        self.calls[slot] = Some(Call { token: token.clone(), position, began: self.health.now() });
+        Ok(token)
+    }
+
+    /// Ends a call. Returns false, and changes nothing, if the token has ended before or was not issued here.
+    #[inline]
+    pub fn finish(&mut self, token: Token, outcome: Outcome, now: Time) -> bool {
+        let slot = self.calls.get_mut(token.slot);
+        let Some(call) = slot.and_then(|slot| slot.take_if(|call| call.token == token)) else { return false };
+        self.free_slots.push(token.slot);
+        self.poll(now);
+        let has_not_moved = self.entries.get(call.position).is_some_and(|entry| entry.id == token.endpoint);
+        match if has_not_moved { Some(call.position) } else { self.position(token.endpoint) } {
+            Some(position) => self.record(position, outcome, call.began),
+            None => self.drain(token.endpoint),
+        }
+        true
+    }
+
+    /// Records an active health check. The check of a removed endpoint changes nothing.
+    pub fn checked(&mut self, endpoint: EndpointId, passed: bool, now: Time) {
+        if self.health.checked(endpoint, passed, now) {
+            self.adopt_eligible();
+        }
+    }
+
+    /// Ends the ejections and the failback delay that are due. Each pick does this; call it before [`status`](Self::status).
+    #[inline]
+    pub fn poll(&mut self, now: Time) {
+        if self.health.poll(now) {
+            self.adopt_eligible();
+        }
+    }
+
+    /// The endpoint with this id, unless it was removed and has no calls.
+    #[must_use]
+    pub fn endpoint(&self, id: EndpointId) -> Option<&Endpoint> {
+        let entry = self.position(id).map(|at| &self.entries[at]).or_else(|| self.draining.get(&id));
+        entry.map(|entry| &entry.endpoint)
+    }
+
+    /// The state of the current endpoints by id, and then of the draining ones.
+    pub fn status(&self) -> impl Iterator<Item = EndpointStatus> {
+        self.entries.iter().chain(self.draining.values()).map(|entry| EndpointStatus {
+            id: entry.id,
+            endpoint: entry.endpoint.clone(),
+            in_flight: entry.in_flight,
+            is_up: self.health.is_up(entry.id),
+            is_ejected: self.health.is_ejected(entry.id),
+            is_eligible: entry.is_eligible,
+            is_draining: self.draining.contains_key(&entry.id),
+        })
+    }
+
+    /// The number of tokens that have not ended.
+    #[must_use]
+    #[inline]
+    pub fn in_flight(&self) -> u32 {
+        u32::try_from(self.calls.len() - self.free_slots.len()).unwrap_or(u32::MAX)
+    }
+
+    fn position(&self, id: EndpointId) -> Option<usize> {
+        self.entries.binary_search_by_key(&id, |entry| entry.id).ok()
+    }
+
+    /// Adds an endpoint with a new id, and returns its position.
+    fn add(&mut self, endpoint: Endpoint, latency: u64) -> usize {
+        let (id, sampled) = (self.next_id, self.health.now());
+        self.next_id.0 += 1;
+        let warm_at = Time::ZERO;
+        self.entries.push(Entry {
+            id,
+            endpoint,
+            in_flight: 0,
+            is_eligible: false,
+            warm_at,
+            latency,
+            sampled,
+        });
+        self.entries.len() - 1
+    }
+
+    #[inline]
+    fn record(&mut self, position: usize, outcome: Outcome, began: Time) {
+        let (now, entry) = (self.health.now(), &mut self.entries[position]);
+        entry.in_flight -= 1;
+        let has_hung = || self.config.hang_after.is_some_and(|limit| now.since(began) >= limit);
+        let outcome = if outcome == Outcome::Cancelled && has_hung() { Outcome::Failed } else { outcome };
+        // An endpoint that fails at once must not look fast.
+        let least = if outcome == Outcome::Failed { nanos(self.config.failure_latency) } else { 0 };
+        let sample = (now.0 - began.0).max(least);
+        // A cancelled call shows only that the latency is at least its time.
+        if outcome != Outcome::Cancelled || sample > entry.latency {
+            let excess =
+                decay(entry.latency.saturating_sub(sample), now.0 - entry.sampled.0, self.decay_rate);
+            (entry.latency, entry.sampled) = (sample + excess, now);
+        }
+        if outcome != Outcome::Cancelled && self.health.called_at(position, outcome == Outcome::Succeeded) {
+            self.adopt_eligible();
+        }
+    }
+
+    fn drain(&mut self, id: EndpointId) {
+        let Some(entry) = self.draining.get_mut(&id) else { return };
+        entry.in_flight -= 1;
+        if entry.in_flight == 0 {
+            self.draining.remove(&id);
+        }
+    }
+
+    /// Rebuilds what depends on the eligible endpoints, and begins the slow start of those that have become eligible.
+    fn adopt_eligible(&mut self) {
+        // The first endpoints have no others to take their share.
+        let warm_at = if self.eligible.is_empty() {
+            Time::ZERO
+        } else {
+            self.health.now().after(self.config.slow_start)
+        };
+        self.eligible.clear();
+        for (position, (entry, is_eligible)) in
+            self.entries.iter_mut().zip(self.health.eligibility()).enumerate()
+        {
+            if is_eligible && !entry.is_eligible {
+                (entry.warm_at, self.all_warm_at) = (warm_at, warm_at);
+            }
+            entry.is_eligible = is_eligible;
+            self.eligible.extend(is_eligible.then_some(position));
+        }
+        let weights = self.eligible.iter().map(|at| (*at, self.entries[*at].endpoint.weight));
+        self.eligible_weight = weights.clone().map(|(_, weight)| u64::from(weight)).sum();
+        if self.config.strategy.has_weighted_turns() {
+            self.schedule = schedule::lay_out(weights);
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! One period of smooth weighted round robin. It is laid out once, so a pick takes constant time.
+//!
+//! This is proportionate-fair scheduling (Baruah et al. 1996). Turn `k` of an endpoint with the share `s` may not come before
+//! pick `k / s`, and must come before pick `(k + 1) / s`. Taking the earliest deadline first meets all these windows, so no
+//! endpoint is ever a whole pick from its share.
+#![allow(clippy::cast_possible_truncation, reason = "MAX_PERIOD bounds positions and turns")]
+
+use alloc::collections::BinaryHeap;
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+
+use crate::config::{ConfigError, require};
+use crate::routing::Endpoint;
+
+const MAX_PERIOD: u64 = 1 << 20;
+
+/// Checks that the period is short enough. The period of a subset is never longer.
+pub(super) fn check(endpoints: &[Endpoint]) -> Result<(), ConfigError> {
+    let (_, period) = reduce(endpoints.iter().map(|endpoint| endpoint.weight));
+    require!(
+        period <= MAX_PERIOD,
+        "weight",
+        "adds up to {period}: scale the weights down to at most {MAX_PERIOD}"
+    );
+    Ok(())
+}
+
+/// The position for each pick of a period, from pairs of a position and a weight above 0.
+pub(super) fn lay_out(weights: impl Iterator<Item = (usize, u32)> + Clone) -> Vec<u32> {
+    let (divisor, period) = reduce(weights.clone().map(|(_, weight)| weight));
+    // Both heaps hold the next turn of an endpoint: by its first pick, or by its deadline.
+    let mut early: BinaryHeap<_> =
+        weights.map(|(at, weight)| Reverse((0, at as u32, 0, u64::from(weight / divisor)))).collect();
+    let (mut due, mut schedule) = (BinaryHeap::new(), Vec::with_capacity(period as usize));
+    for pick in 0..period {
+        while let Some(&Reverse((_, at, turn, weight))) = early.peek().filter(|next| next.0.0 <= pick) {
+            early.pop();
+            due.push(Reverse((u64::div_ceil((turn + 1) * period, weight), at, turn, weight)));
+        }
+        let Some(Reverse((_, at, turn, weight))) = due.pop() else { break };
+        schedule.push(at);
+        early.push(Reverse(((turn + 1) * period / weight, at, turn + 1, weight)));
+    }
+    schedule
+}
+
+/// The greatest common divisor of the weights, and their sum divided by it.
+fn reduce(weights: impl Iterator<Item = u32>) -> (u32, u64) {
+    let (mut divisor, mut sum) = (0, 0);
+    for mut weight in weights {
+        sum += u64::from(weight);
+        while weight > 0 {
+            (divisor, weight) = (weight, divisor % weight);
+        }
+    }
+    (divisor, sum / u64::from(divisor.max(1)))
+}

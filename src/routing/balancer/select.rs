@@ -1,0 +1,170 @@
+//! The choice of an endpoint: first the candidates, then the strategy among them.
+
+use core::cmp::Ordering;
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{Balancer, Entry, Strategy};
+use crate::routing::EndpointId;
+use crate::routing::hashing::LoadBound;
+use crate::routing::math::decay;
+use crate::time::nanos;
+
+/// Slow start advances in this many steps. An endpoint begins at the first one, so it receives calls at once.
+const WARMTH_STEPS: u32 = 10;
+
+impl Balancer {
+    /// The position of the endpoint for a call; `None` only if none is eligible.
+    #[inline]
+    pub(super) fn select(
+        &mut self,
+        key: Option<&[u8]>,
+        avoid: &[EndpointId],
+        choose: &mut impl FnMut(u32) -> u32,
+    ) -> Option<usize> {
+        if self.eligible.is_empty() {
+            return None;
+        }
+        let key = key.filter(|_| self.config.strategy == Strategy::Hash);
+        if !avoid.is_empty() || self.health.now() < self.all_warm_at {
+            self.narrow(key, avoid, choose);
+        }
+        let position = match (self.config.strategy, key) {
+            (_, Some(key)) => self.by_hash(key),
+            (Strategy::PeakEwma, _) => Some(self.better_of_two(choose)),
+            (Strategy::Random, _) => self.at_random(choose),
+            (Strategy::LeastConnections, _) => self.least_loaded(choose),
+            (Strategy::RoundRobin | Strategy::SmoothWeights | Strategy::Hash, _) => self.next_turn(),
+        };
+        self.scratch.clear();
+        position
+    }
+
+    /// Puts the eligible endpoints into `scratch` that are not avoided and, if there are such, warm enough for this pick.
+    fn narrow(&mut self, key: Option<&[u8]>, avoid: &[EndpointId], choose: &mut impl FnMut(u32) -> u32) {
+        let (now, entries) = (self.health.now(), &self.entries);
+        self.scratch.extend(self.eligible.iter().filter(|at| !avoid.contains(&entries[**at].id)));
+        if now < self.all_warm_at {
+            // A key always draws the same step, so it moves to a warming endpoint once.
+            let step = key.map_or_else(|| choose(WARMTH_STEPS).into(), xxh3_64) % u64::from(WARMTH_STEPS);
+            let most_left = nanos(self.config.slow_start) / u64::from(WARMTH_STEPS);
+            let most_left = most_left * (u64::from(WARMTH_STEPS) - step);
+            let is_warm = |at: &usize| step == 0 || nanos(entries[*at].warm_at.since(now)) <= most_left;
+            if self.scratch.iter().any(is_warm) {
+                self.scratch.retain(is_warm);
+            }
+        }
+    }
+
+    /// The positions that this pick chooses from, in order. Never empty.
+    #[inline]
+    fn candidates(&self) -> &[usize] {
+        if self.scratch.is_empty() { &self.eligible } else { &self.scratch }
+    }
+
+    /// Whether the eligible endpoint at `position` is a candidate.
+    #[inline]
+    fn is_candidate(&self, position: usize) -> bool {
+        self.scratch.is_empty() || self.scratch.binary_search(&position).is_ok()
+    }
+
+    #[inline]
+    fn candidate_weight(&self) -> u64 {
+        let weights = self.scratch.iter().map(|at| u64::from(self.entries[*at].endpoint.weight));
+        if self.scratch.is_empty() { self.eligible_weight } else { weights.sum() }
+    }
+
+    /// Skips the turns of other endpoints than the candidates, so no neighbour inherits them.
+    #[inline]
+    fn next_turn(&mut self) -> Option<usize> {
+        let is_weighted = !self.schedule.is_empty();
+        let period = if is_weighted { self.schedule.len() } else { self.eligible.len() };
+        for _ in 0..period {
+            let at = usize::try_from(self.turn % period as u64).ok()?;
+            self.turn = self.turn.wrapping_add(1);
+            let position = if is_weighted { self.schedule[at] as usize } else { self.eligible[at] };
+            if self.is_candidate(position) {
+                return Some(position);
+            }
+        }
+        None
+    }
+
+    #[inline]
+    fn at_random(&self, choose: &mut impl FnMut(u32) -> u32) -> Option<usize> {
+        let mut turns = self.schedule.iter().map(|at| *at as usize);
+        if self.scratch.is_empty() {
+            return turns.nth(below(self.schedule.len(), choose));
+        }
+        one_of(turns.filter(|at| self.is_candidate(*at)), choose)
+    }
+
+    /// A tie goes to the endpoint whose turn it is, so an idle balancer follows the weights.
+    fn least_loaded(&mut self, choose: &mut impl FnMut(u32) -> u32) -> Option<usize> {
+        let turn = self.next_turn()?;
+        let compare = |one: &usize, other: &usize| {
+            let (one, other) = (&self.entries[*one], &self.entries[*other]);
+            let product = |of: &Entry, by: &Entry| u64::from(of.in_flight) * u64::from(by.endpoint.weight);
+            product(one, other).cmp(&product(other, one))
+        };
+        if self.entries[turn].in_flight == 0 {
+            return Some(turn);
+        }
+        let least = self.candidates().iter().copied().min_by(compare)?;
+        let is_least = |at: &usize| compare(at, &least) == Ordering::Equal;
+        if is_least(&turn) {
+            Some(turn)
+        } else {
+            one_of(self.candidates().iter().copied().filter(is_least), choose)
+        }
+    }
+
+    #[inline]
+    fn better_of_two(&self, choose: &mut impl FnMut(u32) -> u32) -> usize {
+        let candidates = self.candidates();
+        if let [only] = candidates {
+            return *only;
+        }
+        let (first, second) = (below(candidates.len(), choose), below(candidates.len() - 1, choose));
+        let (first, second) = (candidates[first], candidates[second + usize::from(second >= first)]);
+        let cost = |of: usize, by: usize| {
+            let entry = &self.entries[of];
+            // The estimate of an idle endpoint decays, so it is tried again. That of an endpoint that hangs does not.
+            let idle = if entry.in_flight == 0 { self.health.now().0 - entry.sampled.0 } else { 0 };
+            let latency = decay(entry.latency, idle, self.decay_rate).max(1);
+            u128::from(latency)
+                * u128::from((u64::from(entry.in_flight) + 1) * u64::from(self.entries[by].endpoint.weight))
+        };
+        if cost(second, first) < cost(first, second) { second } else { first }
+    }
+
+    #[inline]
+    fn by_hash(&self, key: &[u8]) -> Option<usize> {
+        let (ring, positions) = self.ring.as_deref()?;
+        let bound = self.config.max_load_percent.map(|percent| LoadBound {
+            percent,
+            total_load: self.in_flight(),
+            total_weight: self.candidate_weight(),
+        });
+        let found = ring.first(key, |at| {
+            let entry = &self.entries[positions[at]];
+            entry.is_eligible
+                && self.is_candidate(positions[at])
+                && bound.as_ref().is_none_or(|bound| bound.has_room(entry.in_flight, entry.endpoint.weight))
+        });
+        found.map(|at| positions[at])
+    }
+}
+
+/// A random number below `count`, even if `choose` returns a larger one.
+#[inline]
+fn below(count: usize, choose: &mut impl FnMut(u32) -> u32) -> usize {
+    (choose(u32::try_from(count).unwrap_or(u32::MAX)) as usize).min(count.saturating_sub(1))
+}
+
+fn one_of(
+    mut all: impl Iterator<Item = usize> + Clone,
+    choose: &mut impl FnMut(u32) -> u32,
+) -> Option<usize> {
+    all.nth(below(all.clone().count(), choose))
+}
