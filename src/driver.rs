@@ -66,6 +66,8 @@ mod peer;
 mod peers;
 mod redb_store;
 mod rng;
+#[cfg(feature = "routing")]
+pub mod routing;
 #[cfg(feature = "rpc")]
 pub mod rpc;
 mod runtime;

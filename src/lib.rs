@@ -24,6 +24,7 @@
 //! | causality: Lamport, vector and hybrid logical clocks | [`clock`] |
 //! | admission control: circuit breaker, bulkhead, rate limiter, retries, hedging, backpressure | [`resilience`] |
 //! | request-response (RPC): deadlines, cancellation, retries that run at most once | [`rpc`], `driver::rpc` |
+//! | consistent hashing, load balancing, health checks, failover, single-flight caching | `routing`, `driver::routing` (feature `routing`) |
 //! | the contract of every state machine: inputs and effects | [`machine`] |
 //! | your own event loop: write-ahead ordering, group commit, timers | [`ledger`] |
 //! | durable state and crash recovery | [`durable`] |
@@ -157,6 +158,7 @@
 //! Features are additive: none changes existing behaviour.
 //! - `raft`, `commit`, `saga`, `resilience`, `crdt`, `rpc`: the families of protocols, all enabled by default. [`commit_on_raft`]
 //!   and [`saga_on_raft`] need both of their families, and `wire`. `crdt` brings the logical clocks as well.
+//! - `routing`: one more family, also `no_std`. It is not enabled by default, because it depends on two hash functions.
 //! - `std`: the driver, with threads, TCP and an embedded store. Enables `wire`.
 //! - `tokio`: the same driver on the tasks and sockets of tokio. Enables `std`.
 //! - `tower`: admission control as a `tower::Layer`. Enables `resilience` and `tokio`.
@@ -215,6 +217,8 @@ pub mod raft;
 pub mod replicated;
 #[cfg(feature = "resilience")]
 pub mod resilience;
+#[cfg(feature = "routing")]
+pub mod routing;
 #[cfg(feature = "rpc")]
 pub mod rpc;
 mod run;
@@ -224,7 +228,14 @@ pub mod saga;
 pub mod saga_on_raft;
 #[cfg(feature = "serde")]
 mod serial;
-#[cfg(any(feature = "commit", feature = "crdt", feature = "raft", feature = "rpc", feature = "saga"))]
+#[cfg(any(
+    feature = "commit",
+    feature = "crdt",
+    feature = "raft",
+    feature = "routing",
+    feature = "rpc",
+    feature = "saga"
+))]
 mod shared;
 #[cfg(feature = "testing")]
 pub mod testing;
