@@ -285,7 +285,8 @@ impl Health {
             let (healthy, all) = &mut groups[usize::from(member.priority)];
             (*healthy, *all) = (*healthy + u64::from(member.is_healthy()), *all + 1);
         }
-        for (group, (healthy, all)) in (0..=u8::MAX).zip(groups) {
+        let known = self.members.iter().map(|member| member.priority).chain(self.ready.iter().map(|of| of.0));
+        for (group, (healthy, all)) in (0..=known.max().unwrap_or(0)).zip(groups) {
             let is_ready = healthy > 0 && healthy * 100 >= all * u64::from(self.config.min_healthy_percent);
             match self.ready.binary_search_by_key(&group, |(group, _)| *group) {
                 Err(at) if is_ready => self.ready.insert(at, (group, now.after(self.config.failback_delay))),
