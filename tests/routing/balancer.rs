@@ -1,0 +1,171 @@
+//! The distribution of calls over long runs, which the small worlds of the model cannot show; and the pure parts of the cache.
+
+use std::time::Duration;
+
+use proptest::prelude::{ProptestConfig, prop, prop_assert, proptest};
+use quorate::routing::balancer::Strategy::{
+    self, Hash, LeastConnections, PeakEwma, Random, RoundRobin, SmoothWeights,
+};
+use quorate::routing::balancer::{Balancer, Config, Outcome, Refusal};
+use quorate::routing::{EndpointId, flights};
+use quorate::time::Time;
+
+use crate::{dice, weighted};
+
+const ALL: [Strategy; 6] = [RoundRobin, SmoothWeights, Random, LeastConnections, PeakEwma, Hash];
+const MILLI: Duration = Duration::from_millis(1);
+
+fn balancer(strategy: Strategy, weights: &[u32], change: fn(&mut Config)) -> Balancer {
+    let mut config = Config::default();
+    config.strategy = strategy;
+    change(&mut config);
+    let mut balancer = Balancer::new(config).unwrap();
+    balancer.update(weighted(weights), Time::ZERO).unwrap();
+    balancer
+}
+
+fn second(seconds: u64) -> Time {
+    Time::ZERO.after(Duration::from_secs(seconds))
+}
+
+/// Makes 3,000 calls, one after the other, and counts those of each id.
+fn run(balancer: &mut Balancer, mut now: Time, call: impl Fn(u64) -> (Duration, Outcome)) -> [u32; 4] {
+    let (mut counts, mut dice) = ([0; 4], dice());
+    for key in 0..3000_u32 {
+        let token = balancer.pick_for(Some(&key.to_be_bytes()), &[], now, &mut dice).unwrap();
+        counts[usize::try_from(token.endpoint().0).unwrap()] += 1;
+        let (took, outcome) = call(token.endpoint().0);
+        now = now.after(took);
+        assert!(balancer.finish(token, outcome, now));
+    }
+    counts
+}
+
+fn instant(_: u64) -> (Duration, Outcome) {
+    (Duration::ZERO, Outcome::Succeeded)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn smooth_weights_stay_within_one_pick(weights in prop::collection::vec(1..40_u32, 1..10)) {
+        let (mut balancer, total) = (balancer(SmoothWeights, &weights, |_| {}), weights.iter().sum::<u32>());
+        let mut counts = vec![0_u32; weights.len()];
+        for picks in 1..=2 * total {
+            counts[usize::try_from(balancer.pick(Time::ZERO, |_| 0).unwrap().endpoint().0).unwrap()] += 1;
+            prop_assert!(counts.iter().zip(&weights).all(|(count, weight)| (count * total).abs_diff(picks * weight) < total));
+        }
+    }
+}
+
+#[test]
+fn idle_strategies_follow_the_weights() {
+    for strategy in [SmoothWeights, Random, LeastConnections, Hash] {
+        let counts = run(&mut balancer(strategy, &[1, 2, 3], |_| {}), Time::ZERO, instant);
+        assert!(
+            counts.iter().zip([500, 1000, 1500]).all(|(count, share)| count.abs_diff(share) < 150),
+            "{counts:?}"
+        );
+    }
+}
+
+#[test]
+fn the_neighbour_of_a_sick_endpoint_gets_no_more() {
+    for strategy in ALL {
+        let mut balancer = balancer(strategy, &[1; 4], |config| config.health.fall = 1);
+        balancer.checked(EndpointId(3), false, Time::ZERO);
+        let counts = run(&mut balancer, Time::ZERO, |_| (MILLI, Outcome::Succeeded));
+        assert!(
+            counts[..3].iter().all(|count| (800..1200).contains(count)) && counts[3] == 0,
+            "{strategy:?} {counts:?}"
+        );
+    }
+}
+
+#[test]
+fn fast_failures_attract_no_calls() {
+    let mut balancer = balancer(PeakEwma, &[1; 3], |config| config.health.eject_after = 0);
+    let call = |id| if id == 0 { (Duration::ZERO, Outcome::Failed) } else { (MILLI, Outcome::Succeeded) };
+    assert!(run(&mut balancer, Time::ZERO, call)[0] < 5);
+    // The estimate decays, so the endpoint receives calls again once it works.
+    assert!(run(&mut balancer, second(200), |_| (MILLI, Outcome::Succeeded))[0] > 500);
+}
+
+#[test]
+fn two_choices_avoid_the_slowest_without_a_herd() {
+    let mut balancer = balancer(PeakEwma, &[1; 4], |_| {});
+    let counts = run(&mut balancer, Time::ZERO, |id| (MILLI * (1 << id), Outcome::Succeeded));
+    assert!(counts[0] < 1700 && counts[1] > 800 && counts[3] < 50, "{counts:?}");
+}
+
+#[test]
+fn slow_start_raises_the_share_gradually() {
+    for strategy in [RoundRobin, SmoothWeights, Random, LeastConnections, Hash] {
+        let mut balancer = balancer(strategy, &[1; 3], |config| config.slow_start = Duration::from_secs(10));
+        balancer.update(weighted(&[1; 4]), second(1)).unwrap();
+        let [cold, half, warm] = [1, 6, 11].map(|now| run(&mut balancer, second(now), instant)[3]);
+        assert!(
+            (30..150).contains(&cold) && (300..600).contains(&half) && warm > 620,
+            "{strategy:?} {cold} {half} {warm}"
+        );
+    }
+}
+
+#[test]
+fn an_endpoint_that_hangs_is_ejected_for_longer_each_time() {
+    let mut balancer = balancer(RoundRobin, &[1; 2], |config| config.health.eject_after = 1);
+    let is_ejected = |balancer: &mut Balancer, now| {
+        balancer.poll(second(now));
+        balancer.status().next().unwrap().is_ejected
+    };
+    for (began, ended, returns) in [(0, 1, 1), (1, 6, 16), (16, 21, 41), (400, 405, 415)] {
+        let token = balancer.pick_for(None, &[EndpointId(1)], second(began), |_| 0).unwrap();
+        balancer.finish(token, Outcome::Cancelled, second(ended));
+        assert!(returns == ended || is_ejected(&mut balancer, returns - 1), "{returns}");
+        assert!(!is_ejected(&mut balancer, returns), "{returns}");
+    }
+}
+
+#[test]
+fn limits_and_bad_updates_change_nothing() {
+    let mut balancer = balancer(SmoothWeights, &[1], |config| config.max_in_flight = 1);
+    let _token = balancer.pick(Time::ZERO, |_| 0).unwrap();
+    let before = balancer.clone();
+    assert_eq!(balancer.pick(Time::ZERO, |_| 0), Err(Refusal::Full));
+    assert_eq!(balancer.update(weighted(&[1, u32::MAX]), Time::ZERO).unwrap_err().field, "weight");
+    assert_eq!(balancer, before);
+}
+
+#[test]
+fn a_pick_and_its_end_do_not_allocate() {
+    for strategy in ALL {
+        let mut balancer = balancer(strategy, &[1, 2, 3], |config| config.slow_start = MILLI);
+        balancer.update(weighted(&[1, 2, 3, 4]), Time::ZERO).unwrap();
+        run(&mut balancer, Time::ZERO, instant);
+        let used = allocation_counter::measure(|| {
+            run(&mut balancer, Time::ZERO, |_| (MILLI / 100, Outcome::Succeeded));
+        });
+        assert_eq!(used.count_total, 0, "{strategy:?}");
+    }
+}
+
+#[cfg(feature = "serde")]
+#[test]
+fn a_file_names_only_what_differs() {
+    let config: Config = toml::from_str("strategy = 'least_connections'\n[health]\nfall = 1").unwrap();
+    assert_eq!((config.strategy, config.health.fall, config.health.rise), (LeastConnections, 1, 2));
+    assert!(toml::from_str::<Config>("[health]\nfal = 1").is_err());
+    assert_eq!(toml::from_str("name = '10.0.0.0:80'").ok(), weighted(&[1]).pop());
+}
+
+#[test]
+fn early_refresh_grows_exponentially_towards_the_expiry() {
+    let (config, mut dice) = (flights::Config::default(), dice());
+    let entry = flights::Entry::new(Some(()), second(60), Duration::from_secs(1));
+    for (now, expected) in [(0, 0), (57, 498), (58, 1353), (59, 3679)] {
+        let refreshes = (0..10_000)
+            .filter(|_| config.freshness(&entry, second(now), &mut dice) == flights::Freshness::Refresh);
+        assert!(refreshes.count().abs_diff(expected) <= expected / 10, "{now}");
+    }
+}
