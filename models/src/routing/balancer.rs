@@ -1,0 +1,207 @@
+//! The callers of a load balancer, and its properties.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate::id::RequestId;
+use quorate::routing::balancer::{
+    Balancer, Config, EndpointStatus, Notice, Outcome, Request, Strategy, Token,
+};
+use quorate::routing::{Endpoint, EndpointId};
+use quorate::time::Time;
+use serde::{Deserialize, Serialize};
+
+use super::spec::{self, RoutingSpec};
+use quorate_check::spec::{Property, ensure};
+
+pub use super::worlds::balancer as protocol;
+
+const IN_FLIGHT: &str = "the calls in flight are the tokens that have not ended";
+const ONCE: &str = "a token ends once";
+const GENERATION: &str = "an id names one generation of one endpoint";
+const ISOLATED: &str = "a call affects only the health of its own endpoint";
+const ELIGIBLE: &str = "a pick goes to an eligible endpoint that is not avoided";
+const REFUSED: &str = "a pick is refused only without endpoints or at the limit";
+const SHARES: &str = "shares stay within one pick of the weights";
+const LOAD: &str = "a pick respects the loads";
+const TRAFFIC: &str = "an endpoint in slow start receives calls";
+pub(super) const ALWAYS: &[&str] =
+    &[IN_FLIGHT, ONCE, GENERATION, ISOLATED, ELIGIBLE, REFUSED, SHARES, LOAD, TRAFFIC];
+
+pub(super) fn sometimes() -> Property<RoutingSpec> {
+    Property::sometimes("a call outlives its endpoint", |world| {
+        let history = &world.history().balancer;
+        history.tokens.iter().any(|(token, name)| history.current.get(name) != Some(&token.endpoint()))
+    })
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Setup {
+    pub(super) config: Config,
+    /// The sets of endpoints that updates choose from. The first update has the first.
+    pub(super) sets: Vec<Vec<Endpoint>>,
+    pub(super) picks: u64,
+    pub(super) updates: u64,
+    pub(super) checks: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct History {
+    /// The open calls, with the name that their endpoint had at the pick.
+    tokens: Vec<(Token, Arc<str>)>,
+    ended: Option<Token>,
+    current: BTreeMap<Arc<str>, EndpointId>,
+    highest_id: Option<EndpointId>,
+    /// The picks of each endpoint, while no turn was skipped and nothing has changed.
+    shares: Option<BTreeMap<EndpointId, u64>>,
+    picks: u64,
+    updates: u64,
+    checks: u64,
+}
+
+impl History {
+    pub(super) fn requests(&self, setup: &Setup) -> Vec<Request> {
+        let sets = if self.updates == 0 { 1 } else { usize::MAX };
+        let sets = setup.sets.iter().take(sets).filter(|_| self.updates < setup.updates);
+        let mut requests: Vec<_> = sets.cloned().map(Request::Update).collect();
+        if self.updates > 0 && self.picks < setup.picks {
+            let key = (setup.config.strategy == Strategy::Hash).then(|| vec![7]);
+            let pick = |avoid| Request::Pick { id: RequestId(0), key: key.clone(), avoid };
+            requests.push(pick(Vec::new()));
+            requests.extend(self.ended.as_ref().map(|token| pick(vec![token.endpoint()])));
+        }
+        for token in self.tokens.iter().map(|(token, _)| token).chain(&self.ended) {
+            let ends = [Outcome::Succeeded, Outcome::Failed, Outcome::Cancelled];
+            requests.extend(ends.map(|outcome| Request::Finish { token: token.clone(), outcome }));
+        }
+        for &endpoint in self.current.values().filter(|_| self.checks < setup.checks) {
+            requests.extend([true, false].map(|passed| Request::Checked { endpoint, passed }));
+        }
+        requests
+    }
+
+    pub(super) fn next_end(&self) -> Option<Request> {
+        self.tokens
+            .first()
+            .map(|(token, _)| Request::Finish { token: token.clone(), outcome: Outcome::Succeeded })
+    }
+
+    pub(super) fn observe(
+        &mut self,
+        setup: &Setup,
+        request: &Request,
+        notice: Option<&spec::Notice>,
+        [before, after]: [&Balancer; 2],
+        reading: Time,
+    ) -> Result<(), &'static str> {
+        let status: Vec<_> = after.status().collect();
+        let eligible = |balancer: &Balancer| balancer.status().map(|of| of.is_eligible).collect::<Vec<_>>();
+        if eligible(before) != eligible(after) {
+            self.shares = None;
+        }
+        match (request, notice) {
+            (Request::Update(endpoints), _) => self.updated(endpoints, &status)?,
+            (Request::Pick { avoid, .. }, Some(spec::Notice::Balancer(Notice::Picked { token, .. }))) => {
+                self.picked(&setup.config, token, avoid, &status)?;
+            }
+            (Request::Pick { .. }, _) => {
+                ensure(
+                    self.current.is_empty() || self.tokens.len() >= setup.config.max_in_flight as usize,
+                    REFUSED,
+                )?;
+            }
+            (Request::Finish { token, .. }, refusal) => {
+                let held = self.tokens.iter().position(|(held, _)| held == token);
+                ensure(held.is_some() == refusal.is_none() && (held.is_some() || before == after), ONCE)?;
+                self.ended = held.map(|at| self.tokens.remove(at).0).or(self.ended.take());
+                let was_ejected = |id| before.status().any(|of| of.id == id && of.is_ejected);
+                let mut others = status.iter().filter(|of| of.id != token.endpoint());
+                ensure(others.all(|of| !of.is_ejected || was_ejected(of.id)), ISOLATED)?;
+            }
+            _ => self.checks += 1,
+        }
+        for (token, name) in &self.tokens {
+            ensure(
+                after.endpoint(token.endpoint()).is_some_and(|endpoint| endpoint.name == *name),
+                GENERATION,
+            )?;
+        }
+        let calls = |id| self.tokens.iter().filter(|(token, _)| token.endpoint() == id).count();
+        let is_exact = |of: &EndpointStatus| {
+            of.in_flight as usize == calls(of.id) && (of.in_flight > 0 || !of.is_draining)
+        };
+        ensure(status.iter().all(is_exact) && after.in_flight() as usize == self.tokens.len(), IN_FLIGHT)?;
+        let warms_up = setup.config.strategy == Strategy::SmoothWeights && !setup.config.slow_start.is_zero();
+        ensure(!warms_up || reaches_all(after, reading), TRAFFIC)
+    }
+
+    fn updated(&mut self, endpoints: &[Endpoint], status: &[EndpointStatus]) -> Result<(), &'static str> {
+        (self.shares, self.updates) = ((self.picks == 0).then(BTreeMap::new), self.updates + 1);
+        let current = status.iter().filter(|of| !of.is_draining);
+        let wanted = endpoints.iter().filter(|endpoint| endpoint.weight > 0);
+        ensure(current.clone().count() == wanted.count(), GENERATION)?;
+        for of in current.clone() {
+            let is_right =
+                self.current.get(&of.endpoint.name).map_or(Some(of.id) > self.highest_id, |id| *id == of.id);
+            ensure(is_right && endpoints.contains(&of.endpoint), GENERATION)?;
+        }
+        self.current = current.map(|of| (Arc::clone(&of.endpoint.name), of.id)).collect();
+        self.highest_id = self.highest_id.max(self.current.values().max().copied());
+        Ok(())
+    }
+
+    fn picked(
+        &mut self,
+        config: &Config,
+        token: &Token,
+        avoid: &[EndpointId],
+        status: &[EndpointStatus],
+    ) -> Result<(), &'static str> {
+        let mut candidates: Vec<_> = status.iter().filter(|of| of.is_eligible && !of.is_draining).collect();
+        if candidates.iter().any(|of| !avoid.contains(&of.id)) {
+            candidates.retain(|of| !avoid.contains(&of.id));
+        }
+        let picked = *candidates.iter().find(|of| of.id == token.endpoint()).ok_or(ELIGIBLE)?;
+        self.tokens.push((token.clone(), Arc::clone(&picked.endpoint.name)));
+        self.picks += 1;
+        // Slow start leaves out candidates, which the remaining properties do not allow for.
+        if !config.slow_start.is_zero() {
+            return Ok(());
+        }
+        let weight = |of: &EndpointStatus| u64::from(of.endpoint.weight);
+        let (total, load): (u64, _) =
+            (candidates.iter().map(|of| weight(of)).sum(), u64::from(picked.in_flight) - 1);
+        self.shares = self.shares.take().filter(|_| avoid.is_empty());
+        match (config.strategy, config.max_load_percent, &mut self.shares) {
+            (Strategy::SmoothWeights, _, Some(shares)) => {
+                *shares.entry(picked.id).or_default() += 1;
+                let error = |of: &EndpointStatus| {
+                    (shares.get(&of.id).unwrap_or(&0) * total).abs_diff(self.picks * weight(of))
+                };
+                ensure(candidates.iter().all(|of| error(of) < total), SHARES)
+            }
+            (Strategy::LeastConnections, ..) => ensure(
+                candidates.iter().all(|of| load * weight(of) <= u64::from(of.in_flight) * weight(picked)),
+                LOAD,
+            ),
+            (Strategy::Hash, Some(percent), _) => {
+                let share = self.tokens.len() as u64 * weight(picked) * u64::from(percent);
+                ensure(load < share.div_ceil(total * 100), LOAD)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Whether one period of turns reaches every eligible endpoint, with the lowest random numbers.
+fn reaches_all(balancer: &Balancer, reading: Time) -> bool {
+    let mut balancer = balancer.clone();
+    balancer.poll(reading);
+    let mut missing: Vec<_> = balancer.status().filter(|of| of.is_eligible).collect();
+    for _ in 0..missing.iter().map(|of| of.endpoint.weight).sum() {
+        let Ok(token) = balancer.pick(reading, |_| 0) else { return true };
+        missing.retain(|of| of.id != token.endpoint());
+        balancer.finish(token, Outcome::Succeeded, reading);
+    }
+    missing.is_empty()
+}
