@@ -273,6 +273,10 @@ mod manual {
     #[doc = include_str!("../docs/admission.md")]
     mod admission {}
 
+    #[cfg(all(feature = "routing", feature = "std"))]
+    #[doc = include_str!("../docs/routing.md")]
+    mod routing {}
+
     #[cfg(all(feature = "rpc", feature = "std"))]
     #[doc = include_str!("../docs/calls.md")]
     mod calls {}

@@ -8,6 +8,8 @@ mod layers;
 mod nodes;
 mod raft;
 mod resilience;
+#[cfg(feature = "routing")]
+mod routing;
 mod rpc;
 mod saga;
 
@@ -25,6 +27,8 @@ fn main() {
     }
     #[cfg(feature = "wire")]
     layers::all(&mut criterion);
+    #[cfg(feature = "routing")]
+    routing::all(&mut criterion);
     criterion.final_summary();
 }
 

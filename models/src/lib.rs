@@ -12,6 +12,7 @@
 //! | [`saga`], [`choreography`] | sagas with an orchestrator, and without |
 //! | [`breaker`], [`policy`] | the circuit breaker; its composition with bulkhead, rate limit and retries |
 //! | [`crdt`] | replicated data types (CRDTs) |
+//! | [`routing`] | load balancing, health and failover, cache flights |
 //! | [`rpc`] | request-response |
 //! | [`three_phase`] | three-phase commit: a counterexample, which must violate its property |
 //! | [`targets`] | the fuzz targets of all of them |
@@ -39,6 +40,8 @@ pub mod raft;
 pub mod replicated;
 #[cfg(any(feature = "choreography", feature = "saga"))]
 mod request_id;
+#[cfg(feature = "routing")]
+pub mod routing;
 #[cfg(feature = "rpc")]
 pub mod rpc;
 #[cfg(feature = "saga")]
@@ -50,6 +53,9 @@ pub mod tcc;
 pub mod three_phase;
 
 use quorate_check::cli::Registry;
+
+#[cfg(feature = "routing")]
+pub use routing::{balancer, flights, health};
 
 /// The protocols that `cargo verify` checks: all whose features are enabled.
 ///
@@ -85,6 +91,12 @@ pub fn registry() -> Registry {
         crdt::protocol().cross_checked("two-replicas"),
         #[cfg(feature = "rpc")]
         rpc::protocol().cross_checked("restarts"),
+        #[cfg(feature = "balancer")]
+        balancer::protocol().cross_checked("updates"),
+        #[cfg(feature = "health")]
+        health::protocol().cross_checked("ceiling"),
+        #[cfg(feature = "flights")]
+        flights::protocol().cross_checked("hand-over"),
     ]);
     Registry { test_path: "quorate_models::{}::protocol()", ..Registry::new("cargo verify", protocols) }
 }

@@ -39,6 +39,8 @@ pub fn targets() -> Vec<Target> {
         crate::saga::fuzz::choreography::targets(),
         #[cfg(feature = "replicated")]
         crate::replicated::fuzz::targets(),
+        #[cfg(feature = "routing")]
+        crate::routing::fuzz::targets(),
         #[cfg(feature = "rpc")]
         crate::rpc::fuzz::targets(),
         #[cfg(feature = "tcc")]

@@ -9,8 +9,8 @@ use quorate_check::check::{Level, Progress, Protocol, RunOptions};
 use quorate_check::fuzz;
 use quorate_check::simulate::{Campaign, Options, campaign};
 use quorate_models::{
-    breaker, choreography, commit, commit_on_raft, crdt, paxos_commit, policy, raft, replicated, rpc, saga,
-    tcc,
+    balancer, breaker, choreography, commit, commit_on_raft, crdt, flights, health, paxos_commit, policy,
+    raft, replicated, rpc, saga, tcc,
 };
 
 /// The maximum number of distinct states of a world; some worlds are smaller.
@@ -20,8 +20,9 @@ const ENDING: [&str; 2] = ["one-term", "settles"];
 const SEEDS: u64 = 40;
 /// Simulated events of each seed.
 const EVENTS: u64 = 600;
-/// The protocol whose simulation does not number its requests. It settles only if a transaction was decided.
-const UNNUMBERED: &str = "commit-on-raft";
+/// The protocols whose simulations do not number their requests. The first settles only if a transaction was decided; the
+/// properties of the others check each answer.
+const UNNUMBERED: [&str; 4] = ["commit-on-raft", "balancer", "health", "flights"];
 /// The number of random inputs to the ledger.
 const INPUTS: u64 = 300;
 const BYTES: usize = 600;
@@ -40,6 +41,9 @@ fn protocols() -> Vec<Protocol> {
         choreography::protocol(),
         crdt::protocol(),
         rpc::protocol(),
+        balancer::protocol(),
+        health::protocol(),
+        flights::protocol(),
     ]
 }
 
@@ -66,7 +70,7 @@ fn some_seeds_hold_heal_and_answer() {
         let plan = Campaign { seeds: 0..SEEDS, options, threads: 1, explained_max: 0, ..Campaign::default() };
         let report = campaign(simulation, &plan, &AtomicU64::new(0), &AtomicBool::new(false));
         assert!(report.complete && report.failures.is_empty(), "{}: {:?}", protocol.name, report.failures);
-        let answers = report.tally.answered > 0 || protocol.name == UNNUMBERED;
+        let answers = report.tally.answered > 0 || UNNUMBERED.contains(&protocol.name);
         assert!(answers, "{} answers no request in {SEEDS} seeds", protocol.name);
     }
 }
