@@ -74,6 +74,8 @@ mod redb_store;
 #[cfg(any(feature = "commit", feature = "saga"))]
 mod reply;
 mod rng;
+#[cfg(feature = "routing")]
+pub mod routing;
 #[cfg(feature = "rpc")]
 pub mod rpc;
 mod routes;

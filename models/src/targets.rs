@@ -41,6 +41,8 @@ pub fn targets() -> Vec<Target> {
         crate::saga::workflow::fuzz::targets(),
         #[cfg(feature = "replicated")]
         crate::replicated::fuzz::targets(),
+        #[cfg(feature = "routing")]
+        crate::routing::fuzz::targets(),
         #[cfg(feature = "rpc")]
         crate::rpc::fuzz::targets(),
         #[cfg(feature = "tcc")]
