@@ -1,0 +1,216 @@
+//! The configuration file, and errors that name its lines. `gateway.toml` explains each key.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::net::SocketAddr;
+use std::num::{NonZeroU16, NonZeroU32};
+use std::ops::Range;
+use std::time::Duration;
+
+use quorate::resilience::rate_limit::Quota;
+use quorate::routing::balancer::Strategy;
+use serde::Deserialize;
+use toml::Spanned;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct File {
+    pub server: Option<Spanned<Server>>,
+    #[serde(default)]
+    pub requests: Requests,
+    #[serde(default)]
+    pub cache: Cache,
+    #[serde(default)]
+    pub limits: BTreeMap<String, Limit>,
+    #[serde(default)]
+    pub auth: Auth,
+    pub upstreams: BTreeMap<Spanned<String>, Upstream>,
+    pub routes: Vec<Route>,
+}
+
+/// Declares a table whose keys all have defaults.
+macro_rules! table {
+    ($name:ident { $($key:ident: $kind:ty = $default:expr),* $(,)? }) => {
+        #[derive(Clone, PartialEq, Deserialize)]
+        #[serde(default, deny_unknown_fields)]
+        pub(crate) struct $name { $(pub $key: $kind,)* }
+
+        impl Default for $name {
+            fn default() -> Self {
+                Self { $($key: $default,)* }
+            }
+        }
+    };
+}
+
+table!(Server {
+    listen: SocketAddr = ([127, 0, 0, 1], 8080).into(),
+    metrics: Option<SocketAddr> = None,
+    workers: Option<Count<1024>> = None,
+    max_connections: Count<1_000_000> = Count(10_000),
+});
+
+table!(Requests {
+    max_head_bytes: Count<262_144> = Count(16 << 10),
+    max_body_bytes: u64 = 10 << 20,
+    head_timeout: Period = seconds(10),
+    body_timeout: Period = seconds(60),
+    stall_timeout: Period = seconds(60),
+});
+
+table!(Cache { max_bytes: u64 = 64 << 20 });
+
+table!(Auth {
+    failures: Limit = Limit(Quota::new(10, seconds(60).0, 10).expect("a valid quota")),
+    keys: BTreeMap<Spanned<String>, Key> = BTreeMap::new(),
+    jwt: Option<Jwt> = None,
+});
+
+table!(Upstream {
+    servers: Vec<Backend> = Vec::new(),
+    strategy: Strategy = Strategy::default(),
+    timeout: Period = seconds(30),
+    retries: u8 = 2,
+    max_requests: Count<65_536> = Count(1024),
+    health: Option<Health> = None,
+    breaker: Breaker = Breaker::default(),
+});
+
+table!(Health {
+    path: Spanned<String> = Spanned::new(0..0, "/".to_owned()),
+    interval: Period = seconds(1),
+    timeout: Period = seconds(1),
+    rise: Count<1000> = Count(2),
+    fall: Count<1000> = Count(3),
+});
+
+table!(Breaker {
+    failures: Count<65_536> = Count(20),
+    open_for: Period = seconds(5),
+});
+
+#[derive(Clone, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Backend {
+    pub address: Spanned<String>,
+    pub weight: Option<NonZeroU16>,
+    #[serde(default)]
+    pub priority: u8,
+}
+
+#[derive(Clone, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Key {
+    pub key: Spanned<String>,
+    #[serde(default)]
+    pub roles: Vec<String>,
+}
+
+#[derive(Clone, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Jwt {
+    pub algorithm: jsonwebtoken::Algorithm,
+    pub key: Spanned<String>,
+    pub issuer: String,
+    pub audience: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Route {
+    pub host: Option<Spanned<String>>,
+    pub methods: Option<Spanned<Vec<String>>>,
+    pub path: Spanned<String>,
+    pub upstream: Spanned<String>,
+    pub roles: Option<Spanned<Vec<String>>>,
+    pub limit: Option<Spanned<String>>,
+    pub cache: Option<Spanned<Period>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Deserialize)]
+#[serde(try_from = "Rate")]
+pub(crate) struct Limit(pub Quota);
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Rate {
+    requests: NonZeroU32,
+    per: Period,
+    burst: Option<NonZeroU32>,
+}
+
+impl TryFrom<Rate> for Limit {
+    type Error = quorate::config::ConfigError;
+
+    fn try_from(Rate { requests, per, burst }: Rate) -> Result<Self, Self::Error> {
+        Quota::new(requests.get(), per.0, burst.unwrap_or(requests).get()).map(Self)
+    }
+}
+
+/// A number from 1 to `MAX`.
+#[derive(Clone, Copy, PartialEq, Deserialize)]
+#[serde(try_from = "u32")]
+pub(crate) struct Count<const MAX: u32>(pub u32);
+
+impl<const MAX: u32> TryFrom<u32> for Count<MAX> {
+    type Error = String;
+
+    fn try_from(count: u32) -> Result<Self, String> {
+        (1..=MAX).contains(&count).then_some(Self(count)).ok_or(format!("{count} must be 1 to {MAX}"))
+    }
+}
+
+/// A duration from a millisecond to a day.
+#[derive(Clone, Copy, PartialEq, Deserialize)]
+#[serde(try_from = "String")]
+pub(crate) struct Period(pub Duration);
+
+const fn seconds(count: u64) -> Period {
+    Period(Duration::from_secs(count))
+}
+
+impl TryFrom<String> for Period {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        let valid = Duration::from_millis(1)..=seconds(86_400).0;
+        let period = humantime::parse_duration(&text).ok().filter(|period| valid.contains(period));
+        period.map(Self).ok_or(format!("{text:?} must be a duration from \"1ms\" to \"1d\""))
+    }
+}
+
+/// An error at a place in the file.
+pub(crate) struct Invalid {
+    span: Range<usize>,
+    problem: String,
+}
+
+impl Invalid {
+    pub(crate) fn at<T>(value: &Spanned<T>, problem: impl Display) -> Self {
+        Self { span: value.span(), problem: problem.to_string() }
+    }
+
+    /// `LINE: KEY: PROBLEM`. The line itself is not quoted, because it may hold a secret.
+    pub(crate) fn describe(&self, text: &str) -> String {
+        let before = text.get(..self.span.start).unwrap_or_default();
+        let key = before.trim_end().strip_suffix('=').and_then(|rest| rest.split_whitespace().next_back());
+        let key = key.map(|key| format!("{key}: ")).unwrap_or_default();
+        format!("{}: {key}{}", before.split('\n').count(), self.problem)
+    }
+}
+
+impl From<toml::de::Error> for Invalid {
+    fn from(error: toml::de::Error) -> Self {
+        Self { span: error.span().unwrap_or_default(), problem: error.message().to_owned() }
+    }
+}
+
+/// Finds the entry that `name` refers to in the table `[kind]`.
+pub(crate) fn named<T: Clone>(
+    table: &BTreeMap<String, T>,
+    kind: &str,
+    name: &Spanned<String>,
+) -> Result<T, Invalid> {
+    let missing = || Invalid::at(name, format!("there is no [{kind}.{name}]: add it, or correct the name"));
+    table.get(name.get_ref()).cloned().ok_or_else(missing)
+}

@@ -1,0 +1,153 @@
+//! One version of the configuration, and the way of a request through it.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Instant;
+
+use http_body_util::Either;
+use hyper::body::{Body, Incoming};
+use hyper::header::{HeaderName, HeaderValue, TRANSFER_ENCODING};
+use hyper::http::request::Parts;
+use hyper::{Request, Response};
+use quorate::resilience::rate_limit::Quota;
+
+use crate::auth::{API_KEY, Authenticator};
+use crate::cache::{Key, Responses};
+use crate::config::{self, File, Invalid, Limit, Requests};
+use crate::limits::{Client, Failures, Limiter};
+use crate::message::{Payload, Reject, Stream, TOO_LARGE};
+use crate::metrics::METRICS;
+use crate::normal;
+use crate::routes::{Route, Routes};
+use crate::upstream::{FORWARDED_FOR, Upstream};
+
+static FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+
+/// The other end of a connection.
+pub(crate) struct Peer {
+    pub client: Client,
+    pub address: HeaderValue,
+}
+
+pub(crate) struct Gateway {
+    pub server: config::Server,
+    pub requests: Requests,
+    pub upstreams: BTreeMap<String, Arc<Upstream>>,
+    routes: Routes,
+    auth: Authenticator,
+    failures: (Quota, Arc<Failures>),
+    limiters: BTreeMap<String, Arc<Limiter>>,
+    cache: Option<Responses>,
+}
+
+impl Gateway {
+    /// Reads the file. Retains from `old` its limits by name, and its upstreams whose tables are unchanged. After an
+    /// error, `old` is as it was.
+    pub(crate) fn load(path: &Path, old: Option<&Self>) -> Result<Self, String> {
+        let name = path.display();
+        let text = std::fs::read_to_string(path).map_err(|error| format!("cannot read {name}: {error}"))?;
+        Self::new(&text, old).map_err(|invalid| format!("{name}:{}", invalid.describe(&text)))
+    }
+
+    fn new(text: &str, old: Option<&Self>) -> Result<Self, Invalid> {
+        let file: File = toml::from_str(text)?;
+        let server = file.server.unwrap_or_else(|| toml::Spanned::new(0..0, config::Server::default()));
+        if old.is_some_and(|old| old.server != *server.get_ref()) {
+            return Err(Invalid::at(&server, "[server] has changed: undo that, or restart the gateway"));
+        }
+        let (mut upstreams, mut limiters) = (BTreeMap::new(), BTreeMap::new());
+        for (name, config) in &file.upstreams {
+            let retained =
+                old.and_then(|old| old.upstreams.get(name.get_ref())).filter(|it| it.config == *config);
+            let upstream = retained.cloned().map_or_else(|| Upstream::new(name, config).map(Arc::new), Ok)?;
+            upstreams.insert(name.get_ref().clone(), upstream);
+        }
+        for (name, Limit(quota)) in &file.limits {
+            let retained = old.and_then(|old| old.limiters.get(name)).cloned();
+            limiters.insert(name.clone(), retained.unwrap_or_else(|| Arc::new(Limiter::new(*quota))));
+        }
+        let routes = Routes::new(&file.routes, &upstreams, &limiters)?;
+        let auth = Authenticator::new(&file.auth)?;
+
+        // The file is valid. Only now may shared state change.
+        file.limits.iter().for_each(|(name, Limit(quota))| limiters[name].set_quota(*quota));
+        let failures = old.map_or_else(|| Arc::new(Failures::new()), |old| Arc::clone(&old.failures.1));
+        Ok(Self {
+            server: server.into_inner(),
+            requests: file.requests,
+            // A new cache, because a stored response may belong to a route that has changed.
+            cache: routes.has_cache().then(|| Responses::new(file.cache.max_bytes)),
+            failures: (file.auth.failures.0, failures),
+            upstreams,
+            routes,
+            auth,
+            limiters,
+        })
+    }
+
+    pub(crate) async fn handle(&self, request: Request<Incoming>, peer: &Peer) -> Response<Payload> {
+        let (began, (mut head, body)) = (Instant::now(), request.into_parts());
+        let route = normal::request(&mut head)
+            .and_then(|host| self.routes.find(host.host(), &head.method, head.uri.path()));
+        let (name, result) = match route {
+            Ok(route) => (route.name.as_str(), self.serve(route, head, body, peer).await),
+            Err(reject) => ("", Err(reject)),
+        };
+        let response = result.unwrap_or_else(Reject::response);
+        METRICS
+            .responses
+            .with_label_values(&[name, response.status().as_str()])
+            .observe(began.elapsed().as_secs_f64());
+        response
+    }
+
+    /// Applies the route's roles and limit. Headers that `Connection` names are gone by now, so it cannot remove the identity.
+    fn admit(&self, route: &Route, head: &mut Parts, peer: &Peer) -> Result<(), Reject> {
+        let limit = |client| route.limit.as_ref().map_or(Ok(()), |limiter| limiter.check(client));
+        let Some(roles) = &route.roles else { return limit(&peer.client) };
+        let (quota, failures) = &self.failures;
+        let identity = failures.guard(*quota, &peer.client, || self.auth.identify(&head.headers))?;
+        let user = Client::User(identity.user.clone());
+        limit(&user)?;
+        identity.authorize(roles, &mut head.headers)
+    }
+
+    async fn serve(
+        &self,
+        route: &Route,
+        mut head: Parts,
+        body: Incoming,
+        peer: &Peer,
+    ) -> Result<Response<Payload>, Reject> {
+        self.admit(route, &mut head, peer)?;
+        if body.size_hint().lower() > self.requests.max_body_bytes {
+            return Err(TOO_LARGE);
+        }
+        if let (Some(cache), Some(at_most)) = (&self.cache, route.cache)
+            && body.is_end_stream()
+            && Responses::may_answer(&head)
+        {
+            let shared =
+                cache.get(Key::of(&head), Arc::clone(&route.upstream), at_most, self.requests.clone());
+            if let Some(response) = Box::pin(shared).await? {
+                return Ok(response);
+            }
+        }
+        head.headers.remove(&API_KEY);
+        head.headers.insert(&FORWARDED_FOR, peer.address.clone());
+        head.headers.insert(&FORWARDED_PROTO, const { HeaderValue::from_static("http") });
+        if body.size_hint().exact().is_none() {
+            // Otherwise hyper would omit such a body from a GET.
+            head.headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+        }
+        let changed =
+            self.cache.as_ref().filter(|_| !head.method.is_safe()).map(|cache| (cache, Key::of(&head)));
+        let body = (!body.is_end_stream()).then(|| Stream::request(body, &self.requests));
+        let response = route.upstream.forward(head, body, &self.requests).await?;
+        if let Some((cache, key)) = changed.filter(|_| response.status().as_u16() < 400) {
+            Box::pin(cache.invalidate(key)).await;
+        }
+        Ok(response.map(Either::Right))
+    }
+}

@@ -1,0 +1,62 @@
+//! An API gateway, or reverse proxy, on hyper. A request passes through these files in order:
+//!
+//! | file | concern | from quorate |
+//! |---|---|---|
+//! | `server.rs` | connections, reload, shutdown | |
+//! | `gateway.rs` | the order of the steps below | |
+//! | `normal.rs` | one form of host and path; headers that are dropped | |
+//! | `routes.rs` | routes by path, host and method | |
+//! | `auth.rs` | API keys, JWT and roles | |
+//! | `limits.rs` | rate limits | `KeyedRateLimiter`, `Quota` |
+//! | `cache.rs` | shared responses | `Cache` |
+//! | `upstream.rs` | breaker, retries, balancing, health | `SharedPolicy`, `SharedBalancer` |
+//! | `pool.rs` | connections to a server | |
+
+mod auth;
+mod cache;
+mod config;
+mod demo;
+mod gateway;
+mod limits;
+mod message;
+mod metrics;
+mod normal;
+mod pool;
+mod routes;
+mod server;
+mod upstream;
+
+use std::error::Error;
+use std::process::ExitCode;
+
+const USAGE: &str = "usage: gateway run FILE     serve; SIGHUP reloads the file, SIGTERM drains and exits
+       gateway check FILE   validate the file
+       gateway demo         start three backends, kill one, and show where requests go";
+
+fn main() -> ExitCode {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    let result = command(&args.iter().map(String::as_str).collect::<Vec<_>>());
+    result.inspect_err(|error| eprintln!("{error}")).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+}
+
+fn command(args: &[&str]) -> Result<(), Box<dyn Error>> {
+    match *args {
+        ["run", file] => server::run(file.as_ref())?,
+        ["check", file] => {
+            gateway::Gateway::load(file.as_ref(), None)?;
+            println!("the file is valid");
+        }
+        ["demo"] => demo::run()?,
+        ["demo-backend", name] => {
+            demo::exit_with_parent();
+            demo::backend(name)?;
+        }
+        ["demo-gateway", file] => {
+            demo::exit_with_parent();
+            server::run(file.as_ref())?;
+        }
+        ["help" | "--help" | "-h"] => println!("{USAGE}"),
+        _ => return Err(USAGE.into()),
+    }
+    Ok(())
+}

@@ -1,0 +1,139 @@
+//! Finds the route of a request: by the longest path, then by host, then by method.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::header::ALLOW;
+use hyper::{Method, StatusCode};
+use matchit::Router;
+use toml::Spanned;
+
+use crate::config::{self, Invalid, named};
+use crate::limits::Limiter;
+use crate::message::Reject;
+use crate::normal;
+use crate::upstream::Upstream;
+
+pub(crate) struct Route {
+    /// The host and path in the file, as a label of metrics.
+    pub name: String,
+    /// Empty for all methods.
+    methods: Vec<Method>,
+    pub upstream: Arc<Upstream>,
+    /// `None` for a public route.
+    pub roles: Option<Vec<String>>,
+    pub limit: Option<Arc<Limiter>>,
+    pub cache: Option<Duration>,
+}
+
+#[derive(Default)]
+pub(crate) struct Routes {
+    /// Maps paths to positions in `groups`. The empty host stands for every host.
+    by_host: BTreeMap<String, Router<usize>>,
+    /// Routes of one host and path, with those for all methods last.
+    groups: Vec<Vec<Route>>,
+}
+
+impl Routes {
+    pub(crate) fn new(
+        configs: &[config::Route],
+        upstreams: &BTreeMap<String, Arc<Upstream>>,
+        limits: &BTreeMap<String, Arc<Limiter>>,
+    ) -> Result<Self, Invalid> {
+        let (mut routes, mut positions) = (Self::default(), BTreeMap::new());
+        for config in configs {
+            let host = config.host.as_ref().map(host).transpose()?.unwrap_or_default();
+            let path = pattern(&config.path)?;
+            let route = Route {
+                name: format!("{host}{path}"),
+                methods: config.methods.as_ref().map(methods).transpose()?.unwrap_or_default(),
+                upstream: named(upstreams, "upstreams", &config.upstream)?,
+                roles: config.roles.as_ref().map(roles).transpose()?,
+                limit: config.limit.as_ref().map(|name| named(limits, "limits", name)).transpose()?,
+                cache: config.cache.as_ref().map(|period| period.get_ref().0),
+            };
+            if let (Some(cache), Some(_)) = (&config.cache, &config.roles) {
+                return Err(Invalid::at(cache, "a route with `roles` is never cached: remove one of them"));
+            }
+            let at = *positions.entry(route.name.clone()).or_insert(routes.groups.len());
+            if at == routes.groups.len() {
+                let router = routes.by_host.entry(host).or_default();
+                router.insert(path, at).map_err(|error| Invalid::at(&config.path, error))?;
+                routes.groups.push(Vec::new());
+            }
+            let overlaps = |other: &Route| {
+                other.methods == route.methods || other.methods.iter().any(|it| route.methods.contains(it))
+            };
+            if routes.groups[at].iter().any(overlaps) {
+                return Err(Invalid::at(&config.path, "an earlier route has this host, path and method"));
+            }
+            routes.groups[at].push(route);
+            routes.groups[at].sort_by_key(|route| route.methods.is_empty());
+        }
+        Ok(routes)
+    }
+
+    pub(crate) fn has_cache(&self) -> bool {
+        self.groups.iter().flatten().any(|route| route.cache.is_some())
+    }
+
+    /// A wrong method never falls back to a shorter path, whose route might need no role.
+    pub(crate) fn find(&self, host: &str, method: &Method, path: &str) -> Result<&Route, Reject> {
+        let routers = [self.by_host.get(host), self.by_host.get("")];
+        let ends = std::iter::once(path.len()).chain(path.rmatch_indices('/').map(|(at, _)| at.max(1)));
+        let group = ends
+            .map(|end| &path[..end])
+            .find_map(|prefix| routers.iter().flatten().find_map(|router| router.at(prefix).ok()))
+            .map(|found| &self.groups[*found.value])
+            .ok_or(Reject::new(StatusCode::NOT_FOUND, "no route has this host and path"))?;
+        group.iter().find(|route| route.methods.is_empty() || route.methods.contains(method)).ok_or_else(
+            || {
+                let allowed: Vec<_> =
+                    group.iter().flat_map(|route| &route.methods).map(Method::as_str).collect();
+                Reject::new(StatusCode::METHOD_NOT_ALLOWED, "the route does not have this method")
+                    .with(ALLOW, allowed.join(", ").try_into().expect("methods are tokens"))
+            },
+        )
+    }
+}
+
+fn host(text: &Spanned<String>) -> Result<String, Invalid> {
+    let host = normal::host(text.get_ref()).filter(|host| host.port().is_none());
+    let invalid = || Invalid::at(text, format!("\"{text}\" must be a host without port or wildcard"));
+    Ok(host.ok_or_else(invalid)?.to_string())
+}
+
+/// Rejects a pattern that would not match what it seems to: its roles would protect nothing.
+fn pattern(text: &Spanned<String>) -> Result<&str, Invalid> {
+    let path = text.get_ref().as_str();
+    let normal = normal::path(path).map_err(|problem| Invalid::at(text, problem))?;
+    let normal = normal.replace("%7B", "{").replace("%7D", "}");
+    let normal = normal.strip_suffix('/').filter(|rest| !rest.is_empty()).unwrap_or(&normal);
+    if path.contains(['*', '?']) || path.contains("/:") {
+        Err(Invalid::at(text, "a path covers all below it, and has no `*` or query; `{name}` is one segment"))
+    } else if normal != path {
+        Err(Invalid::at(text, format!("write \"{path}\" as \"{normal}\"")))
+    } else {
+        Ok(path)
+    }
+}
+
+fn methods(names: &Spanned<Vec<String>>) -> Result<Vec<Method>, Invalid> {
+    let parse = |name: &String| name.parse().ok().filter(|_| name.bytes().all(|it| it.is_ascii_uppercase()));
+    let methods = names.get_ref().iter().map(parse).collect::<Option<Vec<Method>>>();
+    let invalid = || Invalid::at(names, "must list methods in upper case, such as [\"GET\", \"POST\"]");
+    let mut methods = methods.filter(|methods| !methods.is_empty()).ok_or_else(invalid)?;
+    if methods.contains(&Method::GET) && !methods.contains(&Method::HEAD) {
+        methods.push(Method::HEAD);
+    }
+    Ok(methods)
+}
+
+fn roles(names: &Spanned<Vec<String>>) -> Result<Vec<String>, Invalid> {
+    let roles = names.get_ref();
+    if roles.is_empty() || roles.iter().any(|role| role.is_empty() || role.contains(',')) {
+        return Err(Invalid::at(names, "must list roles, such as [\"admin\", \"staff\"], or be [\"*\"]"));
+    }
+    Ok(roles.clone())
+}

@@ -1,0 +1,143 @@
+//! Listens, reloads at SIGHUP, and finishes the running requests at SIGTERM.
+
+use std::convert::Infallible;
+use std::error::Error;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use hyper::body::Incoming;
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Request, Response, StatusCode};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::server::graceful::GracefulShutdown;
+use tokio::net::TcpListener;
+use tokio::runtime::Builder;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
+use tokio_io_timeout::TimeoutWriter;
+
+use crate::gateway::{Gateway, Peer};
+use crate::limits::{Client, lock};
+use crate::message::{Payload, Reject, whole};
+use crate::metrics::METRICS;
+
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(25);
+const METRICS_CONNECTIONS: u32 = 16;
+
+/// The configuration in force. A request retains the version that it began with.
+type Current = Arc<Mutex<Arc<Gateway>>>;
+
+pub(crate) fn run(path: &Path) -> Result<(), Box<dyn Error>> {
+    let gateway = Arc::new(Gateway::load(path, None)?);
+    let config = gateway.server.clone();
+    let workers = config.workers.map(|count| count.0 as usize);
+    let mut runtime =
+        if workers == Some(1) { Builder::new_current_thread() } else { Builder::new_multi_thread() };
+    workers.inspect(|count| _ = runtime.worker_threads(*count));
+    runtime.enable_all().build()?.block_on(async {
+        gateway.upstreams.values().for_each(|upstream| upstream.start_checks());
+        let current = Arc::new(Mutex::new(gateway));
+        let mut terminate = signal(SignalKind::terminate())?;
+        tokio::spawn(reload(signal(SignalKind::hangup())?, path.to_owned(), Arc::clone(&current)));
+        if let Some(address) = config.metrics {
+            let (listener, current) = (bind("metrics", address).await?, Arc::clone(&current));
+            let scrape = |gateway: Arc<Gateway>, request, _| async move { scrape(&gateway, &request) };
+            tokio::spawn(accept(listener, METRICS_CONNECTIONS, current, Arc::default(), scrape));
+        }
+        let (listener, connections) = (bind("listening", config.listen).await?, Arc::default());
+        let handle = |gateway: Arc<Gateway>, request, peer: Arc<Peer>| async move {
+            gateway.handle(request, &peer).await
+        };
+        let accepting = tokio::spawn(accept(
+            listener,
+            config.max_connections.0,
+            current,
+            Arc::clone(&connections),
+            handle,
+        ));
+        terminate.recv().await;
+        accepting.abort();
+        _ = accepting.await;
+        if let Some(connections) = Arc::into_inner(connections) {
+            _ = timeout(DRAIN_TIMEOUT, connections.shutdown()).await;
+        }
+        Ok(())
+    })
+}
+
+async fn bind(purpose: &str, address: SocketAddr) -> Result<TcpListener, Box<dyn Error>> {
+    let listener =
+        TcpListener::bind(address).await.map_err(|error| format!("cannot listen on {address}: {error}"))?;
+    eprintln!("{purpose} on {}", listener.local_addr()?);
+    Ok(listener)
+}
+
+async fn reload(mut hangup: Signal, path: PathBuf, current: Current) {
+    while hangup.recv().await.is_some() {
+        let old = Arc::clone(&lock(&current));
+        let loaded = Gateway::load(&path, Some(&old)).map(|gateway| {
+            gateway.upstreams.values().for_each(|upstream| upstream.start_checks());
+            *lock(&current) = Arc::new(gateway);
+        });
+        METRICS.reloads.with_label_values(&[if loaded.is_ok() { "applied" } else { "rejected" }]).inc();
+        eprintln!(
+            "reload {}",
+            loaded.map_or_else(|error| format!("rejected: {error}"), |()| "applied".to_owned())
+        );
+    }
+}
+
+async fn accept<F: Future<Output = Response<Payload>> + Send + 'static>(
+    listener: TcpListener,
+    max_connections: u32,
+    current: Current,
+    connections: Arc<GracefulShutdown>,
+    handle: impl Fn(Arc<Gateway>, Request<Incoming>, Arc<Peer>) -> F + Copy + Send + 'static,
+) {
+    let places = Arc::new(Semaphore::new(max_connections as usize));
+    while let Ok(place) = Arc::clone(&places).acquire_owned().await {
+        let Ok((stream, from)) =
+            listener.accept().await.inspect_err(|error| eprintln!("cannot accept: {error}"))
+        else {
+            // The usual cause is a lack of file descriptors, which lasts for a while.
+            sleep(Duration::from_millis(100)).await;
+            continue;
+        };
+        _ = stream.set_nodelay(true);
+        let from = from.ip().to_canonical();
+        let address = from.to_string().try_into().expect("an address is visible ASCII");
+        let peer = Arc::new(Peer { client: Client::at(from), address });
+        let (limits, current) = (lock(&current).requests.clone(), Arc::clone(&current));
+        let service = service_fn(move |request| {
+            let (gateway, peer) = (Arc::clone(&lock(&current)), Arc::clone(&peer));
+            async move { Ok::<_, Infallible>(handle(gateway, request, peer).await) }
+        });
+        let mut stream = TimeoutWriter::new(stream);
+        stream.set_timeout(Some(limits.stall_timeout.0));
+        let connection = http1::Builder::new()
+            .timer(TokioTimer::new())
+            .header_read_timeout(limits.head_timeout.0)
+            .max_header_size(limits.max_head_bytes.0 as usize)
+            .writev(false)
+            .serve_connection(TokioIo::new(Box::pin(stream)), service);
+        let connection = connections.watch(connection);
+        tokio::spawn(async move {
+            _ = connection.await;
+            drop(place);
+        });
+    }
+}
+
+fn scrape(gateway: &Gateway, request: &Request<Incoming>) -> Response<Payload> {
+    let Some(Ok(text)) = (request.uri().path() == "/metrics").then(|| METRICS.render(gateway)) else {
+        return Reject::new(StatusCode::NOT_FOUND, "read /metrics").response();
+    };
+    let mut response = Response::new(whole(text));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(prometheus::TEXT_FORMAT));
+    response
+}

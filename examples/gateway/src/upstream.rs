@@ -1,0 +1,241 @@
+//! A group of servers, with load balancing, health checks, retries and a circuit breaker.
+//!
+//! ```text
+//! request -> breaker and bulkhead -> retries within a budget -> balancer -> connection
+//! ```
+//! The breaker counts requests and the balancer counts attempts. So one dead server is ejected, and the breaker opens
+//! only if retries do not help.
+
+use std::error::Error;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use http_body_util::Either;
+use hyper::header::{HOST, HeaderName};
+use hyper::http::request::Parts;
+use hyper::{Request, Response, StatusCode, Uri, Version};
+use quorate::config::ConfigError;
+use quorate::driver::admission::{CallError, SharedPolicy};
+use quorate::driver::routing::SharedBalancer;
+use quorate::resilience::retry::{self, Budget, Class};
+use quorate::resilience::{Backoff, Ratio, breaker, bulkhead, policy};
+use quorate::routing::balancer::{self, Outcome};
+use quorate::routing::{Endpoint, EndpointId};
+use quorate::time::Delay;
+use tokio::task::AbortHandle;
+use tokio::time::timeout;
+use toml::Spanned;
+
+use crate::config::{self, Invalid, Requests};
+use crate::limits::lock;
+use crate::message::{Payload, Reject, Stream, whole};
+use crate::metrics::METRICS;
+use crate::pool::{CONNECT_TIMEOUT, Pool};
+use crate::{auth, normal};
+
+pub(crate) static FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+
+const UNREACHABLE: Reject = Reject::new(StatusCode::BAD_GATEWAY, "the upstream is unreachable");
+const BROKEN: Reject = Reject::new(StatusCode::BAD_GATEWAY, "the upstream sent no valid response");
+pub(crate) const LATE: Reject = Reject::new(StatusCode::GATEWAY_TIMEOUT, "the upstream is too slow");
+pub(crate) const BUSY: Reject = Reject::new(StatusCode::SERVICE_UNAVAILABLE, "the upstream is unavailable");
+
+/// The deadline of a request and the lease of its permit. Each attempt has a timeout of its own, which ends first.
+const NEVER: Duration = Duration::from_secs(1000 * 86_400);
+
+pub(crate) struct Upstream {
+    pub config: config::Upstream,
+    pub servers: SharedBalancer<Pool>,
+    pub breaker: SharedPolicy,
+    name: String,
+    retries: SharedPolicy,
+    health_path: Option<Uri>,
+    checks: OnceLock<AbortHandle>,
+}
+
+/// What the attempts of one request share.
+struct Exchange<'a> {
+    head: Parts,
+    /// The first attempt that has a connection takes it.
+    body: Mutex<Option<Payload>>,
+    awaits_client: Option<Arc<AtomicBool>>,
+    tried: Mutex<Vec<EndpointId>>,
+    timeout: Duration,
+    limits: &'a Requests,
+}
+
+type Attempted = Result<Response<Stream>, (Class, Reject)>;
+
+impl Upstream {
+    pub(crate) fn new(name: &Spanned<String>, config: &config::Upstream) -> Result<Self, Invalid> {
+        let mut servers = Vec::new();
+        for config::Backend { address, weight, priority } in &config.servers {
+            let parsed =
+                normal::host(address.get_ref()).filter(|it| it.port_u16().is_some_and(|port| port > 0));
+            let invalid = || Invalid::at(address, format!("\"{address}\" must be HOST:PORT"));
+            let endpoint =
+                Endpoint::new(address.get_ref().as_str()).weight(weight.map_or(1, |it| it.get().into()));
+            servers.push((endpoint.priority(*priority), Pool::new(parsed.ok_or_else(invalid)?)));
+        }
+        if servers.is_empty() {
+            return Err(Invalid::at(name, format!("the upstream {name} has no `servers`: add one")));
+        }
+        let health_path = config.health.as_ref().map(|config::Health { path, .. }| {
+            let uri = path.get_ref().parse().ok().filter(|_| path.get_ref().starts_with('/'));
+            uri.ok_or_else(|| Invalid::at(path, format!("\"{path}\" must be a path such as \"/health\"")))
+        });
+        Self::assemble(name.get_ref(), config, servers, health_path.transpose()?)
+            .map_err(|error| Invalid::at(name, error))
+    }
+
+    fn assemble(
+        name: &str,
+        config: &config::Upstream,
+        endpoints: Vec<(Endpoint, Pool)>,
+        health_path: Option<Uri>,
+    ) -> Result<Self, ConfigError> {
+        let mut balancing = balancer::Config::default();
+        // A client that uploads slowly and then leaves must not eject a server.
+        (balancing.strategy, balancing.hang_after) = (config.strategy, None);
+        if let Some(health) = &config.health {
+            (balancing.health.rise, balancing.health.fall) = (health.rise.0, health.fall.0);
+        }
+        let servers = SharedBalancer::new(balancing)?;
+        servers.update(endpoints)?;
+
+        let max_calls = config.max_requests.0;
+        let mut breaker = breaker::Config::consecutive(config.breaker.failures.0);
+        breaker.open_for = Delay::exactly(config.breaker.open_for.0);
+        (breaker.probes, breaker.probes_in_flight) = (1, 1);
+        (breaker.lease, breaker.max_in_flight) = (NEVER, max_calls);
+        let base =
+            policy::Config { bulkhead: bulkhead::Config { max_calls, max_waiting: 0 }, ..Default::default() };
+        // The burst covers a server that dies with every request in flight.
+        let budget = Budget::new(Ratio::HALF, max_calls);
+        Ok(Self {
+            config: config.clone(),
+            servers,
+            breaker: SharedPolicy::new(name, policy::Config { breaker: Some(breaker), ..base })?,
+            name: name.to_owned(),
+            retries: SharedPolicy::new(name, policy::Config { budget: Some(budget), ..base })?,
+            health_path,
+            checks: OnceLock::new(),
+        })
+    }
+
+    /// Starts the active health checks, unless they run already. They stop when the upstream is dropped.
+    pub(crate) fn start_checks(&self) {
+        let (Some(health), Some(path)) = (self.config.health.clone(), self.health_path.clone()) else {
+            return;
+        };
+        let servers = self.servers.clone();
+        let check = move |pool: Arc<Pool>| {
+            let request = Request::get(&path).header(HOST, pool.address.as_str()).body(whole(""));
+            async move {
+                let (Ok(request), Some(mut lease)) = (request, pool.lease().await) else { return false };
+                lease
+                    .sender()
+                    .send_request(request)
+                    .await
+                    .is_ok_and(|response| response.status().is_success())
+            }
+        };
+        let checks = async move { servers.run_checks(health.interval.0, health.timeout.0, check).await };
+        self.checks.get_or_init(|| tokio::spawn(checks).abort_handle());
+    }
+
+    pub(crate) async fn forward(
+        &self,
+        head: Parts,
+        body: Option<Stream>,
+        limits: &Requests,
+    ) -> Result<Response<Stream>, Reject> {
+        let permit = self.breaker.try_acquire().map_err(|refusal| match refusal {
+            policy::Refusal::Breaker(breaker::Refusal::Open { retry_after }) => BUSY.retry_after(retry_after),
+            _ => BUSY,
+        })?;
+        let mut rules = retry::Config::default();
+        // A body is not retained, so a request is never repeated once its body has begun to stream.
+        rules.idempotent = head.method.is_idempotent() && body.is_none();
+        (rules.timeout, rules.max_retries) = (NEVER, self.config.retries.into());
+        rules.failed = Some(Backoff::full_jitter(Duration::from_millis(5), CONNECT_TIMEOUT));
+        rules.not_sent = rules.failed;
+        // The timeout of the body ends first, so a slow client is not mistaken for a slow server.
+        let upload = if body.is_some() { limits.body_timeout.0 } else { Duration::ZERO };
+        let timeout = self.config.timeout.0 + upload;
+        let awaits_client = body.as_ref().and_then(|body| body.awaits_client.clone());
+        let body = Mutex::new(body.map(Either::Right));
+        let exchange = Exchange { head, body, awaits_client, tried: Mutex::default(), timeout, limits };
+        let result = match self.retries.call(rules, classify, |_| self.attempt(&exchange)).await {
+            Ok(response) => Ok(response),
+            Err(CallError::Failed(failure)) => Err(failure),
+            Err(CallError::Refused(_) | CallError::TimedOut) => return Err(BUSY),
+        };
+        permit.finish(classify(&result).outcome());
+        result.map_err(|(_, reject)| reject)
+    }
+
+    async fn attempt(&self, exchange: &Exchange<'_>) -> Attempted {
+        let headers = &exchange.head.headers;
+        let client = headers.get(&auth::USER).or_else(|| headers.get(&FORWARDED_FOR));
+        let server = self.servers.pick_for(client.map(|client| client.as_bytes()), &lock(&exchange.tried));
+        let server = server.map_err(|_| (Class::NotSent, BUSY))?;
+        let result = send(&server, exchange).await;
+        let outcome = match classify(&result) {
+            Class::Succeeded => Outcome::Succeeded,
+            Class::Permanent => Outcome::Cancelled,
+            _ => {
+                lock(&exchange.tried).push(server.id());
+                METRICS
+                    .failed_attempts
+                    .with_label_values(&[self.name.as_str(), server.address.as_str()])
+                    .inc();
+                Outcome::Failed
+            }
+        };
+        server.finish(outcome);
+        result
+    }
+}
+
+impl Drop for Upstream {
+    fn drop(&mut self) {
+        self.checks.get().inspect(|checks| checks.abort());
+    }
+}
+
+async fn send(server: &Pool, exchange: &Exchange<'_>) -> Attempted {
+    let mut lease = server.lease().await.ok_or((Class::NotSent, UNREACHABLE))?;
+    let body = lock(&exchange.body).take().unwrap_or_else(|| whole(""));
+    let sent = lease.sender().try_send_request(Request::from_parts(exchange.head.clone(), body));
+    let mut response = match timeout(exchange.timeout, sent).await.map_err(|_| (Class::Failed, LATE))? {
+        Ok(response) => response,
+        Err(mut error) => {
+            // hyper returns a request of which it has written nothing.
+            if let Some(unsent) = error.take_message() {
+                *lock(&exchange.body) = Some(unsent.into_body());
+                return Err((Class::NotSent, UNREACHABLE));
+            }
+            // A bad body says nothing about the server. Nor does a server that gives up on a slow client.
+            let of_body = error.error().source().and_then(|cause| cause.downcast_ref::<Reject>());
+            let is_slow = exchange.awaits_client.as_ref().is_some_and(|flag| flag.load(Relaxed));
+            let class = if of_body.is_some() || is_slow { Class::Permanent } else { Class::Failed };
+            return Err((class, of_body.cloned().unwrap_or(BROKEN)));
+        }
+    };
+    if response.status().is_informational() || !normal::drop_hop_by_hop(response.headers_mut()) {
+        return Err((Class::Failed, BROKEN));
+    }
+    *response.version_mut() = Version::HTTP_11;
+    Ok(response.map(|body| Stream::response(body, exchange.limits.stall_timeout.0, lease)))
+}
+
+/// A 500 is no failure here: a client can often provoke one, and would open the breaker for all.
+fn classify(result: &Attempted) -> Class {
+    match result {
+        Ok(response) if matches!(response.status().as_u16(), 502..=504) => Class::Failed,
+        Ok(_) => Class::Succeeded,
+        Err((class, _)) => *class,
+    }
+}

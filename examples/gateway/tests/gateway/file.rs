@@ -1,0 +1,70 @@
+//! The configuration file.
+
+use std::fs;
+
+use example_support::run;
+
+use crate::fixture::*;
+
+const SAMPLE: &str = include_str!("../../gateway.toml");
+
+fn check(text: &str) -> Result<(), String> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, text).unwrap();
+    run(PROGRAM, ["check".as_ref(), file.path()])
+}
+
+#[test]
+fn the_sample_is_valid_also_as_windows_saves_it() {
+    assert_eq!(check(SAMPLE), Ok(()));
+    assert_eq!(check(&format!("\u{feff}{}", SAMPLE.replace('\n', "\r\n"))), Ok(()));
+}
+
+#[test]
+fn an_error_names_its_line_and_no_secret() {
+    for (old, new, expected) in [
+        ("workers = 1", "wrokers = 1", "unknown field `wrokers`"),
+        ("workers = 1", "workers = 0", "workers: 0 must be 1 to"),
+        ("\"127.0.0.1:8080\"", "\"8080\"", "listen: invalid socket address"),
+        ("per = \"1s\"", "per = \"1\"", "per: \"1\" must be a duration"),
+        ("burst = 200", "burst = 0", "nonzero"),
+        ("-sample-key\"", "\"", "16 or more"),
+        ("-sample-key\"", "-sample-key", "string"),
+        ("-sample-secret-of-32-bytes-or-more", "", "32 or more"),
+        ("\"HS256\"", "\"none\"", "algorithm: unknown variant"),
+        ("127.0.0.1:9002", "http://127.0.0.1:9002", "must be HOST:PORT"),
+        ("\"round_robin\"", "\"fastest\"", "strategy: unknown variant"),
+        ("\"/health\"", "\"health\"", "must be a path"),
+        ("upstream = \"shop\"", "upstream = \"shpo\"", "there is no [upstreams.shpo]"),
+        ("limit = \"standard\"", "limit = \"gold\"", "there is no [limits.gold]"),
+        ("[\"GET\"]", "[\"get\"]", "upper case"),
+        ("cache = \"10s\"", "cache = \"10s\"\nroles = [\"*\"]", "never cached"),
+        ("\"/admin\"", "\"/%61dmin/\"", "as \"/admin\""),
+        ("\"/admin\"", "\"/admin/*\"", "covers all below"),
+        ("\"/admin\"", "\"/\"", "an earlier route"),
+        ("roles = [\"*\"]", "roles = []", "must list roles"),
+        ("api.example.com", "*.example.com", "wildcard"),
+    ] {
+        let line = SAMPLE.lines().position(|line| line.contains(old)).unwrap() + 1;
+        let error = check(&SAMPLE.replacen(old, new, 1)).unwrap_err();
+        assert!(error.contains(&format!(":{line}: ")) && error.contains(expected), "{new}: {error}");
+        assert!(!error.contains("replace-this"), "{error}");
+    }
+}
+
+#[test]
+fn a_reload_applies_a_whole_file_or_nothing() {
+    let (old, new) = (Backend::echo(), Backend::echo());
+    let gateway = Gateway::start(&[&upstream(&[&old.address]), &route("/a", "")]);
+    let (servers, routes) = (upstream(&[&new.address]), route("/b", ""));
+    let statuses = || ["/a", "/b"].map(|path| gateway.get(path, "").status());
+    for invalid in
+        [[&servers, &routes, "[auth.keys.k]\nkey = 'short'"], ["max_connections = 9", &servers, &routes]]
+    {
+        assert!(gateway.reload(&invalid).starts_with("reload rejected"));
+        assert_eq!(statuses(), [200, 404]);
+    }
+    assert_eq!(gateway.reload(&[&servers, &routes]), "reload applied");
+    assert_eq!((statuses(), old.count("/a"), new.count("/b")), ([404, 200], 2, 1));
+    assert!(gateway.has_metric(r#"gateway_reloads_total{result="rejected"} 2"#));
+}

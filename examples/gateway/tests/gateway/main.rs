@@ -1,0 +1,8 @@
+//! Runs the gateway as a process, between raw sockets and backends on loopback.
+
+mod access;
+mod cache;
+mod file;
+mod fixture;
+mod normal_form;
+mod upstreams;

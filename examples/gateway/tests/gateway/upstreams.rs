@@ -1,0 +1,176 @@
+//! Retries, health, the breaker, streaming, and requests that are too large or too slow.
+
+use std::io::Write;
+use std::net::TcpStream;
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use example_support::wait;
+
+use crate::fixture::*;
+
+const UPLOAD: &str = "POST /up HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n";
+
+fn before(backend: &Backend, more: &str) -> Gateway {
+    Gateway::start(&[&upstream(&[&backend.address]), more, &route("/", "")])
+}
+
+/// A backend that answers 503 while its flag is off.
+fn switched() -> (Backend, Arc<AtomicBool>) {
+    let is_up = Arc::new(AtomicBool::new(true));
+    let flag = Arc::clone(&is_up);
+    (Backend::new(move |_, _| reply(if flag.load(Relaxed) { 200 } else { 503 }, "", "")), is_up)
+}
+
+#[test]
+fn the_demo_moves_traffic_without_a_failure() {
+    let output = Command::new(PROGRAM).arg("demo").output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let text = String::from_utf8(output.stdout).unwrap();
+    let b = |row| text.lines().nth(row).unwrap().split_whitespace().nth_back(2).unwrap();
+    assert!(b(2) != "0" && b(4) == "0", "{text}");
+}
+
+#[test]
+fn only_idempotent_requests_without_a_body_are_repeated() {
+    let backend = Backend::new(|request, socket| {
+        if request.header("content-length") == Some("2") {
+            read_until(socket, "\r\n");
+        }
+        reply(504, "", "").filter(|_| request.target().ends_with("504"))
+    });
+    let gateway = before(&backend, "breaker = { failures = 100 }");
+    let body = "Content-Length: 2\r\n\r\n";
+    for (method, rest, attempts) in [("GET", "", 3), ("DELETE", "", 3), ("POST", "", 1), ("PUT", body, 1)] {
+        for status in [504, 502] {
+            let path = format!("/{method}/{status}");
+            assert_eq!(
+                (gateway.send(method, &path, rest).status(), backend.count(&path)),
+                (status, attempts)
+            );
+        }
+    }
+}
+
+#[test]
+fn a_request_that_was_not_sent_moves_with_its_body() {
+    // A bound socket that does not listen refuses connections, and no other process can take its port.
+    let dead = tokio::net::TcpSocket::new_v4().unwrap();
+    dead.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let (dead, backend) = (dead.local_addr().unwrap().to_string(), Backend::echo());
+    let gateway = Gateway::start(&[&upstream(&[&dead, &backend.address]), &route("/", "")]);
+    wait("the ejection", || {
+        assert!(
+            gateway.raw("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\nhi").body.ends_with("hi")
+        );
+        gateway
+            .has_metric(&format!(r#"gateway_server_eligible{{server="{dead}",upstream="u"}} 0"#))
+            .then_some(())
+    });
+}
+
+#[test]
+fn checks_remove_and_restore_a_server() {
+    let ((sick, is_up), healthy) = (switched(), Backend::echo());
+    let health = "health = { path = '/health', interval = '10ms', timeout = '1m' }";
+    let gateway = Gateway::start(&[&upstream(&[&sick.address, &healthy.address]), health, &route("/", "")]);
+    for (up, requests) in [(false, 0), (true, 2)] {
+        is_up.store(up, Relaxed);
+        let line =
+            format!(r#"gateway_server_eligible{{server="{}",upstream="u"}} {}"#, sick.address, u8::from(up));
+        wait("the checks", || gateway.has_metric(&line).then_some(()));
+        assert_eq!([(); 4].map(|()| gateway.get("/", "").status()), [200; 4]);
+        assert_eq!(sick.count("/"), requests);
+    }
+}
+
+#[test]
+fn the_breaker_opens_survives_a_reload_and_closes() {
+    let (backend, is_up) = switched();
+    let file = |time| {
+        format!(
+            "{}breaker = {{ failures = 2, open_for = '{time}' }}\n{}",
+            upstream(&[&backend.address]),
+            route("/", "")
+        )
+    };
+    let gateway = Gateway::start(&[&file("1h")]);
+    is_up.store(false, Relaxed);
+    let is_refused = || gateway.get("/", "").header("retry-after").is_some();
+    assert_eq!(([(); 3].map(|()| is_refused()), backend.count("/")), ([false, false, true], 6));
+    gateway.reload(&["# The table moves to another line.", &file("1h")]);
+    assert!(is_refused() && gateway.has_metric(r#"gateway_breaker_open{upstream="u"} 1"#));
+    gateway.reload(&[&file("200ms")]);
+    wait("the breaker to open", || is_refused().then_some(()));
+    is_up.store(true, Relaxed);
+    wait("the breaker to close", || (gateway.get("/", "").status() == 200).then_some(()));
+}
+
+#[test]
+fn a_silent_server_times_out() {
+    let backend = Backend::new(|_, socket| read_until(socket, "never"));
+    assert_eq!(before(&backend, "timeout = '50ms'").get("/", "").status(), 504);
+}
+
+#[test]
+fn bodies_stream_both_ways_even_during_shutdown() {
+    let backend = Backend::new(|_, socket| {
+        read_until(socket, "ping")?;
+        write(socket, "HTTP/1.1 200 OK\r\nContent-Length: 8\r\n\r\npong");
+        read_until(socket, "0\r\n\r\n").map(|_| "done".to_owned())
+    });
+    let gateway = before(&backend, "");
+    let mut client = gateway.open(&format!("{UPLOAD}4\r\nping\r\n"));
+    read_until(&mut client, "pong").unwrap();
+    gateway.processes.signal("gateway", "TERM").unwrap();
+    write(&mut client, "0\r\n\r\n");
+    assert_eq!(rest(&mut client), b"done");
+    assert!(wait("the exit", || gateway.processes.check().err()).contains("exit status: 0"));
+}
+
+#[test]
+fn oversized_and_slow_requests_do_not_open_the_breaker() {
+    let backend = Backend::new(|request, socket| match request.target() {
+        "/up" => read_until(socket, "never"),
+        "/impatient" => None,
+        _ => reply(200, "", ""),
+    });
+    let limits = "[requests]\nmax_head_bytes = 1000\nmax_body_bytes = 1000\nbody_timeout = '2s'";
+    let gateway = before(&backend, &format!("breaker = {{ failures = 1 }}\n{limits}"));
+    let large = "x".repeat(1001);
+    assert_eq!(gateway.get("/", &format!("X: {large}\r\n")).status(), 431);
+    assert_eq!(gateway.send("POST", "/", "Content-Length: 1001\r\n").status(), 413);
+    assert_eq!(gateway.raw(&format!("{UPLOAD}3e9\r\n{large}")).status(), 413);
+    assert_eq!(gateway.send("POST", "/impatient", "Content-Length: 5\r\n").status(), 502);
+
+    let mut dripping = gateway.open(UPLOAD);
+    let mut writer = dripping.get_ref().try_clone().unwrap();
+    std::thread::spawn(move || wait("the end of the upload", || writer.write_all(b"1\r\nx\r\n").err()));
+    assert_eq!(response(&mut dripping).status(), 408);
+    assert_eq!(gateway.get("/", "").status(), 200);
+}
+
+#[test]
+fn a_slow_head_closes_the_connection() {
+    let gateway = before(&Backend::echo(), "[requests]\nhead_timeout = '50ms'");
+    assert_eq!(rest(&mut gateway.open("GET / HTTP/1.1\r\nHost")), b"");
+}
+
+#[test]
+fn a_response_that_stalls_at_either_end_is_cut() {
+    let was_cut = Arc::new(AtomicBool::new(false));
+    let flag = Arc::clone(&was_cut);
+    let backend = Backend::new(move |request, socket| {
+        write(socket, "HTTP/1.1 200 OK\r\nContent-Length: 1073741824\r\n\r\n");
+        if request.target() == "/unread" {
+            let stream: &mut TcpStream = socket.get_mut();
+            flag.store((0..1 << 14).any(|_| stream.write_all(&[0; 1 << 16]).is_err()), Relaxed);
+        }
+        read_until(socket, "never")
+    });
+    let gateway = before(&backend, "[requests]\nstall_timeout = '300ms'");
+    assert!(rest(&mut gateway.open("GET / HTTP/1.1\r\nHost: a\r\n\r\n")).starts_with(b"HTTP/1.1 200"));
+    let _idle_reader = gateway.open("GET /unread HTTP/1.1\r\nHost: a\r\n\r\n");
+    wait("the cut", || was_cut.load(Relaxed).then_some(()));
+}
