@@ -18,6 +18,7 @@ jobs:
           - cargo verify check --bounds standard
           - cargo verify check --engine both
           - cargo verify mutants
+          - cargo chaos
           - bash tests/loom/run
           - cargo test --manifest-path benches/Cargo.toml
           - cargo test --workspace --bench steps
