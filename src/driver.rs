@@ -74,11 +74,11 @@ mod redb_store;
 #[cfg(any(feature = "commit", feature = "saga"))]
 mod reply;
 mod rng;
+mod routes;
 #[cfg(feature = "routing")]
 pub mod routing;
 #[cfg(feature = "rpc")]
 pub mod rpc;
-mod routes;
 mod runtime;
 #[cfg(feature = "saga")]
 pub mod sagas;
