@@ -1,5 +1,6 @@
 //! Distributed protocols as pure state machines: Raft consensus, atomic commit (two-phase commit, Paxos Commit, TCC),
-//! sagas, replicated data types (CRDTs) and admission control. The code that you embed is the code that is model-checked.
+//! sagas, replicated data types (CRDTs), admission control and routing. The code that you embed is the code that is
+//! model-checked.
 //!
 //! A [state machine](machine::Machine) takes one input (a message, a timer, a request) and returns its next state and
 //! an ordered list of effects (records to persist, messages to send, timers to set). It does no I/O and reads no
@@ -13,7 +14,7 @@
 //! |---|---|
 //! | consensus: leader election and log replication | [`raft`] |
 //! | a replicated service: your state machine, with linearizable reads and exactly-once retries | [`replicated`] |
-//! | distributed transactions: two-phase commit (2PC) | [`commit`] |
+//! | distributed transactions: two-phase commit (2PC) | [`commit`], `driver::transactions` |
 //! | non-blocking atomic commit: Paxos Commit | [`commit::paxos`] |
 //! | reservations that are all confirmed or all cancelled: try-confirm-cancel (TCC) | [`commit::tcc`] |
 //! | durable sagas of your own functions, with results, sleeps and signals | `driver::sagas` |
@@ -162,6 +163,7 @@
 //! - `routing`: one more family, also `no_std`. It is not enabled by default, because it depends on two hash functions.
 //! - `std`: the driver, with threads, TCP and an embedded store. Enables `wire`.
 //! - `tokio`: the same driver on the tasks and sockets of tokio. Enables `std`.
+//! - `tls`: mutual TLS between nodes. Enables `std`, and needs a C compiler.
 //! - `tower`: admission control as a `tower::Layer`. Enables `resilience` and `tokio`.
 //! - `tracing`, `metrics`: events and counters for the crates of these names. Each enables `std`.
 //! - `wire`: versioned serialisation of records and messages, and network frames. With `raft`, it enables
