@@ -22,7 +22,7 @@ use serde::de::DeserializeOwned;
 
 use super::node::launch;
 use super::rng::Rng;
-use super::{Handle, MemoryStore, Metrics, NodeError, Options, StartError};
+use super::{Endpoint, Handle, MemoryStore, Metrics, NodeError, Options, StartError};
 use crate::config::{ConfigError, require};
 use crate::durable::Recover;
 use crate::id::NodeId;
@@ -197,12 +197,12 @@ impl Rpc {
         Call::begin(node, to, method, request, node.now().after(timeout))
     }
 
-    /// Adds `peer`, or changes its address: see [`Handle::set_peer`].
+    /// Adds `peer`, or changes its socket address or host name: see [`Handle::set_peer`].
     ///
     /// # Errors
     /// The operating system could not create a thread.
-    pub fn set_peer(&self, peer: NodeId, socket: std::net::SocketAddr) -> Result<(), std::io::Error> {
-        self.0.0.handle().set_peer(peer, socket)
+    pub fn set_peer(&self, peer: NodeId, address: impl Into<Endpoint>) -> Result<(), std::io::Error> {
+        self.0.0.handle().set_peer_endpoint(peer, address.into())
     }
 
     /// Removes `peer`. Calls to it time out.
