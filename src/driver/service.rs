@@ -31,6 +31,7 @@ mod session;
 mod setup;
 mod stopping;
 mod storage;
+pub(super) mod transport;
 mod watch;
 
 use core::fmt;

@@ -26,11 +26,13 @@ fn a_new_leader_continues_with_the_same_keys_and_results() {
     );
     let saga = saga.blocking_pivot("charge", charge).signal::<u8>("go", HOUR);
     let listeners = [1, 2, 3].map(|id| (NodeId(id), TcpListener::bind("127.0.0.1:0").unwrap()));
-    let addresses = listeners.each_ref().map(|(id, listener)| (*id, listener.local_addr().unwrap()));
+    let addresses = listeners
+        .each_ref()
+        .map(|(id, listener)| (*id, format!("localhost:{}", listener.local_addr().unwrap().port())));
     let directory = tempdir().unwrap();
     let nodes: [(NodeId, Sagas); 3] = listeners.map(|(me, listener)| {
         let (setup, path) = (
-            || Setup::new().with(&saga).replicated(ClusterId(1), me, addresses),
+            || Setup::new().with(&saga).replicated(ClusterId(1), me, addresses.clone()),
             directory.path().join(me.to_string()),
         );
         setup().create(&path).unwrap();
@@ -79,13 +81,18 @@ fn a_new_leader_continues_with_the_same_keys_and_results() {
 
 #[test]
 fn a_replica_needs_its_store_and_room_for_its_sagas() {
-    let (directory, nodes) = (tempdir().unwrap(), [(NodeId(1), "127.0.0.1:0".parse().unwrap())]);
+    let (directory, nodes) =
+        (tempdir().unwrap(), [(NodeId(1), std::net::SocketAddr::from(([127, 0, 0, 1], 0)))]);
     let setup = |me| Setup::new().replicated(ClusterId(1), NodeId(me), nodes);
+    let portless = Setup::new().replicated(ClusterId(1), NodeId(1), [(NodeId(1), "db1")]);
     let mut large = setup(1);
     large.config.max_saga_bytes = 1 << 20;
-    for (setup, expected) in
-        [(setup(1), "store"), (setup(2), "nodes lacks n2"), (large, "max_command_bytes is 1048576")]
-    {
+    for (setup, expected) in [
+        (setup(1), "store"),
+        (setup(2), "nodes lacks n2"),
+        (large, "max_command_bytes is 1048576"),
+        (portless, "invalid address for n1"),
+    ] {
         let error = setup.open(&directory).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }

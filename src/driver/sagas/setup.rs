@@ -15,6 +15,11 @@ use crate::driver::node::launch;
 use crate::driver::rng::Rng;
 use crate::driver::stepper::Application;
 use crate::driver::{Driven, Handle, NodeError, Options, RequestError, StartError, StoreError, WalStore};
+#[cfg(feature = "raft")]
+use crate::driver::{
+    Endpoint,
+    service::{Location, transport},
+};
 use crate::durable::{Identity, Recover};
 use crate::id::{ClusterId, NodeId};
 use crate::saga::workflow::{Config, Engine, Request};
@@ -40,8 +45,9 @@ pub struct Setup {
     /// The timeouts and limits of Raft, once the setup is [replicated](Self::replicated).
     #[cfg(feature = "raft")]
     pub raft: Option<raft::Config>,
+    /// This replica's address, or what is wrong with the list of nodes.
     #[cfg(feature = "raft")]
-    address: Option<std::net::SocketAddr>,
+    address: Result<Option<Endpoint>, ConfigError>,
     definitions: Vec<Defined>,
 }
 
@@ -64,7 +70,7 @@ impl Setup {
             #[cfg(feature = "raft")]
             raft: None,
             #[cfg(feature = "raft")]
-            address: None,
+            address: Ok(None),
             definitions: Vec::new(),
         }
     }
@@ -92,7 +98,9 @@ impl Setup {
         let router = Router::new(Arc::clone(&requests), Arc::clone(&workers));
         #[cfg(feature = "raft")]
         if let Some(member) = self.replica(&config, max_requests).map_err(StartError::Options)? {
-            self.listen()?;
+            if let Ok(Some(own)) = &self.address {
+                transport::listen(&mut self.options, own)?;
+            }
             let running = Running::Replicated(run(self.options, member, open(directory, identity)?, router)?);
             return Ok(Sagas(Arc::new(Node { running, requests, workers })));
         }
@@ -129,7 +137,8 @@ impl Setup {
     const OVERHEAD_BYTES: usize = 64 << 10;
 
     /// Replicates the store on `nodes`, which include `me` and are fixed. The leader runs the steps. On other nodes, requests
-    /// fail with [`Error::NotLeader`]. The node listens on its own address, unless there is an [`Options::listener`].
+    /// fail with [`Error::NotLeader`]. An address is a socket address, or a text such as `"db1:7100"`. The node listens on its own,
+    /// unless there is an [`Options::listener`].
     ///
     /// A new leader reads all retained sagas in one step, which must take less than an election timeout. So the defaults become
     /// 100,000 sagas, 4 log entries for each, and an election timeout of 1 to 2 s. Raise that timeout with the number of sagas.
@@ -138,20 +147,21 @@ impl Setup {
         mut self,
         cluster: ClusterId,
         me: NodeId,
-        nodes: impl IntoIterator<Item = (NodeId, std::net::SocketAddr)>,
+        nodes: impl IntoIterator<Item = (NodeId, impl TryInto<Location, Error: core::fmt::Display>)>,
     ) -> Self {
         use core::time::Duration;
 
         self.options.identity = Identity { cluster, node: me };
-        self.options.peers = nodes.into_iter().collect();
-        let mut raft = raft::Config::new(cluster, self.options.peers.keys().copied());
+        let (mut nodes, invalid) = transport::parse_nodes(nodes);
+        let mut raft = raft::Config::new(cluster, nodes.keys().copied());
         raft.election_timeout = crate::time::Delay::between(Duration::from_secs(1), Duration::from_secs(2));
         self.raft = Some(raft);
         let (config, local) = (&mut self.config, Self::new().config);
         if (config.max_sagas, config.log_entries_per_saga) == (local.max_sagas, local.log_entries_per_saga) {
             (config.max_sagas, config.log_entries_per_saga) = (100_000, 4);
         }
-        self.address = self.options.peers.remove(&me);
+        self.address = invalid.map_or(Ok(nodes.remove(&me).map(|own| own.endpoint)), Err);
+        nodes.into_iter().for_each(|(node, location)| self.options.add_peer(node, location.endpoint));
         self
     }
 
@@ -174,15 +184,11 @@ impl Setup {
         use crate::config::require;
 
         let (Some(raft), me) = (&self.raft, self.options.identity.node) else { return Ok(None) };
-        require!(self.address.is_some(), "nodes", "lacks {me}, this node itself: add its address");
+        require!(self.address.clone()?.is_some(), "nodes", "lacks {me}, this node itself: add its address");
         let (limit, needed) =
             (raft.max_command_bytes, config.max_saga_bytes.saturating_add(Self::OVERHEAD_BYTES));
         require!(limit >= needed, "raft.max_command_bytes", "is {limit}, but max_saga_bytes needs {needed}");
-        // Raft would repeat a message for ever that the driver drops as too long.
-        let payload = limit.max(raft.max_append_bytes).max(raft.max_chunk_bytes);
-        let needed = payload.saturating_add(raft.max_append_entries.saturating_add(16).saturating_mul(64));
-        let limit = self.options.limits.message_bytes as usize;
-        require!(limit >= needed, "limits.message_bytes", "is {limit}, but the limits of Raft need {needed}");
+        transport::check_message_limit(raft, &self.options)?;
         let engine = Member { me: Self::ENGINE, config: Arc::clone(config) };
         let mut member =
             on_raft::Member::new(Member { me, config: Arc::new(raft.clone()) }, Self::ENGINE, engine);
@@ -190,16 +196,6 @@ impl Setup {
             member.max_pending_steps.saturating_add(max_requests).saturating_add(config.max_calls);
         member.validate()?;
         Ok(Some(member))
-    }
-
-    fn listen(&mut self) -> std::io::Result<()> {
-        if let (None, Some(own)) = (&self.options.listener, self.address) {
-            let listener = std::net::TcpListener::bind(own).map_err(|error| {
-                std::io::Error::new(error.kind(), format!("cannot listen for other nodes on {own}: {error}"))
-            });
-            self.options.listener = Some(listener?);
-        }
-        Ok(())
     }
 }
 

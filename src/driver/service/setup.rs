@@ -3,19 +3,16 @@
 use core::fmt;
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 
 use super::Location;
+use super::transport::{check_message_limit, listen, parse_nodes};
 use crate::config::{ConfigError, require};
 use crate::driver::{Endpoint, Options};
 use crate::durable::Identity;
 use crate::id::{ClusterId, NodeId};
 use crate::raft;
 use crate::replicated::Config;
-
-/// An upper bound for the encoding of an entry without its command, and for that of a message without its entries.
-const ENTRY_OVERHEAD_BYTES: usize = 64;
-const MESSAGE_OVERHEAD_BYTES: usize = 1024;
 
 /// Everything that a replica needs to start. See the [module](super).
 #[derive(Debug)]
@@ -44,16 +41,7 @@ impl Setup {
         nodes: impl IntoIterator<Item = (NodeId, impl TryInto<Location, Error: fmt::Display>)>,
     ) -> Self {
         let mut options = Options::new(Identity { cluster, node: me });
-        let (mut locations, mut invalid) = (BTreeMap::<NodeId, Location>::new(), None);
-        for (node, address) in nodes {
-            match address.try_into() {
-                Ok(location) => drop(locations.insert(node, location)),
-                Err(error) => {
-                    let problem = format!("has an invalid address for {node}: {error}");
-                    invalid.get_or_insert(ConfigError { field: "nodes", problem });
-                }
-            }
-        }
+        let (locations, invalid) = parse_nodes(nodes);
         for (node, Location { endpoint, .. }) in &locations {
             if *node == me {
                 options.introduce_as(endpoint.clone());
@@ -95,19 +83,8 @@ impl Setup {
     /// Binds the node's address, unless there is a listener.
     pub(super) fn listen(self) -> io::Result<(Config, Options, BTreeMap<NodeId, Location>)> {
         let Self { config, mut options, nodes, listen_on, .. } = self;
-        let own = listen_on.map(Endpoint::from).or_else(|| options.own_endpoint());
-        if let (None, Some(own)) = (&options.listener, own) {
-            let explain = |error: io::Error| {
-                let remedy = match error.kind() {
-                    io::ErrorKind::AddrInUse => "stop the process that uses the port, or choose another one",
-                    _ => "check the address, or listen on another one, such as 0.0.0.0",
-                };
-                io::Error::new(
-                    error.kind(),
-                    format!("cannot listen for other nodes on {own}: {error}; {remedy}"),
-                )
-            };
-            options.listener = Some(options.resolver.resolve(&own).and_then(bind).map_err(explain)?);
+        if let Some(own) = listen_on.map(Endpoint::from).or_else(|| options.own_endpoint()) {
+            listen(&mut options, &own)?;
         }
         Ok((config, options, nodes))
     }
@@ -117,30 +94,6 @@ impl Setup {
         self.invalid.clone().map_or(Ok(()), Err)?;
         require!(self.nodes.contains_key(&me), "nodes", "lacks {me}, this node itself: add its address");
         self.config.validate(me)?;
-        // Raft would repeat a message for ever that the driver drops as too long.
-        let payload = raft.max_command_bytes.max(raft.max_append_bytes).max(raft.max_chunk_bytes);
-        let overhead = raft
-            .max_append_entries
-            .saturating_mul(ENTRY_OVERHEAD_BYTES)
-            .saturating_add(MESSAGE_OVERHEAD_BYTES);
-        let (limit, needed) = (self.options.limits.message_bytes as usize, payload.saturating_add(overhead));
-        require!(
-            limit >= needed,
-            "limits.message_bytes",
-            "is {limit}, but the limits of Raft need at least {needed}"
-        );
-        Ok(())
+        check_message_limit(raft, &self.options)
     }
-}
-
-/// Binds the first of `sockets` that belongs to this machine. If that one is in use, another process runs under the same name.
-fn bind(sockets: Vec<SocketAddr>) -> io::Result<TcpListener> {
-    let mut failure = io::ErrorKind::AddrNotAvailable.into();
-    for socket in sockets {
-        match TcpListener::bind(socket) {
-            Err(error) if error.kind() != io::ErrorKind::AddrInUse => failure = error,
-            result => return result,
-        }
-    }
-    Err(failure)
 }
