@@ -273,7 +273,8 @@ impl Balancer {
     }
 
     /// Picks the endpoint of a call with a `key` for [`Strategy::Hash`]. The endpoints in `avoid`, such as those of earlier
-    /// attempts, are picked only if no other is eligible.
+    /// attempts, are picked last. If it names all eligible endpoints, the call goes to a healthy one of the best remaining
+    /// priority: by its key, or else at random.
     ///
     /// # Errors
     /// As [`pick`](Self::pick).

@@ -29,6 +29,8 @@
 //! - **Failover.** An endpoint is *healthy* if it is up and not ejected. A priority group is *ready* if enough of its endpoints
 //!   are healthy. The healthy endpoints of one ready group are eligible. Failover is immediate, and failback is
 //!   [delayed](Config::failback_delay).
+//! - **The ceiling does not block failover.** An endpoint that only the ceiling saves from ejection does not count towards the
+//!   readiness of its group, until a call succeeds or [`ejection_time`](Config::ejection_time) has passed.
 //! - **There always is an eligible endpoint**, unless there is no endpoint. Without a ready group, all healthy endpoints are
 //!   eligible; without those, all that are up; without those, all (*panic mode*).
 //!
@@ -93,7 +95,7 @@ pub struct Health {
     ready: Vec<(u8, Time)>,
     /// The group that receives the calls; one of `ready`.
     active: Option<u8>,
-    /// The next end of an ejection, or failback.
+    /// The next end of an ejection or of a `failing_until`, or failback.
     due: Option<Time>,
 }
 
@@ -107,6 +109,8 @@ struct Member {
     /// The checks in a row that contradict `is_down`.
     contrary_checks: u32,
     failed_calls: u32,
+    /// Set while only the ceiling prevents its ejection. It expires, because after a failover no call could clear it.
+    failing_until: Option<Time>,
     /// The length and the end of the latest ejection.
     ejection: (Duration, Time),
 }
@@ -221,18 +225,26 @@ impl Health {
         let threshold = self.config.eject_after;
         member.failed_calls =
             if succeeded { 0 } else { member.failed_calls.saturating_add(1).min(threshold) };
+        if succeeded {
+            return member.failing_until.take().is_some() && self.evaluate();
+        }
         threshold > 0 && member.failed_calls == threshold && self.eject(at)
     }
 
     fn eject(&mut self, at: usize) -> bool {
         if self.exceeds_ceiling(self.ejected() + 1) {
-            return false;
+            if self.members[at].failing_until.is_some() {
+                return false;
+            }
+            self.members[at].failing_until = Some(self.clock.now.after(self.config.ejection_time));
+            return self.evaluate();
         }
         let (now, config, member) = (self.clock.now, &self.config, &mut self.members[at]);
         let (previous, ended) = member.ejection;
         let doubled = if now.since(ended) < config.max_ejection_time { previous } else { Duration::ZERO };
         let length = doubled.saturating_mul(2).clamp(config.ejection_time, config.max_ejection_time);
         (member.is_ejected, member.failed_calls, member.ejection) = (true, 0, (length, now.after(length)));
+        member.failing_until = None;
         self.evaluate()
     }
 
@@ -257,6 +269,7 @@ impl Health {
         let now = self.clock.now;
         for member in &mut self.members {
             member.is_ejected &= now < member.ejection.1;
+            member.failing_until = member.failing_until.filter(|until| now < *until);
         }
         self.choose_group();
         let active = self.active;
@@ -274,7 +287,8 @@ impl Health {
         let ejections =
             self.members.iter().filter(|member| member.is_ejected).map(|member| member.ejection.1);
         let failbacks = self.ready.iter().filter(|(group, _)| Some(*group) < active).map(|(_, from)| *from);
-        self.due = ejections.chain(failbacks).min();
+        let failing = self.members.iter().filter_map(|member| member.failing_until);
+        self.due = ejections.chain(failbacks).chain(failing).min();
         changed
     }
 
@@ -283,7 +297,8 @@ impl Health {
         let mut groups = [(0_u64, 0_u64); 256];
         for member in &self.members {
             let (healthy, all) = &mut groups[usize::from(member.priority)];
-            (*healthy, *all) = (*healthy + u64::from(member.is_healthy()), *all + 1);
+            let works = member.is_healthy() && member.failing_until.is_none();
+            (*healthy, *all) = (*healthy + u64::from(works), *all + 1);
         }
         let known = self.members.iter().map(|member| member.priority).chain(self.ready.iter().map(|of| of.0));
         for (group, (healthy, all)) in (0..=known.max().unwrap_or(0)).zip(groups) {

@@ -127,6 +127,40 @@ fn an_endpoint_that_hangs_is_ejected_for_longer_each_time() {
     }
 }
 
+fn with_standby(strategy: Strategy) -> Balancer {
+    let (mut balancer, mut endpoints) = (balancer(strategy, &[], |_| {}), weighted(&[1; 4]));
+    (endpoints[2].priority, endpoints[3].priority) = (1, 2);
+    balancer.update(endpoints, Time::ZERO).unwrap();
+    balancer
+}
+
+#[test]
+fn dead_primaries_fail_over_despite_the_ceiling() {
+    for strategy in ALL {
+        let mut balancer = with_standby(strategy);
+        let three: Vec<_> = balancer.status().take(3).map(|it| it.endpoint).collect();
+        balancer.update(three, Time::ZERO).unwrap();
+        let counts = run(&mut balancer, Time::ZERO, |id| {
+            (MILLI, if id < 2 { Outcome::Failed } else { Outcome::Succeeded })
+        });
+        assert_eq!(counts, [5, 5, 2990, 0], "{strategy:?}");
+        assert_eq!(balancer.status().filter(|it| it.is_ejected).count(), 1);
+        balancer.poll(second(20));
+        assert_eq!(run(&mut balancer, second(50), instant)[2], 0, "{strategy:?} fails back");
+    }
+}
+
+#[test]
+fn retries_go_through_the_priorities() {
+    for strategy in ALL {
+        let (mut balancer, mut tried) = (with_standby(strategy), Vec::new());
+        for _ in 0..5 {
+            tried.push(balancer.pick_for(Some(b"key"), &tried, Time::ZERO, dice()).unwrap().endpoint());
+        }
+        assert!(tried.iter().map(|id| id.0.max(1)).eq([1, 1, 2, 3, 1]), "{strategy:?} {tried:?}");
+    }
+}
+
 #[test]
 fn limits_and_bad_updates_change_nothing() {
     let mut balancer = balancer(SmoothWeights, &[1], |config| config.max_in_flight = 1);

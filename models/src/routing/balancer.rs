@@ -21,12 +21,13 @@ const ONCE: &str = "a token ends once";
 const GENERATION: &str = "an id names one generation of one endpoint";
 const ISOLATED: &str = "a call affects only the health of its own endpoint";
 const ELIGIBLE: &str = "a pick goes to an eligible endpoint that is not avoided";
+const SPILLS: &str = "a retry that has tried its whole group goes to the next";
 const REFUSED: &str = "a pick is refused only without endpoints or at the limit";
 const SHARES: &str = "shares stay within one pick of the weights";
 const LOAD: &str = "a pick respects the loads";
 const TRAFFIC: &str = "an endpoint in slow start receives calls";
 pub(super) const ALWAYS: &[&str] =
-    &[IN_FLIGHT, ONCE, GENERATION, ISOLATED, ELIGIBLE, REFUSED, SHARES, LOAD, TRAFFIC];
+    &[IN_FLIGHT, ONCE, GENERATION, ISOLATED, ELIGIBLE, SPILLS, REFUSED, SHARES, LOAD, TRAFFIC];
 
 pub(super) fn sometimes() -> Property<RoutingSpec> {
     Property::sometimes("a call outlives its endpoint", |world| {
@@ -158,20 +159,26 @@ impl History {
         status: &[EndpointStatus],
     ) -> Result<(), &'static str> {
         let mut candidates: Vec<_> = status.iter().filter(|of| of.is_eligible && !of.is_draining).collect();
+        let untried = status.iter().filter(|of| of.is_up && !of.is_ejected && !avoid.contains(&of.id));
+        let mut next_priority = untried.clone().map(|of| of.endpoint.priority).min();
         if candidates.iter().any(|of| !avoid.contains(&of.id)) {
             candidates.retain(|of| !avoid.contains(&of.id));
+            next_priority = None;
+        } else if next_priority.is_some() {
+            candidates = untried.filter(|of| Some(of.endpoint.priority) == next_priority).collect();
         }
-        let picked = *candidates.iter().find(|of| of.id == token.endpoint()).ok_or(ELIGIBLE)?;
+        let property = if next_priority.is_some() { SPILLS } else { ELIGIBLE };
+        let picked = *candidates.iter().find(|of| of.id == token.endpoint()).ok_or(property)?;
         self.tokens.push((token.clone(), Arc::clone(&picked.endpoint.name)));
         self.picks += 1;
-        // Slow start leaves out candidates, which the remaining properties do not allow for.
-        if !config.slow_start.is_zero() {
+        self.shares = self.shares.take().filter(|_| avoid.is_empty());
+        // The remaining properties are those of the strategy among all candidates.
+        if !config.slow_start.is_zero() || next_priority.is_some() {
             return Ok(());
         }
         let weight = |of: &EndpointStatus| u64::from(of.endpoint.weight);
         let (total, load): (u64, _) =
             (candidates.iter().map(|of| weight(of)).sum(), u64::from(picked.in_flight) - 1);
-        self.shares = self.shares.take().filter(|_| avoid.is_empty());
         match (config.strategy, config.max_load_percent, &mut self.shares) {
             (Strategy::SmoothWeights, _, Some(shares)) => {
                 *shares.entry(picked.id).or_default() += 1;

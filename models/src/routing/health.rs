@@ -19,9 +19,10 @@ const EJECTION: &str = "an endpoint is ejected exactly after its failures in a r
 const RETURNS: &str = "an ejection ends in time";
 const HEALTHY: &str = "the healthy endpoints of one ready group are eligible";
 const FAILBACK: &str = "calls fail back exactly after the delay";
+const FAILOVER: &str = "a group whose calls all fail is left for one that works";
 const NOTIFIED: &str = "each change of the eligible endpoints is notified";
 pub(super) const ALWAYS: &[&str] =
-    &[CEILING, SOMEWHERE, THRESHOLDS, EJECTION, RETURNS, HEALTHY, FAILBACK, NOTIFIED];
+    &[CEILING, SOMEWHERE, THRESHOLDS, EJECTION, RETURNS, HEALTHY, FAILOVER, FAILBACK, NOTIFIED];
 
 pub(super) fn sometimes() -> Property<RoutingSpec> {
     Property::sometimes("an endpoint is ejected while all others are down", |world| {
@@ -65,9 +66,15 @@ struct Member {
     checks: u32,
     failures: u32,
     ejected: Option<Time>,
+    /// Since when only the ceiling prevents its ejection.
+    failing: Option<Time>,
 }
 
 impl Member {
+    fn works(&self) -> bool {
+        self.is_healthy() && self.failing.is_none()
+    }
+
     fn is_healthy(&self) -> bool {
         !self.is_down && self.ejected.is_none()
     }
@@ -86,6 +93,7 @@ impl History {
         let mut polled = before.clone();
         polled.poll(reading);
         for (id, member) in &mut self.members {
+            member.failing = member.failing.filter(|since| now.since(*since) < config.ejection_time);
             let Some(since) = member.ejected else { continue };
             let (age, remains) = (now.since(since), polled.is_ejected(*id));
             ensure(
@@ -104,6 +112,8 @@ impl History {
         }
         let eligible: Vec<_> = after.eligible().collect();
         ensure(eligible.is_empty() == self.members.is_empty(), SOMEWHERE)?;
+        let works = |id| self.members.get(id).is_some_and(Member::works);
+        ensure(eligible.iter().any(works) || !self.members.keys().any(works), FAILOVER)?;
         let notified = spec::Notice::Health(Notice::Eligible(eligible.clone()));
         ensure(
             notice.map_or(before.eligible().eq(after.eligible()), |notice| *notice == notified),
@@ -149,8 +159,12 @@ impl History {
                     return;
                 };
                 member.failures = if succeeded { 0 } else { config.eject_after.min(member.failures + 1) };
-                if member.failures == config.eject_after && has_room {
-                    (member.failures, member.ejected) = (0, Some(now));
+                if member.failures < config.eject_after {
+                    member.failing = None;
+                } else if has_room {
+                    (member.failures, member.ejected, member.failing) = (0, Some(now), None);
+                } else {
+                    member.failing.get_or_insert(now);
                 }
             }
             _ => {}
@@ -160,7 +174,7 @@ impl History {
     fn follow_groups(&mut self, config: &Config, now: Time) {
         let [preferred, backup] = [0, 1].map(|group| {
             let members = self.members.values().filter(|member| member.priority == group);
-            let healthy = members.clone().filter(|member| member.is_healthy()).count();
+            let healthy = members.clone().filter(|member| member.works()).count();
             healthy > 0 && healthy * 100 >= members.count() * usize::from(config.min_healthy_percent)
         });
         self.ready_since = preferred.then(|| self.ready_since.unwrap_or(now));

@@ -30,6 +30,11 @@ pub fn balancer() -> Protocol {
         .world("weights", "a period of weighted turns", |level| busy(Strategy::SmoothWeights, level))
         .world("least-connections", "calls end in any order", |level| busy(Strategy::LeastConnections, level))
         .world("affinity", "one hot key under bounded load", |level| busy(Strategy::Hash, level))
+        .world("standby", "retries and failures leave the only primary", |level| {
+            let mut setup = calls(Strategy::RoundRobin, by_level(level, 2, 3, 4), TICK);
+            add_standbys(&mut setup);
+            world(Subject::Balancer(setup), 0)
+        })
         .standard("two-choices", "every pair of choices", |level| busy(Strategy::PeakEwma, level))
         .standard("random", "every choice", |level| busy(Strategy::Random, level))
         .world("slow-start", "endpoints return from failed checks, and warm up", |level| {
@@ -48,8 +53,8 @@ pub fn balancer() -> Protocol {
 #[cfg_attr(fuzzing, inline)]
 pub fn health() -> Protocol {
     Protocol::new("health", "outlier detection and priorities as in Envoy; Hayashibara et al. 2004")
-        .world("ceiling", "three endpoints fail, and the set shrinks", |level| {
-            world(Subject::Health(groups([1, 1, 1], &[0, 0, 0], TICK)), by_level(level, 1, 2, 4))
+        .world("ceiling", "two primaries and a standby fail, and the set shrinks", |level| {
+            world(Subject::Health(groups([1, 1, 1], &[0, 0, 1], TICK)), by_level(level, 1, 2, 4))
         })
         .world("failover", "a primary and a backup, with thresholds of two", |level| {
             world(
@@ -112,6 +117,17 @@ fn calls(strategy: Strategy, picks: u64, unit: Duration) -> balancer::Setup {
     balancer::Setup { config, sets: vec![all.to_vec(), all[1..].to_vec()], picks, updates: 2, checks: 0 }
 }
 
+/// Only `b` remains a primary.
+fn add_standbys(setup: &mut balancer::Setup) {
+    for endpoint in setup.sets.iter_mut().flatten() {
+        endpoint.priority = match &*endpoint.name {
+            "b" => 0,
+            "c" => 1,
+            _ => 2,
+        };
+    }
+}
+
 fn groups(thresholds: [u32; 3], priorities: &[u8], unit: Duration) -> health::Setup {
     let mut config = routing::health::Config::default();
     [config.rise, config.fall, config.eject_after] = thresholds;
@@ -144,6 +160,9 @@ pub(super) fn sampled(machine: u64, dice: &mut Rng, unit: Duration) -> RoutingSp
                 [RoundRobin, SmoothWeights, SmoothWeights, Random, LeastConnections, PeakEwma, Hash];
             let mut setup = calls(dice.pick(&strategies).copied().unwrap_or_default(), u64::MAX, unit);
             setup.config.slow_start = unit * 20 * u32::from(dice.per_mille(300));
+            if dice.per_mille(200) {
+                add_standbys(&mut setup);
+            }
             if dice.per_mille(700) {
                 (setup.updates, setup.checks) = (u64::MAX, u64::MAX);
                 setup.sets.push(Vec::new());

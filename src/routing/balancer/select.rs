@@ -28,6 +28,11 @@ impl Balancer {
         let key = key.filter(|_| self.config.strategy == Strategy::Hash);
         if !avoid.is_empty() || self.health.now() < self.all_warm_at {
             self.narrow(key, avoid, choose);
+            if self.scratch.is_empty()
+                && let Some(position) = self.in_another_group(key, avoid, choose)
+            {
+                return Some(position);
+            }
         }
         let position = match (self.config.strategy, key) {
             (_, Some(key)) => self.by_hash(key),
@@ -53,6 +58,27 @@ impl Balancer {
             if self.scratch.iter().any(is_warm) {
                 self.scratch.retain(is_warm);
             }
+        }
+    }
+
+    /// For a retry that has tried all eligible endpoints: a healthy one of the best priority that it has not tried.
+    fn in_another_group(
+        &self,
+        key: Option<&[u8]>,
+        avoid: &[EndpointId],
+        choose: &mut impl FnMut(u32) -> u32,
+    ) -> Option<usize> {
+        let priority = |at: usize| {
+            let Entry { id, endpoint, .. } = &self.entries[at];
+            (!avoid.contains(id) && self.health.is_up(*id) && !self.health.is_ejected(*id))
+                .then_some(endpoint.priority)
+        };
+        let best = Some((0..self.entries.len()).filter_map(priority).min()?);
+        match key.zip(self.ring.as_deref()) {
+            Some((key, (ring, positions))) => {
+                ring.first(key, |at| priority(positions[at]) == best).map(|at| positions[at])
+            }
+            None => one_of((0..self.entries.len()).filter(|at| priority(*at) == best), choose),
         }
     }
 
