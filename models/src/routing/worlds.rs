@@ -117,12 +117,12 @@ fn calls(strategy: Strategy, picks: u64, unit: Duration) -> balancer::Setup {
     balancer::Setup { config, sets: vec![all.to_vec(), all[1..].to_vec()], picks, updates: 2, checks: 0 }
 }
 
-/// Only `b` remains a primary.
+/// Only `a` remains a primary.
 fn add_standbys(setup: &mut balancer::Setup) {
     for endpoint in setup.sets.iter_mut().flatten() {
         endpoint.priority = match &*endpoint.name {
-            "b" => 0,
-            "c" => 1,
+            "a" => 0,
+            "b" => 1,
             _ => 2,
         };
     }
