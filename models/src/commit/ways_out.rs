@@ -115,7 +115,7 @@ fn observe_coordinator(
     for output in seen.outputs {
         match output {
             Output::Send { to, message: Message::WrittenOff { .. } } => {
-                ensure(is_durable(seen, *to), WRITE_OFF_DURABLE)?
+                ensure(is_durable(seen, *to), WRITE_OFF_DURABLE)?;
             }
             Output::Notify(Notice::Left(coordinator::Notice::WrittenOff { report, .. })) => {
                 ensure(is_durable(seen, report.participant), WRITE_OFF_DURABLE)?;

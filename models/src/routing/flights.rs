@@ -251,7 +251,7 @@ impl History {
                 let Some((&id, &Caller { began, .. })) = ends else { return };
                 self.callers.remove(&id);
                 self.affected(key).for_each(|(at, key)| {
-                    (key.floor, key.epoch) = (key.floor.max(began[at].source), key.epoch + 1)
+                    (key.floor, key.epoch) = (key.floor.max(began[at].source), key.epoch + 1);
                 });
             }
             _ => {}
