@@ -88,8 +88,8 @@ impl<W: Work> Transactions<W> {
         };
         // The coordinator must retain a commit until a local resource has carried it out, or a write-off would miss it.
         let has_local = branches.iter().any(|(node, _)| Slot::of(*node).is_some());
-        let forgets_commits = branches.len() == 1 || self.mode == Mode::PresumedCommit;
-        let mode = if has_local && forgets_commits { Mode::PresumedNothing } else { self.mode };
+        let forgets_commits = branches.len() == 1 || (has_local && self.mode == Mode::PresumedCommit);
+        let mode = if forgets_commits { Mode::PresumedNothing } else { self.mode };
         self.node.submit(Waiter::Run, |id| {
             Request::Coordinator(coordinator::Request::Begin { id, mode, branches })
         })

@@ -4,7 +4,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex};
 
 use quorate::commit::{Mode, participant};
-use quorate::driver::transactions::{Error, Event, Outcome, ResourceServer, Setup, Transactions};
+use quorate::driver::transactions::{Error, Event, Outcome, ResourceServer, Setup, Status, Transactions};
 use quorate::id::{ClusterId, NodeId};
 use tempfile::TempDir;
 
@@ -81,6 +81,20 @@ fn local_and_remote_resources_commit_and_abort_together() {
 }
 
 #[test]
+fn a_write_off_reports_the_commits_that_a_remote_resource_did_not_carry_out() {
+    let fixture = Fixture::new();
+    let (transactions, server) = (fixture.coordinator(Mode::PresumedAbort), fixture.server());
+    let done = answer(transactions.run(TRANSFER)).unwrap();
+    wait("the acknowledgement", || answer(transactions.status(done)).unwrap() == Status::Unknown);
+    fixture.far.state().failing.insert("commit");
+    let stuck = [&TRANSFER[..], &[("far", 1)]]
+        .map(|work| (answer(transactions.run(work.iter().copied())).unwrap(), Some(Outcome::Commit)));
+    wait("repeated commits", || fixture.far.count("commit") > 5);
+    stop!(server);
+    assert_eq!(answer(transactions.write_off("far")).unwrap().transactions, stuck);
+}
+
+#[test]
 fn a_resource_that_returns_after_its_write_off_stays_in_doubt() {
     let fixture = Fixture::new();
     let (transactions, server) = (fixture.coordinator(Mode::PresumedAbort), fixture.server());
@@ -97,9 +111,7 @@ fn a_resource_that_returns_after_its_write_off_stays_in_doubt() {
     let fixture =
         Fixture { listeners: [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap()), ..fixture };
     let transactions = fixture.coordinator(Mode::PresumedAbort);
-    wait("the end", || {
-        answer(transactions.status(tx)).unwrap() == quorate::driver::transactions::Status::Unknown
-    });
+    wait("the end", || answer(transactions.status(tx)).unwrap() == Status::Unknown);
     let server = fixture.server();
     fixture.await_event(|event| matches!(event, Event::WrittenOff { tx: of, .. } if *of == tx));
     assert_eq!(fixture.far.state().prepared.len(), 1, "the presumption would abort");

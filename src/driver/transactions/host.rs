@@ -6,8 +6,8 @@
 //! ledger. So what the receiver persists or emits follows the sender's records, and a crash that loses those loses the
 //! delivery too. The last vote, the decision and the instructions then share one sync.
 //!
-//! **A local acknowledgement is delayed until the resource has carried out the outcome.** The coordinator then still
-//! waits for a resource that is lost, and a write-off reports these transactions.
+//! **An acknowledgement is delayed until the resource has carried out the outcome.** The coordinator then still waits for
+//! a resource that is lost, and a write-off reports these transactions. To the machines, this is a slow network.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -108,7 +108,7 @@ pub(super) struct Host<W, M> {
     locals: BTreeMap<Slot, Participant<W>>,
     /// The catalog, until the start has persisted it.
     catalog: Option<Catalog>,
-    /// Messages between the main machine and a local participant. Empty between steps.
+    /// Messages between the main machine and a local participant, and its own acknowledgements. Empty between steps.
     mail: VecDeque<Mail<W>>,
     /// The acknowledgements of outcomes that are not carried out yet.
     delayed: BTreeMap<(Slot, TxId), Message<W>>,
@@ -159,6 +159,9 @@ impl<W: Work, M: Main<W>> Host<W, M> {
     }
 
     fn request(&mut self, request: Request<W>, cx: &mut impl Context<Self>) {
+        if let Request::Participant(slot, participant::Request::Done { tx }) = request {
+            self.mail.extend(self.delayed.remove(&(slot, tx)).map(|message| Mail::From(slot, message)));
+        }
         match request {
             Request::Operator(id, request) => {
                 self.request(Request::Participant(Slot::MAIN, request), cx);
@@ -166,10 +169,6 @@ impl<W: Work, M: Main<W>> Host<W, M> {
             }
             Request::Participant(slot, request) if slot != Slot::MAIN => {
                 self.step_local(slot, Input::Request(request), cx);
-                if let participant::Request::Done { tx } = request {
-                    self.mail
-                        .extend(self.delayed.remove(&(slot, tx)).map(|message| Mail::From(slot, message)));
-                }
             }
             request => {
                 if let Some(request) = M::own_request(request) {
@@ -190,6 +189,7 @@ impl<W: Work, M: Main<W>> Host<W, M> {
                 {
                     self.delayed.insert((slot, tx), message);
                 }
+                Mail::From(Slot::MAIN, message) => cx.send(message.tx().coordinator, message),
                 Mail::From(slot, message) => {
                     self.step_main(Input::Message { from: slot.node(), message }, cx);
                 }
@@ -199,7 +199,7 @@ impl<W: Work, M: Main<W>> Host<W, M> {
 
     fn is_carrying_out(&self, slot: Slot, tx: TxId) -> bool {
         matches!(
-            self.locals.get(&slot).and_then(|local| local.phase(tx)),
+            self.participant(slot).and_then(|participant| participant.phase(tx)),
             Some(participant::Phase::Decided(_))
         )
     }
@@ -208,6 +208,12 @@ impl<W: Work, M: Main<W>> Host<W, M> {
         let mail = &mut self.mail;
         let emit = |effect: EffectOf<M>, cx: &mut C| match effect {
             Effect::Persist(record) => cx.persist(Slot::MAIN.place(record, Stored::Main, Stored::Main)),
+            // Damage is reported at once.
+            Effect::Send {
+                message: message @ Message::Acknowledge { heuristic_outcome: None, .. }, ..
+            } => {
+                mail.push_back(Mail::From(Slot::MAIN, message));
+            }
             Effect::Send { to, message, release } => match Slot::of(to) {
                 Some(slot) => mail.push_back(Mail::To(slot, message)),
                 None => cx.emit(Effect::Send { to, message, release }),
