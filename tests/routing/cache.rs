@@ -106,7 +106,7 @@ fn scenario(test: impl AsyncFnOnce(Fixture)) {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     runtime.block_on(async {
-        tokio::time::timeout(Duration::from_secs(3600), test(Fixture { cache, backend })).await.unwrap()
+        tokio::time::timeout(Duration::from_secs(3600), test(Fixture { cache, backend })).await.unwrap();
     });
 }
 
@@ -204,6 +204,32 @@ fn a_lost_loader_hands_over_to_one_waiter() {
             assert!(fault != "hangs" || first.await.unwrap() == Err(CacheError::TimedOut));
         });
     }
+}
+
+#[test]
+fn a_key_fills_although_every_caller_gives_up() {
+    scenario(async |it| {
+        let impatient = it.get();
+        sleep(1).await;
+        impatient.abort();
+        sleep(2).await;
+        assert_eq!((it.value().await, it.loads()), (Some(1), 1));
+    });
+}
+
+#[test]
+fn the_waiters_of_a_hung_source_do_not_time_out_in_turn() {
+    scenario(async |it| {
+        let began = tokio::time::Instant::now();
+        let callers = [(); 20].map(|()| {
+            let cache = it.cache.clone();
+            tokio::spawn(async move { cache.get_or_load(0, pending).await })
+        });
+        for caller in callers {
+            assert_eq!(caller.await.unwrap(), Err(CacheError::TimedOut));
+        }
+        assert!(began.elapsed() <= 3 * Config::default().load_timeout);
+    });
 }
 
 #[test]

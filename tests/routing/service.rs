@@ -119,3 +119,15 @@ fn a_shared_pick_does_not_allocate() {
     call();
     assert_eq!(allocation_counter::measure(|| (0..100).for_each(|_| call())).count_total, 0);
 }
+
+#[test]
+fn an_endpoint_that_panics_is_ejected() {
+    let balancer = shared(&["dead", "a", "b"]);
+    let call = || {
+        let picked = balancer.pick().unwrap();
+        assert_ne!(picked.0, "dead");
+        picked.finish(Outcome::Succeeded);
+    };
+    let panics = (0..50).filter(|_| std::panic::catch_unwind(std::panic::AssertUnwindSafe(call)).is_err());
+    assert_eq!(panics.count(), 5);
+}

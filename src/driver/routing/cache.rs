@@ -51,7 +51,7 @@ pub trait Storage<K, V>: Send + Sync + 'static {
 pub enum CacheError<E> {
     /// The error of the loader, which its waiters share; for an invalidation, the error of the storage.
     Failed(Arc<E>),
-    /// This caller's own load took longer than [`Config::load_timeout`].
+    /// This caller's own load took longer than [`Config::load_timeout`], or it waited twice that time for the loads of others.
     TimedOut,
     /// There are [`Config::max_callers`].
     Overloaded,
@@ -132,9 +132,11 @@ where
 
     /// Returns the stored value, or waits for the key's load, or runs `loader`. `Ok(None)` means that the source has no value.
     ///
-    /// If the value is stale or expires soon, it is returned at once, and `loader` may run in a task of its own; an error of that
-    /// refresh leaves the entry as it is. If a caller is dropped, panics or times out during its load, one waiter runs its own
-    /// loader instead.
+    /// `loader` runs in a task of its own, so the key fills even if every caller gives up sooner. If it panics or times out, one
+    /// waiter runs its own loader instead.
+    ///
+    /// If the value is stale or expires soon, it is returned at once, and `loader` may refresh it. An error of that refresh leaves
+    /// the entry as it is, and the next caller tries again.
     ///
     /// # Errors
     /// [`CacheError`]. Errors are not stored.
@@ -161,15 +163,17 @@ where
             }
         }
         let caller = Caller::new(&self.0, |id| Request::Get { id, key: key.clone() });
-        loop {
+        // The second round is for one replacement of a hung loader. All waiters would otherwise time out in turn.
+        for _ in 0..2 {
             match timeout(self.0.config.load_timeout, caller.mailbox.pop()).await {
-                Ok(Some(Notice::Load(_))) => return caller.load(key, Time::ZERO, loader).await,
+                Ok(Some(Notice::Load(_))) => return to_the_end(caller.load(key, Time::ZERO, loader)).await,
                 Ok(Some(Notice::Answer(_, result))) => return Arc::unwrap_or_clone(result),
                 Ok(_) => return Err(CacheError::Overloaded),
-                // A loader that is not polled cannot notice its own timeout.
+                // A loader that blocks its thread cannot notice its own timeout.
                 Err(_) => self.0.step(Request::Poll(caller.id)),
             }
         }
+        Err(CacheError::TimedOut)
     }
 
     /// Removes a key. Call it after you have changed the source. Once it has succeeded, no new caller receives a value whose

@@ -141,7 +141,8 @@ impl<T> fmt::Debug for SharedBalancer<T> {
     }
 }
 
-/// The target of one call, which counts as load until this is finished. Dropping it counts as [`Outcome::Cancelled`].
+/// The target of one call, which counts as load until this is finished. Dropping it counts as [`Outcome::Cancelled`], or
+/// in a panic as [`Outcome::Failed`].
 #[derive(Debug)]
 #[must_use = "dropping it cancels the call"]
 pub struct Picked<T> {
@@ -174,6 +175,7 @@ impl<T> Deref for Picked<T> {
 
 impl<T> Drop for Picked<T> {
     fn drop(&mut self) {
-        self.balancer.step(|state, now| state.balancer.finish(self.token.clone(), self.outcome, now));
+        let outcome = if std::thread::panicking() { Outcome::Failed } else { self.outcome };
+        self.balancer.step(|state, now| state.balancer.finish(self.token.clone(), outcome, now));
     }
 }
