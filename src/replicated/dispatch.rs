@@ -266,8 +266,8 @@ impl<S: StateMachine> Replica<S> {
 
     pub(super) fn on_retry_timeout(&mut self, cx: &mut impl Context<Self>) {
         self.give_up_opening();
-        let active = self.version();
-        let needs_level = self.lacks_encoding() && self.raft().leader().is_some();
+        let (active, is_current) = (self.version(), self.is_caught_up());
+        let needs_level = self.lacks_encoding();
         for key in self.pending.keys() {
             let Some(request) = self.pending.get_mut(key) else { continue };
             // The first expiry may come right after the request.
@@ -275,6 +275,8 @@ impl<S: StateMachine> Replica<S> {
             request.age = request.age.saturating_add(1);
             if waited >= self.config.request_timeout {
                 let cause = match request.task {
+                    // The version and the level of an old state say nothing about the cluster.
+                    _ if !is_current => Cause::TimedOut,
                     Task::Write { version, .. } if version > active => Cause::NeedsVersion(version),
                     Task::Write { .. } if needs_level => Cause::NeedsLevel(1),
                     _ => Cause::TimedOut,
@@ -288,6 +290,15 @@ impl<S: StateMachine> Replica<S> {
         if self.pending.len() > 0 {
             self.set_retry_timer(cx);
         }
+    }
+
+    /// Whether the state has all that this node knows to be committed, including an entry of its leader.
+    fn is_caught_up(&self) -> bool {
+        let (raft, applied) = (self.raft(), self.applier.applied);
+        raft.leader().is_some()
+            && applied.term == raft.term()
+            && applied.index >= raft.commit()
+            && raft.received_chunks().is_none()
     }
 
     /// Lets the next write ask for a session again.

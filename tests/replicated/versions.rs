@@ -58,3 +58,14 @@ fn a_downgraded_replica_halts_and_loses_nothing() {
         assert_eq!(bench.cluster.machine(node).state().version, 1);
     }
 }
+
+#[test]
+fn a_node_that_has_not_rebuilt_its_state_demands_no_upgrade() {
+    let mut bench = Bench::new(|config| config.max_version = 1);
+    let node = bench.other;
+    assert_eq!(bench.write(node, Item::New), Ok(1));
+    [bench.leader, bench.follower].into_iter().for_each(|node| bench.cluster.crash(node, 0));
+    bench.cluster.restart(node);
+    assert_eq!(bench.cluster.machine(node).status().version, 0);
+    assert_eq!(bench.write(node, Item::New), Err(NotApplied(Cause::TimedOut)));
+}
