@@ -23,6 +23,8 @@ const AMPLE_BYTES: u64 = 1 << 30;
 const REPORT_INTERVALS: u8 = 3;
 /// After how many intervals a node without room repeats a snapshot that was refused or abandoned.
 const RETRY_INTERVALS: u8 = 8;
+/// The longest pause between the early snapshots of a node without room, in intervals.
+const MAX_PAUSE_INTERVALS: u8 = 32;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
@@ -48,6 +50,8 @@ struct Disk {
     is_changed: bool,
     /// The intervals since then.
     intervals: u8,
+    /// The intervals until a command causes the next one. It doubles until there is room again.
+    pause: u8,
 }
 
 impl Disk {
@@ -60,6 +64,7 @@ impl Disk {
             is_report_due: false,
             is_changed: true,
             intervals: 0,
+            pause: 1,
         }
     }
 
@@ -95,6 +100,12 @@ impl<S: StateMachine> Replica<S> {
         let peers = self.quota.peers.iter().map(|(node, (room, _))| (*node, *room));
         let own = self.own_room().map(|room| (self.raft().id(), room));
         own.into_iter().chain(peers.filter(|(node, _)| votes(*node))).min_by_key(|(_, room)| *room)
+    }
+
+    /// The room that a member has reported, unless it is ample.
+    #[cfg(feature = "std")]
+    pub(crate) fn reported_room(&self, node: NodeId) -> Option<u64> {
+        self.quota.peers.get(&node).map(|(room, _)| *room)
     }
 
     fn own_room(&self) -> Option<u64> {
@@ -185,11 +196,18 @@ impl<S: StateMachine> Replica<S> {
         }
         // A few bytes in the log can delete most of the state, so a node without room saves a snapshot after any command.
         let is_full = room < self.config.raft.max_command_bytes as u64;
+        if !is_full {
+            disk.pause = 1;
+        }
+        let may_free = is_full && disk.is_changed && disk.intervals >= disk.pause;
         let is_due = self.applier.log_bytes > room.max(disk.reserve() / 16)
-            || (is_full && disk.is_changed && disk.intervals > 0)
+            || may_free
             || (is_full && is_unsaved && disk.intervals >= RETRY_INTERVALS);
         if is_due && self.applier.compact() {
             (disk.is_changed, disk.intervals) = (false, 0);
+            if may_free {
+                disk.pause = disk.pause.saturating_mul(2).min(MAX_PAUSE_INTERVALS);
+            }
         }
         self.quota.disk = Some(disk);
     }

@@ -26,6 +26,7 @@ enum Command {
     /// A short command that adds many bytes.
     Zeros(usize),
     Clear,
+    DeleteNothing,
 }
 
 impl StateMachine for Blobs {
@@ -41,6 +42,7 @@ impl StateMachine for Blobs {
             Command::Replace(blob) => self.0 = vec![blob],
             Command::Zeros(length) => self.0.push(vec![0; length]),
             Command::Clear => self.0.clear(),
+            Command::DeleteNothing => {}
         }
         self.0.len()
     }
@@ -54,7 +56,7 @@ impl StateMachine for Blobs {
         self.0.push(blob);
     }
     fn may_grow(command: &Command) -> bool {
-        !matches!(command, Command::Clear)
+        !matches!(command, Command::Clear | Command::DeleteNothing)
     }
 }
 
@@ -259,4 +261,28 @@ fn the_last_bytes_of_a_disk_are_kept_for_reads() {
 #[test]
 fn an_earlier_release_receives_no_report() {
     assert_eq!(Replica::<Blobs>::for_peer(Message::Room(1), Capabilities::bit(8)), None);
+}
+
+#[test]
+fn useless_deletions_cause_few_snapshots_and_a_real_one_still_counts() {
+    let (mut fixture, node) = (Fixture::new([DISK_BYTES; 3], |_| {}), NODES[0]);
+    // Each snapshot frees the overhead of the log.
+    for _ in 0..3 {
+        fixture.fill(node);
+        fixture.wait(2);
+    }
+    let saved = |fixture: &Fixture| fixture.cluster.machine(node).status().snapshots_saved;
+    let before = saved(&fixture);
+    for _ in 0..70 {
+        fixture.write(node, Command::DeleteNothing, None).unwrap();
+        fixture.wait(1);
+    }
+    assert!((1..=6).contains(&(saved(&fixture) - before)), "{}", saved(&fixture) - before);
+    assert_eq!(fixture.write(node, Command::Clear, None), Ok(0));
+    fixture.wait(33);
+    assert!(fixture.fill(node).0 as u64 * 500 > DISK_BYTES / 4);
+    // The pause is short again.
+    assert_eq!(fixture.write(node, Command::Clear, None), Ok(0));
+    fixture.wait(4);
+    assert_eq!(fixture.write(node, push(), None), Ok(1));
 }
