@@ -41,7 +41,11 @@ impl fmt::Display for Error {
                 )
             }
             Self::NotRunning(directory) => {
-                write!(f, "no node answers in {}: start it, or correct --dir", directory.display())
+                write!(
+                    f,
+                    "no node answers in {}: start it, or correct --dir. A node that was just started answers once its store is open; its output shows whether it has failed",
+                    directory.display()
+                )
             }
             Self::Start(error) => error.fmt(f),
             Self::Node(error) => write!(f, "the node has stopped: {error}"),

@@ -16,6 +16,9 @@ use crate::protocol::{Call, Request, Response, SILENCE_TIMEOUT, unexpected};
 use crate::report::{Report, Role};
 use crate::status::{PAUSE, ask};
 
+/// A new node repeats the report of its room once in each interval of its clock, by default a second.
+const ROOM_REPORT_DELAY: Duration = Duration::from_millis(1500);
+
 /// Lists the members, or changes them.
 ///
 /// A change runs at the leader, which every other node names. Create a new node with `init --join`, and start it first.
@@ -27,7 +30,8 @@ pub struct Members {
     /// Gives up after this time without a leader, or without a reply of the new node. A node that receives data may take longer.
     #[arg(long, global = true, value_name = "SECONDS", default_value_t = 15)]
     timeout: u64,
-    /// Makes the change even if no majority of the resulting voters replies. The cluster is then down until one does.
+    /// Makes the change even if no majority of the resulting voters replies. The cluster is then down until one does. It
+    /// also skips the check of a new node's disk.
     #[arg(long, global = true)]
     force: bool,
     #[command(subcommand)]
@@ -36,7 +40,7 @@ pub struct Members {
 
 #[derive(Clone, Debug, PartialEq, Eq, clap::Subcommand)]
 enum Change {
-    /// Adds a node. It votes once it has all data.
+    /// Adds a node. It votes once it has all data, and room for more.
     Add {
         /// The number and the address of the new node.
         #[arg(value_name = "ID=HOST:PORT", value_parser = peer)]
@@ -97,7 +101,11 @@ impl Members {
             list(&self.report()?);
             return Ok(());
         };
-        self.submit(change)?;
+        if let Some(new) = self.untried_node(change)? {
+            self.submit(|report| change.steps(report).into_iter().take(1).collect())?;
+            self.await_fitness(new)?;
+        }
+        self.submit(|report| change.steps(report))?;
         print(match *change {
             Change::Add { new: (new, _), .. } => {
                 self.follow(Some(new), None)?;
@@ -118,8 +126,51 @@ impl Members {
         Ok(())
     }
 
-    /// Sends the change to the leader, and returns once its first entry is committed.
-    fn submit(&self, change: &Change) -> Result<(), Error> {
+    /// The node that must prove itself as a learner first. The leader would promote it even with a full disk.
+    fn untried_node(&self, change: &Change) -> Result<Option<NodeId>, Error> {
+        let report = self.report()?;
+        let new = match *change {
+            Change::Add { new: (new, _), .. } => new,
+            // Otherwise the leader refuses the whole change.
+            Change::Replace { old, with: (new, _), .. } if report.member(old).is_some() => new,
+            _ => return Ok(None),
+        };
+        let is_untried = report.member(new).is_none_or(|member| member.role == Role::Learner);
+        Ok((is_untried && !self.force).then_some(new))
+    }
+
+    /// Waits until the learner `new` has caught up, and has room left.
+    fn await_fitness(&self, new: NodeId) -> Result<(), Error> {
+        let (mut progressed, mut caught_up, mut ticker) = (Instant::now(), None, Ticker::default());
+        loop {
+            let report = self.report()?;
+            let member = report.member(new).ok_or_else(|| removed_meanwhile(new))?;
+            let (obstacle, is_blocked) = match (report.leader, &member.waits_for) {
+                (None, _) => (report.detail.as_str(), true),
+                (Some(leader), _) if leader != report.node => return Err(not_leader(&report, leader)),
+                (_, Some(obstacle)) => (obstacle.as_str(), member.blocked),
+                _ if caught_up.get_or_insert_with(Instant::now).elapsed() >= ROOM_REPORT_DELAY => {
+                    return Ok(());
+                }
+                _ => ("checking its disk", false),
+            };
+            if !is_blocked {
+                progressed = Instant::now();
+            } else if progressed.elapsed() >= Duration::from_secs(self.timeout) {
+                return Err(Error::TimedOut(format!(
+                    "no progress for {} s: node {}: {obstacle}. It stays a learner, without a vote{}",
+                    self.timeout,
+                    new.0,
+                    remedy(new)
+                )));
+            }
+            ticker.show(format_args!("waiting: node {}: {obstacle}", new.0));
+            thread::sleep(PAUSE);
+        }
+    }
+
+    /// Sends a change to the leader, and returns once its first entry is committed.
+    fn submit(&self, steps: impl Fn(&Report) -> Vec<MemberChange>) -> Result<(), Error> {
         let (begun, mut ticker) = (Instant::now(), Ticker::default());
         loop {
             let report = self.report()?;
@@ -127,7 +178,7 @@ impl Members {
                 None => report.detail,
                 Some(leader) if leader != report.node => return Err(not_leader(&report, leader)),
                 Some(_) => {
-                    let mut changes = change.steps(&report);
+                    let mut changes = steps(&report);
                     changes.extend(self.force.then_some(MemberChange::Force));
                     match Call::start(self.directory()?, &Request::Change(changes), SILENCE_TIMEOUT)?
                         .response()?
@@ -154,11 +205,7 @@ impl Members {
         let (mut progressed, mut ticker) = (Instant::now(), Ticker::default());
         loop {
             let report = self.report()?;
-            let newcomer = new.map(|new| {
-                report
-                    .member(new)
-                    .ok_or_else(|| Error::Refused(format!("node {} was removed meanwhile", new.0)))
-            });
+            let newcomer = new.map(|new| report.member(new).ok_or_else(|| removed_meanwhile(new)));
             let learner = newcomer.transpose()?.filter(|member| member.role != Role::Voter);
             // A leader that removes itself is needed until that is committed.
             let has_left = |old| report.member(old).is_none() && report.leader != Some(old);
@@ -177,13 +224,7 @@ impl Members {
                 }
             };
             if progressed.elapsed() >= Duration::from_secs(self.timeout) {
-                let remedy = learner.map(|member| {
-                    format!(
-                        ". Repeat this command at the leader to wait again or to correct the address. To cancel it, run \
-                         `members remove {}`. After a wrong --store, cancel it, and create the node under a new number",
-                        member.node.0
-                    )
-                });
+                let remedy = learner.map(|member| remedy(member.node));
                 return Err(Error::TimedOut(format!(
                     "no progress for {} s: {obstacle}. The cluster keeps trying{}",
                     self.timeout,
@@ -232,6 +273,18 @@ impl Change {
             }
         }
     }
+}
+
+fn remedy(new: NodeId) -> String {
+    format!(
+        ". Repeat this command at the leader to wait again or to correct the address. To cancel it, run \
+         `members remove {}`. After a wrong --store, cancel it, and create the node under a new number",
+        new.0
+    )
+}
+
+fn removed_meanwhile(new: NodeId) -> Error {
+    Error::Refused(format!("node {} was removed meanwhile", new.0))
 }
 
 fn not_leader(report: &Report, leader: NodeId) -> Error {

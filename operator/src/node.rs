@@ -9,6 +9,7 @@ use quorate::driver::service::{Served, Setup};
 use quorate::driver::{Endpoint, StartError, StoreError};
 #[cfg(feature = "tls")]
 use quorate::driver::{Tls, TlsMode};
+use quorate::durable::RecoverError;
 use quorate::id::{ClusterId, NodeId};
 
 use crate::output::{log, print};
@@ -176,6 +177,11 @@ impl<N: NodeOptions> Run<N> {
                 directory.display(),
                 found.node.0,
                 found.cluster.0
+            )),
+            StartError::Recover(RecoverError::OtherVoters { stored, .. }) if stored.len() == 1 => Error::Invalid(format!(
+                "{} was set up with node {me} as the only voter: start it without peers. A cluster is restored or recovered at \
+                 one node only; create the others with `init --join`, and run `members add`",
+                directory.display()
             )),
             error => error.into(),
         })?;

@@ -18,6 +18,8 @@ pub(crate) struct Report {
     pub(crate) leader: Option<NodeId>,
     term: u64,
     commit: u64,
+    #[serde(default)]
+    last: u64,
     applied: u64,
     snapshot: u64,
     version: u32,
@@ -64,6 +66,7 @@ impl Report {
             leader: health.status.leader,
             term: health.status.term.0,
             commit: health.commit.0,
+            last: health.last.0,
             applied: health.status.applied.index.0,
             snapshot: health.status.snapshot.0,
             version: health.status.version,
@@ -101,7 +104,10 @@ impl MemberReport {
             lag: health.lag,
             last_contact_seconds: health.last_contact.map(|time| time.as_secs_f64()),
             waits_for: health.waits_for.as_ref().map(ToString::to_string),
-            blocked: matches!(health.waits_for, Some(Obstacle::Contact | Obstacle::OtherStore)),
+            blocked: matches!(
+                health.waits_for,
+                Some(Obstacle::Contact | Obstacle::OtherStore | Obstacle::DiskFull)
+            ),
         })
     }
 }

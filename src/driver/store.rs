@@ -153,7 +153,8 @@ pub enum StoreError {
 }
 
 /// The remedy if a node lost records that it acknowledged.
-const LOST: &str = "do not create a new one for this node, the others go on without it";
+pub(super) const LOST: &str = "do not create a new one for this node. Replace the node by one with a new id; if a majority is lost, \
+                               recover the cluster from another disk or a backup";
 
 impl fmt::Display for StoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -131,6 +131,12 @@ impl Tls {
         Arc::clone(&lock(&self.current))
     }
 
+    /// The last second of the certificate in use, in Unix time.
+    #[cfg(feature = "raft")]
+    pub(super) fn expiry(&self) -> Option<u64> {
+        self.credentials().validity.map(|(_, last)| last)
+    }
+
     pub(super) fn validate(&self, own: Identity) -> Result<(), ConfigError> {
         let (found, file) = (self.credentials().identity, self.files.certificate.display());
         require!(found == own, "tls", "has the certificate {file}, which {}", name::mismatch(found, own));

@@ -72,3 +72,48 @@ fn the_remedy_for_a_wrong_store_works() {
     cluster.change(&[1], &format!("add {} --store {store} --timeout 100", cluster.named(3))).unwrap();
     cluster.await_ready(3);
 }
+
+#[test]
+fn a_node_without_room_gets_no_vote_until_it_has_some() {
+    let mut cluster = Cluster::of(1);
+    let store = cluster.prepare(2, "--max-disk-bytes 2000000");
+    let add = format!("add {} --store {store}", cluster.named(2));
+    wait("the refusal", || {
+        let error = cluster.change(&[1], &format!("{add} --timeout 3")).unwrap_err();
+        error.contains("its disk is too small").then_some(())
+    });
+    assert_eq!(cluster.status(1).unwrap()["members"][1]["role"], "learner");
+    cluster.write(1, [1]);
+
+    cluster.processes.kill([2]);
+    cluster.options.insert(2, cluster.node(2));
+    cluster.start(2);
+    assert_contains(&cluster.change(&[1], &format!("{add} --timeout 100")).unwrap(), "node 2 is a voter");
+}
+
+#[test]
+fn the_status_tells_a_restarted_node_from_an_emptied_one() {
+    let cluster = Cluster::of(2);
+    cluster.write(1, [1]);
+    cluster.processes.kill([1, 2]);
+    let shows = |cluster: &Cluster, id: u16, text: &str| {
+        wait(text, || cluster.run(&format!("status --dir @{id}")).ok().filter(|it| it.contains(text)));
+    };
+    cluster.start(1);
+    shows(&cluster, 1, "its log has entries up to");
+
+    std::fs::remove_dir_all(cluster.path("2")).unwrap();
+    cluster.succeeds(&format!("init {}", cluster.options[&2]));
+    cluster.start(2);
+    shows(&cluster, 2, "rejected by n1: another store");
+}
+
+#[test]
+fn a_store_that_cannot_be_used_gets_a_remedy_that_fits() {
+    let cluster = Cluster::of(1);
+    cluster.processes.kill([1]);
+    cluster.fails(&format!("run {} --peer {}", cluster.node(1), cluster.named(2)), "at one node only");
+    std::fs::write(cluster.path("1/quorate.wal"), "").unwrap();
+    cluster.fails(&format!("run {}", cluster.node(1)), "Replace the node by one with a new id");
+    cluster.fails(&format!("recover {} --cluster 2", cluster.node(1)), "use the disk of another node");
+}

@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use crate::cluster::{Cluster, assert_contains};
+use crate::cluster::{Cluster, assert_contains, exchange};
 
 fn flags(certificate: &str) -> String {
     format!("--tls-ca @tls/ca.pem --tls-cert @{certificate}.pem --tls-key @{certificate}.key")
@@ -15,6 +15,10 @@ fn a_tls_cluster_accepts_the_certificates_also_later_ones() {
     cluster.succeeds("certificates --out tls --nodes 1,2");
     cluster.found(2, |id| flags(&format!("tls/node-{id}")));
     cluster.write(1, [1]);
+    let page = exchange(cluster.metrics_port(1), "GET /metrics HTTP/1.1\r\n\r\n").unwrap();
+    let expiry = page.lines().find(|line| line.starts_with("quorate_certificate_expiry_seconds{")).unwrap();
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
+    assert!(expiry.rsplit(' ').next().unwrap().parse::<u64>().unwrap() > now + 3600, "{expiry}");
 
     cluster.succeeds("certificates --out tls --nodes 3 --host db3.example");
     let store = cluster.prepare(3, &flags("tls/node-3"));

@@ -6,6 +6,8 @@ use std::time::Instant;
 
 use super::watch::Watch;
 use crate::driver::Metrics;
+#[cfg(feature = "tls")]
+use crate::driver::Tls;
 use crate::id::{ClusterId, NodeId};
 use crate::raft::{self, Index, StoreId};
 use crate::replicated::{Replica, StateMachine, Status};
@@ -26,12 +28,16 @@ pub struct Health {
     pub status: Status,
     /// The last index that it knows to be committed.
     pub commit: Index,
+    /// The last index of its log. After a restart, entries are applied only once a leader confirms them.
+    pub last: Index,
     /// The members. Only the leader knows the lag and the last contact of all.
     pub members: Vec<MemberHealth>,
     /// The bytes of commands that the [quota](crate::replicated#the-quota) still admits. `None` if no limit is known.
     pub room_bytes: Option<u64>,
     /// The node that lacks room for a command of the largest size.
     pub full_disk: Option<NodeId>,
+    /// The last second of this node's certificate, in Unix time. `None` without TLS.
+    pub certificate_expiry: Option<u64>,
     /// The counters of the driver.
     pub metrics: Metrics,
 }
@@ -47,6 +53,8 @@ pub enum Condition {
     Registering {
         /// The voters that have not recorded this node's store, or that it has not recorded.
         missing: Vec<NodeId>,
+        /// One of them that has refused this node, and why. Waiting does not help then.
+        rejection: Option<(NodeId, raft::Rejection)>,
     },
     /// It waits to be added to a cluster.
     #[non_exhaustive]
@@ -108,6 +116,8 @@ pub enum Obstacle {
     Contact,
     /// An operator: the node replies from another store than the one that was added.
     OtherStore,
+    /// An operator: the learner's disk lacks room, so writes would fail once it votes. A promotion does not wait for this.
+    DiskFull,
     /// The transfer of a snapshot, in chunks.
     Snapshot(Progress),
     /// This many entries.
@@ -157,6 +167,8 @@ pub(super) struct Published {
     pub(super) is_stopped: bool,
     /// Even an idle node takes a step in each interval of its clock.
     stalled_after: Duration,
+    #[cfg(feature = "tls")]
+    pub(super) tls: Option<Tls>,
 }
 
 impl Published {
@@ -168,13 +180,22 @@ impl Published {
             condition: Condition::NoLeader,
             status: replica.status(),
             commit: raft.commit(),
+            last: raft.last().index,
+            certificate_expiry: None,
             members: Vec::new(),
             room_bytes: None,
             full_disk: None,
             metrics: Metrics::default(),
         };
         let stalled_after = replica.config().clock_interval.saturating_add(raft.config().disk_timeout);
-        let mut published = Self { health, at: Instant::now(), is_stopped: false, stalled_after };
+        let mut published = Self {
+            health,
+            at: Instant::now(),
+            is_stopped: false,
+            stalled_after,
+            #[cfg(feature = "tls")]
+            tls: None,
+        };
         Watch::default().publish(replica, Time::ZERO, &mut published);
         published
     }
@@ -187,6 +208,10 @@ impl Published {
             health.condition = Condition::Stalled(age);
         } else if is_stopping {
             health.condition = Condition::Stopping;
+        }
+        #[cfg(feature = "tls")]
+        {
+            health.certificate_expiry = self.tls.as_ref().and_then(Tls::expiry);
         }
         for member in &mut health.members {
             member.last_contact = member.last_contact.map(|silence| silence.saturating_add(age));
@@ -206,6 +231,9 @@ impl fmt::Display for Health {
             "leader {leader}, term {}, committed {}, applied {}",
             term.0, self.commit.0, applied.index.0
         )?;
+        if self.status.leader.is_none() && self.last > self.commit {
+            write!(f, "\nits log has entries up to {}, which wait for a leader", self.last.0)?;
+        }
         if let Some(node) = self.full_disk {
             write!(f, "\nthe disk of {node} is nearly full: delete data, or enlarge it")?;
         }
@@ -219,7 +247,11 @@ impl fmt::Display for Health {
 impl fmt::Display for Condition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Registering { missing } => {
+            Self::Registering { rejection: Some((peer, reason)), .. } => write!(
+                f,
+                "rejected by {peer}: {reason}. Replace an emptied node by one with a new id, or correct the list of voters"
+            ),
+            Self::Registering { missing, .. } => {
                 f.write_str("registering: the first start needs all nodes; waiting for")?;
                 missing.iter().try_for_each(|node| write!(f, " {node}"))
             }
@@ -263,10 +295,13 @@ impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Contact => {
-                f.write_str("waiting for a reply: check that it runs, its address and its cluster id")
+                f.write_str("waiting for a reply: check that it runs, its address and its cluster id, and its disk if it has stopped")
             }
             Self::OtherStore => {
                 f.write_str("it replies from another store: remove it, and add it under a new id")
+            }
+            Self::DiskFull => {
+                f.write_str("its disk is too small, so writes would fail once it votes: enlarge it, or delete data")
             }
             Self::Snapshot(chunks) => write!(f, "sending a snapshot: {chunks} chunks"),
             Self::Entries(lag) => write!(f, "sending {lag} entries"),

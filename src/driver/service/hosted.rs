@@ -58,12 +58,17 @@ impl<S: Served> Hosted<S> {
     }
 
     fn step_replica(&mut self, input: InputOf<Self>, start: Instant, cx: &mut impl Context<Self>) {
-        let Self { replica, backups, .. } = self;
+        let Self { replica, backups, watch, .. } = self;
         let cx = &mut InnerContext::new(cx, |effect, cx| match effect {
             Effect::Notify { notice: Notice::Answered { id, answer: Answer::Barrier }, .. } => {
                 backups.push(id);
             }
-            effect => cx.emit(lift(effect)),
+            effect => {
+                if let Effect::Notify { notice: Notice::Raft(notice), .. } = &effect {
+                    watch.on_notice(notice);
+                }
+                cx.emit(lift(effect));
+            }
         });
         let begins_slice = matches!(input, Input::Timer(Timer::Work)) || !replica.has_work();
         let stepped = catch_unwind(AssertUnwindSafe(|| {

@@ -34,6 +34,8 @@ impl Setup {
         )?;
         let membership = Arc::clone(replica.raft().membership());
         let router = Router::new(View::new(nodes, membership), Published::new(&replica));
+        #[cfg(feature = "tls")]
+        crate::driver::lock(&router.state.health).tls.clone_from(&options.tls);
         if matches!(replica.raft().role(), Role::Registering { .. }) {
             router.report(Event::Registering);
         }

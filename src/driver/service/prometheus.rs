@@ -39,6 +39,11 @@ impl Health {
                 Some(status.diverged.is_some().into()),
             ),
             ("room_bytes", "The bytes of commands that the quota still admits.", self.room_bytes),
+            (
+                "certificate_expiry_seconds",
+                "When the node's certificate expires, in Unix time.",
+                self.certificate_expiry,
+            ),
         ];
         for (name, help, value) in gauges {
             page.family(name, "gauge", help, value.map(|value| (String::new(), value)));

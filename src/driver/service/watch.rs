@@ -1,7 +1,7 @@
 //! Derives the health of a node from its replica. Nothing here affects the protocol.
 
 use core::time::Duration;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use super::health::Published;
@@ -26,9 +26,17 @@ pub(super) struct Watch {
     is_current: bool,
     /// The members whose latest reply to a heartbeat was not admitted: it came from another store or cluster.
     strangers: BTreeSet<NodeId>,
+    /// The voters that have refused to record this node's store.
+    rejections: BTreeMap<NodeId, raft::Rejection>,
 }
 
 impl Watch {
+    pub(super) fn on_notice(&mut self, notice: &raft::Notice<Operation>) {
+        if let raft::Notice::NotRegistered { peer, reason } = notice {
+            self.rejections.insert(*peer, *reason);
+        }
+    }
+
     pub(super) fn on_admission(
         &mut self,
         from: NodeId,
@@ -58,7 +66,7 @@ impl Watch {
         let (raft, health, room) = (replica.raft(), &mut to.health, replica.room());
         to.at = Instant::now();
         self.commit = self.commit.max(raft.commit());
-        (health.status, health.commit) = (replica.status(), self.commit);
+        (health.status, health.commit, health.last) = (replica.status(), self.commit, raft.last().index);
         self.follow_goal(raft, health.status.applied, now);
         health.condition = self.condition(replica);
         health.room_bytes = room.map(|(_, bytes)| bytes);
@@ -68,6 +76,15 @@ impl Watch {
         let present = members.filter(|(_, member)| member.status != Status::Removed);
         health.members.clear();
         health.members.extend(present.map(|(slot, member)| self.member(raft, slot, member, now)));
+        // If a voter is full already, a learner makes nothing worse, and may have to replace a lost node.
+        if raft.is_leader() && replica.config().enforce_quota && health.full_disk.is_none() {
+            for member in &mut health.members {
+                let is_full = replica.reported_room(member.node).is_some_and(|bytes| bytes < largest);
+                if is_full && member.is_live == Some(true) {
+                    member.waits_for = Some(Obstacle::DiskFull);
+                }
+            }
+        }
     }
 
     fn follow_goal(&mut self, raft: &Raft<Operation>, applied: raft::Position, now: Time) {
@@ -90,7 +107,9 @@ impl Watch {
             let is_known = |node| raft.stores().is_some_and(|stores| stores.ids.contains_key(node));
             let others = raft.config().voters.iter().enumerate().filter(|(_, node)| **node != raft.id());
             let missing = others.filter(|(slot, node)| !recorded_by.contains(*slot) || !is_known(*node));
-            return Condition::Registering { missing: missing.map(|(_, node)| *node).collect() };
+            let missing: Vec<_> = missing.map(|(_, node)| *node).collect();
+            let rejection = missing.iter().find_map(|node| Some((*node, *self.rejections.get(node)?)));
+            return Condition::Registering { missing, rejection };
         }
         let own = raft.membership().get(raft.id()).map(|member| member.status);
         let is_removed = own == Some(Status::Removed) || (own.is_none() && !raft.config().voters.is_empty());

@@ -57,7 +57,7 @@ pub(super) struct Credentials {
     pub(super) is_trusted: Arc<AtomicBool>,
     authorities: Vec<CertificateDer<'static>>,
     /// The first and the last second of the certificate, in Unix time.
-    validity: Option<(u64, u64)>,
+    pub(super) validity: Option<(u64, u64)>,
 }
 
 impl Credentials {

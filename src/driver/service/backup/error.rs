@@ -106,7 +106,11 @@ impl fmt::Display for BackupError {
             Self::IndexExhausted => f.write_str("the last index is too high to jump beyond it"),
             Self::Setup(error) => write!(f, "invalid setup: {error}"),
             Self::Recover(error) => write!(f, "the surviving store is unusable: {error}"),
-            Self::Store(error) => write!(f, "store: {error}"),
+            // There is no cluster left in which a node could be replaced.
+            Self::Store(error) => match error.to_string().strip_suffix(crate::driver::store::LOST) {
+                Some(problem) => write!(f, "store: {problem}use the disk of another node, or restore a backup"),
+                None => write!(f, "store: {error}"),
+            },
             Self::Io(error) => error.fmt(f),
         }
     }
