@@ -67,7 +67,7 @@ pub use report::Report;
 pub use setup::Setup;
 pub use step::{Failure, Step};
 
-use router::{Expect, Requests};
+use router::{Expect, Requests, Role, Sent};
 use setup::Running;
 use workers::Workers;
 
@@ -134,12 +134,13 @@ impl Sagas {
             Err(error) => return Reply::failed(error),
         };
         let (promise, reply) = Reply::new();
-        let start = Some(router::Start {
+        let sent = Some(Sent {
             name: Arc::clone(&name),
-            input: Arc::clone(&input),
-            are_equal: are_equal::<I>,
+            found: type_name::<I>(),
+            bytes: Arc::clone(&input),
+            role: Role::Input(are_equal::<I>),
         });
-        self.submit(Expect::Saga { promise, awaits, start }, |id| Command::Start {
+        self.submit(Expect::Saga { promise, awaits, sent }, |id| Command::Start {
             id,
             key: key.into(),
             name,
@@ -178,14 +179,16 @@ impl Sagas {
     }
 
     /// Delivers the [signal](Saga::signal) `name`, before or while the saga waits for it. The first signal wins, unless the
-    /// deadline has passed. A repetition is recognised by its encoded bytes.
-    pub fn signal<T: Value>(&self, key: &str, name: &str, value: &T) -> Reply<Report> {
-        match self.0.requests.catalog.encode_result(name, value) {
-            Ok(value) => {
-                self.ask(false, |id| Command::Signal { id, key: key.into(), step: name.into(), value })
-            }
-            Err(error) => Reply::failed(error),
-        }
+    /// deadline has passed. Repeating it with an equal value succeeds.
+    pub fn signal<T: Value + PartialEq>(&self, key: &str, name: &str, value: &T) -> Reply<Report> {
+        let unfit = self.0.requests.catalog.unfit::<T>(name);
+        self.send_result(name, value, Role::Signal(are_equal::<T>), |id, value| Command::Signal {
+            id,
+            key: key.into(),
+            step: name.into(),
+            value,
+            unfit,
+        })
     }
 
     /// Resolves a stuck step. [`Resolution::Succeeded`] is for a compensation that was done by hand; a step needs a result, so
@@ -201,24 +204,54 @@ impl Sagas {
 
     /// Records that a stuck step has happened, by hand or after all, with this result.
     pub fn complete<T: Value>(&self, key: &str, step: &str, result: &T) -> Reply<Report> {
-        match self.0.requests.catalog.encode_result(step, result) {
-            Ok(result) => self.remedy(key, step, Remedy::Done(result)),
-            Err(error) => Reply::failed(error),
-        }
+        let unfit = self.0.requests.catalog.unfit::<T>(step);
+        self.send_result(step, result, Role::Result, |id, result| Command::Resolve {
+            id,
+            key: key.into(),
+            step: step.into(),
+            remedy: Remedy::Done(result),
+            unfit,
+        })
     }
 
     /// Gives up a stuck step or compensation for good: see [`Remedy::GiveUp`]. [`Report::effects`] names what remains at the end.
+    ///
+    /// To end a [paused](Status::Paused) saga without any compensation, name any of its steps.
     pub fn give_up(&self, key: &str, step: &str) -> Reply<Report> {
         self.remedy(key, step, Remedy::GiveUp)
     }
 
     fn remedy(&self, key: &str, step: &str, remedy: Remedy) -> Reply<Report> {
-        self.ask(false, |id| Command::Resolve { id, key: key.into(), step: step.into(), remedy })
+        self.ask(false, |id| Command::Resolve {
+            id,
+            key: key.into(),
+            step: step.into(),
+            remedy,
+            unfit: Vec::new(),
+        })
+    }
+
+    /// Submits a command that carries the result of `step`.
+    fn send_result<T: Value>(
+        &self,
+        step: &str,
+        result: &T,
+        role: Role,
+        command: impl FnOnce(RequestId, Arc<[u8]>) -> Command,
+    ) -> Reply<Report> {
+        let bytes = match self.0.requests.catalog.encode(result) {
+            Ok(bytes) => bytes,
+            Err(error) => return Reply::failed(error),
+        };
+        let sent = Some(Sent { name: step.into(), found: type_name::<T>(), bytes: Arc::clone(&bytes), role });
+        let (promise, reply) = Reply::new();
+        self.submit(Expect::Saga { promise, awaits: false, sent }, |id| command(id, bytes));
+        reply
     }
 
     fn ask(&self, awaits: bool, command: impl FnOnce(RequestId) -> Command) -> Reply<Report> {
         let (promise, reply) = Reply::new();
-        self.submit(Expect::Saga { promise, awaits, start: None }, command);
+        self.submit(Expect::Saga { promise, awaits, sent: None }, command);
         reply
     }
 

@@ -108,9 +108,10 @@ pub struct Engine {
     armed: Option<(WallTime, SagaId)>,
     /// The steps that wait for a free call. An entry may be outdated.
     ready: BTreeSet<(SagaId, StepId)>,
-    /// The same for the steps that may have caused restarts. They run one at a time.
+    /// The same for the steps that may have caused restarts. Few of them run at once.
     suspects: BTreeSet<(SagaId, StepId)>,
-    running_suspect: Option<(SagaId, StepId)>,
+    /// The suspects that are running, each with the most suspects that may run meanwhile.
+    running_suspects: BTreeMap<(SagaId, StepId), usize>,
     /// The number of calls without an answer.
     calls: usize,
 }
@@ -148,7 +149,7 @@ impl Engine {
             armed: None,
             ready: BTreeSet::new(),
             suspects: BTreeSet::new(),
-            running_suspect: None,
+            running_suspects: BTreeMap::new(),
             calls: 0,
         })
     }

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use quorate::driver::sagas::{Error, Failure, Saga, Setup, Status, Step};
+use quorate::driver::sagas::{Error, Failure, Filter, Saga, Setup, Status, Step};
 use quorate::saga::{Cause, StepId};
 use quorate::time::Delay;
 use tempfile::tempdir;
 
-use crate::{Log, done, gate, needs_operator, ok, refused, stop, twice, undone};
+use crate::{Log, done, gate, needs_operator, ok, outcome, refused, stop, twice, undone};
 
 #[test]
 fn results_reach_later_steps_and_survive_a_restart() {
@@ -188,4 +188,30 @@ fn a_timeout_drops_an_async_step_before_its_compensation() {
         assert_eq!(sagas.run(&saga, "a", &()).await.unwrap().status(), Status::Compensated);
     });
     assert_eq!(log.lines()[..2], ["dropped", "undo None"]);
+}
+
+#[test]
+fn interrupted_steps_run_alone_only_near_the_limit_of_restarts() {
+    let directory = tempdir().unwrap();
+    for expected in [40, 40, 40, 32, 1, 1] {
+        let (open, wait) = gate();
+        let saga = Saga::new("s").blocking_pivot("a", move |_: Step<()>| {
+            wait();
+            Ok(())
+        });
+        let sagas = Setup::new().with(&saga).open(&directory).unwrap();
+        let starts: Vec<_> = (0..40).map(|key| sagas.start(&saga, &key.to_string(), &())).collect();
+        starts.into_iter().for_each(|reply| drop(ok(reply)));
+        let waiting = sagas.wait("0");
+        let all = ok(sagas.list(Filter::All, None, 40));
+        assert_eq!(all.iter().filter(|saga| saga.state().steps[0].running.is_some()).count(), expected);
+        sagas.shutdown();
+        // The steps return only when the node can no longer record that.
+        assert!(matches!(outcome(waiting), Err(Error::Unknown)));
+        drop(open);
+        stop(sagas);
+    }
+    let sagas = Setup::new().with(&Saga::<()>::new("s").blocking_pivot("a", done)).open(&directory).unwrap();
+    assert_eq!(needs_operator(sagas.wait("0")).stuck(), ["a"]);
+    assert!((1..40).all(|key| ok(sagas.wait(&key.to_string())).status() == Status::Completed));
 }

@@ -4,7 +4,7 @@ use quorate::driver::sagas::{Error, Failure, Filter, Refusal, Saga, Setup, Statu
 use quorate::saga::Resolution;
 use tempfile::tempdir;
 
-use crate::{Log, done, needs_operator, ok, outcome, refusal, refused, stop, twice};
+use crate::{HOUR, Log, done, eventually, needs_operator, ok, outcome, refusal, refused, stop, twice};
 
 #[test]
 fn a_compensation_is_given_up_and_its_effect_is_named() {
@@ -71,4 +71,28 @@ fn giving_up_behind_the_pivot_skips_the_dependent_steps() {
     ok(sagas.give_up("a", "ship"));
     let report = ok(sagas.wait("a"));
     assert_eq!((report.status(), report.effects()), (Status::GivenUp, vec!["charge", "invoice"]));
+}
+
+#[test]
+fn a_paused_saga_is_given_up_for_good() {
+    let log = Log::default();
+    let saga = Saga::<()>::new("s").blocking_step("reserve", done, log.undo()).signal::<()>("go", HOUR);
+    let (saga, directory) = (saga.blocking_pivot("charge", done), tempdir().unwrap());
+    let sagas = Setup::new().with(&saga).open(&directory).unwrap();
+    ok(sagas.start(&saga, "a", &()));
+    eventually(|| ok(sagas.get("a")).state().steps[1].wakes_at);
+    stop(sagas);
+
+    let sagas = Setup::new().open(&directory).unwrap();
+    assert_eq!(refusal(sagas.give_up("a", "typo")), Refusal::UnknownStep);
+    assert_eq!(ok(sagas.give_up("a", "go")).status(), Status::GivenUp);
+    assert!(ok(sagas.list(Filter::NeedsOperator, None, 9)).is_empty());
+    stop(sagas);
+
+    let sagas = Setup::new().with(&saga).open(&directory).unwrap();
+    ok(sagas.give_up("a", "go"));
+    assert_eq!(refusal(sagas.give_up("a", "charge")), Refusal::NotStuck);
+    assert!(outcome(sagas.cancel("a")).is_err() && outcome(sagas.signal("a", "go", &())).is_err());
+    let report = ok(sagas.wait("a"));
+    assert_eq!((report.status(), report.effects(), log.lines().len()), (Status::GivenUp, vec!["reserve"], 0));
 }

@@ -97,3 +97,27 @@ fn a_replica_needs_its_store_and_room_for_its_sagas() {
         assert!(error.contains(expected), "{error}");
     }
 }
+
+#[test]
+fn a_replica_that_was_created_again_says_so() {
+    let listeners = [1, 2, 3].map(|id| (NodeId(id), TcpListener::bind("127.0.0.1:0").unwrap()));
+    let addresses = listeners.each_ref().map(|(id, listener)| (*id, listener.local_addr().unwrap()));
+    let create = |(me, listener): &(NodeId, TcpListener)| {
+        let (mut setup, directory) =
+            (Setup::new().replicated(ClusterId(1), *me, addresses), tempdir().unwrap());
+        setup.create(&directory).unwrap();
+        setup.options.listener = Some(listener.try_clone().unwrap());
+        (setup.open(&directory).unwrap(), directory)
+    };
+    let nodes = listeners.each_ref().map(create);
+    let leads = |(sagas, _): &(Sagas, _)| matches!(outcome(sagas.get("a")), Err(Error::Refused(_)));
+    let lost = (eventually(|| nodes.iter().position(leads)) + 1) % 3;
+    crate::stop(nodes[lost].0.clone());
+    let again = create(&listeners[lost]);
+    let error = eventually(|| {
+        outcome(again.0.get("a")).err().filter(|error| !matches!(error, Error::NotLeader { .. }))
+    });
+    assert!(matches!(error, Error::NotRegistered { .. }), "{error}");
+    assert!(error.to_string().contains("cannot be replaced"), "{error}");
+    nodes.into_iter().chain([again]).for_each(|(sagas, _directory)| crate::stop(sagas));
+}

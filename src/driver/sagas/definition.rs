@@ -332,15 +332,11 @@ impl Catalog {
             .map_err(|cause| Error::Encode { found: type_name::<T>(), cause })
     }
 
-    /// Encodes a result that comes from outside. The saga is not known yet, so the type must fit a step of this name in any
-    /// definition.
-    pub(super) fn encode_result<T: Value>(&self, name: &str, value: &T) -> Result<Arc<[u8]>, Error> {
-        let steps = self.definitions.iter().flat_map(|defined| &defined.steps);
-        let mut named = steps.filter(|step| *step.plan.name == *name).peekable();
-        if named.peek().is_some() && !named.any(|step| step.result == TypeId::of::<T>()) {
-            return Err(Error::WrongType { name: name.to_owned(), found: type_name::<T>() });
-        }
-        self.encode(value)
+    /// The definitions whose step `name` has another type than `T`. Only the engine knows which one a key runs.
+    pub(super) fn unfit<T: Value>(&self, name: &str) -> Vec<(Arc<str>, Version)> {
+        let differs = |step: &DefinedStep| *step.plan.name == *name && step.result != TypeId::of::<T>();
+        let unfit = self.definitions.iter().filter(|defined| defined.steps.iter().any(differs));
+        unfit.map(|defined| (Arc::clone(&defined.name), defined.version)).collect()
     }
 
     /// The result of the step `name`. Its type is checked as long as the saga's definition is registered.

@@ -22,6 +22,14 @@ pub enum Error {
         /// The leader. If none is known, try again later.
         leader: Option<NodeId>,
     },
+    /// Another replica has rejected this one, which takes no part. Most likely its store was lost and created again.
+    #[cfg(feature = "raft")]
+    NotRegistered {
+        /// The other replica.
+        peer: NodeId,
+        /// Its reason.
+        reason: crate::raft::Rejection,
+    },
     /// [`Limits::requests`](crate::driver::Limits::requests) requests wait for their replies. Try again later.
     Busy,
     /// The node has stopped. [`Sagas::join`](super::Sagas::join) returns the reason.
@@ -68,6 +76,12 @@ impl fmt::Display for Error {
             Self::NeedsOperator(saga) => write!(f, "an operator is needed: {saga}"),
             Self::NotLeader { leader: Some(leader) } => write!(f, "this node does not lead: ask {leader}"),
             Self::NotLeader { leader: None } => f.write_str("no leader is known: try again later"),
+            #[cfg(feature = "raft")]
+            Self::NotRegistered { peer, reason } => write!(
+                f,
+                "{peer} rejects this replica ({reason:?}): ask another node; a replica needs its first store and \
+                 the same nodes as the others, and a lost one cannot be replaced"
+            ),
             Self::Busy => f.write_str("too many requests are waiting: try again later"),
             Self::Stopped => f.write_str("the node has stopped"),
             Self::Unknown => {

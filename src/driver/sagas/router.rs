@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use super::definition::Catalog;
 use super::workers::Workers;
-use super::{Error, Report, Status, stamped};
+use super::{Error, Refusal, Report, Status, stamped};
 use crate::driver::node::Shared;
 use crate::driver::reply::Promise;
 use crate::driver::stepper::Application;
@@ -23,21 +23,58 @@ pub(super) enum Expect {
     Saga {
         promise: Promise<Report, Error>,
         awaits: bool,
-        start: Option<Start>,
+        sent: Option<Sent>,
     },
     List(Promise<Vec<Report>, Error>),
 }
 
-/// A start, for the comparison with the saga that has its key.
-pub(super) struct Start {
+/// The value in a request: for errors, and for the comparison with one that is stored.
+pub(super) struct Sent {
+    /// The saga for an input, otherwise the step.
     pub(super) name: Arc<str>,
-    pub(super) input: Arc<[u8]>,
-    pub(super) are_equal: fn(&[u8], &[u8]) -> bool,
+    /// The name of its type.
+    pub(super) found: &'static str,
+    pub(super) bytes: Arc<[u8]>,
+    pub(super) role: Role,
+}
+
+/// What a value is for, and how two of its type are compared.
+pub(super) enum Role {
+    Input(fn(&[u8], &[u8]) -> bool),
+    Signal(fn(&[u8], &[u8]) -> bool),
+    Result,
+}
+
+impl Sent {
+    /// The error for a value whose bytes differ from the stored ones. `None` if the values are equal.
+    fn conflict(&self, report: &Report) -> Option<Error> {
+        let saga = report.state();
+        let (stored, are_equal, error) = match self.role {
+            Role::Input(are_equal) => {
+                let input = (self.name == saga.outline.name).then_some(&saga.progress.input);
+                (input, are_equal, Error::KeyInUse(report.clone()))
+            }
+            Role::Signal(are_equal) => {
+                let first = saga.step_named(&self.name).and_then(|step| saga.step(step)?.result.as_ref());
+                (first, are_equal, Error::Refused(Refusal::AlreadySignalled))
+            }
+            Role::Result => return Some(Error::Refused(Refusal::NotStuck)),
+        };
+        let bytes = &self.bytes;
+        let is_equal =
+            stored.is_some_and(|stored| catch_unwind(|| are_equal(bytes, stored)).unwrap_or(false));
+        (!is_equal).then_some(error)
+    }
 }
 
 impl Expect {
     fn fail(self, error: Error) {
         match self {
+            Self::Saga { promise, sent: Some(Sent { name, found, .. }), .. }
+                if matches!(error, Error::Refused(Refusal::WrongType)) =>
+            {
+                promise.complete(Err(Error::WrongType { name: name.to_string(), found }));
+            }
             Self::Saga { promise, .. } => promise.complete(Err(error)),
             Self::List(promise) => promise.complete(Err(error)),
         }
@@ -90,11 +127,21 @@ pub(super) struct Router {
     waiters: BTreeMap<SagaId, Vec<Promise<Report, Error>>>,
     /// The leaderships gained, less those lost. A loss can overtake the notices of its leadership, even the first.
     leaderships: i64,
+    /// Why this replica takes no part in its group.
+    #[cfg(feature = "raft")]
+    excluded: Option<Error>,
 }
 
 impl Router {
     pub(super) const fn new(requests: Arc<Requests>, workers: Arc<Workers>) -> Self {
-        Self { requests, workers, waiters: BTreeMap::new(), leaderships: 0 }
+        Self {
+            requests,
+            workers,
+            waiters: BTreeMap::new(),
+            leaderships: 0,
+            #[cfg(feature = "raft")]
+            excluded: None,
+        }
     }
 
     fn route<M: Driven<Request = Request>>(&mut self, notice: Notice, node: &Shared<M>) {
@@ -133,17 +180,12 @@ impl Router {
     }
 
     fn reply(&mut self, id: RequestId, saga: Arc<Workflow>, bytes_differ: bool) {
-        let Some(Expect::Saga { promise, awaits, start }) = self.requests.take(id) else { return };
-        let is_equal = |Start { name, input, are_equal }| {
-            name == saga.outline.name
-                && catch_unwind(|| are_equal(&input, &saga.progress.input)).unwrap_or(false)
-        };
-        if bytes_differ && !start.is_some_and(is_equal) {
-            promise.complete(Err(Error::KeyInUse(self.report(saga))));
-        } else if awaits {
-            self.await_end(promise, self.report(saga));
-        } else {
-            promise.complete(Ok(self.report(saga)));
+        let Some(Expect::Saga { promise, awaits, sent }) = self.requests.take(id) else { return };
+        let report = self.report(saga);
+        match sent.filter(|_| bytes_differ).and_then(|sent| sent.conflict(&report)) {
+            Some(error) => promise.complete(Err(error)),
+            None if awaits => self.await_end(promise, report),
+            None => promise.complete(Ok(report)),
         }
     }
 
@@ -194,7 +236,7 @@ impl Application<EngineOnRaft> for Router {
             }
             on_raft::Notice::NotLeader { request, leader } => {
                 if let Some(id) = request.command.id() {
-                    self.requests.fail(id, Error::NotLeader { leader });
+                    self.requests.fail(id, self.excluded.clone().unwrap_or(Error::NotLeader { leader }));
                 }
             }
             on_raft::Notice::Full { request } => match request.command.id() {
@@ -205,6 +247,13 @@ impl Application<EngineOnRaft> for Router {
             on_raft::Notice::RecoveryFailed(cause) => {
                 node.inbox.stop(Stop::Failed(NodeError::Halted(Arc::new(cause))));
             }
+            on_raft::Notice::NotRegistered { peer, reason } => {
+                let error = Error::NotRegistered { peer, reason };
+                event!(warn, "{error}");
+                self.excluded = Some(error);
+            }
+            // The other replica was at fault, and has been corrected.
+            on_raft::Notice::LeaderChanged { leader: Some(_), .. } => self.excluded = None,
             on_raft::Notice::Inner(_) | on_raft::Notice::LeaderChanged { .. } => {}
             problem => event!(warn, "{problem:?}"),
         }

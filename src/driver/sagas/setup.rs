@@ -165,7 +165,8 @@ impl Setup {
         self
     }
 
-    /// Creates the store of a replica, once in its life. A replica that has lost its store cannot rejoin with a new one.
+    /// Creates the store of a replica, once in its life. A replica that has lost its store cannot rejoin with a new one:
+    /// its requests fail with [`Error::NotRegistered`].
     ///
     /// # Errors
     /// The setup is invalid, the directory is not empty, or the disk failed.

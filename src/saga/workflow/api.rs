@@ -76,6 +76,8 @@ pub enum Command {
         step: Arc<str>,
         /// The result of the step.
         value: Arc<[u8]>,
+        /// The plans, by name and version, in which this step has another type. Their sagas refuse the command.
+        unfit: Vec<(Arc<str>, Version)>,
     },
     /// An operator's remedy for a stuck step.
     Resolve {
@@ -87,6 +89,8 @@ pub enum Command {
         step: Arc<str>,
         /// The remedy.
         remedy: Remedy,
+        /// As in [`Signal`](Self::Signal), for the result of [`Remedy::Done`].
+        unfit: Vec<(Arc<str>, Version)>,
     },
     /// The answer to a call: see [`Call::answer`]. Ignored unless the call is the current one of its step.
     Answer {
@@ -149,6 +153,8 @@ pub enum Remedy {
     WithoutEffect,
     /// It will never succeed. After a compensation, the earlier steps are still compensated. After any other step, those that
     /// depend on it are skipped, and nothing is compensated. The saga ends as [`Status::GivenUp`](super::Status::GivenUp).
+    ///
+    /// A paused saga accepts this for any step that was not given up before. It ends at once, and nothing is compensated.
     GiveUp,
 }
 
@@ -206,7 +212,8 @@ pub enum Notice {
         /// The saga afterwards.
         saga: Arc<Workflow>,
     },
-    /// The key of a [`Command::Start`] names a saga with another name or other input bytes. Nothing has changed.
+    /// The key of a [`Command::Start`] names a saga with another name or other input bytes, or the step of a
+    /// [`Command::Signal`] has received other bytes. Nothing has changed.
     Conflict {
         /// The command.
         id: RequestId,
@@ -266,8 +273,10 @@ pub enum Refusal {
     PastPivot,
     /// The signal's deadline has passed, or the saga no longer runs forward.
     SignalTooLate,
-    /// The step has received another signal.
+    /// The step has received another signal. An engine reports this as [`Notice::Conflict`], so that values can be compared.
     AlreadySignalled,
+    /// The command names the saga's plan as unfit for its value.
+    WrongType,
     /// The step is not stuck.
     NotStuck,
     /// The remedy does not fit the step, or its direction.
@@ -292,6 +301,7 @@ impl fmt::Display for Refusal {
             Self::PastPivot => "the saga has reached its pivot, or is completed: too late to cancel it",
             Self::SignalTooLate => "too late: the signal's deadline has passed, or the saga no longer runs forward",
             Self::AlreadySignalled => "the step has received another signal, which stays in force",
+            Self::WrongType => "the saga's definition has another type for this step: use that type",
             Self::NotStuck => "the step is not stuck",
             Self::InvalidRemedy => {
                 "only a pivot can be without effect, only a stuck compensation undone, and only a stuck step done"

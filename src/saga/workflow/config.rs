@@ -38,7 +38,8 @@ pub struct Config {
     /// The most calls at once. Further steps wait, the oldest saga first.
     pub max_calls: usize,
     /// After this many restarts during a step or a compensation, it is not called again, and its outcome is unknown. From half
-    /// of this number on, such steps run one at a time, so that the others do not reach the limit with the one that crashes.
+    /// of this number on, 32 such steps run at a time, and within two restarts of the limit only one, so that the others do not
+    /// reach the limit with the one that crashes.
     pub max_restarts: u16,
     /// The log is compacted when it has more entries than this for each retained saga.
     pub log_entries_per_saga: u64,

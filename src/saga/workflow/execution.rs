@@ -11,6 +11,10 @@ use crate::saga::{Action, Event as Progress, SagaId, StepId};
 
 /// The most sagas that one step wakes, so that a step stays short.
 const ALARMS_PER_STEP: usize = 256;
+/// The most suspects that run at once. One more restart moves only these towards running alone.
+const SUSPECTS_AT_ONCE: usize = 32;
+/// A suspect with no more restarts left than this runs without other suspects.
+const RESTARTS_ALONE: u16 = 2;
 
 impl Engine {
     /// Runs once after each start. Each call without an answer counts as a restart, before any call is repeated.
@@ -79,8 +83,10 @@ impl Engine {
     /// Calls queued steps until [`max_calls`](super::Config::max_calls) are running.
     pub(super) fn call_ready_steps(&mut self, now: WallTime, cx: &mut impl Context<Self>) {
         while self.calls < self.config.max_calls {
-            let suspect = if self.running_suspect.is_none() { self.suspects.pop_first() } else { None };
-            let Some((id, step)) = suspect.or_else(|| self.ready.pop_first()) else { return };
+            let suspect = self.take_suspect();
+            let Some((id, step)) = suspect.map(|(call, _)| call).or_else(|| self.ready.pop_first()) else {
+                return;
+            };
             let is_due = self.planned(id).is_some_and(|(saga, plan)| {
                 saga.due(plan, &self.config, now)
                     .any(|(other, due)| other == step && matches!(due, Due::Call))
@@ -92,11 +98,22 @@ impl Engine {
             }
             self.record(id, Event::Called(step), cx);
             self.calls = self.calls.saturating_add(1);
-            self.running_suspect = self.running_suspect.or(suspect);
+            self.running_suspects.extend(suspect);
             let Some(saga) = self.sagas.get(&id).map(|saga| Arc::clone(&saga.state)) else { continue };
             let (action, number) = (saga.progress.direction(), saga.step(step).map_or(0, |step| step.calls));
             cx.notify(Notice::Call(Call { saga, step, action, number }));
         }
+    }
+
+    /// Takes the oldest suspect, with its limit of suspects at once, if that limit and those of the running ones allow it.
+    fn take_suspect(&mut self) -> Option<((SagaId, StepId), usize)> {
+        let &(id, step) = self.suspects.first()?;
+        let restarts =
+            self.sagas.get(&id).and_then(|saga| saga.state.step(step)).map_or(0, |step| step.restarts);
+        let is_alone = self.config.max_restarts.saturating_sub(restarts) <= RESTARTS_ALONE;
+        let limit = if is_alone { 1 } else { SUSPECTS_AT_ONCE };
+        let lowest = self.running_suspects.values().copied().fold(limit, usize::min);
+        if self.running_suspects.len() < lowest { Some((self.suspects.pop_first()?, limit)) } else { None }
     }
 
     pub(super) fn on_answer(
@@ -125,7 +142,7 @@ impl Engine {
             Returned::Failed(reason) => failed(&reason),
         };
         self.calls = self.calls.saturating_sub(1);
-        self.running_suspect.take_if(|suspect| *suspect == (id, step));
+        self.running_suspects.remove(&(id, step));
         // A deadline that has passed must start the compensation before this answer makes the pivot due.
         self.advance(id, now, cx);
         self.record(id, event, cx);

@@ -48,7 +48,7 @@ impl Engine {
         self.journal.append_event(Entry::Event(id, event), cx);
     }
 
-    /// Appends the current state of a saga again, for compaction.
+    /// Appends the current state of a saga again: for compaction, or when it is abandoned.
     pub(super) fn copy(&mut self, id: SagaId, cx: &mut impl Context<Self>) {
         let Some(saga) = self.sagas.get_mut(&id) else { return };
         saga.log_index =

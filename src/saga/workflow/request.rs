@@ -22,10 +22,22 @@ impl Engine {
                 (id, self.saga_of(&key).map(|saga| saga.id).ok_or(Refusal::UnknownKey))
             }
             Command::Cancel { id, key } => (id, self.change(&key, now, cx, Self::cancel)),
-            Command::Signal { id, key, step, value } => {
-                (id, self.change(&key, now, cx, |engine, saga| engine.signal(saga, &step, value)))
+            Command::Signal { id, key, unfit, .. } | Command::Resolve { id, key, unfit, .. }
+                if self.runs_one_of(&key, &unfit) =>
+            {
+                (id, Err(Refusal::WrongType))
             }
-            Command::Resolve { id, key, step, remedy } => {
+            Command::Signal { id, key, step, value, .. } => {
+                let outcome = self.change(&key, now, cx, |engine, saga| engine.signal(saga, &step, value));
+                if let (Err(Refusal::AlreadySignalled), Some(saga)) = (outcome, self.saga_of(&key)) {
+                    return cx.notify(Notice::Conflict { id, saga: Arc::clone(saga) });
+                }
+                (id, outcome)
+            }
+            Command::Resolve { id, key, step, remedy: Remedy::GiveUp, .. } if self.lacks_plan(&key) => {
+                (id, self.abandon(&key, &step, now, cx))
+            }
+            Command::Resolve { id, key, step, remedy, .. } => {
                 (id, self.change(&key, now, cx, |engine, saga| engine.resolve(saga, &step, remedy)))
             }
             Command::List { id, filter, after, limit } => {
@@ -50,6 +62,45 @@ impl Engine {
 
     fn saga_of(&self, key: &str) -> Option<&Arc<Workflow>> {
         Some(&self.sagas.get(self.keys.get(key)?)?.state)
+    }
+
+    fn runs_one_of(&self, key: &str, plans: &[(Arc<str>, Version)]) -> bool {
+        self.keys.get(key).and_then(|id| self.planned(*id)).is_some_and(|(saga, _)| {
+            plans
+                .iter()
+                .any(|(name, version)| *name == saga.outline.name && *version == saga.progress.version)
+        })
+    }
+
+    fn lacks_plan(&self, key: &str) -> bool {
+        self.keys.get(key).is_some_and(|id| self.planned(*id).is_none())
+    }
+
+    /// Ends a paused saga as given up. It has no call running, and its effects are known without a plan.
+    fn abandon(
+        &mut self,
+        key: &str,
+        name: &str,
+        now: WallTime,
+        cx: &mut impl Context<Self>,
+    ) -> Result<SagaId, Refusal> {
+        let saga = self.keys.get(key).and_then(|id| self.sagas.get_mut(id)).ok_or(Refusal::UnknownKey)?;
+        let (id, step) = (saga.state.id, saga.state.step_named(name).ok_or(Refusal::UnknownStep)?);
+        let (given_up, has_ended) = (saga.state.given_up, saga.state.ended_at.is_some());
+        // The repetition of a command that gave up one step must not give up the others.
+        if given_up.contains(step) && (has_ended || given_up.len() < saga.state.steps.len()) {
+            return Ok(id);
+        }
+        if has_ended {
+            return Err(Refusal::NotStuck);
+        }
+        Arc::make_mut(&mut saga.state).abandon(step, now);
+        let ended = Arc::clone(&saga.state);
+        // One record, so that a crash leaves the saga either paused or ended.
+        self.copy(id, cx);
+        cx.notify(Notice::Settled(ended));
+        self.advance(id, now, cx);
+        Ok(id)
     }
 
     fn start(

@@ -107,7 +107,7 @@ pub enum Status {
     Compensating,
     /// A step can be neither finished nor undone, and needs an operator.
     Stuck,
-    /// Its definition is missing or has changed. It continues after a restart with the original one.
+    /// Its definition is missing or has changed. It continues after a restart with the original one, or can be given up.
     Paused,
     /// An end: every step is done.
     Completed,
@@ -238,6 +238,12 @@ impl Workflow {
             }
             Event::Ended(at) => self.ended_at = Some(*at),
         }
+    }
+
+    /// Ends the saga where it is. It no longer matches any plan, so the return of its own cannot revive it.
+    pub(super) fn abandon(&mut self, step: StepId, now: WallTime) {
+        self.given_up = self.given_up.union(self.progress.stuck).union(StepSet::of(step));
+        (self.ended_at, self.progress.fingerprint) = (Some(now), 0);
     }
 
     fn apply_progress(&mut self, event: Progress) {

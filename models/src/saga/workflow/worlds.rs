@@ -60,10 +60,16 @@ pub(super) fn command(id: RequestId, line: Line) -> Command {
             input: [input].into(),
         },
         Cancel => Command::Cancel { id, key },
-        Signal(step, value) => {
-            Command::Signal { id, key, step: step.to_string().into(), value: [value].into() }
+        Signal(step, value) => Command::Signal {
+            id,
+            key,
+            step: step.to_string().into(),
+            value: [value].into(),
+            unfit: Vec::new(),
+        },
+        Resolve(step, remedy) => {
+            Command::Resolve { id, key, step: step.to_string().into(), remedy, unfit: Vec::new() }
         }
-        Resolve(step, remedy) => Command::Resolve { id, key, step: step.to_string().into(), remedy },
     }
 }
 
@@ -115,10 +121,10 @@ fn giving_up(level: Level) -> (WorkflowSpec, Limits) {
 }
 
 fn changed_plan(level: Level) -> (WorkflowSpec, Limits) {
-    let spec = chain(&[UNDOABLE, PIVOT], &[Start("a", 0), Cancel]);
+    let spec = chain(&[UNDOABLE, PIVOT], &[Start("a", 0), Cancel, Resolve(1, Remedy::GiveUp)]);
     let mut changed = spec.steps.clone();
     changed.iter_mut().take(1).for_each(|step| step.name = "renamed".into());
-    let spec = WorkflowSpec { changed_steps: Some(changed), expect: [true, true, false], ..spec };
+    let spec = WorkflowSpec { changed_steps: Some(changed), expect: [true; 3], ..spec };
     (spec, crashes(by_level(level, 1, 2, 2)))
 }
 
