@@ -126,6 +126,7 @@ pub(super) struct Router {
     /// The callers that wait for the end of a saga.
     waiters: BTreeMap<SagaId, Vec<Promise<Report, Error>>>,
     /// The leaderships gained, less those lost. A loss can overtake the notices of its leadership, even the first.
+    #[cfg(feature = "raft")]
     leaderships: i64,
     /// Why this replica takes no part in its group.
     #[cfg(feature = "raft")]
@@ -138,6 +139,7 @@ impl Router {
             requests,
             workers,
             waiters: BTreeMap::new(),
+            #[cfg(feature = "raft")]
             leaderships: 0,
             #[cfg(feature = "raft")]
             excluded: None,
