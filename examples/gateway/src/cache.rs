@@ -21,7 +21,7 @@ use crate::config::Requests;
 use crate::message::{Payload, Reject, whole};
 use crate::metrics::METRICS;
 use crate::normal::items;
-use crate::upstream::{BUSY, FORWARDED_FOR, LATE, Upstream};
+use crate::upstream::{BUSY, FORWARDED_FOR, NEVER, Upstream};
 
 const MAX_BODY_BYTES: usize = 1 << 20;
 /// A response that streams for longer is not stored.
@@ -73,7 +73,9 @@ impl Responses {
             u32::try_from(512 + key.0.len() + key.1.len() + stored).unwrap_or(u32::MAX)
         };
         let storage = Moka(moka::sync::Cache::builder().max_capacity(max_bytes).weigher(weigh).build());
-        Self(Cache::new(Config::default(), storage).expect("the defaults are valid"))
+        let mut config = Config::default();
+        config.load_timeout = NEVER;
+        Self(Cache::new(config, storage).expect("a valid configuration"))
     }
 
     pub(crate) fn may_answer(head: &Parts) -> bool {
@@ -96,7 +98,7 @@ impl Responses {
             Ok(Some(stored)) => stored,
             Ok(None) => return Ok(None),
             Err(CacheError::Failed(reject)) => return Err(Arc::unwrap_or_clone(reject)),
-            Err(CacheError::TimedOut) => return Err(LATE),
+
             Err(_) => return Err(BUSY),
         };
         METRICS.cache_answers.inc();
@@ -122,7 +124,7 @@ async fn load(
     // Without this header, an upstream might trust the request as a local one.
     let request = Request::get(target).header(HOST, host).header(&FORWARDED_FOR, "unknown").body(());
     let Ok((head, ())) = request.map(Request::into_parts) else { return Ok(None) };
-    let (head, body) = upstream.forward(head, None, limits).await?.into_parts();
+    let (head, body) = upstream.forward(&head, None, limits).await?.into_parts();
     let may_store = head.status == StatusCode::OK && body.size_hint().lower() <= MAX_BODY_BYTES as u64;
     let Some(fresh_for) = shared_for(&head.headers, at_most).filter(|_| may_store) else { return Ok(None) };
     let Ok(Ok(body)) = timeout(READ_TIMEOUT, Limited::new(body, MAX_BODY_BYTES).collect()).await else {

@@ -91,7 +91,7 @@ impl Gateway {
         let route = normal::request(&mut head)
             .and_then(|host| self.routes.find(host.host(), &head.method, head.uri.path()));
         let (name, result) = match route {
-            Ok(route) => (route.name.as_str(), self.serve(route, head, body, peer).await),
+            Ok(route) => (route.name.as_str(), self.serve(route, &mut head, body, peer).await),
             Err(reject) => ("", Err(reject)),
         };
         let response = result.unwrap_or_else(Reject::response);
@@ -116,21 +116,25 @@ impl Gateway {
     async fn serve(
         &self,
         route: &Route,
-        mut head: Parts,
+        head: &mut Parts,
         body: Incoming,
         peer: &Peer,
     ) -> Result<Response<Payload>, Reject> {
-        self.admit(route, &mut head, peer)?;
+        self.admit(route, head, peer)?;
         if body.size_hint().lower() > self.requests.max_body_bytes {
             return Err(TOO_LARGE);
         }
         if let (Some(cache), Some(at_most)) = (&self.cache, route.cache)
             && body.is_end_stream()
-            && Responses::may_answer(&head)
+            && Responses::may_answer(head)
         {
-            let shared =
-                cache.get(Key::of(&head), Arc::clone(&route.upstream), at_most, self.requests.clone());
-            if let Some(response) = Box::pin(shared).await? {
+            let shared = Box::pin(cache.get(
+                Key::of(head),
+                Arc::clone(&route.upstream),
+                at_most,
+                self.requests.clone(),
+            ));
+            if let Some(response) = shared.await? {
                 return Ok(response);
             }
         }
@@ -142,7 +146,7 @@ impl Gateway {
             head.headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
         }
         let changed =
-            self.cache.as_ref().filter(|_| !head.method.is_safe()).map(|cache| (cache, Key::of(&head)));
+            self.cache.as_ref().filter(|_| !head.method.is_safe()).map(|cache| (cache, Key::of(head)));
         let body = (!body.is_end_stream()).then(|| Stream::request(body, &self.requests));
         let response = route.upstream.forward(head, body, &self.requests).await?;
         if let Some((cache, key)) = changed.filter(|_| response.status().as_u16() < 400) {

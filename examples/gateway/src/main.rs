@@ -29,6 +29,9 @@ mod upstream;
 use std::error::Error;
 use std::process::ExitCode;
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const USAGE: &str = "usage: gateway run FILE     serve; SIGHUP reloads the file, SIGTERM drains and exits
        gateway check FILE   validate the file
        gateway demo         start three backends, kill one, and show where requests go";

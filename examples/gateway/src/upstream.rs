@@ -38,11 +38,11 @@ pub(crate) static FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forward
 
 const UNREACHABLE: Reject = Reject::new(StatusCode::BAD_GATEWAY, "the upstream is unreachable");
 const BROKEN: Reject = Reject::new(StatusCode::BAD_GATEWAY, "the upstream sent no valid response");
-pub(crate) const LATE: Reject = Reject::new(StatusCode::GATEWAY_TIMEOUT, "the upstream is too slow");
+const LATE: Reject = Reject::new(StatusCode::GATEWAY_TIMEOUT, "the upstream is too slow");
 pub(crate) const BUSY: Reject = Reject::new(StatusCode::SERVICE_UNAVAILABLE, "the upstream is unavailable");
 
-/// The deadline of a request and the lease of its permit. Each attempt has a timeout of its own, which ends first.
-const NEVER: Duration = Duration::from_secs(1000 * 86_400);
+/// For deadlines around all attempts of a request. Each attempt has a timeout of its own, which ends first.
+pub(crate) const NEVER: Duration = Duration::from_secs(1000 * 86_400);
 
 pub(crate) struct Upstream {
     pub config: config::Upstream,
@@ -56,7 +56,7 @@ pub(crate) struct Upstream {
 
 /// What the attempts of one request share.
 struct Exchange<'a> {
-    head: Parts,
+    head: &'a Parts,
     /// The first attempt that has a connection takes it.
     body: Mutex<Option<Payload>>,
     awaits_client: Option<Arc<AtomicBool>>,
@@ -147,7 +147,7 @@ impl Upstream {
 
     pub(crate) async fn forward(
         &self,
-        head: Parts,
+        head: &Parts,
         body: Option<Stream>,
         limits: &Requests,
     ) -> Result<Response<Stream>, Reject> {
