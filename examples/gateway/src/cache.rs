@@ -122,7 +122,8 @@ async fn load(
 ) -> Result<Option<Arc<Stored>>, Reject> {
     METRICS.cache_loads.inc();
     // Without this header, an upstream might trust the request as a local one.
-    let request = Request::get(target).header(HOST, host).header(&FORWARDED_FOR, "unknown").body(());
+    let request = Request::get(target).header(HOST, host).header(&FORWARDED_FOR, "unknown");
+    let request = request.header("x-forwarded-proto", "http").body(());
     let Ok((head, ())) = request.map(Request::into_parts) else { return Ok(None) };
     let (head, body) = upstream.forward(&head, None, limits).await?.into_parts();
     let may_store = head.status == StatusCode::OK && body.size_hint().lower() <= MAX_BODY_BYTES as u64;

@@ -70,7 +70,8 @@ table!(Upstream {
     servers: Vec<Backend> = Vec::new(),
     strategy: Strategy = Strategy::default(),
     timeout: Period = seconds(30),
-    retries: u8 = 2,
+    hang_after: Period = seconds(1),
+retries: u8 = 2,
     max_requests: Count<65_536> = Count(1024),
     health: Option<Health> = None,
     breaker: Breaker = Breaker::default(),
@@ -193,7 +194,10 @@ impl Invalid {
     /// `LINE: KEY: PROBLEM`. The line itself is not quoted, because it may hold a secret.
     pub(crate) fn describe(&self, text: &str) -> String {
         let before = text.get(..self.span.start).unwrap_or_default();
-        let key = before.trim_end().strip_suffix('=').and_then(|rest| rest.split_whitespace().next_back());
+        let key = before
+            .trim_end()
+            .strip_suffix('=')
+            .and_then(|rest| rest.trim_end().rsplit([' ', '\t', '\n', '{', ',']).next());
         let key = key.map(|key| format!("{key}: ")).unwrap_or_default();
         format!("{}: {key}{}", before.split('\n').count(), self.problem)
     }

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use http_body_util::Either;
 use hyper::body::{Body, Incoming};
-use hyper::header::{HeaderName, HeaderValue, TRANSFER_ENCODING};
+use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue, TRANSFER_ENCODING};
 use hyper::http::request::Parts;
 use hyper::{Request, Response};
 use quorate::resilience::rate_limit::Quota;
@@ -104,12 +104,22 @@ impl Gateway {
 
     /// Applies the route's roles and limit. Headers that `Connection` names are gone by now, so it cannot remove the identity.
     fn admit(&self, route: &Route, head: &mut Parts, peer: &Peer) -> Result<(), Reject> {
-        let limit = |client| route.limit.as_ref().map_or(Ok(()), |limiter| limiter.check(client));
-        let Some(roles) = &route.roles else { return limit(&peer.client) };
         let (quota, failures) = &self.failures;
-        let identity = failures.guard(*quota, &peer.client, || self.auth.identify(&head.headers))?;
-        let user = Client::User(identity.user.clone());
-        limit(&user)?;
+        let identify = || self.auth.identify(&head.headers);
+        // Only a guess counts as a failure: not a missing credential, nor on a public route a token for the upstream.
+        let has_token = || route.roles.is_some() && head.headers.contains_key(AUTHORIZATION);
+        let verify = || {
+            let is_guess = head.headers.contains_key(&API_KEY) || has_token();
+            if is_guess { failures.guard(*quota, &peer.client, identify) } else { identify() }
+        };
+        let Some(roles) = &route.roles else {
+            let Some(limiter) = &route.limit else { return Ok(()) };
+            return limiter.check(&verify().map_or_else(|_| peer.client.clone(), |it| Client::User(it.user)));
+        };
+        let identity = verify()?;
+        if let Some(limiter) = &route.limit {
+            limiter.check(&Client::User(identity.user.clone()))?;
+        }
         identity.authorize(roles, &mut head.headers)
     }
 

@@ -7,7 +7,7 @@ use hyper::header::{CONNECTION, CONTENT_LENGTH, HOST, HeaderName, HeaderValue, T
 use hyper::http::request::Parts;
 use hyper::http::uri::Authority;
 use hyper::{HeaderMap, Method, StatusCode, Uri, Version};
-use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 
 use crate::message::Reject;
 
@@ -51,14 +51,14 @@ pub(crate) fn host(text: &str) -> Option<Authority> {
     }
 }
 
-/// What a segment cannot hold literally (RFC 3986, section 3.3).
-const ESCAPED: &AsciiSet = &{
-    let set = CONTROLS.add(b' ').add(b'"').add(b'#').add(b'%').add(b'<').add(b'>').add(b'?');
-    set.add(b'[').add(b']').add(b'^').add(b'`').add(b'{').add(b'|').add(b'}')
-};
+/// Everything but the unreserved characters (RFC 3986, section 2.3).
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-/// Decodes each segment, resolves `.`, `..` and `//`, and encodes again: paths that decode alike become equal. Rejects
-/// the characters that servers disagree about. Tomcat, for example, reads `/..;/` as `/../`.
+/// A server may distinguish `+` from `%2B`, so these stay as they were sent. Routes match both spellings.
+const DELIMITERS: [char; 12] = ['!', '$', '&', '\'', '(', ')', '*', '+', ',', '=', ':', '@'];
+
+/// Decodes each segment, resolves `.`, `..` and `//`, and encodes again. Rejects the characters that servers disagree
+/// about. Tomcat, for example, reads `/..;/` as `/../`.
 pub(crate) fn path(raw: &str) -> Result<Cow<'_, str>, &'static str> {
     let rest = raw.strip_prefix('/').ok_or("the path must begin with /")?;
     if rest.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-_".contains(&byte)) && !raw.contains("//")
@@ -66,8 +66,8 @@ pub(crate) fn path(raw: &str) -> Result<Cow<'_, str>, &'static str> {
         return Ok(raw.into());
     }
     let (mut normal, mut is_directory) = (String::with_capacity(raw.len()), false);
-    for segment in rest.split('/') {
-        let segment = percent_decode_str(segment).decode_utf8().map_err(|_| "the path must be UTF-8")?;
+    for sent in rest.split('/') {
+        let segment = percent_decode_str(sent).decode_utf8().map_err(|_| "the path must be UTF-8")?;
         if segment.contains(|c: char| c.is_control() || matches!(c, '/' | '\\' | ';')) {
             return Err("the path must not contain %2F, a backslash, a semicolon or a control character");
         }
@@ -76,7 +76,11 @@ pub(crate) fn path(raw: &str) -> Result<Cow<'_, str>, &'static str> {
             normal.truncate(normal.rfind('/').ok_or("the path must not leave the root")?);
         } else if !is_directory {
             normal.push('/');
-            normal.extend(utf8_percent_encode(&segment, ESCAPED));
+            for piece in sent.split_inclusive(DELIMITERS) {
+                let text = piece.trim_end_matches(DELIMITERS);
+                normal.extend(percent_encode(&Cow::from(percent_decode_str(text)), ESCAPED));
+                normal.push_str(&piece[text.len()..]);
+            }
         }
     }
     normal.extend(is_directory.then_some('/'));

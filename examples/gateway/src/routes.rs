@@ -1,5 +1,6 @@
-//! Finds the route of a request: by the longest path, then by host, then by method.
+//! Finds the route of a request: by host, then by the longest path, then by method.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,7 +60,7 @@ impl Routes {
             let at = *positions.entry(route.name.clone()).or_insert(routes.groups.len());
             if at == routes.groups.len() {
                 let router = routes.by_host.entry(host).or_default();
-                router.insert(path, at).map_err(|error| Invalid::at(&config.path, error))?;
+                router.insert(decoded(path), at).map_err(|error| Invalid::at(&config.path, error))?;
                 routes.groups.push(Vec::new());
             }
             let overlaps = |other: &Route| {
@@ -71,6 +72,9 @@ impl Routes {
             routes.groups[at].push(route);
             routes.groups[at].sort_by_key(|route| route.methods.is_empty());
         }
+        for config in configs.iter().filter(|config| config.host.is_none() && config.roles.is_some()) {
+            routes.check_exposure(config, &upstreams[config.upstream.get_ref()])?;
+        }
         Ok(routes)
     }
 
@@ -78,15 +82,35 @@ impl Routes {
         self.groups.iter().flatten().any(|route| route.cache.is_some())
     }
 
+    /// The routes of exactly this host with the longest path that covers `path`.
+    fn group(&self, host: &str, path: &str) -> Option<&[Route]> {
+        let (router, path) = (self.by_host.get(host)?, decoded(path));
+        let mut ends = std::iter::once(path.len()).chain(path.rmatch_indices('/').map(|(at, _)| at.max(1)));
+        ends.find_map(|end| Some(&self.groups[*router.at(&path[..end]).ok()?.value][..]))
+    }
+
+    /// Rejects a route with roles and without host, if a shorter route of some host makes its path public.
+    fn check_exposure(&self, config: &config::Route, upstream: &Arc<Upstream>) -> Result<(), Invalid> {
+        let path = &config.path;
+        for host in self.by_host.keys().filter(|host| !host.is_empty()) {
+            let exposes = |route: &Route| {
+                route.roles.is_none()
+                    && Arc::ptr_eq(&route.upstream, upstream)
+                    && route.name != format!("{host}{path}")
+            };
+            if self.group(host, path.get_ref()).is_some_and(|group| group.iter().any(exposes)) {
+                let problem =
+                    format!("a route of {host} makes {path} public: add a route with that host and path");
+                return Err(Invalid::at(path, problem));
+            }
+        }
+        Ok(())
+    }
+
     /// A wrong method never falls back to a shorter path, whose route might need no role.
     pub(crate) fn find(&self, host: &str, method: &Method, path: &str) -> Result<&Route, Reject> {
-        let routers = [self.by_host.get(host), self.by_host.get("")];
-        let ends = std::iter::once(path.len()).chain(path.rmatch_indices('/').map(|(at, _)| at.max(1)));
-        let group = ends
-            .map(|end| &path[..end])
-            .find_map(|prefix| routers.iter().flatten().find_map(|router| router.at(prefix).ok()))
-            .map(|found| &self.groups[*found.value])
-            .ok_or(Reject::new(StatusCode::NOT_FOUND, "no route has this host and path"))?;
+        let group = self.group(host, path).or_else(|| self.group("", path));
+        let group = group.ok_or(Reject::new(StatusCode::NOT_FOUND, "no route has this host and path"))?;
         group.iter().find(|route| route.methods.is_empty() || route.methods.contains(method)).ok_or_else(
             || {
                 let allowed: Vec<_> =
@@ -96,6 +120,10 @@ impl Routes {
             },
         )
     }
+}
+
+fn decoded(path: &str) -> Cow<'_, str> {
+    percent_encoding::percent_decode_str(path).decode_utf8_lossy()
 }
 
 fn host(text: &Spanned<String>) -> Result<String, Invalid> {

@@ -3,13 +3,13 @@
 //! ```text
 //! request -> breaker and bulkhead -> retries within a budget -> balancer -> connection
 //! ```
-//! The breaker counts requests and the balancer counts attempts. So one dead server is ejected, and the breaker opens
-//! only if retries do not help.
+//! The balancer counts attempts, and ejects a server that fails them. The breaker counts requests, and opens only if
+//! they get no response at all. A client can often provoke a 5xx, which must not stop the requests of the others.
 
 use std::error::Error;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use http_body_util::Either;
 use hyper::header::{HOST, HeaderName};
@@ -17,7 +17,7 @@ use hyper::http::request::Parts;
 use hyper::{Request, Response, StatusCode, Uri, Version};
 use quorate::config::ConfigError;
 use quorate::driver::admission::{CallError, SharedPolicy};
-use quorate::driver::routing::SharedBalancer;
+use quorate::driver::routing::{Picked, SharedBalancer};
 use quorate::resilience::retry::{self, Budget, Class};
 use quorate::resilience::{Backoff, Ratio, breaker, bulkhead, policy};
 use quorate::routing::balancer::{self, Outcome};
@@ -96,7 +96,7 @@ impl Upstream {
         health_path: Option<Uri>,
     ) -> Result<Self, ConfigError> {
         let mut balancing = balancer::Config::default();
-        // A client that uploads slowly and then leaves must not eject a server.
+
         (balancing.strategy, balancing.hang_after) = (config.strategy, None);
         if let Some(health) = &config.health {
             (balancing.health.rise, balancing.health.fall) = (health.rise.0, health.fall.0);
@@ -155,6 +155,8 @@ impl Upstream {
             policy::Refusal::Breaker(breaker::Refusal::Open { retry_after }) => BUSY.retry_after(retry_after),
             _ => BUSY,
         })?;
+        // An upload does not hold its permit. As the probe of a half-open breaker, a slow one would block all others.
+        let permit = body.is_none().then_some(permit);
         let mut rules = retry::Config::default();
         // A body is not retained, so a request is never repeated once its body has begun to stream.
         rules.idempotent = head.method.is_idempotent() && body.is_none();
@@ -172,7 +174,9 @@ impl Upstream {
             Err(CallError::Failed(failure)) => Err(failure),
             Err(CallError::Refused(_) | CallError::TimedOut) => return Err(BUSY),
         };
-        permit.finish(classify(&result).outcome());
+        if let Some(permit) = permit.or_else(|| self.breaker.try_acquire().ok()) {
+            permit.finish(result.as_ref().map_or_else(|(class, _)| *class, |_| Class::Succeeded).outcome());
+        }
         result.map_err(|(_, reject)| reject)
     }
 
@@ -181,10 +185,13 @@ impl Upstream {
         let client = headers.get(&auth::USER).or_else(|| headers.get(&FORWARDED_FOR));
         let server = self.servers.pick_for(client.map(|client| client.as_bytes()), &lock(&exchange.tried));
         let server = server.map_err(|_| (Class::NotSent, BUSY))?;
-        let result = send(&server, exchange).await;
-        let outcome = match classify(&result) {
-            Class::Succeeded => Outcome::Succeeded,
-            Class::Permanent => Outcome::Cancelled,
+        let hangs_at = exchange.awaits_client.is_none().then(|| Instant::now() + self.config.hang_after.0);
+        let mut running = Running { server: None, hangs_at };
+        let server = running.server.insert(server);
+        let result = send(server, exchange).await;
+        let outcome = match &result {
+            Ok(response) if !matches!(response.status().as_u16(), 500 | 502..=504) => Outcome::Succeeded,
+            Err((Class::Permanent, _)) => Outcome::Cancelled,
             _ => {
                 lock(&exchange.tried).push(server.id());
                 METRICS
@@ -194,8 +201,30 @@ impl Upstream {
                 Outcome::Failed
             }
         };
-        server.finish(outcome);
+        running.finish(outcome);
         result
+    }
+}
+
+/// An attempt, which is dropped if its client leaves. The balancer's own `hang_after` would also count slow uploads.
+struct Running {
+    server: Option<Picked<Pool>>,
+    hangs_at: Option<Instant>,
+}
+
+impl Running {
+    fn finish(&mut self, outcome: Outcome) {
+        if let Some(server) = self.server.take() {
+            server.finish(outcome);
+        }
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        if self.server.is_some() && self.hangs_at.is_some_and(|limit| Instant::now() >= limit) {
+            self.finish(Outcome::Failed);
+        }
     }
 }
 
@@ -231,7 +260,7 @@ async fn send(server: &Pool, exchange: &Exchange<'_>) -> Attempted {
     Ok(response.map(|body| Stream::response(body, exchange.limits.stall_timeout.0, lease)))
 }
 
-/// A 500 is no failure here: a client can often provoke one, and would open the breaker for all.
+/// Decides what is retried. A 500 is not: the server has processed the request.
 fn classify(result: &Attempted) -> Class {
     match result {
         Ok(response) if matches!(response.status().as_u16(), 502..=504) => Class::Failed,

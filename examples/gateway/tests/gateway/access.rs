@@ -97,6 +97,7 @@ fn after_many_failures_a_correct_guess_is_limited_too() {
         ["[auth]\nfailures = { requests = 2, per = '1d' }", KEYS, &servers, &route("/", "roles = ['*']")];
     let gateway = Gateway::start(&file);
     let guess = "X-Api-Key: a-guess\r\n";
+    assert_eq!([(); 5].map(|()| gateway.get("/", "").status()), [401; 5]);
     let statuses = [KEY, KEY, KEY, guess, guess, guess, KEY].map(|key| gateway.get("/", key).status());
     assert_eq!(statuses, [200, 200, 200, 401, 401, 429, 429]);
     gateway.reload(&file);
@@ -110,12 +111,13 @@ fn each_client_has_a_limit_that_a_reload_retains() {
     let limit = |burst| format!("[limits.l]\nrequests = 1\nper = '1h'\nburst = {burst}");
     let gateway = Gateway::start(&[&limit(2), &rest]);
     let three = |path, headers| [(); 3].map(|()| gateway.get(path, headers).status());
-    for (path, headers) in [("/my", KEY), ("/my", BOB), ("/", "")] {
+    for (path, headers) in [("/my", KEY), ("/", ""), ("/", BOB)] {
         assert_eq!(three(path, headers), [200, 200, 429]);
     }
+    assert_eq!(three("/", "X-Api-Key: a-guess\r\n"), [429; 3]);
     let limited = gateway.get("/", "X-Forwarded-For: 127.0.0.2\r\n");
     assert!((3000..=3600).contains(&limited.header("retry-after").unwrap().parse::<u32>().unwrap()));
-    assert!(gateway.has_metric(r#"gateway_response_seconds_count{route="/my",status="429"} 2"#));
+    assert!(gateway.has_metric(r#"gateway_response_seconds_count{route="/my",status="429"} 1"#));
 
     assert_eq!(gateway.reload(&[&limit(2), &rest]), "reload applied");
     assert_eq!(three("/my", KEY), [429; 3]);

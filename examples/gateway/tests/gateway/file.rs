@@ -43,6 +43,7 @@ fn an_error_names_its_line_and_no_secret() {
         ("\"/admin\"", "\"/admin/*\"", "covers all below"),
         ("\"/admin\"", "\"/\"", "an earlier route"),
         ("roles = [\"*\"]", "roles = []", "must list roles"),
+        ("requests = 10, per = \"1m\"", "requests=10,per=\"\"", ": per: "),
         ("api.example.com", "*.example.com", "wildcard"),
     ] {
         let line = SAMPLE.lines().position(|line| line.contains(old)).unwrap() + 1;
@@ -50,6 +51,14 @@ fn an_error_names_its_line_and_no_secret() {
         assert!(error.contains(&format!(":{line}: ")) && error.contains(expected), "{new}: {error}");
         assert!(!error.contains("replace-this"), "{error}");
     }
+}
+
+#[test]
+fn a_public_host_cannot_hide_a_route_with_roles() {
+    let file =
+        upstream(&["127.0.0.1:9001"]) + &route("/admin", "roles = ['*']") + &route("/", "host = 'a.test'");
+    assert!(check(&file).unwrap_err().contains(":5: path: a route of a.test makes /admin public"));
+    assert_eq!(check(&(file + &route("/admin", "host = 'a.test'"))), Ok(()));
 }
 
 #[test]

@@ -15,7 +15,7 @@ fn guarded(backend: &Backend) -> Gateway {
         &route("/users/{id}/orders", admin),
         &route("/users/me/photo", ""),
         &route("/", "host = 'secret.test'\nroles = ['admin']"),
-        &route("/", "host = 'open.test'"),
+        &route("/api/open", "host = 'open.test'"),
     ])
 }
 
@@ -30,7 +30,8 @@ fn every_spelling_of_a_path_meets_its_rules() {
         ("/x/../api", "/api"),
         ("/x/%2e%2E/api/.", "/api/"),
         ("/x/.%2e/./api?q=/../%2f;", "/api?q=/../%2f;"),
-        ("/a%3ab/caf%c3%a9", "/a:b/caf%C3%A9"),
+        ("/a%3ab/caf%c3%a9", "/a%3Ab/caf%C3%A9"),
+        ("/a:b/café/a%2bb+c", "/a:b/caf%C3%A9/a%2Bb+c"),
         ("/api/%252e%252e/%3f%23%zz", "/api/%252e%252e/%3F%23%25zz"),
         ("http://a.test/%61pi", "/api"),
     ] {
@@ -64,6 +65,7 @@ fn every_spelling_of_a_host_meets_its_rules() {
     let gateway = guarded(&backend);
     for (target, host, normal) in [
         ("/", "SECRET.Test", "secret.test"),
+        ("/users/me/photo", "secret.test", "secret.test"),
         ("/", "secret.test.:81", "secret.test:81"),
         ("http://Secret.test", "open.test", "secret.test"),
         ("/api", "open.test", "open.test"),

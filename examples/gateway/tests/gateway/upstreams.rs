@@ -16,11 +16,11 @@ fn before(backend: &Backend, more: &str) -> Gateway {
     Gateway::start(&[&upstream(&[&backend.address]), more, &route("/", "")])
 }
 
-/// A backend that answers 503 while its flag is off.
+/// A backend that closes each connection while its flag is off.
 fn switched() -> (Backend, Arc<AtomicBool>) {
     let is_up = Arc::new(AtomicBool::new(true));
     let flag = Arc::clone(&is_up);
-    (Backend::new(move |_, _| reply(if flag.load(Relaxed) { 200 } else { 503 }, "", "")), is_up)
+    (Backend::new(move |_, _| reply(200, "", "").filter(|_| flag.load(Relaxed))), is_up)
 }
 
 #[test]
@@ -173,4 +173,62 @@ fn a_response_that_stalls_at_either_end_is_cut() {
     assert!(rest(&mut gateway.open("GET / HTTP/1.1\r\nHost: a\r\n\r\n")).starts_with(b"HTTP/1.1 200"));
     let _idle_reader = gateway.open("GET /unread HTTP/1.1\r\nHost: a\r\n\r\n");
     wait("the cut", || was_cut.load(Relaxed).then_some(()));
+}
+
+fn is_ejected(gateway: &Gateway, backend: &Backend) -> bool {
+    gateway.has_metric(&format!(r#"gateway_server_eligible{{server="{}",upstream="u"}} 0"#, backend.address))
+}
+
+#[test]
+fn a_server_that_answers_500_is_ejected() {
+    let (sick, healthy) = (Backend::new(|_, _| reply(500, "", "")), Backend::echo());
+    let gateway = Gateway::start(&[&upstream(&[&sick.address, &healthy.address]), &route("/", "")]);
+    wait("the ejection", || {
+        (gateway.get("/", "").status() == 500 && is_ejected(&gateway, &sick)).then_some(())
+    });
+}
+
+#[test]
+fn a_hung_server_is_ejected_by_clients_that_leave() {
+    let (hung, healthy) = (Backend::new(|_, socket| read_until(socket, "never")), Backend::echo());
+    let servers = upstream(&[&hung.address, &healthy.address]);
+    let gateway = Gateway::start(&[&servers, "hang_after = '1ms'\ntimeout = '1h'", &route("/", "")]);
+    // Each client stays until the next poll.
+    let mut client = None;
+    wait("the ejection", || {
+        client.replace(gateway.open("GET / HTTP/1.1\r\nHost: a\r\n\r\n"));
+        is_ejected(&gateway, &hung).then_some(())
+    });
+}
+
+#[test]
+fn one_failing_path_does_not_open_the_breaker() {
+    let backend = Backend::new(|request, _| reply(request.target()[1..].parse().unwrap(), "", ""));
+    let gateway = before(&backend, "breaker = { failures = 1, open_for = '1h' }");
+    assert_eq!(["/503", "/500", "/200"].map(|path| gateway.get(path, "").status()), [503, 500, 200]);
+}
+
+#[test]
+fn a_slow_upload_does_not_block_a_half_open_breaker() {
+    let backend = Backend::new(|request, socket| match request.target() {
+        "/up" => read_until(socket, "never"),
+        "/crash" => None,
+        _ => reply(200, "", ""),
+    });
+    let gateway = before(&backend, "breaker = { failures = 1, open_for = '1ms' }");
+    assert_eq!(gateway.get("/crash", "").status(), 502);
+    wait("half-open", || gateway.has_metric(r#"gateway_breaker_open{upstream="u"} 0"#).then_some(()));
+    let _upload = gateway.open(&format!("{UPLOAD}1\r\nx\r\n"));
+    wait("the upload", || (backend.count("/up") == 1).then_some(()));
+    assert_eq!(gateway.get("/", "").status(), 200);
+}
+
+#[test]
+fn a_standby_takes_over_from_two_dead_servers() {
+    let [first, second] = [(); 2].map(|()| Backend::new(|_, _| None).address);
+    let standby = Backend::echo().address;
+    let servers = upstream(&[&first, &second, &standby]).replace("' }]", "', priority = 1 }]");
+    let gateway =
+        Gateway::start(&[&servers, "breaker = { failures = 20, open_for = '1d' }", &route("/", "")]);
+    assert!((0..20).any(|_| gateway.get("/", "").status() == 200));
 }
