@@ -70,7 +70,7 @@ table!(Upstream {
     servers: Vec<Backend> = Vec::new(),
     strategy: Strategy = Strategy::default(),
     timeout: Period = seconds(30),
-    hang_after: Period = seconds(1),
+    hang_after: Period = Period(Duration::from_millis(500)),
 retries: u8 = 2,
     max_requests: Count<65_536> = Count(1024),
     health: Option<Health> = None,

@@ -53,6 +53,13 @@ impl Gateway {
     fn new(text: &str, old: Option<&Self>) -> Result<Self, Invalid> {
         let file: File = toml::from_str(text)?;
         let server = file.server.unwrap_or_else(|| toml::Spanned::new(0..0, config::Server::default()));
+        let config::Server { listen, metrics, .. } = *server.get_ref();
+        if metrics == Some(listen) && listen.port() != 0 {
+            return Err(Invalid::at(
+                &server,
+                format!("`metrics` and `listen` are both {listen}: change one"),
+            ));
+        }
         if old.is_some_and(|old| old.server != *server.get_ref()) {
             return Err(Invalid::at(&server, "[server] has changed: undo that, or restart the gateway"));
         }

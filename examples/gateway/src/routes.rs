@@ -75,6 +75,7 @@ impl Routes {
         for config in configs.iter().filter(|config| config.host.is_none() && config.roles.is_some()) {
             routes.check_exposure(config, &upstreams[config.upstream.get_ref()])?;
         }
+        configs.iter().try_for_each(|config| check_parameters(config, configs))?;
         Ok(routes)
     }
 
@@ -122,6 +123,23 @@ impl Routes {
     }
 }
 
+/// Rejects a public route that reaches below a route with roles through a parameter, as `/{x}/pub` does below `/admin`.
+fn check_parameters(public: &config::Route, all: &[config::Route]) -> Result<(), Invalid> {
+    let host = |route: &config::Route| route.host.as_ref().and_then(|it| normal::host(it.get_ref()));
+    let is_opened = |guarded: &&config::Route| {
+        let [wide, narrow] = [public, *guarded].map(|route| decoded(route.path.get_ref()));
+        let pairs = || wide.split('/').zip(narrow.split('/'));
+        (public.roles.is_none() && guarded.roles.is_some())
+            && (public.upstream == guarded.upstream && host(public) == host(guarded))
+            && wide.matches('/').count() > narrow.matches('/').count()
+            && pairs().all(|(wide, narrow)| wide == narrow || wide.contains('{') || narrow.contains('{'))
+            && pairs().any(|(wide, narrow)| wide.contains('{') && !narrow.contains('{') && !narrow.is_empty())
+    };
+    let Some(guarded) = all.iter().find(is_opened) else { return Ok(()) };
+    let problem = format!("makes a part of {} public: replace the parameter, or add `roles`", guarded.path);
+    Err(Invalid::at(&public.path, problem))
+}
+
 fn decoded(path: &str) -> Cow<'_, str> {
     percent_encoding::percent_decode_str(path).decode_utf8_lossy()
 }
@@ -148,9 +166,10 @@ fn pattern(text: &Spanned<String>) -> Result<&str, Invalid> {
 }
 
 fn methods(names: &Spanned<Vec<String>>) -> Result<Vec<Method>, Invalid> {
-    let parse = |name: &String| name.parse().ok().filter(|_| name.bytes().all(|it| it.is_ascii_uppercase()));
+    const KNOWN: [&str; 9] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "TRACE", "QUERY"];
+    let parse = |name: &String| name.parse().ok().filter(|_| KNOWN.contains(&name.as_str()));
     let methods = names.get_ref().iter().map(parse).collect::<Option<Vec<Method>>>();
-    let invalid = || Invalid::at(names, "must list methods in upper case, such as [\"GET\", \"POST\"]");
+    let invalid = || Invalid::at(names, format!("must list some of {KNOWN:?} in upper case, or be left out"));
     let mut methods = methods.filter(|methods| !methods.is_empty()).ok_or_else(invalid)?;
     if methods.contains(&Method::GET) && !methods.contains(&Method::HEAD) {
         methods.push(Method::HEAD);

@@ -44,6 +44,7 @@ fn an_error_names_its_line_and_no_secret() {
         ("\"/admin\"", "\"/\"", "an earlier route"),
         ("roles = [\"*\"]", "roles = []", "must list roles"),
         ("requests = 10, per = \"1m\"", "requests=10,per=\"\"", ": per: "),
+        ("[\"GET\"]", "[\"GTE\"]", "must list some of"),
         ("api.example.com", "*.example.com", "wildcard"),
     ] {
         let line = SAMPLE.lines().position(|line| line.contains(old)).unwrap() + 1;
@@ -59,6 +60,18 @@ fn a_public_host_cannot_hide_a_route_with_roles() {
         upstream(&["127.0.0.1:9001"]) + &route("/admin", "roles = ['*']") + &route("/", "host = 'a.test'");
     assert!(check(&file).unwrap_err().contains(":5: path: a route of a.test makes /admin public"));
     assert_eq!(check(&(file + &route("/admin", "host = 'a.test'"))), Ok(()));
+}
+
+#[test]
+fn a_public_parameter_cannot_reach_below_roles() {
+    let file = upstream(&["127.0.0.1:9001"]) + &route("/admin", "roles = ['*']");
+    assert!(check(&(file.clone() + &route("/{x}/pub", ""))).unwrap_err().contains("a part of /admin public"));
+    assert_eq!(check(&(file + &route("/{x}", "") + &route("/admin/login", ""))), Ok(()));
+}
+
+#[test]
+fn metrics_need_an_address_of_their_own() {
+    assert!(check(&SAMPLE.replace(":9090", ":8080")).unwrap_err().contains("are both 127.0.0.1:8080"));
 }
 
 #[test]
