@@ -45,7 +45,7 @@ pub(crate) fn host(text: &str) -> Option<Authority> {
     let (name, port) = parsed.as_str().split_at_checked(parsed.host().len())?;
     match name.trim_end_matches('.') {
         "" => None,
-        _ if !port.is_empty() && !(port.starts_with(':') && parsed.port_u16().is_some()) => None,
+        _ if !(port.is_empty() || port.starts_with(':') && parsed.port_u16().is_some()) => None,
         short if short != name => format!("{short}{port}").parse().ok(),
         _ => Some(parsed),
     }
