@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use http_body_util::Either;
 use hyper::body::{Body, Incoming};
-use hyper::header::{HeaderName, HeaderValue, TRANSFER_ENCODING};
+use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue, TRANSFER_ENCODING};
 use hyper::http::request::Parts;
 use hyper::{Request, Response};
 use quorate::resilience::rate_limit::Quota;
@@ -53,6 +53,13 @@ impl Gateway {
     fn new(text: &str, old: Option<&Self>) -> Result<Self, Invalid> {
         let file: File = toml::from_str(text)?;
         let server = file.server.unwrap_or_else(|| toml::Spanned::new(0..0, config::Server::default()));
+        let config::Server { listen, metrics, .. } = *server.get_ref();
+        if metrics == Some(listen) && listen.port() != 0 {
+            return Err(Invalid::at(
+                &server,
+                format!("`metrics` and `listen` are both {listen}: change one"),
+            ));
+        }
         if old.is_some_and(|old| old.server != *server.get_ref()) {
             return Err(Invalid::at(&server, "[server] has changed: undo that, or restart the gateway"));
         }
@@ -91,7 +98,7 @@ impl Gateway {
         let route = normal::request(&mut head)
             .and_then(|host| self.routes.find(host.host(), &head.method, head.uri.path()));
         let (name, result) = match route {
-            Ok(route) => (route.name.as_str(), self.serve(route, head, body, peer).await),
+            Ok(route) => (route.name.as_str(), self.serve(route, &mut head, body, peer).await),
             Err(reject) => ("", Err(reject)),
         };
         let response = result.unwrap_or_else(Reject::response);
@@ -104,33 +111,47 @@ impl Gateway {
 
     /// Applies the route's roles and limit. Headers that `Connection` names are gone by now, so it cannot remove the identity.
     fn admit(&self, route: &Route, head: &mut Parts, peer: &Peer) -> Result<(), Reject> {
-        let limit = |client| route.limit.as_ref().map_or(Ok(()), |limiter| limiter.check(client));
-        let Some(roles) = &route.roles else { return limit(&peer.client) };
         let (quota, failures) = &self.failures;
-        let identity = failures.guard(*quota, &peer.client, || self.auth.identify(&head.headers))?;
-        let user = Client::User(identity.user.clone());
-        limit(&user)?;
+        let identify = || self.auth.identify(&head.headers);
+        // Only a guess counts as a failure: not a missing credential, nor on a public route a token for the upstream.
+        let has_token = || route.roles.is_some() && head.headers.contains_key(AUTHORIZATION);
+        let verify = || {
+            let is_guess = head.headers.contains_key(&API_KEY) || has_token();
+            if is_guess { failures.guard(*quota, &peer.client, identify) } else { identify() }
+        };
+        let Some(roles) = &route.roles else {
+            let Some(limiter) = &route.limit else { return Ok(()) };
+            return limiter.check(&verify().map_or_else(|_| peer.client.clone(), |it| Client::User(it.user)));
+        };
+        let identity = verify()?;
+        if let Some(limiter) = &route.limit {
+            limiter.check(&Client::User(identity.user.clone()))?;
+        }
         identity.authorize(roles, &mut head.headers)
     }
 
     async fn serve(
         &self,
         route: &Route,
-        mut head: Parts,
+        head: &mut Parts,
         body: Incoming,
         peer: &Peer,
     ) -> Result<Response<Payload>, Reject> {
-        self.admit(route, &mut head, peer)?;
+        self.admit(route, head, peer)?;
         if body.size_hint().lower() > self.requests.max_body_bytes {
             return Err(TOO_LARGE);
         }
         if let (Some(cache), Some(at_most)) = (&self.cache, route.cache)
             && body.is_end_stream()
-            && Responses::may_answer(&head)
+            && Responses::may_answer(head)
         {
-            let shared =
-                cache.get(Key::of(&head), Arc::clone(&route.upstream), at_most, self.requests.clone());
-            if let Some(response) = Box::pin(shared).await? {
+            let shared = Box::pin(cache.get(
+                Key::of(head),
+                Arc::clone(&route.upstream),
+                at_most,
+                self.requests.clone(),
+            ));
+            if let Some(response) = shared.await? {
                 return Ok(response);
             }
         }
@@ -142,7 +163,7 @@ impl Gateway {
             head.headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
         }
         let changed =
-            self.cache.as_ref().filter(|_| !head.method.is_safe()).map(|cache| (cache, Key::of(&head)));
+            self.cache.as_ref().filter(|_| !head.method.is_safe()).map(|cache| (cache, Key::of(head)));
         let body = (!body.is_end_stream()).then(|| Stream::request(body, &self.requests));
         let response = route.upstream.forward(head, body, &self.requests).await?;
         if let Some((cache, key)) = changed.filter(|_| response.status().as_u16() < 400) {
