@@ -10,7 +10,7 @@ use redis_protocol::resp2::types::OwnedFrame;
 
 use crate::args::{Addresses, ChangeArgs};
 use crate::print_line;
-use crate::remote::Access;
+use crate::remote::{Access, call};
 
 /// How long to try to reach a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
@@ -39,7 +39,7 @@ pub(crate) fn change(
         check_cluster(access, *id, client, &at)?;
         words.extend([id.to_string(), store, listen.to_string(), client.to_string()]);
     }
-    let leader = ask_leader(access, at, &words)?;
+    let leader = ask_leader(access, &at, &words)?;
     if let Some((id, addresses)) = &new {
         print_line(&format!("node {}: receives the data", id.0));
         await_vote(access, leader, *id, &addresses.client)?;
@@ -90,10 +90,18 @@ fn store_of(access: &Access, id: u64, client: &Endpoint) -> Result<String, Strin
 }
 
 /// Sends a request to the leader, which any node names. Returns the leader's address.
-fn ask_leader(access: &Access, mut at: Endpoint, words: &[String]) -> Result<Endpoint, String> {
-    let deadline = Instant::now() + LEADER_TIMEOUT;
+fn ask_leader(access: &Access, first: &Endpoint, words: &[String]) -> Result<Endpoint, String> {
+    let (mut at, deadline) = (first.clone(), Instant::now() + LEADER_TIMEOUT);
     loop {
-        let reply = access.call(&at, words).map_err(|error| format!("no answer from {at}: {error}"))?;
+        let stream = access.connect(&at);
+        // A node names a dead leader until the next election.
+        if stream.is_err() && at != *first && Instant::now() < deadline {
+            at.clone_from(first);
+            thread::sleep(PAUSE);
+            continue;
+        }
+        let reply = stream.and_then(|mut stream| call(&mut stream, words));
+        let reply = reply.map_err(|error| format!("no answer from {at}: {error}"))?;
         let OwnedFrame::Error(error) = reply else { return Ok(at) };
         let parts: Vec<&str> = error.split(' ').collect();
         match parts.as_slice() {

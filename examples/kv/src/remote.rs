@@ -23,7 +23,7 @@ pub(crate) struct Access {
     tls: Option<Arc<ClientConfig>>,
 }
 
-trait Stream: Read + Write + Send {}
+pub(crate) trait Stream: Read + Write + Send {}
 
 impl<S: Read + Write + Send> Stream for S {}
 
@@ -38,7 +38,7 @@ impl Access {
         call(&mut self.connect(at)?, words)
     }
 
-    fn connect(&self, at: &Endpoint) -> io::Result<Box<dyn Stream>> {
+    pub(crate) fn connect(&self, at: &Endpoint) -> io::Result<Box<dyn Stream>> {
         let connect = |address| TcpStream::connect_timeout(&address, REQUEST_TIMEOUT);
         let nowhere = Err(io::ErrorKind::AddrNotAvailable.into());
         let socket =
@@ -59,7 +59,7 @@ impl Access {
     }
 }
 
-fn call(stream: &mut dyn Stream, words: &[impl AsRef<str>]) -> io::Result<OwnedFrame> {
+pub(crate) fn call(stream: &mut dyn Stream, words: &[impl AsRef<str>]) -> io::Result<OwnedFrame> {
     let mut request = format!("*{}\r\n", words.len());
     for word in words.iter().map(AsRef::as_ref) {
         request.push_str(&format!("${}\r\n{word}\r\n", word.len()));
