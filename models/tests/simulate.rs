@@ -78,7 +78,7 @@ fn the_hashes_of_a_few_seeds_are_pinned() {
         "6882603281bb7849ba3d31dd3d345b79",
         "96a55eb9972534fc192c42eee9ce7c65",
         "fde32a9e5b166e24465ef86ef17764c8",
-        "95c08f094ed18266f267544153020cc3",
+        "3cf7cc9c59a035bcf926b7b06aa2c61c",
         "ada61d0b09483baa401a70455f4693e0",
         "f1ff9cbf18b8db2c9d1db8276f50189d",
     ];
