@@ -56,7 +56,9 @@ fn no_input_violates_an_invariant_of_a_breaker() {
 fn every_fuzz_target_holds_on_random_bytes() {
     for (name, run_target) in targets() {
         let reached = RefCell::new(0);
-        run(CASES_OF_ALL, 600, |bytes| {
+        // Only about 1 input in 200 reaches a decoded node of rpc.
+        let cases = if name == "rpc_state" { 4 * CASES_OF_ALL } else { CASES_OF_ALL };
+        run(cases, 600, |bytes| {
             *reached.borrow_mut() += run_target(bytes).map_err(|what| format!("{name}: {what}"))?;
             Ok(())
         });
