@@ -30,7 +30,8 @@ type Entrant = (&'static str, Box<dyn FnMut(u64)>);
 fn main() {
     println!("| operation | library | ns | of the fastest peer |\n|---|---|--:|--:|");
     for nodes in [100, 1000] {
-        let addresses: Vec<_> = (0..nodes).map(|at: u32| SocketAddr::from(((0x0a00_0000 + at).to_be_bytes(), 80))).collect();
+        let addresses: Vec<_> =
+            (0..nodes).map(|at: u32| SocketAddr::from(((0x0a00_0000 + at).to_be_bytes(), 80))).collect();
         let endpoints: Vec<_> = addresses.iter().map(|address| Endpoint::new(address.to_string())).collect();
         race(&format!("look-up, {nodes} nodes"), rings(&addresses, &endpoints));
         for strategy in [Strategy::LeastConnections, Strategy::PeakEwma] {
@@ -42,10 +43,12 @@ fn main() {
 fn rings(addresses: &[SocketAddr], endpoints: &[Endpoint]) -> Vec<Entrant> {
     let ring = Placement::ring(endpoints.to_vec()).unwrap();
     let ketama = Placement::ketama(endpoints.to_vec()).unwrap();
-    let pingora = Continuum::new(&addresses.iter().map(|address| Bucket::new(*address, 1)).collect::<Vec<_>>());
+    let pingora =
+        Continuum::new(&addresses.iter().map(|address| Bucket::new(*address, 1)).collect::<Vec<_>>());
     let consistent = consistent_hash_ring::RingBuilder::default().vnodes(POINTS).nodes(addresses).build();
     let mut hashring = hashring::HashRing::new();
-    hashring.batch_add(addresses.iter().flat_map(|address| (0..POINTS).map(|point| (*address, point))).collect());
+    hashring
+        .batch_add(addresses.iter().flat_map(|address| (0..POINTS).map(|point| (*address, point))).collect());
     // Consecutive numbers would stay close to each other under a weak hash, and so in the cache of the processor.
     let key = |number: u64| number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     vec![
@@ -93,7 +96,10 @@ fn call(service: &mut impl Service<u64, Response = u64>, request: u64) {
 }
 
 fn entrant<T>(name: &'static str, mut operation: impl FnMut(u64) -> T + 'static) -> Entrant {
-    (name, Box::new(move |from| (from..from + WINDOW).for_each(|at| drop(black_box(operation(black_box(at)))))))
+    (
+        name,
+        Box::new(move |from| (from..from + WINDOW).for_each(|at| drop(black_box(operation(black_box(at)))))),
+    )
 }
 
 fn race(operation: &str, mut entrants: Vec<Entrant>) {
@@ -104,7 +110,10 @@ fn race(operation: &str, mut entrants: Vec<Entrant>) {
         }
     }
     let results = || entrants.iter().map(|(name, _)| *name).zip(best.iter().copied());
-    let peer = results().filter(|(name, _)| !name.starts_with("quorate")).map(|(_, time)| time).fold(f64::MAX, f64::min);
+    let peer = results()
+        .filter(|(name, _)| !name.starts_with("quorate"))
+        .map(|(_, time)| time)
+        .fold(f64::MAX, f64::min);
     for (name, time) in results() {
         println!("| {operation} | {name} | {time:.1} | {:.2} |", time / peer);
     }
