@@ -54,10 +54,14 @@ macro_rules! event {
 pub mod admission;
 mod backpressure;
 mod connection;
+#[cfg(feature = "coordination")]
+pub mod coordination;
 mod dialer;
 mod disk;
 mod endpoint;
 mod error;
+#[cfg(feature = "events")]
+pub mod events;
 mod gauge;
 mod inbox;
 mod introduction;

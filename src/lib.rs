@@ -201,12 +201,16 @@ pub mod commit;
 #[cfg(all(feature = "commit", feature = "raft", feature = "wire"))]
 pub mod commit_on_raft;
 pub mod config;
+#[cfg(feature = "coordination")]
+pub mod coordination;
 #[cfg(feature = "crdt")]
 pub mod crdt;
 #[cfg(feature = "std")]
 pub mod driver;
 pub mod durable;
 pub mod either;
+#[cfg(feature = "events")]
+pub mod events;
 pub mod id;
 pub mod ledger;
 pub mod machine;

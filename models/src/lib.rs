@@ -26,8 +26,12 @@ pub mod choreography;
 pub mod commit;
 #[cfg(feature = "commit-on-raft")]
 pub mod commit_on_raft;
+#[cfg(feature = "coordination")]
+pub mod coordination;
 #[cfg(feature = "crdt")]
 pub mod crdt;
+#[cfg(feature = "events")]
+pub mod events;
 #[cfg(feature = "paxos-commit")]
 pub mod paxos_commit;
 #[cfg(any(feature = "choreography", feature = "saga"))]

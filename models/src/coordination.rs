@@ -1,0 +1,1 @@
+//! The checks of the keyspace and of its recipes.

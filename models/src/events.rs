@@ -1,0 +1,1 @@
+//! The checks of the event store, of projections and of queues.

@@ -1,0 +1,1 @@
+//! Coordination: a replicated keyspace, and the recipes on it.

@@ -1,0 +1,1 @@
+//! The awaitable interface of [`coordination`](crate::coordination).

@@ -1,0 +1,1 @@
+//! Event sourcing and publish-subscribe on one replicated log.
