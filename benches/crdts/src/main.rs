@@ -5,6 +5,8 @@
 //! ```
 //!
 //! Both libraries take turns for some rounds, and the fastest round of each counts.
+//!
+//! Sets have 100,000 random integers. The time of a change includes its delta or its operation.
 
 use std::hint::black_box;
 

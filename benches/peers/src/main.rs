@@ -1,4 +1,13 @@
-//! Compares quorate's Raft with other replicated logs, in one process and one event loop. See `benches/README.md`.
+//! Compares quorate's Raft with other replicated logs, in one process and one event loop.
+//!
+//! One event loop drives all libraries, without timers or encoding. openraft is absent, because it needs its own runtime.
+//! - `64 x 16 B` means 64 proposals of 16 bytes before any message is delivered. `one call` proposes them together.
+//! - With eager commit notification (`told at once`), a burst ends when all nodes have applied it. With lazy notification
+//!   (`told later`), it ends when the leader has. raft-io needs an extra heartbeat for the first, and OmniPaxos lacks the second.
+//! - Each round has a new cluster and 4,096 entries of warm-up. A digest verifies the entries that each node applies. Creating
+//!   commands, compacting logs and comparing digests are not timed.
+//! - quorate runs behind its ledger. raft-rs batches appends and uses rust-protobuf; `--no-default-features --features prost`
+//!   selects its other codec, which needs `protoc`. `no protocol` shows the cost of the event loop alone.
 
 mod measure;
 mod peer;

@@ -1,4 +1,7 @@
 //! Runs sagas of three steps on a real store, and prints one line of JSON. See the script `run`.
+//!
+//! Each client awaits one saga after the other. Three empty steps pass a result on. DBOS runs in one Python
+//! process. The three replicas share one process and one disk.
 
 use std::error::Error;
 use std::net::TcpListener;

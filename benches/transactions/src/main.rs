@@ -1,4 +1,7 @@
-//! The cost of a transaction and of a saga. See `benches/README.md`.
+//! The cost of a transaction and of a saga.
+//!
+//! A saga has ten empty steps. steno also starts a task for each saga and stores a JSON value for each step.
+//! A transaction has three participants that vote yes. Records are durable at once, or pass through the ledger (`in batches`).
 
 // `cargo bench` measures the same workloads.
 #[path = "../../steps/commit.rs"]

@@ -4,6 +4,33 @@
 //! batch 1 also sets the format. So a crash at any point leaves either the old store or the new one.
 //!
 //! Only the values of Raft differ. Raft cannot recover from them, so its batch 1 is always their conversion.
+//!
+//! # Programs for format 1
+//! A program that was written for commit 4653545 needs these changes.
+//!
+//! - The driver needs the feature `std`. `RedbStore::open` takes an `Identity`, and only `RedbStore::create` creates a store.
+//! - `Machine::step` takes `&mut impl Context<Self>`. The machines of sagas take a `Member` in place of `Config::me`.
+//! - `Record::Append` and Raft's `Notice::Committed` contain several `entries`.
+//! - `raft::Command`, `commit::Work` and `saga::Data` are `quorate::Payload`. `ConfigError` is one struct.
+//! - Examples are packages: `cargo run -p kv`, `cargo run -p order-saga`.
+//!
+//! The table omits names that only occur in messages, records and checks.
+//!
+//! | module | old to new |
+//! |---|---|
+//! | `durable` | `Corrupt` to `RecoverError`, `Stored` to `DurableState`, `Misfit` to `ApplyError`, `agrees_with` to `check_durable_state` |
+//! | `machine` | `Held` to `AfterPersist`, `Free` to `Immediate`, `send_free` to `send_immediate`, `notify_free` to `notify_immediate` |
+//! | `ledger` | `Port` to `LedgerContext`, `port` to `context`, `is_waiting` to `has_pending`, `held` to `pending` |
+//! | `wire` | `seal` to `encode_with_checksum`, `unseal` to `decode_with_checksum` |
+//! | `driver` | `Busy` to `Full`, `hold` to `pause_writes`, `release` to `resume_writes`, `Options::{cluster,me}` to `identity`, `StoreError::Stopped` to `PreviousWriteFailed` |
+//! | `raft` | `Payload` to `EntryPayload`, `Notice::Leader` to `LeaderChanged`, `election` to `election_timeout`, `heartbeat` to `heartbeat_interval`, `noticed` to `applying` |
+//! | `on_raft` | `Outsider` to `GroupClient`, `ParticipantOutside` to `ParticipantGroupClient`, `name` to `machine_id`, `max_waiting` to `max_pending_steps`, `NotLeading` to `NotLeader`, `Busy` to `Full`, `Leads` to `LeadershipGained`, `Lapsed` to `LeadershipLost`, `Corrupt` to `RecoveryFailed` |
+//! | `commit` | `votes` to `vote_timeout`, `readiness` to `prepare_timeout`, `resend` to `resend_interval`, `Ready` to `Vote`, `Found` to `QueryOutcome`, `Apply` to `Commit`, `Undo` to `Abort`, `Notice::Outcome` to `Decided`, `Unknown` to `OutcomeUnknown`, `Cancelled` to `Accepted`, `Damage` to `HeuristicDamage`, `live` to `in_flight` |
+//! | `commit::paxos` | `common` to `commit`, `asked_first` to `initial_acceptors`, `ballot` to `ballot_timeout`, `linger` to `idle_timeout`, `open_max` to `max_open_transactions` |
+//! | `commit::tcc` | `retry` to `retry_interval`, `lapse` to `reservation_timeout`, `WriteOff` to `AbandonService`, `GiveUp` to `Abandon`, `activities` to `transactions` |
+//! | `saga` | `Outline` to `StepGraph`, `step` to `add_step`, `Key` to `IdempotencyKey`, `Standing` to `SagaState`, `Doubt` to `OnUnknownOutcome`, `attempts` to `max_attempts`, `backoff_max` to `max_backoff`, `Later` to `RetryLater`, `TurnedBack` to `CompensationStarted`, `Shelved` to `DefinitionMissing`, `Happened` to `Succeeded`, `Never` to `WithoutEffect`, `Overdue` to `DeadlineExceeded`, `floor` to `low_watermark` |
+//! | `saga::choreography` | `Name` to `GlobalSagaId`, `Over` to `Forgotten`, `republish` to `resend_interval` |
+//! | `resilience::breaker` | `Notice::Rejected` to `Refused`, `Ignored` to `FinishRefused`, `Lapsed` to `LeaseExpired`, `check` to `validate` |
 
 use std::path::Path;
 

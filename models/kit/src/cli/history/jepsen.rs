@@ -1,4 +1,8 @@
 //! Translates Jepsen's functions and values to the operations and outcomes of a model, in their JSON form.
+//!
+//! Jepsen's events count in the order of their file, and a violation shows their line numbers. `:fail` means no effect, and `:info`
+//! an unknown outcome. Unlike in Knossos, a read of `nil` means that the register was empty. A field `:key` or a value `[key value]`
+//! names the object. Transactions (`:txn`) are not supported.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,29 @@
 //! The grade of a mutant, from the findings of its explorers.
+//!
+//! # Outcomes
+//!
+//! | outcome | meaning | passes |
+//! | --- | --- | --- |
+//! | killed | at least one explorer found a violation of a property in `expect` | if each explorer behaves as the file claims |
+//! | survived | no expected property was violated, and the line was reached or has no mark; another violated property is named | no |
+//! | not_reached | neither explorer reached the line | no |
+//! | missed | only one explorer ran, and the file explains why it does not find the bug | yes |
+//! | equivalent, inapplicable | claimed by `expected_outcome = ".."` with an `argument = ".."`; if there are edits, they are planted, and no property may be violated | yes |
+//! | stale | `find` does not occur exactly once, or a named world or property does not exist | no |
+//! | build_failed | the edited source does not compile | no |
+//!
+//! # Rules
+//! - **Each explorer finds each mutant, or the file explains why it cannot.** A miss without an explanation fails. So does an
+//!   explanation for a mutant that *is* found. This is deterministic for the default bounds, seeds and events; larger ones may find
+//!   more. Before you explain a miss, check whether the simulator could sample what it lacks (`models/src/<protocol>/simulation.rs`).
+//! - **`expect` names every property that may be violated first**, because a check stops at the first violation. Each mutant is
+//!   checked on one thread, so the first violation is always the same. `simulator_expect` names those that only long runs show, such
+//!   as a failure to heal.
+//! - **Each claim must hold without a safety net.** Sometimes a general check, such as the comparison of a node with its disk, finds
+//!   a bug before the property that the bug is about. Then add a second mutant that also disables the general check (`*-unchecked`).
+//! - **The unmodified sources are checked first**, in the same worlds and with the same seeds (`--no-baseline` skips this). Otherwise
+//!   a violation would prove nothing.
+//! - A panic counts as a violation of the property `never panics`. A run without any mutant fails.
 
 use serde::Serialize;
 
