@@ -101,7 +101,7 @@ impl<W: Work> Transactions<W> {
     }
 
     /// Writes off a resource that is lost for good, and reports the transactions that waited for it. It is never called
-    /// again, and its replacement needs a new name and a new node id. Repeating the request repeats the report.
+    /// again. Its replacement needs a new node id, or a new name if it is local. Repeating the request repeats the report.
     pub fn write_off(&self, resource: &str) -> Reply<WriteOff> {
         self.node.find(resource).map_or_else(Reply::failed, |participant| {
             let request = |id| Request::Coordinator(coordinator::Request::WriteOff { id, participant });
