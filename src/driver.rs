@@ -75,7 +75,7 @@ mod options;
 mod peer;
 mod peers;
 mod redb_store;
-#[cfg(any(feature = "commit", feature = "saga"))]
+#[cfg(any(feature = "commit", feature = "raft", feature = "saga"))]
 mod reply;
 mod rng;
 mod routes;
@@ -115,7 +115,7 @@ pub use metrics::Metrics;
 pub use node::{Handle, Notices, Stopped, start, start_recovered};
 pub use options::{Limits, Options};
 pub use redb_store::RedbStore;
-#[cfg(any(feature = "commit", feature = "saga"))]
+#[cfg(any(feature = "commit", feature = "raft", feature = "saga"))]
 pub use reply::Reply;
 pub use runtime::Runtime;
 pub use store::{Store, StoreError};

@@ -66,8 +66,23 @@
 //! the response to each number until the client acknowledges it. So the client can repeat a command at any node, and the
 //! command runs once. A follower forwards writes without a number in a session of its own.
 //!
+//! # Log time
 //! Unused sessions expire by *log time*: each leader appends the time that has passed on its own monotonic clock. So all
-//! replicas expire a session at the same entry, and the clocks of two nodes are never compared.
+//! replicas expire a session at the same entry, and the clocks of two nodes are never compared. A state machine gets the same
+//! time from [`StateMachine::advance`], and asks for it with [`StateMachine::next_deadline`].
+//!
+//! - Between two advances, log time exceeds real time by less than 1 ms, plus the drift of the leaders' clocks. Add that
+//!   millisecond to a lease that must never end early.
+//! - Log time stands still without a leader, and while there is neither a session nor a deadline. An election renews nothing.
+//!   While there is a deadline, a new leader appends advances at growing intervals, so short leaderships count as well.
+//!
+//! # Following the state
+//! A watch or a subscription is a cursor into the state. Remember [`Replica::applied`], read with [`Request::ReadLocal`], and
+//! read again after a step has raised the index. A restored snapshot raises it too.
+//!
+//! # Work of the leader
+//! A command that rests on what only the leader knows must not commit under its successor. Send it with
+//! [`Request::WriteInTerm`], in the term of [`Replica::leadership`].
 //!
 //! # The quota
 //! A node whose disk runs full stops. So a write that [may grow](StateMachine::may_grow) the state fails with

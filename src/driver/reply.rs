@@ -30,7 +30,11 @@ impl<T, E> Reply<T, E> {
     }
 
     pub(super) fn failed(error: E) -> Self {
-        Self(Arc::new(Mutex::new(Slot { result: Some(Err(error)), waker: None })))
+        Self::ready(Err(error))
+    }
+
+    pub(super) fn ready(result: Result<T, E>) -> Self {
+        Self(Arc::new(Mutex::new(Slot { result: Some(result), waker: None })))
     }
 
     /// Blocks until the request has ended. In asynchronous code use `.await`: the node may need this thread.
@@ -65,16 +69,21 @@ impl<T, E> Future for Reply<T, E> {
 
 impl<T, E> Promise<T, E> {
     /// Sets the result, and wakes the waiting task. Call it without a lock: wakers are code of the user.
+    #[allow(dead_code, reason = "a service wakes its clients after the burst")]
     pub(super) fn complete(self, result: Result<T, E>) {
+        self.set(result).into_iter().for_each(Waker::wake);
+    }
+
+    /// Sets the result, and returns the task to wake.
+    #[must_use]
+    pub(super) fn set(self, result: Result<T, E>) -> Option<Waker> {
         let mut slot = lock(&self.0);
         slot.result = Some(result);
-        let waker = slot.waker.take();
-        drop(slot);
-        waker.into_iter().for_each(Waker::wake);
+        slot.waker.take()
     }
 
     /// Whether the reply was dropped.
-    #[cfg(feature = "saga")]
+    #[cfg(any(feature = "raft", feature = "saga"))]
     pub(super) fn is_abandoned(&self) -> bool {
         Arc::strong_count(&self.0) == 1
     }

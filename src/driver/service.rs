@@ -20,6 +20,7 @@
 //! ```
 
 mod backup;
+mod feed;
 mod health;
 mod hosted;
 mod launch;
@@ -49,6 +50,7 @@ use router::{State, UNANSWERED, Waiter};
 use session::Ending;
 
 pub use backup::{BackupError, BackupInfo, Restored, Stage};
+pub use feed::Leadership;
 pub use health::{Condition, Health, MemberHealth, Obstacle, Progress};
 pub use members::{Address, Location, Member};
 pub use reply::Reply;

@@ -2,6 +2,7 @@
 
 use alloc::collections::VecDeque;
 
+use super::Disk;
 use super::api::{Message, Notice, Timer};
 use super::config::{Member, ReplicaConfig};
 use super::leadership::{Leadership, MachineContext, Wait};
@@ -103,7 +104,7 @@ impl<M: Replicated> OnRaft<M> {
     fn from_parts(raft: Raft<ChangeOf<M>>, member: Member<M::Config>) -> Self {
         let Member { machine_id, machine, max_pending_steps, compact_after_bytes, .. } = member;
         Self {
-            applier: Applier::new(raft, compact_after_bytes),
+            applier: Applier::new(raft, Disk::default(), compact_after_bytes),
             config: Shared(ReplicaConfig { machine_id, machine, max_pending_steps }.into()),
             corrupt: false,
             handovers: 0,

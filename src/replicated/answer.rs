@@ -27,6 +27,7 @@ impl<S: StateMachine> Replica<S> {
     ) {
         let Position { index, term } = self.applier.applied;
         self.is_unblocked |= self.fence == Fence::At(index);
+        self.clock.on_applied(matches!(outcome, Some(Outcome::Advanced)));
         if matches!(outcome, Some(Outcome::Written(_) | Outcome::Attempted(_, Ok(_)))) {
             self.digests.is_stale = true;
             self.quota.on_state_changed();

@@ -99,6 +99,16 @@ pub enum Request<C, Q> {
         /// By how much the store can still grow.
         free_bytes: u64,
     },
+    /// As [`Write`](Self::Write), but only this node appends the command, and only in this
+    /// [leadership](super::Replica::leadership). It is never forwarded. Otherwise it fails with [`Cause::LeadershipEnded`].
+    WriteInTerm {
+        /// Correlates the answer.
+        id: RequestId,
+        /// The command.
+        command: C,
+        /// The term of the leadership.
+        term: Term,
+    },
 }
 
 /// A notice to the application, with responses `R` and answers `A`.
@@ -274,6 +284,8 @@ pub enum Cause {
     NeedsLevel(u32),
     /// The [quota](super#the-quota): this node has no room for the command.
     DiskFull(NodeId),
+    /// This node does not lead in the term of a [`Request::WriteInTerm`].
+    LeadershipEnded,
 }
 
 /// Why a replica has stopped.
@@ -306,6 +318,8 @@ pub enum Timer {
     Clock,
     /// Entries or reads have exceeded the budget of a step. The delay is usually zero.
     Work,
+    /// At the leader: a [deadline](super::StateMachine::next_deadline) of the state may be due.
+    Deadline,
 }
 
 impl Error {
@@ -337,6 +351,7 @@ impl Error {
             | Cause::Acknowledged
             | Cause::ResponseNotRetained
             | Cause::DiskFull(_)
+            | Cause::LeadershipEnded
             | Cause::QueryPanicked => false,
         }
     }
@@ -381,6 +396,7 @@ impl fmt::Display for Cause {
             Self::DiskFull(node) => {
                 return write!(f, "the disk of {node} is nearly full: delete data, or enlarge the disk or max_disk_bytes");
             }
+            Self::LeadershipEnded => "this node does not lead in that term: decide anew in the next leadership",
             Self::QueryPanicked => "the query has panicked: correct the state machine",
             Self::NeedsLevel(level) => {
                 return write!(f, "ENCODING needs level {level}: upgrade and start all members first");

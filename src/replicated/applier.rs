@@ -96,10 +96,10 @@ where
     C: Payload,
 {
     /// `raft` must have been recovered with nothing applied.
-    pub(crate) fn new(raft: Raft<C>, compact_after_bytes: u64) -> Self {
+    pub(crate) fn new(raft: Raft<C>, state: T, compact_after_bytes: u64) -> Self {
         Self {
             raft,
-            state: T::default(),
+            state,
             applied: Position { term: Term(0), index: Index(0) },
             saved: 0,
             restored: 0,
@@ -310,7 +310,7 @@ where
 
     fn begin_restore<H: Host<C>>(&mut self, snapshot: SnapshotInfo, cx: &mut impl Context<H>) {
         (self.log_bytes, self.snapshot_bytes) = (0, 0);
-        self.work = Work::Restore { snapshot, chunk: 0, state: T::default(), bytes: Vec::new() };
+        self.work = Work::Restore { snapshot, chunk: 0, state: self.state.empty(), bytes: Vec::new() };
         self.request(Request::ReadSnapshot { id: SNAPSHOT, index: snapshot.last.index, chunk: 0 }, cx);
     }
 

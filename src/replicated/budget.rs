@@ -12,7 +12,7 @@ use crate::time::{Delay, Time};
 /// For how long a replica works before it lets timers and other nodes' messages in.
 pub(crate) const TIME_SLICE: Duration = Duration::from_millis(5);
 /// How often a replica checks whether a snapshot is copied.
-const COPY_POLL: Duration = Duration::from_millis(1);
+pub(super) const COPY_POLL: Duration = Duration::from_millis(1);
 /// New writes wait while the backlog is this many times `max_pending_requests`.
 const BACKLOG_FACTOR: usize = 4;
 

@@ -1,9 +1,10 @@
-//! The periodic entries of a leader: log time, by which sessions expire, and versions for rolling upgrades.
+//! The periodic entries of a leader: log time, by which sessions and deadlines expire, and versions for rolling upgrades.
 
 use alloc::collections::BTreeMap;
 use core::mem::take;
 use core::time::Duration;
 
+use super::budget::COPY_POLL;
 use super::level::Levels;
 use super::pending::IGNORED;
 use super::{Message, Operation, Replica, StateMachine, Timer};
@@ -11,6 +12,9 @@ use crate::id::NodeId;
 use crate::machine::Context;
 use crate::raft::Status;
 use crate::time::{Delay, Time};
+
+/// The unit of log time.
+const TICK: Duration = Duration::from_millis(1);
 
 /// The state of a leader between two expiries of [`Timer::Clock`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -23,6 +27,38 @@ pub(super) struct Clock {
     /// downgraded since.
     reports: BTreeMap<NodeId, u32>,
     pub(super) levels: Levels,
+    /// Set while the state has a deadline.
+    #[cfg_attr(feature = "check", permute(skip))]
+    alarm: Option<Alarm>,
+    /// Whether the state may have another deadline. False between steps.
+    pub(super) is_stale: bool,
+}
+
+/// How a leader serves the deadlines of the state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Alarm {
+    /// Since when this leader knows of a deadline.
+    since: Time,
+    /// When [`Timer::Deadline`] expires, if it is set.
+    due: Option<Time>,
+    /// Whether an advance is proposed, but not applied. The next one waits for it, or for [`Timer::Clock`].
+    is_advancing: bool,
+}
+
+impl Clock {
+    pub(super) const fn on_applied(&mut self, is_advance: bool) {
+        self.is_stale = true;
+        if is_advance && let Some(alarm) = &mut self.alarm {
+            alarm.is_advancing = false;
+        }
+    }
+
+    pub(super) const fn on_deadline_timeout(&mut self) {
+        self.is_stale = true;
+        if let Some(alarm) = &mut self.alarm {
+            alarm.due = None;
+        }
+    }
 }
 
 impl<S: StateMachine> Replica<S> {
@@ -57,12 +93,37 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// If the entry is refused or lost, sessions only expire later.
+    /// If the entry is refused or lost, sessions and deadlines only expire later.
     fn advance_log_time(&mut self, cx: &mut impl Context<Self>) {
         let elapsed_ms = u32::try_from(cx.now().since(self.clock.counted).as_millis()).unwrap_or(u32::MAX);
         self.clock.counted = self.clock.counted.after(Duration::from_millis(elapsed_ms.into()));
-        if elapsed_ms > 0 && self.sessions().next().is_some() {
+        if elapsed_ms > 0 && (self.sessions().next().is_some() || self.clock.alarm.is_some()) {
+            self.clock.alarm.iter_mut().for_each(|alarm| alarm.is_advancing = true);
             self.propose(IGNORED, Operation::Advance { elapsed_ms }, cx);
+        }
+    }
+
+    /// At the leader: advances log time if a deadline of the state is due, or sets a timer for it.
+    pub(super) fn serve_deadline(&mut self, cx: &mut impl Context<Self>) {
+        self.clock.is_stale = false;
+        if self.leadership().is_none() || self.clock.alarm.is_some_and(|alarm| alarm.is_advancing) {
+            return;
+        }
+        if self.state().is_copying_snapshot() {
+            return cx.set_timer(Timer::Deadline, Delay::exactly(COPY_POLL));
+        }
+        let Some(left) = self.state().next_deadline() else { return self.clock.alarm = None };
+        let (now, counted) = (cx.now(), self.clock.counted);
+        let alarm = self.clock.alarm.get_or_insert(Alarm { since: now, due: None, is_advancing: false });
+        // The time after a leader's last advance is lost. So intervals begin short, and double.
+        let longest = counted.since(alarm.since).max(self.config.raft.heartbeat_interval);
+        let ticks = left.min(longest).as_nanos().div_ceil(TICK.as_nanos()).max(1);
+        let due = counted.after(TICK.saturating_mul(u32::try_from(ticks).unwrap_or(u32::MAX)));
+        if now.since(counted) >= TICK && due <= now {
+            self.advance_log_time(cx);
+        } else if alarm.due.is_none_or(|set| due < set) {
+            alarm.due = Some(due);
+            cx.set_timer(Timer::Deadline, Delay::exactly(due.since(now).max(TICK)));
         }
     }
 

@@ -27,7 +27,8 @@ pub struct Config {
     /// The time between two attempts of a refused request. A forwarded one is repeated after 2, 4, 8, ... intervals. Both
     /// are repeated at once when there is a new leader.
     pub retry_interval: Duration,
-    /// The time between two entries that advance log time. The leader appends them only while sessions are open.
+    /// The time between two entries that advance log time. The leader appends them only while sessions are open, or
+    /// the state has a [deadline](super::StateMachine::next_deadline). A deadline also causes an entry when it is due.
     pub clock_interval: Duration,
     /// The limits of the sessions that are opened through this node.
     pub sessions: SessionLimits,

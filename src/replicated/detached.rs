@@ -22,10 +22,10 @@ pub(crate) struct Detached<S: StateMachine> {
 }
 
 impl<S: StateMachine> Detached<S> {
-    /// The default state, which waits for the chunks of the snapshot up to `last`, if there is one.
-    pub(crate) fn new(config: &Config, last: Position) -> Self {
+    /// The `empty` state, which waits for the chunks of the snapshot up to `last`, if there is one.
+    pub(crate) fn new(empty: S, config: &Config, last: Position) -> Self {
         let (max_version, max_level) = (S::VERSION.min(config.max_version), LEVEL.min(config.max_level));
-        Self { state: Sessions::default(), last, rest: Vec::new(), max_version, max_level }
+        Self { state: Sessions::new(empty), last, rest: Vec::new(), max_version, max_level }
     }
 
     pub(crate) fn restore_chunk(&mut self, chunk: &[u8]) -> Result<(), Halt> {

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::id::RequestId;
 use crate::machine::Context;
-use crate::raft::{self, Commands, Index, Refusal};
+use crate::raft::{self, Commands, Index, Refusal, Term};
 use crate::time::Delay;
 
 /// The sessions beyond `max_sessions` that nodes may open, so that clients cannot block forwarding.
@@ -36,16 +36,9 @@ pub(super) enum OwnSession {
 impl<S: StateMachine> Replica<S> {
     pub(super) fn on_request(&mut self, request: Request<S::Command, S::Query>, cx: &mut impl Context<Self>) {
         let (id, task) = match request {
-            Request::Write { id, command, number } => {
-                let (version, may_grow) = (S::version_of(&command), S::may_grow(&command));
-                let encoded = Encoded::with(S::ENCODING, &command).ok_or(Cause::NotEncodable);
-                match encoded.and_then(|it| self.check_quota(&it, may_grow, number).map(|()| it)) {
-                    Ok(command) => (id, Task::Write { command, number, version }),
-                    Err(cause) => {
-                        let error = if number.is_some() { Error::Unknown } else { Error::NotApplied };
-                        return cx.notify_immediate(Notice::Failed { id, error: error(cause) });
-                    }
-                }
+            Request::Write { id, command, number } => return self.write(id, &command, number, None, cx),
+            Request::WriteInTerm { id, command, term } => {
+                return self.write(id, &command, None, Some(term), cx);
             }
             Request::DiskSpace { used_bytes, free_bytes } => {
                 return self.on_disk_space(used_bytes, free_bytes);
@@ -80,6 +73,30 @@ impl<S: StateMachine> Replica<S> {
         };
         if let Some(key) = self.admit(Pending::new(id, task), cx) {
             self.attempt(key, cx);
+        }
+    }
+
+    fn write(
+        &mut self,
+        id: RequestId,
+        command: &S::Command,
+        number: Option<CommandNumber>,
+        term: Option<Term>,
+        cx: &mut impl Context<Self>,
+    ) {
+        let (version, may_grow) = (S::version_of(command), S::may_grow(command));
+        let encoded = Encoded::with(S::ENCODING, command).ok_or(Cause::NotEncodable);
+        match encoded.and_then(|it| self.check_quota(&it, may_grow, number).map(|()| it)) {
+            Ok(command) => {
+                let task = Task::Write { command, number, version, term };
+                if let Some(key) = self.admit(Pending::new(id, task), cx) {
+                    self.attempt(key, cx);
+                }
+            }
+            Err(cause) => {
+                let error = if number.is_some() { Error::Unknown } else { Error::NotApplied };
+                cx.notify_immediate(Notice::Failed { id, error: error(cause) });
+            }
         }
     }
 
@@ -118,8 +135,12 @@ impl<S: StateMachine> Replica<S> {
 
     /// Makes the next attempt of a request, if one is possible and safe.
     fn attempt(&mut self, key: Key, cx: &mut impl Context<Self>) {
-        let Some(request) = self.pending.get(key).filter(|_| self.raft().leader().is_some()) else { return };
+        let Some(request) = self.pending.get(key) else { return };
         match (&request.task, request.wait()) {
+            (Task::Write { term: Some(term), .. }, Wait::Attempt) if self.leadership() != Some(*term) => {
+                self.fail(key, Cause::LeadershipEnded, cx);
+            }
+            _ if self.raft().leader().is_none() => {}
             (Task::Write { version, .. }, _) if *version > self.version() => {}
             (Task::Write { .. }, _) if self.lacks_encoding() || self.is_overloaded() => {}
             (Task::Write { command, number: None, .. }, Wait::Attempt) if self.raft().is_leader() => {

@@ -30,11 +30,12 @@ pub(super) struct Pending<Q> {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Task<Q> {
-    /// `number` is that of the client; `version` is the least one for the command.
+    /// `number` is that of the client; `version` is the least one for the command; `term` is its only leadership.
     Write {
         command: Encoded,
         number: Option<CommandNumber>,
         version: u32,
+        term: Option<Term>,
     },
     Read(Q),
     Open,

@@ -16,7 +16,7 @@ use super::{
 use crate::durable::{DurableState, Image, Recover, RecoverError};
 use crate::id::NodeId;
 use crate::machine::{Capabilities, Context, Effect, Input, InputOf, Machine, Origin, Release};
-use crate::raft::{self, Index, Raft};
+use crate::raft::{self, Index, Raft, Term};
 use crate::shared::Shared;
 
 pub(super) type EncoderOf<S> =
@@ -88,6 +88,7 @@ impl<S: StateMachine> Machine for Replica<S> {
             Input::Timer(Timer::Retry) => self.on_retry_timeout(cx),
             Input::Timer(Timer::Clock) => self.on_clock_timeout(cx),
             Input::Timer(Timer::Work) => self.on_work_timeout(),
+            Input::Timer(Timer::Deadline) => self.clock.on_deadline_timeout(),
             Input::Loaded { log, from, entries } => {
                 self.applier.step(Input::Loaded { log, from, entries }, cx);
             }
@@ -147,6 +148,7 @@ impl<S: StateMachine> Replica<S> {
                 Some(Event::SaveFailed) => cx.notify_immediate(Notice::SnapshotFailed),
                 Some(Event::Notice(notice, release)) => self.on_raft_notice(notice, release, cx),
                 None if self.is_unblocked => self.attempt_blocked(cx),
+                None if self.clock.is_stale => self.serve_deadline(cx),
                 None => return self.answer_reads(cx),
             }
         }
@@ -202,6 +204,18 @@ impl<S: StateMachine> Replica<S> {
     /// The state after the last applied entry.
     pub const fn state(&self) -> &S {
         &self.applier.state.application
+    }
+
+    /// The index of the last applied entry. It never decreases while the replica runs.
+    pub const fn applied(&self) -> Index {
+        self.applier.applied.index
+    }
+
+    /// The term in which this node leads, once it has applied an entry of that term. Its state then has all writes of earlier
+    /// leaders. A successor may already be elected: only a [`Request::WriteInTerm`] is safe against that.
+    pub fn leadership(&self) -> Option<Term> {
+        let term = self.raft().term();
+        (self.raft().is_leader() && self.applier.applied.term == term && self.halt.is_none()).then_some(term)
     }
 
     /// The open sessions, ascending.
@@ -274,17 +288,21 @@ impl<S: StateMachine> Host<Operation> for Replica<S> {
     }
 }
 
-/// The applied index is ignored: the state is rebuilt from the latest snapshot and the log.
-impl<S: StateMachine> Recover for Replica<S> {
-    fn recover(
+impl<S: StateMachine> Replica<S> {
+    /// As [`Recover::recover`], for a state with arguments. The replica begins with the [empty](StateMachine::empty) state of
+    /// `prototype`.
+    ///
+    /// # Errors
+    /// The configuration is invalid, or does not fit the store.
+    pub fn recover_with(
         Member { me, config }: Member,
-        stored: &(impl DurableState<Self::Cell, Self::Entry> + ?Sized),
-        _applied: u64,
+        stored: &(impl DurableState<raft::Cell, raft::Entry<Operation>> + ?Sized),
+        prototype: &S,
     ) -> Result<Self, RecoverError> {
         config.validate(me).map_err(RecoverError::config)?;
         let raft = Raft::recover(config.raft_member(me), stored, 0)?;
         Ok(Self {
-            applier: Applier::new(raft, config.compact_after_bytes),
+            applier: Applier::new(raft, Sessions::new(prototype.empty()), config.compact_after_bytes),
             quota: Quota::new(config.max_disk_bytes),
             config: Shared(config),
             pending: Table::EMPTY,
@@ -296,6 +314,17 @@ impl<S: StateMachine> Recover for Replica<S> {
             is_unblocked: false,
             halt: None,
         })
+    }
+}
+
+/// The applied index is ignored: the state is rebuilt from the latest snapshot and the log.
+impl<S: StateMachine> Recover for Replica<S> {
+    fn recover(
+        member: Member,
+        stored: &(impl DurableState<Self::Cell, Self::Entry> + ?Sized),
+        _applied: u64,
+    ) -> Result<Self, RecoverError> {
+        Self::recover_with(member, stored, &S::default())
     }
 
     fn check_durable_state(&self, image: &Image<Self::Cell, Self::Entry>) -> Result<(), &'static str> {

@@ -3,6 +3,7 @@
 //! The limits of sessions come through the log, so replicas with different configurations decide alike.
 
 use alloc::collections::BTreeMap;
+use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -40,6 +41,7 @@ pub(crate) enum Outcome<R> {
     Unreadable,
     /// The version or the rules were set.
     VersionSet,
+    Advanced,
     TakeDigest,
     /// The digest of this node at this index.
     CompareDigest(NodeId, Index, u64),
@@ -48,13 +50,13 @@ pub(crate) enum Outcome<R> {
 
 impl<S: Default, R> Default for Sessions<S, R> {
     fn default() -> Self {
-        Self {
-            application: S::default(),
-            version: 0,
-            open: BTreeMap::new(),
-            rules: Rules::default(),
-            bytes: 0,
-        }
+        Self::new(S::default())
+    }
+}
+
+impl<S, R> Sessions<S, R> {
+    pub(super) fn new(application: S) -> Self {
+        Self { application, version: 0, open: BTreeMap::new(), rules: Rules::default(), bytes: 0 }
     }
 }
 
@@ -80,7 +82,8 @@ impl<S: StateMachine> StateMachine for Sessions<S, S::Response> {
             Operation::Advance { elapsed_ms } => {
                 self.open.retain(|_, session| session.survives(elapsed_ms));
                 self.bytes = self.count_bytes();
-                Outcome::Nothing
+                self.application.advance(index, Duration::from_millis(elapsed_ms.into()));
+                Outcome::Advanced
             }
             Operation::SetVersion(version) => {
                 self.set_version(version);
@@ -109,6 +112,10 @@ impl<S: StateMachine> StateMachine for Sessions<S, S::Response> {
 
     fn restore(&mut self, part: Part<S::Response, PartOf<S>>) {
         self.add_part(part);
+    }
+
+    fn empty(&self) -> Self {
+        Self::new(self.application.empty())
     }
 
     fn is_copying_snapshot(&self) -> bool {

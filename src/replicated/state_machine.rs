@@ -1,5 +1,7 @@
 //! The trait that an application implements.
 
+use core::time::Duration;
+
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -54,8 +56,34 @@ pub trait StateMachine: Default {
     /// should share its memory with the snapshot, for example through `Arc`.
     fn snapshot(&self) -> Self::Snapshot;
 
-    /// Adds one part of a snapshot. The parts arrive in order, and the first one finds the default state.
+    /// Adds one part of a snapshot. The parts arrive in order, and the first one finds the [empty](Self::empty) state.
     fn restore(&mut self, part: PartOf<Self>);
+
+    /// The state before the first command, with the arguments of this one. Each snapshot is restored into it.
+    ///
+    /// Implement it for a state with arguments, such as the handle of a metric: see
+    /// [`Replica::recover_with`](super::Replica::recover_with). Arguments may differ between replicas, so they must not change
+    /// what `apply` does. Send limits through the log.
+    #[must_use]
+    fn empty(&self) -> Self {
+        Self::default()
+    }
+
+    /// The entry at `index` advances [log time](super#log-time) by `elapsed`, in whole milliseconds.
+    ///
+    /// Keep the clock and the deadlines in the snapshot. `elapsed` may include time from before the previous entry, so start a
+    /// timeout at the end of the first advance after its command. A running service must switch this method on with a new
+    /// [`VERSION`](Self::VERSION).
+    fn advance(&mut self, index: Index, elapsed: Duration) {
+        let _ = (index, elapsed);
+    }
+
+    /// The log time until the state needs an [`advance`](Self::advance). The leader asks after each entry, so keep it cheap.
+    ///
+    /// Return zero while a timeout waits for its start, or while expired items are left over from the last advance.
+    fn next_deadline(&self) -> Option<Duration> {
+        None
+    }
 
     /// Rolling upgrades: `apply` must behave as `version` from now on. The first version is 0.
     ///

@@ -1,5 +1,6 @@
 //! Protects a node from its application, with what a pure machine lacks: a clock, a thread, and a way to catch panics.
 
+use core::time::Duration;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
@@ -179,6 +180,7 @@ impl<S: Served> Machine for Hosted<S> {
         if self.state.is_stopping.load(Ordering::Relaxed) {
             self.continue_stop(start, cx);
         }
+        self.state.feed.publish(self.replica.applied(), self.replica.leadership());
         // Requests are the most frequent input, and messages or timers follow them soon.
         if !is_request {
             self.watch.publish(&self.replica, cx.now(), &mut lock(&self.state.health));
@@ -191,8 +193,14 @@ impl<S: Served> Machine for Hosted<S> {
 pub(super) struct Guarded<S> {
     /// Shared only with the thread that copies a snapshot.
     state: Arc<Mutex<S>>,
-    /// The entry inside `apply`. It stays after a panic.
+    /// The entry inside `apply` or `advance`. It stays after a panic.
     applying: Option<Index>,
+}
+
+impl<S> Guarded<S> {
+    pub(super) fn new(state: S) -> Self {
+        Self { state: Arc::new(Mutex::new(state)), applying: None }
+    }
 }
 
 impl<S: Served> StateMachine for Guarded<S> {
@@ -211,6 +219,20 @@ impl<S: Served> StateMachine for Guarded<S> {
         let response = lock(&self.state).apply(index, command);
         self.applying = None;
         response
+    }
+
+    fn advance(&mut self, index: Index, elapsed: Duration) {
+        self.applying = Some(index);
+        lock(&self.state).advance(index, elapsed);
+        self.applying = None;
+    }
+
+    fn next_deadline(&self) -> Option<Duration> {
+        lock(&self.state).next_deadline()
+    }
+
+    fn empty(&self) -> Self {
+        Self::new(lock(&self.state).empty())
     }
 
     fn query(&self, query: Option<S::Query>) -> Answer<S::Answer> {

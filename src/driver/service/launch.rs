@@ -10,7 +10,6 @@ use super::{Event, Node, Served, Service, Setup};
 use crate::driver::gauge::Gauge;
 use crate::driver::node::launch_gauged;
 use crate::driver::{StartError, Store};
-use crate::durable::Recover;
 use crate::raft::{Cell, Entry, Role};
 use crate::replicated::{Member, Operation, Replica};
 
@@ -24,13 +23,14 @@ impl Setup {
         store: impl Store<Cell, Entry<Operation>> + 'static,
     ) -> Result<Service<S>, StartError> {
         self.validate().map_err(StartError::Options)?;
+        let prototype = Guarded::new(self.empty_state().map_err(StartError::Options)?);
         let (mut config, options, nodes) = self.listen()?;
         // `Hosted` reads the clock after each call.
         config.max_calls_per_step = 1;
-        let replica = Replica::<Guarded<S>>::recover(
+        let replica = Replica::<Guarded<S>>::recover_with(
             Member { me: options.identity.node, config: Arc::new(config) },
             &store,
-            0,
+            &prototype,
         )?;
         let membership = Arc::clone(replica.raft().membership());
         let router = Router::new(View::new(nodes, membership), Published::new(&replica));

@@ -1,39 +1,32 @@
 //! The result of one request, for asynchronous and for blocking code.
 
 use core::pin::Pin;
-use core::task::{Context, Poll, Waker};
+use core::task::{Context, Poll};
 use core::time::Duration;
-use std::sync::{Arc, Mutex};
 
-use crate::driver::lock;
-use crate::driver::monitor::{block_for, block_on};
+use crate::driver::reply;
 use crate::replicated::Error;
 
 /// The future result of a request that is already submitted. It works with any executor.
 ///
 /// For pipelining, submit many requests first, and wait for their replies later. Dropping a reply does not cancel its request.
 /// Each request ends, at the latest when it [times out](crate::replicated::Config::request_timeout) or its node stops.
+/// Only [wake-ups](super::Service::applied_after) have no timeout.
 #[derive(Debug)]
 #[must_use = "the request may fail"]
-pub struct Reply<T>(Arc<Mutex<Slot<T>>>);
+pub struct Reply<T>(pub(super) reply::Reply<T, Error>);
 
 /// The sending end of a [`Reply`].
-pub(super) struct Promise<T>(Arc<Mutex<Slot<T>>>);
-
-#[derive(Debug)]
-struct Slot<T> {
-    result: Option<Result<T, Error>>,
-    waker: Option<Waker>,
-}
+pub(super) type Promise<T> = reply::Promise<T, Error>;
 
 impl<T> Reply<T> {
     pub(super) fn new() -> (Promise<T>, Self) {
-        let slot = Arc::new(Mutex::new(Slot { result: None, waker: None }));
-        (Promise(Arc::clone(&slot)), Self(slot))
+        let (promise, reply) = reply::Reply::new();
+        (promise, Self(reply))
     }
 
     pub(super) fn failed(error: Error) -> Self {
-        Self(Arc::new(Mutex::new(Slot { result: Some(Err(error)), waker: None })))
+        Self(reply::Reply::failed(error))
     }
 
     /// Blocks until the request has ended. In asynchronous code use `.await`: the node may need this thread.
@@ -41,37 +34,22 @@ impl<T> Reply<T> {
     /// # Errors
     /// Whether the request may have taken effect, and the cause.
     pub fn wait(self) -> Result<T, Error> {
-        block_on(self)
+        self.0.wait()
     }
 
     /// As [`wait`](Self::wait), at most for `timeout`, which may be zero.
     ///
     /// # Errors
     /// The reply itself, if the request is still pending.
-    pub fn wait_timeout(mut self, timeout: Duration) -> Result<Result<T, Error>, Self> {
-        block_for(timeout, &mut self).ok_or(self)
+    pub fn wait_timeout(self, timeout: Duration) -> Result<Result<T, Error>, Self> {
+        self.0.wait_timeout(timeout).map_err(Self)
     }
 }
 
 impl<T> Future for Reply<T> {
     type Output = Result<T, Error>;
 
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let mut slot = lock(&self.0);
-        if let Some(result) = slot.result.take() {
-            return Poll::Ready(result);
-        }
-        slot.waker = Some(cx.waker().clone());
-        Poll::Pending
-    }
-}
-
-impl<T> Promise<T> {
-    /// Sets the result, and returns the task to wake.
-    #[must_use]
-    pub(super) fn complete(self, result: Result<T, Error>) -> Option<Waker> {
-        let mut slot = lock(&self.0);
-        slot.result = Some(result);
-        slot.waker.take()
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        Pin::new(&mut self.0).poll(cx)
     }
 }

@@ -7,6 +7,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
 use super::backup::Capture;
+use super::feed::Feed;
 use super::health::Published;
 use super::hosted::{Answer, Hosted, Report};
 use super::members::View;
@@ -60,6 +61,7 @@ pub(super) struct State<S: Served> {
     pub(super) view: Mutex<View>,
     pub(super) events: Channel<Event>,
     pub(super) health: Mutex<Published>,
+    pub(super) feed: Arc<Feed>,
     /// Whether a graceful stop has begun.
     pub(super) is_stopping: AtomicBool,
     /// Locked during a backup. Each one may hold a copy of the state.
@@ -83,6 +85,7 @@ impl<S: Served> Router<S> {
                 view: Mutex::new(view),
                 events: Channel::new(),
                 health: Mutex::new(health),
+                feed: Arc::default(),
                 is_stopping: AtomicBool::new(false),
                 backup: Mutex::new(()),
             }),
@@ -140,7 +143,7 @@ impl<S: Served> Application<Hosted<S>> for Router<S> {
             Report::Captured(id, capture) => {
                 let waiter = lock(&self.state.waiters).remove(id);
                 if let Some(Waiter::Backup(promise)) = waiter {
-                    self.wakers.extend(promise.complete(Ok(capture)));
+                    self.wakers.extend(promise.set(Ok(capture)));
                 }
             }
             Report::HandedOver(is_handed_over) => self.is_handed_over = is_handed_over,
@@ -152,6 +155,7 @@ impl<S: Served> Application<Hosted<S>> for Router<S> {
     }
 
     fn after_burst(&mut self) {
+        self.state.feed.collect(&mut self.wakers);
         self.wakers.drain(..).for_each(Waker::wake);
     }
 }
@@ -169,6 +173,7 @@ impl<S: Served> Drop for Router<S> {
             };
             self.wakers.extend(waiter.fail(error(Cause::Stopped)));
         }
+        self.state.feed.close();
         self.after_burst();
         self.state.events.close();
     }
@@ -204,16 +209,16 @@ pub(super) enum Waiter<S: Served> {
 impl<S: Served> Waiter<S> {
     fn answer(self, notice: Notice<S::Response, Answer<S::Answer>>) -> Option<Waker> {
         match (self, notice) {
-            (Self::Write(promise), Notice::Applied { response, .. }) => promise.complete(Ok(response)),
+            (Self::Write(promise), Notice::Applied { response, .. }) => promise.set(Ok(response)),
             (Self::Read(promise), Notice::Answered { answer: Answer::Given(answer), .. }) => {
-                promise.complete(Ok(answer))
+                promise.set(Ok(answer))
             }
             (waiter, Notice::Answered { .. }) => waiter.fail(Error::NotApplied(Cause::QueryPanicked)),
             (Self::Open(promise, closer), Notice::SessionOpened { session, .. }) => {
-                promise.complete(Ok(Session::new(session, closer)))
+                promise.set(Ok(Session::new(session, closer)))
             }
-            (Self::Admin(promise), Notice::Done { .. }) => promise.complete(Ok(())),
-            (Self::Status(promise), Notice::Status { status, .. }) => promise.complete(Ok(status)),
+            (Self::Admin(promise), Notice::Done { .. }) => promise.set(Ok(())),
+            (Self::Status(promise), Notice::Status { status, .. }) => promise.set(Ok(status)),
             (waiter, Notice::Failed { error, .. }) => waiter.fail(error),
             // Only a faulty peer causes this: it sent another entry with the index and term of the request.
             (waiter, _) => waiter.fail(Error::Unknown(Cause::Replaced)),
@@ -222,12 +227,12 @@ impl<S: Served> Waiter<S> {
 
     fn fail(self, error: Error) -> Option<Waker> {
         match self {
-            Self::Write(promise) => promise.complete(Err(error)),
-            Self::Read(promise) => promise.complete(Err(error)),
-            Self::Open(promise, _) => promise.complete(Err(error)),
-            Self::Admin(promise) => promise.complete(Err(error)),
-            Self::Status(promise) => promise.complete(Err(error)),
-            Self::Backup(promise) => promise.complete(Err(error)),
+            Self::Write(promise) => promise.set(Err(error)),
+            Self::Read(promise) => promise.set(Err(error)),
+            Self::Open(promise, _) => promise.set(Err(error)),
+            Self::Admin(promise) => promise.set(Err(error)),
+            Self::Status(promise) => promise.set(Err(error)),
+            Self::Backup(promise) => promise.set(Err(error)),
         }
     }
 }

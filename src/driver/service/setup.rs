@@ -1,14 +1,16 @@
 //! The configuration and the addresses of a replica.
 
+use core::any::{Any, type_name};
 use core::fmt;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Mutex;
 
-use super::Location;
 use super::transport::{check_message_limit, listen, parse_nodes};
+use super::{Location, Served};
 use crate::config::{ConfigError, require};
-use crate::driver::{Endpoint, Options};
+use crate::driver::{Endpoint, Options, lock};
 use crate::durable::Identity;
 use crate::id::{ClusterId, NodeId};
 use crate::raft;
@@ -25,6 +27,7 @@ pub struct Setup {
     /// The first address that could not be parsed.
     invalid: Option<ConfigError>,
     listen_on: Option<SocketAddr>,
+    prototype: Option<Mutex<Box<dyn Any + Send>>>,
 }
 
 impl Setup {
@@ -50,7 +53,7 @@ impl Setup {
             }
         }
         let config = Config::new(raft::Config::new(cluster, locations.keys().copied()));
-        Self { config, options, nodes: locations, invalid, listen_on: None }
+        Self { config, options, nodes: locations, invalid, listen_on: None, prototype: None }
     }
 
     /// Listens for other nodes on `socket`, for example `0.0.0.0:7100`, and not on the node's own address. That address remains
@@ -67,6 +70,27 @@ impl Setup {
     pub fn joining(mut self) -> Self {
         self.config.raft.voters.clear();
         self
+    }
+
+    /// For a state machine with arguments: each start, snapshot, [restore](Self::restore) and [recovery](Self::recover) begins
+    /// with the [empty](crate::replicated::StateMachine::empty) state of `prototype`, and not with the default one.
+    ///
+    /// With `quorate-operator`, call it in your `NodeOptions::setup`.
+    #[must_use]
+    pub fn with_state<S: Served>(mut self, prototype: S) -> Self {
+        self.prototype = Some(Mutex::new(Box::new(prototype)));
+        self
+    }
+
+    pub(super) fn empty_state<S: Served>(&self) -> Result<S, ConfigError> {
+        let Some(prototype) = &self.prototype else { return Ok(S::default()) };
+        lock(prototype).downcast_ref().map(S::empty).ok_or_else(|| ConfigError {
+            field: "with_state",
+            problem: format!(
+                "has another type than {}: pass the state machine that is started",
+                type_name::<S>()
+            ),
+        })
     }
 
     /// Runs the node on the current tokio runtime.

@@ -114,7 +114,8 @@ impl Setup {
         let store = StoreReader::open(survivor.as_ref()).map_err(BackupError::Store)?;
         let identity = store.identity();
         self.check_founder(identity.cluster).map_err(BackupError::Setup)?;
-        let state = survivor::read::<S>(&store, &self.config, &mut progress)?;
+        let empty = self.empty_state().map_err(BackupError::Setup)?;
+        let state = survivor::read::<S>(&store, empty, &self.config, &mut progress)?;
         self.found_in(Source { identity, state, age: None }, directory.as_ref(), &mut progress)
     }
 
@@ -148,8 +149,9 @@ impl Setup {
         }
         self.check_founder(header.source.cluster).map_err(BackupError::Setup)?;
         let age = Some(Duration::from_secs(unix_time().as_secs().saturating_sub(header.unix_seconds)));
+        let empty = self.empty_state().map_err(BackupError::Setup)?;
         let mut source =
-            Source { identity: header.source, state: Detached::new(&self.config, header.last), age };
+            Source { identity: header.source, state: Detached::new(empty, &self.config, header.last), age };
         while let Some(chunk) = reader.next_chunk()? {
             source.state.restore_chunk(&chunk).map_err(BackupError::Incompatible)?;
             progress(Stage::Reading, Progress { done: reader.bytes(), total });

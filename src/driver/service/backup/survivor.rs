@@ -13,6 +13,7 @@ const REPORT_ENTRIES: u64 = 4096;
 
 pub(super) fn read<S: Served>(
     store: &impl DurableState<Cell, Entry<Operation>>,
+    empty: S,
     config: &Config,
     progress: &mut impl FnMut(Stage, Progress),
 ) -> Result<Detached<S>, BackupError> {
@@ -27,9 +28,9 @@ pub(super) fn read<S: Served>(
     }
     let mut state = match store.cell(SNAPSHOT).map_err(explain)? {
         Some(Cell::Snapshot { snapshot, chunks, .. }) => {
-            read_snapshot(store, chunks, Detached::new(config, snapshot.last), progress)?
+            read_snapshot(store, chunks, Detached::new(empty, config, snapshot.last), progress)?
         }
-        _ => Detached::new(config, Position::default()),
+        _ => Detached::new(empty, config, Position::default()),
     };
     let start = state.last.index.0;
     if start < last.0 {
