@@ -74,7 +74,8 @@
 //! - Between two advances, log time exceeds real time by less than 1 ms, plus the drift of the leaders' clocks. Add that
 //!   millisecond to a lease that must never end early.
 //! - Log time stands still without a leader, and while there is neither a session nor a deadline. An election renews nothing.
-//!   While there is a deadline, a new leader appends advances at growing intervals, so short leaderships count as well.
+//!   While there is a deadline, a new leader appends advances at growing intervals, so short leaderships count as well. A
+//!   stall of the leader then counts as at most two [`clock_interval`](Config::clock_interval)s.
 //!
 //! # Following the state
 //! A watch or a subscription is a cursor into the state. Remember [`Replica::applied`], read with [`Request::ReadLocal`], and
@@ -84,10 +85,22 @@
 //! A command that rests on what only the leader knows must not commit under its successor. Send it with
 //! [`Request::WriteInTerm`], in the term of [`Replica::leadership`].
 //!
+//! # The archive
+//! History that never changes need not stay in memory. A state machine seals it into pages, and [hands them
+//! over](StateMachine::take_page). Each node appends them to the log [`ARCHIVE`] of its store, for ever. A query returns the
+//! numbers of pages, and [`Request::ReadPage`] reads them.
+//!
+//! - A snapshot contains only the count and the hash of the pages that it *covers*. These pages are durable before the snapshot
+//!   is. Later ones may be lost in a crash: the replay of the log seals them again.
+//! - A follower fetches the covered pages from its leader before it accepts the first chunk of a snapshot. It keeps them across
+//!   restarts, leaders and snapshots. Meanwhile the leader compacts its log as usual.
+//! - A replica [halts](Halt::ArchiveMismatch) if its pages are not those of its state or of its leader.
+//!
 //! # The quota
 //! A node whose disk runs full stops. So a write that [may grow](StateMachine::may_grow) the state fails with
 //! [`Cause::DiskFull`] once its node or a running voter would have no room for its next snapshot. Reads and deletions go
-//! on. A node with little room compacts its log early, so deleting makes writes possible again.
+//! on. A node with little room compacts its log early, so deleting makes writes possible again. The archive counts as
+//! well, and only a larger disk makes room for it.
 //!
 //! The node that receives a request decides before it proposes the command. A committed command runs on every replica,
 //! whatever its disk. The size of a disk comes from [`Request::DiskSpace`] and [`Config::max_disk_bytes`].
@@ -108,6 +121,7 @@
 //! | `answer.rs` | applied entries answer requests |
 //! | `backlog.rs`, `budget.rs` | long runs of entries and reads are spread over steps |
 //! | `clock.rs`, `level.rs` | log time; rolling upgrades of the application and of this library |
+//! | `archive.rs`, `fetch.rs` | pages of history on disk, and their transfer to a follower |
 //! | `quota.rs` | growth is refused before a disk is full |
 //! | `detached.rs` | the state outside of a replica, for backups and recovery |
 //! | `digest.rs` | detection of replicas that diverge |
@@ -115,6 +129,7 @@
 mod answer;
 mod api;
 pub(crate) mod applier;
+pub(crate) mod archive;
 mod backlog;
 pub(crate) mod budget;
 mod clock;
@@ -124,6 +139,7 @@ mod config;
 pub(crate) mod detached;
 mod digest;
 mod dispatch;
+mod fetch;
 mod level;
 mod message;
 mod parts;
@@ -135,8 +151,9 @@ mod sessions;
 mod state_machine;
 
 pub use api::{Cause, CommandNumber, Error, Halt, Notice, Request, SessionId, Status, Timer};
+pub use archive::ARCHIVE;
 pub use codec::Encoded;
 pub use config::{Config, ConfigError, Member};
-pub use message::{Message, Operation, Rules, SessionLimits};
+pub use message::{Message, Operation, PageOffset, Rules, SessionLimits};
 pub use replica::Replica;
 pub use state_machine::{Data, PartOf, StateMachine};

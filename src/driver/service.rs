@@ -41,6 +41,7 @@ use std::sync::atomic::Ordering;
 
 use super::monitor::block_on;
 use super::{Handle, Metrics, NodeError, RequestError, lock};
+use crate::Run;
 use crate::id::{NodeId, RequestId};
 use crate::raft::{MemberChange, StoreId};
 use crate::replicated::{Cause, CommandNumber, Error, Request, StateMachine, Status};
@@ -121,6 +122,14 @@ impl<S: Served> Service<S> {
     /// A stale read of this node's state, which may be of any age. It needs no other node.
     pub fn read_local(&self, query: S::Query) -> Reply<S::Answer> {
         self.submit(Waiter::Read, Error::NotApplied, |id| Request::ReadLocal { id, query: Some(query) })
+    }
+
+    /// Reads a page of the [archive](crate::replicated#the-archive) from this node's disk, while the node goes on. Each page
+    /// that a query at this node has named is there. Old pages are not cached.
+    ///
+    /// A page's checksum is verified here, not at the start. A damaged page stops the node: replace it by a new member.
+    pub fn read_page(&self, page: u64) -> Reply<Run<u8>> {
+        self.submit(Waiter::Page, Error::NotApplied, |id| Request::ReadPage { id, page })
     }
 
     /// Opens a session, which is valid at every node. Dropping it ends it through this node.

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `quorate.wal` | the *head*: format, identity, a random salt, and the number of the last batch. It carries the lock |
 //! | `N.log` | a *segment* of about 4 MiB: frames, with the values of cells and entries |
-//! | `N.snap` | entries of log 1 or of log 2, where Raft stores the chunks of its snapshots |
+//! | `N.snap` | entries of log 1 or 2, where Raft stores the chunks of its snapshots, or of log 255, the archive |
 //! | `quorate.redb` | a short text, which stops releases that know only the formats 1 and 2 |
 //!
 //! A batch is one *frame*: one write and one sync. The frame holds the new values, and ends with the changes of the
@@ -65,12 +65,17 @@ pub(super) use self::volume::free_bytes;
 /// The format version of the directory. The formats 1 and 2 are those of [`RedbStore`].
 pub(super) const FORMAT: u64 = 3;
 /// The logs that have files of their own. Readers follow the index, so this is no part of the format.
-const SNAPSHOT_LOGS: [LogId; 2] = [LogId(1), LogId(2)];
+const SNAPSHOT_LOGS: [LogId; 3] = [LogId(1), LogId(2), ARCHIVE];
+/// The archive of a replicated state machine. It is never truncated, so its files are larger by [`ARCHIVE_FILE_FACTOR`].
+const ARCHIVE: LogId = LogId(255);
+const ARCHIVE_FILE_FACTOR: u64 = 16;
+#[cfg(feature = "raft")]
+const _: () = assert!(ARCHIVE.0 == crate::replicated::ARCHIVE.0, "the archive has files of its own");
 
 /// The default store on disk: an append-only, segmented write-ahead log.
 ///
 /// Each [`write`](Store::write) is atomic, and costs one sync. The logs 1 and 2, which hold the snapshots of Raft,
-/// have files of their own: a batch that appends to one of them costs another sync.
+/// and log 255, which holds the archive of a service, have files of their own: a batch that appends to one of them costs another sync.
 ///
 /// Truncating or discarding entries frees their files in the background.
 /// If a value would not read back as written, the write fails with [`StoreError::Encode`], and nothing is stored.
@@ -204,7 +209,7 @@ impl<V, E> WalStore<V, E> {
     }
 
     /// Opens a migrated store for a replica of Raft, whose values are types of this crate and always read back. The caller
-    /// must read all of log 0 before it writes: only that read checks the older segments.
+    /// must read all of log 0 before it writes: only that read checks the older segments. The archive is checked only when it is read.
     #[cfg(feature = "raft")]
     pub(super) fn open_for_service(directory: &Path, identity: Identity) -> Result<Self, StoreError> {
         let store = Self::recover(Directory::boxed(directory), Sizes::DEFAULT, Mode::Replay(identity))?;

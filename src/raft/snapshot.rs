@@ -78,6 +78,14 @@ pub struct Chunk {
     pub data: Run<u8>,
 }
 
+#[cfg(feature = "wire")]
+impl Chunk {
+    /// The chunk that follows those with the hash `before`.
+    pub(crate) fn after(before: u64, data: Run<u8>) -> Self {
+        Self { hash: extend_hash(before, &data), data }
+    }
+}
+
 /// The snapshots of a node: the current one, and the one that will replace it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]

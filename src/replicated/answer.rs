@@ -27,8 +27,11 @@ impl<S: StateMachine> Replica<S> {
     ) {
         let Position { index, term } = self.applier.applied;
         self.is_unblocked |= self.fence == Fence::At(index);
-        self.clock.on_applied(matches!(outcome, Some(Outcome::Advanced)));
-        if matches!(outcome, Some(Outcome::Written(_) | Outcome::Attempted(_, Ok(_)))) {
+        self.clock.on_applied(matches!(outcome, Some(Outcome::Advanced(_))));
+        if matches!(
+            outcome,
+            Some(Outcome::Written(_) | Outcome::Attempted(_, Ok(_)) | Outcome::Advanced(true))
+        ) {
             self.digests.is_stale = true;
             self.quota.on_state_changed();
         }
@@ -52,7 +55,10 @@ impl<S: StateMachine> Replica<S> {
                 self.answer(key, |id| Notice::Done { id }, cx);
             }
         }
-        if term > term_before {
+        if !self.applier.state.new_pages.is_empty() {
+            self.archive_pages(cx);
+        }
+        if term > term_before && self.halt.is_none() {
             if self.raft().is_leader() && term == self.raft().term() {
                 self.check_levels(cx);
             }
@@ -103,7 +109,9 @@ impl<S: StateMachine> Replica<S> {
 
     /// A snapshot does not show whose entries it contains. Requests at its indices no longer wait for an entry, and time
     /// out as unknown. Writes in a session find their responses when they are repeated.
-    pub(super) fn on_restored(&mut self) {
+    pub(super) fn on_restored(&mut self, cx: &mut impl Context<Self>) {
+        self.applier.archive.covered = (self.applied(), self.applier.state.sealed.pages);
+        self.archive_pages(cx);
         self.on_upgraded();
         self.digests.is_stale = true;
         let last = Wait::Entry(self.applier.applied.index, Term(u64::MAX));

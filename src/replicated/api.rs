@@ -6,6 +6,7 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::Operation;
+use crate::Run;
 use crate::id::{NodeId, RequestId, id, no_nodes_inside};
 use crate::raft::{self, Index, MemberChange, Position, Term};
 
@@ -109,6 +110,13 @@ pub enum Request<C, Q> {
         /// The term of the leadership.
         term: Term,
     },
+    /// Reads a page of the [archive](super#the-archive) that this node's state has sealed. Answered by [`Notice::Page`].
+    ReadPage {
+        /// Correlates the answer.
+        id: RequestId,
+        /// The number of the page. The first is 0.
+        page: u64,
+    },
 }
 
 /// A notice to the application, with responses `R` and answers `A`.
@@ -179,6 +187,14 @@ pub enum Notice<R, A> {
         /// The level that it needs.
         level: u32,
     },
+    /// The answer to [`Request::ReadPage`].
+    Page {
+        /// The request.
+        id: RequestId,
+        /// The bytes of the page.
+        #[cfg_attr(feature = "check", permute(skip))]
+        data: Run<u8>,
+    },
 }
 
 impl<R, A> Notice<R, A> {
@@ -189,6 +205,7 @@ impl<R, A> Notice<R, A> {
             | Self::Answered { id, .. }
             | Self::SessionOpened { id, .. }
             | Self::Done { id }
+            | Self::Page { id, .. }
             | Self::Status { id, .. }
             | Self::Failed { id, .. } => Some(*id),
             Self::Raft(_)
@@ -286,6 +303,8 @@ pub enum Cause {
     DiskFull(NodeId),
     /// This node does not lead in the term of a [`Request::WriteInTerm`].
     LeadershipEnded,
+    /// This node's state has not sealed the page with this number.
+    NoSuchPage(u64),
 }
 
 /// Why a replica has stopped.
@@ -303,6 +322,9 @@ pub enum Halt {
     UnsupportedLevel(u32),
     /// The state machine has panicked in the entry at this index. The entry is never skipped: each start applies it again.
     Panicked(Index),
+    /// The [archive](super#the-archive) has this many pages. They differ from those of the state or of the leader, or the snapshot
+    /// covers more.
+    ArchiveMismatch(u64),
 }
 
 /// The timers of a replica.
@@ -320,6 +342,8 @@ pub enum Timer {
     Work,
     /// At the leader: a [deadline](super::StateMachine::next_deadline) of the state may be due.
     Deadline,
+    /// A request for pages is repeated.
+    Fetch,
 }
 
 impl Error {
@@ -352,6 +376,7 @@ impl Error {
             | Cause::ResponseNotRetained
             | Cause::DiskFull(_)
             | Cause::LeadershipEnded
+            | Cause::NoSuchPage(_)
             | Cause::QueryPanicked => false,
         }
     }
@@ -397,6 +422,9 @@ impl fmt::Display for Cause {
                 return write!(f, "the disk of {node} is nearly full: delete data, or enlarge the disk or max_disk_bytes");
             }
             Self::LeadershipEnded => "this node does not lead in that term: decide anew in the next leadership",
+            Self::NoSuchPage(page) => {
+                return write!(f, "this node has no page {page}: read only pages that a query at this node has named");
+            }
             Self::QueryPanicked => "the query has panicked: correct the state machine",
             Self::NeedsLevel(level) => {
                 return write!(f, "ENCODING needs level {level}: upgrade and start all members first");
@@ -420,6 +448,10 @@ impl fmt::Display for Halt {
             Self::Panicked(index) => {
                 write!(f, "the state machine panicked in the entry at {index}: start a corrected release")
             }
+            Self::ArchiveMismatch(pages) => write!(
+                f,
+                "the archive of {pages} pages is incomplete or differs: make take_page deterministic, and replace this node"
+            ),
             Self::UnreadableCommand(index) => {
                 write!(f, "the command at {index} cannot be decoded: start the release that wrote it")
             }

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use core::mem::replace;
 
 use super::StateMachine;
+use super::archive::Archive;
 use super::backlog::Backlog;
 pub(crate) use super::codec::Encoder;
 use super::codec::take_parts;
@@ -31,8 +32,8 @@ pub(crate) trait Host<C>: Machine<Cell = raft::Cell, Entry = raft::Entry<C>> {
 
     fn message(message: raft::Message<C>) -> Self::Message;
 
-    /// As `message`, for a chunk of a snapshot from level 1 on.
-    fn snapshot_message(message: raft::Message<C>) -> Self::Message {
+    /// As `message`, for a chunk of a snapshot from level 1 on, or of one that covers `pages` of the archive.
+    fn snapshot_message(message: raft::Message<C>, _pages: u64) -> Self::Message {
         Self::message(message)
     }
 
@@ -61,6 +62,7 @@ pub(crate) struct Applier<T, C, E> {
     /// The notices of Raft that are not processed yet. Empty between steps.
     notices: VecDeque<(Notice<C>, Release)>,
     pub(super) backlog: Backlog<C>,
+    pub(super) archive: Archive,
     /// The encoding of new snapshots. `None` at level 0.
     pub(super) encoding: Option<Encoding>,
     /// Whether leaders must not prefer this node.
@@ -71,7 +73,7 @@ pub(crate) struct Applier<T, C, E> {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Work<T, E> {
     None,
-    Save { index: Index, chunk: u64, encoder: E },
+    Save { index: Index, pages: u64, chunk: u64, encoder: E },
     SaveFailed,
     Restore { snapshot: SnapshotInfo, chunk: u64, state: T, bytes: Vec<u8> },
 }
@@ -111,6 +113,7 @@ where
             is_disk_full: false,
             notices: VecDeque::new(),
             backlog: Backlog::EMPTY,
+            archive: Archive::default(),
             encoding: None,
             hides_priority: false,
         }
@@ -118,17 +121,21 @@ where
 
     /// Steps Raft. Before its own step ends, the host calls [`next_event`](Self::next_event) until there is none.
     pub(crate) fn step<H: Host<C>>(&mut self, input: InputOf<Raft<C>>, cx: &mut impl Context<H>) {
-        let (is_leveled, is_restoring) = (self.encoding.is_some(), matches!(self.work, Work::Restore { .. }));
+        let (is_leveled, (known, pages)) = (self.encoding.is_some(), self.archive.covered);
         let hides_priority = self.hides_priority;
         let notices = &mut self.notices;
         let mut cx = InnerContext::new(cx, |effect: EffectOf<Raft<C>>, cx| {
             cx.emit(match effect {
                 Effect::Persist(record) => Effect::Persist(record),
-                Effect::Send { to, message, release } if is_leveled && is_snapshot(&message) => {
-                    Effect::Send { to, message: H::snapshot_message(message), release }
+                // The level and the pages of a snapshot are unknown until it is restored. Raft repeats the chunk.
+                Effect::Send { message, .. } if snapshot_in(&message).is_some_and(|last| last != known) => {
+                    return;
                 }
-                // The level of a snapshot is unknown until it is restored. Raft repeats the chunk.
-                Effect::Send { message, .. } if is_restoring && is_snapshot(&message) => return,
+                Effect::Send { to, message, release }
+                    if (is_leveled || pages > 0) && snapshot_in(&message).is_some() =>
+                {
+                    Effect::Send { to, message: H::snapshot_message(message, pages), release }
+                }
                 Effect::Send { to, mut message, release } => {
                     if hides_priority && let raft::Message::HeartbeatReply { priority, .. } = &mut message {
                         *priority = 0;
@@ -285,24 +292,29 @@ where
         self.unsaved_bytes = self.unsaved_bytes.saturating_add(self.log_bytes);
         (self.log_bytes, self.snapshot_bytes) = (0, 0);
         let encoder = Encoder::new(self.state.snapshot().into_iter(), self.encoding.unwrap_or_default());
-        self.work = Work::Save { index: self.applied.index, chunk: 0, encoder };
+        self.work = Work::Save { index: self.applied.index, pages: self.archive.sealed, chunk: 0, encoder };
     }
 
     /// Encodes and saves the next chunk, if a snapshot is being saved.
     pub(crate) fn save_chunk<H: Host<C>>(&mut self, cx: &mut impl Context<H>) {
-        let Work::Save { index, chunk, encoder } = &mut self.work else { return };
+        let Work::Save { index, pages, chunk, encoder } = &mut self.work else { return };
         let Some((data, is_last)) = encoder.next_chunk(self.raft.config().max_chunk_bytes) else {
             self.work = Work::SaveFailed;
             return;
         };
         self.snapshot_bytes = self.snapshot_bytes.saturating_add(data.len() as u64);
-        let index = *index;
+        let (index, pages) = (*index, *pages);
         let request = Request::SaveSnapshot { id: SNAPSHOT, index, chunk: *chunk, data, is_last };
         *chunk = chunk.saturating_add(1);
         if is_last {
             self.work = Work::None;
+            // Before the record that completes the snapshot, and compacts the log.
+            self.archive.flush(cx);
         }
         self.request(request, cx);
+        if self.raft.snapshot().is_some_and(|snapshot| snapshot.last.index == index) {
+            self.archive.covered = (index, pages);
+        }
         if self.raft.snapshot().is_some_and(|snapshot| snapshot.last.index >= index) {
             self.unsaved_bytes = 0;
         }
@@ -336,6 +348,7 @@ where
             return Some(Event::RestoreFailed(index));
         }
         (self.state, self.applied) = (state, snapshot.last);
+        self.archive.covered = (index, 0);
         // The snapshot contains the entries that still wait.
         (self.backlog, self.log_bytes, self.unsaved_bytes) = (Backlog::EMPTY, 0, 0);
         self.restored = self.restored.saturating_add(1);
@@ -344,8 +357,13 @@ where
     }
 }
 
-fn is_snapshot<C>(message: &raft::Message<C>) -> bool {
-    matches!(message, raft::Message::InstallSnapshot { .. })
+/// The last index of the snapshot that `message` is about.
+fn snapshot_in<C>(message: &raft::Message<C>) -> Option<Index> {
+    if let raft::Message::InstallSnapshot { chunk, .. } = message {
+        Some(chunk.snapshot.last.index)
+    } else {
+        None
+    }
 }
 
 /// Nodes inside encoded commands and snapshots are not renamed, so worlds with such bytes are not symmetric.

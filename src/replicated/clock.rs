@@ -95,6 +95,14 @@ impl<S: StateMachine> Replica<S> {
 
     /// If the entry is refused or lost, sessions and deadlines only expire later.
     fn advance_log_time(&mut self, cx: &mut impl Context<Self>) {
+        if self.clock.alarm.is_some() {
+            // After a stall, renewals wait behind this entry. It would expire all of their leases.
+            let stall = cx
+                .now()
+                .since(self.clock.counted)
+                .saturating_sub(self.config.clock_interval.max(TICK).saturating_mul(2));
+            self.clock.counted = self.clock.counted.after(stall);
+        }
         let elapsed_ms = u32::try_from(cx.now().since(self.clock.counted).as_millis()).unwrap_or(u32::MAX);
         self.clock.counted = self.clock.counted.after(Duration::from_millis(elapsed_ms.into()));
         if elapsed_ms > 0 && (self.sessions().next().is_some() || self.clock.alarm.is_some()) {

@@ -1,20 +1,24 @@
 //! The replicated state outside of a replica: read from a backup or a disk, it founds a new cluster.
 
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use super::archive::Sealed;
 use super::codec::{Encoder, take_parts};
 use super::level::LEVEL;
 use super::parts::Part;
 use super::replica::EncoderOf;
 use super::sessions::{Outcome, Sessions};
 use super::{Config, Halt, Operation, Replica, StateMachine};
-use crate::raft::{Entry, Index, Position};
+use crate::raft::{Chunk, Entry, Index, Position};
 use crate::wire::Encoding;
 
 pub(crate) struct Detached<S: StateMachine> {
     state: Sessions<S, S::Response>,
     /// The last entry in the state.
     pub(crate) last: Position,
+    /// The pages that its snapshot covers.
+    pub(crate) covered: Sealed,
     /// The start of a part that continues in the next chunk.
     rest: Vec<u8>,
     max_version: u32,
@@ -25,7 +29,14 @@ impl<S: StateMachine> Detached<S> {
     /// The `empty` state, which waits for the chunks of the snapshot up to `last`, if there is one.
     pub(crate) fn new(empty: S, config: &Config, last: Position) -> Self {
         let (max_version, max_level) = (S::VERSION.min(config.max_version), LEVEL.min(config.max_level));
-        Self { state: Sessions::new(empty), last, rest: Vec::new(), max_version, max_level }
+        Self {
+            state: Sessions::new(empty),
+            last,
+            covered: Sealed::default(),
+            rest: Vec::new(),
+            max_version,
+            max_level,
+        }
     }
 
     pub(crate) fn restore_chunk(&mut self, chunk: &[u8]) -> Result<(), Halt> {
@@ -41,7 +52,8 @@ impl<S: StateMachine> Detached<S> {
         if is_readable { Ok(()) } else { Err(Halt::UnreadableSnapshot(self.last.index)) }
     }
 
-    pub(crate) fn end_snapshot(&self) -> Result<(), Halt> {
+    pub(crate) fn end_snapshot(&mut self) -> Result<(), Halt> {
+        self.covered = self.state.sealed;
         if self.rest.is_empty() { Ok(()) } else { Err(Halt::UnreadableSnapshot(self.last.index)) }
     }
 
@@ -64,11 +76,13 @@ impl<S: StateMachine> Detached<S> {
         }
     }
 
-    /// The first snapshot of a new cluster, which ends at `index`. It has the old version and level, and no sessions.
-    pub(crate) fn into_snapshot(mut self, index: Index) -> EncoderOf<S> {
+    /// The first snapshot of a new cluster, which ends at `index`. It has the old version and level, and no sessions. Also
+    /// returns the pages after the [covered](Self::covered) ones.
+    pub(crate) fn into_snapshot(mut self, index: Index) -> (EncoderOf<S>, Vec<Arc<Chunk>>) {
         self.state.application.index_jumped(self.last.index, index);
+        self.state.take_pages();
         let encoding = if self.state.rules.level > 0 { S::ENCODING } else { Encoding::Postcard };
-        Encoder::new(self.state.parts_without_sessions(), encoding)
+        (Encoder::new(self.state.parts_without_sessions(), encoding), self.state.new_pages)
     }
 }
 
@@ -80,8 +94,9 @@ pub(crate) fn begins_snapshot(chunk: &[u8]) -> bool {
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// The state after the last applied entry, without sessions.
-    pub(crate) fn export(&self) -> EncoderOf<S> {
-        Encoder::new(self.applier.state.parts_without_sessions(), S::ENCODING)
+    /// The state after the last applied entry, without sessions, and the number of its pages.
+    pub(crate) fn export(&self) -> (EncoderOf<S>, u64) {
+        let state = &self.applier.state;
+        (Encoder::new(state.parts_without_sessions(), S::ENCODING), state.sealed.pages)
     }
 }

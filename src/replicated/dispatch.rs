@@ -44,6 +44,7 @@ impl<S: StateMachine> Replica<S> {
                 return self.on_disk_space(used_bytes, free_bytes);
             }
             Request::Read { id, query } => (id, Task::Read(query)),
+            Request::ReadPage { id, page } => return self.read_page(id, page, cx),
             Request::OpenSession { id } => (id, Task::Open),
             Request::CloseSession(_) if self.halt.is_some() => return,
             Request::CloseSession(session) => return self.send_to_leader(Operation::Close(session), cx),
@@ -113,7 +114,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Adds a request to the table, or fails it.
-    fn admit(&mut self, request: Pending<S::Query>, cx: &mut impl Context<Self>) -> Option<Key> {
+    pub(super) fn admit(&mut self, request: Pending<S::Query>, cx: &mut impl Context<Self>) -> Option<Key> {
         let (limit, held) = (self.config.raft.max_command_bytes, self.pending.bytes());
         let cause = if self.halt.is_some() {
             Cause::Stopped

@@ -110,6 +110,11 @@ pub(super) fn for_peer(message: Message, peer: Capabilities) -> Option<Message> 
         Message::Forward(operation) if is_old && operation.level() > 0 => None,
         Message::SupportsLevel(_) if is_old => None,
         Message::Room(_) if !peer.contains(super::quota::ROOM) => None,
+        Message::CoveringSnapshot { .. } | Message::FetchPages(_) | Message::Pages { .. }
+            if !peer.contains(super::fetch::PAGES) =>
+        {
+            None
+        }
         // The reply distinguishes an outdated member from one that is down.
         ASK_LEVEL if is_old => Some(Message::AskVersion),
         message => Some(message),

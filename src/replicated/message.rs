@@ -1,5 +1,7 @@
 //! The messages between replicas, and the operations in their log.
 
+use alloc::vec::Vec;
+
 use serde::{Deserialize, Serialize};
 
 use super::{CommandNumber, Encoded, SessionId};
@@ -33,6 +35,48 @@ pub enum Message {
     /// The bytes of commands for which the sender's disk has room: see the [quota](super#the-quota). Only a node with little
     /// room sends it.
     Room(u64),
+    /// A message of Raft with a snapshot that covers pages of the [archive](super#the-archive).
+    CoveringSnapshot {
+        /// The number of pages that the receiver needs first.
+        pages: u64,
+        /// The message.
+        message: raft::Message<Operation>,
+    },
+    /// Asks for the pages from this byte on.
+    FetchPages(PageOffset),
+    /// The reply.
+    Pages {
+        /// The first byte.
+        start: PageOffset,
+        /// Consecutive pages. Each hash covers the whole page, and all before it.
+        #[cfg_attr(feature = "check", permute(skip))]
+        pages: Vec<raft::Chunk>,
+        /// Whether the last page continues in the next message.
+        is_cut: bool,
+    },
+}
+
+impl Message {
+    /// The message of Raft inside, if there is one.
+    pub(crate) const fn of_raft(&self) -> Option<&raft::Message<Operation>> {
+        match self {
+            Self::Raft(message) | Self::Snapshot(message) | Self::CoveringSnapshot { message, .. } => {
+                Some(message)
+            }
+            _ => None,
+        }
+    }
+}
+
+/// A byte of the [archive](super#the-archive).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[non_exhaustive]
+pub struct PageOffset {
+    /// The number of its page.
+    pub page: u64,
+    /// Its offset in that page.
+    pub byte: u64,
 }
 
 /// The content of an entry in the log.
@@ -141,4 +185,4 @@ pub struct Rules {
     pub max_session_bytes: u64,
 }
 
-no_nodes_inside!(Rules, SessionLimits, Encoded);
+no_nodes_inside!(PageOffset, Rules, SessionLimits, Encoded);

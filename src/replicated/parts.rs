@@ -1,4 +1,4 @@
-//! The replicated state as the parts of a snapshot. At level 0 it has only the first three kinds of parts.
+//! The replicated state as the parts of a snapshot. At level 0 and without an archive, it has only the first three kinds.
 #![allow(unreachable_pub, reason = "the default of a public type parameter names these types")]
 
 use alloc::collections::BTreeMap;
@@ -6,6 +6,7 @@ use alloc::vec::{self, Vec};
 
 use serde::{Deserialize, Serialize};
 
+use super::archive::Sealed;
 use super::session::Session;
 use super::sessions::Sessions;
 use super::{Data, Encoded, PartOf, Rules, SessionId, SessionLimits, StateMachine};
@@ -26,6 +27,8 @@ pub enum Part<R, P> {
     Released(SessionId),
     /// A number that has run. Its response is encoded separately, so that an unreadable one affects nothing else.
     Response(SessionId, u64, Option<Encoded>),
+    /// The pages that the snapshot covers, if there are any. A release without an archive cannot decode this part.
+    Archive(Sealed),
 }
 
 /// A session in a snapshot.
@@ -44,6 +47,7 @@ pub struct Parts<R, I> {
     encoding: Encoding,
     version: Option<u32>,
     rules: Option<Rules>,
+    sealed: Option<Sealed>,
     sessions: vec::IntoIter<(SessionId, StoredSession<R>)>,
     released: vec::IntoIter<SessionId>,
     responses: vec::IntoIter<(SessionId, u64, Option<R>)>,
@@ -57,6 +61,7 @@ impl<R: Data, I: Iterator> Iterator for Parts<R, I> {
         let version = self.version.take().map(Part::Version);
         version
             .or_else(|| self.rules.take().map(Part::Rules))
+            .or_else(|| self.sealed.take().map(Part::Archive))
             .or_else(|| self.sessions.next().map(|(id, session)| Part::Session(id, session)))
             .or_else(|| self.released.next().map(Part::Released))
             .or_else(|| {
@@ -95,6 +100,7 @@ impl<S: StateMachine> Sessions<S, S::Response> {
             encoding: S::ENCODING,
             version: Some(self.version),
             rules: (self.rules.level > 0).then_some(self.rules),
+            sealed: (self.sealed.pages > 0).then_some(self.sealed),
             sessions: vec::IntoIter::default(),
             released: vec::IntoIter::default(),
             responses: vec::IntoIter::default(),
@@ -105,6 +111,7 @@ impl<S: StateMachine> Sessions<S, S::Response> {
     pub(super) fn add_part(&mut self, part: Part<S::Response, PartOf<S>>) {
         match part {
             Part::Version(version) => self.set_version(version),
+            Part::Archive(sealed) => self.sealed = sealed,
             Part::Rules(rules) => self.set_rules(rules),
             Part::Session(id, StoredSession { limits, idle_ms, acknowledged, responses }) => {
                 self.insert(id, Session { idle_ms, acknowledged, ..Session::new(limits) });

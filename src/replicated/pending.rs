@@ -39,6 +39,7 @@ pub(super) enum Task<Q> {
     },
     Read(Q),
     Open,
+    Page,
     /// A change of the members or of the leader. It is never repeated.
     Admin,
 }
@@ -58,6 +59,8 @@ pub(super) enum Wait {
     Session,
     /// The application of all entries up to this read index.
     Applied(Index),
+    /// This page of the archive, from the disk.
+    Page(u64),
 }
 
 impl<Q> Pending<Q> {
@@ -78,7 +81,7 @@ impl<Q> Pending<Q> {
         match (&self.task, self.wait) {
             // The client may have made other attempts.
             (Task::Write { number: Some(_), .. }, _) => Error::Unknown(cause),
-            (Task::Read(_) | Task::Open, _) | (_, Wait::Attempt) => Error::NotApplied(cause),
+            (Task::Read(_) | Task::Open | Task::Page, _) | (_, Wait::Attempt) => Error::NotApplied(cause),
             _ => Error::Unknown(cause),
         }
     }

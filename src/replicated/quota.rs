@@ -3,7 +3,7 @@
 //! The snapshot and the log are *stored*. The next snapshot is written beside them, and is assumed to be no larger than both. So
 //! they may take half of the disk, after a *reserve* for deletions, trailing entries and the overhead of the store. A state that
 //! grows by more than its commands defeats this estimate. Its snapshot is abandoned before it fills the disk, and counts from
-//! then on.
+//! then on. The archive is never copied, so it counts once.
 
 use alloc::collections::BTreeMap;
 use core::mem::take;
@@ -73,9 +73,10 @@ impl Disk {
     }
 
     /// The bytes by which `stored` may grow.
-    fn room(&self, stored: u64) -> u64 {
+    fn room(&self, stored: u64, archived: u64) -> u64 {
         let needed = stored.saturating_add(stored.max(self.abandoned)).saturating_add(self.reserve());
-        (self.capacity.saturating_sub(needed) / 2).min(self.free.saturating_sub(self.reserve() / 4))
+        (self.capacity.saturating_sub(archived).saturating_sub(needed) / 2)
+            .min(self.free.saturating_sub(self.reserve() / 4))
     }
 }
 
@@ -113,7 +114,7 @@ impl<S: StateMachine> Replica<S> {
         let chunks = self.raft().snapshot().map_or(0, |snapshot| snapshot.chunks);
         let snapshot = chunks.saturating_mul(self.config.raft.max_chunk_bytes as u64);
         let log = [applier.unsaved_bytes, applier.log_bytes, applier.backlog.bytes];
-        Some(disk.room(log.into_iter().fold(snapshot, u64::saturating_add)))
+        Some(disk.room(log.into_iter().fold(snapshot, u64::saturating_add), applier.state.sealed.bytes))
     }
 
     /// Admits a write, or refuses it before it is in any log or message.

@@ -1,10 +1,12 @@
 //! A replica, and one step of it.
 
 use super::applier::{Applier, Encoder, Event, Host};
+use super::archive::{ARCHIVE, Archive};
 use super::budget::Budget;
 use super::clock::Clock;
 use super::digest::Digests;
 use super::dispatch::{Fence, OwnSession};
+use super::fetch::{self, Transfers};
 use super::level;
 use super::parts::Parts;
 use super::pending::{FENCE, IGNORED, Table, Wait};
@@ -37,6 +39,7 @@ pub struct Replica<S: StateMachine, E = EncoderOf<S>> {
     pub(super) budget: Budget,
     pub(super) digests: Digests,
     pub(super) quota: Quota,
+    pub(super) transfers: Transfers,
     /// Whether requests that waited for an attempt may succeed now. False between steps.
     pub(super) is_unblocked: bool,
     pub(super) halt: Option<Halt>,
@@ -52,7 +55,7 @@ impl<S: StateMachine> Machine for Replica<S> {
     type Notice = Notice<S::Response, S::Answer>;
 
     const CAPABILITIES: Capabilities =
-        Raft::<Operation>::CAPABILITIES.union(level::LEVEL_1).union(quota::ROOM);
+        Raft::<Operation>::CAPABILITIES.union(level::LEVEL_1).union(quota::ROOM).union(fetch::PAGES);
 
     fn for_peer(message: Message, peer: Capabilities) -> Option<Message> {
         level::for_peer(message, peer)
@@ -63,11 +66,7 @@ impl<S: StateMachine> Machine for Replica<S> {
     }
 
     fn admit_message(&mut self, from: NodeId, origin: Option<Origin>, message: &Self::Message) -> bool {
-        let of_raft = match message {
-            Message::Raft(message) | Message::Snapshot(message) => Some(message),
-            _ => None,
-        };
-        self.applier.raft.admit_sender(from, origin, of_raft)
+        self.applier.raft.admit_sender(from, origin, message.of_raft())
     }
 
     fn is_urgent(message: &Message) -> bool {
@@ -89,6 +88,8 @@ impl<S: StateMachine> Machine for Replica<S> {
             Input::Timer(Timer::Clock) => self.on_clock_timeout(cx),
             Input::Timer(Timer::Work) => self.on_work_timeout(),
             Input::Timer(Timer::Deadline) => self.clock.on_deadline_timeout(),
+            Input::Timer(Timer::Fetch) => self.on_fetch_timeout(cx),
+            Input::Loaded { log: ARCHIVE, from, entries } => self.on_pages_loaded(from, &entries, cx),
             Input::Loaded { log, from, entries } => {
                 self.applier.step(Input::Loaded { log, from, entries }, cx);
             }
@@ -120,6 +121,11 @@ impl<S: StateMachine> Replica<S> {
                 self.abandon_oversized_snapshot(cx);
                 self.applier.save_chunk(cx);
             }
+            Message::CoveringSnapshot { pages, message } => {
+                self.on_covering_snapshot(from, pages, message, cx)
+            }
+            Message::FetchPages(start) => self.on_fetch_pages(from, start, cx),
+            Message::Pages { start, pages, is_cut } => self.on_pages(from, start, pages, is_cut, cx),
             Message::Room(bytes) => self.on_room(from, bytes),
             Message::Forward(_) | Message::ChunkSaved | Message::Continue => {
                 let reason = raft::Rejection::MalformedEntries;
@@ -143,11 +149,12 @@ impl<S: StateMachine> Replica<S> {
                     self.budget.spend();
                     self.on_applied(outcome, term_before, cx);
                 }
-                Some(Event::Restored) => self.on_restored(),
+                Some(Event::Restored) => self.on_restored(cx),
                 Some(Event::RestoreFailed(index)) => self.stop(Halt::UnreadableSnapshot(index), cx),
                 Some(Event::SaveFailed) => cx.notify_immediate(Notice::SnapshotFailed),
                 Some(Event::Notice(notice, release)) => self.on_raft_notice(notice, release, cx),
                 None if self.is_unblocked => self.attempt_blocked(cx),
+                None if self.has_fetched() => self.end_fetch(cx),
                 None if self.clock.is_stale => self.serve_deadline(cx),
                 None => return self.answer_reads(cx),
             }
@@ -279,8 +286,8 @@ impl<S: StateMachine> Host<Operation> for Replica<S> {
         Message::Raft(message)
     }
 
-    fn snapshot_message(message: raft::Message<Operation>) -> Message {
-        Message::Snapshot(message)
+    fn snapshot_message(message: raft::Message<Operation>, pages: u64) -> Message {
+        if pages > 0 { Message::CoveringSnapshot { pages, message } } else { Message::Snapshot(message) }
     }
 
     fn timer(timer: raft::Timer) -> Timer {
@@ -301,8 +308,11 @@ impl<S: StateMachine> Replica<S> {
     ) -> Result<Self, RecoverError> {
         config.validate(me).map_err(RecoverError::config)?;
         let raft = Raft::recover(config.raft_member(me), stored, 0)?;
+        let mut applier = Applier::new(raft, Sessions::new(prototype.empty()), config.compact_after_bytes);
+        applier.archive = Archive::recover(stored)?;
         Ok(Self {
-            applier: Applier::new(raft, Sessions::new(prototype.empty()), config.compact_after_bytes),
+            applier,
+            transfers: Transfers::default(),
             quota: Quota::new(config.max_disk_bytes),
             config: Shared(config),
             pending: Table::EMPTY,
@@ -328,6 +338,9 @@ impl<S: StateMachine> Recover for Replica<S> {
     }
 
     fn check_durable_state(&self, image: &Image<Self::Cell, Self::Entry>) -> Result<(), &'static str> {
+        if image.last_index(ARCHIVE).unwrap_or(0) != self.applier.archive.written {
+            return Err("the durable archive ends elsewhere");
+        }
         self.raft().check_durable_state(image)
     }
 }
@@ -341,5 +354,6 @@ impl<S: StateMachine<Response: crate::id::Permute> + crate::id::Permute + Clone>
         self.applier.permute(by);
         self.clock.permute(by);
         self.quota.permute(by);
+        self.transfers.permute(by);
     }
 }

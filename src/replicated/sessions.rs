@@ -3,10 +3,13 @@
 //! The limits of sessions come through the log, so replicas with different configurations decide alike.
 
 use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::archive::Sealed;
 use super::codec::measure;
 use super::parts::{Part, Parts};
 use super::session::Session;
@@ -14,7 +17,7 @@ use super::{
     Cause, CommandNumber, Encoded, Operation, PartOf, Rules, SessionId, SessionLimits, StateMachine,
 };
 use crate::id::NodeId;
-use crate::raft::Index;
+use crate::raft::{Chunk, Index};
 
 /// The replicated state: the application's state `S`, its version, and the sessions with their responses `R`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -26,6 +29,11 @@ pub(crate) struct Sessions<S, R> {
     pub(super) rules: Rules,
     /// The bytes of all retained responses.
     pub(super) bytes: u64,
+    #[cfg_attr(feature = "check", permute(skip))]
+    pub(super) sealed: Sealed,
+    /// The last sealed pages, until they are archived.
+    #[cfg_attr(feature = "check", permute(skip))]
+    pub(super) new_pages: Vec<Arc<Chunk>>,
 }
 
 /// The result of an operation.
@@ -41,7 +49,8 @@ pub(crate) enum Outcome<R> {
     Unreadable,
     /// The version or the rules were set.
     VersionSet,
-    Advanced,
+    /// Log time has advanced: whether it has reached a deadline of the application.
+    Advanced(bool),
     TakeDigest,
     /// The digest of this node at this index.
     CompareDigest(NodeId, Index, u64),
@@ -56,7 +65,15 @@ impl<S: Default, R> Default for Sessions<S, R> {
 
 impl<S, R> Sessions<S, R> {
     pub(super) fn new(application: S) -> Self {
-        Self { application, version: 0, open: BTreeMap::new(), rules: Rules::default(), bytes: 0 }
+        Self {
+            application,
+            version: 0,
+            open: BTreeMap::new(),
+            rules: Rules::default(),
+            bytes: 0,
+            sealed: Sealed::default(),
+            new_pages: Vec::new(),
+        }
     }
 }
 
@@ -70,7 +87,7 @@ impl<S: StateMachine> StateMachine for Sessions<S, S::Response> {
     fn apply(&mut self, index: Index, operation: Operation) -> Self::Response {
         match operation {
             Operation::Write { command, number: None } => match command.decode() {
-                Some(command) => Outcome::Written(self.application.apply(index, command)),
+                Some(command) => Outcome::Written(self.run(index, command)),
                 None => Outcome::Unreadable,
             },
             Operation::Write { command, number: Some(number) } => self.attempt(index, &command, number),
@@ -82,8 +99,11 @@ impl<S: StateMachine> StateMachine for Sessions<S, S::Response> {
             Operation::Advance { elapsed_ms } => {
                 self.open.retain(|_, session| session.survives(elapsed_ms));
                 self.bytes = self.count_bytes();
-                self.application.advance(index, Duration::from_millis(elapsed_ms.into()));
-                Outcome::Advanced
+                let elapsed = Duration::from_millis(elapsed_ms.into());
+                let is_due = self.application.next_deadline().is_some_and(|left| left <= elapsed);
+                self.application.advance(index, elapsed);
+                self.take_pages();
+                Outcome::Advanced(is_due)
             }
             Operation::SetVersion(version) => {
                 self.set_version(version);
@@ -132,6 +152,18 @@ impl<S: StateMachine> StateMachine for Sessions<S, S::Response> {
 }
 
 impl<S: StateMachine> Sessions<S, S::Response> {
+    fn run(&mut self, index: Index, command: S::Command) -> S::Response {
+        let response = self.application.apply(index, command);
+        self.take_pages();
+        response
+    }
+
+    pub(super) fn take_pages(&mut self) {
+        while let Some(page) = self.application.take_page() {
+            self.new_pages.push(self.sealed.push(page.into()));
+        }
+    }
+
     fn open_session(&mut self, index: Index, limits: SessionLimits) -> Option<SessionId> {
         if self.open.len() >= limits.max_sessions as usize {
             let released = self.open.iter().filter(|(_, session)| session.is_released);
@@ -170,7 +202,7 @@ impl<S: StateMachine> Sessions<S, S::Response> {
             return refuse(Cause::SessionFull);
         }
         let Some(command) = command.decode() else { return Outcome::Unreadable };
-        let response = self.application.apply(index, command);
+        let response = self.run(index, command);
         self.record(attempt.session, attempt.number, Some(&response));
         Outcome::Attempted(attempt, Ok(response))
     }

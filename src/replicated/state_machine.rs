@@ -1,5 +1,6 @@
 //! The trait that an application implements.
 
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use serde::Serialize;
@@ -82,6 +83,16 @@ pub trait StateMachine: Default {
     ///
     /// Return zero while a timeout waits for its start, or while expired items are left over from the last advance.
     fn next_deadline(&self) -> Option<Duration> {
+        None
+    }
+
+    /// Moves the next sealed page out of the state, into the [archive](super#the-archive). After each `apply`, `advance` and
+    /// `index_jumped`, it is called until it returns `None`.
+    ///
+    /// Pages are numbered 0, 1, 2, ... in this order. Keep their count, and all that is not sealed yet, in the snapshot. All
+    /// replicas must seal the same bytes at the same entry, so a change of a page's size or format needs a new
+    /// [`VERSION`](Self::VERSION). So does the first page of a running service. Aim at tens of KiB.
+    fn take_page(&mut self) -> Option<Vec<u8>> {
         None
     }
 

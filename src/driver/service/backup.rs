@@ -3,12 +3,14 @@
 //! | file | concern |
 //! |---|---|
 //! | `backup/file.rs` | the format of a backup |
+//! | `backup/pages.rs` | the archive is copied to a backup, and to a new store |
 //! | `backup/restore.rs` | a state founds a new cluster |
 //! | `backup/survivor.rs` | the state on the disk of a stopped node |
 //! | `backup/error.rs` | errors |
 
 mod error;
 mod file;
+mod pages;
 mod restore;
 mod survivor;
 
@@ -67,6 +69,8 @@ pub enum Stage {
 /// The state of a replica at one entry.
 pub(super) struct Capture {
     pub(super) status: Status,
+    /// The number of pages that it has sealed.
+    pub(super) pages: u64,
     pub(super) next_chunk: Box<NextChunk>,
 }
 
@@ -75,7 +79,8 @@ type NextChunk = dyn FnMut(usize) -> Option<(Run<u8>, bool)> + Send;
 
 /// Backups. These calls block: on tokio, use `spawn_blocking`.
 impl<S: Served> Service<S> {
-    /// Writes a backup to the new file `path`, at any node. It contains every write that was acknowledged before the call.
+    /// Writes a backup to the new file `path`, at any node. It contains every write that was acknowledged before the call,
+    /// and the whole [archive](crate::replicated#the-archive).
     /// Writes go on meanwhile, except while [`snapshot`](crate::replicated::StateMachine::snapshot) runs.
     ///
     /// The file appears once it is complete and durable. See [`Setup::restore`](super::Setup::restore).
@@ -127,7 +132,7 @@ impl<S: Served> Service<S> {
         let (health, unix_seconds) = (self.health(), unix_time().as_secs());
         // A linearizable read comes first, so a node that lags or is cut off writes no old state.
         let capture = self.submit(Waiter::Backup, Error::NotApplied, |id| Request::Read { id, query: None });
-        let Capture { status, mut next_chunk } = capture.wait().map_err(BackupError::Request)?;
+        let Capture { status, pages, mut next_chunk } = capture.wait().map_err(BackupError::Request)?;
         let header = Header {
             source: Identity { cluster: health.cluster, node: health.node },
             application: S::APPLICATION.to_owned(),
@@ -135,15 +140,24 @@ impl<S: Served> Service<S> {
             version: status.version,
             unix_seconds,
         };
-        let mut writer = Writer::begin(output, header)?;
+        let mut writer = Writer::begin(output, header, pages > 0)?;
         loop {
             let (chunk, is_last) = next_chunk(BLOCK_BYTES).ok_or(BackupError::NotEncodable)?;
             writer.write(&chunk)?;
             progress(Stage::Writing, Progress { done: writer.bytes(), total: None });
             if is_last {
-                return Ok(writer.finish()?);
+                break;
             }
         }
+        if pages > 0 {
+            writer.write(&[])?;
+            pages::read_all(pages, &|page| self.read_page(page), &mut |page| {
+                writer.write_page(&page)?;
+                progress(Stage::Writing, Progress { done: writer.bytes(), total: None });
+                Ok(())
+            })?;
+        }
+        Ok(writer.finish()?)
     }
 }
 
@@ -155,6 +169,7 @@ impl BackupInfo {
     pub fn verify(input: impl Read) -> Result<Self, BackupError> {
         let mut reader = Reader::begin(input)?;
         while reader.next_chunk()?.is_some() {}
+        while reader.next_page()?.is_some() {}
         Ok(reader.info())
     }
 }

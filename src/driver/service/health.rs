@@ -78,6 +78,8 @@ pub enum Condition {
     Stopping,
     /// It has stopped. [`join`](super::Service::join) returns the reason.
     Stopped,
+    /// It receives the pages of the [archive](crate::replicated#the-archive) that the leader's snapshot covers.
+    Fetching(Progress),
 }
 
 /// The progress of a long operation.
@@ -143,6 +145,7 @@ impl Condition {
             Self::Registering { .. } => "registering",
             Self::Joining { .. } => "joining",
             Self::Loading(_) => "loading",
+            Self::Fetching(_) => "fetching",
             Self::Receiving(_) => "receiving",
             Self::CatchingUp(_) => "catching_up",
             Self::NoLeader => "no_leader",
@@ -257,6 +260,7 @@ impl fmt::Display for Condition {
             }
             Self::Joining { store: Some(store) } => write!(f, "joining: waiting to be added with {store}"),
             Self::Loading(chunks) => write!(f, "loading a snapshot: {chunks} chunks"),
+            Self::Fetching(pages) => write!(f, "fetching the archive: {pages} pages"),
             Self::Receiving(chunks) => write!(f, "receiving a snapshot: {chunks} chunks"),
             Self::CatchingUp(entries) => write!(f, "catching up: at index {entries}"),
             Self::NoLeader => f.write_str("no leader: waiting for a majority of the voters"),

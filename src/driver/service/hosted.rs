@@ -101,9 +101,9 @@ impl<S: Served> Hosted<S> {
             && !self.replica.state().is_copying_snapshot()
             && let Some(id) = self.backups.pop()
         {
-            let (status, mut encoder) = (self.replica.status(), self.replica.export());
+            let (status, (mut encoder, pages)) = (self.replica.status(), self.replica.export());
             let next_chunk = Box::new(move |max_bytes| encoder.next_chunk(max_bytes));
-            cx.notify_immediate(Report::Captured(id, Capture { status, next_chunk }));
+            cx.notify_immediate(Report::Captured(id, Capture { status, pages, next_chunk }));
         }
     }
 
@@ -229,6 +229,10 @@ impl<S: Served> StateMachine for Guarded<S> {
 
     fn next_deadline(&self) -> Option<Duration> {
         lock(&self.state).next_deadline()
+    }
+
+    fn take_page(&mut self) -> Option<Vec<u8>> {
+        lock(&self.state).take_page()
     }
 
     fn empty(&self) -> Self {

@@ -15,7 +15,10 @@ impl Health {
         let mut page = Page { text: String::new(), labels };
         let status = &self.status;
         let progress = match self.condition {
-            Condition::Loading(it) | Condition::Receiving(it) | Condition::CatchingUp(it) => Some(it),
+            Condition::Loading(it)
+            | Condition::Receiving(it)
+            | Condition::Fetching(it)
+            | Condition::CatchingUp(it) => Some(it),
             _ => None,
         };
         let condition = format!(",condition=\"{}\"", self.condition.name());

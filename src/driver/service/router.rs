@@ -14,6 +14,7 @@ use super::members::View;
 use super::reply::Promise;
 use super::session::Closer;
 use super::{Served, Session};
+use crate::Run;
 use crate::driver::inbox::Stop;
 use crate::driver::monitor::Channel;
 use crate::driver::node::Shared;
@@ -201,6 +202,7 @@ pub(super) enum Waiter<S: Served> {
     Write(Promise<S::Response>),
     Read(Promise<S::Answer>),
     Open(Promise<Session>, Closer),
+    Page(Promise<Run<u8>>),
     Admin(Promise<()>),
     Status(Promise<Status>),
     Backup(Promise<Capture>),
@@ -217,6 +219,7 @@ impl<S: Served> Waiter<S> {
             (Self::Open(promise, closer), Notice::SessionOpened { session, .. }) => {
                 promise.set(Ok(Session::new(session, closer)))
             }
+            (Self::Page(promise), Notice::Page { data, .. }) => promise.set(Ok(data)),
             (Self::Admin(promise), Notice::Done { .. }) => promise.set(Ok(())),
             (Self::Status(promise), Notice::Status { status, .. }) => promise.set(Ok(status)),
             (waiter, Notice::Failed { error, .. }) => waiter.fail(error),
@@ -230,6 +233,7 @@ impl<S: Served> Waiter<S> {
             Self::Write(promise) => promise.set(Err(error)),
             Self::Read(promise) => promise.set(Err(error)),
             Self::Open(promise, _) => promise.set(Err(error)),
+            Self::Page(promise) => promise.set(Err(error)),
             Self::Admin(promise) => promise.set(Err(error)),
             Self::Status(promise) => promise.set(Err(error)),
             Self::Backup(promise) => promise.set(Err(error)),

@@ -52,8 +52,7 @@ impl Watch {
 
     pub(super) fn on_message(&mut self, from: NodeId, message: &Message, raft: &Raft<Operation>, now: Time) {
         // The leader of another cluster may have the same id. Raft rejects its messages only in the step.
-        let is_foreign =
-            matches!(message, Message::Raft(it) | Message::Snapshot(it) if raft.is_for_other_store(it));
+        let is_foreign = message.of_raft().is_some_and(|it| raft.is_for_other_store(it));
         if raft.leader() == Some(from) && !is_foreign {
             self.contact = Some((from, now));
             if let Message::Raft(raft::Message::AppendEntries { commit, .. }) = message {
@@ -120,6 +119,8 @@ impl Watch {
             Condition::Loading(Progress::of(chunks))
         } else if raft.leader().is_none() {
             if own.is_none() { Condition::Joining { store: None } } else { Condition::NoLeader }
+        } else if let Some(pages) = replica.fetched_pages() {
+            Condition::Fetching(Progress::of(pages))
         } else if let Some(chunks) = raft.received_chunks() {
             Condition::Receiving(Progress::of(chunks))
         } else if self.is_current && own.is_some() {

@@ -10,7 +10,7 @@ use super::index::{Change, FileId, Index, Span};
 use super::reading::{self, Cache};
 use super::volume::{Access, Volume, is_full};
 use super::writing::{NEXT_SEGMENT, write_zeros};
-use super::{Segment, Sizes, Wal, failed, installation};
+use super::{ARCHIVE, Segment, Sizes, Wal, failed, installation};
 use crate::driver::store::StoreError;
 use crate::durable::Identity;
 use crate::id::LogId;
@@ -23,7 +23,7 @@ pub(super) enum Mode {
     /// For any node. Changes nothing.
     Read,
     Write(Identity),
-    /// As `Write`, but leaves the check of log 0 to the caller's first read.
+    /// As `Write`, but leaves the check of log 0 and of the archive to the caller's reads.
     #[cfg_attr(not(feature = "raft"), allow(dead_code, reason = "for services"))]
     Replay(Identity),
 }
@@ -75,7 +75,8 @@ impl Wal {
             Segment { id, file, checkpoint_bytes: checkpoint_bytes as u64, end: last_frame.end as u64 };
         let mut wal = Self { batch, ..Self::new(volume, head, sizes, index, segment, files) };
         wal.cache.recovered = bytes;
-        for log in wal.index.logs.keys().filter(|log| **log != LogId(0) || !matches!(mode, Mode::Replay(_))) {
+        let unchecked: &[LogId] = if matches!(mode, Mode::Replay(_)) { &[LogId(0), ARCHIVE] } else { &[] };
+        for log in wal.index.logs.keys().filter(|log| !unchecked.contains(log)) {
             wal.verify(*log)?;
         }
         if access == Access::Write {

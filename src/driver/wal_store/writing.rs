@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use super::frame::{self, CONTENT_BYTES_MAX, HEADER_BYTES, Kind, Salt};
 use super::index::{Change, Extent, FileId, Index, Span};
 use super::volume::{Access, Volume, VolumeFile, is_full};
-use super::{SNAPSHOT_LOGS, Segment, Sizes, Wal, failed};
+use super::{ARCHIVE, ARCHIVE_FILE_FACTOR, SNAPSHOT_LOGS, Segment, Sizes, Wal, failed};
 use crate::driver::store::StoreError;
 use crate::durable::Record;
 use crate::id::{CellId, LogId};
@@ -172,9 +172,10 @@ impl Wal {
 
     /// The file for the next entry of a log of snapshots.
     fn file_for(&mut self, log: LogId, batch: &Batch) -> FileId {
+        let file_bytes = self.sizes.file_bytes * if log == ARCHIVE { ARCHIVE_FILE_FACTOR } else { 1 };
         let has_room = |file: &FileId| {
             batch.appended.contains_key(file)
-                || self.files.get(file).is_some_and(|length| *length < self.sizes.file_bytes)
+                || self.files.get(file).is_some_and(|length| *length < file_bytes)
         };
         self.growing.get(&log).copied().filter(has_room).unwrap_or_else(|| {
             let file = self.next_file(false);

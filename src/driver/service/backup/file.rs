@@ -3,10 +3,12 @@
 //! | bytes | content |
 //! |---|---|
 //! | 8 | `QRTEBKUP` |
-//! | 4 | the format: 1 |
+//! | 4 | the format: 2 with pages of an archive, otherwise 1 |
 //! | block | the [`Header`] |
 //! | blocks | the parts of a snapshot without sessions, each after its length |
-//! | empty block | the end |
+//! | empty block | the end of the snapshot, and in format 1 of the file |
+//! | blocks | format 2: for each page, a block with its length (8 bytes), and blocks with its bytes |
+//! | empty block | format 2: the end of the file |
 //!
 //! A block is its length (4 bytes), its data, and a checksum (8 bytes): XXH3 of the data, seeded with the checksum before it. So
 //! no damaged byte reaches the application, and the last checksum covers the whole file.
@@ -23,6 +25,7 @@ use crate::wire::Encoding;
 
 const MAGIC: [u8; 8] = *b"QRTEBKUP";
 const FORMAT: u32 = 1;
+const FORMAT_WITH_PAGES: u32 = 2;
 /// The most data in a block.
 pub(super) const BLOCK_BYTES: usize = 1 << 20;
 
@@ -43,8 +46,8 @@ struct Chain {
 }
 
 impl Chain {
-    fn new() -> Self {
-        Self { bytes: MAGIC.len() as u64 + 4, checksum: xxh3_64(&MAGIC) ^ u64::from(FORMAT) }
+    fn new(format: u32) -> Self {
+        Self { bytes: MAGIC.len() as u64 + 4, checksum: xxh3_64(&MAGIC) ^ u64::from(format) }
     }
 
     fn with_block(self, data: &[u8]) -> Self {
@@ -76,21 +79,27 @@ pub(super) struct Writer<W> {
 }
 
 impl<W: Write> Writer<W> {
-    pub(super) fn begin(mut output: W, header: Header) -> Result<Self, BackupError> {
+    pub(super) fn begin(mut output: W, header: Header, has_pages: bool) -> Result<Self, BackupError> {
+        let format = if has_pages { FORMAT_WITH_PAGES } else { FORMAT };
         let encoded = Encoding::Postcard.encode(&header).map_err(|_| BackupError::NotEncodable)?;
-        output.write_all(&[&MAGIC[..], &FORMAT.to_le_bytes()].concat())?;
-        let mut writer = Self { output, header, chain: Chain::new() };
+        output.write_all(&[&MAGIC[..], &format.to_le_bytes()].concat())?;
+        let mut writer = Self { output, header, chain: Chain::new(format) };
         writer.write(&encoded)?;
         Ok(writer)
     }
 
-    /// Writes a block. An empty one ends the file.
+    /// Writes a block. An empty one ends the snapshot or the pages.
     pub(super) fn write(&mut self, data: &[u8]) -> io::Result<()> {
         let length = u32::try_from(data.len()).map_err(io::Error::other)?;
         self.chain = self.chain.with_block(data);
         self.output.write_all(&length.to_le_bytes())?;
         self.output.write_all(data)?;
         self.output.write_all(&self.chain.checksum.to_le_bytes())
+    }
+
+    pub(super) fn write_page(&mut self, page: &[u8]) -> io::Result<()> {
+        self.write(&(page.len() as u64).to_le_bytes())?;
+        page.chunks(BLOCK_BYTES).try_for_each(|block| self.write(block))
     }
 
     pub(super) const fn bytes(&self) -> u64 {
@@ -107,6 +116,7 @@ impl<W: Write> Writer<W> {
 pub(super) struct Reader<R> {
     input: R,
     pub(super) header: Header,
+    pub(super) has_pages: bool,
     chain: Chain,
 }
 
@@ -118,19 +128,40 @@ impl<R: Read> Reader<R> {
             return Err(BackupError::NotABackup);
         }
         let found = u32::from_le_bytes(read_array(&mut input)?);
-        if found != FORMAT {
+        let has_pages = found == FORMAT_WITH_PAGES;
+        if found != FORMAT && !has_pages {
             return Err(BackupError::UnknownFormat { found });
         }
-        let mut chain = Chain::new();
+        let mut chain = Chain::new(found);
         let header = Encoding::decode(&read_block(&mut input, &mut chain)?);
-        Ok(Self { input, header: header.map_err(|_| BackupError::NotABackup)?, chain })
+        Ok(Self { input, header: header.map_err(|_| BackupError::NotABackup)?, has_pages, chain })
     }
 
-    /// The next chunk of the snapshot. `None` at the end of a complete file.
+    /// The next chunk of the snapshot. `None` at its end.
     pub(super) fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, BackupError> {
+        self.next_block(!self.has_pages)
+    }
+
+    /// The next page, after the snapshot. `None` at the end of a complete file.
+    pub(super) fn next_page(&mut self) -> Result<Option<Vec<u8>>, BackupError> {
+        if !self.has_pages {
+            return Ok(None);
+        }
+        let damaged = BackupError::Damaged { offset: self.chain.bytes };
+        let Some(length) = self.next_block(true)? else { return Ok(None) };
+        let Ok(length) = length.try_into().map(u64::from_le_bytes) else { return Err(damaged) };
+        let mut page = Vec::new();
+        while (page.len() as u64) < length {
+            page.extend(read_block(&mut self.input, &mut self.chain)?);
+        }
+        if page.len() as u64 == length { Ok(Some(page)) } else { Err(damaged) }
+    }
+
+    /// `None` at an empty block. Nothing may follow that of the last section.
+    fn next_block(&mut self, is_last_section: bool) -> Result<Option<Vec<u8>>, BackupError> {
         let data = read_block(&mut self.input, &mut self.chain)?;
-        if !data.is_empty() {
-            return Ok(Some(data));
+        if !data.is_empty() || !is_last_section {
+            return Ok(Some(data).filter(|data| !data.is_empty()));
         }
         match self.input.by_ref().take(1).read_to_end(&mut Vec::new())? {
             0 => Ok(None),

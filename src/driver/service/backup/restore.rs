@@ -3,11 +3,12 @@
 use core::fmt;
 use core::time::Duration;
 use std::fs::File;
-use std::io::Read;
+use std::io::{Read, Seek};
 use std::path::Path;
 
 use super::file::Reader;
-use super::{BackupError, Stage, survivor, unix_time};
+use super::pages::{self, Pages};
+use super::{BackupError, BackupInfo, Stage, survivor, unix_time};
 use crate::config::{ConfigError, require};
 use crate::driver::rng::Rng;
 use crate::driver::service::{Progress, Served, Setup};
@@ -16,6 +17,7 @@ use crate::durable::{IDENTITY, Identity};
 use crate::id::ClusterId;
 use crate::raft::{Cell, Entry, Founding, Index, MAX_SNAPSHOT_INDEX, Position, StoreId, Term};
 use crate::replicated::Operation;
+use crate::replicated::archive::page_in;
 use crate::replicated::detached::Detached;
 
 /// The jump if the clock is of no use. A cluster needs weeks for so many entries.
@@ -40,11 +42,12 @@ pub struct Restored {
     pub index: Index,
 }
 
-/// A state that was read completely.
-pub(super) struct Source<S: Served> {
+/// A state that was read completely, and the way to its pages.
+pub(super) struct Source<'a, S: Served> {
     pub(super) identity: Identity,
     pub(super) state: Detached<S>,
     pub(super) age: Option<Duration>,
+    pub(super) pages: Pages<'a>,
 }
 
 /// New clusters from old data. These calls block, and hold the state in memory.
@@ -70,8 +73,16 @@ impl Setup {
         mut progress: impl FnMut(Stage, Progress),
     ) -> Result<Restored, BackupError> {
         let path = backup.as_ref();
-        let source = File::open(path).map_err(BackupError::from).and_then(|file| {
-            let total = file.metadata()?.len();
+        let source = File::open(path).map_err(BackupError::from).and_then(|mut file| {
+            let (total, is_file) = file.metadata().map(|found| (found.len(), found.is_file()))?;
+            // Pages do not fit into memory, so they are read twice.
+            if is_file {
+                if Reader::begin(&file)?.has_pages {
+                    file.rewind()?;
+                    BackupInfo::verify(&file)?;
+                }
+                file.rewind()?;
+            }
             self.read_backup::<S>(file, (total > 0).then_some(total), &mut progress)
         });
         self.found_in(source.map_err(|error| error.at(path))?, directory.as_ref(), &mut progress)
@@ -80,7 +91,7 @@ impl Setup {
     /// As [`restore`](Self::restore), from any reader into any store without records, for [`start_with`](Self::start_with).
     ///
     /// # Errors
-    /// [`BackupError`].
+    /// [`BackupError`]. Pages of an archive are verified while they are written. After damage there, the store refuses to start.
     pub fn restore_with<S: Served>(
         &self,
         backup: impl Read,
@@ -94,7 +105,7 @@ impl Setup {
         let source = self.read_backup::<S>(backup, None, &mut progress)?;
         let (restored, founding) = self.plan(&source)?;
         store.write(&founding.first_records()).map_err(BackupError::Store)?;
-        self.write_state(source.state, restored.index, founding, store, &mut progress).map(|()| restored)
+        self.write_state(source, restored.index, founding, store, &mut progress).map(|()| restored)
     }
 
     /// After the loss of a majority: as [`restore`](Self::restore), from the store of one stopped node in `survivor`, which is
@@ -116,7 +127,8 @@ impl Setup {
         self.check_founder(identity.cluster).map_err(BackupError::Setup)?;
         let empty = self.empty_state().map_err(BackupError::Setup)?;
         let state = survivor::read::<S>(&store, empty, &self.config, &mut progress)?;
-        self.found_in(Source { identity, state, age: None }, directory.as_ref(), &mut progress)
+        let pages: Pages<'_> = Box::new(|count, sink| survivor::read_pages(&store, count, sink));
+        self.found_in(Source { identity, state, age: None, pages }, directory.as_ref(), &mut progress)
     }
 
     fn check_founder(&self, old: ClusterId) -> Result<(), ConfigError> {
@@ -136,12 +148,12 @@ impl Setup {
         Ok(())
     }
 
-    fn read_backup<S: Served>(
+    fn read_backup<'a, S: Served>(
         &self,
-        input: impl Read,
+        input: impl Read + 'a,
         total: Option<u64>,
         progress: &mut impl FnMut(Stage, Progress),
-    ) -> Result<Source<S>, BackupError> {
+    ) -> Result<Source<'a, S>, BackupError> {
         let mut reader = Reader::begin(input)?;
         let header = &reader.header;
         if !header.application.is_empty() && header.application != S::APPLICATION {
@@ -150,18 +162,23 @@ impl Setup {
         self.check_founder(header.source.cluster).map_err(BackupError::Setup)?;
         let age = Some(Duration::from_secs(unix_time().as_secs().saturating_sub(header.unix_seconds)));
         let empty = self.empty_state().map_err(BackupError::Setup)?;
-        let mut source =
-            Source { identity: header.source, state: Detached::new(empty, &self.config, header.last), age };
+        let (identity, mut state) = (header.source, Detached::new(empty, &self.config, header.last));
         while let Some(chunk) = reader.next_chunk()? {
-            source.state.restore_chunk(&chunk).map_err(BackupError::Incompatible)?;
+            state.restore_chunk(&chunk).map_err(BackupError::Incompatible)?;
             progress(Stage::Reading, Progress { done: reader.bytes(), total });
         }
         progress(Stage::Reading, Progress { done: reader.bytes(), total });
-        source.state.end_snapshot().map_err(BackupError::Incompatible)?;
-        Ok(source)
+        state.end_snapshot().map_err(BackupError::Incompatible)?;
+        let pages: Pages<'a> = Box::new(move |_, sink| {
+            while let Some(page) = reader.next_page()? {
+                sink(page.into())?;
+            }
+            Ok(())
+        });
+        Ok(Source { identity, state, age, pages })
     }
 
-    fn plan<S: Served>(&self, source: &Source<S>) -> Result<(Restored, Founding), BackupError> {
+    fn plan<S: Served>(&self, source: &Source<'_, S>) -> Result<(Restored, Founding), BackupError> {
         let (last, founder) = (source.state.last, self.options.identity);
         let index = next_index(last.index, unix_time()).ok_or(BackupError::IndexExhausted)?;
         let start = Position { term: Term(last.term.0.saturating_add(1)), index };
@@ -171,7 +188,7 @@ impl Setup {
 
     fn found_in<S: Served>(
         &self,
-        source: Source<S>,
+        source: Source<'_, S>,
         directory: &Path,
         progress: &mut impl FnMut(Stage, Progress),
     ) -> Result<Restored, BackupError> {
@@ -179,18 +196,24 @@ impl Setup {
         WalStore::<Cell, Entry<Operation>>::create(directory, restored.founder, &founding.first_records())
             .map_err(BackupError::Store)?;
         let mut store = WalStore::open(directory, restored.founder).map_err(BackupError::Store)?;
-        self.write_state(source.state, restored.index, founding, &mut store, progress).map(|()| restored)
+        self.write_state(source, restored.index, founding, &mut store, progress).map(|()| restored)
     }
 
     fn write_state<S: Served>(
         &self,
-        state: Detached<S>,
+        Source { state, pages, .. }: Source<'_, S>,
         index: Index,
         mut founding: Founding,
         store: &mut impl Store<Cell, Entry<Operation>>,
         progress: &mut impl FnMut(Stage, Progress),
     ) -> Result<(), BackupError> {
-        let (mut encoder, mut done) = (state.into_snapshot(index), 0);
+        let (covered, mut done) = (state.covered, 0);
+        let (mut encoder, later) = state.into_snapshot(index);
+        pages::write_all(pages, covered, later, &mut |record| {
+            let written = record.appended().filter_map(|(_, entry)| page_in(entry));
+            done += written.map(|page| page.data.len() as u64).sum::<u64>();
+            store.write(&[record]).inspect(|()| progress(Stage::Writing, Progress { done, total: None }))
+        })?;
         loop {
             let chunk = encoder.next_chunk(self.config.raft.max_chunk_bytes);
             let (data, is_last) = chunk.ok_or(BackupError::NotEncodable)?;

@@ -1,12 +1,14 @@
 //! The state on the disk of a stopped node: its snapshot, and its whole log.
 
+use super::pages::Sink;
 use super::{BackupError, Stage};
 use crate::driver::service::{Progress, Served};
 use crate::durable::{DurableState, IDENTITY, Recover, RecoverError};
 use crate::id::LogId;
 use crate::raft::{self, Cell, Entry, EntryPayload, Index, LOG, Position, Raft, SNAPSHOT};
+use crate::replicated::archive::page_in;
 use crate::replicated::detached::{Detached, begins_snapshot};
-use crate::replicated::{Config, Operation};
+use crate::replicated::{ARCHIVE, Config, Operation};
 
 /// The entries between two reports of progress.
 const REPORT_ENTRIES: u64 = 4096;
@@ -62,6 +64,18 @@ fn read_snapshot<S: Served>(
     })?;
     state.end_snapshot().map_err(BackupError::Incompatible)?;
     Ok(state)
+}
+
+/// Reads the first `count` pages.
+pub(super) fn read_pages(
+    store: &impl DurableState<Cell, Entry<Operation>>,
+    count: u64,
+    sink: Sink<'_>,
+) -> Result<(), BackupError> {
+    visit(store, ARCHIVE, 1, |index, entry| match page_in(&entry) {
+        Some(page) if index <= count => sink(page.data.clone()),
+        _ => Ok(()),
+    })
 }
 
 fn visit(
