@@ -1,6 +1,8 @@
 //! What operators do with a service: monitor it, stop it, back it up, and recover it.
 
+mod archive;
 mod backup;
+mod feed;
 mod health;
 
 use std::collections::BTreeMap;
@@ -22,6 +24,12 @@ const OLD: ClusterId = ClusterId(1);
 const NEW: ClusterId = ClusterId(2);
 /// Restoring the part with this key waits for [`GATE`].
 const SLOW_KEY: u64 = u64::MAX;
+/// The value with this key leaves the state as a page.
+const PAGE_KEY: u64 = u64::MAX - 1;
+/// The value with this key becomes a page when the indices jump.
+const TAIL_KEY: u64 = u64::MAX - 2;
+/// The value with this key loses a byte in each millisecond of log time, and then its key.
+const TIMER_KEY: u64 = u64::MAX - 3;
 static GATE: Mutex<()> = Mutex::new(());
 
 /// Values by key, with a revision that each command raises.
@@ -30,6 +38,8 @@ struct Shelf {
     values: BTreeMap<u64, String>,
     revision: u64,
     version: u32,
+    /// An argument, which `restore` requires for the [`TAIL_KEY`].
+    label: u8,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -65,6 +75,7 @@ impl StateMachine for Shelf {
         match part {
             Part::Revision(revision) => self.revision = revision,
             Part::Value(key, value) => {
+                assert!(key != TAIL_KEY || self.label > 0, "the argument is lost");
                 drop((key == SLOW_KEY).then(|| GATE.lock()));
                 self.values.insert(key, value);
             }
@@ -78,6 +89,23 @@ impl StateMachine for Shelf {
     }
     fn index_jumped(&mut self, from: Index, to: Index) {
         self.revision += to.0 - from.0;
+        if let Some(tail) = self.values.remove(&TAIL_KEY) {
+            self.values.insert(PAGE_KEY, tail);
+        }
+    }
+    fn empty(&self) -> Self {
+        Self { label: self.label, ..Self::default() }
+    }
+    fn take_page(&mut self) -> Option<Vec<u8>> {
+        self.values.remove(&PAGE_KEY).map(String::into_bytes)
+    }
+    fn advance(&mut self, _: Index, elapsed: Duration) {
+        let Some(mut value) = self.values.remove(&TIMER_KEY) else { return };
+        value.truncate(value.len().saturating_sub(elapsed.as_millis().try_into().unwrap()));
+        self.values.extend((!value.is_empty()).then_some((TIMER_KEY, value)));
+    }
+    fn next_deadline(&self) -> Option<Duration> {
+        self.values.get(&TIMER_KEY).map(|value| Duration::from_millis(value.len() as u64))
     }
 }
 
@@ -130,7 +158,11 @@ impl Host {
 
     /// Starts this node, and asks `leader` to make it a voter at `address`.
     fn join(&self, leader: &Node, address: &Address) -> Node {
-        let node = self.create(self.setup(&[]).joining());
+        self.join_with(self.setup(&[]), leader, address)
+    }
+
+    fn join_with(&self, setup: Setup, leader: &Node, address: &Address) -> Node {
+        let node = self.create(setup.joining());
         eventually("the store is known", || node.joining_store().is_some());
         let add = MemberChange::Add {
             node: self.id,

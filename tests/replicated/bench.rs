@@ -20,6 +20,13 @@ pub enum Item {
     New,
     /// Puts an undecodable item into the list.
     Spoil,
+    /// Leaves the list as a page with this byte and length.
+    Page(u8, usize),
+    /// Leaves the list after this log time, counted from the next advance on.
+    Lease {
+        left: Duration,
+        is_started: bool,
+    },
     #[serde(skip_deserializing)]
     Undecodable,
 }
@@ -32,6 +39,8 @@ pub fn item() -> Item {
 pub struct List {
     pub items: Vec<Item>,
     pub version: u32,
+    /// An argument. Unless it is 0, it spoils the pages.
+    pub salt: u8,
 }
 
 impl StateMachine for List {
@@ -58,6 +67,34 @@ impl StateMachine for List {
 
     fn restore(&mut self, item: Item) {
         self.items.push(item);
+    }
+
+    fn empty(&self) -> Self {
+        Self { salt: self.salt, ..Self::default() }
+    }
+
+    fn take_page(&mut self) -> Option<Vec<u8>> {
+        let &Item::Page(byte, length) = self.items.last()? else { return None };
+        self.items.pop();
+        Some(vec![byte ^ self.salt; length])
+    }
+
+    fn advance(&mut self, _: Index, elapsed: Duration) {
+        self.items.retain_mut(|item| {
+            let Item::Lease { left, is_started } = item else { return true };
+            if std::mem::replace(is_started, true) {
+                *left = left.saturating_sub(elapsed);
+            }
+            !left.is_zero()
+        });
+    }
+
+    fn next_deadline(&self) -> Option<Duration> {
+        let deadline = |item: &Item| match *item {
+            Item::Lease { left, is_started } => Some(if is_started { left } else { Duration::ZERO }),
+            _ => None,
+        };
+        self.items.iter().filter_map(deadline).min()
     }
 
     fn set_version(&mut self, version: u32) {
@@ -96,6 +133,10 @@ impl Bench {
         nodes.sort_by_key(|node| cluster.machine(*node).raft().is_leader());
         let [other, follower, leader] = nodes;
         Self { cluster, leader, follower, other }
+    }
+
+    pub fn leader_now(&self) -> NodeId {
+        self.cluster.find(|node| node.leadership().is_some()).unwrap()
     }
 
     pub fn wait(&mut self, seconds: u64) {

@@ -1,13 +1,16 @@
 //! Replicated state machines in a cluster in memory: each test is a scenario.
 #![allow(unreachable_pub, reason = "a test binary has no public")]
 
+mod archive;
 mod bench;
 mod budget;
+mod leadership;
 mod levels;
 mod quota;
 mod responses;
 mod sessions;
 mod snapshots;
+mod time;
 mod values;
 mod versions;
 mod writes;

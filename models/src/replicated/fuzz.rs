@@ -10,9 +10,9 @@ use quorate::machine::{Input, InputOf};
 use quorate::raft;
 use quorate::replicated::{CommandNumber, Config, Member, Message, Timer};
 
-use super::counter::{id_of, write};
+use super::counter::{id_of, write, write_plain};
 use super::spec::Call;
-use super::{Node, Notice, ReplicatedSpec, Request};
+use super::{Increment, Node, Notice, ReplicatedSpec, Request};
 use quorate_check::fuzz::{self, Outcome, Subject, Target, world_from_bytes};
 use quorate_check::world::Limits;
 
@@ -94,9 +94,15 @@ impl Subject for OneReplica {
 
     fn arbitrary_input(&self, node: &Node, u: &mut Unstructured<'_>) -> Drawn<InputOf<Node>> {
         let id = RequestId(0);
-        Ok(match u.int_in_range(0..=9)? {
+        Ok(match u.int_in_range(0..=10)? {
             0 => u.arbitrary()?,
-            1 => Input::Timer(*u.choose(&[Timer::Retry, Timer::Clock, Timer::Work])?),
+            1 => Input::Timer(*u.choose(&[
+                Timer::Retry,
+                Timer::Clock,
+                Timer::Work,
+                Timer::Deadline,
+                Timer::Fetch,
+            ])?),
             2 => Input::Request(Request::OpenSession { id }),
             3 => {
                 let (number, acknowledged) = (u.int_in_range(0..=4)?, u.int_in_range(0..=2)?);
@@ -104,8 +110,18 @@ impl Subject for OneReplica {
                     node.sessions().last().map(|session| CommandNumber { session, number, acknowledged });
                 Input::Request(write(id, number))
             }
+            10 => Input::Request(match u.int_in_range(0..=2)? {
+                0 => write_plain(id, Increment::Sealing(id)),
+                1 => write_plain(id, Increment::Timing(id, 1)),
+                _ => Request::ReadPage { id, page: u.int_in_range(0..=2)? },
+            }),
             _ => match node.raft().arbitrary_input(u)? {
                 Input::Start => Input::Start,
+                Input::Message { from, message: message @ raft::Message::InstallSnapshot { .. } }
+                    if u.ratio(1, 4)? =>
+                {
+                    Input::Message { from, message: Message::CoveringSnapshot { pages: 1, message } }
+                }
                 Input::Message { from, message } => Input::Message { from, message: Message::Raft(message) },
                 Input::Timer(timer) => Input::Timer(Timer::Raft(timer)),
                 Input::Loaded { log, from, entries } => Input::Loaded { log, from, entries },

@@ -8,13 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::id::{NodeId, Permute, RequestId};
 use quorate::ledger::Output;
-use quorate::raft::{Index, Refusal};
-use quorate::replicated::{Cause, Error, Operation, SessionId};
+use quorate::raft::{Cell, Index, Refusal, SNAPSHOT};
+use quorate::replicated::{ARCHIVE, Cause, Error, Operation, SessionId};
 use quorate::time::Time;
 use serde::{Deserialize, Serialize};
 
-use super::counter::id_of;
+use super::counter::{id_of, page};
 use super::{Increment, Node, Notice, ReplicatedSpec, Request};
+use quorate_check::simulate::to_usize;
 use quorate_check::spec::{Event, Observation, Property, ensure};
 use quorate_check::world::World;
 
@@ -27,6 +28,10 @@ const RETAINED: &str = "a number is valid until its client acknowledges it";
 const UNIQUE: &str = "no session is given to two clients";
 const ANSWERED: &str = "a request is pending until its only answer";
 const LOG_TIME: &str = "a leader adds only the time for which it has led";
+const NOT_EARLY: &str = "an advance adds only the time since the advance before it";
+const IN_TERM: &str = "a write for one leadership is appended only in its term";
+const COVERED: &str = "a durable snapshot has all pages that it covers";
+const PAGES: &str = "a sealed page reads back as written";
 const INVARIANTS: &str = "a node's own invariants";
 const NO_HALT: &str = "no replica halts, also during an upgrade";
 const LEVEL: &str = "no entry needs a level that a member lacks";
@@ -48,6 +53,8 @@ pub struct History {
     /// Whether the latest answer to a write was a response.
     pub(super) writes_succeed: bool,
     calls: BTreeMap<(NodeId, RequestId), Call>,
+    /// The entries that have sealed pages at any replica.
+    pub(super) sealed: Vec<Index>,
     not_applied: BTreeSet<Increment>,
     leaders: BTreeMap<NodeId, LeaderClock>,
     /// Those of the world's goals that were reached.
@@ -67,6 +74,8 @@ enum Call {
     Write(Increment),
     /// With the value of the counter at the time of the request.
     Read(usize),
+    /// A read of the page that this entry has sealed.
+    Page(Index),
     Other,
 }
 
@@ -75,6 +84,8 @@ struct LeaderClock {
     elected: Time,
     highest: Time,
     added_ms: u64,
+    /// When the leader has appended its last advance.
+    advanced: Option<Time>,
 }
 
 /// A situation that a world must reach, so that its properties are not vacuous.
@@ -89,6 +100,10 @@ pub(super) enum Goal {
     Upgraded,
     TransferTimedOut,
     NotRetained,
+    LeadershipEnded,
+    PageRead,
+    Fetched,
+    TimedOut,
 }
 
 pub(super) fn all(spec: &ReplicatedSpec) -> Vec<Property<ReplicatedSpec>> {
@@ -111,6 +126,10 @@ pub(super) fn all(spec: &ReplicatedSpec) -> Vec<Property<ReplicatedSpec>> {
         Upgraded => "the version rises",
         TransferTimedOut => "a transfer times out",
         NotRetained => "a retry finds its response dropped",
+        LeadershipEnded => "a write finds its leadership ended",
+        PageRead => "a page is read after a snapshot was restored",
+        Fetched => "a follower installs a snapshot after a fetch",
+        TimedOut => "a timeout of the state ends",
     });
     let observed = [
         SAME_ORDER,
@@ -122,6 +141,10 @@ pub(super) fn all(spec: &ReplicatedSpec) -> Vec<Property<ReplicatedSpec>> {
         UNIQUE,
         ANSWERED,
         LOG_TIME,
+        NOT_EARLY,
+        IN_TERM,
+        COVERED,
+        PAGES,
         NO_HALT,
         LEVEL,
         BUDGET,
@@ -165,12 +188,14 @@ fn check_budget(spec: &ReplicatedSpec, seen: &Seen<'_>) -> Checked {
 impl History {
     pub(super) fn observe(&mut self, spec: &ReplicatedSpec, seen: &Seen<'_>) -> Checked {
         match seen.event {
-            Event::Requested(request) => self.on_request(seen.node, request),
+            Event::Requested(request) => self.on_request(seen, request),
             Event::Recovered => self.calls.retain(|(node, _), _| *node != seen.node),
             _ => {}
         }
         self.on_state(&seen.after.state().0)?;
+        self.on_archive(seen)?;
         check_level(spec, seen.after)?;
+        self.reached.extend(spec.goals.iter().filter(|goal| goal.is_reached_by_step(seen)));
         check_budget(spec, seen)?;
         for output in seen.outputs {
             let Output::Notify(notice) = output else { continue };
@@ -185,7 +210,7 @@ impl History {
         self.on_clock(seen)
     }
 
-    fn on_request(&mut self, node: NodeId, request: &Request) {
+    fn on_request(&mut self, seen: &Seen<'_>, request: &Request) {
         self.requests += 1;
         if let Request::Write { number: Some(sent), .. } = request
             && let Some(client) = self.sessions.get_mut(&sent.session)
@@ -194,11 +219,22 @@ impl History {
             client.acknowledged = client.acknowledged.max(sent.acknowledged);
         }
         let call = match request {
-            Request::Write { command, .. } => Call::Write(*command),
+            Request::Write { command, .. } | Request::WriteInTerm { command, .. } => Call::Write(*command),
+            Request::ReadPage { page, .. } => {
+                seen.before.state().1.sealed.get(to_usize(*page)).copied().map_or(Call::Other, Call::Page)
+            }
             Request::Read { .. } => Call::Read(self.order.len()),
             _ => Call::Other,
         };
-        self.calls.extend(id_of(request).map(|id| ((node, id), call)));
+        self.calls.extend(id_of(request).map(|id| ((seen.node, id), call)));
+    }
+
+    fn on_archive(&mut self, seen: &Seen<'_>) -> Checked {
+        self.sealed.extend(seen.after.state().1.sealed.iter().skip(self.sealed.len()));
+        let disk = seen.node_after.disk();
+        let Some(Cell::Snapshot { snapshot, .. }) = disk.get(SNAPSHOT) else { return Ok(()) };
+        let covered = self.sealed.partition_point(|index| *index <= snapshot.last.index);
+        ensure(disk.last_index(ARCHIVE).unwrap_or(0) >= covered as u64, COVERED)
     }
 
     fn on_state(&mut self, applied: &[Increment]) -> Checked {
@@ -224,6 +260,9 @@ impl History {
             (Call::Read(least), Notice::Answered { answer, .. }) => {
                 ensure((least..=self.order.len()).contains(answer), READS)
             }
+            (Call::Page(index), Notice::Page { data, .. }) => ensure(**data == page(index), PAGES),
+            (Call::Page(_), Notice::Failed { error: Error::NotApplied(Cause::NoSuchPage(_)), .. })
+            | (_, Notice::Page { .. }) => Err(PAGES),
             (_, Notice::SessionOpened { session, .. }) => {
                 ensure(self.sessions.insert(*session, Client::default()).is_none(), UNIQUE)
             }
@@ -255,13 +294,31 @@ impl History {
             self.leaders.remove(&seen.node);
             return Ok(());
         }
-        let clock =
-            self.leaders.entry(seen.node).or_insert(LeaderClock { elected: now, highest: now, added_ms: 0 });
+        let clock = self.leaders.entry(seen.node).or_insert(LeaderClock {
+            elected: now,
+            highest: now,
+            added_ms: 0,
+            advanced: None,
+        });
         clock.highest = clock.highest.max(now);
         let appended = seen.before.raft().last().index.0 + 1..=raft.last().index.0;
         for operation in appended.filter_map(|index| raft.entry(Index(index))?.command()) {
-            if let Operation::Advance { elapsed_ms } = operation {
-                clock.added_ms += u64::from(*elapsed_ms);
+            match operation {
+                Operation::Advance { elapsed_ms } => {
+                    clock.added_ms += u64::from(*elapsed_ms);
+                    // With `LOG_TIME` for the first advance of each leader: no timeout ends a millisecond early.
+                    let passed = clock.advanced.replace(now).map(|before| now.since(before).as_nanos());
+                    ensure(
+                        passed.is_none_or(|ns| u128::from(*elapsed_ms) <= ns.div_ceil(1_000_000)),
+                        NOT_EARLY,
+                    )?;
+                }
+                Operation::Write { command, .. } => {
+                    let is_late =
+                        matches!(command.decode(), Some(Increment::InTerm(_, term)) if term != raft.term());
+                    ensure(!is_late, IN_TERM)?;
+                }
+                _ => {}
             }
         }
         ensure(u128::from(clock.added_ms) <= clock.highest.since(clock.elected).as_millis(), LOG_TIME)
@@ -269,6 +326,17 @@ impl History {
 }
 
 impl Goal {
+    fn is_reached_by_step(self, seen: &Seen<'_>) -> bool {
+        let (before, after) = (seen.before, seen.after);
+        match self {
+            Self::Fetched => {
+                before.fetched_pages().is_some() && after.raft().snapshot() > before.raft().snapshot()
+            }
+            Self::TimedOut => after.state().1.timeout == Some((true, 0)),
+            _ => false,
+        }
+    }
+
     fn is_reached(self, node: &Node, notice: &Notice) -> bool {
         let is_applied = matches!(notice, Notice::Applied { .. });
         let fails = |expected| matches!(notice, Notice::Failed { error, .. } if *error == expected);
@@ -280,6 +348,9 @@ impl Goal {
             Self::Full => fails(Error::Unknown(Cause::SessionFull)),
             Self::NotRetained => fails(Error::Unknown(Cause::ResponseNotRetained)),
             Self::Restored => is_applied && node.status().snapshots_restored > 0,
+            Self::LeadershipEnded => fails(Error::NotApplied(Cause::LeadershipEnded)),
+            Self::PageRead => matches!(notice, Notice::Page { .. }) && node.status().snapshots_restored > 0,
+            Self::Fetched | Self::TimedOut => false,
             Self::Upgraded => node.status().version > 0,
             Self::TransferTimedOut => fails(Error::Unknown(Cause::Refused(Refusal::TimedOut))),
         }

@@ -7,9 +7,9 @@ use quorate::raft::{self, MemberChange};
 use quorate::replicated::{CommandNumber, Timer};
 use quorate::time::Delay;
 
-use super::counter::{id_of, write};
+use super::counter::{id_of, write, write_in_term, write_plain};
 use super::properties::Goal;
-use super::{Notice, ReplicatedSpec, Request};
+use super::{Increment, Notice, ReplicatedSpec, Request};
 use quorate_check::simulate::{Rng, Simulated, to_usize};
 use quorate_check::world::World;
 
@@ -26,6 +26,8 @@ impl ReplicatedSpec {
             raft.max_uncommitted_entries = size(any(&[4, 1024]));
             raft.max_cached_entries = size(any(&[4, 1024]));
             raft.max_chunk_bytes = size(any(&[100, 4096]));
+            raft.max_append_bytes = size(any(&[100, 1 << 20]));
+            raft.max_command_bytes = 100;
             raft.trailing_entries = any(&[0, 4]).into();
             config.retry_interval = Duration::from_millis(any(&[50, 250]).into());
             config.request_timeout = Duration::from_millis(any(&[500, 5000]).into());
@@ -50,6 +52,10 @@ impl ReplicatedSpec {
             Goal::Upgraded,
             Goal::TransferTimedOut,
             Goal::NotRetained,
+            Goal::LeadershipEnded,
+            Goal::PageRead,
+            Goal::Fetched,
+            Goal::TimedOut,
         ];
         Self { outdated: Some(any(&[0, 9]).into()), goals, ..spec }
     }
@@ -74,7 +80,7 @@ impl Simulated for ReplicatedSpec {
         let leader = self.fault_target(world).map_or(node, |(leader, _)| leader);
         let client = world.history().sessions.iter().nth_back(to_usize(rng.below(4) / 3));
         let change = |change| (leader, Request::ChangeMembers { id, changes: vec![change] });
-        Some(match (rng.below(50), client) {
+        Some(match (rng.below(58), client) {
             (0 | 1, _) => (leader, Request::TransferLeadership { id, to: node }),
             (2, _) if rng.per_mille(300) => change(MemberChange::Demote { node }),
             (2, _) => change(MemberChange::Promote { node, replaces: None }),
@@ -82,6 +88,14 @@ impl Simulated for ReplicatedSpec {
             (18..=29, _) => (node, Request::Read { id, query: () }),
             (30, Some((&session, _))) if rng.per_mille(500) => (node, Request::ReleaseSession(session)),
             (30, Some((&session, _))) => (node, Request::CloseSession(session)),
+            (50..=53, _) => (node, write_plain(id, Increment::Sealing(id))),
+            (54 | 55, _) => {
+                (node, Request::ReadPage { id, page: rng.below(world.history().sealed.len() as u64 + 1) })
+            }
+            (56, _) => (node, write_plain(id, Increment::Timing(id, *rng.pick(&[20, 400])?))),
+            (57, _) => {
+                (leader, write_in_term(id, raft::Term(self.fault_target(world).map_or(0, |(_, term)| term))))
+            }
             (33.., Some((&session, client))) => {
                 // A new number, a gap, or a retry.
                 let number = (client.number + 2).saturating_sub(rng.below(5));
@@ -111,8 +125,8 @@ impl Simulated for ReplicatedSpec {
                 Delay::exactly(self.config.raft.heartbeat_interval)
             }
             Timer::Work => Delay::exactly(Duration::ZERO),
-            Timer::Retry => Delay::exactly(self.config.retry_interval),
-            Timer::Clock => Delay::exactly(self.config.clock_interval),
+            Timer::Retry | Timer::Fetch => Delay::exactly(self.config.retry_interval),
+            Timer::Clock | Timer::Deadline => Delay::exactly(self.config.clock_interval),
             _ => self.config.raft.election_timeout,
         }
     }

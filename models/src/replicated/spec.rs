@@ -9,9 +9,9 @@ use quorate::raft::{self, Cell, HARD_STATE};
 use quorate::replicated::{CommandNumber, Config, Member, Message, Timer};
 use serde::{Deserialize, Serialize};
 
-use super::counter::write;
+use super::counter::{write, write_in_term, write_plain};
 use super::properties::{self, Goal};
-use super::{History, Node, Request};
+use super::{History, Increment, Node, Request};
 use crate::raft::is_stale_reply;
 use quorate_check::check::Bounds;
 use quorate_check::node::{Frozen, ImageOf};
@@ -33,6 +33,9 @@ pub struct ReplicatedSpec {
     pub(super) timers: Option<Vec<(u64, Timer)>>,
     /// The node that still runs the previous release.
     pub(super) outdated: Option<u64>,
+    /// The node that receives no command before the search begins.
+    #[serde(default)]
+    pub(super) lagging: Option<u64>,
     pub(super) max_term: u64,
     pub(super) max_entries: u64,
     pub(super) goals: Vec<Goal>,
@@ -50,6 +53,12 @@ pub(super) enum Call {
         acknowledged: u8,
     },
     Transfer(u8),
+    /// A write in term 1.
+    InFirstTerm,
+    Seal,
+    ReadPage(u8),
+    /// A write that starts a timeout of 1 ms.
+    Time,
 }
 
 impl ReplicatedSpec {
@@ -68,6 +77,7 @@ impl ReplicatedSpec {
             prepared: 0,
             timers: None,
             outdated: None,
+            lagging: None,
             max_term: u64::MAX,
             max_entries: u64::MAX,
             goals: Vec::new(),
@@ -117,6 +127,10 @@ impl Spec for ReplicatedSpec {
                     Some(CommandNumber { session, number: number.into(), acknowledged: acknowledged.into() }),
                 )
             }),
+            Call::InFirstTerm => Some(write_in_term(id, raft::Term(1))),
+            Call::Seal => Some(write_plain(id, Increment::Sealing(id))),
+            Call::ReadPage(page) => Some(Request::ReadPage { id, page: page.into() }),
+            Call::Time => Some(write_plain(id, Increment::Timing(id, 1))),
             Call::Transfer(to) => Some(Request::TransferLeadership { id, to: NodeId(to.into()) }),
         });
     }
@@ -159,9 +173,11 @@ impl Environment<Self> for ReplicatedSpec {
             return None;
         }
         let is_new = world.machines().all(|node| node.raft().term().0 == 0);
+        let is_cut_off = |to: NodeId| self.lagging == Some(to.0) && world.history().requests > 0;
         let rank = |action: &ActionOf<Self>| match action {
             Action::Flush(_) | Action::Inbox(..) => Some(0),
-            Action::Deliver(..) => Some(1),
+            Action::Drop(envelope) if is_cut_off(envelope.to) => Some(1),
+            Action::Deliver(envelope, _) if !is_cut_off(envelope.to) => Some(1),
             Action::Fire(NodeId(0), ELECTION, _) if is_new => Some(2),
             Action::Request(..) if world.history().requests < self.prepared => Some(3),
             _ => None,

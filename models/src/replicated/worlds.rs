@@ -1,11 +1,11 @@
 //! The worlds of a replicated counter. Raft is checked alone elsewhere, so only the timers that matter to a world expire.
 
-use quorate::raft::Timer::{Election, Heartbeat, Transfer};
-use quorate::replicated::Timer::{self, Clock, Raft, Retry, Work};
+use quorate::raft::Timer::{Election, Heartbeat, Probe, Transfer};
+use quorate::replicated::Timer::{self, Clock, Deadline, Fetch, Raft, Retry, Work};
 
 use super::ReplicatedSpec;
 use super::properties::Goal;
-use super::spec::Call::{self, Open, Read, Write};
+use super::spec::Call::{self, Open, Read, ReadPage, Seal, Write};
 use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::world::Limits;
 
@@ -30,6 +30,11 @@ pub fn protocol() -> Protocol {
         .world("level-waits", "one member lacks the new level of the library", level_waits)
         .world("response-limit", "a retry whose response was dropped, also from a snapshot", response_limit)
         .world("budget", "a read during a replay of one entry a step", budget)
+        .world("deadline", "a timeout of the state, with timers that expire early or late", deadline)
+        .world("deadline-handover", "a timeout of the state that two leaders count", deadline_handover)
+        .world("leadership", "a write for one term during a transfer of the leadership", leadership)
+        .world("archive", "pages and the snapshots that cover them, across crashes", archive)
+        .world("archive-fetch", "a follower that needs a snapshot and its pages", archive_fetch)
         .simulated(ReplicatedSpec::sampled)
 }
 
@@ -133,4 +138,42 @@ fn budget(level: Level) -> Bounded {
         scripted(by_level(level, 1, 1, 2), &[(0, Write), (0, Write)], &[(0, Write), (0, Read)], Goal::Read)
             .configured(|config| config.max_calls_per_step = 1);
     (spec.bounded(2, 5, &[(0, Work)]), limits(level, 1, 0))
+}
+
+fn deadline(level: Level) -> Bounded {
+    let spec = scripted(1, &[], &[(0, Call::Time), (0, Call::Time)], Goal::TimedOut);
+    let ticks = Some(by_level(level, 4, 5, 5));
+    (
+        spec.bounded(2, 7, &[(0, Deadline), (0, Clock)]),
+        Limits { ticks, ..limits(level, by_level(level, 0, 1, 1), 0) },
+    )
+}
+
+fn deadline_handover(level: Level) -> Bounded {
+    let spec = scripted(2, &[(0, Call::Time)], &[(0, Call::Transfer(1))], Goal::TimedOut);
+    let ticks = Some(by_level(level, 2, 3, 4));
+    (spec.bounded(2, 6, &[(0, Deadline), (1, Deadline)]), Limits { ticks, ..limits(level, 0, 0) })
+}
+
+fn leadership(level: Level) -> Bounded {
+    let spec = scripted(2, &[], &[(0, Call::Transfer(1)), (0, Call::InFirstTerm)], Goal::LeadershipEnded);
+    (spec.bounded(2, 4, &[(0, Retry)]), limits(level, by_level(level, 0, 1, 1), 0))
+}
+
+fn archive(level: Level) -> Bounded {
+    let calls = [(0, Seal), (0, Seal), (0, ReadPage(0)), (0, ReadPage(1))];
+    let spec = scripted(by_level(level, 1, 1, 2), &[], &calls, Goal::PageRead)
+        .configured(|config| config.compact_after_bytes = 64);
+    (spec.bounded(3, 5, &[]), limits(level, by_level(level, 1, 2, 2), 0))
+}
+
+/// A page takes two messages.
+fn archive_fetch(level: Level) -> Bounded {
+    let spec = scripted(3, &[(0, Seal), (0, Seal), (0, Write)], &[(2, ReadPage(1))], Goal::Fetched)
+        .configured(|config| {
+            (config.compact_after_bytes, config.raft.max_append_bytes, config.raft.max_command_bytes) =
+                (64, 6, 6);
+        });
+    let spec = ReplicatedSpec { lagging: Some(2), ..spec.bounded(1, 4, &[(0, Raft(Probe)), (2, Fetch)]) };
+    (spec, limits(level, 1, by_level(level, 0, 1, 1)))
 }

@@ -127,7 +127,7 @@ fn the_format_is_pinned() {
     let restored = host.setup(&[]).restore_with::<Shelf>(PINNED, &mut store, |_, _| {}).unwrap();
     let node = host.setup(&[]).start_with::<Shelf>(store.reopen()).unwrap();
     let values = [(1, "x".to_owned()), (2, "xx".to_owned())].into();
-    assert_eq!(read(&node), Shelf { values, revision: 2 + restored.jump(), version: 1 });
+    assert_eq!(read(&node), Shelf { values, revision: 2 + restored.jump(), version: 1, label: 0 });
     let info = BackupInfo::verify(PINNED).unwrap();
     assert_eq!((info.source.cluster, &*info.application, info.version), (OLD, "shelf", 1));
     let again = host.setup(&[]).restore_with::<Shelf>(PINNED, &mut store, |_, _| {});
@@ -156,7 +156,7 @@ fn every_cut_and_every_damaged_byte_is_refused() {
 
 /// Has other parts than a shelf, and perhaps its name.
 #[derive(Default)]
-struct Other<const IS_NAMESAKE: bool>;
+pub(super) struct Other<const IS_NAMESAKE: bool>;
 
 impl<const IS_NAMESAKE: bool> StateMachine for Other<IS_NAMESAKE> {
     type Command = ();
