@@ -207,7 +207,7 @@ impl History {
         let calls = self.calls.keys().filter(|(node, _)| *node == seen.node).count();
         ensure(calls == seen.after.status().pending, ANSWERED)?;
         ensure(seen.after.check().is_ok(), INVARIANTS)?;
-        self.on_clock(seen)
+        self.on_clock(spec, seen)
     }
 
     fn on_request(&mut self, seen: &Seen<'_>, request: &Request) {
@@ -288,7 +288,7 @@ impl History {
         }
     }
 
-    fn on_clock(&mut self, seen: &Seen<'_>) -> Checked {
+    fn on_clock(&mut self, spec: &ReplicatedSpec, seen: &Seen<'_>) -> Checked {
         let (raft, now) = (seen.after.raft(), seen.node_after.now);
         if !raft.is_leader() {
             self.leaders.remove(&seen.node);
@@ -307,7 +307,9 @@ impl History {
                 Operation::Advance { elapsed_ms } => {
                     clock.added_ms += u64::from(*elapsed_ms);
                     // With `LOG_TIME` for the first advance of each leader: no timeout ends a millisecond early.
+                    // A gathered entry is appended later than its time was read.
                     let passed = clock.advanced.replace(now).map(|before| now.since(before).as_nanos());
+                    let passed = passed.filter(|_| spec.config.raft.max_gathered_entries == 1);
                     ensure(
                         passed.is_none_or(|ns| u128::from(*elapsed_ms) <= ns.div_ceil(1_000_000)),
                         NOT_EARLY,

@@ -33,7 +33,7 @@ pub struct ReplicatedSpec {
     pub(super) timers: Option<Vec<(u64, Timer)>>,
     /// The node that still runs the previous release.
     pub(super) outdated: Option<u64>,
-    /// The node that receives no command before the search begins.
+    /// The node that receives no message before the search begins.
     #[serde(default)]
     pub(super) lagging: Option<u64>,
     pub(super) max_term: u64,
@@ -173,10 +173,10 @@ impl Environment<Self> for ReplicatedSpec {
             return None;
         }
         let is_new = world.machines().all(|node| node.raft().term().0 == 0);
-        let is_cut_off = |to: NodeId| self.lagging == Some(to.0) && world.history().requests > 0;
+        let is_cut_off = |to: NodeId| self.lagging == Some(to.0);
         let rank = |action: &ActionOf<Self>| match action {
             Action::Flush(_) | Action::Inbox(..) => Some(0),
-            Action::Drop(envelope) if is_cut_off(envelope.to) => Some(1),
+            Action::Drop(envelope) if is_cut_off(envelope.to) => Some(0),
             Action::Deliver(envelope, _) if !is_cut_off(envelope.to) => Some(1),
             Action::Fire(NodeId(0), ELECTION, _) if is_new => Some(2),
             Action::Request(..) if world.history().requests < self.prepared => Some(3),

@@ -142,9 +142,9 @@ fn budget(level: Level) -> Bounded {
 
 fn deadline(level: Level) -> Bounded {
     let spec = scripted(1, &[], &[(0, Call::Time), (0, Call::Time)], Goal::TimedOut);
-    let ticks = Some(by_level(level, 4, 5, 5));
+    let ticks = Some(by_level(level, 3, 4, 5));
     (
-        spec.bounded(2, 7, &[(0, Deadline), (0, Clock)]),
+        spec.bounded(by_level(level, 1, 2, 2), by_level(level, 6, 7, 7), &[(0, Deadline), (0, Clock)]),
         Limits { ticks, ..limits(level, by_level(level, 0, 1, 1), 0) },
     )
 }
@@ -175,5 +175,5 @@ fn archive_fetch(level: Level) -> Bounded {
                 (64, 6, 6);
         });
     let spec = ReplicatedSpec { lagging: Some(2), ..spec.bounded(1, 4, &[(0, Raft(Probe)), (2, Fetch)]) };
-    (spec, limits(level, 1, by_level(level, 0, 1, 1)))
+    (spec, Limits { in_flight: Some(by_level(level, 2, 2, 3)), ..limits(level, 1, by_level(level, 0, 1, 0)) })
 }
