@@ -3,7 +3,7 @@
 //! Each chunk of such a snapshot arrives with the number of these pages. The follower withholds it from Raft until it has
 //! emitted their records. To Raft, this is only a slow network. So no snapshot is durable or acknowledged without its pages.
 //!
-//! Pages come from committed entries. So they are valid whoever has sent them, and in whichever term.
+//! Pages come from committed entries. So they are valid from any member, and in any term.
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate::id::NodeId;
+use quorate::machine::Input;
 use quorate::replicated::{Operation, Request, Timer};
 
 use crate::bench::{Bench, ID, Item, item};
@@ -50,7 +51,10 @@ fn one_advance_is_in_flight() {
     bench.cluster.network.partition([bench.leader]);
     for _ in 0..100 {
         bench.cluster.advance(ms(1));
-        bench.cluster.fire(bench.leader, Timer::Deadline);
+        let now = bench.cluster.now;
+        let leader = bench.cluster.node_mut(bench.leader);
+        leader.now = now;
+        leader.feed_any(Input::Timer(Timer::Deadline));
     }
     assert_eq!(advances(&bench), before + 1);
 }
