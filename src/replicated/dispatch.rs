@@ -7,7 +7,7 @@ use super::{
 };
 use crate::id::RequestId;
 use crate::machine::Context;
-use crate::raft::{self, Commands, Index, Refusal};
+use crate::raft::{self, Commands, Index, Refusal, Term};
 use crate::time::Delay;
 
 /// The sessions beyond `max_sessions` that nodes may open, so that clients cannot block forwarding.
@@ -36,21 +36,15 @@ pub(super) enum OwnSession {
 impl<S: StateMachine> Replica<S> {
     pub(super) fn on_request(&mut self, request: Request<S::Command, S::Query>, cx: &mut impl Context<Self>) {
         let (id, task) = match request {
-            Request::Write { id, command, number } => {
-                let (version, may_grow) = (S::version_of(&command), S::may_grow(&command));
-                let encoded = Encoded::with(S::ENCODING, &command).ok_or(Cause::NotEncodable);
-                match encoded.and_then(|it| self.check_quota(&it, may_grow, number).map(|()| it)) {
-                    Ok(command) => (id, Task::Write { command, number, version }),
-                    Err(cause) => {
-                        let error = if number.is_some() { Error::Unknown } else { Error::NotApplied };
-                        return cx.notify_immediate(Notice::Failed { id, error: error(cause) });
-                    }
-                }
+            Request::Write { id, command, number } => return self.write(id, &command, number, None, cx),
+            Request::WriteInTerm { id, command, term } => {
+                return self.write(id, &command, None, Some(term), cx);
             }
             Request::DiskSpace { used_bytes, free_bytes } => {
                 return self.on_disk_space(used_bytes, free_bytes);
             }
             Request::Read { id, query } => (id, Task::Read(query)),
+            Request::ReadPage { id, page } => return self.read_page(id, page, cx),
             Request::OpenSession { id } => (id, Task::Open),
             Request::CloseSession(_) if self.halt.is_some() => return,
             Request::CloseSession(session) => return self.send_to_leader(Operation::Close(session), cx),
@@ -83,6 +77,30 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
+    fn write(
+        &mut self,
+        id: RequestId,
+        command: &S::Command,
+        number: Option<CommandNumber>,
+        term: Option<Term>,
+        cx: &mut impl Context<Self>,
+    ) {
+        let (version, may_grow) = (S::version_of(command), S::may_grow(command));
+        let encoded = Encoded::with(S::ENCODING, command).ok_or(Cause::NotEncodable);
+        match encoded.and_then(|it| self.check_quota(&it, may_grow, number).map(|()| it)) {
+            Ok(command) => {
+                let task = Task::Write { command, number, version, term };
+                if let Some(key) = self.admit(Pending::new(id, task), cx) {
+                    self.attempt(key, cx);
+                }
+            }
+            Err(cause) => {
+                let error = if number.is_some() { Error::Unknown } else { Error::NotApplied };
+                cx.notify_immediate(Notice::Failed { id, error: error(cause) });
+            }
+        }
+    }
+
     fn administer(
         &mut self,
         id: RequestId,
@@ -96,7 +114,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Adds a request to the table, or fails it.
-    fn admit(&mut self, request: Pending<S::Query>, cx: &mut impl Context<Self>) -> Option<Key> {
+    pub(super) fn admit(&mut self, request: Pending<S::Query>, cx: &mut impl Context<Self>) -> Option<Key> {
         let (limit, held) = (self.config.raft.max_command_bytes, self.pending.bytes());
         let cause = if self.halt.is_some() {
             Cause::Stopped
@@ -118,8 +136,12 @@ impl<S: StateMachine> Replica<S> {
 
     /// Makes the next attempt of a request, if one is possible and safe.
     fn attempt(&mut self, key: Key, cx: &mut impl Context<Self>) {
-        let Some(request) = self.pending.get(key).filter(|_| self.raft().leader().is_some()) else { return };
+        let Some(request) = self.pending.get(key) else { return };
         match (&request.task, request.wait()) {
+            (Task::Write { term: Some(term), .. }, Wait::Attempt) if self.leadership() != Some(*term) => {
+                self.fail(key, Cause::LeadershipEnded, cx);
+            }
+            _ if self.raft().leader().is_none() => {}
             (Task::Write { version, .. }, _) if *version > self.version() => {}
             (Task::Write { .. }, _) if self.lacks_encoding() || self.is_overloaded() => {}
             (Task::Write { command, number: None, .. }, Wait::Attempt) if self.raft().is_leader() => {

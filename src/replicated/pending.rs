@@ -30,14 +30,16 @@ pub(super) struct Pending<Q> {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Task<Q> {
-    /// `number` is that of the client; `version` is the least one for the command.
+    /// `number` is that of the client; `version` is the least one for the command; `term` is its only leadership.
     Write {
         command: Encoded,
         number: Option<CommandNumber>,
         version: u32,
+        term: Option<Term>,
     },
     Read(Q),
     Open,
+    Page,
     /// A change of the members or of the leader. It is never repeated.
     Admin,
 }
@@ -57,6 +59,8 @@ pub(super) enum Wait {
     Session,
     /// The application of all entries up to this read index.
     Applied(Index),
+    /// This page of the archive, from the disk.
+    Page(u64),
 }
 
 impl<Q> Pending<Q> {
@@ -77,7 +81,7 @@ impl<Q> Pending<Q> {
         match (&self.task, self.wait) {
             // The client may have made other attempts.
             (Task::Write { number: Some(_), .. }, _) => Error::Unknown(cause),
-            (Task::Read(_) | Task::Open, _) | (_, Wait::Attempt) => Error::NotApplied(cause),
+            (Task::Read(_) | Task::Open | Task::Page, _) | (_, Wait::Attempt) => Error::NotApplied(cause),
             _ => Error::Unknown(cause),
         }
     }

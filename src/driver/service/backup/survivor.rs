@@ -1,18 +1,21 @@
 //! The state on the disk of a stopped node: its snapshot, and its whole log.
 
+use super::pages::Sink;
 use super::{BackupError, Stage};
 use crate::driver::service::{Progress, Served};
 use crate::durable::{DurableState, IDENTITY, Recover, RecoverError};
 use crate::id::LogId;
 use crate::raft::{self, Cell, Entry, EntryPayload, Index, LOG, Position, Raft, SNAPSHOT};
+use crate::replicated::archive::page_in;
 use crate::replicated::detached::{Detached, begins_snapshot};
-use crate::replicated::{Config, Operation};
+use crate::replicated::{ARCHIVE, Config, Operation};
 
 /// The entries between two reports of progress.
 const REPORT_ENTRIES: u64 = 4096;
 
 pub(super) fn read<S: Served>(
     store: &impl DurableState<Cell, Entry<Operation>>,
+    empty: S,
     config: &Config,
     progress: &mut impl FnMut(Stage, Progress),
 ) -> Result<Detached<S>, BackupError> {
@@ -27,9 +30,9 @@ pub(super) fn read<S: Served>(
     }
     let mut state = match store.cell(SNAPSHOT).map_err(explain)? {
         Some(Cell::Snapshot { snapshot, chunks, .. }) => {
-            read_snapshot(store, chunks, Detached::new(config, snapshot.last), progress)?
+            read_snapshot(store, chunks, Detached::new(empty, config, snapshot.last), progress)?
         }
-        _ => Detached::new(config, Position::default()),
+        _ => Detached::new(empty, config, Position::default()),
     };
     let start = state.last.index.0;
     if start < last.0 {
@@ -61,6 +64,18 @@ fn read_snapshot<S: Served>(
     })?;
     state.end_snapshot().map_err(BackupError::Incompatible)?;
     Ok(state)
+}
+
+/// Reads the first `count` pages.
+pub(super) fn read_pages(
+    store: &impl DurableState<Cell, Entry<Operation>>,
+    count: u64,
+    sink: Sink<'_>,
+) -> Result<(), BackupError> {
+    visit(store, ARCHIVE, 1, |index, entry| match page_in(&entry) {
+        Some(page) if index <= count => sink(page.data.clone()),
+        _ => Ok(()),
+    })
 }
 
 fn visit(
