@@ -1,1 +1,31 @@
-//! The awaitable interface of [`coordination`](crate::coordination).
+//! Coordination inside your process: a node of a replicated [keyspace](crate::coordination::keyspace), and the recipes on it.
+//!
+//! Each method of [`KeyspaceNode`] returns a [`KeyspaceCall`]: `.await` it on any executor, or block with `.wait()`.
+//! `docs/coordination.md` is the guide.
+//!
+//! ```
+//! use quorate::driver::coordination::KeyspaceNode;
+//!
+//! # let directory = tempfile::tempdir()?;
+//! let node = KeyspaceNode::open(&directory)?;
+//! let mut watch = node.watch("colour").wait()?;
+//! node.put("colour", "green").wait()?;
+//! assert_eq!(watch.wait()?.events[0].entry.value(), b"green");
+//! # node.close()?;
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+
+mod background;
+mod call;
+mod error;
+mod keys;
+mod leases;
+mod node;
+mod retry;
+mod watch;
+
+pub use call::KeyspaceCall;
+pub use error::CoordinationError;
+pub use leases::KeptLease;
+pub use node::KeyspaceNode;
+pub use watch::Watch;

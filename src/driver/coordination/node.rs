@@ -1,0 +1,187 @@
+//! The handle of a node: its start and stop, and what recipes build on.
+
+use core::fmt;
+use core::future::poll_fn;
+use core::pin::pin;
+use core::task::Poll;
+use core::time::Duration;
+use std::net::{Ipv4Addr, TcpListener};
+use std::path::Path;
+use std::sync::Arc;
+
+use super::background::{Background, OnDrop, Sleep};
+use super::leases::Renewals;
+use super::retry::SharedSession;
+use super::watch::Watchers;
+use crate::coordination::keyspace::Keyspace;
+use crate::driver::monitor::Monitor;
+use crate::driver::service::{Service, Setup};
+use crate::driver::{NodeError, Runtime, StartError};
+use crate::id::{ClusterId, NodeId};
+use crate::time::Time;
+
+/// Three times the default `request_timeout`, and a quarter of the default timeout of a session.
+const DEFAULT_PATIENCE: Duration = Duration::from_secs(15);
+
+/// The handle of a running replica of a [`Keyspace`]. Clones refer to the same node, which stops when the last one is dropped.
+///
+/// Any node serves any request. Reads are linearizable. A request is [retried](Self::with_retry_timeout) across elections, and a
+/// write still runs at most once.
+#[derive(Clone)]
+pub struct KeyspaceNode {
+    pub(super) shared: Arc<Shared>,
+    pub(super) retry_timeout: Duration,
+    /// `None` in the clones of endless background jobs, which would otherwise keep the node alive.
+    owner: Option<Arc<Owner>>,
+}
+
+pub(super) struct Shared {
+    pub(super) service: Service<Keyspace>,
+    background: Arc<Background>,
+    pub(super) session: Monitor<SharedSession>,
+    pub(super) renewals: Monitor<Renewals>,
+    pub(super) watchers: Monitor<Watchers>,
+}
+
+struct Owner(Arc<Background>);
+
+impl Drop for Owner {
+    fn drop(&mut self) {
+        self.0.stop();
+    }
+}
+
+impl KeyspaceNode {
+    /// Runs a cluster of one node on threads, with its data in `directory`. A missing or empty directory gets a new keyspace.
+    /// The node listens on a free port of the loopback interface, so use [`start`](Self::start) for a cluster that may grow.
+    ///
+    /// # Errors
+    /// [`StartError`], for example if another process uses the directory.
+    pub fn open(directory: impl AsRef<Path>) -> Result<Self, StartError> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        let mut setup = Setup::new(ClusterId(1), NodeId(1), [(NodeId(1), listener.local_addr()?)]);
+        setup.options.listener = Some(listener);
+        if !directory.as_ref().read_dir().is_ok_and(|mut files| files.next().is_some()) {
+            setup.create(&directory)?;
+        }
+        Self::start(setup, directory)
+    }
+
+    /// Starts a node of a cluster, on the runtime of `setup`. Its store must have been [created](Setup::create) or
+    /// [restored](Setup::restore) in `directory`.
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub fn start(setup: Setup, directory: impl AsRef<Path>) -> Result<Self, StartError> {
+        let runtime = setup.options.runtime.clone();
+        let max_idle = Duration::from_millis(setup.config.sessions.timeout_ms.into()) / 4;
+        let retry_timeout = setup.config.request_timeout.saturating_mul(3);
+        let node = Self::new(setup.start(directory)?, runtime)?;
+        node.shared.session.change(|session| session.max_idle = max_idle);
+        Ok(Self { retry_timeout, ..node })
+    }
+
+    /// Wraps a running service, and starts one more task on `runtime`. The service's sessions must last at least 30 s.
+    ///
+    /// # Errors
+    /// [`StartError::Io`], if no thread can be started.
+    pub fn new(service: Service<Keyspace>, runtime: Runtime) -> Result<Self, StartError> {
+        let background = Background::start(runtime)?;
+        let owner = Some(Arc::new(Owner(Arc::clone(&background))));
+        let (session, renewals, watchers) =
+            (SharedSession::new(DEFAULT_PATIENCE), Monitor::default(), Monitor::default());
+        let shared =
+            Arc::new(Shared { service, background, session: Monitor::new(session), renewals, watchers });
+        let node = Self { shared, retry_timeout: DEFAULT_PATIENCE, owner };
+        node.spawn_with(Self::send_renewals, Self::close_renewals);
+        node.spawn_with(Self::feed_watchers, Self::close_watchers);
+        node.spawn_with(
+            |node| async move { _ = node.service().join_async().await },
+            |node| node.shared.background.stop(),
+        );
+        Ok(node)
+    }
+
+    /// A handle of the same node whose requests begin no further attempt after `timeout`. One attempt takes at most
+    /// [`request_timeout`](crate::replicated::Config::request_timeout). The default is three times that.
+    #[must_use]
+    pub fn with_retry_timeout(&self, timeout: Duration) -> Self {
+        Self { retry_timeout: timeout, ..self.clone() }
+    }
+
+    /// The replica: its health, members and backups.
+    #[must_use]
+    pub fn service(&self) -> &Service<Keyspace> {
+        &self.shared.service
+    }
+
+    /// Stops the node [gracefully](Service::shutdown_gracefully), and blocks until its directory is free.
+    ///
+    /// # Errors
+    /// [`NodeError`], if the node had stopped because of a failure.
+    pub fn close(&self) -> Result<(), NodeError> {
+        self.service().shutdown_gracefully();
+        self.service().join()
+    }
+}
+
+/// Time and background work, for recipes.
+impl KeyspaceNode {
+    /// The monotonic clock of this node.
+    pub(super) fn now(&self) -> Time {
+        self.shared.background.now()
+    }
+
+    /// Once the node [is stopped](Self::is_stopped), each sleep ends at once.
+    pub(super) fn sleep_until(&self, at: Time) -> Sleep {
+        self.shared.background.sleep_until(at)
+    }
+
+    pub(super) fn sleep(&self, duration: Duration) -> Sleep {
+        self.sleep_until(self.now().after(duration))
+    }
+
+    /// `None` after `timeout`, or once the node is stopped.
+    pub(super) async fn timeout<F: Future>(&self, timeout: Duration, future: F) -> Option<F::Output> {
+        let (mut future, mut sleep) = (pin!(future), pin!(self.sleep(timeout)));
+        poll_fn(|cx| match future.as_mut().poll(cx) {
+            Poll::Ready(output) => Poll::Ready(Some(output)),
+            Poll::Pending => sleep.as_mut().poll(cx).map(|()| None),
+        })
+        .await
+    }
+
+    pub(super) fn is_stopped(&self) -> bool {
+        self.shared.background.is_stopped()
+    }
+
+    /// Runs `job` on the node's one background task, so it must not block. It is dropped when the node stops.
+    pub(super) fn spawn(&self, job: impl Future<Output = ()> + Send + 'static) {
+        self.shared.background.spawn(Box::pin(job));
+    }
+
+    /// Runs a job that does not keep the node alive, and calls `at_end` when it has ended or is dropped.
+    pub(super) fn spawn_with<F>(&self, job: impl FnOnce(Self) -> F, at_end: fn(&Self))
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let (job, node) = (job(self.background()), self.background());
+        let guard = OnDrop(move || at_end(&node));
+        self.spawn(async move {
+            job.await;
+            drop(guard);
+        });
+    }
+
+    /// A handle that does not keep the node alive.
+    pub(super) fn background(&self) -> Self {
+        Self { shared: Arc::clone(&self.shared), retry_timeout: self.retry_timeout, owner: None }
+    }
+}
+
+impl fmt::Debug for KeyspaceNode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut node = f.debug_struct("KeyspaceNode");
+        node.field("service", self.service()).field("is_owner", &self.owner.is_some()).finish_non_exhaustive()
+    }
+}
