@@ -1,0 +1,85 @@
+//! Clusters of real nodes on the loopback interface.
+
+use std::net::{SocketAddr, TcpListener};
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use quorate::driver::coordination::KeyspaceNode;
+use quorate::driver::service::Setup;
+use quorate::id::{ClusterId, NodeId};
+use tempfile::TempDir;
+
+/// The time after which a test gives up, even on a loaded machine.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+
+pub(crate) struct Fixture {
+    pub(crate) nodes: Vec<KeyspaceNode>,
+    /// They keep the ports reserved while a node is stopped.
+    listeners: Vec<TcpListener>,
+    directory: TempDir,
+}
+
+impl Fixture {
+    pub(crate) fn new(size: usize) -> Self {
+        let listeners = (0..size).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
+        let mut fixture = Self { nodes: Vec::new(), listeners, directory: tempfile::tempdir().unwrap() };
+        for at in 0..size {
+            fixture.setup(at).create(fixture.path(at)).unwrap();
+            fixture.nodes.push(fixture.start(at));
+        }
+        fixture
+    }
+
+    fn setup(&self, at: usize) -> Setup {
+        let addresses: Vec<SocketAddr> = self.listeners.iter().map(|it| it.local_addr().unwrap()).collect();
+        let mut setup = Setup::new(ClusterId(1), NodeId(at as u64 + 1), (1..).map(NodeId).zip(addresses));
+        setup.options.listener = Some(self.listeners[at].try_clone().unwrap());
+        setup
+    }
+
+    fn path(&self, at: usize) -> PathBuf {
+        self.directory.path().join(at.to_string())
+    }
+
+    fn start(&self, at: usize) -> KeyspaceNode {
+        KeyspaceNode::start(self.setup(at), self.path(at)).unwrap().with_retry_timeout(PATIENCE)
+    }
+
+    /// The position of a node that leads.
+    pub(crate) fn leader(&self) -> usize {
+        let leads = |node: &KeyspaceNode| {
+            matches!(node.service().leadership().wait_timeout(Duration::ZERO), Ok(Ok(_)))
+        };
+        eventually("a leader", || self.nodes.iter().position(leads))
+    }
+
+    /// Stops a node without a transfer of its leadership.
+    pub(crate) fn stop(&self, at: usize) {
+        self.nodes[at].service().shutdown();
+        self.nodes[at].service().join().unwrap();
+    }
+
+    pub(crate) fn restart(&mut self, at: usize) {
+        self.stop(at);
+        self.nodes[at] = self.start(at);
+    }
+}
+
+impl Drop for Fixture {
+    fn drop(&mut self) {
+        self.nodes.iter().for_each(|node| node.service().shutdown());
+        self.nodes.iter().for_each(|node| _ = node.service().join());
+    }
+}
+
+/// Repeats `attempt` until it has a result.
+pub(crate) fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
+    let began = Instant::now();
+    loop {
+        if let Some(result) = attempt() {
+            return result;
+        }
+        assert!(began.elapsed() < PATIENCE, "waited in vain for {what}");
+        std::thread::sleep(Duration::from_millis(5));
+    }
+}

@@ -1,0 +1,9 @@
+//! The family `coordination`: the pure keyspace, and real nodes.
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "tests of the driver use threads and clocks"
+)]
+
+mod fixture;
+mod node;
