@@ -109,6 +109,17 @@ pub trait Simulated: Spec + Data {
         FaultModel::intact_disks(self.nodes())
     }
 
+    /// Whether `node` may crash. A node that stands for the environment may not.
+    fn can_crash(&self, node: NodeId) -> bool {
+        let _ = node;
+        true
+    }
+
+    /// Whether all clocks run at the same rate, for protocols that model the error of their clocks themselves.
+    fn has_exact_clocks(&self) -> bool {
+        false
+    }
+
     /// The longest time that a read from disk may take while faults are injected. With `None`, reads are not slowed down.
     fn slowest_read(&self) -> Option<Duration> {
         None

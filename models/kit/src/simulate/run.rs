@@ -292,6 +292,9 @@ impl Run {
         let reads = spec.slowest_read().and_then(|slowest| faults::slow_reads(seed, slowest));
         let mut faults = Faults { targeted, wrong_starts, reads, ..faults };
         faults.request_every = faults.request_every.min(nanos(spec.longest_request_interval()));
+        if spec.has_exact_clocks() {
+            faults.clocks.drift_ppm = 0;
+        }
         let mut no_faults = Faults::none(nodes, pace);
         let slow = SlowDisks::sampled(seed, nodes, &atlas, pace);
         if let Some(slow) = &slow {

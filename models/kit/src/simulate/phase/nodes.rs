@@ -87,7 +87,8 @@ impl<S: Simulated> Phase<'_, S> {
     /// Crashes a node for `lasts` nanoseconds, unless too many are down. If `tears`, pending effects may be lost.
     pub(super) fn crash(&mut self, id: NodeId, lasts: u64, tears: bool) -> Result<(), &'static str> {
         let now = self.now;
-        if self.hosts.iter().filter(|host| host.is_down(now)).count() >= self.fault_model.down_max {
+        let down = self.hosts.iter().filter(|host| host.is_down(now)).count();
+        if down >= self.fault_model.down_max || !self.rules.spec().can_crash(id) {
             return Ok(());
         }
         let kept = self.kept_effects(id, tears);
