@@ -17,6 +17,7 @@
 //! | [`walk`], [`fuzz`] | random walks; machines and decoders under fuzzing |
 //! | [`trace`], [`draw`] | traces: replay, minimisation, sequence diagrams |
 //! | [`history`] | linearizability and weaker guarantees of recorded histories |
+//! | `state_machine` | a replicated state machine with its clients; needs the feature `state-machine` |
 //! | [`crdt`] | replicated data types (CRDTs) of any crate: all histories of a few changes |
 //! | [`counterexample`] | a check that must violate its property |
 //! | [`cli`] | the command line for your protocols |
@@ -42,6 +43,8 @@ pub mod planted;
 pub mod prelude;
 pub mod simulate;
 pub mod spec;
+#[cfg(feature = "state-machine")]
+pub mod state_machine;
 pub mod symmetry;
 pub mod trace;
 mod usage;

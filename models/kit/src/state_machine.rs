@@ -1,0 +1,156 @@
+//! Model checking of a [`StateMachine`](quorate::replicated::StateMachine) with its clients. Needs the feature
+//! `state-machine`.
+//!
+//! You write a [`Model`]: clients, the resources that they write to, and properties. A world replaces Raft by one atomic log, so
+//! the search is spent on your code. Within a [`Scope`] it explores every order of requests, replies, failures, crashes, clock
+//! ticks, stale reads, snapshots and restored backups. The simulation runs the same model on three Raft replicas.
+//!
+//! ```
+#![doc = include_str!("state_machine/tickets.rs")]
+//! let scope = Scope::new(2).failures(1).crashes(1);
+//! assert!(check(Buyers::default(), scope.clone()).holds());
+//!
+//! // A restored backup forgets tickets, because `Counter` does not implement `index_jumped`.
+//! let report = check(Buyers::default(), scope.restores(1));
+//! assert_eq!(report.violation.unwrap().property, UNIQUE);
+//! ```
+//!
+//! [`Protocol::model_world`] and [`Protocol::model_simulated`] add a model to a command line, and [`fuzz`] is its fuzz target.
+//!
+//! The types of a model are erased, so the checker and the replica are compiled once for all models.
+//!
+//! | file | concern |
+//! |---|---|
+//! | `model.rs`, `scope.rs` | what a user supplies |
+//! | `erased.rs`, `typed.rs` | values of any type, and the only generic code |
+//! | `system.rs`, `log.rs` | a world: calls in flight and clocks; the state, its snapshots and backups |
+//! | `cluster.rs`, `hosted.rs` | a simulation: the node of all clients, and the state inside a replica |
+//! | `spec.rs`, `simulation.rs` | both as one [`Spec`](crate::spec::Spec) |
+
+mod cluster;
+mod erased;
+mod hosted;
+mod log;
+mod model;
+mod scope;
+mod simulation;
+mod spec;
+mod system;
+mod typed;
+
+use crate::check::{Level, Progress, Protocol, Report, RunOptions};
+use crate::counterexample::Counterexample;
+use crate::explore::{self, WorldCheck};
+use crate::fuzz::Outcome;
+use crate::simulate::Rng;
+use crate::world::Rules;
+
+pub use erased::Value;
+pub use model::{Client, Entry, Model, Property, Reply, View};
+pub use scope::Scope;
+use spec::{LIMITS, ModelSpec};
+use typed::{Definition, define, sample};
+
+/// Property: a state that is restored from its snapshot gives the same responses, answers, pages, deadlines and digests.
+pub const SNAPSHOTS_PRESERVE_BEHAVIOUR: &str = "a restored snapshot behaves like the original";
+/// Property of simulations: all replicas compute the same responses, pages, deadlines and digests.
+pub const REPLICAS_AGREE: &str = "replicas agree, and none halts";
+
+/// Explores every state of `model` within `scope`.
+///
+/// # Panics
+/// If the model has more than 32 `always` and `sometimes` properties, or [`Scope::goals`] names none of them.
+#[must_use]
+pub fn check<M: Model>(model: M, scope: Scope) -> Report {
+    explore_all(define(model, scope))
+}
+
+fn explore_all(definition: Definition) -> Report {
+    let rules = Rules::new(ModelSpec::world(definition), LIMITS);
+    explore::run(rules, &RunOptions::default(), &Progress::default())
+}
+
+/// The fuzz target of a model. Two bytes seed [`Model::sampled`], and the others choose what happens.
+///
+/// # Errors
+/// The violated property, with a short trace.
+pub fn fuzz<M: Model>(bytes: &[u8]) -> Outcome {
+    walk(sample::<M>, bytes)
+}
+
+fn walk(sample: fn(u64) -> Definition, bytes: &[u8]) -> Outcome {
+    let Some((seed, bytes)) = bytes.split_first_chunk() else { return Ok(0) };
+    let mut definition = sample(u16::from_le_bytes(*seed).into());
+    definition.scope.lift_bounds();
+    crate::fuzz::world(&Rules::new(ModelSpec::world(definition), LIMITS), bytes)
+}
+
+/// The worlds and the simulation of a [`Model`].
+impl Protocol {
+    /// As [`world`](Self::world), for a model. The option `--limit` does not change its scope.
+    #[must_use]
+    pub fn model_world<M: Model>(
+        self,
+        name: &'static str,
+        varies: &'static str,
+        setup: fn(Level) -> (M, Scope),
+    ) -> Self {
+        self.with_model(name, varies, Level::Quick, None, erase(setup))
+    }
+
+    /// As [`standard`](Self::standard), for a model.
+    #[must_use]
+    pub fn model_standard<M: Model>(
+        self,
+        name: &'static str,
+        varies: &'static str,
+        setup: fn(Level) -> (M, Scope),
+    ) -> Self {
+        self.with_model(name, varies, Level::Standard, None, erase(setup))
+    }
+
+    /// As [`counterexample`](Self::counterexample), for a model.
+    #[must_use]
+    pub fn model_counterexample<M: Model>(
+        self,
+        name: &'static str,
+        varies: &'static str,
+        violates: &'static str,
+        setup: fn(Level) -> (M, Scope),
+    ) -> Self {
+        self.with_model(name, varies, Level::Quick, Some(violates), erase(setup))
+    }
+
+    /// Adds the deterministic simulation of [`Model::sampled`] on three Raft replicas, which crash, compact their logs and are
+    /// partitioned. It restores no backups, and the pages of an archive travel inside the snapshots.
+    #[must_use]
+    pub fn model_simulated<M: Model>(self) -> Self {
+        let draw = |rng: &mut Rng| ModelSpec::cluster(sample::<M>, rng.below(u64::MAX));
+        Self { simulation: Some(simulation::on_raft(self.name, draw, sample::<M>)), ..self }
+    }
+
+    fn with_model(
+        self,
+        name: &'static str,
+        varies: &'static str,
+        from: Level,
+        violates: Option<&'static str>,
+        setup: Setup,
+    ) -> Self {
+        let setup = move |level| (ModelSpec::world(setup(level)), LIMITS);
+        let check = WorldCheck::new(self.name, name, varies, setup).from_level(from);
+        match violates {
+            Some(property) => self.check(Counterexample::new(Box::new(check), property)),
+            None => self.check(check),
+        }
+    }
+}
+
+type Setup = Box<dyn Fn(Level) -> Definition + Send + Sync>;
+
+fn erase<M: Model>(setup: fn(Level) -> (M, Scope)) -> Setup {
+    Box::new(move |level| {
+        let (model, scope) = setup(level);
+        define(model, scope)
+    })
+}

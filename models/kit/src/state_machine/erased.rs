@@ -1,0 +1,133 @@
+//! Values whose type the checker does not know.
+
+use std::any::Any;
+use std::cmp::Ordering;
+use std::fmt::{self, Debug};
+use std::hash::{Hash, Hasher};
+use std::ops::Deref;
+use std::sync::Arc;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::hash::fingerprint;
+
+/// The bounds of every part of a model. Values with equal hashes count as equal, so the hash must cover all that matters.
+pub trait Value: Clone + Hash + Debug + Send + Sync + 'static {}
+impl<T: Clone + Hash + Debug + Send + Sync + 'static> Value for T {}
+
+trait Object: Any + Debug + Send + Sync {}
+impl<T: Any + Debug + Send + Sync> Object for T {}
+
+/// A shared value, identified by its fingerprint.
+///
+/// A trace file has only the fingerprint and the text. A value from a file therefore serves to find its equal in a world.
+#[derive(Clone)]
+pub(super) struct Erased {
+    fingerprint: u64,
+    value: Arc<dyn Object>,
+}
+
+impl Erased {
+    pub(super) fn new<T: Value>(value: T) -> Self {
+        Self { fingerprint: fingerprint(&value), value: Arc::new(value) }
+    }
+
+    /// Panics if the value has another type.
+    pub(super) fn get<T: Any>(&self) -> &T {
+        let value: &dyn Any = &*self.value;
+        value.downcast_ref().unwrap_or_else(|| self.wrong_type())
+    }
+
+    fn wrong_type(&self) -> ! {
+        panic!("{self:?} is not a value of this model")
+    }
+}
+
+impl PartialEq for Erased {
+    fn eq(&self, other: &Self) -> bool {
+        self.fingerprint == other.fingerprint
+    }
+}
+
+impl Eq for Erased {}
+
+impl PartialOrd for Erased {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for Erased {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.fingerprint.cmp(&other.fingerprint)
+    }
+}
+
+impl Hash for Erased {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        state.write_u64(self.fingerprint);
+    }
+}
+
+impl Debug for Erased {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.value.fmt(f)
+    }
+}
+
+impl Serialize for Erased {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        (self.fingerprint, format!("{self:?}")).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Erased {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let (fingerprint, text) = Deserialize::deserialize(deserializer)?;
+        Ok(Self { fingerprint, value: Arc::new(Text(text)) })
+    }
+}
+
+struct Text(String);
+
+impl Debug for Text {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// A shared value that does not distinguish states: all are equal, and hash alike.
+#[derive(Default)]
+pub(super) struct Ignored<T>(pub(super) Arc<T>);
+
+impl<T> Clone for Ignored<T> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<T> Deref for Ignored<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.0
+    }
+}
+
+impl<T> PartialEq for Ignored<T> {
+    fn eq(&self, _other: &Self) -> bool {
+        true
+    }
+}
+
+impl<T> Eq for Ignored<T> {}
+
+impl<T> Hash for Ignored<T> {
+    fn hash<H: Hasher>(&self, _state: &mut H) {}
+}
+
+impl<T> Debug for Ignored<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("..")
+    }
+}

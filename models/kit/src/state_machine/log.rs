@@ -1,0 +1,113 @@
+//! The service of a world: one state behind an atomic log, with its recent past, a restored copy and a backup.
+
+use std::time::Duration;
+
+use quorate::raft::Index;
+
+use super::SNAPSHOTS_PRESERVE_BEHAVIOUR;
+use super::erased::Erased;
+use super::typed::{Change, Definition};
+use crate::spec::ensure;
+
+/// A restored cluster continues this far after the last index of the old one.
+const INDEX_JUMP: u64 = 1 << 20;
+
+/// A result, or the violated property.
+pub(super) type Checked<T = ()> = Result<T, &'static str>;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Log {
+    pub(super) state: Erased,
+    pub(super) ghost: Erased,
+    pub(super) last: Index,
+    /// The states that lagging replicas may have, the latest first.
+    pub(super) past: Vec<Erased>,
+    /// A replica that has restored a snapshot, while its hash differs from that of `state`. It receives every input too.
+    pub(super) twin: Option<Erased>,
+    pub(super) backup: Option<(Index, Erased)>,
+}
+
+impl Log {
+    /// The log after the prepared commands, and the first property that they violate.
+    pub(super) fn prepared(model: &Definition) -> (Self, Checked) {
+        let (state, ghost) = (model.empty.clone(), model.ghost.clone());
+        let mut log = Self { state, ghost, last: Index(0), past: Vec::new(), twin: None, backup: None };
+        let checked = model.prepared.iter().try_for_each(|command| log.apply(model, command).map(drop));
+        log.past.clear();
+        (log, checked)
+    }
+
+    pub(super) fn apply(&mut self, model: &Definition, command: &Erased) -> Checked<Erased> {
+        let index = Index(self.last.0 + 1);
+        let (state, response) = model.code.apply(&self.state, index, command);
+        if let Some(twin) = &mut self.twin {
+            let (next, other) = model.code.apply(twin, index, command);
+            ensure(other == response, SNAPSHOTS_PRESERVE_BEHAVIOUR)?;
+            *twin = next;
+        }
+        let change = Change::Command { index, command: command.clone(), response: response.clone() };
+        self.append(model, index, state, &change)?;
+        Ok(response)
+    }
+
+    pub(super) fn advance(&mut self, model: &Definition, elapsed: Duration) -> Checked {
+        let index = Index(self.last.0 + 1);
+        let state = model.code.advance(&self.state, index, elapsed);
+        // Otherwise the index would grow without end while no time passes.
+        if elapsed.is_zero() && state == self.state {
+            return Ok(());
+        }
+        self.twin = self.twin.take().map(|twin| model.code.advance(&twin, index, elapsed));
+        self.append(model, index, state, &Change::Advance { index, elapsed })
+    }
+
+    fn append(&mut self, model: &Definition, index: Index, state: Erased, change: &Change) -> Checked {
+        let before = std::mem::replace(&mut self.state, state);
+        self.last = index;
+        self.ghost = model.code.observe(&self.ghost, [&before, &self.state], change)?;
+        if before != self.state && model.scope.lag > 0 {
+            self.past.truncate(model.scope.lag as usize - 1);
+            self.past.insert(0, before);
+        }
+        self.compare_twin(model)
+    }
+
+    /// The answer of a replica that misses the last `lag` changes.
+    pub(super) fn query(&self, model: &Definition, query: &Erased, lag: usize) -> Checked<Erased> {
+        if let Some(state) = lag.checked_sub(1).and_then(|at| self.past.get(at)) {
+            return Ok(model.code.query(state, query));
+        }
+        let answer = model.code.query(&self.state, query);
+        let agrees = self.twin.as_ref().is_none_or(|twin| model.code.query(twin, query) == answer);
+        ensure(agrees, SNAPSHOTS_PRESERVE_BEHAVIOUR).map(|()| answer)
+    }
+
+    /// A replica restores a snapshot of the present state. If its hash is equal, the world stays the same.
+    pub(super) fn install_snapshot(&mut self, model: &Definition) -> Checked {
+        self.twin = Some(copy(model, &self.state)?);
+        self.compare_twin(model)
+    }
+
+    fn compare_twin(&mut self, model: &Definition) -> Checked {
+        self.twin.take_if(|twin| *twin == self.state);
+        let agrees = |twin| model.code.surface(twin) == model.code.surface(&self.state);
+        ensure(self.twin.as_ref().is_none_or(agrees), SNAPSHOTS_PRESERVE_BEHAVIOUR)
+    }
+
+    pub(super) fn restore_backup(&mut self, model: &Definition) -> Checked {
+        let Some((from, state)) = self.backup.take() else { return Ok(()) };
+        let to = Index(self.last.0 + INDEX_JUMP);
+        // The new cluster starts from a snapshot of the state after the jump.
+        let state = copy(model, &model.code.jump(&copy(model, &state)?, from, to))?;
+        self.twin = None;
+        self.append(model, to, state, &Change::Restored { from, to })?;
+        self.past.clear();
+        Ok(())
+    }
+}
+
+/// `state` after a round trip through the bytes of its snapshot.
+fn copy(model: &Definition, state: &Erased) -> Checked<Erased> {
+    let image = model.code.snapshot(state);
+    image.and_then(|image| model.code.restore(&model.empty, &image)).ok_or(SNAPSHOTS_PRESERVE_BEHAVIOUR)
+}
