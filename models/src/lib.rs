@@ -95,6 +95,8 @@ pub fn registry() -> Registry {
         crdt::protocol().cross_checked("two-replicas"),
         #[cfg(feature = "rpc")]
         rpc::protocol().cross_checked("restarts"),
+        #[cfg(feature = "coordination")]
+        coordination::keyspace::protocol().cross_checked("faults"),
         #[cfg(feature = "balancer")]
         balancer::protocol().cross_checked("updates"),
         #[cfg(feature = "health")]

@@ -20,6 +20,8 @@ pub fn targets() -> Vec<Target> {
         crate::commit::fuzz::targets(),
         #[cfg(feature = "commit")]
         crate::commit::fuzz::paxos::targets(),
+        #[cfg(feature = "coordination")]
+        crate::coordination::keyspace::fuzz::targets(),
         #[cfg(feature = "crdt")]
         crate::crdt::fuzz::targets(),
         #[cfg(feature = "paxos-commit")]

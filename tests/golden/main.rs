@@ -12,6 +12,8 @@
 #![allow(clippy::disallowed_methods, reason = "an environment variable enables writing")]
 
 mod crdt;
+#[cfg(feature = "coordination")]
+mod keyspace;
 mod negotiated;
 mod replicated;
 #[cfg(feature = "rpc")]
