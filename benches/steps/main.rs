@@ -3,6 +3,8 @@
 
 mod commit;
 mod crdt;
+#[cfg(feature = "coordination")]
+mod keyspace;
 #[cfg(feature = "wire")]
 mod layers;
 mod nodes;
@@ -25,6 +27,8 @@ fn main() {
     for family in [raft::steps, raft::commits, transactions, sagas, crdt::all, resilience::all, rpc::all] {
         family(&mut criterion);
     }
+    #[cfg(feature = "coordination")]
+    keyspace::all(&mut criterion);
     #[cfg(feature = "wire")]
     layers::all(&mut criterion);
     #[cfg(feature = "routing")]

@@ -1,1 +1,3 @@
 //! The checks of the keyspace and of its recipes.
+
+pub mod keyspace;

@@ -6,4 +6,5 @@
 )]
 
 mod fixture;
+mod keyspace;
 mod node;

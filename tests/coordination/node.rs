@@ -228,7 +228,7 @@ fn a_restore_ends_watches_and_leases_and_repeats_no_token() {
 
     let setup = Setup::new(ClusterId(2), NodeId(1), [(NodeId(1), "127.0.0.1:1")]);
     let setup = setup.listen_on("127.0.0.1:0".parse().unwrap());
-    setup.restore::<Keyspace>(&backup, &data, |_, _| {}).unwrap();
+    let _report = setup.restore::<Keyspace>(&backup, &data, |_, _| {}).unwrap();
     let new = KeyspaceNode::start(setup, &data).unwrap();
     assert!(new.put("new", "").wait().unwrap() > lost_revision);
     assert!(new.grant(HOUR).wait().unwrap() > lost_lease);

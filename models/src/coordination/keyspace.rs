@@ -1,0 +1,80 @@
+//! The keyspace: writers, a watcher at replicas that lag, and the holder of a lease.
+//!
+//! | file | concern |
+//! |---|---|
+//! | `keyspace/clients.rs` | the clients, and what they may rely on |
+//! | `keyspace/record.rs` | every revision and lease so far, against which each entry is checked |
+//! | `keyspace/fuzz.rs` | fuzz targets |
+
+mod clients;
+pub mod fuzz;
+mod record;
+
+use quorate_check::check::Protocol;
+use quorate_check::state_machine::Scope;
+
+pub use clients::KeyspaceClients;
+use clients::TTL;
+use clients::Write::{Compact, Delete, Move, Put, Revoke, Swap};
+pub use record::Record;
+
+const REVISIONS: &str = "a change takes one new revision, and a refusal changes nothing";
+const READS: &str = "a read at a retained revision returns the keys of that revision";
+const TRANSACTIONS: &str = "a transaction compares the old state, and reads its own writes";
+const WATCHES: &str = "a watcher has the keys of the revision before its cursor";
+const EVENTS: &str = "events arrive once, in order, with their previous entry";
+const COMPACTED: &str = "only a cursor before a compaction is refused";
+const NOT_EARLY: &str = "a lease lasts for its time to live after a request was sent";
+const NOT_LATE: &str = "a lease that is not renewed ends, with its keys";
+const NEW_LEASES: &str = "a lease id is issued once, and an ended lease never returns";
+const RENEWALS: &str = "a holder whose renewal succeeds still has its key";
+const BOUNDED: &str = "keys and history stay within their limits";
+
+const SEES_DELETE: &str = "the watcher sees a deletion";
+const RELISTS: &str = "the watcher is refused, and lists again";
+const EXPIRES: &str = "a renewed lease ends";
+
+/// The worlds and the simulation.
+#[must_use]
+pub fn protocol() -> Protocol {
+    Protocol::new("keyspace", "the API of etcd 3.5; Gray and Cheriton 1989")
+        .model_world("watch", "two writers and a compaction; the watcher's replica lags", |_| {
+            let clients = KeyspaceClients::new(&[&[Put(0), Move(0), Compact], &[Swap(0)]]).watched();
+            (clients, Scope::new(4).lag(2).goals(&[SEES_DELETE, RELISTS]))
+        })
+        .model_world("limits", "automatic compaction, and a quota of two keys", |_| {
+            let clients =
+                KeyspaceClients::new(&[&[Put(0), Put(0), Put(1), Put(2), Delete]]).watched().limited();
+            (clients, Scope::new(3).lag(1).goals(&[SEES_DELETE, RELISTS]))
+        })
+        .model_world("lease", "a lease of one tick, one renewal, one failed call", |_| {
+            let scope = Scope::new(2).tick(TTL).ticks(3).failures(1).goals(&[EXPIRES]);
+            (KeyspaceClients::new(&[]).with_holder(1, 1), scope)
+        })
+        .model_world("restore", "a restored backup, under a watcher and a holder", |_| {
+            (
+                KeyspaceClients::new(&[]).watched().with_holder(1, 1),
+                Scope::new(2).restores(1).goals(&[RELISTS]),
+            )
+        })
+        .model_world(
+            "faults",
+            "a second lease after a failed call, a duplicate, a crash or a restore",
+            |_| {
+                let scope = Scope::new(2).failures(1).duplicates(1).crashes(1).restores(1).in_flight(1);
+                (KeyspaceClients::new(&[]).with_holder(2, 0), scope.goals(&[]))
+            },
+        )
+        .model_standard(
+            "revoke",
+            "a revocation under a watcher, with a failed call and a lagging replica",
+            |_| {
+                let clients = KeyspaceClients::new(&[&[Revoke]]).watched().with_holder(1, 1);
+                (clients, Scope::new(3).failures(1).lag(1).goals(&[SEES_DELETE]))
+            },
+        )
+        .model_standard("renewals", "a lease of two ticks, renewed twice", |_| {
+            (KeyspaceClients::new(&[]).with_holder(1, 2), Scope::new(2).ticks(5).goals(&[EXPIRES]))
+        })
+        .model_simulated::<KeyspaceClients>()
+}

@@ -1,0 +1,283 @@
+//! Client 0 watches all keys, client 1 holds a lease, and the others write.
+
+use std::time::Duration;
+
+use quorate::coordination::keyspace::{
+    Answer, Command, Compare, Delete, EventPage, Get, KeyRange, KeyValue, Keyspace, KeyspaceError,
+    KeyspaceLimits, LeaseId, Outcome, Put, Query, Revision, Txn,
+};
+use quorate::time::Time;
+use quorate_check::simulate::Rng;
+use quorate_check::state_machine::{Client, Entry, Model, Property, Reply, Scope, View};
+
+use super::{
+    BOUNDED, COMPACTED, EVENTS, EXPIRES, NEW_LEASES, NOT_EARLY, NOT_LATE, READS, RELISTS, RENEWALS,
+    REVISIONS, Record, SEES_DELETE, TRANSACTIONS, WATCHES,
+};
+
+const WATCHER: usize = 0;
+const HOLDER: usize = 1;
+pub(super) const TTL: Duration = Duration::from_secs(2);
+const HELD_KEY: &[u8] = b"held";
+
+/// A command of a writer. The number is a key.
+#[derive(Clone, Copy, Debug, Hash)]
+pub(super) enum Write {
+    Put(u8),
+    /// Deletes the key, and puts the next one.
+    Move(u8),
+    /// Puts the key, unless it has changed since the writer's last revision.
+    Swap(u8),
+    /// Deletes all numbered keys.
+    Delete,
+    /// Compacts at the highest revision that any writer knows.
+    Compact,
+    /// Revokes the holder's lease.
+    Revoke,
+}
+
+/// The clients of a keyspace.
+#[derive(Clone, Debug, Default, Hash)]
+pub struct KeyspaceClients {
+    is_busy: Vec<bool>,
+    is_limited: bool,
+    /// The remaining commands of each writer, the next one last.
+    scripts: Vec<Vec<Write>>,
+    known: Revision,
+    watcher: Option<Watcher>,
+    holder: Option<Holder>,
+}
+
+#[derive(Clone, Debug, Default, Hash)]
+struct Watcher {
+    cursor: Option<Revision>,
+    copy: Vec<KeyValue>,
+    refused: Option<Revision>,
+    has_seen_delete: bool,
+}
+
+#[derive(Clone, Debug, Default, Hash)]
+struct Holder {
+    /// The lease, and the time until which it must last.
+    lease: Option<(LeaseId, Time)>,
+    /// The revision at which it has put its key.
+    put: Option<Revision>,
+    /// The revision of the last successful renewal.
+    renewed: Option<Revision>,
+    grants: u8,
+    renewals: u8,
+}
+
+impl KeyspaceClients {
+    pub(super) fn new(scripts: &[&[Write]]) -> Self {
+        let scripts: Vec<Vec<_>> =
+            scripts.iter().map(|script| script.iter().rev().copied().collect()).collect();
+        Self { is_busy: vec![false; scripts.len() + 2], scripts, ..Self::default() }
+    }
+
+    pub(super) fn watched(self) -> Self {
+        Self { watcher: Some(Watcher::default()), ..self }
+    }
+
+    pub(super) fn limited(self) -> Self {
+        Self { is_limited: true, ..self }
+    }
+
+    /// The holder asks for a second lease only after a crash or a failed grant.
+    pub(super) fn with_holder(self, grants: u8, renewals: u8) -> Self {
+        Self { holder: Some(Holder { grants, renewals, ..Holder::default() }), ..self }
+    }
+
+    fn next_command(&self, client: usize) -> Option<Command> {
+        if client == HOLDER {
+            return self.holder.as_ref()?.next_command();
+        }
+        let read_all = Get::new(KeyRange::all());
+        Some(match *self.scripts.get(client.checked_sub(2)?)?.last()? {
+            Write::Put(key) => Put::new([key], "put").into(),
+            Write::Move(key) => {
+                Txn::new().then(Delete::new(&[key])).then(Put::new([key + 1], "moved")).then(read_all).into()
+            }
+            Write::Swap(key) => {
+                let txn = Txn::new().when(Compare::modified_at(&[key], self.known));
+                txn.then(Put::new([key], "swapped")).then(read_all).into()
+            }
+            Write::Delete => Delete::new(KeyRange::between([0], [9])).into(),
+            Write::Compact => Command::Compact(self.known),
+            Write::Revoke => Command::Revoke(self.holder.as_ref()?.lease?.0),
+        })
+    }
+}
+
+impl Holder {
+    fn next_command(&self) -> Option<Command> {
+        match self.lease {
+            None => (self.grants > 0).then_some(Command::Grant { id: None, ttl: TTL }),
+            Some((id, _)) if self.put.is_none() => Some(Put::new(HELD_KEY, "").lease(id).into()),
+            Some((id, _)) => (self.renewals > 0).then(|| Command::Renew(vec![id])),
+        }
+    }
+
+    fn on_response(&mut self, sent: Time, response: Result<Outcome, KeyspaceError>) {
+        match (response, self.lease) {
+            (Ok(Outcome::Granted(granted)), _) => self.lease = Some((granted.id, sent.after(TTL))),
+            (Ok(Outcome::Stored(stored)), _) => self.put = Some(stored.revision),
+            (Ok(Outcome::Renewed(renewed)), Some((id, _))) if renewed.ttls == [Some(TTL)] => {
+                (self.lease, self.renewed) = (Some((id, sent.after(TTL))), Some(renewed.revision));
+            }
+            _ => *self = Self::default(),
+        }
+    }
+}
+
+impl Watcher {
+    /// Returns whether the events continue the copy.
+    fn on_page(&mut self, page: EventPage) -> bool {
+        let from = self.cursor.replace(page.next).unwrap_or_default();
+        let mut is_valid = page.next >= from && page.events.is_sorted_by_key(|event| event.revision());
+        for event in page.events {
+            let old = self.copy.iter().position(|entry| entry.key() == event.entry.key());
+            is_valid &= (from..page.next).contains(&event.revision());
+            is_valid &= event.previous == old.map(|at| self.copy.remove(at));
+            self.has_seen_delete |= event.is_delete();
+            self.copy.extend((!event.is_delete()).then_some(event.entry));
+        }
+        self.copy.sort_by(|a, b| a.key().cmp(b.key()));
+        is_valid
+    }
+}
+
+impl Model for KeyspaceClients {
+    type State = Keyspace;
+    type Action = ();
+    /// When the holder sent the call.
+    type Tag = Time;
+    type Ghost = Record;
+
+    fn actions(&self, client: usize, _: Time) -> Vec<()> {
+        let has_work =
+            if client == WATCHER { self.watcher.is_some() } else { self.next_command(client).is_some() };
+        Vec::from_iter((has_work && !self.is_busy[client]).then_some(()))
+    }
+
+    fn act(&mut self, (): (), cx: &mut Client<'_, Self>) {
+        self.is_busy[cx.id()] = true;
+        let Some(command) = self.next_command(cx.id()) else {
+            return match self.watcher.as_ref().and_then(|watcher| watcher.cursor) {
+                Some(from) => cx.read_local(Time::ZERO, Query::Events { keys: KeyRange::all(), from }),
+                None => cx.read(Time::ZERO, Query::Get(Get::new(KeyRange::all()))),
+            };
+        };
+        match (&command, &mut self.holder) {
+            (Command::Grant { .. }, Some(holder)) => holder.grants -= 1,
+            (Command::Renew(_), Some(holder)) => holder.renewals -= 1,
+            _ if cx.id() == HOLDER => {}
+            _ => _ = self.scripts[cx.id() - 2].pop(),
+        }
+        let is_timed = matches!(command, Command::Grant { .. } | Command::Renew(_));
+        cx.write(if is_timed { cx.now() } else { Time::ZERO }, command);
+    }
+
+    fn reply(&mut self, sent: Time, reply: Reply<Keyspace>, cx: &mut Client<'_, Self>) {
+        self.is_busy[cx.id()] = false;
+        match (reply, &mut self.watcher, &mut self.holder) {
+            (Reply::Written(response), _, Some(holder)) if cx.id() == HOLDER => {
+                holder.on_response(sent, response)
+            }
+            (Reply::Written(Ok(outcome)), ..) => self.known = self.known.max(outcome.revision()),
+            (Reply::Read(Ok(Answer::Found(found))), Some(watcher), _) => {
+                (watcher.cursor, watcher.copy) = (Some(found.revision.next()), found.entries);
+            }
+            (Reply::Read(Ok(Answer::Events(page))), Some(watcher), _) => {
+                cx.ensure(watcher.on_page(page), EVENTS)
+            }
+            (Reply::Read(Err(_)), Some(watcher), _) => watcher.refused = watcher.cursor.take(),
+            _ => {}
+        }
+    }
+
+    fn crash(&mut self, cx: &mut Client<'_, Self>) {
+        self.is_busy[cx.id()] = false;
+        match (cx.id(), &mut self.watcher, &mut self.holder) {
+            (WATCHER, Some(watcher), _) => *watcher = Watcher::default(),
+            (HOLDER, _, Some(holder)) => (holder.lease, holder.put, holder.renewed) = (None, None, None),
+            _ => {}
+        }
+    }
+
+    fn prepared(&self) -> Vec<Command> {
+        let mut limits = KeyspaceLimits::default();
+        (limits.max_bytes, limits.max_history_bytes) = (390, 300);
+        Vec::from_iter(self.is_limited.then_some(Command::SetLimits(limits)))
+    }
+
+    fn observe(
+        record: &mut Record,
+        before: &Keyspace,
+        entry: Entry<'_, Keyspace>,
+        after: &Keyspace,
+    ) -> Result<(), &'static str> {
+        record.observe(before, entry, after)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        let observed = [REVISIONS, READS, TRANSACTIONS, EVENTS, NOT_LATE, NEW_LEASES, BOUNDED];
+        let mut properties = Vec::from(observed.map(Property::<Self>::observed));
+        properties.extend([
+            Property::<Self>::always(WATCHES, |view| {
+                let mut watchers = view.model.watcher.iter();
+                watchers.all(|it| it.cursor.is_none_or(|next| it.copy == view.ghost.at(Revision(next.0 - 1))))
+            }),
+            Property::<Self>::always(COMPACTED, |view| {
+                view.model.watcher.iter().filter_map(|it| it.refused).all(|from| from < view.ghost.compacted)
+            }),
+            Property::<Self>::always(NOT_EARLY, |view| {
+                let mut leases = view.model.holder.iter().filter_map(|holder| holder.lease);
+                view.ghost.is_disturbed
+                    || leases
+                        .all(|(id, until)| view.clock(HOLDER) >= until || view.state.lease(id, false).is_ok())
+            }),
+            Property::<Self>::always(RENEWALS, |view| {
+                let mut renewals = view.model.holder.iter().filter_map(|holder| holder.renewed);
+                // A delayed put for an earlier lease may take the key over, but only a restore loses it without an event.
+                renewals.all(|at| {
+                    view.ghost.restored != Some(at) || view.ghost.at(at).iter().any(|it| it.key() == HELD_KEY)
+                })
+            }),
+            Property::<Self>::sometimes(SEES_DELETE, |view| {
+                view.model.watcher.iter().any(|it| it.has_seen_delete)
+            }),
+            Property::<Self>::sometimes(RELISTS, |view| {
+                view.model.watcher.iter().any(|it| it.refused.is_some() && it.cursor.is_some())
+            }),
+            Property::<Self>::sometimes(EXPIRES, |view| {
+                view.model.holder.iter().any(|it| it.renewed.is_some()) && view.state.status().leases == 0
+            }),
+        ]);
+        properties
+    }
+
+    fn sampled(rng: &mut Rng) -> (Self, Scope) {
+        let mut script = || -> Vec<_> {
+            let draw = |_| {
+                let key = [0, 1, 2][usize::try_from(rng.below(3)).unwrap_or(0)];
+                match rng.below(8) {
+                    0 => Write::Delete,
+                    1 => Write::Compact,
+                    2 | 3 => Write::Move(key),
+                    4 => Write::Swap(key),
+                    _ => Write::Put(key),
+                }
+            };
+            (0..10).map(draw).collect()
+        };
+        let clients = Self::new(&[&script(), &script()]).watched().with_holder(3, 12);
+        let scope = Scope::new(4).ticks(1).failures(1).duplicates(1).crashes(1).lag(3).restores(1);
+        (Self { is_limited: rng.below(3) == 0, ..clients }, scope)
+    }
+
+    fn is_settled(view: &View<'_, Self>) -> bool {
+        let is_current = |watcher: &Watcher| watcher.cursor == Some(view.state.revision().next());
+        view.state.status().leases == 0 && view.model.watcher.iter().all(is_current)
+    }
+}
