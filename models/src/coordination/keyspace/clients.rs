@@ -41,6 +41,8 @@ pub(super) enum Write {
 pub struct KeyspaceClients {
     is_busy: Vec<bool>,
     is_limited: bool,
+    /// In long runs the holder renews so long after its last request, and the watcher works in one of so many seconds.
+    pace: Option<Duration>,
     /// The remaining commands of each writer, the next one last.
     scripts: Vec<Vec<Write>>,
     known: Revision,
@@ -86,6 +88,15 @@ impl KeyspaceClients {
     /// The holder asks for a second lease only after a crash or a failed grant.
     pub(super) fn with_holder(self, grants: u8, renewals: u8) -> Self {
         Self { holder: Some(Holder { grants, renewals, ..Holder::default() }), ..self }
+    }
+
+    fn pauses(&self, client: usize, now: Time) -> bool {
+        let holding = self.holder.as_ref().and_then(|holder| holder.put.and(holder.lease));
+        self.pace.is_some_and(|pace| match client {
+            WATCHER => !now.since(Time::ZERO).as_secs().is_multiple_of(pace.as_secs()),
+            HOLDER => holding.is_some_and(|(_, until)| now.after(TTL) < until.after(pace)),
+            _ => false,
+        })
     }
 
     fn next_command(&self, client: usize) -> Option<Command> {
@@ -154,10 +165,10 @@ impl Model for KeyspaceClients {
     type Tag = Time;
     type Ghost = Record;
 
-    fn actions(&self, client: usize, _: Time) -> Vec<()> {
+    fn actions(&self, client: usize, now: Time) -> Vec<()> {
         let has_work =
             if client == WATCHER { self.watcher.is_some() } else { self.next_command(client).is_some() };
-        Vec::from_iter((has_work && !self.is_busy[client]).then_some(()))
+        Vec::from_iter((has_work && !self.is_busy[client] && !self.pauses(client, now)).then_some(()))
     }
 
     fn act(&mut self, (): (), cx: &mut Client<'_, Self>) {
@@ -271,9 +282,10 @@ impl Model for KeyspaceClients {
             };
             (0..10).map(draw).collect()
         };
-        let clients = Self::new(&[&script(), &script()]).watched().with_holder(3, 12);
+        let clients = Self::new(&[&script(), &script()]).watched().with_holder(3, 3);
         let scope = Scope::new(4).ticks(1).failures(1).duplicates(1).crashes(1).lag(3).restores(1);
-        (Self { is_limited: rng.below(3) == 0, ..clients }, scope)
+        let pace = Some(Duration::from_secs(1 + rng.below(4)));
+        (Self { is_limited: rng.below(3) == 0, pace, ..clients }, scope)
     }
 
     fn is_settled(view: &View<'_, Self>) -> bool {
