@@ -16,6 +16,7 @@ mod raft_starts;
 mod reductions;
 mod simulate;
 mod smoke;
+mod state_machine;
 mod tcc;
 mod three_phase;
 mod torn_records;
