@@ -1,0 +1,373 @@
+//! Fair distributed locks, semaphores and leader election, as one client of the keyspace.
+//!
+//! A [`Contender`] is granted a lease, and creates the key `NAME/LEASE` under it. The keys of one name form a queue, in the
+//! order of the revisions that created them. A contender holds once fewer keys than permits are older than its own. This is
+//! the layout of etcd's recipes, so `etcdctl lock NAME` waits in the same queue.
+//!
+//! - **Each acquisition has its own lease.** To release or cancel, the contender revokes it. So a delayed request cannot
+//!   create a key that nobody owns, and a lost revocation delays the successor by at most one TTL.
+//! - **Reads are local.** No older key can appear later. So a replica of any age that shows the own key at the front shows a
+//!   moment at which the contender held. The [`Holder`] decides whether it still does.
+//! - **A waiter watches only the keys just before its own.** A hand-over is one write, and wakes one waiter.
+//!
+//! ```
+//! use quorate::coordination::keyspace::Keyspace;
+//! use quorate::coordination::{Claim, Contender, Move, RecipeError, Standing};
+//! use quorate::{raft::Index, replicated::StateMachine, time::Time};
+//!
+//! let (mut keyspace, now) = (Keyspace::default(), Time::ZERO);
+//! let mut run = |contender: &mut Contender| loop {
+//!     match contender.poll(now) {
+//!         Move::Write(command) => contender.written(keyspace.apply(Index(1), command).map_err(RecipeError::Refused), now),
+//!         Move::Read(get) => contender.read(keyspace.range(&get).map_err(RecipeError::Refused), now),
+//!         _ => return contender.standing(now).clone(),
+//!     }
+//! };
+//! let (mut first, mut second) = (Contender::new(Claim::lock("a"))?, Contender::new(Claim::lock("a"))?);
+//! assert_eq!((run(&mut first), run(&mut second)), (Standing::Holding, Standing::Waiting));
+//! first.release();
+//! run(&mut first);
+//! second.changed();
+//! assert_eq!(run(&mut second), Standing::Holding);
+//! # Ok::<(), quorate::config::ConfigError>(())
+//! ```
+
+mod claim;
+mod error;
+
+use alloc::vec;
+use alloc::vec::Vec;
+
+use super::holder::{Duty, Holder};
+use super::keyspace::{
+    Command, Compare, Delete, Found, Get, KeyRange, KeyValue, KeyspaceError, LeaseId, Outcome, Put, Revision, Txn,
+};
+use crate::config::ConfigError;
+use crate::time::Time;
+
+pub use claim::Claim;
+pub(super) use claim::{children, prefix_of};
+pub use error::RecipeError;
+
+/// A waiter with more permits than this watches the whole queue, and not each key before its own.
+const MAX_WATCHED_KEYS: usize = 16;
+
+/// One acquisition of a [`Claim`], from the grant of its lease to the revocation.
+///
+/// A driver calls [`poll`](Self::poll) until it returns [`Move::Wait`], and again after each other call. It answers each
+/// write and each read once. It calls [`changed`](Self::changed) when a [watched](Self::watched) key has an event.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Contender {
+    claim: Claim,
+    standing: Standing,
+    attempt: Attempt,
+    pending: Option<Pending>,
+    /// The end of the pause after a failure.
+    not_before: Time,
+    has_held: bool,
+    is_released: bool,
+}
+
+/// Everything that belongs to one lease.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct Attempt {
+    lease: Option<LeaseId>,
+    /// `None` if the lease is the caller's.
+    holder: Option<Holder>,
+    /// The creation revision of the own key.
+    place: Option<Revision>,
+    /// Whether this attempt created the key. A key under the caller's lease may exist already.
+    is_creator: bool,
+    /// The own key, as the latest read that showed it at the front.
+    entry: Option<KeyValue>,
+    /// The value of the latest write.
+    value: Vec<u8>,
+    watch: Option<(Vec<KeyRange>, Revision)>,
+    is_over: bool,
+    /// The result of the clean-up.
+    left: Option<Result<(), RecipeError>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Pending {
+    Grant { sent: Time },
+    Enter,
+    Look,
+    Update,
+    Leave,
+}
+
+/// The progress of a [`Contender`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Standing {
+    /// It has not held yet.
+    Waiting,
+    /// It holds the lock, a permit, or the leadership. An instance is registered.
+    Holding,
+    /// It has lost its place for this reason, and starts again under a new lease. A lock that was held never does.
+    Retrying(RecipeError),
+    /// It has ended for this reason. This is final.
+    Ended(RecipeError),
+}
+
+/// What the driver of a [`Contender`] must do next.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[allow(clippy::exhaustive_enums, reason = "a driver must handle every variant")]
+pub enum Move {
+    /// Apply this command at most once, and pass the result to [`Contender::written`].
+    Write(Command),
+    /// Read at any replica, and pass the result to [`Contender::read`].
+    Read(Get),
+    /// Renew this lease, and pass an answer to [`Contender::renewed`], with the time of this poll. Ignore a failure.
+    Renew(LeaseId),
+    /// Poll again after the next input, or at this time.
+    Wait(Option<Time>),
+    /// The release is complete. After an error, the key remains until its lease expires.
+    Done(Result<(), RecipeError>),
+}
+
+/// The interface to the application.
+impl Contender {
+    /// A contender that has not sent anything yet.
+    ///
+    /// # Errors
+    /// A field of `claim` is invalid.
+    pub fn new(claim: Claim) -> Result<Self, ConfigError> {
+        claim.validate()?;
+        Ok(Self {
+            attempt: Attempt { lease: claim.lease, ..Attempt::default() },
+            claim,
+            standing: Standing::Waiting,
+            pending: None,
+            not_before: Time::ZERO,
+            has_held: false,
+            is_released: false,
+        })
+    }
+
+    /// The progress at `now`. This is the check of validity.
+    pub fn standing(&mut self, now: Time) -> &Standing {
+        if self.attempt.holder.as_mut().is_some_and(|holder| !holder.is_valid(now)) {
+            self.fail(RecipeError::LeaseLost);
+        }
+        &self.standing
+    }
+
+    /// The own key, once the contender has held. Its creation revision is the fencing token.
+    #[must_use]
+    pub const fn entry(&self) -> Option<&KeyValue> {
+        self.attempt.entry.as_ref()
+    }
+
+    /// The time before which the own lease does not expire.
+    #[must_use]
+    pub fn deadline(&self) -> Option<Time> {
+        self.attempt.holder.as_ref().map(Holder::deadline)
+    }
+
+    /// Replaces the value of the own key. If the write fails, the attempt ends, so a delayed write never replaces a later one.
+    pub fn set_value(&mut self, value: Vec<u8>) {
+        self.claim.value = value;
+    }
+
+    /// Whether the keyspace has confirmed the latest value.
+    #[must_use]
+    pub fn is_published(&self) -> bool {
+        self.standing == Standing::Holding
+            && self.attempt.value == self.claim.value
+            && self.pending != Some(Pending::Update)
+    }
+
+    /// Releases or cancels. Validity and renewals end at once. Continue to poll until [`Move::Done`].
+    pub fn release(&mut self) {
+        self.is_released = true;
+        self.attempt.is_over = true;
+        if !matches!(self.standing, Standing::Ended(_)) {
+            self.standing = Standing::Ended(RecipeError::Released);
+        }
+    }
+
+    /// As [`release`](Self::release), but a key under the caller's lease remains.
+    pub fn detach(&mut self) {
+        self.attempt.is_creator = false;
+        self.release();
+    }
+}
+
+/// The interface to the driver.
+impl Contender {
+    /// The next move.
+    pub fn poll(&mut self, now: Time) -> Move {
+        let mut wake_at = None;
+        if let Attempt { lease: Some(lease), holder: Some(holder), is_over: false, .. } = &mut self.attempt {
+            match holder.poll(now) {
+                Duty::Renew => return Move::Renew(*lease),
+                Duty::Sleep(until) => wake_at = Some(until),
+                Duty::Lost => self.fail(RecipeError::LeaseLost),
+            }
+        }
+        if self.pending.is_some() {
+            return Move::Wait(wake_at);
+        }
+        if now < self.not_before {
+            return Move::Wait(Some(wake_at.map_or(self.not_before, |at| at.min(self.not_before))));
+        }
+        if self.attempt.is_over { self.leave(now) } else { self.proceed(now).unwrap_or(Move::Wait(wake_at)) }
+    }
+
+    /// The keys to watch, and the first revision of interest.
+    #[must_use]
+    pub fn watched(&self) -> Option<(&[KeyRange], Revision)> {
+        let (keys, from) = self.attempt.watch.as_ref().filter(|_| !self.attempt.is_over)?;
+        Some((keys, *from))
+    }
+
+    /// Reports an event of a watched key, or that the watch has failed. A needless call costs one read.
+    pub fn changed(&mut self) {
+        self.attempt.watch = None;
+    }
+
+    /// Reports the result of [`Move::Write`].
+    pub fn written(&mut self, result: Result<Outcome, RecipeError>, now: Time) {
+        let attempt = &mut self.attempt;
+        match (self.pending.take_if(|pending| *pending != Pending::Look), result) {
+            (None, _) => {}
+            (Some(Pending::Leave), Ok(_) | Err(RecipeError::Refused(KeyspaceError::LeaseNotFound(_)))) => {
+                attempt.left = Some(Ok(()));
+            }
+            // The caller renews its lease, so only a deletion frees the lock.
+            (Some(Pending::Leave), Err(RecipeError::Unavailable(_))) if attempt.holder.is_none() => self.pause(now),
+            (Some(Pending::Leave), Err(error)) => attempt.left = Some(Err(error)),
+            (Some(Pending::Grant { sent }), Ok(Outcome::Granted(granted))) => {
+                (attempt.lease, attempt.holder) = (Some(granted.id), Some(Holder::new(self.claim.terms, sent)));
+            }
+            (Some(Pending::Enter), Ok(Outcome::Stored(stored))) => {
+                attempt.is_creator = stored.previous.is_none();
+                attempt.place = Some(stored.previous.map_or(stored.revision, |old| old.create_revision()));
+            }
+            (Some(Pending::Update), Ok(Outcome::Txn(outcome))) if outcome.succeeded => {}
+            (_, Err(RecipeError::Refused(KeyspaceError::LeaseNotFound(_)))) if attempt.holder.is_some() => {
+                self.fail(RecipeError::LeaseLost);
+            }
+            (_, result) => self.fail(result.err().unwrap_or(RecipeError::KeyLost)),
+        }
+    }
+
+    /// Reports the result of [`Move::Read`].
+    pub fn read(&mut self, result: Result<Found, RecipeError>, now: Time) {
+        if self.pending.take_if(|pending| *pending == Pending::Look).is_none() {
+            return;
+        }
+        match (result, &self.attempt) {
+            (Ok(found), &Attempt { lease: Some(lease), place: Some(place), is_over: false, .. }) => {
+                self.look(&found, lease, place).unwrap_or_else(|reason| self.fail(reason));
+            }
+            (Ok(_), _) => {}
+            (Err(_), _) => self.pause(now),
+        }
+    }
+
+    /// Reports the answer to the [`Move::Renew`] that was polled at `sent`.
+    pub fn renewed(&mut self, lease: LeaseId, sent: Time, is_alive: bool, now: Time) {
+        match &mut self.attempt.holder {
+            _ if self.attempt.lease != Some(lease) => {}
+            Some(holder) if is_alive => holder.renewed(sent, now),
+            _ => self.fail(RecipeError::LeaseLost),
+        }
+    }
+
+    fn proceed(&mut self, now: Time) -> Option<Move> {
+        let Self { claim, attempt, .. } = self;
+        let put = |lease| Put::new(claim.key(lease), claim.value.clone()).lease(lease);
+        let (pending, next) = match (attempt.lease, attempt.place) {
+            (None, _) => (Pending::Grant { sent: now }, Move::Write(Command::Grant { id: None, ttl: claim.terms.ttl })),
+            (Some(lease), None) => (Pending::Enter, Move::Write(Command::Put(put(lease).with_previous()))),
+            (Some(lease), Some(place)) if attempt.value != claim.value => {
+                let update = Txn::new().when(Compare::created_at(claim.key(lease), place)).then(put(lease));
+                (Pending::Update, Move::Write(Command::Txn(update)))
+            }
+            _ if attempt.watch.is_some() => return None,
+            (Some(lease), Some(place)) => {
+                let is_queued = claim.permits.is_some() && attempt.entry.is_none();
+                let get = if is_queued { Get::prefix(claim.prefix.clone()) } else { Get::new(claim.key(lease)) };
+                (Pending::Look, Move::Read(get.max_create(place)))
+            }
+        };
+        attempt.value.clone_from(&claim.value);
+        self.pending = Some(pending);
+        Some(next)
+    }
+
+    /// Finds the own key and the older ones in one read, and chooses the keys to watch.
+    fn look(&mut self, found: &Found, lease: LeaseId, place: Revision) -> Result<(), RecipeError> {
+        let Self { claim, attempt, .. } = self;
+        let key = claim.key(lease);
+        if found.revision < place {
+            // The replica lags. The creation of the own key is the event to wait for.
+            attempt.watch = Some((vec![KeyRange::key(key)], place));
+            return Ok(());
+        }
+        // A key without a lease would block for ever. It is data that shares the prefix, and no contender.
+        let queue = || children(&claim.prefix, &found.entries).filter(|entry| entry.lease().is_some());
+        let own = queue().find(|entry| entry.key() == key && entry.create_revision() == place);
+        let own = own.ok_or(RecipeError::KeyLost)?;
+        let mut older: Vec<_> = queue().filter(|entry| entry.create_revision() < place).collect();
+        older.iter().try_for_each(|entry| claim.check_permits(entry.key()))?;
+        let permits = claim.permits.map_or(usize::MAX, |permits| permits as usize);
+        let keys = if older.len() < permits {
+            attempt.entry = Some(own.clone());
+            (self.standing, self.has_held) = (Standing::Holding, true);
+            vec![KeyRange::key(key)]
+        } else if !claim.waits {
+            return Err(RecipeError::Busy);
+        } else if permits > MAX_WATCHED_KEYS {
+            vec![KeyRange::prefix(claim.prefix.clone())]
+        } else {
+            // While all of these exist, no permit is free, whatever happens further ahead.
+            older.sort_unstable_by_key(|entry| entry.create_revision());
+            older.iter().rev().take(permits).map(|entry| KeyRange::key(entry.key())).collect()
+        };
+        attempt.watch = Some((keys, found.revision.next()));
+        Ok(())
+    }
+
+    /// Removes the key of an attempt that is over, and then finishes or starts again.
+    fn leave(&mut self, now: Time) -> Move {
+        // After a loss the application has time until the deadline. A revocation would admit the successor before that.
+        if !self.is_released && matches!(self.standing, Standing::Ended(_)) {
+            return Move::Wait(None);
+        }
+        let command = match self.attempt {
+            Attempt { left: None, lease: Some(lease), holder: Some(_), .. } => Command::Revoke(lease),
+            Attempt { left: None, lease: Some(lease), place: Some(place), is_creator: true, .. } => {
+                // A later call with the same lease has written the key again, and relies on it.
+                let key = self.claim.key(lease);
+                Command::Txn(Txn::new().when(Compare::modified_at(key.clone(), place)).then(Delete::new(key)))
+            }
+            _ if self.is_released => return Move::Done(self.attempt.left.clone().unwrap_or(Ok(()))),
+            _ => {
+                self.attempt = Attempt::default();
+                self.pause(now);
+                return Move::Wait(Some(self.not_before));
+            }
+        };
+        self.pending = Some(Pending::Leave);
+        Move::Write(command)
+    }
+
+    /// Ends the attempt. A waiter starts again after a loss. An instance that has been registered does so after any failure.
+    fn fail(&mut self, reason: RecipeError) {
+        if core::mem::replace(&mut self.attempt.is_over, true) {
+            return;
+        }
+        let is_loss = matches!(reason, RecipeError::LeaseLost | RecipeError::KeyLost);
+        let retries = if self.has_held { self.claim.permits.is_none() } else { is_loss };
+        self.standing =
+            if retries && self.claim.lease.is_none() { Standing::Retrying(reason) } else { Standing::Ended(reason) };
+    }
+
+    fn pause(&mut self, now: Time) {
+        self.not_before = now.after((self.claim.terms.ttl / 10).min(core::time::Duration::from_millis(250)));
+    }
+}

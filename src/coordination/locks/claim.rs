@@ -1,0 +1,86 @@
+//! What a contender asks for, and the layout of its keys.
+
+use alloc::format;
+use alloc::vec::Vec;
+
+use super::RecipeError;
+use crate::config::{ConfigError, require};
+use crate::coordination::LeaseTerms;
+use crate::coordination::keyspace::{KeyValue, LeaseId};
+
+/// A request for a lock, a permit of a semaphore, a leadership, or an entry in the registry.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Claim {
+    /// The terms of its lease.
+    pub terms: LeaseTerms,
+    /// Whether it waits, as by default, or ends with [`RecipeError::Busy`].
+    pub waits: bool,
+    /// A lease that the caller renews, in place of a lease of its own. Contenders with one lease share one key, so they do
+    /// not exclude each other. If the creation of the key has an unknown outcome, the key may remain until the lease ends.
+    pub lease: Option<LeaseId>,
+    pub(super) prefix: Vec<u8>,
+    pub(super) value: Vec<u8>,
+    /// `None` for an instance in the registry, which waits for nobody.
+    pub(super) permits: Option<u32>,
+}
+
+impl Claim {
+    /// An exclusive lock. `a` and `a/b` are independent locks.
+    #[must_use]
+    pub fn lock(name: impl AsRef<[u8]>) -> Self {
+        Self::semaphore(name, 1)
+    }
+
+    /// One of `permits` permits. All contenders for the name must pass the same number.
+    #[must_use]
+    pub fn semaphore(name: impl AsRef<[u8]>, permits: u32) -> Self {
+        Self::new(prefix_of(name.as_ref()), Vec::new(), Some(permits))
+    }
+
+    /// A leadership: a lock whose key shows `value` to observers.
+    #[must_use]
+    pub fn campaign(name: impl AsRef<[u8]>, value: impl Into<Vec<u8>>) -> Self {
+        Self::new(prefix_of(name.as_ref()), value.into(), Some(1))
+    }
+
+    pub(in crate::coordination) fn new(prefix: Vec<u8>, value: Vec<u8>, permits: Option<u32>) -> Self {
+        Self { terms: LeaseTerms::default(), waits: true, lease: None, prefix, value, permits }
+    }
+
+    pub(super) fn validate(&self) -> Result<(), ConfigError> {
+        require!(self.prefix != b"/", "name", "is empty: name the lock or the election");
+        require!(self.permits != Some(0), "permits", "is 0: nobody could ever hold one");
+        self.terms.validate()
+    }
+
+    /// `NAME/LEASE`, with the lease in hexadecimal. A semaphore appends `.PERMITS`.
+    pub(super) fn key(&self, lease: LeaseId) -> Vec<u8> {
+        let last = match self.permits {
+            Some(permits @ 2..) => format!("{:x}.{permits}", lease.0),
+            _ => format!("{:x}", lease.0),
+        };
+        [&self.prefix, last.as_bytes()].concat()
+    }
+
+    /// Checks that the contender with the key `other` has the same number of permits.
+    pub(super) fn check_permits(&self, other: &[u8]) -> Result<(), RecipeError> {
+        let suffix = other.get(self.prefix.len()..).and_then(|last| last.split(|byte| *byte == b'.').nth(1));
+        let theirs = suffix.and_then(|digits| core::str::from_utf8(digits).ok()?.parse().ok()).unwrap_or(1);
+        match self.permits {
+            Some(ours) if ours != theirs => Err(RecipeError::PermitsDiffer { ours, theirs }),
+            _ => Ok(()),
+        }
+    }
+}
+
+pub(in crate::coordination) fn prefix_of(name: &[u8]) -> Vec<u8> {
+    [name, b"/"].concat()
+}
+
+/// The entries directly below `prefix`. Deeper ones belong to other names.
+pub(in crate::coordination) fn children<'a>(
+    prefix: &'a [u8],
+    entries: impl IntoIterator<Item = &'a KeyValue>,
+) -> impl Iterator<Item = &'a KeyValue> {
+    entries.into_iter().filter(move |entry| entry.key().strip_prefix(prefix).is_some_and(|last| !last.contains(&b'/')))
+}

@@ -1,0 +1,198 @@
+//! Locks, semaphores and leader election on a running node.
+
+use core::time::Duration;
+
+use super::holder::Tenure;
+use super::{KeyspaceCall, KeyspaceNode};
+use crate::coordination::keyspace::{Compare, KeyValue, LeaseId};
+use crate::coordination::{Claim, Contender, FencingToken, LeaseTerms, RecipeError};
+
+/// Locks, semaphores and elections. Contenders are served in the order of their arrival. No lock is reentrant.
+impl KeyspaceNode {
+    /// Acquires an exclusive lock. Its keys are `NAME/LEASE`: store nothing else with a lease there. Deleting the holder's key
+    /// ends its guard, but the successor may start before the holder has noticed.
+    ///
+    /// ```no_run
+    /// # async fn run(node: quorate::driver::coordination::KeyspaceNode) -> Result<(), Box<dyn std::error::Error>> {
+    /// let guard = node.lock("reports").await?;
+    /// println!("send {} with each write", guard.token());
+    /// guard.release().await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn lock(&self, name: impl AsRef<[u8]>) -> Acquire {
+        self.acquire(Claim::lock(name))
+    }
+
+    /// Acquires a lock if nobody holds it or waits for it.
+    pub fn try_lock(&self, name: impl AsRef<[u8]>) -> KeyspaceCall<Option<LockGuard>, RecipeError> {
+        self.lock(name).if_free()
+    }
+
+    /// Acquires one of `permits` permits. A contender that finds another number gets [`RecipeError::PermitsDiffer`].
+    pub fn semaphore(&self, name: impl AsRef<[u8]>, permits: u32) -> Acquire {
+        self.acquire(Claim::semaphore(name, permits))
+    }
+
+    /// Becomes the leader of an election. [Observers](Self::observe) see `value`, such as an address.
+    pub fn campaign(&self, name: impl AsRef<[u8]>, value: impl Into<Vec<u8>>) -> Acquire {
+        self.acquire(Claim::campaign(name, value))
+    }
+
+    /// Waits for a lock or a leadership under a [lease of the caller](Claim::lease), as a server does for a remote client.
+    /// Returns the key, which holds until it is deleted or the lease ends. Dropping the call deletes a key that it created.
+    pub fn enqueue(
+        &self,
+        name: impl AsRef<[u8]>,
+        lease: LeaseId,
+        value: impl Into<Vec<u8>>,
+    ) -> KeyspaceCall<KeyValue, RecipeError> {
+        let mut acquire = self.campaign(name, value);
+        acquire.claim.lease = Some(lease);
+        KeyspaceCall::new(async move {
+            let LockGuard { tenure, entry } = acquire.await?;
+            tenure.change(Contender::detach);
+            Ok(entry)
+        })
+    }
+
+    fn acquire(&self, claim: Claim) -> Acquire {
+        Acquire { node: self.clone(), claim, timeout: None }
+    }
+}
+
+/// A request for a [`LockGuard`]: `.await` it, or block with [`.wait()`](Self::wait). Dropping its future leaves the queue.
+///
+/// A waiter that loses its lease queues again at the end. It fails if the cluster does not answer its requests.
+#[derive(Debug)]
+#[must_use = "nothing is acquired before `.await` or `.wait()`"]
+pub struct Acquire {
+    node: KeyspaceNode,
+    claim: Claim,
+    timeout: Option<Duration>,
+}
+
+impl Acquire {
+    /// Sets the time for which a dead holder blocks the others; 10 s by default. It should cover several elections.
+    pub fn ttl(self, ttl: Duration) -> Self {
+        self.terms(LeaseTerms::new(ttl))
+    }
+
+    /// Sets the TTL and the clock error.
+    pub const fn terms(mut self, terms: LeaseTerms) -> Self {
+        self.claim.terms = terms;
+        self
+    }
+
+    /// Fails with [`RecipeError::TimedOut`] after this time.
+    pub const fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = Some(timeout);
+        self
+    }
+
+    /// Returns `None` in place of waiting for others.
+    pub fn if_free(mut self) -> KeyspaceCall<Option<LockGuard>, RecipeError> {
+        self.claim.waits = false;
+        KeyspaceCall::new(async move {
+            match self.await {
+                Err(RecipeError::Busy) => Ok(None),
+                result => result.map(Some),
+            }
+        })
+    }
+
+    /// Blocks until the lock is acquired. In asynchronous code use `.await`.
+    ///
+    /// # Errors
+    /// [`RecipeError`]. The contender then leaves the queue.
+    pub fn wait(self) -> Result<LockGuard, RecipeError> {
+        self.into_future().wait()
+    }
+}
+
+impl IntoFuture for Acquire {
+    type Output = Result<LockGuard, RecipeError>;
+    type IntoFuture = KeyspaceCall<LockGuard, RecipeError>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        let Self { node, claim, timeout } = self;
+        KeyspaceCall::new(async move {
+            let tenure = Tenure::start(node.clone(), claim)?;
+            let held = tenure.until(|state, now| match state.verdict(now)? {
+                Ok(()) => state.contender.entry().cloned().map(Ok),
+                Err(reason) => Some(Err(reason)),
+            });
+            let result = match timeout {
+                Some(timeout) => node.timeout(timeout, held).await.unwrap_or(Err(RecipeError::TimedOut)),
+                None => held.await,
+            };
+            if result == Err(RecipeError::Busy) {
+                // Otherwise the caller's next try could find this key, and fail although the lock is free.
+                return tenure.release().await.and(Err(RecipeError::Busy));
+            }
+            result.map(|entry| LockGuard { tenure, entry })
+        })
+    }
+}
+
+/// A lock, a permit or a leadership. The node renews it. Dropping it releases it without blocking; if the node stops first,
+/// it is free after its TTL.
+///
+/// A process can pause just after a check of [`is_valid`](Self::is_valid), and the clock of a suspended machine may stand
+/// still. Only a resource that checks the [`token`](Self::token) is safe from such a holder.
+#[derive(Debug)]
+#[must_use = "dropping the guard releases the lock"]
+pub struct LockGuard {
+    tenure: Tenure,
+    entry: KeyValue,
+}
+
+impl LockGuard {
+    /// The token for a [`Fence`](crate::coordination::Fence). The permits of a semaphore cannot be fenced.
+    #[must_use]
+    pub fn token(&self) -> FencingToken {
+        FencingToken(self.entry.create_revision().0)
+    }
+
+    /// The key of this holder.
+    #[must_use]
+    pub fn key(&self) -> &[u8] {
+        self.entry.key()
+    }
+
+    /// The condition that fences a transaction on the keyspace itself: `Txn::new().when(guard.held())`.
+    #[must_use]
+    pub fn held(&self) -> Compare {
+        Compare::created_at(self.key(), self.entry.create_revision())
+    }
+
+    /// Whether the lock is still held, by this node's clock. Once false, it stays false.
+    #[must_use]
+    pub fn is_valid(&self) -> bool {
+        self.tenure.inspect(|state, now| state.verdict(now) == Some(Ok(())))
+    }
+
+    /// The time for which the lock is held even without another renewal; zero once it is not valid.
+    #[must_use]
+    pub fn remaining(&self) -> Duration {
+        self.tenure.inspect(|state, now| {
+            let deadline = state.contender.deadline().filter(|_| state.verdict(now) == Some(Ok(())));
+            deadline.map_or(Duration::ZERO, |deadline| deadline.since(now))
+        })
+    }
+
+    /// Waits until the guard is not valid, and returns the reason. If renewals fail, that is about a tenth of the TTL before
+    /// the lease can expire.
+    pub fn lost(&self) -> KeyspaceCall<core::convert::Infallible, RecipeError> {
+        self.tenure.until(|state, now| state.verdict(now)?.err().map(Err))
+    }
+
+    /// Replaces the value that observers see. The write starts at once. If it fails, the guard ends.
+    pub fn proclaim(&self, value: impl Into<Vec<u8>>) -> KeyspaceCall<(), RecipeError> {
+        self.tenure.publish(value.into())
+    }
+
+    /// Releases the lock at once. The call waits until the keyspace has deleted the key.
+    pub fn release(self) -> KeyspaceCall<(), RecipeError> {
+        self.tenure.release()
+    }
+}

@@ -1,0 +1,239 @@
+//! The service registry, observers of elections, and typed configuration on a running node.
+
+use core::marker::PhantomData;
+use core::time::Duration;
+use std::sync::Mutex;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::holder::Tenure;
+use super::{CoordinationError, KeyspaceCall, KeyspaceNode, Watch};
+use crate::config::ConfigError;
+use crate::coordination::keyspace::{KeyValue, KeyspaceError, Revision};
+use crate::coordination::{Claim, Instance, LeaseTerms, Mirror, RecipeError, Roster};
+use crate::driver::lock;
+use crate::driver::monitor::{block_for, block_on};
+use crate::wire::Encoding;
+
+/// The registry, observers and configuration.
+impl KeyspaceNode {
+    /// Registers an instance with a TTL of 10 s. The call ends once clients can find it.
+    pub fn register(&self, service: &str, instance: Instance) -> KeyspaceCall<Registration, RecipeError> {
+        self.register_with(service, instance, LeaseTerms::default())
+    }
+
+    /// As [`register`](Self::register), with the time for which a dead instance stays listed.
+    pub fn register_with(
+        &self,
+        service: &str,
+        instance: Instance,
+        terms: LeaseTerms,
+    ) -> KeyspaceCall<Registration, RecipeError> {
+        let (node, claim) = (self.clone(), Claim::registration(service, &instance));
+        KeyspaceCall::new(async move {
+            let mut claim = claim?;
+            claim.terms = terms;
+            let tenure = Tenure::start(node, claim)?;
+            tenure.until(|state, now| state.verdict(now)).await?;
+            Ok(Registration { tenure, instance: Mutex::new(instance) })
+        })
+    }
+
+    /// Follows the instances of a service. With the feature `routing`, they feed a balancer:
+    ///
+    #[cfg_attr(feature = "routing", doc = "```no_run")]
+    #[cfg_attr(not(feature = "routing"), doc = "```ignore")]
+    /// # use quorate::driver::{coordination::KeyspaceNode, routing::SharedBalancer};
+    /// # async fn run(node: KeyspaceNode, balancer: SharedBalancer<String>) -> Result<(), Box<dyn std::error::Error>> {
+    /// let mut shop = node.discover("shop");
+    /// loop {
+    ///     let roster = shop.next().await?;
+    ///     balancer.update(roster.healthy().map(|instance| (instance.endpoint(), instance.address.clone())))?;
+    /// }
+    /// # }
+    /// ```
+    pub fn discover(&self, service: &str) -> Observer<Roster> {
+        Observer::new(self, Mirror::of_service(service), all, |mirror| Ok(Roster::new(mirror)))
+    }
+
+    /// Follows the leader of an election, or the holder of a lock: its key, with the value of its campaign.
+    pub fn observe(&self, name: impl AsRef<[u8]>) -> Observer<Option<KeyValue>> {
+        let leader = |mirror: &Mirror| mirror.leader().cloned().into_iter().collect();
+        Observer::new(self, Mirror::of_election(name), leader, |mirror| Ok(mirror.leader().cloned()))
+    }
+
+    /// The configuration value of type `T` under `key`.
+    pub fn setting<T>(&self, key: impl AsRef<[u8]>) -> Setting<T> {
+        Setting { node: self.clone(), key: key.as_ref().to_vec(), encoding: Encoding::default(), of: PhantomData }
+    }
+}
+
+/// A registered instance. The node renews it, and registers it again after any loss. Dropping this deregisters it.
+#[derive(Debug)]
+#[must_use = "dropping the registration removes the instance"]
+pub struct Registration {
+    tenure: Tenure,
+    instance: Mutex<Instance>,
+}
+
+impl Registration {
+    /// Changes the instance. The write starts at once. After an error other than [`RecipeError::Invalid`], the node continues to
+    /// register the changed instance.
+    pub fn update(&self, change: impl FnOnce(&mut Instance)) -> KeyspaceCall<(), RecipeError> {
+        let mut current = lock(&self.instance);
+        let mut changed = current.clone();
+        change(&mut changed);
+        match changed.to_text() {
+            Ok(text) => {
+                *current = changed;
+                self.tenure.publish(text.into_bytes())
+            }
+            Err(error) => KeyspaceCall::new(async { Err(error.into()) }),
+        }
+    }
+
+    /// Reports whether the instance accepts requests.
+    pub fn set_healthy(&self, is_healthy: bool) -> KeyspaceCall<(), RecipeError> {
+        self.update(|instance| instance.is_healthy = is_healthy)
+    }
+
+    /// Checks that the instance is registered now.
+    ///
+    /// # Errors
+    /// The latest failure, while the node registers the instance again.
+    pub fn check(&self) -> Result<(), RecipeError> {
+        self.tenure.inspect(|state, now| state.trouble(now)).map_or(Ok(()), Err)
+    }
+
+    /// Removes the instance at once. The call waits until the keyspace has deleted it.
+    pub fn deregister(self) -> KeyspaceCall<(), RecipeError> {
+        self.tenure.release()
+    }
+}
+
+/// Follows a value in the keyspace. It never returns an older value than before, and may skip values that were soon replaced.
+///
+/// The first value is linearizable. Later ones come from this node's replica, so none arrives while that is cut off.
+#[derive(Debug)]
+#[must_use = "an observer reads nothing before `next` or `wait`"]
+pub struct Observer<T> {
+    feed: Feed,
+    decode: fn(&Mirror) -> Result<T, RecipeError>,
+}
+
+impl<T> Observer<T> {
+    fn new(
+        node: &KeyspaceNode,
+        mirror: Mirror,
+        select: fn(&Mirror) -> Vec<KeyValue>,
+        decode: fn(&Mirror) -> Result<T, RecipeError>,
+    ) -> Self {
+        Self { feed: Feed { node: node.clone(), mirror, watch: None, select, returned: None }, decode }
+    }
+
+    /// The current value at the first call, and then the next change. Dropping the future loses nothing.
+    ///
+    /// # Errors
+    /// The cluster does not answer, the node has stopped, or the value is unreadable. The observer remains usable.
+    pub async fn next(&mut self) -> Result<T, RecipeError> {
+        self.feed.advance().await?;
+        (self.decode)(&self.feed.mirror)
+    }
+
+    /// As [`next`](Self::next), but blocks.
+    ///
+    /// # Errors
+    /// As `next`.
+    pub fn wait(&mut self) -> Result<T, RecipeError> {
+        block_on(self.next())
+    }
+
+    /// As [`wait`](Self::wait); `None` after `timeout`.
+    pub fn wait_timeout(&mut self, timeout: Duration) -> Option<Result<T, RecipeError>> {
+        block_for(timeout, self.next())
+    }
+
+    /// The revision at which the latest value was current.
+    #[must_use]
+    pub const fn revision(&self) -> Revision {
+        self.feed.mirror.revision()
+    }
+}
+
+#[derive(Debug)]
+struct Feed {
+    node: KeyspaceNode,
+    mirror: Mirror,
+    watch: Option<Watch>,
+    /// The entries on which the value depends.
+    select: fn(&Mirror) -> Vec<KeyValue>,
+    returned: Option<Vec<KeyValue>>,
+}
+
+impl Feed {
+    async fn advance(&mut self) -> Result<(), RecipeError> {
+        loop {
+            if let Some((keys, from)) = self.mirror.cursor() {
+                match self.watch.get_or_insert_with(|| self.node.watch_from(keys.clone(), from)).next().await {
+                    Ok(page) => self.mirror.apply(&page),
+                    Err(CoordinationError::Refused(KeyspaceError::Compacted { .. })) => self.mirror.compacted(),
+                    Err(error) => return Err(error.into()),
+                }
+            } else {
+                self.watch = None;
+                self.mirror.listed(&self.node.range(self.mirror.list()).await?);
+            }
+            let selected = Some((self.select)(&self.mirror));
+            if selected != self.returned {
+                self.returned = selected;
+                return Ok(());
+            }
+        }
+    }
+}
+
+fn all(mirror: &Mirror) -> Vec<KeyValue> {
+    mirror.entries().cloned().collect()
+}
+
+/// A typed configuration value. It is `None` while its key does not exist.
+#[derive(Clone, Debug)]
+#[must_use = "a setting is only a handle"]
+pub struct Setting<T> {
+    node: KeyspaceNode,
+    key: Vec<u8>,
+    encoding: Encoding,
+    of: PhantomData<fn() -> T>,
+}
+
+impl<T: Serialize + DeserializeOwned + Send + 'static> Setting<T> {
+    /// Sets the encoding for writes; readers accept each. Choose the self-describing one for a type that will change.
+    pub const fn encoding(mut self, encoding: Encoding) -> Self {
+        self.encoding = encoding;
+        self
+    }
+
+    /// Stores a value, unless it would not read back as written.
+    pub fn set(&self, value: &T) -> KeyspaceCall<Revision, RecipeError> {
+        let invalid = |error| ConfigError { field: "value", problem: format!("cannot be stored: {error}") };
+        let put = self.encoding.encode(value).map_err(invalid).map(|bytes| self.node.put(self.key.clone(), bytes));
+        KeyspaceCall::new(async move { Ok(put?.await?) })
+    }
+
+    /// Reads the value, linearizably.
+    pub fn get(&self) -> KeyspaceCall<Option<T>, RecipeError> {
+        let mut observer = self.watch();
+        KeyspaceCall::new(async move { observer.next().await })
+    }
+
+    /// Follows the value.
+    pub fn watch(&self) -> Observer<Option<T>> {
+        Observer::new(&self.node, Mirror::of_key(&self.key), all, |mirror| {
+            let Some(entry) = mirror.entries().next() else { return Ok(None) };
+            Encoding::decode(entry.value())
+                .map(Some)
+                .map_err(|error| RecipeError::Unreadable { key: entry.key().to_vec(), problem: error.to_string() })
+        })
+    }
+}
