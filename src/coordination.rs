@@ -1,12 +1,14 @@
-//! Coordination: a replicated keyspace, and the recipes on it.
-
-mod fence;
-mod holder;
-
-pub use fence::{Fence, FencingToken, StaleToken};
-pub use holder::{Duty, Holder, LeaseTerms};
 //! Coordination: a replicated [`keyspace`] with leases and watches, and the recipes on it.
 //!
 //! Everything here is pure. `driver::coordination` has the node that applications use, and `docs/coordination.md` is the guide.
 
+mod fence;
+mod holder;
 pub mod keyspace;
+pub mod locks;
+pub mod registry;
+
+pub use fence::{Fence, FencingToken, StaleToken};
+pub use holder::{Duty, Holder, LeaseTerms};
+pub use locks::RecipeError;
+pub use registry::{Instance, Roster};

@@ -1,1 +1,4 @@
 //! The checks of the keyspace and of its recipes.
+
+#[cfg(feature = "locks")]
+pub mod locks;

@@ -58,6 +58,8 @@ pub mod three_phase;
 
 use quorate_check::cli::Registry;
 
+#[cfg(feature = "locks")]
+pub use coordination::locks;
 #[cfg(feature = "routing")]
 pub use routing::{balancer, flights, health};
 
@@ -101,6 +103,8 @@ pub fn registry() -> Registry {
         health::protocol().cross_checked("ceiling"),
         #[cfg(feature = "flights")]
         flights::protocol().cross_checked("hand-over"),
+        #[cfg(feature = "locks")]
+        locks::protocol().cross_checked("renewals"),
     ]);
     Registry { test_path: "quorate_models::{}::protocol()", ..Registry::new("cargo verify", protocols) }
 }

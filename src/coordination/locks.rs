@@ -12,7 +12,7 @@
 //!
 //! ```
 //! use quorate::coordination::keyspace::Keyspace;
-//! use quorate::coordination::{Claim, Contender, Move, RecipeError, Standing};
+//! use quorate::coordination::locks::{Claim, Contender, Move, RecipeError, Standing};
 //! use quorate::{raft::Index, replicated::StateMachine, time::Time};
 //!
 //! let (mut keyspace, now) = (Keyspace::default(), Time::ZERO);
@@ -310,7 +310,7 @@ impl Contender {
         }
         // A key without a lease would block for ever. It is data that shares the prefix, and no contender.
         let queue = || children(&claim.prefix, &found.entries).filter(|entry| entry.lease().is_some());
-        let own = queue().find(|entry| entry.key() == key && entry.create_revision() == place);
+        let own = queue().find(|entry| (entry.key(), entry.create_revision(), entry.lease()) == (&key, place, Some(lease)));
         let own = own.ok_or(RecipeError::KeyLost)?;
         let mut older: Vec<_> = queue().filter(|entry| entry.create_revision() < place).collect();
         older.iter().try_for_each(|entry| claim.check_permits(entry.key()))?;

@@ -1,6 +1,6 @@
 //! A service registry: instances register under a lease, and clients discover them.
 //!
-//! An instance is a [`Contender`](super::Contender) that waits for nobody, and that starts again after each loss. Its key
+//! An instance is a [`Contender`](super::locks::Contender) that waits for nobody, and that starts again after each loss. Its key
 //! is `services/SERVICE/LEASE`. So a delayed request of a former registration cannot touch the key of its successor. A
 //! client follows the keys with a [`Mirror`], and reads them as a [`Roster`].
 //!
@@ -88,7 +88,7 @@ impl Instance {
     pub fn to_text(&self) -> Result<String, ConfigError> {
         let Self { address, is_healthy, weight, priority, domain, metadata } = self;
         let is_line = |text: &str| !text.contains(['\n', '\r']);
-        let is_word = |text: &str| !text.is_empty() && !text.contains(char::is_whitespace);
+        let is_word = |text: &str| !text.is_empty() && !text.contains(|c: char| c.is_whitespace() || c == '\u{feff}');
         require!(is_word(address), "address", "is {address:?}: it must be one word, such as \"10.0.0.7:80\"");
         require!(is_line(domain), "domain", "is {domain:?}: remove the line break");
         let mut text = format!("{address}\nhealthy={is_healthy}\nweight={weight}\npriority={priority}\ndomain={domain}");

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use super::{CoordinationError, KeyspaceCall, KeyspaceNode, Watch};
 use crate::coordination::keyspace::{Answer, Found, KeyRange, KeyspaceError, Query, Revision};
-use crate::coordination::{Claim, Contender, Move, RecipeError, Standing};
+use crate::coordination::locks::{Claim, Contender, Move, RecipeError, Standing};
 use crate::driver::lock;
 use crate::driver::monitor::Monitor;
 use crate::replicated::{Cause, Error};
@@ -83,6 +83,7 @@ impl Tenure {
             state.runner.take()
         });
         runner.into_iter().for_each(Waker::wake);
+        self.shared.news.change(|()| ());
     }
 
     /// Waits until `check` has a result. The call does not delay the release.

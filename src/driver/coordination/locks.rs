@@ -5,7 +5,8 @@ use core::time::Duration;
 use super::holder::Tenure;
 use super::{KeyspaceCall, KeyspaceNode};
 use crate::coordination::keyspace::{Compare, KeyValue, LeaseId};
-use crate::coordination::{Claim, Contender, FencingToken, LeaseTerms, RecipeError};
+use crate::coordination::locks::{Claim, Contender};
+use crate::coordination::{FencingToken, LeaseTerms, RecipeError};
 
 /// Locks, semaphores and elections. Contenders are served in the order of their arrival. No lock is reentrant.
 impl KeyspaceNode {

@@ -1,0 +1,334 @@
+//! Applications that contend, the resource that they write to, a watcher, and an operator.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate::coordination::keyspace::{Answer, Command, Delete, Get, KeyRange, KeyValue, Keyspace, LeaseId, Query, Revision};
+use quorate::coordination::locks::{Claim, Standing};
+use quorate::coordination::registry::Mirror;
+use quorate::coordination::{Fence, FencingToken};
+use quorate::time::Time;
+use quorate_check::simulate::Rng;
+use quorate_check::state_machine::{Client, Entry, Model, Property, Reply, Scope, View};
+
+use super::party::{Call, Party};
+use super::properties::{self, FAIR, IN_ORDER, NEVER_BACK, UNIQUE};
+use super::{CALLERS_LEASE, NAME, instance};
+
+/// How often each action may still happen, over all clients.
+#[derive(Clone, Copy, Debug, Default, Hash)]
+pub(super) struct Budget {
+    /// Releases and cancellations.
+    pub releases: u8,
+    pub writes: u8,
+    pub updates: u8,
+    pub deletions: u8,
+    pub compactions: u8,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Hash)]
+pub(super) enum Resource {
+    #[default]
+    Fenced,
+    Unfenced,
+    /// It may restart with an empty fence.
+    Forgetful,
+}
+
+#[derive(Clone, Debug, Default, Hash)]
+pub(super) struct Recipes {
+    claims: Arc<[Claim]>,
+    pub parties: Vec<Option<Party>>,
+    /// The weight that each instance has last set.
+    pub weights: Vec<u16>,
+    budget: Budget,
+    /// A client begins only after the one before it has read the queue.
+    begins_in_turn: bool,
+    /// A client begins again after its release.
+    repeats: bool,
+    /// Neither a deletion nor a restore takes a key from its holder.
+    pub keeps_keys: bool,
+    resource: Resource,
+    fence: Fence,
+    /// The token of each client's write that has passed the client's check, and has not reached the resource.
+    writes: Vec<Option<FencingToken>>,
+    last_write: FencingToken,
+    /// The tokens of all holds, in order.
+    pub tokens: Vec<Revision>,
+    /// The leases whose release has succeeded.
+    pub cleaned: Vec<LeaseId>,
+    /// The key that was returned to a caller with its own lease.
+    pub returned: Option<KeyValue>,
+    /// The watcher shares the connection of client 0.
+    pub mirror: Option<Mirror>,
+    mirror_calls: u8,
+    pub was_fenced: bool,
+    pub was_compacted: bool,
+}
+
+#[derive(Clone, Debug, Hash)]
+pub(super) enum Action {
+    Begin,
+    Wake,
+    Poll(usize),
+    Release,
+    Detach,
+    Update,
+    Check,
+    Write,
+    RestartResource,
+    Follow,
+    DeleteKey,
+    Compact,
+}
+
+#[derive(Clone, Debug, Hash)]
+pub(super) enum Tag {
+    Party(Call),
+    Mirror,
+    Revision,
+    Ignored,
+}
+
+impl Recipes {
+    pub(super) fn new(claims: Vec<Claim>, budget: Budget) -> Self {
+        let clients = claims.len();
+        let (parties, weights, writes) = (vec![None; clients], vec![1; clients], vec![None; clients]);
+        Self { claims: claims.into(), parties, weights, writes, budget, keeps_keys: budget.deletions == 0, ..Self::default() }
+    }
+
+    pub(super) fn in_turn(self) -> Self {
+        Self { begins_in_turn: true, ..self }
+    }
+
+    pub(super) fn repeating(self) -> Self {
+        Self { repeats: true, ..self }
+    }
+
+    pub(super) fn with_restores(self) -> Self {
+        Self { keeps_keys: false, ..self }
+    }
+
+    pub(super) fn writing_to(self, resource: Resource) -> Self {
+        Self { resource, ..self }
+    }
+
+    pub(super) fn watched(self) -> Self {
+        Self { mirror: Some(if self.is_registry() { Mirror::of_service(NAME) } else { Mirror::of_election(NAME) }), ..self }
+    }
+
+    fn is(&self, client: usize, mut kind: Claim) -> bool {
+        (kind.terms, kind.lease) = (self.claims[client].terms, self.claims[client].lease);
+        kind == self.claims[client]
+    }
+
+    pub(super) fn is_registry(&self) -> bool {
+        self.is(0, super::registration(0))
+    }
+
+    /// How many may hold at once, in the opinion of `client`.
+    pub(super) fn permits(&self, client: usize) -> usize {
+        if self.is_registry() { usize::MAX } else { 2 - usize::from(self.is(client, Claim::lock(NAME))) }
+    }
+
+    pub(super) fn shares_lease(&self) -> bool {
+        self.claims[0].lease.is_some()
+    }
+
+    /// Lets the contender move, and records a new hold or a finished release.
+    fn run(&mut self, cx: &mut Client<'_, Self>) {
+        let is_exclusive = self.keeps_keys && self.permits(cx.id()) == 1;
+        let shares_lease = self.shares_lease();
+        let Some(party) = &mut self.parties[cx.id()] else { return };
+        party.run(cx);
+        let token = party.contender.entry().map(KeyValue::create_revision);
+        if let Some(token) = token.filter(|_| token != party.held && party.standing(cx.now()) == Standing::Holding) {
+            party.held = Some(token);
+            cx.ensure(shares_lease || !self.tokens.contains(&token), UNIQUE);
+            cx.ensure(!is_exclusive || shares_lease || self.tokens.last() < Some(&token), FAIR);
+            self.tokens.push(token);
+        }
+        if party.done == Some(true) && !shares_lease {
+            self.cleaned.extend(party.lease.take());
+        }
+    }
+
+    fn write(&mut self, token: FencingToken, cx: &mut Client<'_, Self>) {
+        if self.resource == Resource::Unfenced || self.fence.admit(token).is_ok() {
+            cx.ensure(self.last_write <= token, IN_ORDER);
+            self.last_write = token;
+        } else {
+            self.was_fenced = true;
+        }
+    }
+
+    fn follow(&mut self, reply: Reply<Keyspace>, cx: &mut Client<'_, Self>) {
+        let Some(mirror) = &mut self.mirror else { return };
+        let before = mirror.revision();
+        self.mirror_calls -= 1;
+        match reply {
+            Reply::Read(Ok(Answer::Found(found))) => mirror.listed(&found),
+            Reply::Read(Ok(Answer::Events(page))) => mirror.apply(&page),
+            Reply::Read(Err(_)) => {
+                mirror.compacted();
+                self.was_compacted = true;
+            }
+            _ => {}
+        }
+        cx.ensure(mirror.revision() >= before, NEVER_BACK);
+    }
+
+    fn party_actions(&self, party: &Party, client: usize, now: Time) -> Vec<Action> {
+        let standing = party.standing(now);
+        let (holds, budget) = (standing == Standing::Holding, self.budget);
+        let has_ended = matches!(standing, Standing::Ended(_));
+        let may_release = budget.releases > 0 || self.repeats && (has_ended || holds && !self.is_registry());
+        let actions = [
+            (party.alarm.is_some_and(|alarm| now >= alarm), Action::Wake),
+            (may_release && !party.is_released, Action::Release),
+            (holds && self.shares_lease(), Action::Detach),
+            (holds && budget.updates > 0, Action::Update),
+            (holds && budget.writes > 0 && self.writes[client].is_none(), Action::Check),
+            (budget.deletions > 0 && party.contender.watched().is_some(), Action::DeleteKey),
+        ];
+        let watched = party.contender.watched().filter(|_| !party.is_polling).map_or(0, |(keys, _)| keys.len());
+        possible(actions).chain((0..watched).map(Action::Poll)).collect()
+    }
+
+    fn act_as_party(&mut self, action: &Action, cx: &mut Client<'_, Self>) {
+        let client = cx.id();
+        let Some(party) = &mut self.parties[client] else { return };
+        match *action {
+            Action::Poll(key) => return party.poll(key, cx),
+            Action::Release => {
+                self.budget.releases = self.budget.releases.saturating_sub(1);
+                party.is_released = true;
+                party.contender.release();
+            }
+            Action::Detach => {
+                (self.returned, party.is_released) = (party.contender.entry().cloned(), true);
+                party.contender.detach();
+            }
+            Action::Update => {
+                self.budget.updates -= 1;
+                self.weights[client] += 1;
+                party.contender.set_value(instance(client, self.weights[client]).to_text().expect("valid").into());
+            }
+            Action::Check => {
+                self.budget.writes -= 1;
+                self.writes[client] = party.held.map(|token| FencingToken(token.0));
+                return;
+            }
+            Action::DeleteKey => {
+                self.budget.deletions -= 1;
+                let lease = party.lease.map_or(0, |lease| lease.0);
+                let name = if self.is_registry() { format!("services/{NAME}") } else { NAME.into() };
+                return cx.write(Tag::Ignored, Command::Delete(Delete::new(KeyRange::prefix(format!("{name}/{lease:x}")))));
+            }
+            _ => {}
+        }
+        self.run(cx);
+    }
+}
+
+fn possible<const N: usize>(actions: [(bool, Action); N]) -> impl Iterator<Item = Action> {
+    actions.into_iter().filter_map(|(is_possible, action)| is_possible.then_some(action))
+}
+
+pub(super) fn all_keys(state: &Keyspace) -> Vec<KeyValue> {
+    state.range(&Get::new(KeyRange::all())).expect("the current revision is readable").entries
+}
+
+impl Model for Recipes {
+    type State = Keyspace;
+    type Action = Action;
+    type Tag = Tag;
+    /// The keys at each revision.
+    type Ghost = Vec<(Revision, Arc<[KeyValue]>)>;
+
+    fn actions(&self, client: usize, now: Time) -> Vec<Action> {
+        let party = self.parties[client].as_ref();
+        let has_turn = client.checked_sub(1).filter(|_| self.begins_in_turn).is_none_or(|before| {
+            self.parties[before].as_ref().is_some_and(|before| before.contender.watched().is_some() || before.held.is_some())
+        });
+        let repeats = |party: &Party| {
+            self.repeats && party.done.is_some() && !party.is_polling && (self.budget.releases > 0 || self.is_registry())
+        };
+        let is_first = client == 0;
+        let actions = [
+            (has_turn && party.is_none_or(repeats), Action::Begin),
+            (self.writes[client].is_some(), Action::Write),
+            (is_first && self.resource == Resource::Forgetful, Action::RestartResource),
+            (is_first && self.mirror.is_some() && self.mirror_calls < 2, Action::Follow),
+            (is_first && self.budget.compactions > 0, Action::Compact),
+        ];
+        possible(actions).chain(party.into_iter().flat_map(|party| self.party_actions(party, client, now))).collect()
+    }
+
+    fn act(&mut self, action: Action, cx: &mut Client<'_, Self>) {
+        let client = cx.id();
+        match action {
+            Action::Begin => {
+                (self.parties[client], self.weights[client]) = (Some(Party::new(self.claims[client].clone())), 1);
+                self.run(cx);
+            }
+            Action::Write => self.writes[client].take().into_iter().for_each(|token| self.write(token, cx)),
+            Action::RestartResource => self.fence = Fence::default(),
+            Action::Follow => {
+                let Some(mirror) = &self.mirror else { return };
+                let events = mirror.cursor().map(|(keys, from)| Query::Events { keys: keys.clone(), from });
+                self.mirror_calls += 1;
+                cx.read_local(Tag::Mirror, events.unwrap_or_else(|| Query::Get(mirror.list())));
+            }
+            Action::Compact => {
+                self.budget.compactions -= 1;
+                cx.read(Tag::Revision, Query::Get(Get::new("none")));
+            }
+            action => self.act_as_party(&action, cx),
+        }
+    }
+
+    fn reply(&mut self, tag: Tag, reply: Reply<Keyspace>, cx: &mut Client<'_, Self>) {
+        match (tag, reply) {
+            (Tag::Party(call), reply) => {
+                self.parties[cx.id()].iter_mut().zip([reply]).for_each(|(party, reply)| party.reply(&call, reply, cx.now()));
+                self.run(cx);
+            }
+            (Tag::Mirror, reply) => self.follow(reply, cx),
+            (Tag::Revision, Reply::Read(Ok(Answer::Found(found)))) => cx.write(Tag::Ignored, Command::Compact(found.revision)),
+            _ => {}
+        }
+    }
+
+    /// A write that has left for the resource still arrives.
+    fn crash(&mut self, cx: &mut Client<'_, Self>) {
+        self.parties[cx.id()] = None;
+        if cx.id() == 0 {
+            self.mirror_calls = 0;
+        }
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        properties::all()
+    }
+
+    fn sampled(rng: &mut Rng) -> (Self, Scope) {
+        super::sampled(rng)
+    }
+
+    fn prepared(&self) -> Vec<Command> {
+        let grant = Command::Grant { id: Some(CALLERS_LEASE), ttl: Duration::from_secs(3600) };
+        Vec::from_iter(self.shares_lease().then_some(grant))
+    }
+
+    fn observe(ghost: &mut Self::Ghost, before: &Keyspace, _: Entry<'_, Keyspace>, after: &Keyspace) -> Result<(), &'static str> {
+        if after.revision() != before.revision() {
+            ghost.push((after.revision(), all_keys(after).into()));
+        }
+        Ok(())
+    }
+
+    fn is_settled(view: &View<'_, Self>) -> bool {
+        properties::is_settled(view)
+    }
+}

@@ -1,0 +1,141 @@
+//! The properties of locks and of the registry.
+
+use quorate::coordination::keyspace::{KeyValue, Keyspace};
+use quorate::coordination::locks::Standing;
+use quorate::coordination::registry::Mirror;
+use quorate::coordination::{RecipeError, Roster};
+use quorate::time::Time;
+use quorate_check::state_machine::{Property, View};
+
+use super::model::{Recipes, all_keys};
+use super::party::Party;
+use super::{NAME, instance};
+
+pub(super) const IN_ORDER: &str = "the resource accepts writes in the order of the grants";
+pub(super) const UNIQUE: &str = "no token is granted twice";
+pub(super) const FAIR: &str = "a lock is granted in the order of arrival";
+pub(super) const STOPS_RENEWING: &str = "a released lease is never renewed";
+pub(super) const NEVER_BACK: &str = "a view never goes back";
+pub(super) const HANDED_OVER: &str = "a waiter acquires";
+pub(super) const SHARED: &str = "two hold permits at once";
+pub(super) const RENEWED: &str = "a holder outlasts its first deadline";
+pub(super) const WARNED: &str = "a holder learns of a loss before its deadline";
+pub(super) const FENCED: &str = "the resource refuses a former holder";
+pub(super) const AGAIN: &str = "an instance registers again";
+pub(super) const RELISTED: &str = "a view is listed again after a compaction";
+
+type Moment<'a> = View<'a, Recipes>;
+
+pub(super) fn all() -> Vec<Property<Recipes>> {
+    let observed = [IN_ORDER, UNIQUE, FAIR, STOPS_RENEWING, NEVER_BACK].map(Property::observed);
+    let others = [
+        Property::always("no more clients believe to hold than there are permits", is_exclusive),
+        Property::always("a holder's key remains until its deadline", |view: &Moment<'_>| {
+            !view.model.keeps_keys || working(view).all(|(_, party)| own_key(view.state, party).is_some())
+        }),
+        Property::always("a contender misses no change of its standing", misses_nothing),
+        Property::always("a finished release leaves no key", |view: &Moment<'_>| {
+            let is_cleaned = |entry: &KeyValue| entry.lease().is_some_and(|lease| view.model.cleaned.contains(&lease));
+            !all_keys(view.state).iter().any(is_cleaned)
+        }),
+        Property::always("a cancelled call leaves the key of a successful one", |view: &Moment<'_>| {
+            view.model.returned.as_ref().is_none_or(|entry| view.state.get(entry.key()).is_some())
+        }),
+        Property::always("a registered instance never gives up", |view: &Moment<'_>| {
+            let persists = |(_, party, now): (_, &Party, _)| {
+                party.held.is_none() || party.is_released || !matches!(party.standing(now), Standing::Ended(_))
+            };
+            !view.model.is_registry() || parties(view).all(persists)
+        }),
+        Property::always("the registry shows the latest confirmed state of an instance", shows_latest),
+        Property::always("a view equals the keyspace at its revision", |view: &Moment<'_>| {
+            view.model.mirror.as_ref().is_none_or(|mirror| {
+                let then = view.ghost.iter().rfind(|(revision, _)| *revision <= mirror.revision());
+                mirror.entries().eq(then.into_iter().flat_map(|(_, entries)| entries.iter()))
+            })
+        }),
+        Property::sometimes(HANDED_OVER, |view: &Moment<'_>| {
+            working(view).any(|(_, party)| party.has_waited) && view.model.tokens.len() > view.model.permits(0)
+        }),
+        Property::sometimes(SHARED, |view: &Moment<'_>| working(view).count() > 1),
+        Property::sometimes(RENEWED, |view: &Moment<'_>| {
+            working(view).any(|(client, _)| view.clock(client).0 > 3_500_000_000) && view.model.tokens.len() == 1
+        }),
+        Property::sometimes(WARNED, |view: &Moment<'_>| {
+            working(view).any(|(client, party)| party.standing(view.clock(client)) != Standing::Holding)
+        }),
+        Property::sometimes(FENCED, |view: &Moment<'_>| view.model.was_fenced),
+        Property::sometimes(AGAIN, |view: &Moment<'_>| view.model.is_registry() && view.model.tokens.len() > view.model.parties.len()),
+        Property::sometimes(RELISTED, |view: &Moment<'_>| {
+            view.model.was_compacted && view.model.mirror.as_ref().is_some_and(|mirror| mirror.cursor().is_some())
+        }),
+    ];
+    observed.into_iter().chain(others).collect()
+}
+
+fn parties<'a>(view: &'a Moment<'_>) -> impl Iterator<Item = (usize, &'a Party, Time)> {
+    view.model.parties.iter().enumerate().filter_map(|(client, party)| Some((client, party.as_ref()?, view.clock(client))))
+}
+
+/// The holders whose applications may be at work. After the notice of a loss, that lasts until the deadline.
+fn working<'a>(view: &'a Moment<'_>) -> impl Iterator<Item = (usize, &'a Party)> {
+    let is_working = |(_, party, now): &(_, &Party, _)| match party.standing(*now) {
+        Standing::Holding => !view.model.shares_lease(),
+        Standing::Ended(RecipeError::LeaseLost) => {
+            party.held.is_some() && !party.is_released && party.contender.deadline() > Some(*now)
+        }
+        _ => false,
+    };
+    parties(view).filter(is_working).map(|(client, party, _)| (client, party))
+}
+
+fn own_key(state: &Keyspace, party: &Party) -> Option<KeyValue> {
+    all_keys(state).into_iter().find(|entry| entry.lease() == party.lease)
+}
+
+fn is_exclusive(view: &Moment<'_>) -> bool {
+    let count = working(view).count();
+    !view.model.keeps_keys || working(view).all(|(client, _)| count <= view.model.permits(client))
+}
+
+/// Liveness as an invariant: if no watched key has an event, a holder has its key, and a waiter has a reason to wait.
+fn misses_nothing(view: &Moment<'_>) -> bool {
+    parties(view).all(|(client, party, now)| {
+        let Some((keys, from)) = party.contender.watched() else { return true };
+        if !keys.iter().all(|keys| view.state.events(keys, from).is_ok_and(|page| page.events.is_empty())) {
+            return true;
+        }
+        match (party.standing(now), own_key(view.state, party)) {
+            (Standing::Holding, own) => own.is_some(),
+            (_, Some(own)) if party.contender.entry().is_none() => {
+                let older = all_keys(view.state).into_iter().filter(|it| it.create_revision() < own.create_revision());
+                older.count() >= view.model.permits(client)
+            }
+            _ => true,
+        }
+    })
+}
+
+fn roster(state: &Keyspace) -> Roster {
+    let mut mirror = Mirror::of_service(NAME);
+    mirror.listed(&state.range(&mirror.list()).expect("the current revision is readable"));
+    Roster::new(&mirror)
+}
+
+fn shows_latest(view: &Moment<'_>) -> bool {
+    let is_shown = |(client, party, _): (usize, &Party, _)| {
+        let is_confirmed = party.contender.is_published() && own_key(view.state, party).is_some();
+        !is_confirmed || roster(view.state).instances.contains(&instance(client, view.model.weights[client]))
+    };
+    !view.model.is_registry() || parties(view).all(is_shown)
+}
+
+/// The keys of the dead have expired, every lock has been released, and the watcher lists exactly the running instances.
+pub(super) fn is_settled(view: &Moment<'_>) -> bool {
+    let expected = if view.model.is_registry() { view.model.parties.len() } else { 0 };
+    let keys = all_keys(view.state);
+    let is_at_rest = |party: &Party| if expected > 0 { party.contender.is_published() } else { party.done.is_some() };
+    keys.len() == expected
+        && view.model.parties.iter().all(|party| party.as_ref().is_some_and(is_at_rest))
+        && view.model.mirror.as_ref().is_none_or(|mirror| mirror.entries().eq(&keys))
+}
