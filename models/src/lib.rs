@@ -13,6 +13,7 @@
 //! | [`breaker`], [`policy`] | the circuit breaker; its composition with bulkhead, rate limit and retries |
 //! | [`crdt`] | replicated data types (CRDTs) |
 //! | [`routing`] | load balancing, health and failover, cache flights |
+//! | [`locks`] | locks, semaphores, elections and the service registry |
 //! | [`rpc`] | request-response |
 //! | [`three_phase`] | three-phase commit: a counterexample, which must violate its property |
 //! | [`targets`] | the fuzz targets of all of them |
@@ -104,7 +105,7 @@ pub fn registry() -> Registry {
         #[cfg(feature = "flights")]
         flights::protocol().cross_checked("hand-over"),
         #[cfg(feature = "locks")]
-        locks::protocol().cross_checked("renewals"),
+        locks::protocol().cross_checked("cancel"),
     ]);
     Registry { test_path: "quorate_models::{}::protocol()", ..Registry::new("cargo verify", protocols) }
 }

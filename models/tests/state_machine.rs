@@ -9,7 +9,8 @@ use quorate::time::Time;
 use quorate_check::check::Protocol;
 use quorate_check::simulate::{HEALS, Options, Rng};
 use quorate_check::state_machine::{
-    Client, Entry, Model, Property, REPLICAS_AGREE, Reply, SNAPSHOTS_PRESERVE_BEHAVIOUR, Scope, View, check, fuzz,
+    Client, Entry, Model, Property, REPLICAS_AGREE, Reply, SNAPSHOTS_PRESERVE_BEHAVIOUR, Scope, View, check,
+    fuzz,
 };
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -138,7 +139,12 @@ impl<const BUG: usize> Model for Shop<BUG> {
         Counter { bug: self.0.bug, ..Counter::default() }
     }
 
-    fn observe(ghost: &mut u64, _: &Counter, entry: Entry<'_, Counter>, after: &Counter) -> Result<(), &'static str> {
+    fn observe(
+        ghost: &mut u64,
+        _: &Counter,
+        entry: Entry<'_, Counter>,
+        after: &Counter,
+    ) -> Result<(), &'static str> {
         match entry {
             Entry::Command { .. } => *ghost += 1,
             Entry::Restored { .. } => *ghost = after.count,

@@ -72,7 +72,11 @@ pub struct StaleToken {
 
 impl fmt::Display for StaleToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "token {} is below {}: the lock has a later holder; acquire it again", self.token, self.highest)
+        write!(
+            f,
+            "token {} is below {}: the lock has a later holder; acquire it again",
+            self.token, self.highest
+        )
     }
 }
 

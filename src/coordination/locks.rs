@@ -40,7 +40,8 @@ use alloc::vec::Vec;
 
 use super::holder::{Duty, Holder};
 use super::keyspace::{
-    Command, Compare, Delete, Found, Get, KeyRange, KeyValue, KeyspaceError, LeaseId, Outcome, Put, Revision, Txn,
+    Command, Compare, Delete, Found, Get, KeyRange, KeyValue, KeyspaceError, LeaseId, Outcome, Put, Revision,
+    Txn,
 };
 use crate::config::ConfigError;
 use crate::time::Time;
@@ -237,10 +238,13 @@ impl Contender {
                 attempt.left = Some(Ok(()));
             }
             // The caller renews its lease, so only a deletion frees the lock.
-            (Some(Pending::Leave), Err(RecipeError::Unavailable(_))) if attempt.holder.is_none() => self.pause(now),
+            (Some(Pending::Leave), Err(RecipeError::Unavailable(_))) if attempt.holder.is_none() => {
+                self.pause(now)
+            }
             (Some(Pending::Leave), Err(error)) => attempt.left = Some(Err(error)),
             (Some(Pending::Grant { sent }), Ok(Outcome::Granted(granted))) => {
-                (attempt.lease, attempt.holder) = (Some(granted.id), Some(Holder::new(self.claim.terms, sent)));
+                (attempt.lease, attempt.holder) =
+                    (Some(granted.id), Some(Holder::new(self.claim.terms, sent)));
             }
             (Some(Pending::Enter), Ok(Outcome::Stored(stored))) => {
                 attempt.is_creator = stored.previous.is_none();
@@ -281,7 +285,9 @@ impl Contender {
         let Self { claim, attempt, .. } = self;
         let put = |lease| Put::new(claim.key(lease), claim.value.clone()).lease(lease);
         let (pending, next) = match (attempt.lease, attempt.place) {
-            (None, _) => (Pending::Grant { sent: now }, Move::Write(Command::Grant { id: None, ttl: claim.terms.ttl })),
+            (None, _) => {
+                (Pending::Grant { sent: now }, Move::Write(Command::Grant { id: None, ttl: claim.terms.ttl }))
+            }
             (Some(lease), None) => (Pending::Enter, Move::Write(Command::Put(put(lease).with_previous()))),
             (Some(lease), Some(place)) if attempt.value != claim.value => {
                 let update = Txn::new().when(Compare::created_at(claim.key(lease), place)).then(put(lease));
@@ -290,7 +296,8 @@ impl Contender {
             _ if attempt.watch.is_some() => return None,
             (Some(lease), Some(place)) => {
                 let is_queued = claim.permits.is_some() && attempt.entry.is_none();
-                let get = if is_queued { Get::prefix(claim.prefix.clone()) } else { Get::new(claim.key(lease)) };
+                let get =
+                    if is_queued { Get::prefix(claim.prefix.clone()) } else { Get::new(claim.key(lease)) };
                 (Pending::Look, Move::Read(get.max_create(place)))
             }
         };
@@ -310,7 +317,9 @@ impl Contender {
         }
         // A key without a lease would block for ever. It is data that shares the prefix, and no contender.
         let queue = || children(&claim.prefix, &found.entries).filter(|entry| entry.lease().is_some());
-        let own = queue().find(|entry| (entry.key(), entry.create_revision(), entry.lease()) == (&key, place, Some(lease)));
+        let own = queue().find(|entry| {
+            (entry.key(), entry.create_revision(), entry.lease()) == (&key, place, Some(lease))
+        });
         let own = own.ok_or(RecipeError::KeyLost)?;
         let mut older: Vec<_> = queue().filter(|entry| entry.create_revision() < place).collect();
         older.iter().try_for_each(|entry| claim.check_permits(entry.key()))?;
@@ -363,8 +372,11 @@ impl Contender {
         }
         let is_loss = matches!(reason, RecipeError::LeaseLost | RecipeError::KeyLost);
         let retries = if self.has_held { self.claim.permits.is_none() } else { is_loss };
-        self.standing =
-            if retries && self.claim.lease.is_none() { Standing::Retrying(reason) } else { Standing::Ended(reason) };
+        self.standing = if retries && self.claim.lease.is_none() {
+            Standing::Retrying(reason)
+        } else {
+            Standing::Ended(reason)
+        };
     }
 
     fn pause(&mut self, now: Time) {

@@ -88,13 +88,19 @@ impl Instance {
     pub fn to_text(&self) -> Result<String, ConfigError> {
         let Self { address, is_healthy, weight, priority, domain, metadata } = self;
         let is_line = |text: &str| !text.contains(['\n', '\r']);
-        let is_word = |text: &str| !text.is_empty() && !text.contains(|c: char| c.is_whitespace() || c == '\u{feff}');
+        let is_word =
+            |text: &str| !text.is_empty() && !text.contains(|c: char| c.is_whitespace() || c == '\u{feff}');
         require!(is_word(address), "address", "is {address:?}: it must be one word, such as \"10.0.0.7:80\"");
         require!(is_line(domain), "domain", "is {domain:?}: remove the line break");
-        let mut text = format!("{address}\nhealthy={is_healthy}\nweight={weight}\npriority={priority}\ndomain={domain}");
+        let mut text =
+            format!("{address}\nhealthy={is_healthy}\nweight={weight}\npriority={priority}\ndomain={domain}");
         for (name, value) in metadata {
             let is_free = is_word(name) && !name.contains('=') && !FIELDS.contains(&name.as_str());
-            require!(is_free, "metadata", "has the name {name:?}: use one word without `=`, and none of {FIELDS:?}");
+            require!(
+                is_free,
+                "metadata",
+                "has the name {name:?}: use one word without `=`, and none of {FIELDS:?}"
+            );
             require!(is_line(value), "metadata", "has {name} = {value:?}: remove the line break");
             text.extend(["\n", name, "=", value]);
         }
@@ -107,12 +113,16 @@ impl FromStr for Instance {
 
     fn from_str(text: &str) -> Result<Self, ConfigError> {
         fn parse<T: FromStr>(field: &'static str, value: &str, valid: &str) -> Result<T, ConfigError> {
-            value.trim().parse().map_err(|_| ConfigError { field, problem: format!("is {value:?}: use {valid}") })
+            value
+                .trim()
+                .parse()
+                .map_err(|_| ConfigError { field, problem: format!("is {value:?}: use {valid}") })
         }
         let mut lines = text.trim_start_matches('\u{feff}').lines().filter(|line| !line.trim().is_empty());
         let mut instance = Self::new(lines.next().unwrap_or_default().trim());
         for line in lines {
-            let missing = || ConfigError { field: "metadata", problem: format!("has {line:?}: write NAME=VALUE") };
+            let missing =
+                || ConfigError { field: "metadata", problem: format!("has {line:?}: write NAME=VALUE") };
             let (name, value) = line.split_once('=').ok_or_else(missing)?;
             match name.trim() {
                 "healthy" => instance.is_healthy = parse("healthy", value, "true or false")?,
@@ -149,7 +159,9 @@ impl Roster {
         for entry in entries {
             match decode(entry) {
                 Ok(instance) => drop(latest.insert(instance.address.clone(), instance)),
-                Err(problem) => unreadable.push(RecipeError::Unreadable { key: entry.key().to_vec(), problem }),
+                Err(problem) => {
+                    unreadable.push(RecipeError::Unreadable { key: entry.key().to_vec(), problem })
+                }
             }
         }
         Self { revision: mirror.revision(), instances: latest.into_values().collect(), unreadable }

@@ -18,14 +18,19 @@
 mod background;
 mod call;
 mod error;
+mod holder;
 mod keys;
 mod leases;
+mod locks;
 mod node;
+mod registry;
 mod retry;
 mod watch;
 
 pub use call::KeyspaceCall;
 pub use error::CoordinationError;
 pub use leases::KeptLease;
+pub use locks::{Acquire, LockGuard};
 pub use node::KeyspaceNode;
+pub use registry::{Observer, Registration, Setting};
 pub use watch::Watch;

@@ -5,5 +5,8 @@
     reason = "tests of the driver use threads and clocks"
 )]
 
+mod contender;
 mod fixture;
+mod locks;
 mod node;
+mod registry;

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::net::SocketAddr;
 use std::num::{NonZeroU16, NonZeroU32};
 use std::ops::Range;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate::resilience::rate_limit::Quota;
@@ -24,6 +25,7 @@ pub(crate) struct File {
     pub limits: BTreeMap<String, Limit>,
     #[serde(default)]
     pub auth: Auth,
+    pub registry: Option<Spanned<Registry>>,
     pub upstreams: BTreeMap<Spanned<String>, Upstream>,
     pub routes: Vec<Route>,
 }
@@ -68,6 +70,7 @@ table!(Auth {
 
 table!(Upstream {
     servers: Vec<Backend> = Vec::new(),
+    service: Option<Spanned<String>> = None,
     strategy: Strategy = Strategy::default(),
     timeout: Period = seconds(30),
     hang_after: Period = Period(Duration::from_millis(500)),
@@ -89,6 +92,17 @@ table!(Breaker {
     failures: Count<65_536> = Count(20),
     open_for: Period = seconds(5),
 });
+
+#[derive(Clone, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Registry {
+    pub dir: PathBuf,
+    pub cluster: u64,
+    pub id: u64,
+    pub nodes: BTreeMap<Spanned<String>, Spanned<String>>,
+    #[serde(default)]
+    pub join: bool,
+}
 
 #[derive(Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -10,6 +10,7 @@ use hyper::body::{Body, Incoming};
 use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue, TRANSFER_ENCODING};
 use hyper::http::request::Parts;
 use hyper::{Request, Response};
+use quorate::driver::service::Setup;
 use quorate::resilience::rate_limit::Quota;
 
 use crate::auth::{API_KEY, Authenticator};
@@ -18,9 +19,9 @@ use crate::config::{self, File, Invalid, Limit, Requests};
 use crate::limits::{Client, Failures, Limiter};
 use crate::message::{Payload, Reject, Stream, TOO_LARGE};
 use crate::metrics::METRICS;
-use crate::normal;
 use crate::routes::{Route, Routes};
 use crate::upstream::{FORWARDED_FOR, Upstream};
+use crate::{normal, registry};
 
 static FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 
@@ -32,6 +33,7 @@ pub(crate) struct Peer {
 
 pub(crate) struct Gateway {
     pub server: config::Server,
+    pub registry: Option<toml::Spanned<config::Registry>>,
     pub requests: Requests,
     pub upstreams: BTreeMap<String, Arc<Upstream>>,
     routes: Routes,
@@ -50,6 +52,11 @@ impl Gateway {
         Self::new(&text, old).map_err(|invalid| format!("{name}:{}", invalid.describe(&text)))
     }
 
+    /// The table `[registry]`, with the setup of its node.
+    pub(crate) fn registry_node(&self) -> Option<(&config::Registry, Setup)> {
+        self.registry.as_ref().and_then(|table| Some((table.get_ref(), registry::setup(table).ok()?)))
+    }
+
     fn new(text: &str, old: Option<&Self>) -> Result<Self, Invalid> {
         let file: File = toml::from_str(text)?;
         let server = file.server.unwrap_or_else(|| toml::Spanned::new(0..0, config::Server::default()));
@@ -63,11 +70,13 @@ impl Gateway {
         if old.is_some_and(|old| old.server != *server.get_ref()) {
             return Err(Invalid::at(&server, "[server] has changed: undo that, or restart the gateway"));
         }
+        check_registry(file.registry.as_ref(), &file.upstreams, old)?;
         let (mut upstreams, mut limiters) = (BTreeMap::new(), BTreeMap::new());
         for (name, config) in &file.upstreams {
-            let retained =
-                old.and_then(|old| old.upstreams.get(name.get_ref())).filter(|it| it.config == *config);
-            let upstream = retained.cloned().map_or_else(|| Upstream::new(name, config).map(Arc::new), Ok)?;
+            let upstream = match old.and_then(|old| old.upstreams.get(name.get_ref())) {
+                Some(retained) if retained.config == *config => Arc::clone(retained),
+                former => Arc::new(Upstream::new(name, config)?.succeeding(former.map(Arc::as_ref))),
+            };
             upstreams.insert(name.get_ref().clone(), upstream);
         }
         for (name, Limit(quota)) in &file.limits {
@@ -82,6 +91,7 @@ impl Gateway {
         let failures = old.map_or_else(|| Arc::new(Failures::new()), |old| Arc::clone(&old.failures.1));
         Ok(Self {
             server: server.into_inner(),
+            registry: file.registry,
             requests: file.requests,
             // A new cache, because a stored response may belong to a route that has changed.
             cache: routes.has_cache().then(|| Responses::new(file.cache.max_bytes)),
@@ -170,5 +180,21 @@ impl Gateway {
             Box::pin(cache.invalidate(key)).await;
         }
         Ok(response.map(Either::Right))
+    }
+}
+
+fn check_registry(
+    table: Option<&toml::Spanned<config::Registry>>,
+    upstreams: &BTreeMap<toml::Spanned<String>, config::Upstream>,
+    old: Option<&Gateway>,
+) -> Result<(), Invalid> {
+    if old.is_some_and(|old| old.registry.as_ref() != table) {
+        let place = toml::Spanned::new(table.map_or(0..0, toml::Spanned::span), ());
+        return Err(Invalid::at(&place, "[registry] has changed: undo that, or restart the gateway"));
+    }
+    match (table, upstreams.values().find_map(|upstream| upstream.service.as_ref())) {
+        (Some(table), _) => registry::setup(table).map(drop),
+        (None, Some(service)) => Err(Invalid::at(service, "there is no [registry]: add it, or list `servers`")),
+        (None, None) => Ok(()),
     }
 }

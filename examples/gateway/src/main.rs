@@ -10,6 +10,7 @@
 //! | `limits.rs` | rate limits | `KeyedRateLimiter`, `Quota` |
 //! | `cache.rs` | shared responses | `Cache` |
 //! | `upstream.rs` | breaker, retries, balancing, health | `SharedPolicy`, `SharedBalancer` |
+//! | `registry.rs` | servers that register themselves | `KeyspaceNode`, `Roster` |
 //! | `pool.rs` | connections to a server | |
 
 mod auth;
@@ -22,6 +23,7 @@ mod message;
 mod metrics;
 mod normal;
 mod pool;
+mod registry;
 mod routes;
 mod server;
 mod upstream;
@@ -34,6 +36,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const USAGE: &str = "usage: gateway run FILE     serve; SIGHUP reloads the file, SIGTERM drains and exits
        gateway check FILE   validate the file
+       gateway init FILE    create the store of the file's [registry], once
        gateway demo         start three backends, kill one, and show where requests go";
 
 fn main() -> ExitCode {
@@ -48,6 +51,12 @@ fn command(args: &[&str]) -> Result<(), Box<dyn Error>> {
         ["check", file] => {
             gateway::Gateway::load(file.as_ref(), None)?;
             println!("the file is valid");
+        }
+        ["init", file] => {
+            let gateway = gateway::Gateway::load(file.as_ref(), None)?;
+            let (table, setup) = gateway.registry_node().ok_or("the file has no [registry], and needs no store")?;
+            registry::init(table, setup)?;
+            println!("created node {} in {}", table.id, table.dir.display());
         }
         ["demo"] => demo::run()?,
         ["demo-backend", name] => {

@@ -1,4 +1,4 @@
-//! The connections to one server. Only this file connects, and only to an address from the configuration.
+//! The connections to one server. Only this file connects, and only to an address from the configuration or the registry.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,20 +11,25 @@ use tokio::time::timeout;
 
 use crate::limits::lock;
 use crate::message::Payload;
+use crate::normal;
 
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_IDLE: usize = 256;
 
 type Idle = Arc<Mutex<Vec<SendRequest<Payload>>>>;
 
+/// Clones share the connections.
+#[derive(Clone)]
 pub(crate) struct Pool {
     pub address: Authority,
     idle: Idle,
 }
 
 impl Pool {
-    pub(crate) fn new(address: Authority) -> Self {
-        Self { address, idle: Idle::default() }
+    /// `None` unless `address` is `HOST:PORT`.
+    pub(crate) fn parse(address: &str) -> Option<Self> {
+        let address = normal::host(address).filter(|it| it.port_u16().is_some_and(|port| port > 0))?;
+        Some(Self { address, idle: Idle::default() })
     }
 
     /// An idle connection, or a new one.

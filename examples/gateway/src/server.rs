@@ -14,6 +14,7 @@ use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::graceful::GracefulShutdown;
+use quorate::driver::coordination::KeyspaceNode;
 use tokio::net::TcpListener;
 use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -25,6 +26,7 @@ use crate::gateway::{Gateway, Peer};
 use crate::limits::{Client, lock};
 use crate::message::{Payload, Reject, whole};
 use crate::metrics::METRICS;
+use crate::registry;
 
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(25);
 const METRICS_CONNECTIONS: u32 = 16;
@@ -35,15 +37,16 @@ type Current = Arc<Mutex<Arc<Gateway>>>;
 pub(crate) fn run(path: &Path) -> Result<(), Box<dyn Error>> {
     let gateway = Arc::new(Gateway::load(path, None)?);
     let config = gateway.server.clone();
+    let node = gateway.registry_node().map(|(table, setup)| registry::start(table, setup)).transpose()?;
     let workers = config.workers.map(|count| count.0 as usize);
     let mut runtime =
         if workers == Some(1) { Builder::new_current_thread() } else { Builder::new_multi_thread() };
     workers.inspect(|count| _ = runtime.worker_threads(*count));
     runtime.enable_all().build()?.block_on(async {
-        gateway.upstreams.values().for_each(|upstream| upstream.start_checks());
+        gateway.upstreams.values().for_each(|upstream| upstream.start(node.as_ref()));
         let current = Arc::new(Mutex::new(gateway));
         let mut terminate = signal(SignalKind::terminate())?;
-        tokio::spawn(reload(signal(SignalKind::hangup())?, path.to_owned(), Arc::clone(&current)));
+        tokio::spawn(reload(signal(SignalKind::hangup())?, path.to_owned(), Arc::clone(&current), node.clone()));
         if let Some(address) = config.metrics {
             let (listener, current) = (bind("metrics", address).await?, Arc::clone(&current));
             let scrape = |gateway: Arc<Gateway>, request, _| async move { scrape(&gateway, &request) };
@@ -66,7 +69,7 @@ pub(crate) fn run(path: &Path) -> Result<(), Box<dyn Error>> {
         if let Some(connections) = Arc::into_inner(connections) {
             _ = timeout(DRAIN_TIMEOUT, connections.shutdown()).await;
         }
-        Ok(())
+        Ok(node.as_ref().map_or(Ok(()), KeyspaceNode::close)?)
     })
 }
 
@@ -77,11 +80,11 @@ async fn bind(purpose: &str, address: SocketAddr) -> Result<TcpListener, Box<dyn
     Ok(listener)
 }
 
-async fn reload(mut hangup: Signal, path: PathBuf, current: Current) {
+async fn reload(mut hangup: Signal, path: PathBuf, current: Current, node: Option<KeyspaceNode>) {
     while hangup.recv().await.is_some() {
         let old = Arc::clone(&lock(&current));
         let loaded = Gateway::load(&path, Some(&old)).map(|gateway| {
-            gateway.upstreams.values().for_each(|upstream| upstream.start_checks());
+            gateway.upstreams.values().for_each(|upstream| upstream.start(node.as_ref()));
             *lock(&current) = Arc::new(gateway);
         });
         METRICS.reloads.with_label_values(&[if loaded.is_ok() { "applied" } else { "rejected" }]).inc();

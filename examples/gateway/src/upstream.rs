@@ -17,6 +17,7 @@ use hyper::http::request::Parts;
 use hyper::{Request, Response, StatusCode, Uri, Version};
 use quorate::config::ConfigError;
 use quorate::driver::admission::{CallError, SharedPolicy};
+use quorate::driver::coordination::KeyspaceNode;
 use quorate::driver::routing::{Picked, SharedBalancer};
 use quorate::resilience::retry::{self, Budget, Class};
 use quorate::resilience::{Backoff, Ratio, breaker, bulkhead, policy};
@@ -32,7 +33,7 @@ use crate::limits::lock;
 use crate::message::{Payload, Reject, Stream, whole};
 use crate::metrics::METRICS;
 use crate::pool::{CONNECT_TIMEOUT, Pool};
-use crate::{auth, normal};
+use crate::{auth, normal, registry};
 
 pub(crate) static FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 
@@ -52,6 +53,8 @@ pub(crate) struct Upstream {
     retries: SharedPolicy,
     health_path: Option<Uri>,
     checks: OnceLock<AbortHandle>,
+    discovery: OnceLock<AbortHandle>,
+    found: registry::Found,
 }
 
 /// What the attempts of one request share.
@@ -71,15 +74,19 @@ impl Upstream {
     pub(crate) fn new(name: &Spanned<String>, config: &config::Upstream) -> Result<Self, Invalid> {
         let mut servers = Vec::new();
         for config::Backend { address, weight, priority } in &config.servers {
-            let parsed =
-                normal::host(address.get_ref()).filter(|it| it.port_u16().is_some_and(|port| port > 0));
             let invalid = || Invalid::at(address, format!("\"{address}\" must be HOST:PORT"));
             let endpoint =
                 Endpoint::new(address.get_ref().as_str()).weight(weight.map_or(1, |it| it.get().into()));
-            servers.push((endpoint.priority(*priority), Pool::new(parsed.ok_or_else(invalid)?)));
+            servers.push((endpoint.priority(*priority), Pool::parse(address.get_ref()).ok_or_else(invalid)?));
         }
-        if servers.is_empty() {
-            return Err(Invalid::at(name, format!("the upstream {name} has no `servers`: add one")));
+        match &config.service {
+            None if servers.is_empty() => {
+                return Err(Invalid::at(name, format!("the upstream {name} has no `servers`: add one, or a `service`")));
+            }
+            Some(service) if !servers.is_empty() || service.get_ref().is_empty() => {
+                return Err(Invalid::at(service, "must name a service, and excludes `servers`"));
+            }
+            _ => {}
         }
         let health_path = config.health.as_ref().map(|config::Health { path, .. }| {
             let uri = path.get_ref().parse().ok().filter(|_| path.get_ref().starts_with('/'));
@@ -121,11 +128,32 @@ impl Upstream {
             retries: SharedPolicy::new(name, policy::Config { budget: Some(budget), ..base })?,
             health_path,
             checks: OnceLock::new(),
+            discovery: OnceLock::new(),
+            found: registry::Found::default(),
         })
     }
 
-    /// Starts the active health checks, unless they run already. They stop when the upstream is dropped.
-    pub(crate) fn start_checks(&self) {
+    /// Begins with the servers that `old` has found for the same service, so that a reload needs no answer from the registry.
+    pub(crate) fn succeeding(self, old: Option<&Self>) -> Self {
+        if let Some(old) = old.filter(|old| old.config.service.is_some() && old.config.service == self.config.service) {
+            let found = lock(&old.found).clone();
+            lock(&self.found).clone_from(&found);
+            // The next roster reports the same error.
+            _ = self.servers.update(found);
+        }
+        self
+    }
+
+    /// Starts discovery and active health checks, unless they run already. They stop when the upstream is dropped.
+    pub(crate) fn start(&self, registry: Option<&KeyspaceNode>) {
+        if let Some((node, service)) = registry.zip(self.config.service.as_ref()) {
+            let follow = registry::follow(node.discover(service.get_ref()), self.name.clone(), self.servers.clone(), Arc::clone(&self.found));
+            self.discovery.get_or_init(|| tokio::spawn(follow).abort_handle());
+        }
+        self.start_checks();
+    }
+
+    fn start_checks(&self) {
         let (Some(health), Some(path)) = (self.config.health.clone(), self.health_path.clone()) else {
             return;
         };
@@ -230,7 +258,7 @@ impl Drop for Running {
 
 impl Drop for Upstream {
     fn drop(&mut self) {
-        self.checks.get().inspect(|checks| checks.abort());
+        self.checks.get().into_iter().chain(self.discovery.get()).for_each(AbortHandle::abort);
     }
 }
 

@@ -35,12 +35,17 @@ const CALLERS_LEASE: LeaseId = LeaseId(7);
 #[cfg_attr(fuzzing, inline)]
 pub fn protocol() -> Protocol {
     Protocol::new("locks", "Burrows 2006; Gray and Cheriton 1989; etcd's recipes")
-        .model_world("queue", "two contenders release or cancel, with a failed call and stale reads", |_| {
-            let budget = Budget { releases: 2, ..Budget::default() };
-            (Recipes::new(vec![Claim::lock(NAME); 2], budget), Scope::new(2).failures(1).lag(1).goals(&[HANDED_OVER]))
+        .model_world("queue", "two contenders race, one releases or cancels, and reads are stale", |_| {
+            let budget = Budget { releases: 1, ..Budget::default() };
+            (Recipes::new(vec![Claim::lock(NAME); 2], budget), Scope::new(2).lag(1).goals(&[HANDED_OVER]))
+        })
+        .model_world("cancel", "one contender releases or cancels, and two calls fail or arrive late", |_| {
+            let budget = Budget { releases: 1, ..Budget::default() };
+            (Recipes::new(vec![Claim::lock(NAME)], budget), Scope::new(1).failures(2).goals(&[]))
         })
         .model_world("permits", "three contenders for two permits", |_| {
-            let model = Recipes::new(vec![Claim::semaphore(NAME, 2); 3], Budget { releases: 1, ..Budget::default() });
+            let model =
+                Recipes::new(vec![Claim::semaphore(NAME, 2); 3], Budget { releases: 1, ..Budget::default() });
             (model.in_turn(), Scope::new(3).goals(&[SHARED, HANDED_OVER]))
         })
         .model_world("disagreement", "a lock and a semaphore have one name", |_| {
@@ -49,17 +54,25 @@ pub fn protocol() -> Protocol {
         })
         .model_world("margin", "one holder, whose clock is a tick from the service's", |_| {
             let model = Recipes::new(vec![timed(Claim::lock(NAME), 2_999, 1_000)], Budget::default());
-            (model, Scope::new(1).ticks(4).drift(1).goals(&[]))
+            (model.without_watches(), Scope::new(1).ticks(4).drift(1).goals(&[]))
         })
-        .model_world("renewals", "one holder renews, is warned, or releases; a call fails", |_| {
-            let model = Recipes::new(vec![timed(Claim::lock(NAME), 2_200, 0)], Budget { releases: 1, ..Budget::default() });
-            (model, Scope::new(1).ticks(4).failures(1).goals(&[RENEWED, WARNED]))
+        .model_world("renewals", "one holder renews, is warned, or releases", |_| {
+            let model = Recipes::new(
+                vec![timed(Claim::lock(NAME), 2_200, 0)],
+                Budget { releases: 1, ..Budget::default() },
+            );
+            (model.without_watches(), Scope::new(1).ticks(4).in_flight(2).goals(&[RENEWED, WARNED]))
         })
         .model_world("pause", "a holder pauses between its check and its write", |_| paused(Resource::Fenced))
-        .model_counterexample("no-fence", "the resource ignores tokens", IN_ORDER, |_| paused(Resource::Unfenced))
-        .model_counterexample("volatile-fence", "the resource restarts before its fence is durable", IN_ORDER, |_| {
-            paused(Resource::Forgetful)
+        .model_counterexample("no-fence", "the resource ignores tokens", IN_ORDER, |_| {
+            paused(Resource::Unfenced)
         })
+        .model_counterexample(
+            "volatile-fence",
+            "the resource restarts before its fence is durable",
+            IN_ORDER,
+            |_| paused(Resource::Forgetful),
+        )
         .model_world("operator", "an operator deletes a key and compacts", |_| {
             let budget = Budget { deletions: 1, compactions: 1, ..Budget::default() };
             (Recipes::new(vec![Claim::lock(NAME); 2], budget).in_turn(), Scope::new(2).goals(&[HANDED_OVER]))
@@ -71,15 +84,23 @@ pub fn protocol() -> Protocol {
         .model_world("callers-lease", "two calls with one lease; one is cancelled", |_| {
             let mut claim = Claim::lock(NAME);
             claim.lease = Some(CALLERS_LEASE);
-            (Recipes::new(vec![claim; 2], Budget { releases: 1, ..Budget::default() }), Scope::new(2).goals(&[]))
+            (
+                Recipes::new(vec![claim; 2], Budget { releases: 1, ..Budget::default() }),
+                Scope::new(2).goals(&[]),
+            )
         })
-        .model_world("instance", "an instance changes its health, and a call fails or its key is deleted", |_| {
-            let budget = Budget { updates: 2, deletions: 1, ..Budget::default() };
-            (Recipes::new(vec![registration(0)], budget), Scope::new(1).ticks(1).failures(1).goals(&[AGAIN]))
+        .model_world("instance", "an instance changes, and its key is deleted", |_| {
+            let budget = Budget { updates: 1, deletions: 1, ..Budget::default() };
+            (Recipes::new(vec![registration(0)], budget), Scope::new(1).ticks(1).goals(&[AGAIN]))
+        })
+        .model_world("successor", "the update of a former registration arrives late", |_| {
+            let model = Recipes::new(vec![registration(0)], Budget { updates: 2, ..Budget::default() });
+            (model.without_watches(), Scope::new(1).ticks(1).failures(2).goals(&[AGAIN]))
         })
         .model_world("view", "a watcher reads stale replicas, twice at once, across a compaction", |_| {
-            let budget = Budget { updates: 1, releases: 1, compactions: 1, ..Budget::default() };
-            (Recipes::new(vec![registration(0)], budget).watched(), Scope::new(1).lag(2).goals(&[RELISTED]))
+            let budget = Budget { releases: 1, compactions: 1, ..Budget::default() };
+            let model = Recipes::new(vec![registration(0)], budget).without_watches();
+            (model.watched(), Scope::new(1).lag(1).in_flight(3).goals(&[RELISTED]))
         })
         .model_standard("faults", "two contenders, with time, a failed call and a crash", |_| {
             let budget = Budget { releases: 1, ..Budget::default() };
@@ -91,8 +112,12 @@ pub fn protocol() -> Protocol {
 
 fn paused(resource: Resource) -> (Recipes, Scope) {
     let claims = vec![timed(Claim::lock(NAME), 999, 0), Claim::lock(NAME)];
-    let model = Recipes::new(claims, Budget { writes: 2, ..Budget::default() }).in_turn().writing_to(resource);
-    (model, Scope::new(2).ticks(1).goals(if resource == Resource::Fenced { &[FENCED] } else { &[] }))
+    let model =
+        Recipes::new(claims, Budget { writes: 2, ..Budget::default() }).in_turn().writing_to(resource);
+    (
+        model.without_watches(),
+        Scope::new(2).ticks(2).goals(if resource == Resource::Fenced { &[FENCED] } else { &[] }),
+    )
 }
 
 /// The keyspace adds a millisecond to each TTL, so a lease of 2,999 ms ends at the third tick.
@@ -127,5 +152,8 @@ fn sampled(rng: &mut Rng) -> (Recipes, Scope) {
         deletions: if rng.per_mille(300) { 2 } else { 0 },
         compactions: 4,
     };
-    (Recipes::new(claims, budget).watched().repeating(), Scope::new(clients).drift(to_u32(drift)).lag(2).crashes(1))
+    (
+        Recipes::new(claims, budget).watched().repeating(),
+        Scope::new(clients).drift(to_u32(drift)).lag(2).crashes(1),
+    )
 }

@@ -82,5 +82,7 @@ pub(in crate::coordination) fn children<'a>(
     prefix: &'a [u8],
     entries: impl IntoIterator<Item = &'a KeyValue>,
 ) -> impl Iterator<Item = &'a KeyValue> {
-    entries.into_iter().filter(move |entry| entry.key().strip_prefix(prefix).is_some_and(|last| !last.contains(&b'/')))
+    entries
+        .into_iter()
+        .filter(move |entry| entry.key().strip_prefix(prefix).is_some_and(|last| !last.contains(&b'/')))
 }

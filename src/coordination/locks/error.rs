@@ -53,13 +53,20 @@ impl fmt::Display for RecipeError {
             Self::Busy => f.write_str("the lock is taken: wait for it, or try later"),
             Self::TimedOut => f.write_str("the lock was not acquired within the timeout"),
             Self::PermitsDiffer { ours, theirs } => {
-                write!(f, "permits is {ours}, but an earlier contender has {theirs}: use one number for each name")
+                write!(
+                    f,
+                    "permits is {ours}, but an earlier contender has {theirs}: use one number for each name"
+                )
             }
             Self::LeaseLost => f.write_str("the lease has ended, or was not renewed in time: stop the work"),
             Self::KeyLost => f.write_str("the key of this contender was deleted: stop the work"),
             Self::Released => f.write_str("the lock was released"),
             Self::Unreadable { key, problem } => {
-                write!(f, "the value of \"{}\" is unreadable ({problem}): replace or delete it", key.escape_ascii())
+                write!(
+                    f,
+                    "the value of \"{}\" is unreadable ({problem}): replace or delete it",
+                    key.escape_ascii()
+                )
             }
         }
     }

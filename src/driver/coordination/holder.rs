@@ -5,15 +5,16 @@ use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
 use std::sync::{Arc, Mutex};
 
+use super::background::Sleep;
+use super::keys::variant;
 use super::{CoordinationError, KeyspaceCall, KeyspaceNode, Watch};
-use crate::coordination::keyspace::{Answer, Found, KeyRange, KeyspaceError, Query, Revision};
+use crate::coordination::keyspace::{Answer, KeyRange, KeyspaceError, Query, Revision};
 use crate::coordination::locks::{Claim, Contender, Move, RecipeError, Standing};
 use crate::driver::lock;
 use crate::driver::monitor::Monitor;
-use crate::replicated::{Cause, Error};
 use crate::time::Time;
 
-const STOPPED: RecipeError = RecipeError::Unavailable(Error::NotApplied(Cause::Stopped));
+pub(super) const STOPPED: RecipeError = RecipeError::Unavailable(super::error::STOPPED);
 
 /// The application's end of a running contender. Dropping it releases the contender.
 #[derive(Debug)]
@@ -92,7 +93,9 @@ impl Tenure {
         check: fn(&mut State, Time) -> Option<Result<R, E>>,
     ) -> KeyspaceCall<R, E> {
         let (shared, node) = (Arc::clone(&self.shared), self.node.background());
-        KeyspaceCall::new(async move { shared.news.until(|()| check(&mut lock(&shared.state), node.now())).await })
+        KeyspaceCall::new(
+            async move { shared.news.until(|()| check(&mut lock(&shared.state), node.now())).await },
+        )
     }
 
     /// Sets the value, and waits until the keyspace has it.
@@ -120,14 +123,13 @@ impl Drop for Tenure {
 
 /// Passes the result of a call to the contender.
 type Report = Box<dyn FnOnce(&mut Contender, Time) + Send>;
-type Pending<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 struct Runner {
     node: KeyspaceNode,
     shared: Arc<Shared>,
-    calls: Vec<Pending<Report>>,
+    calls: Vec<Pin<Box<dyn Future<Output = Report> + Send>>>,
     watches: Option<(Vec<KeyRange>, Revision, Vec<Watch>)>,
-    alarm: Option<(Time, Pending<()>)>,
+    alarm: Option<(Time, Sleep)>,
     /// The standing, and whether the value was published, when the application was last woken.
     reported: (Standing, bool),
 }
@@ -167,16 +169,22 @@ impl Runner {
     }
 
     fn poll_calls(&mut self, cx: &mut Context<'_>) -> Option<Report> {
-        let (at, report) = self.calls.iter_mut().enumerate().find_map(|(at, call)| match call.as_mut().poll(cx) {
-            Poll::Ready(report) => Some((at, report)),
-            Poll::Pending => None,
-        })?;
+        let (at, report) =
+            self.calls.iter_mut().enumerate().find_map(|(at, call)| match call.as_mut().poll(cx) {
+                Poll::Ready(report) => Some((at, report)),
+                Poll::Pending => None,
+            })?;
         drop(self.calls.swap_remove(at));
         Some(report)
     }
 
-    fn poll_watches(&mut self, wanted: Option<(Vec<KeyRange>, Revision)>, cx: &mut Context<'_>) -> Option<Report> {
-        self.watches.take_if(|(keys, from, _)| wanted.as_ref().is_none_or(|it| (&it.0, it.1) != (keys, *from)));
+    fn poll_watches(
+        &mut self,
+        wanted: Option<(Vec<KeyRange>, Revision)>,
+        cx: &mut Context<'_>,
+    ) -> Option<Report> {
+        self.watches
+            .take_if(|(keys, from, _)| wanted.as_ref().is_none_or(|it| (&it.0, it.1) != (keys, *from)));
         let (keys, from) = wanted?;
         let (.., watches) = self.watches.get_or_insert_with(|| {
             let watches = keys.iter().map(|key| self.node.watch_from(key.clone(), from)).collect();
@@ -190,9 +198,8 @@ impl Runner {
     fn poll_alarm(&mut self, until: Option<Time>, cx: &mut Context<'_>) -> bool {
         self.alarm.take_if(|(at, _)| Some(*at) != until);
         let Some(until) = until else { return false };
-        let node = self.node.clone();
-        self.alarm.get_or_insert_with(|| (until, Box::pin(async move { node.sleep_until(until).await })));
-        self.alarm.take_if(|(_, sleep)| sleep.as_mut().poll(cx).is_ready()).is_some()
+        self.alarm.get_or_insert_with(|| (until, self.node.sleep_until(until)));
+        self.alarm.take_if(|(_, sleep)| Pin::new(sleep).poll(cx).is_ready()).is_some()
     }
 }
 
@@ -206,11 +213,12 @@ impl Drop for Runner {
 async fn call(node: KeyspaceNode, next: Move, sent: Time) -> Report {
     match next {
         Move::Write(command) => {
-            let result = node.execute(command).await.map_err(RecipeError::from);
+            let result = node.write(command).await.map_err(RecipeError::from);
             Box::new(|contender, now| contender.written(result, now))
         }
         Move::Read(get) => {
-            let result = found(node.query_local(Query::Get(get)).await);
+            let answer = node.read_local(Query::Get(get)).await;
+            let result = answer.map(|answer| variant!(Answer::Found, answer)).map_err(RecipeError::from);
             Box::new(|contender, now| contender.read(result, now))
         }
         Move::Renew(lease) => match node.renew(lease).await {
@@ -221,13 +229,6 @@ async fn call(node: KeyspaceNode, next: Move, sent: Time) -> Report {
             Err(_) => Box::new(|_, _| ()),
         },
         Move::Wait(_) | Move::Done(_) => Box::new(|_, _| ()),
-    }
-}
-
-fn found(answer: Result<Answer, CoordinationError>) -> Result<Found, RecipeError> {
-    match answer? {
-        Answer::Found(found) => Ok(found),
-        _ => unreachable!("the keyspace answers a range with its entries"),
     }
 }
 

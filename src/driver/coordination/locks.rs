@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use super::holder::Tenure;
+use super::holder::{STOPPED, Tenure};
 use super::{KeyspaceCall, KeyspaceNode};
 use crate::coordination::keyspace::{Compare, KeyValue, LeaseId};
 use crate::coordination::locks::{Claim, Contender};
@@ -123,7 +123,10 @@ impl IntoFuture for Acquire {
                 Err(reason) => Some(Err(reason)),
             });
             let result = match timeout {
-                Some(timeout) => node.timeout(timeout, held).await.unwrap_or(Err(RecipeError::TimedOut)),
+                Some(timeout) => node
+                    .timeout(timeout, held)
+                    .await
+                    .unwrap_or_else(|| Err(if node.is_stopped() { STOPPED } else { RecipeError::TimedOut })),
                 None => held.await,
             };
             if result == Err(RecipeError::Busy) {

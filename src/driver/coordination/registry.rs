@@ -67,7 +67,12 @@ impl KeyspaceNode {
 
     /// The configuration value of type `T` under `key`.
     pub fn setting<T>(&self, key: impl AsRef<[u8]>) -> Setting<T> {
-        Setting { node: self.clone(), key: key.as_ref().to_vec(), encoding: Encoding::default(), of: PhantomData }
+        Setting {
+            node: self.clone(),
+            key: key.as_ref().to_vec(),
+            encoding: Encoding::default(),
+            of: PhantomData,
+        }
     }
 }
 
@@ -177,9 +182,12 @@ impl Feed {
     async fn advance(&mut self) -> Result<(), RecipeError> {
         loop {
             if let Some((keys, from)) = self.mirror.cursor() {
-                match self.watch.get_or_insert_with(|| self.node.watch_from(keys.clone(), from)).next().await {
+                match self.watch.get_or_insert_with(|| self.node.watch_from(keys.clone(), from)).next().await
+                {
                     Ok(page) => self.mirror.apply(&page),
-                    Err(CoordinationError::Refused(KeyspaceError::Compacted { .. })) => self.mirror.compacted(),
+                    Err(CoordinationError::Refused(KeyspaceError::Compacted { .. })) => {
+                        self.mirror.compacted()
+                    }
                     Err(error) => return Err(error.into()),
                 }
             } else {
@@ -219,7 +227,8 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Setting<T> {
     /// Stores a value, unless it would not read back as written.
     pub fn set(&self, value: &T) -> KeyspaceCall<Revision, RecipeError> {
         let invalid = |error| ConfigError { field: "value", problem: format!("cannot be stored: {error}") };
-        let put = self.encoding.encode(value).map_err(invalid).map(|bytes| self.node.put(self.key.clone(), bytes));
+        let put =
+            self.encoding.encode(value).map_err(invalid).map(|bytes| self.node.put(self.key.clone(), bytes));
         KeyspaceCall::new(async move { Ok(put?.await?) })
     }
 
@@ -233,9 +242,10 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Setting<T> {
     pub fn watch(&self) -> Observer<Option<T>> {
         Observer::new(&self.node, Mirror::of_key(&self.key), all, |mirror| {
             let Some(entry) = mirror.entries().next() else { return Ok(None) };
-            Encoding::decode(entry.value())
-                .map(Some)
-                .map_err(|error| RecipeError::Unreadable { key: entry.key().to_vec(), problem: error.to_string() })
+            Encoding::decode(entry.value()).map(Some).map_err(|error| RecipeError::Unreadable {
+                key: entry.key().to_vec(),
+                problem: error.to_string(),
+            })
         })
     }
 }

@@ -90,3 +90,21 @@ fn a_reload_applies_a_whole_file_or_nothing() {
     assert_eq!((statuses(), old.count("/a"), new.count("/b")), ([404, 200], 2, 1));
     assert!(gateway.has_metric(r#"gateway_reloads_total{result="rejected"} 2"#));
 }
+
+#[test]
+fn a_service_needs_a_valid_registry() {
+    let (before, rest) = SAMPLE.split_once("# [registry]").unwrap();
+    let (table, after) = rest.split_once("\n\n").unwrap();
+    let service = "\n[upstreams.found]\nservice = 'shop'\n";
+    let file = format!("{before}[registry]{}\n{after}{service}", table.replace("\n# ", "\n"));
+    assert_eq!(check(&file), Ok(()));
+    for (file, expected) in [
+        (format!("{SAMPLE}{service}"), "service: there is no [registry]"),
+        (file.replace("id = 3", "id = 4"), "`nodes` lacks 4"),
+        (file.replace("1 = \"10", "one = \"10"), "must be a node's number"),
+        (file.replace("10.0.0.2:7100", "10.0.0.2"), ": 2: "),
+        (file.clone() + "servers = [{ address = 'a:1' }]", "excludes `servers`"),
+    ] {
+        assert!(check(&file).unwrap_err().contains(expected), "{expected}");
+    }
+}

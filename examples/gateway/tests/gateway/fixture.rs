@@ -145,6 +145,9 @@ impl Gateway {
         let directory = tempfile::tempdir().unwrap();
         let gateway = Self { processes: Processes::new(PROGRAM, directory.path()), directory };
         let file = gateway.write(parts);
+        if parts.iter().any(|part| part.starts_with("[registry]")) {
+            example_support::run(PROGRAM, ["init".as_ref(), file.as_os_str()]).unwrap();
+        }
         gateway.processes.start("gateway", ["run".as_ref(), file.as_os_str()]).unwrap();
         gateway.address("listening");
         gateway

@@ -5,4 +5,5 @@ mod cache;
 mod file;
 mod fixture;
 mod normal_form;
+mod registry;
 mod upstreams;

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::coordination::keyspace::{Answer, Command, Delete, Get, KeyRange, KeyValue, Keyspace, LeaseId, Query, Revision};
+use quorate::coordination::keyspace::{
+    Answer, Command, Delete, Get, KeyRange, KeyValue, Keyspace, LeaseId, Query, Revision,
+};
 use quorate::coordination::locks::{Claim, Standing};
 use quorate::coordination::registry::Mirror;
 use quorate::coordination::{Fence, FencingToken};
@@ -12,7 +14,7 @@ use quorate_check::simulate::Rng;
 use quorate_check::state_machine::{Client, Entry, Model, Property, Reply, Scope, View};
 
 use super::party::{Call, Party};
-use super::properties::{self, FAIR, IN_ORDER, NEVER_BACK, UNIQUE};
+use super::properties::{self, FAIR, IN_ORDER, NEVER_BACK, STAYS_LOST, UNIQUE};
 use super::{CALLERS_LEASE, NAME, instance};
 
 /// How often each action may still happen, over all clients.
@@ -44,6 +46,8 @@ pub(super) struct Recipes {
     budget: Budget,
     /// A client begins only after the one before it has read the queue.
     begins_in_turn: bool,
+    /// No event reaches a contender. Watches multiply the states, and add nothing to some worlds.
+    lacks_watches: bool,
     /// A client begins again after its release.
     repeats: bool,
     /// Neither a deletion nor a restore takes a key from its holder.
@@ -94,11 +98,23 @@ impl Recipes {
     pub(super) fn new(claims: Vec<Claim>, budget: Budget) -> Self {
         let clients = claims.len();
         let (parties, weights, writes) = (vec![None; clients], vec![1; clients], vec![None; clients]);
-        Self { claims: claims.into(), parties, weights, writes, budget, keeps_keys: budget.deletions == 0, ..Self::default() }
+        Self {
+            claims: claims.into(),
+            parties,
+            weights,
+            writes,
+            budget,
+            keeps_keys: budget.deletions == 0,
+            ..Self::default()
+        }
     }
 
     pub(super) fn in_turn(self) -> Self {
         Self { begins_in_turn: true, ..self }
+    }
+
+    pub(super) fn without_watches(self) -> Self {
+        Self { lacks_watches: true, ..self }
     }
 
     pub(super) fn repeating(self) -> Self {
@@ -114,7 +130,14 @@ impl Recipes {
     }
 
     pub(super) fn watched(self) -> Self {
-        Self { mirror: Some(if self.is_registry() { Mirror::of_service(NAME) } else { Mirror::of_election(NAME) }), ..self }
+        Self {
+            mirror: Some(if self.is_registry() {
+                Mirror::of_service(NAME)
+            } else {
+                Mirror::of_election(NAME)
+            }),
+            ..self
+        }
     }
 
     fn is(&self, client: usize, mut kind: Claim) -> bool {
@@ -138,11 +161,14 @@ impl Recipes {
     /// Lets the contender move, and records a new hold or a finished release.
     fn run(&mut self, cx: &mut Client<'_, Self>) {
         let is_exclusive = self.keeps_keys && self.permits(cx.id()) == 1;
-        let shares_lease = self.shares_lease();
+        let (shares_lease, is_registry) = (self.shares_lease(), self.is_registry());
         let Some(party) = &mut self.parties[cx.id()] else { return };
         party.run(cx);
         let token = party.contender.entry().map(KeyValue::create_revision);
-        if let Some(token) = token.filter(|_| token != party.held && party.standing(cx.now()) == Standing::Holding) {
+        if let Some(token) =
+            token.filter(|_| token != party.held && party.standing(cx.now()) == Standing::Holding)
+        {
+            cx.ensure(is_registry || party.held.is_none(), STAYS_LOST);
             party.held = Some(token);
             cx.ensure(shares_lease || !self.tokens.contains(&token), UNIQUE);
             cx.ensure(!is_exclusive || shares_lease || self.tokens.last() < Some(&token), FAIR);
@@ -191,7 +217,11 @@ impl Recipes {
             (holds && budget.writes > 0 && self.writes[client].is_none(), Action::Check),
             (budget.deletions > 0 && party.contender.watched().is_some(), Action::DeleteKey),
         ];
-        let watched = party.contender.watched().filter(|_| !party.is_polling).map_or(0, |(keys, _)| keys.len());
+        let watched = party
+            .contender
+            .watched()
+            .filter(|_| !party.is_polling && !self.lacks_watches)
+            .map_or(0, |(keys, _)| keys.len());
         possible(actions).chain((0..watched).map(Action::Poll)).collect()
     }
 
@@ -212,7 +242,9 @@ impl Recipes {
             Action::Update => {
                 self.budget.updates -= 1;
                 self.weights[client] += 1;
-                party.contender.set_value(instance(client, self.weights[client]).to_text().expect("valid").into());
+                party
+                    .contender
+                    .set_value(instance(client, self.weights[client]).to_text().expect("valid").into());
             }
             Action::Check => {
                 self.budget.writes -= 1;
@@ -223,7 +255,10 @@ impl Recipes {
                 self.budget.deletions -= 1;
                 let lease = party.lease.map_or(0, |lease| lease.0);
                 let name = if self.is_registry() { format!("services/{NAME}") } else { NAME.into() };
-                return cx.write(Tag::Ignored, Command::Delete(Delete::new(KeyRange::prefix(format!("{name}/{lease:x}")))));
+                return cx.write(
+                    Tag::Ignored,
+                    Command::Delete(Delete::new(KeyRange::prefix(format!("{name}/{lease:x}")))),
+                );
             }
             _ => {}
         }
@@ -249,10 +284,15 @@ impl Model for Recipes {
     fn actions(&self, client: usize, now: Time) -> Vec<Action> {
         let party = self.parties[client].as_ref();
         let has_turn = client.checked_sub(1).filter(|_| self.begins_in_turn).is_none_or(|before| {
-            self.parties[before].as_ref().is_some_and(|before| before.contender.watched().is_some() || before.held.is_some())
+            self.parties[before]
+                .as_ref()
+                .is_some_and(|before| before.contender.watched().is_some() || before.held.is_some())
         });
         let repeats = |party: &Party| {
-            self.repeats && party.done.is_some() && !party.is_polling && (self.budget.releases > 0 || self.is_registry())
+            self.repeats
+                && party.done.is_some()
+                && !party.is_polling
+                && (self.budget.releases > 0 || self.is_registry())
         };
         let is_first = client == 0;
         let actions = [
@@ -262,14 +302,17 @@ impl Model for Recipes {
             (is_first && self.mirror.is_some() && self.mirror_calls < 2, Action::Follow),
             (is_first && self.budget.compactions > 0, Action::Compact),
         ];
-        possible(actions).chain(party.into_iter().flat_map(|party| self.party_actions(party, client, now))).collect()
+        possible(actions)
+            .chain(party.into_iter().flat_map(|party| self.party_actions(party, client, now)))
+            .collect()
     }
 
     fn act(&mut self, action: Action, cx: &mut Client<'_, Self>) {
         let client = cx.id();
         match action {
             Action::Begin => {
-                (self.parties[client], self.weights[client]) = (Some(Party::new(self.claims[client].clone())), 1);
+                (self.parties[client], self.weights[client]) =
+                    (Some(Party::new(self.claims[client].clone())), 1);
                 self.run(cx);
             }
             Action::Write => self.writes[client].take().into_iter().for_each(|token| self.write(token, cx)),
@@ -291,11 +334,16 @@ impl Model for Recipes {
     fn reply(&mut self, tag: Tag, reply: Reply<Keyspace>, cx: &mut Client<'_, Self>) {
         match (tag, reply) {
             (Tag::Party(call), reply) => {
-                self.parties[cx.id()].iter_mut().zip([reply]).for_each(|(party, reply)| party.reply(&call, reply, cx.now()));
+                let Some(party) = &mut self.parties[cx.id()] else { return };
+                let had_ended = matches!(party.standing(cx.now()), Standing::Ended(_));
+                party.reply(&call, reply, cx.now());
+                cx.ensure(!had_ended || party.standing(cx.now()) != Standing::Holding, STAYS_LOST);
                 self.run(cx);
             }
             (Tag::Mirror, reply) => self.follow(reply, cx),
-            (Tag::Revision, Reply::Read(Ok(Answer::Found(found)))) => cx.write(Tag::Ignored, Command::Compact(found.revision)),
+            (Tag::Revision, Reply::Read(Ok(Answer::Found(found)))) => {
+                cx.write(Tag::Ignored, Command::Compact(found.revision))
+            }
             _ => {}
         }
     }
@@ -321,7 +369,12 @@ impl Model for Recipes {
         Vec::from_iter(self.shares_lease().then_some(grant))
     }
 
-    fn observe(ghost: &mut Self::Ghost, before: &Keyspace, _: Entry<'_, Keyspace>, after: &Keyspace) -> Result<(), &'static str> {
+    fn observe(
+        ghost: &mut Self::Ghost,
+        before: &Keyspace,
+        _: Entry<'_, Keyspace>,
+        after: &Keyspace,
+    ) -> Result<(), &'static str> {
         if after.revision() != before.revision() {
             ghost.push((after.revision(), all_keys(after).into()));
         }

@@ -1,7 +1,7 @@
 //! Drives one contender: sends its calls, polls its watches, and rings its alarm.
 
 use quorate::coordination::RecipeError;
-use quorate::coordination::keyspace::{Answer, Keyspace, LeaseId, Outcome, Command, Query, Revision};
+use quorate::coordination::keyspace::{Answer, Command, Keyspace, LeaseId, Outcome, Query, Revision};
 use quorate::coordination::locks::{Claim, Contender, Move, Standing};
 use quorate::replicated::{Cause, Error};
 use quorate::time::Time;

@@ -15,6 +15,7 @@ pub(super) const IN_ORDER: &str = "the resource accepts writes in the order of t
 pub(super) const UNIQUE: &str = "no token is granted twice";
 pub(super) const FAIR: &str = "a lock is granted in the order of arrival";
 pub(super) const STOPS_RENEWING: &str = "a released lease is never renewed";
+pub(super) const STAYS_LOST: &str = "a guard that was invalid is never valid again";
 pub(super) const NEVER_BACK: &str = "a view never goes back";
 pub(super) const HANDED_OVER: &str = "a waiter acquires";
 pub(super) const SHARED: &str = "two hold permits at once";
@@ -27,7 +28,7 @@ pub(super) const RELISTED: &str = "a view is listed again after a compaction";
 type Moment<'a> = View<'a, Recipes>;
 
 pub(super) fn all() -> Vec<Property<Recipes>> {
-    let observed = [IN_ORDER, UNIQUE, FAIR, STOPS_RENEWING, NEVER_BACK].map(Property::observed);
+    let observed = [IN_ORDER, UNIQUE, FAIR, STOPS_RENEWING, STAYS_LOST, NEVER_BACK].map(Property::observed);
     let others = [
         Property::always("no more clients believe to hold than there are permits", is_exclusive),
         Property::always("a holder's key remains until its deadline", |view: &Moment<'_>| {
@@ -35,7 +36,8 @@ pub(super) fn all() -> Vec<Property<Recipes>> {
         }),
         Property::always("a contender misses no change of its standing", misses_nothing),
         Property::always("a finished release leaves no key", |view: &Moment<'_>| {
-            let is_cleaned = |entry: &KeyValue| entry.lease().is_some_and(|lease| view.model.cleaned.contains(&lease));
+            let is_cleaned =
+                |entry: &KeyValue| entry.lease().is_some_and(|lease| view.model.cleaned.contains(&lease));
             !all_keys(view.state).iter().any(is_cleaned)
         }),
         Property::always("a cancelled call leaves the key of a successful one", |view: &Moment<'_>| {
@@ -43,7 +45,9 @@ pub(super) fn all() -> Vec<Property<Recipes>> {
         }),
         Property::always("a registered instance never gives up", |view: &Moment<'_>| {
             let persists = |(_, party, now): (_, &Party, _)| {
-                party.held.is_none() || party.is_released || !matches!(party.standing(now), Standing::Ended(_))
+                party.held.is_none()
+                    || party.is_released
+                    || !matches!(party.standing(now), Standing::Ended(_))
             };
             !view.model.is_registry() || parties(view).all(persists)
         }),
@@ -55,26 +59,35 @@ pub(super) fn all() -> Vec<Property<Recipes>> {
             })
         }),
         Property::sometimes(HANDED_OVER, |view: &Moment<'_>| {
-            working(view).any(|(_, party)| party.has_waited) && view.model.tokens.len() > view.model.permits(0)
+            working(view).any(|(_, party)| party.has_waited)
+                && view.model.tokens.len() > view.model.permits(0)
         }),
         Property::sometimes(SHARED, |view: &Moment<'_>| working(view).count() > 1),
         Property::sometimes(RENEWED, |view: &Moment<'_>| {
-            working(view).any(|(client, _)| view.clock(client).0 > 3_500_000_000) && view.model.tokens.len() == 1
+            working(view).any(|(client, _)| view.clock(client).0 > 3_500_000_000)
+                && view.model.tokens.len() == 1
         }),
         Property::sometimes(WARNED, |view: &Moment<'_>| {
             working(view).any(|(client, party)| party.standing(view.clock(client)) != Standing::Holding)
         }),
         Property::sometimes(FENCED, |view: &Moment<'_>| view.model.was_fenced),
-        Property::sometimes(AGAIN, |view: &Moment<'_>| view.model.is_registry() && view.model.tokens.len() > view.model.parties.len()),
+        Property::sometimes(AGAIN, |view: &Moment<'_>| {
+            view.model.is_registry() && view.model.tokens.len() > view.model.parties.len()
+        }),
         Property::sometimes(RELISTED, |view: &Moment<'_>| {
-            view.model.was_compacted && view.model.mirror.as_ref().is_some_and(|mirror| mirror.cursor().is_some())
+            view.model.was_compacted
+                && view.model.mirror.as_ref().is_some_and(|mirror| mirror.cursor().is_some())
         }),
     ];
     observed.into_iter().chain(others).collect()
 }
 
 fn parties<'a>(view: &'a Moment<'_>) -> impl Iterator<Item = (usize, &'a Party, Time)> {
-    view.model.parties.iter().enumerate().filter_map(|(client, party)| Some((client, party.as_ref()?, view.clock(client))))
+    view.model
+        .parties
+        .iter()
+        .enumerate()
+        .filter_map(|(client, party)| Some((client, party.as_ref()?, view.clock(client))))
 }
 
 /// The holders whose applications may be at work. After the notice of a loss, that lasts until the deadline.
@@ -108,7 +121,9 @@ fn misses_nothing(view: &Moment<'_>) -> bool {
         match (party.standing(now), own_key(view.state, party)) {
             (Standing::Holding, own) => own.is_some(),
             (_, Some(own)) if party.contender.entry().is_none() => {
-                let older = all_keys(view.state).into_iter().filter(|it| it.create_revision() < own.create_revision());
+                let older = all_keys(view.state)
+                    .into_iter()
+                    .filter(|it| it.create_revision() < own.create_revision());
                 older.count() >= view.model.permits(client)
             }
             _ => true,
@@ -134,7 +149,8 @@ fn shows_latest(view: &Moment<'_>) -> bool {
 pub(super) fn is_settled(view: &Moment<'_>) -> bool {
     let expected = if view.model.is_registry() { view.model.parties.len() } else { 0 };
     let keys = all_keys(view.state);
-    let is_at_rest = |party: &Party| if expected > 0 { party.contender.is_published() } else { party.done.is_some() };
+    let is_at_rest =
+        |party: &Party| if expected > 0 { party.contender.is_published() } else { party.done.is_some() };
     keys.len() == expected
         && view.model.parties.iter().all(|party| party.as_ref().is_some_and(is_at_rest))
         && view.model.mirror.as_ref().is_none_or(|mirror| mirror.entries().eq(&keys))

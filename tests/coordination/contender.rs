@@ -1,0 +1,103 @@
+//! The pure holder and contender, at chosen times.
+
+use std::time::Duration;
+
+use quorate::coordination::keyspace::{Command, Get, Keyspace, LeaseId};
+use quorate::coordination::locks::{Claim, Contender, Move, Standing};
+use quorate::coordination::{Duty, Holder, LeaseTerms, RecipeError};
+use quorate::raft::Index;
+use quorate::replicated::{Cause, Error, StateMachine};
+use quorate::time::Time;
+
+fn at(ms: u64) -> Time {
+    Time::ZERO.after(Duration::from_millis(ms))
+}
+
+/// Answers all calls at once, and returns their number.
+fn run(contender: &mut Contender, keyspace: &mut Keyspace, now: Time) -> usize {
+    for calls in 0.. {
+        match contender.poll(now) {
+            Move::Write(command) => {
+                contender.written(keyspace.apply(Index(1), command).map_err(RecipeError::Refused), now)
+            }
+            Move::Read(get) => contender.read(Ok(keyspace.range(&get).unwrap()), now),
+            Move::Renew(lease) => contender.renewed(lease, now, true, now),
+            Move::Wait(_) | Move::Done(_) => return calls,
+        }
+    }
+    unreachable!()
+}
+
+#[test]
+fn a_holder_repeats_renewals_and_gives_up_in_time() {
+    let (mut holder, mut now, mut renewals) = (Holder::new(LeaseTerms::default(), at(0)), at(0), 0);
+    loop {
+        match holder.poll(now) {
+            Duty::Renew => renewals += 1,
+            Duty::Sleep(until) => now = until,
+            Duty::Lost => break,
+        }
+    }
+    assert_eq!((renewals, now, holder.deadline()), (6, at(8_820), at(9_800)));
+}
+
+#[test]
+fn a_late_or_reordered_renewal_revives_nothing() {
+    let mut holder = Holder::new(LeaseTerms::default(), at(0));
+    holder.renewed(at(5_000), at(5_100));
+    holder.renewed(at(4_000), at(5_200));
+    assert_eq!(holder.deadline(), at(14_800));
+    holder.renewed(at(14_000), at(14_800));
+    assert!(!holder.is_valid(at(14_800)) && !holder.is_valid(at(1)));
+}
+
+#[test]
+fn a_hand_over_wakes_one_waiter_for_one_read() {
+    let mut keyspace = Keyspace::default();
+    let mut queue = [(); 64].map(|()| Contender::new(Claim::lock("a")).unwrap());
+    queue.iter_mut().for_each(|contender| assert_eq!(run(contender, &mut keyspace, at(0)), 3));
+    for next in 1..64 {
+        queue[next - 1].release();
+        assert_eq!(run(&mut queue[next - 1], &mut keyspace, at(0)), 1);
+        let has_event = |contender: &Contender| {
+            contender
+                .watched()
+                .is_some_and(|(keys, from)| !keyspace.events(&keys[0], from).unwrap().events.is_empty())
+        };
+        assert_eq!(Vec::from_iter((0..64).filter(|at| has_event(&queue[*at]))), [next]);
+        queue[next].changed();
+        assert_eq!(run(&mut queue[next], &mut keyspace, at(0)), 1);
+        assert_eq!(queue[next].standing(at(0)), &Standing::Holding);
+    }
+}
+
+#[test]
+fn a_paused_waiter_queues_again_and_a_holder_ends() {
+    let mut keyspace = Keyspace::default();
+    let mut both = [(); 2].map(|()| Contender::new(Claim::lock("a")).unwrap());
+    for now in [0, 20_000, 21_000] {
+        both.iter_mut().for_each(|contender| _ = run(contender, &mut keyspace, at(now)));
+    }
+    let [holder, waiter] = &mut both;
+    assert_eq!(holder.standing(at(21_000)), &Standing::Ended(RecipeError::LeaseLost));
+    assert_eq!(waiter.standing(at(21_000)), &Standing::Retrying(RecipeError::LeaseLost));
+    holder.release();
+    run(holder, &mut keyspace, at(21_000));
+    waiter.changed();
+    run(waiter, &mut keyspace, at(21_000));
+    assert_eq!(waiter.standing(at(21_000)), &Standing::Holding);
+}
+
+#[test]
+fn a_failed_deletion_under_the_callers_lease_is_repeated() {
+    let (mut keyspace, mut claim) = (Keyspace::default(), Claim::lock("a"));
+    claim.lease = Some(LeaseId(7));
+    keyspace.apply(Index(1), Command::Grant { id: claim.lease, ttl: Duration::from_secs(9) }).unwrap();
+    let mut contender = Contender::new(claim).unwrap();
+    run(&mut contender, &mut keyspace, at(0));
+    contender.release();
+    assert!(matches!(contender.poll(at(0)), Move::Write(_)));
+    contender.written(Err(RecipeError::Unavailable(Error::Unknown(Cause::TimedOut))), at(0));
+    assert_eq!([0, 1_000].map(|now| run(&mut contender, &mut keyspace, at(now))), [0, 1]);
+    assert_eq!(keyspace.range(&Get::prefix("a/")).unwrap().count, 0);
+}

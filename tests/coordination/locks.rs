@@ -1,0 +1,229 @@
+//! Locks, semaphores and elections on real nodes.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use quorate::coordination::RecipeError;
+use quorate::coordination::keyspace::{Get, KeyspaceError, LeaseId, Put, Txn};
+use quorate::driver::coordination::{KeyspaceCall, KeyspaceNode};
+
+use crate::fixture::{Fixture, PATIENCE, eventually};
+
+fn await_keys(node: &KeyspaceNode, prefix: &str, count: u64) {
+    eventually("the queue", || {
+        (node.range(Get::prefix(prefix)).wait().unwrap().count == count).then_some(())
+    });
+}
+
+/// Starts a call that must have to wait.
+fn begin<T>(
+    call: impl IntoFuture<IntoFuture = KeyspaceCall<T, RecipeError>>,
+) -> KeyspaceCall<T, RecipeError> {
+    call.into_future().wait_timeout(Duration::ZERO).err().expect("the call waits")
+}
+
+fn finish<T>(call: KeyspaceCall<T, RecipeError>) -> Result<T, RecipeError> {
+    call.wait_timeout(PATIENCE).expect("the call ends")
+}
+
+/// Returns the tokens in the order of their holds, and the most holders at once.
+fn contend(fixture: &Fixture, permits: u32, clients: usize, rounds: usize) -> (Vec<u64>, usize) {
+    let (tokens, holders, most) = (Mutex::new(Vec::new()), AtomicUsize::new(0), AtomicUsize::new(0));
+    let work = |node: &KeyspaceNode| {
+        for _ in 0..rounds {
+            let guard = node.semaphore("a", permits).ttl(10 * PATIENCE).timeout(PATIENCE).wait().unwrap();
+            most.fetch_max(holders.fetch_add(1, SeqCst) + 1, SeqCst);
+            tokens.lock().unwrap().push(guard.token().0);
+            thread::yield_now();
+            holders.fetch_sub(1, SeqCst);
+        }
+    };
+    thread::scope(|scope| {
+        fixture.nodes.iter().cycle().take(clients).for_each(|node| drop(scope.spawn(|| work(node))));
+    });
+    await_keys(&fixture.nodes[0], "a/", 0);
+    (tokens.into_inner().unwrap(), most.into_inner())
+}
+
+#[test]
+fn many_contenders_hold_in_the_order_of_their_tokens() {
+    let fixture = Fixture::new(3);
+    let (tokens, most) = contend(&fixture, 1, 64, 2);
+    assert!(tokens.len() == 128 && most == 1 && tokens.is_sorted_by(|a, b| a < b), "{most} {tokens:?}");
+    for permits in [3, 17] {
+        let (tokens, most) = contend(&fixture, permits, 24, 2);
+        assert!(tokens.len() == 48 && most <= permits as usize);
+    }
+}
+
+/// `cargo test --release --test coordination hand_overs -- --ignored --nocapture`
+#[test]
+#[ignore = "prints a rate"]
+fn hand_overs() {
+    let fixture = Fixture::new(3);
+    fixture.leader();
+    let began = Instant::now();
+    let (tokens, most) = contend(&fixture, 1, 64, 50);
+    assert_eq!(most, 1);
+    println!("{:.0} hand-overs a second", tokens.len() as f64 / began.elapsed().as_secs_f64());
+}
+
+#[test]
+fn a_semaphore_passes_on_the_permit_of_any_holder() {
+    let fixture = Fixture::new(1);
+    let node = &fixture.nodes[0];
+    let [first, _second] = [(); 2].map(|()| node.semaphore("a", 2).wait().unwrap());
+    assert!(node.semaphore("a", 2).if_free().wait().unwrap().is_none());
+    assert_eq!(node.lock("a").wait().unwrap_err(), RecipeError::PermitsDiffer { ours: 1, theirs: 2 });
+    await_keys(node, "a/", 2);
+    let third = begin(node.semaphore("a", 2));
+    await_keys(node, "a/", 3);
+    drop(first);
+    assert!(finish(third).unwrap().is_valid());
+}
+
+#[test]
+fn a_try_a_timeout_and_a_cancellation_leave_no_key() {
+    let fixture = Fixture::new(1);
+    let node = &fixture.nodes[0];
+    let guard = node.try_lock("a").wait().unwrap().unwrap();
+    assert!(node.try_lock("a").wait().unwrap().is_none());
+    assert_eq!(node.range(Get::prefix("a/")).wait().unwrap().count, 1);
+    let waiter = || node.lock("a").ttl(10 * PATIENCE);
+    for micros in [0, 100, 1_000, 20_000] {
+        assert_eq!(
+            waiter().timeout(Duration::from_micros(micros)).wait().unwrap_err(),
+            RecipeError::TimedOut
+        );
+    }
+    await_keys(node, "a/", 1);
+    let cancelled = begin(waiter());
+    await_keys(node, "a/", 2);
+    drop(cancelled);
+    guard.release().wait().unwrap();
+    eventually("no lease", || (node.status().wait().unwrap().leases == 0).then_some(()));
+    assert!(node.try_lock("a").wait().unwrap().is_some());
+}
+
+#[test]
+fn a_holder_whose_key_is_deleted_is_told_and_fenced() {
+    let fixture = Fixture::new(1);
+    let node = &fixture.nodes[0];
+    let guard = node.lock("a").wait().unwrap();
+    let write = || node.txn(Txn::new().when(guard.held()).then(Put::new("x", "1"))).wait().unwrap().succeeded;
+    assert!(write() && guard.remaining() > Duration::ZERO);
+    node.delete(guard.key()).wait().unwrap();
+    assert_eq!(finish(guard.lost()), Err(RecipeError::KeyLost));
+    assert!(!write() && !guard.is_valid() && guard.remaining().is_zero());
+}
+
+#[test]
+fn a_dead_leader_is_succeeded_and_observers_follow() {
+    let fixture = Fixture::new(3);
+    let first = fixture.leader();
+    let other = &fixture.nodes[(first + 1) % 3];
+    let mut observer = other.observe("a");
+    let mut next = || observer.wait_timeout(PATIENCE).unwrap().unwrap().map(|leader| leader.value().to_vec());
+    assert_eq!(next(), None);
+    let old = fixture.nodes[first].campaign("a", "one").ttl(Duration::from_secs(5)).wait().unwrap();
+    assert_eq!(next().unwrap(), b"one");
+    let candidate = begin(other.campaign("a", "three"));
+    old.proclaim("two").wait().unwrap();
+    assert_eq!(next().unwrap(), b"two");
+    fixture.stop(first);
+    assert!(matches!(finish(old.lost()), Err(RecipeError::Unavailable(_))) && !old.is_valid());
+    let new = finish(candidate).unwrap();
+    assert!(new.token() > old.token());
+    assert_eq!(next().unwrap(), b"three");
+}
+
+#[test]
+fn a_holder_renews_and_is_told_when_the_majority_is_gone() {
+    let fixture = Fixture::new(3);
+    fixture.leader();
+    let ttl = Duration::from_secs(2);
+    // A loaded machine may lose so short a lease.
+    let guard = eventually("a renewed lock", || {
+        let guard = fixture.nodes[0].lock("a").ttl(ttl).wait().unwrap();
+        guard.lost().wait_timeout(ttl).is_err().then_some(guard)
+    });
+    fixture.stop(1);
+    fixture.stop(2);
+    assert_eq!(finish(guard.lost()), Err(RecipeError::LeaseLost));
+    assert!(!guard.is_valid());
+}
+
+#[test]
+fn a_lock_shares_its_queue_with_etcds_recipe() {
+    let fixture = Fixture::new(1);
+    let node = &fixture.nodes[0];
+    let lease = node.grant(PATIENCE).wait().unwrap();
+    let key = format!("a/{:x}", lease.0);
+    node.txn(Txn::new().then(Put::new(key.as_str(), "").lease(lease))).wait().unwrap();
+    assert!(node.try_lock("a").wait().unwrap().is_none());
+    let entry = node.enqueue("a", lease, "").wait().unwrap();
+    assert_eq!(entry.key(), key.as_bytes());
+
+    let second = node.grant(10 * PATIENCE).wait().unwrap();
+    let cancelled = begin(node.enqueue("a", second, ""));
+    await_keys(node, "a/", 2);
+    drop(cancelled);
+    await_keys(node, "a/", 1);
+    let waiter = begin(node.enqueue("a", second, ""));
+    await_keys(node, "a/", 2);
+    node.revoke(second).wait().unwrap();
+    assert_eq!(finish(waiter), Err(RecipeError::KeyLost));
+    let unknown = RecipeError::Refused(KeyspaceError::LeaseNotFound(LeaseId(9)));
+    assert_eq!(node.enqueue("a", LeaseId(9), "").wait(), Err(unknown));
+}
+
+#[test]
+fn nested_names_and_plain_keys_block_nobody() {
+    let fixture = Fixture::new(1);
+    let node = &fixture.nodes[0];
+    node.put("a/data", "1").wait().unwrap();
+    let guards = ["a/b", "ab", "a"].map(|name| node.try_lock(name).wait().unwrap().unwrap());
+    assert_eq!(node.observe("a").wait().unwrap().unwrap().key(), guards[2].key());
+}
+
+#[test]
+fn an_invalid_claim_names_its_field() {
+    let fixture = Fixture::new(1);
+    let node = &fixture.nodes[0];
+    let claims = [
+        (node.lock(""), "name"),
+        (node.semaphore("a", 0), "permits"),
+        (node.lock("a").ttl(Duration::ZERO), "ttl"),
+    ];
+    for (claim, field) in claims {
+        assert!(matches!(claim.wait(), Err(RecipeError::Invalid(error)) if error.field == field));
+    }
+    let endless = node.lock("a").ttl(Duration::MAX).wait();
+    assert!(matches!(endless, Err(RecipeError::Refused(KeyspaceError::TtlTooLarge { .. }))));
+}
+
+#[cfg(feature = "tokio")]
+#[test]
+fn tasks_on_one_thread_take_turns() {
+    use quorate::driver::service::Setup;
+    use quorate::id::{ClusterId, NodeId};
+
+    let directory = tempfile::tempdir().unwrap();
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+        let setup = Setup::new(ClusterId(1), NodeId(1), [(NodeId(1), "127.0.0.1:1")]);
+        let setup = setup.listen_on(([127, 0, 0, 1], 0).into()).on_tokio();
+        setup.create(&directory).unwrap();
+        let node = KeyspaceNode::start(setup, &directory).unwrap().with_retry_timeout(PATIENCE);
+        let increment = |node: KeyspaceNode| async move {
+            let _guard = node.lock("a").ttl(PATIENCE).await.unwrap();
+            let count = node.setting::<u32>("count");
+            count.set(&(count.get().await.unwrap().unwrap_or(0) + 1)).await.unwrap();
+        };
+        for task in [(); 8].map(|()| tokio::spawn(increment(node.clone()))) {
+            task.await.unwrap();
+        }
+        assert_eq!(node.setting::<u32>("count").get().await, Ok(Some(8)));
+    });
+}
