@@ -8,7 +8,7 @@
 //!   create a key that nobody owns, and a lost revocation delays the successor by at most one TTL.
 //! - **Reads are local.** No older key can appear later. So a replica of any age that shows the own key at the front shows a
 //!   moment at which the contender held. The [`Holder`] decides whether it still does.
-//! - **A waiter watches only the keys just before its own.** A hand-over is one write, and wakes one waiter.
+//! - **A waiter watches only its own key and those just before it.** A hand-over is one write, and wakes one waiter.
 //!
 //! ```
 //! use quorate::coordination::keyspace::Keyspace;
@@ -335,7 +335,7 @@ impl Contender {
         } else {
             // While all of these exist, no permit is free, whatever happens further ahead.
             older.sort_unstable_by_key(|entry| entry.create_revision());
-            older.iter().rev().take(permits).map(|entry| KeyRange::key(entry.key())).collect()
+            older.iter().rev().take(permits).chain([&own]).map(|entry| KeyRange::key(entry.key())).collect()
         };
         attempt.watch = Some((keys, found.revision.next()));
         Ok(())

@@ -60,9 +60,9 @@ fn a_hand_over_wakes_one_waiter_for_one_read() {
         queue[next - 1].release();
         assert_eq!(run(&mut queue[next - 1], &mut keyspace, at(0)), 1);
         let has_event = |contender: &Contender| {
-            contender
-                .watched()
-                .is_some_and(|(keys, from)| !keyspace.events(&keys[0], from).unwrap().events.is_empty())
+            contender.watched().is_some_and(|(keys, from)| {
+                keys.iter().any(|key| !keyspace.events(key, from).unwrap().events.is_empty())
+            })
         };
         assert_eq!(Vec::from_iter((0..64).filter(|at| has_event(&queue[*at]))), [next]);
         queue[next].changed();

@@ -159,7 +159,7 @@ fn a_holder_renews_and_is_told_when_the_majority_is_gone() {
 fn a_lock_shares_its_queue_with_etcds_recipe() {
     let fixture = Fixture::new(1);
     let node = &fixture.nodes[0];
-    let lease = node.grant(PATIENCE).wait().unwrap();
+    let lease = node.grant(10 * PATIENCE).wait().unwrap();
     let key = format!("a/{:x}", lease.0);
     node.txn(Txn::new().then(Put::new(key.as_str(), "").lease(lease))).wait().unwrap();
     assert!(node.try_lock("a").wait().unwrap().is_none());

@@ -111,22 +111,22 @@ fn is_exclusive(view: &Moment<'_>) -> bool {
     !view.model.keeps_keys || working(view).all(|(client, _)| count <= view.model.permits(client))
 }
 
-/// Liveness as an invariant: if no watched key has an event, a holder has its key, and a waiter has a reason to wait.
+/// Liveness as an invariant: if no watched key has an event, a contender has its key, and a waiter has a reason to wait.
 fn misses_nothing(view: &Moment<'_>) -> bool {
-    parties(view).all(|(client, party, now)| {
+    parties(view).all(|(client, party, _)| {
         let Some((keys, from)) = party.contender.watched() else { return true };
         if !keys.iter().all(|keys| view.state.events(keys, from).is_ok_and(|page| page.events.is_empty())) {
             return true;
         }
-        match (party.standing(now), own_key(view.state, party)) {
-            (Standing::Holding, own) => own.is_some(),
-            (_, Some(own)) if party.contender.entry().is_none() => {
+        match own_key(view.state, party) {
+            None => false,
+            Some(own) if party.contender.entry().is_none() => {
                 let older = all_keys(view.state)
                     .into_iter()
                     .filter(|it| it.create_revision() < own.create_revision());
                 older.count() >= view.model.permits(client)
             }
-            _ => true,
+            Some(_) => true,
         }
     })
 }
