@@ -5,6 +5,8 @@ mod commit;
 mod crdt;
 #[cfg(feature = "wire")]
 mod layers;
+#[cfg(feature = "coordination")]
+mod locks;
 mod nodes;
 mod raft;
 mod resilience;
@@ -27,6 +29,8 @@ fn main() {
     }
     #[cfg(feature = "wire")]
     layers::all(&mut criterion);
+    #[cfg(feature = "coordination")]
+    locks::all(&mut criterion);
     #[cfg(feature = "routing")]
     routing::all(&mut criterion);
     criterion.final_summary();

@@ -82,12 +82,8 @@ pub fn protocol() -> Protocol {
             (model.in_turn().with_restores(), Scope::new(2).restores(1).goals(&[]))
         })
         .model_world("callers-lease", "two calls with one lease; one is cancelled", |_| {
-            let mut claim = Claim::lock(NAME);
-            claim.lease = Some(CALLERS_LEASE);
-            (
-                Recipes::new(vec![claim; 2], Budget { releases: 1, ..Budget::default() }),
-                Scope::new(2).goals(&[]),
-            )
+            let budget = Budget { releases: 1, ..Budget::default() };
+            (Recipes::new(vec![callers_lock(); 2], budget), Scope::new(2).goals(&[]))
         })
         .model_world("instance", "an instance changes, and its key is deleted", |_| {
             let budget = Budget { updates: 1, deletions: 1, ..Budget::default() };
@@ -102,10 +98,10 @@ pub fn protocol() -> Protocol {
             let model = Recipes::new(vec![registration(0)], budget).without_watches();
             (model.watched(), Scope::new(1).lag(1).in_flight(3).goals(&[RELISTED]))
         })
-        .model_standard("faults", "two contenders, with time, a failed call and a crash", |_| {
-            let budget = Budget { releases: 1, ..Budget::default() };
-            let model = Recipes::new(vec![timed(Claim::lock(NAME), 1_999, 0); 2], budget);
-            (model.in_turn(), Scope::new(2).ticks(2).failures(1).crashes(1).goals(&[HANDED_OVER]))
+        .model_standard("faults", "two contenders, with an expiry, a failed call and a crash", |_| {
+            let claims = vec![timed(Claim::lock(NAME), 999, 0), Claim::lock(NAME)];
+            let scope = Scope::new(2).ticks(2).failures(1).crashes(1).in_flight(2);
+            (Recipes::new(claims, Budget::default()).in_turn(), scope.goals(&[HANDED_OVER]))
         })
         .model_simulated::<Recipes>()
 }
@@ -127,6 +123,12 @@ fn timed(mut claim: Claim, ttl_ms: u64, error_ms: u64) -> Claim {
     claim
 }
 
+fn callers_lock() -> Claim {
+    let mut claim = Claim::lock(NAME);
+    claim.lease = Some(CALLERS_LEASE);
+    claim
+}
+
 fn instance(client: usize, weight: u16) -> Instance {
     Instance::new(client.to_string()).weight(weight)
 }
@@ -135,25 +137,25 @@ fn registration(client: usize) -> Claim {
     Claim::registration(NAME, &instance(client, 1)).expect("a valid instance")
 }
 
-/// A lock, a semaphore or a service, with up to four clients.
+/// A lock, a semaphore, a mix of both, a server's calls or a service, with up to four clients.
 fn sampled(rng: &mut Rng) -> (Recipes, Scope) {
-    let (clients, kind, drift) = (to_usize(rng.between(2, 4)), rng.below(4), rng.below(2));
+    let (clients, kind, drift) = (to_usize(rng.between(2, 4)), rng.below(8), rng.below(2));
     let claim = |client| match kind {
-        0 | 1 => Claim::lock(NAME),
-        2 => Claim::semaphore(NAME, 2),
+        0..=2 => Claim::lock(NAME),
+        3 => Claim::semaphore(NAME, 2),
+        4 => Claim::semaphore(NAME, 1 + u32::from(client > 0)),
+        5 => callers_lock(),
         _ => registration(client),
     };
-    let ttl_ms = rng.between(2, 6) * 1_000 + drift * 2_000;
+    let ttl_ms = rng.between(1_000, 4_000) + drift * 2_000;
     let claims = (0..clients).map(|client| timed(claim(client), ttl_ms, drift * 1_000)).collect();
     let budget = Budget {
         releases: 12,
-        writes: if kind < 2 { 40 } else { 0 },
-        updates: if kind == 3 { 8 } else { 0 },
-        deletions: if rng.per_mille(300) { 2 } else { 0 },
-        compactions: 4,
+        writes: if kind < 3 { 200 } else { 0 },
+        updates: if kind > 5 { 40 } else { 0 },
+        deletions: if kind != 5 && rng.per_mille(300) { 2 } else { 0 },
+        compactions: 8,
     };
-    (
-        Recipes::new(claims, budget).watched().repeating(),
-        Scope::new(clients).drift(to_u32(drift)).lag(2).crashes(1),
-    )
+    let model = Recipes::new(claims, budget).watched().repeating(Duration::from_secs(2 * rng.below(3)));
+    (model, Scope::new(clients).drift(to_u32(drift)).lag(2).crashes(1))
 }

@@ -10,12 +10,28 @@ use super::model::Recipes;
 #[must_use]
 #[inline]
 pub fn targets() -> &'static [Target] {
-    &[("locks_world", state_machine::fuzz::<Recipes>), ("registry_instance", instance)]
+    &[("locks_world", world), ("registry_instance", instance)]
+}
+
+/// Contenders, a watcher and an operator on one keyspace.
+///
+/// # Errors
+/// The violated property.
+#[inline]
+pub fn world(bytes: &[u8]) -> Outcome {
+    state_machine::fuzz::<Recipes>(bytes)
 }
 
 /// Any client of the keyspace can write the text of an instance. An accepted text must read back as the same instance.
-fn instance(bytes: &[u8]) -> Outcome {
+///
+/// # Errors
+/// It does not.
+pub fn instance(bytes: &[u8]) -> Outcome {
     let Ok(instance) = String::from_utf8_lossy(bytes).parse::<Instance>() else { return Ok(0) };
-    assert_eq!(instance.to_text().and_then(|text| text.parse()), Ok(instance));
-    Ok(1)
+    let read = instance.to_text().and_then(|text| text.parse());
+    if read.as_ref() == Ok(&instance) {
+        Ok(1 + instance.metadata.len() as u64)
+    } else {
+        Err(format!("{instance:?} reads back as {read:?}"))
+    }
 }

@@ -1,5 +1,6 @@
 //! Applications that contend, the resource that they write to, a watcher, and an operator.
 
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,7 +40,9 @@ pub(super) enum Resource {
 
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Recipes {
-    claims: Arc<[Claim]>,
+    claims: Claims,
+    /// How many may hold at once, in the opinion of each client.
+    pub permits: Arc<[usize]>,
     pub parties: Vec<Option<Party>>,
     /// The weight that each instance has last set.
     pub weights: Vec<u16>,
@@ -50,6 +53,8 @@ pub(super) struct Recipes {
     lacks_watches: bool,
     /// A client begins again after its release.
     repeats: bool,
+    /// The least time from a beginning to its release, so that long runs also have long holds.
+    patience: Duration,
     /// Neither a deletion nor a restore takes a key from its holder.
     pub keeps_keys: bool,
     resource: Resource,
@@ -68,6 +73,14 @@ pub(super) struct Recipes {
     mirror_calls: u8,
     pub was_fenced: bool,
     pub was_compacted: bool,
+}
+
+/// The claims are constant, so they are not hashed.
+#[derive(Clone, Debug, Default)]
+struct Claims(Arc<[Claim]>);
+
+impl Hash for Claims {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
 #[derive(Clone, Debug, Hash)]
@@ -99,7 +112,8 @@ impl Recipes {
         let clients = claims.len();
         let (parties, weights, writes) = (vec![None; clients], vec![1; clients], vec![None; clients]);
         Self {
-            claims: claims.into(),
+            permits: claims.iter().map(permits).collect(),
+            claims: Claims(claims.into()),
             parties,
             weights,
             writes,
@@ -117,8 +131,8 @@ impl Recipes {
         Self { lacks_watches: true, ..self }
     }
 
-    pub(super) fn repeating(self) -> Self {
-        Self { repeats: true, ..self }
+    pub(super) fn repeating(self, patience: Duration) -> Self {
+        Self { repeats: true, patience, ..self }
     }
 
     pub(super) fn with_restores(self) -> Self {
@@ -140,27 +154,17 @@ impl Recipes {
         }
     }
 
-    fn is(&self, client: usize, mut kind: Claim) -> bool {
-        (kind.terms, kind.lease) = (self.claims[client].terms, self.claims[client].lease);
-        kind == self.claims[client]
-    }
-
     pub(super) fn is_registry(&self) -> bool {
-        self.is(0, super::registration(0))
-    }
-
-    /// How many may hold at once, in the opinion of `client`.
-    pub(super) fn permits(&self, client: usize) -> usize {
-        if self.is_registry() { usize::MAX } else { 2 - usize::from(self.is(client, Claim::lock(NAME))) }
+        self.permits[0] == usize::MAX
     }
 
     pub(super) fn shares_lease(&self) -> bool {
-        self.claims[0].lease.is_some()
+        self.claims.0[0].lease.is_some()
     }
 
     /// Lets the contender move, and records a new hold or a finished release.
     fn run(&mut self, cx: &mut Client<'_, Self>) {
-        let is_exclusive = self.keeps_keys && self.permits(cx.id()) == 1;
+        let is_exclusive = self.keeps_keys && self.permits[cx.id()] == 1;
         let (shares_lease, is_registry) = (self.shares_lease(), self.is_registry());
         let Some(party) = &mut self.parties[cx.id()] else { return };
         party.run(cx);
@@ -211,7 +215,7 @@ impl Recipes {
         let may_release = budget.releases > 0 || self.repeats && (has_ended || holds && !self.is_registry());
         let actions = [
             (party.alarm.is_some_and(|alarm| now >= alarm), Action::Wake),
-            (may_release && !party.is_released, Action::Release),
+            (may_release && !party.is_released && now >= party.stays_until, Action::Release),
             (holds && self.shares_lease(), Action::Detach),
             (holds && budget.updates > 0, Action::Update),
             (holds && budget.writes > 0 && self.writes[client].is_none(), Action::Check),
@@ -266,6 +270,15 @@ impl Recipes {
     }
 }
 
+fn permits(claim: &Claim) -> usize {
+    let is_claimed = |permits: &u32| {
+        let mut other = Claim::semaphore(NAME, *permits);
+        (other.terms, other.lease) = (claim.terms, claim.lease);
+        other == *claim
+    };
+    (1..=2).find(is_claimed).map_or(usize::MAX, |permits| permits as usize)
+}
+
 fn possible<const N: usize>(actions: [(bool, Action); N]) -> impl Iterator<Item = Action> {
     actions.into_iter().filter_map(|(is_possible, action)| is_possible.then_some(action))
 }
@@ -311,8 +324,9 @@ impl Model for Recipes {
         let client = cx.id();
         match action {
             Action::Begin => {
+                let stays_until = if self.repeats { cx.now().after(self.patience) } else { Time::ZERO };
                 (self.parties[client], self.weights[client]) =
-                    (Some(Party::new(self.claims[client].clone())), 1);
+                    (Some(Party::new(self.claims.0[client].clone(), stays_until)), 1);
                 self.run(cx);
             }
             Action::Write => self.writes[client].take().into_iter().for_each(|token| self.write(token, cx)),

@@ -18,6 +18,7 @@ pub(super) struct Party {
     /// The lease of the current attempt.
     pub lease: Option<LeaseId>,
     pub alarm: Option<Time>,
+    pub stays_until: Time,
     pub is_polling: bool,
     pub is_released: bool,
     pub has_waited: bool,
@@ -36,11 +37,12 @@ pub(super) enum Call {
 }
 
 impl Party {
-    pub(super) fn new(claim: Claim) -> Self {
+    pub(super) fn new(claim: Claim, stays_until: Time) -> Self {
         Self {
             lease: claim.lease,
             contender: Contender::new(claim).expect("a valid claim"),
             alarm: None,
+            stays_until,
             is_polling: false,
             is_released: false,
             has_waited: false,

@@ -38,7 +38,7 @@ pub(super) fn all() -> Vec<Property<Recipes>> {
         Property::always("a finished release leaves no key", |view: &Moment<'_>| {
             let is_cleaned =
                 |entry: &KeyValue| entry.lease().is_some_and(|lease| view.model.cleaned.contains(&lease));
-            !all_keys(view.state).iter().any(is_cleaned)
+            view.model.cleaned.is_empty() || !all_keys(view.state).iter().any(is_cleaned)
         }),
         Property::always("a cancelled call leaves the key of a successful one", |view: &Moment<'_>| {
             view.model.returned.as_ref().is_none_or(|entry| view.state.get(entry.key()).is_some())
@@ -60,7 +60,7 @@ pub(super) fn all() -> Vec<Property<Recipes>> {
         }),
         Property::sometimes(HANDED_OVER, |view: &Moment<'_>| {
             working(view).any(|(_, party)| party.has_waited)
-                && view.model.tokens.len() > view.model.permits(0)
+                && view.model.tokens.len() > view.model.permits[0]
         }),
         Property::sometimes(SHARED, |view: &Moment<'_>| working(view).count() > 1),
         Property::sometimes(RENEWED, |view: &Moment<'_>| {
@@ -108,7 +108,7 @@ fn own_key(state: &Keyspace, party: &Party) -> Option<KeyValue> {
 
 fn is_exclusive(view: &Moment<'_>) -> bool {
     let count = working(view).count();
-    !view.model.keeps_keys || working(view).all(|(client, _)| count <= view.model.permits(client))
+    !view.model.keeps_keys || working(view).all(|(client, _)| count <= view.model.permits[client])
 }
 
 /// Liveness as an invariant: if no watched key has an event, a contender has its key, and a waiter has a reason to wait.
@@ -124,7 +124,7 @@ fn misses_nothing(view: &Moment<'_>) -> bool {
                 let older = all_keys(view.state)
                     .into_iter()
                     .filter(|it| it.create_revision() < own.create_revision());
-                older.count() >= view.model.permits(client)
+                older.count() >= view.model.permits[client]
             }
             Some(_) => true,
         }
@@ -151,7 +151,7 @@ pub(super) fn is_settled(view: &Moment<'_>) -> bool {
     let keys = all_keys(view.state);
     let is_at_rest =
         |party: &Party| if expected > 0 { party.contender.is_published() } else { party.done.is_some() };
-    keys.len() == expected
+    (keys.len() == expected || view.model.shares_lease())
         && view.model.parties.iter().all(|party| party.as_ref().is_some_and(is_at_rest))
         && view.model.mirror.as_ref().is_none_or(|mirror| mirror.entries().eq(&keys))
 }
