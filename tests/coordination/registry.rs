@@ -85,6 +85,12 @@ struct Limits {
     requests: BTreeMap<String, u32>,
 }
 
+#[derive(Serialize, Deserialize)]
+struct NewerLimits {
+    burst: Option<u32>,
+    requests: BTreeMap<String, u32>,
+}
+
 #[test]
 fn a_setting_is_watched_and_a_bad_value_is_reported_once() {
     let fixture = Fixture::new(1);
@@ -96,9 +102,12 @@ fn a_setting_is_watched_and_a_bad_value_is_reported_once() {
     assert!(matches!(next(&mut observer), Err(RecipeError::Unreadable { key, .. }) if key == b"limits"));
     setting.set(&limits).wait().unwrap();
     assert_eq!(next(&mut observer), Ok(Some(limits)));
+    assert_eq!(node.get("limits").wait().unwrap().unwrap().value(), include_bytes!("setting.bin"));
+    let newer = node.setting::<NewerLimits>("limits").get().wait().unwrap().unwrap();
+    assert_eq!((newer.burst, newer.requests["a"]), (None, 5));
     node.delete("limits").wait().unwrap();
     assert_eq!(next(&mut observer), Ok(None));
-    let unsupported = node.setting("json").set(&serde_json::json!({ "a": 1 })).wait();
+    let unsupported = node.setting("nested").set(&Some(None::<u8>)).wait();
     assert!(matches!(unsupported, Err(RecipeError::Invalid(_))));
     fixture.stop(0);
     assert!(matches!(next(&mut observer), Err(RecipeError::Unavailable(_))));

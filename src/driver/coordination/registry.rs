@@ -70,7 +70,6 @@ impl KeyspaceNode {
         Setting {
             node: self.clone(),
             key: key.as_ref().to_vec(),
-            encoding: Encoding::default(),
             of: PhantomData,
         }
     }
@@ -208,27 +207,22 @@ fn all(mirror: &Mirror) -> Vec<KeyValue> {
 }
 
 /// A typed configuration value. It is `None` while its key does not exist.
+///
+/// It is stored as [`Encoding::SelfDescribing`], so `T` may gain fields that are optional or have a default.
 #[derive(Clone, Debug)]
 #[must_use = "a setting is only a handle"]
 pub struct Setting<T> {
     node: KeyspaceNode,
     key: Vec<u8>,
-    encoding: Encoding,
     of: PhantomData<fn() -> T>,
 }
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> Setting<T> {
-    /// Sets the encoding for writes; readers accept each. Choose the self-describing one for a type that will change.
-    pub const fn encoding(mut self, encoding: Encoding) -> Self {
-        self.encoding = encoding;
-        self
-    }
-
     /// Stores a value, unless it would not read back as written.
     pub fn set(&self, value: &T) -> KeyspaceCall<Revision, RecipeError> {
         let invalid = |error| ConfigError { field: "value", problem: format!("cannot be stored: {error}") };
         let put =
-            self.encoding.encode(value).map_err(invalid).map(|bytes| self.node.put(self.key.clone(), bytes));
+            Encoding::SelfDescribing.encode(value).map_err(invalid).map(|bytes| self.node.put(self.key.clone(), bytes));
         KeyspaceCall::new(async move { Ok(put?.await?) })
     }
 
