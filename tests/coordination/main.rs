@@ -7,6 +7,7 @@
 
 mod contender;
 mod fixture;
+mod keyspace;
 mod locks;
 mod node;
 mod registry;

@@ -67,11 +67,7 @@ impl KeyspaceNode {
 
     /// The configuration value of type `T` under `key`.
     pub fn setting<T>(&self, key: impl AsRef<[u8]>) -> Setting<T> {
-        Setting {
-            node: self.clone(),
-            key: key.as_ref().to_vec(),
-            of: PhantomData,
-        }
+        Setting { node: self.clone(), key: key.as_ref().to_vec(), of: PhantomData }
     }
 }
 
@@ -221,8 +217,10 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Setting<T> {
     /// Stores a value, unless it would not read back as written.
     pub fn set(&self, value: &T) -> KeyspaceCall<Revision, RecipeError> {
         let invalid = |error| ConfigError { field: "value", problem: format!("cannot be stored: {error}") };
-        let put =
-            Encoding::SelfDescribing.encode(value).map_err(invalid).map(|bytes| self.node.put(self.key.clone(), bytes));
+        let put = Encoding::SelfDescribing
+            .encode(value)
+            .map_err(invalid)
+            .map(|bytes| self.node.put(self.key.clone(), bytes));
         KeyspaceCall::new(async move { Ok(put?.await?) })
     }
 
