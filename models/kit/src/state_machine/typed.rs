@@ -174,7 +174,10 @@ fn stored<M: Model>(state: &Erased) -> &WithPages<M::State> {
 }
 
 /// `state` with the pages that it has sealed.
-fn archived<S: StateMachine + Value>(state: WithPages<S>) -> Erased {
+fn archived<S: StateMachine + Value>(mut state: WithPages<S>) -> Erased {
+    while let Some(page) = state.value.take_page() {
+        state.pages.push(page.into());
+    }
     Erased::new(state)
 }
 
