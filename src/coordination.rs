@@ -4,11 +4,15 @@
 
 mod fence;
 mod holder;
+pub mod ids;
+pub mod jobs;
 pub mod keyspace;
 pub mod locks;
 pub mod registry;
+pub(crate) mod wall;
 
 pub use fence::{Fence, FencingToken, StaleToken};
 pub use holder::{Duty, Holder, LeaseTerms};
 pub use locks::RecipeError;
 pub use registry::{Instance, Roster};
+pub use wall::UnixMillis;

@@ -1,0 +1,52 @@
+//! Why a job cannot run.
+
+use alloc::string::String;
+use core::fmt;
+use core::time::Duration;
+
+use crate::config::ConfigError;
+use crate::coordination::RecipeError;
+
+/// Why a job cannot be declared, run or finished.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum JobError {
+    /// The name or the schedule is invalid.
+    Invalid(ConfigError),
+    /// This key holds no job that this release can read.
+    Unreadable(String),
+    /// The job is overdue by this time, which exceeds [`max_overdue`](super::Job::max_overdue).
+    ClockAhead(Duration),
+    /// The job was last changed by a clock that is this far ahead, which exceeds [`max_clock_error`](super::Job::max_clock_error).
+    ClockBehind(Duration),
+    /// The run was not finished: its runner has lost the lock, or the job was changed or removed.
+    Superseded,
+    /// The keyspace or the lock has failed.
+    Keyspace(RecipeError),
+}
+
+impl fmt::Display for JobError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Invalid(error) => error.fmt(f),
+            Self::Unreadable(key) => write!(f, "the key {key:?} holds no known job: use another name, or a newer release"),
+            Self::ClockAhead(by) => write!(f, "the job is overdue by {by:?}: correct the clock, or raise max_overdue"),
+            Self::ClockBehind(by) => write!(
+                f,
+                "the job was changed {by:?} in the future: correct this clock, or remove the job and declare it again"
+            ),
+            Self::Superseded => {
+                f.write_str("the lock was lost or the job was changed, so the occurrence may run again: stop its work")
+            }
+            Self::Keyspace(error) => error.fmt(f),
+        }
+    }
+}
+
+impl core::error::Error for JobError {}
+
+impl From<ConfigError> for JobError {
+    fn from(error: ConfigError) -> Self {
+        Self::Invalid(error)
+    }
+}

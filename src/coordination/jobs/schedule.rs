@@ -1,0 +1,79 @@
+//! The times at which a job is due.
+
+use alloc::string::String;
+use core::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::config::{ConfigError, require};
+use crate::coordination::UnixMillis;
+use crate::coordination::wall::millis;
+
+/// The occurrences of a job.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Schedule(pub(super) Rule);
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) enum Rule {
+    Once(UnixMillis),
+    Every { ms: u64 },
+    Cron(String),
+}
+
+impl Schedule {
+    /// One occurrence. It also runs if `at` has passed when the job is declared.
+    #[must_use]
+    pub const fn once(at: UnixMillis) -> Self {
+        Self(Rule::Once(at))
+    }
+
+    /// Each multiple of `interval` since 1970: an hour means each full hour, and a day midnight in UTC.
+    ///
+    /// # Errors
+    /// The interval is not a positive number of whole milliseconds.
+    pub fn every(interval: Duration) -> Result<Self, ConfigError> {
+        let ms = millis(interval);
+        let is_whole = ms > 0 && Duration::from_millis(ms) == interval;
+        require!(is_whole, "interval", "is {interval:?}: use whole milliseconds, at least one");
+        Ok(Self(Rule::Every { ms }))
+    }
+
+    /// A cron expression in the syntax of [croner](https://docs.rs/croner): `"30 2 * * MON-FRI"`, optionally with seconds in front,
+    /// or `"@daily"`. Its times are **UTC**, so daylight saving neither doubles nor skips one. Needs the feature `cron`.
+    ///
+    /// # Errors
+    /// The expression is invalid, or matches no date.
+    #[cfg(feature = "cron")]
+    pub fn cron(expression: &str) -> Result<Self, ConfigError> {
+        let fires = next_match(expression, UnixMillis(0))?.is_some();
+        require!(fires, "cron", "is {expression:?}, which matches no date: check the day and the month");
+        Ok(Self(Rule::Cron(expression.into())))
+    }
+}
+
+impl Rule {
+    /// The first occurrence after the one that is `finished`. A recurring rule also skips those up to `missed`.
+    pub(super) fn next(&self, finished: Option<UnixMillis>, missed: UnixMillis) -> Result<Option<UnixMillis>, ConfigError> {
+        let after = missed.max(finished.unwrap_or_default());
+        Ok(match self {
+            Self::Once(at) => (Some(*at) > finished).then_some(*at),
+            Self::Every { ms } => after.0.checked_rem(*ms).and_then(|late| (after.0 - late).checked_add(*ms)).map(UnixMillis),
+            Self::Cron(expression) => next_match(expression, after)?,
+        })
+    }
+}
+
+#[cfg(feature = "cron")]
+fn next_match(expression: &str, after: UnixMillis) -> Result<Option<UnixMillis>, ConfigError> {
+    let invalid = |error| ConfigError { field: "cron", problem: alloc::format!("is {expression:?}: {error}") };
+    let cron: croner::Cron = expression.parse().map_err(invalid)?;
+    let second = i64::try_from(after.0 / 1000).ok().and_then(|second| chrono::DateTime::from_timestamp(second, 0));
+    let next = second.and_then(|second| cron.find_next_occurrence(&second.naive_utc(), false).ok());
+    Ok(next.and_then(|next| u64::try_from(next.and_utc().timestamp_millis()).ok()).map(UnixMillis))
+}
+
+/// Another process has declared the job with a cron expression.
+#[cfg(not(feature = "cron"))]
+fn next_match(expression: &str, _after: UnixMillis) -> Result<Option<UnixMillis>, ConfigError> {
+    Err(ConfigError { field: "cron", problem: alloc::format!("is {expression:?}: enable the feature `cron`") })
+}
