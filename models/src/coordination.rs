@@ -1,4 +1,8 @@
 //! The checks of the keyspace and of its recipes.
 
+#[cfg(feature = "ids")]
+pub mod ids;
+#[cfg(feature = "jobs")]
+pub mod jobs;
 #[cfg(feature = "locks")]
 pub mod locks;

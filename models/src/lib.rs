@@ -59,6 +59,10 @@ pub mod three_phase;
 
 use quorate_check::cli::Registry;
 
+#[cfg(feature = "ids")]
+pub use coordination::ids;
+#[cfg(feature = "jobs")]
+pub use coordination::jobs;
 #[cfg(feature = "locks")]
 pub use coordination::locks;
 #[cfg(feature = "routing")]
@@ -104,6 +108,10 @@ pub fn registry() -> Registry {
         health::protocol().cross_checked("ceiling"),
         #[cfg(feature = "flights")]
         flights::protocol().cross_checked("hand-over"),
+        #[cfg(feature = "ids")]
+        ids::protocol().cross_checked("contention"),
+        #[cfg(feature = "jobs")]
+        jobs::protocol().cross_checked("restarts"),
         #[cfg(feature = "locks")]
         locks::protocol().cross_checked("cancel"),
     ]);

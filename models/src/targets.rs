@@ -22,6 +22,10 @@ pub fn targets() -> Vec<Target> {
         crate::commit::fuzz::paxos::targets(),
         #[cfg(feature = "crdt")]
         crate::crdt::fuzz::targets(),
+        #[cfg(feature = "ids")]
+        crate::ids::targets(),
+        #[cfg(feature = "jobs")]
+        crate::jobs::targets(),
         #[cfg(feature = "locks")]
         crate::locks::fuzz::targets(),
         #[cfg(feature = "paxos-commit")]

@@ -19,6 +19,8 @@ mod background;
 mod call;
 mod error;
 mod holder;
+mod ids;
+mod jobs;
 mod keys;
 mod leases;
 mod locks;
@@ -29,6 +31,8 @@ mod watch;
 
 pub use call::KeyspaceCall;
 pub use error::CoordinationError;
+pub use ids::IdGenerator;
+pub use jobs::{JobRun, JobRunner};
 pub use leases::KeptLease;
 pub use locks::{Acquire, LockGuard};
 pub use node::KeyspaceNode;

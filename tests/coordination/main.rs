@@ -7,6 +7,8 @@
 
 mod contender;
 mod fixture;
+mod ids;
+mod jobs;
 mod locks;
 mod node;
 mod registry;
