@@ -87,7 +87,10 @@ fn invalid_configurations_name_their_field() {
     assert_eq!(field(|config| config.range = Duration::from_micros(999)), "range");
     assert_eq!(field(|config| config.max_ahead = config.range), "max_ahead");
     let minter = Minter::new(IdConfig::default()).unwrap();
-    assert_eq!(minter.next_range(32, None, NOW).unwrap_err().to_string(), "worker is 32: the layout allows at most 31");
+    assert_eq!(
+        minter.next_range(32, None, NOW).unwrap_err().to_string(),
+        "worker is 32: the layout allows at most 31"
+    );
     assert!(matches!(minter.reserve(&Keyspace::default(), "a/b", 0, NOW), Err(IdError::Invalid(_))));
 }
 
@@ -146,7 +149,8 @@ fn the_stored_records_are_pinned() {
     assert_eq!(reserve(&mut minter, &mut keyspace, NOW), Err(IdError::ClockBehind(Duration::from_secs(8))));
     reserve(&mut minter, &mut keyspace, NOW.after(HOUR)).unwrap();
     let entries = keyspace.range(&Get::prefix("quorate/")).unwrap().entries;
-    let mut lines: Vec<_> = entries.iter().map(|it| format!("{} {:02x?}\n", it.key().escape_ascii(), it.value())).collect();
+    let mut lines: Vec<_> =
+        entries.iter().map(|it| format!("{} {:02x?}\n", it.key().escape_ascii(), it.value())).collect();
 
     let directory = tempfile::tempdir().unwrap();
     drop(IdGenerator::open(&directory, *minter.config(), 7).unwrap());
@@ -176,7 +180,9 @@ fn a_local_store_refuses_mistakes() {
     let first = open(IdConfig::default(), 5).unwrap();
     assert!(matches!(open(IdConfig::default(), 5), Err(IdError::Io(_))));
     drop(first);
-    assert!(open(IdConfig::default(), 6).unwrap_err().to_string().starts_with("worker is 6, but the store has 5"));
+    assert!(
+        open(IdConfig::default(), 6).unwrap_err().to_string().starts_with("worker is 6, but the store has 5")
+    );
     let other = open(config(|config| config.layout.epoch = UnixMillis(0)), 5);
     assert_eq!(other.unwrap_err(), IdError::OtherLayout(IdLayout::SNOWFLAKE));
 
@@ -223,7 +229,8 @@ fn generators_on_three_nodes_share_two_workers() {
 #[test]
 fn a_restored_keyspace_repeats_no_lost_id() {
     let (cluster, directory) = (Fixture::new(1), tempfile::tempdir().unwrap());
-    let (backup, data, mut config) = (directory.path().join("backup"), directory.path().join("data"), small());
+    let (backup, data, mut config) =
+        (directory.path().join("backup"), directory.path().join("data"), small());
     (config.layout.worker_bits, config.range) = (0, Duration::from_millis(200));
     let old = cluster.nodes[0].ids("orders", config).unwrap();
     old.generate().wait().unwrap();
@@ -242,7 +249,8 @@ fn a_restored_keyspace_repeats_no_lost_id() {
 #[cfg(feature = "tokio")]
 #[test]
 fn ids_ascend_in_the_order_of_calls_on_tokio() {
-    let (directory, runtime) = (tempfile::tempdir().unwrap(), tokio::runtime::Builder::new_current_thread().build().unwrap());
+    let (directory, runtime) =
+        (tempfile::tempdir().unwrap(), tokio::runtime::Builder::new_current_thread().build().unwrap());
     let ids = IdGenerator::open(&directory, small(), 0).unwrap();
     let replies: Vec<_> = (0..1_000).map(|_| ids.generate()).collect();
     let all: Vec<_> = replies.into_iter().map(|reply| runtime.block_on(reply).unwrap()).collect();

@@ -127,9 +127,15 @@ fn invalid_schedules_and_names_are_refused() {
 fn cron_follows_the_calendar_in_utc() {
     const DAY: u64 = 24 * 60;
     // 1970-01-01 was a Thursday, and 1972 the first leap year.
-    let cases = [("30 2 * * MON-FRI", DAY + 150, 4 * DAY + 150), ("@daily", 0, DAY), ("0 0 29 2 *", 0, 789 * DAY), ("0 */5 * * * *", 7, 10)];
+    let cases = [
+        ("30 2 * * MON-FRI", DAY + 150, 4 * DAY + 150),
+        ("@daily", 0, DAY),
+        ("0 0 29 2 *", 0, 789 * DAY),
+        ("0 */5 * * * *", 7, 10),
+    ];
     for (expression, now, next) in cases {
-        let (mut calendar, job) = (Calendar::default(), Job::new("j", Schedule::cron(expression).unwrap()).unwrap());
+        let (mut calendar, job) =
+            (Calendar::default(), Job::new("j", Schedule::cron(expression).unwrap()).unwrap());
         calendar.declare(&job, minute(now));
         assert_eq!(calendar.poll(&job, minute(now)), Ok(JobState::Waiting(minute(next))), "{expression}");
         assert_eq!(calendar.run(&job, UnixMillis(minute(next).0 + 1)), [next]);
@@ -172,7 +178,9 @@ fn three_runners_finish_each_occurrence_once() {
             scope.spawn(move || {
                 while let Some(run) = next_run(&runner) {
                     assert!(run.occurrence().due <= UnixMillis::now());
-                    sender.send((run.occurrence().due, run.occurrence().attempt, run.guard().token())).unwrap();
+                    sender
+                        .send((run.occurrence().due, run.occurrence().attempt, run.guard().token()))
+                        .unwrap();
                     let _superseded_by_the_removal = run.finish().wait();
                 }
             });
@@ -181,8 +189,12 @@ fn three_runners_finish_each_occurrence_once() {
         assert_eq!(cluster.nodes[0].remove_job("j").wait(), Ok(true));
         // On a loaded machine a lock may expire. The occurrence then has another attempt.
         let follows = |(due, attempt, token), next| match next {
-            (next_due, 1, next_token) => next_due == UnixMillis::after(due, Duration::from_millis(100)) && next_token > token,
-            (next_due, next_attempt, next_token) => next_token > token && (next_due > due || next_attempt > attempt),
+            (next_due, 1, next_token) => {
+                next_due == UnixMillis::after(due, Duration::from_millis(100)) && next_token > token
+            }
+            (next_due, next_attempt, next_token) => {
+                next_token > token && (next_due > due || next_attempt > attempt)
+            }
         };
         assert!(runs.len() == 6 && runs.windows(2).all(|pair| follows(pair[0], pair[1])), "{runs:?}");
     });
@@ -206,8 +218,10 @@ fn a_deposed_runner_cannot_finish() {
 #[test]
 fn another_node_repeats_the_run_of_a_stopped_one() {
     let (cluster, job) = (Fixture::new(3), Job::new("j", Schedule::once(minute(1))).unwrap());
-    let (dying, runner) = (cluster.leader(), |at: usize| cluster.nodes[at % 3].job(job.clone()).wait().unwrap());
-    let (first, other) = (runner(dying).with_terms(LeaseTerms::new(Duration::from_secs(2))), runner(dying + 1));
+    let (dying, runner) =
+        (cluster.leader(), |at: usize| cluster.nodes[at % 3].job(job.clone()).wait().unwrap());
+    let (first, other) =
+        (runner(dying).with_terms(LeaseTerms::new(Duration::from_secs(2))), runner(dying + 1));
     let abandoned = next_run(&first).unwrap();
     cluster.stop(dying);
     assert!(matches!(first.next_run().wait(), Err(JobError::Keyspace(_))));

@@ -31,30 +31,26 @@ const MS: Duration = Duration::from_millis(1);
 pub fn protocol() -> Protocol {
     Protocol::new("ids", "Twitter's Snowflake, with durable ranges of time")
         .model_world("contention", "two minters, one worker; lost replies and duplicates", |level| {
-            let scope = ticks(2, by_level(level, 0, 1, 2)).failures(1).duplicates(1);
-            (Minters::new(0, &[2, 1]), scope.goals(&[SHARED]))
+            let model = Minters { waits: by_level(level, 0, 1, 2), ..Minters::new(0, &[2, 1]) };
+            (model, Scope::new(2).failures(1).duplicates(1).goals(&[SHARED]))
         })
         .model_world("clocks", "a restart, a clock that steps back, and full sequences", |level| {
             let mut model = Minters::new(0, &[by_level(level, 2, 3, 4)]);
             (model.config.range, model.config.max_ahead) = (MS * 2, MS * 4);
-            (model.burst, model.steps_back, model.nodes[0].mints) = (3, 1, 3);
-            (model, ticks(1, 2).crashes(1).goals(&[]))
+            (model.burst, model.steps_back, model.waits, model.nodes[0].mints) = (3, 1, 2, 3);
+            (model, Scope::new(1).crashes(1).goals(&[]))
         })
         .model_world("workers", "two workers, from an empty keyspace and stale views", |level| {
             let model = Minters { is_prepared: false, ..Minters::new(1, &[2, by_level(level, 1, 2, 3)]) };
-            (model, ticks(2, 0).lag(1).goals(&[SPREAD]))
+            (model, Scope::new(2).lag(1).goals(&[SPREAD]))
         })
         .model_world("restore", "a restored backup, and clocks max_clock_error apart", |_| {
-            (Minters::restored(2), ticks(2, 3).restores(1).goals(&[RESUMED]))
+            (Minters::restored(2), Scope::new(2).restores(1).goals(&[RESUMED]))
         })
         .model_counterexample("restore-skew", "the same, with clocks further apart", UNIQUE, |_| {
-            (Minters::restored(4), ticks(2, 3).restores(1).goals(&[]))
+            (Minters::restored(4), Scope::new(2).restores(1).goals(&[]))
         })
         .model_simulated::<Minters>()
-}
-
-fn ticks(clients: usize, ticks: u32) -> Scope {
-    Scope::new(clients).tick(MS).ticks(ticks)
 }
 
 #[derive(Clone, Debug, Hash)]
@@ -66,6 +62,8 @@ struct Minters {
     /// The most ids of one action.
     burst: usize,
     steps_back: u32,
+    /// How often all wall clocks may still move by a millisecond. Unlike a tick, that adds no entry to the log.
+    waits: u32,
     minted: BTreeSet<Snowflake>,
     /// The workers of all ids, each with the client that minted it.
     users: BTreeSet<(u64, usize)>,
@@ -87,6 +85,7 @@ enum Action {
     Reserve,
     Mint,
     StepBack,
+    Wait,
 }
 
 impl Minters {
@@ -95,17 +94,23 @@ impl Minters {
         let mut config = IdConfig::default();
         config.layout = IdLayout::new(UnixMillis(0), 41, 0, worker_bits, 1);
         (config.range, config.max_ahead, config.max_clock_error) = (MS, MS * 2, MS * 2);
-        let node = |&reservations| {
-            Node { minter: None, last: None, is_reserving: false, offset: 0, reservations, mints: reservations }
+        let node = |&reservations| Node {
+            minter: None,
+            last: None,
+            is_reserving: false,
+            offset: 0,
+            reservations,
+            mints: reservations,
         };
-        let (nodes, minted, users) = (reservations.iter().map(node).collect(), BTreeSet::new(), BTreeSet::new());
-        Self { config, nodes, is_prepared: true, burst: 2, steps_back: 0, minted, users }
+        let (nodes, minted, users) =
+            (reservations.iter().map(node).collect(), BTreeSet::new(), BTreeSet::new());
+        Self { config, nodes, is_prepared: true, burst: 2, steps_back: 0, waits: 0, minted, users }
     }
 
     /// The backup may lack the range of a client whose clock is `ahead`. The other client sets the floor, and reserves.
     fn restored(ahead: i64) -> Self {
         let mut model = Self::new(0, &[1, 2]);
-        (model.nodes[0].offset, model.nodes[1].mints) = (ahead, 1);
+        (model.nodes[0].offset, model.nodes[1].mints, model.waits) = (ahead, 1, 3);
         model
     }
 
@@ -137,11 +142,13 @@ impl Model for Minters {
 
     fn actions(&self, client: usize, now: Time) -> Vec<Action> {
         let node = &self.nodes[client];
-        let has_id = || node.minter.clone().and_then(|mut minter| minter.mint(self.wall(client, now))).is_some();
+        let has_id =
+            || node.minter.clone().and_then(|mut minter| minter.mint(self.wall(client, now))).is_some();
         let possible = [
             (Action::Reserve, node.reservations > 0 && !node.is_reserving),
             (Action::Mint, node.mints > 0 && has_id()),
             (Action::StepBack, self.steps_back > 0 && node.last.is_some()),
+            (Action::Wait, self.waits > 0 && client == 0),
         ];
         possible.into_iter().filter_map(|(action, is_possible)| is_possible.then_some(action)).collect()
     }
@@ -154,6 +161,10 @@ impl Model for Minters {
                 cx.read_local(None, Query::View);
             }
             Action::Mint => self.mint(cx),
+            Action::Wait => {
+                self.waits -= 1;
+                self.nodes.iter_mut().for_each(|node| node.offset += 1);
+            }
             Action::StepBack => {
                 self.steps_back -= 1;
                 node.offset -= i64::try_from(self.config.range.as_millis()).unwrap_or(0);
@@ -168,7 +179,10 @@ impl Model for Minters {
         match (reply, range) {
             (Reply::Read(Ok(Answer::View(view))), _) => {
                 let Ok(planned) = minter.reserve(&view, NAME, 0, wall) else { return };
-                cx.ensure(planned.range.is_none_or(|range| range.end <= wall.after(self.config.max_ahead)), BOUNDED);
+                cx.ensure(
+                    planned.range.is_none_or(|range| range.end <= wall.after(self.config.max_ahead)),
+                    BOUNDED,
+                );
                 self.nodes[client].is_reserving = true;
                 cx.write(planned.range, planned.txn.into());
             }
@@ -186,7 +200,8 @@ impl Model for Minters {
     }
 
     fn prepared(&self) -> Vec<Command> {
-        let header = self.minter(0).and_then(|minter| minter.reserve(&Keyspace::default(), NAME, 0, ORIGIN).ok());
+        let header =
+            self.minter(0).and_then(|minter| minter.reserve(&Keyspace::default(), NAME, 0, ORIGIN).ok());
         header.filter(|_| self.is_prepared).map(|header| header.txn.into()).into_iter().collect()
     }
 
@@ -195,7 +210,9 @@ impl Model for Minters {
             Property::observed(UNIQUE),
             Property::observed(ASCENDING),
             Property::observed(BOUNDED),
-            Property::sometimes(SHARED, |view| view.model.users.iter().filter(|user| user.0 == 0).count() > 1),
+            Property::sometimes(SHARED, |view| {
+                view.model.users.iter().filter(|user| user.0 == 0).count() > 1
+            }),
             Property::sometimes(SPREAD, |view| view.model.users.iter().any(|user| user.0 > 0)),
             Property::sometimes(RESUMED, |view: &View<'_, Self>| {
                 let floor = view.model.config.floor_after_restore(ORIGIN);
@@ -213,12 +230,17 @@ impl Model for Minters {
         (model.config.range, model.config.max_ahead) = (range, range * 4);
         (model.is_prepared, model.steps_back) = (false, 3);
         model.burst = rng.pick(&[3, 40]).copied().unwrap_or(1);
-        (model, Scope::new(clients).tick(tick).drift(2).lag(2).crashes(1).duplicates(1).goals(&[SHARED, SPREAD]))
+        (
+            model,
+            Scope::new(clients).tick(tick).drift(2).lag(2).crashes(1).duplicates(1).goals(&[SHARED, SPREAD]),
+        )
     }
 
     /// Some minter can mint.
     fn is_settled(view: &View<'_, Self>) -> bool {
-        let can_mint = |client| view.model.actions(client, view.clock(client)).iter().any(|it| matches!(it, Action::Mint));
+        let can_mint = |client| {
+            view.model.actions(client, view.clock(client)).iter().any(|it| matches!(it, Action::Mint))
+        };
         (0..view.model.nodes.len()).any(can_mint)
     }
 }
@@ -257,13 +279,22 @@ pub fn step(bytes: &[u8]) -> fuzz::Outcome {
         let now = if clock == u8::MAX { UnixMillis(u64::MAX) } else { epoch.after(MS * clock.into()) };
         match choice % 4 {
             0 => ranges.extend(minter.next_range((choice / 64).into(), None, now)),
-            1 => ranges.iter().nth_back((choice / 128).into()).into_iter().for_each(|range| minter.install(*range)),
+            1 => ranges
+                .iter()
+                .nth_back((choice / 128).into())
+                .into_iter()
+                .for_each(|range| minter.install(*range)),
             _ => {
                 let Some(id) = minter.mint(now) else { continue };
                 let parts = config.layout.parts(id);
-                let covers = |range: &IdRange| range.worker == parts.worker && (range.start..range.end).contains(&parts.time);
+                let covers = |range: &IdRange| {
+                    range.worker == parts.worker && (range.start..range.end).contains(&parts.time)
+                };
                 ensure(last.replace(id) < Some(id), ASCENDING)?;
-                ensure(parts.datacenter == config.datacenter && ranges.iter().any(covers), "an id is in a range")?;
+                ensure(
+                    parts.datacenter == config.datacenter && ranges.iter().any(covers),
+                    "an id is in a range",
+                )?;
                 minted += 1;
             }
         }

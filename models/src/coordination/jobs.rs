@@ -47,7 +47,8 @@ pub fn protocol() -> Protocol {
             (Runners::new(&[by_level(level, 2, 3, 4)]), scope.goals(&[REPEATED, TWICE]))
         })
         .model_world("missed", "late runs, a window to catch up, and a clock that steps back", |level| {
-            let model = Runners { catch_up: SECOND, steps_back: 1, ..Runners::new(&[by_level(level, 2, 3, 3)]) };
+            let model =
+                Runners { catch_up: SECOND, steps_back: 1, ..Runners::new(&[by_level(level, 2, 3, 3)]) };
             (model, Scope::new(1).ticks(3).goals(&[TWICE]))
         })
         .model_world("declarations", "the job is declared again, or removed, during a run", |_| {
@@ -149,7 +150,8 @@ impl Runners {
     }
 
     fn wall(&self, client: usize, now: Time) -> UnixMillis {
-        UnixMillis(0).after(ORIGIN.after(now.since(Time::ZERO)).since(UnixMillis(0)) - self.runners[client].behind)
+        UnixMillis(0)
+            .after(ORIGIN.after(now.since(Time::ZERO)).since(UnixMillis(0)) - self.runners[client].behind)
     }
 
     fn read(&self, call: Call, cx: &mut Client<'_, Self>) {
@@ -185,7 +187,8 @@ impl Runners {
         match call {
             Call::Lock => self.read(Call::Read(outcome.revision()), cx),
             Call::Claim(run, token) if succeeded => {
-                (self.accepted, self.was_repeated) = (Some((token, outcome.revision())), self.was_repeated || run.attempt > 1);
+                (self.accepted, self.was_repeated) =
+                    (Some((token, outcome.revision())), self.was_repeated || run.attempt > 1);
                 self.runners[cx.id()].run = Some((run, token, outcome.revision()));
             }
             Call::Finish(token) => {
@@ -222,14 +225,20 @@ impl Model for Runners {
         match action {
             Action::Start => {
                 (runner.starts, runner.is_busy) = (runner.starts - 1, true);
-                if self.polls_first { self.read(Call::Poll, cx) } else { cx.write(Call::Lock, Put::new(LOCK, "").into()) }
+                if self.polls_first {
+                    self.read(Call::Poll, cx)
+                } else {
+                    cx.write(Call::Lock, Put::new(LOCK, "").into())
+                }
             }
             Action::Work => {
                 let Some((run, token, claimed)) = runner.run.take() else { return };
                 self.worked.insert(run.due);
                 cx.write(Call::Finish(token), run.finish(claimed, Compare::modified_at(LOCK, token)).into());
             }
-            Action::StepBack => (self.steps_back, runner.behind) = (self.steps_back - 1, runner.behind + self.interval * 2),
+            Action::StepBack => {
+                (self.steps_back, runner.behind) = (self.steps_back - 1, runner.behind + self.interval * 2)
+            }
             Action::Declare => {
                 self.declarations -= 1;
                 self.read(Call::Declare, cx);
@@ -263,7 +272,12 @@ impl Model for Runners {
         declaration.into_iter().map(Command::from).collect()
     }
 
-    fn observe(past: &mut Past, before: &Keyspace, entry: Entry<'_, Keyspace>, after: &Keyspace) -> Result<(), &'static str> {
+    fn observe(
+        past: &mut Past,
+        before: &Keyspace,
+        entry: Entry<'_, Keyspace>,
+        after: &Keyspace,
+    ) -> Result<(), &'static str> {
         match entry {
             Entry::Command { command: Command::Put(_), .. } => past.tokens.push(after.revision()),
             Entry::Command { command: Command::Delete(_), .. } => past.is_removed = true,
@@ -284,9 +298,12 @@ impl Model for Runners {
             Property::observed(NEVER_AGAIN),
             Property::observed(ON_TIME),
             Property::observed(REMOVED),
-            Property::always(AT_LEAST_ONCE, |view: &View<'_, Self>| view.ghost.passed.is_subset(&view.model.worked)),
+            Property::always(AT_LEAST_ONCE, |view: &View<'_, Self>| {
+                view.ghost.passed.is_subset(&view.model.worked)
+            }),
             Property::always(FENCED, |view: &View<'_, Self>| {
-                let is_latest = |(token, at)| view.ghost.tokens.iter().all(|other| *other <= token || *other > at);
+                let is_latest =
+                    |(token, at)| view.ghost.tokens.iter().all(|other| *other <= token || *other > at);
                 view.model.accepted.is_none_or(is_latest)
             }),
             Property::sometimes(REPEATED, |view| view.model.was_repeated),
@@ -311,7 +328,8 @@ impl Model for Runners {
 
     /// Nothing is overdue by the slowest clock.
     fn is_settled(view: &View<'_, Self>) -> bool {
-        let slowest = (0..view.model.runners.len()).map(|client| view.model.wall(client, view.clock(client))).min();
+        let slowest =
+            (0..view.model.runners.len()).map(|client| view.model.wall(client, view.clock(client))).min();
         next_due(view.state).is_none_or(|due| Some(due) > slowest)
     }
 }
@@ -336,11 +354,13 @@ pub fn world(bytes: &[u8]) -> fuzz::Outcome {
 /// # Errors
 /// The violated property.
 pub fn data(bytes: &[u8]) -> fuzz::Outcome {
-    const WORDS: [&str; 16] = ["*", "*", "*", "*", "*", "1", "2", "31", "*/7", "1-5", "5#2", "L", "15W", "FEB", "0,9", "?"];
+    const WORDS: [&str; 16] =
+        ["*", "*", "*", "*", "*", "1", "2", "31", "*/7", "1-5", "5#2", "L", "15W", "FEB", "0,9", "?"];
     let words: Vec<_> = bytes.iter().take(5).map(|byte| WORDS[usize::from(byte % 16)]).collect();
     let mut values = vec![Put::new("quorate/jobs/j", bytes).into()];
     for text in [words.join(" ").as_str(), &String::from_utf8_lossy(bytes)] {
-        let declared = Schedule::cron(text).ok().and_then(|cron| job(cron, SECOND)?.declare(None, ORIGIN).ok()?);
+        let declared =
+            Schedule::cron(text).ok().and_then(|cron| job(cron, SECOND)?.declare(None, ORIGIN).ok()?);
         values.extend(declared.map(Command::from));
     }
     let (Some(mut job), mut accepted) = (job(Schedule::once(ORIGIN), SECOND), 0) else { return Ok(0) };

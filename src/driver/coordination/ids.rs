@@ -48,7 +48,11 @@ impl KeyspaceNode {
         let (minter, node) = (Minter::new(config)?, self.background());
         let (name, seed) = (name.to_owned(), RandomState::new().hash_one(0));
         Minter::key_of(&name)?;
-        IdGenerator::start(minter, Some(self.clone()), Box::new(move |minter| node.reserve_ids(minter, &name, seed)))
+        IdGenerator::start(
+            minter,
+            Some(self.clone()),
+            Box::new(move |minter| node.reserve_ids(minter, &name, seed)),
+        )
     }
 
     fn reserve_ids(&self, minter: &Minter, name: &str, seed: u64) -> Result<Option<IdRange>, IdError> {
@@ -121,7 +125,11 @@ impl IdGenerator {
     ///
     /// # Errors
     /// As [`open`](Self::open), or the clock does not fit the store.
-    pub fn open_restored(directory: impl AsRef<Path>, config: IdConfig, worker: u64) -> Result<Self, IdError> {
+    pub fn open_restored(
+        directory: impl AsRef<Path>,
+        config: IdConfig,
+        worker: u64,
+    ) -> Result<Self, IdError> {
         Self::local(directory.as_ref(), config, worker, true)
     }
 
@@ -186,7 +194,9 @@ impl Drop for Owner {
         self.wake();
         waiters.into_iter().for_each(|waiter| waiter.complete(Err(IdError::Unavailable(STOPPED))));
         // A local store is free once this returns. A call to a keyspace could take long, and holds nothing.
-        let may_join = |thread: &mut JoinHandle<()>| self.node.is_none() && thread.thread().id() != thread::current().id();
+        let may_join = |thread: &mut JoinHandle<()>| {
+            self.node.is_none() && thread.thread().id() != thread::current().id()
+        };
         if let Some(thread) = self.thread.take_if(may_join) {
             let _ = thread.join();
         }

@@ -106,7 +106,12 @@ impl JobRunner {
                 (JobState::Due(occurrence), Some(guard)) => {
                     let outcome = node.txn(occurrence.claim(guard.held())).await?;
                     if outcome.succeeded && guard.is_valid() {
-                        return Ok(Some(JobRun { node: node.clone(), occurrence, claimed: outcome.revision, guard }));
+                        return Ok(Some(JobRun {
+                            node: node.clone(),
+                            occurrence,
+                            claimed: outcome.revision,
+                            guard,
+                        }));
                     }
                 }
             }

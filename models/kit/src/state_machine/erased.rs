@@ -12,6 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::hash::fingerprint;
 
 /// The bounds of every part of a model. Values with equal hashes count as equal, so the hash must cover all that matters.
+/// Hash the fields of a state, not its snapshot: otherwise no world can find a field that the snapshot lacks.
 pub trait Value: Clone + Hash + Debug + Send + Sync + 'static {}
 impl<T: Clone + Hash + Debug + Send + Sync + 'static> Value for T {}
 

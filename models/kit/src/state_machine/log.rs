@@ -7,6 +7,7 @@ use quorate::raft::Index;
 use super::SNAPSHOTS_PRESERVE_BEHAVIOUR;
 use super::erased::Erased;
 use super::typed::{Change, Definition};
+use crate::panics::catch_panic;
 use crate::spec::ensure;
 
 /// A restored cluster continues this far after the last index of the old one.
@@ -39,7 +40,8 @@ impl Log {
 
     pub(super) fn apply(&mut self, model: &Definition, command: &Erased) -> Checked<Erased> {
         let index = Index(self.last.0 + 1);
-        let (state, response) = model.code.apply(&self.state, index, command);
+        let apply = || model.code.apply(&self.state, index, command);
+        let (state, response) = model.cached(("apply", &self.state, index, command), apply);
         if let Some(twin) = &mut self.twin {
             let (next, other) = model.code.apply(twin, index, command);
             ensure(other == response, SNAPSHOTS_PRESERVE_BEHAVIOUR)?;
@@ -52,7 +54,8 @@ impl Log {
 
     pub(super) fn advance(&mut self, model: &Definition, elapsed: Duration) -> Checked {
         let index = Index(self.last.0 + 1);
-        let state = model.code.advance(&self.state, index, elapsed);
+        let advance = || model.code.advance(&self.state, index, elapsed);
+        let state = model.cached(("advance", &self.state, index, elapsed), advance);
         // Otherwise the index would grow without end while no time passes.
         if elapsed.is_zero() && state == self.state {
             return Ok(());
@@ -64,7 +67,10 @@ impl Log {
     fn append(&mut self, model: &Definition, index: Index, state: Erased, change: &Change) -> Checked {
         let before = std::mem::replace(&mut self.state, state);
         self.last = index;
-        self.ghost = model.code.observe(&self.ghost, [&before, &self.state], change)?;
+        let states = [&before, &self.state];
+        self.ghost = model.cached(("observe", &self.ghost, states, change), || {
+            model.code.observe(&self.ghost, states, change)
+        })?;
         if before != self.state && model.scope.lag > 0 {
             self.past.truncate(model.scope.lag as usize - 1);
             self.past.insert(0, before);
@@ -74,15 +80,22 @@ impl Log {
 
     /// The answer of a replica that misses the last `lag` changes.
     pub(super) fn query(&self, model: &Definition, query: &Erased, lag: usize) -> Checked<Erased> {
+        let answer_of = |state| model.cached(("query", state, query), || model.code.query(state, query));
         if let Some(state) = lag.checked_sub(1).and_then(|at| self.past.get(at)) {
-            return Ok(model.code.query(state, query));
+            return Ok(answer_of(state));
         }
-        let answer = model.code.query(&self.state, query);
-        let agrees = self.twin.as_ref().is_none_or(|twin| model.code.query(twin, query) == answer);
+        let answer = answer_of(&self.state);
+        let agrees = self.twin.as_ref().is_none_or(|twin| answer_of(twin) == answer);
         ensure(agrees, SNAPSHOTS_PRESERVE_BEHAVIOUR).map(|()| answer)
     }
 
-    /// A replica restores a snapshot of the present state. If its hash is equal, the world stays the same.
+    /// Whether a restored snapshot would be a new state. A panic counts, so that the step reports it.
+    pub(super) fn has_other_copy(&self, model: &Definition) -> bool {
+        self.twin.is_none()
+            && catch_panic(|| copy(model, &self.state)).is_none_or(|copy| copy.as_ref() != Ok(&self.state))
+    }
+
+    /// A replica restores a snapshot of the present state.
     pub(super) fn install_snapshot(&mut self, model: &Definition) -> Checked {
         self.twin = Some(copy(model, &self.state)?);
         self.compare_twin(model)
@@ -108,6 +121,6 @@ impl Log {
 
 /// `state` after a round trip through the bytes of its snapshot.
 fn copy(model: &Definition, state: &Erased) -> Checked<Erased> {
-    let image = model.code.snapshot(state);
-    image.and_then(|image| model.code.restore(&model.empty, &image)).ok_or(SNAPSHOTS_PRESERVE_BEHAVIOUR)
+    let copy = || model.code.restore(&model.empty, &model.code.snapshot(state)?);
+    model.cached(("copy", state), copy).ok_or(SNAPSHOTS_PRESERVE_BEHAVIOUR)
 }

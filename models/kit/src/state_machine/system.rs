@@ -148,7 +148,7 @@ impl System {
             Move::Advance => {
                 self.counted < self.clocks[0] || code.next_deadline(&self.log.state) == Some(Duration::ZERO)
             }
-            Move::Snapshot => self.log.twin.is_none(),
+            Move::Snapshot => self.log.has_other_copy(&self.definition),
             Move::Backup => self.left.restores > 0 && self.log.backup.is_none(),
             Move::Restore => self.log.backup.is_some(),
         }
@@ -242,8 +242,12 @@ impl System {
     }
 
     fn turn(&mut self, client: usize, stimulus: Stimulus<'_>) -> Checked {
-        let mut turn = Turn::new(client, self.clock(client));
-        self.model = self.definition.code.step(&self.model, stimulus, &mut turn);
+        let now = self.clock(client);
+        let (model, turn) = self.definition.cached(("step", &self.model, stimulus, client, now), || {
+            let mut turn = Turn::new(client, now);
+            (self.definition.code.step(&self.model, stimulus, &mut turn), turn)
+        });
+        self.model = model;
         self.calls.extend(turn.calls.into_iter().map(|(tag, stage)| Call { client, tag: Some(tag), stage }));
         turn.violated.map_or(Ok(()), Err)
     }

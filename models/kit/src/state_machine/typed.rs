@@ -1,6 +1,8 @@
 //! The boundary between a model's types and the checker. Only this code is compiled for each model.
 
+use std::any::Any;
 use std::fmt;
+use std::hash::Hash;
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,8 +16,10 @@ use serde::{Deserialize, Serialize};
 use super::erased::Erased;
 use super::model::{CommandOf, QueryOf};
 use super::{Client, Entry, Model, Reply, Scope, Value, View};
+use crate::cache::Cache;
 use crate::check::Kind;
 use crate::hash::fingerprint;
+use crate::per_thread::PerThread;
 use crate::simulate::Rng;
 
 /// A model with its scope.
@@ -28,6 +32,19 @@ pub(super) struct Definition {
     pub(super) prepared: Vec<Erased>,
     pub(super) observed: Vec<&'static str>,
     pub(super) claims: Vec<Claim>,
+    results: PerThread<Cache<u64, Arc<dyn Any + Send + Sync>>>,
+}
+
+/// The number of results in each generation of a worker's cache.
+const CACHED_RESULTS: usize = 1 << 13;
+
+impl Definition {
+    /// The result of a pure `call`, which `key` identifies with all its arguments. Many worlds share one state, and its successors.
+    pub(super) fn cached<T: Any + Clone + Send + Sync>(&self, key: impl Hash, call: impl Fn() -> T) -> T {
+        let key = fingerprint(&key);
+        let result = self.results.local().get_or_insert_with(key, CACHED_RESULTS, || Arc::new(call()));
+        result.downcast_ref().cloned().unwrap_or_else(call)
+    }
 }
 
 /// An `always` or `sometimes` property.
@@ -58,7 +75,7 @@ pub(super) enum Stage {
 }
 
 /// What makes a client step.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Hash)]
 pub(super) enum Stimulus<'a> {
     Act(&'a Erased),
     Reply { tag: &'a Erased, stage: &'a Stage },
@@ -66,6 +83,7 @@ pub(super) enum Stimulus<'a> {
 }
 
 /// One step of one client, with its calls and their tags.
+#[derive(Clone)]
 pub(super) struct Turn {
     pub(super) client: usize,
     pub(super) now: Time,
@@ -145,6 +163,7 @@ pub(super) fn define<M: Model>(model: M, scope: Scope) -> Definition {
         model: Erased::new(model),
         observed,
         claims,
+        results: PerThread::default(),
     }
 }
 

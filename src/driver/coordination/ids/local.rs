@@ -35,9 +35,8 @@ impl LocalMark {
         config.validate_worker(worker)?;
         let new = Stored { layout: config.layout, datacenter: config.datacenter, worker, mark: None };
         let store = match WalStore::open(directory, IDENTITY) {
-            Err(StoreError::Missing { .. }) => {
-                WalStore::create(directory, IDENTITY, &[new.record()]).and_then(|()| WalStore::open(directory, IDENTITY))
-            }
+            Err(StoreError::Missing { .. }) => WalStore::create(directory, IDENTITY, &[new.record()])
+                .and_then(|()| WalStore::open(directory, IDENTITY)),
             opened => opened,
         };
         let store: WalStore<Vec<u8>, Never> = store.map_err(io)?;
@@ -75,7 +74,11 @@ impl Stored {
 }
 
 fn require_same(field: &'static str, given: u64, stored: u64) -> Result<(), ConfigError> {
-    require!(given == stored, field, "is {given}, but the store has {stored}: use that, or another directory");
+    require!(
+        given == stored,
+        field,
+        "is {given}, but the store has {stored}: use that, or another directory"
+    );
     Ok(())
 }
 
