@@ -1,2 +1,2 @@
 #![no_main]
-quorate_check::fuzz_target!(quorate_models::coordination::locks::fuzz::world);
+quorate_check::fuzz_target!(quorate_models::locks::fuzz::world);

@@ -8,6 +8,8 @@
 mod contender;
 mod fixture;
 mod keyspace;
+mod ids;
+mod jobs;
 mod locks;
 mod node;
 mod registry;
