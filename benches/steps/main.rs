@@ -7,6 +7,8 @@ mod crdt;
 mod keyspace;
 #[cfg(feature = "wire")]
 mod layers;
+#[cfg(feature = "coordination")]
+mod locks;
 mod nodes;
 mod raft;
 mod resilience;
@@ -31,6 +33,8 @@ fn main() {
     keyspace::all(&mut criterion);
     #[cfg(feature = "wire")]
     layers::all(&mut criterion);
+    #[cfg(feature = "coordination")]
+    locks::all(&mut criterion);
     #[cfg(feature = "routing")]
     routing::all(&mut criterion);
     criterion.final_summary();

@@ -24,6 +24,12 @@ pub fn targets() -> Vec<Target> {
         crate::coordination::keyspace::fuzz::targets(),
         #[cfg(feature = "crdt")]
         crate::crdt::fuzz::targets(),
+        #[cfg(feature = "ids")]
+        crate::ids::targets(),
+        #[cfg(feature = "jobs")]
+        crate::jobs::targets(),
+        #[cfg(feature = "locks")]
+        crate::locks::fuzz::targets(),
         #[cfg(feature = "paxos-commit")]
         &[("paxos_world", crate::paxos_commit::fuzz::world)],
         #[cfg(feature = "policy")]

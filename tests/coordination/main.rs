@@ -5,6 +5,11 @@
     reason = "tests of the driver use threads and clocks"
 )]
 
+mod contender;
 mod fixture;
 mod keyspace;
+mod ids;
+mod jobs;
+mod locks;
 mod node;
+mod registry;
