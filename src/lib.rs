@@ -276,6 +276,10 @@ mod manual {
     #[doc = include_str!("../docs/sagas.md")]
     mod sagas {}
 
+    #[cfg(all(feature = "coordination", feature = "std"))]
+    #[doc = include_str!("../docs/coordination.md")]
+    mod coordination {}
+
     #[cfg(all(feature = "crdt", feature = "std"))]
     #[doc = include_str!("../docs/crdts.md")]
     mod crdts {}
