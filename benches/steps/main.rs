@@ -3,8 +3,12 @@
 
 mod commit;
 mod crdt;
+#[cfg(feature = "coordination")]
+mod keyspace;
 #[cfg(feature = "wire")]
 mod layers;
+#[cfg(feature = "coordination")]
+mod locks;
 mod nodes;
 mod raft;
 mod resilience;
@@ -25,8 +29,12 @@ fn main() {
     for family in [raft::steps, raft::commits, transactions, sagas, crdt::all, resilience::all, rpc::all] {
         family(&mut criterion);
     }
+    #[cfg(feature = "coordination")]
+    keyspace::all(&mut criterion);
     #[cfg(feature = "wire")]
     layers::all(&mut criterion);
+    #[cfg(feature = "coordination")]
+    locks::all(&mut criterion);
     #[cfg(feature = "routing")]
     routing::all(&mut criterion);
     criterion.final_summary();

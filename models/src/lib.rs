@@ -13,6 +13,7 @@
 //! | [`breaker`], [`policy`] | the circuit breaker; its composition with bulkhead, rate limit and retries |
 //! | [`crdt`] | replicated data types (CRDTs) |
 //! | [`routing`] | load balancing, health and failover, cache flights |
+//! | [`locks`] | locks, semaphores, elections and the service registry |
 //! | [`rpc`] | request-response |
 //! | [`three_phase`] | three-phase commit: a counterexample, which must violate its property |
 //! | [`targets`] | the fuzz targets of all of them |
@@ -58,6 +59,12 @@ pub mod three_phase;
 
 use quorate_check::cli::Registry;
 
+#[cfg(feature = "ids")]
+pub use coordination::ids;
+#[cfg(feature = "jobs")]
+pub use coordination::jobs;
+#[cfg(feature = "locks")]
+pub use coordination::locks;
 #[cfg(feature = "routing")]
 pub use routing::{balancer, flights, health};
 
@@ -95,12 +102,20 @@ pub fn registry() -> Registry {
         crdt::protocol().cross_checked("two-replicas"),
         #[cfg(feature = "rpc")]
         rpc::protocol().cross_checked("restarts"),
+        #[cfg(feature = "coordination")]
+        coordination::keyspace::protocol().cross_checked("faults"),
         #[cfg(feature = "balancer")]
         balancer::protocol().cross_checked("updates"),
         #[cfg(feature = "health")]
         health::protocol().cross_checked("ceiling"),
         #[cfg(feature = "flights")]
         flights::protocol().cross_checked("hand-over"),
+        #[cfg(feature = "ids")]
+        ids::protocol().cross_checked("contention"),
+        #[cfg(feature = "jobs")]
+        jobs::protocol().cross_checked("restarts"),
+        #[cfg(feature = "locks")]
+        locks::protocol().cross_checked("cancel"),
     ]);
     Registry { test_path: "quorate_models::{}::protocol()", ..Registry::new("cargo verify", protocols) }
 }

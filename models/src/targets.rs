@@ -20,8 +20,16 @@ pub fn targets() -> Vec<Target> {
         crate::commit::fuzz::targets(),
         #[cfg(feature = "commit")]
         crate::commit::fuzz::paxos::targets(),
+        #[cfg(feature = "coordination")]
+        crate::coordination::keyspace::fuzz::targets(),
         #[cfg(feature = "crdt")]
         crate::crdt::fuzz::targets(),
+        #[cfg(feature = "ids")]
+        crate::ids::targets(),
+        #[cfg(feature = "jobs")]
+        crate::jobs::targets(),
+        #[cfg(feature = "locks")]
+        crate::locks::fuzz::targets(),
         #[cfg(feature = "paxos-commit")]
         &[("paxos_world", crate::paxos_commit::fuzz::world)],
         #[cfg(feature = "policy")]
