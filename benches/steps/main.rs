@@ -4,6 +4,8 @@
 mod commit;
 mod crdt;
 #[cfg(feature = "coordination")]
+mod ids;
+#[cfg(feature = "coordination")]
 mod keyspace;
 #[cfg(feature = "wire")]
 mod layers;
@@ -29,6 +31,8 @@ fn main() {
     for family in [raft::steps, raft::commits, transactions, sagas, crdt::all, resilience::all, rpc::all] {
         family(&mut criterion);
     }
+    #[cfg(feature = "coordination")]
+    ids::all(&mut criterion);
     #[cfg(feature = "coordination")]
     keyspace::all(&mut criterion);
     #[cfg(feature = "wire")]

@@ -59,6 +59,8 @@ struct Minters {
     nodes: Vec<Node>,
     /// Whether the keyspace has the layout at the beginning.
     is_prepared: bool,
+    /// Whether a minter uses up each range at once, and time passes only before the last reservation. That leaves few states.
+    is_eager: bool,
     /// The most ids of one action.
     burst: usize,
     steps_back: u32,
@@ -104,13 +106,23 @@ impl Minters {
         };
         let (nodes, minted, users) =
             (reservations.iter().map(node).collect(), BTreeSet::new(), BTreeSet::new());
-        Self { config, nodes, is_prepared: true, burst: 2, steps_back: 0, waits: 0, minted, users }
+        Self {
+            config,
+            nodes,
+            is_prepared: true,
+            is_eager: false,
+            burst: 2,
+            steps_back: 0,
+            waits: 0,
+            minted,
+            users,
+        }
     }
 
     /// The backup may lack the range of a client whose clock is `ahead`. The other client sets the floor, and reserves.
     fn restored(ahead: i64) -> Self {
         let mut model = Self::new(0, &[1, 2]);
-        (model.nodes[0].offset, model.nodes[1].mints, model.waits) = (ahead, 1, 3);
+        (model.nodes[0].offset, model.is_eager, model.waits) = (ahead, true, 3);
         model
     }
 
@@ -122,8 +134,8 @@ impl Minters {
         self.nodes[client].minter.clone().or_else(|| Minter::new(self.config).ok())
     }
 
-    fn mint(&mut self, cx: &mut Client<'_, Self>) {
-        let (wall, node) = (self.wall(cx.id(), cx.now()), &mut self.nodes[cx.id()]);
+    fn mint(&mut self, wall: UnixMillis, cx: &mut Client<'_, Self>) {
+        let node = &mut self.nodes[cx.id()];
         node.mints -= 1;
         for id in std::iter::from_fn(|| node.minter.as_mut()?.mint(wall)).take(self.burst) {
             cx.ensure(self.minted.insert(id), UNIQUE);
@@ -144,11 +156,12 @@ impl Model for Minters {
         let node = &self.nodes[client];
         let has_id =
             || node.minter.clone().and_then(|mut minter| minter.mint(self.wall(client, now))).is_some();
+        let may_wait = !self.is_eager || (node.reservations == 1 && !node.is_reserving);
         let possible = [
             (Action::Reserve, node.reservations > 0 && !node.is_reserving),
             (Action::Mint, node.mints > 0 && has_id()),
             (Action::StepBack, self.steps_back > 0 && node.last.is_some()),
-            (Action::Wait, self.waits > 0 && client == 0),
+            (Action::Wait, self.waits > 0 && client + 1 == self.nodes.len() && may_wait),
         ];
         possible.into_iter().filter_map(|(action, is_possible)| is_possible.then_some(action)).collect()
     }
@@ -160,7 +173,7 @@ impl Model for Minters {
                 (node.reservations, node.is_reserving) = (node.reservations - 1, true);
                 cx.read_local(None, Query::View);
             }
-            Action::Mint => self.mint(cx),
+            Action::Mint => self.mint(self.wall(cx.id(), cx.now()), cx),
             Action::Wait => {
                 self.waits -= 1;
                 self.nodes.iter_mut().for_each(|node| node.offset += 1);
@@ -189,6 +202,9 @@ impl Model for Minters {
             (Reply::Written(Ok(Outcome::Txn(outcome))), Some(range)) if outcome.succeeded => {
                 minter.install(range);
                 self.nodes[client].minter = Some(minter);
+                if self.is_eager {
+                    self.mint(range.start, cx);
+                }
             }
             _ => {}
         }
