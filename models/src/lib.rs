@@ -111,7 +111,7 @@ pub fn registry() -> Registry {
         #[cfg(feature = "flights")]
         flights::protocol().cross_checked("hand-over"),
         #[cfg(feature = "ids")]
-        ids::protocol().cross_checked("contention"),
+        ids::protocol().cross_checked("clocks"),
         #[cfg(feature = "jobs")]
         jobs::protocol().cross_checked("restarts"),
         #[cfg(feature = "locks")]
