@@ -1,1 +1,41 @@
 //! Event sourcing and publish-subscribe on one replicated log.
+//!
+//! [`EventLog`] is a [state machine](crate::replicated::StateMachine) with an event store: streams of events, atomic appends
+//! with optimistic concurrency, and one order over all streams. `driver::events` runs it in one directory, or on Raft with
+//! several nodes. `docs/events.md` is the guide.
+//!
+//! ```
+//! use quorate::events::{Append, EventAnswer, EventCommand, EventError, EventId, EventLog, EventPosition};
+//! use quorate::events::{EventQuery, EventResponse, NewEvent, StreamVersion};
+//! use quorate::{raft::Index, replicated::StateMachine};
+//!
+//! let open = |id| {
+//!     let event = NewEvent::with_id(EventId(id), "Opened", "Ada");
+//!     EventCommand::Append(Append::new("account-1", StreamVersion::EMPTY, [event]))
+//! };
+//! let mut log = EventLog::default();
+//! assert!(matches!(log.apply(Index(1), open(7)), EventResponse::Appended(first) if !first.is_repeat));
+//! assert!(matches!(log.apply(Index(2), open(7)), EventResponse::Appended(retry) if retry.is_repeat));
+//! assert!(matches!(log.apply(Index(3), open(8)), EventResponse::Refused(EventError::Conflict { .. })));
+//!
+//! let EventAnswer::Scan(scan) = log.query(EventQuery::After(EventPosition::START)) else { unreachable!() };
+//! assert_eq!(scan.missing_page(), None); // old events would need a page from the disk
+//! assert_eq!(scan.into_events()[0].data, b"Ada");
+//! ```
+//!
+//! | file | concern |
+//! |---|---|
+//! | `log.rs` | the state machine: its commands, queries and snapshots |
+//! | `store.rs` | appends, the index of streams, the jump after a restore |
+//! | `store/event.rs`, `store/error.rs` | events, appends, limits and errors |
+//! | `store/ids.rs` | deduplication by event id |
+//! | `store/page.rs`, `store/scan.rs` | history on disk: its format, and reads |
+
+mod log;
+mod store;
+
+pub use log::{EventAnswer, EventCommand, EventLog, EventLogPart, EventQuery, EventResponse};
+pub use store::{
+    Append, Appended, EventError, EventId, EventLimits, EventPosition, ExpectedVersion, NewEvent, Scan,
+    StoredEvent, StreamVersion,
+};

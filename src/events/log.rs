@@ -1,0 +1,136 @@
+//! The state machine of the family. It passes each command to the part of the state that it concerns.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+
+use super::store::{Store, StorePart};
+use super::{Append, Appended, EventError, EventLimits, EventPosition, Scan, StreamVersion};
+use crate::raft::Index;
+use crate::replicated::StateMachine;
+
+/// The replicated state of an event store. See the [module](super).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct EventLog {
+    store: Store,
+}
+
+/// A change of an [`EventLog`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[non_exhaustive]
+pub enum EventCommand {
+    /// Appends events to one stream.
+    Append(Append),
+    /// Replaces the limits of the event store.
+    SetLimits(EventLimits),
+}
+
+/// The result of an [`EventCommand`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum EventResponse {
+    /// The events are in their stream.
+    Appended(Appended),
+    /// The limits apply from now on.
+    LimitsSet,
+    /// The command has changed nothing.
+    Refused(EventError),
+}
+
+/// A question to an [`EventLog`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[non_exhaustive]
+pub enum EventQuery {
+    /// The next events of all streams after this position.
+    After(EventPosition),
+    /// The next events of one stream.
+    Stream {
+        /// Its name.
+        stream: String,
+        /// The last version that the reader has.
+        after: StreamVersion,
+    },
+    /// The version of this stream.
+    Version(String),
+    /// The position of the last event.
+    Last,
+}
+
+/// The result of an [`EventQuery`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum EventAnswer {
+    /// Some of the next events; none only if there is none.
+    Scan(Scan),
+    /// The version of the stream.
+    Version(StreamVersion),
+    /// The position of the last event.
+    Last(EventPosition),
+    /// The position or the version is not in this state.
+    Refused(EventError),
+}
+
+/// A part of a snapshot of an [`EventLog`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct EventLogPart(Part);
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+enum Part {
+    Store(StorePart),
+}
+
+impl StateMachine for EventLog {
+    type Command = EventCommand;
+    type Response = EventResponse;
+    type Query = EventQuery;
+    type Answer = EventAnswer;
+    type Snapshot = Vec<EventLogPart>;
+
+    const APPLICATION: &'static str = "quorate-events";
+
+    fn apply(&mut self, _index: Index, command: EventCommand) -> EventResponse {
+        match command {
+            EventCommand::Append(append) => {
+                self.store.append(&append).map_or_else(EventResponse::Refused, EventResponse::Appended)
+            }
+            EventCommand::SetLimits(limits) => {
+                self.store.set_limits(limits).map_or_else(EventResponse::Refused, |()| EventResponse::LimitsSet)
+            }
+        }
+    }
+
+    fn query(&self, query: EventQuery) -> EventAnswer {
+        let scanned = |scan: Result<_, _>| scan.map_or_else(EventAnswer::Refused, EventAnswer::Scan);
+        match query {
+            EventQuery::After(position) => scanned(self.store.read_all(position)),
+            EventQuery::Stream { stream, after } => scanned(self.store.read_stream(stream, after)),
+            EventQuery::Version(stream) => EventAnswer::Version(self.store.version(&stream)),
+            EventQuery::Last => EventAnswer::Last(self.store.last()),
+        }
+    }
+
+    fn snapshot(&self) -> Vec<EventLogPart> {
+        self.store.snapshot().map(Part::Store).map(EventLogPart).collect()
+    }
+
+    fn restore(&mut self, EventLogPart(part): EventLogPart) {
+        match part {
+            Part::Store(part) => self.store.restore(part),
+        }
+    }
+
+    fn may_grow(command: &EventCommand) -> bool {
+        match command {
+            EventCommand::Append(_) => true,
+            EventCommand::SetLimits(_) => false,
+        }
+    }
+
+    fn index_jumped(&mut self, _from: Index, to: Index) {
+        self.store.jump(to);
+    }
+}

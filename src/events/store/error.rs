@@ -1,0 +1,142 @@
+//! The errors of the event store.
+
+use alloc::string::String;
+use core::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Append, EventId, EventPosition, StreamVersion};
+use crate::replicated;
+
+/// Why an append or a read has failed. Only [`Request`](Self::Request) may have an unknown outcome: after any other error,
+/// the attempt has changed nothing.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum EventError {
+    /// The stream has another version.
+    Conflict {
+        /// The version in the append.
+        expected: StreamVersion,
+        /// The version of the stream.
+        actual: StreamVersion,
+    },
+    /// An id occurs twice in the append, or belongs to an earlier append with another stream or other ids.
+    IdReused {
+        /// That id.
+        id: EventId,
+    },
+    /// Ids after [`Append::since`] have left the window, so an earlier attempt could not be recognised.
+    WindowPassed {
+        /// The position of the last event.
+        last: EventPosition,
+    },
+    /// The name of the stream is empty, or exceeds [`Append::MAX_STREAM_BYTES`].
+    StreamName {
+        /// Its length.
+        bytes: u64,
+    },
+    /// The append has no events, or more than [`Append::MAX_EVENTS`].
+    EventCount {
+        /// Their number.
+        events: u64,
+    },
+    /// The events exceed [`Append::MAX_BYTES`].
+    TooLarge {
+        /// Their size.
+        bytes: u64,
+    },
+    /// A field of [`EventLimits`](super::EventLimits) is out of range.
+    Limit {
+        /// Its name.
+        field: String,
+        /// Its value.
+        value: u32,
+        /// Its highest value.
+        max: u32,
+    },
+    /// The cursor is in history that a restore has lost. Its reader may have seen events that no longer exist.
+    PositionLost {
+        /// The cursor.
+        position: EventPosition,
+        /// The last event before the lost ones.
+        retained: EventPosition,
+    },
+    /// The cursor is beyond the last event.
+    PositionAhead {
+        /// The cursor.
+        position: EventPosition,
+        /// The position of the last event.
+        last: EventPosition,
+    },
+    /// The cursor is beyond the last event of the stream.
+    VersionAhead {
+        /// The cursor.
+        version: StreamVersion,
+        /// The version of the stream.
+        actual: StreamVersion,
+    },
+    /// No positions are left. Only a restore with a clock that is centuries ahead causes this.
+    PositionsExhausted,
+    /// A page of history does not have the events that the index names.
+    DamagedPage {
+        /// Its number.
+        page: u64,
+    },
+    /// The request got no result from the cluster. After [`Unknown`](replicated::Error::Unknown), repeat an append with the
+    /// same ids.
+    Request(replicated::Error),
+}
+
+impl From<replicated::Error> for EventError {
+    fn from(error: replicated::Error) -> Self {
+        Self::Request(error)
+    }
+}
+
+impl fmt::Display for EventError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Conflict { expected, actual } => {
+                write!(f, "the stream has version {actual}, not {expected}: read it, and decide again")
+            }
+            Self::IdReused { id } => write!(
+                f,
+                "event id {id} is in use: give each event its own id, and repeat an append only as a whole"
+            ),
+            Self::WindowPassed { .. } => {
+                f.write_str("the append is older than id_window: read the stream to look for its events")
+            }
+            Self::StreamName { bytes } => {
+                write!(f, "the stream's name has {bytes} bytes: use 1 to {}", Append::MAX_STREAM_BYTES)
+            }
+            Self::EventCount { events } => {
+                write!(f, "the append has {events} events: send 1 to {}", Append::MAX_EVENTS)
+            }
+            Self::TooLarge { bytes } => write!(
+                f,
+                "the events have {bytes} bytes, more than {}: split the append, or store large data elsewhere",
+                Append::MAX_BYTES
+            ),
+            Self::Limit { field, value, max } => write!(f, "{field} is {value}: use 1 to {max}"),
+            Self::PositionLost { position, retained } => write!(
+                f,
+                "position {position} was lost in a restore: undo the events after {retained} and continue there, or start over"
+            ),
+            Self::PositionAhead { position, last } => {
+                write!(f, "position {position} is beyond the last event, {last}: use a cursor of this store")
+            }
+            Self::VersionAhead { version, actual } => {
+                write!(f, "version {version} is beyond the stream's, {actual}: read the stream from its start")
+            }
+            Self::PositionsExhausted => {
+                f.write_str("no positions are left: restore an earlier backup, with a correct clock")
+            }
+            Self::DamagedPage { page } => {
+                write!(f, "page {page} of the history is damaged: read at another node, and replace this one")
+            }
+            Self::Request(error) => error.fmt(f),
+        }
+    }
+}
+
+impl core::error::Error for EventError {}

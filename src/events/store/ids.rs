@@ -1,0 +1,69 @@
+//! Deduplication: the ids of the most recent appends, with their results.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+
+use super::{Append, Appended, EventError, EventId, EventPosition, StreamVersion};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct IdWindow {
+    /// Oldest first.
+    pub(super) appends: VecDeque<Receipt>,
+    /// For each of their ids, the position of its receipt.
+    positions: BTreeMap<EventId, EventPosition>,
+}
+
+/// One append without its content. Version and position are those of its last event.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(in crate::events) struct Receipt {
+    pub(super) stream: Arc<str>,
+    pub(super) ids: SmallVec<[EventId; 1]>,
+    pub(super) version: StreamVersion,
+    pub(super) position: EventPosition,
+}
+
+impl IdWindow {
+    /// The result of the earlier attempt, or `None` if all ids are new.
+    pub(super) fn recognise(&self, append: &Append) -> Result<Option<Appended>, EventError> {
+        let ids = append.events.iter().map(|event| event.id);
+        let Some((id, position)) = ids.clone().find_map(|id| Some((id, *self.positions.get(&id)?))) else {
+            return duplicate(ids).map_or(Ok(None), |id| Err(EventError::IdReused { id }));
+        };
+        match self.appends.get(self.appends.partition_point(|receipt| receipt.position < position)) {
+            Some(first) if *first.stream == append.stream && ids.eq(first.ids.iter().copied()) => {
+                Ok(Some(Appended { version: first.version, position, is_repeat: true }))
+            }
+            _ => Err(EventError::IdReused { id }),
+        }
+    }
+
+    pub(super) fn insert(&mut self, receipt: Receipt) {
+        self.positions.extend(receipt.ids.iter().map(|id| (*id, receipt.position)));
+        self.appends.push_back(receipt);
+    }
+
+    /// Removes the oldest appends, as long as `window` ids remain. Returns the position of the last removed event.
+    pub(super) fn trim(&mut self, window: usize) -> Option<EventPosition> {
+        let mut removed = None;
+        while let Some(oldest) = self.appends.front()
+            && self.positions.len().saturating_sub(oldest.ids.len()) >= window
+        {
+            oldest.ids.iter().for_each(|id| _ = self.positions.remove(id));
+            removed = self.appends.pop_front().map(|oldest| oldest.position);
+        }
+        removed
+    }
+}
+
+fn duplicate(ids: impl ExactSizeIterator<Item = EventId>) -> Option<EventId> {
+    if ids.len() < 2 {
+        return None;
+    }
+    let mut ids: Vec<_> = ids.collect();
+    ids.sort_unstable();
+    ids.iter().zip(ids.iter().skip(1)).find_map(|(one, next)| (one == next).then_some(*one))
+}
