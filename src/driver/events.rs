@@ -1,1 +1,32 @@
-//! The awaitable interface of [`events`](crate::events).
+//! The awaitable interface of [`events`](crate::events): an event store in one directory, or replicated over several nodes.
+//!
+//! ```
+//! use quorate::driver::events::EventNode;
+//! use quorate::events::{EventPosition, NewEvent, StreamVersion};
+//!
+//! # let directory = tempfile::tempdir()?;
+//! let node = EventNode::open(&directory)?;
+//! let opened = node.append("account-1", StreamVersion::EMPTY, [NewEvent::new("Opened", "Ada")]).wait()?;
+//! node.append("account-1", opened.version, [NewEvent::new("Deposited", "100")]).wait()?;
+//!
+//! for event in node.subscribe(EventPosition::START).into_iter().take(2) {
+//!     println!("{}", event?.kind);
+//! }
+//! node.close()?;
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! | file | concern |
+//! |---|---|
+//! | `node.rs` | the handle, and requests with retries |
+//! | `store.rs` | appends, reads, and subscriptions to events |
+//! | `reply.rs`, `subscription.rs` | one result and many results, for threads and for tasks |
+
+mod node;
+mod reply;
+mod store;
+mod subscription;
+
+pub use node::EventNode;
+pub use reply::EventReply;
+pub use subscription::{BlockingSubscription, Elapsed, Subscription};

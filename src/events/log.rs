@@ -55,6 +55,13 @@ pub enum EventQuery {
     },
     /// The version of this stream.
     Version(String),
+    /// A version of one stream from which a read finds all its events after a position, and perhaps some earlier ones.
+    Seek {
+        /// Its name.
+        stream: String,
+        /// The cursor.
+        after: EventPosition,
+    },
     /// The position of the last event.
     Last,
 }
@@ -92,10 +99,10 @@ impl StateMachine for EventLog {
 
     const APPLICATION: &'static str = "quorate-events";
 
-    fn apply(&mut self, _index: Index, command: EventCommand) -> EventResponse {
+    fn apply(&mut self, index: Index, command: EventCommand) -> EventResponse {
         match command {
             EventCommand::Append(append) => {
-                self.store.append(&append).map_or_else(EventResponse::Refused, EventResponse::Appended)
+                self.store.append(index, &append).map_or_else(EventResponse::Refused, EventResponse::Appended)
             }
             EventCommand::SetLimits(limits) => {
                 self.store.set_limits(limits).map_or_else(EventResponse::Refused, |()| EventResponse::LimitsSet)
@@ -109,6 +116,9 @@ impl StateMachine for EventLog {
             EventQuery::After(position) => scanned(self.store.read_all(position)),
             EventQuery::Stream { stream, after } => scanned(self.store.read_stream(stream, after)),
             EventQuery::Version(stream) => EventAnswer::Version(self.store.version(&stream)),
+            EventQuery::Seek { stream, after } => {
+                self.store.seek(&stream, after).map_or_else(EventAnswer::Refused, EventAnswer::Version)
+            }
             EventQuery::Last => EventAnswer::Last(self.store.last()),
         }
     }

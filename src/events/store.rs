@@ -54,8 +54,8 @@ pub(super) struct Head {
     limits: EventLimits,
     /// The position of the last event.
     last: EventPosition,
-    /// The ids up to this position have left the window.
-    forgotten: EventPosition,
+    /// The ids up to this entry have left the window.
+    forgotten: Index,
     /// For each restore, the last event of the backup and the position that the new cluster continued after.
     gaps: Vec<(EventPosition, EventPosition)>,
     tail: ByteBuf,
@@ -68,10 +68,11 @@ pub(super) struct Stream {
     bytes_since_mark: u64,
 }
 
-/// An append of the stream ends with this version, in this page.
+/// An append of the stream ends with this version and position, in this page.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 struct Mark {
     version: u64,
+    position: u64,
     page: u64,
 }
 
@@ -86,7 +87,7 @@ pub(super) enum StorePart {
 
 /// Changes.
 impl Store {
-    pub(super) fn append(&mut self, append: &Append) -> Result<Appended, EventError> {
+    pub(super) fn append(&mut self, index: Index, append: &Append) -> Result<Appended, EventError> {
         append.validate()?;
         // A retry finds the stream at a later version, so the ids come first.
         if let Some(first) = self.ids.recognise(append)? {
@@ -94,7 +95,7 @@ impl Store {
         }
         let known = self.streams.get_key_value(append.stream.as_str());
         let before = known.map(|(_, stream)| stream.last).unwrap_or_default();
-        self.check_condition(append, StreamVersion(before.version))?;
+        self.check_condition(index, append, StreamVersion(before.version))?;
         let (count, position) = (append.events.len() as u64, self.used_positions().0);
         let ends = position.checked_add(count).zip(before.version.checked_add(count));
         let (last, version) = ends.ok_or(EventError::PositionsExhausted)?;
@@ -104,22 +105,22 @@ impl Store {
         let (events, previous_page) = (Bytes::new(&events), before.page);
         Batch { stream: &name, version: before.version, position, previous_page, count, events }
             .write(&mut self.head.tail);
-        let mark = Mark { version, page: self.page_ends.len() as u64 };
+        let mark = Mark { version, position: last, page: self.page_ends.len() as u64 };
         self.streams.entry(Arc::clone(&name)).or_default().extend(mark, events.len(), &self.head.limits);
         let (version, position) = (StreamVersion(version), EventPosition(last));
         self.head.last = position;
         let ids = append.events.iter().map(|event| event.id).collect();
-        self.ids.insert(Receipt { stream: name, ids, version, position });
+        self.ids.insert(Receipt { stream: name, ids, version, position, index });
         self.enforce_limits();
         Ok(Appended { version, position, is_repeat: false })
     }
 
-    fn check_condition(&self, append: &Append, actual: StreamVersion) -> Result<(), EventError> {
+    fn check_condition(&self, index: Index, append: &Append, actual: StreamVersion) -> Result<(), EventError> {
         match append.expected {
             // An earlier attempt would have changed the version.
             ExpectedVersion::Exact(expected) if expected == actual => Ok(()),
             _ if append.since.is_some_and(|since| since < self.head.forgotten) => {
-                Err(EventError::WindowPassed { last: self.head.last })
+                Err(EventError::WindowPassed { index })
             }
             ExpectedVersion::Exact(expected) => Err(EventError::Conflict { expected, actual }),
             ExpectedVersion::Any => Ok(()),
@@ -176,7 +177,15 @@ impl Store {
         StreamVersion(self.streams.get(stream).map_or(0, |stream| stream.last.version))
     }
 
-    pub(super) fn read_all(&self, after: EventPosition) -> Result<Scan, EventError> {
+    /// A version of `stream` that has no event after `position`, and is at most one mark before it.
+    pub(super) fn seek(&self, stream: &str, position: EventPosition) -> Result<StreamVersion, EventError> {
+        self.check_cursor(position)?;
+        let Some(Stream { last, marks, .. }) = self.streams.get(stream) else { return Ok(StreamVersion::EMPTY) };
+        let passed = marks.iter().chain([last]).rfind(|mark| mark.position <= position.0);
+        Ok(StreamVersion(passed.map_or(0, |mark| mark.version)))
+    }
+
+    fn check_cursor(&self, after: EventPosition) -> Result<(), EventError> {
         let Head { last, ref gaps, .. } = self.head;
         if let Some(&(retained, _)) = gaps.iter().find(|(retained, end)| *retained < after && after <= *end) {
             return Err(EventError::PositionLost { position: after, retained });
@@ -184,7 +193,12 @@ impl Store {
         if after > last {
             return Err(EventError::PositionAhead { position: after, last });
         }
-        let page = (after < last).then(|| self.page_ends.partition_point(|end| *end <= after) as u64);
+        Ok(())
+    }
+
+    pub(super) fn read_all(&self, after: EventPosition) -> Result<Scan, EventError> {
+        self.check_cursor(after)?;
+        let page = (after < self.head.last).then(|| self.page_ends.partition_point(|end| *end <= after) as u64);
         self.scan(Range::All { after }, page)
     }
 

@@ -6,6 +6,7 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{Append, EventId, EventPosition, StreamVersion};
+use crate::raft::Index;
 use crate::replicated;
 
 /// Why an append or a read has failed. Only [`Request`](Self::Request) may have an unknown outcome: after any other error,
@@ -27,8 +28,8 @@ pub enum EventError {
     },
     /// Ids after [`Append::since`] have left the window, so an earlier attempt could not be recognised.
     WindowPassed {
-        /// The position of the last event.
-        last: EventPosition,
+        /// The entry of this attempt. If there was no earlier attempt, send the append again with this value.
+        index: Index,
     },
     /// The name of the stream is empty, or exceeds [`Append::MAX_STREAM_BYTES`].
     StreamName {

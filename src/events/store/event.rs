@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::EventError;
 use crate::id::id;
+use crate::raft::Index;
 
 id!(
     /// The place of an event in the order over all streams. A cursor is the position of the last event that its reader has.
@@ -140,10 +141,10 @@ pub struct Append {
     pub expected: ExpectedVersion,
     /// The events, in order.
     pub events: Vec<NewEvent>,
-    /// A position that existed before the first attempt. With it, an attempt that is older than the window fails with
+    /// An entry of the Raft log that was committed before the first attempt. With it, an attempt that is older than the window fails with
     /// [`EventError::WindowPassed`]. Without it, that attempt counts as new: it conflicts, or with [`ExpectedVersion::Any`]
     /// appends its events again.
-    pub since: Option<EventPosition>,
+    pub since: Option<Index>,
 }
 
 impl Append {

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use super::{Append, Appended, EventError, EventId, EventPosition, StreamVersion};
+use crate::raft::Index;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct IdWindow {
@@ -24,6 +25,7 @@ pub(in crate::events) struct Receipt {
     pub(super) ids: SmallVec<[EventId; 1]>,
     pub(super) version: StreamVersion,
     pub(super) position: EventPosition,
+    pub(super) index: Index,
 }
 
 impl IdWindow {
@@ -46,14 +48,14 @@ impl IdWindow {
         self.appends.push_back(receipt);
     }
 
-    /// Removes the oldest appends, as long as `window` ids remain. Returns the position of the last removed event.
-    pub(super) fn trim(&mut self, window: usize) -> Option<EventPosition> {
+    /// Removes the oldest appends, as long as `window` ids remain. Returns the entry of the last removed one.
+    pub(super) fn trim(&mut self, window: usize) -> Option<Index> {
         let mut removed = None;
         while let Some(oldest) = self.appends.front()
             && self.positions.len().saturating_sub(oldest.ids.len()) >= window
         {
             oldest.ids.iter().for_each(|id| _ = self.positions.remove(id));
-            removed = self.appends.pop_front().map(|oldest| oldest.position);
+            removed = self.appends.pop_front().map(|oldest| oldest.index);
         }
         removed
     }

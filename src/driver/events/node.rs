@@ -1,0 +1,168 @@
+//! The handle of a node, and its requests with retries.
+
+use core::time::Duration;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+use std::sync::Arc;
+use std::thread;
+use std::time::Instant;
+
+use crate::config::ConfigError;
+use crate::driver::monitor::Monitor;
+use crate::driver::service::{Reply, Service, Setup};
+use crate::driver::{NodeError, Options, StartError, StoreError};
+use crate::events::{EventAnswer, EventCommand, EventLog, EventQuery, EventResponse};
+use crate::id::{ClusterId, NodeId};
+use crate::replicated::{Cause, Error};
+
+/// No attempt of a request begins later than this after the first one.
+const RETRY_FOR: Duration = Duration::from_secs(10);
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// The handle of an event store. Clones refer to the same node, which stops when the last one is dropped.
+///
+/// Any node of a cluster accepts any operation. The handle repeats a request for 10 s after a transient error, such as an
+/// election or a full queue.
+///
+/// # From one node to three
+/// A directory from [`open`](Self::open) belongs to node 1 of [`CLUSTER`](Self::CLUSTER). [`start`](Self::start) it with a
+/// [`Setup`] that has these ids and an address. Start each new node with [`Setup::joining`], and add it with
+/// [`Service::change_members`]. It receives all events.
+#[derive(Clone, Debug)]
+pub struct EventNode {
+    service: Service<EventLog>,
+    pauses: Arc<Monitor<Pauses>>,
+}
+
+#[derive(Debug, Default)]
+struct Pauses {
+    is_running: bool,
+    ended: u64,
+}
+
+impl EventNode {
+    /// The cluster of a directory from [`open`](Self::open).
+    pub const CLUSTER: ClusterId = ClusterId(0x6576_656e_7473);
+
+    /// Runs a single node in `directory`, on threads and without a socket. Creates the store if the directory is missing or
+    /// empty. Blocks while it reads the store.
+    ///
+    /// # Errors
+    /// [`StartError`], also if the store is open already, or belongs to a cluster of several nodes.
+    pub fn open(directory: impl AsRef<Path>) -> Result<Self, StartError> {
+        let directory = directory.as_ref();
+        match Self::single().create(directory) {
+            Ok(()) | Err(StartError::Store(StoreError::Exists { .. })) => {}
+            Err(error) => return Err(error),
+        }
+        let node = Self::start(Self::single(), directory)?;
+        let members = node.service.members().len();
+        if members > 1 {
+            let _ = node.close();
+            let problem = format!("is of a cluster of {members} nodes: use EventNode::start, with a Setup");
+            return Err(StartError::Options(ConfigError { field: "directory", problem }));
+        }
+        Ok(node)
+    }
+
+    /// The setup that [`open`](Self::open) uses. Change its limits or its runtime, or [restore](Setup::restore) a backup with it.
+    #[must_use]
+    pub fn single() -> Setup {
+        let me = NodeId(1);
+        let mut setup = Setup::new(Self::CLUSTER, me, [(me, SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)))]);
+        // These options have no address to listen on.
+        setup.options = Options::new(setup.options.identity);
+        setup
+    }
+
+    /// Runs a node in `directory`, which [`Setup::create`] or [`Setup::restore`] has prepared. Blocks while it reads the store.
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub fn start(setup: Setup, directory: impl AsRef<Path>) -> Result<Self, StartError> {
+        fn start(setup: Setup, directory: &Path) -> Result<EventNode, StartError> {
+            setup.start(directory).map(EventNode::from)
+        }
+        start(setup, directory.as_ref())
+    }
+
+    /// The service below: members, health, backups, and a graceful stop.
+    #[must_use]
+    pub const fn service(&self) -> &Service<EventLog> {
+        &self.service
+    }
+
+    /// Stops the node, and blocks until its directory can be opened again. Subscriptions end.
+    ///
+    /// # Errors
+    /// [`NodeError`], if the node has stopped because of a failure.
+    pub fn close(&self) -> Result<(), NodeError> {
+        self.service.shutdown();
+        self.service.join()
+    }
+}
+
+/// Requests with retries.
+impl EventNode {
+    /// A command that is not idempotent is repeated only if it has not run.
+    pub(super) async fn write(&self, command: &EventCommand, is_idempotent: bool) -> Result<EventResponse, Error> {
+        self.retry(is_idempotent, || self.service.write(command.clone())).await
+    }
+
+    pub(super) async fn read(&self, query: &EventQuery) -> Result<EventAnswer, Error> {
+        self.retry(true, || self.service.read(query.clone())).await
+    }
+
+    pub(super) async fn read_local(&self, query: &EventQuery) -> Result<EventAnswer, Error> {
+        self.retry(true, || self.service.read_local(query.clone())).await
+    }
+
+    /// Once an attempt has an unknown outcome, so has every later error.
+    pub(super) async fn retry<T>(
+        &self,
+        is_idempotent: bool,
+        mut attempt: impl FnMut() -> Reply<T>,
+    ) -> Result<T, Error> {
+        let (began, mut is_unknown) = (Instant::now(), false);
+        loop {
+            let error = match attempt().await {
+                Ok(result) => return Ok(result),
+                Err(error) => error,
+            };
+            is_unknown |= matches!(error, Error::Unknown(_));
+            if !may_pass(error) || (is_unknown && !is_idempotent) || began.elapsed() >= RETRY_FOR {
+                let (Error::NotApplied(cause) | Error::Unknown(cause)) = error;
+                return Err(if is_unknown { Error::Unknown(cause) } else { error });
+            }
+            self.pause().await;
+        }
+    }
+
+    /// Waits briefly. The executor is unknown, so a thread is the timer: one for all callers that wait together.
+    pub(super) async fn pause(&self) {
+        let begin = |it: &mut Pauses| (it.ended, !core::mem::replace(&mut it.is_running, true));
+        let (number, is_first) = self.pauses.change(begin);
+        if is_first {
+            let pauses = Arc::clone(&self.pauses);
+            let end = move || {
+                thread::sleep(PAUSE);
+                pauses.change(|it| *it = Pauses { is_running: false, ended: it.ended + 1 });
+            };
+            if thread::Builder::new().name("quorate-pause".into()).spawn(end.clone()).is_err() {
+                end();
+            }
+        }
+        self.pauses.until(|it| (it.ended > number).then_some(())).await;
+    }
+}
+
+/// Whether another attempt at the same node may succeed.
+pub(super) const fn may_pass(error: Error) -> bool {
+    error.is_transient() && !matches!(error, Error::NotApplied(Cause::Stopped) | Error::Unknown(Cause::Stopped))
+}
+
+impl From<Service<EventLog>> for EventNode {
+    fn from(service: Service<EventLog>) -> Self {
+        Self { service, pauses: Arc::default() }
+    }
+}
