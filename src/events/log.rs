@@ -104,9 +104,10 @@ impl StateMachine for EventLog {
             EventCommand::Append(append) => {
                 self.store.append(index, &append).map_or_else(EventResponse::Refused, EventResponse::Appended)
             }
-            EventCommand::SetLimits(limits) => {
-                self.store.set_limits(limits).map_or_else(EventResponse::Refused, |()| EventResponse::LimitsSet)
-            }
+            EventCommand::SetLimits(limits) => self
+                .store
+                .set_limits(limits)
+                .map_or_else(EventResponse::Refused, |()| EventResponse::LimitsSet),
         }
     }
 

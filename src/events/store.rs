@@ -115,7 +115,12 @@ impl Store {
         Ok(Appended { version, position, is_repeat: false })
     }
 
-    fn check_condition(&self, index: Index, append: &Append, actual: StreamVersion) -> Result<(), EventError> {
+    fn check_condition(
+        &self,
+        index: Index,
+        append: &Append,
+        actual: StreamVersion,
+    ) -> Result<(), EventError> {
         match append.expected {
             // An earlier attempt would have changed the version.
             ExpectedVersion::Exact(expected) if expected == actual => Ok(()),
@@ -180,7 +185,9 @@ impl Store {
     /// A version of `stream` that has no event after `position`, and is at most one mark before it.
     pub(super) fn seek(&self, stream: &str, position: EventPosition) -> Result<StreamVersion, EventError> {
         self.check_cursor(position)?;
-        let Some(Stream { last, marks, .. }) = self.streams.get(stream) else { return Ok(StreamVersion::EMPTY) };
+        let Some(Stream { last, marks, .. }) = self.streams.get(stream) else {
+            return Ok(StreamVersion::EMPTY);
+        };
         let passed = marks.iter().chain([last]).rfind(|mark| mark.position <= position.0);
         Ok(StreamVersion(passed.map_or(0, |mark| mark.version)))
     }
@@ -198,7 +205,8 @@ impl Store {
 
     pub(super) fn read_all(&self, after: EventPosition) -> Result<Scan, EventError> {
         self.check_cursor(after)?;
-        let page = (after < self.head.last).then(|| self.page_ends.partition_point(|end| *end <= after) as u64);
+        let page =
+            (after < self.head.last).then(|| self.page_ends.partition_point(|end| *end <= after) as u64);
         self.scan(Range::All { after }, page)
     }
 
@@ -209,7 +217,10 @@ impl Store {
             return Err(EventError::VersionAhead { version, actual: StreamVersion(last.version) });
         }
         let end = marks.get(marks.partition_point(|mark| mark.version <= after)).unwrap_or(last);
-        self.scan(Range::Stream { stream, after, upto: end.version }, (after < end.version).then_some(end.page))
+        self.scan(
+            Range::Stream { stream, after, upto: end.version },
+            (after < end.version).then_some(end.page),
+        )
     }
 
     /// Takes a scan as far as the pages in memory allow.

@@ -1,1 +1,10 @@
 //! The event store, queues and projections, on real nodes and as pure machines.
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "a driver under test runs on real time and threads"
+)]
+
+mod cluster;
+mod fixture;
+mod single;

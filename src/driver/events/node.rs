@@ -9,8 +9,10 @@ use std::time::Instant;
 
 use crate::config::ConfigError;
 use crate::driver::monitor::Monitor;
-use crate::driver::service::{Reply, Service, Setup};
+use crate::driver::rng::Rng;
+use crate::driver::service::{BackupError, Reply, Restored, Service, Setup};
 use crate::driver::{NodeError, Options, StartError, StoreError};
+use crate::durable::Identity;
 use crate::events::{EventAnswer, EventCommand, EventLog, EventQuery, EventResponse};
 use crate::id::{ClusterId, NodeId};
 use crate::replicated::{Cause, Error};
@@ -18,6 +20,9 @@ use crate::replicated::{Cause, Error};
 /// No attempt of a request begins later than this after the first one.
 const RETRY_FOR: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(20);
+const SINGLE: NodeId = NodeId(1);
+/// The upper half of each cluster id that `open` has drawn. It starts no other store, since that node may have peers.
+const OPENED: u64 = 0x6576;
 
 /// The handle of an event store. Clones refer to the same node, which stops when the last one is dropped.
 ///
@@ -25,7 +30,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// election or a full queue.
 ///
 /// # From one node to three
-/// A directory from [`open`](Self::open) belongs to node 1 of [`CLUSTER`](Self::CLUSTER). [`start`](Self::start) it with a
+/// A directory from [`open`](Self::open) belongs to node 1 of the cluster in [`Service::health`]. [`start`](Self::start) it with a
 /// [`Setup`] that has these ids and an address. Start each new node with [`Setup::joining`], and add it with
 /// [`Service::change_members`]. It receives all events.
 #[derive(Clone, Debug)]
@@ -41,35 +46,49 @@ struct Pauses {
 }
 
 impl EventNode {
-    /// The cluster of a directory from [`open`](Self::open).
-    pub const CLUSTER: ClusterId = ClusterId(0x6576_656e_7473);
-
     /// Runs a single node in `directory`, on threads and without a socket. Creates the store if the directory is missing or
     /// empty. Blocks while it reads the store.
     ///
     /// # Errors
     /// [`StartError`], also if the store is open already, or belongs to a cluster of several nodes.
     pub fn open(directory: impl AsRef<Path>) -> Result<Self, StartError> {
-        let directory = directory.as_ref();
-        match Self::single().create(directory) {
+        let (directory, setup) = (directory.as_ref(), Self::single(new_cluster()));
+        match setup.create(directory) {
             Ok(()) | Err(StartError::Store(StoreError::Exists { .. })) => {}
             Err(error) => return Err(error),
         }
-        let node = Self::start(Self::single(), directory)?;
-        let members = node.service.members().len();
-        if members > 1 {
-            let _ = node.close();
-            let problem = format!("is of a cluster of {members} nodes: use EventNode::start, with a Setup");
-            return Err(StartError::Options(ConfigError { field: "directory", problem }));
+        let refusal = |Identity { cluster, node }| {
+            let problem = format!("belongs to {node} of {cluster}: use EventNode::start, with its Setup");
+            StartError::Options(ConfigError { field: "directory", problem })
+        };
+        match Self::start(setup, directory) {
+            Err(StartError::Store(StoreError::Foreign { found })) => {
+                if found.cluster.0 >> u32::BITS != OPENED || found.node != SINGLE {
+                    return Err(refusal(found));
+                }
+                let node = Self::start(Self::single(found.cluster), directory)?;
+                if node.service.members().len() > 1 {
+                    let _ = node.close();
+                    return Err(refusal(found));
+                }
+                Ok(node)
+            }
+            created => created,
         }
-        Ok(node)
     }
 
-    /// The setup that [`open`](Self::open) uses. Change its limits or its runtime, or [restore](Setup::restore) a backup with it.
+    /// Prepares the empty `directory` for [`open`](Self::open), from a [backup](Service::backup) of a node or of a cluster.
+    ///
+    /// # Errors
+    /// As [`Setup::restore`].
+    pub fn restore(backup: impl AsRef<Path>, directory: impl AsRef<Path>) -> Result<Restored, BackupError> {
+        Self::single(new_cluster()).restore::<EventLog>(backup.as_ref(), directory.as_ref(), |_, _| {})
+    }
+
+    /// The setup of node 1 alone, without a socket: to [`start`](Self::start) it with other limits, or on tokio.
     #[must_use]
-    pub fn single() -> Setup {
-        let me = NodeId(1);
-        let mut setup = Setup::new(Self::CLUSTER, me, [(me, SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)))]);
+    pub fn single(cluster: ClusterId) -> Setup {
+        let mut setup = Setup::new(cluster, SINGLE, [(SINGLE, SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)))]);
         // These options have no address to listen on.
         setup.options = Options::new(setup.options.identity);
         setup
@@ -105,34 +124,39 @@ impl EventNode {
 /// Requests with retries.
 impl EventNode {
     /// A command that is not idempotent is repeated only if it has not run.
-    pub(super) async fn write(&self, command: &EventCommand, is_idempotent: bool) -> Result<EventResponse, Error> {
-        self.retry(is_idempotent, || self.service.write(command.clone())).await
+    pub(super) async fn write(
+        &self,
+        command: &EventCommand,
+        is_idempotent: bool,
+    ) -> Result<EventResponse, Error> {
+        self.retry(is_idempotent, &mut false, || self.service.write(command.clone())).await
     }
 
     pub(super) async fn read(&self, query: &EventQuery) -> Result<EventAnswer, Error> {
-        self.retry(true, || self.service.read(query.clone())).await
+        self.retry(true, &mut false, || self.service.read(query.clone())).await
     }
 
     pub(super) async fn read_local(&self, query: &EventQuery) -> Result<EventAnswer, Error> {
-        self.retry(true, || self.service.read_local(query.clone())).await
+        self.retry(true, &mut false, || self.service.read_local(query.clone())).await
     }
 
-    /// Once an attempt has an unknown outcome, so has every later error.
+    /// Sets `is_unknown` once an attempt has an unknown outcome. Then so has every later error.
     pub(super) async fn retry<T>(
         &self,
         is_idempotent: bool,
+        is_unknown: &mut bool,
         mut attempt: impl FnMut() -> Reply<T>,
     ) -> Result<T, Error> {
-        let (began, mut is_unknown) = (Instant::now(), false);
+        let began = Instant::now();
         loop {
             let error = match attempt().await {
                 Ok(result) => return Ok(result),
                 Err(error) => error,
             };
-            is_unknown |= matches!(error, Error::Unknown(_));
-            if !may_pass(error) || (is_unknown && !is_idempotent) || began.elapsed() >= RETRY_FOR {
+            *is_unknown |= matches!(error, Error::Unknown(_));
+            if !may_pass(error) || (*is_unknown && !is_idempotent) || began.elapsed() >= RETRY_FOR {
                 let (Error::NotApplied(cause) | Error::Unknown(cause)) = error;
-                return Err(if is_unknown { Error::Unknown(cause) } else { error });
+                return Err(if *is_unknown { Error::Unknown(cause) } else { error });
             }
             self.pause().await;
         }
@@ -156,9 +180,14 @@ impl EventNode {
     }
 }
 
+fn new_cluster() -> ClusterId {
+    ClusterId(OPENED << u32::BITS | u64::from(Rng::new().next_u32()))
+}
+
 /// Whether another attempt at the same node may succeed.
 pub(super) const fn may_pass(error: Error) -> bool {
-    error.is_transient() && !matches!(error, Error::NotApplied(Cause::Stopped) | Error::Unknown(Cause::Stopped))
+    error.is_transient()
+        && !matches!(error, Error::NotApplied(Cause::Stopped) | Error::Unknown(Cause::Stopped))
 }
 
 impl From<Service<EventLog>> for EventNode {

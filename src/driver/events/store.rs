@@ -40,20 +40,15 @@ impl EventNode {
         EventReply::new(async move {
             append.validate()?;
             append.since = Some(node.service().applied());
+            let mut is_unknown = false;
             loop {
-                let mut attempts = 0_u32;
-                let attempt = || {
-                    attempts = attempts.saturating_add(1);
-                    node.service().write(EventCommand::Append(append.clone()))
-                };
-                match node.retry(true, attempt).await? {
+                let attempt = || node.service().write(EventCommand::Append(append.clone()));
+                match node.retry(true, &mut is_unknown, attempt).await? {
                     EventResponse::Appended(appended) => return Ok(appended),
-                    EventResponse::Refused(EventError::WindowPassed { index }) if attempts == 1 => {
-                        append.since = Some(index);
-                    }
-                    EventResponse::Refused(EventError::WindowPassed { .. }) => {
+                    EventResponse::Refused(error) if is_unknown && !error.refuses_all_attempts() => {
                         return Err(Error::Unknown(Cause::TimedOut).into());
                     }
+                    EventResponse::Refused(EventError::WindowPassed { index }) => append.since = Some(index),
                     EventResponse::Refused(error) => return Err(error),
                     _ => return Err(MISMATCH),
                 }
@@ -62,7 +57,12 @@ impl EventNode {
     }
 
     /// Up to `limit` events of `stream` after a version; fewer only at its end. The read is linearizable.
-    pub fn read_stream(&self, stream: &str, after: StreamVersion, limit: usize) -> EventReply<Vec<StoredEvent>> {
+    pub fn read_stream(
+        &self,
+        stream: &str,
+        after: StreamVersion,
+        limit: usize,
+    ) -> EventReply<Vec<StoredEvent>> {
         self.read_events(EventQuery::Stream { stream: stream.into(), after }, limit)
     }
 
@@ -130,7 +130,11 @@ impl EventNode {
     }
 
     /// Loads the pages that a scan lacks, and moves `cursor` past its events.
-    async fn complete(&self, answer: EventAnswer, cursor: &mut EventQuery) -> Result<Vec<StoredEvent>, EventError> {
+    async fn complete(
+        &self,
+        answer: EventAnswer,
+        cursor: &mut EventQuery,
+    ) -> Result<Vec<StoredEvent>, EventError> {
         let scan = match answer {
             EventAnswer::Scan(scan) => scan,
             EventAnswer::Refused(error) => return Err(error),

@@ -88,6 +88,16 @@ pub enum EventError {
     Request(replicated::Error),
 }
 
+impl EventError {
+    /// Whether an append with [`since`](Append::since) that gets this error has failed for good, even if another attempt has an
+    /// unknown outcome and is still on its way.
+    #[must_use]
+    pub fn refuses_all_attempts(&self) -> bool {
+        // Versions only grow.
+        matches!(self, Self::Conflict { expected, actual } if actual > expected)
+    }
+}
+
 impl From<replicated::Error> for EventError {
     fn from(error: replicated::Error) -> Self {
         Self::Request(error)
@@ -127,7 +137,10 @@ impl fmt::Display for EventError {
                 write!(f, "position {position} is beyond the last event, {last}: use a cursor of this store")
             }
             Self::VersionAhead { version, actual } => {
-                write!(f, "version {version} is beyond the stream's, {actual}: read the stream from its start")
+                write!(
+                    f,
+                    "version {version} is beyond the stream's, {actual}: read the stream from its start"
+                )
             }
             Self::PositionsExhausted => {
                 f.write_str("no positions are left: restore an earlier backup, with a correct clock")

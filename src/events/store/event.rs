@@ -175,7 +175,8 @@ impl Append {
         if !(1..=Self::MAX_EVENTS).contains(&events) {
             return Err(EventError::EventCount { events: events as u64 });
         }
-        let bytes: usize = self.events.iter().map(|it| it.kind.len() + it.data.len() + it.metadata.len()).sum();
+        let bytes: usize =
+            self.events.iter().map(|it| it.kind.len() + it.data.len() + it.metadata.len()).sum();
         if bytes > Self::MAX_BYTES {
             return Err(EventError::TooLarge { bytes: bytes as u64 });
         }

@@ -70,7 +70,8 @@ impl Batch<'_> {
     pub(super) fn read(&self, skip: u64, out: &mut Vec<StoredEvent>) -> Option<()> {
         let (stream, mut rest) = (Arc::<str>::from(self.stream), &**self.events);
         for number in 1..=self.count {
-            let ((id, kind, data, metadata), after): (Fields<'_>, _) = postcard::take_from_bytes(rest).ok()?;
+            let ((id, kind, data, metadata), after): (Fields<'_>, _) =
+                postcard::take_from_bytes(rest).ok()?;
             rest = after;
             if number > skip {
                 out.push(StoredEvent {

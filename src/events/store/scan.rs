@@ -47,7 +47,9 @@ impl Scan {
         let mut found = Vec::new();
         let next = match &mut self.range {
             Range::All { after } => read_all(bytes, *after, &mut found).map(|()| None),
-            Range::Stream { stream, after, upto } => read_stream(page, bytes, stream, *after, upto, &mut found),
+            Range::Stream { stream, after, upto } => {
+                read_stream(page, bytes, stream, *after, upto, &mut found)
+            }
         };
         self.page = next.ok_or(EventError::DamagedPage { page })?;
         self.events.extend(found.into_iter().rev());
