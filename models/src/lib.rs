@@ -58,6 +58,8 @@ pub mod three_phase;
 
 use quorate_check::cli::Registry;
 
+#[cfg(feature = "events")]
+pub use events::store as event_store;
 #[cfg(feature = "routing")]
 pub use routing::{balancer, flights, health};
 
@@ -101,6 +103,8 @@ pub fn registry() -> Registry {
         health::protocol().cross_checked("ceiling"),
         #[cfg(feature = "flights")]
         flights::protocol().cross_checked("hand-over"),
+        #[cfg(feature = "event-store")]
+        event_store::protocol().cross_checked("writers"),
     ]);
     Registry { test_path: "quorate_models::{}::protocol()", ..Registry::new("cargo verify", protocols) }
 }
