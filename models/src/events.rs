@@ -1,1 +1,3 @@
 //! The checks of the event store, of projections and of queues.
+
+pub mod store;
