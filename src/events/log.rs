@@ -134,6 +134,10 @@ impl StateMachine for EventLog {
         }
     }
 
+    fn take_page(&mut self) -> Option<Vec<u8>> {
+        self.store.take_page()
+    }
+
     fn may_grow(command: &EventCommand) -> bool {
         match command {
             EventCommand::Append(_) => true,

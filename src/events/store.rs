@@ -148,6 +148,10 @@ impl Store {
         }
     }
 
+    pub(super) fn take_page(&mut self) -> Option<Vec<u8>> {
+        self.sealed.pop_front().map(ByteBuf::into_vec)
+    }
+
     /// An entry appends at most `MAX_EVENTS`. So no cluster has used a position above that multiple of its index.
     pub(super) fn jump(&mut self, to: Index) {
         let bound = EventPosition(to.0.saturating_mul(Append::MAX_EVENTS as u64));

@@ -135,11 +135,14 @@ impl EventNode {
         answer: EventAnswer,
         cursor: &mut EventQuery,
     ) -> Result<Vec<StoredEvent>, EventError> {
-        let scan = match answer {
+        let mut scan = match answer {
             EventAnswer::Scan(scan) => scan,
             EventAnswer::Refused(error) => return Err(error),
             _ => return Err(MISMATCH),
         };
+        while let Some(page) = scan.missing_page() {
+            scan.add_page(&self.retry(true, &mut false, || self.service().read_page(page)).await?)?;
+        }
         let events = scan.into_events();
         match (cursor, events.last()) {
             (EventQuery::After(after), Some(last)) => *after = last.position,
