@@ -3,6 +3,8 @@
 
 mod commit;
 mod crdt;
+#[cfg(feature = "events")]
+mod events;
 #[cfg(feature = "wire")]
 mod layers;
 mod nodes;
@@ -29,6 +31,8 @@ fn main() {
     layers::all(&mut criterion);
     #[cfg(feature = "routing")]
     routing::all(&mut criterion);
+    #[cfg(feature = "events")]
+    events::all(&mut criterion);
     criterion.final_summary();
 }
 
