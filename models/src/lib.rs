@@ -13,6 +13,7 @@
 //! | [`breaker`], [`policy`] | the circuit breaker; its composition with bulkhead, rate limit and retries |
 //! | [`crdt`] | replicated data types (CRDTs) |
 //! | [`routing`] | load balancing, health and failover, cache flights |
+//! | [`locks`] | locks, semaphores, elections and the service registry |
 //! | [`rpc`] | request-response |
 //! | [`three_phase`] | three-phase commit: a counterexample, which must violate its property |
 //! | [`targets`] | the fuzz targets of all of them |
@@ -60,6 +61,8 @@ use quorate_check::cli::Registry;
 
 #[cfg(feature = "events")]
 pub use events::store as event_store;
+#[cfg(feature = "locks")]
+pub use coordination::locks;
 #[cfg(feature = "routing")]
 pub use routing::{balancer, flights, health};
 
@@ -105,6 +108,8 @@ pub fn registry() -> Registry {
         flights::protocol().cross_checked("hand-over"),
         #[cfg(feature = "event-store")]
         event_store::protocol().cross_checked("writers"),
+        #[cfg(feature = "locks")]
+        locks::protocol().cross_checked("cancel"),
     ]);
     Registry { test_path: "quorate_models::{}::protocol()", ..Registry::new("cargo verify", protocols) }
 }
