@@ -59,10 +59,10 @@ pub mod three_phase;
 
 use quorate_check::cli::Registry;
 
-#[cfg(feature = "events")]
-pub use events::store as event_store;
 #[cfg(feature = "locks")]
 pub use coordination::locks;
+#[cfg(feature = "events")]
+pub use events::store as event_store;
 #[cfg(feature = "routing")]
 pub use routing::{balancer, flights, health};
 

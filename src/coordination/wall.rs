@@ -11,7 +11,9 @@ use crate::config::{ConfigError, require};
 
 /// A reading of a wall clock: milliseconds since 1970 in UTC. Unlike [`Time`](crate::time::Time), it may jump in both
 /// directions. With the feature `std`, `UnixMillis::now()` reads the system's clock.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, serde::Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, serde::Deserialize,
+)]
 #[allow(clippy::exhaustive_structs, reason = "a number with a unit")]
 pub struct UnixMillis(pub u64);
 
@@ -49,6 +51,10 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
 
 /// The key of `name`. With a slash in it, one name could reach the keys below another.
 pub(super) fn key_of(prefix: &str, name: &str) -> Result<String, ConfigError> {
-    require!(!name.is_empty() && !name.contains('/'), "name", "is {name:?}: use at least one character, and no '/'");
+    require!(
+        !name.is_empty() && !name.contains('/'),
+        "name",
+        "is {name:?}: use at least one character, and no '/'"
+    );
     Ok([prefix, name].concat())
 }

@@ -37,7 +37,12 @@ async fn compare(nats: &str, seconds: u64, rounds: u64) -> Outcome {
     let (window, mut ratios) = (Duration::from_secs(seconds), Vec::new());
     for _ in 0..rounds {
         let ours = measure("quorate", &Servers::quorate().await?, window).await?;
-        ratios.push(ours / measure("JetStream", &Servers::nats(nats).await?, window).await?);
+        let servers = match Servers::nats(nats).await {
+            // Sometimes a new cluster of JetStream finds no peers for a stream.
+            Err(_) => Servers::nats(nats).await?,
+            Ok(servers) => servers,
+        };
+        ratios.push(ours / measure("JetStream", &servers, window).await?);
     }
     ratios.sort_by(f64::total_cmp);
     println!("ratio: median {:.1}, all {ratios:.1?}", ratios.get(ratios.len() / 2).ok_or(USAGE)?);

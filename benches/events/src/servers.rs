@@ -65,6 +65,7 @@ impl Servers {
     async fn find_leader(mut self, subject: &str, data: &str) -> Outcome<Self> {
         let began = Instant::now();
         loop {
+            tokio::time::sleep(Duration::from_secs(1)).await;
             let reply =
                 async { Client::connect(self.ports[0]).await?.request(subject, 0, data.as_bytes()).await }
                     .await;
@@ -74,10 +75,9 @@ impl Servers {
                 self.leader = self.ports[node];
                 return Ok(self);
             }
-            if began.elapsed() > Duration::from_secs(60) {
+            if began.elapsed() > Duration::from_secs(20) {
                 return Err(format!("no node leads: {reply:?}").into());
             }
-            tokio::time::sleep(Duration::from_millis(500)).await;
         }
     }
 }

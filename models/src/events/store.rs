@@ -57,7 +57,7 @@ fn overlap(_: Level) -> (Clients, Scope) {
 
 fn subscriber(level: Level) -> (Clients, Scope) {
     let plans = [Plan::any("a", [1, 2]), Plan::any("b", [3]), Plan::any("a", [4]), Plan::any("b", [5])];
-    let scope = Scope::new(2).lag(2 + more(level)).crashes(1).failures(1);
+    let scope = Scope::new(2).lag(2).crashes(1).failures(more(level));
     (Clients::new(8, 55).writer(plans).subscriber(None), scope.goals(&[CAUGHT_UP]))
 }
 

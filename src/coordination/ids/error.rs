@@ -46,9 +46,15 @@ impl fmt::Display for IdError {
                 write!(f, "the clock is {by:?} ahead of the latest id: correct it, or raise max_idle")
             }
             Self::OutsideLayout(now) => {
-                write!(f, "the time {} ms does not fit the layout: check the clock, epoch and time_bits", now.0)
+                write!(
+                    f,
+                    "the time {} ms does not fit the layout: check the clock, epoch and time_bits",
+                    now.0
+                )
             }
-            Self::OtherLayout(stored) => write!(f, "ids exist with {stored:?}: use that layout, or ids would repeat"),
+            Self::OtherLayout(stored) => {
+                write!(f, "ids exist with {stored:?}: use that layout, or ids would repeat")
+            }
             Self::Unreadable(key) => {
                 write!(f, "{key:?} holds no known record of ids: use another place, or a newer release")
             }

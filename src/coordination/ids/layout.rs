@@ -60,18 +60,25 @@ impl IdLayout {
     /// A layout with these numbers of bits, at most 63 together.
     #[must_use]
     pub const fn new(epoch: UnixMillis, time: u8, datacenter: u8, worker: u8, sequence: u8) -> Self {
-        Self { epoch, time_bits: time, datacenter_bits: datacenter, worker_bits: worker, sequence_bits: sequence }
+        Self {
+            epoch,
+            time_bits: time,
+            datacenter_bits: datacenter,
+            worker_bits: worker,
+            sequence_bits: sequence,
+        }
     }
 
     /// Splits an id of this layout.
     #[must_use]
     pub fn parts(&self, id: Snowflake) -> IdParts {
         let mut rest = id.0;
-        let [sequence, worker, datacenter] = [self.sequence_bits, self.worker_bits, self.datacenter_bits].map(|bits| {
-            let field = rest & !u64::MAX.unbounded_shl(bits.into());
-            rest = rest.unbounded_shr(bits.into());
-            field
-        });
+        let [sequence, worker, datacenter] = [self.sequence_bits, self.worker_bits, self.datacenter_bits]
+            .map(|bits| {
+                let field = rest & !u64::MAX.unbounded_shl(bits.into());
+                rest = rest.unbounded_shr(bits.into());
+                field
+            });
         IdParts { time: UnixMillis(self.epoch.0.saturating_add(rest)), datacenter, worker, sequence }
     }
 
@@ -104,7 +111,11 @@ impl FromStr for Snowflake {
 
 impl Serialize for Snowflake {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if serializer.is_human_readable() { serializer.collect_str(self) } else { serializer.serialize_u64(self.0) }
+        if serializer.is_human_readable() {
+            serializer.collect_str(self)
+        } else {
+            serializer.serialize_u64(self.0)
+        }
     }
 }
 
@@ -133,7 +144,9 @@ impl de::Visitor<'_> for TextVisitor {
 
     fn visit_u64<E: de::Error>(self, number: u64) -> Result<Snowflake, E> {
         let is_exact = number <= MAX_SAFE_INTEGER;
-        is_exact.then_some(Snowflake(number)).ok_or_else(|| E::invalid_value(de::Unexpected::Unsigned(number), &self))
+        is_exact
+            .then_some(Snowflake(number))
+            .ok_or_else(|| E::invalid_value(de::Unexpected::Unsigned(number), &self))
     }
 
     fn visit_i64<E: de::Error>(self, number: i64) -> Result<Snowflake, E> {

@@ -45,7 +45,11 @@ impl IdConfig {
         let most = (1_u64 << layout.datacenter_bits) - 1;
         require!(*datacenter <= most, "datacenter", "is {datacenter}: the layout allows at most {most}");
         require!(millis(*range) > 0, "range", "is {range:?}: use at least 1 ms");
-        require!(*max_ahead / 2 >= *range, "max_ahead", "is {max_ahead:?}: use at least twice the range, {range:?}");
+        require!(
+            *max_ahead / 2 >= *range,
+            "max_ahead",
+            "is {max_ahead:?}: use at least twice the range, {range:?}"
+        );
         Ok(())
     }
 
@@ -150,7 +154,12 @@ impl Minter {
     ///
     /// # Errors
     /// The worker does not fit the layout, or the clock does not fit the mark. After [`IdError::ClockBehind`], try again later.
-    pub fn next_range(&self, worker: u64, mark: Option<UnixMillis>, now: UnixMillis) -> Result<IdRange, IdError> {
+    pub fn next_range(
+        &self,
+        worker: u64,
+        mark: Option<UnixMillis>,
+        now: UnixMillis,
+    ) -> Result<IdRange, IdError> {
         self.config.validate_worker(worker)?;
         self.config.check_clock(mark, now)?;
         let start = self.earliest(now).max(mark.unwrap_or_default());
@@ -170,10 +179,13 @@ impl Minter {
     /// Continues in `range`. Call it only after the reservation was reported as durable, never after an unknown outcome. A late or
     /// repeated range is ignored.
     pub fn install(&mut self, range: IdRange) {
-        if self.range.is_some_and(|last| range.start < last.end) || self.config.validate_worker(range.worker).is_err() {
+        if self.range.is_some_and(|last| range.start < last.end)
+            || self.config.validate_worker(range.worker).is_err()
+        {
             return;
         }
-        let is_extension = self.range.is_some_and(|last| (last.worker, last.end) == (range.worker, range.start));
+        let is_extension =
+            self.range.is_some_and(|last| (last.worker, last.end) == (range.worker, range.start));
         if !is_extension {
             self.cursor = self.cursor_at(range.start);
         }

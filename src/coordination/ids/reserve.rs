@@ -47,7 +47,13 @@ impl Minter {
     ///
     /// # Errors
     /// As [`next_range`](Self::next_range). Also, the name has a slash, or the stored ids have another layout.
-    pub fn reserve(&self, view: &Keyspace, name: &str, seed: u64, now: UnixMillis) -> Result<Reservation, IdError> {
+    pub fn reserve(
+        &self,
+        view: &Keyspace,
+        name: &str,
+        seed: u64,
+        now: UnixMillis,
+    ) -> Result<Reservation, IdError> {
         let (config, key) = (&self.config, Self::key_of(name)?);
         let header: Option<Header> = view.get(key.as_bytes()).map(read).transpose()?;
         if let Some(other) = header.as_ref().filter(|header| header.layout != config.layout) {
@@ -68,10 +74,13 @@ impl Minter {
 
         let mark_key = |worker| format!("{key}/{}/{worker}", config.datacenter);
         let earliest = self.earliest(now).max(floor);
-        let start = |worker| marks.get(mark_key(worker).as_bytes()).map_or(earliest, |mark| earliest.max(*mark));
-        let (first, workers) = (self.range.map_or(seed, |range| range.worker), 1_u64 << config.layout.worker_bits);
+        let start =
+            |worker| marks.get(mark_key(worker).as_bytes()).map_or(earliest, |mark| earliest.max(*mark));
+        let (first, workers) =
+            (self.range.map_or(seed, |range| range.worker), 1_u64 << config.layout.worker_bits);
         // Among more candidates than marks, one has no mark.
-        let candidates = (0..workers.min(marks.len() as u64 + 1)).map(|step| first.wrapping_add(step) % workers);
+        let candidates =
+            (0..workers.min(marks.len() as u64 + 1)).map(|step| first.wrapping_add(step) % workers);
         let worker = candidates.min_by_key(|worker| start(*worker)).unwrap_or_default();
         let range = self.next_range(worker, Some(start(worker)), now)?;
         Ok(Reservation { txn: replace(view, &mark_key(worker), &range.end), range: Some(range) })

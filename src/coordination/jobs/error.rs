@@ -29,15 +29,19 @@ impl fmt::Display for JobError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Invalid(error) => error.fmt(f),
-            Self::Unreadable(key) => write!(f, "the key {key:?} holds no known job: use another name, or a newer release"),
-            Self::ClockAhead(by) => write!(f, "the job is overdue by {by:?}: correct the clock, or raise max_overdue"),
+            Self::Unreadable(key) => {
+                write!(f, "the key {key:?} holds no known job: use another name, or a newer release")
+            }
+            Self::ClockAhead(by) => {
+                write!(f, "the job is overdue by {by:?}: correct the clock, or raise max_overdue")
+            }
             Self::ClockBehind(by) => write!(
                 f,
                 "the job was changed {by:?} in the future: correct this clock, or remove the job and declare it again"
             ),
-            Self::Superseded => {
-                f.write_str("the lock was lost or the job was changed, so the occurrence may run again: stop its work")
-            }
+            Self::Superseded => f.write_str(
+                "the lock was lost or the job was changed, so the occurrence may run again: stop its work",
+            ),
             Self::Keyspace(error) => error.fmt(f),
         }
     }

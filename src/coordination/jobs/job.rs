@@ -111,7 +111,9 @@ impl Job {
         let record = match old {
             Some(old) if old.rule == rule => return Ok(None),
             // An occurrence that is due or has begun survives the change.
-            Some(old) if old.attempts > 0 || old.next.is_some_and(|next| next <= now) => Record { rule, ..old },
+            Some(old) if old.attempts > 0 || old.next.is_some_and(|next| next <= now) => {
+                Record { rule, ..old }
+            }
             _ => Record { next: rule.next(finished, now)?, rule, finished, attempts: 0, changed: now },
         };
         Ok(Some(Txn::new().when(unchanged).then(Put::new(key, encode(&record)))))
@@ -126,7 +128,9 @@ impl Job {
         let record = self.read(entry, now)?;
         let Some(due) = record.next else { return Ok(JobState::Ended) };
         let retry = record.attempts.checked_sub(1).map_or(due, |repeated| {
-            record.changed.after(FIRST_BACKOFF.saturating_mul(2_u32.saturating_pow(repeated)).min(MAX_BACKOFF))
+            record
+                .changed
+                .after(FIRST_BACKOFF.saturating_mul(2_u32.saturating_pow(repeated)).min(MAX_BACKOFF))
         });
         if now < retry.max(due) {
             return Ok(JobState::Waiting(retry.max(due)));

@@ -53,11 +53,17 @@ impl Schedule {
 
 impl Rule {
     /// The first occurrence after the one that is `finished`. A recurring rule also skips those up to `missed`.
-    pub(super) fn next(&self, finished: Option<UnixMillis>, missed: UnixMillis) -> Result<Option<UnixMillis>, ConfigError> {
+    pub(super) fn next(
+        &self,
+        finished: Option<UnixMillis>,
+        missed: UnixMillis,
+    ) -> Result<Option<UnixMillis>, ConfigError> {
         let after = missed.max(finished.unwrap_or_default());
         Ok(match self {
             Self::Once(at) => (Some(*at) > finished).then_some(*at),
-            Self::Every { ms } => after.0.checked_rem(*ms).and_then(|late| (after.0 - late).checked_add(*ms)).map(UnixMillis),
+            Self::Every { ms } => {
+                after.0.checked_rem(*ms).and_then(|late| (after.0 - late).checked_add(*ms)).map(UnixMillis)
+            }
             Self::Cron(expression) => next_match(expression, after)?,
         })
     }
@@ -65,9 +71,11 @@ impl Rule {
 
 #[cfg(feature = "cron")]
 fn next_match(expression: &str, after: UnixMillis) -> Result<Option<UnixMillis>, ConfigError> {
-    let invalid = |error| ConfigError { field: "cron", problem: alloc::format!("is {expression:?}: {error}") };
+    let invalid =
+        |error| ConfigError { field: "cron", problem: alloc::format!("is {expression:?}: {error}") };
     let cron: croner::Cron = expression.parse().map_err(invalid)?;
-    let second = i64::try_from(after.0 / 1000).ok().and_then(|second| chrono::DateTime::from_timestamp(second, 0));
+    let second =
+        i64::try_from(after.0 / 1000).ok().and_then(|second| chrono::DateTime::from_timestamp(second, 0));
     let next = second.and_then(|second| cron.find_next_occurrence(&second.naive_utc(), false).ok());
     Ok(next.and_then(|next| u64::try_from(next.and_utc().timestamp_millis()).ok()).map(UnixMillis))
 }
@@ -75,5 +83,8 @@ fn next_match(expression: &str, after: UnixMillis) -> Result<Option<UnixMillis>,
 /// Another process has declared the job with a cron expression.
 #[cfg(not(feature = "cron"))]
 fn next_match(expression: &str, _after: UnixMillis) -> Result<Option<UnixMillis>, ConfigError> {
-    Err(ConfigError { field: "cron", problem: alloc::format!("is {expression:?}: enable the feature `cron`") })
+    Err(ConfigError {
+        field: "cron",
+        problem: alloc::format!("is {expression:?}: enable the feature `cron`"),
+    })
 }
