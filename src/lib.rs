@@ -280,6 +280,10 @@ mod manual {
     #[doc = include_str!("../docs/crdts.md")]
     mod crdts {}
 
+    #[cfg(all(feature = "events", feature = "std"))]
+    #[doc = include_str!("../docs/events.md")]
+    mod events {}
+
     #[cfg(all(feature = "resilience", feature = "std"))]
     #[doc = include_str!("../docs/admission.md")]
     mod admission {}
