@@ -26,11 +26,13 @@
 //! | file | concern |
 //! |---|---|
 //! | `log.rs` | the state machine: its commands, queries and snapshots |
+//! | `broker.rs` | topics and queues |
 //! | `store.rs` | appends, the index of streams, the jump after a restore |
 //! | `store/event.rs`, `store/error.rs` | events, appends, limits and errors |
 //! | `store/ids.rs` | deduplication by event id |
 //! | `store/page.rs`, `store/scan.rs` | history on disk: its format, and reads |
 
+pub mod broker;
 mod log;
 mod store;
 

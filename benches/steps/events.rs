@@ -25,7 +25,9 @@ pub(crate) fn all(criterion: &mut Criterion) {
     (0..100).for_each(|count| append(&mut log, count));
     bench(criterion, "events", "read of 100 x 256 B", 100, |bencher| {
         bencher.iter(|| {
-            let EventAnswer::Scan(scan) = log.query(EventQuery::After(EventPosition::START)) else { panic!("no scan") };
+            let EventAnswer::Scan(scan) = log.query(EventQuery::After(EventPosition::START)) else {
+                panic!("no scan")
+            };
             assert_eq!(scan.into_events().len(), 100);
         });
     });

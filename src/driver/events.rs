@@ -20,13 +20,18 @@
 //! |---|---|
 //! | `node.rs` | the handle, and requests with retries |
 //! | `store.rs` | appends, reads, and subscriptions to events |
+//! | `topics.rs`, `queues.rs` | producers and subscribers of topics; consumer groups |
 //! | `reply.rs`, `subscription.rs` | one result and many results, for threads and for tasks |
 
 mod node;
+mod queues;
 mod reply;
 mod store;
 mod subscription;
+mod topics;
 
 pub use node::EventNode;
+pub use queues::Delivery;
 pub use reply::EventReply;
 pub use subscription::{BlockingSubscription, Elapsed, Subscription};
+pub use topics::{Producer, Received};

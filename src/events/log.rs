@@ -2,18 +2,21 @@
 
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::broker::{Broker, BrokerAnswer, BrokerCommand, BrokerPart, BrokerQuery, BrokerResponse};
 use super::store::{Store, StorePart};
 use super::{Append, Appended, EventError, EventLimits, EventPosition, Scan, StreamVersion};
 use crate::raft::Index;
 use crate::replicated::StateMachine;
 
-/// The replicated state of an event store. See the [module](super).
+/// The replicated state of an event store and a message broker. See the [module](super).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct EventLog {
     store: Store,
+    broker: Broker,
 }
 
 /// A change of an [`EventLog`].
@@ -25,6 +28,8 @@ pub enum EventCommand {
     Append(Append),
     /// Replaces the limits of the event store.
     SetLimits(EventLimits),
+    /// A command for topics or queues.
+    Broker(BrokerCommand),
 }
 
 /// The result of an [`EventCommand`].
@@ -37,6 +42,8 @@ pub enum EventResponse {
     LimitsSet,
     /// The command has changed nothing.
     Refused(EventError),
+    /// The result of a command for topics or queues.
+    Broker(BrokerResponse),
 }
 
 /// A question to an [`EventLog`].
@@ -64,6 +71,8 @@ pub enum EventQuery {
     },
     /// The position of the last event.
     Last,
+    /// A question about topics or queues.
+    Broker(BrokerQuery),
 }
 
 /// The result of an [`EventQuery`].
@@ -78,6 +87,8 @@ pub enum EventAnswer {
     Last(EventPosition),
     /// The position or the version is not in this state.
     Refused(EventError),
+    /// The answer about topics or queues.
+    Broker(BrokerAnswer),
 }
 
 /// A part of a snapshot of an [`EventLog`].
@@ -88,6 +99,7 @@ pub struct EventLogPart(Part);
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 enum Part {
     Store(StorePart),
+    Broker(BrokerPart),
 }
 
 impl StateMachine for EventLog {
@@ -108,6 +120,7 @@ impl StateMachine for EventLog {
                 .store
                 .set_limits(limits)
                 .map_or_else(EventResponse::Refused, |()| EventResponse::LimitsSet),
+            EventCommand::Broker(command) => EventResponse::Broker(self.broker.apply(index, command)),
         }
     }
 
@@ -121,17 +134,28 @@ impl StateMachine for EventLog {
                 self.store.seek(&stream, after).map_or_else(EventAnswer::Refused, EventAnswer::Version)
             }
             EventQuery::Last => EventAnswer::Last(self.store.last()),
+            EventQuery::Broker(query) => EventAnswer::Broker(self.broker.query(query)),
         }
     }
 
     fn snapshot(&self) -> Vec<EventLogPart> {
-        self.store.snapshot().map(Part::Store).map(EventLogPart).collect()
+        let broker = self.broker.snapshot().into_iter().map(Part::Broker);
+        self.store.snapshot().map(Part::Store).chain(broker).map(EventLogPart).collect()
     }
 
     fn restore(&mut self, EventLogPart(part): EventLogPart) {
         match part {
             Part::Store(part) => self.store.restore(part),
+            Part::Broker(part) => self.broker.restore(part),
         }
+    }
+
+    fn advance(&mut self, _index: Index, elapsed: Duration) {
+        self.broker.advance(elapsed);
+    }
+
+    fn next_deadline(&self) -> Option<Duration> {
+        self.broker.next_deadline()
     }
 
     fn take_page(&mut self) -> Option<Vec<u8>> {
@@ -142,10 +166,12 @@ impl StateMachine for EventLog {
         match command {
             EventCommand::Append(_) => true,
             EventCommand::SetLimits(_) => false,
+            EventCommand::Broker(command) => command.may_grow(),
         }
     }
 
     fn index_jumped(&mut self, _from: Index, to: Index) {
         self.store.jump(to);
+        self.broker.index_jumped(to);
     }
 }

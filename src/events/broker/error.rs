@@ -1,0 +1,158 @@
+//! The errors of the broker.
+
+use alloc::string::String;
+use core::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::MessageId;
+use crate::replicated;
+
+/// Why an operation of the broker has failed. Only [`Request`](Self::Request) may have an unknown outcome.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum BrokerError {
+    /// A setting or a size is out of range.
+    OutOfRange {
+        /// Its name.
+        field: String,
+        /// Its value.
+        value: u64,
+        /// The lowest value.
+        min: u64,
+        /// The highest value.
+        max: u64,
+    },
+    /// A topic has a wildcard, or a filter has one in a wrong place.
+    Wildcard {
+        /// The topic or the filter.
+        name: String,
+    },
+    /// The group is not declared, or is deleted.
+    NoSuchGroup {
+        /// Its name.
+        group: String,
+    },
+    /// The group exists with another filter.
+    FilterDiffers {
+        /// Its name.
+        group: String,
+        /// The filter that it has.
+        filter: String,
+    },
+    /// There is no room for another group.
+    TooManyGroups {
+        /// The limit.
+        max_groups: u32,
+    },
+    /// There is no room for another producer, and all have names.
+    TooManyProducers {
+        /// The limit.
+        max_producers: u32,
+    },
+    /// The backlog of a matching group has no room for the message. No group gets it.
+    GroupFull {
+        /// Its name.
+        group: String,
+        /// Its limit.
+        max_backlog_bytes: u64,
+    },
+    /// The backlogs of all groups leave no room for the message.
+    Full {
+        /// The limit.
+        max_bytes: u64,
+        /// The group with the largest backlog.
+        largest: String,
+    },
+    /// The producer is replaced, deleted or older than a restore, or it has a name and an earlier publish has failed.
+    ProducerExpired,
+    /// The producer has sent a later batch.
+    OldSequence {
+        /// The sequence of that batch.
+        last: u64,
+    },
+    /// The delivery has timed out, or a later one has replaced it.
+    StaleReceipt,
+    /// Retention has removed messages before the subscriber read them. They may have matched its filter.
+    Missed {
+        /// The last of them.
+        up_to: MessageId,
+    },
+    /// The value cannot be encoded.
+    NotEncodable {
+        /// Why.
+        problem: String,
+    },
+    /// The message does not have the subscriber's type.
+    NotDecodable {
+        /// Its id.
+        id: MessageId,
+        /// Why.
+        problem: String,
+    },
+    /// The request got no result from the cluster.
+    Request(replicated::Error),
+}
+
+pub(super) fn in_range(field: &str, value: u64, min: u64, max: u64) -> Result<(), BrokerError> {
+    let error = || BrokerError::OutOfRange { field: field.into(), value, min, max };
+    (min..=max).contains(&value).then_some(()).ok_or_else(error)
+}
+
+impl From<replicated::Error> for BrokerError {
+    fn from(error: replicated::Error) -> Self {
+        Self::Request(error)
+    }
+}
+
+impl fmt::Display for BrokerError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const REMEDY: &str =
+            "consume the backlog, discard dead letters, delete the group, or raise the limit";
+        match self {
+            Self::OutOfRange { field, value, min, max } => {
+                write!(f, "{field} is {value}: use {min} to {max}")
+            }
+            Self::Wildcard { name } => {
+                write!(
+                    f,
+                    "{name:?} misplaces a wildcard: use + and # only as whole levels of a filter, and # last"
+                )
+            }
+            Self::NoSuchGroup { group } => write!(f, "there is no group {group:?}: declare it"),
+            Self::FilterDiffers { group, filter } => {
+                write!(f, "group {group:?} has the filter {filter:?}: use another name, or delete the group")
+            }
+            Self::TooManyGroups { max_groups } => {
+                write!(f, "max_groups is {max_groups}: delete a group, or raise the limit")
+            }
+            Self::TooManyProducers { max_producers } => {
+                write!(f, "max_producers is {max_producers}: delete a named producer, or raise the limit")
+            }
+            Self::GroupFull { group, max_backlog_bytes } => {
+                write!(f, "group {group:?} is full, max_backlog_bytes is {max_backlog_bytes}: {REMEDY}")
+            }
+            Self::Full { max_bytes, largest } => {
+                write!(
+                    f,
+                    "the broker is full, max_bytes is {max_bytes}, and group {largest:?} needs most: {REMEDY}"
+                )
+            }
+            Self::ProducerExpired => f.write_str("the producer has expired: open it again"),
+            Self::OldSequence { last } => {
+                write!(f, "the producer has reached sequence {last}: send one batch at a time")
+            }
+            Self::StaleReceipt => f.write_str(
+                "the delivery has ended: extend it in time, lower the credit, or raise ack_timeout",
+            ),
+            Self::Missed { up_to } => {
+                write!(f, "retention has removed unread messages up to {up_to}: use a group, or retain more")
+            }
+            Self::NotEncodable { problem } => write!(f, "the message cannot be encoded: {problem}"),
+            Self::NotDecodable { id, problem } => write!(f, "message {id} has another type: {problem}"),
+            Self::Request(error) => error.fmt(f),
+        }
+    }
+}
+
+impl core::error::Error for BrokerError {}

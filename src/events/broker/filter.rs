@@ -1,0 +1,83 @@
+//! Topics and filters. A tree finds the groups of a topic without a visit to other filters.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::str::Split;
+
+use super::BrokerError;
+use super::error::in_range;
+use super::group::GroupId;
+
+pub(super) const MAX_NAME_BYTES: u64 = 255;
+/// It bounds the recursion in the tree.
+const MAX_LEVELS: u64 = 32;
+const WILDCARDS: [char; 2] = ['+', '#'];
+
+pub(super) fn check_name(name: &str) -> Result<(), BrokerError> {
+    in_range("bytes of the name", name.len() as u64, 1, MAX_NAME_BYTES)
+}
+
+pub(super) fn check_topic(topic: &str) -> Result<(), BrokerError> {
+    check_levels(topic, !topic.contains(WILDCARDS))
+}
+
+pub(super) fn check_filter(filter: &str) -> Result<(), BrokerError> {
+    let is_plain = |level: &str| level == "+" || !level.contains(WILDCARDS);
+    check_levels(
+        filter,
+        filter == "#" || filter.strip_suffix("/#").unwrap_or(filter).split('/').all(is_plain),
+    )
+}
+
+fn check_levels(name: &str, has_valid_wildcards: bool) -> Result<(), BrokerError> {
+    in_range("bytes of the topic", name.len() as u64, 1, MAX_NAME_BYTES)?;
+    in_range("levels of the topic", name.split('/').count() as u64, 1, MAX_LEVELS)?;
+    has_valid_wildcards.then_some(()).ok_or_else(|| BrokerError::Wildcard { name: name.into() })
+}
+
+/// The groups whose filter ends at this level, and the longer filters. No child is empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Filters {
+    groups: BTreeSet<GroupId>,
+    children: BTreeMap<String, Filters>,
+}
+
+impl Filters {
+    pub(super) fn insert(&mut self, filter: &str, group: GroupId) {
+        let leaf = filter.split('/').fold(self, |node, level| node.children.entry(level.into()).or_default());
+        leaf.groups.insert(group);
+    }
+
+    pub(super) fn remove(&mut self, filter: &str, group: GroupId) {
+        self.prune(filter.split('/'), group);
+    }
+
+    /// Returns whether this node has become empty.
+    fn prune(&mut self, mut levels: Split<'_, char>, group: GroupId) -> bool {
+        match levels.next() {
+            None => _ = self.groups.remove(&group),
+            Some(level) => {
+                if self.children.get_mut(level).is_some_and(|child| child.prune(levels, group)) {
+                    self.children.remove(level);
+                }
+            }
+        }
+        self.groups.is_empty() && self.children.is_empty()
+    }
+
+    pub(super) fn matching(&self, topic: &str) -> Vec<GroupId> {
+        let mut found = Vec::new();
+        self.collect(topic.split('/'), !topic.starts_with('$'), &mut found);
+        found
+    }
+
+    fn collect(&self, mut levels: Split<'_, char>, wildcards_match: bool, found: &mut Vec<GroupId>) {
+        let wildcard = |level| self.children.get(level).filter(|_| wildcards_match);
+        found.extend(wildcard("#").into_iter().flat_map(|rest| &rest.groups));
+        let Some(level) = levels.next() else { return found.extend(&self.groups) };
+        for child in self.children.get(level).into_iter().chain(wildcard("+")) {
+            child.collect(levels.clone(), true, found);
+        }
+    }
+}

@@ -1,0 +1,276 @@
+//! The backlog of one consumer group.
+//!
+//! ```text
+//! Blocked -> Ready -> InFlight -> acknowledged
+//!              ^       |    |
+//!              +- Backoff   Dead -> redriven or discarded
+//! ```
+
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::ops::Bound::{Excluded, Unbounded};
+
+use serde::{Deserialize, Serialize};
+
+use super::messages::Messages;
+use super::timers::{Due, Timers, millis, toggle};
+use super::{
+    Broker, BrokerError, DeadLetter, GroupConfig, GroupStatus, MessageId, Receipt, TopicMessage, Verdict,
+};
+use crate::raft::Index;
+
+/// The entry that has declared a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub(super) struct GroupId(pub(super) Index);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+enum Phase {
+    /// Behind another message of its key.
+    Blocked,
+    Ready,
+    InFlight(Due),
+    Backoff(Due),
+    Dead,
+}
+
+/// The state of one message in one group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) struct Progress {
+    phase: Phase,
+    attempts: u32,
+    /// The entry of the last delivery.
+    delivery: Option<Index>,
+}
+
+impl Progress {
+    pub(super) const NEW: Self = Self { phase: Phase::Ready, attempts: 0, delivery: None };
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Group {
+    pub(super) id: GroupId,
+    pub(super) name: String,
+    pub(super) config: GroupConfig,
+    backlog: BTreeMap<MessageId, (Progress, Arc<TopicMessage>)>,
+    pub(super) backlog_bytes: u64,
+    /// The messages of each key, without dead letters. All but the first are blocked, so only the first ever leaves.
+    keys: BTreeMap<Arc<str>, VecDeque<MessageId>>,
+    ready: BTreeSet<MessageId>,
+    dead: BTreeSet<MessageId>,
+    in_flight: u64,
+}
+
+impl Group {
+    pub(super) fn new(id: GroupId, name: String, config: GroupConfig) -> Self {
+        let (backlog, keys, ready, dead) =
+            (BTreeMap::new(), BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
+        Self { id, name, config, backlog, backlog_bytes: 0, keys, ready, dead, in_flight: 0 }
+    }
+
+    pub(super) fn admit(&self, bytes: u64) -> Result<(), BrokerError> {
+        let max_backlog_bytes = self.config.max_backlog_bytes;
+        let error = || BrokerError::GroupFull { group: self.name.clone(), max_backlog_bytes };
+        (self.backlog_bytes + bytes <= max_backlog_bytes).then_some(()).ok_or_else(error)
+    }
+
+    /// Adds a stored message to the backlog, which protects it from retention.
+    pub(super) fn add(
+        &mut self,
+        id: MessageId,
+        progress: Progress,
+        messages: &mut Messages,
+        timers: &mut Timers,
+    ) {
+        if !self.backlog.contains_key(&id)
+            && let Some(message) = messages.hold(id)
+        {
+            self.enqueue(id, progress, message, timers);
+        }
+    }
+
+    pub(super) fn deliver(&mut self, delivery: Index, credit: u32, timers: &mut Timers) -> Vec<Receipt> {
+        let mut receipts = Vec::new();
+        for _ in 0..credit {
+            let Some(&message) = self.ready.first() else { break };
+            let Some((progress, _)) = self.backlog.get_mut(&message) else { break };
+            let has_failed = progress.attempts > 0;
+            if has_failed && !receipts.is_empty() {
+                break;
+            }
+            progress.attempts = progress.attempts.saturating_add(1);
+            progress.delivery = Some(delivery);
+            receipts.push(Receipt { message, delivery, attempt: progress.attempts });
+            self.set_phase(message, self.new_flight(), timers);
+            if has_failed {
+                break;
+            }
+        }
+        receipts
+    }
+
+    fn new_flight(&self) -> Phase {
+        Phase::InFlight(Due::After(millis(self.config.ack_timeout)))
+    }
+
+    /// Returns whether the verdict has taken effect.
+    pub(super) fn settle(
+        &mut self,
+        receipt: Receipt,
+        verdict: Verdict,
+        messages: &mut Messages,
+        timers: &mut Timers,
+    ) -> bool {
+        let id = receipt.message;
+        let Some((progress, _)) = self.backlog.get_mut(&id) else { return false };
+        if progress.delivery != Some(receipt.delivery) {
+            return false;
+        }
+        let attempts = progress.attempts;
+        match verdict {
+            // A late acknowledgement counts, or a handler that is slower than the timeout would never finish.
+            Verdict::Ack => return self.finish(id, messages, timers),
+            _ if !matches!(progress.phase, Phase::InFlight(_)) => return false,
+            Verdict::Retry => self.fail(id, attempts, Due::After(self.config.backoff_ms(attempts)), timers),
+            Verdict::Reject => self.dead_letter(id, timers),
+            Verdict::Release => {
+                progress.attempts = attempts.saturating_sub(1);
+                self.set_phase(id, Phase::Ready, timers);
+            }
+            Verdict::Extend => self.set_phase(id, self.new_flight(), timers),
+        }
+        true
+    }
+
+    /// The timer of this message has to start, or has ended.
+    pub(super) fn expire(&mut self, id: MessageId, timers: &mut Timers) {
+        let Some(&(Progress { phase, attempts, .. }, _)) = self.backlog.get(&id) else { return };
+        match phase {
+            Phase::InFlight(Due::After(ms)) => self.set_phase(id, Phase::InFlight(timers.start(ms)), timers),
+            Phase::InFlight(Due::At(_)) => {
+                self.fail(id, attempts, timers.start(self.config.backoff_ms(attempts)), timers);
+            }
+            Phase::Backoff(Due::After(ms)) => self.set_phase(id, Phase::Backoff(timers.start(ms)), timers),
+            Phase::Backoff(Due::At(_)) => self.set_phase(id, Phase::Ready, timers),
+            Phase::Blocked | Phase::Ready | Phase::Dead => {}
+        }
+    }
+
+    fn fail(&mut self, id: MessageId, attempts: u32, backoff: Due, timers: &mut Timers) {
+        if attempts >= self.config.max_attempts {
+            self.dead_letter(id, timers);
+        } else {
+            self.set_phase(id, Phase::Backoff(backoff), timers);
+        }
+    }
+
+    /// The message stays in the backlog, so this needs no room.
+    fn dead_letter(&mut self, id: MessageId, timers: &mut Timers) {
+        if let Some((progress, message)) = self.dequeue(id, timers) {
+            self.enqueue(id, Progress { phase: Phase::Dead, ..progress }, message, timers);
+        }
+    }
+
+    pub(super) fn is_dead(&self, id: MessageId) -> bool {
+        self.dead.contains(&id)
+    }
+
+    pub(super) fn redrive(&mut self, id: MessageId, timers: &mut Timers) -> bool {
+        let letter = if self.is_dead(id) { self.dequeue(id, timers) } else { None };
+        letter.map(|(_, message)| self.enqueue(id, Progress::NEW, message, timers)).is_some()
+    }
+
+    /// Removes a message that is not blocked. Returns whether it was there.
+    pub(super) fn finish(&mut self, id: MessageId, messages: &mut Messages, timers: &mut Timers) -> bool {
+        self.dequeue(id, timers).map(|_| messages.release(id)).is_some()
+    }
+
+    /// Returns false if the backlog is empty.
+    pub(super) fn finish_any(&mut self, messages: &mut Messages, timers: &mut Timers) -> bool {
+        let unblocked = self.keys.values().next().and_then(VecDeque::front).or(self.backlog.keys().next());
+        unblocked.copied().is_some_and(|id| self.finish(id, messages, timers))
+    }
+
+    fn enqueue(
+        &mut self,
+        id: MessageId,
+        mut progress: Progress,
+        message: Arc<TopicMessage>,
+        timers: &mut Timers,
+    ) {
+        if let Some(key) = message.key.as_ref().filter(|_| progress.phase != Phase::Dead) {
+            let queue = self.keys.entry(Arc::clone(key)).or_default();
+            if !queue.is_empty() {
+                progress = Progress { phase: Phase::Blocked, ..Progress::NEW };
+            }
+            queue.push_back(id);
+        }
+        self.backlog_bytes += message.size_bytes();
+        self.backlog.insert(id, (progress, message));
+        self.index(id, progress.phase, true, timers);
+    }
+
+    fn dequeue(&mut self, id: MessageId, timers: &mut Timers) -> Option<(Progress, Arc<TopicMessage>)> {
+        let (progress, message) = self.backlog.remove(&id)?;
+        self.backlog_bytes -= message.size_bytes();
+        self.index(id, progress.phase, false, timers);
+        if let Some(key) = message.key.as_ref().filter(|_| progress.phase != Phase::Dead)
+            && let Some(queue) = self.keys.get_mut(key)
+        {
+            queue.pop_front();
+            match queue.front() {
+                Some(&next) => self.set_phase(next, Phase::Ready, timers),
+                None => _ = self.keys.remove(key),
+            }
+        }
+        Some((progress, message))
+    }
+
+    fn set_phase(&mut self, id: MessageId, phase: Phase, timers: &mut Timers) {
+        let Some((progress, _)) = self.backlog.get_mut(&id) else { return };
+        let previous = core::mem::replace(&mut progress.phase, phase);
+        self.index(id, previous, false, timers);
+        self.index(id, phase, true, timers);
+    }
+
+    /// Adds a message to the index of its phase, or removes it.
+    fn index(&mut self, id: MessageId, phase: Phase, is_added: bool, timers: &mut Timers) {
+        match phase {
+            Phase::Blocked => {}
+            Phase::Ready => toggle(&mut self.ready, id, is_added),
+            Phase::Dead => toggle(&mut self.dead, id, is_added),
+            Phase::Backoff(due) => timers.set(due, self.id, id, is_added),
+            Phase::InFlight(due) => {
+                self.in_flight = if is_added { self.in_flight + 1 } else { self.in_flight - 1 };
+                timers.set(due, self.id, id, is_added);
+            }
+        }
+    }
+
+    pub(super) fn status(&self) -> GroupStatus {
+        GroupStatus {
+            backlog: self.backlog.len() as u64,
+            backlog_bytes: self.backlog_bytes,
+            ready: self.ready.len() as u64,
+            in_flight: self.in_flight,
+            dead: self.dead.len() as u64,
+        }
+    }
+
+    pub(super) fn dead_letters(&self, after: MessageId) -> Vec<DeadLetter> {
+        let letter = |&id| {
+            let (progress, message) = self.backlog.get(&id)?;
+            Some(DeadLetter { id, attempts: progress.attempts, message: Arc::clone(message) })
+        };
+        self.dead.range((Excluded(after), Unbounded)).take(Broker::MAX_BATCH).filter_map(letter).collect()
+    }
+
+    /// The backlog, in an order in which [`add`](Self::add) rebuilds the queue of each key.
+    pub(super) fn entries(&self) -> impl Iterator<Item = (MessageId, Progress)> {
+        let others =
+            self.backlog.iter().filter(|(_, (it, message))| message.key.is_none() || it.phase == Phase::Dead);
+        let queued = self.keys.values().flatten().filter_map(|id| self.backlog.get_key_value(id));
+        others.chain(queued).map(|(id, (progress, _))| (*id, *progress))
+    }
+}

@@ -1,0 +1,119 @@
+//! The stored messages, and retention. Each message counts the groups that need it, so a stuck one protects no other.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::ops::Bound::{Excluded, Unbounded};
+
+use super::filter::Filters;
+use super::group::GroupId;
+use super::timers::millis;
+use super::{Broker, BrokerLimits, BrokerStatus, MessageId, TopicMessage, TopicPage, WORK};
+use crate::raft::Index;
+
+/// The memory of a message in one group's backlog.
+const HOLD_BYTES: u64 = 160;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Messages {
+    stored: BTreeMap<MessageId, Stored>,
+    /// The messages without holders. Only these are evicted.
+    unneeded: BTreeSet<MessageId>,
+    needed_bytes: u64,
+    retained_bytes: u64,
+    /// The highest id that has been evicted.
+    pub(super) evicted: MessageId,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Stored {
+    message: Arc<TopicMessage>,
+    published_ms: u64,
+    holders: u32,
+}
+
+impl Messages {
+    pub(super) fn is_empty(&self) -> bool {
+        self.stored.is_empty()
+    }
+
+    pub(super) fn get(&self, id: MessageId) -> Option<&Arc<TopicMessage>> {
+        self.stored.get(&id).map(|stored| &stored.message)
+    }
+
+    pub(super) const fn has_room(&self, bytes: u64, holders: usize, max_bytes: u64) -> bool {
+        holders == 0 || self.needed_bytes + bytes + holders as u64 * HOLD_BYTES <= max_bytes
+    }
+
+    pub(super) fn insert(&mut self, id: MessageId, message: Arc<TopicMessage>, published_ms: u64) {
+        self.stored.entry(id).or_insert_with(|| {
+            self.unneeded.insert(id);
+            self.retained_bytes += message.size_bytes();
+            Stored { message, published_ms, holders: 0 }
+        });
+    }
+
+    pub(super) fn hold(&mut self, id: MessageId) -> Option<Arc<TopicMessage>> {
+        let stored = self.stored.get_mut(&id)?;
+        if stored.holders == 0 {
+            self.unneeded.remove(&id);
+            self.retained_bytes -= stored.message.size_bytes();
+            self.needed_bytes += stored.message.size_bytes();
+        }
+        stored.holders += 1;
+        self.needed_bytes += HOLD_BYTES;
+        Some(Arc::clone(&stored.message))
+    }
+
+    pub(super) fn release(&mut self, id: MessageId) {
+        let Some(stored) = self.stored.get_mut(&id) else { return };
+        stored.holders -= 1;
+        self.needed_bytes -= HOLD_BYTES;
+        if stored.holders == 0 {
+            self.unneeded.insert(id);
+            self.needed_bytes -= stored.message.size_bytes();
+            self.retained_bytes += stored.message.size_bytes();
+        }
+    }
+
+    /// The time until the oldest unneeded message is evicted.
+    pub(super) fn next_eviction_ms(&self, now_ms: u64, limits: &BrokerLimits) -> Option<u64> {
+        let age_ms = now_ms.saturating_sub(self.stored.get(self.unneeded.first()?)?.published_ms);
+        let is_too_large = self.retained_bytes > limits.retain_bytes;
+        Some(if is_too_large { 0 } else { millis(limits.retain_for).saturating_sub(age_ms) })
+    }
+
+    pub(super) fn evict(&mut self, now_ms: u64, limits: &BrokerLimits) {
+        for _ in 0..WORK {
+            let Some(0) = self.next_eviction_ms(now_ms, limits) else { return };
+            let Some(id) = self.unneeded.pop_first() else { return };
+            self.retained_bytes -= self.stored.remove(&id).map_or(0, |stored| stored.message.size_bytes());
+            self.evicted = self.evicted.max(id);
+        }
+    }
+
+    pub(super) fn page(&self, filter: &str, after: MessageId) -> TopicPage {
+        let mut filters = Filters::default();
+        filters.insert(filter, GroupId(Index(0)));
+        let mut page = TopicPage { messages: Vec::new(), cursor: after, evicted: self.evicted };
+        for (id, Stored { message, .. }) in
+            self.stored.range((Excluded(after), Unbounded)).take(Broker::MAX_BATCH)
+        {
+            page.cursor = *id;
+            if !filters.matching(&message.topic).is_empty() {
+                page.messages.push((*id, Arc::clone(message)));
+            }
+        }
+        page
+    }
+
+    pub(super) fn status(&self, limits: BrokerLimits) -> BrokerStatus {
+        let last = self.stored.last_key_value().map_or(self.evicted, |(id, _)| self.evicted.max(*id));
+        BrokerStatus { limits, last, needed_bytes: self.needed_bytes, retained_bytes: self.retained_bytes }
+    }
+
+    /// The arguments of [`insert`](Self::insert) for each message.
+    pub(super) fn entries(&self) -> impl Iterator<Item = (MessageId, Arc<TopicMessage>, u64)> {
+        self.stored.iter().map(|(id, stored)| (*id, Arc::clone(&stored.message), stored.published_ms))
+    }
+}
