@@ -5,6 +5,8 @@
     reason = "a driver under test runs on real time and threads"
 )]
 
+mod broker;
 mod cluster;
 mod fixture;
+mod queues;
 mod single;
