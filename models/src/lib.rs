@@ -59,6 +59,8 @@ pub mod three_phase;
 use quorate_check::cli::Registry;
 
 #[cfg(feature = "events")]
+pub use events::broker;
+#[cfg(feature = "events")]
 pub use events::store as event_store;
 #[cfg(feature = "routing")]
 pub use routing::{balancer, flights, health};
@@ -105,6 +107,8 @@ pub fn registry() -> Registry {
         flights::protocol().cross_checked("hand-over"),
         #[cfg(feature = "event-store")]
         event_store::protocol().cross_checked("writers"),
+        #[cfg(feature = "broker")]
+        broker::protocol().cross_checked("producer"),
     ]);
     Registry { test_path: "quorate_models::{}::protocol()", ..Registry::new("cargo verify", protocols) }
 }

@@ -22,6 +22,8 @@ pub fn targets() -> Vec<Target> {
         crate::commit::fuzz::paxos::targets(),
         #[cfg(feature = "crdt")]
         crate::crdt::fuzz::targets(),
+        #[cfg(feature = "broker")]
+        crate::events::broker::fuzz::targets(),
         #[cfg(feature = "event-store")]
         crate::events::store::fuzz::targets(),
         #[cfg(feature = "paxos-commit")]
