@@ -1,3 +1,4 @@
 //! The checks of the event store, of projections and of queues.
 
+pub mod broker;
 pub mod store;

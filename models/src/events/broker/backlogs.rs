@@ -1,0 +1,295 @@
+//! The specification: a list of the messages that each group is owed. It sees only commands, responses and queries.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use quorate::events::broker::{
+    BrokerAnswer, BrokerCommand as Command, BrokerQuery, BrokerResponse as Response, GroupConfig,
+    GroupStatus, MessageId, ProducerId, Published, Receipt, TopicMessage, Verdict,
+};
+use quorate::events::{EventAnswer, EventCommand, EventLog, EventQuery, EventResponse};
+use quorate::raft::Index;
+use quorate::replicated::StateMachine;
+use quorate_check::state_machine::{Entry, Property, View};
+
+use super::clients::{Clients, Role};
+
+const ONCE: &str = "a message is stored at most once, in its producer's order";
+const OUTCOME: &str = "an acknowledged message is stored, and a refused one is not";
+const FENCED: &str = "a replaced producer stores nothing";
+const OWED: &str = "exactly the matching groups hold a message until it is acknowledged";
+const RETAINED: &str = "retention removes nothing that a group needs";
+const BOUNDED: &str = "messages and deliveries stay within their limits";
+const ATTEMPTS: &str = "a message gets exactly its attempts before it is a dead letter";
+const RECEIPTS: &str = "only the latest delivery can be settled";
+const ORDER: &str = "only the oldest unfinished message of a key is delivered";
+const PATIENT: &str = "a message returns only after its timeout and its backoff";
+const MOVING: &str = "an unblocked message is ready or has a deadline";
+
+pub(super) const DEAD: &str = "a message becomes a dead letter";
+pub(super) const DRAINED: &str = "all messages are published and finished";
+pub(super) const REFUSED: &str = "a full broker refuses a message";
+pub(super) const REPEATED: &str = "a batch is repeated";
+pub(super) const STALE: &str = "a stale receipt is refused";
+
+type Checked = Result<(), &'static str>;
+
+#[derive(Clone, Debug, Default, Hash)]
+pub(super) struct Backlogs {
+    groups: BTreeMap<String, (GroupConfig, Vec<Owed>)>,
+    stored: BTreeMap<u8, MessageId>,
+    /// The last message of each producer, and the producer of each name.
+    last: BTreeMap<ProducerId, u8>,
+    named: BTreeMap<String, ProducerId>,
+    replaced: BTreeSet<ProducerId>,
+    /// After a restore the backlogs are unknown. Then only producers and receipts are checked, with the latest deliveries here.
+    restored: Option<(Index, BTreeMap<MessageId, Index>)>,
+    has_repeated: bool,
+    has_stale: bool,
+}
+
+#[derive(Clone, Debug, Default, Hash)]
+struct Owed {
+    id: MessageId,
+    key: Option<String>,
+    attempts: u32,
+    delivery: Option<Index>,
+    is_rejected: bool,
+    /// The log time before its next delivery. It runs from the end of the next advance.
+    wait: Duration,
+    is_waiting: bool,
+}
+
+pub(super) fn properties() -> Vec<Property<Clients>> {
+    let observed = [ONCE, FENCED, OWED, RETAINED, BOUNDED, ATTEMPTS, RECEIPTS, ORDER, PATIENT, MOVING];
+    let others = [
+        Property::always(OUTCOME, |view| {
+            outcomes(view).all(|(number, id)| view.ghost.stored.get(number) == id.as_ref())
+        }),
+        Property::sometimes(DEAD, |view| view.ghost.groups.keys().any(|it| !dead(view.state, it).is_empty())),
+        Property::sometimes(DRAINED, is_drained),
+        Property::sometimes(REFUSED, |view| outcomes(view).any(|(_, id)| id.is_none())),
+        Property::sometimes(REPEATED, |view| view.ghost.has_repeated),
+        Property::sometimes(STALE, |view| view.ghost.has_stale),
+    ];
+    observed.into_iter().map(Property::observed).chain(others).collect()
+}
+
+fn outcomes<'a>(view: &View<'a, Clients>) -> impl Iterator<Item = &'a (u8, Option<MessageId>)> {
+    view.model.producers().flat_map(|producer| &producer.outcomes)
+}
+
+pub(super) fn is_drained(view: &View<'_, Clients>) -> bool {
+    view.model.roles.iter().all(|(role, _)| match role {
+        Role::Producer(producer) => producer.batches.is_empty(),
+        Role::Consumer(consumer) => {
+            status(view.state, consumer.group).is_some_and(|it| it.backlog == it.dead)
+        }
+        Role::Operator(_) => true,
+    })
+}
+
+fn ensure(holds: bool, property: &'static str) -> Checked {
+    holds.then_some(()).ok_or(property)
+}
+
+fn ask(log: &EventLog, query: BrokerQuery) -> Option<BrokerAnswer> {
+    if let EventAnswer::Broker(answer) = log.query(EventQuery::Broker(query)) { Some(answer) } else { None }
+}
+
+fn status(log: &EventLog, group: &str) -> Option<GroupStatus> {
+    if let BrokerAnswer::Group(status) = ask(log, BrokerQuery::Group(group.into()))? {
+        Some(status)
+    } else {
+        None
+    }
+}
+
+fn dead(log: &EventLog, group: &str) -> Vec<MessageId> {
+    match ask(log, BrokerQuery::DeadLetters { group: group.into(), after: MessageId::START }) {
+        Some(BrokerAnswer::DeadLetters(letters)) => letters.iter().map(|letter| letter.id).collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// Compares level by level, without the broker's tree.
+pub(super) fn matches(filter: &str, topic: &str) -> bool {
+    let (mut wanted, mut levels) = (filter.split('/'), topic.split('/'));
+    while !(topic.starts_with('$') && filter.starts_with(['+', '#'])) {
+        match (wanted.next(), levels.next()) {
+            (Some("#"), _) | (None, None) => return true,
+            (Some(wanted), Some(level)) if wanted == "+" || wanted == level => {}
+            _ => break,
+        }
+    }
+    false
+}
+
+fn is_blocked(owed: &[Owed], at: usize, dead: &[MessageId]) -> bool {
+    owed[at].key.is_some() && owed[..at].iter().any(|it| it.key == owed[at].key && !dead.contains(&it.id))
+}
+
+impl Owed {
+    fn wait(&mut self, timeout: Duration, config: &GroupConfig) {
+        let backoff = (config.backoff * (1 << self.attempts.saturating_sub(1))).min(config.max_backoff);
+        (self.wait, self.is_waiting) = (timeout + backoff, false);
+    }
+}
+
+impl Backlogs {
+    pub(super) fn observe(
+        &mut self,
+        before: &EventLog,
+        entry: &Entry<'_, EventLog>,
+        after: &EventLog,
+    ) -> Checked {
+        match *entry {
+            Entry::Command {
+                index,
+                command: EventCommand::Broker(command),
+                response: EventResponse::Broker(response),
+            } => {
+                self.command(index, command, response, before)?;
+            }
+            Entry::Advance { elapsed, .. } => {
+                for owed in self.groups.values_mut().flat_map(|(_, owed)| owed) {
+                    if std::mem::replace(&mut owed.is_waiting, true) {
+                        owed.wait = owed.wait.saturating_sub(elapsed);
+                    }
+                }
+            }
+            Entry::Restored { to, .. } => {
+                self.groups.clear();
+                self.restored = Some((to, BTreeMap::new()));
+            }
+            _ => {}
+        }
+        self.compare(after)
+    }
+
+    fn command(
+        &mut self,
+        index: Index,
+        command: &Command,
+        response: &Response,
+        before: &EventLog,
+    ) -> Checked {
+        match (command, response) {
+            (Command::OpenProducer { name: Some(name) }, Response::Opened { producer, .. }) => {
+                self.replaced.extend(self.named.insert(name.clone(), *producer));
+            }
+            (Command::Publish { producer, messages, .. }, Response::Published(published)) => {
+                self.has_repeated |= published.index != index;
+                if published.index == index {
+                    return self.store(*producer, messages, published);
+                }
+            }
+            (Command::Declare { group, config }, Response::Done) => {
+                self.groups.entry(group.clone()).or_insert((config.clone(), Vec::new()));
+            }
+            (Command::DeleteGroup { group }, Response::Done) => _ = self.groups.remove(group),
+            (Command::Fetch { group, credit }, Response::Delivered(receipts)) => {
+                ensure(receipts.len() <= *credit as usize, BOUNDED)?;
+                return receipts
+                    .iter()
+                    .try_for_each(|it| self.deliver(group, index, it, &dead(before, group)));
+            }
+            (Command::Settle { group, verdicts }, Response::Settled(effects)) => {
+                return verdicts
+                    .iter()
+                    .zip(effects)
+                    .try_for_each(|(it, effect)| self.settle(group, it, *effect));
+            }
+            (Command::Redrive { group, ids }, Response::Settled(_)) => {
+                let (dead, Some((_, owed))) = (dead(before, group), self.groups.get_mut(group)) else {
+                    return Ok(());
+                };
+                for id in ids.iter().filter(|id| dead.contains(id)) {
+                    let key = owed.remove(owed.iter().position(|it| it.id == *id).ok_or(OWED)?).key;
+                    owed.push(Owed { id: *id, key, ..Owed::default() });
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn store(&mut self, producer: ProducerId, messages: &[TopicMessage], published: &Published) -> Checked {
+        let is_restored = self.restored.as_ref().is_some_and(|(to, _)| producer.0 <= *to);
+        ensure(!is_restored && !self.replaced.contains(&producer), FENCED)?;
+        for (offset, message) in (0..published.stored).zip(messages) {
+            let (id, number) = (MessageId { index: published.index, offset }, message.data[0]);
+            ensure(self.stored.insert(number, id).is_none(), ONCE)?;
+            ensure(self.last.insert(producer, number) < Some(number), ONCE)?;
+            for (_, owed) in
+                self.groups.values_mut().filter(|(config, _)| matches(&config.filter, &message.topic))
+            {
+                owed.push(Owed { id, key: message.key.as_deref().map(String::from), ..Owed::default() });
+            }
+        }
+        Ok(())
+    }
+
+    fn deliver(&mut self, group: &str, index: Index, receipt: &Receipt, dead: &[MessageId]) -> Checked {
+        if let Some((_, latest)) = &mut self.restored {
+            latest.insert(receipt.message, index);
+            return Ok(());
+        }
+        let (config, owed) = self.groups.get_mut(group).ok_or(OWED)?;
+        let at = owed.iter().position(|it| it.id == receipt.message).ok_or(OWED)?;
+        ensure(!is_blocked(owed, at, dead), ORDER)?;
+        let owed = &mut owed[at];
+        (owed.attempts, owed.delivery) = (owed.attempts + 1, Some(index));
+        ensure(owed.attempts == receipt.attempt && owed.attempts <= config.max_attempts, ATTEMPTS)?;
+        ensure(owed.wait.is_zero(), PATIENT)?;
+        owed.wait(config.ack_timeout, config);
+        Ok(())
+    }
+
+    fn settle(&mut self, group: &str, &(receipt, verdict): &(Receipt, Verdict), has_effect: bool) -> Checked {
+        self.has_stale |= !has_effect;
+        if let Some((_, latest)) = &self.restored {
+            let is_stale = latest.get(&receipt.message).is_some_and(|it| *it != receipt.delivery);
+            return ensure(!(is_stale && has_effect), RECEIPTS);
+        }
+        let (config, owed) = self.groups.get_mut(group).ok_or(OWED)?;
+        let latest =
+            owed.iter().position(|it| (it.id, it.delivery) == (receipt.message, Some(receipt.delivery)));
+        let Some(at) = latest else { return ensure(!has_effect, RECEIPTS) };
+        match verdict {
+            _ if !has_effect => return ensure(verdict != Verdict::Ack, RECEIPTS),
+            Verdict::Retry => owed[at].wait(Duration::ZERO, config),
+            Verdict::Reject => owed[at].is_rejected = true,
+            Verdict::Release => {
+                owed[at].attempts = receipt.attempt - 1;
+                owed[at].wait = Duration::ZERO;
+            }
+            Verdict::Extend => owed[at].wait(config.ack_timeout, config),
+            _ => _ = owed.remove(at),
+        }
+        Ok(())
+    }
+
+    fn compare(&self, log: &EventLog) -> Checked {
+        let Some(BrokerAnswer::Status(broker)) = ask(log, BrokerQuery::Status) else { return Err(BOUNDED) };
+        ensure(broker.needed_bytes <= broker.limits.max_bytes, BOUNDED)?;
+        ensure(broker.retained_bytes <= broker.limits.retain_bytes, BOUNDED)?;
+        let is_empty = self.restored.is_none() && self.groups.values().all(|(_, owed)| owed.is_empty());
+        for (group, (config, owed)) in &self.groups {
+            let stored = ask(log, BrokerQuery::Messages(owed.iter().map(|it| it.id).collect()));
+            let (status, dead) = (status(log, group).ok_or(OWED)?, dead(log, group));
+            ensure(status.backlog == owed.len() as u64, OWED)?;
+            ensure(matches!(stored, Some(BrokerAnswer::Messages(all)) if !all.contains(&None)), RETAINED)?;
+            let may_be_dead = |it: &Owed| it.is_rejected || it.attempts == config.max_attempts;
+            ensure(owed.iter().all(|it| may_be_dead(it) || !dead.contains(&it.id)), ATTEMPTS)?;
+
+            let heads =
+                (0..owed.len()).filter(|at| !dead.contains(&owed[*at].id) && !is_blocked(owed, *at, &dead));
+            let (new, all) =
+                (heads.clone().filter(|at| owed[*at].attempts == 0).count() as u64, heads.count() as u64);
+            ensure(status.ready <= all, ORDER)?;
+            ensure(status.ready >= new && (status.ready == all || log.next_deadline().is_some()), MOVING)?;
+        }
+        ensure(!is_empty || broker.needed_bytes == 0, BOUNDED)
+    }
+}
