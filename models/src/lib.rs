@@ -62,6 +62,8 @@ use quorate_check::cli::Registry;
 #[cfg(feature = "locks")]
 pub use coordination::locks;
 #[cfg(feature = "events")]
+pub use events::broker;
+#[cfg(feature = "events")]
 pub use events::store as event_store;
 #[cfg(feature = "routing")]
 pub use routing::{balancer, flights, health};
@@ -110,6 +112,8 @@ pub fn registry() -> Registry {
         event_store::protocol().cross_checked("writers"),
         #[cfg(feature = "locks")]
         locks::protocol().cross_checked("cancel"),
+        #[cfg(feature = "broker")]
+        broker::protocol().cross_checked("producer"),
     ]);
     Registry { test_path: "quorate_models::{}::protocol()", ..Registry::new("cargo verify", protocols) }
 }
