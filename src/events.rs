@@ -30,9 +30,17 @@
 //! | `store/event.rs`, `store/error.rs` | events, appends, limits and errors |
 //! | `store/ids.rs` | deduplication by event id |
 //! | `store/page.rs`, `store/scan.rs` | history on disk: its format, and reads |
+//! | [`aggregate`] | commands that are decided on the fold of a stream |
+//! | [`projection`], [`window`] | read models with a checkpoint; windows over event time |
+//! | [`outbox`], [`inbox`] | messages from and to your own database |
 
+pub mod aggregate;
+pub mod inbox;
 mod log;
+pub mod outbox;
+pub mod projection;
 mod store;
+pub mod window;
 
 pub use log::{EventAnswer, EventCommand, EventLog, EventLogPart, EventQuery, EventResponse};
 pub use store::{

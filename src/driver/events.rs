@@ -21,12 +21,22 @@
 //! | `node.rs` | the handle, and requests with retries |
 //! | `store.rs` | appends, reads, and subscriptions to events |
 //! | `reply.rs`, `subscription.rs` | one result and many results, for threads and for tasks |
+//! | `aggregate.rs`, `projection.rs`, `outbox.rs` | the repository, the runner of a view, the relay |
+//! | `deferred.rs` | work that runs while its caller waits |
 
+mod aggregate;
+mod deferred;
 mod node;
+mod outbox;
+mod projection;
 mod reply;
 mod store;
 mod subscription;
 
+pub use aggregate::Repository;
+pub use deferred::Deferred;
 pub use node::EventNode;
+pub use outbox::{RelayError, relay};
+pub use projection::{ProjectionError, Projector};
 pub use reply::EventReply;
 pub use subscription::{BlockingSubscription, Elapsed, Subscription};

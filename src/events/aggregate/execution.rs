@@ -1,6 +1,6 @@
 //! One command: read, decide, append at the expected version, and start again after a conflict.
 //!
-//! The last event of a command has the command's id, and the earlier ones have the following numbers. So the store refuses
+//! The last event of a command has the command's id, and the earlier ones have ids derived from it. So the store refuses
 //! a second run within its window of ids, and a fold recognises the command in the stream.
 
 use alloc::vec::Vec;
@@ -40,7 +40,7 @@ impl<A: Aggregate> Execution<A> {
     /// How often a command is decided again after a conflict.
     pub const MAX_CONFLICTS: u32 = 100;
 
-    /// A command that no caller repeats. `id` and the next 1,023 numbers must be unused, as those of a random id are.
+    /// A command that no caller repeats. `id` must be new, and its upper half random.
     #[must_use]
     pub const fn new(id: EventId) -> Self {
         Self { id, is_keyed: false, is_current: false, conflicts: 0, proposed: Vec::new(), found: None }
@@ -91,11 +91,13 @@ impl<A: Aggregate> Execution<A> {
                 root.commit(&proposed, self.is_keyed.then_some(self.id), appended.version, appended.position);
                 Step::Done(Ok(appended))
             }
-            // Reused ids mean an earlier run with another number of events. A read finds its result.
-            Err(EventError::Conflict { .. } | EventError::IdReused { .. })
-                if self.conflicts < Self::MAX_CONFLICTS =>
-            {
+            Err(EventError::Conflict { .. }) if self.conflicts < Self::MAX_CONFLICTS => {
                 self.conflicts += 1;
+                Step::Read
+            }
+            // An earlier run had another number of events. One read finds its result, unless its key is forgotten.
+            Err(EventError::IdReused { .. }) if self.conflicts < Self::MAX_CONFLICTS => {
+                self.conflicts = Self::MAX_CONFLICTS;
                 Step::Read
             }
             Err(error) => Step::Done(Err(error.into())),
@@ -119,7 +121,7 @@ impl<A: Aggregate> Execution<A> {
     fn propose(&mut self, expected: StreamVersion, events: Vec<A::Event>) -> Step<A::Rejection> {
         let mut encoded = Vec::with_capacity(events.len());
         for (event, following) in events.iter().zip((0..events.len()).rev()) {
-            let id = EventId(self.id.0.wrapping_add(following as u128));
+            let id = EventId(self.id.0 ^ (following as u128) << 96);
             match write::<A>(id, event, self.is_keyed && following == 0) {
                 Ok(event) => encoded.push(event),
                 Err(error) => return Step::Done(Err(AggregateError::Unwritable(error))),
