@@ -21,6 +21,7 @@
 //! assert_eq!(batch.plan(checkpoint), (vec![], checkpoint));
 //! ```
 
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 use core::str::FromStr;
@@ -179,7 +180,7 @@ impl FromStr for Checkpoint {
 
 /// A text that no [`Checkpoint`] has written.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct InvalidCheckpoint(alloc::string::String);
+pub struct InvalidCheckpoint(String);
 
 impl fmt::Display for InvalidCheckpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

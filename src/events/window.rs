@@ -63,7 +63,7 @@ impl<V: Default> Tumbling<V> {
     ///
     /// # Errors
     /// [`WindowError::ZeroWidth`].
-    pub const fn new(width: Duration, lateness: Duration) -> Result<Self, WindowError> {
+    pub fn new(width: Duration, lateness: Duration) -> Result<Self, WindowError> {
         if width.is_zero() {
             return Err(WindowError::ZeroWidth);
         }
