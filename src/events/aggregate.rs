@@ -127,7 +127,11 @@ struct Metadata {
 
 const USUAL: Metadata = Metadata { version: 1, ends_keyed_command: false };
 
-fn write<A: Aggregate>(id: EventId, event: &A::Event, ends_keyed_command: bool) -> Result<NewEvent, EncodeError> {
+fn write<A: Aggregate>(
+    id: EventId,
+    event: &A::Event,
+    ends_keyed_command: bool,
+) -> Result<NewEvent, EncodeError> {
     let mut new = NewEvent::with_id(id, A::NAME, Encoding::SelfDescribing.encode(event)?);
     let metadata = Metadata { version: A::EVENT_VERSION, ends_keyed_command };
     if metadata != USUAL {
@@ -139,8 +143,11 @@ fn write<A: Aggregate>(id: EventId, event: &A::Event, ends_keyed_command: bool) 
 fn read<A: Aggregate>(stored: &StoredEvent) -> Result<(A::Event, Metadata), UnreadableEvent> {
     let position = stored.position;
     let undecodable = |cause| UnreadableEvent::Undecodable { position, cause };
-    let metadata =
-        if stored.metadata.is_empty() { USUAL } else { wire::decode(&stored.metadata).map_err(undecodable)? };
+    let metadata = if stored.metadata.is_empty() {
+        USUAL
+    } else {
+        wire::decode(&stored.metadata).map_err(undecodable)?
+    };
     let event = match metadata.version {
         version if version > A::EVENT_VERSION => return Err(UnreadableEvent::Newer { position, version }),
         version if version < A::EVENT_VERSION => A::upcast(version, &stored.data),
@@ -178,7 +185,11 @@ impl fmt::Display for UnreadableEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Newer { position, version } => {
-                write!(f, "the event at position {} has EVENT_VERSION {version}: upgrade this program", position.0)
+                write!(
+                    f,
+                    "the event at position {} has EVENT_VERSION {version}: upgrade this program",
+                    position.0
+                )
             }
             Self::Undecodable { position, cause } => write!(
                 f,
@@ -186,7 +197,11 @@ impl fmt::Display for UnreadableEvent {
                 position.0
             ),
             Self::OutOfOrder { position } => {
-                write!(f, "the event at position {} is out of order: read after the root's version", position.0)
+                write!(
+                    f,
+                    "the event at position {} is out of order: read after the root's version",
+                    position.0
+                )
             }
         }
     }

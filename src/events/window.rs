@@ -82,7 +82,11 @@ impl<V: Default> Tumbling<V> {
     ///
     /// # Errors
     /// The event is late, or its window cannot be opened. Nothing has changed.
-    pub fn add(&mut self, time: Duration, update: impl FnOnce(&mut V)) -> Result<Vec<Window<V>>, WindowError> {
+    pub fn add(
+        &mut self,
+        time: Duration,
+        update: impl FnOnce(&mut V),
+    ) -> Result<Vec<Window<V>>, WindowError> {
         let offset = time.as_nanos().checked_rem(self.width.as_nanos()).ok_or(WindowError::ZeroWidth)?;
         // The offset is at most `time`, so both parts fit.
         let seconds = u64::try_from(offset / NANOS_PER_SECOND).unwrap_or_default();
@@ -103,7 +107,9 @@ impl<V: Default> Tumbling<V> {
             update(&mut window.value);
         }
         self.recent.push_back(time);
-        let Some(excess) = self.recent.len().checked_sub(self.confirmations.into()) else { return Ok(Vec::new()) };
+        let Some(excess) = self.recent.len().checked_sub(self.confirmations.into()) else {
+            return Ok(Vec::new());
+        };
         self.recent.drain(..excess);
         Ok(self.advance(self.recent.iter().copied().min().unwrap_or_default()))
     }
@@ -155,9 +161,14 @@ impl fmt::Display for WindowError {
                 write!(f, "the time {time:?} is late for the watermark {watermark:?}: allow more lateness")
             }
             Self::Full { time } => {
-                write!(f, "the time {time:?} needs more than {MAX_OPEN} open windows: allow less lateness, or advance")
+                write!(
+                    f,
+                    "the time {time:?} needs more than {MAX_OPEN} open windows: allow less lateness, or advance"
+                )
             }
-            Self::TooFarAhead { time } => write!(f, "the window of the time {time:?} has no end: check the unit"),
+            Self::TooFarAhead { time } => {
+                write!(f, "the window of the time {time:?} has no end: check the unit")
+            }
             Self::ZeroWidth => f.write_str("the width is 0: no window could contain an event"),
         }
     }

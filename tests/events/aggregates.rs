@@ -115,7 +115,14 @@ fn racing_withdrawals_at_three_nodes_never_overdraw() {
         results.filter(|result| *result != Err(AggregateError::Rejected(0))).map(Result::unwrap).count()
     };
     let paid: usize = thread::scope(|scope| {
-        let writers: Vec<_> = (0..6).map(|at| scope.spawn({ let accounts = &repositories[at % 3]; move || withdraw(accounts) })).collect();
+        let writers: Vec<_> = (0..6)
+            .map(|at| {
+                scope.spawn({
+                    let accounts = &repositories[at % 3];
+                    move || withdraw(accounts)
+                })
+            })
+            .collect();
         writers.into_iter().map(|writer| writer.join().unwrap()).sum()
     });
     assert_eq!(paid, 20);
@@ -210,7 +217,10 @@ fn failed_commands_leave_the_cache_usable() {
     }
     assert_eq!(state(&accounts), (1, 1));
     // The event is committed, so each load must meet it again.
-    assert!(catch_unwind(AssertUnwindSafe(|| accounts.execute("ada", Command::Note("panic".into())).wait())).is_err());
+    assert!(
+        catch_unwind(AssertUnwindSafe(|| accounts.execute("ada", Command::Note("panic".into())).wait()))
+            .is_err()
+    );
     assert!(catch_unwind(AssertUnwindSafe(|| state(&accounts))).is_err());
 }
 

@@ -5,6 +5,9 @@
     reason = "a driver under test runs on real time and threads"
 )]
 
+mod aggregates;
 mod cluster;
 mod fixture;
+mod outbox;
+mod projections;
 mod single;

@@ -22,10 +22,10 @@ impl Outbox for Table {
 
     async fn mark_sent(&mut self, ids: &[EventId]) -> Result<(), &'static str> {
         if self.is_read_only {
- return Err("read only");
- }
- self.sent.extend(ids);
- Ok(())
+            return Err("read only");
+        }
+        self.sent.extend(ids);
+        Ok(())
     }
 }
 
@@ -47,7 +47,10 @@ fn a_refused_row_holds_back_only_its_own_key() {
     assert_eq!(round(&mut table), Err(RelayError::Outbox("read only")));
     table.is_read_only = false;
     let refused = round(&mut table);
-    assert!(matches!(refused, Err(RelayError::Publish { id: EventId(7), error: EventError::TooLarge { .. } })));
+    assert!(matches!(
+        refused,
+        Err(RelayError::Publish { id: EventId(7), error: EventError::TooLarge { .. } })
+    ));
     assert_eq!((ids("a"), ids("b")), (vec![9], vec![8, 5]));
 
     table.rows[2].data.clear();

@@ -53,7 +53,11 @@ impl Database {
         self.0.lock().unwrap().clone()
     }
 
-    fn project(&self, node: &EventNode, version: u32) -> (Projector, JoinHandle<ProjectionError<&'static str>>) {
+    fn project(
+        &self,
+        node: &EventNode,
+        version: u32,
+    ) -> (Projector, JoinHandle<ProjectionError<&'static str>>) {
         let projector = Projector::new(node, version);
         let (runner, mut view) = (projector.clone(), self.clone());
         (projector, thread::spawn(move || runner.run(&mut view).wait().unwrap_err()))
@@ -110,7 +114,8 @@ fn a_failed_rebuild_leaves_the_live_view_and_resumes() {
 
 #[test]
 fn a_view_with_lost_events_stops_until_it_is_rebuilt() {
-    let (host, heir, database) = (Host::new(ClusterId(1), 1), Host::new(ClusterId(2), 1), Database::default());
+    let (host, heir, database) =
+        (Host::new(ClusterId(1), 1), Host::new(ClusterId(2), 1), Database::default());
     let (node, backup) = (host.start(host.setup(&[])), host.data().with_file_name("backup"));
     let retained = append(&node);
     node.service().backup(&backup, |_, _| {}).unwrap();
@@ -118,7 +123,7 @@ fn a_view_with_lost_events_stops_until_it_is_rebuilt() {
     wait(&database.project(&node, 1).0, lost).unwrap();
     node.close().unwrap();
 
-    heir.setup(&[]).restore::<EventLog>(&backup, heir.data(), |_, _| {}).unwrap();
+    let _ = heir.setup(&[]).restore::<EventLog>(&backup, heir.data(), |_, _| {}).unwrap();
     let node = heir.start(heir.setup(&[]));
     let is_lost = EventError::PositionLost { position: lost, retained };
     assert_eq!(database.project(&node, 1).1.join().unwrap(), is_lost.clone().into());
@@ -142,15 +147,16 @@ fn a_checkpoint_reads_only_its_own_text() {
 
 #[test]
 fn each_event_is_in_one_window_or_is_late() {
-    let mut windows = Tumbling::<Vec<u64>>::new(Duration::from_millis(70), Duration::from_millis(30)).unwrap();
+    let mut windows =
+        Tumbling::<Vec<u64>>::new(Duration::from_millis(70), Duration::from_millis(30)).unwrap();
     let (mut closed, mut accepted, mut late) = (Vec::new(), 0, 0);
     for number in 0..2000_u64 {
-        let millis = number * 5 + number * 7919 % 200;
+        let millis = number * 5 + number * number * 7919 % 401;
         match windows.add(Duration::from_millis(millis), |times| times.push(millis)) {
             Ok(now_closed) => {
- closed.extend(now_closed);
- accepted += 1;
- }
+                closed.extend(now_closed);
+                accepted += 1;
+            }
             Err(WindowError::Late { .. }) => late += 1,
             Err(error) => panic!("{error}"),
         }
@@ -170,7 +176,10 @@ fn a_wrong_date_makes_no_other_event_late() {
     let seconds = Duration::from_secs;
     let mut windows = Tumbling::<u8>::new(seconds(10), seconds(0)).unwrap();
     let mut add = |time| windows.add(seconds(time), |count| *count += 1).map(|closed| closed.len());
-    assert_eq!([4_000_000_000, 1, 2, 4_000_000_000, 3, 11, 12, 13].map(&mut add), [0, 0, 0, 0, 0, 0, 0, 1].map(Ok));
+    assert_eq!(
+        [4_000_000_000, 1, 2, 4_000_000_000, 3, 11, 12, 13].map(&mut add),
+        [0, 0, 0, 0, 0, 0, 0, 1].map(Ok)
+    );
     assert!(matches!(add(u64::MAX), Err(WindowError::TooFarAhead { .. })));
 
     let mut windows = Tumbling::<u8>::new(seconds(1), Duration::MAX).unwrap();

@@ -70,7 +70,11 @@ impl<A: Aggregate> Repository<A> {
 
     /// Runs a command at most once, and returns the version and position that the aggregate has after it.
     /// To repeat a command after an unknown outcome or a cancellation, use [`execute_once`](Self::execute_once).
-    pub fn execute(&self, id: &str, command: A::Command) -> Deferred<impl Future<Output = Outcome<Appended, A>>> {
+    pub fn execute(
+        &self,
+        id: &str,
+        command: A::Command,
+    ) -> Deferred<impl Future<Output = Outcome<Appended, A>>> {
         Deferred::new(self.run(id, command, |_| Execution::new(EventId::random())))
     }
 

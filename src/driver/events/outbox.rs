@@ -38,7 +38,9 @@ pub fn relay<O: Outbox, T, E, F: Future<Output = Result<T, E>>>(
                     match sending.as_mut().poll(cx) {
                         Poll::Pending => return true,
                         Poll::Ready(Ok(_)) => round.acknowledge(*id),
-                        Poll::Ready(Err(error)) => _ = failure.get_or_insert(RelayError::Publish { id: *id, error }),
+                        Poll::Ready(Err(error)) => {
+                            _ = failure.get_or_insert(RelayError::Publish { id: *id, error })
+                        }
                     }
                     false
                 });

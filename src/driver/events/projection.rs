@@ -112,7 +112,10 @@ impl Projector {
     /// Read-your-writes: waits until the live copy of the view contains the event at `position`.
     ///
     /// It fails if the log has no such position, or if the runner has stopped before it.
-    pub fn wait_for(&self, position: EventPosition) -> Deferred<impl Future<Output = Result<(), ProjectionError>>> {
+    pub fn wait_for(
+        &self,
+        position: EventPosition,
+    ) -> Deferred<impl Future<Output = Result<(), ProjectionError>>> {
         Deferred::new(async move {
             // A later position of the view would prove nothing about a write that a restore has lost.
             self.check(position).await?;
@@ -125,11 +128,16 @@ impl Projector {
     }
 
     fn position_in<E>(&self, checkpoint: Checkpoint) -> Result<EventPosition, ProjectionError<E>> {
-        checkpoint.position_of(self.version).ok_or(ProjectionError::Superseded { version: self.version, checkpoint })
+        checkpoint
+            .position_of(self.version)
+            .ok_or(ProjectionError::Superseded { version: self.version, checkpoint })
     }
 
     /// The arguments of [`Batch::replacing_lost`], if the live copy has events that the log lacks.
-    async fn lost(&self, checkpoint: Checkpoint) -> Result<Option<(EventPosition, EventPosition)>, EventError> {
+    async fn lost(
+        &self,
+        checkpoint: Checkpoint,
+    ) -> Result<Option<(EventPosition, EventPosition)>, EventError> {
         loop {
             let result = match self.check(checkpoint.position()).await {
                 Err(EventError::PositionLost { .. } | EventError::PositionAhead { .. })
@@ -196,7 +204,10 @@ impl<E: fmt::Display> fmt::Display for ProjectionError<E> {
             Self::View(error) => error.fmt(f),
             Self::Log(error) => error.fmt(f),
             Self::Superseded { version, checkpoint } => {
-                write!(f, "version {version} is not in the view's checkpoint {checkpoint}: run a higher version")
+                write!(
+                    f,
+                    "version {version} is not in the view's checkpoint {checkpoint}: run a higher version"
+                )
             }
             Self::NotRunning => f.write_str("the projection has stopped: see the error of its runner"),
         }

@@ -82,7 +82,11 @@ impl<A: Aggregate> Execution<A> {
     }
 
     /// Continues after [`Step::Append`].
-    pub fn appended(&mut self, root: &mut Root<A>, result: Result<Appended, EventError>) -> Step<A::Rejection> {
+    pub fn appended(
+        &mut self,
+        root: &mut Root<A>,
+        result: Result<Appended, EventError>,
+    ) -> Step<A::Rejection> {
         let proposed = core::mem::take(&mut self.proposed);
         match result {
             // A repeat may have been decided on another state, and have other events. The root reads those later.

@@ -45,7 +45,11 @@ impl<A: Aggregate<Event: Debug + PartialEq, Rejection: Debug + PartialEq>> Decid
             self.state.evolve(event);
         }
         if A::SNAPSHOT_INTERVAL > 0 {
-            assert_eq!(Encoding::SelfDescribing.encode(&self.state).err(), None, "the state cannot be stored");
+            assert_eq!(
+                Encoding::SelfDescribing.encode(&self.state).err(),
+                None,
+                "the state cannot be stored"
+            );
         }
         self.state
     }

@@ -112,11 +112,14 @@ impl<A: Aggregate> Root<A> {
     /// # Errors
     /// The state does not read back as written.
     pub fn take_snapshot(&mut self, id: impl FnOnce() -> EventId) -> Result<Option<NewEvent>, EncodeError> {
-        if A::SNAPSHOT_INTERVAL == 0 || self.version().0.saturating_sub(self.snapshot.0) < A::SNAPSHOT_INTERVAL {
+        if A::SNAPSHOT_INTERVAL == 0
+            || self.version().0.saturating_sub(self.snapshot.0) < A::SNAPSHOT_INTERVAL
+        {
             return Ok(None);
         }
         self.snapshot = self.version();
-        let mut snapshot = NewEvent::with_id(id(), "$snapshot", Encoding::SelfDescribing.encode(&self.state)?);
+        let mut snapshot =
+            NewEvent::with_id(id(), "$snapshot", Encoding::SelfDescribing.encode(&self.state)?);
         wire::encode(&self.folded, usize::MAX, &mut snapshot.metadata)?;
         Ok(Some(snapshot))
     }
