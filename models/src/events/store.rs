@@ -23,7 +23,11 @@ pub fn protocol() -> Protocol {
         .model_world("writers", "two writers race for one version, and lose a reply", writers)
         .model_world("window", "a retry or a late request outlives the window of ids", window)
         .model_world("overlap", "appends share some of their ids", overlap)
-        .model_world("subscriber", "a subscriber resumes at stale replicas, while pages are sealed", subscriber)
+        .model_world(
+            "subscriber",
+            "a subscriber resumes at stale replicas, while pages are sealed",
+            subscriber,
+        )
         .model_world("one-stream", "a subscriber of one stream seeks, and follows links", one_stream)
         .model_world("restore", "a backup replaces events that a subscriber has seen", restore)
         .model_simulated::<Clients>()

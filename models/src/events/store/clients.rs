@@ -91,7 +91,8 @@ impl Writer {
         let Plan { stream, ids, is_exact } = &self.plans[0];
         let version = self.versions.get(stream).copied().unwrap_or_default();
         let expected = if *is_exact { version.into() } else { ExpectedVersion::Any };
-        let events = ids.iter().map(|id| NewEvent::with_id(EventId((*id).into()), "", &id.to_le_bytes()[..1]));
+        let events =
+            ids.iter().map(|id| NewEvent::with_id(EventId((*id).into()), "", &id.to_le_bytes()[..1]));
         let mut append = Append::new(*stream, expected, events);
         (append.since, self.is_waiting) = (Some(self.since), true);
         cx.write(false, EventCommand::Append(append));
@@ -216,7 +217,7 @@ impl Model for Clients {
                 // Some appends share an id with another one.
                 let is_overlap = next > 0 && rng.per_mille(100) && clients.limits.id_window > 20;
                 let new = next + 1..=next + rng.between(1, 2);
- let ids: Vec<_> = is_overlap.then_some(next).into_iter().chain(new).collect();
+                let ids: Vec<_> = is_overlap.then_some(next).into_iter().chain(new).collect();
                 next = ids[ids.len() - 1];
                 let stream = if rng.per_mille(600) { "a" } else { "b" };
                 Plan { stream, ids, is_exact: rng.per_mille(400) }

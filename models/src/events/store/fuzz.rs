@@ -71,7 +71,9 @@ impl Subject {
                 });
             }
             4..=5 => self.read(EventQuery::After(EventPosition(small)), u)?,
-            6..=8 => self.read(EventQuery::Stream { stream: stream.into(), after: StreamVersion(small / 4) }, u)?,
+            6..=8 => {
+                self.read(EventQuery::Stream { stream: stream.into(), after: StreamVersion(small / 4) }, u)?
+            }
             _ => {
                 let event = |id: u8| NewEvent::with_id(EventId(id.into()), "k", [id]);
                 let events = u.bytes(1 + usize::from(small > 9))?.iter().copied().map(event);
@@ -83,7 +85,8 @@ impl Subject {
 
     fn apply(&mut self, command: EventCommand) {
         self.index += 1;
-        self.appends += u64::from(matches!(self.log.apply(Index(self.index), command), EventResponse::Appended(_)));
+        self.appends +=
+            u64::from(matches!(self.log.apply(Index(self.index), command), EventResponse::Appended(_)));
         self.pages.extend(std::iter::from_fn(|| self.log.take_page()));
     }
 

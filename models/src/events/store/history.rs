@@ -39,9 +39,15 @@ pub(super) struct History {
 }
 
 impl History {
-    pub(super) fn observe(&mut self, entry: &Entry<'_, EventLog>, is_unchanged: bool) -> Result<(), &'static str> {
+    pub(super) fn observe(
+        &mut self,
+        entry: &Entry<'_, EventLog>,
+        is_unchanged: bool,
+    ) -> Result<(), &'static str> {
         match entry {
-            Entry::Command { command: EventCommand::SetLimits(limits), .. } => self.window = limits.id_window as usize,
+            Entry::Command { command: EventCommand::SetLimits(limits), .. } => {
+                self.window = limits.id_window as usize
+            }
             Entry::Command { index, command: EventCommand::Append(append), response } => match response {
                 EventResponse::Appended(new) if !new.is_repeat => return self.add(*index, append, new),
                 response => return self.check_no_effect(append, response).and(ensure(is_unchanged, REFUSED)),
@@ -83,9 +89,10 @@ impl History {
                 ensure(first.is_some_and(|it| (it.position, it.version) == (*position, *version)), RETRIED)
             }
             _ if is_in_window => Err(RETRIED),
-            EventResponse::Refused(EventError::Conflict { expected, actual }) => {
-                ensure(first.is_none() && expected != actual && *actual == self.version(&append.stream), REFUSED)
-            }
+            EventResponse::Refused(EventError::Conflict { expected, actual }) => ensure(
+                first.is_none() && expected != actual && *actual == self.version(&append.stream),
+                REFUSED,
+            ),
             EventResponse::Refused(EventError::IdReused { id }) => {
                 ensure(self.find(*id).is_some() || ids().filter(|it| it == id).count() > 1, REFUSED)
             }
@@ -119,12 +126,18 @@ impl History {
     }
 }
 
-fn of<'a>(events: &'a [(Index, StoredEvent)], stream: Option<&'a str>) -> impl Iterator<Item = &'a StoredEvent> {
+fn of<'a>(
+    events: &'a [(Index, StoredEvent)],
+    stream: Option<&'a str>,
+) -> impl Iterator<Item = &'a StoredEvent> {
     events.iter().map(|(_, it)| it).filter(move |it| stream.is_none_or(|name| *it.stream == *name))
 }
 
 /// The events of `scan`. `None` if a page is missing or damaged.
-pub(super) fn complete<'a>(mut scan: Scan, page: impl Fn(u64) -> Option<&'a [u8]>) -> Option<Vec<StoredEvent>> {
+pub(super) fn complete<'a>(
+    mut scan: Scan,
+    page: impl Fn(u64) -> Option<&'a [u8]>,
+) -> Option<Vec<StoredEvent>> {
     while let Some(number) = scan.missing_page() {
         scan.add_page(page(number)?).ok()?;
     }
@@ -172,10 +185,16 @@ pub(super) fn is_caught_up(view: &View<'_, Clients>) -> bool {
 pub(super) fn properties() -> Vec<Property<Clients>> {
     let mut all = Vec::from([GAPLESS, EXPECTED, ORDERED, ONCE, RETRIED, REFUSED].map(Property::observed));
     all.extend([
-        Property::<Clients>::always(READ, |view| [None, Some("a"), Some("b")].into_iter().all(|it| reads_back(view, it))),
+        Property::<Clients>::always(READ, |view| {
+            [None, Some("a"), Some("b")].into_iter().all(|it| reads_back(view, it))
+        }),
         Property::always(OUTCOME, outcomes_are_true),
-        Property::<Clients>::always(SUBSCRIBED, |view| view.model.subscribers.iter().all(|it| view.ghost.explains(it))),
-        Property::<Clients>::sometimes(CONFLICTED, |view| view.model.writers.iter().any(|it| !it.conflicted.is_empty())),
+        Property::<Clients>::always(SUBSCRIBED, |view| {
+            view.model.subscribers.iter().all(|it| view.ghost.explains(it))
+        }),
+        Property::<Clients>::sometimes(CONFLICTED, |view| {
+            view.model.writers.iter().any(|it| !it.conflicted.is_empty())
+        }),
         Property::<Clients>::sometimes(REPEATED, |view| view.model.writers.iter().any(|it| it.has_repeated)),
         Property::<Clients>::sometimes(FORGOTTEN, |view| view.model.writers.iter().any(|it| it.has_given_up)),
         Property::<Clients>::sometimes(CAUGHT_UP, |view| is_caught_up(view) && view.page(0).is_some()),
