@@ -1,6 +1,8 @@
 #![doc = include_str!("../README.md")]
 
 mod error;
+#[cfg(feature = "events")]
+pub mod outbox;
 mod pool;
 #[cfg(all(unix, feature = "testing"))]
 pub mod testing;

@@ -1,0 +1,119 @@
+//! The [outbox](quorate::events::outbox) and the [inbox](quorate::events::inbox) in PostgreSQL 13 or later, on your own client.
+//!
+//! ```no_run
+//! use quorate_postgres::outbox::{PostgresOutbox, SCHEMA, enqueue};
+//! # use quorate::{driver::events::{EventNode, relay}, events::ExpectedVersion};
+//! # async fn run(mut client: tokio_postgres::Client, node: EventNode) -> Result<(), Box<dyn std::error::Error>> {
+//! client.batch_execute(SCHEMA).await?;
+//!
+//! let transaction = client.transaction().await?;
+//! transaction.execute("UPDATE orders SET is_paid = true WHERE id = 7", &[]).await?;
+//! enqueue(&transaction, "order-7", "Paid", b"{}").await?;
+//! transaction.commit().await?;
+//!
+//! let mut outbox = PostgresOutbox::new(&client);
+//! relay(&mut outbox, 500, |row| node.append(&row.key, ExpectedVersion::Any, [row.to_event()])).await?;
+//! # Ok(()) }
+//! ```
+//!
+//! # Retention
+//! Rows stay until you delete them, by `quorate_outbox.sent_at` and `quorate_inbox.handled_at`. Retain sent rows for as long as
+//! the backups of their destination. After a restore there, set `sent_at` to `NULL` from the time of the backup on: those rows are
+//! sent again. Retain the inbox's rows for at least as long.
+
+use quorate::events::EventId;
+use quorate::events::inbox::{Inbox, InboxKey};
+use quorate::events::outbox::{Outbox, OutboxRow};
+use tokio_postgres::{Client, Error, GenericClient, Transaction};
+
+/// Creates both tables unless they exist, and the function `quorate_enqueue(key, kind, data)` for writers in any language.
+/// Run it with `batch_execute`. Several processes may do so at once.
+pub const SCHEMA: &str = include_str!("outbox.sql");
+
+/// Adds a message to the outbox, in your transaction. Returns its id.
+///
+/// Other writers of this key wait until the transaction ends. A transaction with several keys should add them in sorted order,
+/// or the server may abort it as a deadlock.
+///
+/// # Errors
+/// The statement has failed.
+pub async fn enqueue(transaction: &impl GenericClient, key: &str, kind: &str, data: &[u8]) -> Result<EventId, Error> {
+    let row = transaction.query_one("SELECT uuid_send(quorate_enqueue($1, $2, $3))", &[&key, &kind, &data]).await?;
+    Ok(id_of(row.try_get(0)?))
+}
+
+/// The table `quorate_outbox`, for a relay. The client must not be in a transaction.
+#[derive(Debug)]
+pub struct PostgresOutbox<'a>(&'a Client);
+
+impl<'a> PostgresOutbox<'a> {
+    /// The outbox in the database of `client`.
+    #[must_use]
+    pub const fn new(client: &'a Client) -> Self {
+        Self(client)
+    }
+}
+
+impl Outbox for PostgresOutbox<'_> {
+    type Error = Error;
+
+    async fn unsent(&mut self, limit: usize) -> Result<Vec<OutboxRow>, Error> {
+        let select = "SELECT uuid_send(id), key, kind, data FROM quorate_outbox WHERE sent_at IS NULL ORDER BY number LIMIT $1";
+        let rows = self.0.query(select, &[&i64::try_from(limit).unwrap_or(i64::MAX)]).await?;
+        let read = |row: &tokio_postgres::Row| {
+            let (key, kind): (&str, &str) = (row.try_get(1)?, row.try_get(2)?);
+            Ok(OutboxRow::new(id_of(row.try_get(0)?), key, kind, row.try_get(3)?))
+        };
+        rows.iter().map(read).collect()
+    }
+
+    async fn mark_sent(&mut self, ids: &[EventId]) -> Result<(), Error> {
+        // Two relays lock their rows in the same order, so they cannot deadlock.
+        let update = "UPDATE quorate_outbox SET sent_at = now() WHERE id IN (
+            SELECT id FROM quorate_outbox WHERE id = ANY ($1::text[]::uuid[]) AND sent_at IS NULL ORDER BY id FOR UPDATE)";
+        let ids: Vec<_> = ids.iter().map(EventId::to_string).collect();
+        self.0.execute(update, &[&ids]).await.map(drop)
+    }
+}
+
+/// A transaction with the table `quorate_inbox`, for [`handle_once`](quorate::events::inbox::handle_once).
+pub struct PostgresInbox<'a>(Transaction<'a>);
+
+impl<'a> PostgresInbox<'a> {
+    /// The inbox in an open transaction, of any isolation level.
+    #[must_use]
+    pub const fn new(transaction: Transaction<'a>) -> Self {
+        Self(transaction)
+    }
+
+    /// The transaction, for the handler's statements.
+    #[must_use]
+    pub const fn transaction(&self) -> &Transaction<'a> {
+        &self.0
+    }
+}
+
+impl Inbox for PostgresInbox<'_> {
+    type Error = Error;
+
+    async fn insert(&mut self, key: &InboxKey) -> Result<bool, Error> {
+        let insert = "INSERT INTO quorate_inbox VALUES ($1, $2, $3::text::uuid) ON CONFLICT DO NOTHING";
+        Ok(self.0.execute(insert, &[&key.consumer, &key.source, &key.id.to_string()]).await? == 1)
+    }
+
+    async fn commit(self) -> Result<(), Error> {
+        // If the handler has ignored an error, `COMMIT` would roll back and report success. This statement fails instead.
+        self.0.batch_execute("SELECT").await?;
+        self.0.commit().await
+    }
+}
+
+impl std::fmt::Debug for PostgresInbox<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("PostgresInbox").finish_non_exhaustive()
+    }
+}
+
+fn id_of(uuid: &[u8]) -> EventId {
+    EventId(uuid.iter().fold(0, |id, byte| id << 8 | u128::from(*byte)))
+}

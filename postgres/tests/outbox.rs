@@ -1,0 +1,87 @@
+//! Outbox and inbox against a real server: one that all cases share, because creating it is slow.
+#![cfg(unix)]
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::time::Duration;
+
+use quorate::driver::events::relay;
+use quorate::events::EventId;
+use quorate::events::inbox::{InboxKey, handle_once};
+use quorate_postgres::outbox::{PostgresInbox, PostgresOutbox, SCHEMA, enqueue};
+use quorate_postgres::testing::{Installation, Server};
+use quorate_postgres::tokio_postgres::{self, Client, Error, NoTls};
+
+const TEXT: &str = "x'); DROP TABLE quorate_outbox; --\n\\";
+
+async fn connect(server: &Server) -> Client {
+    let (client, connection) = tokio_postgres::connect(&server.database(), NoTls).await.unwrap();
+    tokio::spawn(connection);
+    client.batch_execute(SCHEMA).await.unwrap();
+    client
+}
+
+/// One round of a relay, and the ids that it has published.
+async fn round(client: &Client) -> Vec<EventId> {
+    let mut published = Vec::new();
+    let publish = |row: quorate::events::outbox::OutboxRow| {
+        assert_eq!((row.kind.as_str(), &row.data[..]), (TEXT, &[0, 255][..]));
+        published.push(row.id);
+        std::future::ready(Ok::<_, Error>(()))
+    };
+    relay(&mut PostgresOutbox::new(client), 10, publish).await.unwrap();
+    published
+}
+
+async fn count(client: &Client, query: &str) -> i64 {
+    client.query_one(query, &[]).await.unwrap().get(0)
+}
+
+async fn a_late_commit_is_sent_and_keeps_the_order_of_its_key(server: &Server) {
+    let mut slow = connect(server).await;
+    let open = slow.transaction().await.unwrap();
+    let first = enqueue(&open, TEXT, TEXT, &[0, 255]).await.unwrap();
+    let (client, waiting) = (connect(server).await, connect(server).await);
+    let other_key = enqueue(&client, "other", TEXT, &[0, 255]).await.unwrap();
+    let second = tokio::spawn(async move { enqueue(&waiting, TEXT, TEXT, &[0, 255]).await.unwrap() });
+    while !second.is_finished() && count(&client, "SELECT count(*) FROM pg_locks WHERE NOT granted").await == 0 {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    assert_eq!(round(&client).await, [other_key]);
+
+    open.commit().await.unwrap();
+    let second = second.await.unwrap();
+    assert_eq!(round(&client).await, [first, second]);
+    assert_eq!(round(&client).await, []);
+}
+
+async fn a_message_takes_effect_once_at_each_consumer(server: &Server) {
+    let mut client = connect(server).await;
+    client.batch_execute("CREATE TABLE effects ()").await.unwrap();
+    let mut handle = async |consumer: &str, statement: &str| {
+        let inbox = PostgresInbox::new(client.transaction().await?);
+        let key = InboxKey::new(consumer, TEXT, EventId(7));
+        // This handler ignores its errors.
+        handle_once(inbox, &key, async |inbox| Ok::<_, Error>(inbox.transaction().batch_execute(statement).await.is_ok())).await
+    };
+    let insert = "INSERT INTO effects DEFAULT VALUES";
+    assert!(handle("mail", "SELECT 1 / 0").await.is_err());
+    assert_eq!(handle("mail", insert).await.unwrap(), Some(true));
+    assert_eq!(handle("mail", insert).await.unwrap(), None);
+    assert_eq!(handle("audit", insert).await.unwrap(), Some(true));
+    assert_eq!(count(&client, "SELECT count(*) FROM effects").await, 2);
+}
+
+#[test]
+fn outbox_and_inbox_keep_their_promises() {
+    let Some(installation) = Installation::for_test() else { return };
+    let directory = tempfile::tempdir().unwrap();
+    fs::set_permissions(&directory, fs::Permissions::from_mode(0o755)).unwrap();
+    let server = Server::create(&installation, &directory.path().join("server")).unwrap();
+    let cases = async {
+        a_late_commit_is_sent_and_keeps_the_order_of_its_key(&server).await;
+        a_message_takes_effect_once_at_each_consumer(&server).await;
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async { tokio::time::timeout(Duration::from_secs(120), cases).await }).unwrap();
+}
