@@ -29,24 +29,31 @@ const RESTORED: &str = "a root continues from a snapshot";
 pub fn protocol() -> Protocol {
     use Order::{Deposit, Empty, Withdraw};
     Protocol::new("aggregate", "Kung and Robinson 1981, optimistic concurrency control")
+        .model_world("stale-cache", "a writer withdraws twice while another deposits", |_| {
+            let orders = [vec![Deposit(1)], vec![Withdraw(2), Withdraw(3)]];
+            (Writers::new(orders, false), Scope::new(2).goals(&[]))
+        })
         .model_world(
-            "conflicts",
-            "two writers without keys; a lost reply, and an append that runs twice",
+            "lost-reply",
+            "another append pushes the id of a retry out of the store's window",
             |_| {
-                let orders = [vec![Deposit(1), Withdraw(2)], vec![Withdraw(3), Deposit(4), Withdraw(5)]];
-                (
-                    Writers::new(orders, false),
-                    Scope::new(2).failures(1).duplicates(1).goals(&[CONFLICT, REPEAT]),
-                )
+                let orders = [vec![Deposit(1)], vec![Deposit(2)]];
+                (Writers::new(orders, false), Scope::new(2).failures(1).goals(&[CONFLICT, REPEAT]))
             },
         )
-        .model_world("keys", "one key at two writers; a snapshot, a lost reply and a crash", |_| {
+        .model_world("keys", "one key at two writers, who decide on different states", |_| {
             let orders = [vec![Empty(1)], vec![Deposit(2), Empty(1)]];
-            (
-                Writers { has_history: true, ..Writers::new(orders, true) },
-                Scope::new(2).failures(1).crashes(1),
-            )
+            (Writers { has_history: true, ..Writers::new(orders, true) }, Scope::new(2).goals(&[REPEAT]))
         })
+        .model_world(
+            "snapshots",
+            "one writer with keys; snapshots of two folds, a lost reply and a crash",
+            |_| {
+                let writers =
+                    Writers { has_history: true, ..Writers::new([vec![Empty(1), Deposit(2)]], true) };
+                (writers, Scope::new(1).failures(1).crashes(1).goals(&[REPEAT, RESTORED]))
+            },
+        )
         .model_simulated::<Writers>()
 }
 

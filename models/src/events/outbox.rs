@@ -25,15 +25,18 @@ const LATE: &str = "a row is sent after a row with a higher number";
 const REPEATED: &str = "all rows are sent, and one is in the log twice";
 const DROPPED: &str = "all consumers have passed a repeated message";
 
+/// Without relays, the log begins with these rows.
+const PREPARED: [usize; 3] = [0, 1, 0];
+
 /// The checks of outbox and inbox.
 #[must_use]
 #[cfg_attr(fuzzing, inline)]
 pub fn protocol() -> Protocol {
     Protocol::new("outbox", "Richardson 2018, Microservices Patterns, section 3.3")
-        .model_world("two-relays", "two rows of one key, two relays, a crash and a lost reply", |_| {
-            (Pipeline::new(&[0, 0], 2, 0), Scope::new(3).crashes(1).failures(1).goals(&[REPEATED]))
+        .model_world("two-relays", "two rows of one key, two relays and a crash", |_| {
+            (Pipeline::new(&[0, 0], 2, 0), Scope::new(3).crashes(1).goals(&[REPEATED]))
         })
-        .model_world("late-commit", "three rows of two keys commit in any order", |_| {
+        .model_world("late-commit", "three rows of two keys commit in any order; a lost reply", |_| {
             (Pipeline::new(&[0, 1, 0], 1, 0), Scope::new(2).failures(1).goals(&[LATE]))
         })
         .model_world("inbox", "two consumers, a repeated message, a failed transaction and a crash", |_| {
@@ -212,6 +215,7 @@ impl Model for Pipeline {
             let failures = failures.into_iter().filter(|_| self.failures > 0).map(Some);
             return match consumer.message {
                 Some(_) => failures.chain([None]).map(Action::Handle).collect(),
+                None if self.relays.is_empty() && consumer.passed.0 == PREPARED.len() as u64 => vec![],
                 None => (!consumer.is_reading).then_some(Action::Poll).into_iter().collect(),
             };
         }
@@ -277,9 +281,8 @@ impl Model for Pipeline {
         }
     }
 
-    /// Without relays, the log has a repeat from the start.
     fn prepared(&self) -> Vec<EventCommand> {
-        let rows = [0, 1, 0].into_iter().filter(|_| self.relays.is_empty());
+        let rows = PREPARED.into_iter().filter(|_| self.relays.is_empty());
         let appends = rows.map(|row| append(&OutboxRow::new(id(row), "0", "", Vec::new())));
         [forget_ids()].into_iter().chain(appends).collect()
     }

@@ -23,16 +23,11 @@ pub fn protocol() -> Protocol {
     Protocol::new("projection", "Young 2010, CQRS Documents")
         .model_world(
             "two-runners",
-            "one version twice; a crash, a lagging replica, and a database that is emptied",
-            |_| {
-                (
-                    Runners { wipes: 1, ..Runners::new(&[1, 1], 2) },
-                    Scope::new(3).crashes(1).failures(1).lag(1),
-                )
-            },
+            "one version twice; a writer, a crash, and a database that is emptied",
+            |_| (Runners { wipes: 1, ..Runners::new(&[1, 1], 1, 1) }, Scope::new(3).crashes(1)),
         )
-        .model_world("rebuilds", "three versions at once, and a crash", |_| {
-            (Runners::new(&[1, 2, 3], 2), Scope::new(4).crashes(1))
+        .model_world("rebuilds", "three versions at once", |_| {
+            (Runners::new(&[1, 2, 3], 2, 0), Scope::new(3))
         })
         .model_simulated::<Runners>()
 }
@@ -42,6 +37,9 @@ pub fn protocol() -> Protocol {
 pub struct Runners {
     runners: Vec<Runner>,
     tables: Tables,
+    /// The events in the log at the start, and those that the writer has sent or will send.
+    prepared: u8,
+    written: u8,
     unwritten: u8,
     is_writing: bool,
     /// How often the database may still lose everything.
@@ -81,20 +79,21 @@ pub enum Action {
     Append,
     Wipe,
     Poll,
-    Update,
+    /// With this many events of the batch.
+    Update(usize),
 }
 
 impl Runners {
-    fn new(versions: &[u32], events: u8) -> Self {
+    fn new(versions: &[u32], prepared: u8, unwritten: u8) -> Self {
         let runners = versions.iter().map(|&version| Runner { version, phase: STARTING }).collect();
         let (tables, awaited) = (Tables::default(), EventPosition::START);
-        Self { runners, tables, unwritten: events, is_writing: false, wipes: 0, awaited }
+        Self { runners, tables, prepared, written: 0, unwritten, is_writing: false, wipes: 0, awaited }
     }
 
-    fn update(&mut self, client: usize) {
+    fn update(&mut self, client: usize, count: usize) {
         let (Runner { version, phase }, tables) = (&mut self.runners[client], &mut self.tables);
         let Phase::Has(after, events) = phase else { return };
-        let (changes, checkpoint) = Batch::new(*version, *after, events).plan(tables.checkpoint);
+        let (changes, checkpoint) = Batch::new(*version, *after, &events[..count]).plan(tables.checkpoint);
         for change in changes {
             match change {
                 Change::Reset => tables.rebuilt.clear(),
@@ -109,6 +108,14 @@ impl Runners {
     }
 }
 
+fn append(id: u8) -> EventCommand {
+    EventCommand::Append(Append::new(
+        "s",
+        ExpectedVersion::Any,
+        [NewEvent::with_id(EventId(id.into()), "", [])],
+    ))
+}
+
 impl Model for Runners {
     type State = EventLog;
     type Action = Action;
@@ -117,8 +124,9 @@ impl Model for Runners {
 
     fn actions(&self, client: usize, _: Time) -> Vec<Action> {
         match self.runners.get(client).map(|runner| &runner.phase) {
-            Some(Phase::Has(..)) => vec![Action::Update],
-            Some(Phase::At(_)) => vec![Action::Poll],
+            Some(Phase::Has(_, events)) => (events.len().min(1)..=events.len()).map(Action::Update).collect(),
+            // A subscription reads again only after a wake-up.
+            Some(Phase::At(after)) if after.0 < (self.prepared + self.written).into() => vec![Action::Poll],
             Some(_) => vec![],
             None => {
                 [(self.unwritten > 0 && !self.is_writing, Action::Append), (self.wipes > 0, Action::Wipe)]
@@ -132,9 +140,9 @@ impl Model for Runners {
     fn act(&mut self, action: Action, cx: &mut Client<'_, Self>) {
         match action {
             Action::Append => {
-                let event = NewEvent::with_id(EventId(self.unwritten.into()), "", []);
-                (self.unwritten, self.is_writing) = (self.unwritten - 1, true);
-                cx.write((), EventCommand::Append(Append::new("s", ExpectedVersion::Any, [event])));
+                cx.write((), append(self.prepared + self.written));
+                (self.written, self.unwritten, self.is_writing) =
+                    (self.written + 1, self.unwritten - 1, true);
             }
             Action::Wipe => {
                 (self.wipes, self.tables, self.awaited) =
@@ -146,7 +154,7 @@ impl Model for Runners {
                 *phase = Phase::Reading(after);
                 cx.read_local((), EventQuery::After(after));
             }
-            Action::Update => self.update(cx.id()),
+            Action::Update(count) => self.update(cx.id(), count),
         }
     }
 
@@ -165,6 +173,10 @@ impl Model for Runners {
             Some(runner) => runner.phase = STARTING,
             None => self.is_writing = false,
         }
+    }
+
+    fn prepared(&self) -> Vec<EventCommand> {
+        (0..self.prepared).map(append).collect()
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
@@ -190,7 +202,7 @@ impl Model for Runners {
 
     fn sampled(rng: &mut Rng) -> (Self, Scope) {
         let versions = [1, 2, 3].map(|most| quorate_check::simulate::to_u32(rng.between(1, most)));
-        (Self::new(&versions, 12), Scope::new(4).crashes(1).lag(2))
+        (Self::new(&versions, 2, 10), Scope::new(4).crashes(1).lag(2))
     }
 
     fn is_settled(view: &View<'_, Self>) -> bool {
