@@ -60,6 +60,8 @@ use quorate_check::cli::Registry;
 
 #[cfg(feature = "events")]
 pub use events::store as event_store;
+#[cfg(feature = "events")]
+pub use events::{aggregate, outbox, projection};
 #[cfg(feature = "routing")]
 pub use routing::{balancer, flights, health};
 
@@ -105,6 +107,12 @@ pub fn registry() -> Registry {
         flights::protocol().cross_checked("hand-over"),
         #[cfg(feature = "event-store")]
         event_store::protocol().cross_checked("writers"),
+        #[cfg(feature = "aggregate")]
+        aggregate::protocol().cross_checked("snapshots"),
+        #[cfg(feature = "projection")]
+        projection::protocol().cross_checked("two-runners"),
+        #[cfg(feature = "outbox")]
+        outbox::protocol().cross_checked("two-relays"),
     ]);
     Registry { test_path: "quorate_models::{}::protocol()", ..Registry::new("cargo verify", protocols) }
 }

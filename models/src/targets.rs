@@ -24,6 +24,8 @@ pub fn targets() -> Vec<Target> {
         crate::crdt::fuzz::targets(),
         #[cfg(feature = "event-store")]
         crate::events::store::fuzz::targets(),
+        #[cfg(feature = "events")]
+        crate::events::cqrs_fuzz::targets(),
         #[cfg(feature = "paxos-commit")]
         &[("paxos_world", crate::paxos_commit::fuzz::world)],
         #[cfg(feature = "policy")]
