@@ -65,6 +65,8 @@ pub use coordination::locks;
 pub use events::broker;
 #[cfg(feature = "events")]
 pub use events::store as event_store;
+#[cfg(feature = "events")]
+pub use events::{aggregate, outbox, projection};
 #[cfg(feature = "routing")]
 pub use routing::{balancer, flights, health};
 
@@ -114,6 +116,12 @@ pub fn registry() -> Registry {
         locks::protocol().cross_checked("cancel"),
         #[cfg(feature = "broker")]
         broker::protocol().cross_checked("producer"),
+        #[cfg(feature = "aggregate")]
+        aggregate::protocol().cross_checked("snapshots"),
+        #[cfg(feature = "projection")]
+        projection::protocol().cross_checked("two-runners"),
+        #[cfg(feature = "outbox")]
+        outbox::protocol().cross_checked("two-relays"),
     ]);
     Registry { test_path: "quorate_models::{}::protocol()", ..Registry::new("cargo verify", protocols) }
 }
