@@ -7,6 +7,8 @@ mod crdt;
 mod ids;
 #[cfg(feature = "coordination")]
 mod keyspace;
+#[cfg(feature = "events")]
+mod events;
 #[cfg(feature = "wire")]
 mod layers;
 #[cfg(feature = "coordination")]
@@ -41,6 +43,8 @@ fn main() {
     locks::all(&mut criterion);
     #[cfg(feature = "routing")]
     routing::all(&mut criterion);
+    #[cfg(feature = "events")]
+    events::all(&mut criterion);
     criterion.final_summary();
 }
 

@@ -65,6 +65,12 @@ pub use coordination::ids;
 pub use coordination::jobs;
 #[cfg(feature = "locks")]
 pub use coordination::locks;
+#[cfg(feature = "events")]
+pub use events::broker;
+#[cfg(feature = "events")]
+pub use events::store as event_store;
+#[cfg(feature = "events")]
+pub use events::{aggregate, outbox, projection};
 #[cfg(feature = "routing")]
 pub use routing::{balancer, flights, health};
 
@@ -114,8 +120,18 @@ pub fn registry() -> Registry {
         ids::protocol().cross_checked("clocks"),
         #[cfg(feature = "jobs")]
         jobs::protocol().cross_checked("restarts"),
+        #[cfg(feature = "event-store")]
+        event_store::protocol().cross_checked("writers"),
         #[cfg(feature = "locks")]
         locks::protocol().cross_checked("cancel"),
+        #[cfg(feature = "broker")]
+        broker::protocol().cross_checked("producer"),
+        #[cfg(feature = "aggregate")]
+        aggregate::protocol().cross_checked("snapshots"),
+        #[cfg(feature = "projection")]
+        projection::protocol().cross_checked("two-runners"),
+        #[cfg(feature = "outbox")]
+        outbox::protocol().cross_checked("two-relays"),
     ]);
     Registry { test_path: "quorate_models::{}::protocol()", ..Registry::new("cargo verify", protocols) }
 }

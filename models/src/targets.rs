@@ -28,8 +28,14 @@ pub fn targets() -> Vec<Target> {
         crate::ids::targets(),
         #[cfg(feature = "jobs")]
         crate::jobs::targets(),
+        #[cfg(feature = "broker")]
+        crate::events::broker::fuzz::targets(),
+        #[cfg(feature = "event-store")]
+        crate::events::store::fuzz::targets(),
         #[cfg(feature = "locks")]
         crate::locks::fuzz::targets(),
+        #[cfg(feature = "events")]
+        crate::events::cqrs_fuzz::targets(),
         #[cfg(feature = "paxos-commit")]
         &[("paxos_world", crate::paxos_commit::fuzz::world)],
         #[cfg(feature = "policy")]

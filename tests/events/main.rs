@@ -1,0 +1,18 @@
+//! The event store, queues and projections, on real nodes and as pure machines.
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "a driver under test runs on real time and threads"
+)]
+
+mod aggregates;
+mod broker;
+mod cluster;
+mod cluster;
+mod fixture;
+mod fixture;
+mod outbox;
+mod projections;
+mod queues;
+mod single;
+mod store;
