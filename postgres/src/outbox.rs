@@ -37,8 +37,14 @@ pub const SCHEMA: &str = include_str!("outbox.sql");
 ///
 /// # Errors
 /// The statement has failed.
-pub async fn enqueue(transaction: &impl GenericClient, key: &str, kind: &str, data: &[u8]) -> Result<EventId, Error> {
-    let row = transaction.query_one("SELECT uuid_send(quorate_enqueue($1, $2, $3))", &[&key, &kind, &data]).await?;
+pub async fn enqueue(
+    transaction: &impl GenericClient,
+    key: &str,
+    kind: &str,
+    data: &[u8],
+) -> Result<EventId, Error> {
+    let row =
+        transaction.query_one("SELECT uuid_send(quorate_enqueue($1, $2, $3))", &[&key, &kind, &data]).await?;
     Ok(id_of(row.try_get(0)?))
 }
 

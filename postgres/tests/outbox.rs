@@ -44,7 +44,9 @@ async fn a_late_commit_is_sent_and_keeps_the_order_of_its_key(server: &Server) {
     let (client, waiting) = (connect(server).await, connect(server).await);
     let other_key = enqueue(&client, "other", TEXT, &[0, 255]).await.unwrap();
     let second = tokio::spawn(async move { enqueue(&waiting, TEXT, TEXT, &[0, 255]).await.unwrap() });
-    while !second.is_finished() && count(&client, "SELECT count(*) FROM pg_locks WHERE NOT granted").await == 0 {
+    while !second.is_finished()
+        && count(&client, "SELECT count(*) FROM pg_locks WHERE NOT granted").await == 0
+    {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     assert_eq!(round(&client).await, [other_key]);
@@ -62,7 +64,10 @@ async fn a_message_takes_effect_once_at_each_consumer(server: &Server) {
         let inbox = PostgresInbox::new(client.transaction().await?);
         let key = InboxKey::new(consumer, TEXT, EventId(7));
         // This handler ignores its errors.
-        handle_once(inbox, &key, async |inbox| Ok::<_, Error>(inbox.transaction().batch_execute(statement).await.is_ok())).await
+        handle_once(inbox, &key, async |inbox| {
+            Ok::<_, Error>(inbox.transaction().batch_execute(statement).await.is_ok())
+        })
+        .await
     };
     let insert = "INSERT INTO effects DEFAULT VALUES";
     assert!(handle("mail", "SELECT 1 / 0").await.is_err());

@@ -103,7 +103,10 @@ fn an_append_that_times_out_is_repeated_and_stored_once() {
     cluster.restart(1);
     // The handle gives up if the restart is very slow.
     let result = pending.wait().map(|appended| appended.version);
-    assert!(matches!(result, Ok(StreamVersion(1)) | Err(EventError::Request(Error::Unknown(_)))), "{result:?}");
+    assert!(
+        matches!(result, Ok(StreamVersion(1)) | Err(EventError::Request(Error::Unknown(_)))),
+        "{result:?}"
+    );
     assert!(append(&cluster.nodes[1]).wait().unwrap().is_repeat || result.is_err());
     assert_eq!(cluster.nodes[1].stream_version("once").wait(), Ok(StreamVersion(1)));
 }

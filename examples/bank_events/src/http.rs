@@ -34,7 +34,10 @@ pub(crate) struct Bank {
 type Failure = (StatusCode, String);
 
 pub(crate) fn routes(bank: Bank) -> Router {
-    Router::new().route("/accounts/{id}", get(balance).post(command)).route("/feed", get(feed)).with_state(bank)
+    Router::new()
+        .route("/accounts/{id}", get(balance).post(command))
+        .route("/feed", get(feed))
+        .with_state(bank)
 }
 
 /// After status 503 the outcome is unknown. Repeat the request with the same `Idempotency-Key`, at any node.
@@ -45,7 +48,9 @@ async fn command(
     Json(command): Json<Command>,
 ) -> Result<Json<Value>, Failure> {
     let result = match headers.get("idempotency-key") {
-        Some(key) if key.is_empty() => return Err(failure(StatusCode::BAD_REQUEST, "Idempotency-Key is empty")),
+        Some(key) if key.is_empty() => {
+            return Err(failure(StatusCode::BAD_REQUEST, "Idempotency-Key is empty"));
+        }
         Some(key) => bank.accounts.execute_once(&id, key, command).await,
         None => bank.accounts.execute(&id, command).await,
     };
@@ -76,7 +81,8 @@ async fn balance(
         Ok(Err(error)) => return Err(failure(StatusCode::SERVICE_UNAVAILABLE, error)),
         Err(_) => return Err(failure(StatusCode::SERVICE_UNAVAILABLE, "the view is behind: try again")),
     }
-    let found = tokio::task::block_in_place(|| bank.balances.lock().unwrap_or_else(PoisonError::into_inner).get(&id));
+    let found =
+        tokio::task::block_in_place(|| bank.balances.lock().unwrap_or_else(PoisonError::into_inner).get(&id));
     let found = found.map_err(|error| failure(StatusCode::INTERNAL_SERVER_ERROR, error))?;
     found.map(Json).ok_or_else(|| failure(StatusCode::NOT_FOUND, "the account has no bookings"))
 }
@@ -84,10 +90,12 @@ async fn balance(
 /// The id of each event is its position, which is the same at every node.
 async fn feed(State(bank): State<Bank>, headers: HeaderMap) -> Result<impl IntoResponse, Failure> {
     let last = headers.get("last-event-id").map_or(Some(0), |id| id.to_str().ok()?.parse().ok());
-    let last = last.ok_or_else(|| failure(StatusCode::BAD_REQUEST, "Last-Event-ID is not an id of this feed"))?;
+    let last =
+        last.ok_or_else(|| failure(StatusCode::BAD_REQUEST, "Last-Event-ID is not an id of this feed"))?;
     // Once the stream has begun, a wrong position could no longer get its status.
     bank.node.read_all(EventPosition(last), 0).await.map_err(refused)?;
-    let events = bank.node.subscribe(EventPosition(last)).err_into().try_filter_map(async |event| message(&event));
+    let events =
+        bank.node.subscribe(EventPosition(last)).err_into().try_filter_map(async |event| message(&event));
     Ok(Sse::new(events).keep_alive(KeepAlive::default()))
 }
 

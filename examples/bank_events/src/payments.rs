@@ -6,9 +6,9 @@ use quorate::driver::events::{Repository, relay};
 use quorate::events::EventError;
 use quorate::events::aggregate::AggregateError;
 use quorate::events::outbox::OutboxRow;
+use quorate_postgres::Error;
 use quorate_postgres::outbox::{PostgresOutbox, SCHEMA};
 use quorate_postgres::tokio_postgres::{Config, NoTls};
-use quorate_postgres::Error;
 
 use crate::account::{Account, Command};
 
@@ -43,9 +43,9 @@ async fn book(accounts: &Repository<Account>, row: OutboxRow) -> Result<(), Aggr
         Ok(Command::Withdraw { .. }) => "the outbox accepts only deposits".to_owned(),
         Ok(deposit) => match accounts.execute_once(&row.key, row.id.to_string(), deposit).await {
             Err(AggregateError::Rejected(reason)) => reason,
-            Err(AggregateError::Store(error @ (EventError::TooLarge { .. } | EventError::StreamName { .. }))) => {
-                error.to_string()
-            }
+            Err(AggregateError::Store(
+                error @ (EventError::TooLarge { .. } | EventError::StreamName { .. }),
+            )) => error.to_string(),
             result => return result.map(drop),
         },
     };

@@ -35,7 +35,9 @@ impl Balances {
 
     pub(crate) fn get(&self, account: &str) -> rusqlite::Result<Option<Balance>> {
         let select = "SELECT balance, bookings, note FROM balances WHERE account = ?1";
-        let read = |row: &rusqlite::Row<'_>| Ok(Balance { balance: row.get(0)?, bookings: row.get(1)?, note: row.get(2)? });
+        let read = |row: &rusqlite::Row<'_>| {
+            Ok(Balance { balance: row.get(0)?, bookings: row.get(1)?, note: row.get(2)? })
+        };
         self.0.query_row(select, [account], read).optional()
     }
 }

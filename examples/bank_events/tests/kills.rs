@@ -29,7 +29,8 @@ fn send(port: u16, request: &str, header: &str, body: &str) -> Option<(u16, BufR
     let headers = format!("{header}\r\nContent-Type: application/json\r\nContent-Length: {}", body.len());
     stream.write_all(format!("{request} HTTP/1.0\r\n{headers}\r\n\r\n{body}").as_bytes()).ok()?;
     let mut response = BufReader::new(stream);
-    let head: Vec<_> = (&mut response).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+    let head: Vec<_> =
+        (&mut response).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
     Some((head.first()?.split(' ').nth(1)?.parse().ok()?, response))
 }
 
@@ -37,7 +38,8 @@ fn send(port: u16, request: &str, header: &str, body: &str) -> Option<(u16, BufR
 fn ask(ports: &[u16], request: &str, header: &str, body: &str) -> (u16, Value) {
     let mut random = Random::unseeded();
     wait(request, || {
-        let ((status, mut response), mut text) = (send(random.pick(ports), request, header, body)?, String::new());
+        let ((status, mut response), mut text) =
+            (send(random.pick(ports), request, header, body)?, String::new());
         response.read_to_string(&mut text).ok()?;
         let value = if status == 200 { serde_json::from_str(&text).ok()? } else { text.into() };
         (status != 503).then_some((status, value))
@@ -61,7 +63,8 @@ impl Books {
             let (note, change) = (format!("{key}{TEXT}"), random.pick(&[7_i64, 3, -5, -9]));
             let verb = if change > 0 { "deposit" } else { "withdraw" };
             let body = json!({ verb: { "amount": change.abs(), "note": note } }).to_string();
-            let post = || ask(ports, &format!("POST /accounts/{path}"), &format!("Idempotency-Key: {key}"), &body);
+            let post =
+                || ask(ports, &format!("POST /accounts/{path}"), &format!("Idempotency-Key: {key}"), &body);
             let (status, done) = post();
             if status == 200 {
                 assert_eq!(post(), (200, done.clone()), "a repeat has the first result");
@@ -79,7 +82,8 @@ impl Books {
     /// A consumer that resumes after the last event, and dies after at most `events`.
     fn follow(&self, port: u16, events: u64) -> Option<()> {
         let last = self.feed.lock().unwrap().last().map_or(0, |(id, _)| *id);
-        let (_, response) = send(port, "GET /feed", &format!("Last-Event-ID: {last}"), "").filter(|it| it.0 == 200)?;
+        let (_, response) =
+            send(port, "GET /feed", &format!("Last-Event-ID: {last}"), "").filter(|it| it.0 == 200)?;
         response.get_ref().set_read_timeout(Some(Duration::from_secs(1))).ok()?;
         let mut lines = response.lines().map_while(Result::ok);
         for _ in 0..events {
@@ -123,16 +127,22 @@ impl Books {
         let (feed, mut sums) = (self.feed.lock().unwrap(), BTreeMap::<_, (i64, u64, Value)>::new());
         assert!(feed.is_sorted_by(|one, next| one.0 < next.0));
         for (_, event) in feed.iter() {
-            let (account, change) = expected.remove(event["note"].as_str().unwrap()).expect("one booking for a command");
+            let (account, change) =
+                expected.remove(event["note"].as_str().unwrap()).expect("one booking for a command");
             let sum = sums.entry(account).or_default();
             *sum = (sum.0 + change, sum.1 + 1, event["note"].clone());
-            assert_eq!(*event, json!({ "account": account, "change": change, "version": sum.1, "note": sum.2 }));
+            assert_eq!(
+                *event,
+                json!({ "account": account, "change": change, "version": sum.1, "note": sum.2 })
+            );
             assert!(sum.0 >= 0, "overdrawn by {event}");
         }
-        for (port, (account, path)) in ports.iter().flat_map(|port| ACCOUNTS.map(|account| (*port, account))) {
+        for (port, (account, path)) in ports.iter().flat_map(|port| ACCOUNTS.map(|account| (*port, account)))
+        {
             let request = format!("GET /accounts/{path}?after={}", feed.last().unwrap().0);
             let (status, view) = ask(&[port], &request, "Accept: */*", "");
-            let sum = sums.get(account).map(|sum| json!({ "balance": sum.0, "bookings": sum.1, "note": sum.2 }));
+            let sum =
+                sums.get(account).map(|sum| json!({ "balance": sum.0, "bookings": sum.1, "note": sum.2 }));
             assert_eq!((status == 200).then_some(view), sum);
         }
         println!("audited {} bookings", feed.len());
@@ -152,7 +162,8 @@ impl Drop for Closing<'_> {
 fn every_balance_is_right_after_random_kills() {
     let directory = tempfile::tempdir().unwrap();
     std::fs::set_permissions(&directory, std::fs::Permissions::from_mode(0o755)).unwrap();
-    let database = Installation::for_test().map(|it| Server::create(&it, &directory.path().join("db")).unwrap());
+    let database =
+        Installation::for_test().map(|it| Server::create(&it, &directory.path().join("db")).unwrap());
     database.iter().for_each(|database| database.connect().unwrap().batch_execute(SCHEMA).unwrap());
     let first = free_ports(6);
     let ports = [first + 3, first + 4, first + 5];
@@ -204,7 +215,8 @@ fn every_balance_is_right_after_random_kills() {
 #[test]
 fn one_node_refuses_wrong_requests_and_survives_a_restart() {
     let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(1));
-    let (processes, dir) = (Processes::new(PROGRAM, directory.path()), format!("--dir={}/data", directory.path().display()));
+    let (processes, dir) =
+        (Processes::new(PROGRAM, directory.path()), format!("--dir={}/data", directory.path().display()));
     let start = || processes.start("bank", ["serve", &dir, &format!("--http=127.0.0.1:{port}")]).unwrap();
     let deposit = r#"{"deposit":{"amount":50}}"#;
     let large = json!({ "deposit": { "amount": 1, "note": "x".repeat(1_500_000) } }).to_string();
