@@ -26,6 +26,7 @@
 //! | file | concern |
 //! |---|---|
 //! | `log.rs` | the state machine: its commands, queries and snapshots |
+//! | `broker.rs` | topics and queues |
 //! | `store.rs` | appends, the index of streams, the jump after a restore |
 //! | `store/event.rs`, `store/error.rs` | events, appends, limits and errors |
 //! | `store/ids.rs` | deduplication by event id |
@@ -35,6 +36,7 @@
 //! | [`outbox`], [`inbox`] | messages from and to your own database |
 
 pub mod aggregate;
+pub mod broker;
 pub mod inbox;
 mod log;
 pub mod outbox;

@@ -1,6 +1,7 @@
 //! The checks of the event store, of projections and of queues.
 
 pub mod aggregate;
+pub mod broker;
 pub mod cqrs_fuzz;
 mod history;
 pub mod outbox;

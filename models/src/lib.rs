@@ -13,6 +13,7 @@
 //! | [`breaker`], [`policy`] | the circuit breaker; its composition with bulkhead, rate limit and retries |
 //! | [`crdt`] | replicated data types (CRDTs) |
 //! | [`routing`] | load balancing, health and failover, cache flights |
+//! | [`locks`] | locks, semaphores, elections and the service registry |
 //! | [`rpc`] | request-response |
 //! | [`three_phase`] | three-phase commit: a counterexample, which must violate its property |
 //! | [`targets`] | the fuzz targets of all of them |
@@ -58,6 +59,10 @@ pub mod three_phase;
 
 use quorate_check::cli::Registry;
 
+#[cfg(feature = "locks")]
+pub use coordination::locks;
+#[cfg(feature = "events")]
+pub use events::broker;
 #[cfg(feature = "events")]
 pub use events::store as event_store;
 #[cfg(feature = "events")]
@@ -107,6 +112,10 @@ pub fn registry() -> Registry {
         flights::protocol().cross_checked("hand-over"),
         #[cfg(feature = "event-store")]
         event_store::protocol().cross_checked("writers"),
+        #[cfg(feature = "locks")]
+        locks::protocol().cross_checked("cancel"),
+        #[cfg(feature = "broker")]
+        broker::protocol().cross_checked("producer"),
         #[cfg(feature = "aggregate")]
         aggregate::protocol().cross_checked("snapshots"),
         #[cfg(feature = "projection")]

@@ -6,8 +6,13 @@
 )]
 
 mod aggregates;
+mod broker;
 mod cluster;
+mod cluster;
+mod fixture;
 mod fixture;
 mod outbox;
 mod projections;
+mod queues;
 mod single;
+mod store;
