@@ -34,6 +34,25 @@ jobs:
       - run: rustup toolchain install stable --profile minimal && rustup default stable
       - run: ${{ matrix.command }}
 
+  # The server with etcd's API: other people's clients, and a long comparison with etcd.
+  keyspace:
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install stable --profile minimal && rustup default stable
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: ${{ runner.temp }}/bin/micromamba
+          init-shell: none
+      - run: sudo apt-get update && sudo apt-get install --yes debian-archive-keyring postgresql python3-venv
+      - run: PATH=$RUNNER_TEMP/bin:$PATH examples/keyspace/clients
+      - run: >-
+          QUORATE_SEED=$GITHUB_RUN_ID QUORATE_ETCD=$PWD/target/clients/etcd/bin/etcd
+          cargo test --locked --manifest-path examples/keyspace/Cargo.toml --target-dir target/packages -- --ignored --nocapture
+
   # A sample of generated mutants, in shares.
   core-mutants:
     strategy:
