@@ -1,0 +1,125 @@
+//! The services Lock and Election. Their keys are `NAME/LEASE`, so clients that run etcd's recipe themselves share the queue.
+
+use std::time::Duration;
+
+use etcd_protocol as etcd;
+use quorate::coordination::RecipeError;
+use quorate::coordination::keyspace::{
+    Compare, Delete, Get, KeyValue, Put, Revision, SortBy, SortOrder, Txn, TxnOp, TxnOutcome,
+};
+use tonic::Status;
+
+use crate::api::{Api, Outbox};
+use crate::errors::{failed, refused, unavailable};
+use crate::kv::key_value;
+use crate::lease::lease_id;
+
+/// A request without a lease receives one with this TTL, which nothing renews.
+const DEFAULT_TTL: Duration = Duration::from_secs(60);
+const SESSION_EXPIRED: &str = "mutex: session is expired";
+
+impl Api {
+    pub(crate) async fn lock(&self, request: etcd::LockRequest) -> Result<etcd::LockResponse, Status> {
+        let (revision, entry) = self.acquire(request.name, request.lease, Vec::new()).await?;
+        Ok(etcd::LockResponse { header: self.header(revision), key: entry.key().to_vec() })
+    }
+
+    pub(crate) async fn unlock(&self, request: etcd::UnlockRequest) -> Result<etcd::Done, Status> {
+        let request = etcd::DeleteRequest { key: request.key, ..Default::default() };
+        Ok(etcd::Done { header: self.delete(request).await.map_err(plain)?.header })
+    }
+
+    pub(crate) async fn campaign(
+        &self,
+        request: etcd::CampaignRequest,
+    ) -> Result<etcd::CampaignResponse, Status> {
+        let (revision, entry) = self.acquire(request.name.clone(), request.lease, request.value).await?;
+        let etcd::KeyValue { key, create_revision: rev, lease, .. } = key_value(&entry);
+        let leader = Some(etcd::LeaderKey { name: request.name, key, rev, lease });
+        Ok(etcd::CampaignResponse { header: self.header(revision), leader })
+    }
+
+    pub(crate) async fn proclaim(&self, request: etcd::ProclaimRequest) -> Result<etcd::Done, Status> {
+        let leader = leader_key(request.leader)?;
+        let mut put = Put::new(leader.key.clone(), request.value);
+        (put.lease, put.ignore_lease) = (lease_id(leader.lease), leader.lease == 0);
+        let outcome = self.as_leader(leader, put.into()).await?;
+        if outcome.succeeded {
+            Ok(self.done(outcome.revision))
+        } else {
+            Err(Status::unknown("election: not leader"))
+        }
+    }
+
+    pub(crate) async fn resign(&self, request: etcd::ResignRequest) -> Result<etcd::Done, Status> {
+        let leader = leader_key(request.leader)?;
+        let delete = Delete::new(leader.key.clone());
+        Ok(self.done(self.as_leader(leader, delete.into()).await?.revision))
+    }
+
+    pub(crate) async fn leader(&self, request: etcd::LeaderRequest) -> Result<etcd::LeaderResponse, Status> {
+        let oldest = Get::prefix([&request.name[..], b"/"].concat())
+            .sort(SortBy::Create, SortOrder::Ascending)
+            .limit(1);
+        let found = self.view(false).await?.range(&oldest).map_err(refused)?;
+        let entry = found.entries.first().ok_or_else(|| Status::unknown("election: no leader"))?;
+        Ok(etcd::LeaderResponse { header: self.header(found.revision), kv: Some(key_value(entry)) })
+    }
+
+    pub(crate) async fn observe(&self, request: etcd::ObserveRequest, outbox: &Outbox) -> Result<(), Status> {
+        let mut leaders = self.node.observe(request.name);
+        loop {
+            if let Some(entry) = leaders.next().await.map_err(recipe_failed)? {
+                let header = self.header(entry.mod_revision());
+                outbox.send(etcd::LeaderResponse { header, kv: Some(key_value(&entry)) }).await?;
+            }
+        }
+    }
+
+    /// Returns the caller's key, and a revision at which it was the oldest. Clients use that revision as a fencing token.
+    async fn acquire(
+        &self,
+        name: Vec<u8>,
+        lease: i64,
+        value: Vec<u8>,
+    ) -> Result<(Revision, KeyValue), Status> {
+        let lease = match lease_id(lease) {
+            Some(lease) => lease,
+            None => self.node.grant(DEFAULT_TTL).await.map_err(failed)?,
+        };
+        let entry = self.node.enqueue(name, lease, value).await.map_err(recipe_failed)?;
+        let view = self.view(true).await?;
+        let is_held =
+            view.get(entry.key()).is_some_and(|now| now.create_revision() == entry.create_revision());
+        if is_held { Ok((view.revision(), entry)) } else { Err(Status::unknown(SESSION_EXPIRED)) }
+    }
+
+    async fn as_leader(&self, leader: etcd::LeaderKey, operation: TxnOp) -> Result<TxnOutcome, Status> {
+        let is_leader = Compare::created_at(leader.key, Revision(leader.rev.cast_unsigned()));
+        self.node.txn(Txn::new().when(is_leader).then(operation)).await.map_err(|error| plain(failed(error)))
+    }
+}
+
+fn leader_key(leader: Option<etcd::LeaderKey>) -> Result<etcd::LeaderKey, Status> {
+    let leader = leader.ok_or_else(|| Status::unknown(r#""leader" field must be provided"#))?;
+    if leader.rev <= 0 || !leader.key.starts_with(&leader.name) {
+        return Err(Status::invalid_argument(
+            "the leader's name, key or rev is wrong: pass what Campaign has returned",
+        ));
+    }
+    Ok(leader)
+}
+
+fn recipe_failed(error: RecipeError) -> Status {
+    match error {
+        RecipeError::Refused(refusal) => plain(refused(refusal)),
+        RecipeError::Unavailable(error) => unavailable(error),
+        RecipeError::KeyLost | RecipeError::LeaseLost => Status::unknown(SESSION_EXPIRED),
+        other => Status::unknown(other.to_string()),
+    }
+}
+
+/// In these two services, etcd reports a refusal with the code `Unknown`.
+fn plain(status: Status) -> Status {
+    if status.code() == tonic::Code::Unavailable { status } else { Status::unknown(status.message()) }
+}

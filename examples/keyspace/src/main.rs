@@ -1,0 +1,49 @@
+//! A replicated keyspace that serves etcd's v3 API, by gRPC and by the JSON gateway.
+//!
+//! `listener` accepts connections, `grpc` and `gateway` decode requests, and `api` dispatches them. `kv`, `lease`, `watch`,
+//! `locks` and `members` translate between etcd's messages and [`quorate::coordination::keyspace`], which makes all decisions.
+
+mod api;
+mod cluster;
+mod errors;
+mod gateway;
+mod grpc;
+mod kv;
+mod lease;
+mod listener;
+mod locks;
+mod members;
+mod node;
+mod watch;
+
+use clap::Parser;
+use quorate::coordination::keyspace::Keyspace;
+use quorate_operator::{Command, Error};
+
+/// A replicated keyspace that serves etcd's v3 API.
+#[derive(Parser)]
+#[command(name = "keyspace")]
+enum Cli {
+    Cluster(cluster::Cluster),
+    Run(node::Node),
+    #[command(flatten)]
+    Operate(Command<node::Options>),
+}
+
+fn main() -> Result<(), Error> {
+    match Cli::parse() {
+        Cli::Cluster(cluster) => cluster.run(),
+        Cli::Run(node) => node.run(),
+        Cli::Operate(command) => command.run::<Keyspace>(),
+    }
+}
+
+/// Prints a line for the operator. Unlike `eprintln`, it does not panic if the reader is gone.
+fn log(line: std::fmt::Arguments<'_>) {
+    let _ = std::io::Write::write_all(&mut std::io::stderr(), format!("{line}\n").as_bytes());
+}
+
+/// For `map_err`: names the action that failed.
+fn cannot(action: impl std::fmt::Display) -> impl Fn(std::io::Error) -> Error {
+    move |error| Error::Io(action.to_string(), error)
+}

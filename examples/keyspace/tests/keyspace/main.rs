@@ -1,0 +1,8 @@
+//! Tests of the program through its ports. Those that need etcd or etcdctl are skipped without them, unless `CI` is `true`.
+
+mod differential;
+mod etcdctl;
+mod fixture;
+mod protocol;
+mod requests;
+mod streams;
