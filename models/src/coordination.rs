@@ -2,3 +2,4 @@
 
 #[cfg(feature = "locks")]
 pub mod locks;
+pub mod keyspace;

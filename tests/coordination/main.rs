@@ -8,5 +8,6 @@
 mod contender;
 mod fixture;
 mod locks;
+mod keyspace;
 mod node;
 mod registry;
