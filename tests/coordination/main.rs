@@ -7,7 +7,9 @@
 
 mod contender;
 mod fixture;
-mod locks;
 mod keyspace;
+mod ids;
+mod jobs;
+mod locks;
 mod node;
 mod registry;
