@@ -1,6 +1,6 @@
 //! Distributed protocols as pure state machines: Raft consensus, atomic commit (two-phase commit, Paxos Commit, TCC),
-//! sagas, replicated data types (CRDTs), admission control and routing. The code that you embed is the code that is
-//! model-checked.
+//! sagas, replicated data types (CRDTs), locks, event sourcing, admission control and routing. The code that you embed
+//! is the code that is model-checked.
 //!
 //! A [state machine](machine::Machine) takes one input (a message, a timer, a request) and returns its next state and
 //! an ordered list of effects (records to persist, messages to send, timers to set). It does no I/O and reads no
@@ -14,6 +14,8 @@
 //! |---|---|
 //! | consensus: leader election and log replication | [`raft`] |
 //! | a replicated service: your state machine, with linearizable reads and exactly-once retries | [`replicated`] |
+//! | a keyspace with leases and watches; distributed locks, leader election, Snowflake ids, service discovery, jobs | `coordination`, `driver::coordination` (feature `coordination`) |
+//! | event sourcing, CQRS, outbox, publish-subscribe, queues | `events`, `driver::events` (feature `events`) |
 //! | distributed transactions: two-phase commit (2PC) | [`commit`], `driver::transactions` |
 //! | non-blocking atomic commit: Paxos Commit | [`commit::paxos`] |
 //! | reservations that are all confirmed or all cancelled: try-confirm-cancel (TCC) | [`commit::tcc`] |
