@@ -122,7 +122,7 @@ impl<S: StateMachine> Replica<S> {
                 self.applier.save_chunk(cx);
             }
             Message::CoveringSnapshot { pages, message } => {
-                self.on_covering_snapshot(from, pages, message, cx)
+                self.on_covering_snapshot(from, pages, message, cx);
             }
             Message::FetchPages(start) => self.on_fetch_pages(from, start, cx),
             Message::Pages { start, pages, is_cut } => self.on_pages(from, start, pages, is_cut, cx),
