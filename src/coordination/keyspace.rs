@@ -140,7 +140,7 @@ impl Keyspace {
 
     /// The ids of all leases, in ascending order.
     pub fn leases(&self) -> impl Iterator<Item = LeaseId> {
-        self.leases.by_id.iter(0..self.leases.by_id.len()).map(|lease| lease.id)
+        self.leases.by_id.all().map(|lease| lease.id)
     }
 
     /// The revision, the sizes and the limits.
@@ -311,10 +311,18 @@ impl StateMachine for Keyspace {
     }
 }
 
-/// Two keyspaces are equal if their snapshots are.
+/// Equality and the hash ignore the shape of the trees, and compacted events that are not freed yet.
+impl Keyspace {
+    const fn identity(&self) -> (KeyspaceStatus, Duration, u64, &History) {
+        (self.status(), self.leases.now, self.leases.issued, &self.store.history)
+    }
+}
+
 impl PartialEq for Keyspace {
     fn eq(&self, other: &Self) -> bool {
-        self.snapshot().eq(other.snapshot())
+        self.identity() == other.identity()
+            && self.store.live.all().eq(other.store.live.all())
+            && self.leases.by_id.all().eq(other.leases.by_id.all())
     }
 }
 
@@ -322,6 +330,8 @@ impl Eq for Keyspace {}
 
 impl Hash for Keyspace {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        self.snapshot().map(|part| part.hash(state)).count().hash(state);
+        self.identity().hash(state);
+        self.store.live.all().for_each(|entry| entry.hash(state));
+        self.leases.by_id.all().for_each(|lease| lease.hash(state));
     }
 }

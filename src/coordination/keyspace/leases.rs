@@ -77,7 +77,7 @@ impl Leases {
     /// Gives each lease its whole time to live once more, and for the last time.
     pub(super) fn mark_restored(&mut self) {
         let leases = self.by_id.clone();
-        for lease in leases.iter(0..leases.len()) {
+        for lease in leases.all() {
             self.set(Lease { deadline: None, is_restored: true, ..*lease });
         }
     }

@@ -40,6 +40,10 @@ impl<T: Clone> Sequence<T> {
         self.rest_of_leaf(rank).first()
     }
 
+    pub(super) fn all(&self) -> Iter<'_, T> {
+        self.iter(0..self.len)
+    }
+
     pub(super) fn iter(&self, ranks: Range<usize>) -> Iter<'_, T> {
         Iter { sequence: self, ranks, leaf: [].iter() }
     }
@@ -225,6 +229,6 @@ impl<T> Default for Sequence<T> {
 
 impl<T: Clone + fmt::Debug> fmt::Debug for Sequence<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.iter(0..self.len)).finish()
+        f.debug_list().entries(self.all()).finish()
     }
 }
