@@ -226,9 +226,9 @@ impl Model for Runners {
             Action::Start => {
                 (runner.starts, runner.is_busy) = (runner.starts - 1, true);
                 if self.polls_first {
-                    self.read(Call::Poll, cx)
+                    self.read(Call::Poll, cx);
                 } else {
-                    cx.write(Call::Lock, Put::new(LOCK, "").into())
+                    cx.write(Call::Lock, Put::new(LOCK, "").into());
                 }
             }
             Action::Work => {
@@ -237,7 +237,7 @@ impl Model for Runners {
                 cx.write(Call::Finish(token), run.finish(claimed, Compare::modified_at(LOCK, token)).into());
             }
             Action::StepBack => {
-                (self.steps_back, runner.behind) = (self.steps_back - 1, runner.behind + self.interval * 2)
+                (self.steps_back, runner.behind) = (self.steps_back - 1, runner.behind + self.interval * 2);
             }
             Action::Declare => {
                 self.declarations -= 1;
@@ -320,17 +320,18 @@ impl Model for Runners {
             polls_first: true,
             steps_back: to_u32(rng.below(2)),
             declarations: to_u32(rng.below(8)),
-            removals: rng.per_mille(100).into(),
+            removals: rng.per_mille(300).into(),
             ..Self::new(&vec![u32::MAX; clients])
         };
         (model, Scope::new(clients).drift(1).crashes(1).duplicates(1))
     }
 
-    /// Nothing is overdue by the slowest clock.
+    /// Nothing is overdue by the slowest clock, and every run has ended.
     fn is_settled(view: &View<'_, Self>) -> bool {
         let slowest =
             (0..view.model.runners.len()).map(|client| view.model.wall(client, view.clock(client))).min();
         next_due(view.state).is_none_or(|due| Some(due) > slowest)
+            && view.model.runners.iter().all(|runner| !runner.is_busy)
     }
 }
 

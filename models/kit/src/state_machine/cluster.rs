@@ -135,7 +135,7 @@ impl Clients {
                 }
             }
             Input::Message { message: Message::Call(call, stage), .. } => {
-                self.reply(call, &stage, now, &mut effects)
+                self.reply(call, &stage, now, &mut effects);
             }
             Input::Request(Move::Act(client, action)) => {
                 if let Some(action) = self.actions(client, now).iter().find(|offered| **offered == action) {
@@ -147,7 +147,7 @@ impl Clients {
                 self.turn(client, Stimulus::Crash, now, &mut effects);
             }
             Input::Request(Move::Skew(client, ahead)) => {
-                self.skews[client] = (ahead, self.clock(client, now))
+                self.skews[client] = (ahead, self.clock(client, now));
             }
             _ => {}
         }

@@ -76,6 +76,7 @@ pub trait Model: Value {
     }
 
     /// Liveness, in simulations: this must become true after the faults end. Clients continue to act meanwhile.
+    #[must_use]
     fn is_settled(view: &View<'_, Self>) -> bool {
         let _ = view;
         true
