@@ -194,7 +194,9 @@ fn check_registry(
     }
     match (table, upstreams.values().find_map(|upstream| upstream.service.as_ref())) {
         (Some(table), _) => registry::setup(table).map(drop),
-        (None, Some(service)) => Err(Invalid::at(service, "there is no [registry]: add it, or list `servers`")),
+        (None, Some(service)) => {
+            Err(Invalid::at(service, "there is no [registry]: add it, or list `servers`"))
+        }
         (None, None) => Ok(()),
     }
 }

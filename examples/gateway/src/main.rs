@@ -54,7 +54,8 @@ fn command(args: &[&str]) -> Result<(), Box<dyn Error>> {
         }
         ["init", file] => {
             let gateway = gateway::Gateway::load(file.as_ref(), None)?;
-            let (table, setup) = gateway.registry_node().ok_or("the file has no [registry], and needs no store")?;
+            let (table, setup) =
+                gateway.registry_node().ok_or("the file has no [registry], and needs no store")?;
             registry::init(table, setup)?;
             println!("created node {} in {}", table.id, table.dir.display());
         }

@@ -28,7 +28,10 @@ pub(crate) fn setup(table: &Spanned<Registry>) -> Result<Setup, Invalid> {
     let Registry { cluster, id, nodes, .. } = table.get_ref();
     let mut endpoints = BTreeMap::new();
     for (node, address) in nodes {
-        let number = node.get_ref().parse().map_err(|_| Invalid::at(node, format!("\"{node}\" must be a node's number")))?;
+        let number = node
+            .get_ref()
+            .parse()
+            .map_err(|_| Invalid::at(node, format!("\"{node}\" must be a node's number")))?;
         let endpoint: Endpoint = address.get_ref().parse().map_err(|error| Invalid::at(address, error))?;
         if endpoints.insert(NodeId(number), endpoint).is_some() {
             return Err(Invalid::at(node, format!("`nodes` names node {number} twice: remove one")));
@@ -66,7 +69,12 @@ pub(crate) fn start(table: &Registry, setup: Setup) -> Result<KeyspaceNode, Stri
 }
 
 /// Passes each roster to the balancer. While the registry is unavailable, the last servers remain.
-pub(crate) async fn follow(mut service: Observer<Roster>, upstream: String, servers: SharedBalancer<Pool>, found: Found) {
+pub(crate) async fn follow(
+    mut service: Observer<Roster>,
+    upstream: String,
+    servers: SharedBalancer<Pool>,
+    found: Found,
+) {
     let report = |problem: &dyn std::fmt::Display| eprintln!("upstream {upstream}: {problem}");
     loop {
         let roster = match service.next().await {
@@ -79,11 +87,14 @@ pub(crate) async fn follow(mut service: Observer<Roster>, upstream: String, serv
             }
         };
         roster.unreadable.iter().for_each(|error| report(error));
-        let mut former: BTreeMap<_, _> = lock(&found).iter().map(|(it, pool)| (it.name.clone(), pool.clone())).collect();
+        let mut former: BTreeMap<_, _> =
+            lock(&found).iter().map(|(it, pool)| (it.name.clone(), pool.clone())).collect();
         let mut endpoints = Vec::new();
         for instance in roster.healthy() {
             // A server that remains retains its idle connections.
-            let Some(pool) = former.remove(instance.address.as_str()).or_else(|| Pool::parse(&instance.address)) else {
+            let Some(pool) =
+                former.remove(instance.address.as_str()).or_else(|| Pool::parse(&instance.address))
+            else {
                 report(&format!("the instance {:?} is skipped: it must be HOST:PORT", instance.address));
                 continue;
             };

@@ -46,7 +46,12 @@ pub(crate) fn run(path: &Path) -> Result<(), Box<dyn Error>> {
         gateway.upstreams.values().for_each(|upstream| upstream.start(node.as_ref()));
         let current = Arc::new(Mutex::new(gateway));
         let mut terminate = signal(SignalKind::terminate())?;
-        tokio::spawn(reload(signal(SignalKind::hangup())?, path.to_owned(), Arc::clone(&current), node.clone()));
+        tokio::spawn(reload(
+            signal(SignalKind::hangup())?,
+            path.to_owned(),
+            Arc::clone(&current),
+            node.clone(),
+        ));
         if let Some(address) = config.metrics {
             let (listener, current) = (bind("metrics", address).await?, Arc::clone(&current));
             let scrape = |gateway: Arc<Gateway>, request, _| async move { scrape(&gateway, &request) };

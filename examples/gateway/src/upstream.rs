@@ -81,7 +81,10 @@ impl Upstream {
         }
         match &config.service {
             None if servers.is_empty() => {
-                return Err(Invalid::at(name, format!("the upstream {name} has no `servers`: add one, or a `service`")));
+                return Err(Invalid::at(
+                    name,
+                    format!("the upstream {name} has no `servers`: add one, or a `service`"),
+                ));
             }
             Some(service) if !servers.is_empty() || service.get_ref().is_empty() => {
                 return Err(Invalid::at(service, "must name a service, and excludes `servers`"));
@@ -135,7 +138,9 @@ impl Upstream {
 
     /// Begins with the servers that `old` has found for the same service, so that a reload needs no answer from the registry.
     pub(crate) fn succeeding(self, old: Option<&Self>) -> Self {
-        if let Some(old) = old.filter(|old| old.config.service.is_some() && old.config.service == self.config.service) {
+        if let Some(old) =
+            old.filter(|old| old.config.service.is_some() && old.config.service == self.config.service)
+        {
             let found = lock(&old.found).clone();
             lock(&self.found).clone_from(&found);
             // The next roster reports the same error.
@@ -147,7 +152,12 @@ impl Upstream {
     /// Starts discovery and active health checks, unless they run already. They stop when the upstream is dropped.
     pub(crate) fn start(&self, registry: Option<&KeyspaceNode>) {
         if let Some((node, service)) = registry.zip(self.config.service.as_ref()) {
-            let follow = registry::follow(node.discover(service.get_ref()), self.name.clone(), self.servers.clone(), Arc::clone(&self.found));
+            let follow = registry::follow(
+                node.discover(service.get_ref()),
+                self.name.clone(),
+                self.servers.clone(),
+                Arc::clone(&self.found),
+            );
             self.discovery.get_or_init(|| tokio::spawn(follow).abort_handle());
         }
         self.start_checks();

@@ -27,7 +27,10 @@ fn start(directory: &std::path::Path) -> (KeyspaceNode, Gateway, String) {
     });
     let address = quorate::driver::service::Location::try_from(other.as_str()).unwrap().to_bytes();
     node.service().leadership().wait().unwrap();
-    node.service().change_members([MemberChange::Add { node: NodeId(2), store: StoreId(store), address }]).wait().unwrap();
+    node.service()
+        .change_members([MemberChange::Add { node: NodeId(2), store: StoreId(store), address }])
+        .wait()
+        .unwrap();
     (node, gateway, registry)
 }
 
@@ -59,7 +62,9 @@ fn requests_follow_the_registered_instances() {
     node.close().unwrap();
     let moved = registry.replace("cluster = 1", "cluster = 2");
     assert!(gateway.reload(&[&moved, UPSTREAM, &route("/", "")]).contains("[registry] has changed"));
-    assert!(gateway.reload(&[&registry, UPSTREAM, "retries = 1", &route("/", "")]).contains("reload applied"));
+    assert!(
+        gateway.reload(&[&registry, UPSTREAM, "retries = 1", &route("/", "")]).contains("reload applied")
+    );
     assert_eq!(gateway.get("/", "").body, "a");
     gateway.processes.stop("gateway").unwrap();
 }
