@@ -11,7 +11,7 @@ use quorate::time::Time;
 use quorate_check::simulate::{Rng, to_u32};
 use quorate_check::state_machine::{Client, Entry, Model, Property, Reply, Scope, View};
 
-use super::history::{self, History, SUBSCRIBED, Seen};
+use super::history::{self, CAUGHT_UP, CONFLICTED, FORGOTTEN, History, REPEATED, SUBSCRIBED, Seen};
 
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Clients {
@@ -226,7 +226,8 @@ impl Model for Clients {
             let plans: Vec<_> = (0..3).map(plan).collect();
             clients = clients.writer(plans);
         }
-        let scope = Scope::new(5).failures(1).crashes(1).lag(2);
+        let scope =
+            Scope::new(5).failures(1).crashes(1).lag(2).goals(&[CONFLICTED, REPEATED, FORGOTTEN, CAUGHT_UP]);
         (clients.subscriber(None).subscriber(Some("a")), scope)
     }
 
