@@ -108,7 +108,7 @@ pub fn registry() -> Registry {
         #[cfg(feature = "event-store")]
         event_store::protocol().cross_checked("writers"),
         #[cfg(feature = "broker")]
-        broker::protocol().cross_checked("producer"),
+        broker::protocol().cross_checked("expiry"),
     ]);
     Registry { test_path: "quorate_models::{}::protocol()", ..Registry::new("cargo verify", protocols) }
 }

@@ -10,9 +10,8 @@ mod backlogs;
 mod clients;
 pub mod fuzz;
 
-use std::time::Duration;
-
-use quorate::events::broker::{BrokerCommand, Verdict};
+use quorate::events::broker::{BrokerCommand, MessageId, Verdict};
+use quorate::raft::Index;
 use quorate_check::check::{Level, Protocol};
 use quorate_check::state_machine::Scope;
 
@@ -23,13 +22,15 @@ use clients::{Clients, Order, config, declare};
 #[must_use]
 pub fn protocol() -> Protocol {
     Protocol::new("broker", "Hohpe and Woolf 2003, Enterprise Integration Patterns")
-        .model_world("attempts", "two messages use up two attempts, and a consumer crashes", attempts)
-        .model_world("receipts", "a delivery times out, and goes to a second consumer", receipts)
+        .model_world("attempts", "two messages use up two attempts", attempts)
+        .model_world("receipts", "a delivery times out, and its receipt meets the next delivery", receipts)
         .model_world("keys", "a dead letter is redriven while its key has moved on", keys)
         .model_world("producer", "a producer repeats or gives up batches while the broker is full", producer)
-        .model_world("expiry", "a producer is replaced while its batch is on its way", expiry)
+        .model_world("expiry", "a named producer is replaced during a publish", |it| expiry(true, it))
+        .model_world("eviction", "an unnamed producer is forgotten during a publish", |it| expiry(false, it))
         .model_world("fan-out", "groups with wildcards come and go, under retention", fan_out)
-        .model_world("restore", "a backup replaces deliveries and producers", restore)
+        .model_world("restore", "a backup replaces a delivery", restore)
+        .model_world("lost-batch", "a backup lacks a batch of an open producer", lost_batch)
         .model_simulated::<Clients>()
 }
 
@@ -38,48 +39,52 @@ fn more(level: Level) -> u32 {
 }
 
 fn attempts(level: Level) -> (Clients, Scope) {
-    let mut config = config("a", 2);
-    (config.backoff, config.max_backoff) = (Duration::from_millis(1), Duration::from_millis(1));
-    let clients =
-        Clients::default().group("g", config).backlog([None, None]).consumer("g", 2, [Verdict::Retry]);
-    (clients, Scope::new(1).ticks(2 + more(level)).crashes(1).failures(more(level)).goals(&[DEAD, DRAINED]))
+    let clients = Clients::default().group("g", config("a", 2)).backlog([None, None]);
+    let clients = clients.consumer("g", 2, [Verdict::Retry; 2]).fetches(3);
+    (clients, Scope::new(1).ticks(more(level)).crashes(more(level)).goals(&[DEAD, DRAINED]))
 }
 
 fn receipts(level: Level) -> (Clients, Scope) {
     let clients = Clients::default().group("g", config("a", 2)).backlog([None]);
-    let clients = clients.consumer("g", 1, [Verdict::Release]).consumer("g", 1, [Verdict::Extend]);
-    (clients, Scope::new(2).ticks(1 + more(level)).duplicates(1).goals(&[STALE, DRAINED]))
+    let clients = clients.consumer("g", 2, [Verdict::Extend]).fetches(2);
+    (clients, Scope::new(1).ticks(1).duplicates(more(level)).goals(&[STALE, DRAINED]))
 }
 
 fn keys(level: Level) -> (Clients, Scope) {
-    let clients = Clients::default().group("g", config("a", 2)).backlog([Some("k"), Some("k"), Some("l")]);
-    let clients = clients.consumer("g", 2, [Verdict::Reject]).operator([Order::Redrive("g")]);
-    (clients, Scope::new(2).ticks(more(level)).goals(&[DEAD, DRAINED]))
+    let clients = Clients::default().group("g", config("a", 2)).backlog([Some("k"), Some("k")]);
+    let ids = vec![MessageId { index: Index(4), offset: 0 }];
+    let redrive = Order::Send(BrokerCommand::Redrive { group: "g".into(), ids });
+    let clients = clients.consumer("g", 2, [Verdict::Reject]).fetches(2).operator([redrive]);
+    (clients, Scope::new(2).failures(more(level)).goals(&[DEAD, DRAINED]))
 }
 
 fn producer(level: Level) -> (Clients, Scope) {
     let clients = Clients::default().limits(|it| it.max_bytes = 500).group("g", config("a", 1));
-    let clients = clients.producer(false, [&["a", "a"], &["a"]]).consumer("g", 1, []);
+    let delete = Order::Send(BrokerCommand::DeleteGroup { group: "g".into() });
+    let clients = clients.producer(false, [&["a", "a"], &["a"]]).operator([delete]);
     (clients, Scope::new(2).failures(1 + more(level)).goals(&[REPEATED, REFUSED]))
 }
 
-fn expiry(level: Level) -> (Clients, Scope) {
-    let clients = Clients::default().limits(|it| it.max_producers = 2);
-    let clients = clients.producer(true, [&["a"], &["a"]]).producer(false, [&["a"]]);
-    let open = Order::Send(BrokerCommand::OpenProducer { name: None });
-    (clients.operator([open]), Scope::new(3).failures(1).crashes(more(level)).goals(&[REPEATED]))
+fn expiry(is_named: bool, level: Level) -> (Clients, Scope) {
+    let clients = Clients::default().limits(|it| it.max_producers = 1).producer(is_named, [&["a"]]);
+    let open = Order::Send(BrokerCommand::OpenProducer { name: is_named.then(|| "p".into()) });
+    (clients.operator([open]), Scope::new(2).failures(1).crashes(more(level)).goals(&[REPEATED]))
 }
 
 fn fan_out(level: Level) -> (Clients, Scope) {
-    let clients =
-        Clients::default().limits(|it| (it.retain_bytes, it.retain_for) = (300, Duration::from_secs(1)));
-    let clients = clients.group("all", config("#", 1)).group("g", config("a/#", 1));
+    let clients = Clients::default().group("all", config("#", 1)).group("g", config("a/#", 1));
     let orders = [BrokerCommand::DeleteGroup { group: "all".into() }, declare("all", config("+/b", 1))];
-    let clients = clients.producer(false, [&["a", "$a/b"], &["a/b"]]).consumer("g", 2, []);
-    (clients.operator(orders.map(Order::Send)), Scope::new(3).ticks(more(level)).goals(&[DRAINED]))
+    let clients = clients.producer(false, [&["a", "$a/b", "a/b"]]).consumer("g", 2, []).fetches(1);
+    (clients.operator(orders.map(Order::Send)), Scope::new(3).failures(more(level)).goals(&[DRAINED]))
 }
 
 fn restore(level: Level) -> (Clients, Scope) {
-    let clients = Clients::default().group("g", config("a", 2)).producer(true, [&["a"], &["a"]]);
-    (clients.consumer("g", 2, []), Scope::new(2).restores(1).failures(more(level)).goals(&[STALE]))
+    let clients =
+        Clients::default().group("g", config("a", 2)).backlog([None]).consumer("g", 2, []).fetches(2);
+    (clients, Scope::new(1).restores(1).failures(more(level)).goals(&[STALE]))
+}
+
+fn lost_batch(level: Level) -> (Clients, Scope) {
+    let clients = Clients::default().producer(true, [&["a"], &["a"]]);
+    (clients, Scope::new(1).restores(1).failures(more(level)).goals(&[DRAINED]))
 }

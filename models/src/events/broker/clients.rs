@@ -51,6 +51,8 @@ pub(super) struct Consumer {
     held: Vec<Receipt>,
     /// It may give each of these verdicts once, in place of an acknowledgement.
     mishaps: Vec<Verdict>,
+    /// In a world: its remaining fetches. It then makes one call at a time, and does not read before a fetch.
+    fetches: Option<u8>,
 }
 
 #[derive(Clone, Debug, Hash)]
@@ -128,7 +130,23 @@ impl Clients {
     }
 
     pub(super) fn consumer(self, group: &'static str, credit: u32, mishaps: impl Into<Vec<Verdict>>) -> Self {
-        self.role(Role::Consumer(Consumer { group, credit, held: Vec::new(), mishaps: mishaps.into() }))
+        self.role(Role::Consumer(Consumer {
+            group,
+            credit,
+            held: Vec::new(),
+            mishaps: mishaps.into(),
+            fetches: None,
+        }))
+    }
+
+    /// Bounds the fetches of each consumer.
+    pub(super) fn fetches(mut self, count: u8) -> Self {
+        for (role, _) in &mut self.roles {
+            if let Role::Consumer(it) = role {
+                it.fetches = Some(count);
+            }
+        }
+        self
     }
 
     pub(super) fn operator(self, orders: impl Into<VecDeque<Order>>) -> Self {
@@ -142,6 +160,12 @@ impl Clients {
 
     pub(super) fn producers(&self) -> impl Iterator<Item = &Producer> {
         self.roles.iter().filter_map(|(role, _)| if let Role::Producer(it) = role { Some(it) } else { None })
+    }
+}
+
+impl Consumer {
+    fn fetch(&self) -> Command {
+        Command::Fetch { group: self.group.into(), credit: self.credit - to_u32(self.held.len() as u64) }
     }
 }
 
@@ -180,7 +204,7 @@ impl Producer {
     }
 }
 
-/// The consumer's verdicts do not wait for their replies.
+/// A consumer need not wait for the reply to a verdict.
 type IsAwaited = bool;
 
 impl Model for Clients {
@@ -197,8 +221,12 @@ impl Model for Clients {
                 Vec::from_iter((it.is_unknown && !is_waiting).then_some(Action::GiveUp)),
             ),
             Role::Consumer(it) => {
-                let verdicts = it.mishaps.iter().chain([&Verdict::Ack]).filter(|_| !it.held.is_empty());
-                (it.held.len() < it.credit as usize, verdicts.copied().map(Action::Settle).collect())
+                let may_settle = !it.held.is_empty() && (it.fetches.is_none() || !is_waiting);
+                let verdicts = it.mishaps.iter().chain([&Verdict::Ack]).filter(|_| may_settle);
+                (
+                    it.held.len() < it.credit as usize && it.fetches != Some(0),
+                    verdicts.copied().map(Action::Settle).collect(),
+                )
             }
             Role::Operator(orders) => (!orders.is_empty(), Vec::new()),
         };
@@ -213,10 +241,17 @@ impl Model for Clients {
             (Role::Producer(it), Action::GiveUp) => it.next_batch(true),
             (Role::Producer(it), _) => cx.write(true, EventCommand::Broker(it.command())),
             (Role::Consumer(it), Action::Settle(verdict)) => {
-                it.mishaps.retain(|mishap| *mishap != verdict);
+                if let Some(at) = it.mishaps.iter().position(|mishap| *mishap == verdict) {
+                    it.mishaps.remove(at);
+                }
+                *is_waiting |= it.fetches.is_some();
                 let receipt = if verdict == Verdict::Extend { it.held[0] } else { it.held.remove(0) };
                 let command = Command::Settle { group: it.group.into(), verdicts: vec![(receipt, verdict)] };
-                cx.write(false, EventCommand::Broker(command));
+                cx.write(it.fetches.is_some(), EventCommand::Broker(command));
+            }
+            (Role::Consumer(it), _) if it.fetches.is_some() => {
+                it.fetches = it.fetches.map(|left| left - 1);
+                cx.write(true, EventCommand::Broker(it.fetch()));
             }
             (Role::Consumer(it), _) => {
                 cx.read_local(true, EventQuery::Broker(BrokerQuery::Group(it.group.into())))
@@ -246,10 +281,7 @@ impl Model for Clients {
             (Role::Producer(it), response, _) => it.receive(response),
             (Role::Consumer(it), Some(Response::Delivered(receipts)), _) => it.held.extend(receipts),
             (Role::Consumer(it), _, Some(BrokerAnswer::Group(status))) if status.ready > 0 => {
-                next = Some(Command::Fetch {
-                    group: it.group.into(),
-                    credit: it.credit - to_u32(it.held.len() as u64),
-                });
+                next = Some(it.fetch());
             }
             (Role::Operator(orders), Some(_), _) => _ = orders.pop_front(),
             (Role::Operator(orders), _, Some(BrokerAnswer::DeadLetters(letters))) if !letters.is_empty() => {
