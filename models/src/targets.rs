@@ -26,6 +26,10 @@ pub fn targets() -> Vec<Target> {
         crate::events::broker::fuzz::targets(),
         #[cfg(feature = "event-store")]
         crate::events::store::fuzz::targets(),
+        #[cfg(feature = "locks")]
+        crate::locks::fuzz::targets(),
+        #[cfg(feature = "events")]
+        crate::events::cqrs_fuzz::targets(),
         #[cfg(feature = "paxos-commit")]
         &[("paxos_world", crate::paxos_commit::fuzz::world)],
         #[cfg(feature = "policy")]

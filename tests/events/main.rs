@@ -5,8 +5,12 @@
     reason = "a driver under test runs on real time and threads"
 )]
 
+mod aggregates;
 mod broker;
 mod cluster;
 mod fixture;
+mod outbox;
+mod projections;
 mod queues;
 mod single;
+mod store;
