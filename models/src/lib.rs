@@ -125,6 +125,7 @@ pub fn registry() -> Registry {
         #[cfg(feature = "locks")]
         locks::protocol().cross_checked("cancel"),
         #[cfg(feature = "broker")]
+        broker::protocol().cross_checked("expiry"),
         broker::protocol().cross_checked("producer"),
         #[cfg(feature = "aggregate")]
         aggregate::protocol().cross_checked("snapshots"),
