@@ -2,6 +2,8 @@
 //! benchmarks by name.
 
 mod commit;
+#[cfg(feature = "events")]
+mod cqrs;
 mod crdt;
 #[cfg(feature = "events")]
 mod events;
@@ -33,6 +35,8 @@ fn main() {
     routing::all(&mut criterion);
     #[cfg(feature = "events")]
     events::all(&mut criterion);
+    #[cfg(feature = "events")]
+    cqrs::all(&mut criterion);
     criterion.final_summary();
 }
 

@@ -8,8 +8,6 @@
 mod aggregates;
 mod broker;
 mod cluster;
-mod cluster;
-mod fixture;
 mod fixture;
 mod outbox;
 mod projections;

@@ -18,6 +18,7 @@ impl<F: Future> Deferred<F> {
     }
 
     /// Runs the work on this thread. In asynchronous code use `.await`: the node may need this thread.
+    #[must_use = "the work may fail"]
     pub fn wait(self) -> F::Output {
         block_on(self)
     }

@@ -39,7 +39,7 @@ pub fn relay<O: Outbox, T, E, F: Future<Output = Result<T, E>>>(
                         Poll::Pending => return true,
                         Poll::Ready(Ok(_)) => round.acknowledge(*id),
                         Poll::Ready(Err(error)) => {
-                            _ = failure.get_or_insert(RelayError::Publish { id: *id, error })
+                            _ = failure.get_or_insert(RelayError::Publish { id: *id, error });
                         }
                     }
                     false
