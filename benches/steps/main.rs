@@ -2,6 +2,8 @@
 //! benchmarks by name.
 
 mod commit;
+#[cfg(feature = "events")]
+mod cqrs;
 mod crdt;
 #[cfg(feature = "coordination")]
 mod ids;
@@ -45,6 +47,8 @@ fn main() {
     routing::all(&mut criterion);
     #[cfg(feature = "events")]
     events::all(&mut criterion);
+    #[cfg(feature = "events")]
+    cqrs::all(&mut criterion);
     criterion.final_summary();
 }
 
