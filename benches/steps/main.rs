@@ -1,6 +1,8 @@
 //! The cost of the steps of each protocol family, in memory and on one thread. `cargo bench -- raft/commit` selects
 //! benchmarks by name.
 
+#[cfg(feature = "events")]
+mod broker;
 mod commit;
 mod crdt;
 #[cfg(feature = "events")]
@@ -33,6 +35,8 @@ fn main() {
     routing::all(&mut criterion);
     #[cfg(feature = "events")]
     events::all(&mut criterion);
+    #[cfg(feature = "events")]
+    broker::all(&mut criterion);
     criterion.final_summary();
 }
 
