@@ -1,6 +1,8 @@
 //! The cost of the steps of each protocol family, in memory and on one thread. `cargo bench -- raft/commit` selects
 //! benchmarks by name.
 
+#[cfg(feature = "events")]
+mod broker;
 mod commit;
 #[cfg(feature = "events")]
 mod cqrs;
@@ -49,6 +51,7 @@ fn main() {
     events::all(&mut criterion);
     #[cfg(feature = "events")]
     cqrs::all(&mut criterion);
+    broker::all(&mut criterion);
     criterion.final_summary();
 }
 
