@@ -9,7 +9,7 @@ use quorate::coordination::keyspace::{
 use tonic::Status;
 
 use crate::api::Api;
-use crate::errors::{compacted, failed, mismatch, refused, unimplemented};
+use crate::errors::{compacted, failed, mismatch, refused};
 use crate::lease::lease_id;
 
 impl Api {
@@ -165,9 +165,6 @@ fn compare(request: etcd::Compare) -> Result<Compare, Status> {
         CompareTarget::Create => Operand::Create(Revision(create_revision.cast_unsigned())),
         CompareTarget::Mod => Operand::Mod(Revision(mod_revision.cast_unsigned())),
         CompareTarget::Value => Operand::Value(value),
-        CompareTarget::Lease if lease < 0 && matches!(relation, Relation::Less | Relation::Greater) => {
-            return Err(unimplemented("an order of negative lease ids"));
-        }
         CompareTarget::Lease => Operand::Lease(lease_id(lease)),
     };
     Ok(Compare::new(keys, relation, operand))

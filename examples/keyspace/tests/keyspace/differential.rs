@@ -108,9 +108,11 @@ impl Pair {
                 self.settle().await;
                 let ids = Vec::from_iter(self.servers[0].live.iter().copied().filter(|id| *id != 0));
                 for id in ids.into_iter().filter(|_| self.requests.random.percent(70)) {
-                    self.servers.iter_mut().for_each(|server| server.cancel(id));
+                    for server in &mut self.servers {
+                        server.cancel(id);
+                        while !server.receive().await.canceled {}
+                    }
                 }
-                self.settle().await;
             }
             9..11 => self.lock_and_campaign().await,
             11 => self.grant_shortest_lease().await,
@@ -157,6 +159,8 @@ impl Pair {
 
     /// Waits until all watches have delivered everything, and compares it.
     async fn settle(&mut self) {
+        // After a difference, the revisions may never meet.
+        assert!(self.differences.is_empty(), "{}", self.differences.join("\n\n"));
         // Progress at a new revision cannot be the answer to an earlier request.
         let target = self.last_start.max(self.requests.revision) + 1;
         while self.requests.revision < target {
@@ -188,22 +192,15 @@ impl Pair {
         assert!(found.is_empty(), "only we have sent {found:?}");
     }
 
-    /// Nobody waits here, and no key remains.
+    /// Nobody waits here, and no key remains. No lease asks twice: we would write its key again, and etcd would not.
     async fn lock_and_campaign(&mut self) {
-        let (name, lease, value) = ("bG9jaw==", self.requests.lease(), self.requests.value());
-        let mut lock = Value::Null;
-        for _ in 0..=self.requests.random.below(2) {
-            lock = self.ask("lock/lock", json!({ "name": name, "lease": lease })).await;
-        }
+        // For a negative lease id, only etcd puts a sign into the key.
+        let (name, lease, value) = ("bG9jaw==", self.requests.lease().abs(), self.requests.value());
+        let lock = self.ask("lock/lock", json!({ "name": name, "lease": lease })).await;
         self.ask("lock/unlock", json!({ "key": lock["key"] })).await;
-        let mut leader = Value::Null;
-        for value in [value, self.requests.value()] {
-            self.ask("election/leader", json!({ "name": name })).await;
-            leader = self
-                .ask("election/campaign", json!({ "name": name, "lease": lease, "value": value }))
-                .await["leader"]
-                .take();
-        }
+        let campaign = json!({ "name": name, "lease": lease, "value": self.requests.value() });
+        let leader = self.ask("election/campaign", campaign).await["leader"].take();
+        self.ask("election/leader", json!({ "name": name })).await;
         for _ in 0..2 {
             self.ask("election/proclaim", json!({ "leader": leader, "value": value })).await;
             self.ask("election/leader", json!({ "name": name })).await;

@@ -21,7 +21,7 @@ impl Requests {
     /// A route of the gateway, and a request for it.
     pub(crate) fn any(&mut self) -> (&'static str, Value) {
         match self.random.below(100) {
-            0..25 => ("kv/range", self.range()),
+            0..25 => ("kv/range", self.range(i64::MIN)),
             25..50 => ("kv/put", self.put()),
             50..56 => ("kv/deleterange", self.delete()),
             56..86 => ("kv/txn", self.txn(0)),
@@ -62,17 +62,17 @@ impl Requests {
     }
 
     pub(crate) fn lease(&mut self) -> i64 {
-        self.random.pick(&[1, 2, 3, 0x7abc_def0_1234_5678])
+        self.random.pick(&[1, 2, -3, 0x7abc_def0_1234_5678])
     }
 
     pub(crate) fn value(&mut self) -> &'static str {
         self.random.pick(&VALUES)
     }
 
-    fn range(&mut self) -> Value {
+    fn range(&mut self, min_revision: i64) -> Value {
         let options = [
             ("limit", 40, (self.random.below(7) as i64 - 1).into()),
-            ("revision", 25, self.some_revision().into()),
+            ("revision", 25, self.some_revision().max(min_revision).into()),
             ("sort_order", 35, self.random.pick(&["NONE", "ASCEND", "DESCEND"]).into()),
             ("sort_target", 35, self.random.pick(&["KEY", "VERSION", "CREATE", "MOD", "VALUE"]).into()),
             ("serializable", 20, true.into()),
@@ -135,7 +135,8 @@ impl Requests {
 
     fn operation(&mut self, depth: u64) -> Value {
         match self.random.below(if depth < 2 { 10 } else { 9 }) {
-            0..4 => json!({ "request_range": self.range() }),
+            // In a transaction, etcd takes most negative revisions for compacted ones, against its documentation.
+            0..4 => json!({ "request_range": self.range(0) }),
             4..8 => json!({ "request_put": self.put() }),
             8 => json!({ "request_delete_range": self.delete() }),
             _ => json!({ "request_txn": self.txn(depth + 1) }),
