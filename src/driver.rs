@@ -74,6 +74,8 @@ mod node;
 mod options;
 mod peer;
 mod peers;
+#[cfg(any(feature = "coordination", feature = "events"))]
+mod pending;
 mod redb_store;
 #[cfg(any(feature = "commit", feature = "raft", feature = "saga"))]
 mod reply;
@@ -114,6 +116,8 @@ pub use memory_store::MemoryStore;
 pub use metrics::Metrics;
 pub use node::{Handle, Notices, Stopped, start, start_recovered};
 pub use options::{Limits, Options};
+#[cfg(any(feature = "coordination", feature = "events"))]
+pub use pending::Pending;
 pub use redb_store::RedbStore;
 #[cfg(any(feature = "commit", feature = "raft", feature = "saga"))]
 pub use reply::Reply;

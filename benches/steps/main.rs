@@ -7,12 +7,12 @@ mod commit;
 #[cfg(feature = "events")]
 mod cqrs;
 mod crdt;
+#[cfg(feature = "events")]
+mod events;
 #[cfg(feature = "coordination")]
 mod ids;
 #[cfg(feature = "coordination")]
 mod keyspace;
-#[cfg(feature = "events")]
-mod events;
 #[cfg(feature = "wire")]
 mod layers;
 #[cfg(feature = "coordination")]

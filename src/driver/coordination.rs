@@ -16,7 +16,6 @@
 //! ```
 
 mod background;
-mod call;
 mod error;
 mod holder;
 mod ids;
@@ -29,7 +28,6 @@ mod registry;
 mod retry;
 mod watch;
 
-pub use call::KeyspaceCall;
 pub use error::CoordinationError;
 pub use ids::IdGenerator;
 pub use jobs::{JobRun, JobRunner};
@@ -38,3 +36,6 @@ pub use locks::{Acquire, LockGuard};
 pub use node::KeyspaceNode;
 pub use registry::{Observer, Registration, Setting};
 pub use watch::Watch;
+
+/// A request to a [`KeyspaceNode`]. Nothing is sent before `.await` or `.wait()`.
+pub type KeyspaceCall<T, E = CoordinationError> = super::Pending<T, E>;

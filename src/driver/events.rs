@@ -21,7 +21,7 @@
 //! | `node.rs` | the handle, and requests with retries |
 //! | `store.rs` | appends, reads, and subscriptions to events |
 //! | `topics.rs`, `queues.rs` | producers and subscribers of topics; consumer groups |
-//! | `reply.rs`, `subscription.rs` | one result and many results, for threads and for tasks |
+//! | `subscription.rs` | a sequence of results, for threads and for tasks |
 //! | `aggregate.rs`, `projection.rs`, `outbox.rs` | the repository, the runner of a view, the relay |
 //! | `deferred.rs` | work that runs while its caller waits |
 
@@ -31,7 +31,6 @@ mod node;
 mod outbox;
 mod projection;
 mod queues;
-mod reply;
 mod store;
 mod subscription;
 mod topics;
@@ -42,6 +41,9 @@ pub use node::EventNode;
 pub use outbox::{RelayError, relay};
 pub use projection::{ProjectionError, Projector};
 pub use queues::Delivery;
-pub use reply::EventReply;
 pub use subscription::{BlockingSubscription, Elapsed, Subscription};
 pub use topics::{Producer, Received};
+
+/// An operation of an [`EventNode`]. Its first request is already submitted, so operations can be pipelined. They take effect in
+/// any order.
+pub type EventReply<T, E = crate::events::EventError> = super::Pending<T, E>;

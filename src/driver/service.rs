@@ -19,6 +19,8 @@
 //! # Ok(()) }
 //! ```
 
+#[cfg(any(feature = "coordination", feature = "events"))]
+pub(super) mod alone;
 mod backup;
 mod feed;
 mod health;

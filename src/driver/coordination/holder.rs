@@ -93,9 +93,9 @@ impl Tenure {
         check: fn(&mut State, Time) -> Option<Result<R, E>>,
     ) -> KeyspaceCall<R, E> {
         let (shared, node) = (Arc::clone(&self.shared), self.node.background());
-        KeyspaceCall::new(
-            async move { shared.news.until(|()| check(&mut lock(&shared.state), node.now())).await },
-        )
+        KeyspaceCall::lazy(async move {
+            shared.news.until(|()| check(&mut lock(&shared.state), node.now())).await
+        })
     }
 
     /// Sets the value, and waits until the keyspace has it.
@@ -111,7 +111,7 @@ impl Tenure {
     /// Releases at once. The call waits for the clean-up, and retains the node until then.
     pub(super) fn release(self) -> KeyspaceCall<(), RecipeError> {
         self.change(Contender::release);
-        KeyspaceCall::new(async move { self.until(|state, _| state.done.clone()).await })
+        KeyspaceCall::lazy(async move { self.until(|state, _| state.done.clone()).await })
     }
 }
 

@@ -31,7 +31,7 @@ impl KeyspaceNode {
     /// ```
     pub fn job(&self, job: Job) -> KeyspaceCall<JobRunner, JobError> {
         let node = self.clone();
-        KeyspaceCall::new(async move {
+        KeyspaceCall::lazy(async move {
             while let Some(txn) = job.declare(node.get(job.key()).await?.as_ref(), UnixMillis::now())?
                 && !node.txn(txn).await?.succeeded
             {}
@@ -42,7 +42,7 @@ impl KeyspaceNode {
     /// Removes a job with its record of finished occurrences, and returns whether it existed. Its runners end.
     pub fn remove_job(&self, name: &str) -> KeyspaceCall<bool, JobError> {
         let (node, key) = (self.clone(), Job::key_of(name));
-        KeyspaceCall::new(async move { Ok(node.delete(key?).await? > 0) })
+        KeyspaceCall::lazy(async move { Ok(node.delete(key?).await? > 0) })
     }
 }
 
@@ -75,7 +75,7 @@ impl JobRunner {
     /// It waits through outages of the cluster, and fails when the node stops.
     pub fn next_run(&self) -> KeyspaceCall<Option<JobRun>, JobError> {
         let runner = self.clone();
-        KeyspaceCall::new(async move {
+        KeyspaceCall::lazy(async move {
             loop {
                 match runner.attempt().await {
                     Err(JobError::Keyspace(error)) if is_transient(&error) && !runner.node.is_stopped() => {
@@ -147,7 +147,7 @@ impl JobRun {
 
     /// Records that the occurrence is done, and releases the lock. After an error it may run again.
     pub fn finish(self) -> KeyspaceCall<(), JobError> {
-        KeyspaceCall::new(async move {
+        KeyspaceCall::lazy(async move {
             let Self { node, occurrence, claimed, guard } = self;
             let outcome = node.txn(occurrence.finish(claimed, guard.held())).await?;
             if outcome.succeeded { Ok(()) } else { Err(JobError::Superseded) }

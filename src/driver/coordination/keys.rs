@@ -22,13 +22,13 @@ impl KeyspaceNode {
     /// Reads one key.
     pub fn get(&self, key: impl Into<Vec<u8>>) -> KeyspaceCall<Option<KeyValue>> {
         let found = self.range(Get::new(KeyRange::key(key)));
-        KeyspaceCall::new(async move { Ok(found.await?.entries.pop()) })
+        KeyspaceCall::lazy(async move { Ok(found.await?.entries.pop()) })
     }
 
     /// Reads a range of keys. The caller collects and sorts them from a [`view`](Self::view).
     pub fn range(&self, get: Get) -> KeyspaceCall<Found> {
         let node = self.clone();
-        KeyspaceCall::new(async move {
+        KeyspaceCall::lazy(async move {
             if get.keys.is_one_key() {
                 return Ok(variant!(Answer::Found, node.read(Query::Get(get)).await?));
             }
@@ -44,13 +44,13 @@ impl KeyspaceNode {
     /// Deletes a key or a range, and returns the number of deleted keys.
     pub fn delete(&self, keys: impl Into<KeyRange>) -> KeyspaceCall<u64> {
         let outcome = self.execute(Delete::new(keys));
-        KeyspaceCall::new(async move { Ok(variant!(Outcome::Deleted, outcome.await?).count) })
+        KeyspaceCall::lazy(async move { Ok(variant!(Outcome::Deleted, outcome.await?).count) })
     }
 
     /// Runs a transaction. One that only reads does not go through the log.
     pub fn txn(&self, txn: Txn) -> KeyspaceCall<TxnOutcome> {
         let node = self.clone();
-        KeyspaceCall::new(async move {
+        KeyspaceCall::lazy(async move {
             if txn.is_read_only() {
                 return Ok(node.view().await?.read_txn(&txn)?);
             }
@@ -61,19 +61,19 @@ impl KeyspaceNode {
     /// A linearizable copy of the whole keyspace, in constant time. It retains all versions in it, so drop it soon.
     pub fn view(&self) -> KeyspaceCall<Keyspace> {
         let answer = self.query(Query::View);
-        KeyspaceCall::new(async move { Ok(*variant!(Answer::View, answer.await?)) })
+        KeyspaceCall::lazy(async move { Ok(*variant!(Answer::View, answer.await?)) })
     }
 
     /// As [`view`](Self::view), of this node's replica, which may be of any age.
     pub fn view_local(&self) -> KeyspaceCall<Keyspace> {
         let answer = self.query_local(Query::View);
-        KeyspaceCall::new(async move { Ok(*variant!(Answer::View, answer.await?)) })
+        KeyspaceCall::lazy(async move { Ok(*variant!(Answer::View, answer.await?)) })
     }
 
     /// The revision, the sizes and the limits.
     pub fn status(&self) -> KeyspaceCall<KeyspaceStatus> {
         let answer = self.query(Query::Status);
-        KeyspaceCall::new(async move { Ok(variant!(Answer::Status, answer.await?)) })
+        KeyspaceCall::lazy(async move { Ok(variant!(Answer::Status, answer.await?)) })
     }
 
     /// Discards the history before `revision`, and returns the current revision.
@@ -88,6 +88,6 @@ impl KeyspaceNode {
 
     pub(super) fn execute_for_revision(&self, command: Command) -> KeyspaceCall<Revision> {
         let outcome = self.execute(command);
-        KeyspaceCall::new(async move { Ok(outcome.await?.revision()) })
+        KeyspaceCall::lazy(async move { Ok(outcome.await?.revision()) })
     }
 }

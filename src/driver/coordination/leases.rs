@@ -29,14 +29,14 @@ impl KeyspaceNode {
     /// Creates a lease that ends after `ttl`, unless it is [renewed](Self::renew).
     pub fn grant(&self, ttl: Duration) -> KeyspaceCall<LeaseId> {
         let outcome = self.execute(Command::Grant { id: None, ttl });
-        KeyspaceCall::new(async move { Ok(variant!(Outcome::Granted, outcome.await?).id) })
+        KeyspaceCall::lazy(async move { Ok(variant!(Outcome::Granted, outcome.await?).id) })
     }
 
     /// Restarts the time to live of a lease, and returns it. A lease that has ended gives
     /// [`LeaseNotFound`](KeyspaceError::LeaseNotFound).
     pub fn renew(&self, id: LeaseId) -> KeyspaceCall<Duration> {
         let node = self.clone();
-        KeyspaceCall::new(async move {
+        KeyspaceCall::lazy(async move {
             Ok(node.retry(|| node.enqueue_renewal(id)).await?.ok_or(KeyspaceError::LeaseNotFound(id))?)
         })
     }
@@ -49,7 +49,7 @@ impl KeyspaceNode {
     /// Creates a lease that is renewed in the background, three times in each `ttl`, until the result is dropped.
     pub fn keep_alive(&self, ttl: Duration) -> KeyspaceCall<KeptLease> {
         let node = self.clone();
-        KeyspaceCall::new(async move {
+        KeyspaceCall::lazy(async move {
             let lease = KeptLease { id: node.grant(ttl).await?, has_ended: Arc::default(), node };
             let (id, has_ended, node) = (lease.id, Arc::clone(&lease.has_ended), lease.node.background());
             let guard = OnDrop({
@@ -138,7 +138,7 @@ impl KeptLease {
     /// Waits until a renewal finds that the lease has ended, or until the node has stopped. It never fails.
     pub fn ended(&self) -> KeyspaceCall<()> {
         let has_ended = Arc::clone(&self.has_ended);
-        KeyspaceCall::new(async move { has_ended.until(|it| it.then_some(Ok(()))).await })
+        KeyspaceCall::lazy(async move { has_ended.until(|it| it.then_some(Ok(()))).await })
     }
 }
 

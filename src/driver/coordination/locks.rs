@@ -49,7 +49,7 @@ impl KeyspaceNode {
     ) -> KeyspaceCall<KeyValue, RecipeError> {
         let mut acquire = self.campaign(name, value);
         acquire.claim.lease = Some(lease);
-        KeyspaceCall::new(async move {
+        KeyspaceCall::lazy(async move {
             let LockGuard { tenure, entry } = acquire.await?;
             tenure.change(Contender::detach);
             Ok(entry)
@@ -93,7 +93,7 @@ impl Acquire {
     /// Returns `None` in place of waiting for others.
     pub fn if_free(mut self) -> KeyspaceCall<Option<LockGuard>, RecipeError> {
         self.claim.waits = false;
-        KeyspaceCall::new(async move {
+        KeyspaceCall::lazy(async move {
             match self.await {
                 Err(RecipeError::Busy) => Ok(None),
                 result => result.map(Some),
@@ -116,7 +116,7 @@ impl IntoFuture for Acquire {
 
     fn into_future(self) -> Self::IntoFuture {
         let Self { node, claim, timeout } = self;
-        KeyspaceCall::new(async move {
+        KeyspaceCall::lazy(async move {
             let tenure = Tenure::start(node.clone(), claim)?;
             let held = tenure.until(|state, now| match state.verdict(now)? {
                 Ok(()) => state.contender.entry().cloned().map(Ok),

@@ -5,7 +5,6 @@ use core::future::poll_fn;
 use core::pin::pin;
 use core::task::Poll;
 use core::time::Duration;
-use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -15,9 +14,8 @@ use super::retry::SharedSession;
 use super::watch::Watchers;
 use crate::coordination::keyspace::Keyspace;
 use crate::driver::monitor::Monitor;
-use crate::driver::service::{Service, Setup};
+use crate::driver::service::{BackupError, Restored, Service, Setup, alone};
 use crate::driver::{NodeError, Runtime, StartError};
-use crate::id::{ClusterId, NodeId};
 use crate::time::Time;
 
 /// Three times the default `request_timeout`, and a quarter of the default timeout of a session.
@@ -53,18 +51,21 @@ impl Drop for Owner {
 
 impl KeyspaceNode {
     /// Runs a cluster of one node on threads, with its data in `directory`. A missing or empty directory gets a new keyspace.
-    /// The node listens on a free port of the loopback interface, so use [`start`](Self::start) for a cluster that may grow.
+    /// The node has no socket. To add nodes later, [`start`](Self::start) it with an address, as node 1 of the cluster in
+    /// [`Service::health`].
     ///
     /// # Errors
     /// [`StartError`], for example if another process uses the directory.
     pub fn open(directory: impl AsRef<Path>) -> Result<Self, StartError> {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-        let mut setup = Setup::new(ClusterId(1), NodeId(1), [(NodeId(1), listener.local_addr()?)]);
-        setup.options.listener = Some(listener);
-        if !directory.as_ref().read_dir().is_ok_and(|mut files| files.next().is_some()) {
-            setup.create(&directory)?;
-        }
-        Self::start(setup, directory)
+        Self::new(alone::open(directory.as_ref())?, Runtime::Threads)
+    }
+
+    /// Prepares the empty `directory` for [`open`](Self::open), from a [backup](Service::backup) of a node or of a cluster.
+    ///
+    /// # Errors
+    /// As [`Setup::restore`].
+    pub fn restore(backup: impl AsRef<Path>, directory: impl AsRef<Path>) -> Result<Restored, BackupError> {
+        alone::restore::<Keyspace>(backup.as_ref(), directory.as_ref())
     }
 
     /// Starts a node of a cluster, on the runtime of `setup`. Its store must have been [created](Setup::create) or

@@ -33,7 +33,7 @@ impl KeyspaceNode {
         terms: LeaseTerms,
     ) -> KeyspaceCall<Registration, RecipeError> {
         let (node, claim) = (self.clone(), Claim::registration(service, &instance));
-        KeyspaceCall::new(async move {
+        KeyspaceCall::lazy(async move {
             let mut claim = claim?;
             claim.terms = terms;
             let tenure = Tenure::start(node, claim)?;
@@ -91,7 +91,7 @@ impl Registration {
                 *current = changed;
                 self.tenure.publish(text.into_bytes())
             }
-            Err(error) => KeyspaceCall::new(async { Err(error.into()) }),
+            Err(error) => KeyspaceCall::lazy(async { Err(error.into()) }),
         }
     }
 
@@ -221,13 +221,13 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Setting<T> {
             .encode(value)
             .map_err(invalid)
             .map(|bytes| self.node.put(self.key.clone(), bytes));
-        KeyspaceCall::new(async move { Ok(put?.await?) })
+        KeyspaceCall::lazy(async move { Ok(put?.await?) })
     }
 
     /// Reads the value, linearizably.
     pub fn get(&self) -> KeyspaceCall<Option<T>, RecipeError> {
         let mut observer = self.watch();
-        KeyspaceCall::new(async move { observer.next().await })
+        KeyspaceCall::lazy(async move { observer.next().await })
     }
 
     /// Follows the value.

@@ -36,20 +36,20 @@ impl KeyspaceNode {
     /// Runs a command at most once, however often it is retried.
     pub fn execute(&self, command: impl Into<Command>) -> KeyspaceCall<Outcome> {
         let (node, command) = (self.clone(), command.into());
-        KeyspaceCall::new(async move { node.write(command).await })
+        KeyspaceCall::lazy(async move { node.write(command).await })
     }
 
     /// A linearizable read: it sees every write that has finished at any node. It runs inside the replica, so use
     /// [`range`](Self::range) or [`view`](Self::view) to read many keys.
     pub fn query(&self, query: Query) -> KeyspaceCall<Answer> {
         let node = self.clone();
-        KeyspaceCall::new(async move { node.read(query).await })
+        KeyspaceCall::lazy(async move { node.read(query).await })
     }
 
     /// A stale read of this node's replica, which may be of any age. It needs no other node.
     pub fn query_local(&self, query: Query) -> KeyspaceCall<Answer> {
         let node = self.clone();
-        KeyspaceCall::new(async move { node.read_local(query).await })
+        KeyspaceCall::lazy(async move { node.read_local(query).await })
     }
 
     pub(super) async fn read(&self, query: Query) -> Result<Answer, CoordinationError> {

@@ -20,7 +20,7 @@ impl KeyspaceNode {
     /// Watches a key or a range. The watch has each event after the writes that have finished at any node.
     pub fn watch(&self, keys: impl Into<KeyRange>) -> KeyspaceCall<Watch> {
         let (node, keys) = (self.clone(), keys.into());
-        KeyspaceCall::new(async move { Ok(node.watch_from(keys, node.status().await?.revision.next())) })
+        KeyspaceCall::lazy(async move { Ok(node.watch_from(keys, node.status().await?.revision.next())) })
     }
 
     /// Watches from a revision on: the one after that of a read, or the [cursor](EventPage::next) of a watch at any node.

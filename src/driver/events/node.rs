@@ -1,28 +1,21 @@
 //! The handle of a node, and its requests with retries.
 
 use core::time::Duration;
-use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
 
-use crate::config::ConfigError;
 use crate::driver::monitor::Monitor;
-use crate::driver::rng::Rng;
-use crate::driver::service::{BackupError, Reply, Restored, Service, Setup};
-use crate::driver::{NodeError, Options, StartError, StoreError};
-use crate::durable::Identity;
+use crate::driver::service::{BackupError, Reply, Restored, Service, Setup, alone};
+use crate::driver::{NodeError, StartError};
 use crate::events::{EventAnswer, EventCommand, EventLog, EventQuery, EventResponse};
-use crate::id::{ClusterId, NodeId};
+use crate::id::ClusterId;
 use crate::replicated::{Cause, Error};
 
 /// No attempt of a request begins later than this after the first one.
 const RETRY_FOR: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(20);
-const SINGLE: NodeId = NodeId(1);
-/// The upper half of each cluster id that `open` has drawn. It starts no other store, since that node may have peers.
-const OPENED: u64 = 0x6576;
 
 /// The handle of an event store. Clones refer to the same node, which stops when the last one is dropped.
 ///
@@ -52,29 +45,7 @@ impl EventNode {
     /// # Errors
     /// [`StartError`], also if the store is open already, or belongs to a cluster of several nodes.
     pub fn open(directory: impl AsRef<Path>) -> Result<Self, StartError> {
-        let (directory, setup) = (directory.as_ref(), Self::single(new_cluster()));
-        match setup.create(directory) {
-            Ok(()) | Err(StartError::Store(StoreError::Exists { .. })) => {}
-            Err(error) => return Err(error),
-        }
-        let refusal = |Identity { cluster, node }| {
-            let problem = format!("belongs to {node} of {cluster}: use EventNode::start, with its Setup");
-            StartError::Options(ConfigError { field: "directory", problem })
-        };
-        match Self::start(setup, directory) {
-            Err(StartError::Store(StoreError::Foreign { found })) => {
-                if found.cluster.0 >> u32::BITS != OPENED || found.node != SINGLE {
-                    return Err(refusal(found));
-                }
-                let node = Self::start(Self::single(found.cluster), directory)?;
-                if node.service.members().len() > 1 {
-                    let _ = node.close();
-                    return Err(refusal(found));
-                }
-                Ok(node)
-            }
-            created => created,
-        }
+        alone::open(directory.as_ref()).map(Self::from)
     }
 
     /// Prepares the empty `directory` for [`open`](Self::open), from a [backup](Service::backup) of a node or of a cluster.
@@ -82,16 +53,13 @@ impl EventNode {
     /// # Errors
     /// As [`Setup::restore`].
     pub fn restore(backup: impl AsRef<Path>, directory: impl AsRef<Path>) -> Result<Restored, BackupError> {
-        Self::single(new_cluster()).restore::<EventLog>(backup.as_ref(), directory.as_ref(), |_, _| {})
+        alone::restore::<EventLog>(backup.as_ref(), directory.as_ref())
     }
 
     /// The setup of node 1 alone, without a socket: to [`start`](Self::start) it with other limits, or on tokio.
     #[must_use]
     pub fn single(cluster: ClusterId) -> Setup {
-        let mut setup = Setup::new(cluster, SINGLE, [(SINGLE, SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)))]);
-        // These options have no address to listen on.
-        setup.options = Options::new(setup.options.identity);
-        setup
+        alone::setup(cluster)
     }
 
     /// Runs a node in `directory`, which [`Setup::create`] or [`Setup::restore`] has prepared. Blocks while it reads the store.
@@ -178,10 +146,6 @@ impl EventNode {
         }
         self.pauses.until(|it| (it.ended > number).then_some(())).await;
     }
-}
-
-fn new_cluster() -> ClusterId {
-    ClusterId(OPENED << u32::BITS | u64::from(Rng::new().next_u32()))
 }
 
 /// Whether another attempt at the same node may succeed.

@@ -17,7 +17,7 @@ impl EventNode {
     /// keeps its backlog, and takes the new settings. Its filter cannot change.
     pub fn declare_group(&self, group: &str, config: GroupConfig) -> EventReply<(), BrokerError> {
         let (node, command) = (self.clone(), BrokerCommand::Declare { group: group.into(), config });
-        EventReply::new(async move { node.write_broker(command, true, &mut false).await.map(drop) })
+        EventReply::started(async move { node.write_broker(command, true, &mut false).await.map(drop) })
     }
 
     /// Removes a group with its backlog and its dead letters, if it exists. Its consumers end with an error.
@@ -28,13 +28,13 @@ impl EventNode {
     /// The size of a group's backlog. The read is linearizable.
     pub fn group_status(&self, group: &str) -> EventReply<GroupStatus, BrokerError> {
         let (node, query) = (self.clone(), BrokerQuery::Group(group.into()));
-        EventReply::new(async move { status(node.read_broker(query).await?) })
+        EventReply::started(async move { status(node.read_broker(query).await?) })
     }
 
     /// Up to 1,024 dead letters of a group, after the given one. The read is linearizable.
     pub fn dead_letters(&self, group: &str, after: MessageId) -> EventReply<Vec<DeadLetter>, BrokerError> {
         let (node, query) = (self.clone(), BrokerQuery::DeadLetters { group: group.into(), after });
-        EventReply::new(async move {
+        EventReply::started(async move {
             let BrokerAnswer::DeadLetters(letters) = node.read_broker(query).await? else {
                 return Err(MISMATCH);
             };
@@ -62,7 +62,7 @@ impl EventNode {
 
     fn count(&self, command: BrokerCommand) -> EventReply<usize, BrokerError> {
         let node = self.clone();
-        EventReply::new(async move {
+        EventReply::started(async move {
             let effects = effects(node.write_broker(command, false, &mut false).await?)?;
             Ok(effects.into_iter().filter(|has_effect| *has_effect).count())
         })

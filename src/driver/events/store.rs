@@ -37,7 +37,7 @@ impl EventNode {
 
     fn submit_append(&self, mut append: Append) -> EventReply<Appended> {
         let node = self.clone();
-        EventReply::new(async move {
+        EventReply::started(async move {
             append.validate()?;
             append.since = Some(node.service().applied());
             let mut is_unknown = false;
@@ -73,7 +73,7 @@ impl EventNode {
 
     fn read_events(&self, mut cursor: EventQuery, limit: usize) -> EventReply<Vec<StoredEvent>> {
         let node = self.clone();
-        EventReply::new(async move {
+        EventReply::started(async move {
             let (mut answer, mut all) = (node.read(&cursor).await?, Vec::new());
             loop {
                 let events = node.complete(answer, &mut cursor).await?;
@@ -91,13 +91,13 @@ impl EventNode {
     /// The version of `stream`. The read is linearizable.
     pub fn stream_version(&self, stream: &str) -> EventReply<StreamVersion> {
         let (node, query) = (self.clone(), EventQuery::Version(stream.into()));
-        EventReply::new(async move { version(node.read(&query).await?) })
+        EventReply::started(async move { version(node.read(&query).await?) })
     }
 
     /// The position of the last event: subscribe there for new events only. The read is linearizable.
     pub fn last_position(&self) -> EventReply<EventPosition> {
         let node = self.clone();
-        EventReply::new(async move {
+        EventReply::started(async move {
             let EventAnswer::Last(last) = node.read(&EventQuery::Last).await? else { return Err(MISMATCH) };
             Ok(last)
         })
@@ -121,7 +121,7 @@ impl EventNode {
     /// Replaces the limits of the event store, for all nodes.
     pub fn set_limits(&self, limits: EventLimits) -> EventReply<()> {
         let node = self.clone();
-        EventReply::new(async move {
+        EventReply::started(async move {
             match node.write(&EventCommand::SetLimits(limits), false).await? {
                 EventResponse::Refused(error) => Err(error),
                 _ => Ok(()),

@@ -7,7 +7,6 @@ use core::task::{Context, Poll, ready};
 use core::time::Duration;
 use std::collections::VecDeque;
 
-use super::reply::Boxed;
 use crate::driver::monitor::{block_for, block_on};
 use crate::events::{EventError, StoredEvent};
 
@@ -22,7 +21,7 @@ pub struct Subscription<T = StoredEvent, E = EventError> {
 }
 
 /// Returns a batch, and the fetch of the next one.
-struct Fetch<T, E>(Boxed<Fetched<T, E, Self>>);
+struct Fetch<T, E>(Pin<Box<dyn Future<Output = Fetched<T, E, Self>> + Send>>);
 
 type Fetched<T, E, Next> = (Result<Vec<T>, E>, Option<Next>);
 

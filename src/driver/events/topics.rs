@@ -75,7 +75,7 @@ impl EventNode {
     /// The limits of the broker, and their use. The read is linearizable.
     pub fn broker_status(&self) -> EventReply<BrokerStatus, BrokerError> {
         let node = self.clone();
-        EventReply::new(async move {
+        EventReply::started(async move {
             let BrokerAnswer::Status(status) = node.read_broker(BrokerQuery::Status).await? else {
                 return Err(MISMATCH);
             };
@@ -85,7 +85,7 @@ impl EventNode {
 
     pub(super) fn change_broker(&self, command: BrokerCommand) -> EventReply<(), BrokerError> {
         let node = self.clone();
-        EventReply::new(async move { node.write_broker(command, false, &mut false).await.map(drop) })
+        EventReply::started(async move { node.write_broker(command, false, &mut false).await.map(drop) })
     }
 
     /// As [`retry`](Self::retry). A refusal is an error.

@@ -99,7 +99,7 @@ impl<T> Delivery<T> {
 
     /// Starts the timeout of this delivery again.
     pub fn extend(&self) -> EventReply<(), BrokerError> {
-        EventReply::new(self.claim.send(Verdict::Extend))
+        EventReply::started(self.claim.send(Verdict::Extend))
     }
 }
 
@@ -129,7 +129,7 @@ impl Claim {
 
     fn end(mut self, verdict: Verdict) -> EventReply<(), BrokerError> {
         self.unsent = None;
-        EventReply::new(self.send(verdict))
+        EventReply::started(self.send(verdict))
     }
 }
 

@@ -45,7 +45,7 @@ impl EventNode {
     /// The previous producer with this name expires. So does this one at its first error, or the count would hide a gap.
     pub fn resume_producer(&self, name: &str) -> EventReply<(Producer, u64), BrokerError> {
         let (node, name) = (self.clone(), Some(name.into()));
-        EventReply::new(async move {
+        EventReply::started(async move {
             let (id, stored) = open(&node, name).await?;
             Ok((
                 Sender { node, id: Some(id), sequence: 0, is_named: true, has_failed: false }.start(),
@@ -94,7 +94,7 @@ impl Producer {
             Ok(self.batcher.submit((message, promise), bytes)?)
         });
         self.has_refused.iter().for_each(|it| _ = it.fetch_or(queued.is_err(), Ordering::Relaxed));
-        EventReply::new(queued.map_or_else(Reply::failed, |()| reply))
+        EventReply::started(queued.map_or_else(Reply::failed, |()| reply))
     }
 }
 
