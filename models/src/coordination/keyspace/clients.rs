@@ -193,14 +193,14 @@ impl Model for KeyspaceClients {
         self.is_busy[cx.id()] = false;
         match (reply, &mut self.watcher, &mut self.holder) {
             (Reply::Written(response), _, Some(holder)) if cx.id() == HOLDER => {
-                holder.on_response(sent, response)
+                holder.on_response(sent, response);
             }
             (Reply::Written(Ok(outcome)), ..) => self.known = self.known.max(outcome.revision()),
             (Reply::Read(Ok(Answer::Found(found))), Some(watcher), _) => {
                 (watcher.cursor, watcher.copy) = (Some(found.revision.next()), found.entries);
             }
             (Reply::Read(Ok(Answer::Events(page))), Some(watcher), _) => {
-                cx.ensure(watcher.on_page(page), EVENTS)
+                cx.ensure(watcher.on_page(page), EVENTS);
             }
             (Reply::Read(Err(_)), Some(watcher), _) => watcher.refused = watcher.cursor.take(),
             _ => {}

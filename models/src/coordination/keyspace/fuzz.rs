@@ -64,7 +64,12 @@ pub fn step(bytes: &[u8]) -> Outcome {
 #[inline]
 pub fn state(mut bytes: &[u8]) -> Outcome {
     let (mut keyspace, mut parts) = (Keyspace::default(), 0);
-    while let Ok((part, rest)) = postcard::take_from_bytes::<KeyspacePart>(bytes) {
+    // The last bytes are the inputs.
+    while bytes.len() > 150 {
+        let Ok((part, rest)) = postcard::take_from_bytes::<KeyspacePart>(bytes) else {
+            bytes = &bytes[1..];
+            continue;
+        };
         keyspace.restore(part);
         (bytes, parts) = (rest, parts + 1);
     }
