@@ -67,7 +67,7 @@ impl Broker {
             Part::Producer { id, producer } => self.producers.insert(id, *producer),
             Part::Message { id, message, published_ms } => self.messages.insert(id, message, published_ms),
             Part::Group { id, name, config, is_deleted: false } => {
-                self.add_group(Group::new(id, name, *config))
+                self.add_group(Group::new(id, name, *config));
             }
             Part::Group { id, name, config, is_deleted: true } => {
                 self.groups.insert(id, Group::new(id, name, *config));
