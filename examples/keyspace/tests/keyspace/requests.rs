@@ -24,7 +24,12 @@ impl Requests {
             0..25 => ("kv/range", self.range(i64::MIN)),
             25..50 => ("kv/put", self.put()),
             50..56 => ("kv/deleterange", self.delete()),
-            56..86 => ("kv/txn", self.txn(0)),
+            56..86 => loop {
+                let txn = self.txn(0);
+                if !may_crash_etcd(&txn) {
+                    break ("kv/txn", txn);
+                }
+            },
             86..91 => {
                 let ttl = if self.random.one_in(20) { 9_000_000_001 } else { TTL + self.random.below(3) };
                 ("lease/grant", json!({ "ID": self.lease(), "TTL": ttl }))
@@ -159,4 +164,13 @@ impl Requests {
         let chosen = fields.filter(|(_, percent, _)| self.random.percent(*percent));
         Map::from_iter(chosen.map(|(name, _, value)| (name.to_owned(), value))).into()
     }
+}
+
+/// A deletion without an upper bound may share a transaction with a put of one of its keys. If that put retains the old value or
+/// lease, etcd 3.5.16 crashes.
+fn may_crash_etcd(txn: &Value) -> bool {
+    let text = txn.to_string();
+    let mut deletions = text.split("request_delete_range").skip(1).filter_map(|rest| rest.split('}').next());
+    deletions.any(|fields| fields.contains(r#""range_end":"AA==""#))
+        && [r#""ignore_value":true"#, r#""ignore_lease":true"#].iter().any(|field| text.contains(field))
 }
