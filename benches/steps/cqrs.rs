@@ -32,7 +32,7 @@ pub(crate) fn all(criterion: &mut Criterion) {
     root.fold(&[]).expect("an empty stream");
     bench(criterion, "events", "decide and encode a command", 1, |bencher| {
         bencher.iter(|| {
-            assert!(matches!(Execution::new(EventId(1)).start(&root, black_box(&3)), Step::Append(..)))
+            assert!(matches!(Execution::new(EventId(1)).start(&root, black_box(&3)), Step::Append(..)));
         });
     });
     let event = |at| {

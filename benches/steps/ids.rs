@@ -30,6 +30,6 @@ pub(crate) fn all(criterion: &mut Criterion) {
     keyspace.apply(Index(1), declaration.expect("a new job").into()).expect("a valid transaction");
     let entry = keyspace.get(job.key().as_bytes());
     bench(criterion, "jobs", "poll, due", 1, |bencher| {
-        bencher.iter(|| job.poll(entry, black_box(NOW.after(DAY))))
+        bencher.iter(|| job.poll(entry, black_box(NOW.after(DAY))));
     });
 }

@@ -235,7 +235,7 @@ fn a_restored_keyspace_repeats_no_lost_id() {
     let old = cluster.nodes[0].ids("orders", config).unwrap();
     old.generate().wait().unwrap();
     cluster.nodes[0].service().backup(&backup, |_, _| {}).unwrap();
-    let lost = (0..20_000).map(|_| old.generate().wait().unwrap()).last().unwrap();
+    let lost = (0..20_000).map(|_| old.generate().wait().unwrap()).next_back().unwrap();
 
     let setup = Setup::new(ClusterId(2), NodeId(1), [(NodeId(1), "127.0.0.1:1")]);
     let setup = setup.listen_on("127.0.0.1:0".parse().unwrap());

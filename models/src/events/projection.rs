@@ -146,7 +146,7 @@ impl Model for Runners {
             }
             Action::Wipe => {
                 (self.wipes, self.tables, self.awaited) =
-                    (self.wipes - 1, Tables::default(), EventPosition::START)
+                    (self.wipes - 1, Tables::default(), EventPosition::START);
             }
             Action::Poll => {
                 let phase = &mut self.runners[cx.id()].phase;

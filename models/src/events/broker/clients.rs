@@ -254,7 +254,7 @@ impl Model for Clients {
                 cx.write(true, EventCommand::Broker(it.fetch()));
             }
             (Role::Consumer(it), _) => {
-                cx.read_local(true, EventQuery::Broker(BrokerQuery::Group(it.group.into())))
+                cx.read_local(true, EventQuery::Broker(BrokerQuery::Group(it.group.into())));
             }
             (Role::Operator(orders), _) => match &orders[0] {
                 Order::Send(command) => cx.write(true, EventCommand::Broker(command.clone())),

@@ -82,7 +82,7 @@ impl Subject {
             5 => self.apply(Command::Redrive { group, ids }),
             6 => self.apply(Command::Discard { group, ids }),
             7..=8 => {
-                self.broker.advance(Duration::from_millis(u.arbitrary::<u64>()? >> u.int_in_range(0..=63)?))
+                self.broker.advance(Duration::from_millis(u.arbitrary::<u64>()? >> u.int_in_range(0..=63)?));
             }
             9..=12 => self.apply(Command::Fetch { group, credit: u.int_in_range(1..=3)? }),
             13..=15 if !self.receipts.is_empty() => {

@@ -72,7 +72,7 @@ impl Subject {
             }
             4..=5 => self.read(EventQuery::After(EventPosition(small)), u)?,
             6..=8 => {
-                self.read(EventQuery::Stream { stream: stream.into(), after: StreamVersion(small / 4) }, u)?
+                self.read(EventQuery::Stream { stream: stream.into(), after: StreamVersion(small / 4) }, u)?;
             }
             _ => {
                 let event = |id: u8| NewEvent::with_id(EventId(id.into()), "k", [id]);

@@ -46,7 +46,7 @@ impl History {
     ) -> Result<(), &'static str> {
         match entry {
             Entry::Command { command: EventCommand::SetLimits(limits), .. } => {
-                self.window = limits.id_window as usize
+                self.window = limits.id_window as usize;
             }
             Entry::Command { index, command: EventCommand::Append(append), response } => match response {
                 EventResponse::Appended(new) if !new.is_repeat => return self.add(*index, append, new),
