@@ -18,7 +18,7 @@ fn run(mut contender: Contender, keyspace: &mut Keyspace) -> Contender {
     loop {
         match contender.poll(NOW) {
             Move::Write(command) => {
-                contender.written(keyspace.apply(Index(1), command).map_err(RecipeError::Refused), NOW)
+                contender.written(keyspace.apply(Index(1), command).map_err(RecipeError::Refused), NOW);
             }
             Move::Read(get) => contender.read(keyspace.range(&get).map_err(RecipeError::Refused), NOW),
             _ => return contender,

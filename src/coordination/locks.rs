@@ -239,7 +239,7 @@ impl Contender {
             }
             // The caller renews its lease, so only a deletion frees the lock.
             (Some(Pending::Leave), Err(RecipeError::Unavailable(_))) if attempt.holder.is_none() => {
-                self.pause(now)
+                self.pause(now);
             }
             (Some(Pending::Leave), Err(error)) => attempt.left = Some(Err(error)),
             (Some(Pending::Grant { sent }), Ok(Outcome::Granted(granted))) => {

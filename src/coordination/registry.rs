@@ -160,7 +160,7 @@ impl Roster {
             match decode(entry) {
                 Ok(instance) => drop(latest.insert(instance.address.clone(), instance)),
                 Err(problem) => {
-                    unreadable.push(RecipeError::Unreadable { key: entry.key().to_vec(), problem })
+                    unreadable.push(RecipeError::Unreadable { key: entry.key().to_vec(), problem });
                 }
             }
         }

@@ -18,7 +18,7 @@ fn run(contender: &mut Contender, keyspace: &mut Keyspace, now: Time) -> usize {
     for calls in 0.. {
         match contender.poll(now) {
             Move::Write(command) => {
-                contender.written(keyspace.apply(Index(1), command).map_err(RecipeError::Refused), now)
+                contender.written(keyspace.apply(Index(1), command).map_err(RecipeError::Refused), now);
             }
             Move::Read(get) => contender.read(Ok(keyspace.range(&get).unwrap()), now),
             Move::Renew(lease) => contender.renewed(lease, now, true, now),

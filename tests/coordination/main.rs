@@ -7,9 +7,9 @@
 
 mod contender;
 mod fixture;
-mod keyspace;
 mod ids;
 mod jobs;
+mod keyspace;
 mod locks;
 mod node;
 mod registry;

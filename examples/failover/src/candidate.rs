@@ -21,10 +21,10 @@ pub(crate) fn run(directory: &Path, port: u16, id: u16) -> Result {
     loop {
         match node.campaign("primary", id.to_string()).ttl(Duration::from_secs(3)).wait() {
             Ok(guard) => {
-                lead(&guard, directory, port).unwrap_or_else(|error| println!("steps down: {error}"))
+                lead(&guard, directory, port).unwrap_or_else(|error| println!("steps down: {error}"));
             }
             Err(RecipeError::Unavailable(error)) if error.is_transient() => {
-                thread::sleep(Duration::from_secs(1))
+                thread::sleep(Duration::from_secs(1));
             }
             Err(error) => return Err(error.into()),
         }

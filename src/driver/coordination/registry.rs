@@ -181,7 +181,7 @@ impl Feed {
                 {
                     Ok(page) => self.mirror.apply(&page),
                     Err(CoordinationError::Refused(KeyspaceError::Compacted { .. })) => {
-                        self.mirror.compacted()
+                        self.mirror.compacted();
                     }
                     Err(error) => return Err(error.into()),
                 }

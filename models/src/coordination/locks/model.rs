@@ -356,7 +356,7 @@ impl Model for Recipes {
             }
             (Tag::Mirror, reply) => self.follow(reply, cx),
             (Tag::Revision, Reply::Read(Ok(Answer::Found(found)))) => {
-                cx.write(Tag::Ignored, Command::Compact(found.revision))
+                cx.write(Tag::Ignored, Command::Compact(found.revision));
             }
             _ => {}
         }
