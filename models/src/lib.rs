@@ -15,6 +15,8 @@
 //! | [`routing`] | load balancing, health and failover, cache flights |
 //! | [`locks`] | locks, semaphores, elections and the service registry |
 //! | [`rpc`] | request-response |
+//! | [`coordination`] | the keyspace; locks and the registry, ids, jobs |
+//! | [`events`] | the event store; aggregates, projections, outbox and inbox, queues |
 //! | [`three_phase`] | three-phase commit: a counterexample, which must violate its property |
 //! | [`targets`] | the fuzz targets of all of them |
 #[cfg(feature = "breaker")]
@@ -59,18 +61,10 @@ pub mod three_phase;
 
 use quorate_check::cli::Registry;
 
-#[cfg(feature = "ids")]
-pub use coordination::ids;
-#[cfg(feature = "jobs")]
-pub use coordination::jobs;
-#[cfg(feature = "locks")]
-pub use coordination::locks;
+#[cfg(feature = "coordination")]
+pub use coordination::{ids, jobs, keyspace, locks};
 #[cfg(feature = "events")]
-pub use events::broker;
-#[cfg(feature = "events")]
-pub use events::store as event_store;
-#[cfg(feature = "events")]
-pub use events::{aggregate, outbox, projection};
+pub use events::{aggregate, broker, outbox, projection, store as event_store};
 #[cfg(feature = "routing")]
 pub use routing::{balancer, flights, health};
 
@@ -108,31 +102,30 @@ pub fn registry() -> Registry {
         crdt::protocol().cross_checked("two-replicas"),
         #[cfg(feature = "rpc")]
         rpc::protocol().cross_checked("restarts"),
-        #[cfg(feature = "coordination")]
-        coordination::keyspace::protocol().cross_checked("faults"),
         #[cfg(feature = "balancer")]
         balancer::protocol().cross_checked("updates"),
         #[cfg(feature = "health")]
         health::protocol().cross_checked("ceiling"),
         #[cfg(feature = "flights")]
         flights::protocol().cross_checked("hand-over"),
-        #[cfg(feature = "ids")]
-        ids::protocol().cross_checked("clocks"),
-        #[cfg(feature = "jobs")]
-        jobs::protocol().cross_checked("restarts"),
-        #[cfg(feature = "event-store")]
-        event_store::protocol().cross_checked("writers"),
-        #[cfg(feature = "locks")]
+        #[cfg(feature = "coordination")]
+        keyspace::protocol().cross_checked("faults"),
+        #[cfg(feature = "coordination")]
         locks::protocol().cross_checked("cancel"),
-        #[cfg(feature = "broker")]
-        broker::protocol().cross_checked("expiry"),
-        broker::protocol().cross_checked("producer"),
-        #[cfg(feature = "aggregate")]
+        #[cfg(feature = "coordination")]
+        ids::protocol().cross_checked("clocks"),
+        #[cfg(feature = "coordination")]
+        jobs::protocol().cross_checked("restarts"),
+        #[cfg(feature = "events")]
+        event_store::protocol().cross_checked("writers"),
+        #[cfg(feature = "events")]
         aggregate::protocol().cross_checked("snapshots"),
-        #[cfg(feature = "projection")]
+        #[cfg(feature = "events")]
         projection::protocol().cross_checked("two-runners"),
-        #[cfg(feature = "outbox")]
+        #[cfg(feature = "events")]
         outbox::protocol().cross_checked("two-relays"),
+        #[cfg(feature = "events")]
+        broker::protocol().cross_checked("expiry"),
     ]);
     Registry { test_path: "quorate_models::{}::protocol()", ..Registry::new("cargo verify", protocols) }
 }

@@ -24,15 +24,15 @@ pub fn targets() -> Vec<Target> {
         crate::coordination::keyspace::fuzz::targets(),
         #[cfg(feature = "crdt")]
         crate::crdt::fuzz::targets(),
-        #[cfg(feature = "ids")]
+        #[cfg(feature = "coordination")]
         crate::ids::targets(),
-        #[cfg(feature = "jobs")]
+        #[cfg(feature = "coordination")]
         crate::jobs::targets(),
-        #[cfg(feature = "broker")]
+        #[cfg(feature = "events")]
         crate::events::broker::fuzz::targets(),
-        #[cfg(feature = "event-store")]
+        #[cfg(feature = "events")]
         crate::events::store::fuzz::targets(),
-        #[cfg(feature = "locks")]
+        #[cfg(feature = "coordination")]
         crate::locks::fuzz::targets(),
         #[cfg(feature = "events")]
         crate::events::cqrs_fuzz::targets(),

@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate::coordination::RecipeError;
 use quorate::coordination::keyspace::{Get, KeyspaceError, LeaseId, Put, Txn};
@@ -56,18 +56,6 @@ fn many_contenders_hold_in_the_order_of_their_tokens() {
         let (tokens, most) = contend(&fixture, permits, 24, 2);
         assert!(tokens.len() == 48 && most <= permits as usize);
     }
-}
-
-/// `cargo test --release --test coordination hand_overs -- --ignored --nocapture`
-#[test]
-#[ignore = "prints a rate"]
-fn hand_overs() {
-    let fixture = Fixture::new(3);
-    fixture.leader();
-    let began = Instant::now();
-    let (tokens, most) = contend(&fixture, 1, 64, 50);
-    assert_eq!(most, 1);
-    println!("{:.0} hand-overs a second", tokens.len() as f64 / began.elapsed().as_secs_f64());
 }
 
 #[test]

@@ -135,6 +135,6 @@ fn a_restore_has_all_events_and_refuses_lost_cursors() {
     node.close().unwrap();
 
     let (node, second) = (first.start(first.setup(&[])), Host::new(first.cluster, 2));
-    assert_has(&second.join(&[node.clone()]), &all);
+    assert_has(&second.join(std::slice::from_ref(&node)), &all);
     node.close().unwrap();
 }
