@@ -9,6 +9,10 @@
 //!
 //! The planted bugs: `retries` counts a payment each time it is committed; `early` counts it when a leader has accepted
 //! it, before it is committed.
+//!
+//! Implement `quorate_models::raft::Application`, and pass it to `RaftSpec::with_application`. The checker then verifies your
+//! properties, those of Raft, and that replicas agree. It assumes that a replica stores its state and its applied index in one atomic
+//! write, and it saves no snapshots.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;

@@ -36,6 +36,57 @@ pub trait StateMachine: Default {
     type Snapshot: IntoIterator<Item: Data>;
 
     /// The highest version of [`apply`](Self::apply) that this release supports. Raise it with each change of behaviour.
+    ///
+    /// This release adds a field to a command. The example needs the features `cbor` and `testing`.
+    ///
+    #[cfg_attr(all(feature = "cbor", feature = "testing"), doc = "```")]
+    #[cfg_attr(not(all(feature = "cbor", feature = "testing")), doc = "```ignore")]
+    /// use quorate::id::{ClusterId, NodeId, RequestId};
+    /// use quorate::replicated::{Config, Member, Replica, Request, StateMachine, Notice};
+    /// use quorate::{raft, testing::Cluster, wire::Encoding};
+    ///
+    /// #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+    /// struct Add {
+    ///     amount: u64,
+    ///     #[serde(default, skip_serializing_if = "Option::is_none")]
+    ///     cap: Option<u64>, // new in version 1
+    /// }
+    ///
+    /// #[derive(Default)]
+    /// struct Counter(u64);
+    ///
+    /// impl StateMachine for Counter {
+    ///     type Command = Add;
+    ///     type Response = u64;
+    ///     type Query = ();
+    ///     type Answer = u64;
+    ///     type Snapshot = [u64; 1];
+    ///     const ENCODING: Encoding = Encoding::SelfDescribing;
+    ///     const VERSION: u32 = 1;
+    ///
+    ///     fn version_of(add: &Add) -> u32 { add.cap.is_some().into() }
+    ///     fn apply(&mut self, _: raft::Index, add: Add) -> u64 {
+    ///         self.0 = self.0.saturating_add(add.amount).min(add.cap.unwrap_or(u64::MAX));
+    ///         self.0
+    ///     }
+    ///     fn query(&self, (): ()) -> u64 { self.0 }
+    ///     fn snapshot(&self) -> [u64; 1] { [self.0] }
+    ///     fn restore(&mut self, sum: u64) { self.0 = sum; }
+    /// }
+    ///
+    /// // A test without I/O, in virtual time. The cluster can also crash, restart and partition nodes.
+    /// fn main() {
+    ///     let nodes = [1, 2, 3].map(NodeId);
+    ///     let mut cluster = Cluster::<Replica<Counter>>::new(7);
+    ///     for me in nodes {
+    ///         cluster.add(me, Member { me, config: Config::new(raft::Config::new(ClusterId(1), nodes)).into() });
+    ///     }
+    ///     let command = Add { amount: 5, cap: Some(3) };
+    ///     cluster.request(nodes[0], Request::Write { id: RequestId(1), command, number: None });
+    ///     cluster.advance(std::time::Duration::from_secs(5));
+    ///     cluster.expect_notice(nodes[0], |notice| matches!(notice, Notice::Applied { response: 3, .. }));
+    /// }
+    /// ```
     const VERSION: u32 = 0;
 
     /// The format of new commands, snapshots and retained responses. Stored values are read in the format that they have.

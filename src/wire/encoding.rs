@@ -83,6 +83,30 @@ pub fn check<T: Serialize + DeserializeOwned>(value: &T) -> Result<(), EncodeErr
 
 /// As [`encode_with_checksum`](super::encode_with_checksum), but refuses a value that fails [`check`].
 ///
+/// The simplest durable store saves its whole image before each batch completes. It suits small states, and has no lock against a
+/// second process:
+///
+#[cfg_attr(feature = "raft", doc = "```")]
+#[cfg_attr(not(feature = "raft"), doc = "```ignore")]
+/// use std::{error::Error, fs, io::Write, path::Path};
+/// use quorate::{durable::Image, raft, wire};
+///
+/// type Disk = Image<raft::Cell, raft::Entry<u64>>;
+///
+/// fn save(dir: &Path, disk: &Disk) -> Result<(), Box<dyn Error>> {
+///     let (mut bytes, mut file) = (Vec::new(), fs::File::create(dir.join("next"))?);
+///     wire::encode_for_storage(disk, b"image", usize::MAX, &mut bytes)?;
+///     file.write_all(&bytes)?;
+///     file.sync_all()?;
+///     fs::rename(dir.join("next"), dir.join("image"))?;
+///     Ok(fs::File::open(dir)?.sync_all()?)
+/// }
+///
+/// fn open(dir: &Path) -> Result<Disk, Box<dyn Error>> {
+///     Ok(wire::decode_from_storage(&fs::read(dir.join("image"))?, b"image")?)
+/// }
+/// ```
+///
 /// # Errors
 /// [`EncodeError`]; `out` is then unchanged.
 pub fn encode_for_storage<T: Serialize + DeserializeOwned>(

@@ -3,6 +3,13 @@
 //! ```sh
 //! cargo run --manifest-path examples/http_client/Cargo.toml -- chart.svg
 //! ```
+//!
+//! | phase | the server | the policy |
+//! |---|---|---|
+//! | errors | fails 15% of the requests | retries them, which costs latency |
+//! | outliers | needs 600 ms for 4% of the requests | hedges them after 60 ms |
+//! | slow | manages half of the load | refuses the other half; without it, the server works only for callers that have left |
+//! | stalled | answers nothing | opens the breaker; afterwards the server skips the requests whose deadline has passed |
 
 mod client;
 mod report;

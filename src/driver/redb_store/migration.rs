@@ -5,6 +5,16 @@
 //!
 //! Only the values of Raft differ. Raft cannot recover from them, so its batch 1 is always their conversion.
 //!
+//! # Opening a store
+//! `RedbStore::open` suffices for sagas and transactions. A Raft node makes one
+//! more call before recovery, which has no effect on newer stores:
+//!
+//! | machine | call on the opened store |
+//! |---|---|
+//! | `Raft<C>` | `migrate_raft(&member)` |
+//! | `OnRaft<M>` | `migrate_on_raft::<M>(&member.raft)` |
+//! | Raft with a new type of commands, as in `examples/kv/src/migration.rs` | `migrate_raft_with(&member, convert)` |
+//!
 //! # Programs for format 1
 //! A program that was written for commit 4653545 needs these changes.
 //!

@@ -17,6 +17,24 @@ use crate::raft;
 use crate::replicated::Config;
 
 /// Everything that a replica needs to start. See the [module](super).
+///
+/// # Settings
+///
+/// | field | default | note |
+/// |---|---|---|
+/// | `config.raft.election_timeout` | 150 to 300 ms | keep it well above a round trip |
+/// | `config.raft.heartbeat_interval` | 50 ms | |
+/// | `config.raft.disk_timeout` | 3 s | a leader with a hung disk steps down |
+/// | `config.raft.max_command_bytes` | 1 MiB | |
+/// | `config.raft.lease` | off | reads without a round trip; stale if clocks exceed `max_clock_error` |
+/// | `config.request_timeout` | 5 s | |
+/// | `config.compact_after_bytes` | 64 MiB | growth of the log between snapshots |
+/// | `config.max_disk_bytes` | the volume | a lower limit for the quota |
+/// | `config.enforce_quota` | on | off admits all writes, until the disk is full |
+/// | `config.sessions` | 4,096; expiry after 60 s | |
+/// | `config.max_session_bytes`, `max_response_bytes` | 16 MiB, 64 MiB | retained responses of one session, and of all |
+/// | `options.limits.message_bytes` | 8 MiB | equal on all nodes |
+/// | `listen_on(socket)` | the node's own address | set it to listen on `0.0.0.0` |
 #[derive(Debug)]
 pub struct Setup {
     /// The timeouts and limits of the replica and of Raft.
