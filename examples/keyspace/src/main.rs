@@ -23,6 +23,7 @@ use quorate_operator::{Command, Error};
 /// A replicated keyspace that serves etcd's v3 API.
 #[derive(Parser)]
 #[command(name = "keyspace")]
+#[allow(clippy::large_enum_variant, reason = "there is one value in a process")]
 enum Cli {
     Cluster(cluster::Cluster),
     Run(node::Node),

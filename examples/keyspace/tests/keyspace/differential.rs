@@ -15,17 +15,22 @@ use serde_json::{Value, json};
 use crate::fixture::{Fixture, http, program, soon};
 use crate::requests::Requests;
 
-#[tokio::test]
-async fn random_requests_get_the_answers_of_etcd() {
-    compare(1, 2_000).await;
+#[test]
+fn random_requests_get_the_answers_of_etcd() {
+    compare(1, 2_000);
 }
 
-#[tokio::test]
+/// Four pairs of servers share the 100,000 requests, because a pair mostly waits for etcd's watches.
+#[test]
 #[ignore = "takes minutes; QUORATE_SEED chooses other requests"]
-async fn a_long_run_gets_the_answers_of_etcd() {
-    compare(std::env::var("QUORATE_SEED").map_or(2, |seed| seed.parse().unwrap()), 100_000).await;
+fn a_long_run_gets_the_answers_of_etcd() {
+    let first: u64 = std::env::var("QUORATE_SEED").map_or(2, |seed| seed.parse().unwrap());
+    std::thread::scope(|threads| {
+        (first..first + 4).for_each(|seed| _ = threads.spawn(move || compare(seed, 25_000)))
+    });
 }
 
+#[tokio::main(flavor = "current_thread")]
 async fn compare(seed: u64, count: u64) {
     let Some(etcd) = program("etcd", "--version", "Version: 3.5.") else { return };
     let (fixture, port) = (Fixture::start(1), free_ports(2));
@@ -57,7 +62,7 @@ async fn compare(seed: u64, count: u64) {
     }
     soon(pair.settle()).await;
     assert!(pair.differences.is_empty(), "{}", pair.differences.join("\n\n"));
-    println!("{} requests: {:#?}", pair.sent, pair.seen);
+    println!("seed {seed}, {} requests: {:?}", pair.sent, pair.seen);
     let expected = [
         "events",
         "compacted watch",

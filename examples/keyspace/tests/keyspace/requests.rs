@@ -166,11 +166,10 @@ impl Requests {
     }
 }
 
-/// A deletion without an upper bound may share a transaction with a put of one of its keys. If that put retains the old value or
-/// lease, etcd 3.5.16 crashes.
+/// A deletion without an upper bound may share a transaction with a put of one of its keys. etcd 3.5.16 can crash then: at once if
+/// the put retains the old value or lease, or else in a read after a compaction.
 fn may_crash_etcd(txn: &Value) -> bool {
     let text = txn.to_string();
     let mut deletions = text.split("request_delete_range").skip(1).filter_map(|rest| rest.split('}').next());
-    deletions.any(|fields| fields.contains(r#""range_end":"AA==""#))
-        && [r#""ignore_value":true"#, r#""ignore_lease":true"#].iter().any(|field| text.contains(field))
+    text.contains("request_put") && deletions.any(|fields| fields.contains(r#""range_end":"AA==""#))
 }
