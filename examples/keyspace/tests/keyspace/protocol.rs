@@ -111,7 +111,7 @@ fn one_command_starts_three_nodes_and_starts_them_again() {
         };
         processes.wait(route, answer).unwrap().1
     };
-    for _ in 0..2 {
+    for round in 1..=2 {
         processes.start("cluster", &command).unwrap();
         let create = r#"{"compare":[{"key":"aw=="}],"success":[{"request_put":{"key":"aw=="}}]}"#;
         assert_eq!(ask(0, "kv/txn", create)["header"]["revision"], "2");
@@ -123,7 +123,7 @@ fn one_command_starts_three_nodes_and_starts_them_again() {
         );
         processes.kill(["cluster"]);
         wait("the nodes to stop", || {
-            (processes.log("cluster").matches(": stopped").count() % 3 == 0
+            (processes.log("cluster").matches(": stopped").count() == 3 * round
                 && addresses.iter().all(|it| TcpStream::connect(it).is_err()))
             .then_some(())
         });
