@@ -51,6 +51,7 @@ fn main() {
     events::all(&mut criterion);
     #[cfg(feature = "events")]
     cqrs::all(&mut criterion);
+    #[cfg(feature = "events")]
     broker::all(&mut criterion);
     criterion.final_summary();
 }
