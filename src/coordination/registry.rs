@@ -34,7 +34,7 @@ const FIELDS: [&str; 4] = ["healthy", "weight", "priority", "domain"];
 /// One server of a service.
 ///
 /// Its text is the address, and then a line `NAME=VALUE` for each further field or item of metadata. The names of the
-/// fields are `healthy`, `weight`, `priority` and `domain`.
+/// fields are `healthy`, `weight`, `priority` and `domain`, in any case.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Instance {
@@ -90,12 +90,15 @@ impl Instance {
         let is_line = |text: &str| !text.contains(['\n', '\r']);
         let is_word =
             |text: &str| !text.is_empty() && !text.contains(|c: char| c.is_whitespace() || c == '\u{feff}');
-        require!(is_word(address), "address", "is {address:?}: it must be one word, such as \"10.0.0.7:80\"");
+        // JSON, as the naming of etcd stores it, would pass for a word.
+        let is_address = is_word(address) && !address.contains(['{', '"']);
+        require!(is_address, "address", "is {address:?}: it must be one word, such as \"10.0.0.7:80\"");
         require!(is_line(domain), "domain", "is {domain:?}: remove the line break");
         let mut text =
             format!("{address}\nhealthy={is_healthy}\nweight={weight}\npriority={priority}\ndomain={domain}");
         for (name, value) in metadata {
-            let is_free = is_word(name) && !name.contains('=') && !FIELDS.contains(&name.as_str());
+            let is_field = FIELDS.iter().any(|field| field.eq_ignore_ascii_case(name));
+            let is_free = is_word(name) && !name.contains('=') && !is_field;
             require!(
                 is_free,
                 "metadata",
@@ -124,12 +127,12 @@ impl FromStr for Instance {
             let missing =
                 || ConfigError { field: "metadata", problem: format!("has {line:?}: write NAME=VALUE") };
             let (name, value) = line.split_once('=').ok_or_else(missing)?;
-            match name.trim() {
+            match name.trim().to_ascii_lowercase().as_str() {
                 "healthy" => instance.is_healthy = parse("healthy", value, "true or false")?,
                 "weight" => instance.weight = parse("weight", value, "0 to 65535")?,
                 "priority" => instance.priority = parse("priority", value, "0 to 255")?,
                 "domain" => instance.domain = value.into(),
-                name => instance = instance.metadata(name, value),
+                _ => instance = instance.metadata(name.trim(), value),
             }
         }
         instance.to_text().map(|_| instance)

@@ -80,6 +80,26 @@ fn the_text_of_an_instance_is_pinned() {
     }
 }
 
+#[test]
+fn text_from_other_clients_is_not_misread() {
+    assert!(!"a:1\nHealthy=false".parse::<Instance>().unwrap().is_healthy);
+    assert_eq!(Instance::new("a:1").metadata("Weight", "9").to_text().unwrap_err().field, "metadata");
+    assert_eq!(r#"{"Addr":"a:1"}"#.parse::<Instance>().unwrap_err().field, "address");
+}
+
+#[test]
+fn an_unreadable_setting_names_the_cause() {
+    let fixture = Fixture::new(1);
+    let node = &fixture.nodes[0];
+    let error = || node.setting::<Limits>("limits").get().wait().unwrap_err().to_string();
+    node.put("limits", "100").wait().unwrap();
+    assert!(error().contains("not written by `Setting::set`"), "{}", error());
+    node.setting("limits").set(&100).wait().unwrap();
+    assert!(error().contains("Limits`"), "{}", error());
+    node.setting("limits").set(&NewerLimits { burst: Some(1), requests: BTreeMap::new() }).wait().unwrap();
+    assert!(error().contains("newer release"), "{}", error());
+}
+
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Limits {
     requests: BTreeMap<String, u32>,

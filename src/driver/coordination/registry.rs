@@ -16,7 +16,7 @@ use crate::coordination::registry::Mirror;
 use crate::coordination::{Instance, LeaseTerms, RecipeError, Roster};
 use crate::driver::lock;
 use crate::driver::monitor::{block_for, block_on};
-use crate::wire::Encoding;
+use crate::wire::{DecodeError, Encoding};
 
 /// The registry, observers and configuration.
 impl KeyspaceNode {
@@ -204,7 +204,8 @@ fn all(mirror: &Mirror) -> Vec<KeyValue> {
 
 /// A typed configuration value. It is `None` while its key does not exist.
 ///
-/// It is stored as [`Encoding::SelfDescribing`], so `T` may gain fields that are optional or have a default.
+/// It is stored as [`Encoding::SelfDescribing`], so `T` may gain fields that are optional or have a default. A reader
+/// that lacks a field with a value gets [`RecipeError::Unreadable`]: upgrade all readers before you set one.
 #[derive(Clone, Debug)]
 #[must_use = "a setting is only a handle"]
 pub struct Setting<T> {
@@ -236,7 +237,14 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Setting<T> {
             let Some(entry) = mirror.entries().next() else { return Ok(None) };
             Encoding::decode(entry.value()).map(Some).map_err(|error| RecipeError::Unreadable {
                 key: entry.key().to_vec(),
-                problem: error.to_string(),
+                problem: match error {
+                    DecodeError::UnknownVersion { .. } => "it was not written by `Setting::set`".into(),
+                    DecodeError::Lossy => {
+                        "it has a field that the reader's type lacks, perhaps of a newer release".into()
+                    }
+                    DecodeError::Malformed => format!("it is no `{}`", core::any::type_name::<T>()),
+                    error => error.to_string(),
+                },
             })
         })
     }
