@@ -7,12 +7,14 @@ use std::task::{Context, Wake, Waker};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use quorate::coordination::Instance;
 use quorate::coordination::keyspace::{
     Compare, Get, KeyEvent, KeyRange, Keyspace, KeyspaceError, LeaseId, Put, Revision, Txn,
 };
 use quorate::driver::coordination::{CoordinationError, KeyspaceCall, KeyspaceNode, Watch};
 use quorate::driver::service::Setup;
 use quorate::id::{ClusterId, NodeId};
+use quorate::replicated::Error;
 
 use crate::fixture::{Fixture, PATIENCE, eventually};
 
@@ -50,6 +52,55 @@ fn a_directory_retains_its_keys_and_history() {
     assert_eq!(node.delete(KeyRange::all()).wait(), Ok(1));
     assert_eq!(node.get("a").wait(), Ok(None));
     node.close().unwrap();
+}
+
+#[test]
+fn close_releases_what_was_dropped_and_nothing_else() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = KeyspaceNode::open(&directory).unwrap().with_retry_timeout(PATIENCE);
+    let lease = node.keep_alive(HOUR).wait().unwrap();
+    node.execute(Put::new("me", "up").lease(lease.id())).wait().unwrap();
+    let guards: Vec<_> = (0..20).map(|n| node.lock(n.to_string()).ttl(HOUR).wait().unwrap()).collect();
+    let registration = node.register("shop", Instance::new("a:1")).wait().unwrap();
+    let held = node.lock("held").ttl(HOUR).wait().unwrap();
+    drop((lease, guards, registration));
+    node.close().unwrap();
+
+    let node = KeyspaceNode::open(&directory).unwrap();
+    let left = node.range(Get::prefix("")).wait().unwrap().entries;
+    assert_eq!(left.iter().map(|entry| entry.key()).collect::<Vec<_>>(), [held.key()]);
+    node.close().unwrap();
+}
+
+#[test]
+fn a_write_that_was_never_sent_is_not_applied() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = KeyspaceNode::open(&directory).unwrap();
+    let is_not_applied = |bytes| {
+        matches!(
+            node.put("a", vec![0; bytes]).wait(),
+            Err(CoordinationError::Unavailable(Error::NotApplied(_)))
+        )
+    };
+    assert!(is_not_applied(2 << 20));
+    node.close().unwrap();
+    assert!(is_not_applied(1));
+}
+
+#[test]
+fn a_burst_waits_for_its_turn_and_leaves_room_for_renewals() {
+    let cluster = Fixture::new(1);
+    let node = &cluster.nodes[0];
+    let lease = node.grant(HOUR).wait().unwrap();
+    let begin = |n: u32| node.put(n.to_string(), "").wait_timeout(Duration::ZERO);
+    let mut calls: Vec<_> = (0..3000).filter_map(|n| begin(n).err()).collect();
+    assert_eq!(node.renew(lease).wait(), Ok(HOUR));
+    let written = || node.status().wait().unwrap().keys;
+    // Nobody polls the pending calls, so none of them makes room for another.
+    assert!(written() <= 3000 - calls.len() as u64 + 1024, "{} were sent at once", written());
+    let last = calls.pop().unwrap();
+    drop(calls);
+    last.wait().unwrap();
 }
 
 #[test]

@@ -118,6 +118,9 @@ impl Tenure {
 impl Drop for Tenure {
     fn drop(&mut self) {
         self.change(Contender::release);
+        if self.inspect(|state, _| state.done.is_none()) {
+            self.node.clean_up(self.until(|state, _| state.done.clone()));
+        }
     }
 }
 

@@ -14,9 +14,10 @@ use crate::driver::monitor::Monitor;
 use crate::driver::reply::{Promise, Reply};
 use crate::replicated::{Cause, Error};
 
-const MAX_BATCH: usize = 1024;
+/// One batch is in flight at a time, so this bounds the leases that a node can renew in one round trip.
+const MAX_BATCH: usize = 8192;
 /// The most renewals that wait for a batch. Further ones are retried.
-const MAX_WAITING: usize = 64 * MAX_BATCH;
+const MAX_WAITING: usize = 8 * MAX_BATCH;
 
 #[derive(Default)]
 pub(super) struct Renewals {
@@ -146,7 +147,6 @@ impl Drop for KeptLease {
     fn drop(&mut self) {
         self.has_ended.change(|it| *it = true);
         // If this fails, the lease expires.
-        let revoke = self.node.revoke(self.id);
-        self.node.spawn(async move { _ = revoke.await });
+        self.node.clean_up(self.node.revoke(self.id));
     }
 }

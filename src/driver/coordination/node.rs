@@ -8,12 +8,13 @@ use core::time::Duration;
 use std::path::Path;
 use std::sync::Arc;
 
+use super::admission::Lane;
 use super::background::{Background, OnDrop, Sleep};
 use super::leases::Renewals;
 use super::retry::SharedSession;
 use super::watch::Watchers;
 use crate::coordination::keyspace::Keyspace;
-use crate::driver::monitor::Monitor;
+use crate::driver::monitor::{Monitor, block_for};
 use crate::driver::service::{BackupError, Restored, Service, Setup, alone};
 use crate::driver::{NodeError, Runtime, StartError};
 use crate::time::Time;
@@ -39,6 +40,11 @@ pub(super) struct Shared {
     pub(super) session: Monitor<SharedSession>,
     pub(super) renewals: Monitor<Renewals>,
     pub(super) watchers: Monitor<Watchers>,
+    pub(super) writes: Lane,
+    pub(super) reads: Lane,
+    pub(super) local_reads: Lane,
+    /// The number of dropped guards, registrations and leases whose revocation has not ended.
+    clean_ups: Monitor<usize>,
 }
 
 struct Owner(Arc<Background>);
@@ -89,10 +95,17 @@ impl KeyspaceNode {
     pub fn new(service: Service<Keyspace>, runtime: Runtime) -> Result<Self, StartError> {
         let background = Background::start(runtime)?;
         let owner = Some(Arc::new(Owner(Arc::clone(&background))));
-        let (session, renewals, watchers) =
-            (SharedSession::new(DEFAULT_PATIENCE), Monitor::default(), Monitor::default());
-        let shared =
-            Arc::new(Shared { service, background, session: Monitor::new(session), renewals, watchers });
+        let shared = Arc::new(Shared {
+            service,
+            background,
+            session: Monitor::new(SharedSession::new(DEFAULT_PATIENCE)),
+            renewals: Monitor::default(),
+            watchers: Monitor::default(),
+            writes: Lane::default(),
+            reads: Lane::default(),
+            local_reads: Lane::default(),
+            clean_ups: Monitor::default(),
+        });
         let node = Self { shared, retry_timeout: DEFAULT_PATIENCE, owner };
         node.spawn_with(Self::send_renewals, Self::close_renewals);
         node.spawn_with(Self::feed_watchers, Self::close_watchers);
@@ -104,7 +117,8 @@ impl KeyspaceNode {
     }
 
     /// A handle of the same node whose requests begin no further attempt after `timeout`. One attempt takes at most
-    /// [`request_timeout`](crate::replicated::Config::request_timeout). The default is three times that.
+    /// [`request_timeout`](crate::replicated::Config::request_timeout). The default is three times that. In a burst, a request
+    /// first waits for its turn, at most for a third of `timeout`.
     #[must_use]
     pub fn with_retry_timeout(&self, timeout: Duration) -> Self {
         Self { retry_timeout: timeout, ..self.clone() }
@@ -116,13 +130,20 @@ impl KeyspaceNode {
         &self.shared.service
     }
 
-    /// Stops the node [gracefully](Service::shutdown_gracefully), and blocks until its directory is free.
+    /// Stops the node [gracefully](Service::shutdown_gracefully), and blocks until its directory is free. A drop does not wait.
+    ///
+    /// Guards, registrations and leases that were dropped before are released first, for at most a third of the
+    /// [retry timeout](Self::with_retry_timeout). Those that still exist end after their TTL.
     ///
     /// # Errors
     /// [`NodeError`], if the node had stopped because of a failure.
     pub fn close(&self) -> Result<(), NodeError> {
+        let released = self.shared.clean_ups.until(|left| (*left == 0).then_some(()));
+        block_for(self.retry_timeout / 3, released);
         self.service().shutdown_gracefully();
-        self.service().join()
+        let result = self.service().join();
+        self.shared.background.stop();
+        result
     }
 }
 
@@ -159,6 +180,15 @@ impl KeyspaceNode {
     /// Runs `job` on the node's one background task, so it must not block. It is dropped when the node stops.
     pub(super) fn spawn(&self, job: impl Future<Output = ()> + Send + 'static) {
         self.shared.background.spawn(Box::pin(job));
+    }
+
+    /// Runs the end of something that was dropped. [`close`](Self::close) waits for it.
+    pub(super) fn clean_up(&self, job: impl Future + Send + 'static) {
+        self.shared.clean_ups.change(|left| *left += 1);
+        self.spawn_with(
+            |_| async move { _ = job.await },
+            |node| node.shared.clean_ups.change(|left| *left -= 1),
+        );
     }
 
     /// Runs a job that does not keep the node alive, and calls `at_end` when it has ended or is dropped.

@@ -6,6 +6,7 @@ use super::error::STOPPED;
 use super::{CoordinationError, KeyspaceCall, KeyspaceNode};
 use crate::coordination::keyspace::{Answer, Command, KeyspaceError, Outcome, Query, Txn, TxnOp};
 use crate::driver::service::{CommandGuard, Session};
+use crate::raft::Refusal;
 use crate::replicated::{Cause, Error};
 use crate::time::Time;
 
@@ -56,16 +57,22 @@ impl KeyspaceNode {
         if let Query::Txn(txn) = &query {
             check_depth(txn, MAX_DEPTH)?;
         }
+        let _ticket = self.admit(&self.shared.reads).await;
         Ok(self.retry(|| self.service().read(query.clone())).await??)
     }
 
     pub(super) async fn read_local(&self, query: Query) -> Result<Answer, CoordinationError> {
+        let _ticket = self.admit(&self.shared.local_reads).await;
         Ok(self.retry(|| self.service().read_local(query.clone())).await??)
     }
 
     pub(super) async fn write(&self, command: Command) -> Result<Outcome, CoordinationError> {
         if let Command::Txn(txn) = &command {
             check_depth(txn, MAX_DEPTH)?;
+        }
+        let _ticket = self.admit(&self.shared.writes).await;
+        if self.is_stopped() {
+            return Err(STOPPED.into());
         }
         let began = self.now();
         let guard = self.retry(|| self.begin_command(began)).await?;
@@ -78,7 +85,13 @@ impl KeyspaceNode {
             }
             shared.open.take_if(|_| matches!(result, Err(Error::Unknown(Cause::SessionExpired))))
         });
-        Ok(result??)
+        match result {
+            // This node checks the size before it sends anything, and each attempt has the same size.
+            Err(Error::Unknown(cause @ Cause::Refused(Refusal::TooLarge { .. }))) => {
+                Err(Error::NotApplied(cause).into())
+            }
+            result => Ok(result??),
+        }
     }
 
     /// Repeats `attempt` after transient errors, with exponential backoff.
