@@ -1,4 +1,4 @@
-//! The JSON gateway: the same methods over plain HTTP, with `/version` and `/health`.
+//! The JSON gateway: the same methods over plain HTTP, with `/version`, and `/health`, `/readyz` and `/livez` for probes.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -41,7 +41,8 @@ async fn route(api: Arc<Api>, request: Request<Incoming>) -> Result<Response<Bod
             StatusCode::OK,
             &json!({ "etcdserver": SERVER_VERSION, "etcdcluster": CLUSTER_VERSION }),
         )),
-        ("GET", "/health", _) => Ok(match api.node.service().health() {
+        ("GET", "/livez", _) => Ok(whole(StatusCode::OK, &json!({ "health": "true", "reason": "" }))),
+        ("GET", "/health" | "/readyz", _) => Ok(match api.node.service().health() {
             health if health.is_ready() => whole(StatusCode::OK, &json!({ "health": "true", "reason": "" })),
             health => {
                 let reason = format!("{:?}", health.condition);
