@@ -159,13 +159,17 @@ fn the_backoff_doubles_up_to_its_limit() {
 }
 
 #[test]
-fn a_message_that_has_failed_is_delivered_alone() {
+fn only_a_message_that_has_timed_out_is_delivered_alone() {
     let mut it = Fixture::new(&[("g", "a")]);
-    it.publish("a", None, 5);
-    let first = it.fetch("g", 2);
-    it.settle("g", &first, Verdict::Retry);
-    _ = (it.wait(), it.wait());
-    assert_eq!([(); 3].map(|()| it.fetch("g", 10).len()), [1, 1, 3]);
+    it.publish("a", None, 7);
+    let first = it.fetch("g", 4);
+    it.settle("g", &first[2..], Verdict::Retry);
+    while it.group("g").ready < 7 {
+        it.wait();
+    }
+    let snapshot = golden("suspects", Encoding::Postcard.encode(&it.broker.snapshot()).unwrap());
+    assert_eq!(restored(&snapshot), it.broker);
+    assert_eq!([(); 3].map(|()| it.fetch("g", 10).len()), [1, 1, 5]);
 }
 
 #[test]
@@ -238,6 +242,15 @@ fn large_work_is_spread_over_entries() {
     assert!(matches!(it.publish("wide/1", None, 1000), Published { stored: 5, refusal: None, .. }));
 }
 
+fn golden(name: &str, bytes: Vec<u8>) -> Vec<u8> {
+    let path = format!("{}/tests/golden/broker-{name}.bin", env!("CARGO_MANIFEST_DIR"));
+    if std::env::var_os("QUORATE_BLESS").is_some() && !std::fs::exists(&path).unwrap() {
+        std::fs::write(&path, &bytes).unwrap();
+    }
+    assert_eq!(std::fs::read(path).unwrap(), bytes, "{name}");
+    bytes
+}
+
 /// Each command, response and part, and each phase of a message.
 #[test]
 fn the_stored_bytes_are_pinned() {
@@ -256,14 +269,6 @@ fn the_stored_bytes_are_pinned() {
     it.apply(Command::DeleteGroup { group: "h".into() });
     it.apply(Command::DeleteProducer { name: "q".into() });
 
-    let golden = |name: &str, bytes: Vec<u8>| {
-        let path = format!("{}/tests/golden/broker-{name}.bin", env!("CARGO_MANIFEST_DIR"));
-        if std::env::var_os("QUORATE_BLESS").is_some() && !std::fs::exists(&path).unwrap() {
-            std::fs::write(&path, &bytes).unwrap();
-        }
-        assert_eq!(std::fs::read(path).unwrap(), bytes, "{name}");
-        bytes
-    };
     golden("commands", it.transcript.unwrap());
     let snapshot = golden("snapshot", Encoding::Postcard.encode(&it.broker.snapshot()).unwrap());
     assert_eq!(restored(&snapshot), it.broker);

@@ -59,14 +59,15 @@ pub(super) struct Group {
     keys: BTreeMap<Arc<str>, VecDeque<MessageId>>,
     ready: BTreeSet<MessageId>,
     dead: BTreeSet<MessageId>,
+    /// The messages that are delivered alone.
+    pub(super) suspects: BTreeSet<MessageId>,
     in_flight: u64,
 }
 
 impl Group {
     pub(super) fn new(id: GroupId, name: String, config: GroupConfig) -> Self {
-        let (backlog, keys, ready, dead) =
-            (BTreeMap::new(), BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
-        Self { id, name, config, backlog, backlog_bytes: 0, keys, ready, dead, in_flight: 0 }
+        let (backlog, keys, ready, dead, suspects) = Default::default();
+        Self { id, name, config, backlog, backlog_bytes: 0, keys, ready, dead, suspects, in_flight: 0 }
     }
 
     pub(super) fn admit(&self, bytes: u64) -> Result<(), BrokerError> {
@@ -95,15 +96,15 @@ impl Group {
         for _ in 0..credit {
             let Some(&message) = self.ready.first() else { break };
             let Some((progress, _)) = self.backlog.get_mut(&message) else { break };
-            let has_failed = progress.attempts > 0;
-            if has_failed && !receipts.is_empty() {
+            let is_suspect = self.suspects.contains(&message);
+            if is_suspect && !receipts.is_empty() {
                 break;
             }
             progress.attempts = progress.attempts.saturating_add(1);
             progress.delivery = Some(delivery);
             receipts.push(Receipt { message, delivery, attempt: progress.attempts });
             self.set_phase(message, self.new_flight(), timers);
-            if has_failed {
+            if is_suspect {
                 break;
             }
         }
@@ -149,6 +150,7 @@ impl Group {
         match phase {
             Phase::InFlight(Due::After(ms)) => self.set_phase(id, Phase::InFlight(timers.start(ms)), timers),
             Phase::InFlight(Due::At(_)) => {
+                self.suspect(id);
                 self.fail(id, attempts, timers.start(self.config.backoff_ms(attempts)), timers);
             }
             Phase::Backoff(Due::After(ms)) => self.set_phase(id, Phase::Backoff(timers.start(ms)), timers),
@@ -169,6 +171,13 @@ impl Group {
     fn dead_letter(&mut self, id: MessageId, timers: &mut Timers) {
         if let Some((progress, message)) = self.dequeue(id, timers) {
             self.enqueue(id, Progress { phase: Phase::Dead, ..progress }, message, timers);
+        }
+    }
+
+    /// An attempt has ended without a verdict, so this message may have crashed its consumer.
+    pub(super) fn suspect(&mut self, id: MessageId) {
+        if self.backlog.contains_key(&id) {
+            self.suspects.insert(id);
         }
     }
 
@@ -214,6 +223,7 @@ impl Group {
     fn dequeue(&mut self, id: MessageId, timers: &mut Timers) -> Option<(Progress, Arc<TopicMessage>)> {
         let (progress, message) = self.backlog.remove(&id)?;
         self.backlog_bytes -= message.size_bytes();
+        self.suspects.remove(&id);
         self.index(id, progress.phase, false, timers);
         if let Some(key) = message.key.as_ref().filter(|_| progress.phase != Phase::Dead)
             && let Some(queue) = self.keys.get_mut(key)

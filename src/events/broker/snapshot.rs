@@ -24,6 +24,7 @@ enum Part {
     Message { id: MessageId, message: Arc<TopicMessage>, published_ms: u64 },
     Group { id: GroupId, name: String, config: Box<GroupConfig>, is_deleted: bool },
     Backlog { group: GroupId, entries: Vec<(MessageId, Progress)> },
+    Suspect { group: GroupId, id: MessageId },
 }
 
 impl Broker {
@@ -53,6 +54,7 @@ impl Broker {
                     entries: entries.by_ref().take(Self::MAX_BATCH).collect(),
                 });
             }
+            parts.extend(group.suspects.iter().map(|&message| Part::Suspect { group: id, id: message }));
         }
         parts.into_iter().map(BrokerPart).collect()
     }
@@ -72,6 +74,9 @@ impl Broker {
             Part::Group { id, name, config, is_deleted: true } => {
                 self.groups.insert(id, Group::new(id, name, *config));
                 self.deleted.insert(id);
+            }
+            Part::Suspect { group, id } => {
+                self.groups.get_mut(&group).into_iter().for_each(|it| it.suspect(id))
             }
             Part::Backlog { group, entries } => {
                 let Some(group) = self.groups.get_mut(&group) else { return };
