@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use quorate::driver::events::{Delivery, EventNode, Subscription};
 use quorate::events::broker::{BrokerError, BrokerLimits, GroupConfig, MessageId};
+use quorate::id::ClusterId;
+use quorate::raft::Index;
 use quorate::wire::Encoding;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
@@ -221,6 +223,42 @@ fn a_subscriber_learns_what_retention_has_taken() {
     node.set_broker_limits(limits).wait().unwrap();
     eventually("all are too old", || node.broker_status().wait().unwrap().retained_bytes == 0);
     assert_eq!(node.broker_status().wait().unwrap().last, ids[2]);
+    node.close().unwrap();
+}
+
+#[test]
+fn a_topic_cursor_beyond_the_log_is_an_error() {
+    let (node, _directory) = node_with(1, |_| {});
+    let (last, cursor) =
+        (node.broker_status().wait().unwrap().last, MessageId { index: Index(999), offset: 0 });
+    assert_eq!(
+        next(&mut node.subscribe_topics::<u32>("a", cursor)),
+        Err(BrokerError::CursorAhead { cursor, last })
+    );
+    node.close().unwrap();
+}
+
+#[test]
+fn a_worker_starts_on_a_full_disk_and_frees_it() {
+    let (directory, mut setup) = (tempfile::tempdir().unwrap(), EventNode::single(ClusterId(1)));
+    setup.config.max_disk_bytes = 24 << 20;
+    setup.create(&directory).unwrap();
+    let node = EventNode::start(setup, &directory).unwrap();
+    node.declare_group("g", config("a")).wait().unwrap();
+    let (producer, text) = (node.producer(), "x".repeat(200_000));
+    let publish = || producer.publish("a", &text).wait();
+    let refusal = (0..200).find_map(|_| publish().err()).unwrap();
+    assert!(refusal.to_string().contains("retain_bytes"), "{refusal}");
+
+    node.declare_group("g", config("a")).wait().unwrap();
+    node.resume_producer("p").wait().unwrap();
+    let backlog = node.group_status("g").wait().unwrap().backlog;
+    let mut consumer = node.consume::<String>("g", 16);
+    (0..backlog).for_each(|_| next(&mut consumer).unwrap().ack().wait().unwrap());
+    let mut limits = BrokerLimits::default();
+    limits.retain_bytes = 0;
+    node.set_broker_limits(limits).wait().unwrap();
+    eventually("there is room", || publish().is_ok());
     node.close().unwrap();
 }
 

@@ -52,7 +52,7 @@ impl EventNode {
     ///
     /// Such a subscriber writes nothing to the log, and protects no message from retention: use a [group](Self::consume) for
     /// that. It continues after [`Missed`](BrokerError::Missed) and [`NotDecodable`](BrokerError::NotDecodable). Any other error
-    /// ends it.
+    /// ends it. A cursor that a restore has lost continues with the first message after the restore.
     pub fn subscribe_topics<T: Data + Send + 'static>(
         &self,
         filter: &str,
@@ -150,6 +150,13 @@ impl Reader {
                 return Ok(message);
             }
             let (seen, after) = (self.node.service().applied(), self.after);
+            if after.index > seen {
+                // This node may lag behind the one that issued the cursor. After a restore, all old cursors are behind the log.
+                let last = self.node.broker_status().await?.last;
+                if after > last && after.index > self.node.service().applied() {
+                    return Err(BrokerError::CursorAhead { cursor: after, last });
+                }
+            }
             let query = BrokerQuery::Topics { filter: self.filter.clone(), after };
             let BrokerAnswer::Topics(page) = self.node.read_broker_local(query).await? else {
                 return Err(MISMATCH);

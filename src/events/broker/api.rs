@@ -147,7 +147,7 @@ pub enum BrokerCommand {
         /// Its name.
         group: String,
     },
-    /// Delivers the oldest messages that are ready. One that has failed before is delivered alone, so that a message that
+    /// Delivers the oldest messages that are ready. One that has timed out before is delivered alone, so that a message that
     /// crashes its consumer does not use up the attempts of others.
     Fetch {
         /// The consumer's group.
@@ -179,10 +179,11 @@ pub enum BrokerCommand {
 }
 
 impl BrokerCommand {
-    /// As [`StateMachine::may_grow`](crate::replicated::StateMachine::may_grow). Consumers must be able to empty a full disk.
+    /// As [`StateMachine::may_grow`](crate::replicated::StateMachine::may_grow). Workers must be able to start on a full disk, and
+    /// to empty it. The [`BrokerLimits`] bound their groups and producers.
     #[must_use]
     pub const fn may_grow(&self) -> bool {
-        matches!(self, Self::OpenProducer { .. } | Self::Publish { .. } | Self::Declare { .. })
+        matches!(self, Self::Publish { .. })
     }
 
     pub(crate) fn validate(&self) -> Result<(), BrokerError> {

@@ -18,7 +18,8 @@ pub struct BrokerLimits {
     /// The most [bytes](super::TopicMessage::size_bytes) of messages that groups need, with 160 more for each of these groups.
     /// Further publishes are refused. Default: 1 GiB.
     pub max_bytes: u64,
-    /// The most bytes of messages that no group needs. The oldest ones are removed. Default: 64 MiB.
+    /// The most bytes of messages that no group needs. The oldest ones are removed. They take room on the disk too, so lower
+    /// this to free a full one. Default: 64 MiB.
     pub retain_bytes: u64,
     /// Such a message is also removed at this age, in log time. The age is exact to two
     /// [`clock_interval`](crate::replicated::Config::clock_interval)s, and the leader appends an entry in each. Default: 1 hour.

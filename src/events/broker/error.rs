@@ -90,6 +90,13 @@ pub enum BrokerError {
         /// Why.
         problem: String,
     },
+    /// The cursor is beyond the end of the log.
+    CursorAhead {
+        /// The cursor.
+        cursor: MessageId,
+        /// The last message.
+        last: MessageId,
+    },
     /// The request got no result from the cluster.
     Request(replicated::Error),
 }
@@ -150,6 +157,12 @@ impl fmt::Display for BrokerError {
             }
             Self::NotEncodable { problem } => write!(f, "the message cannot be encoded: {problem}"),
             Self::NotDecodable { id, problem } => write!(f, "message {id} has another type: {problem}"),
+            Self::CursorAhead { cursor, last } => {
+                write!(f, "message {cursor} is beyond the last one, {last}: use a cursor of this store")
+            }
+            Self::Request(error @ replicated::Error::NotApplied(replicated::Cause::DiskFull(_))) => {
+                write!(f, "{error}; to delete messages, consume them and lower BrokerLimits::retain_bytes")
+            }
             Self::Request(error) => error.fmt(f),
         }
     }

@@ -148,6 +148,9 @@ impl fmt::Display for EventError {
             Self::DamagedPage { page } => {
                 write!(f, "page {page} of the history is damaged: read at another node, and replace this one")
             }
+            Self::Request(error @ replicated::Error::NotApplied(replicated::Cause::DiskFull(_))) => {
+                write!(f, "{error}; only messages can be deleted: see BrokerLimits::retain_bytes")
+            }
             Self::Request(error) => error.fmt(f),
         }
     }
