@@ -50,6 +50,7 @@
 //! The aggregate `alice` of this type has the stream `account/alice`. Each event has the kind `account`, and its data is
 //! [self-describing](Encoding::SelfDescribing). Snapshots are events of the stream `$snapshot/account/FOLD_VERSION/alice`.
 //! Because they are in the same log, after their events, no replica and no backup has a snapshot of events that it lacks.
+//! Append nothing else to these streams: an event that does not decode stops its aggregate until [`Aggregate::upcast`] reads it.
 
 mod execution;
 mod given;
@@ -75,7 +76,8 @@ pub trait Aggregate: Default + Serialize + DeserializeOwned {
     /// The version of [`Event`](Self::Event), which is stored with each event. Raise it for a change that
     /// [the encoding](Encoding) does not allow, and implement [`upcast`](Self::upcast).
     const EVENT_VERSION: u32 = 1;
-    /// A snapshot is stored after this many events; 0 disables snapshots. The log retains all of them.
+    /// A snapshot is stored after this many events; 0 disables snapshots. The log retains all of them, and subscribers receive
+    /// them. One above [`MAX_BYTES`](super::Append::MAX_BYTES) is not stored: see `Repository::take_snapshot_error`.
     const SNAPSHOT_INTERVAL: u64 = 0;
     /// Raise it whenever the state, `evolve` or `upcast` changes. Snapshots of other versions are ignored.
     const FOLD_VERSION: u32 = 1;

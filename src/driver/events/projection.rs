@@ -206,7 +206,8 @@ impl<E: fmt::Display> fmt::Display for ProjectionError<E> {
             Self::Superseded { version, checkpoint } => {
                 write!(
                     f,
-                    "version {version} is not in the view's checkpoint {checkpoint}: run a higher version"
+                    "version {version} is not in the view's checkpoint {checkpoint}: run the version before \
+                     its last @, or a higher one to rebuild the view"
                 )
             }
             Self::NotRunning => f.write_str("the projection has stopped: see the error of its runner"),
