@@ -76,7 +76,7 @@ impl Broker {
                 self.deleted.insert(id);
             }
             Part::Suspect { group, id } => {
-                self.groups.get_mut(&group).into_iter().for_each(|it| it.suspect(id))
+                self.groups.get_mut(&group).into_iter().for_each(|it| it.suspect(id));
             }
             Part::Backlog { group, entries } => {
                 let Some(group) = self.groups.get_mut(&group) else { return };
