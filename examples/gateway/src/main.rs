@@ -12,6 +12,18 @@
 //! | `upstream.rs` | breaker, retries, balancing, health | `SharedPolicy`, `SharedBalancer` |
 //! | `registry.rs` | servers that register themselves | `KeyspaceNode`, `Roster` |
 //! | `pool.rs` | connections to a server | |
+//!
+//! # Rules
+//! - **One path.** Routes, roles, the cache and the upstream see the same normal form: `/x/../%61pi` is `/api`. A path with `%2F`, `\` or
+//!   `;` gets 400. `+` and `%2B` stay as sent, and match the same routes.
+//! - **Identity.** Hop-by-hop and identity headers from clients are dropped, in any spelling. The upstream can trust `X-Auth-User`,
+//!   `X-Auth-Roles` and `X-Forwarded-For`.
+//! - **Retries.** Bodies stream. A request that may have reached a server is repeated only if it is idempotent and has no body.
+//! - **Cache.** The gateway fills it with anonymous requests of its own, and a request with a credential or an unknown header bypasses it.
+//!   A response with `Set-Cookie`, `Vary`, `private` or `no-store` is not shared.
+//! - **Discovery.** With `[registry]`, the gateway is a node of a keyspace. An upstream with a `service` follows
+//!   its registered instances.
+//! - **Reload.** An invalid file changes nothing. A valid one empties the cache, and retains the limits and the state of unchanged upstreams.
 
 mod auth;
 mod cache;

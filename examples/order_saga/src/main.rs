@@ -18,7 +18,20 @@
 //! | `processes.rs`, `kill.rs`, `customers.rs`, `operator.rs`, `audit.rs` | parts of the demo, which the test uses too
 //! |
 //!
-//! The README in this directory shows the saga and its commands.
+//! The README in this directory shows the saga, and defines `shop`. To operate it yourself:
+//!
+//! ```sh
+//! for role in orders stock payment shipping; do
+//!     shop init $role --dir /tmp/shop/$role
+//!     shop node $role --dir /tmp/shop/$role &
+//! done
+//! shop place mine-1 alice lamp 2 town      # the token mine-1 makes a repetition safe
+//! shop place mine-2 alice lamp 1 island    # no carrier goes there
+//! shop stuck                               # after the retries: stuck 2 ship do
+//! shop mend shipping island
+//! shop resolve 2 ship retry                # or give-up
+//! shop orders
+//! ```
 //!
 //! # Planted faults
 //! | order | fault | end |
