@@ -237,8 +237,11 @@ impl Contender {
             (Some(Pending::Leave), Ok(_) | Err(RecipeError::Refused(KeyspaceError::LeaseNotFound(_)))) => {
                 attempt.left = Some(Ok(()));
             }
-            // The caller renews its lease, so only a deletion frees the lock.
-            (Some(Pending::Leave), Err(RecipeError::Unavailable(_))) if attempt.holder.is_none() => {
+            // A caller renews its own lease, so only a deletion frees the lock. And a new attempt would forget this one's key,
+            // which a later release must not leave behind.
+            (Some(Pending::Leave), Err(RecipeError::Unavailable(_)))
+                if attempt.holder.is_none() || !self.is_released =>
+            {
                 self.pause(now);
             }
             (Some(Pending::Leave), Err(error)) => attempt.left = Some(Err(error)),

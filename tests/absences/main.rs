@@ -17,8 +17,17 @@ const FOUNDATION: &[&str] = &[
     "serial", "time", "wire",
 ];
 /// The layers above Raft and the suite for stores, and the modules that each may use besides those in its name.
-const LAYERS: &[(&str, &str)] =
-    &[("replicated", "raft"), ("on_raft", "replicated"), ("saga_on_raft", "replicated"), (TESTING, DRIVER)];
+const LAYERS: &[(&str, &str)] = &[
+    ("replicated", "raft"),
+    ("on_raft", "replicated"),
+    ("saga_on_raft", "replicated"),
+    ("coordination", "raft"),
+    ("coordination", "replicated"),
+    ("coordination", "routing"),
+    ("events", "raft"),
+    ("events", "replicated"),
+    (TESTING, DRIVER),
+];
 const DRIVER: &str = "driver";
 /// The cluster in memory for tests. It panics to fail a test, and prints what happened.
 const TESTING: &str = "testing";

@@ -39,9 +39,9 @@ pub fn protocol() -> Protocol {
             let budget = Budget { releases: 1, ..Budget::default() };
             (Recipes::new(vec![Claim::lock(NAME); 2], budget), Scope::new(2).lag(1).goals(&[HANDED_OVER]))
         })
-        .model_world("cancel", "one contender releases or cancels, and two calls fail or arrive late", |_| {
+        .model_world("cancel", "one contender releases, cancels or crashes; two calls fail", |_| {
             let budget = Budget { releases: 1, ..Budget::default() };
-            (Recipes::new(vec![Claim::lock(NAME)], budget), Scope::new(1).failures(2).goals(&[]))
+            (Recipes::new(vec![Claim::lock(NAME)], budget), Scope::new(1).failures(2).crashes(1).goals(&[]))
         })
         .model_world("permits", "three contenders for two permits", |_| {
             let model =
@@ -91,7 +91,7 @@ pub fn protocol() -> Protocol {
         })
         .model_world("successor", "the update of a former registration arrives late", |_| {
             let model = Recipes::new(vec![registration(0)], Budget { updates: 2, ..Budget::default() });
-            (model.without_watches(), Scope::new(1).ticks(1).failures(2).goals(&[AGAIN]))
+            (model.without_watches(), Scope::new(1).ticks(1).failures(2).crashes(1).goals(&[AGAIN]))
         })
         .model_world("view", "a watcher reads stale replicas, twice at once, across a compaction", |_| {
             let budget = Budget { releases: 1, compactions: 1, ..Budget::default() };

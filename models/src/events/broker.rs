@@ -68,7 +68,7 @@ fn producer(level: Level) -> (Clients, Scope) {
 fn expiry(is_named: bool, level: Level) -> (Clients, Scope) {
     let clients = Clients::default().limits(|it| it.max_producers = 1).producer(is_named, [&["a"]]);
     let open = Order::Send(BrokerCommand::OpenProducer { name: is_named.then(|| "p".into()) });
-    (clients.operator([open]), Scope::new(2).failures(1).crashes(more(level)).goals(&[REPEATED]))
+    (clients.operator([open]), Scope::new(2).failures(1).crashes(1 + more(level)).goals(&[REPEATED]))
 }
 
 fn fan_out(level: Level) -> (Clients, Scope) {
