@@ -48,10 +48,7 @@ impl KeyspaceNode {
 
 impl From<CoordinationError> for JobError {
     fn from(error: CoordinationError) -> Self {
-        Self::Keyspace(match error {
-            CoordinationError::Refused(error) => RecipeError::Refused(error),
-            CoordinationError::Unavailable(error) => RecipeError::Unavailable(error),
-        })
+        Self::Keyspace(error.into())
     }
 }
 

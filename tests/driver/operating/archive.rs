@@ -120,7 +120,7 @@ fn the_format_with_pages_is_pinned_and_damage_is_refused() {
 }
 
 #[test]
-#[ignore = "writes 1 GiB twice, and prints measurements"]
+#[ignore = "writes 1 GiB twice; runs nightly"]
 fn a_gibibyte_of_pages_starts_and_transfers() {
     const PAGES: u64 = 1 << 15;
     let (host, other) = (Host::new(OLD, 1), Host::new(OLD, 2));
@@ -135,14 +135,9 @@ fn a_gibibyte_of_pages_starts_and_transfers() {
         replies.into_iter().for_each(|reply| _ = reply.wait().unwrap());
     }
     stop(&node);
-    let begun = std::time::Instant::now();
     let node = host.start(setup(&host));
     assert_eq!(read(&node).revision, PAGES);
-    println!("first read after {:?}", begun.elapsed());
     let second = other.join_with(setup(&other), &node, &other.address());
     second.applied_after(quorate::raft::Index(PAGES)).wait().unwrap();
     assert_eq!(second.read_page(PAGES / 2).wait().unwrap().len(), 1 << 15);
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let peak = status.lines().find(|line| line.starts_with("VmHWM"));
-    println!("joined after {:?}, {peak:?}", begun.elapsed());
 }
