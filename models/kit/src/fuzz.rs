@@ -20,35 +20,35 @@
 //! If its configuration and its inputs implement [`Arbitrary`](arbitrary::Arbitrary), this is a complete target:
 //!
 //! ```
-//! # use quorate::durable::{RecoverError, Image, Record, Recover, DurableState};
-//! # use quorate::id::CellId;
-//! # use quorate::machine::{Context, Input, InputOf, Machine};
-//! # #[derive(Debug)]
-//! # struct Counter(u64);
-//! # impl Machine for Counter {
-//! #     type Config = ();
-//! #     type Message = ();
-//! #     type Timer = ();
-//! #     type Request = u64;
-//! #     type Cell = u64;
-//! #     type Entry = ();
-//! #     type Notice = u64;
-//! #     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
-//! #         if let Input::Request(by) = input {
-//! #             self.0 = self.0.saturating_add(by);
-//! #             cx.persist(Record::Put { cell: CellId(0), value: self.0 });
-//! #             cx.notify(self.0);
-//! #         }
-//! #     }
-//! # }
-//! # impl Recover for Counter {
-//! #     fn recover(_: (), stored: &(impl DurableState<u64, ()> + ?Sized), _: u64) -> Result<Self, RecoverError> {
-//! #         Ok(Self(stored.cell(CellId(0))?.unwrap_or(0)))
-//! #     }
-//! #     fn check_durable_state(&self, image: &Image<u64, ()>) -> Result<(), &'static str> {
-//! #         if image.get(CellId(0)).copied().unwrap_or(0) == self.0 { Ok(()) } else { Err("the sums differ") }
-//! #     }
-//! # }
+//! use quorate::durable::{RecoverError, Image, Record, Recover, DurableState};
+//! use quorate::id::CellId;
+//! use quorate::machine::{Context, Input, InputOf, Machine};
+//! #[derive(Debug)]
+//! struct Counter(u64);
+//! impl Machine for Counter {
+//!     type Config = ();
+//!     type Message = ();
+//!     type Timer = ();
+//!     type Request = u64;
+//!     type Cell = u64;
+//!     type Entry = ();
+//!     type Notice = u64;
+//!     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
+//!         if let Input::Request(by) = input {
+//!             self.0 = self.0.saturating_add(by);
+//!             cx.persist(Record::Put { cell: CellId(0), value: self.0 });
+//!             cx.notify(self.0);
+//!         }
+//!     }
+//! }
+//! impl Recover for Counter {
+//!     fn recover(_: (), stored: &(impl DurableState<u64, ()> + ?Sized), _: u64) -> Result<Self, RecoverError> {
+//!         Ok(Self(stored.cell(CellId(0))?.unwrap_or(0)))
+//!     }
+//!     fn check_durable_state(&self, image: &Image<u64, ()>) -> Result<(), &'static str> {
+//!         if image.get(CellId(0)).copied().unwrap_or(0) == self.0 { Ok(()) } else { Err("the sums differ") }
+//!     }
+//! }
 //! use quorate_check::fuzz::{assert_ok, steps, subject::AnyMachine};
 //!
 //! # let bytes = [7_u8; 400];

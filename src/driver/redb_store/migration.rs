@@ -1,9 +1,20 @@
-//! Migration of stores of format 1. `docs/upgrading.md` has the steps.
+//! Migration of stores of format 1.
 //!
 //! Format 1 has the same tables, but no batch numbers. Such a store opens with batch number 0, and the transaction of
 //! batch 1 also sets the format. So a crash at any point leaves either the old store or the new one.
 //!
 //! Only the values of Raft differ. Raft cannot recover from them, so its batch 1 is always their conversion.
+//!
+//! # Steps
+//! 1. Let every node catch up on the old release. A Raft node that has no store cannot return under its old id later.
+//! 2. Stop **all** nodes. The messages of the two releases differ, and nodes do not detect that.
+//! 3. Copy each directory. Leave free space of the same size for the migration.
+//! 4. Start the new program with **the same node ids and peers**. Do not run `init`. Format 1 does not name the voters, so the
+//!    first start stores the configured ones permanently.
+//!
+//! The examples need nothing else. Your Raft node must convert its store before recovery.
+//! Terms, votes and entries survive. The migration is one transaction: after a crash or an error, start again. The old release
+//! refuses a migrated store. A copy lacks all later votes and writes, so restore the copies of all nodes or of none.
 //!
 //! # Opening a store
 //! `RedbStore::open` suffices for sagas and transactions. A Raft node makes one
