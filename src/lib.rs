@@ -237,6 +237,8 @@ pub mod saga;
 pub mod saga_on_raft;
 #[cfg(feature = "serde")]
 mod serial;
+#[cfg(feature = "sharding")]
+pub mod sharding;
 #[cfg(any(
     feature = "commit",
     feature = "crdt",

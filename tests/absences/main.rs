@@ -26,6 +26,8 @@ const LAYERS: &[(&str, &str)] = &[
     ("coordination", "routing"),
     ("events", "raft"),
     ("events", "replicated"),
+    ("sharding", "raft"),
+    ("sharding", "replicated"),
     (TESTING, DRIVER),
 ];
 const DRIVER: &str = "driver";
