@@ -1,0 +1,257 @@
+//! How a layout changes. Every check precedes the first effect, so a refused change leaves no trace.
+
+use alloc::collections::BTreeSet;
+
+use super::{
+    Change, Epoch, GroupInfo, Key, KeyRange, Layout, MapError, Measure, MoveId, MovePhase, NodeInfo,
+    Partitioning, SLOTS, Shard, ShardMove,
+};
+use crate::id::{GroupId, NodeId};
+
+/// The highest weight in a report. With it, the sum for a group stays far from overflow.
+const MAX_WEIGHT: u64 = 1 << 40;
+
+type Checked<T = ()> = Result<T, MapError>;
+
+fn check_list<T: Ord>(list: &[T]) -> Checked {
+    let is_valid = (1..=SLOTS.into()).contains(&list.len()) && BTreeSet::from_iter(list).len() == list.len();
+    is_valid.then_some(()).ok_or(MapError::InvalidList)
+}
+
+impl Layout {
+    /// Applies a change, and returns the new epoch. The [`ShardMap`](super::ShardMap) does exactly this, so a planner can try
+    /// changes on a clone.
+    ///
+    /// # Errors
+    /// [`MapError`]; the layout is then unchanged.
+    pub fn apply(&mut self, change: &Change) -> Result<Epoch, MapError> {
+        match change {
+            Change::AddNode { id, node } => self.add_node(*id, node)?,
+            Change::SetDown { node, is_down } => self.node_mut(*node)?.is_down = *is_down,
+            Change::SetDraining { node, is_draining } => self.node_mut(*node)?.is_draining = *is_draining,
+            Change::RemoveNode(id) => self.remove_node(*id)?,
+            Change::CreateGroup { id, members } => self.create_group(*id, members)?,
+            Change::SetLeader { group, leader } => self.set_leader(*group, *leader)?,
+            Change::RetireGroup(id) => self.retire_group(*id)?,
+            Change::Found { partitioning, groups } => self.found(*partitioning, groups)?,
+            Change::Split { at } => self.split(at)?,
+            Change::Merge { at } => self.merge(at)?,
+            Change::Move { range, from, to } => self.begin_move(range, *from, *to)?,
+            Change::Report { group, shards } => shards.iter().for_each(|it| self.report(*group, it)),
+            Change::Undo(id) => _ = self.decide(*id, MovePhase::Undone)?,
+            Change::Complete(id) => self.complete(*id)?,
+            Change::Forget(id) => self.forget(*id)?,
+        }
+        self.head.epoch = self.next_epoch();
+        Ok(self.epoch())
+    }
+
+    const fn next_epoch(&self) -> Epoch {
+        Epoch(self.epoch().0.saturating_add(1))
+    }
+
+    fn node_mut(&mut self, id: NodeId) -> Checked<&mut NodeInfo> {
+        self.nodes.get_mut(&id).ok_or(MapError::NoNode(id))
+    }
+
+    fn add_node(&mut self, id: NodeId, node: &NodeInfo) -> Checked {
+        if self.is_removed(id) {
+            return Err(MapError::NodeRemoved(id));
+        }
+        let NodeInfo { is_down, is_draining, .. } = *self.node(id).unwrap_or(node);
+        self.nodes.insert(id, NodeInfo { is_down, is_draining, ..node.clone() });
+        Ok(())
+    }
+
+    fn remove_node(&mut self, id: NodeId) -> Checked {
+        if let Some((group, _)) = self.groups().find(|(_, group)| group.members.contains(&id)) {
+            return Err(MapError::NodeInUse(id, group));
+        }
+        self.nodes.remove(&id).ok_or(MapError::NoNode(id))?;
+        self.removed.insert(id, ());
+        Ok(())
+    }
+
+    fn create_group(&mut self, id: GroupId, members: &[NodeId]) -> Checked {
+        if id <= self.head.last_group || id.0 == u32::MAX {
+            return Err(MapError::GroupIdUsed(id));
+        }
+        check_list(members)?;
+        if let Some(unknown) = members.iter().find(|node| self.node(**node).is_none()) {
+            return Err(MapError::NoNode(*unknown));
+        }
+        let group =
+            GroupInfo { members: members.into(), leader: members[0], shards: 0, weight: 0, moving: None };
+        self.groups.insert(id, group);
+        self.head.last_group = id;
+        Ok(())
+    }
+
+    fn set_leader(&mut self, id: GroupId, leader: NodeId) -> Checked {
+        let group = self.groups.get_mut(&id).ok_or(MapError::NoGroup(id))?;
+        if !group.members.contains(&leader) {
+            return Err(MapError::NotMember(leader, id));
+        }
+        group.leader = leader;
+        Ok(())
+    }
+
+    /// The group, if it takes part in no move.
+    fn idle_group(&self, id: GroupId) -> Checked<&GroupInfo> {
+        let group = self.group(id).ok_or(MapError::NoGroup(id))?;
+        group.moving.map_or(Ok(group), |moving| Err(MapError::Busy(id, moving)))
+    }
+
+    fn retire_group(&mut self, id: GroupId) -> Checked {
+        if self.idle_group(id)?.shards > 0 {
+            return Err(MapError::GroupInUse(id));
+        }
+        self.groups.remove(&id);
+        Ok(())
+    }
+
+    fn found(&mut self, partitioning: Partitioning, groups: &[GroupId]) -> Checked {
+        if self.shard_count() > 0 {
+            return Err(MapError::Founded);
+        }
+        check_list(groups)?;
+        groups.iter().try_for_each(|id| self.idle_group(*id).map(|_| ()))?;
+        self.head.partitioning = partitioning;
+        let start = |number| partitioning.even_start(number, groups.len());
+        for (number, &to) in groups.iter().enumerate() {
+            let end = (number + 1 < groups.len()).then(|| start(number + 1));
+            let (range, epoch) = (KeyRange { start: start(number), end }, self.next_epoch());
+            self.put(Shard { range: range.clone(), group: to, epoch, weight: 0, keys: 0, middle: None });
+            self.add_move(range, None, to, MovePhase::Complete(epoch));
+            // Each move needs an id of its own.
+            self.head.epoch = epoch;
+        }
+        Ok(())
+    }
+
+    /// Adds a shard, or replaces the one with the same start.
+    fn put(&mut self, shard: Shard) {
+        self.take(&shard.range.start);
+        if let Some(group) = self.groups.get_mut(&shard.group) {
+            group.shards = group.shards.saturating_add(1);
+            group.weight = group.weight.saturating_add(shard.weight);
+        }
+        self.restore(super::layout::LayoutPart::Shard(shard));
+    }
+
+    fn take(&mut self, start: &Key) {
+        let Some(shard) = self.shards.remove(start) else { return };
+        self.by_group.remove(&(shard.group, shard.range.start));
+        if let Some(group) = self.groups.get_mut(&shard.group) {
+            group.shards = group.shards.saturating_sub(1);
+            group.weight = group.weight.saturating_sub(shard.weight);
+        }
+    }
+
+    fn check_resting(&self, shard: &Shard) -> Checked {
+        match self.group(shard.group).and_then(|group| self.shard_move(group.moving?)) {
+            Some(moving) if moving.range == shard.range => Err(MapError::Busy(shard.group, moving.id)),
+            _ => Ok(()),
+        }
+    }
+
+    fn split(&mut self, at: &Key) -> Checked {
+        let is_boundary = self.partitioning().boundary(at) == *at;
+        let shard = self.shard(at).filter(|shard| is_boundary && shard.range.start < *at);
+        let shard = shard.ok_or_else(|| MapError::CannotSplit(at.clone()))?;
+        self.check_resting(shard)?;
+        let Shard { range: KeyRange { start, end }, group, weight, keys, .. } = shard.clone();
+        let epoch = self.next_epoch();
+        let half = |range, weight, keys| Shard { range, group, epoch, weight, keys, middle: None };
+        self.put(half(KeyRange { start, end: Some(at.clone()) }, weight / 2, keys / 2));
+        self.put(half(KeyRange { start: at.clone(), end }, weight.div_ceil(2), keys.div_ceil(2)));
+        Ok(())
+    }
+
+    fn merge(&mut self, at: &Key) -> Checked {
+        let pair = self.shards.below(at).map(|(_, lower)| lower).zip(self.shards.get(at));
+        let pair = pair.filter(|(lower, upper)| lower.group == upper.group);
+        let (lower, upper) = pair.ok_or_else(|| MapError::CannotMerge(at.clone()))?;
+        self.check_resting(lower).and(self.check_resting(upper))?;
+        let merged = Shard {
+            range: KeyRange { start: lower.range.start.clone(), end: upper.range.end.clone() },
+            group: lower.group,
+            epoch: self.next_epoch(),
+            weight: lower.weight.saturating_add(upper.weight),
+            keys: lower.keys.saturating_add(upper.keys),
+            middle: None,
+        };
+        self.take(at);
+        self.put(merged);
+        Ok(())
+    }
+
+    fn exact_shard(&self, range: &KeyRange, group: GroupId) -> Option<&Shard> {
+        self.shards.get(&range.start).filter(|shard| shard.range == *range && shard.group == group)
+    }
+
+    fn report(&mut self, group: GroupId, (range, measure): &(KeyRange, Measure)) {
+        let Some(shard) = self.exact_shard(range, group) else { return };
+        let middle = measure.middle.as_ref().map(|key| self.partitioning().boundary(key));
+        let middle = middle.filter(|key| range.start < *key && range.ends_after(key));
+        self.put(Shard {
+            weight: measure.bytes.min(MAX_WEIGHT),
+            keys: measure.keys,
+            middle,
+            ..shard.clone()
+        });
+    }
+
+    fn begin_move(&mut self, range: &KeyRange, from: GroupId, to: GroupId) -> Checked {
+        self.exact_shard(range, from).ok_or_else(|| MapError::NoShard(range.clone(), from))?;
+        if from == to {
+            return Err(MapError::SameGroup(to));
+        }
+        self.idle_group(from)?;
+        self.idle_group(to)?;
+        self.add_move(range.clone(), Some(from), to, MovePhase::Copying);
+        Ok(())
+    }
+
+    fn add_move(&mut self, range: KeyRange, from: Option<GroupId>, to: GroupId, phase: MovePhase) {
+        let added = ShardMove { id: MoveId(self.next_epoch().0), range, from, to, phase };
+        self.mark_groups(&added, Some(added.id));
+        self.moves.insert(added.id, added);
+    }
+
+    fn mark_groups(&mut self, of: &ShardMove, moving: Option<MoveId>) {
+        for id in of.from.into_iter().chain([of.to]) {
+            if let Some(group) = self.groups.get_mut(&id) {
+                group.moving = moving;
+            }
+        }
+    }
+
+    fn decide(&mut self, id: MoveId, outcome: MovePhase) -> Checked<ShardMove> {
+        let decided = self.moves.get_mut(&id).ok_or(MapError::NoMove(id))?;
+        if decided.phase != MovePhase::Copying {
+            return Err(MapError::WrongPhase(id, decided.phase));
+        }
+        decided.phase = outcome;
+        Ok(decided.clone())
+    }
+
+    fn complete(&mut self, id: MoveId) -> Checked {
+        let epoch = self.next_epoch();
+        let ShardMove { range, to, .. } = self.decide(id, MovePhase::Complete(epoch))?;
+        if let Some(shard) = self.shards.get(&range.start) {
+            self.put(Shard { group: to, epoch, ..shard.clone() });
+        }
+        Ok(())
+    }
+
+    fn forget(&mut self, id: MoveId) -> Checked {
+        let ended = self.shard_move(id).ok_or(MapError::NoMove(id))?.clone();
+        if ended.phase == MovePhase::Copying {
+            return Err(MapError::WrongPhase(id, ended.phase));
+        }
+        self.mark_groups(&ended, None);
+        self.moves.remove(&id);
+        Ok(())
+    }
+}

@@ -1,0 +1,168 @@
+//! The changes of a layout, and the reasons to refuse one.
+
+use alloc::vec::Vec;
+use core::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Key, KeyRange, Measure, MoveId, MovePhase, NodeInfo, Partitioning, SLOTS};
+use crate::id::{GroupId, NodeId};
+
+/// A change of the [`Layout`](super::Layout). Each one is checked against the current layout, so a stale plan does no harm.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[non_exhaustive]
+pub enum Change {
+    /// Adds a node. For a known node, replaces its address, domain and label.
+    AddNode {
+        /// Its id.
+        id: NodeId,
+        /// Its description.
+        node: NodeInfo,
+    },
+    /// Records whether a node seems to be down. Safety never depends on it.
+    SetDown {
+        /// The node.
+        node: NodeId,
+        /// The new value.
+        is_down: bool,
+    },
+    /// Records whether a node should give up its replicas.
+    SetDraining {
+        /// The node.
+        node: NodeId,
+        /// The new value.
+        is_draining: bool,
+    },
+    /// Removes a node that is a member of no group. Its id can never be added again.
+    RemoveNode(NodeId),
+    /// Adds a group without shards.
+    CreateGroup {
+        /// At least [`Layout::next_group`](super::Layout::next_group).
+        id: GroupId,
+        /// The members, which never change. The first one is the preferred leader.
+        members: Vec<NodeId>,
+    },
+    /// Sets the preferred leader of a group.
+    SetLeader {
+        /// The group.
+        group: GroupId,
+        /// One of its members.
+        leader: NodeId,
+    },
+    /// Removes a group that owns no shard and takes part in no move.
+    RetireGroup(GroupId),
+    /// Creates the first shards, one for each group. A move without a source tells each group its shard.
+    Found {
+        /// The kind of the keys.
+        partitioning: Partitioning,
+        /// The groups, in the order of their shards.
+        groups: Vec<GroupId>,
+    },
+    /// Splits a shard. Both halves stay in its group, and each gets half of the weight until the next report.
+    Split {
+        /// The start of the upper half.
+        at: Key,
+    },
+    /// Merges two adjacent shards of one group.
+    Merge {
+        /// The start of the upper shard.
+        at: Key,
+    },
+    /// Begins to move a shard. The [`MoveId`] has the number of the new epoch.
+    Move {
+        /// Exactly the range of the shard.
+        range: KeyRange,
+        /// Its owner.
+        from: GroupId,
+        /// Its next owner.
+        to: GroupId,
+    },
+    /// Records the sizes of shards. A range that is not a shard of the group is skipped: its report is stale.
+    Report {
+        /// The group that has measured them.
+        group: GroupId,
+        /// The sizes.
+        shards: Vec<(KeyRange, Measure)>,
+    },
+    /// Gives up a move that is not decided yet. This is always safe.
+    Undo(MoveId),
+    /// Gives the shard to the destination of a move. **Only a [`Mover`](super::Mover) may send this** to the map: it knows when
+    /// the copy is whole.
+    Complete(MoveId),
+    /// Removes a decided move. **Only a [`Mover`](super::Mover) may send this** to the map: it knows when both groups have
+    /// committed the outcome.
+    Forget(MoveId),
+}
+
+/// Why a [`Change`] was refused. The layout is unchanged.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum MapError {
+    /// There is no such node.
+    NoNode(NodeId),
+    /// The node was removed.
+    NodeRemoved(NodeId),
+    /// The node is a member of this group.
+    NodeInUse(NodeId, GroupId),
+    /// The node is not a member of this group.
+    NotMember(NodeId, GroupId),
+    /// There is no such group.
+    NoGroup(GroupId),
+    /// The id of a new group is below [`Layout::next_group`](super::Layout::next_group), or is the highest possible one.
+    GroupIdUsed(GroupId),
+    /// The group owns shards.
+    GroupInUse(GroupId),
+    /// A list of members or groups is empty, too long, or has a duplicate.
+    InvalidList,
+    /// The group takes part in this move.
+    Busy(GroupId, MoveId),
+    /// The layout has shards already.
+    Founded,
+    /// No shard can be split at this key.
+    CannotSplit(Key),
+    /// This key is not the boundary between two shards of one group.
+    CannotMerge(Key),
+    /// The range is not a shard of this group.
+    NoShard(KeyRange, GroupId),
+    /// The group is both source and destination.
+    SameGroup(GroupId),
+    /// There is no such move.
+    NoMove(MoveId),
+    /// The change is not possible while the move is in this phase.
+    WrongPhase(MoveId, MovePhase),
+}
+
+impl fmt::Display for MapError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NoNode(node) => write!(f, "node {node} is unknown: add it first"),
+            Self::NodeRemoved(node) => write!(f, "node {node} was removed: use a new id"),
+            Self::NodeInUse(node, group) => write!(f, "node {node} is a member of {group}: drain it first"),
+            Self::NotMember(node, group) => write!(f, "node {node} is not in {group}: choose a member"),
+            Self::NoGroup(group) => write!(f, "{group} does not exist: choose a group of the layout"),
+            Self::GroupIdUsed(group) => write!(f, "the id {group} is not free: use the layout's next_group"),
+            Self::GroupInUse(group) => write!(f, "{group} owns shards: move them first"),
+            Self::InvalidList => write!(f, "invalid members or groups: name 1 to {SLOTS} different ones"),
+            Self::Busy(group, id) => write!(f, "{group} takes part in {id}: wait for its end"),
+            Self::Founded => f.write_str("the layout has shards already: split or move them"),
+            Self::CannotSplit(at) => {
+                write!(f, "cannot split at {at:?}: choose a key inside a shard, or the start of a slot there")
+            }
+            Self::CannotMerge(at) => {
+                write!(f, "cannot merge at {at:?}: choose the boundary between two shards of one group")
+            }
+            Self::NoShard(range, group) => {
+                write!(f, "{range:?} is no shard of {group}: read the layout again")
+            }
+            Self::SameGroup(group) => {
+                write!(f, "the shard is in {group} already: choose another destination")
+            }
+            Self::NoMove(id) => write!(f, "{id} has ended or never began: read the layout again"),
+            Self::WrongPhase(id, MovePhase::Copying) => write!(f, "{id} is not decided: wait, or undo it"),
+            Self::WrongPhase(id, phase) => write!(f, "{id} is decided as {phase:?}: wait for its end"),
+        }
+    }
+}
+
+impl core::error::Error for MapError {}

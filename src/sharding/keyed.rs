@@ -1,0 +1,80 @@
+//! The trait that an application implements.
+
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Key, KeyRange, Partitioning};
+use crate::replicated::{Data, StateMachine};
+
+/// A state machine whose state is divided by keys, so that a range of keys can move to another group.
+///
+/// **All state must belong to a key.** Other state, such as a counter of ids, stays in its group and does not move. With a
+/// [`Table`](super::Table), each method about ranges is one line: see the [module](super).
+///
+/// The index that [`apply`](StateMachine::apply) receives never decreases for a key, also across moves, so it can serve as a
+/// revision. It may be higher than the index of the entry in the group's log.
+pub trait Keyed: StateMachine {
+    /// Everything that belongs to one key. It moves in the machine's [`ENCODING`](StateMachine::ENCODING).
+    type Value: Data;
+
+    /// The kind of the keys. It must never change.
+    const PARTITIONING: Partitioning = Partitioning::Slots;
+
+    /// Every key that `command` may read or change. A change of an undeclared key can be lost in a move.
+    ///
+    /// A command is refused unless it has a key, and all its keys are in one shard.
+    fn command_keys(command: &Self::Command) -> Vec<Key>;
+
+    /// The keys of `query`. It may read every key from the lowest to the highest of them, so a scan declares its two ends.
+    ///
+    /// Beyond those keys, the state may contain stale copies from other groups.
+    fn query_keys(query: &Self::Query) -> Vec<Key>;
+
+    /// The entries of `range`, in ascending order. Only the first few are used, so the iterator must be lazy.
+    fn export(&self, range: &KeyRange) -> impl Iterator<Item = (Key, Self::Value)>;
+
+    /// Sets the value of `key`, and replaces an earlier one.
+    fn import(&mut self, key: Key, value: Self::Value);
+
+    /// Removes the lowest `limit` keys of `range`, or all if there are fewer. Returns their number.
+    fn drop_range(&mut self, range: &KeyRange, limit: usize) -> usize;
+
+    /// The size of `range`, for balancing and splitting. An estimate is enough, and it must not visit every key.
+    fn measure(&self, range: &KeyRange) -> Measure;
+
+    /// For a machine with [log time](crate::replicated#log-time): the keys that an [`advance`](StateMachine::advance) by
+    /// `elapsed` would change now.
+    ///
+    /// Each group has its own log time. So `export` the time that remains, and let `import` make a deadline of it. A key can
+    /// then expire late, by up to the duration of its move.
+    ///
+    /// The default is `None`: once the machine has had a [deadline](StateMachine::next_deadline), its group
+    /// [refuses](super::Obstacle::LogTime) to give up shards.
+    fn expiring(&self, elapsed: Duration) -> Option<Vec<Key>> {
+        let _ = elapsed;
+        None
+    }
+}
+
+/// The size of a range of keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[non_exhaustive]
+pub struct Measure {
+    /// The number of keys.
+    pub keys: u64,
+    /// The size of the keys and their values.
+    pub bytes: u64,
+    /// A key with about half of the range below it.
+    pub middle: Option<Key>,
+}
+
+impl Measure {
+    /// A measure with these fields.
+    #[must_use]
+    pub const fn new(keys: u64, bytes: u64, middle: Option<Key>) -> Self {
+        Self { keys, bytes, middle }
+    }
+}

@@ -1,0 +1,316 @@
+//! The layout: nodes, groups, shards and moves, and how to read them.
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+
+use super::tree::{Entries, Tree};
+use super::{Key, KeyRange, Partitioning};
+use crate::id::{GroupId, NodeId, id};
+
+/// The group of the [`ShardMap`](super::ShardMap). The groups with data have higher ids.
+pub const MAP: GroupId = GroupId(0);
+
+id!(
+    /// A version of the layout. Every change raises it.
+    Epoch(u64), "epoch-"
+);
+id!(
+    /// A move of a shard. A later move has a higher id.
+    MoveId(u64), "move-"
+);
+
+/// A node, as the layout describes it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[non_exhaustive]
+pub struct NodeInfo {
+    /// Its address for other nodes.
+    pub address: Arc<str>,
+    /// Its failure domain, such as `"zone-a/rack-1"`. If this is empty, the node is a domain of its own.
+    pub domain: Arc<str>,
+    /// Any text of the application, such as the node's address for clients.
+    pub label: Arc<str>,
+    /// Whether it seems to be down.
+    pub is_down: bool,
+    /// Whether it should give up its replicas.
+    pub is_draining: bool,
+}
+
+impl NodeInfo {
+    /// A running node at `address`, without domain or label.
+    #[must_use]
+    pub fn new(address: impl Into<Arc<str>>) -> Self {
+        let (domain, label) = Default::default();
+        Self { address: address.into(), domain, label, is_down: false, is_draining: false }
+    }
+
+    /// Sets the failure domain.
+    #[must_use]
+    pub fn domain(self, domain: impl Into<Arc<str>>) -> Self {
+        Self { domain: domain.into(), ..self }
+    }
+
+    /// Sets the label.
+    #[must_use]
+    pub fn label(self, label: impl Into<Arc<str>>) -> Self {
+        Self { label: label.into(), ..self }
+    }
+}
+
+/// A Raft group with data, as the layout describes it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct GroupInfo {
+    /// Its members, which never change.
+    pub members: Vec<NodeId>,
+    /// The member that should lead.
+    pub leader: NodeId,
+    /// The number of its shards.
+    pub shards: u64,
+    /// The sum of their weights.
+    pub weight: u64,
+    /// The move that it takes part in.
+    pub moving: Option<MoveId>,
+}
+
+/// A range of keys with one owner.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Shard {
+    /// Its keys.
+    pub range: KeyRange,
+    /// Its owner.
+    pub group: GroupId,
+    /// The epoch of the last change of its range or its owner.
+    pub epoch: Epoch,
+    /// Its size in bytes, as last [reported](super::Change::Report). Reports are capped at 1 TiB.
+    pub weight: u64,
+    /// The number of its keys, as last reported.
+    pub keys: u64,
+    /// A key at which it can be split into about equal halves, if the last report had one.
+    pub middle: Option<Key>,
+}
+
+/// A move of a shard, from its begin until both groups have committed its outcome.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ShardMove {
+    /// Its id.
+    pub id: MoveId,
+    /// The keys that move.
+    pub range: KeyRange,
+    /// The source. `None` for a [first shard](super::Change::Found).
+    pub from: Option<GroupId>,
+    /// The destination.
+    pub to: GroupId,
+    /// Whether and how it is decided.
+    pub phase: MovePhase,
+}
+
+/// The decision about a move. It is made once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_enums, reason = "a move has two outcomes")]
+pub enum MovePhase {
+    /// Not decided. The source owns the shard.
+    Copying,
+    /// The destination owns the shard since this epoch.
+    Complete(Epoch),
+    /// The source retains the shard.
+    Undone,
+}
+
+/// Which group owns which keys, and which nodes form which group.
+///
+/// Once it is [founded](super::Change::Found), its shards cover every key exactly once. A clone takes constant time, and a
+/// lookup or a [change](Self::apply) takes logarithmic time.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(from = "Vec<LayoutPart>", into = "Vec<LayoutPart>")]
+pub struct Layout {
+    pub(super) head: Head,
+    pub(super) nodes: Tree<NodeId, NodeInfo>,
+    pub(super) removed: Tree<NodeId, ()>,
+    pub(super) groups: Tree<GroupId, GroupInfo>,
+    /// By the start of their range.
+    pub(super) shards: Tree<Key, Shard>,
+    /// An index of `shards`.
+    pub(super) by_group: Tree<(GroupId, Key), ()>,
+    pub(super) moves: Tree<MoveId, ShardMove>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) struct Head {
+    pub(super) epoch: Epoch,
+    pub(super) partitioning: Partitioning,
+    pub(super) last_group: GroupId,
+}
+
+impl Layout {
+    /// The version of this layout.
+    #[must_use]
+    pub const fn epoch(&self) -> Epoch {
+        self.head.epoch
+    }
+
+    /// Where shards may be split.
+    #[must_use]
+    pub const fn partitioning(&self) -> Partitioning {
+        self.head.partitioning
+    }
+
+    /// The nodes, by ascending id.
+    pub fn nodes(&self) -> impl Iterator<Item = (NodeId, &NodeInfo)> {
+        self.nodes.iter().map(|(id, node)| (*id, node))
+    }
+
+    /// The node with this id.
+    #[must_use]
+    pub fn node(&self, id: NodeId) -> Option<&NodeInfo> {
+        self.nodes.get(&id)
+    }
+
+    /// Whether the node was removed.
+    #[must_use]
+    pub fn is_removed(&self, id: NodeId) -> bool {
+        self.removed.get(&id).is_some()
+    }
+
+    /// The groups with data, by ascending id.
+    pub fn groups(&self) -> impl Iterator<Item = (GroupId, &GroupInfo)> {
+        self.groups.iter().map(|(id, group)| (*id, group))
+    }
+
+    /// The group with this id.
+    #[must_use]
+    pub fn group(&self, id: GroupId) -> Option<&GroupInfo> {
+        self.groups.get(&id)
+    }
+
+    /// The lowest id for a new group.
+    #[must_use]
+    pub const fn next_group(&self) -> GroupId {
+        GroupId(self.head.last_group.0.saturating_add(1))
+    }
+
+    /// Whether the group is in no later layout, so that its replicas may be deleted.
+    #[must_use]
+    pub fn is_retired(&self, id: GroupId) -> bool {
+        id != MAP && id <= self.head.last_group && self.group(id).is_none()
+    }
+
+    /// Whether a majority of the group's members seems to run.
+    #[must_use]
+    pub fn is_available(&self, id: GroupId) -> bool {
+        let is_up = |id: &&NodeId| self.node(**id).is_some_and(|node| !node.is_down);
+        self.group(id)
+            .is_some_and(|group| group.members.iter().filter(is_up).count() > group.members.len() / 2)
+    }
+
+    /// The shards, in the order of their keys.
+    pub fn shards(&self) -> impl Iterator<Item = &Shard> {
+        self.shards.iter().map(|(_, shard)| shard)
+    }
+
+    /// The number of shards.
+    #[must_use]
+    pub const fn shard_count(&self) -> usize {
+        self.shards.len()
+    }
+
+    /// The shard that contains `key`. `None` before the layout is founded.
+    #[must_use]
+    pub fn shard(&self, key: &Key) -> Option<&Shard> {
+        self.shards.floor(key).map(|(_, shard)| shard)
+    }
+
+    /// The shards of a group, in the order of their keys.
+    pub fn shards_of(&self, group: GroupId) -> impl Iterator<Item = &Shard> {
+        let starts = self.by_group.starting_at(&(group, Key::default())).map(|(start, ())| start);
+        starts.take_while(move |(owner, _)| *owner == group).filter_map(|(_, start)| self.shards.get(start))
+    }
+
+    /// The moves that have not ended, by ascending id. Each needs a [`Mover`](super::Mover).
+    pub fn moves(&self) -> impl Iterator<Item = &ShardMove> {
+        self.moves.iter().map(|(_, it)| it)
+    }
+
+    /// The move with this id, until it has ended.
+    #[must_use]
+    pub fn shard_move(&self, id: MoveId) -> Option<&ShardMove> {
+        self.moves.get(&id)
+    }
+
+    pub(super) fn parts(&self) -> LayoutParts {
+        LayoutParts {
+            head: Some(self.head),
+            nodes: self.nodes.entries(),
+            removed: self.removed.entries(),
+            groups: self.groups.entries(),
+            shards: self.shards.entries(),
+            moves: self.moves.entries(),
+        }
+    }
+
+    pub(super) fn restore(&mut self, part: LayoutPart) {
+        match part {
+            LayoutPart::Head(head) => self.head = head,
+            LayoutPart::Node(id, node) => _ = self.nodes.insert(id, node),
+            LayoutPart::Removed(id) => _ = self.removed.insert(id, ()),
+            LayoutPart::Group(id, group) => _ = self.groups.insert(id, group),
+            LayoutPart::Shard(shard) => {
+                self.by_group.insert((shard.group, shard.range.start.clone()), ());
+                self.shards.insert(shard.range.start.clone(), shard);
+            }
+            LayoutPart::Move(it) => _ = self.moves.insert(it.id, it),
+        }
+    }
+}
+
+/// A layout is stored and sent as a sequence of these.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) enum LayoutPart {
+    Head(Head),
+    Node(NodeId, NodeInfo),
+    Removed(NodeId),
+    Group(GroupId, GroupInfo),
+    Shard(Shard),
+    Move(ShardMove),
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct LayoutParts {
+    head: Option<Head>,
+    nodes: Entries<NodeId, NodeInfo>,
+    removed: Entries<NodeId, ()>,
+    groups: Entries<GroupId, GroupInfo>,
+    shards: Entries<Key, Shard>,
+    moves: Entries<MoveId, ShardMove>,
+}
+
+impl Iterator for LayoutParts {
+    type Item = LayoutPart;
+
+    fn next(&mut self) -> Option<LayoutPart> {
+        (self.head.take().map(LayoutPart::Head))
+            .or_else(|| self.nodes.next().map(|(id, node)| LayoutPart::Node(id, node)))
+            .or_else(|| self.removed.next().map(|(id, ())| LayoutPart::Removed(id)))
+            .or_else(|| self.groups.next().map(|(id, group)| LayoutPart::Group(id, group)))
+            .or_else(|| self.shards.next().map(|(_, shard)| LayoutPart::Shard(shard)))
+            .or_else(|| self.moves.next().map(|(_, it)| LayoutPart::Move(it)))
+    }
+}
+
+impl From<Layout> for Vec<LayoutPart> {
+    fn from(layout: Layout) -> Self {
+        layout.parts().collect()
+    }
+}
+
+impl From<Vec<LayoutPart>> for Layout {
+    fn from(parts: Vec<LayoutPart>) -> Self {
+        let mut layout = Self::default();
+        parts.into_iter().for_each(|part| layout.restore(part));
+        layout
+    }
+}

@@ -1,0 +1,254 @@
+//! A group's part in the protocol: what it serves, and the steps of a move. Nothing here depends on the application's types.
+
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+
+use super::key::{Bytes, Span};
+use super::ranges::Ranges;
+use super::sessions::{Sessions, Slot};
+use super::source::Source;
+use super::step::{Action, Body, Cursor, Piece, Reply, Scan};
+use super::{Export, GroupLimits, Key, KeyRange, MoveId, Obstacle, Refusal, Route, Step};
+use crate::raft::Index;
+use crate::wire;
+
+/// A group remembers the next owners of this many shards.
+const MAX_REDIRECTS: usize = 16;
+
+/// The application's state, with its values as bytes.
+pub(super) trait Values {
+    /// The entries of `range`. A value is `None` if it cannot be encoded.
+    fn encoded<'a>(&'a self, range: &'a KeyRange) -> Box<dyn Iterator<Item = (Key, Option<Bytes>)> + 'a>;
+    /// Sets and deletes keys. If a value cannot be decoded, changes nothing and returns false.
+    fn replace(&mut self, values: Vec<(Key, Option<Bytes>)>) -> bool;
+    fn discard(&mut self, range: &KeyRange, limit: usize) -> usize;
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Member {
+    pub(super) head: Head,
+    /// The active version of the application.
+    pub(super) version: u32,
+    pub(super) owned: Ranges,
+    pub(super) sessions: Sessions,
+}
+
+/// The state that a snapshot stores as one part.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) struct Head {
+    pub(super) limits: GroupLimits,
+    /// The highest index that the application has seen, here or in a group that its keys came from.
+    pub(super) index: Index,
+    /// The highest move that the group has seen.
+    pub(super) last_move: MoveId,
+    /// Its role in that move.
+    pub(super) role: Role,
+    /// The latest first.
+    pub(super) redirects: VecDeque<Route>,
+    /// Why no shard can leave this group.
+    pub(super) obstacle: Option<Obstacle>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) enum Role {
+    /// The move has ended here. The application has no key that the group does not own.
+    #[default]
+    Idle,
+    Source(Source),
+    Destination(Destination),
+    /// The move ends here once the keys of this range are dropped. So no leftover can meet a later move.
+    Dropping(KeyRange),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) struct Destination {
+    range: KeyRange,
+    /// `None` once the import is whole.
+    cursor: Option<Cursor>,
+    /// The digest and the first pieces of the chunk at the cursor.
+    digest: u64,
+    pieces: Vec<Bytes>,
+}
+
+impl Destination {
+    fn progress(&self) -> Reply {
+        self.cursor.clone().map_or(Reply::Whole, Reply::At)
+    }
+
+    /// Returns the chunk if `piece` completes it, and otherwise the reply.
+    fn receive(&mut self, piece: Piece) -> Result<Vec<u8>, Reply> {
+        if self.cursor.as_ref() != Some(&piece.cursor) {
+            return Err(self.progress());
+        }
+        if piece.digest != self.digest {
+            if piece.offset > 0 {
+                return Err(Reply::Buffered(0));
+            }
+            (self.digest, self.pieces) = (piece.digest, Vec::new());
+        }
+        let buffered = self.pieces.iter().map(|piece| piece.0.len() as u64).sum();
+        if piece.offset != buffered {
+            return Err(Reply::Buffered(buffered));
+        }
+        let buffered = buffered + piece.bytes.0.len() as u64;
+        self.pieces.push(piece.bytes);
+        if !piece.is_final {
+            return Err(Reply::Buffered(buffered));
+        }
+        self.digest = 0;
+        let pieces = core::mem::take(&mut self.pieces);
+        Ok(Vec::from_iter(pieces.iter().map(|piece| &*piece.0)).concat())
+    }
+}
+
+impl Member {
+    /// Checks that the group serves all keys of `span`.
+    pub(super) fn check_serves(&self, span: &Span) -> Result<(), Refusal> {
+        let is_paused = match &self.head.role {
+            Role::Source(source) => source.is_stopped && span.touches(&source.range),
+            Role::Destination(destination) => {
+                destination.cursor.is_none() && span.touches(&destination.range)
+            }
+            Role::Idle | Role::Dropping(_) => false,
+        };
+        if is_paused {
+            return Err(Refusal::Paused);
+        }
+        if self.owned.containing(&span.first).is_some_and(|owned| owned.ends_after(&span.last)) {
+            return Ok(());
+        }
+        Err(Refusal::Moved(self.head.redirects.iter().find(|it| it.range.contains(&span.first)).cloned()))
+    }
+
+    /// Admits a write to keys that the group serves, and records it if they are moving.
+    pub(super) fn admit(&mut self, keys: &[Key], span: &Span, slot: Option<Slot>) -> Result<(), Refusal> {
+        let Role::Source(source) = &mut self.head.role else { return Ok(()) };
+        if source.is_full() && span.touches(&source.range) {
+            return Err(Refusal::Paused);
+        }
+        for key in keys {
+            source.note(key, slot.filter(|_| *key == span.first));
+        }
+        Ok(())
+    }
+
+    /// The index for the application's next change.
+    pub(super) fn next_index(&mut self, entry: Index) -> Index {
+        self.head.index = entry.max(Index(self.head.index.0.saturating_add(1)));
+        self.head.index
+    }
+
+    pub(super) fn export(&self, export: &Export, values: &dyn Values) -> Reply {
+        match (&self.head.role, self.head.obstacle) {
+            _ if export.id != self.head.last_move => Reply::Ended,
+            (Role::Source(_), Some(obstacle)) => Reply::Blocked(obstacle),
+            (Role::Source(source), None) => {
+                source.export(export, self, values).unwrap_or_else(Reply::Blocked)
+            }
+            _ => Reply::Ended,
+        }
+    }
+
+    pub(super) fn step(&mut self, Step { id, action }: Step, values: &mut dyn Values) -> Reply {
+        if id < self.head.last_move {
+            return Reply::Ended;
+        }
+        if id > self.head.last_move {
+            return self.begin(id, action);
+        }
+        match (&mut self.head.role, action) {
+            (Role::Source(_), Action::Offer(_)) => Reply::Done,
+            (Role::Source(source), Action::CatchUp { cursor, stop_within }) => {
+                source.catch_up(&cursor, stop_within);
+                Reply::Done
+            }
+            (Role::Source(source), Action::Release(route)) if source.is_stopped => {
+                let range = source.range.clone();
+                self.owned.remove(&range);
+                self.head.redirects.truncate(MAX_REDIRECTS - 1);
+                self.head.redirects.push_front(route);
+                self.drop_keys(range, values)
+            }
+            (Role::Source(_), Action::Undo) => self.end(),
+            (Role::Destination(destination), Action::Accept(_)) => destination.progress(),
+            (Role::Destination(_), Action::Import(piece)) => self.import(piece, values),
+            (Role::Destination(Destination { range, cursor: None, .. }), Action::Serve) => {
+                self.owned.add(range.clone());
+                self.end()
+            }
+            (Role::Destination(Destination { range, .. }), Action::Undo)
+            | (Role::Dropping(range), Action::Undo | Action::Release(_)) => {
+                let range = range.clone();
+                self.drop_keys(range, values)
+            }
+            (Role::Idle | Role::Dropping(_), _) => Reply::Ended,
+            _ => Reply::Blocked(Obstacle::Conflict),
+        }
+    }
+
+    /// The first step of a move that reaches this group. It may be the `Undo`, which then blocks the delayed others.
+    fn begin(&mut self, id: MoveId, action: Action) -> Reply {
+        let reply = match action {
+            _ if self.head.role != Role::Idle => return Reply::Blocked(Obstacle::Conflict),
+            Action::Accept(range) if self.owned.can_add(&range) => {
+                let cursor = Cursor { scan: Scan::Keys(range.start.clone()), journal: 0 };
+                let destination =
+                    Destination { range, cursor: Some(cursor.clone()), digest: 0, pieces: Vec::new() };
+                self.head.role = Role::Destination(destination);
+                Reply::At(cursor)
+            }
+            Action::Offer(range) if self.owned.covers(&range) => {
+                self.head.role = Role::Source(Source::new(range, self.head.limits.max_backlog));
+                Reply::Done
+            }
+            Action::Adopt(range) if self.owned.can_add(&range) => {
+                self.owned.add(range);
+                Reply::Ended
+            }
+            Action::Undo => Reply::Ended,
+            _ => return Reply::Blocked(Obstacle::Conflict),
+        };
+        self.head.last_move = id;
+        reply
+    }
+
+    fn end(&mut self) -> Reply {
+        self.head.role = Role::Idle;
+        Reply::Ended
+    }
+
+    fn drop_keys(&mut self, range: KeyRange, values: &mut dyn Values) -> Reply {
+        let limit = self.head.limits.max_dropped_keys.max(1) as usize;
+        if values.discard(&range, limit) < limit {
+            return self.end();
+        }
+        self.head.role = Role::Dropping(range);
+        Reply::Dropping
+    }
+
+    fn import(&mut self, piece: Piece, values: &mut dyn Values) -> Reply {
+        let Role::Destination(destination) = &mut self.head.role else { return Reply::Ended };
+        if piece.version > self.version {
+            return Reply::Outdated;
+        }
+        let body = match destination.receive(piece) {
+            Ok(bytes) => wire::decode_in_any_order::<Body>(&bytes).ok(),
+            Err(reply) => return reply,
+        };
+        let body = body.filter(|body| body.values.iter().all(|(key, _)| destination.range.contains(key)));
+        let Some(body) = body else { return Reply::Blocked(Obstacle::Unreadable) };
+        if !values.replace(body.values) {
+            return Reply::Blocked(Obstacle::Unreadable);
+        }
+        self.sessions.expire(body.expired);
+        body.watermarks.into_iter().for_each(|(session, number)| self.sessions.acknowledge(session, number));
+        body.records.into_iter().for_each(|(slot, record)| self.sessions.insert(slot, record));
+        self.sessions.evict(&self.head.limits);
+        self.head.index = self.head.index.max(body.index);
+        destination.cursor = (!body.is_last).then_some(body.next);
+        destination.progress()
+    }
+}

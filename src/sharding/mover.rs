@@ -1,0 +1,227 @@
+//! The mover: it decides the next call of a move, from the reply to the previous one.
+
+use super::key::Bytes;
+use super::step::{Action, Chunk, Cursor, Piece, Reply};
+use super::{
+    Change, Epoch, Export, Layout, MapError, MovePhase, Obstacle, Route, ShardMove, Step, StepReply,
+};
+use crate::id::GroupId;
+
+/// Carries one move to its end, by calls to the map, the source and the destination.
+///
+/// A mover has no durable state: the map holds the decision, and the destination holds the progress. So any number of movers
+/// may work on one move, and a new one continues where another crashed. Run it near the source's leader, since the answer to
+/// an [`Export`] contains at least one whole value.
+///
+/// Make the [`call`](Self::call), and pass its end to exactly one of [`on_map`](Self::on_map), [`on_group`](Self::on_group)
+/// and [`on_failure`](Self::on_failure). Never pass the late reply of a call that has failed.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Mover {
+    task: ShardMove,
+    stage: Stage,
+    chunk_bytes: u32,
+    piece_bytes: u32,
+    copied_bytes: u64,
+    is_waiting: bool,
+    obstacle: Option<Obstacle>,
+}
+
+/// The next call of a [`Mover`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[allow(clippy::exhaustive_enums, reason = "an adapter must make every call")]
+pub enum MoverCall {
+    /// Send [`MapCommand::Change`](super::MapCommand::Change) to the map.
+    Map(Change),
+    /// Send [`GroupCommand::Step`](super::GroupCommand::Step) to this group. It needs no session.
+    Write(GroupId, Step),
+    /// Send [`GroupQuery::Export`](super::GroupQuery::Export) to this group, as a linearizable read.
+    Read(GroupId, Export),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum Stage {
+    /// The destination is first, so the source records no writes while a new group elects its leader.
+    Accept,
+    Offer(Cursor),
+    Export(Cursor),
+    Import {
+        cursor: Cursor,
+        chunk: Chunk,
+        digest: u64,
+        offset: u64,
+    },
+    CatchUp {
+        cursor: Cursor,
+        stop_within: u64,
+    },
+    /// Asks the map to complete the move.
+    Complete,
+    /// Asks the map to undo the move. If it is decided already, the refusal has the decision.
+    Undo,
+    // After either decision, the group that will serve the keys is first.
+    Serve(Epoch),
+    Release(Epoch),
+    Resume,
+    Discard,
+    Forget,
+    Finished,
+}
+
+impl Stage {
+    const fn first_of(phase: MovePhase) -> Self {
+        match phase {
+            MovePhase::Copying => Self::Accept,
+            MovePhase::Complete(epoch) => Self::Serve(epoch),
+            MovePhase::Undone => Self::Resume,
+        }
+    }
+}
+
+impl Mover {
+    /// A mover for a move of a committed layout, which may be stale.
+    #[must_use]
+    pub const fn new(task: ShardMove) -> Self {
+        Self {
+            stage: Stage::first_of(task.phase),
+            task,
+            chunk_bytes: 256 << 10,
+            piece_bytes: 512 << 10,
+            copied_bytes: 0,
+            is_waiting: false,
+            obstacle: None,
+        }
+    }
+
+    /// How much one call reads from the source; 256 KiB by default. Keys pause while about two chunks are copied.
+    #[must_use]
+    pub fn chunk_bytes(self, chunk_bytes: u32) -> Self {
+        Self { chunk_bytes, ..self }
+    }
+
+    /// The most data in one command; 512 KiB by default. A larger chunk, such as one large value, is imported in pieces. With
+    /// one key added, a piece must fit into [`max_command_bytes`](crate::raft::Config::max_command_bytes).
+    #[must_use]
+    pub fn piece_bytes(self, piece_bytes: u32) -> Self {
+        Self { piece_bytes: piece_bytes.max(1), ..self }
+    }
+
+    /// The size of the chunks that this mover has delivered.
+    #[must_use]
+    pub const fn copied_bytes(&self) -> u64 {
+        self.copied_bytes
+    }
+
+    /// Whether the last call made no progress. Wait a moment before the next one.
+    #[must_use]
+    pub const fn is_waiting(&self) -> bool {
+        self.is_waiting
+    }
+
+    /// Why this mover gave up the move, or cannot end it.
+    #[must_use]
+    pub const fn obstacle(&self) -> Option<Obstacle> {
+        self.obstacle
+    }
+
+    /// The call to make now. `None` once the move has ended.
+    #[must_use]
+    pub fn call(&self) -> Option<MoverCall> {
+        let ShardMove { id, from, to, .. } = self.task;
+        let (source, range) = (from.unwrap_or(to), || self.task.range.clone());
+        let write = |group, action| MoverCall::Write(group, Step { id, action });
+        Some(match self.stage.clone() {
+            Stage::Accept => write(to, Action::Accept(range())),
+            Stage::Offer(_) => write(source, Action::Offer(range())),
+            Stage::Export(cursor) => {
+                MoverCall::Read(source, Export { id, cursor, max_bytes: self.chunk_bytes })
+            }
+            Stage::Import { cursor, chunk, digest, offset } => {
+                let rest =
+                    usize::try_from(offset).ok().and_then(|at| chunk.body.0.get(at..)).unwrap_or_default();
+                let (bytes, rest) = rest.split_at(rest.len().min(self.piece_bytes as usize));
+                let (version, is_final, bytes) = (chunk.version, rest.is_empty(), Bytes(bytes.into()));
+                write(to, Action::Import(Piece { cursor, version, digest, offset, is_final, bytes }))
+            }
+            Stage::CatchUp { cursor, stop_within } => write(source, Action::CatchUp { cursor, stop_within }),
+            Stage::Complete => MoverCall::Map(Change::Complete(id)),
+            Stage::Undo => MoverCall::Map(Change::Undo(id)),
+            Stage::Serve(_) if from.is_none() => write(to, Action::Adopt(range())),
+            Stage::Serve(_) => write(to, Action::Serve),
+            Stage::Release(epoch) => {
+                write(source, Action::Release(Route { range: range(), group: to, epoch }))
+            }
+            Stage::Resume => write(source, Action::Undo),
+            Stage::Discard => write(to, Action::Undo),
+            Stage::Forget => MoverCall::Map(Change::Forget(id)),
+            Stage::Finished => return None,
+        })
+    }
+
+    /// The map has responded to [`MoverCall::Map`].
+    pub fn on_map(&mut self, response: Result<Epoch, MapError>) {
+        self.is_waiting = false;
+        match (&self.stage, response) {
+            (Stage::Complete, Ok(epoch)) => self.learn(MovePhase::Complete(epoch)),
+            (Stage::Undo, Ok(_)) => self.learn(MovePhase::Undone),
+            (Stage::Complete | Stage::Undo, Err(MapError::WrongPhase(_, phase))) => self.learn(phase),
+            (Stage::Forget, Ok(_)) | (_, Err(MapError::NoMove(_))) => self.stage = Stage::Finished,
+            _ => self.is_waiting = true,
+        }
+    }
+
+    /// A group has replied to [`MoverCall::Write`] or [`MoverCall::Read`].
+    pub fn on_group(&mut self, StepReply(reply): StepReply) {
+        self.is_waiting = false;
+        if let (Stage::Import { chunk, .. }, Reply::At(_) | Reply::Whole) = (&self.stage, &reply) {
+            self.copied_bytes = self.copied_bytes.saturating_add(chunk.body.0.len() as u64);
+        }
+        let is_copying = self.task.phase == MovePhase::Copying;
+        self.stage = match (core::mem::replace(&mut self.stage, Stage::Finished), reply) {
+            (Stage::Accept, Reply::At(cursor)) => Stage::Offer(cursor),
+            (Stage::Offer(cursor) | Stage::CatchUp { cursor, .. }, Reply::Done) => Stage::Export(cursor),
+            (Stage::Export(cursor), Reply::Chunk(chunk)) => {
+                Stage::Import { cursor, digest: xxhash_rust::xxh3::xxh3_64(&chunk.body.0), chunk, offset: 0 }
+            }
+            (Stage::Import { cursor, chunk, digest, .. }, Reply::Buffered(offset)) => {
+                Stage::Import { cursor, chunk, digest, offset }
+            }
+            (Stage::Import { chunk, .. }, Reply::At(cursor)) => match chunk.catch_up {
+                Some(stop_within) => Stage::CatchUp { cursor, stop_within },
+                None => Stage::Export(cursor),
+            },
+            (Stage::Accept | Stage::Import { .. }, Reply::Whole) => Stage::Complete,
+            (Stage::Serve(epoch), Reply::Ended) if self.task.from.is_some() => Stage::Release(epoch),
+            (Stage::Resume, Reply::Ended) => Stage::Discard,
+            (Stage::Serve(_) | Stage::Release(_) | Stage::Discard, Reply::Ended) => Stage::Forget,
+            (_, Reply::Ended) if is_copying => Stage::Undo,
+            (stage, Reply::Dropping) => stage,
+            (stage, Reply::Blocked(obstacle)) => {
+                (self.obstacle, self.is_waiting) = (Some(obstacle), !is_copying);
+                if is_copying { Stage::Undo } else { stage }
+            }
+            (stage, _) => {
+                self.is_waiting = true;
+                stage
+            }
+        };
+    }
+
+    /// The call has failed or timed out. `layout` is the newest committed one at hand: from it the mover learns of a decision
+    /// that it missed, or that the destination is down.
+    pub fn on_failure(&mut self, layout: &Layout) {
+        self.is_waiting = true;
+        match layout.shard_move(self.task.id).map(|known| known.phase) {
+            None if layout.epoch().0 >= self.task.id.0 => self.stage = Stage::Finished,
+            _ if self.task.phase != MovePhase::Copying || self.stage == Stage::Finished => {}
+            Some(MovePhase::Copying) if !layout.is_available(self.task.to) => {
+                (self.stage, self.obstacle) = (Stage::Undo, Some(Obstacle::DestinationDown));
+            }
+            Some(MovePhase::Copying) | None => {}
+            Some(decided) => self.learn(decided),
+        }
+    }
+
+    fn learn(&mut self, phase: MovePhase) {
+        (self.task.phase, self.stage) = (phase, Stage::first_of(phase));
+    }
+}

@@ -1,0 +1,96 @@
+//! Exactly-once execution across moves: what a group remembers about the commands that it has run.
+//!
+//! Invariant: for each numbered command that has run on a first key which the group serves, the group has its record, or a
+//! watermark above its number, or has expired its session. All three facts stay true for ever, so merging them is safe.
+
+use serde::{Deserialize, Serialize};
+
+use super::key::Bytes;
+use super::tree::Tree;
+use super::{GroupLimits, Key, Refusal};
+use crate::replicated::{CommandNumber, SessionId};
+
+/// A session, and a number in it.
+pub(super) type Slot = (SessionId, u64);
+
+/// A command that has run.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) struct Record {
+    /// Its first key. The record moves with it.
+    pub(super) key: Key,
+    pub(super) response: Option<Bytes>,
+}
+
+impl Record {
+    /// Its share of [`GroupLimits::max_retained_bytes`].
+    pub(super) fn size(&self) -> usize {
+        64 + self.key.as_bytes().len() + self.response.as_ref().map_or(0, |response| response.0.len())
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Sessions {
+    /// This session and all lower ones are expired.
+    pub(super) expired: SessionId,
+    /// For each session, the highest `acknowledged` that it has sent.
+    pub(super) watermarks: Tree<SessionId, u64>,
+    pub(super) records: Tree<Slot, Record>,
+    bytes: u64,
+}
+
+impl Sessions {
+    /// The retained response if the command has run, or `None` if it may run now.
+    pub(super) fn look_up(&self, (session, number): Slot) -> Result<Option<&Bytes>, Refusal> {
+        if session <= self.expired {
+            return Err(Refusal::SessionExpired);
+        }
+        if self.watermarks.get(&session).is_some_and(|watermark| number < *watermark) {
+            return Err(Refusal::Acknowledged);
+        }
+        let record = self.records.get(&(session, number));
+        record.map(|record| record.response.as_ref().ok_or(Refusal::ResponseNotRetained)).transpose()
+    }
+
+    pub(super) fn record(&mut self, attempt: CommandNumber, record: Record, limits: &GroupLimits) {
+        self.acknowledge(attempt.session, attempt.acknowledged);
+        self.insert((attempt.session, attempt.number), record);
+        self.evict(limits);
+    }
+
+    pub(super) fn acknowledge(&mut self, session: SessionId, acknowledged: u64) {
+        if session > self.expired && self.watermarks.get(&session).is_none_or(|old| *old < acknowledged) {
+            self.watermarks.insert(session, acknowledged);
+            self.remove_records((session, 0), |slot| *slot < (session, acknowledged));
+        }
+    }
+
+    pub(super) fn insert(&mut self, slot: Slot, record: Record) {
+        if self.look_up(slot) == Ok(None) {
+            self.acknowledge(slot.0, 0);
+            self.bytes += record.size() as u64;
+            self.records.insert(slot, record);
+        }
+    }
+
+    /// Expires `session` and all lower ones.
+    pub(super) fn expire(&mut self, session: SessionId) {
+        self.expired = self.expired.max(session);
+        while self.watermarks.pop_from(&SessionId(0), |id| *id <= session).is_some() {}
+        self.remove_records(Slot::default(), |(id, _)| *id <= session);
+    }
+
+    pub(super) fn evict(&mut self, limits: &GroupLimits) {
+        while (self.watermarks.len() > limits.max_sessions.max(1) as usize
+            || self.bytes > limits.max_retained_bytes)
+            && let Some(&(oldest, _)) = self.watermarks.nth(0)
+        {
+            self.expire(oldest);
+        }
+    }
+
+    fn remove_records(&mut self, start: Slot, is_obsolete: impl Fn(&Slot) -> bool) {
+        while let Some(record) = self.records.pop_from(&start, &is_obsolete) {
+            self.bytes -= record.size() as u64;
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! The source of a move: it records writes in a journal, throttles them, and cuts its state into chunks.
+
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+
+use super::member::{Member, Values};
+use super::sessions::{Sessions, Slot};
+use super::step::{Body, Chunk, Cursor, Reply, Scan};
+use super::tree::Tree;
+use super::{Export, Key, KeyRange, Obstacle};
+use crate::replicated::SessionId;
+use crate::wire;
+
+/// What each visited item costs of a chunk's budget besides its bytes. It bounds the work for items that are skipped.
+const ITEM_BYTES: usize = 16;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) struct Source {
+    pub(super) range: KeyRange,
+    pub(super) is_stopped: bool,
+    /// The destination has all writes below this number.
+    copied: u64,
+    /// The number of the next write.
+    next: u64,
+    /// Twice the backlog at which writes pause. Halves let it shrink by half a write.
+    room: u64,
+    /// The writes from `copied` to `next`. A snapshot has a part for each.
+    #[serde(skip)]
+    pub(super) journal: Tree<u64, Written>,
+}
+
+/// A written key, and the command whose record moves with it.
+pub(super) type Written = (Key, Option<Slot>);
+
+impl Source {
+    pub(super) fn new(range: KeyRange, max_backlog: u32) -> Self {
+        let room = 2 * u64::from(max_backlog);
+        Self { range, is_stopped: false, copied: 0, next: 0, room, journal: Tree::default() }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        2 * self.journal.len() as u64 >= self.room.max(1)
+    }
+
+    pub(super) fn note(&mut self, key: &Key, slot: Option<Slot>) {
+        if self.range.contains(key) {
+            self.journal.insert(self.next, (key.clone(), slot));
+            self.next = self.next.saturating_add(1);
+        }
+    }
+
+    /// Discards the writes that the destination has, and stops the range if few are left.
+    ///
+    /// After the scan, two copied writes make room for only one new write. So the backlog shrinks under any load, while
+    /// writers continue at half the speed of the copy.
+    pub(super) fn catch_up(&mut self, cursor: &Cursor, stop_within: u64) {
+        let is_scanned = cursor.scan == Scan::Done;
+        while self.journal.pop_from(&0, |number| *number < cursor.journal).is_some() {
+            self.copied = self.copied.saturating_add(1);
+            self.room = self.room.saturating_sub(is_scanned.into());
+        }
+        self.is_stopped |= is_scanned && self.journal.len() as u64 <= stop_within;
+    }
+
+    /// The chunk at the cursor of `export`.
+    pub(super) fn export(
+        &self,
+        export: &Export,
+        member: &Member,
+        values: &dyn Values,
+    ) -> Result<Reply, Obstacle> {
+        let (sessions, budget) = (&member.sessions, export.max_bytes.max(1) as usize);
+        let body = Body {
+            next: export.cursor.clone(),
+            is_last: false,
+            index: member.head.index,
+            values: Vec::new(),
+            expired: sessions.expired,
+            watermarks: Vec::new(),
+            records: Vec::new(),
+        };
+        let mut writer = Writer { source: self, sessions, values, body, bytes: 0, items: 0 };
+        // The journal and the scan share a chunk, so that neither starves.
+        let is_scanned = export.cursor.scan == Scan::Done;
+        let share = if is_scanned { budget } else { budget.div_ceil(2) };
+        writer.copy_journal(share)?;
+        writer.scan(writer.bytes.saturating_add(budget.saturating_sub(writer.bytes.min(share)).max(1)))?;
+        let Writer { mut body, bytes, items, .. } = writer;
+
+        let is_scanned = body.next.scan == Scan::Done;
+        body.is_last = self.is_stopped && is_scanned && body.next.journal >= self.next;
+        // The journal is trimmed when it has used a quarter of its room. That saves an entry for most chunks.
+        let is_due = is_scanned || body.next.journal.saturating_sub(self.copied) > self.room / 8;
+        // The stop may leave as many writes as fill two chunks, judging by this one.
+        let stop_within = (items as u64).saturating_mul(2 * budget as u64) / bytes.max(1) as u64;
+        let catch_up = (is_due && !self.is_stopped).then_some(stop_within);
+        let mut encoded = Vec::with_capacity(bytes);
+        wire::encode(&body, usize::MAX, &mut encoded).map_err(|_| Obstacle::Unreadable)?;
+        Ok(Reply::Chunk(Chunk { body: encoded.into(), version: member.version, catch_up }))
+    }
+}
+
+/// Fills one chunk.
+struct Writer<'a> {
+    source: &'a Source,
+    sessions: &'a Sessions,
+    values: &'a dyn Values,
+    body: Body,
+    bytes: usize,
+    items: usize,
+}
+
+impl Writer<'_> {
+    fn count(&mut self, bytes: usize) {
+        self.bytes += ITEM_BYTES + bytes;
+        self.items += 1;
+    }
+
+    /// Adds the current values of written keys, until the chunk has `limit` bytes.
+    fn copy_journal(&mut self, limit: usize) -> Result<(), Obstacle> {
+        let (mut keys, mut sessions) = (BTreeSet::new(), BTreeSet::new());
+        for (number, (key, slot)) in self.source.journal.starting_at(&self.body.next.journal) {
+            if self.bytes >= limit {
+                break;
+            }
+            self.body.next.journal = number.saturating_add(1);
+            self.count(0);
+            let is_ahead_of_scan = matches!(&self.body.next.scan, Scan::Keys(next) if next <= key);
+            if !is_ahead_of_scan && keys.insert(key) {
+                let value = self.values.encoded(&KeyRange::only(key.clone())).next();
+                let value = value.map(|(_, value)| value.ok_or(Obstacle::Unreadable)).transpose()?;
+                self.bytes += key.as_bytes().len() + value.as_ref().map_or(0, |value| value.0.len());
+                self.body.values.push((key.clone(), value));
+            }
+            let Some(slot) = *slot else { continue };
+            if let Some(record) = self.sessions.records.get(&slot) {
+                self.bytes += record.size();
+                self.body.records.push((slot, record.clone()));
+            }
+            if let Some(watermark) = self.sessions.watermarks.get(&slot.0).filter(|_| sessions.insert(slot.0))
+            {
+                self.body.watermarks.push((slot.0, *watermark));
+            }
+        }
+        Ok(())
+    }
+
+    /// Continues the scan, until the chunk has `limit` bytes.
+    fn scan(&mut self, limit: usize) -> Result<(), Obstacle> {
+        let mut scan = self.body.next.scan.clone();
+        if let Scan::Keys(start) = scan {
+            scan = self.scan_keys(start, limit)?;
+        }
+        if let Scan::Records(start) = scan {
+            scan = self.scan_records(start, limit);
+        }
+        if let Scan::Watermarks(start) = scan {
+            scan = self.scan_watermarks(start, limit);
+        }
+        self.body.next.scan = scan;
+        Ok(())
+    }
+
+    fn scan_keys(&mut self, start: Key, limit: usize) -> Result<Scan, Obstacle> {
+        let rest = KeyRange { start, end: self.source.range.end.clone() };
+        let mut previous = None;
+        for (key, value) in self.values.encoded(&rest) {
+            // Behind a misplaced key, the scan would skip others.
+            if !rest.contains(&key) || previous.replace(key.clone()).is_some_and(|previous| previous >= key) {
+                return Err(Obstacle::Unreadable);
+            }
+            if self.bytes >= limit {
+                return Ok(Scan::Keys(key));
+            }
+            let value = value.ok_or(Obstacle::Unreadable)?;
+            self.count(key.as_bytes().len() + value.0.len());
+            self.body.values.push((key, Some(value)));
+        }
+        Ok(Scan::Records(Slot::default()))
+    }
+
+    fn scan_records(&mut self, start: Slot, limit: usize) -> Scan {
+        for (slot, record) in self.sessions.records.starting_at(&start) {
+            if self.bytes >= limit {
+                return Scan::Records(*slot);
+            }
+            self.count(0);
+            if self.source.range.contains(&record.key) {
+                self.bytes += record.size();
+                self.body.records.push((*slot, record.clone()));
+            }
+        }
+        Scan::Watermarks(SessionId(0))
+    }
+
+    fn scan_watermarks(&mut self, start: SessionId, limit: usize) -> Scan {
+        for &(session, watermark) in self.sessions.watermarks.starting_at(&start) {
+            if self.bytes >= limit {
+                return Scan::Watermarks(session);
+            }
+            self.count(0);
+            self.body.watermarks.push((session, watermark));
+        }
+        Scan::Done
+    }
+}

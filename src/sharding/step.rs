@@ -1,0 +1,163 @@
+//! What a mover and a group exchange. An adapter only carries these values, so they are opaque.
+
+use alloc::vec::Vec;
+use core::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::key::Bytes;
+use super::sessions::{Record, Slot};
+use super::{Key, KeyRange, MoveId, Route};
+use crate::raft::Index;
+use crate::replicated::SessionId;
+
+/// A command of a [`Mover`](super::Mover) for a group. It may be repeated, delayed or lost.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+pub struct Step {
+    pub(super) id: MoveId,
+    pub(super) action: Action,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+pub(super) enum Action {
+    /// The destination begins.
+    Accept(KeyRange),
+    /// The source begins to record writes.
+    Offer(KeyRange),
+    /// The destination receives a piece of a chunk.
+    Import(Piece),
+    /// The source learns the destination's cursor. It stops the range if at most `stop_within` writes are left to copy.
+    CatchUp { cursor: Cursor, stop_within: u64 },
+    /// The move is complete: the destination serves the range.
+    Serve,
+    /// The move is complete: the source drops the range.
+    Release(Route),
+    /// The move is undone: the source resumes, or the destination discards its copy.
+    Undo,
+    /// The group owns a first shard.
+    Adopt(KeyRange),
+}
+
+/// A query of a [`Mover`](super::Mover) for the source of its move.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+pub struct Export {
+    pub(super) id: MoveId,
+    pub(super) cursor: Cursor,
+    pub(super) max_bytes: u32,
+}
+
+/// The reply of a group to a [`Step`] or an [`Export`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct StepReply(pub(super) Reply);
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) enum Reply {
+    Done,
+    /// The group has committed the outcome of this move, or at least has begun to.
+    Ended,
+    /// Keys are left to drop: repeat the step.
+    Dropping,
+    /// The destination needs the chunk at this cursor.
+    At(Cursor),
+    /// The destination needs the piece at this offset of the same chunk.
+    Buffered(u64),
+    /// The destination has imported the last chunk.
+    Whole,
+    /// The destination's active version is below the source's.
+    Outdated,
+    Chunk(Chunk),
+    Blocked(Obstacle),
+}
+
+/// Why a [`Mover`](super::Mover) gives up its move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Obstacle {
+    /// The machine uses log time, but does not implement [`Keyed::expiring`](super::Keyed::expiring).
+    LogTime,
+    /// The machine has sealed pages into its [archive](crate::replicated#the-archive), which belong to no key.
+    Archive,
+    /// A value cannot be encoded or decoded, or was exported out of order.
+    Unreadable,
+    /// A majority of the destination is down.
+    DestinationDown,
+    /// The state of a group contradicts the map.
+    Conflict,
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::LogTime => "the state machine has deadlines: implement Keyed::expiring",
+            Self::Archive => "the state machine has an archive, which cannot move: store history under keys",
+            Self::Unreadable => {
+                "a value does not read back as exported: check Keyed::export and the ENCODING"
+            }
+            Self::DestinationDown => "a majority of the destination is down: start its nodes",
+            Self::Conflict => "a group contradicts the shard map: restore both from the same moment",
+        })
+    }
+}
+
+/// How much the destination has imported. It only advances.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+pub(super) struct Cursor {
+    pub(super) scan: Scan,
+    /// The number of the next write in the source's journal.
+    pub(super) journal: u64,
+}
+
+/// The next item of the one pass over the source's state.
+///
+/// Watermarks follow records: if the scan misses a record because it was acknowledged, it then finds that watermark.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+pub(super) enum Scan {
+    Keys(Key),
+    Records(Slot),
+    Watermarks(SessionId),
+    Done,
+}
+
+/// An encoded [`Body`], with what the mover must know about it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) struct Chunk {
+    pub(super) body: Bytes,
+    /// The active version of the source.
+    pub(super) version: u32,
+    /// After the import, the source wants [`Action::CatchUp`] with this `stop_within`.
+    pub(super) catch_up: Option<u64>,
+}
+
+/// The state of the source between two cursors, as of one moment.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Body {
+    pub(super) next: Cursor,
+    /// The source had stopped the range, and nothing follows.
+    pub(super) is_last: bool,
+    /// The highest index that the source's machine has seen.
+    pub(super) index: Index,
+    /// `None` is a deletion.
+    pub(super) values: Vec<(Key, Option<Bytes>)>,
+    pub(super) expired: SessionId,
+    pub(super) watermarks: Vec<(SessionId, u64)>,
+    pub(super) records: Vec<(Slot, Record)>,
+}
+
+/// A part of a chunk that fits into one command. Most chunks are one piece.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+pub(super) struct Piece {
+    /// The cursor at which the chunk was read.
+    pub(super) cursor: Cursor,
+    pub(super) version: u32,
+    /// A hash of the chunk, since two movers can read different chunks at one cursor.
+    pub(super) digest: u64,
+    pub(super) offset: u64,
+    pub(super) is_final: bool,
+    pub(super) bytes: Bytes,
+}
