@@ -107,7 +107,8 @@ pub struct Route {
 pub struct GroupLimits {
     /// The most sessions; 16,384 by default. Beyond it, the oldest session [expires](Refusal::SessionExpired).
     pub max_sessions: u32,
-    /// The most bytes of all retained responses; 64 MiB by default. Beyond it, the oldest session expires.
+    /// The most bytes of all retained responses; 64 MiB by default. Beyond half of it, only responses of up to 64 bytes
+    /// are retained. Beyond all of it, the oldest session expires.
     pub max_retained_bytes: u64,
     /// The largest response that is [retained](Refusal::ResponseNotRetained) for retries; 1 MiB by default.
     pub max_response_bytes: u32,

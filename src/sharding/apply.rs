@@ -3,7 +3,7 @@
 use alloc::collections::BTreeSet;
 
 use super::{
-    Change, Epoch, GroupInfo, Key, KeyRange, Layout, MapError, Measure, MoveId, MovePhase, NodeInfo,
+    Change, Epoch, GroupInfo, Key, KeyRange, Layout, MAP, MapError, Measure, MoveId, MovePhase, NodeInfo,
     Partitioning, SLOTS, Shard, ShardMove,
 };
 use crate::id::{GroupId, NodeId};
@@ -41,6 +41,9 @@ impl Layout {
             Change::Undo(id) => _ = self.decide(*id, MovePhase::Undone)?,
             Change::Complete(id) => self.complete(*id)?,
             Change::Forget(id) => self.forget(*id)?,
+            Change::Free(id) => self.free(*id)?,
+            Change::SetBalancing(is_on) => self.head.is_manual = !is_on,
+            Change::SetVoters(voters) => check_list(voters).map(|()| self.head.voters.clone_from(voters))?,
         }
         self.head.epoch = self.next_epoch();
         Ok(self.epoch())
@@ -58,7 +61,10 @@ impl Layout {
         if self.is_removed(id) {
             return Err(MapError::NodeRemoved(id));
         }
-        let NodeInfo { is_down, is_draining, .. } = *self.node(id).unwrap_or(node);
+        let NodeInfo { is_down, is_draining, disk, .. } = *self.node(id).unwrap_or(node);
+        if disk != 0 && disk != node.disk {
+            return Err(MapError::OtherDisk(id));
+        }
         self.nodes.insert(id, NodeInfo { is_down, is_draining, ..node.clone() });
         Ok(())
     }
@@ -66,6 +72,9 @@ impl Layout {
     fn remove_node(&mut self, id: NodeId) -> Checked {
         if let Some((group, _)) = self.groups().find(|(_, group)| group.members.contains(&id)) {
             return Err(MapError::NodeInUse(id, group));
+        }
+        if self.voters().contains(&id) {
+            return Err(MapError::NodeInUse(id, MAP));
         }
         self.nodes.remove(&id).ok_or(MapError::NoNode(id))?;
         self.removed.insert(id, ());
@@ -103,8 +112,16 @@ impl Layout {
     }
 
     fn retire_group(&mut self, id: GroupId) -> Checked {
-        if self.idle_group(id)?.shards > 0 {
+        let group = self.group(id).ok_or(MapError::NoGroup(id))?;
+        if group.shards > 0 {
             return Err(MapError::GroupInUse(id));
+        }
+        if let Some(moving) = group.moving {
+            let parties = self.shard_move(moving).and_then(ShardMove::winner_and_loser);
+            if parties.is_none_or(|(winner, _)| self.takes_part(winner, moving)) {
+                return Err(MapError::Busy(id, moving));
+            }
+            self.moves.remove(&moving);
         }
         self.groups.remove(&id);
         Ok(())
@@ -215,16 +232,29 @@ impl Layout {
 
     fn add_move(&mut self, range: KeyRange, from: Option<GroupId>, to: GroupId, phase: MovePhase) {
         let added = ShardMove { id: MoveId(self.next_epoch().0), range, from, to, phase };
-        self.mark_groups(&added, Some(added.id));
+        for id in from.into_iter().chain([to]) {
+            if let Some(group) = self.groups.get_mut(&id) {
+                group.moving = Some(added.id);
+            }
+        }
         self.moves.insert(added.id, added);
     }
 
-    fn mark_groups(&mut self, of: &ShardMove, moving: Option<MoveId>) {
-        for id in of.from.into_iter().chain([of.to]) {
-            if let Some(group) = self.groups.get_mut(&id) {
-                group.moving = moving;
-            }
+    pub(super) fn takes_part(&self, group: GroupId, id: MoveId) -> bool {
+        self.group(group).is_some_and(|group| group.moving == Some(id))
+    }
+
+    fn leave(&mut self, group: GroupId, id: MoveId) {
+        if let Some(group) = self.groups.get_mut(&group) {
+            group.moving.take_if(|moving| *moving == id);
         }
+    }
+
+    fn free(&mut self, id: MoveId) -> Checked {
+        let decided = self.shard_move(id).ok_or(MapError::NoMove(id))?;
+        let (winner, _) = decided.winner_and_loser().ok_or(MapError::WrongPhase(id, decided.phase))?;
+        self.leave(winner, id);
+        Ok(())
     }
 
     fn decide(&mut self, id: MoveId, outcome: MovePhase) -> Checked<ShardMove> {
@@ -250,7 +280,7 @@ impl Layout {
         if ended.phase == MovePhase::Copying {
             return Err(MapError::WrongPhase(id, ended.phase));
         }
-        self.mark_groups(&ended, None);
+        ended.from.into_iter().chain([ended.to]).for_each(|group| self.leave(group, id));
         self.moves.remove(&id);
         Ok(())
     }

@@ -13,7 +13,7 @@ use crate::id::{GroupId, NodeId};
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[non_exhaustive]
 pub enum Change {
-    /// Adds a node. For a known node, replaces its address, domain and label.
+    /// Adds a node. For a known node with the same [disk](NodeInfo::disk), replaces its address, domain and label.
     AddNode {
         /// Its id.
         id: NodeId,
@@ -50,7 +50,7 @@ pub enum Change {
         /// One of its members.
         leader: NodeId,
     },
-    /// Removes a group that owns no shard and takes part in no move.
+    /// Removes a group that owns no shard and takes part in no move, except one that [waits](Self::Free) only for this group.
     RetireGroup(GroupId),
     /// Creates the first shards, one for each group. A move without a source tells each group its shard.
     Found {
@@ -93,6 +93,13 @@ pub enum Change {
     /// Removes a decided move. **Only a [`Mover`](super::Mover) may send this** to the map: it knows when both groups have
     /// committed the outcome.
     Forget(MoveId),
+    /// Lets the group that serves the shard of a decided move begin other moves, while the other group does not reply. **Only a
+    /// [`Mover`](super::Mover) may send this** to the map: it knows when the serving group has committed the outcome.
+    Free(MoveId),
+    /// Records whether the planner should run. At first it should.
+    SetBalancing(bool),
+    /// Records the voters of the map's own group, so that other nodes find it.
+    SetVoters(Vec<NodeId>),
 }
 
 /// Why a [`Change`] was refused. The layout is unchanged.
@@ -131,12 +138,15 @@ pub enum MapError {
     NoMove(MoveId),
     /// The change is not possible while the move is in this phase.
     WrongPhase(MoveId, MovePhase),
+    /// The node is known with another disk.
+    OtherDisk(NodeId),
 }
 
 impl fmt::Display for MapError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NoNode(node) => write!(f, "node {node} is unknown: add it first"),
+            Self::OtherDisk(node) => write!(f, "node {node} had another disk: remove it, and use a new id"),
             Self::NodeRemoved(node) => write!(f, "node {node} was removed: use a new id"),
             Self::NodeInUse(node, group) => write!(f, "node {node} is a member of {group}: drain it first"),
             Self::NotMember(node, group) => write!(f, "node {node} is not in {group}: choose a member"),

@@ -68,11 +68,9 @@ impl<S: Keyed> Group<S> {
         let response = self.state.apply(self.member.next_index(index), command);
         self.check_log_time();
         if let Some(number) = number {
-            let limits = &self.member.head.limits;
-            let encoded = S::ENCODING.encode(&response).ok();
-            let retained = encoded.filter(|bytes| bytes.len() <= limits.max_response_bytes as usize);
-            let record = Record { key: span.first, response: retained.map(Bytes::from) };
-            self.member.sessions.record(number, record, limits);
+            let record =
+                Record { key: span.first, response: S::ENCODING.encode(&response).ok().map(Bytes::from) };
+            self.member.sessions.record(number, record, &self.member.head.limits);
         }
         Ok(response)
     }

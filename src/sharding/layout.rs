@@ -36,6 +36,8 @@ pub struct NodeInfo {
     pub is_down: bool,
     /// Whether it should give up its replicas.
     pub is_draining: bool,
+    /// A random id of its disk, or 0 while that is unknown. A node with an emptied disk must not found its groups again.
+    pub disk: u64,
 }
 
 impl NodeInfo {
@@ -43,13 +45,19 @@ impl NodeInfo {
     #[must_use]
     pub fn new(address: impl Into<Arc<str>>) -> Self {
         let (domain, label) = Default::default();
-        Self { address: address.into(), domain, label, is_down: false, is_draining: false }
+        Self { address: address.into(), domain, label, is_down: false, is_draining: false, disk: 0 }
     }
 
     /// Sets the failure domain.
     #[must_use]
     pub fn domain(self, domain: impl Into<Arc<str>>) -> Self {
         Self { domain: domain.into(), ..self }
+    }
+
+    /// Sets the id of the disk.
+    #[must_use]
+    pub fn disk(self, disk: u64) -> Self {
+        Self { disk, ..self }
     }
 
     /// Sets the label.
@@ -109,6 +117,17 @@ pub struct ShardMove {
     pub phase: MovePhase,
 }
 
+impl ShardMove {
+    /// For a decided move between two groups: the one that serves the shard, and the one that drops it.
+    pub(super) fn winner_and_loser(&self) -> Option<(GroupId, GroupId)> {
+        match self.phase {
+            MovePhase::Copying => None,
+            MovePhase::Complete(_) => Some((self.to, self.from?)),
+            MovePhase::Undone => Some((self.from?, self.to)),
+        }
+    }
+}
+
 /// The decision about a move. It is made once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[allow(clippy::exhaustive_enums, reason = "a move has two outcomes")]
@@ -139,11 +158,13 @@ pub struct Layout {
     pub(super) moves: Tree<MoveId, ShardMove>,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Head {
     pub(super) epoch: Epoch,
     pub(super) partitioning: Partitioning,
     pub(super) last_group: GroupId,
+    pub(super) is_manual: bool,
+    pub(super) voters: Vec<NodeId>,
 }
 
 impl Layout {
@@ -157,6 +178,18 @@ impl Layout {
     #[must_use]
     pub const fn partitioning(&self) -> Partitioning {
         self.head.partitioning
+    }
+
+    /// Whether the planner should run.
+    #[must_use]
+    pub const fn is_balancing(&self) -> bool {
+        !self.head.is_manual
+    }
+
+    /// The voters of the map's own group, as last [recorded](super::Change::SetVoters).
+    #[must_use]
+    pub fn voters(&self) -> &[NodeId] {
+        &self.head.voters
     }
 
     /// The nodes, by ascending id.
@@ -243,7 +276,7 @@ impl Layout {
 
     pub(super) fn parts(&self) -> LayoutParts {
         LayoutParts {
-            head: Some(self.head),
+            head: Some(self.head.clone()),
             nodes: self.nodes.entries(),
             removed: self.removed.entries(),
             groups: self.groups.entries(),

@@ -143,7 +143,8 @@ impl Member {
 
     pub(super) fn export(&self, export: &Export, values: &dyn Values) -> Reply {
         match (&self.head.role, self.head.obstacle) {
-            _ if export.id != self.head.last_move => Reply::Ended,
+            _ if export.id > self.head.last_move => Reply::Outdated,
+            _ if export.id < self.head.last_move => Reply::Ended,
             (Role::Source(_), Some(obstacle)) => Reply::Blocked(obstacle),
             (Role::Source(source), None) => {
                 source.export(export, self, values).unwrap_or_else(Reply::Blocked)

@@ -63,6 +63,8 @@ enum Stage {
     Release(Epoch),
     Resume,
     Discard,
+    /// The other group does not reply. This change keeps it from blocking others; then the outcome is sent again.
+    Unblock(Change),
     Forget,
     Finished,
 }
@@ -152,6 +154,7 @@ impl Mover {
             }
             Stage::Resume => write(source, Action::Undo),
             Stage::Discard => write(to, Action::Undo),
+            Stage::Unblock(change) => MoverCall::Map(change),
             Stage::Forget => MoverCall::Map(Change::Forget(id)),
             Stage::Finished => return None,
         })
@@ -165,6 +168,10 @@ impl Mover {
             (Stage::Undo, Ok(_)) => self.learn(MovePhase::Undone),
             (Stage::Complete | Stage::Undo, Err(MapError::WrongPhase(_, phase))) => self.learn(phase),
             (Stage::Forget, Ok(_)) | (_, Err(MapError::NoMove(_))) => self.stage = Stage::Finished,
+            (Stage::Unblock(Change::RetireGroup(_)), Ok(_) | Err(MapError::NoGroup(_))) => {
+                self.stage = Stage::Forget
+            }
+            (Stage::Unblock(_), _) => self.learn(self.task.phase),
             _ => self.is_waiting = true,
         }
     }
@@ -212,12 +219,23 @@ impl Mover {
         self.is_waiting = true;
         match layout.shard_move(self.task.id).map(|known| known.phase) {
             None if layout.epoch().0 >= self.task.id.0 => self.stage = Stage::Finished,
+            _ if matches!(self.stage, Stage::Release(_) | Stage::Discard) => self.unblock(layout),
             _ if self.task.phase != MovePhase::Copying || self.stage == Stage::Finished => {}
             Some(MovePhase::Copying) if !layout.is_available(self.task.to) => {
                 (self.stage, self.obstacle) = (Stage::Undo, Some(Obstacle::DestinationDown));
             }
             Some(MovePhase::Copying) | None => {}
             Some(decided) => self.learn(decided),
+        }
+    }
+
+    /// The winner has committed the outcome, but the loser does not reply. A dead loser without shards is retired.
+    fn unblock(&mut self, layout: &Layout) {
+        let Some((winner, loser)) = self.task.winner_and_loser() else { return };
+        if layout.takes_part(winner, self.task.id) {
+            self.stage = Stage::Unblock(Change::Free(self.task.id));
+        } else if !layout.is_available(loser) && layout.group(loser).is_some_and(|group| group.shards == 0) {
+            self.stage = Stage::Unblock(Change::RetireGroup(loser));
         }
     }
 

@@ -10,6 +10,9 @@ use super::tree::Tree;
 use super::{GroupLimits, Key, Refusal};
 use crate::replicated::{CommandNumber, SessionId};
 
+/// A response of this size is retained even when memory is tight.
+const SMALL_RESPONSE_BYTES: u32 = 64;
+
 /// A session, and a number in it.
 pub(super) type Slot = (SessionId, u64);
 
@@ -51,8 +54,12 @@ impl Sessions {
         record.map(|record| record.response.as_ref().ok_or(Refusal::ResponseNotRetained)).transpose()
     }
 
-    pub(super) fn record(&mut self, attempt: CommandNumber, record: Record, limits: &GroupLimits) {
+    pub(super) fn record(&mut self, attempt: CommandNumber, mut record: Record, limits: &GroupLimits) {
         self.acknowledge(attempt.session, attempt.acknowledged);
+        // One client with large responses must not evict the sessions of all others.
+        let is_tight = self.bytes + record.size() as u64 > limits.max_retained_bytes / 2;
+        let largest = limits.max_response_bytes.min(if is_tight { SMALL_RESPONSE_BYTES } else { u32::MAX });
+        record.response.take_if(|response| response.0.len() > largest as usize);
         self.insert((attempt.session, attempt.number), record);
         self.evict(limits);
     }

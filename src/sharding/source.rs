@@ -20,13 +20,11 @@ const ITEM_BYTES: usize = 16;
 pub(super) struct Source {
     pub(super) range: KeyRange,
     pub(super) is_stopped: bool,
-    /// The destination has all writes below this number.
-    copied: u64,
     /// The number of the next write.
     next: u64,
     /// Twice the backlog at which writes pause. Halves let it shrink by half a write.
     room: u64,
-    /// The writes from `copied` to `next`. A snapshot has a part for each.
+    /// The writes that the destination may lack. A snapshot has a part for each.
     #[serde(skip)]
     pub(super) journal: Tree<u64, Written>,
 }
@@ -37,7 +35,7 @@ pub(super) type Written = (Key, Option<Slot>);
 impl Source {
     pub(super) fn new(range: KeyRange, max_backlog: u32) -> Self {
         let room = 2 * u64::from(max_backlog);
-        Self { range, is_stopped: false, copied: 0, next: 0, room, journal: Tree::default() }
+        Self { range, is_stopped: false, next: 0, room, journal: Tree::default() }
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -58,7 +56,6 @@ impl Source {
     pub(super) fn catch_up(&mut self, cursor: &Cursor, stop_within: u64) {
         let is_scanned = cursor.scan == Scan::Done;
         while self.journal.pop_from(&0, |number| *number < cursor.journal).is_some() {
-            self.copied = self.copied.saturating_add(1);
             self.room = self.room.saturating_sub(is_scanned.into());
         }
         self.is_stopped |= is_scanned && self.journal.len() as u64 <= stop_within;
@@ -71,6 +68,10 @@ impl Source {
         member: &Member,
         values: &dyn Values,
     ) -> Result<Reply, Obstacle> {
+        // A replica that lacks writes which the destination has would replace them with older values.
+        if export.cursor.journal > self.next {
+            return Ok(Reply::Outdated);
+        }
         let (sessions, budget) = (&member.sessions, export.max_bytes.max(1) as usize);
         let body = Body {
             next: export.cursor.clone(),
@@ -82,17 +83,15 @@ impl Source {
             records: Vec::new(),
         };
         let mut writer = Writer { source: self, sessions, values, body, bytes: 0, items: 0 };
-        // The journal and the scan share a chunk, so that neither starves.
-        let is_scanned = export.cursor.scan == Scan::Done;
-        let share = if is_scanned { budget } else { budget.div_ceil(2) };
-        writer.copy_journal(share)?;
-        writer.scan(writer.bytes.saturating_add(budget.saturating_sub(writer.bytes.min(share)).max(1)))?;
+        // The scan gets at least as much of a chunk as the journal, so it outruns the writes ahead of it.
+        writer.copy_journal(if export.cursor.scan == Scan::Done { budget } else { budget.div_ceil(2) })?;
+        writer.scan(budget.max(writer.bytes.saturating_mul(2)))?;
         let Writer { mut body, bytes, items, .. } = writer;
 
         let is_scanned = body.next.scan == Scan::Done;
         body.is_last = self.is_stopped && is_scanned && body.next.journal >= self.next;
-        // The journal is trimmed when it has used a quarter of its room. That saves an entry for most chunks.
-        let is_due = is_scanned || body.next.journal.saturating_sub(self.copied) > self.room / 8;
+        // While the journal has much room, trimming it would only cost an entry.
+        let is_due = is_scanned || self.journal.len() as u64 > self.room / 8;
         // The stop may leave as many writes as fill two chunks, judging by this one.
         let stop_within = (items as u64).saturating_mul(2 * budget as u64) / bytes.max(1) as u64;
         let catch_up = (is_due && !self.is_stopped).then_some(stop_within);
@@ -127,12 +126,8 @@ impl Writer<'_> {
             }
             self.body.next.journal = number.saturating_add(1);
             self.count(0);
-            let is_ahead_of_scan = matches!(&self.body.next.scan, Scan::Keys(next) if next <= key);
-            if !is_ahead_of_scan && keys.insert(key) {
-                let value = self.values.encoded(&KeyRange::only(key.clone())).next();
-                let value = value.map(|(_, value)| value.ok_or(Obstacle::Unreadable)).transpose()?;
-                self.bytes += key.as_bytes().len() + value.as_ref().map_or(0, |value| value.0.len());
-                self.body.values.push((key.clone(), value));
+            if keys.insert(key) {
+                self.copy_key(key)?;
             }
             let Some(slot) = *slot else { continue };
             if let Some(record) = self.sessions.records.get(&slot) {
@@ -143,6 +138,20 @@ impl Writer<'_> {
             {
                 self.body.watermarks.push((slot.0, *watermark));
             }
+        }
+        Ok(())
+    }
+
+    fn copy_key(&mut self, key: &Key) -> Result<(), Obstacle> {
+        let value = self.values.encoded(&KeyRange::only(key.clone())).next();
+        let value = value.map(|(_, value)| value.ok_or(Obstacle::Unreadable)).transpose()?;
+        let size = key.as_bytes().len() + value.as_ref().map_or(0, |value| value.0.len());
+        if matches!(&self.body.next.scan, Scan::Keys(next) if next <= key) {
+            // The scan will copy this key. It counts twice, or appended keys could extend the scan for ever.
+            self.bytes += 2 * (ITEM_BYTES + size);
+        } else {
+            self.bytes += size;
+            self.body.values.push((key.clone(), value));
         }
         Ok(())
     }

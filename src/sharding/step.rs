@@ -66,7 +66,7 @@ pub(super) enum Reply {
     Buffered(u64),
     /// The destination has imported the last chunk.
     Whole,
-    /// The destination's active version is below the source's.
+    /// The destination's active version is below the source's, or a replica of the source lags. Try again.
     Outdated,
     Chunk(Chunk),
     Blocked(Obstacle),
