@@ -35,6 +35,8 @@ const SLOT_WEIGHT_MAX: u64 = 1 << 40;
 /// 2. **Balance.** Shards move until the load of each node is within the tolerance of its even share.
 /// 3. **Leaders.** Preferred leaders change so that nodes lead similar weights. No data is copied for this alone.
 ///
+/// While [balancing is off](Change::SetBalancing), it only repairs and retires groups, and neither splits nor merges.
+///
 /// A move copies the shard to all members of the destination, so it costs the same however many replicas change. The planner
 /// therefore changes all replicas of a shard at once, and first makes the moves that help the most nodes. It creates a group only
 /// if no existing one is nearly as good, and retires empty groups. A node imports one shard at a time.
@@ -65,13 +67,13 @@ pub fn plan(layout: &Layout, goals: &Goals) -> Plan {
     }
     let scale = Scale::new(layout, goals);
     let mut placement = Placement::new(layout, goals, scale);
-    let (mut changes, settled) = if goals.is_balancing {
+    let (mut changes, settled) = if layout.is_balancing() {
         shapes::reshape(layout, scale, goals.split_above(placement.mean_load()))
     } else {
         (Vec::new(), layout.shards().collect())
     };
     placement.offer(settled);
-    let shortfalls = placement.run(&mut changes);
+    let shortfalls = placement.run(layout.is_balancing(), &mut changes);
     Plan { changes, shortfalls }
 }
 
@@ -92,8 +94,6 @@ pub struct Goals {
     pub slot_weight: u64,
     /// The most moves in flight in the cluster, by default 64. With 0, nothing moves.
     pub max_moves: usize,
-    /// Whether to balance, split and merge. Without this, the planner only repairs, and retires empty groups. The default is on.
-    pub is_balancing: bool,
 }
 
 impl Default for Goals {
@@ -105,7 +105,6 @@ impl Default for Goals {
             max_shard_weight: 64 << 20,
             slot_weight: 1 << 10,
             max_moves: 64,
-            is_balancing: true,
         }
     }
 }

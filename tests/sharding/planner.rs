@@ -66,8 +66,8 @@ fn a_single_node_gets_replicas_as_nodes_join() {
 
 #[test]
 fn without_balancing_a_node_still_drains() {
-    let (mut fixture, mut goals) = (ring(4), goals(10));
-    goals.is_balancing = false;
+    let (mut fixture, goals) = (ring(4), goals(10));
+    fixture.apply(&Change::SetBalancing(false));
     fixture.join(5, "");
     assert_eq!(plan(&fixture.layout, &goals), Default::default());
     fixture.drain(1);

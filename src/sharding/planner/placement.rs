@@ -173,17 +173,17 @@ impl<'a> Placement<'a> {
 /// Planning.
 impl<'a> Placement<'a> {
     /// Appends its changes, and returns what it cannot achieve.
-    pub(super) fn run(mut self, changes: &mut Vec<Change>) -> Vec<Shortfall> {
+    pub(super) fn run(mut self, is_balancing: bool, changes: &mut Vec<Change>) -> Vec<Shortfall> {
         let sources =
             (0..self.groups.len()).filter(|at| self.groups[*at].has_shards && !self.groups[*at].is_stuck);
         let (misplaced, placed): (Vec<_>, Vec<_>) = sources.partition(|at| self.groups[*at].is_misplaced);
         // Repairs also balance, so what remains to be balanced is known only after them.
         if !misplaced.is_empty() {
             self.repair(misplaced, changes);
-        } else if self.goals.is_balancing && self.loads.most_uneven().is_some() {
+        } else if is_balancing && self.loads.most_uneven().is_some() {
             self.balance(placed, changes);
         }
-        let is_settled = self.goals.is_balancing && self.moves == 0 && changes.is_empty();
+        let is_settled = is_balancing && self.moves == 0 && changes.is_empty();
         if is_settled && self.shortfalls.is_empty() && self.goals.max_moves > 0 {
             self.shortfalls.extend(self.loads.most_uneven().map(|node| Shortfall::Uneven { node }));
         }
