@@ -135,7 +135,9 @@ impl<'a> Placement<'a> {
         for shard_move in layout.moves() {
             let parties = || shard_move.from.into_iter().chain([shard_move.to]);
             if !parties().all(|group| layout.is_available(group)) {
+                // The group that retains the shard may have been freed.
                 parties()
+                    .filter(|id| layout.takes_part(*id, shard_move.id))
                     .for_each(|id| self.group_mut(id).into_iter().for_each(|group| group.is_stuck = true));
                 continue;
             }
