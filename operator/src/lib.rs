@@ -46,7 +46,7 @@ pub use members::Members;
 pub use node::{Init, NodeArgs, NodeOptions, Run};
 pub use restore::{Recover, Restore};
 pub use server::Server;
-pub use signals::stop_on_signals;
+pub use signals::{on_stop_signal, stop_on_signals};
 pub use status::Status;
 
 /// All operator commands, for `#[command(flatten)]`. A command of the program must not share a name with one of them.

@@ -12,6 +12,15 @@ use crate::Error;
 /// # Errors
 /// The operating system refuses the handlers or their thread.
 pub fn stop_on_signals<S: Served>(service: &Service<S>) -> Result<(), Error> {
+    let service = service.clone();
+    on_stop_signal(move || service.shutdown_gracefully())
+}
+
+/// As [`stop_on_signals`], for any other kind of node: the first signal calls `stop`.
+///
+/// # Errors
+/// The operating system refuses the handlers or their thread.
+pub fn on_stop_signal(stop: impl Fn() + Send + 'static) -> Result<(), Error> {
     #[cfg(unix)]
     {
         use signal_hook::consts::{SIGINT, SIGTERM};
@@ -19,11 +28,10 @@ pub fn stop_on_signals<S: Served>(service: &Service<S>) -> Result<(), Error> {
 
         let failed = crate::error::cannot("handle signals");
         let mut signals = Signals::new([SIGTERM, SIGINT]).map_err(&failed)?;
-        let service = service.clone();
         let handle = move || {
             for (earlier, signal) in signals.forever().enumerate() {
                 match earlier {
-                    0 => service.shutdown_gracefully(),
+                    0 => stop(),
                     _ => drop(emulate_default_handler(signal)),
                 }
             }
@@ -31,6 +39,6 @@ pub fn stop_on_signals<S: Served>(service: &Service<S>) -> Result<(), Error> {
         std::thread::Builder::new().name("signals".to_owned()).spawn(handle).map_err(failed)?;
     }
     #[cfg(not(unix))]
-    let _ = service;
+    let _ = stop;
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Starts, watches and kills the processes of an example. Errors are messages for the user.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::fmt::Display;
 use std::fs::{self, File};
@@ -26,12 +26,14 @@ pub struct Processes {
     logs: PathBuf,
     /// `None` for a process that was killed.
     children: Mutex<BTreeMap<String, Option<Child>>>,
+    /// The processes that may end by themselves.
+    ending: BTreeSet<String>,
 }
 
 impl Processes {
     /// Each process will append its output to `NAME.log` in the directory `logs`.
     pub fn new(program: impl Into<PathBuf>, logs: impl Into<PathBuf>) -> Self {
-        Self { program: program.into(), logs: logs.into(), children: Mutex::default() }
+        Self { program: program.into(), logs: logs.into(), children: Mutex::default(), ending: BTreeSet::new() }
     }
 
     /// Starts a process. Its stdin is a pipe, which closes however the calling process ends.
@@ -97,9 +99,14 @@ impl Processes {
         }
     }
 
+    /// From now on, [`check`](Self::check) accepts the end of this process, also after a restart.
+    pub fn may_end(&mut self, name: impl Display) {
+        self.ending.insert(name.to_string());
+    }
+
     /// Fails if a process has ended without being killed.
     pub fn check(&self) -> Result<(), String> {
-        for (name, child) in self.children().iter_mut() {
+        for (name, child) in self.children().iter_mut().filter(|(name, _)| !self.ending.contains(*name)) {
             if let Some(Ok(Some(status))) = child.as_mut().map(Child::try_wait) {
                 return Err(format!(
                     "process {name} ended without being killed ({status}):\n{}",

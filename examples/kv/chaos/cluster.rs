@@ -4,21 +4,18 @@ use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use example_support::{Processes, free_ports, run};
 
+use super::load::{ClientPort, Nodes};
 use super::proxy::Network;
 use super::{Options, Verdict};
 use crate::client::{Fields, fields};
 
 pub(super) const SEATS: usize = 3;
-const PROGRAM: &str = env!("CARGO_BIN_EXE_kv");
-
-/// The port for clients of the node in a seat.
-pub(super) type ClientPort = Arc<AtomicU16>;
+pub(super) const PROGRAM: &str = env!("CARGO_BIN_EXE_kv");
 
 pub(super) struct Cluster {
     processes: Processes,
@@ -142,15 +139,18 @@ impl Cluster {
     }
 }
 
-/// Observations.
-impl Cluster {
-    /// Polls until `happens` returns a value, a node ends, or time runs out.
-    pub(super) fn wait<T>(&self, what: &str, mut happens: impl FnMut() -> Option<T>) -> Result<T, Verdict> {
-        let late = || Verdict::Incomplete(format!("--seconds ran out while waiting for {what}"));
-        let poll = || if Instant::now() < self.deadline { happens().map(Ok) } else { Some(Err(late())) };
-        self.processes.wait(what, poll)?
+impl Nodes for Cluster {
+    fn processes(&self) -> (&Processes, Instant) {
+        (&self.processes, self.deadline)
     }
 
+    fn clients(&self) -> &[ClientPort] {
+        &self.clients
+    }
+}
+
+/// Observations.
+impl Cluster {
     /// The seat of a leader that all nodes follow, apart from a `deposed` one.
     pub(super) fn leader(&mut self, deposed: Option<usize>) -> Result<usize, Verdict> {
         let seats = || (0..SEATS).filter(|seat| Some(*seat) != deposed);
@@ -176,10 +176,6 @@ impl Cluster {
             infos[SEATS..2 * SEATS].iter_mut().map(|info| info.remove("state_digest")).collect();
         let are_equal = digests.iter().all(|digest| digest.is_some() && *digest == digests[0]);
         if are_equal { Ok(()) } else { Err(Verdict::Failed(format!("the replicas differ: {digests:?}"))) }
-    }
-
-    pub(super) fn clients(&self) -> [ClientPort; SEATS] {
-        self.clients.clone()
     }
 
     pub(super) fn describe(&self) -> String {

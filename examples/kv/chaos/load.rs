@@ -6,16 +6,15 @@
 use std::io::{self, Write};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering::Relaxed};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use example_support::Random;
+use example_support::{Processes, Random};
 use quorate_check::history::{ClientLog, HistoryOf, Key, Kv, KvOperation, KvOutcome, Recorder};
 use redis_protocol::resp2::types::OwnedFrame;
 
 use super::Verdict;
-use super::cluster::{ClientPort, Cluster};
 use crate::client::{Connection, request};
 
 const CONNECTIONS: usize = 12;
@@ -25,6 +24,29 @@ const HOT_KEYS: u64 = 32;
 const OPERATIONS_PER_KEY: u64 = 100;
 /// The pause after an error, and between the operations of clients that are ahead of the faults.
 const PAUSE: Duration = Duration::from_millis(50);
+
+/// The port for clients of the node in a seat; 0 while the seat is free.
+pub(super) type ClientPort = Arc<AtomicU16>;
+
+/// A cluster under load.
+pub(super) trait Nodes {
+    /// The processes, and the time limit of the run.
+    fn processes(&self) -> (&Processes, Instant);
+
+    fn clients(&self) -> &[ClientPort];
+
+    /// Polls until `happens` returns a value, a node ends, or time runs out.
+    fn wait<T>(&self, what: &str, mut happens: impl FnMut() -> Option<T>) -> Result<T, Verdict> {
+        let (processes, deadline) = self.processes();
+        let late = || Verdict::Incomplete(format!("--seconds ran out while waiting for {what}"));
+        processes.wait(what, || if Instant::now() < deadline { happens().map(Ok) } else { Some(Err(late())) })?
+    }
+
+    /// Fails if a node has ended or time has run out. For work that may take longer than one wait.
+    fn check(&self, what: &str) -> Result<(), Verdict> {
+        self.wait(what, || Some(()))
+    }
+}
 
 pub(super) struct Load {
     shared: Arc<Shared>,
@@ -60,8 +82,8 @@ impl Load {
     }
 
     /// Waits until `count` more operations are acknowledged.
-    pub(super) fn advance(&self, cluster: &Cluster, count: u64) -> Result<(), Verdict> {
-        let acknowledged = || self.shared.acknowledged.load(Relaxed);
+    pub(super) fn advance(&self, cluster: &impl Nodes, count: u64) -> Result<(), Verdict> {
+        let acknowledged = || self.acknowledged();
         let target = acknowledged() + count;
         self.shared.target.store(target, Relaxed);
         while acknowledged() < target {
@@ -83,14 +105,19 @@ impl Load {
     }
 
     /// Reads every key that was in use.
-    pub(super) fn read_all_keys(&self, cluster: &Cluster) -> Result<(), Verdict> {
+    pub(super) fn read_all_keys(&self, cluster: &impl Nodes) -> Result<(), Verdict> {
         let keys = 0..self.shared.first_hot_key() + HOT_KEYS;
         let reads: Vec<_> = keys.map(|key| (Key(key), KvOperation::Get)).collect();
-        let mut clients = cluster.clients().map(|port| Client::new(&self.shared, &port));
+        let mut clients = Vec::new();
+        for port in cluster.clients().iter().filter(|port| port.load(Relaxed) != 0) {
+            clients.push(Client::new(&self.shared, port));
+        }
         for (turn, reads) in reads.chunks(clients[0].logs.len()).enumerate() {
-            let client = &mut clients[turn % clients.len()];
+            // At the end every node has every key, also with shards.
+            let seats = clients.len();
+            let client = &mut clients[turn % seats];
             cluster
-                .wait("the final reads", || client.call(reads).map(|all| all.then_some(())).transpose())??;
+                .wait("the final reads", || client.call(reads).map(|(done, _)| (done == reads.len()).then_some(())).transpose())??;
         }
         Ok(())
     }
@@ -98,6 +125,10 @@ impl Load {
     pub(super) fn finish(&mut self) -> Result<HistoryOf<Kv>, String> {
         self.stop()?;
         self.shared.recorder.history().map_err(|error| error.to_string())
+    }
+
+    pub(super) fn acknowledged(&self) -> u64 {
+        self.shared.acknowledged.load(Relaxed)
     }
 
     pub(super) fn refused(&self) -> u64 {
@@ -135,26 +166,27 @@ impl Client {
             // Reads beside a write go through the log. Only the others use ReadIndex.
             let (only_reads, first) = (random.percent(40), self.shared.first_hot_key());
             let calls: Vec<_> = (0..length).map(|_| choose(&mut random, first, only_reads)).collect();
-            if !self.call(&calls)? || is_ahead {
+            let (acknowledged, redirected) = self.call(&calls)?;
+            if acknowledged + redirected < calls.len() || is_ahead {
                 thread::sleep(PAUSE);
             }
         }
         Ok(())
     }
 
-    /// Sends a pipeline, and records its outcomes. Returns whether all calls were acknowledged.
-    fn call(&mut self, calls: &[(Key, KvOperation)]) -> Result<bool, String> {
+    /// Sends a pipeline, and records its outcomes. Returns how many calls were acknowledged, and how many redirected.
+    fn call(&mut self, calls: &[(Key, KvOperation)]) -> Result<(usize, usize), String> {
         let Self { shared, port, connection, logs } = self;
-        if connection.is_none() {
+        if connection.is_none() && port.load(Relaxed) != 0 {
             *connection = Connection::open((Ipv4Addr::LOCALHOST, port.load(Relaxed)).into()).ok();
         }
-        let Some(open) = connection else { return Ok(false) };
+        let Some(open) = connection else { return Ok((0, 0)) };
         let mut bytes = Vec::new();
         for (log, (key, operation)) in logs.iter_mut().zip(calls) {
             bytes.append(&mut encode(*key, operation));
             log.called(shared.now(), *key, operation.clone()).map_err(|error| error.to_string())?;
         }
-        let (mut is_open, mut acknowledged) = (open.stream.write_all(&bytes).is_ok(), 0);
+        let (mut is_open, mut acknowledged, mut redirected) = (open.stream.write_all(&bytes).is_ok(), 0, 0);
         for (log, (_, operation)) in logs.iter_mut().zip(calls) {
             match if is_open { open.reply() } else { Err(io::ErrorKind::BrokenPipe.into()) } {
                 Err(_) => {
@@ -170,6 +202,12 @@ impl Client {
                     log.failed(shared.now());
                     shared.refused.fetch_add(1, Relaxed);
                 }
+                // The connections to the other seats reach this key.
+                Ok(OwnedFrame::Error(error)) if error.starts_with("MOVED ") => {
+                    log.failed(shared.now());
+                    shared.refused.fetch_add(1, Relaxed);
+                    redirected += 1;
+                }
                 Ok(reply) => {
                     log.returned(shared.now(), decode(operation, reply)?);
                     acknowledged += 1;
@@ -177,8 +215,8 @@ impl Client {
             }
         }
         connection.take_if(|_| !is_open);
-        shared.acknowledged.fetch_add(acknowledged, Relaxed);
-        Ok(acknowledged == calls.len() as u64)
+        shared.acknowledged.fetch_add(acknowledged as u64, Relaxed);
+        Ok((acknowledged, redirected))
     }
 }
 

@@ -13,7 +13,7 @@ use clap::Parser;
 
 fn main() -> ExitCode {
     ExitCode::from(match chaos::run(&chaos::Options::parse()) {
-        chaos::Verdict::Linearizable => 0,
+        chaos::Verdict::Linearizable | chaos::Verdict::Measured => 0,
         chaos::Verdict::Violated(_) | chaos::Verdict::Failed(_) => 1,
         chaos::Verdict::Incomplete(_) => 3,
     })

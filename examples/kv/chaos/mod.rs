@@ -1,10 +1,12 @@
-//! A chaos test: three processes of `kv` on loopback serve clients under faults, and every call is checked for linearizability.
+//! A chaos test: processes of `kv` on loopback serve clients under faults, and every call is checked for linearizability.
 //!
 //! | file | concern |
 //! |---|---|
 //! | `faults.rs` | the faults, and their order |
 //! | `cluster.rs` | the processes |
 //! | `proxy.rs` | partitions |
+//! | `sharded.rs` | with `--shards`: the processes, and how they join, drain and are killed |
+//! | `pauses.rs` | with `--megabytes`: how long keys pause while they move |
 //! | `load.rs` | the clients, and the history of their calls |
 //!
 //! The seed selects the faults and the clients' choices. Timing differs between runs. A killed process loses no written
@@ -13,7 +15,9 @@
 mod cluster;
 mod faults;
 mod load;
+mod pauses;
 mod proxy;
+mod sharded;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -26,8 +30,7 @@ use example_support::Random;
 use quorate_check::history::{self, BUDGET, HistoryOf, Kv, KvOperation, linearizable};
 
 use cluster::Cluster;
-use faults::Fault;
-use load::Load;
+use load::{Load, Nodes};
 
 /// Fewer acknowledged operations are too little load for a verdict.
 const OPERATIONS_MIN: u64 = 2000;
@@ -53,11 +56,19 @@ pub(crate) struct Options {
     /// The negative control: nodes answer reads from their own state, so the check must fail.
     #[arg(long)]
     planted_bug: bool,
+    /// A cluster with shards goes from three nodes to six and back, while nodes are killed.
+    #[arg(long, conflicts_with_all = ["old", "planted_bug"])]
+    shards: bool,
+    /// No faults: loads this much data, adds three nodes, and prints the bytes moved (about half) and the longest pause of a key.
+    #[arg(long, requires = "shards", value_parser = value_parser!(u64).range(1..=100_000))]
+    megabytes: Option<u64>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Linearizable,
+    /// A run without faults has printed its figures, and lost no data.
+    Measured,
     /// The history is not linearizable.
     Violated(String),
     /// A node ended, the cluster made no progress, or replicas differ.
@@ -78,12 +89,14 @@ pub(crate) fn run(options: &Options) -> Verdict {
     println!("seed {seed}");
     match &options.old {
         Some(old) => println!("upgrade from {}", old.display()),
+        None if options.shards => {}
         None => println!("no --old: a rolling restart takes the place of the upgrade"),
     }
     let directory = tempfile::Builder::new().prefix("kv-chaos-").tempdir().expect("a temporary directory");
     let verdict = run_in(directory.path(), options, Random::new(seed)).unwrap_or_else(|verdict| verdict);
     match &verdict {
         Verdict::Linearizable => println!("linearizable"),
+        Verdict::Measured => {}
         Verdict::Violated(calls) => println!("NOT linearizable: {calls}"),
         Verdict::Failed(error) => println!("failed: {error}"),
         Verdict::Incomplete(lack) => println!("incomplete: {lack}"),
@@ -95,17 +108,29 @@ pub(crate) fn run(options: &Options) -> Verdict {
 }
 
 fn run_in(directory: &Path, options: &Options, mut random: Random) -> Result<Verdict, Verdict> {
-    let begun = Instant::now();
-    let mut cluster = Cluster::start(directory, options)?;
-    let mut load = Load::start(&cluster.clients(), &mut random);
-    let mut injected = Vec::new();
-    let ended = drive(&mut cluster, &mut load, options, &mut random, &mut injected);
+    if let Some(megabytes) = options.megabytes {
+        return pauses::run(directory, options, megabytes);
+    }
+    let (begun, mut injected) = (Instant::now(), Vec::new());
+    // The nodes end with their branch, before the check needs the memory.
+    let (mut load, ended, needed, description) = if options.shards {
+        let mut cluster = sharded::Cluster::found(directory, options)?;
+        let mut load = Load::start(cluster.clients(), &mut random);
+        let ended = sharded::drive(&mut cluster, &mut load, options, &mut random, &mut injected);
+        load.stop()?;
+        (load, ended, sharded::KINDS.map(|kind| (kind, 0)).into(), cluster.describe())
+    } else {
+        let mut cluster = Cluster::start(directory, options)?;
+        let mut load = Load::start(cluster.clients(), &mut random);
+        let ended = drive(&mut cluster, &mut load, options, &mut random, &mut injected);
+        load.stop()?;
+        (load, ended, needed_events(cluster.compactions, cluster.transfers), cluster.describe())
+    };
     let history = load.finish()?;
-    let counts = Counts::new(&history, &injected, &cluster);
+    let counts = Counts::new(&history, &injected, needed);
     println!("{}, {} refused, in {:.0?}", counts.describe_load(), load.refused(), begun.elapsed());
-    println!("faults: {:?}", counts.faults);
-    println!("{}", cluster.describe());
-    drop(cluster);
+    println!("events: {:?}", counts.events);
+    println!("{description}");
 
     let checking = Instant::now();
     let verdict = linearizable(&Kv, &history, BUDGET);
@@ -129,14 +154,14 @@ fn drive(
     load: &mut Load,
     options: &Options,
     random: &mut Random,
-    injected: &mut Vec<Fault>,
+    injected: &mut Vec<&'static str>,
 ) -> Result<(), Verdict> {
     let plan = faults::plan(options, random);
     let share = options.operations.div_ceil(2 * plan.len() as u64 + 1);
     load.advance(cluster, share)?;
     for fault in plan {
         fault.inject(cluster, random, |cluster| load.advance(cluster, share))?;
-        injected.push(fault);
+        injected.push(fault.kind());
         load.advance(cluster, share)?;
     }
     load.stop()?;
@@ -145,22 +170,25 @@ fn drive(
     cluster.compare_replicas()
 }
 
+/// What a run without shards must contain, with the counts of the events that are no faults.
+fn needed_events(compactions: u64, transfers: u64) -> BTreeMap<&'static str, u64> {
+    let others = [("compaction", compactions), ("snapshot for a new node", transfers)];
+    faults::kinds().map(|kind| (kind, 0)).chain(others).collect()
+}
+
 /// What a run has covered.
 #[derive(Clone, Debug)]
 struct Counts {
     reads: u64,
     writes: u64,
     unknown: u64,
-    faults: BTreeMap<&'static str, u64>,
-    compactions: u64,
-    transfers: u64,
+    /// A complete run has each of them.
+    events: BTreeMap<&'static str, u64>,
 }
 
 impl Counts {
-    fn new(history: &HistoryOf<Kv>, injected: &[Fault], cluster: &Cluster) -> Self {
-        let (compactions, transfers) = (cluster.compactions, cluster.transfers);
-        let faults = faults::kinds().map(|kind| (kind, 0)).collect();
-        let mut counts = Self { reads: 0, writes: 0, unknown: 0, faults, compactions, transfers };
+    fn new(history: &HistoryOf<Kv>, injected: &[&'static str], events: BTreeMap<&'static str, u64>) -> Self {
+        let mut counts = Self { reads: 0, writes: 0, unknown: 0, events };
         for call in history.calls() {
             match (call.returned(), &call.operation) {
                 (None, _) => counts.unknown += 1,
@@ -168,7 +196,7 @@ impl Counts {
                 _ => counts.writes += 1,
             }
         }
-        injected.iter().for_each(|fault| *counts.faults.entry(fault.kind()).or_default() += 1);
+        injected.iter().for_each(|kind| *counts.events.entry(kind).or_default() += 1);
         counts
     }
 
@@ -189,25 +217,23 @@ impl Counts {
         if self.reads.min(self.writes) < acknowledged / 10 || self.unknown > acknowledged / 2 {
             return Some("too few reads, too few writes, or too many unknown outcomes".to_owned());
         }
-        let events = [(&"compaction", &self.compactions), (&"snapshot for a new node", &self.transfers)];
-        let mut all = self.faults.iter().chain(events);
-        all.find(|(_, count)| **count == 0).map(|(missing, _)| format!("there was no {missing}"))
+        self.events.iter().find(|(_, count)| **count == 0).map(|(missing, _)| format!("there was no {missing}"))
     }
 }
 
 #[test]
 fn a_run_without_load_or_without_a_fault_is_incomplete() {
-    let faults = faults::kinds().map(|kind| (kind, 1)).collect();
-    let whole = Counts { reads: 2000, writes: 2000, unknown: 9, faults, compactions: 1, transfers: 1 };
+    let mut whole = Counts::new(&HistoryOf::<Kv>::default(), &Vec::from_iter(faults::kinds()), needed_events(1, 1));
+    (whole.reads, whole.writes, whole.unknown) = (2000, 2000, 9);
     assert_eq!(whole.lack(4000), None);
     assert!(whole.lack(4001).is_some());
     let changes: [fn(&mut Counts); 6] = [
         |counts| (counts.reads, counts.writes) = (900, 900),
         |counts| counts.writes = 100,
         |counts| counts.unknown = 3000,
-        |counts| counts.compactions = 0,
-        |counts| counts.transfers = 0,
-        |counts| _ = counts.faults.insert("partition", 0),
+        |counts| _ = counts.events.insert("compaction", 0),
+        |counts| _ = counts.events.insert("snapshot for a new node", 0),
+        |counts| _ = counts.events.insert("partition", 0),
     ];
     for change in changes {
         let mut counts = whole.clone();

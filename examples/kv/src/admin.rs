@@ -9,7 +9,7 @@ use quorate::id::NodeId;
 use redis_protocol::resp2::types::OwnedFrame;
 
 use crate::args::{Addresses, ChangeArgs};
-use crate::print_line;
+use crate::{print_line, shards};
 use crate::remote::{Access, call};
 
 /// How long to try to reach a leader.
@@ -21,9 +21,9 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3600);
 /// How long to wait for a new node that the leader does not reach.
 const BLOCKED_TIMEOUT: Duration = Duration::from_secs(15);
 /// The shortest time between two lines of progress.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause between two attempts.
-const PAUSE: Duration = Duration::from_millis(200);
+pub(crate) const PAUSE: Duration = Duration::from_millis(200);
 
 /// Removes a node from the cluster, adds one, or replaces one by the other. Returns once the change has ended.
 pub(crate) fn change(
@@ -32,6 +32,13 @@ pub(crate) fn change(
     new: Option<(NodeId, Addresses)>,
 ) -> Result<(), String> {
     let access = &Access::load(&access)?;
+    if info(access, &at, &["shards"]).is_ok_and(|info| field(&info, "shards").is_some()) {
+        return if force {
+            Err(shards::admin::lacks("--force"))
+        } else {
+            shards::admin::change(access, at, old, new.map(|(node, _)| node))
+        };
+    }
     let mut words = vec!["MEMBERS".to_owned(), if force { "FORCE" } else { "CHANGE" }.to_owned()];
     words.push(old.map_or_else(|| "-".to_owned(), |node| node.0.to_string()));
     if let Some((NodeId(id), Addresses { listen, client })) = &new {
@@ -55,7 +62,7 @@ pub(crate) fn change(
 
 /// Refuses a new node that would reject every message of the cluster. Older releases do not report their cluster id.
 fn check_cluster(access: &Access, id: u64, client: &Endpoint, at: &Endpoint) -> Result<(), String> {
-    match [client, at].map(|node| field(&info(access, node).ok()?, "cluster_id").map(str::to_owned)) {
+    match [client, at].map(|node| field(&info(access, node, &["raft"]).ok()?, "cluster_id").map(str::to_owned)) {
         [Some(found), Some(expected)] if found != expected => Err(format!(
             "node {id} has the cluster id {found}: create it again, and start it, with `--cluster {expected}`"
         )),
@@ -67,7 +74,7 @@ fn check_cluster(access: &Access, id: u64, client: &Endpoint, at: &Endpoint) -> 
 fn store_of(access: &Access, id: u64, client: &Endpoint) -> Result<String, String> {
     let deadline = Instant::now() + START_TIMEOUT;
     loop {
-        let info = info(access, client).map_err(|error| {
+        let info = info(access, client, &["raft"]).map_err(|error| {
             if error.kind() == io::ErrorKind::PermissionDenied {
                 return format!("node {id} at {client}: {error}");
             }
@@ -90,7 +97,7 @@ fn store_of(access: &Access, id: u64, client: &Endpoint) -> Result<String, Strin
 }
 
 /// Sends a request to the leader, which any node names. Returns the leader's address.
-fn ask_leader(access: &Access, first: &Endpoint, words: &[String]) -> Result<Endpoint, String> {
+pub(crate) fn ask_leader(access: &Access, first: &Endpoint, words: &[String]) -> Result<Endpoint, String> {
     let (mut at, deadline) = (first.clone(), Instant::now() + LEADER_TIMEOUT);
     loop {
         let stream = access.connect(&at);
@@ -117,7 +124,7 @@ fn await_vote(access: &Access, mut at: Endpoint, NodeId(node): NodeId, own: &End
     let (begun, mut unblocked, mut last) = (Instant::now(), Instant::now(), (Instant::now(), String::new()));
     while begun.elapsed() < CATCH_UP_TIMEOUT {
         thread::sleep(PAUSE);
-        let info = info(access, &at).unwrap_or_default();
+        let info = info(access, &at, &["raft", "members"]).unwrap_or_default();
         if field(&info, "voters")
             .is_some_and(|voters| voters.split(',').any(|voter| voter == node.to_string()))
         {
@@ -152,13 +159,13 @@ fn goes_on(node: u64) -> String {
     )
 }
 
-fn info(access: &Access, at: &Endpoint) -> io::Result<String> {
-    match access.call(at, &["INFO", "raft", "members"])? {
+pub(crate) fn info(access: &Access, at: &Endpoint, sections: &[&str]) -> io::Result<String> {
+    match access.call(at, &[&["INFO"], sections].concat())? {
         OwnedFrame::BulkString(text) => String::from_utf8(text).map_err(io::Error::other),
         other => Err(io::Error::other(format!("unexpected reply: {other:?}"))),
     }
 }
 
-fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
+pub(crate) fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
 }

@@ -32,11 +32,18 @@ pub(crate) enum Invocation {
     Init(InitArgs),
     /// Runs one node, whose store `kv init` created. SIGTERM stops it; a leader first hands over.
     Node(RunArgs),
-    /// Adds a new node to a running cluster. It votes once it has all data.
+    /// Adds a node to a cluster with shards: creates it, runs it, and prints how it receives its share.
+    ///
+    /// The same command starts it again. So does `kv node`, without --at.
+    Join(JoinArgs),
+    /// Adds a new node to a running cluster. It votes once it has all data. With shards, waits until it has its share.
     Add(AddArgs),
     /// Replaces a node of a running cluster by a new one, for example because its disk is lost.
     Replace(ReplaceArgs),
     /// Removes a node from a running cluster. Stop it afterwards.
+    ///
+    /// With shards, its replicas first move to other nodes, and it then stops by itself. It may be dead.
+    #[command(visible_alias = "drain")]
     Remove(RemoveArgs),
     // The commands of every service, with their own help.
     Status(Status),
@@ -55,6 +62,12 @@ pub(crate) struct RunArgs {
     pub(crate) node: NodeArgs,
     #[command(flatten)]
     pub(crate) monitoring: Monitoring,
+    /// The node is part of a cluster with shards. Only `kv init` needs this.
+    #[arg(long)]
+    pub(crate) sharded: bool,
+    /// With shards: the failure domain of the node, such as its rack. Replicas avoid sharing one.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) domain: Option<String>,
     /// Breaks linearizability on purpose, for the negative control of `cargo chaos`.
     #[arg(long, hide = true, requires = "until_stdin_closes")]
     pub(crate) planted_bug_stale_reads: bool,
@@ -68,6 +81,19 @@ pub(crate) struct InitArgs {
     /// The node joins a running cluster, whose nodes are named by --peer.
     #[arg(long)]
     pub(crate) join: bool,
+}
+
+/// `kv join`.
+#[derive(Debug, PartialEq, Eq, Args)]
+pub(crate) struct JoinArgs {
+    /// The address for clients of any node of the cluster.
+    #[arg(long, value_name = "HOST:PORT", value_parser = address)]
+    pub(crate) at: Endpoint,
+    /// Connects to --at with TLS, and trusts the authorities in this PEM file.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) client_ca: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) run: RunArgs,
 }
 
 /// `kv add`.
@@ -153,6 +179,9 @@ pub(crate) struct ClusterArgs {
     /// The number of nodes of a new cluster, by default 3.
     #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..=9))]
     pub(crate) nodes: Option<u16>,
+    /// Spreads the keys of a new cluster over shards, with three replicas each. Clients must then speak Redis Cluster.
+    #[arg(long)]
+    pub(crate) sharded: bool,
     /// Clients connect to the ports after BASE, by default 6300. Nodes connect to each other on ports 700 higher.
     #[arg(long, value_name = "BASE", value_parser = value_parser!(u16).range(1..=64_000))]
     pub(crate) port: Option<u16>,
@@ -244,6 +273,7 @@ pub(crate) struct Addresses {
 pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, Error> {
     let invocation = Invocation::try_parse_from(args)?;
     if let Invocation::Init(InitArgs { run: RunArgs { node, .. }, .. })
+    | Invocation::Join(JoinArgs { run: RunArgs { node, .. }, .. })
     | Invocation::Node(RunArgs { node, .. }) = &invocation
     {
         let mut nodes = BTreeSet::from([node.id]);
@@ -253,6 +283,13 @@ pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocati
         }
     }
     Ok(invocation)
+}
+
+/// The name of the command, and the directories that it names. The commands of [`quorate_operator`] do not show theirs.
+pub(crate) fn directories(args: impl IntoIterator<Item = OsString>) -> Option<(String, Vec<PathBuf>)> {
+    let (name, options) = Invocation::command().try_get_matches_from(args).ok()?.remove_subcommand()?;
+    let directory = |option| options.try_get_one::<PathBuf>(option).ok()?.cloned();
+    Some((name, ["dir", "from"].into_iter().filter_map(directory).collect()))
 }
 
 fn node_id(text: &str) -> Result<NodeId, ParseIntError> {

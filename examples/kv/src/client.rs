@@ -1,4 +1,5 @@
-//! Client connections: one task each. Requests may be pipelined; they take effect in order, and replies keep that order.
+//! Client connections: one task each. Requests may be pipelined; they take effect in order (with shards, those of each
+//! hash slot do), and replies keep that order.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -6,8 +7,6 @@ use std::time::Duration;
 use std::vec;
 
 use bytes::Bytes;
-use quorate::driver::service::{Condition, Service};
-use quorate::replicated::{Cause, Error};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -15,14 +14,14 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::args::ClientArgs;
 use crate::command::{Op, Outcome};
-use crate::node::Node;
+use crate::backend::Node;
 use crate::password::Password;
 use crate::pipeline::{Batch, Pending, Pipeline};
 use crate::reply::{Protocol, Reply};
 use crate::requests::{self, Local};
 use crate::socket::{Backlog, CHUNK_BYTES, Socket, Stream};
 use crate::tls::Certificate;
-use crate::{describe, members};
+use crate::describe;
 
 /// The most clients at a time, if the limit of open files allows.
 const CLIENTS_MAX: usize = 512;
@@ -33,8 +32,8 @@ const OPERATOR_DESCRIPTORS: usize = 20;
 /// The time for the TLS handshake and the password together. Without it, anyone could occupy the places of clients.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The outcomes of a batch that have no reply yet.
-type Outcomes = Result<vec::IntoIter<Outcome>, Error>;
+/// The results of the operations of a batch that have no reply yet.
+type Results = vec::IntoIter<Result<Outcome, Reply>>;
 
 /// The conditions for clients.
 pub(crate) struct Admission {
@@ -78,7 +77,8 @@ pub(crate) async fn accept(node: Node, listener: TcpListener, mut admission: Adm
         };
         let (node, backlog) = (node.clone(), admission.backlog.clone());
         let tls = admission.certificate.as_mut().map(Certificate::acceptor);
-        let pipeline = Pipeline::new(admission.password.clone());
+        let mut pipeline = Pipeline::new(admission.password.clone());
+        pipeline.is_sharded = matches!(node, Node::Sharded(_));
         // An error is not reported: the client notices itself when its connection breaks.
         tokio::spawn(async move {
             let (_place, deadline) = (place, Instant::now() + LOGIN_TIMEOUT);
@@ -130,53 +130,46 @@ impl Connection {
             return self.socket.receive(|bytes| self.pipeline.requests.push(bytes)).await;
         };
         let is_mixed = batch.ops.iter().any(Op::may_grow) && !batch.ops.iter().all(Op::may_grow);
-        let mut copy = is_mixed.then(|| batch.ops.clone().into_iter());
-        let mut outcomes = self.run(batch.ops).await;
-        copy.take_if(|_| !matches!(outcomes, Err(Error::NotApplied(Cause::DiskFull(_)))));
+        let mut copy = is_mixed.then(|| batch.ops.clone());
+        let mut results = self.node.run(batch.ops).await.into_iter();
+        copy.take_if(|_| !results.as_slice().iter().any(is_over_quota));
+        let mut copy = copy.into_iter().flatten();
         for pending in batch.replies {
-            // The quota has refused the batch as a whole. Its reads and deletions must go on, so each request runs alone.
-            if let Some(ops) = &mut copy {
-                outcomes = self.run(ops.take(pending.operations()).collect()).await;
-            }
+            let count = pending.operations();
+            let mut again;
+            let ops: Vec<Op> = copy.by_ref().take(count).collect();
+            // The quota has refused an entry as a whole. Its reads and deletions must go on, so each request runs alone.
+            let results = if !ops.is_empty() && results.as_slice().first().is_some_and(is_over_quota) {
+                results.nth(count - 1);
+                again = self.node.run(ops).await.into_iter();
+                &mut again
+            } else {
+                &mut results
+            };
             match pending {
-                Pending::Exec(queued) if outcomes.is_ok() => {
+                // The operations of a transaction fail together.
+                Pending::Exec(_) if count > 0 && matches!(results.as_slice(), [Err(_), ..]) => {
+                    results.by_ref().take(count - 1).for_each(drop);
+                    self.answer(Pending::Outcome, results).await?;
+                }
+                Pending::Exec(queued) => {
                     Reply::write_array_head(queued.len(), &mut self.out);
                     for pending in queued {
-                        self.answer(pending, &mut outcomes).await?;
+                        self.answer(pending, results).await?;
                     }
                 }
-                pending => self.answer(pending, &mut outcomes).await?,
+                pending => self.answer(pending, results).await?,
             }
         }
         self.flush().await?;
         Ok(!batch.is_last)
     }
 
-    /// Runs operations atomically and in order: as one entry of the log, or as one linearizable read.
-    async fn run(&mut self, ops: Vec<Op>) -> Outcomes {
-        let Node { service, has_planted_bug } = &self.node;
-        let outcomes = if ops.is_empty() {
-            Vec::new()
-        } else if ops.iter().all(|op| matches!(op, Op::Read(_))) {
-            let reads =
-                ops.into_iter().filter_map(|op| if let Op::Read(read) = op { Some(read) } else { None });
-            let read = if *has_planted_bug { Service::read_local } else { Service::read };
-            read(service, reads.collect()).await?
-        } else {
-            service.write(ops).await?
-        };
-        Ok(outcomes.into_iter())
-    }
-
-    async fn answer(&mut self, pending: Pending, outcomes: &mut Outcomes) -> io::Result<()> {
-        let reply = match (pending, outcomes) {
-            (Pending::Reply(reply), _) => reply,
-            (Pending::Local(request), _) => self.on_local(request).await,
-            (_, Err(Error::NotApplied(_))) if self.node.service.health().condition == Condition::Removed => {
-                Reply::error("CLUSTERDOWN this node was removed from the cluster; not applied")
-            }
-            (_, Err(error)) => Reply::from(*error),
-            (_, Ok(outcomes)) => outcomes.next().map_or(Reply::Null, Reply::from),
+    async fn answer(&mut self, pending: Pending, results: &mut Results) -> io::Result<()> {
+        let reply = match pending {
+            Pending::Reply(reply) => reply,
+            Pending::Local(request) => self.on_local(request).await,
+            _ => results.next().map_or(Reply::Null, |result| result.map_or_else(|error| error, Reply::from)),
         };
         self.send(reply).await
     }
@@ -196,9 +189,10 @@ impl Connection {
             Local::GetName => Reply::Bulk(self.name.clone()),
             Local::Id => Reply::Integer(self.id),
             Local::Commands(names) => requests::describe(&names),
-            Local::Info(sections) => describe::info(&self.node.service, &sections).await,
-            Local::Cluster(topology) => describe::cluster(&self.node.service, topology),
-            Local::Change(request) => members::change(&self.node.service, request).await,
+            Local::Info(sections) => self.node.info(&sections).await,
+            Local::Cluster(topology) => self.node.view().reply(topology),
+            Local::Change(request) => self.node.change(request).await,
+            Local::CountLed => self.node.count_led().await,
         }
     }
 
@@ -220,4 +214,8 @@ impl Connection {
         self.out.clear();
         Ok(())
     }
+}
+
+fn is_over_quota(result: &Result<Outcome, Reply>) -> bool {
+    matches!(result, Err(Reply::Error(text)) if text.starts_with("OOM "))
 }

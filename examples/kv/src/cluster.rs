@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime};
 use quorate::id::{ClusterId, NodeId};
 
 use crate::args::{self, Addresses, ClusterArgs};
-use crate::print_line;
+use crate::{print_line, shards};
 
 /// The first line of the cluster file.
 const HEADER: &str = "kv cluster, format 1";
@@ -49,7 +49,8 @@ pub(crate) fn run(args: &ClusterArgs) -> Result<(), String> {
         children.push((id, words, child));
     }
     if let Some(first) = layout.nodes.values().next() {
-        print_line(&format!("try:  redis-cli -p {} set greeting hello", first.client.port()));
+        let follow = if shards::node::exists(&args.dir.join("node-1")) { "-c " } else { "" };
+        print_line(&format!("try:  redis-cli {follow}-p {} set greeting hello", first.client.port()));
     }
     print_line("Ctrl-C stops the cluster. The same command starts it again.");
     while !children.is_empty() {
@@ -145,6 +146,7 @@ impl Layout {
             }
         }
         args.node_options().for_each(|(name, value)| option(name, value));
+        words.extend(args.sharded.then(|| "--sharded".into()));
         words
     }
 

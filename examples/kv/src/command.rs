@@ -30,6 +30,16 @@ impl Op {
     pub(crate) const fn may_grow(&self) -> bool {
         !matches!(self, Self::Read(_) | Self::Del(_))
     }
+
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        let (keys, pairs): (&[_], &[_]) = match self {
+            Self::Read(read) => (read.keys(), &[]),
+            Self::Set(pairs) => (&[], pairs),
+            Self::Del(keys) => (keys, &[]),
+            Self::Incr { key, .. } | Self::SetIf { key, .. } => (std::slice::from_ref(key), &[]),
+        };
+        keys.iter().chain(pairs.iter().map(|(key, _)| key))
+    }
 }
 
 /// An operation that changes nothing.
@@ -45,6 +55,24 @@ pub(crate) enum Read {
     Count,
     /// A hash of all keys and values, to compare replicas. It does not protect against an adversary.
     Digest,
+}
+
+impl Read {
+    pub(crate) fn keys(&self) -> &[Bytes] {
+        match self {
+            Self::Get(key) => std::slice::from_ref(key),
+            Self::GetMany(keys) | Self::Exists(keys) => keys,
+            Self::Count | Self::Digest => &[],
+        }
+    }
+}
+
+/// The operations as a query, if none of them writes.
+pub(crate) fn only_reads(ops: Vec<Op>) -> Result<Vec<Read>, Vec<Op>> {
+    if !ops.iter().all(|op| matches!(op, Op::Read(_))) {
+        return Err(ops);
+    }
+    Ok(ops.into_iter().filter_map(|op| if let Op::Read(read) = op { Some(read) } else { None }).collect())
 }
 
 /// The result of an operation. The last three are errors, and change nothing.

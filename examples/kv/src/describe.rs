@@ -1,25 +1,20 @@
-//! Describes the node and the cluster in the terms of Redis: `HELLO`, `INFO` and `CLUSTER`.
-//!
-//! The cluster is one shard with all hash slots. Its master is the leader, where requests take the shortest path. A client
-//! with an outdated view is still served, since every node accepts every request.
+//! Describes the node and the cluster in the terms of Redis: `HELLO`, `INFO`, and the view for `CLUSTER`.
 
 use bytes::Bytes;
 use quorate::driver::service::{Condition, Health, MemberHealth, Obstacle, Service};
-use quorate::driver::{Endpoint, Metrics};
+use quorate::driver::Metrics;
 use quorate::id::NodeId;
 use quorate::raft;
+use quorate::sharding::SLOTS;
 
 use crate::command::{Outcome, Read};
 use crate::members;
 use crate::reply::{Protocol, Reply};
-use crate::requests::Topology;
 use crate::state::State;
+use crate::topology::{Listed, View};
 
 /// The version of Redis whose replies this server imitates. Clients select their handshake by it.
 const VERSION: &str = "7.2.0";
-/// The number of hash slots of a Redis cluster.
-const SLOTS: i64 = 16_384;
-const SLOT_RANGE: [Reply; 2] = [Reply::Integer(0), Reply::Integer(SLOTS - 1)];
 
 /// Lines of the form `name:value`.
 macro_rules! lines {
@@ -27,6 +22,7 @@ macro_rules! lines {
         format!(concat!($(stringify!($name), ":{}\r\n"),*), $($value),*)
     };
 }
+pub(crate) use lines;
 
 /// `HELLO`.
 pub(crate) fn hello(protocol: Protocol, id: i64) -> Reply {
@@ -43,28 +39,42 @@ pub(crate) fn hello(protocol: Protocol, id: i64) -> Reply {
 
 /// `INFO`, with the sections of these names. A value that this node does not know is empty.
 pub(crate) async fn info(service: &Service<State>, names: &[Bytes]) -> Reply {
-    let is_named = |title: &str| names.iter().any(|name| name.eq_ignore_ascii_case(title.as_bytes()));
-    let lists_all = names.is_empty() || ["all", "default", "everything"].into_iter().any(is_named);
     let health = service.health();
-    let is_loading = matches!(health.condition, Condition::Loading(_));
     // Only this section needs the state machine, so the others also answer while that is busy.
-    let is_busy = is_loading || matches!(health.condition, Condition::Stalled(_));
-    let keyspace =
-        if !is_busy && (lists_all || is_named("Keyspace")) { keyspace(service).await } else { None };
-    let sections = [
-        ("Server", lines! { redis_version: VERSION, redis_mode: "cluster", process_id: std::process::id() }),
-        ("Persistence", lines! { loading: u8::from(is_loading), room_bytes: known(health.room_bytes) }),
-        // Clients ask this to learn whether they may write. It is listed only by name, since Raft has a `role` as well.
-        ("Replication", lines! { role: "master", connected_slaves: 0 }),
-        ("Cluster", lines! { cluster_enabled: 1 }),
+    let is_busy = matches!(health.condition, Condition::Loading(_) | Condition::Stalled(_));
+    let keyspace = if !is_busy && is_listed("Keyspace", names) { keyspace(service).await } else { None };
+    let own = [
         ("Raft", raft_section(service, &health)),
         ("Members", health.members.iter().map(member_lines).collect()),
         ("Keyspace", keyspace.unwrap_or_default()),
-        ("Driver", driver_section(&health.metrics)),
     ];
-    let listed =
-        sections.iter().filter(|(title, _)| is_named(title) || (lists_all && *title != "Replication"));
+    sections(names, Some(&health), own)
+}
+
+/// The named ones among the sections of every node, and among its `own`.
+pub(crate) fn sections<'a>(
+    names: &[Bytes],
+    health: Option<&Health>,
+    own: impl IntoIterator<Item = (&'a str, String)>,
+) -> Reply {
+    let is_loading = health.is_some_and(|health| matches!(health.condition, Condition::Loading(_)));
+    let room_bytes = known(health.and_then(|health| health.room_bytes));
+    let common = [
+        ("Server", lines! { redis_version: VERSION, redis_mode: "cluster", process_id: std::process::id() }),
+        ("Persistence", lines! { loading: u8::from(is_loading), room_bytes: room_bytes }),
+        ("Replication", lines! { role: "master", connected_slaves: 0 }),
+        ("Cluster", lines! { cluster_enabled: 1 }),
+    ];
+    let driver = health.map(|health| ("Driver", driver_section(&health.metrics)));
+    let listed = common.into_iter().chain(own).chain(driver).filter(|(title, _)| is_listed(title, names));
     Reply::Text(listed.map(|(title, lines)| format!("# {title}\r\n{lines}")).collect::<Vec<_>>().join("\r\n"))
+}
+
+pub(crate) fn is_listed(title: &str, names: &[Bytes]) -> bool {
+    let is_named = |title: &str| names.iter().any(|name| name.eq_ignore_ascii_case(title.as_bytes()));
+    let lists_all = names.is_empty() || ["all", "default", "everything"].into_iter().any(is_named);
+    // Clients ask for `Replication` to learn whether they may write. It is listed only by name, since Raft has a `role` as well.
+    is_named(title) || (lists_all && !["Replication", "Rebalancing"].contains(&title))
 }
 
 async fn keyspace(service: &Service<State>) -> Option<String> {
@@ -111,7 +121,7 @@ fn member_lines(member: &MemberHealth) -> String {
     format!("member_{id}:live={live},lag={lag},last_contact_ms={contact}\r\n{obstacle}")
 }
 
-fn known(value: Option<impl ToString>) -> String {
+pub(crate) fn known(value: Option<impl ToString>) -> String {
     value.map(|value| value.to_string()).unwrap_or_default()
 }
 
@@ -126,90 +136,20 @@ fn driver_section(metrics: &Metrics) -> String {
     }
 }
 
-/// `CLUSTER`. A node without a leader names itself as the master: requests wait there for the election.
-pub(crate) fn cluster(service: &Service<State>, topology: Topology) -> Reply {
+/// The cluster is one shard with all hash slots. Its master is the leader, where requests take the shortest path. A client with an
+/// outdated view is still served, since every node accepts every request. A node without a leader names itself as the master:
+/// requests wait there for the election.
+pub(crate) fn view(service: &Service<State>) -> View {
     let (Health { node: me, status, members, condition, .. }, clients) =
         (service.health(), members::clients(service));
     let master = status.leader.filter(|leader| clients.contains_key(leader)).unwrap_or(me);
     let is_live = |node| members.iter().find(|member| member.node == node)?.is_live;
-    let mut nodes: Vec<_> = clients
-        .into_iter()
-        .map(|(node, address)| Listed { node, address, master, is_live: is_live(node) })
-        .collect();
+    let listed = |(node, address)| {
+        let slots = if node == master { vec![0..=SLOTS - 1] } else { Vec::new() };
+        Listed { node, address, master, slots, is_live: is_live(node) }
+    };
+    let mut nodes: Vec<_> = clients.into_iter().map(listed).collect();
     nodes.sort_by_key(|listed| listed.node != master);
-    match topology {
-        Topology::MyId => Reply::bulk(name(me)),
-        Topology::Info => Reply::Text(lines! {
-            cluster_state: if status.leader.is_some() && condition != Condition::Removed { "ok" } else { "fail" },
-            cluster_slots_assigned: SLOTS,
-            cluster_slots_ok: SLOTS,
-            cluster_known_nodes: nodes.len(),
-            cluster_size: 1,
-            cluster_current_epoch: status.term.0,
-        }),
-        Topology::Nodes => {
-            Reply::Text(nodes.iter().map(|listed| listed.in_nodes(me, status.term.0)).collect())
-        }
-        Topology::Slots | Topology::Shards if nodes.is_empty() => Reply::EMPTY,
-        Topology::Slots => {
-            let usable = nodes.iter().filter(|listed| listed.node == master || listed.is_live != Some(false));
-            let range = SLOT_RANGE.into_iter().chain(usable.map(Listed::in_slots));
-            Reply::Array(vec![Reply::Array(range.collect())])
-        }
-        Topology::Shards => Reply::Array(vec![Reply::map([
-            ("slots", Reply::Array(SLOT_RANGE.into())),
-            ("nodes", Reply::Array(nodes.iter().map(Listed::in_shards).collect())),
-        ])]),
-    }
-}
-
-/// A node in a reply to `CLUSTER`.
-struct Listed {
-    node: NodeId,
-    address: Endpoint,
-    master: NodeId,
-    /// A follower does not know this of other followers.
-    is_live: Option<bool>,
-}
-
-impl Listed {
-    fn in_slots(&self) -> Reply {
-        let (ip, port) = (Reply::bulk(self.address.host()), self.address.port());
-        Reply::Array(vec![ip, Reply::Integer(port.into()), Reply::bulk(name(self.node)), Reply::map([])])
-    }
-
-    fn in_shards(&self) -> Reply {
-        let ip = Reply::bulk(self.address.host());
-        Reply::map([
-            ("id", Reply::bulk(name(self.node))),
-            ("port", Reply::Integer(self.address.port().into())),
-            ("ip", ip.clone()),
-            ("endpoint", ip),
-            ("role", Reply::bulk(if self.node == self.master { "master" } else { "replica" })),
-            ("replication-offset", Reply::Integer(0)),
-            (
-                "health",
-                Reply::bulk(
-                    self.is_live.map_or("unknown", |is_live| if is_live { "online" } else { "failed" }),
-                ),
-            ),
-        ])
-    }
-
-    fn in_nodes(&self, me: NodeId, term: u64) -> String {
-        let myself = if self.node == me { "myself," } else { "" };
-        let start = format!("{} {}:{}@0 {myself}", name(self.node), self.address.host(), self.address.port());
-        let (fail, link) =
-            if self.is_live == Some(false) { (",fail", "disconnected") } else { ("", "connected") };
-        if self.node == self.master {
-            format!("{start}master{fail} - 0 0 {term} {link} 0-{}\n", SLOTS - 1)
-        } else {
-            format!("{start}slave{fail} {} 0 0 {term} {link}\n", name(self.master))
-        }
-    }
-}
-
-/// The id of a node in the format of Redis: 40 hexadecimal digits.
-fn name(node: NodeId) -> String {
-    format!("{:040x}", node.0)
+    let is_ok = status.leader.is_some() && condition != Condition::Removed;
+    View { me, epoch: status.term.0, slots_ok: SLOTS.into(), is_ok, nodes }
 }

@@ -18,11 +18,12 @@
 //! | `remote.rs` | their connections to the nodes |
 //! | `reports.rs` | warnings for the operator |
 //! | `client.rs` | one client connection: passes its requests to the service |
+//! | `backend.rs`, `shards.rs` | the service: one Raft group, or a node with shards |
 //! | `socket.rs` | its bytes, and pipelines that are written before any reply is read |
 //! | `password.rs`, `tls.rs` | the password, and TLS for clients |
 //! | `pipeline.rs` | pipelines and transactions become batches |
 //! | `requests.rs` | the table of Redis commands |
-//! | `describe.rs` | `HELLO`, `INFO` and `CLUSTER` |
+//! | `describe.rs`, `topology.rs` | `HELLO`, `INFO` and `CLUSTER` |
 //! | `resp.rs`, `reply.rs` | decode requests, and encode replies (RESP2 and RESP3) |
 //! | `command.rs`, `state.rs` | the replicated operations, and the state machine |
 //! | `migration.rs` | the commands in stores of format 1 |
@@ -45,8 +46,18 @@
 //!   After `outcome unknown` or a broken connection it may have been applied, or may be later. A client that repeats
 //!   an `INCR` then may add twice.
 //!
+//! # Shards
+//! With `--sharded`, the 16,384 hash slots of Redis Cluster are spread over many groups of three replicas. The guarantees hold for
+//! each group, also while slots move.
+//! - A node serves the slots of which it has a replica, and answers `MOVED` for the others. A request waits while its slot is
+//!   handed over, so there is no `ASK`. After `MOVED` it was not applied.
+//! - All keys of a request or a transaction must share a slot, or the reply is `CROSSSLOT`. Use hash tags: `{ann}.cart`.
+//! - The requests of a connection take effect in order for each slot. `DBSIZE` counts the slots that the node leads.
+//! - A node that is silent for 30 seconds is replaced on the other nodes. `INFO shards rebalancing` shows the state.
+//! - A cluster has shards from its creation or never. It lacks `status`, `members`, `backup`, `restore`, `recover` and `--metrics`.
+//!
 //! # Limitations
-//! All data must fit into memory. Values are strings, keys do not expire, and there is no `WATCH`. One password gives all
+//! The data of a node must fit into its memory. Values are strings, keys do not expire, and there is no `WATCH`. One password gives all
 //! rights, and wrong guesses are not slowed down, so choose a long random one. A client that reads no reply until it has written
 //! its pipeline needs that much room in `--max-backlog`.
 #![allow(
@@ -57,6 +68,7 @@
 
 mod admin;
 mod args;
+mod backend;
 mod client;
 mod cluster;
 mod command;
@@ -72,9 +84,11 @@ mod reports;
 mod requests;
 mod resp;
 mod setup;
+mod shards;
 mod socket;
 mod state;
 mod tls;
+mod topology;
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -83,7 +97,8 @@ use args::{InitArgs, Invocation};
 use state::State;
 
 fn main() -> ExitCode {
-    match run(args::parse(std::env::args_os()).unwrap_or_else(|error| error.exit())) {
+    let invocation = args::parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
+    match refuse_for_shards().and_then(|()| run(invocation)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             print_error(&format!("error: {error}"));
@@ -92,10 +107,21 @@ fn main() -> ExitCode {
     }
 }
 
+/// These commands work on one Raft group. A backup of one group among several would be inconsistent with the others.
+fn refuse_for_shards() -> Result<(), String> {
+    let (name, directories) = args::directories(std::env::args_os()).unwrap_or_default();
+    let needs_one_group = ["status", "members", "backup", "restore", "recover"].contains(&&*name);
+    if needs_one_group && directories.iter().any(|directory| shards::node::exists(directory)) {
+        return Err(shards::admin::lacks(&format!("`kv {name}`")));
+    }
+    Ok(())
+}
+
 fn run(invocation: Invocation) -> Result<(), String> {
     let outcome = match invocation {
         Invocation::Cluster(args) => return cluster::run(&args),
-        Invocation::Init(InitArgs { run, join }) => return node::init(&run.node, join),
+        Invocation::Init(InitArgs { run, join }) => return node::init(&run, join),
+        Invocation::Join(args) => return shards::node::join(args),
         Invocation::Node(args) => return node::run(&args),
         Invocation::Add(args) => return admin::change(args.change, None, Some(args.node)),
         Invocation::Replace(args) => return admin::change(args.change, Some(args.old), Some(args.with)),

@@ -6,35 +6,30 @@ use std::thread;
 use std::time::Duration;
 
 use quorate::driver::service::{Service, Setup};
-use quorate::driver::{Endpoint, RedbStore, StartError, StoreError};
+use quorate::driver::{Endpoint, RedbStore, StartError, StoreError, sharding};
 use quorate::durable::{Identity, RecoverError};
 use quorate::id::NodeId;
 use quorate::raft::{Cell, Entry, Member};
 use quorate::replicated::Operation;
-use quorate_operator::{Server, stop_on_signals};
+use quorate_operator::{Server, on_stop_signal};
 
 use crate::args::{Driver, NodeArgs, RunArgs};
+use crate::backend::Node;
 use crate::client::Admission;
 use crate::setup::setup;
 use crate::state::State;
-use crate::{client, members, migration, print_error, print_line, reports};
+use crate::{client, members, migration, print_error, print_line, reports, shards};
 
 /// The time in which clients get their last replies, after the service has stopped.
 const FAREWELL: Duration = Duration::from_millis(50);
 
-/// A running node.
-#[derive(Clone)]
-pub(crate) struct Node {
-    pub(crate) service: Service<State>,
-    /// For the negative control of `cargo chaos`.
-    pub(crate) has_planted_bug: bool,
-}
-
 /// Creates the store of a node. Fails if there is one: a store is created once, when the cluster is new.
-pub(crate) fn init(args: &NodeArgs, joins: bool) -> Result<(), String> {
+pub(crate) fn init(run: &RunArgs, joins: bool) -> Result<(), String> {
+    let args = &run.node;
     let (dir, setup) = (args.dir.display(), setup(args, args.cluster)?);
     let setup = if joins { setup.joining() } else { setup };
-    setup.create(&args.dir).map_err(|error| match error {
+    let created = if run.sharded { sharding::Setup::from(setup).create(&args.dir) } else { setup.create(&args.dir) };
+    created.map_err(|error| match error {
         StartError::Store(StoreError::Exists { path }) => format!(
             "{} exists: a store is created once, and in an empty directory. If it belongs to this node, start the node \
              with `kv node`",
@@ -48,28 +43,22 @@ pub(crate) fn init(args: &NodeArgs, joins: bool) -> Result<(), String> {
 
 /// Runs a node until it is shut down or fails. Client connections are tasks on this thread, with either driver.
 pub(crate) fn run(args: &RunArgs) -> Result<(), String> {
+    let (dir, has_shards) = (&args.node.dir, shards::node::exists(&args.node.dir));
+    if !has_shards && (args.sharded || args.domain.is_some()) && dir.join("quorate.wal").exists() {
+        return Err(format!("{} holds a node without shards, and cannot get any: omit --sharded and --domain", dir.display()));
+    }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(|error| format!("cannot start tokio: {error}"))?.block_on(async {
-        let server = start(args)?;
-        let service = server.service();
-        tokio::spawn(reports::watch_health(service.clone()));
-        reports::print_events(args.node.id, service).await;
-        let stopped = service.join_async().await;
+        let ended = if has_shards || args.sharded { shards::node::run(args).await } else { run_single(args).await };
         tokio::time::sleep(FAREWELL).await;
-        stopped.map_err(|error| format!("node {} stopped: {error}", args.node.id.0))
+        ended
     })
 }
 
-fn start(
-    RunArgs { node: args, monitoring, planted_bug_stale_reads }: &RunArgs,
-) -> Result<Server<State>, String> {
-    let (NodeId(id), addresses) = (args.id, &args.addresses);
-    let warn = |text: &str| print_error(&format!("node {id}: {text}"));
-    let (setup, mut admission) = (setup(args, args.cluster)?, Admission::load(&args.clients)?);
-    admission.limit_clients(
-        setup.options.max_clients().inspect_err(|error| warn(&error.to_string())).unwrap_or(0),
-    );
-    let named = setup.config.raft.voters.iter().copied().collect();
+async fn run_single(run: &RunArgs) -> Result<(), String> {
+    let (args, NodeId(id)) = (&run.node, run.node.id);
+    let setup = setup(args, args.cluster)?;
+    let (front, named) = (Front::new(args, &setup)?, setup.config.raft.voters.iter().copied().collect());
     let service = match launch(setup, args) {
         // Without --cluster, the store names the cluster.
         Err(StartError::Store(StoreError::Foreign { found })) if args.cluster.is_none() => {
@@ -78,27 +67,59 @@ fn start(
         launched => launched,
     };
     let service = service.map_err(|error| explain_start(error, args))?;
-    let clients = listen(&addresses.client)?;
-    if admission.password.is_none() && clients.local_addr().is_ok_and(|address| !address.ip().is_loopback()) {
-        warn(&format!("anyone who reaches {} has all rights: set --password-file", addresses.client));
-    }
-    let server = Server::mount(&service, &args.dir, monitoring).map_err(|error| error.to_string())?;
-    stop_on_signals(&service).map_err(|error| error.to_string())?;
-    if args.until_stdin_closes {
-        shut_down_with_stdin(service.clone())?;
+    let _server = Server::mount(&service, &args.dir, &run.monitoring).map_err(|error| error.to_string())?;
+    let node = Node::Single { service: service.clone(), has_planted_bug: run.planted_bug_stale_reads };
+    let (signalled, orphaned) = (service.clone(), service.clone());
+    front.open(node, move || signalled.shutdown_gracefully(), move || orphaned.shutdown())?;
+    if run.planted_bug_stale_reads {
+        warn(args, "a bug is planted: reads are stale");
     }
     let members = service.members().iter().map(|member| member.node).collect();
-    tokio::spawn(client::accept(
-        Node { service, has_planted_bug: *planted_bug_stale_reads },
-        clients,
-        admission,
-    ));
-    print_line(&format!("node {id}: clients at {}, nodes at {}", addresses.client, addresses.listen));
-    if *planted_bug_stale_reads {
-        warn("a bug is planted: reads are stale");
+    members::difference(&members, &named).inspect(|difference| warn(args, difference));
+    tokio::spawn(reports::watch_health(service.clone()));
+    reports::print_events(args.id, &service).await;
+    service.join_async().await.map_err(|error| format!("node {id} stopped: {error}"))
+}
+
+/// What every node has in front of its data: the port for clients, and the ways to stop it.
+pub(crate) struct Front<'a> {
+    args: &'a NodeArgs,
+    admission: Admission,
+}
+
+impl<'a> Front<'a> {
+    /// Loads the password and the certificate, so that a mistake shows before the store is read.
+    pub(crate) fn new(args: &'a NodeArgs, setup: &Setup) -> Result<Self, String> {
+        let mut admission = Admission::load(&args.clients)?;
+        let descriptors = setup.options.max_clients().inspect_err(|error| warn(args, &error.to_string()));
+        admission.limit_clients(descriptors.unwrap_or(0));
+        Ok(Self { args, admission })
     }
-    members::difference(&members, &named).inspect(|difference| warn(difference));
-    Ok(server)
+
+    pub(crate) fn open(
+        self,
+        node: Node,
+        on_signal: impl Fn() + Send + 'static,
+        on_closed_stdin: impl FnOnce() + Send + 'static,
+    ) -> Result<(), String> {
+        let Self { args, admission } = self;
+        let addresses = &args.addresses;
+        let clients = listen(&addresses.client)?;
+        if admission.password.is_none() && clients.local_addr().is_ok_and(|address| !address.ip().is_loopback()) {
+            warn(args, &format!("anyone who reaches {} has all rights: set --password-file", addresses.client));
+        }
+        on_stop_signal(on_signal).map_err(|error| error.to_string())?;
+        if args.until_stdin_closes {
+            watch_stdin(on_closed_stdin)?;
+        }
+        tokio::spawn(client::accept(node, clients, admission));
+        print_line(&format!("node {}: clients at {}, nodes at {}", args.id.0, addresses.client, addresses.listen));
+        Ok(())
+    }
+}
+
+fn warn(args: &NodeArgs, text: &str) {
+    print_error(&format!("node {}: {text}", args.id.0));
 }
 
 fn launch(mut setup: Setup, args: &NodeArgs) -> Result<Service<State>, StartError> {
@@ -129,7 +150,7 @@ fn listen(address: &Endpoint) -> Result<tokio::net::TcpListener, String> {
     })
 }
 
-fn explain_start(error: StartError, args: &NodeArgs) -> String {
+pub(crate) fn explain_start(error: StartError, args: &NodeArgs) -> String {
     let (NodeId(id), dir) = (args.id, args.dir.display());
     match error {
         StartError::Store(StoreError::Missing { .. }) => {
@@ -163,10 +184,10 @@ fn explain_start(error: StartError, args: &NodeArgs) -> String {
 
 /// Shuts the node down when stdin closes. The parent process holds the other end of this pipe, and the pipe closes
 /// however the parent ends.
-fn shut_down_with_stdin(service: Service<State>) -> Result<(), String> {
+fn watch_stdin(shut_down: impl FnOnce() + Send + 'static) -> Result<(), String> {
     let spawned = thread::Builder::new().name("stdin".to_owned()).spawn(move || {
         let _ = io::copy(&mut io::stdin(), &mut io::sink());
-        service.shutdown();
+        shut_down();
     });
     spawned.map(drop).map_err(|error| format!("cannot start a thread: {error}"))
 }

@@ -4,6 +4,7 @@
 //! and a batch is one command or one query. A transaction (`MULTI` to `EXEC`) is never split, so it is atomic.
 
 use bytes::Bytes;
+use quorate::sharding::slot_of;
 
 use crate::command::{COMMAND_BYTES_MAX, Op, READ_BYTES_MAX, Read};
 use crate::password::Password;
@@ -15,11 +16,14 @@ use crate::resp::{ARGUMENT_BYTES_MAX, Malformed, Requests};
 const REQUESTS_MAX: usize = 512;
 /// An upper bound of what the encoding of a command adds to each word.
 const WORD_BYTES: usize = 4;
+const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 
 /// The requests of a connection that are not in progress yet.
 #[derive(Debug, Default)]
 pub(crate) struct Pipeline {
     pub(crate) requests: Requests,
+    /// Whether a request or a transaction must stay within one hash slot.
+    pub(crate) is_sharded: bool,
     password: Option<Password>,
     transaction: Transaction,
     /// The request that did not fit into the last batch.
@@ -106,13 +110,18 @@ impl Pipeline {
         let Some((name, arguments)) = words.split_first() else { return Batch::default() };
         let bytes = words.iter().map(|word| word.len() + WORD_BYTES).sum();
         let in_transaction = !matches!(self.transaction, Transaction::None);
-        match requests::parse(name, arguments).and_then(|request| self.admit(request)) {
+        let request = requests::parse(name, arguments).map(|request| match request {
+            Request::Op(Op::Read(Read::Count)) if self.is_sharded => Request::Local(Local::CountLed),
+            request => request,
+        });
+        match request.and_then(|request| self.admit(request)) {
             Err(error) => self.refuse(error),
+            Ok(Request::Op(op)) if self.crosses_slots([&op]) => self.refuse(Reply::error(CROSSSLOT)),
             Ok(Request::Op(op)) => self.run_or_queue(Batch { bytes, ..Batch::op(op) }),
             Ok(Request::Reply(reply)) => self.run_or_queue(Batch { bytes, ..Batch::reply(reply) }),
             Ok(Request::Quit) => Batch { is_last: true, ..Batch::reply(Reply::OK) },
             Ok(Request::Auth { .. }) => unreachable!("`admit` has replaced it"),
-            Ok(Request::Local(Local::Change(_))) if in_transaction => {
+            Ok(Request::Local(Local::Change(_) | Local::CountLed)) if in_transaction => {
                 self.refuse(Reply::error("ERR Command not allowed inside a transaction"))
             }
             Ok(Request::Local(request)) => {
@@ -131,12 +140,18 @@ impl Pipeline {
             }),
             Ok(Request::Exec) => match std::mem::take(&mut self.transaction) {
                 Transaction::None => Batch::reply(Reply::error("ERR EXEC without MULTI")),
+                Transaction::Open(queued) if self.crosses_slots(&queued.ops) => Batch::reply(Reply::error(CROSSSLOT)),
                 Transaction::Open(queued) => Batch { replies: vec![Pending::Exec(queued.replies)], ..queued },
                 Transaction::Aborted => {
                     Batch::reply(Reply::error("EXECABORT Transaction discarded because of previous errors."))
                 }
             },
         }
+    }
+
+    fn crosses_slots<'a>(&self, ops: impl IntoIterator<Item = &'a Op>) -> bool {
+        let mut slots = ops.into_iter().flat_map(Op::keys).map(|key| slot_of(key));
+        self.is_sharded && slots.next().is_some_and(|first| slots.any(|slot| slot != first))
     }
 
     /// Checks the password. Every request passes here in the order of arrival, before it can join a batch.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate::id::NodeId;
 use quorate::raft::StoreId;
-use redis_protocol::redis_keyslot;
+use quorate::sharding::slot_of;
 use wildmatch::WildMatch;
 
 use crate::args::Addresses;
@@ -49,6 +49,8 @@ pub(crate) enum Local {
     Info(Vec<Bytes>),
     Cluster(Topology),
     Change(ChangeRequest),
+    /// `DBSIZE` with shards: the keys of the slots whose master this node is.
+    CountLed,
 }
 
 /// The subcommands of `CLUSTER` that describe the nodes.
@@ -103,7 +105,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     ("info", -1, "stale", NONE, |sections| local(Local::Info(sections.to_vec()))),
     ("cluster", -2, "stale", NONE, cluster),
     ("members", -3, "admin", NONE, members),
-    // Every node serves every command: it is a master to its clients, and their routing hints change nothing.
+    // Every node is a master to its clients, and their routing hints change nothing.
     ("role", 1, "fast", NONE, |_| {
         reply(Reply::Array(vec![Reply::bulk("master"), Reply::Integer(0), Reply::EMPTY]))
     }),
@@ -258,7 +260,7 @@ fn cluster(words: &[Bytes]) -> Parsed {
         (b"nodes", []) => Topology::Nodes,
         (b"shards", []) => Topology::Shards,
         (b"slots", []) => Topology::Slots,
-        (b"keyslot", [key]) => return reply(Reply::Integer(redis_keyslot(key).into())),
+        (b"keyslot", [key]) => return reply(Reply::Integer(slot_of(key).into())),
         _ => return Err(unknown_subcommand(&words[0], "INFO, KEYSLOT, MYID, NODES, SHARDS or SLOTS")),
     }))
 }

@@ -41,8 +41,7 @@ impl StateMachine for State {
     const APPLICATION: &'static str = "kv";
 
     fn apply(&mut self, _: Index, ops: Vec<Op>) -> Vec<Outcome> {
-        let mut bytes_left = READ_BYTES_MAX;
-        ops.into_iter().map(|op| within(&mut bytes_left, self.run(op))).collect()
+        self.run_all(ops)
     }
 
     fn query(&self, reads: Vec<Read>) -> Vec<Outcome> {
@@ -67,7 +66,20 @@ impl StateMachine for State {
     }
 }
 
-impl State {
+/// The operations, on any store of values.
+pub(crate) trait Values {
+    fn get(&self, key: Bytes) -> Option<&Bytes>;
+    fn put(&mut self, key: Bytes, value: Bytes);
+    fn remove(&mut self, key: Bytes) -> bool;
+    /// The number of all keys, and their digest.
+    fn summary(&self) -> (i64, u64);
+    fn parse_number(&self, value: &[u8]) -> Option<i64>;
+
+    fn run_all(&mut self, ops: Vec<Op>) -> Vec<Outcome> {
+        let mut bytes_left = READ_BYTES_MAX;
+        ops.into_iter().map(|op| within(&mut bytes_left, self.run(op))).collect()
+    }
+
     fn run(&mut self, op: Op) -> Outcome {
         match op {
             Op::Read(read) => self.read(read),
@@ -82,8 +94,7 @@ impl State {
             Op::SetIf { .. } => Outcome::Value(None),
             Op::Del(keys) => Outcome::Integer(keys.into_iter().map(|key| i64::from(self.remove(key))).sum()),
             Op::Incr { key, by } => {
-                let parse = if self.version == 0 { parse_word } else { parse_integer };
-                let old = self.get(key.clone()).map_or(Some(0), |value| parse(value));
+                let old = self.get(key.clone()).map_or(Some(0), |value| self.parse_number(value));
                 let Some(old) = old else { return Outcome::NotAnInteger };
                 let Some(new) = old.checked_add(by) else { return Outcome::Overflow };
                 self.put(key, new.to_string().into());
@@ -101,9 +112,19 @@ impl State {
             Read::Exists(keys) => {
                 Outcome::Integer(keys.into_iter().map(|key| i64::from(self.get(key).is_some())).sum())
             }
-            Read::Count => Outcome::Integer(self.keys),
-            Read::Digest => Outcome::Integer(self.digest.cast_signed()),
+            Read::Count => Outcome::Integer(self.summary().0),
+            Read::Digest => Outcome::Integer(self.summary().1.cast_signed()),
         }
+    }
+}
+
+impl Values for State {
+    fn summary(&self) -> (i64, u64) {
+        (self.keys, self.digest)
+    }
+
+    fn parse_number(&self, value: &[u8]) -> Option<i64> {
+        if self.version == 0 { parse_word(value) } else { parse_integer(value) }
     }
 
     fn get(&self, key: Bytes) -> Option<&Bytes> {

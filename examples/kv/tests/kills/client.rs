@@ -82,7 +82,27 @@ pub(crate) type Fields = BTreeMap<String, String>;
 
 /// `INFO` of a node, if it runs.
 pub(crate) fn fields(address: SocketAddr) -> Option<Fields> {
-    let OwnedFrame::BulkString(text) = Connection::open(address).ok()?.call(&[b"INFO"]).ok()? else {
+    sections(address, "default")
+}
+
+/// The master of each slot, if `CLUSTER SLOTS` names one for all of them.
+pub(crate) fn masters(address: SocketAddr) -> Option<Vec<SocketAddr>> {
+    use OwnedFrame::{Array, Integer};
+    let Array(ranges) = Connection::open(address).ok()?.call(&[b"CLUSTER", b"SLOTS"]).ok()? else { return None };
+    let mut masters = Vec::new();
+    for range in ranges {
+        let Array(range) = range else { return None };
+        let [Integer(first), Integer(last), Array(master), ..] = &range[..] else { return None };
+        let Integer(port) = master[1] else { return None };
+        assert_eq!(usize::try_from(*first), Ok(masters.len()), "the ranges ascend without a gap");
+        masters.resize(usize::try_from(last + 1).ok()?, SocketAddr::new(address.ip(), port.try_into().ok()?));
+    }
+    (masters.len() == 16_384).then_some(masters)
+}
+
+/// One section of `INFO`, if the node runs.
+pub(crate) fn sections(address: SocketAddr, name: &str) -> Option<Fields> {
+    let OwnedFrame::BulkString(text) = Connection::open(address).ok()?.call(&[b"INFO", name.as_bytes()]).ok()? else {
         return None;
     };
     let text = String::from_utf8(text).expect("INFO is text");

@@ -23,3 +23,8 @@ fn planted_stale_reads_are_found() {
 fn a_run_that_reaches_its_time_limit_is_incomplete() {
     assert!(matches!(chaos("--seconds 1"), Verdict::Incomplete(_)));
 }
+
+#[test]
+fn histories_are_linearizable_while_shards_move() {
+    assert_eq!(chaos("--shards"), Verdict::Linearizable);
+}

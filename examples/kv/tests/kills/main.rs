@@ -43,5 +43,6 @@ mod parsing;
 mod processes;
 mod protocol;
 mod redis;
+mod shards;
 mod starting;
 mod upgrades;

@@ -74,10 +74,15 @@ impl Cluster {
         Self { processes, directory, ports, nodes: nodes.into(), options: Vec::new(), host: "127.0.0.1" }
     }
 
+    /// Returns the number of a further node.
+    pub(crate) const fn add_seat(&mut self) -> usize {
+        self.nodes += 1;
+        self.nodes - 1
+    }
+
     /// Creates and starts a node that waits to join. Returns its number.
     pub(crate) fn start_joining(&mut self) -> usize {
-        let node = self.len();
-        self.nodes += 1;
+        let node = self.add_seat();
         let mut args = self.args(node);
         args[0] = "init".to_owned();
         args.push("--join".to_owned());
