@@ -60,6 +60,7 @@ mod dialer;
 mod disk;
 mod endpoint;
 mod error;
+mod event_loop;
 #[cfg(feature = "events")]
 pub mod events;
 mod gauge;
@@ -70,6 +71,7 @@ mod listener;
 mod memory_store;
 mod metrics;
 mod monitor;
+mod network;
 mod node;
 mod options;
 mod peer;

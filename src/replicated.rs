@@ -140,7 +140,7 @@ pub(crate) mod detached;
 mod digest;
 mod dispatch;
 mod fetch;
-mod level;
+pub(crate) mod level;
 mod message;
 mod parts;
 mod pending;

@@ -7,16 +7,17 @@ use std::time::{Duration, Instant};
 
 use super::error::NodeError;
 use super::gauge::{self, Gauge};
-use super::inbox::{Inbox, Loaded, Stop};
+use super::inbox::{Calls, Inbox, Loaded, Stop};
 use super::metrics::Counters;
 use super::store::{Store, StoreError};
+use crate::durable::Record;
 use crate::id::LogId;
-use crate::machine::{Machine, RecordOf};
+use crate::machine::Machine;
 
 /// A job for the disk thread. Jobs run in order.
-pub(super) enum Job<Mc: Machine> {
+pub(super) enum Job<V, E> {
     /// Make these records durable.
-    Write(Vec<RecordOf<Mc>>),
+    Write(Vec<Record<V, E>>),
     /// Read a range of a log.
     Load { log: LogId, from: u64, upto: u64 },
 }
@@ -25,7 +26,7 @@ pub(super) enum Job<Mc: Machine> {
 /// again.
 pub(super) fn work<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>>(
     mut store: S,
-    jobs: &Receiver<Job<Mc>>,
+    jobs: &Receiver<Job<Mc::Cell, Mc::Entry>>,
     inbox: &Arc<Inbox<Mc>>,
     counters: &Counters,
     load_bytes: usize,
@@ -50,7 +51,7 @@ pub(super) fn work<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>>(
 
 fn carry_out<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>>(
     store: &mut S,
-    job: Job<Mc>,
+    job: Job<Mc::Cell, Mc::Entry>,
     inbox: &Inbox<Mc>,
     counters: &Counters,
     load_bytes: usize,
@@ -68,7 +69,9 @@ fn carry_out<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>>(
             records.clear();
             // First, so that the machine knows the space before it writes more.
             gauge.iter_mut().for_each(|gauge| gauge.measure(store));
-            inbox.push_written(records);
+            let mut calls = Calls::new();
+            inbox.push_written(records, &mut calls);
+            inbox.agenda.call(&calls);
         }
         Job::Load { log, from, upto } => {
             let mut entries = Vec::new();

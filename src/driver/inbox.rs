@@ -1,13 +1,24 @@
-//! The inbox of the event loop: everything that the other tasks send to it.
+//! The inbox of a lane: everything that the other tasks send to one machine.
 //!
-//! One lock guards all queues; the event loop takes it once for many inputs. It is woken only if it sleeps.
+//! One lock guards all queues; the lane takes it once for many inputs. Only the first of them calls the event loop.
 
+use core::pin::Pin;
 use std::collections::VecDeque;
+use std::sync::Arc;
 
+use smallvec::SmallVec;
+
+use super::Driven;
 use super::error::{NodeError, RequestError};
+use super::event_loop::{Agenda, Call, LaneId, Visit};
+use super::listener::Sink;
 use super::monitor::Monitor;
+use super::options::Limits;
 use crate::id::{LogId, NodeId};
 use crate::machine::{Machine, Origin, RecordOf};
+
+/// The calls that a task has gathered for [`Agenda::call`].
+pub(super) type Calls = SmallVec<[Call; 2]>;
 
 /// The sender of a message, and the origin that it has announced on that connection.
 pub(super) type Remote = (NodeId, Option<Origin>);
@@ -20,7 +31,7 @@ pub(super) struct Loaded<E> {
 }
 
 /// Why a node stops.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) enum Stop {
     /// The application requested it, or dropped its [`Notices`](super::Notices).
     Requested,
@@ -28,38 +39,48 @@ pub(super) enum Stop {
     Failed(NodeError),
 }
 
+impl Stop {
+    /// The first reason is kept, but a failure replaces a requested stop.
+    pub(super) fn record(self, reason: &mut Option<Self>) {
+        if matches!((&*reason, &self), (None, _) | (Some(Self::Requested), Self::Failed(_))) {
+            *reason = Some(self);
+        }
+    }
+}
+
 /// The queues, and the signals to the event loop.
 struct Queues<Mc: Machine> {
     inputs: Burst<Mc>,
     stop: Option<Stop>,
-    /// Set by [`Inbox::wake`].
-    woken: bool,
+    lane: LaneId,
+    /// For each kind of [`Visit`], whether the event loop was called since the last one.
+    is_called: [bool; 2],
 }
 
 impl<Mc: Machine> Queues<Mc> {
-    fn is_ready(&self, intake: bool) -> bool {
-        let Burst { written, loaded, urgent, messages, requests } = &self.inputs;
-        let is_empty = loaded.is_empty() && urgent.is_empty() && messages.is_empty() && requests.is_empty();
-        self.stop.is_some() || self.woken || written.is_some() || (intake && !is_empty)
+    fn call(&mut self, visit: Visit, calls: &mut Calls) {
+        if !core::mem::replace(&mut self.is_called[visit as usize], true) {
+            calls.push((self.lane, visit));
+        }
     }
 
-    /// Takes `messages`, in order, until a queue has `max`. Returns whether there was room for the first one.
-    fn take(&mut self, from: Remote, messages: &mut VecDeque<Mc::Message>, max: usize) -> bool {
-        let before = messages.len();
-        while let Some(message) = messages.pop_front() {
-            let queue =
-                if Mc::is_urgent(&message) { &mut self.inputs.urgent } else { &mut self.inputs.messages };
-            if queue.len() >= max {
-                messages.push_front(message);
-                return messages.len() < before;
-            }
-            queue.push_back((from, message));
+    /// Adds a message, or returns it if its queue has `max`.
+    fn push(&mut self, from: Remote, message: Mc::Message, max: usize, calls: &mut Calls) -> Option<Mc::Message> {
+        let (queue, visit) = if Mc::is_urgent(&message) {
+            (&mut self.inputs.urgent, Visit::Urgent)
+        } else {
+            (&mut self.inputs.messages, Visit::Full)
+        };
+        if queue.len() >= max {
+            return Some(message);
         }
-        true
+        queue.push_back((from, message));
+        self.call(visit, calls);
+        None
     }
 }
 
-/// All inputs that [`Inbox::receive`] took in one call. Its queues are reused.
+/// All inputs that [`Inbox::take`] took in one call. Its queues are reused.
 pub(super) struct Burst<Mc: Machine> {
     pub(super) written: Option<Vec<RecordOf<Mc>>>,
     pub(super) loaded: VecDeque<Loaded<Mc::Entry>>,
@@ -81,41 +102,61 @@ impl<Mc: Machine> Default for Burst<Mc> {
     }
 }
 
+impl<Mc: Machine> Burst<Mc> {
+    pub(super) fn is_empty(&self) -> bool {
+        self.loaded.is_empty() && self.messages.is_empty() && self.requests.is_empty()
+    }
+}
+
 /// The inbox. See the [module](self).
 pub(super) struct Inbox<Mc: Machine> {
     queues: Monitor<Queues<Mc>>,
+    pub(super) agenda: Arc<Agenda>,
+    pub(super) lane: LaneId,
     messages_max: usize,
     requests_max: usize,
 }
 
 impl<Mc: Machine> Inbox<Mc> {
-    pub(super) fn new(messages_max: usize, requests_max: usize) -> Self {
-        let queues = Monitor::new(Queues { inputs: Burst::default(), stop: None, woken: false });
-        Self { queues, messages_max: messages_max.max(1), requests_max: requests_max.max(1) }
+    pub(super) fn new(agenda: Arc<Agenda>, limits: &Limits) -> Self {
+        let lane = agenda.next_id();
+        let queues = Monitor::new(Queues { inputs: Burst::default(), stop: None, lane, is_called: [false; 2] });
+        Self { queues, agenda, lane, messages_max: limits.messages_in.max(1), requests_max: limits.requests.max(1) }
+    }
+
+    /// Changes the queues, and calls the event loop.
+    fn change<R>(&self, change: impl FnOnce(&mut Queues<Mc>) -> R) -> R {
+        let mut calls = Calls::new();
+        let result = self.queues.change(|queues| {
+            queues.call(Visit::Full, &mut calls);
+            change(queues)
+        });
+        self.agenda.call(&calls);
+        result
     }
 
     /// Reports that the current batch is durable. Returns its buffer `records` for reuse.
-    pub(super) fn push_written(&self, records: Vec<RecordOf<Mc>>) {
-        self.queues.change(|queues| queues.inputs.written = Some(records));
+    pub(super) fn push_written(&self, records: Vec<RecordOf<Mc>>, calls: &mut Calls) {
+        self.queues.change(|queues| {
+            queues.inputs.written = Some(records);
+            queues.call(Visit::Full, calls);
+        });
     }
 
     /// Adds entries that were read from a log. There is no limit here: the machine limits how many reads it requests.
     pub(super) fn push_loaded(&self, loaded: Loaded<Mc::Entry>) {
-        self.queues.change(|queues| queues.inputs.loaded.push_back(loaded));
+        self.change(|queues| queues.inputs.loaded.push_back(loaded));
     }
 
-    /// Waits for room, and moves as many of `messages` to the queues as fit. Returns false if the node is stopping.
-    pub(super) async fn deliver(&self, from: Remote, messages: &mut VecDeque<Mc::Message>) -> bool {
-        let attempt = |queues: &mut Queues<Mc>| match queues.stop {
-            Some(_) => Some(false),
-            None => queues.take(from, messages, self.messages_max).then_some(true),
-        };
-        self.queues.until(attempt).await
+    /// Adds a message if there is room, and returns whether there was.
+    #[cfg(feature = "raft")]
+    pub(super) fn offer(&self, from: Remote, message: Mc::Message, calls: &mut Calls) -> bool {
+        self.queues.change(|queues| queues.push(from, message, self.messages_max, calls).is_none())
     }
 
     /// Adds a request, or refuses it if the queue is full.
     pub(super) fn request(&self, request: Mc::Request) -> Result<(), RequestError<Mc::Request>> {
-        self.queues.change(|queues| {
+        self.change(|queues| {
             if queues.stop.is_some() {
                 return Err(RequestError::Stopped(request));
             }
@@ -127,17 +168,14 @@ impl<Mc: Machine> Inbox<Mc> {
         })
     }
 
-    /// Wakes the event loop, so that it checks the backpressure again.
+    /// Calls the event loop, so that it checks the backpressure again.
     pub(super) fn wake(&self) {
-        self.queues.change(|queues| queues.woken = true);
+        self.change(|_| ());
     }
 
     /// Stops the node. The first reason is kept, but a failure replaces a requested stop.
     pub(super) fn stop(&self, stop: Stop) {
-        self.queues.change(|queues| match (&queues.stop, &stop) {
-            (None, _) | (Some(Stop::Requested), Stop::Failed(_)) => queues.stop = Some(stop),
-            _ => {}
-        });
+        self.change(|queues| stop.record(&mut queues.stop));
     }
 
     /// Whether the node is stopping.
@@ -153,31 +191,53 @@ impl<Mc: Machine> Inbox<Mc> {
         })
     }
 
-    /// Takes the urgent messages that wait.
-    pub(super) fn take_urgent(&self) -> VecDeque<(Remote, Mc::Message)> {
-        self.queues.change(|queues| core::mem::take(&mut queues.inputs.urgent))
-    }
-
-    /// Whether [`receive`](Self::receive) would return at once.
-    pub(super) fn is_ready(&self, intake: bool) -> bool {
-        self.queues.read(|queues| queues.is_ready(intake))
-    }
-
-    /// Waits for input, and moves all of it to the empty `burst`. Returns false if the node is stopping.
-    /// If `intake` is false, only completed writes and [`wake`](Self::wake) end the wait.
-    pub(super) async fn receive(&self, burst: &mut Burst<Mc>, intake: bool) -> bool {
-        let attempt = |queues: &mut Queues<Mc>| {
-            if !queues.is_ready(intake) {
-                return None;
+    /// Moves the urgent messages to the empty queue `taken`, if there is one.
+    pub(super) fn take_urgent(&self, taken: Option<&mut VecDeque<(Remote, Mc::Message)>>) {
+        self.queues.change(|queues| {
+            queues.is_called[Visit::Urgent as usize] = false;
+            if let Some(taken) = taken {
+                core::mem::swap(taken, &mut queues.inputs.urgent);
             }
-            queues.woken = false;
+        });
+    }
+
+    /// Moves all inputs to the empty `burst`; without `intake`, only a completed write. Returns false if the node is stopping.
+    pub(super) fn take(&self, burst: &mut Burst<Mc>, intake: bool) -> bool {
+        self.queues.change(|queues| {
+            queues.is_called[Visit::Full as usize] = false;
             if intake {
                 core::mem::swap(burst, &mut queues.inputs);
             } else {
                 burst.written = queues.inputs.written.take();
             }
-            Some(queues.stop.is_none())
+            queues.stop.is_none()
+        })
+    }
+}
+
+impl<Mc: Driven> Sink<Mc::Message> for Inbox<Mc> {
+    fn is_stopping(&self) -> bool {
+        self.is_stopping()
+    }
+
+    fn deliver<'a>(
+        &'a self,
+        from: Remote,
+        messages: &'a mut VecDeque<Mc::Message>,
+    ) -> Pin<Box<dyn Future<Output = bool> + Send + 'a>> {
+        let attempt = move |queues: &mut Queues<Mc>| {
+            if queues.stop.is_some() {
+                return Some(None);
+            }
+            let (before, mut calls) = (messages.len(), Calls::new());
+            while let Some(message) = messages.pop_front() {
+                if let Some(refused) = queues.push(from, message, self.messages_max, &mut calls) {
+                    messages.push_front(refused);
+                    break;
+                }
+            }
+            (messages.len() < before).then_some(Some(calls))
         };
-        self.queues.until(attempt).await
+        Box::pin(async move { self.queues.until(attempt).await.map(|calls| self.agenda.call(&calls)).is_some() })
     }
 }

@@ -43,6 +43,8 @@ pub enum LinkErrorKind {
     Reload,
     /// This node's certificate has expired, or will soon.
     Expiring,
+    /// The peer is a host of many groups and this node is not, or the reverse.
+    OtherKind,
 }
 
 impl LinkError {

@@ -1,5 +1,6 @@
 //! Incoming connections: accepts them, reads frames from them, and answers with keep-alives.
 
+use core::pin::Pin;
 use core::time::Duration;
 use std::collections::VecDeque;
 use std::io;
@@ -8,10 +9,12 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::time::Instant;
 
-use super::Driven;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
 use super::connection::SILENT_INTERVALS;
 use super::endpoint::Endpoint;
-use super::inbox::Inbox;
+use super::inbox::Remote;
 use super::link_error::{LinkError, LinkErrorKind, OnLinkError};
 use super::metrics::Counters;
 use super::options::Limits;
@@ -31,13 +34,25 @@ const READ_BYTES: usize = 64 << 10;
 /// The pause after a failed `accept`: most likely the operating system has run out of a resource.
 const REFUSED_PAUSE: Duration = Duration::from_millis(50);
 
+/// The receiver of the messages that arrive.
+pub(super) trait Sink<M>: Send + Sync {
+    fn is_stopping(&self) -> bool;
+
+    /// Waits for room, and takes as many of `messages` as fit, in order. Returns false if the node is stopping.
+    fn deliver<'a>(
+        &'a self,
+        from: Remote,
+        messages: &'a mut VecDeque<M>,
+    ) -> Pin<Box<dyn Future<Output = bool> + Send + 'a>>;
+}
+
 /// The state that all incoming connections of a node share.
-pub(super) struct Listener<Mc: Driven> {
+pub(super) struct Listener<M> {
     pub(super) expected: Expected,
     pub(super) limits: Limits,
     pub(super) counters: Arc<Counters>,
-    pub(super) inbox: Arc<Inbox<Mc>>,
-    pub(super) peers: Arc<Peers<Mc::Message>>,
+    pub(super) sink: Arc<dyn Sink<M>>,
+    pub(super) peers: Arc<Peers<M>>,
     pub(super) slots: Slots,
     pub(super) tasks: Arc<Tasks>,
     pub(super) on_undeliverable: OnUndeliverable,
@@ -57,7 +72,7 @@ enum CloseReason {
     Malformed,
 }
 
-impl<Mc: Driven> Listener<Mc> {
+impl<M: Serialize + DeserializeOwned + Send + 'static> Listener<M> {
     /// Starts the task that accepts connections.
     pub(super) fn start(self, listener: TcpListener) -> io::Result<Accepting> {
         let (socket, tasks) = (listener.local_addr()?, Arc::clone(&self.tasks));
@@ -74,7 +89,7 @@ impl<Mc: Driven> Listener<Mc> {
     async fn run(self: Arc<Self>, acceptor: &Acceptor) {
         for id in 0..u64::MAX {
             let accepted = acceptor.accept().await;
-            if self.inbox.is_stopping() {
+            if self.sink.is_stopping() {
                 break;
             }
             let socket = match accepted {
@@ -170,7 +185,7 @@ impl<Mc: Driven> Listener<Mc> {
                 }
                 Err(error) => return self.on_broken(other, &error),
             }
-            if self.inbox.is_stopping() {
+            if self.sink.is_stopping() {
                 return CloseReason::Closed;
             }
             let end = self.decode(&mut incoming);
@@ -204,7 +219,7 @@ impl<Mc: Driven> Listener<Mc> {
         &self,
         other: Option<SocketAddr>,
         stream: &mut Stream<'_>,
-        incoming: &mut Incoming<Mc::Message>,
+        incoming: &mut Incoming<M>,
     ) -> Result<(), CloseReason> {
         let Some(tls) = &self.peers.tls else { return Ok(()) };
         match tls.accept(stream).await {
@@ -227,7 +242,7 @@ impl<Mc: Driven> Listener<Mc> {
 
     /// Decodes all complete frames. Returns a reason if the connection must be closed. The certificate determines the peer, or else
     /// the first frame: all frames must have that sender.
-    fn decode(&self, incoming: &mut Incoming<Mc::Message>) -> Option<CloseReason> {
+    fn decode(&self, incoming: &mut Incoming<M>) -> Option<CloseReason> {
         loop {
             let same = incoming.certified.or(incoming.sender);
             let known = |from| {
@@ -279,19 +294,19 @@ impl<Mc: Driven> Listener<Mc> {
     /// Passes all messages to the machine, and sends a keep-alive if it is time. While the inbox is full, this goes on:
     /// otherwise the peer would replace the connection, and the next one would wait here too. Returns false if the
     /// connection is closed or the node is stopping.
-    async fn deliver(&self, stream: &mut Stream<'_>, incoming: &mut Incoming<Mc::Message>) -> bool {
+    async fn deliver(&self, stream: &mut Stream<'_>, incoming: &mut Incoming<M>) -> bool {
         let Some(peer) = incoming.sender else { return true };
         let Expected { cluster, receiver: me, .. } = self.expected;
         loop {
             if !incoming.messages.is_empty() {
-                let delivered = self.inbox.deliver((peer, incoming.origin), &mut incoming.messages);
+                let delivered = self.sink.deliver((peer, incoming.origin), &mut incoming.messages);
                 if self.tasks.runtime.timeout(self.answer_interval(), delivered).await == Some(false) {
                     return false;
                 }
             }
             if incoming.last_answer.is_none_or(|last| last.elapsed() >= self.answer_interval()) {
                 let address = Address { cluster, sender: me, receiver: peer };
-                let answer = frame::announcement(address, Mc::CAPABILITIES);
+                let answer = frame::announcement(address, self.peers.dialect.capabilities);
                 // The buffer of the socket is full only if the peer has not read thousands of keep-alives.
                 if stream.write(&mut &answer[..]).await.ok() != Some(true) {
                     return false;
@@ -345,12 +360,12 @@ impl<M> Incoming<M> {
 }
 
 /// Removes a connection from the list when its task ends, also after a panic.
-struct ConnectionGuard<Mc: Driven> {
-    listener: Arc<Listener<Mc>>,
+struct ConnectionGuard<M> {
+    listener: Arc<Listener<M>>,
     id: u64,
 }
 
-impl<Mc: Driven> Drop for ConnectionGuard<Mc> {
+impl<M> Drop for ConnectionGuard<M> {
     fn drop(&mut self) {
         self.listener.slots.remove(self.id);
     }

@@ -4,36 +4,29 @@ use core::fmt;
 use core::time::Duration;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::mpsc::channel;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::mpsc::{Sender, channel};
 use std::thread;
-use std::time::Instant;
 
 use super::Driven;
 use super::backpressure::Backpressure;
-use super::disk;
+use super::disk::{self, Job};
 use super::endpoint::Endpoint;
 use super::error::{NodeError, RequestError, StartError};
+use super::event_loop::{Agenda, Commons, EventLoop, Lane};
 use super::inbox::{Inbox, Stop};
-use super::listener::{Accepting, Listener};
-use super::lock;
 use super::metrics::{Counters, Metrics};
 use super::monitor::{Channel, Monitor, block_for, block_on};
-use super::options::Options;
-use super::peer::Adapter;
-use super::peers::Peers;
-use super::rng::Rng;
+use super::network::Network;
+use super::options::{Limits, Options};
+use super::peer::Dialect;
+use super::peers::{Directory, Peers};
 use super::runtime::Tasks;
-use super::slots::Slots;
-use super::stepper::{Application, Stepper};
+use super::stepper::{Application, Outlet, Stepper};
 use super::store::Store;
-use crate::config::ConfigError;
 use crate::durable::Recover;
 use crate::id::NodeId;
-use crate::ledger::Ledger;
-use crate::machine::{Capabilities, Codec, Machine};
-use crate::time::Time;
-use crate::wire::frame::Expected;
+use crate::machine::{Machine, Origin};
 
 /// Recovers a machine from `store` and runs it. `applied` is the last position that the application has applied
 /// durably: see [`Recover::recover`].
@@ -91,43 +84,27 @@ pub(super) fn launch_gauged<Mc: Driven>(
     gauge: Option<super::gauge::Gauge>,
 ) -> Result<Handle<Mc>, StartError> {
     let me = options.identity.node;
-    if options.peer_endpoints().contains_key(&me) {
-        let problem = format!("contains {me}, this node itself: remove it");
-        return Err(StartError::Options(ConfigError { field: "peers", problem }));
-    }
-    #[cfg(feature = "tls")]
-    options.tls.iter().try_for_each(|tls| tls.validate(options.identity)).map_err(StartError::Options)?;
-    options.limits.keep_alive = options.limits.keep_alive.max(Duration::from_millis(1));
-    let shared = Arc::new(Shared::new(&options));
+    let network = Network::new(&mut options, Dialect { capabilities: Mc::CAPABILITIES, for_peer: Mc::for_peer })?;
+    let shared = Shared::new(&network, &options.limits);
     let (disk, jobs) = channel();
-    let (node, load_bytes) = (Arc::clone(&shared), options.limits.load_bytes);
+    let (node, sockets, load_bytes) = (Arc::clone(&shared), Arc::clone(&network), options.limits.load_bytes);
     let (store_open, store_closed) = channel::<()>();
     thread::Builder::new().name(format!("{me}-disk")).spawn(move || {
         #[cfg(feature = "tracing")]
         let _span = tracing::info_span!("quorate", task = thread::current().name()).entered();
         disk::work(store, &jobs, &node.inbox, &node.counters, load_bytes, gauge);
         drop(store_open);
+        // After a failure of the store, the lane may not have stopped yet.
+        jobs.iter().for_each(drop);
+        sockets.close();
         node.finish();
     })?;
-    let stepper = Stepper {
-        me,
-        machine,
-        ledger: Ledger::new(me),
-        shared: Arc::clone(&shared),
-        application: Box::new(application),
-        disk,
-        rng: Rng::new(),
-        origin: Instant::now(),
-        codec: Codec::wire(options.limits.message_bytes as usize),
-        batch_records: options.limits.batch_records,
-        batch: None,
-        record_buffer: Vec::new(),
-        timers_checked: Time::ZERO,
-        intake: true,
-    };
-    let started =
-        shared.connect(options).and_then(|()| shared.tasks.spawn(me.to_string(), None, stepper.run()));
-    if let Err(error) = started {
+    let outlet = Box::new(Direct { peers: Arc::clone(&network.peers), disk });
+    Stepper::start(machine, Arc::clone(&shared), Box::new(application), outlet, &options.limits);
+    let alone = Box::new(Alone(Arc::clone(&network.agenda)));
+    let event_loop = EventLoop::new(Arc::clone(&network.agenda), options.runtime.clone(), Duration::ZERO, alone);
+    let connected = network.connect(options, Arc::clone(&shared.inbox) as _);
+    if let Err(error) = connected.and_then(|()| network.tasks.spawn(me.to_string(), None, event_loop.run())) {
         // Do not wait for the tasks as well: on tokio they may need this very thread.
         let _ = store_closed.recv();
         return Err(error.into());
@@ -135,81 +112,59 @@ pub(super) fn launch_gauged<Mc: Driven>(
     Ok(Handle { shared })
 }
 
+/// The event loop of a plain node ends with its lane.
+struct Alone(Arc<Agenda>);
+
+impl Commons for Alone {
+    fn retire(&mut self, _lane: Box<dyn Lane>) {
+        self.0.stop(Stop::Requested);
+    }
+}
+
+/// The outlet of a plain node. When it is dropped, the disk thread sees its channel close, and waits for the other tasks.
+struct Direct<M, V, E> {
+    peers: Arc<Peers<M>>,
+    disk: Sender<Job<V, E>>,
+}
+
+impl<M: Send, V: Send, E: Send + Sync> Outlet<M, V, E> for Direct<M, V, E> {
+    fn send(&mut self, to: NodeId, message: M, origin: Option<Origin>, is_urgent: bool) {
+        self.peers.send(to, [message], origin, is_urgent);
+    }
+
+    fn submit(&mut self, job: Job<V, E>) {
+        // The disk thread receives until this channel closes.
+        let _ = self.disk.send(job);
+    }
+}
+
 /// The state that the handles and the tasks share.
 pub(super) struct Shared<Mc: Machine> {
     pub(super) inbox: Arc<Inbox<Mc>>,
     pub(super) backpressure: Backpressure,
     pub(super) counters: Arc<Counters>,
-    pub(super) peers: Arc<Peers<Mc::Message>>,
+    pub(super) peers: Arc<dyn Directory>,
+    #[allow(dead_code, reason = "only some applications start tasks")]
     pub(super) tasks: Arc<Tasks>,
-    accepting: Mutex<Option<Accepting>>,
-    /// The thread that reloads certificates runs until this is dropped.
-    #[cfg(feature = "tls")]
-    reloading: Mutex<Option<std::sync::mpsc::Sender<()>>>,
     notices: Channel<Mc::Notice>,
     outcome: Monitor<Option<Result<(), NodeError>>>,
 }
 
 impl<Mc: Driven> Shared<Mc> {
-    fn new(options: &Options) -> Self {
-        let Options { identity, limits, runtime, .. } = options;
-        let counters = Arc::new(Counters::new(*identity));
-        let inbox = Arc::new(Inbox::new(limits.messages_in, limits.requests));
-        let stopped = Arc::clone(&inbox);
-        let tasks =
-            Tasks::new(runtime.clone(), move |role| stopped.stop(Stop::Failed(NodeError::Panicked(role))));
-        let adapter: Adapter<_> = (Mc::CAPABILITIES != Capabilities::NONE).then_some(Mc::for_peer);
-        let peers = Peers::new(options, adapter, Arc::clone(&counters), Arc::clone(&tasks));
-        Self {
-            inbox,
+    pub(super) fn new<M: serde::Serialize + Send + 'static>(network: &Network<M>, limits: &Limits) -> Arc<Self> {
+        Arc::new(Self {
+            inbox: Arc::new(Inbox::new(Arc::clone(&network.agenda), limits)),
             backpressure: Backpressure::new(limits.notices),
-            counters,
-            peers: Arc::new(peers),
-            tasks,
-            accepting: Mutex::default(),
-            #[cfg(feature = "tls")]
-            reloading: Mutex::default(),
+            counters: Arc::clone(&network.counters),
+            peers: Arc::clone(&network.peers) as _,
+            tasks: Arc::clone(&network.tasks),
             notices: Channel::new(),
             outcome: Monitor::default(),
-        }
+        })
     }
 
-    /// Starts the tasks of the network.
-    fn connect(&self, options: Options) -> io::Result<()> {
-        options.peer_endpoints().iter().try_for_each(|(peer, endpoint)| self.peers.set(*peer, endpoint))?;
-        #[cfg(feature = "tls")]
-        if let Some(tls) = options.tls {
-            *lock(&self.reloading) = Some(tls.watch(options.on_link_error.clone())?);
-        }
-        let Options { identity, listener, limits, on_undeliverable, on_link_error, .. } = options;
-        let state = Listener {
-            expected: Expected {
-                cluster: identity.cluster,
-                receiver: identity.node,
-                max_body: limits.message_bytes,
-            },
-            slots: Slots::new(&limits),
-            limits,
-            counters: Arc::clone(&self.counters),
-            inbox: Arc::clone(&self.inbox),
-            peers: Arc::clone(&self.peers),
-            on_undeliverable,
-            on_link_error,
-            tasks: Arc::clone(&self.tasks),
-        };
-        *lock(&self.accepting) = listener.map(|listener| state.start(listener)).transpose()?;
-        Ok(())
-    }
-
-    /// Waits for the tasks of a stopping node, and publishes the outcome. The disk thread does this, because it outlives a runtime
-    /// that shuts down.
-    fn finish(&self) {
-        if let Some(accepting) = lock(&self.accepting).take() {
-            accepting.stop();
-        }
-        #[cfg(feature = "tls")]
-        lock(&self.reloading).take();
-        self.tasks.join();
+    /// Publishes the outcome of a node that has stopped.
+    pub(super) fn finish(&self) {
         let failure = self.inbox.failure();
         match &failure {
             Some(error) => event!(error, "stopped: {error}"),
@@ -236,7 +191,7 @@ impl<Mc: Driven> Application<Mc> for Queueing {
 ///
 /// Dropping all handles does not stop the node; dropping its [`Notices`] does.
 pub struct Handle<Mc: Machine> {
-    shared: Arc<Shared<Mc>>,
+    pub(super) shared: Arc<Shared<Mc>>,
 }
 
 impl<Mc: Machine> Clone for Handle<Mc> {

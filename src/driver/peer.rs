@@ -19,6 +19,7 @@ use serde::Serialize;
 
 use super::connection::Connection;
 use super::introduction::Introduction;
+use super::link_error::{LinkError, LinkErrorKind, OnLinkError};
 use super::metrics::Counters;
 use super::monitor::Monitor;
 use super::options::Limits;
@@ -54,14 +55,13 @@ impl<M> Outbox<M> {
         Self { queue: Monitor::new(queue), messages_max: messages_max.max(1) }
     }
 
-    /// Queues a message. If the queue is full, removes and returns the oldest message.
-    pub(super) fn push(&self, message: M, origin: Option<Origin>) -> Option<M> {
+    /// Queues messages. While the queue is full, each replaces the oldest one. Returns how many did.
+    pub(super) fn push(&self, messages: impl IntoIterator<Item = M>, origin: Option<Origin>) -> usize {
         self.queue.change(|queue| {
-            let full = queue.messages.len() >= self.messages_max;
-            let dropped = if full { queue.messages.pop_front() } else { None };
-            queue.messages.push_back(message);
+            queue.messages.extend(messages);
             queue.origin = origin;
-            dropped
+            let excess = queue.messages.len().saturating_sub(self.messages_max);
+            queue.messages.drain(..excess).count()
         })
     }
 
@@ -113,9 +113,16 @@ impl<M> Outbox<M> {
 /// One attempt to connect.
 type Attempt = Pin<Box<dyn Future<Output = io::Result<TcpStream>> + Send>>;
 
-/// [`Machine::for_peer`](crate::machine::Machine::for_peer). `None` for a machine without capabilities, which need not wait for
-/// those of its peer.
-pub(super) type Adapter<M> = Option<fn(M, Capabilities) -> Option<M>>;
+/// Announced by a host of many groups. Its messages have another format than those of a plain node.
+pub(super) const HOST: Capabilities = Capabilities::bit(31);
+
+/// The messages that a node can decode, and how it adapts its own to a peer.
+pub(super) struct Dialect<M> {
+    /// A node without capabilities need not wait for those of its peer.
+    pub(super) capabilities: Capabilities,
+    /// As [`Machine::for_peer`](crate::machine::Machine::for_peer).
+    pub(super) for_peer: fn(M, Capabilities) -> Option<M>,
+}
 
 /// The task of one peer.
 pub(super) struct Writer<M> {
@@ -130,7 +137,8 @@ pub(super) struct Writer<M> {
     pub(super) introduction: Option<Introduction>,
     pub(super) limits: Limits,
     pub(super) counters: Arc<Counters>,
-    pub(super) adapter: Adapter<M>,
+    pub(super) dialect: Dialect<M>,
+    pub(super) on_link_error: OnLinkError,
     pub(super) on_undeliverable: OnUndeliverable,
     #[cfg(feature = "tls")]
     pub(super) tls: Option<super::tls::Handshaker>,
@@ -218,8 +226,9 @@ impl<M: Serialize + Send + 'static> Writer<M> {
         }
         connection.write_all(&bytes).await?;
         let mut peer = Capabilities::NONE;
-        if self.adapter.is_some() || self.introduction.is_some() {
+        if self.dialect.capabilities != Capabilities::NONE || self.introduction.is_some() {
             peer = connection.read_capabilities(self.address).await?;
+            self.check_kind(peer)?;
             self.outbox.queue.change(|queue| queue.is_answered = true);
         }
         let mut announced = None;
@@ -246,6 +255,21 @@ impl<M: Serialize + Send + 'static> Writer<M> {
         }
     }
 
+    /// Refuses a connection between a host and a plain node.
+    fn check_kind(&self, peer: Capabilities) -> io::Result<()> {
+        if peer.contains(HOST) == self.dialect.capabilities.contains(HOST) {
+            return Ok(());
+        }
+        let Address { sender, receiver, .. } = self.address;
+        let (host, plain) = if peer.contains(HOST) { (receiver, sender) } else { (sender, receiver) };
+        let text = format!(
+            "{host} is a host of many groups, but {plain} is a plain node: correct the address, or start both in the same way"
+        );
+        self.on_link_error.report(LinkError::new(LinkErrorKind::OtherKind, Some(receiver), text));
+        self.counters.rejected_identity.increment();
+        Err(io::ErrorKind::ConnectionRefused.into())
+    }
+
     /// Writes all of `taken`, several frames at a time. Returns whether there was a frame to write.
     async fn write(
         &self,
@@ -254,7 +278,8 @@ impl<M: Serialize + Send + 'static> Writer<M> {
         taken: &mut VecDeque<M>,
         bytes: &mut Vec<u8>,
     ) -> io::Result<bool> {
-        let adapt = self.adapter.unwrap_or(|message, _| Some(message));
+        let is_adapted = self.dialect.capabilities != Capabilities::NONE;
+        let adapt = if is_adapted { self.dialect.for_peer } else { |message, _| Some(message) };
         let mut has_written = false;
         while !taken.is_empty() {
             bytes.clear();
@@ -306,7 +331,8 @@ mod tests {
     #[test]
     fn a_full_queue_drops_its_oldest_message() {
         let outbox = Outbox::new(2);
-        assert_eq!(['a', 'b', 'c'].map(|message| outbox.push(message, None)), [None, None, Some('a')]);
+        assert_eq!(['a', 'b', 'c'].map(|message| outbox.push([message], None)), [0, 0, 1]);
+        assert_eq!(outbox.queue.read(|queue| queue.messages.clone()), ['b', 'c']);
         assert!(block_on(outbox.wait()));
         outbox.stop();
         assert!(!block_on(outbox.wait()));
@@ -339,7 +365,8 @@ mod tests {
             address: Address { cluster: ClusterId(1), sender: NodeId(1), receiver: NodeId(2) },
             introduction: None,
             limits: Limits::default(),
-            adapter: None,
+            dialect: Dialect { capabilities: Capabilities::NONE, for_peer: |message, _| Some(message) },
+            on_link_error: OnLinkError::default(),
             #[cfg(feature = "tls")]
             tls: None,
             on_undeliverable: OnUndeliverable::default(),

@@ -12,10 +12,11 @@ use serde::Serialize;
 use super::dialer::{Dialer, Dialing};
 use super::endpoint::Endpoint;
 use super::introduction::Introduction;
+use super::link_error::OnLinkError;
 use super::lock;
 use super::metrics::Counters;
 use super::options::{Limits, Options};
-use super::peer::{Adapter, Outbox, Writer};
+use super::peer::{Dialect, HOST, Outbox, Writer};
 use super::routes::{Open, Route, Routes};
 use super::runtime::Tasks;
 use super::undeliverable::OnUndeliverable;
@@ -27,6 +28,25 @@ use crate::wire::frame::Address;
 /// The number of peers at which no further one is added because it introduces itself.
 const INTRODUCED_MAX: usize = 64;
 
+/// The addresses of a node's peers, whatever their messages are.
+pub(super) trait Directory: Send + Sync {
+    fn me(&self) -> NodeId;
+
+    /// Adds `peer` with an address from the application, which replaces all earlier ones.
+    fn set(&self, peer: NodeId, endpoint: &Endpoint) -> io::Result<()>;
+
+    /// Removes `peer` and stops its tasks.
+    fn remove(&self, peer: NodeId);
+
+    /// Sets the addresses of a member: the one in the setup, and the one in the log.
+    #[cfg(feature = "raft")]
+    fn assign(&self, peer: NodeId, configured: Option<&Endpoint>, logged: Option<&Endpoint>) -> io::Result<()>;
+
+    /// The address at which `peer` answers.
+    #[cfg(feature = "raft")]
+    fn answers_at(&self, peer: NodeId) -> Option<Endpoint>;
+}
+
 /// The peers of one node, each with its queues and tasks.
 pub(super) struct Peers<M> {
     identity: Identity,
@@ -37,7 +57,8 @@ pub(super) struct Peers<M> {
     pub(super) tls: Option<super::tls::Handshaker>,
     limits: Limits,
     counters: Arc<Counters>,
-    adapter: Adapter<M>,
+    pub(super) dialect: Dialect<M>,
+    on_link_error: OnLinkError,
     on_undeliverable: OnUndeliverable,
     outboxes: RwLock<BTreeMap<NodeId, Routes<M>>>,
     is_stopped: Mutex<bool>,
@@ -47,7 +68,7 @@ pub(super) struct Peers<M> {
 impl<M: Serialize + Send + 'static> Peers<M> {
     pub(super) fn new(
         options: &Options,
-        adapter: Adapter<M>,
+        dialect: Dialect<M>,
         counters: Arc<Counters>,
         tasks: Arc<Tasks>,
     ) -> Self {
@@ -59,7 +80,8 @@ impl<M: Serialize + Send + 'static> Peers<M> {
             tls: super::tls::Handshaker::new(options, &counters),
             limits: options.limits.clone(),
             counters,
-            adapter,
+            dialect,
+            on_link_error: options.on_link_error.clone(),
             on_undeliverable: options.on_undeliverable.clone(),
             outboxes: RwLock::default(),
             is_stopped: Mutex::default(),
@@ -67,13 +89,8 @@ impl<M: Serialize + Send + 'static> Peers<M> {
         }
     }
 
-    /// Adds `peer` with an address from the application, which replaces all earlier ones.
-    pub(super) fn set(&self, peer: NodeId, endpoint: &Endpoint) -> io::Result<()> {
-        self.change(peer, |routes, open| routes.pin(endpoint, open))
-    }
-
     /// Adds `peer` if necessary, and changes its routes.
-    pub(super) fn change(
+    fn change(
         &self,
         peer: NodeId,
         change: impl FnOnce(&mut Routes<M>, Open<'_, M>) -> io::Result<()>,
@@ -107,7 +124,8 @@ impl<M: Serialize + Send + 'static> Peers<M> {
             introduction: self.introduction.clone(),
             limits: self.limits.clone(),
             counters: Arc::clone(&self.counters),
-            adapter: self.adapter,
+            dialect: Dialect { ..self.dialect },
+            on_link_error: self.on_link_error.clone(),
             on_undeliverable: self.on_undeliverable.clone(),
             #[cfg(feature = "tls")]
             tls: self.tls.clone(),
@@ -121,7 +139,9 @@ impl<M: Serialize + Send + 'static> Peers<M> {
     /// Adds a sender that has introduced itself, or updates its address, unless there are too many.
     pub(super) fn meet(&self, peer: NodeId, endpoint: &Endpoint) {
         let known = self.outboxes.read().unwrap_or_else(PoisonError::into_inner).len();
-        let is_usable = if self.contains(peer) { !endpoint.is_wildcard() } else { known < INTRODUCED_MAX };
+        // A cluster of hosts is not limited by the size of a group.
+        let max = if self.dialect.capabilities.contains(HOST) { self.limits.connections } else { INTRODUCED_MAX };
+        let is_usable = if self.contains(peer) { !endpoint.is_wildcard() } else { known < max };
         if self.accepts_introductions() && is_usable {
             // If there is no thread for it now, it introduces itself again.
             let _ = self.change(peer, |routes, open| routes.introduce(endpoint, open));
@@ -135,12 +155,33 @@ impl<M: Serialize + Send + 'static> Peers<M> {
     }
 }
 
-impl<M> Peers<M> {
-    /// Removes `peer` and stops its tasks.
-    pub(super) fn remove(&self, peer: NodeId) {
+impl<M: Serialize + Send + 'static> Directory for Peers<M> {
+    fn me(&self) -> NodeId {
+        self.identity.node
+    }
+
+    fn set(&self, peer: NodeId, endpoint: &Endpoint) -> io::Result<()> {
+        self.change(peer, |routes, open| routes.pin(endpoint, open))
+    }
+
+    fn remove(&self, peer: NodeId) {
         self.outboxes.write().unwrap_or_else(PoisonError::into_inner).remove(&peer);
     }
 
+    #[cfg(feature = "raft")]
+    fn assign(&self, peer: NodeId, configured: Option<&Endpoint>, logged: Option<&Endpoint>) -> io::Result<()> {
+        self.change(peer, |routes, open| routes.assign(configured, logged, open))
+    }
+
+    #[cfg(feature = "raft")]
+    fn answers_at(&self, peer: NodeId) -> Option<Endpoint> {
+        let outboxes = self.outboxes.read().unwrap_or_else(PoisonError::into_inner);
+        let route = outboxes.get(&peer)?.preferred()?;
+        route.others.is_answered().then(|| route.endpoint.clone())
+    }
+}
+
+impl<M> Peers<M> {
     /// Whether unknown senders may introduce themselves.
     pub(super) const fn accepts_introductions(&self) -> bool {
         self.introduction.is_some()
@@ -151,29 +192,16 @@ impl<M> Peers<M> {
         self.outboxes.read().unwrap_or_else(PoisonError::into_inner).contains_key(&peer)
     }
 
-    #[cfg(feature = "raft")]
-    pub(super) const fn me(&self) -> NodeId {
-        self.identity.node
-    }
-
-    /// The address at which `peer` answers.
-    #[cfg(feature = "raft")]
-    pub(super) fn answers_at(&self, peer: NodeId) -> Option<Endpoint> {
-        let outboxes = self.outboxes.read().unwrap_or_else(PoisonError::into_inner);
-        let route = outboxes.get(&peer)?.preferred()?;
-        route.others.is_answered().then(|| route.endpoint.clone())
-    }
-
-    /// Queues a message. It is dropped if the peer is unknown. If the queue is full, the oldest message is dropped.
-    pub(super) fn send(&self, to: NodeId, message: M, origin: Option<Origin>, is_urgent: bool) {
+    /// Queues messages. They are dropped if the peer is unknown. If the queue is full, the oldest ones are dropped.
+    pub(super) fn send(&self, to: NodeId, messages: impl IntoIterator<Item = M>, origin: Option<Origin>, is_urgent: bool) {
         let outboxes = self.outboxes.read().unwrap_or_else(PoisonError::into_inner);
         let lost = match outboxes.get(&to).and_then(Routes::preferred) {
-            Some(peer) if is_urgent => peer.urgent.push(message, origin).is_some(),
-            Some(peer) => peer.others.push(message, origin).is_some(),
-            None => true,
+            Some(peer) if is_urgent => peer.urgent.push(messages, origin),
+            Some(peer) => peer.others.push(messages, origin),
+            None => messages.into_iter().count(),
         };
-        if lost {
-            self.counters.messages_dropped.increment();
+        if lost > 0 {
+            self.counters.messages_dropped.add(lost);
         }
     }
 }

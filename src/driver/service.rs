@@ -24,6 +24,7 @@ pub(super) mod alone;
 mod backup;
 mod feed;
 mod health;
+mod host;
 mod hosted;
 mod launch;
 mod members;
@@ -55,6 +56,8 @@ use session::Ending;
 pub use backup::{BackupError, BackupInfo, Restored, Stage};
 pub use feed::Leadership;
 pub use health::{Condition, Health, MemberHealth, Obstacle, Progress};
+pub(super) use host::Notes;
+pub use host::{GroupError, Host};
 pub use members::{Address, Location, Member};
 pub use reply::Reply;
 pub use router::Event;
@@ -97,6 +100,8 @@ pub struct Service<S: Served>(Arc<Node<S>>);
 struct Node<S: Served> {
     handle: Handle<Hosted<S>>,
     state: Arc<State<S>>,
+    /// The host of a group runs as long as the group has a handle.
+    _host: Option<Host>,
 }
 
 /// Requests of clients.
@@ -162,7 +167,7 @@ impl<S: Served> Service<S> {
         refused: fn(Cause) -> Error,
         request: impl FnOnce(RequestId) -> Request<S::Command, Option<S::Query>>,
     ) -> Reply<T> {
-        let Node { handle, state } = &*self.0;
+        let Node { handle, state, .. } = &*self.0;
         if state.is_stopping.load(Ordering::Relaxed) {
             return Reply::failed(refused(Cause::Stopped));
         }

@@ -1,24 +1,18 @@
-//! The event loop of a node: steps the machine with every input, and carries out the outputs of the
-//! ledger.
+//! A lane of the event loop: steps one machine with every input, and carries out the outputs of its ledger.
 
-use core::time::Duration;
 use std::sync::Arc;
-use std::sync::mpsc::Sender;
-use std::time::Instant;
 
 use super::Driven;
 use super::disk::Job;
-use super::error::NodeError;
+use super::event_loop::{Lane, Outlook, SLICE, Visit};
 use super::inbox::{Burst, Loaded, Remote, Stop};
 use super::node::Shared;
+use super::options::Limits;
 use super::rng::Rng;
 use crate::id::NodeId;
-use crate::ledger::{Batch, LedgerOf, Output};
-use crate::machine::{Codec, Input, InputOf, RecordOf};
+use crate::ledger::{Batch, Ledger, LedgerOf, Output};
+use crate::machine::{Codec, Input, InputOf, Origin, RecordOf};
 use crate::time::Time;
-
-/// The timers are checked at this interval, so that a burst of inputs cannot delay a heartbeat.
-const TIMER_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The receiver of a node's notices. It runs inside the event loop, so it must not block. It is dropped when the node stops.
 pub(super) trait Application<Mc: Driven>: Send + 'static {
@@ -26,90 +20,144 @@ pub(super) trait Application<Mc: Driven>: Send + 'static {
 
     /// The event loop has processed a burst of inputs.
     fn after_burst(&mut self) {}
+
+    /// Whether `timer` continues long work, and so waits for the turn of its lane.
+    fn is_work(&self, _timer: Mc::Timer) -> bool {
+        false
+    }
 }
 
-/// The state of the event loop, and its channels to the other tasks.
+/// The way from a lane to the network and the disk. Nothing here blocks.
+pub(super) trait Outlet<M, V, E>: Send {
+    fn send(&mut self, to: NodeId, message: M, origin: Option<Origin>, is_urgent: bool);
+
+    fn submit(&mut self, job: Job<V, E>);
+}
+
+/// A machine, and its channels to the other tasks.
 pub(super) struct Stepper<Mc: Driven> {
-    pub(super) me: NodeId,
-    pub(super) machine: Mc,
-    pub(super) ledger: LedgerOf<Mc>,
-    pub(super) shared: Arc<Shared<Mc>>,
-    pub(super) application: Box<dyn Application<Mc>>,
-    pub(super) disk: Sender<Job<Mc>>,
-    pub(super) rng: Rng,
-    pub(super) origin: Instant,
-    pub(super) codec: Codec<Mc::Message>,
-    pub(super) batch_records: usize,
+    me: NodeId,
+    machine: Mc,
+    ledger: LedgerOf<Mc>,
+    shared: Arc<Shared<Mc>>,
+    application: Box<dyn Application<Mc>>,
+    /// Dropped after the machine and the application: that completes the stop.
+    outlet: Box<dyn Outlet<Mc::Message, Mc::Cell, Mc::Entry>>,
+    rng: Rng,
+    codec: Codec<Mc::Message>,
+    batch_records: usize,
     /// The batch that is being written.
-    pub(super) batch: Option<Batch>,
+    batch: Option<Batch>,
     /// The buffer of the last batch, for reuse.
-    pub(super) record_buffer: Vec<RecordOf<Mc>>,
-    /// The last check of the timers, or the start of the burst.
-    pub(super) timers_checked: Time,
+    record_buffer: Vec<RecordOf<Mc>>,
+    /// The inputs that were taken from the inbox and not stepped yet.
+    burst: Burst<Mc>,
+    is_started: bool,
     /// False while the application has too many notices to receive.
-    pub(super) intake: bool,
+    intake: bool,
+}
+
+impl<Mc: Driven> Lane for Stepper<Mc> {
+    fn visit(&mut self, visit: Visit) -> Option<Outlook> {
+        if !core::mem::replace(&mut self.is_started, true) {
+            self.step(Input::Start);
+        }
+        self.intake = self.shared.backpressure.accepts_input(self.intake);
+        // A call that arrives during a burst is answered after it.
+        let is_resumed = !self.burst.is_empty();
+        match visit {
+            Visit::Urgent => self.step_urgent_messages(),
+            Visit::Full if is_resumed => self.step_burst(),
+            Visit::Full => self.begin_burst()?,
+        }
+        self.step_due_timers(visit);
+        if self.burst.is_empty() {
+            self.begin_batch();
+            self.application.after_burst();
+        }
+        self.intake = self.shared.backpressure.accepts_input(self.intake);
+        let has_backlog = is_resumed || !self.burst.is_empty();
+        let due = |is_work| self.next_timer(is_work).map(|(due, _)| due);
+        Some(Outlook { timer: due(false), work: if has_backlog { Some(Time::ZERO) } else { due(true) } })
+    }
+
+    fn stop(&self, stop: Stop) {
+        self.shared.inbox.stop(stop);
+    }
 }
 
 impl<Mc: Driven> Stepper<Mc> {
-    /// Runs the event loop until the node is stopped.
-    pub(super) async fn run(mut self) {
-        event!(info, "started");
-        let mut burst = Burst::default();
-        self.step(Input::Start);
-        loop {
-            self.step_due_timers();
-            self.begin_batch();
-            self.application.after_burst();
-            let intake = self.shared.backpressure.accepts_input(self.intake);
-            self.intake = intake;
-            let now = self.now();
-            let timeout = self.ledger.next_due().map_or(Duration::MAX, |due| due.since(now));
-            let Shared { inbox, tasks, .. } = &*self.shared;
-            tasks.runtime.yield_if(|| timeout.is_zero() || inbox.is_ready(intake)).await;
-            if tasks.runtime.timeout(timeout, inbox.receive(&mut burst, intake)).await == Some(false) {
-                return;
-            }
-            self.timers_checked = self.now();
-            if let Some(records) = burst.written.take() {
-                self.complete(records);
-            }
-            for (from, message) in burst.urgent.drain(..) {
-                self.receive(from, message);
-            }
-            for Loaded { log, from, entries } in burst.loaded.drain(..) {
-                self.step(Input::Loaded { log, from, entries });
-                self.interrupt_burst();
-            }
-            for (from, message) in burst.messages.drain(..) {
-                self.receive(from, message);
-                self.interrupt_burst();
-            }
-            // Outputs come after all requests, so that a machine can combine what it sends for them.
-            for request in burst.requests.drain(..) {
-                self.shared.counters.requests.increment();
-                self.step_only(Input::Request(request));
-                self.interrupt_burst();
-            }
-            self.carry_out();
-        }
+    /// Hands `machine` to the event loop of its inbox.
+    pub(super) fn start(
+        machine: Mc,
+        shared: Arc<Shared<Mc>>,
+        application: Box<dyn Application<Mc>>,
+        outlet: Box<dyn Outlet<Mc::Message, Mc::Cell, Mc::Entry>>,
+        limits: &Limits,
+    ) {
+        let (me, inbox) = (shared.peers.me(), Arc::clone(&shared.inbox));
+        let stepper = Self {
+            me,
+            machine,
+            ledger: Ledger::new(me),
+            shared,
+            application,
+            outlet,
+            rng: Rng::new(),
+            codec: Codec::wire(limits.message_bytes as usize),
+            batch_records: limits.batch_records.max(1),
+            batch: None,
+            record_buffer: Vec::new(),
+            burst: Burst::default(),
+            is_started: false,
+            intake: true,
+        };
+        inbox.agenda.add(inbox.lane, Box::new(stepper));
     }
 
     fn now(&self) -> Time {
-        Time::ZERO.after(self.origin.elapsed())
+        self.shared.inbox.agenda.now()
+    }
+
+    /// Takes all inputs that wait, and begins to step them. Returns `None` if the node is stopping.
+    fn begin_burst(&mut self) -> Option<()> {
+        self.shared.inbox.take(&mut self.burst, self.intake).then_some(())?;
+        if let Some(records) = self.burst.written.take() {
+            self.complete(records);
+        }
+        while let Some((from, message)) = self.burst.urgent.pop_front() {
+            self.receive(from, message);
+        }
+        self.step_burst();
+        Some(())
+    }
+
+    /// Steps the inputs of the burst, for a [`SLICE`].
+    fn step_burst(&mut self) {
+        let end = self.now().after(SLICE);
+        loop {
+            if let Some(Loaded { log, from, entries }) = self.burst.loaded.pop_front() {
+                self.step(Input::Loaded { log, from, entries });
+            } else if let Some((from, message)) = self.burst.messages.pop_front() {
+                self.receive(from, message);
+            } else if let Some(request) = self.burst.requests.pop_front() {
+                self.shared.counters.requests.increment();
+                self.step_only(Input::Request(request));
+            }
+            if self.burst.is_empty() {
+                // Outputs come after all requests, so that a machine can combine what it sends for them.
+                return self.carry_out();
+            }
+            if self.now() >= end {
+                return;
+            }
+        }
     }
 
     /// Steps the machine and carries out the outputs that may leave now.
     fn step(&mut self, input: InputOf<Mc>) {
         self.step_only(input);
         self.carry_out();
-    }
-
-    /// Between the inputs of a burst: serves urgent messages and timers once in each [`TIMER_INTERVAL`].
-    fn interrupt_burst(&mut self) {
-        if self.now().since(self.timers_checked) >= TIMER_INTERVAL {
-            self.step_urgent_messages();
-            self.step_due_timers();
-        }
     }
 
     fn step_only(&mut self, input: InputOf<Mc>) {
@@ -127,25 +175,35 @@ impl<Mc: Driven> Stepper<Mc> {
     }
 
     fn step_urgent_messages(&mut self) {
-        if self.intake {
-            for (from, message) in self.shared.inbox.take_urgent() {
-                self.receive(from, message);
-            }
+        self.shared.inbox.take_urgent(self.intake.then_some(&mut self.burst.urgent));
+        while let Some((from, message)) = self.burst.urgent.pop_front() {
+            self.receive(from, message);
         }
     }
 
-    /// Steps the machine with every timer that is due.
-    fn step_due_timers(&mut self) {
+    /// The earliest of the timers that continue long work, or of the others.
+    fn next_timer(&self, is_work: bool) -> Option<(Time, Mc::Timer)> {
+        let timers = self.ledger.timers().iter().filter(|(timer, _)| self.application.is_work(*timer) == is_work);
+        timers.map(|(timer, due)| (due, timer)).min()
+    }
+
+    /// Steps the machine with the timers that are due.
+    fn step_due_timers(&mut self, visit: Visit) {
         // Read the clock only once: a timer that is set again without a delay then waits for the next round.
         let now = self.now();
-        // After a slow step, the heartbeat that resets an election timer may already wait in the inbox.
-        if self.ledger.next_due().is_some_and(|due| due <= now) {
-            self.step_urgent_messages();
+        if self.ledger.next_due().is_none_or(|due| due > now) {
+            return;
         }
-        while let Some(timer) = self.ledger.expire(now) {
+        // After a slow step, the heartbeat that resets an election timer may already wait in the inbox.
+        self.step_urgent_messages();
+        loop {
+            let due = |is_work| self.next_timer(is_work).filter(|(due, _)| *due <= now);
+            let Some((_, timer)) = due(false).or_else(|| due(true).filter(|_| visit == Visit::Full)) else {
+                return;
+            };
+            self.ledger.timers_mut().cancel(timer);
             self.step(Input::Timer(timer));
         }
-        self.timers_checked = self.now();
     }
 
     /// Carries out the outputs that may leave now, in order.
@@ -154,14 +212,14 @@ impl<Mc: Driven> Stepper<Mc> {
             match output {
                 Output::Send { to, message } => {
                     let is_urgent = Mc::is_urgent(&message);
-                    self.shared.peers.send(to, message, self.machine.origin(), is_urgent);
+                    self.outlet.send(to, message, self.machine.origin(), is_urgent);
                 }
                 Output::Loopback(message) => self.step_only(Input::Message { from: self.me, message }),
                 Output::Notify(notice) => {
                     self.shared.counters.notices.increment();
                     self.application.on_notice(notice, &self.shared);
                 }
-                Output::Load { log, from, upto } => self.send_to_disk(Job::Load { log, from, upto }),
+                Output::Load { log, from, upto } => self.outlet.submit(Job::Load { log, from, upto }),
             }
         }
     }
@@ -172,11 +230,11 @@ impl<Mc: Driven> Stepper<Mc> {
         if self.batch.is_some() {
             return;
         }
-        self.batch = self.ledger.begin_batch(self.batch_records.max(1));
+        self.batch = self.ledger.begin_batch(self.batch_records);
         if self.batch.is_some() {
             let mut records = core::mem::take(&mut self.record_buffer);
             records.extend(self.ledger.batch().cloned());
-            self.send_to_disk(Job::Write(records));
+            self.outlet.submit(Job::Write(records));
         }
     }
 
@@ -189,23 +247,5 @@ impl<Mc: Driven> Stepper<Mc> {
         }
         // Start the next batch at once, before the rest of the inputs is processed.
         self.begin_batch();
-    }
-
-    fn send_to_disk(&mut self, job: Job<Mc>) {
-        // An error is harmless: the disk thread ends early only after it has stopped the node.
-        let _ = self.disk.send(job);
-    }
-}
-
-/// However the event loop ends, the node stops. The disk thread then sees its channel close, and waits for the other tasks.
-impl<Mc: Driven> Drop for Stepper<Mc> {
-    fn drop(&mut self) {
-        let Shared { inbox, peers, .. } = &*self.shared;
-        if std::thread::panicking() {
-            inbox.stop(Stop::Failed(NodeError::Panicked("machine")));
-        } else if !inbox.is_stopping() {
-            inbox.stop(Stop::Failed(NodeError::RuntimeStopped));
-        }
-        peers.stop();
     }
 }

@@ -99,7 +99,7 @@ impl<S: StateMachine> Replica<S> {
 }
 
 /// The form of `message` that a node with the capabilities `peer` can follow.
-pub(super) fn for_peer(message: Message, peer: Capabilities) -> Option<Message> {
+pub(crate) fn for_peer(message: Message, peer: Capabilities) -> Option<Message> {
     let is_old = !peer.contains(LEVEL_1);
     match message {
         Message::Raft(message) => {

@@ -1,17 +1,20 @@
 //! Recovers a replica, and runs it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::health::Published;
 use super::hosted::{Guarded, Hosted};
 use super::members::View;
 use super::router::Router;
-use super::{Event, Node, Served, Service, Setup};
-use crate::driver::gauge::Gauge;
+use super::{Event, Location, Node, Served, Service, Setup};
+use crate::driver::gauge::{Gauge, Reading};
 use crate::driver::node::launch_gauged;
-use crate::driver::{StartError, Store};
+use crate::driver::{Options, StartError, Store};
+use crate::durable::{DurableState, RecoverError};
+use crate::id::NodeId;
 use crate::raft::{Cell, Entry, Role};
-use crate::replicated::{Member, Operation, Replica};
+use crate::replicated::{Config, Member, Operation, Replica};
 
 impl Setup {
     /// Starts the node on any store.
@@ -23,29 +26,56 @@ impl Setup {
         store: impl Store<Cell, Entry<Operation>> + 'static,
     ) -> Result<Service<S>, StartError> {
         self.validate().map_err(StartError::Options)?;
-        let prototype = Guarded::new(self.empty_state().map_err(StartError::Options)?);
-        let (mut config, options, nodes) = self.listen()?;
+        let prototype = self.empty_state().map_err(StartError::Options)?;
+        let (config, options, nodes) = self.listen()?;
+        let mut gauge = Gauge::default();
+        gauge.measure(&store);
+        let site = Site::new(&options, nodes, false);
+        let (hosted, router) = site.recover(config, prototype, &store, Arc::clone(&gauge.reading))?;
+        let state = Arc::clone(&router.state);
+        let handle = launch_gauged(options, hosted, store, router, Some(gauge))?;
+        Ok(Service(Arc::new(Node { handle, state, _host: None })))
+    }
+}
+
+/// What a replica knows about its node or host.
+pub(super) struct Site {
+    pub(super) me: NodeId,
+    nodes: BTreeMap<NodeId, Location>,
+    is_host: bool,
+    #[cfg(feature = "tls")]
+    tls: Option<crate::driver::Tls>,
+}
+
+impl Site {
+    pub(super) fn new(options: &Options, nodes: BTreeMap<NodeId, Location>, is_host: bool) -> Self {
+        Self {
+            me: options.identity.node,
+            nodes,
+            is_host,
+            #[cfg(feature = "tls")]
+            tls: options.tls.clone(),
+        }
+    }
+
+    pub(super) fn recover<S: Served>(
+        &self,
+        mut config: Config,
+        prototype: S,
+        stored: &dyn DurableState<Cell, Entry<Operation>>,
+        space: Reading,
+    ) -> Result<(Hosted<S>, Router<S>), RecoverError> {
         // `Hosted` reads the clock after each call.
         config.max_calls_per_step = 1;
-        let replica = Replica::<Guarded<S>>::recover_with(
-            Member { me: options.identity.node, config: Arc::new(config) },
-            &store,
-            &prototype,
-        )?;
-        let membership = Arc::clone(replica.raft().membership());
-        let router = Router::new(View::new(nodes, membership), Published::new(&replica));
+        let member = Member { me: self.me, config: Arc::new(config) };
+        let replica = Replica::recover_with(member, stored, &Guarded::new(prototype))?;
+        let view = View::new(self.nodes.clone(), Arc::clone(replica.raft().membership()), self.is_host);
+        let router = Router::new(view, Published::new(&replica));
         #[cfg(feature = "tls")]
-        crate::driver::lock(&router.state.health).tls.clone_from(&options.tls);
+        crate::driver::lock(&router.state.health).tls.clone_from(&self.tls);
         if matches!(replica.raft().role(), Role::Registering { .. }) {
             router.report(Event::Registering);
         }
-        let state = Arc::clone(&router.state);
-        let mut gauge = Gauge::default();
-        gauge.measure(&store);
-        let hosted = Hosted::new(replica, Arc::clone(&state), Arc::clone(&gauge.reading));
-        Ok(Service(Arc::new(Node {
-            handle: launch_gauged(options, hosted, store, router, Some(gauge))?,
-            state,
-        })))
+        Ok((Hosted::new(replica, Arc::clone(&router.state), space), router))
     }
 }

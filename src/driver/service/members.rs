@@ -6,11 +6,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::Run;
-use crate::driver::peers::Peers;
+use crate::driver::peers::Directory;
 use crate::driver::{Endpoint, InvalidEndpoint};
 use crate::id::NodeId;
 use crate::raft::{ChangeError, MemberChange, MemberInfo, Membership, Refusal, Status, StoreId};
-use crate::replicated::Message;
 
 /// The address of a member: a host name or an IP address with a port, and a text of the application.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -122,13 +121,15 @@ pub(super) struct View {
     recovered: Arc<Membership>,
     pub(super) membership: Arc<Membership>,
     pub(super) joining: Option<StoreId>,
+    /// Whether other groups use the same peers.
+    is_hosted: bool,
     /// Known once the node runs.
-    peers: Option<Arc<Peers<Message>>>,
+    peers: Option<Arc<dyn Directory>>,
 }
 
 impl View {
-    pub(super) fn new(configured: BTreeMap<NodeId, Location>, membership: Arc<Membership>) -> Self {
-        Self { configured, recovered: Arc::clone(&membership), membership, joining: None, peers: None }
+    pub(super) fn new(configured: BTreeMap<NodeId, Location>, membership: Arc<Membership>, is_hosted: bool) -> Self {
+        Self { configured, recovered: Arc::clone(&membership), membership, joining: None, is_hosted, peers: None }
     }
 
     pub(super) fn members(&self) -> Vec<Member> {
@@ -167,20 +168,29 @@ impl View {
 
     /// Adopts new members: connects to them, and disconnects from nodes that have left the list. Other peers stay, since a node
     /// that catches up sees old lists without its leader.
+    ///
+    /// The peers of a host outlive its groups, whose logs may disagree. So a group removes none, and passes on an address only if it
+    /// is new in its log, or if the peer answers at no other.
     pub(super) fn follow(
         &mut self,
         membership: Arc<Membership>,
-        peers: &Arc<Peers<Message>>,
+        peers: &Arc<dyn Directory>,
     ) -> io::Result<()> {
         let left = self.membership.members().iter().filter(|old| membership.get(old.node).is_none());
-        left.for_each(|old| peers.remove(old.node));
+        left.filter(|_| !self.is_hosted).for_each(|old| peers.remove(old.node));
         self.joining.take_if(|store| membership.members().iter().any(|member| member.store == *store));
-        (self.membership, self.peers) = (membership, Some(Arc::clone(peers)));
+        let before = core::mem::replace(&mut self.membership, membership);
+        self.peers = Some(Arc::clone(peers));
         for member in self.membership.members() {
-            let configured = self.configured.get(&member.node).map(|it| &it.endpoint);
-            let logged = self.logged(member).map(|it| it.endpoint);
+            let mut configured = self.configured.get(&member.node).map(|it| &it.endpoint);
+            let mut logged = self.logged(member).map(|it| it.endpoint);
+            if self.is_hosted {
+                let is_new = before.get(member.node).is_none_or(|old| old.address != member.address);
+                let is_needed = member.status != Status::Removed && (is_new || peers.answers_at(member.node).is_none());
+                (configured, logged) = (None, logged.filter(|_| is_needed));
+            }
             if configured.is_some() || logged.is_some() {
-                peers.change(member.node, |routes, open| routes.assign(configured, logged.as_ref(), open))?;
+                peers.assign(member.node, configured, logged.as_ref())?;
             }
         }
         Ok(())

@@ -22,7 +22,7 @@ use crate::driver::stepper::Application;
 use crate::driver::{NodeError, lock};
 use crate::id::{NodeId, RequestId};
 use crate::raft::{self, Index, Membership};
-use crate::replicated::{Cause, Error, Notice, Operation, Status};
+use crate::replicated::{Cause, Error, Notice, Operation, Status, Timer};
 
 /// The most events that wait for the application.
 const EVENTS_MAX: usize = 1024;
@@ -158,6 +158,10 @@ impl<S: Served> Application<Hosted<S>> for Router<S> {
     fn after_burst(&mut self) {
         self.state.feed.collect(&mut self.wakers);
         self.wakers.drain(..).for_each(Waker::wake);
+    }
+
+    fn is_work(&self, timer: Timer) -> bool {
+        timer == Timer::Work
     }
 }
 

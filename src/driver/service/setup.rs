@@ -45,7 +45,7 @@ pub struct Setup {
     /// The first address that could not be parsed.
     invalid: Option<ConfigError>,
     listen_on: Option<SocketAddr>,
-    prototype: Option<Mutex<Box<dyn Any + Send>>>,
+    pub(super) prototype: Option<Mutex<Box<dyn Any + Send>>>,
 }
 
 impl Setup {
@@ -100,7 +100,7 @@ impl Setup {
         self
     }
 
-    pub(super) fn empty_state<S: Served>(&self) -> Result<S, ConfigError> {
+    pub(in crate::driver) fn empty_state<S: Served>(&self) -> Result<S, ConfigError> {
         let Some(prototype) = &self.prototype else { return Ok(S::default()) };
         lock(prototype).downcast_ref().map(S::empty).ok_or_else(|| ConfigError {
             field: "with_state",
@@ -131,7 +131,11 @@ impl Setup {
         Ok((config, options, nodes))
     }
 
-    pub(super) fn validate(&self) -> Result<(), ConfigError> {
+    pub(in crate::driver) const fn nodes(&self) -> &BTreeMap<NodeId, Location> {
+        &self.nodes
+    }
+
+    pub(in crate::driver) fn validate(&self) -> Result<(), ConfigError> {
         let (me, raft) = (self.options.identity.node, &self.config.raft);
         self.invalid.clone().map_or(Ok(()), Err)?;
         require!(self.nodes.contains_key(&me), "nodes", "lacks {me}, this node itself: add its address");

@@ -1,0 +1,278 @@
+//! The event loop: one task that serves any number of lanes. A lane is a machine with its ledger and its inbox. A plain node has
+//! one lane, and a host has one for each group.
+//!
+//! A round of the loop has three parts:
+//! 1. Lanes with [urgent](crate::machine::Machine::is_urgent) messages step them.
+//! 2. Lanes with other inputs take turns, for a [`SLICE`] in all. A lane that is not finished goes to the end of the queue.
+//! 3. Lanes with due timers step them.
+//!
+//! So a heartbeat waits for one slice and one step, however many lanes are busy. An idle lane costs nothing between its timers.
+
+use core::time::Duration;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+use super::error::NodeError;
+use super::inbox::Stop;
+use super::monitor::Monitor;
+use super::runtime::Runtime;
+use crate::time::{Time, nanos};
+
+/// For how long ordinary inputs are stepped before urgent messages and timers are served again.
+pub(super) const SLICE: Duration = Duration::from_millis(1);
+/// If urgent messages and timers take longer than a slice, ordinary inputs get as long, up to this time. Otherwise they could starve.
+const LONGEST_SLICE: Duration = Duration::from_millis(10);
+
+/// A machine, as the loop sees it.
+pub(super) trait Lane: Send {
+    /// Steps the machine. Returns `None` once the lane has stopped.
+    fn visit(&mut self, visit: Visit) -> Option<Outlook>;
+
+    fn stop(&self, stop: Stop);
+}
+
+/// What a lane steps.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Visit {
+    /// Urgent messages, and the due timers that do not continue long work.
+    Urgent,
+    /// All inputs and timers, for a [`SLICE`].
+    Full,
+}
+
+/// When a lane needs its next visit.
+pub(super) struct Outlook {
+    /// Its next timer, except for those of `work`.
+    pub(super) timer: Option<Time>,
+    /// When it has long work to continue. This may be now.
+    pub(super) work: Option<Time>,
+}
+
+/// The number of a lane. It is never reused.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct LaneId(u64);
+
+/// A lane has new input.
+pub(super) type Call = (LaneId, Visit);
+
+/// What other tasks ask of the loop.
+pub(super) struct Agenda {
+    news: Monitor<News>,
+    lanes: AtomicU64,
+    origin: Instant,
+}
+
+#[derive(Default)]
+struct News {
+    /// An inbox has at most one call of each kind here.
+    calls: Vec<Call>,
+    arrivals: Vec<(LaneId, Box<dyn Lane>)>,
+    stop: Option<Stop>,
+}
+
+impl News {
+    fn is_ready(&self) -> bool {
+        !self.calls.is_empty() || !self.arrivals.is_empty() || self.stop.is_some()
+    }
+}
+
+impl Agenda {
+    pub(super) fn new() -> Arc<Self> {
+        Arc::new(Self { news: Monitor::default(), lanes: AtomicU64::new(0), origin: Instant::now() })
+    }
+
+    /// The time of all lanes.
+    pub(super) fn now(&self) -> Time {
+        Time::ZERO.after(self.origin.elapsed())
+    }
+
+    pub(super) fn next_id(&self) -> LaneId {
+        LaneId(self.lanes.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// Hands a lane to the loop. If the loop is stopping, the lane is stopped and dropped.
+    pub(super) fn add(&self, id: LaneId, lane: Box<dyn Lane>) {
+        let refused = self.news.change(|news| {
+            if let Some(stop) = &news.stop {
+                return Some((lane, stop.clone()));
+            }
+            news.arrivals.push((id, lane));
+            None
+        });
+        if let Some((lane, stop)) = refused {
+            lane.stop(stop);
+        }
+    }
+
+    /// Wakes the loop once for all `calls`.
+    pub(super) fn call(&self, calls: &[Call]) {
+        if !calls.is_empty() {
+            self.news.change(|news| news.calls.extend_from_slice(calls));
+        }
+    }
+
+    /// Stops the loop and all lanes.
+    pub(super) fn stop(&self, stop: Stop) {
+        self.news.change(|news| stop.record(&mut news.stop));
+    }
+
+    /// Why the loop stops, if it does.
+    #[cfg(feature = "raft")]
+    pub(super) fn stopped(&self) -> Option<Stop> {
+        self.news.read(|news| news.stop.clone())
+    }
+}
+
+/// What the lanes of a loop share.
+pub(super) trait Commons: Send {
+    /// The lanes have been stepped: passes on what they have gathered.
+    fn flush(&mut self) {}
+
+    /// Disposes of a lane that has stopped.
+    fn retire(&mut self, lane: Box<dyn Lane>);
+}
+
+struct Slot {
+    lane: Box<dyn Lane>,
+    /// Its entry in `timers`. That may be too early: a timer that is postponed again and again then costs nothing.
+    wake_at: Option<Time>,
+    /// Whether it is in `backlog`.
+    is_queued: bool,
+}
+
+/// See the [module](self).
+pub(super) struct EventLoop {
+    agenda: Arc<Agenda>,
+    runtime: Runtime,
+    /// Timers are rounded up to a multiple of this, so that many lanes share a wake-up and a write to each peer.
+    grid: Duration,
+    slots: BTreeMap<LaneId, Slot>,
+    timers: BTreeSet<(Time, LaneId)>,
+    backlog: VecDeque<LaneId>,
+    commons: Box<dyn Commons>,
+}
+
+impl EventLoop {
+    pub(super) fn new(agenda: Arc<Agenda>, runtime: Runtime, grid: Duration, commons: Box<dyn Commons>) -> Self {
+        let (slots, timers, backlog) = Default::default();
+        Self { agenda, runtime, grid, slots, timers, backlog, commons }
+    }
+
+    /// Runs until the agenda is stopped.
+    pub(super) async fn run(mut self) {
+        event!(info, "started");
+        let (agenda, mut taken) = (Arc::clone(&self.agenda), News::default());
+        let mut slice = SLICE;
+        loop {
+            let timeout = match self.timers.first() {
+                _ if !self.backlog.is_empty() => Duration::ZERO,
+                Some((due, _)) => due.since(agenda.now()),
+                None => Duration::MAX,
+            };
+            self.runtime.yield_if(|| timeout.is_zero() || agenda.news.read(News::is_ready)).await;
+            let take = agenda.news.until(|news| {
+                news.is_ready().then(|| {
+                    // After a stop, `drop` takes the arrivals.
+                    if news.stop.is_none() {
+                        core::mem::swap(news, &mut taken);
+                    }
+                    news.stop.is_some()
+                })
+            });
+            if self.runtime.timeout(timeout, take).await == Some(true) {
+                return;
+            }
+            slice = self.round(&mut taken, slice).clamp(SLICE, LONGEST_SLICE);
+        }
+    }
+
+    /// Returns the time that urgent messages and timers took.
+    fn round(&mut self, news: &mut News, slice: Duration) -> Duration {
+        let began = self.agenda.now();
+        for (id, lane) in news.arrivals.drain(..) {
+            self.slots.insert(id, Slot { lane, wake_at: None, is_queued: false });
+            self.enqueue(id);
+        }
+        for (id, visit) in news.calls.drain(..) {
+            match visit {
+                Visit::Urgent => self.visit(id, visit),
+                Visit::Full => self.enqueue(id),
+            }
+        }
+        let turns_began = self.agenda.now();
+        let mut now = turns_began;
+        for _ in 0..self.backlog.len() {
+            let Some(id) = self.backlog.pop_front() else { break };
+            self.slots.entry(id).and_modify(|slot| slot.is_queued = false);
+            self.visit(id, Visit::Full);
+            now = self.agenda.now();
+            if now.since(turns_began) >= slice {
+                break;
+            }
+        }
+        // Bounded, so that a timer which is set again without a delay waits for the next round.
+        for _ in 0..self.timers.len() {
+            let Some((due, id)) = self.timers.first().copied().filter(|(due, _)| *due <= now) else { break };
+            self.timers.remove(&(due, id));
+            self.slots.entry(id).and_modify(|slot| slot.wake_at = None);
+            self.visit(id, Visit::Urgent);
+        }
+        self.commons.flush();
+        turns_began.since(began).saturating_add(self.agenda.now().since(now))
+    }
+
+    fn enqueue(&mut self, id: LaneId) {
+        if let Some(slot) = self.slots.get_mut(&id).filter(|slot| !slot.is_queued) {
+            slot.is_queued = true;
+            self.backlog.push_back(id);
+        }
+    }
+
+    /// Visits a lane, and schedules its next visit. A panic stops only this lane.
+    fn visit(&mut self, id: LaneId, visit: Visit) {
+        let Some(Slot { lane, wake_at, .. }) = self.slots.get_mut(&id) else { return };
+        let outlook = catch_unwind(AssertUnwindSafe(|| lane.visit(visit))).unwrap_or_else(|_| {
+            lane.stop(Stop::Failed(NodeError::Panicked("machine")));
+            None
+        });
+        let Some(Outlook { timer, work }) = outlook else {
+            if let Some(Slot { lane, wake_at, .. }) = self.slots.remove(&id) {
+                wake_at.inspect(|at| _ = self.timers.remove(&(*at, id)));
+                self.commons.retire(lane);
+            }
+            return;
+        };
+        let has_work = work.is_some_and(|at| at <= self.agenda.now());
+        let timer = timer.map(|due| round_up(due, self.grid));
+        let next = timer.into_iter().chain(work.filter(|_| !has_work)).min();
+        if let Some(next) = next.filter(|next| wake_at.is_none_or(|at| *next < at)) {
+            wake_at.replace(next).inspect(|old| _ = self.timers.remove(&(*old, id)));
+            self.timers.insert((next, id));
+        }
+        if has_work {
+            self.enqueue(id);
+        }
+    }
+}
+
+fn round_up(due: Time, grid: Duration) -> Time {
+    Time(due.0.checked_next_multiple_of(nanos(grid)).unwrap_or(due.0))
+}
+
+/// However the loop ends, its lanes stop.
+impl Drop for EventLoop {
+    fn drop(&mut self) {
+        let cause = if std::thread::panicking() { NodeError::Panicked("machine") } else { NodeError::RuntimeStopped };
+        let (stop, arrivals) = self.agenda.news.change(|news| {
+            (news.stop.get_or_insert(Stop::Failed(cause)).clone(), core::mem::take(&mut news.arrivals))
+        });
+        let running = core::mem::take(&mut self.slots).into_values().map(|slot| slot.lane);
+        for lane in running.chain(arrivals.into_iter().map(|(_, lane)| lane)) {
+            lane.stop(stop.clone());
+            self.commons.retire(lane);
+        }
+    }
+}
