@@ -1,7 +1,7 @@
 //! Identifiers of nodes, clusters, requests, cells and logs. With the feature `check`, also the renaming of nodes, for
 //! symmetry reduction.
 //!
-//! Every id is a newtype over `u64` (over `u8` for cells and logs). An id is never reused.
+//! Every id is a newtype over `u64` (over `u32` for groups, over `u8` for cells and logs). An id is never reused.
 
 #[cfg(feature = "check")]
 mod permute;
@@ -34,6 +34,10 @@ id!(
 id!(
     /// A cluster. Frames and durable records of another cluster are rejected.
     ClusterId(u64), "cluster-"
+);
+id!(
+    /// One of the Raft groups that share a host. The id of a removed group is never given to another group.
+    GroupId(u32), "group-"
 );
 id!(
     /// Correlates a request with its reply. The application chooses it; machines do not interpret it.

@@ -10,7 +10,7 @@ use core::time::Duration;
 
 use smallvec::{Array, SmallVec};
 
-use super::{CellId, ClusterId, LogId, NodeId, RequestId, no_nodes_inside};
+use super::{CellId, ClusterId, GroupId, LogId, NodeId, RequestId, no_nodes_inside};
 use crate::machine::{Never, Release};
 use crate::time::Time;
 
@@ -88,7 +88,7 @@ impl Permute for NodeId {
 
 no_nodes_inside!((), bool, char, u8, u16, u32, u64, u128, usize, i8, i16, i32, i64, i128, isize);
 no_nodes_inside!(String, Duration, Infallible);
-no_nodes_inside!(CellId, ClusterId, LogId, RequestId, Time, Never, Release);
+no_nodes_inside!(CellId, ClusterId, GroupId, LogId, RequestId, Time, Never, Release);
 
 impl<T: Permute> Permute for Option<T> {
     fn permute(&mut self, by: &Permutation<'_>) {
