@@ -150,6 +150,18 @@ pub enum StoreError {
         /// The database.
         path: PathBuf,
     },
+    /// The directory belongs to a host of many groups, and was opened as that of a single node. It is unchanged.
+    #[non_exhaustive]
+    OfHost {
+        /// The directory.
+        path: PathBuf,
+    },
+    /// The directory belongs to a single node, and was opened as that of a host of many groups. It is unchanged.
+    #[non_exhaustive]
+    NotAHost {
+        /// The directory.
+        path: PathBuf,
+    },
 }
 
 /// The remedy if a node lost records that it acknowledged.
@@ -210,6 +222,14 @@ impl fmt::Display for StoreError {
                 f,
                 "{} is an old copy: the write-ahead log beside it has superseded it. Remove this file, and never \
                  start a node on it",
+                path.display()
+            ),
+            Self::OfHost { path } => {
+                write!(f, "{} is the store of a host with many groups: start it as a host", path.display())
+            }
+            Self::NotAHost { path } => write!(
+                f,
+                "{} is the store of a single node: start it as before, or create the host in an empty directory",
                 path.display()
             ),
         }

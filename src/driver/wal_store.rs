@@ -17,6 +17,8 @@
 //! any order. Committed bytes never change, and values never move, except for cells. So one live entry retains its
 //! segment: a machine that never discards a log also retains every earlier value of its cells.
 //!
+//! A host keeps many groups in one such log, in format 4: see `groups.rs`.
+//!
 //! # A torn write, or damage?
 //! The sectors of the last write reach the disk in any order, so an invalid last frame is normal after a power cut. It
 //! is damage, and opening is refused, if the header of a later frame follows, or if the head names its batch.
@@ -31,12 +33,17 @@
 //! The segment is filled with zeros ahead of its end. A sync is then cheaper, because the length of the file stays. The
 //! zeros are also a reserve: on a full disk the store opens, and accepts the small batches of an election.
 
+mod catalog;
 mod frame;
+#[cfg(feature = "raft")]
+mod groups;
 mod head;
 mod index;
 mod installation;
+mod packing;
 mod reading;
 mod recovery;
+mod view;
 mod volume;
 mod writing;
 
@@ -49,21 +56,26 @@ use std::path::Path;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use self::catalog::Catalog;
 use self::head::Head;
-use self::index::{FileId, Index};
+use self::index::FileId;
 use self::reading::Cache;
 use self::recovery::Mode;
 use self::volume::{Directory, Volume, VolumeFile};
 use super::redb_store::{RedbStore, Tables};
 use super::store::{Store, StoreError};
 use crate::durable::{DurableState, Identity, Record, RecoverError};
-use crate::id::{CellId, ClusterId, LogId, NodeId};
-use crate::wire;
+use crate::id::{CellId, ClusterId, GroupId, LogId, NodeId};
 
+#[cfg(feature = "raft")]
+pub(super) use self::groups::{GroupBatch, GroupState, GroupStore, Refusal};
+pub(super) use self::view::GroupView;
 pub(super) use self::volume::free_bytes;
 
 /// The format version of the directory. The formats 1 and 2 are those of [`RedbStore`].
-pub(super) const FORMAT: u64 = 3;
+pub(super) const FORMAT: u64 = Format::Plain as u64;
+/// The only group of a plain node.
+const PLAIN: GroupId = GroupId(0);
 /// The logs that have files of their own. Readers follow the index, so this is no part of the format.
 const SNAPSHOT_LOGS: [LogId; 3] = [LogId(1), LogId(2), ARCHIVE];
 /// The archive of a replicated state machine. It is never truncated, so its files are larger by [`ARCHIVE_FILE_FACTOR`].
@@ -109,7 +121,7 @@ struct Wal {
     volume: Box<dyn Volume>,
     head: Head,
     sizes: Sizes,
-    index: Index,
+    index: Catalog,
     /// The length of each file of values.
     files: BTreeMap<FileId, u64>,
     /// The highest number of a file so far.
@@ -123,6 +135,23 @@ struct Wal {
     buffer: Vec<u8>,
     cache: Cache,
     failed: bool,
+}
+
+/// The kind of a directory, with the number of its format.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Format {
+    Plain = 3,
+    Host = 4,
+}
+
+impl Format {
+    /// The length up to which an extent grows across frames. In a host, it would span the values of other groups.
+    const fn growth_bytes(self, extent_bytes: u64) -> u64 {
+        match self {
+            Self::Plain => extent_bytes,
+            Self::Host => 0,
+        }
+    }
 }
 
 /// The newest segment.
@@ -147,6 +176,8 @@ struct Sizes {
 
 impl Sizes {
     const DEFAULT: Self = Self { file_bytes: 4 << 20, extent_bytes: 256 << 10, reserve_bytes: 128 << 10 };
+    #[cfg(feature = "raft")]
+    const HOST: Self = Self { file_bytes: 8 << 20, ..Self::DEFAULT };
 }
 
 impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> WalStore<V, E> {
@@ -216,6 +247,10 @@ impl<V, E> WalStore<V, E> {
         Ok(Self { checks_values: false, ..store })
     }
 
+    const fn view(&self) -> GroupView<'_, V, E> {
+        GroupView::new(&self.wal, PLAIN)
+    }
+
     fn recover(volume: Box<dyn Volume>, sizes: Sizes, mode: Mode) -> Result<Self, StoreError> {
         Ok(Self { wal: Wal::recover(volume, sizes, mode)?, checks_values: true, values: PhantomData })
     }
@@ -237,9 +272,7 @@ pub(super) fn open_tables<V, E>(
 
 impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> DurableState<V, E> for WalStore<V, E> {
     fn cell(&self, cell: CellId) -> Result<Option<V>, RecoverError> {
-        let Some(bytes) = self.wal.cell(cell)? else { return Ok(None) };
-        let value = wire::decode_from_storage(&bytes, &self.wal.head.salt.of_cell(cell));
-        Ok(Some(value.map_err(StoreError::Decode)?))
+        self.view().cell(cell)
     }
 
     fn entries(
@@ -248,17 +281,11 @@ impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> DurableSt
         from: u64,
         visit: &mut dyn FnMut(u64, E) -> bool,
     ) -> Result<(), RecoverError> {
-        Ok(self.wal.visit(log, from, |entry| Ok(visit(entry.index, entry.decode()?)))?)
+        self.view().entries(log, from, visit)
     }
 
     fn last_entry(&self, log: LogId) -> Result<Option<(u64, E)>, RecoverError> {
-        let last = self.wal.index.logs.get(&log).and_then(|log| log.extents.back());
-        let mut found = None;
-        self.entries(log, last.map_or(0, |extent| extent.last), &mut |index, entry| {
-            found = Some((index, entry));
-            false
-        })?;
-        Ok(found)
+        self.view().last_entry(log)
     }
 }
 
@@ -274,21 +301,11 @@ impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> Store<V, 
         max_bytes: usize,
         entries: &mut Vec<E>,
     ) -> Result<(), StoreError> {
-        let (mut left, from) = (max_bytes, *range.start());
-        let mut next = from;
-        self.wal.visit(log, from, |entry| {
-            let fits = entry.index == from || entry.bytes.len() <= left;
-            if entry.index != next || !range.contains(&next) || !fits {
-                return Ok(false);
-            }
-            entries.push(entry.decode()?);
-            (left, next) = (left.saturating_sub(entry.bytes.len()), next.saturating_add(1));
-            Ok(entry.index < *range.end())
-        })
+        self.view().load(log, range, max_bytes, entries)
     }
 
     fn used_bytes(&self) -> Option<u64> {
-        Some(head::BYTES + self.wal.files.values().sum::<u64>())
+        Some(self.wal.used_bytes())
     }
 
     fn free_bytes(&self) -> Option<u64> {

@@ -6,15 +6,15 @@
 //! |---|---|---|---|---|---|
 //! | field | length | [`Kind`], from 1 | the log of an entry, else 0 | group | content |
 //!
-//! The group is for machines that share a store. In this format it is always 0.
+//! The group is that of a value in the store of a host. Otherwise it is 0.
 //!
 //! A frame is a [`Kind::Header`] and a body: any number of values, and one [`Kind::Changes`].
 
+use super::PLAIN;
 use super::index::{Change, FileId};
-use crate::id::{CellId, LogId};
+use crate::id::{CellId, GroupId, LogId};
 use crate::wire::{self, EncodeError};
 
-const GROUP: u32 = 0;
 const PREFIX_BYTES: usize = 10;
 /// The content of a header: three words and their checksum.
 const HEADER_CONTENT_BYTES: u32 = 28;
@@ -40,6 +40,11 @@ pub(super) struct Salt(pub(super) u64);
 pub(super) type Place = [u8; 26];
 
 impl Salt {
+    /// The salt for the values of a group. That of group 0 is the store's own.
+    pub(super) fn of_group(self, group: GroupId) -> Self {
+        Self(self.0 ^ u64::from(group.0))
+    }
+
     /// Without the file, so that a checkpoint can copy the bytes.
     pub(super) fn of_cell(self, cell: CellId) -> Place {
         self.place([b'c', cell.0], 0, 0)
@@ -80,8 +85,8 @@ pub(super) fn unseal<const N: usize>(bytes: &[u8], place: &[u8]) -> Option<[u64;
     bytes.starts_with(&seal(&words, place)).then_some(words)
 }
 
-fn prefix(kind: Kind, length: u32) -> [u8; PREFIX_BYTES] {
-    let ([a, b, c, d], [e, f, g, h]) = (length.to_le_bytes(), GROUP.to_le_bytes());
+fn prefix(group: GroupId, kind: Kind, length: u32) -> [u8; PREFIX_BYTES] {
+    let ([a, b, c, d], [e, f, g, h]) = (length.to_le_bytes(), group.0.to_le_bytes());
     let (kind, log) = match kind {
         Kind::Header => (1, 0),
         Kind::Cell => (2, 0),
@@ -94,6 +99,7 @@ fn prefix(kind: Kind, length: u32) -> [u8; PREFIX_BYTES] {
 /// Appends a record, whose content `fill` appends.
 pub(super) fn push(
     out: &mut Vec<u8>,
+    group: GroupId,
     kind: Kind,
     fill: impl FnOnce(&mut Vec<u8>) -> Result<(), EncodeError>,
 ) -> Result<(), EncodeError> {
@@ -102,19 +108,25 @@ pub(super) fn push(
     fill(out)?;
     let length = u32::try_from(out.len() - content);
     let length = length.map_err(|_| EncodeError::TooLong { limit: CONTENT_BYTES_MAX })?;
-    out[content - PREFIX_BYTES..content].copy_from_slice(&prefix(kind, length));
+    out[content - PREFIX_BYTES..content].copy_from_slice(&prefix(group, kind, length));
     Ok(())
 }
 
-/// The contents of the records of this kind in `bytes`. Ends early at a record that is cut off.
-pub(super) fn contents(mut bytes: &[u8], kind: Kind) -> impl Iterator<Item = &[u8]> {
+/// Appends an encoded value with its checksum for `place`, as [`wire::encode_with_checksum`] does.
+pub(super) fn copy(value: &[u8], place: &[u8], out: &mut Vec<u8>) {
+    out.extend_from_slice(value);
+    out.extend(wire::checksum(&[place, value]).to_le_bytes());
+}
+
+/// The contents of the records of this group and kind in `bytes`. Ends early at a record that is cut off.
+pub(super) fn contents(mut bytes: &[u8], group: GroupId, kind: Kind) -> impl Iterator<Item = &[u8]> {
     core::iter::from_fn(move || {
         loop {
             let (found, rest) = bytes.split_first_chunk::<PREFIX_BYTES>()?;
             let length = u32::from_le_bytes(*found.first_chunk()?);
             let content;
             (content, bytes) = rest.split_at_checked(length as usize)?;
-            if *found == prefix(kind, length) {
+            if *found == prefix(group, kind, length) {
                 return Some(content);
             }
         }
@@ -128,10 +140,10 @@ pub(super) fn finish(
     batch: u64,
     place: &Place,
 ) -> Result<(), EncodeError> {
-    push(frame, Kind::Changes, |out| wire::encode(changes, CONTENT_BYTES_MAX, out))?;
+    push(frame, PLAIN, Kind::Changes, |out| wire::encode(changes, CONTENT_BYTES_MAX, out))?;
     let (header, body) = frame.split_at_mut(HEADER_BYTES);
     let words = [batch, body.len() as u64, wire::checksum(&[place, body]).into()];
-    header[..PREFIX_BYTES].copy_from_slice(&prefix(Kind::Header, HEADER_CONTENT_BYTES));
+    header[..PREFIX_BYTES].copy_from_slice(&prefix(PLAIN, Kind::Header, HEADER_CONTENT_BYTES));
     header[PREFIX_BYTES..].copy_from_slice(&seal(&words, place));
     Ok(())
 }
@@ -145,7 +157,7 @@ pub(super) struct Frame<'a> {
 
 /// The frame at `offset` in the bytes of a segment.
 pub(super) fn parse(segment: &[u8], offset: usize, salt: Salt, file: FileId) -> Option<Frame<'_>> {
-    let header = segment.get(offset..)?.strip_prefix(&prefix(Kind::Header, HEADER_CONTENT_BYTES))?;
+    let header = segment.get(offset..)?.strip_prefix(&prefix(PLAIN, Kind::Header, HEADER_CONTENT_BYTES))?;
     let place = salt.of_frame(file, offset as u64);
     let [batch, length, checksum] = unseal(header, &place)?;
     let body = usize::try_from(length).ok().and_then(|length| segment[offset + HEADER_BYTES..].get(..length));

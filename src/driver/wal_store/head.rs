@@ -7,7 +7,7 @@ use std::io;
 
 use super::frame::{Salt, seal, unseal};
 use super::volume::{Access, Volume, VolumeFile};
-use super::{FORMAT, failed};
+use super::{Format, failed};
 use crate::driver::rng::Rng;
 use crate::driver::store::StoreError;
 use crate::durable::Identity;
@@ -23,6 +23,7 @@ pub(super) const BYTES: u64 = 3 * BLOCK_BYTES as u64;
 
 pub(super) struct Head {
     file: Box<dyn VolumeFile>,
+    pub(super) format: Format,
     pub(super) identity: Identity,
     pub(super) salt: Salt,
     /// The highest number in a slot. This batch may have been acknowledged.
@@ -46,14 +47,18 @@ pub(super) fn lock(
 
 impl Head {
     /// Writes every block, so that no later write needs free space.
-    pub(super) fn create(mut file: Box<dyn VolumeFile>, identity: Identity) -> io::Result<Self> {
+    pub(super) fn create(
+        mut file: Box<dyn VolumeFile>,
+        identity: Identity,
+        format: Format,
+    ) -> io::Result<Self> {
         let mut rng = Rng::new();
         let salt = Salt(u64::from(rng.next_u32()) << 32 | u64::from(rng.next_u32()));
         let mut bytes =
-            [MAGIC, &seal(&[FORMAT, identity.cluster.0, identity.node.0, salt.0], MAGIC)].concat();
+            [MAGIC, &seal(&[format as u64, identity.cluster.0, identity.node.0, salt.0], MAGIC)].concat();
         bytes.resize(3 * BLOCK_BYTES, 0);
         file.write(0, &bytes)?;
-        Ok(Self { file, identity, salt, last_batch: 0, is_synced: false })
+        Ok(Self { file, format, identity, salt, last_batch: 0, is_synced: false })
     }
 
     pub(super) fn open(volume: &dyn Volume, name: &str, access: Access) -> Result<Self, StoreError> {
@@ -67,13 +72,12 @@ impl Head {
         }
         let words = bytes.strip_prefix(MAGIC).and_then(|rest| unseal(rest, MAGIC));
         let Some([format, cluster, node, salt]) = words else { return Err(StoreError::NotAStore { path }) };
-        if format != FORMAT {
-            return Err(StoreError::UnknownFormat { found: format });
-        }
+        let known = [Format::Plain, Format::Host].into_iter().find(|known| *known as u64 == format);
+        let format = known.ok_or(StoreError::UnknownFormat { found: format })?;
         let (identity, salt) = (Identity { cluster: ClusterId(cluster), node: NodeId(node) }, Salt(salt));
         let numbers = SLOTS.iter().filter_map(|&slot| unseal(&bytes[slot..], &salt.of_slot(slot as u64)));
         let [last_batch] = numbers.max().unwrap_or([0]);
-        Ok(Self { file, identity, salt, last_batch, is_synced: true })
+        Ok(Self { file, format, identity, salt, last_batch, is_synced: true })
     }
 
     /// Records that `batch` is durable. The record survives a kill, but not a power cut.

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
+use super::catalog::Catalog;
 use crate::driver::store::StoreError;
 use crate::durable::ApplyError;
-use crate::id::{CellId, LogId};
+use crate::id::{CellId, GroupId, LogId};
 
 /// A file of values. A new file has a higher number than all existing ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -72,6 +73,15 @@ impl Log {
         Self { first, extents: VecDeque::new() }
     }
 
+    /// The bytes of `extent`, without an estimated share for its discarded entries.
+    pub(super) fn live_bytes(&self, extent: &Extent) -> u64 {
+        let bytes = extent.span.end - extent.span.start;
+        match self.first.saturating_sub(extent.first) {
+            0 => bytes,
+            dead => bytes - bytes / (extent.last - extent.first).saturating_add(1) * dead,
+        }
+    }
+
     fn append(&mut self, extent: Extent, max_bytes: u64) -> Result<(), ApplyError> {
         let expected = self.extents.back().map_or(Some(self.first), |back| back.last.checked_add(1));
         let expected = expected.ok_or(ApplyError::Exhausted)?;
@@ -123,13 +133,24 @@ pub(super) enum Change {
     Append(LogId, Extent),
     Truncate(LogId, u64),
     Discard(LogId, u64),
+    /// The checkpoint of a host. This and the following changes occur only in format 4.
+    Catalog(Catalog),
+    /// The following changes belong to this group.
+    Select(GroupId),
+    /// Creates and selects a group.
+    Create(GroupId),
+    Delete(GroupId),
 }
 
 impl Index {
-    /// Applies a change, both for a write and during recovery.
+    /// Applies a change of a cell or a log, both for a write and during recovery.
     pub(super) fn apply(&mut self, change: &Change, extent_bytes: u64) -> Result<(), StoreError> {
         match *change {
-            Change::Checkpoint(ref index) => self.clone_from(index),
+            Change::Checkpoint(_)
+            | Change::Catalog(_)
+            | Change::Select(_)
+            | Change::Create(_)
+            | Change::Delete(_) => {}
             Change::Put(cell, span) => _ = self.cells.insert(cell, span),
             Change::Remove(cell) => _ = self.cells.remove(&cell),
             Change::Append(log, extent) => {
@@ -143,6 +164,26 @@ impl Index {
             }
         }
         Ok(())
+    }
+
+    /// A small index that accepts the same changes: each log has at most one extent, with a meaningless span.
+    #[cfg(feature = "raft")]
+    pub(super) fn outline(&self) -> Self {
+        let outline = |log: &Log| {
+            let whole = log.extents.back().map(|back| Extent { first: log.first, ..*back });
+            Log { first: log.first, extents: whole.into_iter().collect() }
+        };
+        Self {
+            cells: BTreeMap::new(),
+            logs: self.logs.iter().map(|(name, log)| (*name, outline(log))).collect(),
+        }
+    }
+
+    #[cfg(feature = "raft")]
+    pub(super) fn live_bytes(&self) -> u64 {
+        let entries =
+            self.logs.values().flat_map(|log| log.extents.iter().map(|extent| log.live_bytes(extent)));
+        self.cells.values().map(|span| span.end - span.start).chain(entries).sum()
     }
 
     /// The spans of all live values.

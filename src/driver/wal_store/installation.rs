@@ -16,11 +16,12 @@ use std::io;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::catalog::Catalog;
 use super::head::{self, Head};
 use super::index::{FileId, Index, Log};
 use super::volume::{Access, Volume};
 use super::writing::{Checkpoint, NEXT_SEGMENT};
-use super::{Sizes, Wal, failed};
+use super::{Format, Sizes, Wal, failed};
 use crate::driver::redb_store::{FILE as DATABASE, LOST_AND_FOUND, Tables};
 use crate::driver::store::{Store, StoreError};
 use crate::durable::{Identity, Record};
@@ -30,6 +31,8 @@ pub(super) use crate::driver::redb_store::LAST_BATCH as OLD_LAST_BATCH;
 
 const NOTICE: &[u8] =
     b"This store has format 3: see quorate.wal. This file stops older releases. Do not remove it.\n";
+const HOST_NOTICE: &[u8] =
+    b"This store has format 4: see quorate.wal. This file stops older releases. Do not remove it.\n";
 const NEXT_NOTICE: &str = "notice.new";
 const DATABASE_MAGIC: &[u8] = b"redb";
 /// The bytes of entries that a migration copies in one batch.
@@ -42,7 +45,10 @@ pub(super) fn is_installed(volume: &dyn Volume) -> Result<bool, StoreError> {
     // Data files without any head are the rest of a live store.
     let is_orphaned =
         !names.contains_key(head::UNFINISHED) && names.keys().any(|name| FileId::parse(name).is_some());
-    Ok(names.contains_key(head::NAME) || is_orphaned || database_begins_with(volume, &names, NOTICE)?)
+    Ok(names.contains_key(head::NAME)
+        || is_orphaned
+        || database_begins_with(volume, &names, NOTICE)?
+        || database_begins_with(volume, &names, HOST_NOTICE)?)
 }
 
 /// The name of the head of a store that is past step 2.
@@ -77,14 +83,25 @@ pub(super) fn create<V: Serialize + DeserializeOwned, E: Serialize + Deserialize
     identity: Identity,
     records: &[Record<V, E>],
 ) -> Result<(), StoreError> {
+    create_with(volume, sizes, identity, Format::Plain, |wal| wal.write(records, true))
+}
+
+pub(super) fn create_with(
+    volume: Box<dyn Volume>,
+    sizes: Sizes,
+    identity: Identity,
+    format: Format,
+    write_first: impl FnOnce(&mut Wal) -> Result<(), StoreError>,
+) -> Result<(), StoreError> {
     refuse_existing(&*volume)?;
     let file = head::lock(&*volume, head::UNFINISHED, Access::Create)?;
     // Another creation may have finished since the first check.
     refuse_existing(&*volume)?;
-    let head = Head::create(file, identity).map_err(failed(DOING))?;
-    let mut wal = begin(volume, head, sizes, Index::default())?;
-    wal.write(records, true)?;
-    wal.head.sync().and_then(|()| publish(&*wal.volume)).map_err(failed(DOING))
+    let head = Head::create(file, identity, format).map_err(failed(DOING))?;
+    let index = if format == Format::Plain { Catalog::plain(Index::default()) } else { Catalog::default() };
+    let mut wal = begin(volume, head, sizes, index)?;
+    write_first(&mut wal)?;
+    wal.head.sync().and_then(|()| publish(&*wal.volume, wal.head.format)).map_err(failed(DOING))
 }
 
 /// Refuses a directory that is not empty, except for the files of an interrupted creation.
@@ -110,15 +127,17 @@ fn discard(volume: &dyn Volume) -> io::Result<()> {
 }
 
 /// Writes the first segment. `index` has no values.
-fn begin(volume: Box<dyn Volume>, head: Head, sizes: Sizes, index: Index) -> Result<Wal, StoreError> {
+fn begin(volume: Box<dyn Volume>, head: Head, sizes: Sizes, index: Catalog) -> Result<Wal, StoreError> {
     let id = FileId { number: 1, is_segment: true };
-    let checkpoint = Checkpoint::new(head.salt, id, 1, index.clone(), core::iter::empty())?;
+    let checkpoint = Checkpoint::new(&head, id, 1, index.clone(), core::iter::empty())?;
     // This also makes the name of the head durable, before that of any data file.
     discard(&*volume).map_err(failed(DOING))?;
-    let written = checkpoint.write(&*volume, sizes).inspect_err(|_| drop(discard(&*volume)));
+    let written = checkpoint.write(&*volume, sizes.reserve_bytes).inspect_err(|_| drop(discard(&*volume)));
     let (segment, length) = written.map_err(failed(DOING))?;
     volume.rename(NEXT_SEGMENT, &id.name()).and_then(|()| volume.sync()).map_err(failed(DOING))?;
-    Ok(Wal::new(volume, head, sizes, index, segment, [(id, length)].into()))
+    let mut wal = Wal::new(volume, head, sizes, index, segment, [(id, length)].into());
+    wal.mirror(&checkpoint.frame);
+    Ok(wal)
 }
 
 /// The lock of `old` excludes other migrations.
@@ -128,14 +147,19 @@ pub(super) fn migrate<V: Serialize + DeserializeOwned, E: Serialize + Deserializ
     identity: Identity,
     old: &mut Tables<V, E>,
 ) -> Result<(), StoreError> {
-    let head = Head::create(head::lock(&*volume, head::UNFINISHED, Access::Create)?, identity);
+    let head = Head::create(head::lock(&*volume, head::UNFINISHED, Access::Create)?, identity, Format::Plain);
     // An empty log retains its next index.
     let logs = old.first_indices().map(|(log, first)| (log, Log::empty(first))).collect();
-    let mut wal = begin(volume, head.map_err(failed(DOING))?, sizes, Index { logs, ..Index::default() })?;
+    let mut wal = begin(
+        volume,
+        head.map_err(failed(DOING))?,
+        sizes,
+        Catalog::plain(Index { logs, ..Index::default() }),
+    )?;
     // On a full disk, the database needs the space back.
     copy(old, &mut wal).inspect_err(|_| drop(discard(&*wal.volume)))?;
     old.supersede()?;
-    publish(&*wal.volume).map_err(failed(DOING))
+    publish(&*wal.volume, wal.head.format).map_err(failed(DOING))
 }
 
 fn copy<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned>(
@@ -157,18 +181,18 @@ fn copy<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned>(
         }
     }
     // Once the database is superseded, nothing else may need free space.
-    wal.head.sync().and_then(|()| write_notice(&*wal.volume)).map_err(failed(DOING))
+    wal.head.sync().and_then(|()| write_notice(&*wal.volume, Format::Plain)).map_err(failed(DOING))
 }
 
-fn write_notice(volume: &dyn Volume) -> io::Result<()> {
+fn write_notice(volume: &dyn Volume, format: Format) -> io::Result<()> {
     let mut file = volume.open(NEXT_NOTICE, Access::Create)?;
-    file.write(0, NOTICE)?;
+    file.write(0, if format == Format::Plain { NOTICE } else { HOST_NOTICE })?;
     file.sync()
 }
 
 /// The steps 3 and 4. They can be repeated.
-pub(super) fn publish(volume: &dyn Volume) -> io::Result<()> {
-    write_notice(volume)?;
+pub(super) fn publish(volume: &dyn Volume, format: Format) -> io::Result<()> {
+    write_notice(volume, format)?;
     volume.rename(NEXT_NOTICE, DATABASE)?;
     volume.sync()?;
     volume.rename(head::UNFINISHED, head::NAME)?;

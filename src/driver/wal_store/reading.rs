@@ -8,12 +8,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::frame::{self, Kind, Place};
-use super::index::{Extent, FileId, Span};
+use super::index::{Extent, FileId, Log, Span};
 use super::volume::{Access, Volume};
-use super::{Wal, failed};
+use super::{Format, Wal, failed, head};
 use crate::driver::lock;
 use crate::driver::store::StoreError;
-use crate::id::{CellId, LogId};
+use crate::id::{CellId, GroupId, LogId};
 use crate::wire::{self, DecodeError};
 
 /// The length of the longest extent that is cached.
@@ -22,7 +22,8 @@ const CACHED_BYTES_MAX: usize = 2 << 20;
 /// Bytes that were read already, so that a restart reads none of them more than twice.
 #[derive(Default)]
 pub(super) struct Cache {
-    /// The frames of the newest segment, as recovery has read them. Empty from the next segment on.
+    /// The frames of the newest segment, as recovery has read them. Empty from the next segment on. A host
+    /// retains all frames of its newest segment, because it reads them in many small pieces.
     pub(super) recovered: Vec<u8>,
     extents: Mutex<BTreeMap<(LogId, Slot), Cached>>,
 }
@@ -49,15 +50,16 @@ pub(super) struct Stored<'a> {
 impl Stored<'_> {
     pub(super) fn decode<E: Serialize + DeserializeOwned>(&self) -> Result<E, StoreError> {
         wire::decode_from_storage(self.bytes, &self.place).map_err(|error| match self.check() {
-            Ok(()) => StoreError::Decode(error),
+            Ok(_) => StoreError::Decode(error),
             Err(damage) => damage,
         })
     }
 
-    fn check(&self) -> Result<(), StoreError> {
+    /// The value without its checksum.
+    pub(super) fn check(&self) -> Result<&[u8], StoreError> {
         let damaged =
             |error: DecodeError| self.wal.damaged(self.file, format!("entry {}: {error}", self.index));
-        wire::without_checksum(self.bytes, &self.place).map(drop).map_err(damaged)
+        wire::without_checksum(self.bytes, &self.place).map_err(damaged)
     }
 }
 
@@ -74,15 +76,31 @@ pub(super) fn read(volume: &dyn Volume, Span { file, start, end }: Span) -> Resu
 }
 
 impl Wal {
-    /// The encoded value of a cell.
-    pub(super) fn cell(&self, cell: CellId) -> Result<Option<Vec<u8>>, StoreError> {
-        self.refuse_after_failure()?;
-        self.index.cells.get(&cell).map(|span| self.read_cell(cell, *span)).transpose()
+    pub(super) fn used_bytes(&self) -> u64 {
+        head::BYTES + self.files.values().sum::<u64>()
     }
 
-    pub(super) fn read_cell(&self, cell: CellId, span: Span) -> Result<Vec<u8>, StoreError> {
-        let (bytes, place) = (self.read(span)?, self.head.salt.of_cell(cell));
-        let value = frame::contents(&bytes, Kind::Cell).next();
+    /// Retains the frame that was appended to the newest segment, if this is a host.
+    pub(super) fn mirror(&mut self, frame: &[u8]) {
+        if self.head.format == Format::Host {
+            self.cache.recovered.extend_from_slice(frame);
+        }
+    }
+
+    pub(super) fn log(&self, group: GroupId, log: LogId) -> Option<&Log> {
+        self.index.groups.get(&group)?.logs.get(&log)
+    }
+
+    /// The encoded value of a cell.
+    pub(super) fn cell(&self, group: GroupId, cell: CellId) -> Result<Option<Vec<u8>>, StoreError> {
+        self.refuse_after_failure()?;
+        let span = self.index.groups.get(&group).and_then(|index| index.cells.get(&cell));
+        span.map(|span| self.read_cell(group, cell, *span)).transpose()
+    }
+
+    pub(super) fn read_cell(&self, group: GroupId, cell: CellId, span: Span) -> Result<Vec<u8>, StoreError> {
+        let (bytes, place) = (self.read(span)?, self.head.salt.of_group(group).of_cell(cell));
+        let value = frame::contents(&bytes, group, Kind::Cell).next();
         let value = value.filter(|value| wire::without_checksum(value, &place).is_ok());
         value.map(<[u8]>::to_vec).ok_or_else(|| self.damaged(span.file, format!("{cell} is unreadable")))
     }
@@ -90,12 +108,13 @@ impl Wal {
     /// Visits the entries of a log in order, from index `from` until `visit` returns false.
     pub(super) fn visit(
         &self,
+        group: GroupId,
         name: LogId,
         from: u64,
         mut visit: impl FnMut(Stored<'_>) -> Result<bool, StoreError>,
     ) -> Result<(), StoreError> {
         self.refuse_after_failure()?;
-        let Some(log) = self.index.logs.get(&name) else { return Ok(()) };
+        let Some(log) = self.log(group, name) else { return Ok(()) };
         let (from, extents) = (from.max(log.first), &log.extents);
         for at in extents.partition_point(|extent| extent.last < from)..extents.len() {
             let slot = match at {
@@ -104,7 +123,7 @@ impl Wal {
                 _ => Slot::Middle,
             };
             let bytes = self.read_cached((name, slot), extents[at].span)?;
-            for entry in self.entries(name, &extents[at], &bytes) {
+            for entry in self.entries(group, name, &extents[at], &bytes) {
                 let entry = entry?;
                 if entry.index >= from && !visit(entry)? {
                     return Ok(());
@@ -115,27 +134,34 @@ impl Wal {
     }
 
     /// Checks the entries of a log that are outside of the newest segment.
-    pub(super) fn verify(&self, name: LogId) -> Result<(), StoreError> {
-        let extents = self.index.logs.get(&name).into_iter().flat_map(|log| &log.extents);
+    pub(super) fn verify(&self, group: GroupId, name: LogId) -> Result<(), StoreError> {
+        let extents = self.log(group, name).into_iter().flat_map(|log| &log.extents);
         for extent in extents.filter(|extent| extent.span.file != self.segment.id) {
             let bytes = self.read(extent.span)?;
-            self.entries(name, extent, &bytes).try_for_each(|entry| entry?.check())?;
+            self.entries(group, name, extent, &bytes).try_for_each(|entry| entry?.check().map(drop))?;
         }
         Ok(())
     }
 
     /// The entries of `extent`, whose span contains `bytes`.
-    fn entries<'a>(
+    pub(super) fn entries<'a>(
         &'a self,
+        group: GroupId,
         log: LogId,
         extent: &Extent,
         bytes: &'a [u8],
     ) -> impl Iterator<Item = Result<Stored<'a>, StoreError>> {
-        let (file, mut values) = (extent.span.file, frame::contents(bytes, Kind::Entry(log)));
+        let (file, mut values) = (extent.span.file, frame::contents(bytes, group, Kind::Entry(log)));
         (extent.first..=extent.last).map(move |index| {
             let bytes =
                 values.next().ok_or_else(|| self.damaged(file, format!("entry {index} is missing")))?;
-            Ok(Stored { index, bytes, place: self.head.salt.of_entry(file, log, index), file, wal: self })
+            Ok(Stored {
+                index,
+                bytes,
+                place: self.head.salt.of_group(group).of_entry(file, log, index),
+                file,
+                wal: self,
+            })
         })
     }
 
@@ -151,7 +177,7 @@ impl Wal {
         Ok(bytes)
     }
 
-    fn read(&self, span: Span) -> Result<Vec<u8>, StoreError> {
+    pub(super) fn read(&self, span: Span) -> Result<Vec<u8>, StoreError> {
         let range = usize::try_from(span.start).ok().zip(usize::try_from(span.end).ok());
         let recovered = range.and_then(|(start, end)| self.cache.recovered.get(start..end));
         match recovered.filter(|_| span.file == self.segment.id) {

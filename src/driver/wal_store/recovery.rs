@@ -4,13 +4,14 @@ use core::ops::Range;
 use std::collections::BTreeMap;
 use std::io;
 
-use super::frame::{self, HEADER_BYTES, Kind, Salt};
+use super::catalog::Catalog;
+use super::frame::{self, HEADER_BYTES, Kind};
 use super::head::{self, Head};
-use super::index::{Change, FileId, Index, Span};
+use super::index::{Change, FileId, Span};
 use super::reading::{self, Cache};
 use super::volume::{Access, Volume, is_full};
 use super::writing::{NEXT_SEGMENT, write_zeros};
-use super::{ARCHIVE, Segment, Sizes, Wal, failed, installation};
+use super::{ARCHIVE, Format, PLAIN, Segment, Sizes, Wal, failed, installation};
 use crate::driver::store::StoreError;
 use crate::durable::Identity;
 use crate::id::LogId;
@@ -26,12 +27,44 @@ pub(super) enum Mode {
     /// As `Write`, but leaves the check of log 0 and of the archive to the caller's reads.
     #[cfg_attr(not(feature = "raft"), allow(dead_code, reason = "for services"))]
     Replay(Identity),
+    /// As `Write`, for the store of a host. Leaves the check of the archives to the caller's reads.
+    #[cfg_attr(not(feature = "raft"), allow(dead_code, reason = "for hosts"))]
+    Host(Identity),
+}
+
+impl Mode {
+    /// Opens the head, and refuses that of another node or of the other kind of store.
+    fn open_head(self, volume: &dyn Volume, name: &str) -> Result<(Head, Access), StoreError> {
+        let (identity, access) = match self {
+            Self::Read => (None, Access::Read),
+            Self::Write(identity) | Self::Replay(identity) | Self::Host(identity) => {
+                (Some(identity), Access::Write)
+            }
+        };
+        let (head, path) = (Head::open(volume, name, access)?, volume.path().to_owned());
+        match (head.format, matches!(self, Self::Host(_))) {
+            (Format::Plain, true) => Err(StoreError::NotAHost { path }),
+            (Format::Host, false) => Err(StoreError::OfHost { path }),
+            _ if identity.is_some_and(|identity| identity != head.identity) => {
+                Err(StoreError::Foreign { found: head.identity })
+            }
+            _ => Ok((head, access)),
+        }
+    }
+
+    const fn unchecked_logs(self) -> &'static [LogId] {
+        match self {
+            Self::Read | Self::Write(_) => &[],
+            Self::Replay(_) => &[LogId(0), ARCHIVE],
+            Self::Host(_) => &[ARCHIVE],
+        }
+    }
 }
 
 /// The valid frames of a segment.
 #[derive(Default)]
 struct Replayed {
-    index: Index,
+    index: Catalog,
     batch: u64,
     checkpoint_bytes: usize,
     last_frame: Range<usize>,
@@ -41,15 +74,8 @@ struct Replayed {
 
 impl Wal {
     pub(super) fn recover(volume: Box<dyn Volume>, sizes: Sizes, mode: Mode) -> Result<Self, StoreError> {
-        let (identity, access) = match mode {
-            Mode::Read => (None, Access::Read),
-            Mode::Write(identity) | Mode::Replay(identity) => (Some(identity), Access::Write),
-        };
         let head_name = installation::find_head(&*volume)?;
-        let head = Head::open(&*volume, head_name, access)?;
-        if identity.is_some_and(|identity| identity != head.identity) {
-            return Err(StoreError::Foreign { found: head.identity });
-        }
+        let (head, access) = mode.open_head(&*volume, head_name)?;
         // Listed under the lock.
         let names = volume.list().map_err(failed(DOING))?;
         let files: BTreeMap<_, _> =
@@ -60,7 +86,7 @@ impl Wal {
         let path = volume.path().join(id.name());
         let mut bytes = reading::read(&*volume, Span { file: id, start: 0, end: length })?;
         let Replayed { index, batch, checkpoint_bytes, last_frame, torn_end } =
-            replay(&bytes, head.salt, id, sizes)
+            replay(&bytes, &head, id, sizes)
                 .map_err(|found| StoreError::Damaged { path: path.clone(), found })?;
         if batch < head.last_batch {
             return Err(StoreError::LostBatch { path, found: batch, acknowledged: head.last_batch });
@@ -75,14 +101,14 @@ impl Wal {
             Segment { id, file, checkpoint_bytes: checkpoint_bytes as u64, end: last_frame.end as u64 };
         let mut wal = Self { batch, ..Self::new(volume, head, sizes, index, segment, files) };
         wal.cache.recovered = bytes;
-        let unchecked: &[LogId] = if matches!(mode, Mode::Replay(_)) { &[LogId(0), ARCHIVE] } else { &[] };
-        for log in wal.index.logs.keys().filter(|log| !unchecked.contains(log)) {
-            wal.verify(*log)?;
+        for (group, index) in &wal.index.groups {
+            let mut logs = index.logs.keys().filter(|log| !mode.unchecked_logs().contains(log));
+            logs.try_for_each(|log| wal.verify(*group, *log))?;
         }
         if access == Access::Write {
             wal.repair(last_frame.start, torn_end).map_err(failed(DOING))?;
             if head_name == head::UNFINISHED {
-                installation::publish(&*wal.volume).map_err(failed(DOING))?;
+                installation::publish(&*wal.volume, wal.head.format).map_err(failed(DOING))?;
             }
             let dead = wal.take_dead_files().into_iter().map(FileId::name);
             let left_over = [NEXT_SEGMENT, installation::OLD_LAST_BATCH].map(str::to_owned);
@@ -90,7 +116,7 @@ impl Wal {
                 wal.volume.remove(&name).map_err(failed("deleting a dead file of the store"))?;
             }
         }
-        if wal.segment.end > 2 * sizes.file_bytes {
+        if wal.head.format == Format::Plain && wal.segment.end > 2 * sizes.file_bytes {
             wal.cache = Cache::default();
         }
         Ok(wal)
@@ -101,7 +127,7 @@ impl Wal {
         volume: Box<dyn Volume>,
         head: Head,
         sizes: Sizes,
-        index: Index,
+        index: Catalog,
         segment: Segment,
         files: BTreeMap<FileId, u64>,
     ) -> Self {
@@ -149,20 +175,18 @@ impl Wal {
 }
 
 /// Applies the frames of a segment up to the first invalid one. The error describes the damage.
-fn replay(segment: &[u8], salt: Salt, file: FileId, sizes: Sizes) -> Result<Replayed, String> {
-    let (mut state, mut offset) = (Replayed::default(), 0);
+fn replay(segment: &[u8], head: &Head, file: FileId, sizes: Sizes) -> Result<Replayed, String> {
+    let (mut state, mut offset, salt) = (Replayed::default(), 0, head.salt);
     while let Some(frame::Frame { batch, body: Some(body) }) = frame::parse(segment, offset, salt, file) {
         let invalid = || format!("batch {batch} contradicts the batches before it");
-        let changes = frame::contents(body, Kind::Changes).next().ok_or_else(invalid)?;
+        let changes = frame::contents(body, PLAIN, Kind::Changes).next().ok_or_else(invalid)?;
         let changes: Vec<Change> =
             wire::decode(changes).map_err(|error| format!("batch {batch}: {error}"))?;
-        let is_checkpoint = matches!(changes[..], [Change::Checkpoint(_)]);
+        let is_checkpoint = matches!(changes[..], [Change::Checkpoint(_) | Change::Catalog(_)]);
         if is_checkpoint != (offset == 0) || (offset > 0 && state.batch.checked_add(1) != Some(batch)) {
             return Err(invalid());
         }
-        for change in &changes {
-            state.index.apply(change, sizes.extent_bytes).map_err(|_| invalid())?;
-        }
+        state.index.replay(changes, head.format, sizes.extent_bytes).ok_or_else(invalid)?;
         (state.batch, state.last_frame) = (batch, offset..offset + HEADER_BYTES + body.len());
         offset = state.last_frame.end;
         if is_checkpoint {

@@ -6,6 +6,7 @@ mod simulated;
 use super::*;
 use crate::driver::rng::Rng;
 use crate::durable::Image;
+use crate::wire;
 use simulated::Simulated;
 
 const IDENTITY: Identity = Identity { cluster: ClusterId(1), node: NodeId(2) };

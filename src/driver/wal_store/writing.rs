@@ -6,68 +6,73 @@ use std::io;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::frame::{self, CONTENT_BYTES_MAX, HEADER_BYTES, Kind, Salt};
-use super::index::{Change, Extent, FileId, Index, Span};
+use super::catalog::Catalog;
+use super::frame::{self, CONTENT_BYTES_MAX, HEADER_BYTES, Kind};
+use super::head::Head;
+use super::index::{Change, Extent, FileId, Span};
 use super::volume::{Access, Volume, VolumeFile, is_full};
-use super::{ARCHIVE, ARCHIVE_FILE_FACTOR, SNAPSHOT_LOGS, Segment, Sizes, Wal, failed};
+use super::{ARCHIVE, ARCHIVE_FILE_FACTOR, Format, PLAIN, SNAPSHOT_LOGS, Segment, Sizes, Wal, failed};
 use crate::driver::store::StoreError;
 use crate::durable::Record;
-use crate::id::{CellId, LogId};
+use crate::id::{CellId, GroupId, LogId};
 use crate::wire::{self, EncodeError};
 
 /// The name of a segment until its checkpoint is durable. So an invalid checkpoint is always damage.
 pub(super) const NEXT_SEGMENT: &str = "next.log.new";
 /// The longest frame that may use up the reserve on a full disk.
 const SMALL_FRAME_BYTES: usize = 4096;
+/// The same limit for each group of a frame. Also the share of each group in the reserve of a host.
+const ELECTION_BYTES: usize = 256;
 /// The memory that the buffer for frames retains between batches.
 const BUFFER_BYTES: usize = 2 << 20;
 /// Zeros are written in small pieces. After a large write, the page cache makes each small one more expensive.
 const ZEROS: &[u8] = &[0; 16 << 10];
 
 /// An encoded batch.
-struct Batch {
-    frame: Vec<u8>,
+pub(super) struct Batch {
+    pub(super) frame: Vec<u8>,
     /// The records to append to files of snapshots.
     appended: BTreeMap<FileId, Vec<u8>>,
-    changes: Vec<Change>,
+    pub(super) changes: Vec<Change>,
 }
 
 /// The first frame of a segment.
 pub(super) struct Checkpoint {
     id: FileId,
-    frame: Vec<u8>,
-    index: Index,
+    pub(super) frame: Vec<u8>,
+    index: Catalog,
 }
 
 impl Checkpoint {
     /// Copies the encoded `cells`, which are those of `index`.
     pub(super) fn new(
-        salt: Salt,
+        head: &Head,
         id: FileId,
         batch: u64,
-        mut index: Index,
-        cells: impl Iterator<Item = Result<(CellId, Vec<u8>), StoreError>>,
+        mut index: Catalog,
+        cells: impl Iterator<Item = Result<(GroupId, CellId, Vec<u8>), StoreError>>,
     ) -> Result<Self, StoreError> {
         let mut frame = vec![0; HEADER_BYTES];
         for cell in cells {
-            let ((cell, value), start) = (cell?, frame.len() as u64);
-            frame::push(&mut frame, Kind::Cell, |out| {
+            let ((group, cell, value), start) = (cell?, frame.len() as u64);
+            frame::push(&mut frame, group, Kind::Cell, |out| {
                 out.extend(value);
                 Ok(())
             })?;
-            index.cells.insert(cell, Span { file: id, start, end: frame.len() as u64 });
+            let span = Span { file: id, start, end: frame.len() as u64 };
+            index.groups.entry(group).or_default().cells.insert(cell, span);
         }
-        frame::finish(&mut frame, &[Change::Checkpoint(index.clone())], batch, &salt.of_frame(id, 0))?;
+        frame::finish(&mut frame, &[index.checkpoint(head.format)], batch, &head.salt.of_frame(id, 0))?;
         Ok(Self { id, frame, index })
     }
 
     /// Writes the segment as [`NEXT_SEGMENT`]. Returns it and its length.
-    pub(super) fn write(&self, volume: &dyn Volume, sizes: Sizes) -> io::Result<(Segment, u64)> {
+    pub(super) fn write(&self, volume: &dyn Volume, reserve_bytes: u64) -> io::Result<(Segment, u64)> {
         let (mut file, end) = (volume.open(NEXT_SEGMENT, Access::Create)?, self.frame.len() as u64);
         let mut length = end;
         file.set_len(0)?;
         file.write(0, &self.frame)?;
-        write_zeros(&mut *file, &mut length, end + 2 * sizes.reserve_bytes)?;
+        write_zeros(&mut *file, &mut length, end + 2 * reserve_bytes)?;
         file.sync()?;
         Ok((Segment { id: self.id, file, checkpoint_bytes: end, end }, length))
     }
@@ -105,59 +110,103 @@ impl Wal {
         self.refuse_after_failure()?;
         // Set before the write: if this call ends early, even by a panic, the store refuses all later calls.
         self.failed = true;
-        // A segment is at least three times as long as its checkpoint, so large cells are copied in linear time.
-        let Segment { end, checkpoint_bytes, .. } = self.segment;
-        if end - checkpoint_bytes >= self.sizes.file_bytes.max(2 * checkpoint_bytes) {
-            self.begin_segment()?;
+        if self.is_segment_full() {
+            self.begin_segment(0)?;
         }
-        let frame = core::mem::take(&mut self.buffer);
-        let mut batch = Batch { frame, appended: BTreeMap::new(), changes: Vec::new() };
-        batch.frame.resize(HEADER_BYTES, 0);
+        let mut batch = self.begin_batch();
         for record in records {
-            match *record {
-                Record::Put { cell, ref value } => {
-                    let (place, start) = (self.head.salt.of_cell(cell), end_of(&self.segment, &batch));
-                    frame::push(&mut batch.frame, Kind::Cell, |out| {
-                        encode(value, &place, checks_values, out)
-                    })?;
-                    let span = Span { file: self.segment.id, start, end: end_of(&self.segment, &batch) };
-                    batch.changes.push(Change::Put(cell, span));
-                }
-                Record::Remove { cell } => batch.changes.push(Change::Remove(cell)),
-                Record::Append { log, .. } => {
-                    for (index, entry) in record.appended() {
-                        self.add_entry(&mut batch, log, index, |place, out| {
-                            encode(entry, place, checks_values, out)
-                        })?;
-                    }
-                }
-                Record::Truncate { log, from } => {
-                    self.growing.remove(&log);
-                    batch.changes.push(Change::Truncate(log, from));
-                }
-                Record::Discard { log, upto } => batch.changes.push(Change::Discard(log, upto)),
-            }
+            self.add_record(
+                &mut batch,
+                PLAIN,
+                record,
+                |value, place, out| encode(value, place, checks_values, out),
+                |entry, place, out| encode(entry, place, checks_values, out),
+            )?;
         }
-        self.commit(batch)?;
+        let index = self.index.groups.entry(PLAIN).or_default();
+        batch.changes.iter().try_for_each(|change| index.apply(change, self.sizes.extent_bytes))?;
+        let frees =
+            batch.changes.iter().any(|change| matches!(change, Change::Truncate(..) | Change::Discard(..)));
+        self.commit(batch, 1)?;
+        if frees {
+            self.reclaim();
+        }
         self.failed = false;
+        Ok(())
+    }
+
+    /// The bytes of frames after which a segment ends. They are a multiple of its checkpoint, so that large cells and many
+    /// groups are copied in linear time.
+    pub(super) fn segment_bytes(&self) -> u64 {
+        let factor = if self.head.format == Format::Plain { 2 } else { 4 };
+        self.sizes.file_bytes.max(factor * self.segment.checkpoint_bytes)
+    }
+
+    pub(super) fn is_segment_full(&self) -> bool {
+        self.segment.end - self.segment.checkpoint_bytes >= self.segment_bytes()
+    }
+
+    /// After a restart, all groups hold an election.
+    fn reserve_bytes(&self) -> u64 {
+        let groups_per_reserve = Sizes::DEFAULT.reserve_bytes / ELECTION_BYTES as u64;
+        self.sizes.reserve_bytes * (1 + self.index.groups.len() as u64 / groups_per_reserve)
+    }
+
+    pub(super) fn begin_batch(&mut self) -> Batch {
+        let mut frame = core::mem::take(&mut self.buffer);
+        frame.resize(HEADER_BYTES, 0);
+        Batch { frame, appended: BTreeMap::new(), changes: Vec::new() }
+    }
+
+    /// The two functions append a value with its checksum for a place.
+    pub(super) fn add_record<V, E>(
+        &mut self,
+        batch: &mut Batch,
+        group: GroupId,
+        record: &Record<V, E>,
+        encode_cell: impl Fn(&V, &[u8], &mut Vec<u8>) -> Result<(), EncodeError>,
+        encode_entry: impl Fn(&E, &[u8], &mut Vec<u8>) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        match *record {
+            Record::Put { cell, ref value } => {
+                let (place, start) =
+                    (self.head.salt.of_group(group).of_cell(cell), end_of(&self.segment, batch));
+                frame::push(&mut batch.frame, group, Kind::Cell, |out| encode_cell(value, &place, out))?;
+                let span = Span { file: self.segment.id, start, end: end_of(&self.segment, batch) };
+                batch.changes.push(Change::Put(cell, span));
+            }
+            Record::Remove { cell } => batch.changes.push(Change::Remove(cell)),
+            Record::Append { log, .. } => {
+                for (index, entry) in record.appended() {
+                    self.add_entry(batch, group, log, index, |place, out| encode_entry(entry, place, out))?;
+                }
+            }
+            Record::Truncate { log, from } => {
+                self.growing.remove(&log);
+                batch.changes.push(Change::Truncate(log, from));
+            }
+            Record::Discard { log, upto } => batch.changes.push(Change::Discard(log, upto)),
+        }
         Ok(())
     }
 
     fn add_entry(
         &mut self,
         batch: &mut Batch,
+        group: GroupId,
         log: LogId,
         index: u64,
         encode: impl FnOnce(&[u8], &mut Vec<u8>) -> Result<(), EncodeError>,
     ) -> Result<(), EncodeError> {
-        let (file, offset, out) = if !SNAPSHOT_LOGS.contains(&log) {
+        let (file, offset, out) = if self.head.format == Format::Host || !SNAPSHOT_LOGS.contains(&log) {
             (self.segment.id, self.segment.end, &mut batch.frame)
         } else {
             let file = self.file_for(log, batch);
             (file, self.length(file), batch.appended.entry(file).or_default())
         };
-        let (place, start) = (self.head.salt.of_entry(file, log, index), offset + out.len() as u64);
-        frame::push(out, Kind::Entry(log), |out| encode(&place, out))?;
+        let (place, start) =
+            (self.head.salt.of_group(group).of_entry(file, log, index), offset + out.len() as u64);
+        frame::push(out, group, Kind::Entry(log), |out| encode(&place, out))?;
         let span = Span { file, start, end: offset + out.len() as u64 };
         let extent = Extent { first: index, last: index, span, is_closed: false };
         if let Some(Change::Append(last_log, last)) = batch.changes.last_mut()
@@ -189,20 +238,23 @@ impl Wal {
         FileId { number: self.last_number, is_segment }
     }
 
-    fn length(&self, file: FileId) -> u64 {
+    pub(super) fn length(&self, file: FileId) -> u64 {
         self.files.get(&file).copied().unwrap_or(0)
     }
 
-    fn commit(&mut self, Batch { mut frame, appended, changes }: Batch) -> Result<(), StoreError> {
-        changes.iter().try_for_each(|change| self.index.apply(change, self.sizes.extent_bytes))?;
+    /// Writes a batch of this many groups. The index has its changes already.
+    pub(super) fn commit(
+        &mut self,
+        Batch { mut frame, appended, changes }: Batch,
+        groups: usize,
+    ) -> Result<(), StoreError> {
         self.batch = self.batch.saturating_add(1);
         let place = self.head.salt.of_frame(self.segment.id, self.segment.end);
         frame::finish(&mut frame, &changes, self.batch, &place)?;
         self.write_snapshots(&appended).map_err(failed("writing a snapshot"))?;
-        self.write_frame(&frame).map_err(failed("writing a batch"))?;
-        if changes.iter().any(|change| matches!(change, Change::Truncate(..) | Change::Discard(..))) {
-            self.reclaim();
-        }
+        let is_small = frame.len() <= SMALL_FRAME_BYTES.max(groups * ELECTION_BYTES);
+        self.write_frame(&frame, is_small).map_err(failed("writing a batch"))?;
+        self.mirror(&frame);
         frame.clear();
         frame.shrink_to(BUFFER_BYTES);
         self.buffer = frame;
@@ -223,13 +275,13 @@ impl Wal {
         if has_new_name { self.volume.sync() } else { Ok(()) }
     }
 
-    fn write_frame(&mut self, frame: &[u8]) -> io::Result<()> {
+    fn write_frame(&mut self, frame: &[u8], is_small: bool) -> io::Result<()> {
+        let reserve = self.reserve_bytes();
         let Segment { id, file, end, .. } = &mut self.segment;
         let (length, new_end) = (self.files.entry(*id).or_default(), *end + frame.len() as u64);
-        let reserve = self.sizes.reserve_bytes;
         if *length < new_end + reserve {
             match write_zeros(&mut **file, length, new_end + 2 * reserve) {
-                Err(error) if is_full(&error) && frame.len() <= SMALL_FRAME_BYTES && new_end <= *length => {}
+                Err(error) if is_full(&error) && is_small && new_end <= *length => {}
                 zeroed => zeroed?,
             }
         }
@@ -239,16 +291,32 @@ impl Wal {
         self.head.record(self.batch)
     }
 
-    /// Continues in a new segment. On a full disk, the current one grows instead.
-    fn begin_segment(&mut self) -> Result<(), StoreError> {
-        let (id, batch) = (self.next_file(true), self.batch.saturating_add(1));
-        let cells = self.index.cells.iter().map(|(cell, span)| Ok((*cell, self.read_cell(*cell, *span)?)));
-        let checkpoint = Checkpoint::new(self.head.salt, id, batch, self.index.clone(), cells)?;
+    /// Continues in a new segment. False on a full disk: the current one then grows instead. A host first
+    /// [packs](Self::pack) entries, with this `budget`.
+    pub(super) fn begin_segment(&mut self, budget: u64) -> Result<bool, StoreError> {
+        let (mut index, mut packs) = (self.index.clone(), BTreeMap::new());
+        if self.head.format == Format::Host {
+            let id = self.next_file(false);
+            packs.extend(
+                Some((id, self.pack(&mut index, id, budget)?)).filter(|(_, bytes)| !bytes.is_empty()),
+            );
+        }
+        let (id, batch, wal) = (self.next_file(true), self.batch.saturating_add(1), &*self);
+        let cells = wal.index.groups.iter().flat_map(|(&group, index)| {
+            index.cells.iter().map(move |(&cell, &span)| Ok((group, cell, wal.read_cell(group, cell, span)?)))
+        });
+        let checkpoint = Checkpoint::new(&self.head, id, batch, index, cells)?;
         let failed = failed("beginning a segment");
-        let (segment, length) = match checkpoint.write(&*self.volume, self.sizes) {
+        let written =
+            self.write_snapshots(&packs).and_then(|()| checkpoint.write(&*self.volume, self.reserve_bytes()));
+        let (segment, length) = match written {
             Err(error) if is_full(&error) => {
                 let _ = self.volume.remove(NEXT_SEGMENT);
-                return Ok(());
+                for pack in packs.keys() {
+                    self.files.remove(pack);
+                    let _ = self.volume.remove(&pack.name());
+                }
+                return Ok(false);
             }
             written => written.map_err(&failed)?,
         };
@@ -259,8 +327,9 @@ impl Wal {
         previous.file.set_len(previous.end).map_err(&failed)?;
         self.files.extend([(previous.id, previous.end), (id, length)]);
         (self.index, self.batch, self.cache.recovered) = (checkpoint.index, batch, Vec::new());
+        self.mirror(&checkpoint.frame);
         self.reclaim();
-        Ok(())
+        Ok(true)
     }
 
     /// Forgets and returns the files without a live value. The index must be durable.
@@ -271,7 +340,7 @@ impl Wal {
         dead
     }
 
-    fn reclaim(&mut self) {
+    pub(super) fn reclaim(&mut self) {
         for file in self.take_dead_files() {
             self.volume.remove_later(&file.name());
         }
