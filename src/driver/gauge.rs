@@ -9,7 +9,7 @@ use super::{Store, lock};
 /// The longest time between two measurements. Other programs fill and free the disk as well.
 pub(super) const INTERVAL: Duration = Duration::from_millis(250);
 /// The change of a store's size that is measured at once.
-const STEP_BYTES: u64 = 64 << 10;
+pub(super) const STEP_BYTES: u64 = 64 << 10;
 
 /// The bytes that the store uses and the free ones, until the machine takes them.
 pub(super) type Reading = Arc<Mutex<Option<(u64, u64)>>>;

@@ -147,7 +147,7 @@ pub(super) struct Shared<Mc: Machine> {
     #[allow(dead_code, reason = "only some applications start tasks")]
     pub(super) tasks: Arc<Tasks>,
     notices: Channel<Mc::Notice>,
-    outcome: Monitor<Option<Result<(), NodeError>>>,
+    pub(super) outcome: Monitor<Option<Result<(), NodeError>>>,
 }
 
 impl<Mc: Driven> Shared<Mc> {
@@ -159,7 +159,7 @@ impl<Mc: Driven> Shared<Mc> {
             peers: Arc::clone(&network.peers) as _,
             tasks: Arc::clone(&network.tasks),
             notices: Channel::new(),
-            outcome: Monitor::default(),
+            pub(super) outcome: Monitor::default(),
         })
     }
 

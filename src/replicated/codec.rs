@@ -22,7 +22,7 @@ use crate::{Payload, Run};
 /// An encoded command. Clones share the bytes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
-pub struct Encoded(Arc<[u8]>);
+pub struct Encoded(pub(crate) Arc<[u8]>);
 
 impl Encoded {
     /// Encodes `command`. `None` if it cannot be encoded, or does not read back as written.

@@ -16,6 +16,9 @@ use crate::wire::Encoding;
 pub(super) const LEVEL: u32 = 1;
 /// The messages, operations and snapshots of level 1.
 pub(super) const LEVEL_1: Capabilities = Capabilities::bit(8);
+/// The capabilities of every replica, whatever its state machine is.
+pub(crate) const CAPABILITIES: Capabilities =
+    Raft::<Operation>::CAPABILITIES.union(LEVEL_1).union(super::quota::ROOM).union(super::fetch::PAGES);
 /// Asks for the receiver's level. A node of level 0 can decode this message, which has no effect there: no session has id 0.
 pub(super) const ASK_LEVEL: Message = Message::Forward(Operation::Close(SessionId(0)));
 

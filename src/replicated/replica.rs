@@ -54,8 +54,7 @@ impl<S: StateMachine> Machine for Replica<S> {
     type Entry = raft::Entry<Operation>;
     type Notice = Notice<S::Response, S::Answer>;
 
-    const CAPABILITIES: Capabilities =
-        Raft::<Operation>::CAPABILITIES.union(level::LEVEL_1).union(quota::ROOM).union(fetch::PAGES);
+    const CAPABILITIES: Capabilities = level::CAPABILITIES;
 
     fn for_peer(message: Message, peer: Capabilities) -> Option<Message> {
         level::for_peer(message, peer)

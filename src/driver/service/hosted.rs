@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::{Builder, JoinHandle};
 use std::time::Instant;
@@ -30,6 +30,8 @@ pub(super) struct Hosted<S: Served> {
     replica: Replica<Guarded<S>>,
     state: Arc<State<S>>,
     space: Reading,
+    /// On a host: the number of groups that share the limits of the cache.
+    sharers: Option<Arc<AtomicUsize>>,
     watch: Watch,
     stopping: Option<Stopping>,
     /// The backups whose reads have ended. They wait while another snapshot is copied.
@@ -55,7 +57,20 @@ pub(super) enum Report<S: Served> {
 
 impl<S: Served> Hosted<S> {
     pub(super) fn new(replica: Replica<Guarded<S>>, state: Arc<State<S>>, space: Reading) -> Self {
-        Self { replica, state, space, watch: Watch::default(), stopping: None, backups: Vec::new() }
+        Self { replica, state, space, sharers: None, watch: Watch::default(), stopping: None, backups: Vec::new() }
+    }
+
+    pub(super) fn sharing(self, sharers: Arc<AtomicUsize>) -> Self {
+        Self { sharers: Some(sharers), ..self }
+    }
+
+    fn share_cache(&mut self) {
+        if let Some(sharers) = &self.sharers {
+            let share = |whole: usize| whole.div_ceil(sharers.load(Ordering::Relaxed).max(1));
+            let whole = &self.replica.config().raft;
+            let (entries, bytes) = (share(whole.max_cached_entries), share(whole.max_cached_bytes));
+            self.replica.applier.raft.set_cache_limits(entries, bytes);
+        }
     }
 
     fn step_replica(&mut self, input: InputOf<Self>, start: Instant, cx: &mut impl Context<Self>) {
@@ -168,6 +183,7 @@ impl<S: Served> Machine for Hosted<S> {
         }
         let is_start = matches!(input, Input::Start);
         if !is_request && !is_start {
+            self.share_cache();
             self.report_space(start, cx);
         }
         self.step_replica(input, start, cx);

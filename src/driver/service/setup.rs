@@ -131,15 +131,20 @@ impl Setup {
         Ok((config, options, nodes))
     }
 
+    #[allow(dead_code, reason = "only sharding needs it")]
     pub(in crate::driver) const fn nodes(&self) -> &BTreeMap<NodeId, Location> {
         &self.nodes
     }
 
     pub(in crate::driver) fn validate(&self) -> Result<(), ConfigError> {
-        let (me, raft) = (self.options.identity.node, &self.config.raft);
+        self.validate_with(&self.config)
+    }
+
+    pub(super) fn validate_with(&self, config: &Config) -> Result<(), ConfigError> {
+        let me = self.options.identity.node;
         self.invalid.clone().map_or(Ok(()), Err)?;
         require!(self.nodes.contains_key(&me), "nodes", "lacks {me}, this node itself: add its address");
-        self.config.validate(me)?;
-        check_message_limit(raft, &self.options)
+        config.validate(me)?;
+        check_message_limit(&config.raft, &self.options)
     }
 }

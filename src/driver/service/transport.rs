@@ -7,7 +7,7 @@ use std::net::{SocketAddr, TcpListener};
 
 use super::Location;
 use crate::config::{ConfigError, require};
-use crate::driver::{Endpoint, Options};
+use crate::driver::{Endpoint, Limits, Options};
 use crate::id::NodeId;
 use crate::raft;
 
@@ -60,14 +60,15 @@ fn bind(sockets: Vec<SocketAddr>) -> io::Result<TcpListener> {
 }
 
 /// Raft would repeat a message for ever that the driver drops as too long.
-pub(in crate::driver) fn check_message_limit(
-    raft: &raft::Config,
-    options: &Options,
-) -> Result<(), ConfigError> {
+pub(in crate::driver) fn check_message_limit(raft: &raft::Config, options: &Options) -> Result<(), ConfigError> {
+    check_limits(raft, &options.limits)
+}
+
+pub(super) fn check_limits(raft: &raft::Config, limits: &Limits) -> Result<(), ConfigError> {
     let payload = raft.max_command_bytes.max(raft.max_append_bytes).max(raft.max_chunk_bytes);
     let overhead =
         raft.max_append_entries.saturating_mul(ENTRY_OVERHEAD_BYTES).saturating_add(MESSAGE_OVERHEAD_BYTES);
-    let (limit, needed) = (options.limits.message_bytes as usize, payload.saturating_add(overhead));
+    let (limit, needed) = (limits.message_bytes as usize, payload.saturating_add(overhead));
     require!(
         limit >= needed,
         "limits.message_bytes",

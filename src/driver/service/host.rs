@@ -1,0 +1,374 @@
+//! Many Raft groups in one process (multi-Raft): the handle, its start, and the life of a group.
+//!
+//! | file | job |
+//! |---|---|
+//! | `post.rs` | what groups send: to peers in parcels, and to the disk thread |
+//! | `groups.rs` | the running groups, and the delivery of parcels to them |
+//! | `keeper.rs` | the disk thread: one frame for the batches of all groups |
+//! | `error.rs` | [`GroupError`] |
+
+mod error;
+mod groups;
+mod keeper;
+mod post;
+
+use core::any::Any;
+use core::fmt;
+use core::time::Duration;
+use std::io;
+use std::path::Path;
+use std::sync::mpsc::{Sender, channel};
+use std::sync::{Arc, Mutex};
+use std::thread::Builder;
+
+use super::launch::Site;
+use super::transport::check_limits;
+use super::{Node, Served, Service, Setup};
+use crate::config::{ConfigError, require};
+use crate::driver::event_loop::EventLoop;
+use crate::driver::inbox::Stop;
+use crate::driver::monitor::{Monitor, block_on};
+use crate::driver::network::Network;
+use crate::driver::node::Shared;
+use crate::driver::peers::Directory;
+use crate::driver::stepper::Stepper;
+use crate::driver::wal_store::{GroupBatch, GroupStore};
+use crate::driver::{Endpoint, Handle, Limits, Metrics, NodeError, StartError, lock};
+use crate::durable::{DurableState, IDENTITY, RecoverError};
+use crate::id::{GroupId, NodeId};
+use crate::raft::{self, Cell, Entry};
+use crate::replicated::{Config, Operation};
+use groups::{Groups, Running};
+use keeper::{Keeper, Order};
+use post::{GroupOutlet, Parcel, Post, Yard};
+
+pub use error::GroupError;
+pub(in crate::driver) use groups::Notes;
+
+/// The steps of the timers' grid in one heartbeat interval, and the longest step.
+const GRID_STEPS: u32 = 5;
+const MAX_GRID: Duration = Duration::from_millis(10);
+
+/// A process that runs many Raft groups (multi-Raft) with one directory, one port and one event loop. Clones refer to the same host.
+///
+/// Each group has its own log, leader, members and state machine, and is used through an ordinary [`Service`]. A replica has
+/// the id of its host in every group. The host stops when its last handle and the last `Service` of its groups are dropped.
+///
+/// ```no_run
+/// # use quorate::driver::service::{Served, Setup};
+/// # use quorate::id::{ClusterId, GroupId, NodeId};
+/// # fn run<Counter: Served<Command = u64>>(is_first_start: bool) -> Result<(), Box<dyn std::error::Error>> {
+/// let nodes = [(NodeId(1), "db1:7100"), (NodeId(2), "db2:7100"), (NodeId(3), "db3:7100")];
+/// let setup = Setup::new(ClusterId(1), NodeId(2), nodes);
+/// if is_first_start {
+///     setup.create_host("data")?;
+/// }
+/// let host = setup.start_host("data")?;
+/// let mut counters = Vec::new();
+/// for group in (0..100).map(GroupId) {
+///     if !host.groups().contains(&group) {
+///         host.create_group(group, [NodeId(1), NodeId(2), NodeId(3)])?;
+///     }
+///     counters.push(host.start::<Counter>(group)?);
+/// }
+/// counters[7].write(5).wait()?;
+/// # Ok(()) }
+/// ```
+///
+/// # What groups share
+/// - **The disk.** One write and one sync make the batches of all groups durable. A failure of the disk stops all groups. Each
+///   group compacts its own log, so lower [`compact_after_bytes`](Config::compact_after_bytes) if there are many. The
+///   [quota](crate::replicated#the-quota) of each group counts all free space.
+/// - **The event loop.** Busy groups take turns of a millisecond, and heartbeats go in between. One call of a state machine is
+///   never interrupted, so it must take much less than an election timeout. A group that halts or panics stops alone.
+/// - **Timers.** They are rounded up to a fifth of the heartbeat interval, at most 10 ms. The heartbeats of one step of that grid
+///   reach a peer in one write.
+/// - **Connections.** A message for a group that does not run here, or whose queue is full, is dropped. It never delays others.
+/// - **Memory.** The limits of the log's cache, [`max_cached_bytes`](raft::Config::max_cached_bytes) and
+///   [`max_cached_entries`](raft::Config::max_cached_entries), are divided among the groups, and again among those that are being
+///   written. All other limits apply to each group.
+/// - **Addresses and [metrics](Service::metrics)** belong to the host.
+///
+/// # Blocking
+/// The methods that create, start or remove a group wait for the disk. On tokio, call them in `spawn_blocking`.
+#[derive(Clone)]
+pub struct Host(Arc<Owner>);
+
+/// Stops the host when it is dropped.
+struct Owner {
+    core: Arc<Core>,
+    config: Config,
+    prototype: Option<Mutex<Box<dyn Any + Send>>>,
+    #[allow(dead_code, reason = "only sharding needs it")]
+    store_id: u64,
+}
+
+/// The state that the handles and the disk thread share.
+struct Core {
+    site: Site,
+    limits: Limits,
+    network: Arc<Network<Parcel>>,
+    groups: Arc<Groups>,
+    post: Arc<Post>,
+    outcome: Monitor<Option<Result<(), NodeError>>>,
+}
+
+impl Setup {
+    /// Creates the store of a [`Host`] in `directory`, once in the life of a node. As with [`create`](Self::create), a host that
+    /// has lost its store must return under a new id: its groups refuse it.
+    ///
+    /// # Errors
+    /// The setup is invalid, the directory is not empty, or the disk failed.
+    pub fn create_host(&self, directory: impl AsRef<Path>) -> Result<(), StartError> {
+        self.validate_host().map_err(StartError::Options)?;
+        GroupStore::create(directory.as_ref(), self.options.identity, &[]).map_err(StartError::Store)
+    }
+
+    /// Opens the store in `directory`, and starts a [`Host`] on which no group runs yet. Blocks while it reads the store.
+    ///
+    /// The nodes of this setup are the addresses of other hosts, and its `config` is that of each group, except for the voters.
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub fn start_host(self, directory: impl AsRef<Path>) -> Result<Host, StartError> {
+        self.validate_host().map_err(StartError::Options)?;
+        let store = GroupStore::open(directory.as_ref(), self.options.identity).map_err(StartError::Store)?;
+        Host::launch(self, store)
+    }
+
+    /// A cluster may have more hosts than a group has voters.
+    fn validate_host(&self) -> Result<(), ConfigError> {
+        let mut config = self.config.clone();
+        config.raft.voters.clear();
+        self.validate_with(&config)?;
+        let (limit, needed) = (self.options.limits.message_bytes as usize, post::MIN_MESSAGE_BYTES);
+        require!(limit >= needed, "limits.message_bytes", "is {limit}, but a host needs at least {needed}");
+        Ok(())
+    }
+}
+
+impl Host {
+    fn launch(mut setup: Setup, store: GroupStore) -> Result<Self, StartError> {
+        let prototype = setup.prototype.take();
+        let (config, mut options, nodes) = setup.listen()?;
+        let (me, store_id) = (options.identity.node, store.id());
+        let network = Network::new(&mut options, post::DIALECT)?;
+        let (orders, received) = channel();
+        let core = Arc::new(Core {
+            site: Site::new(&options, nodes, true),
+            limits: options.limits.clone(),
+            groups: Arc::new(Groups::new(&network, store.groups())),
+            post: Arc::new(Post::new(Arc::clone(&network.peers), orders)),
+            network: Arc::clone(&network),
+            outcome: Monitor::default(),
+        });
+        let (store_open, store_closed) = channel::<()>();
+        let yard = Yard::start(Arc::clone(&core.post), me)?;
+        let keeper = Keeper::new(store, Arc::clone(&core));
+        Builder::new().name(format!("{me}-disk")).spawn(move || keeper.run(received, store_open))?;
+        let grid = (config.raft.heartbeat_interval / GRID_STEPS).min(MAX_GRID);
+        let event_loop = EventLoop::new(Arc::clone(&network.agenda), options.runtime.clone(), grid, Box::new(yard));
+        let connected = network.connect(options, Arc::clone(&core.groups) as _);
+        if let Err(error) = connected.and_then(|()| network.tasks.spawn(me.to_string(), None, event_loop.run())) {
+            // Do not wait for the tasks as well: on tokio they may need this very thread.
+            let _ = store_closed.recv();
+            return Err(error.into());
+        }
+        Ok(Self(Arc::new(Owner { core, config, prototype, store_id })))
+    }
+
+    /// Creates a group durably. Call it with the same `founders`, the first voters, on each of them. The group elects a leader once
+    /// all founders have [started](Self::start) it.
+    ///
+    /// # Errors
+    /// [`GroupError`]: the id is or was in use on this host, or `founders` lacks this host.
+    pub fn create_group(&self, group: GroupId, founders: impl IntoIterator<Item = NodeId>) -> Result<(), GroupError> {
+        let raft = raft::Config::new(self.config().raft.cluster, founders);
+        if raft.slot_of(self.id()).is_none() {
+            let problem = format!("lacks {}, this host itself: add it, or call join_group", self.id());
+            return Err(ConfigError { field: "founders", problem }.into());
+        }
+        self.create(group, raft)
+    }
+
+    /// Creates an empty replica of a group that runs elsewhere. [Start](Self::start) it, and [add](Service::change_members) its
+    /// [store](Service::joining_store) at the leader.
+    ///
+    /// # Errors
+    /// [`GroupError`]: the id is or was in use on this host.
+    pub fn join_group(&self, group: GroupId) -> Result<(), GroupError> {
+        self.create(group, raft::Config::new(self.config().raft.cluster, []))
+    }
+
+    fn create(&self, group: GroupId, raft: raft::Config) -> Result<(), GroupError> {
+        raft.validate(self.id())?;
+        let first = raft::Member { me: self.id(), config: Arc::new(raft) }.identity_record::<Entry<Operation>>();
+        let batch = GroupBatch::create(group, [&first]).map_err(|error| StartError::Store(error.into()))?;
+        self.ask(|reply| Order::Change(batch, reply))
+    }
+
+    /// Stops a group and deletes its data on this host, for ever: the id can never be created here again, even if it was unknown.
+    /// For the other members this is a crash, so first remove the host from a group that goes on.
+    ///
+    /// # Errors
+    /// [`GroupError::Stopped`].
+    pub fn remove_group(&self, group: GroupId) -> Result<(), GroupError> {
+        self.ask(|reply| Order::Change(GroupBatch::remove(group), reply))
+    }
+
+    /// Recovers a group and runs it, until its last `Service` is dropped or shut down. It may then be started again.
+    ///
+    /// The state begins as that of [`Setup::with_state`] if that is an `S`, and otherwise as the default.
+    ///
+    /// # Errors
+    /// [`GroupError`]: the group does not exist here, runs already, or cannot be recovered.
+    pub fn start<S: Served>(&self, group: GroupId) -> Result<Service<S>, GroupError> {
+        let prototype = self.0.prototype.as_ref().and_then(|any| lock(any).downcast_ref().map(S::empty));
+        self.start_with(group, self.config().clone(), prototype.unwrap_or_default())
+    }
+
+    /// As [`start`](Self::start), with a configuration and a [prototype](Setup::with_state) for this group alone. Its cluster
+    /// and its voters are those of its creation, whatever `config` names.
+    ///
+    /// # Errors
+    /// [`GroupError`].
+    pub fn start_with<S: Served>(&self, group: GroupId, mut config: Config, prototype: S) -> Result<Service<S>, GroupError> {
+        let core = Arc::clone(&self.0.core);
+        check_limits(&config.raft, &core.limits)?;
+        core.groups.wait_if_stopping(group);
+        let (handle, state) = self.ask(|reply| {
+            // On the disk thread: the store then has every record of an earlier run.
+            Order::Start(Box::new(move |store| {
+                let started = core.stored(store, group, &mut config.raft).and_then(|stored| {
+                    let shared = Shared::new(&core.network, &core.limits);
+                    let running = Running::new(Arc::clone(&shared) as _);
+                    let (hosted, router) = core.site.recover(config, prototype, &stored, Arc::clone(&running.space))?;
+                    let (hosted, state) = (hosted.sharing(Arc::clone(&running.sharers)), Arc::clone(&router.state));
+                    running.measure(store, group, store.free_bytes());
+                    core.groups.insert(group, running);
+                    let outlet = Box::new(GroupOutlet::new(group, Arc::clone(&core.post)));
+                    Stepper::start(hosted, Arc::clone(&shared), Box::new(router), outlet, &core.limits);
+                    Ok((Handle { shared }, state))
+                });
+                let _ = reply.send(started);
+            }))
+        })?;
+        Ok(Service(Arc::new(Node { handle, state, _host: Some(self.clone()) })))
+    }
+
+    /// Sends an order to the disk thread, and waits for its reply.
+    fn ask<T>(&self, order: impl FnOnce(Sender<Result<T, GroupError>>) -> Order) -> Result<T, GroupError> {
+        let (reply, replied) = channel();
+        self.0.core.post.order(order(reply));
+        replied.recv().unwrap_or(Err(GroupError::Stopped))
+    }
+
+    /// The groups in the store, whether they run or not, in ascending order.
+    #[must_use]
+    pub fn groups(&self) -> Vec<GroupId> {
+        lock(&self.0.core.groups.stored).iter().copied().collect()
+    }
+
+    /// The id of this host, and of its replica in each group.
+    #[must_use]
+    pub fn id(&self) -> NodeId {
+        self.0.core.site.me
+    }
+
+    /// The configuration with which [`start`](Self::start) runs a group.
+    #[must_use]
+    pub fn config(&self) -> &Config {
+        &self.0.config
+    }
+
+    /// The counters of all groups together.
+    #[must_use]
+    pub fn metrics(&self) -> Metrics {
+        self.0.core.network.counters.snapshot()
+    }
+
+    /// Adds another host, or changes its address, until this host stops. A host also learns the address of each host that connects
+    /// to it, and those in the [changes](Service::change_members) of its groups.
+    ///
+    /// # Errors
+    /// The operating system could not create a thread.
+    pub fn set_peer(&self, peer: NodeId, endpoint: Endpoint) -> Result<(), io::Error> {
+        self.0.core.network.peers.set(peer, &endpoint)
+    }
+
+    /// Closes the connections to a host that has left all groups of this one.
+    pub fn remove_peer(&self, peer: NodeId) {
+        self.0.core.network.peers.remove(peer);
+    }
+
+    /// Stops the host and all its groups; returns at once. To avoid election timeouts, first stop the groups
+    /// [gracefully](Service::shutdown_gracefully) and wait for them.
+    pub fn shutdown(&self) {
+        self.0.core.network.agenda.stop(Stop::Requested);
+    }
+
+    /// Blocks until the host has stopped, and has closed its sockets and its store.
+    ///
+    /// # Errors
+    /// [`NodeError`], if the host stopped because of a failure. The failure of one group is reported by its [`Service::join`].
+    pub fn join(&self) -> Result<(), NodeError> {
+        block_on(self.join_async())
+    }
+
+    /// As [`join`](Self::join), for asynchronous code.
+    ///
+    /// # Errors
+    /// [`NodeError`], if the host stopped because of a failure.
+    pub async fn join_async(&self) -> Result<(), NodeError> {
+        self.0.core.outcome.until(|outcome| outcome.clone()).await
+    }
+}
+
+#[allow(dead_code, reason = "only sharding needs these")]
+impl Host {
+    /// The random id of the store. It differs after the directory was emptied and created again.
+    pub(in crate::driver) fn store_id(&self) -> u64 {
+        self.0.store_id
+    }
+
+    /// As [`Notes::send`].
+    pub(in crate::driver) fn send(&self, to: NodeId, bytes: Vec<u8>) {
+        self.notes().send(to, bytes);
+    }
+
+    pub(in crate::driver) fn notes(&self) -> Notes {
+        Notes(Arc::clone(&self.0.core.groups))
+    }
+}
+
+impl Core {
+    /// The stored state of a group that does not run. Sets its cluster and its founders in `config`.
+    fn stored<'a>(
+        &self,
+        store: &'a GroupStore,
+        group: GroupId,
+        config: &mut raft::Config,
+    ) -> Result<impl DurableState<Cell, Entry<Operation>> + use<'a>, GroupError> {
+        let stored = store.view(group).ok_or_else(|| GroupError::absent(store, group))?;
+        if self.groups.get(group).is_some() {
+            return Err(GroupError::Running(group));
+        }
+        let Some(Cell::Identity { owner, voters }) = DurableState::<Cell, Entry<Operation>>::cell(&stored, IDENTITY)? else {
+            return Err(RecoverError::Inconsistent("a group has no identity").into());
+        };
+        (config.cluster, config.voters) = (owner.cluster, voters);
+        Ok(stored)
+    }
+}
+
+impl Drop for Owner {
+    fn drop(&mut self) {
+        self.core.network.agenda.stop(Stop::Requested);
+    }
+}
+
+impl fmt::Debug for Host {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Host").field("id", &self.id()).field("groups", &self.groups().len()).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,218 @@
+//! The groups that run on a host, and the delivery of parcels to them.
+
+use core::pin::Pin;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
+
+use super::post::{Content, Letter, Parcel};
+use crate::driver::gauge::Reading;
+use crate::driver::inbox::{Calls, Loaded, Remote, Stop};
+use crate::driver::listener::Sink;
+use crate::driver::lock;
+use crate::driver::monitor::{Monitor, block_on};
+use crate::driver::network::Network;
+use crate::driver::node::Shared;
+use crate::driver::peers::{Directory, Peers};
+use crate::driver::event_loop::Agenda;
+use crate::driver::metrics::Counters;
+use crate::driver::service::Served;
+use crate::driver::service::hosted::Hosted;
+use crate::driver::wal_store::GroupStore;
+use crate::durable::Record;
+use crate::id::{GroupId, NodeId};
+use crate::raft::{Cell, Entry};
+use crate::replicated::{Encoded, Message, Operation};
+
+/// Notes up to this length use the connection of urgent messages.
+const URGENT_NOTE_BYTES: usize = 16 << 10;
+/// The most bytes of notes that wait for the application, and what each counts beyond its length.
+const NOTES_BYTES_MAX: usize = 64 << 20;
+const NOTE_OVERHEAD_BYTES: usize = 64;
+
+/// The inbox of a group, whatever its state machine is.
+pub(super) trait Port: Send + Sync {
+    fn offer(&self, from: Remote, message: Message, calls: &mut Calls) -> bool;
+    fn push_written(&self, records: Vec<Record<Cell, Entry<Operation>>>, calls: &mut Calls);
+    fn push_loaded(&self, loaded: Loaded<Entry<Operation>>);
+    fn stop(&self, stop: Stop);
+    /// Publishes the outcome of the group.
+    fn finish(&self);
+    /// If the group is stopping, blocks until it has stopped.
+    fn wait_if_stopping(&self);
+}
+
+impl<S: Served> Port for Shared<Hosted<S>> {
+    fn offer(&self, from: Remote, message: Message, calls: &mut Calls) -> bool {
+        self.inbox.offer(from, message, calls)
+    }
+
+    fn push_written(&self, records: Vec<Record<Cell, Entry<Operation>>>, calls: &mut Calls) {
+        self.inbox.push_written(records, calls);
+    }
+
+    fn push_loaded(&self, loaded: Loaded<Entry<Operation>>) {
+        self.inbox.push_loaded(loaded);
+    }
+
+    fn stop(&self, stop: Stop) {
+        self.inbox.stop(stop);
+    }
+
+    fn finish(&self) {
+        self.finish();
+    }
+
+    fn wait_if_stopping(&self) {
+        if self.inbox.is_stopping() {
+            block_on(self.outcome.until(|outcome| outcome.is_some().then_some(())));
+        }
+    }
+}
+
+/// A group from its start until the disk thread has done its last job.
+pub(super) struct Running {
+    pub(super) port: Arc<dyn Port>,
+    pub(super) space: Reading,
+    /// The number of groups with which it shares the limits of the cache.
+    pub(super) sharers: Arc<AtomicUsize>,
+}
+
+impl Running {
+    pub(super) fn new(port: Arc<dyn Port>) -> Self {
+        Self { port, space: Reading::default(), sharers: Arc::new(AtomicUsize::new(1)) }
+    }
+
+    pub(super) fn measure(&self, store: &GroupStore, group: GroupId, free: Option<u64>) {
+        *lock(&self.space) = free.map(|free| (store.group_bytes(group), free));
+    }
+}
+
+pub(super) struct Groups {
+    /// Only the disk thread changes these two.
+    running: RwLock<BTreeMap<GroupId, Arc<Running>>>,
+    pub(super) stored: Mutex<BTreeSet<GroupId>>,
+    notes: Monitor<NoteQueue>,
+    agenda: Arc<Agenda>,
+    counters: Arc<Counters>,
+    peers: Arc<Peers<Parcel>>,
+}
+
+#[derive(Default)]
+struct NoteQueue {
+    notes: VecDeque<(NodeId, Vec<u8>)>,
+    bytes: usize,
+    is_closed: bool,
+}
+
+impl Groups {
+    pub(super) fn new(network: &Network<Parcel>, stored: impl Iterator<Item = GroupId>) -> Self {
+        Self {
+            running: RwLock::default(),
+            stored: Mutex::new(stored.collect()),
+            notes: Monitor::default(),
+            agenda: Arc::clone(&network.agenda),
+            counters: Arc::clone(&network.counters),
+            peers: Arc::clone(&network.peers),
+        }
+    }
+
+    pub(super) fn running(&self) -> RwLockReadGuard<'_, BTreeMap<GroupId, Arc<Running>>> {
+        self.running.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn get(&self, group: GroupId) -> Option<Arc<Running>> {
+        self.running().get(&group).cloned()
+    }
+
+    pub(super) fn insert(&self, group: GroupId, running: Running) {
+        self.running.write().unwrap_or_else(PoisonError::into_inner).insert(group, Arc::new(running));
+    }
+
+    /// Completes the stop of a group. It can then be started again.
+    pub(super) fn finish(&self, group: GroupId) {
+        let running = self.running.write().unwrap_or_else(PoisonError::into_inner).remove(&group);
+        running.inspect(|running| running.port.finish());
+    }
+
+    pub(super) fn wait_if_stopping(&self, group: GroupId) {
+        self.get(group).inspect(|running| running.port.wait_if_stopping());
+    }
+
+    pub(super) fn close_notes(&self) {
+        self.notes.change(|queue| queue.is_closed = true);
+    }
+
+    fn receive_note(&self, from: NodeId, note: Vec<u8>) {
+        self.notes.change(|queue| {
+            if queue.bytes >= NOTES_BYTES_MAX {
+                return self.counters.messages_dropped.increment();
+            }
+            queue.bytes += note.len() + NOTE_OVERHEAD_BYTES;
+            queue.notes.push_back((from, note));
+        });
+    }
+
+    /// Never waits for a group: the messages of all others would wait as well.
+    fn receive(&self, from: NodeId, parcels: &mut VecDeque<Parcel>) {
+        let (mut calls, mut dropped) = (Calls::new(), 0);
+        for parcel in parcels.drain(..) {
+            match parcel.1 {
+                Content::Note(note) => self.receive_note(from, note.0.to_vec()),
+                Content::Letters(letters) => {
+                    let running = self.running();
+                    for Letter { group, origin, message } in letters {
+                        let is_taken = running.get(&group).is_some_and(|it| it.port.offer((from, origin), message, &mut calls));
+                        dropped += usize::from(!is_taken);
+                    }
+                }
+            }
+        }
+        self.counters.messages_dropped.add(dropped);
+        self.agenda.call(&calls);
+    }
+}
+
+impl Sink<Parcel> for Groups {
+    fn is_stopping(&self) -> bool {
+        self.agenda.stopped().is_some()
+    }
+
+    fn deliver<'a>(
+        &'a self,
+        (from, _): Remote,
+        parcels: &'a mut VecDeque<Parcel>,
+    ) -> Pin<Box<dyn Future<Output = bool> + Send + 'a>> {
+        self.receive(from, parcels);
+        Box::pin(core::future::ready(true))
+    }
+}
+
+/// Unreliable messages between hosts, outside of any group. This handle does not keep its host running.
+#[derive(Clone)]
+pub(in crate::driver) struct Notes(pub(super) Arc<Groups>);
+
+#[allow(dead_code, reason = "only sharding sends notes")]
+impl Notes {
+    /// Sends `bytes` to a peer, or to this host. They may be lost, and must fit a message.
+    pub(in crate::driver) fn send(&self, to: NodeId, bytes: Vec<u8>) {
+        if to == self.0.peers.me() {
+            return self.0.receive_note(to, bytes);
+        }
+        let is_urgent = bytes.len() <= URGENT_NOTE_BYTES;
+        self.0.peers.send(to, [Parcel::new(Content::Note(Encoded(bytes.into())))], None, is_urgent);
+    }
+
+    /// Waits for the next note and its sender. `None` once the host has stopped.
+    pub(in crate::driver) async fn recv(&self) -> Option<(NodeId, Vec<u8>)> {
+        let take = |queue: &mut NoteQueue| {
+            if queue.is_closed {
+                return Some(None);
+            }
+            let note = queue.notes.pop_front()?;
+            queue.bytes -= note.1.len() + NOTE_OVERHEAD_BYTES;
+            Some(Some(note))
+        };
+        self.0.notes.until(take).await
+    }
+}

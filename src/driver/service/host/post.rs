@@ -1,0 +1,177 @@
+//! What the groups of a host send to peers and to the disk. It is gathered during a round of the event loop, so that each writer
+//! and the disk thread wake once.
+//!
+//! Each heartbeat and each reply is a message of its own group. Nothing is concluded from the life of a host: a group that has
+//! stopped falls silent, and is replaced.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::mpsc::{Sender, channel};
+use std::sync::{Arc, Mutex};
+use std::thread::Builder;
+
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize};
+
+use super::keeper::Order;
+use crate::driver::disk::Job;
+use crate::driver::event_loop::{Commons, Lane};
+use crate::driver::lock;
+use crate::driver::peer::{Dialect, HOST};
+use crate::driver::peers::Peers;
+use crate::driver::stepper::Outlet;
+use crate::id::{GroupId, NodeId};
+use crate::machine::{Capabilities, Origin};
+use crate::raft::{Cell, Entry};
+use crate::replicated::{Encoded, Message, Operation, level};
+
+/// The most urgent messages in one parcel. Each takes less than 128 bytes.
+const LETTERS_MAX: usize = 256;
+/// The limit of messages that a host needs for its own.
+pub(super) const MIN_MESSAGE_BYTES: usize = 64 << 10;
+
+/// All groups have the same type of messages, whatever their state machines are. So one set of capabilities serves them all.
+pub(super) const DIALECT: Dialect<Parcel> = Dialect { capabilities: level::CAPABILITIES.union(HOST), for_peer };
+
+/// The message in a frame between two hosts.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Parcel(#[serde(deserialize_with = "check_mark")] u8, pub(super) Content);
+
+/// The first byte of a parcel. No message of a plain node begins with it, so neither kind can read the other's.
+const MARK: u8 = 0x7F;
+
+fn check_mark<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u8, D::Error> {
+    Some(u8::deserialize(deserializer)?).filter(|mark| *mark == MARK).ok_or_else(|| D::Error::custom("no parcel"))
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(super) enum Content {
+    Letters(Vec<Letter>),
+    /// See [`Notes`](super::Notes).
+    Note(Encoded),
+}
+
+/// A message of one group. Each group has its own stores and identity, so the origin travels with the message.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Letter {
+    pub(super) group: GroupId,
+    pub(super) origin: Option<Origin>,
+    pub(super) message: Message,
+}
+
+impl Parcel {
+    pub(super) const fn new(content: Content) -> Self {
+        Self(MARK, content)
+    }
+}
+
+fn for_peer(parcel: Parcel, peer: Capabilities) -> Option<Parcel> {
+    let Content::Letters(letters) = parcel.1 else { return Some(parcel) };
+    let adapt = |letter: Letter| Some(Letter { message: level::for_peer(letter.message, peer)?, ..letter });
+    Some(Parcel::new(Content::Letters(letters.into_iter().filter_map(adapt).collect())))
+}
+
+pub(super) struct Post {
+    peers: Arc<Peers<Parcel>>,
+    disk: Sender<Vec<Order>>,
+    gathered: Mutex<Gathered>,
+}
+
+#[derive(Default)]
+struct Gathered {
+    /// By peer and urgency.
+    parcels: BTreeMap<(NodeId, bool), Vec<Parcel>>,
+    orders: Vec<Order>,
+}
+
+impl Post {
+    pub(super) fn new(peers: Arc<Peers<Parcel>>, disk: Sender<Vec<Order>>) -> Self {
+        Self { peers, disk, gathered: Mutex::default() }
+    }
+
+    /// Sends `order` to the disk thread, behind all that were gathered.
+    pub(super) fn order(&self, order: Order) {
+        let mut gathered = lock(&self.gathered);
+        gathered.orders.push(order);
+        let refused = self.disk.send(core::mem::take(&mut gathered.orders));
+        // An order may own a state machine, so it is dropped without the lock.
+        drop((gathered, refused));
+    }
+
+    fn flush(&self) {
+        let mut gathered = lock(&self.gathered);
+        if !gathered.orders.is_empty() {
+            // The disk thread receives until the event loop has ended.
+            let _ = self.disk.send(core::mem::take(&mut gathered.orders));
+        }
+        while let Some(((to, is_urgent), parcels)) = gathered.parcels.pop_first() {
+            self.peers.send(to, parcels, None, is_urgent);
+        }
+    }
+}
+
+/// The outlet of one group. When it is dropped, the disk thread completes the stop of the group.
+pub(super) struct GroupOutlet {
+    group: GroupId,
+    post: Arc<Post>,
+}
+
+impl GroupOutlet {
+    pub(super) const fn new(group: GroupId, post: Arc<Post>) -> Self {
+        Self { group, post }
+    }
+}
+
+impl Outlet<Message, Cell, Entry<Operation>> for GroupOutlet {
+    fn send(&mut self, to: NodeId, message: Message, origin: Option<Origin>, is_urgent: bool) {
+        let letter = Letter { group: self.group, origin, message };
+        let mut gathered = lock(&self.post.gathered);
+        let parcels = gathered.parcels.entry((to, is_urgent)).or_default();
+        match parcels.last_mut() {
+            // Any other message may need a whole frame.
+            Some(Parcel(_, Content::Letters(letters))) if is_urgent && letters.len() < LETTERS_MAX => letters.push(letter),
+            _ => parcels.push(Parcel::new(Content::Letters(vec![letter]))),
+        }
+    }
+
+    fn submit(&mut self, job: Job<Cell, Entry<Operation>>) {
+        lock(&self.post.gathered).orders.push(Order::Job(self.group, job));
+    }
+}
+
+impl Drop for GroupOutlet {
+    fn drop(&mut self) {
+        self.post.order(Order::Close(self.group));
+    }
+}
+
+/// The event loop's side of a host. A thread drops the lanes that have stopped: to free a large state takes longer than an election
+/// timeout.
+pub(super) struct Yard {
+    post: Arc<Post>,
+    retired: Sender<Box<dyn Lane>>,
+}
+
+impl Yard {
+    pub(super) fn start(post: Arc<Post>, me: NodeId) -> io::Result<Self> {
+        let (retired, lanes) = channel::<Box<dyn Lane>>();
+        let last = Arc::clone(&post);
+        Builder::new().name(format!("{me}-retire")).spawn(move || {
+            lanes.iter().for_each(|lane| drop(catch_unwind(AssertUnwindSafe(|| drop(lane)))));
+            last.order(Order::End);
+        })?;
+        Ok(Self { post, retired })
+    }
+}
+
+impl Commons for Yard {
+    fn flush(&mut self) {
+        self.post.flush();
+    }
+
+    fn retire(&mut self, lane: Box<dyn Lane>) {
+        // The thread receives until this is dropped.
+        let _ = self.retired.send(lane);
+    }
+}
