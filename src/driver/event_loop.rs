@@ -156,7 +156,12 @@ pub(super) struct EventLoop {
 }
 
 impl EventLoop {
-    pub(super) fn new(agenda: Arc<Agenda>, runtime: Runtime, grid: Duration, commons: Box<dyn Commons>) -> Self {
+    pub(super) fn new(
+        agenda: Arc<Agenda>,
+        runtime: Runtime,
+        grid: Duration,
+        commons: Box<dyn Commons>,
+    ) -> Self {
         let (slots, timers, backlog) = Default::default();
         Self { agenda, runtime, grid, slots, timers, backlog, commons }
     }
@@ -265,7 +270,8 @@ fn round_up(due: Time, grid: Duration) -> Time {
 /// However the loop ends, its lanes stop.
 impl Drop for EventLoop {
     fn drop(&mut self) {
-        let cause = if std::thread::panicking() { NodeError::Panicked("machine") } else { NodeError::RuntimeStopped };
+        let cause =
+            if std::thread::panicking() { NodeError::Panicked("machine") } else { NodeError::RuntimeStopped };
         let (stop, arrivals) = self.agenda.news.change(|news| {
             (news.stop.get_or_insert(Stop::Failed(cause)).clone(), core::mem::take(&mut news.arrivals))
         });

@@ -65,7 +65,13 @@ impl<Mc: Machine> Queues<Mc> {
     }
 
     /// Adds a message, or returns it if its queue has `max`.
-    fn push(&mut self, from: Remote, message: Mc::Message, max: usize, calls: &mut Calls) -> Option<Mc::Message> {
+    fn push(
+        &mut self,
+        from: Remote,
+        message: Mc::Message,
+        max: usize,
+        calls: &mut Calls,
+    ) -> Option<Mc::Message> {
         let (queue, visit) = if Mc::is_urgent(&message) {
             (&mut self.inputs.urgent, Visit::Urgent)
         } else {
@@ -120,8 +126,15 @@ pub(super) struct Inbox<Mc: Machine> {
 impl<Mc: Machine> Inbox<Mc> {
     pub(super) fn new(agenda: Arc<Agenda>, limits: &Limits) -> Self {
         let lane = agenda.next_id();
-        let queues = Monitor::new(Queues { inputs: Burst::default(), stop: None, lane, is_called: [false; 2] });
-        Self { queues, agenda, lane, messages_max: limits.messages_in.max(1), requests_max: limits.requests.max(1) }
+        let queues =
+            Monitor::new(Queues { inputs: Burst::default(), stop: None, lane, is_called: [false; 2] });
+        Self {
+            queues,
+            agenda,
+            lane,
+            messages_max: limits.messages_in.max(1),
+            requests_max: limits.requests.max(1),
+        }
     }
 
     /// Changes the queues, and calls the event loop.
@@ -238,6 +251,8 @@ impl<Mc: Driven> Sink<Mc::Message> for Inbox<Mc> {
             }
             (messages.len() < before).then_some(Some(calls))
         };
-        Box::pin(async move { self.queues.until(attempt).await.map(|calls| self.agenda.call(&calls)).is_some() })
+        Box::pin(
+            async move { self.queues.until(attempt).await.map(|calls| self.agenda.call(&calls)).is_some() },
+        )
     }
 }

@@ -84,7 +84,8 @@ pub(super) fn launch_gauged<Mc: Driven>(
     gauge: Option<super::gauge::Gauge>,
 ) -> Result<Handle<Mc>, StartError> {
     let me = options.identity.node;
-    let network = Network::new(&mut options, Dialect { capabilities: Mc::CAPABILITIES, for_peer: Mc::for_peer })?;
+    let network =
+        Network::new(&mut options, Dialect { capabilities: Mc::CAPABILITIES, for_peer: Mc::for_peer })?;
     let shared = Shared::new(&network, &options.limits);
     let (disk, jobs) = channel();
     let (node, sockets, load_bytes) = (Arc::clone(&shared), Arc::clone(&network), options.limits.load_bytes);
@@ -102,7 +103,8 @@ pub(super) fn launch_gauged<Mc: Driven>(
     let outlet = Box::new(Direct { peers: Arc::clone(&network.peers), disk });
     Stepper::start(machine, Arc::clone(&shared), Box::new(application), outlet, &options.limits);
     let alone = Box::new(Alone(Arc::clone(&network.agenda)));
-    let event_loop = EventLoop::new(Arc::clone(&network.agenda), options.runtime.clone(), Duration::ZERO, alone);
+    let event_loop =
+        EventLoop::new(Arc::clone(&network.agenda), options.runtime.clone(), Duration::ZERO, alone);
     let connected = network.connect(options, Arc::clone(&shared.inbox) as _);
     if let Err(error) = connected.and_then(|()| network.tasks.spawn(me.to_string(), None, event_loop.run())) {
         // Do not wait for the tasks as well: on tokio they may need this very thread.
@@ -151,7 +153,10 @@ pub(super) struct Shared<Mc: Machine> {
 }
 
 impl<Mc: Driven> Shared<Mc> {
-    pub(super) fn new<M: serde::Serialize + Send + 'static>(network: &Network<M>, limits: &Limits) -> Arc<Self> {
+    pub(super) fn new<M: serde::Serialize + Send + 'static>(
+        network: &Network<M>,
+        limits: &Limits,
+    ) -> Arc<Self> {
         Arc::new(Self {
             inbox: Arc::new(Inbox::new(Arc::clone(&network.agenda), limits)),
             backpressure: Backpressure::new(limits.notices),
@@ -159,7 +164,7 @@ impl<Mc: Driven> Shared<Mc> {
             peers: Arc::clone(&network.peers) as _,
             tasks: Arc::clone(&network.tasks),
             notices: Channel::new(),
-            pub(super) outcome: Monitor::default(),
+            outcome: Monitor::default(),
         })
     }
 

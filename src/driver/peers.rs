@@ -40,7 +40,12 @@ pub(super) trait Directory: Send + Sync {
 
     /// Sets the addresses of a member: the one in the setup, and the one in the log.
     #[cfg(feature = "raft")]
-    fn assign(&self, peer: NodeId, configured: Option<&Endpoint>, logged: Option<&Endpoint>) -> io::Result<()>;
+    fn assign(
+        &self,
+        peer: NodeId,
+        configured: Option<&Endpoint>,
+        logged: Option<&Endpoint>,
+    ) -> io::Result<()>;
 
     /// The address at which `peer` answers.
     #[cfg(feature = "raft")]
@@ -140,7 +145,8 @@ impl<M: Serialize + Send + 'static> Peers<M> {
     pub(super) fn meet(&self, peer: NodeId, endpoint: &Endpoint) {
         let known = self.outboxes.read().unwrap_or_else(PoisonError::into_inner).len();
         // A cluster of hosts is not limited by the size of a group.
-        let max = if self.dialect.capabilities.contains(HOST) { self.limits.connections } else { INTRODUCED_MAX };
+        let max =
+            if self.dialect.capabilities.contains(HOST) { self.limits.connections } else { INTRODUCED_MAX };
         let is_usable = if self.contains(peer) { !endpoint.is_wildcard() } else { known < max };
         if self.accepts_introductions() && is_usable {
             // If there is no thread for it now, it introduces itself again.
@@ -169,7 +175,12 @@ impl<M: Serialize + Send + 'static> Directory for Peers<M> {
     }
 
     #[cfg(feature = "raft")]
-    fn assign(&self, peer: NodeId, configured: Option<&Endpoint>, logged: Option<&Endpoint>) -> io::Result<()> {
+    fn assign(
+        &self,
+        peer: NodeId,
+        configured: Option<&Endpoint>,
+        logged: Option<&Endpoint>,
+    ) -> io::Result<()> {
         self.change(peer, |routes, open| routes.assign(configured, logged, open))
     }
 
@@ -193,7 +204,13 @@ impl<M> Peers<M> {
     }
 
     /// Queues messages. They are dropped if the peer is unknown. If the queue is full, the oldest ones are dropped.
-    pub(super) fn send(&self, to: NodeId, messages: impl IntoIterator<Item = M>, origin: Option<Origin>, is_urgent: bool) {
+    pub(super) fn send(
+        &self,
+        to: NodeId,
+        messages: impl IntoIterator<Item = M>,
+        origin: Option<Origin>,
+        is_urgent: bool,
+    ) {
         let outboxes = self.outboxes.read().unwrap_or_else(PoisonError::into_inner);
         let lost = match outboxes.get(&to).and_then(Routes::preferred) {
             Some(peer) if is_urgent => peer.urgent.push(messages, origin),

@@ -183,7 +183,8 @@ impl<Mc: Driven> Stepper<Mc> {
 
     /// The earliest of the timers that continue long work, or of the others.
     fn next_timer(&self, is_work: bool) -> Option<(Time, Mc::Timer)> {
-        let timers = self.ledger.timers().iter().filter(|(timer, _)| self.application.is_work(*timer) == is_work);
+        let timers =
+            self.ledger.timers().iter().filter(|(timer, _)| self.application.is_work(*timer) == is_work);
         timers.map(|(timer, due)| (due, timer)).min()
     }
 

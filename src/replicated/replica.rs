@@ -6,11 +6,11 @@ use super::budget::Budget;
 use super::clock::Clock;
 use super::digest::Digests;
 use super::dispatch::{Fence, OwnSession};
-use super::fetch::{self, Transfers};
+use super::fetch::Transfers;
 use super::level;
 use super::parts::Parts;
 use super::pending::{FENCE, IGNORED, Table, Wait};
-use super::quota::{self, Quota};
+use super::quota::Quota;
 use super::sessions::Sessions;
 use super::{
     Cause, Config, Halt, Member, Message, Notice, Operation, Request, SessionId, StateMachine, Status, Timer,

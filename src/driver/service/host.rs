@@ -167,9 +167,12 @@ impl Host {
         let keeper = Keeper::new(store, Arc::clone(&core));
         Builder::new().name(format!("{me}-disk")).spawn(move || keeper.run(received, store_open))?;
         let grid = (config.raft.heartbeat_interval / GRID_STEPS).min(MAX_GRID);
-        let event_loop = EventLoop::new(Arc::clone(&network.agenda), options.runtime.clone(), grid, Box::new(yard));
+        let event_loop =
+            EventLoop::new(Arc::clone(&network.agenda), options.runtime.clone(), grid, Box::new(yard));
         let connected = network.connect(options, Arc::clone(&core.groups) as _);
-        if let Err(error) = connected.and_then(|()| network.tasks.spawn(me.to_string(), None, event_loop.run())) {
+        if let Err(error) =
+            connected.and_then(|()| network.tasks.spawn(me.to_string(), None, event_loop.run()))
+        {
             // Do not wait for the tasks as well: on tokio they may need this very thread.
             let _ = store_closed.recv();
             return Err(error.into());
@@ -182,7 +185,11 @@ impl Host {
     ///
     /// # Errors
     /// [`GroupError`]: the id is or was in use on this host, or `founders` lacks this host.
-    pub fn create_group(&self, group: GroupId, founders: impl IntoIterator<Item = NodeId>) -> Result<(), GroupError> {
+    pub fn create_group(
+        &self,
+        group: GroupId,
+        founders: impl IntoIterator<Item = NodeId>,
+    ) -> Result<(), GroupError> {
         let raft = raft::Config::new(self.config().raft.cluster, founders);
         if raft.slot_of(self.id()).is_none() {
             let problem = format!("lacks {}, this host itself: add it, or call join_group", self.id());
@@ -202,7 +209,8 @@ impl Host {
 
     fn create(&self, group: GroupId, raft: raft::Config) -> Result<(), GroupError> {
         raft.validate(self.id())?;
-        let first = raft::Member { me: self.id(), config: Arc::new(raft) }.identity_record::<Entry<Operation>>();
+        let first =
+            raft::Member { me: self.id(), config: Arc::new(raft) }.identity_record::<Entry<Operation>>();
         let batch = GroupBatch::create(group, [&first]).map_err(|error| StartError::Store(error.into()))?;
         self.ask(|reply| Order::Change(batch, reply))
     }
@@ -232,7 +240,12 @@ impl Host {
     ///
     /// # Errors
     /// [`GroupError`].
-    pub fn start_with<S: Served>(&self, group: GroupId, mut config: Config, prototype: S) -> Result<Service<S>, GroupError> {
+    pub fn start_with<S: Served>(
+        &self,
+        group: GroupId,
+        mut config: Config,
+        prototype: S,
+    ) -> Result<Service<S>, GroupError> {
         let core = Arc::clone(&self.0.core);
         check_limits(&config.raft, &core.limits)?;
         core.groups.wait_if_stopping(group);
@@ -242,8 +255,10 @@ impl Host {
                 let started = core.stored(store, group, &mut config.raft).and_then(|stored| {
                     let shared = Shared::new(&core.network, &core.limits);
                     let running = Running::new(Arc::clone(&shared) as _);
-                    let (hosted, router) = core.site.recover(config, prototype, &stored, Arc::clone(&running.space))?;
-                    let (hosted, state) = (hosted.sharing(Arc::clone(&running.sharers)), Arc::clone(&router.state));
+                    let (hosted, router) =
+                        core.site.recover(config, prototype, &stored, Arc::clone(&running.space))?;
+                    let (hosted, state) =
+                        (hosted.sharing(Arc::clone(&running.sharers)), Arc::clone(&router.state));
                     running.measure(store, group, store.free_bytes());
                     core.groups.insert(group, running);
                     let outlet = Box::new(GroupOutlet::new(group, Arc::clone(&core.post)));
@@ -353,7 +368,9 @@ impl Core {
         if self.groups.get(group).is_some() {
             return Err(GroupError::Running(group));
         }
-        let Some(Cell::Identity { owner, voters }) = DurableState::<Cell, Entry<Operation>>::cell(&stored, IDENTITY)? else {
+        let Some(Cell::Identity { owner, voters }) =
+            DurableState::<Cell, Entry<Operation>>::cell(&stored, IDENTITY)?
+        else {
             return Err(RecoverError::Inconsistent("a group has no identity").into());
         };
         (config.cluster, config.voters) = (owner.cluster, voters);
@@ -369,6 +386,9 @@ impl Drop for Owner {
 
 impl fmt::Debug for Host {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Host").field("id", &self.id()).field("groups", &self.groups().len()).finish_non_exhaustive()
+        f.debug_struct("Host")
+            .field("id", &self.id())
+            .field("groups", &self.groups().len())
+            .finish_non_exhaustive()
     }
 }

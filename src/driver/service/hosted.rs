@@ -57,7 +57,15 @@ pub(super) enum Report<S: Served> {
 
 impl<S: Served> Hosted<S> {
     pub(super) fn new(replica: Replica<Guarded<S>>, state: Arc<State<S>>, space: Reading) -> Self {
-        Self { replica, state, space, sharers: None, watch: Watch::default(), stopping: None, backups: Vec::new() }
+        Self {
+            replica,
+            state,
+            space,
+            sharers: None,
+            watch: Watch::default(),
+            stopping: None,
+            backups: Vec::new(),
+        }
     }
 
     pub(super) fn sharing(self, sharers: Arc<AtomicUsize>) -> Self {

@@ -128,8 +128,19 @@ pub(super) struct View {
 }
 
 impl View {
-    pub(super) fn new(configured: BTreeMap<NodeId, Location>, membership: Arc<Membership>, is_hosted: bool) -> Self {
-        Self { configured, recovered: Arc::clone(&membership), membership, joining: None, is_hosted, peers: None }
+    pub(super) fn new(
+        configured: BTreeMap<NodeId, Location>,
+        membership: Arc<Membership>,
+        is_hosted: bool,
+    ) -> Self {
+        Self {
+            configured,
+            recovered: Arc::clone(&membership),
+            membership,
+            joining: None,
+            is_hosted,
+            peers: None,
+        }
     }
 
     pub(super) fn members(&self) -> Vec<Member> {
@@ -186,7 +197,8 @@ impl View {
             let mut logged = self.logged(member).map(|it| it.endpoint);
             if self.is_hosted {
                 let is_new = before.get(member.node).is_none_or(|old| old.address != member.address);
-                let is_needed = member.status != Status::Removed && (is_new || peers.answers_at(member.node).is_none());
+                let is_needed =
+                    member.status != Status::Removed && (is_new || peers.answers_at(member.node).is_none());
                 (configured, logged) = (None, logged.filter(|_| is_needed));
             }
             if configured.is_some() || logged.is_some() {

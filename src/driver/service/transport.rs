@@ -60,7 +60,10 @@ fn bind(sockets: Vec<SocketAddr>) -> io::Result<TcpListener> {
 }
 
 /// Raft would repeat a message for ever that the driver drops as too long.
-pub(in crate::driver) fn check_message_limit(raft: &raft::Config, options: &Options) -> Result<(), ConfigError> {
+pub(in crate::driver) fn check_message_limit(
+    raft: &raft::Config,
+    options: &Options,
+) -> Result<(), ConfigError> {
     check_limits(raft, &options.limits)
 }
 

@@ -29,7 +29,11 @@ pub enum GroupError {
 impl GroupError {
     /// The error for a group that `store` does not have.
     pub(super) fn absent(store: &GroupStore, group: GroupId) -> Self {
-        if matches!(store.state(group), GroupState::Removed) { Self::Removed(group) } else { Self::Unknown(group) }
+        if matches!(store.state(group), GroupState::Removed) {
+            Self::Removed(group)
+        } else {
+            Self::Unknown(group)
+        }
     }
 
     pub(super) fn refused(refusal: Refusal, group: GroupId) -> Self {
@@ -46,9 +50,13 @@ impl fmt::Display for GroupError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Exists(group) => write!(f, "{group} exists on this host: start it, or choose another id"),
-            Self::Removed(group) => write!(f, "{group} was removed from this host for ever: choose another id"),
+            Self::Removed(group) => {
+                write!(f, "{group} was removed from this host for ever: choose another id")
+            }
             Self::Unknown(group) => write!(f, "{group} does not exist on this host: create or join it first"),
-            Self::Running(group) => write!(f, "{group} runs already: clone its service, or shut it down first"),
+            Self::Running(group) => {
+                write!(f, "{group} runs already: clone its service, or shut it down first")
+            }
             Self::Stopped => f.write_str("the host has stopped"),
             Self::Start(error) => error.fmt(f),
         }

@@ -6,16 +6,16 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 
 use super::post::{Content, Letter, Parcel};
+use crate::driver::event_loop::Agenda;
 use crate::driver::gauge::Reading;
 use crate::driver::inbox::{Calls, Loaded, Remote, Stop};
 use crate::driver::listener::Sink;
 use crate::driver::lock;
+use crate::driver::metrics::Counters;
 use crate::driver::monitor::{Monitor, block_on};
 use crate::driver::network::Network;
 use crate::driver::node::Shared;
 use crate::driver::peers::{Directory, Peers};
-use crate::driver::event_loop::Agenda;
-use crate::driver::metrics::Counters;
 use crate::driver::service::Served;
 use crate::driver::service::hosted::Hosted;
 use crate::driver::wal_store::GroupStore;
@@ -162,7 +162,9 @@ impl Groups {
                 Content::Letters(letters) => {
                     let running = self.running();
                     for Letter { group, origin, message } in letters {
-                        let is_taken = running.get(&group).is_some_and(|it| it.port.offer((from, origin), message, &mut calls));
+                        let is_taken = running
+                            .get(&group)
+                            .is_some_and(|it| it.port.offer((from, origin), message, &mut calls));
                         dropped += usize::from(!is_taken);
                     }
                 }

@@ -75,7 +75,8 @@ impl Keeper {
         let _span = tracing::info_span!("quorate", task = std::thread::current().name()).entered();
         let (core, mut queue) = (Arc::clone(&self.core), VecDeque::new());
         let served = catch_unwind(AssertUnwindSafe(|| self.serve(&orders, &mut queue)));
-        let failure = served.map_or(Some(NodeError::Panicked("disk")), |served| served.err().map(NodeError::Store));
+        let failure =
+            served.map_or(Some(NodeError::Panicked("disk")), |served| served.err().map(NodeError::Store));
         let agenda = &core.network.agenda;
         failure.clone().into_iter().for_each(|error| agenda.stop(Stop::Failed(error)));
         drop((self, store_open));
@@ -97,7 +98,11 @@ impl Keeper {
     }
 
     /// Carries out orders until [`Order::End`], which stays in `queue`. After an error the store is never used again.
-    fn serve(&mut self, orders: &Receiver<Vec<Order>>, queue: &mut VecDeque<Order>) -> Result<(), StoreError> {
+    fn serve(
+        &mut self,
+        orders: &Receiver<Vec<Order>>,
+        queue: &mut VecDeque<Order>,
+    ) -> Result<(), StoreError> {
         let mut patience = Duration::ZERO;
         loop {
             if queue.is_empty() {
@@ -128,7 +133,9 @@ impl Keeper {
             match order {
                 Order::Job(group, Job::Write(records)) => bytes += self.gather(group, records),
                 // A ledger releases a load only while none of its batches is being written. So this overtakes no write of its group.
-                Order::Job(group, Job::Load { log, from, upto }) => bytes += self.load(group, log, from, upto),
+                Order::Job(group, Job::Load { log, from, upto }) => {
+                    bytes += self.load(group, log, from, upto)
+                }
                 Order::Change(batch, reply) => {
                     self.batches.push(batch);
                     self.authors.push(Author::Caller(reply));
@@ -195,7 +202,8 @@ impl Keeper {
         let mut calls = Calls::new();
         for (at, (batch, author)) in self.batches.drain(..).zip(self.authors.drain(..)).enumerate() {
             let group = batch.group();
-            let refusal = refusals.iter().position(|(refused, _)| *refused == at).map(|it| refusals.swap_remove(it).1);
+            let refusal =
+                refusals.iter().position(|(refused, _)| *refused == at).map(|it| refusals.swap_remove(it).1);
             match (author, refusal) {
                 (Author::Group(running, mut records), None) => {
                     network.counters.records.add(records.len());
@@ -214,7 +222,8 @@ impl Keeper {
                         lock(&groups.stored).remove(&group);
                         groups.get(group).inspect(|running| running.port.stop(Stop::Requested));
                     }
-                    let _ = reply.send(refusal.map_or(Ok(()), |refusal| Err(GroupError::refused(refusal, group))));
+                    let _ = reply
+                        .send(refusal.map_or(Ok(()), |refusal| Err(GroupError::refused(refusal, group))));
                 }
             }
         }
@@ -227,7 +236,8 @@ impl Keeper {
         let (running, busy) = (self.core.groups.running(), core::mem::take(&mut self.busy));
         (self.surveyed, self.sharers) = (Instant::now(), busy.len().next_power_of_two());
         (self.free, self.used) = (self.store.free_bytes(), self.store.used_bytes());
-        let is_news = self.free.zip(self.announced).is_none_or(|(now, then)| now.abs_diff(then) > then / FREE_STEPS);
+        let is_news =
+            self.free.zip(self.announced).is_none_or(|(now, then)| now.abs_diff(then) > then / FREE_STEPS);
         if is_news {
             self.announced = self.free;
         }

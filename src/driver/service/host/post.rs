@@ -32,7 +32,8 @@ const LETTERS_MAX: usize = 256;
 pub(super) const MIN_MESSAGE_BYTES: usize = 64 << 10;
 
 /// All groups have the same type of messages, whatever their state machines are. So one set of capabilities serves them all.
-pub(super) const DIALECT: Dialect<Parcel> = Dialect { capabilities: level::CAPABILITIES.union(HOST), for_peer };
+pub(super) const DIALECT: Dialect<Parcel> =
+    Dialect { capabilities: level::CAPABILITIES.union(HOST), for_peer };
 
 /// The message in a frame between two hosts.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -42,7 +43,9 @@ pub(super) struct Parcel(#[serde(deserialize_with = "check_mark")] u8, pub(super
 const MARK: u8 = 0x7F;
 
 fn check_mark<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u8, D::Error> {
-    Some(u8::deserialize(deserializer)?).filter(|mark| *mark == MARK).ok_or_else(|| D::Error::custom("no parcel"))
+    Some(u8::deserialize(deserializer)?)
+        .filter(|mark| *mark == MARK)
+        .ok_or_else(|| D::Error::custom("no parcel"))
 }
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -130,7 +133,9 @@ impl Outlet<Message, Cell, Entry<Operation>> for GroupOutlet {
         let parcels = gathered.parcels.entry((to, is_urgent)).or_default();
         match parcels.last_mut() {
             // Any other message may need a whole frame.
-            Some(Parcel(_, Content::Letters(letters))) if is_urgent && letters.len() < LETTERS_MAX => letters.push(letter),
+            Some(Parcel(_, Content::Letters(letters))) if is_urgent && letters.len() < LETTERS_MAX => {
+                letters.push(letter)
+            }
             _ => parcels.push(Parcel::new(Content::Letters(vec![letter]))),
         }
     }
