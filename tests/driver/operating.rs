@@ -3,6 +3,7 @@
 mod archive;
 mod backup;
 mod feed;
+mod groups;
 mod health;
 
 use std::collections::BTreeMap;

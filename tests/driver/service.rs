@@ -13,8 +13,13 @@ use quorate::replicated::{Cause, Error, Halt, Operation, StateMachine};
 
 use crate::tally::{CLUSTER, eventually, listener, runtime};
 
+/// To add this amount takes 20 ms.
+pub(crate) const SLOW: u64 = 1 << 40;
+/// The snapshot of this sum panics.
+pub(crate) const PANICS_IN_SNAPSHOT: u64 = 1 << 60;
+
 #[derive(Default)]
-struct Counter(u64);
+pub(crate) struct Counter(u64);
 
 impl StateMachine for Counter {
     type Command = u64;
@@ -25,6 +30,9 @@ impl StateMachine for Counter {
     const VERSION: u32 = 1;
 
     fn apply(&mut self, _: Index, amount: u64) -> u64 {
+        if amount == SLOW {
+            std::thread::sleep(Duration::from_millis(20));
+        }
         self.0 = self.0.checked_add(amount).expect("as the test asked");
         self.0
     }
@@ -32,6 +40,7 @@ impl StateMachine for Counter {
         self.0
     }
     fn snapshot(&self) -> [u64; 1] {
+        assert_ne!(self.0, PANICS_IN_SNAPSHOT, "as the test asked");
         [self.0]
     }
     fn restore(&mut self, sum: u64) {

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use quorate::driver::{self, LinkErrorKind, MemoryStore, Resolver, Tls, TlsMode};
-use quorate::id::NodeId;
+use quorate::id::{GroupId, NodeId};
 use quorate::machine::{Context, Input, InputOf, Machine, Never};
 use quorate::replicated::Error;
 use quorate::wire::frame::{self, Address};
@@ -275,4 +275,24 @@ fn a_certificate_near_its_end_is_reported() {
         .issue_with(&[&name], |it| it.not_after = rcgen::date_time_ymd(1970, 1, 1) + end);
     let _node = start(&host, &[], Some(files.load().unwrap()));
     host.expect_report(LinkErrorKind::Expiring, "node.pem expires in 2 d");
+}
+
+#[test]
+fn hosts_of_many_groups_connect_over_tls() {
+    let (authority, machines) = (Authority::new("ours"), [1, 2].map(Host::new));
+    let directories = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let groups = [0, 1].map(|at| {
+        let (mut setup, files) = (machines[at].setup(&machines), authority.issue(machines[at].id));
+        setup.options.tls = Some(files.load().unwrap());
+        setup.create_host(&directories[at]).unwrap();
+        let host = setup.start_host(&directories[at]).unwrap();
+        let groups = [1, 2].map(GroupId).map(|group| {
+            host.create_group(group, [NodeId(1), NodeId(2)]).unwrap();
+            host.start(group).unwrap()
+        });
+        (groups, files)
+    });
+    all_write(groups.iter().flat_map(|(groups, _)| groups));
+    let health = groups[1].0[1].health();
+    assert!(health.certificate_expiry.is_some() && health.metrics.connections_plain == 0);
 }
