@@ -76,7 +76,7 @@ mod node;
 mod options;
 mod peer;
 mod peers;
-#[cfg(any(feature = "coordination", feature = "events"))]
+#[cfg(any(feature = "coordination", feature = "events", feature = "sharding"))]
 mod pending;
 mod redb_store;
 #[cfg(any(feature = "commit", feature = "raft", feature = "saga"))]
@@ -92,6 +92,8 @@ mod runtime;
 pub mod sagas;
 #[cfg(feature = "raft")]
 pub mod service;
+#[cfg(feature = "sharding")]
+pub mod sharding;
 mod slots;
 mod socket;
 mod stepper;
@@ -118,7 +120,7 @@ pub use memory_store::MemoryStore;
 pub use metrics::Metrics;
 pub use node::{Handle, Notices, Stopped, start, start_recovered};
 pub use options::{Limits, Options};
-#[cfg(any(feature = "coordination", feature = "events"))]
+#[cfg(any(feature = "coordination", feature = "events", feature = "sharding"))]
 pub use pending::Pending;
 pub use redb_store::RedbStore;
 #[cfg(any(feature = "commit", feature = "raft", feature = "saga"))]

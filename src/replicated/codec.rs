@@ -30,7 +30,7 @@ impl Encoded {
         Self::with(Encoding::Postcard, command)
     }
 
-    pub(super) fn with<T: Data>(encoding: Encoding, value: &T) -> Option<Self> {
+    pub(crate) fn with<T: Data>(encoding: Encoding, value: &T) -> Option<Self> {
         encoding.encode(value).ok().map(|bytes| Self(bytes.into()))
     }
 

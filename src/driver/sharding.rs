@@ -1,0 +1,210 @@
+//! A sharded service: runs a [`Keyed`] state machine on many Raft groups, and rebalances them while they are written to.
+//!
+//! Each process is one [`Node`]. It routes requests, holds the replicas that the [`Layout`] gives it, and moves shards.
+//! The leader of the shard map detects failures and runs the planner. `docs/sharding.md` has a whole program.
+//!
+//! ```no_run
+//! # use quorate::driver::sharding::{Setup, Sharded};
+//! # use quorate::id::{ClusterId, NodeId};
+//! # fn run<Counters: Sharded<Command = (String, u64), Query = String>>() -> Result<(), Box<dyn std::error::Error>> {
+//! let nodes = [(NodeId(1), "db1:7100"), (NodeId(4), "db4:7100")];
+//! let setup = Setup::new(ClusterId(1), NodeId(4), nodes).joining().in_domain("rack-2");
+//! setup.create("data")?;
+//! let node = setup.start::<Counters>("data")?;
+//! node.write(("visits".into(), 1)).wait()?;
+//! node.drain(NodeId(2)).wait()?;
+//! println!("{}", node.rest().wait()?);
+//! # Ok(()) }
+//! ```
+//!
+//! | file | concern |
+//! |---|---|
+//! | `route.rs` | the attempts of a client's request |
+//! | `follow.rs` | heartbeats, which also fetch the layout |
+//! | `keeper.rs`, `saved.rs` | the groups, peers and saved layout of this node |
+//! | `leader.rs` | the leader of a data group: moves and sizes |
+//! | `supervisor.rs`, `steward.rs` | the leader of the map, and its pure decisions |
+//! | `link.rs`, `shared.rs`, `executor.rs` | calls between nodes, and the task that runs all of this |
+
+mod error;
+mod executor;
+mod follow;
+mod keeper;
+mod leader;
+mod link;
+mod operator;
+mod replica;
+mod route;
+mod saved;
+mod setup;
+mod shared;
+mod steward;
+mod supervisor;
+
+use core::fmt;
+use core::marker::PhantomData;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::monitor::block_on;
+use super::service::{Health, Served, Service};
+use super::{NodeError, Pending, Reply, lock};
+use crate::id::{GroupId, NodeId};
+use crate::replicated::{Data, StateMachine};
+use crate::sharding::{Epoch, Keyed, Layout, MAP};
+use route::{Read, Write};
+use shared::Shared;
+
+pub use error::{Error, Moved, Objection};
+pub use operator::Progress;
+pub use setup::{Setup, Timing};
+
+/// A keyed state machine whose requests can be repeated, and sent to other nodes. Implemented for every such machine.
+pub trait Sharded: Keyed + Served + StateMachine<Command: Clone, Query: Data + Clone, Answer: Data> {}
+
+impl<S> Sharded for S where S: Keyed + Served + StateMachine<Command: Clone, Query: Data + Clone, Answer: Data>
+{}
+
+/// The handle to a running node. Clones refer to the same node, which stops when the last one is dropped.
+///
+/// Requests never block. Requests that are pending at the same time may take effect in any order.
+pub struct Node<S>(Arc<Running>, PhantomData<fn() -> S>);
+
+struct Running(Arc<Shared>);
+
+/// Requests of clients.
+impl<S: Sharded> Node<S> {
+    /// Applies a command exactly once, wherever its keys are. The node repeats it after lost messages, failovers and moves, until
+    /// [`request_timeout`](Timing::request_timeout). Repeat it yourself only after an error other than [`Error::Unknown`].
+    ///
+    /// The first write after a start needs the map, for a session.
+    pub fn write(&self, command: S::Command) -> Reply<S::Response, Error> {
+        route::anywhere(self.shared(), Write::<S>(command))
+    }
+
+    /// A linearizable read, wherever its keys are.
+    pub fn read(&self, query: S::Query) -> Reply<S::Answer, Error> {
+        route::anywhere(self.shared(), Read::<S>(query))
+    }
+
+    /// For a server whose clients route: applies a command at most once if this node has a replica of its keys, and otherwise
+    /// fails with [`Error::Moved`]. It needs no session, and the group retains no response.
+    ///
+    /// The command is submitted at once. If its keys are moving, it is repeated while you wait for it.
+    pub fn write_here(&self, command: S::Command) -> Pending<S::Response, Error> {
+        Pending::lazy(route::here(self.shared(), Write::<S>(command)))
+    }
+
+    /// As [`write_here`](Self::write_here), for a linearizable read.
+    pub fn read_here(&self, query: S::Query) -> Pending<S::Answer, Error> {
+        Pending::lazy(route::here(self.shared(), Read::<S>(query)))
+    }
+}
+
+/// The state and the end of a node.
+impl<S: Sharded> Node<S> {
+    /// The id of this node.
+    #[must_use]
+    pub fn id(&self) -> NodeId {
+        self.shared().me
+    }
+
+    /// The newest layout that this node knows. It is empty until the node has reached the map.
+    #[must_use]
+    pub fn layout(&self) -> Arc<Layout> {
+        self.shared().layout()
+    }
+
+    /// Waits for a layout after `epoch`. It has no timeout.
+    pub fn layout_after(&self, epoch: Epoch) -> Pending<Arc<Layout>, Error> {
+        let shared = Arc::clone(self.shared());
+        Pending::lazy(async move { shared.layout_with(|layout| layout.epoch() > epoch).await })
+    }
+
+    /// Waits until the layout has this node, and an owner for every key. A new cluster needs all of its founders for that. It has
+    /// no timeout, and fails with [`Error::Refused`] if the cluster refuses this node.
+    pub fn ready(&self) -> Pending<(), Error> {
+        let shared = Arc::clone(self.shared());
+        Pending::lazy(async move {
+            let is_founded =
+                |layout: &Layout| layout.shard_count() > 0 && layout.moves().all(|it| it.from.is_some());
+            shared
+                .layout_with(|layout| is_founded(layout) && follow::is_registered(&shared, layout))
+                .await
+                .map(drop)
+        })
+    }
+
+    /// The node that clients should ask for the keys of `group`: its leader if this node knows it, or else a likely one.
+    #[must_use]
+    pub fn leader_of(&self, group: GroupId) -> Option<NodeId> {
+        let leader = self.shared().replica(group).and_then(|replica| replica.health().status.leader);
+        leader.or_else(|| self.shared().member(group, 0))
+    }
+
+    /// The health of each replica on this node, that of the [map](MAP) first. A replica that has halted stays down until the next
+    /// start, while the others continue.
+    #[must_use]
+    pub fn health(&self) -> Vec<(GroupId, Health)> {
+        let map = lock(&self.shared().map).as_ref().map(Service::health).map(|health| (MAP, health));
+        let replicas = lock(&self.shared().replicas).clone();
+        map.into_iter().chain(replicas.iter().map(|(group, replica)| (*group, replica.health()))).collect()
+    }
+
+    /// The bytes that this node has copied out of its groups since its start.
+    #[must_use]
+    pub fn copied_bytes(&self) -> u64 {
+        self.shared().copied_bytes.load(Relaxed)
+    }
+
+    /// Stops the node; returns at once. Pending requests fail.
+    pub fn shutdown(&self) {
+        self.shared().stop(None);
+    }
+
+    /// Refuses new requests, hands over each leadership, and stops the node; returns at once. Then call [`join`](Self::join).
+    pub fn shutdown_gracefully(&self) {
+        self.shared().view.change(|view| view.is_stopping = true);
+        self.shared().executor.spawn(Arc::clone(self.shared()).stop_gracefully());
+    }
+
+    /// Blocks until the node has stopped, and has closed its sockets and its store. A [drained](Self::drain) node stops by itself.
+    ///
+    /// # Errors
+    /// [`NodeError`], if the node stopped because of a failure, or was refused by the cluster.
+    pub fn join(&self) -> Result<(), NodeError> {
+        let failure = block_on(self.shared().ended());
+        self.shared().host.join().and(failure)
+    }
+
+    /// As [`join`](Self::join), for asynchronous code.
+    ///
+    /// # Errors
+    /// [`NodeError`], if the node stopped because of a failure, or was refused by the cluster.
+    pub async fn join_async(&self) -> Result<(), NodeError> {
+        let failure = self.shared().ended().await;
+        self.shared().host.join_async().await.and(failure)
+    }
+
+    fn shared(&self) -> &Arc<Shared> {
+        &self.0.0
+    }
+}
+
+impl<S> Clone for Node<S> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0), PhantomData)
+    }
+}
+
+impl<S> fmt::Debug for Node<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Node").field(&self.0.0.me).finish()
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.0.stop(None);
+    }
+}

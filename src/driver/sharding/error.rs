@@ -1,0 +1,122 @@
+//! Why a request to a sharded service has failed.
+
+use core::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::id::{GroupId, NodeId};
+use crate::replicated::{self, Cause};
+use crate::sharding::{Epoch, MapError};
+
+/// Why a request has failed. Only after [`Unknown`](Self::Unknown) may it have taken effect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Error {
+    /// This node has no replica of the key. Only for [`write_here`](super::Node::write_here) and
+    /// [`read_here`](super::Node::read_here).
+    Moved(Moved),
+    /// The keys belong to several shards.
+    CrossShard,
+    /// The command or query names no key.
+    NoKey,
+    /// The answer could not travel from another node: it exceeds [`message_bytes`](crate::driver::Limits::message_bytes), or
+    /// cannot be encoded.
+    AnswerNotSent,
+    /// The cluster has refused a request of an operator, or this node.
+    Refused(Objection),
+    /// The request has changed nothing, and never will. It may be repeated.
+    NotApplied(Cause),
+    /// The request may have taken effect, or may still do so.
+    Unknown(Cause),
+}
+
+/// A redirect: where a client should send its request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Moved {
+    /// The group that owns the key.
+    pub group: GroupId,
+    /// The member to ask: the preferred leader, unless it is silent.
+    pub node: NodeId,
+    /// The [`metadata`](crate::driver::service::Location::metadata) of that node, for example its address for clients.
+    pub label: String,
+    /// The epoch of the layout that names the member.
+    pub epoch: Epoch,
+}
+
+/// Why the cluster has refused a request of an operator, or a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Objection {
+    /// The shard map has refused the change.
+    Map(MapError),
+    /// The cluster has no shards yet.
+    NotFounded,
+    /// The node runs, so it cannot be removed as dead.
+    NodeIsUp(NodeId),
+    /// Too few nodes would remain for the replicas of a shard.
+    #[non_exhaustive]
+    TooFewNodes {
+        /// The nodes that would remain.
+        remaining: usize,
+        /// [`Goals::replicas`](crate::sharding::Goals::replicas).
+        replicas: usize,
+    },
+    /// The id of this node belongs to another directory, or to a node that has left.
+    IdInUse(NodeId),
+}
+
+pub(super) const STOPPED: Error = Error::NotApplied(Cause::Stopped);
+
+impl Error {
+    pub(super) const fn new(cause: Cause, is_in_doubt: bool) -> Self {
+        if is_in_doubt { Self::Unknown(cause) } else { Self::NotApplied(cause) }
+    }
+}
+
+impl From<replicated::Error> for Error {
+    fn from(error: replicated::Error) -> Self {
+        match error {
+            replicated::Error::NotApplied(cause) => Self::NotApplied(cause),
+            replicated::Error::Unknown(cause) => Self::Unknown(cause),
+        }
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Moved(Moved { group, node, .. }) => write!(f, "the key belongs to {group}: ask {node}"),
+            Self::CrossShard => f.write_str(
+                "the keys belong to several shards: send one request for each key, or give the keys one hash tag",
+            ),
+            Self::NoKey => f.write_str("the request names no key: return one from command_keys and query_keys"),
+            Self::AnswerNotSent => f.write_str(
+                "the answer exceeds limits.message_bytes, or cannot be encoded: ask for less, or use read_here",
+            ),
+            Self::Refused(objection) => write!(f, "refused: {objection}"),
+            Self::NotApplied(cause) => replicated::Error::NotApplied(*cause).fmt(f),
+            Self::Unknown(cause) => replicated::Error::Unknown(*cause).fmt(f),
+        }
+    }
+}
+
+impl core::error::Error for Error {}
+
+impl fmt::Display for Objection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Map(error) => error.fmt(f),
+            Self::NotFounded => f.write_str("the cluster has no shards yet: start all of its founders"),
+            Self::NodeIsUp(node) => write!(f, "{node} runs: drain it, or stop it before you remove it"),
+            Self::TooFewNodes { remaining, replicas } => {
+                write!(f, "{remaining} nodes would remain for {replicas} replicas: add a node first")
+            }
+            Self::IdInUse(node) => {
+                write!(f, "{node} has, or had, another directory in this cluster: join under a new id")
+            }
+        }
+    }
+}
+
+impl core::error::Error for Objection {}

@@ -1,0 +1,251 @@
+//! The state that the tasks of a node share, and its calls to groups and to the map.
+
+use core::future::ready;
+use core::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use super::executor::{Boxed, Executor};
+use super::link::{Answer, Call, Failure, Link, MapCall, Outcome};
+use super::replica::Replica;
+use super::steward::Steward;
+use super::{Error, Objection, Timing, error::STOPPED, supervisor};
+use crate::driver::monitor::Monitor;
+use crate::driver::service::{Host, Leadership, Service};
+use crate::driver::{NodeError, lock};
+use crate::id::{GroupId, NodeId};
+use crate::replicated::{self, Cause};
+use crate::sharding::{
+    Change, Epoch, Goals, Layout, LayoutUpdate, MapCommand, MapError, MapResponse, NodeInfo, Partitioning,
+    Router, ShardMap,
+};
+
+pub(super) struct Shared {
+    pub(super) me: NodeId,
+    /// This node, as the layout should describe it.
+    pub(super) info: NodeInfo,
+    /// Whether the saved layout had this node at the start.
+    pub(super) was_member: bool,
+    pub(super) partitioning: Partitioning,
+    pub(super) goals: Goals,
+    pub(super) timing: Timing,
+    pub(super) host: Host,
+    pub(super) executor: Arc<Executor>,
+    pub(super) link: Link,
+    pub(super) router: Mutex<Router>,
+    pub(super) view: Monitor<View>,
+    pub(super) contacts: Mutex<Contacts>,
+    pub(super) replicas: Mutex<BTreeMap<GroupId, Arc<dyn Replica>>>,
+    pub(super) map: Mutex<Option<Service<ShardMap>>>,
+    /// Present while this node leads the map.
+    pub(super) office: Mutex<Option<(Leadership, Steward)>>,
+    /// The routed requests that have not ended.
+    pub(super) routed: AtomicUsize,
+    pub(super) copied_bytes: AtomicU64,
+}
+
+/// What tasks wait for.
+#[derive(Default)]
+pub(super) struct View {
+    pub(super) layout: Arc<Layout>,
+    pub(super) is_invited: bool,
+    pub(super) is_opening_session: bool,
+    /// The node takes no new requests.
+    pub(super) is_stopping: bool,
+    pub(super) is_stopped: bool,
+    /// Why the node has stopped itself.
+    pub(super) failure: Option<NodeError>,
+    /// The executor and the keeper, until they have ended.
+    pub(super) tasks: usize,
+}
+
+/// Hints about whom to call. They affect only the delay.
+#[derive(Default)]
+pub(super) struct Contacts {
+    /// The nodes of the setup.
+    pub(super) seeds: Vec<NodeId>,
+    /// The leader of the map.
+    pub(super) leader: Option<NodeId>,
+    pub(super) silent: BTreeSet<NodeId>,
+    /// The silent node that was last asked for the map.
+    pub(super) last_silent: Option<NodeId>,
+}
+
+impl Shared {
+    pub(super) fn layout(&self) -> Arc<Layout> {
+        self.view.read(|view| Arc::clone(&view.layout))
+    }
+
+    pub(super) fn replica(&self, group: GroupId) -> Option<Arc<dyn Replica>> {
+        lock(&self.replicas).get(&group).cloned()
+    }
+
+    pub(super) fn adopt(&self, update: LayoutUpdate) {
+        let layout = {
+            let mut router = lock(&self.router);
+            router.update(update);
+            router.layout().clone()
+        };
+        if layout.epoch() > self.layout().epoch() {
+            self.view.change(|view| {
+                if layout.epoch() > view.layout.epoch() {
+                    view.layout = Arc::new(layout);
+                }
+            });
+        }
+    }
+
+    /// Waits until the layout satisfies `condition`.
+    pub(super) async fn layout_with(
+        &self,
+        condition: impl Fn(&Layout) -> bool + Sync,
+    ) -> Result<Arc<Layout>, Error> {
+        let check = |view: &mut View| match &view.failure {
+            Some(NodeError::Halted(cause)) => Some(Err(cause.downcast_ref().cloned().unwrap_or(STOPPED))),
+            _ if view.is_stopped => Some(Err(STOPPED)),
+            _ => condition(&view.layout).then(|| Ok(Arc::clone(&view.layout))),
+        };
+        self.view.until(check).await
+    }
+
+    /// Waits for a layout after `epoch`, at most for `timeout`.
+    pub(super) async fn await_news(&self, epoch: Epoch, timeout: Duration) {
+        self.executor.timeout(timeout, self.layout_with(|layout| layout.epoch() > epoch)).await;
+    }
+
+    pub(super) fn stop(&self, failure: Option<NodeError>) {
+        self.view.change(|view| {
+            if !view.is_stopped {
+                (view.is_stopping, view.is_stopped, view.failure) = (true, true, failure);
+            }
+        });
+        self.host.shutdown();
+        self.executor.close();
+    }
+
+    pub(super) fn reject(&self, objection: Objection) {
+        self.stop(Some(NodeError::Halted(Arc::new(Error::Refused(objection)))));
+    }
+
+    /// Lets the routed requests end, and then each replica.
+    pub(super) async fn stop_gracefully(self: Arc<Self>) {
+        while self.routed.load(Relaxed) > 0 && !self.executor.is_closed() {
+            self.executor.sleep(self.timing.heartbeat_interval / 25).await;
+        }
+        let (map, replicas) = (lock(&self.map).clone(), lock(&self.replicas).clone());
+        map.iter().for_each(Service::shutdown_gracefully);
+        for stopped in replicas.values().map(|replica| replica.stop()).collect::<Vec<_>>() {
+            stopped.await;
+        }
+        if let Some(map) = map {
+            drop(map.join_async().await);
+        }
+        self.stop(None);
+    }
+
+    /// Waits until the tasks of the adapter have ended.
+    pub(super) async fn ended(&self) -> Result<(), NodeError> {
+        self.view.until(|view| (view.tasks == 0).then(|| view.failure.clone().map_or(Ok(()), Err))).await
+    }
+
+    /// The members of `group` in the order in which to ask them: this node, the preferred leader, and silent ones last.
+    pub(super) fn members(&self, layout: &Layout, group: GroupId) -> Vec<NodeId> {
+        let Some(group) = layout.group(group) else { return Vec::new() };
+        let (mut members, contacts) = (group.members.clone(), lock(&self.contacts));
+        members.sort_by_key(|node| (*node != self.me, contacts.silent.contains(node), *node != group.leader));
+        members
+    }
+
+    /// The member to ask after this many failed attempts.
+    pub(super) fn member(&self, group: GroupId, failures: u32) -> Option<NodeId> {
+        let members = self.members(&self.layout(), group);
+        members.get((failures as usize).checked_rem(members.len())?).copied()
+    }
+
+    /// Submits a call of another node, or of this one.
+    pub(super) fn serve(self: &Arc<Self>, from: NodeId, call: Call) -> Boxed<Outcome> {
+        match call {
+            Call::Group(group, call) => match self.replica(group) {
+                Some(replica) => replica.serve(call),
+                None => Box::pin(ready(Err(Failure::ABSENT))),
+            },
+            Call::Map(call) => Box::pin(supervisor::serve(Arc::clone(self), from, call)),
+        }
+    }
+
+    /// One attempt.
+    pub(super) async fn call(self: &Arc<Self>, to: NodeId, call: Call, timeout: Duration) -> Outcome {
+        if to == self.me {
+            return self
+                .executor
+                .timeout(timeout, self.serve(to, call))
+                .await
+                .unwrap_or(Err(Failure::SILENCE));
+        }
+        let outcome = self.link.call(&self.executor, to, call, timeout).await;
+        let silent = &mut lock(&self.contacts).silent;
+        let _ = if outcome.is_some() { silent.remove(&to) } else { silent.insert(to) };
+        outcome.unwrap_or(Err(Failure::SILENCE))
+    }
+
+    /// Repeats a call until the leader of the map answers, or the request times out. Also returns whether an earlier attempt
+    /// may have run.
+    pub(super) async fn call_map(self: &Arc<Self>, call: MapCall) -> Result<(Answer, bool), Error> {
+        let (began, mut asked, mut timeouts, mut is_in_doubt) = (Instant::now(), BTreeSet::new(), 0, false);
+        while let Some(left) = self.timing.request_timeout.checked_sub(began.elapsed()) {
+            if self.executor.is_closed() {
+                return Err(Error::new(Cause::Stopped, is_in_doubt));
+            }
+            let Some(node) = self.next_contact(&asked) else {
+                asked.clear();
+                self.executor.sleep(self.timing.heartbeat_interval / 5).await;
+                continue;
+            };
+            asked.insert(node);
+            match self
+                .call(node, Call::Map(call.clone()), self.timing.attempt_timeout(timeouts).min(left))
+                .await
+            {
+                Ok(answer) => {
+                    lock(&self.contacts).leader = Some(node);
+                    return Ok((answer, is_in_doubt));
+                }
+                Err(Failure::NotLeader(leader)) => lock(&self.contacts).leader = leader,
+                Err(Failure::Replica(error)) if !error.is_transient() => return Err(error.into()),
+                Err(Failure::Replica(replicated::Error::NotApplied(_))) => {}
+                // A heartbeat must not wait longer for each dead node that it meets.
+                Err(Failure::Replica(_)) if matches!(call, MapCall::Follow { .. }) => {}
+                Err(Failure::Replica(_)) => (timeouts, is_in_doubt) = (timeouts + 1, true),
+                Err(Failure::AnswerNotSent) => return Err(Error::AnswerNotSent),
+            }
+        }
+        Err(Error::new(Cause::TimedOut, is_in_doubt))
+    }
+
+    pub(super) async fn change(self: &Arc<Self>, change: Change) -> Result<Result<Epoch, MapError>, Error> {
+        match self.call_map(MapCall::Command(MapCommand::Change(change))).await? {
+            (Answer::Map(MapResponse::Changed(result)), _) => Ok(result),
+            _ => Err(Error::AnswerNotSent),
+        }
+    }
+
+    /// The next node to ask for the map. All voters may have changed, so each known node has its turn.
+    fn next_contact(&self, asked: &BTreeSet<NodeId>) -> Option<NodeId> {
+        let (layout, mut contacts) = (self.layout(), lock(&self.contacts));
+        let known = contacts.leader.iter().chain(layout.voters()).chain(&contacts.seeds).copied();
+        let known = known.chain(layout.nodes().map(|(id, _)| id));
+        let is_fresh = |node: &NodeId| !asked.contains(node) && !layout.is_removed(*node);
+        if let Some(node) = known.filter(is_fresh).find(|node| !contacts.silent.contains(node)) {
+            return Some(node);
+        }
+        // A silent node costs a timeout, so a round includes only one of them.
+        if asked.iter().any(|node| contacts.silent.contains(node)) {
+            return None;
+        }
+        let silent = contacts.silent.iter().copied().filter(is_fresh);
+        contacts.last_silent = silent.min_by_key(|node| (Some(*node) <= contacts.last_silent, *node));
+        contacts.last_silent
+    }
+}
