@@ -17,6 +17,7 @@
 //! | [`rpc`] | request-response |
 //! | [`coordination`] | the keyspace; locks and the registry, ids, jobs |
 //! | [`events`] | the event store; aggregates, projections, outbox and inbox, queues |
+//! | [`sharding`] | shards that move while they are written to |
 //! | [`three_phase`] | three-phase commit: a counterexample, which must violate its property |
 //! | [`targets`] | the fuzz targets of all of them |
 #[cfg(feature = "breaker")]
@@ -53,6 +54,8 @@ pub mod routing;
 pub mod rpc;
 #[cfg(feature = "saga")]
 pub mod saga;
+#[cfg(feature = "sharding")]
+pub mod sharding;
 pub mod targets;
 #[cfg(feature = "tcc")]
 pub mod tcc;
@@ -126,6 +129,8 @@ pub fn registry() -> Registry {
         outbox::protocol().cross_checked("two-relays"),
         #[cfg(feature = "events")]
         broker::protocol().cross_checked("expiry"),
+        #[cfg(feature = "sharding")]
+        sharding::protocol().cross_checked("crash"),
     ]);
     Registry { test_path: "quorate_models::{}::protocol()", ..Registry::new("cargo verify", protocols) }
 }

@@ -59,6 +59,8 @@ pub fn targets() -> Vec<Target> {
         crate::routing::fuzz::targets(),
         #[cfg(feature = "rpc")]
         crate::rpc::fuzz::targets(),
+        #[cfg(feature = "sharding")]
+        crate::sharding::fuzz::targets(),
         #[cfg(feature = "tcc")]
         crate::tcc::fuzz::targets(),
     ];
