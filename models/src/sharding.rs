@@ -1,0 +1,91 @@
+//! Shards that move while they are written to: the shipped map, three groups, movers and routers.
+//!
+//! One log orders the entries of the map and of all groups. That is the same as a log for each, since an entry touches only one
+//! of them. Reads need no client: after every entry, every group is asked for every key.
+//!
+//! The keys `a` and `b` form one shard, and `c` another. Group 1 begins with both.
+
+mod actors;
+mod cluster;
+pub mod fuzz;
+mod properties;
+
+use quorate_check::check::{Protocol, by_level};
+
+use actors::{Actors, Plan};
+use properties::{DISCARDED, FREED, IN_DOUBT, MOVED, ONCE, PAUSED, RENEWED, RETIRED, RETRIED, RETURNED};
+
+/// The shard of `a` moves to group 2.
+const AWAY: Plan = Plan::Move(b'a', 2);
+
+/// The worlds and the simulation.
+#[must_use]
+pub fn protocol() -> Protocol {
+    let protocol = Protocol::new("sharding", "live migration of ranges, after Vitess, TiKV and MongoDB")
+        .model_world("crash", "a move and a write; a mover or a client crashes", |_| {
+            Actors::new(&[AWAY]).writer(&["a"], 2).scope(|scope| scope.crashes(1).goals(&[MOVED]))
+        })
+        .model_world("writes", "a write and a deletion during a scan of one key at a time", |level| {
+            let model = Actors::new(&[AWAY]).chunks(1).writer(&["b", "-a"], by_level(level, 2, 3, 4));
+            model.scope(|scope| scope.failures(by_level(level, 0, 1, 1)).goals(&[MOVED, PAUSED]))
+        })
+        .model_world("retry", "a lost or late call, and a retry after the move", |level| {
+            let model = Actors::new(&[AWAY]).writer(&["a"], 3);
+            model.scope(|scope| scope.failures(by_level(level, 1, 2, 3)).goals(&[RETRIED]))
+        })
+        .model_world("acknowledged", "a late copy of a command whose number is acknowledged", |_| {
+            Actors::new(&[AWAY]).writer(&["a", "c"], 3).scope(|scope| scope.duplicates(1).goals(&[MOVED]))
+        })
+        .model_world("two-movers", "two movers, and a write", |level| {
+            let model = Actors::new(&[AWAY]).movers(2).writer(&["a"], 1);
+            model.scope(|scope| scope.crashes(by_level(level, 0, 1, 1)).goals(&[MOVED]))
+        })
+        .model_world("undo", "a move is undone and begins again; a step comes late", |level| {
+            let model = Actors::new(&[AWAY, Plan::Undo, AWAY]).writer(&["-a"], 1);
+            model.scope(|scope| scope.failures(by_level(level, 1, 2, 2)).goals(&[DISCARDED, FREED, MOVED]))
+        })
+        .model_world("return", "a shard leaves and returns; a step runs twice; keys drop one by one", |_| {
+            let model = Actors::new(&[AWAY, Plan::Move(b'a', 1)]).writer(&["-b"], 2);
+            model.limits(|it| it.max_dropped_keys = 1).scope(|scope| scope.duplicates(1).goals(&[RETURNED]))
+        });
+    more_worlds(protocol).model_simulated::<Actors>()
+}
+
+fn more_worlds(protocol: Protocol) -> Protocol {
+    protocol
+        .model_world("eviction", "two sessions, and room for one", |_| {
+            evicting(3).scope(|scope| scope.failures(1).goals(&[IN_DOUBT, RENEWED]))
+        })
+        .model_counterexample("resent", "the same, but an adapter sends one attempt twice", ONCE, |_| {
+            evicting(2).scope(|scope| scope.duplicates(1).goals(&[]))
+        })
+        .model_world("split", "a split separates the keys of a command in doubt", |_| {
+            let model = Actors::new(&[Plan::Split(b'b'), AWAY]).writer(&["ab"], 2);
+            model.scope(|scope| scope.failures(1).goals(&[IN_DOUBT]))
+        })
+        .model_world("routes", "two moves over three groups, and stale answers of the map", |level| {
+            let model = Actors::new(&[AWAY, Plan::Move(b'a', 3)]).writer(&["a"], 4).whole_layouts();
+            model.scope(|scope| scope.lag(by_level(level, 3, 6, 12)).goals(&[MOVED]))
+        })
+        .model_world("throttle", "a backlog of one write, and chunks in pieces", |level| {
+            let model =
+                Actors::new(&[AWAY]).pieces(24).writer(&["a", "b"], 3).limits(|it| it.max_backlog = 1);
+            model.scope(|scope| scope.duplicates(by_level(level, 0, 1, 1)).goals(&[MOVED, PAUSED]))
+        })
+        .model_world("down", "the destination is reported down, and is retired", |_| {
+            Actors::new(&[AWAY, Plan::Down(2)]).scope(|scope| scope.failures(3).goals(&[RETIRED]))
+        })
+        .model_standard("rivals", "two movers with chunks in pieces, a write and a crash", |_| {
+            let model = Actors::new(&[AWAY]).movers(2).pieces(24).writer(&["a"], 1);
+            model.scope(|scope| scope.crashes(1).goals(&[MOVED]))
+        })
+        .model_standard("general", "two movers, an undo, a write, and a crash", |_| {
+            let model = Actors::new(&[AWAY, Plan::Undo]).movers(2).writer(&["a"], 2);
+            model.scope(|scope| scope.crashes(1).goals(&[MOVED, DISCARDED]))
+        })
+}
+
+/// The second client evicts the session of the first, which has this many attempts.
+fn evicting(attempts: u32) -> Actors {
+    Actors::new(&[AWAY]).writer(&["a"], attempts).writer(&["c"], 1).limits(|it| it.max_sessions = 1)
+}
