@@ -21,7 +21,7 @@ const REPORT_MAX: usize = 256;
 /// Runs until the replica stops.
 pub(super) async fn run(shared: Arc<Shared>, group: GroupId, replica: Arc<dyn Replica>) {
     while let Ok(leadership) = replica.leadership().await {
-        let ended = async { drop(leadership.ended().await) };
+        let ended = async { _ = leadership.ended().await };
         either(ended, either(move_shards(&shared, group), tend(&shared, group, &*replica))).await;
         if shared.executor.is_closed() {
             return;
@@ -157,7 +157,7 @@ async fn tend(shared: &Arc<Shared>, id: GroupId, replica: &dyn Replica) {
                 .iter()
                 .any(|it| it.node == group.leader && it.is_live == Some(true) && it.waits_for.is_none())
             {
-                drop(replica.transfer_leadership(group.leader).await);
+                _ = replica.transfer_leadership(group.leader).await;
             }
         }
     }

@@ -21,7 +21,7 @@ pub(super) async fn run(shared: Arc<Shared>, map: Service<ShardMap>) {
         refresh(&shared, &map).await;
         *lock(&shared.office) = Some((leadership.clone(), Steward::default()));
         let office = Office { shared: Arc::clone(&shared), map: map.clone(), leadership };
-        either(async { drop(office.leadership.ended().await) }, either(office.count_time(), office.work()))
+        either(async { _ = office.leadership.ended().await }, either(office.count_time(), office.work()))
             .await;
         *lock(&shared.office) = None;
         if shared.executor.is_closed() {
@@ -124,7 +124,7 @@ impl Office {
                 }
             }
             if let Some(VoterStep::Change(change)) = step {
-                drop(self.map.change_members([change]).await);
+                _ = self.map.change_members([change]).await;
             }
             refresh(shared, &self.map).await;
             shared.await_news(layout.epoch(), shared.timing.heartbeat_interval).await;
