@@ -60,6 +60,7 @@ mod dialer;
 mod disk;
 mod endpoint;
 mod error;
+mod event_loop;
 #[cfg(feature = "events")]
 pub mod events;
 mod gauge;
@@ -70,11 +71,12 @@ mod listener;
 mod memory_store;
 mod metrics;
 mod monitor;
+mod network;
 mod node;
 mod options;
 mod peer;
 mod peers;
-#[cfg(any(feature = "coordination", feature = "events"))]
+#[cfg(any(feature = "coordination", feature = "events", feature = "sharding"))]
 mod pending;
 mod redb_store;
 #[cfg(any(feature = "commit", feature = "raft", feature = "saga"))]
@@ -90,6 +92,8 @@ mod runtime;
 pub mod sagas;
 #[cfg(feature = "raft")]
 pub mod service;
+#[cfg(feature = "sharding")]
+pub mod sharding;
 mod slots;
 mod socket;
 mod stepper;
@@ -116,7 +120,7 @@ pub use memory_store::MemoryStore;
 pub use metrics::Metrics;
 pub use node::{Handle, Notices, Stopped, start, start_recovered};
 pub use options::{Limits, Options};
-#[cfg(any(feature = "coordination", feature = "events"))]
+#[cfg(any(feature = "coordination", feature = "events", feature = "sharding"))]
 pub use pending::Pending;
 pub use redb_store::RedbStore;
 #[cfg(any(feature = "commit", feature = "raft", feature = "saga"))]
