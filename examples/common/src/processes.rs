@@ -33,7 +33,12 @@ pub struct Processes {
 impl Processes {
     /// Each process will append its output to `NAME.log` in the directory `logs`.
     pub fn new(program: impl Into<PathBuf>, logs: impl Into<PathBuf>) -> Self {
-        Self { program: program.into(), logs: logs.into(), children: Mutex::default(), ending: BTreeSet::new() }
+        Self {
+            program: program.into(),
+            logs: logs.into(),
+            children: Mutex::default(),
+            ending: BTreeSet::new(),
+        }
     }
 
     /// Starts a process. Its stdin is a pipe, which closes however the calling process ends.

@@ -39,7 +39,8 @@ pub(super) trait Nodes {
     fn wait<T>(&self, what: &str, mut happens: impl FnMut() -> Option<T>) -> Result<T, Verdict> {
         let (processes, deadline) = self.processes();
         let late = || Verdict::Incomplete(format!("--seconds ran out while waiting for {what}"));
-        processes.wait(what, || if Instant::now() < deadline { happens().map(Ok) } else { Some(Err(late())) })?
+        processes
+            .wait(what, || if Instant::now() < deadline { happens().map(Ok) } else { Some(Err(late())) })?
     }
 
     /// Fails if a node has ended or time has run out. For work that may take longer than one wait.
@@ -116,8 +117,9 @@ impl Load {
             // At the end every node has every key, also with shards.
             let seats = clients.len();
             let client = &mut clients[turn % seats];
-            cluster
-                .wait("the final reads", || client.call(reads).map(|(done, _)| (done == reads.len()).then_some(())).transpose())??;
+            cluster.wait("the final reads", || {
+                client.call(reads).map(|(done, _)| (done == reads.len()).then_some(())).transpose()
+            })??;
         }
         Ok(())
     }

@@ -217,13 +217,17 @@ impl Counts {
         if self.reads.min(self.writes) < acknowledged / 10 || self.unknown > acknowledged / 2 {
             return Some("too few reads, too few writes, or too many unknown outcomes".to_owned());
         }
-        self.events.iter().find(|(_, count)| **count == 0).map(|(missing, _)| format!("there was no {missing}"))
+        self.events
+            .iter()
+            .find(|(_, count)| **count == 0)
+            .map(|(missing, _)| format!("there was no {missing}"))
     }
 }
 
 #[test]
 fn a_run_without_load_or_without_a_fault_is_incomplete() {
-    let mut whole = Counts::new(&HistoryOf::<Kv>::default(), &Vec::from_iter(faults::kinds()), needed_events(1, 1));
+    let mut whole =
+        Counts::new(&HistoryOf::<Kv>::default(), &Vec::from_iter(faults::kinds()), needed_events(1, 1));
     (whole.reads, whole.writes, whole.unknown) = (2000, 2000, 9);
     assert_eq!(whole.lack(4000), None);
     assert!(whole.lack(4001).is_some());

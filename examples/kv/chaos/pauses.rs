@@ -107,7 +107,8 @@ fn each_key(
 fn probed_keys() -> Vec<Vec<u8>> {
     let (mut keys, mut names) = (BTreeMap::new(), (0..).map(|number| format!("probe:{number}").into_bytes()));
     while keys.len() < usize::from(SLOTS / SLOTS_PER_KEY) {
-        let name = names.find(|name| slot_of(name).is_multiple_of(SLOTS_PER_KEY)).expect("there is no last name");
+        let name =
+            names.find(|name| slot_of(name).is_multiple_of(SLOTS_PER_KEY)).expect("there is no last name");
         keys.insert(slot_of(&name), name);
     }
     keys.into_values().collect()
@@ -162,7 +163,9 @@ impl Client {
             if self.masters.is_empty() {
                 self.masters = masters(self.seed).ok_or("CLUSTER SLOTS does not cover all slots")?;
             }
-            for (node, positions) in self.send(requests, std::mem::take(&mut open)).map_err(|error| error.to_string())? {
+            for (node, positions) in
+                self.send(requests, std::mem::take(&mut open)).map_err(|error| error.to_string())?
+            {
                 let connection = self.connections.get_mut(&node).expect("it has sent");
                 for position in positions {
                     let reply = connection.reply().map_err(|error| error.to_string())?;
@@ -174,7 +177,12 @@ impl Client {
                         }
                         OwnedFrame::Error(error) if is_patient && error.ends_with("not applied") => {}
                         _ if accept(position, &reply) => continue,
-                        _ => return Err(format!("unexpected reply for {}: {reply:.200?}", requests[position][1].escape_ascii())),
+                        _ => {
+                            return Err(format!(
+                                "unexpected reply for {}: {reply:.200?}",
+                                requests[position][1].escape_ascii()
+                            ));
+                        }
                     }
                     open.push(position);
                 }
@@ -184,17 +192,24 @@ impl Client {
     }
 
     /// Returns the positions of the requests that each node has received.
-    fn send(&mut self, requests: &[Vec<Vec<u8>>], open: Vec<usize>) -> std::io::Result<BTreeMap<SocketAddr, Vec<usize>>> {
+    fn send(
+        &mut self,
+        requests: &[Vec<Vec<u8>>],
+        open: Vec<usize>,
+    ) -> std::io::Result<BTreeMap<SocketAddr, Vec<usize>>> {
         let mut sent = BTreeMap::<_, Vec<_>>::new();
         for position in open {
-            sent.entry(self.masters[usize::from(slot_of(&requests[position][1]))]).or_default().push(position);
+            sent.entry(self.masters[usize::from(slot_of(&requests[position][1]))])
+                .or_default()
+                .push(position);
         }
         for (node, positions) in &sent {
             if !self.connections.contains_key(node) {
                 self.connections.insert(*node, Connection::open(*node)?);
             }
             let encode = |at: &usize| request(&requests[*at].iter().map(Vec::as_slice).collect::<Vec<_>>());
-            (&self.connections[node].stream).write_all(&positions.iter().map(encode).collect::<Vec<_>>().concat())?;
+            (&self.connections[node].stream)
+                .write_all(&positions.iter().map(encode).collect::<Vec<_>>().concat())?;
         }
         Ok(sent)
     }

@@ -39,7 +39,8 @@ struct Node {
 }
 
 /// The faults that a complete run has.
-pub(super) const KINDS: [&str; 4] = ["growth", "kill during a move to more nodes", "shrinking", "kill during a move to fewer nodes"];
+pub(super) const KINDS: [&str; 4] =
+    ["growth", "kill during a move to more nodes", "shrinking", "kill during a move to fewer nodes"];
 
 /// Grows and shrinks the cluster until enough operations are acknowledged. At the end, all nodes restart and all keys are read.
 pub(super) fn drive(
@@ -53,7 +54,11 @@ pub(super) fn drive(
     load.advance(cluster, step)?;
     while load.acknowledged() < options.operations || !KINDS.iter().all(|kind| injected.contains(kind)) {
         for (phase, kill) in [(KINDS[0], KINDS[1]), (KINDS[2], KINDS[3])] {
-            if phase == KINDS[0] { cluster.grow()? } else { cluster.begin_to_shrink(random)? }
+            if phase == KINDS[0] {
+                cluster.grow()?
+            } else {
+                cluster.begin_to_shrink(random)?
+            }
             for _ in 0..KILLS_MAX {
                 if !cluster.await_move()? {
                     break;
@@ -126,7 +131,8 @@ impl Cluster {
             self.processes.start(self.last_id, self.args(&format!("join --at {at}"), seat))?;
         }
         self.wait("nodes to join", || {
-            let knows_itself = |node: &Node| sections(node.client, "shards")?.remove(&format!("node_{}", node.id));
+            let knows_itself =
+                |node: &Node| sections(node.client, "shards")?.remove(&format!("node_{}", node.id));
             self.nodes().try_for_each(|node| knows_itself(node).map(drop))
         })
     }
@@ -141,7 +147,8 @@ impl Cluster {
             let id = node.id.to_string();
             self.processes.may_end(&id);
             self.wait("a drain to begin", || {
-                let reply = Connection::open(self.addresses()[0]).ok()?.call(&[b"MEMBERS", b"CHANGE", id.as_bytes()]);
+                let reply =
+                    Connection::open(self.addresses()[0]).ok()?.call(&[b"MEMBERS", b"CHANGE", id.as_bytes()]);
                 matches!(reply, Ok(OwnedFrame::SimpleString(_))).then_some(())
             })?;
         }
@@ -152,7 +159,9 @@ impl Cluster {
     fn free_seats(&mut self) -> Result<(), Verdict> {
         for seat in 0..SEATS {
             if let Some(node) = self.seats[seat].take_if(|node| node.is_leaving) {
-                self.wait("a node to leave", || self.processes.log(node.id).contains("has left the cluster").then_some(()))?;
+                self.wait("a node to leave", || {
+                    self.processes.log(node.id).contains("has left the cluster").then_some(())
+                })?;
                 self.clients[seat].store(0, Relaxed);
                 self.processes.kill([node.id]);
             }
@@ -173,7 +182,9 @@ impl Cluster {
         let nodes = || seats.iter().filter_map(|seat| Some((*seat, self.seats[*seat]?)));
         nodes().try_for_each(|(seat, node)| self.processes.start(node.id, self.args("node", seat)))?;
         self.wait("nodes to start", || {
-            nodes().filter(|(_, node)| !node.is_leaving).try_for_each(|(_, node)| sections(node.client, "shards").map(drop))
+            nodes()
+                .filter(|(_, node)| !node.is_leaving)
+                .try_for_each(|(_, node)| sections(node.client, "shards").map(drop))
         })
     }
 
@@ -226,7 +237,8 @@ impl Cluster {
 
     pub(super) fn describe(&self) -> String {
         let shards = sections(self.addresses()[0], "shards").unwrap_or_default();
-        let [shards, groups, epoch] = ["shards", "groups", "epoch"].map(|name| shards.get(name).map_or("?", |it| it));
+        let [shards, groups, epoch] =
+            ["shards", "groups", "epoch"].map(|name| shards.get(name).map_or("?", |it| it));
         format!("{} nodes were created; {shards} shards in {groups} groups, at epoch {epoch}", self.last_id)
     }
 

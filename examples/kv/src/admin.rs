@@ -9,8 +9,8 @@ use quorate::id::NodeId;
 use redis_protocol::resp2::types::OwnedFrame;
 
 use crate::args::{Addresses, ChangeArgs};
-use crate::{print_line, shards};
 use crate::remote::{Access, call};
+use crate::{print_line, shards};
 
 /// How long to try to reach a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
@@ -62,7 +62,9 @@ pub(crate) fn change(
 
 /// Refuses a new node that would reject every message of the cluster. Older releases do not report their cluster id.
 fn check_cluster(access: &Access, id: u64, client: &Endpoint, at: &Endpoint) -> Result<(), String> {
-    match [client, at].map(|node| field(&info(access, node, &["raft"]).ok()?, "cluster_id").map(str::to_owned)) {
+    match [client, at]
+        .map(|node| field(&info(access, node, &["raft"]).ok()?, "cluster_id").map(str::to_owned))
+    {
         [Some(found), Some(expected)] if found != expected => Err(format!(
             "node {id} has the cluster id {found}: create it again, and start it, with `--cluster {expected}`"
         )),

@@ -13,15 +13,15 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_rustls::TlsAcceptor;
 
 use crate::args::ClientArgs;
-use crate::command::{Op, Outcome};
 use crate::backend::Node;
+use crate::command::{Op, Outcome};
+use crate::describe;
 use crate::password::Password;
 use crate::pipeline::{Batch, Pending, Pipeline};
 use crate::reply::{Protocol, Reply};
 use crate::requests::{self, Local};
 use crate::socket::{Backlog, CHUNK_BYTES, Socket, Stream};
 use crate::tls::Certificate;
-use crate::describe;
 
 /// The most clients at a time, if the limit of open files allows.
 const CLIENTS_MAX: usize = 512;

@@ -1,8 +1,8 @@
 //! Describes the node and the cluster in the terms of Redis: `HELLO`, `INFO`, and the view for `CLUSTER`.
 
 use bytes::Bytes;
-use quorate::driver::service::{Condition, Health, MemberHealth, Obstacle, Service};
 use quorate::driver::Metrics;
+use quorate::driver::service::{Condition, Health, MemberHealth, Obstacle, Service};
 use quorate::id::NodeId;
 use quorate::raft;
 use quorate::sharding::SLOTS;

@@ -28,7 +28,8 @@ pub(crate) fn init(run: &RunArgs, joins: bool) -> Result<(), String> {
     let args = &run.node;
     let (dir, setup) = (args.dir.display(), setup(args, args.cluster)?);
     let setup = if joins { setup.joining() } else { setup };
-    let created = if run.sharded { sharding::Setup::from(setup).create(&args.dir) } else { setup.create(&args.dir) };
+    let created =
+        if run.sharded { sharding::Setup::from(setup).create(&args.dir) } else { setup.create(&args.dir) };
     created.map_err(|error| match error {
         StartError::Store(StoreError::Exists { path }) => format!(
             "{} exists: a store is created once, and in an empty directory. If it belongs to this node, start the node \
@@ -45,11 +46,15 @@ pub(crate) fn init(run: &RunArgs, joins: bool) -> Result<(), String> {
 pub(crate) fn run(args: &RunArgs) -> Result<(), String> {
     let (dir, has_shards) = (&args.node.dir, shards::node::exists(&args.node.dir));
     if !has_shards && (args.sharded || args.domain.is_some()) && dir.join("quorate.wal").exists() {
-        return Err(format!("{} holds a node without shards, and cannot get any: omit --sharded and --domain", dir.display()));
+        return Err(format!(
+            "{} holds a node without shards, and cannot get any: omit --sharded and --domain",
+            dir.display()
+        ));
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(|error| format!("cannot start tokio: {error}"))?.block_on(async {
-        let ended = if has_shards || args.sharded { shards::node::run(args).await } else { run_single(args).await };
+        let ended =
+            if has_shards || args.sharded { shards::node::run(args).await } else { run_single(args).await };
         tokio::time::sleep(FAREWELL).await;
         ended
     })
@@ -105,15 +110,23 @@ impl<'a> Front<'a> {
         let Self { args, admission } = self;
         let addresses = &args.addresses;
         let clients = listen(&addresses.client)?;
-        if admission.password.is_none() && clients.local_addr().is_ok_and(|address| !address.ip().is_loopback()) {
-            warn(args, &format!("anyone who reaches {} has all rights: set --password-file", addresses.client));
+        if admission.password.is_none()
+            && clients.local_addr().is_ok_and(|address| !address.ip().is_loopback())
+        {
+            warn(
+                args,
+                &format!("anyone who reaches {} has all rights: set --password-file", addresses.client),
+            );
         }
         on_stop_signal(on_signal).map_err(|error| error.to_string())?;
         if args.until_stdin_closes {
             watch_stdin(on_closed_stdin)?;
         }
         tokio::spawn(client::accept(node, clients, admission));
-        print_line(&format!("node {}: clients at {}, nodes at {}", args.id.0, addresses.client, addresses.listen));
+        print_line(&format!(
+            "node {}: clients at {}, nodes at {}",
+            args.id.0, addresses.client, addresses.listen
+        ));
         Ok(())
     }
 }

@@ -140,7 +140,9 @@ impl Pipeline {
             }),
             Ok(Request::Exec) => match std::mem::take(&mut self.transaction) {
                 Transaction::None => Batch::reply(Reply::error("ERR EXEC without MULTI")),
-                Transaction::Open(queued) if self.crosses_slots(&queued.ops) => Batch::reply(Reply::error(CROSSSLOT)),
+                Transaction::Open(queued) if self.crosses_slots(&queued.ops) => {
+                    Batch::reply(Reply::error(CROSSSLOT))
+                }
                 Transaction::Open(queued) => Batch { replies: vec![Pending::Exec(queued.replies)], ..queued },
                 Transaction::Aborted => {
                     Batch::reply(Reply::error("EXECABORT Transaction discarded because of previous errors."))

@@ -87,7 +87,9 @@ fn refusal(error: Error, slot: u16) -> Reply {
     match error {
         Error::Moved(moved) => match moved.label.parse() {
             Ok(address) => Reply::error(format!("MOVED {slot} {}", crate::topology::host_and_port(&address))),
-            Err(_) => Reply::error(format!("CLUSTERDOWN the address of {} is unknown; not applied", moved.node)),
+            Err(_) => {
+                Reply::error(format!("CLUSTERDOWN the address of {} is unknown; not applied", moved.node))
+            }
         },
         Error::CrossShard => Reply::error("TRYAGAIN a shard was split; not applied"),
         Error::NotApplied(cause) => replicated::Error::NotApplied(cause).into(),

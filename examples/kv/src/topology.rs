@@ -52,7 +52,8 @@ impl View {
                 let mut ranges: Vec<_> = ranges().collect();
                 ranges.sort_by_key(|(slots, _)| slots.start());
                 let range = |(slots, master): (_, &Listed)| {
-                    let is_usable = |listed: &&Listed| listed.node == master.node || listed.is_live != Some(false);
+                    let is_usable =
+                        |listed: &&Listed| listed.node == master.node || listed.is_live != Some(false);
                     let usable = self.shard_of(master.node).filter(is_usable);
                     Reply::Array(ends(slots).into_iter().chain(usable.map(Listed::in_slots)).collect())
                 };
@@ -114,7 +115,8 @@ impl Listed {
         let (fail, link) =
             if self.is_live == Some(false) { (",fail", "disconnected") } else { ("", "connected") };
         if self.node == self.master {
-            let slots: String = self.slots.iter().map(|slots| format!(" {}-{}", slots.start(), slots.end())).collect();
+            let slots: String =
+                self.slots.iter().map(|slots| format!(" {}-{}", slots.start(), slots.end())).collect();
             format!("{start}master{fail} - 0 0 {epoch} {link}{slots}\n")
         } else {
             format!("{start}slave{fail} {} 0 0 {epoch} {link}\n", name(self.master))

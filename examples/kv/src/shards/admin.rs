@@ -33,7 +33,9 @@ pub(super) fn contact(
     let access = Access::load(&AccessArgs { password_file: node.clients.password_file.clone(), client_ca })?;
     let info = info(&access, at, &["shards"]).map_err(|error| format!("no answer from {at}: {error}"))?;
     if field(&info, "shards").is_none() {
-        return Err(format!("the cluster at {at} has no shards: use `kv init --join`, `kv node` and `kv add`"));
+        return Err(format!(
+            "the cluster at {at} has no shards: use `kv init --join`, `kv node` and `kv add`"
+        ));
     }
     if is_new && field(&info, &format!("node_{}", node.id.0)).is_some() {
         return Err(format!("--id: the cluster has a node {} already; choose a new number", node.id.0));
@@ -47,7 +49,12 @@ pub(super) fn contact(
 }
 
 /// Waits until `new` has joined, drains `old`, and prints the progress until the cluster is at rest.
-pub(crate) fn change(access: &Access, at: Endpoint, old: Option<NodeId>, new: Option<NodeId>) -> Result<(), String> {
+pub(crate) fn change(
+    access: &Access,
+    at: Endpoint,
+    old: Option<NodeId>,
+    new: Option<NodeId>,
+) -> Result<(), String> {
     let mut watch = Watch { access, nodes: vec![at], subjects: old.into_iter().chain(new).collect() };
     let is_member = |info: &str, NodeId(id)| field(info, &format!("node_{id}")).is_some();
     if let Some(new) = new {
@@ -59,7 +66,10 @@ pub(crate) fn change(access: &Access, at: Endpoint, old: Option<NodeId>, new: Op
         watch.until(|_| true, None)?;
         ask_leader(access, &watch.nodes[0], &["MEMBERS", "CHANGE", &old.to_string()].map(str::to_owned))?;
     }
-    watch.until(|info| field(info, "at_rest") == Some("1") && !old.is_some_and(|old| is_member(info, old)), None)?;
+    watch.until(
+        |info| field(info, "at_rest") == Some("1") && !old.is_some_and(|old| is_member(info, old)),
+        None,
+    )?;
     new.inspect(|new| print_line(&format!("node {} is added, and has its share", new.0)));
     old.inspect(|old| print_line(&format!("node {} is removed; if it runs, it stops by itself", old.0)));
     Ok(())
@@ -106,7 +116,8 @@ impl Watch<'_> {
     }
 
     fn learn(&mut self, info: &str) {
-        let addresses = info.lines().filter_map(|line| line.split_once(":client=")?.1.split(',').next()?.parse().ok());
+        let addresses =
+            info.lines().filter_map(|line| line.split_once(":client=")?.1.split(',').next()?.parse().ok());
         let new: Vec<Endpoint> = addresses.filter(|address| !self.nodes.contains(address)).collect();
         self.nodes.extend(new);
     }
@@ -116,6 +127,7 @@ impl Watch<'_> {
             let (_, holdings) = field(info, &format!("node_{id}"))?.split_once(",slots=")?;
             Some(format!("node {id} holds slots={holdings}; "))
         };
-        self.subjects.iter().filter_map(held).collect::<String>() + field(info, "progress").unwrap_or_default()
+        self.subjects.iter().filter_map(held).collect::<String>()
+            + field(info, "progress").unwrap_or_default()
     }
 }

@@ -23,10 +23,13 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) fn view(node: &Sharded) -> View {
     let layout = node.layout();
-    let leaders: BTreeMap<_, _> = layout.groups().map(|(id, group)| {
-        // A node that has a replica may still name a leader that has left.
-        (id, node.leader_of(id).filter(|leader| group.members.contains(leader)).unwrap_or(group.leader))
-    }).collect();
+    let leaders: BTreeMap<_, _> = layout
+        .groups()
+        .map(|(id, group)| {
+            // A node that has a replica may still name a leader that has left.
+            (id, node.leader_of(id).filter(|leader| group.members.contains(leader)).unwrap_or(group.leader))
+        })
+        .collect();
     let (mut slots, mut slots_ok) = (BTreeMap::<NodeId, Vec<RangeInclusive<u16>>>::new(), 0);
     for shard in layout.shards() {
         let (range, led) = (shard.range.slots(), slots.entry(leaders[&shard.group]).or_default());
@@ -41,7 +44,7 @@ pub(crate) fn view(node: &Sharded) -> View {
         Some(Listed { node: id, address, master: id, slots, is_live: Some(!info.is_down) })
     };
     let nodes = layout.nodes().filter_map(listed).collect();
-    View { me: node.id(), epoch: layout.epoch().0, is_ok: slots_ok == SLOTS.into(), slots_ok, nodes }
+    View { me: node.id(), epoch: layout.epoch().0, is_ok: slots_ok == usize::from(SLOTS), slots_ok, nodes }
 }
 
 /// `INFO`. The section `Rebalancing` asks the leader of the map, so it is listed only by name.
@@ -89,11 +92,15 @@ fn node_line(layout: &Layout, id: NodeId, info: &NodeInfo) -> String {
 pub(super) fn holdings(layout: &Layout, id: NodeId) -> String {
     let groups = layout.groups().filter(|(_, group)| group.members.contains(&id));
     let shards = groups.flat_map(|(group, _)| layout.shards_of(group));
-    let (slots, bytes) = shards.fold((0, 0), |(slots, bytes), it| (slots + it.range.slots().len(), bytes + it.weight));
+    let (slots, bytes) =
+        shards.fold((0, 0), |(slots, bytes), it| (slots + it.range.slots().len(), bytes + it.weight));
     format!("slots={slots},bytes={bytes}")
 }
 
 fn replica_line((GroupId(id), health): &(GroupId, Health)) -> String {
     let (condition, leader) = (health.condition.name(), known(health.status.leader.map(|leader| leader.0)));
-    format!("group_{id}:condition={condition},leader={leader},applied_index={}\r\n", health.status.applied.index.0)
+    format!(
+        "group_{id}:condition={condition},leader={leader},applied_index={}\r\n",
+        health.status.applied.index.0
+    )
 }

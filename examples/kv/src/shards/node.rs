@@ -62,7 +62,11 @@ pub(crate) async fn run(args: &RunArgs) -> Result<(), String> {
     };
     let node = node.map_err(|error| explain_start(error, &args.node))?;
     let (signalled, orphaned) = (node.clone(), node.clone());
-    front.open(Node::Sharded(node.clone()), move || signalled.shutdown_gracefully(), move || orphaned.shutdown())?;
+    front.open(
+        Node::Sharded(node.clone()),
+        move || signalled.shutdown_gracefully(),
+        move || orphaned.shutdown(),
+    )?;
     tokio::spawn(print_progress(node.clone()));
     tokio::spawn(watch_health(node.clone()));
     node.join_async().await.map_err(|error| format!("node {id} stopped: {error}"))?;
@@ -94,7 +98,9 @@ async fn print_progress(node: Sharded) {
         let (progress, layout) = (node.progress().await, node.layout());
         let (held, is_member) = (holdings(&layout, node.id()), layout.node(node.id()).is_some());
         let (text, is_at_rest) = match progress {
-            Ok(progress) if is_member && progress.is_at_rest() => (format!("at rest with {held}: {progress}"), true),
+            Ok(progress) if is_member && progress.is_at_rest() => {
+                (format!("at rest with {held}: {progress}"), true)
+            }
             Ok(progress) if progress.shards > 0 => (format!("rebalancing with {held}: {progress}"), false),
             _ if layout.shard_count() > 0 => ("the shard map has no leader".to_owned(), false),
             _ => ("waits for the cluster; its first start needs every node once".to_owned(), false),
@@ -116,7 +122,9 @@ async fn watch_health(node: Sharded) {
     loop {
         sleep(REPORT_INTERVAL).await;
         let troubles = node.health().into_iter().filter_map(|(group, health)| match health.full_disk {
-            Some(full) => Some((group, format!("the disk of {full} is nearly full: only reads and deletions go on"))),
+            Some(full) => {
+                Some((group, format!("the disk of {full} is nearly full: only reads and deletions go on")))
+            }
             None => (health.condition != Condition::Ready).then(|| (group, health.condition.to_string())),
         });
         let troubles: BTreeMap<_, _> = troubles.collect();

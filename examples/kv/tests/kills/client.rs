@@ -88,7 +88,9 @@ pub(crate) fn fields(address: SocketAddr) -> Option<Fields> {
 /// The master of each slot, if `CLUSTER SLOTS` names one for all of them.
 pub(crate) fn masters(address: SocketAddr) -> Option<Vec<SocketAddr>> {
     use OwnedFrame::{Array, Integer};
-    let Array(ranges) = Connection::open(address).ok()?.call(&[b"CLUSTER", b"SLOTS"]).ok()? else { return None };
+    let Array(ranges) = Connection::open(address).ok()?.call(&[b"CLUSTER", b"SLOTS"]).ok()? else {
+        return None;
+    };
     let mut masters = Vec::new();
     for range in ranges {
         let Array(range) = range else { return None };
@@ -102,7 +104,9 @@ pub(crate) fn masters(address: SocketAddr) -> Option<Vec<SocketAddr>> {
 
 /// One section of `INFO`, if the node runs.
 pub(crate) fn sections(address: SocketAddr, name: &str) -> Option<Fields> {
-    let OwnedFrame::BulkString(text) = Connection::open(address).ok()?.call(&[b"INFO", name.as_bytes()]).ok()? else {
+    let OwnedFrame::BulkString(text) =
+        Connection::open(address).ok()?.call(&[b"INFO", name.as_bytes()]).ok()?
+    else {
         return None;
     };
     let text = String::from_utf8(text).expect("INFO is text");

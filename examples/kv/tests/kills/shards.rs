@@ -54,7 +54,11 @@ fn requests_and_transactions_stay_within_a_slot() {
         ("CLUSTER KEYSLOT somekey, CLUSTER KEYSLOT foo{hash_tag}", ":11058 :2515"),
         ("SET c 007, INCR c", "+OK -ERR value is not an integer or out of range"),
     ] {
-        assert_eq!(replies(node, requests).replace(cross, "CROSS").replace(aborted, "ABORTED"), expected, "{requests}");
+        assert_eq!(
+            replies(node, requests).replace(cross, "CROSS").replace(aborted, "ABORTED"),
+            expected,
+            "{requests}"
+        );
     }
     let increments: Vec<_> = (0..600).map(|number| format!("INCR k{}", number % 200)).collect();
     let expected: Vec<_> = (0..600).map(|number| format!(":{}", number / 200 + 1)).collect();
@@ -82,7 +86,10 @@ fn commands_for_one_group_say_that_shards_lack_them() {
         assert!(refusal(&line).contains("is not available with shards"), "{line}");
     }
     assert!(refusal(&format!("drain 1 --at {at}")).contains("add a node first"));
-    assert!(refusal(&format!("join --at {at} {}", node_options.replace("node-0", "other"))).contains("choose a new number"));
+    assert!(
+        refusal(&format!("join --at {at} {}", node_options.replace("node-0", "other")))
+            .contains("choose a new number")
+    );
     cluster.stop(0);
 
     let mut plain = Cluster::start(1);
@@ -113,14 +120,20 @@ fn a_node_joins_and_another_drains_by_one_command_each() {
     let slots: u32 = held.split(['=', ',']).nth(5).unwrap().parse().unwrap();
     assert!((11_500..=13_000).contains(&slots), "three quarters of the slots: {held}");
 
-    let elsewhere = keys.iter().map(|key| (key, replies(last, &format!("GET {key}")))).find(|(_, it)| it.starts_with("-MOVED"));
+    let elsewhere = keys
+        .iter()
+        .map(|key| (key, replies(last, &format!("GET {key}"))))
+        .find(|(_, it)| it.starts_with("-MOVED"));
     let (key, redirect) = elsewhere.expect("a quarter of the keys is elsewhere");
     assert!(redirect.starts_with(&format!("-MOVED {} 127.0.0.1:", slot_of(key.as_bytes()))), "{redirect}");
     let transaction = replies(last, &format!("MULTI, SET {key} x, DEL {key}, EXEC, PING"));
-    assert!(transaction.starts_with("+OK +QUEUED +QUEUED -MOVED ") && transaction.matches("MOVED").count() == 1);
+    assert!(
+        transaction.starts_with("+OK +QUEUED +QUEUED -MOVED ") && transaction.matches("MOVED").count() == 1
+    );
     wait("four masters that count all keys", || {
         let count = |node| replies(node, "DBSIZE")[1..].parse::<usize>().ok();
-        let (total, masters) = (cluster.clients().into_iter().map(count).sum::<Option<usize>>()?, masters(first)?);
+        let (total, masters) =
+            (cluster.clients().into_iter().map(count).sum::<Option<usize>>()?, masters(first)?);
         (total == keys.len() && cluster.clients().iter().all(|node| masters.contains(node))).then_some(())
     });
 
