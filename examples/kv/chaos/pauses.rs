@@ -38,11 +38,11 @@ pub(super) fn run(directory: &Path, options: &Options, megabytes: u64) -> Result
     cluster.await_rest()?;
     println!("loaded {keys} values of {VALUE_BYTES} bytes in {:.1?}", begun.elapsed());
 
-    let (probes, probed) = (Probes::default(), probed_keys());
+    let (probes, probed) = (&Probes::default(), probed_keys());
     thread::scope(|scope| {
-        let spawn = |keys| scope.spawn(|| probes.run(seed, keys));
+        let spawn = |keys| scope.spawn(move || probes.run(seed, keys));
         let threads: Vec<_> = probed.chunks(probed.len() / PROBES).map(spawn).collect();
-        let measured = measure(&mut cluster, &probes);
+        let measured = measure(&mut cluster, probes);
         probes.is_stopped.store(true, Relaxed);
         threads.into_iter().try_for_each(|thread| thread.join().expect("no probe panics"))?;
         measured
