@@ -300,6 +300,10 @@ mod manual {
     #[doc = include_str!("../docs/routing.md")]
     mod routing {}
 
+    #[cfg(all(feature = "sharding", feature = "std"))]
+    #[doc = include_str!("../docs/sharding.md")]
+    mod sharding {}
+
     #[cfg(all(feature = "rpc", feature = "std"))]
     #[doc = include_str!("../docs/calls.md")]
     mod calls {}
