@@ -1,1 +1,3 @@
+#[cfg(feature = "std")]
+mod driver;
 mod planner;

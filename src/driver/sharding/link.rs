@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 use std::collections::BTreeMap;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 use serde::{Deserialize, Serialize};
 
@@ -88,8 +88,8 @@ pub(super) struct News {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Failure {
     Replica(replicated::Error),
-    /// The node does not lead the map, and has done nothing. It names the leader if it knows one.
-    NotLeader(Option<NodeId>),
+    /// The node does not lead the map, and has done nothing. It names the leader and its address, if it knows them.
+    NotLeader(Option<(NodeId, Arc<str>)>),
     /// The call has run, but its answer is too long or cannot be encoded.
     AnswerNotSent,
 }

@@ -212,7 +212,7 @@ impl Shared {
                     lock(&self.contacts).leader = Some(node);
                     return Ok((answer, is_in_doubt));
                 }
-                Err(Failure::NotLeader(leader)) => lock(&self.contacts).leader = leader,
+                Err(Failure::NotLeader(leader)) => leader.into_iter().for_each(|it| self.meet_leader(it)),
                 Err(Failure::Replica(error)) if !error.is_transient() => return Err(error.into()),
                 Err(Failure::Replica(replicated::Error::NotApplied(_))) => {}
                 // A heartbeat must not wait longer for each dead node that it meets.
@@ -228,6 +228,15 @@ impl Shared {
         match self.call_map(MapCall::Command(MapCommand::Change(change))).await? {
             (Answer::Map(MapResponse::Changed(result)), _) => Ok(result),
             _ => Err(Error::AnswerNotSent),
+        }
+    }
+
+    /// A node that joins, or was down for long, may not know the leader yet.
+    fn meet_leader(&self, (leader, address): (NodeId, Arc<str>)) {
+        let is_seed = lock(&self.contacts).seeds.contains(&leader);
+        let is_known = is_seed || self.layout().node(leader).is_some();
+        if is_known || address.parse().is_ok_and(|address| self.host.set_peer(leader, address).is_ok()) {
+            lock(&self.contacts).leader = Some(leader);
         }
     }
 

@@ -35,7 +35,10 @@ pub(super) async fn serve(shared: Arc<Shared>, from: NodeId, call: MapCall) -> O
     let map = lock(&shared.map).clone();
     let Some((map, leadership)) = map.clone().zip(leadership.filter(Leadership::is_current)) else {
         let leader = map.and_then(|map| map.health().status.leader);
-        return Err(Failure::NotLeader(leader.or(lock(&shared.contacts).leader)));
+        let (leader, layout) = (leader.or(lock(&shared.contacts).leader), shared.layout());
+        return Err(Failure::NotLeader(
+            leader.and_then(|id| Some((id, Arc::clone(&layout.node(id)?.address)))),
+        ));
     };
     let office = Office { shared, map, leadership };
     let (shared, map) = (&office.shared, &office.map);

@@ -1,0 +1,158 @@
+//! Nodes join, leave, restart and die.
+
+use quorate::driver::sharding::Objection;
+use quorate::sharding::{MAP, MovePhase};
+
+use super::*;
+
+fn weight_of(node: &Node, id: u64) -> u64 {
+    let layout = node.layout();
+    layout
+        .groups()
+        .filter(|(_, group)| group.members.contains(&NodeId(id)))
+        .map(|(_, group)| group.weight)
+        .sum()
+}
+
+#[test]
+fn three_nodes_grow_to_five_and_shrink_under_load() {
+    let fixture = Fixture::new(3, |_| {});
+    let load = Load::start(&fixture);
+    fixture.join(4, 1);
+    // Node 4 is no member of the map.
+    let last = fixture.join(5, 4);
+    for id in [2, 4] {
+        eventually("a shard moves", || last.layout().moves().count() > 0 || weight_of(&last, 5) > 0);
+        fixture.kill(id);
+        fixture.start(id);
+    }
+    assert_eq!(rest(&last).shortfalls, []);
+    let even = Load::names().count() as u64 * 1000 * 3 / 5;
+    for id in 1..=5 {
+        assert!(weight_of(&last, id).abs_diff(even) < even / 3, "node {id} has {}", weight_of(&last, id));
+    }
+
+    // Two of the map's three voters leave.
+    [1, 2].into_iter().for_each(|id| wait(last.drain(NodeId(id))).unwrap());
+    eventually("a shard moves", || last.layout().moves().count() > 0 || weight_of(&last, 1) == 0);
+    fixture.kill(3);
+    fixture.start(3);
+    rest(&last);
+    [1, 2].into_iter().for_each(|id| fixture.node(id).join().unwrap());
+    load.verify(&last);
+    let layout = last.layout();
+    assert_eq!(layout.nodes().map(|(id, _)| id.0).collect::<Vec<_>>(), [3, 4, 5]);
+    assert_eq!(layout.voters(), [3, 4, 5].map(NodeId));
+    eventually("retired groups are removed, and the preferred leaders lead", || {
+        let layout = last.layout();
+        let groups = [MAP].into_iter().chain(layout.groups().map(|(id, _)| id));
+        groups.eq(last.health().into_iter().map(|(id, _)| id))
+            && layout.groups().all(|(id, group)| last.leader_of(id) == Some(group.leader))
+    });
+    let error = fixture.setup(1, &[]).start::<Counters>(fixture.directory(1)).unwrap_err();
+    assert!(error.to_string().contains("has left the cluster"), "{error}");
+}
+
+#[test]
+fn a_dead_node_is_replaced_and_may_return() {
+    let fixture = Fixture::new(3, |setup| setup.timing.down_after = Duration::from_secs(2));
+    let load = Load::start(&fixture);
+    let spare = fixture.join(4, 1);
+    let dead = fixture.node(1).health()[0].1.status.leader.unwrap_or(NodeId(1));
+    fixture.kill(dead.0);
+    eventually("the node is down", || spare.layout().node(dead).unwrap().is_down);
+    eventually("its replicas and its vote are replaced", || {
+        let layout = spare.layout();
+        !layout.voters().contains(&dead) && layout.groups().all(|(_, group)| !group.members.contains(&dead))
+    });
+    let returned = fixture.start(dead.0);
+    eventually("it has shards again", || weight_of(&spare, dead.0) > 0);
+    load.verify(&returned);
+}
+
+#[test]
+fn an_operator_removes_a_node_that_lost_its_disk() {
+    let fixture = Fixture::new(3, |_| {});
+    let (node, load) = (fixture.node(1), Load::start(&fixture));
+    fixture.kill(3);
+    std::fs::remove_dir_all(fixture.directory(3)).unwrap();
+    let refusal = Error::Refused(Objection::IdInUse(NodeId(3)));
+    let assert_refused = |setup: Setup| {
+        setup.create(fixture.directory(3)).unwrap();
+        let emptied = setup.start::<Counters>(fixture.directory(3)).unwrap();
+        assert_eq!(wait(emptied.ready()), Err(refusal.clone()));
+        assert!(emptied.join().unwrap_err().to_string().contains("join under a new id"));
+        assert!(emptied.health().iter().all(|(group, _)| *group == MAP));
+        std::fs::remove_dir_all(fixture.directory(3)).unwrap();
+    };
+    assert_refused(fixture.setup(3, &[1, 2]));
+
+    fixture.join(4, 2);
+    eventually("the node is silent", || wait(node.remove(NodeId(3))).is_ok());
+    rest(&node);
+    assert!(node.layout().is_removed(NodeId(3)));
+    assert_eq!(node.layout().voters(), [1, 2, 4].map(NodeId));
+    assert_refused(fixture.setup(3, &[1]).joining());
+    load.verify(&node);
+}
+
+#[test]
+fn a_node_starts_and_serves_while_the_map_is_down() {
+    let fixture = Fixture::new(3, |setup| setup.goals.replicas = 1);
+    Load::start(&fixture);
+    let node = fixture.join(4, 1);
+    eventually("node 4 has a shard", || weight_of(&node, 4) > 0);
+    wait(node.set_balancing(false)).unwrap();
+    rest(&node);
+    let name = Load::names().find(|name| node.leader_of(owner(&node, *name)) == Some(NodeId(4))).unwrap();
+    let before = node.read(name).wait().unwrap();
+    (1..=4).for_each(|id| fixture.kill(id));
+
+    let node = fixture.start(4);
+    assert_eq!(wait(node.write_here(count(name))), Ok(before + 1));
+    assert_eq!(node.read(name).wait(), Ok(before + 1));
+    let held = node.write(count(name));
+    (1..=2).for_each(|id| drop(fixture.start(id)));
+    assert_eq!(held.wait(), Ok(before + 2));
+}
+
+#[test]
+fn a_move_to_a_dead_group_is_undone() {
+    let fixture = Fixture::new(3, |setup| {
+        (setup.goals.replicas, setup.timing.stuck_after) = (1, Duration::from_millis(500))
+    });
+    let node = fixture.node(1);
+    wait(node.set_balancing(false)).unwrap();
+    assert_eq!(node.write(count(0)).wait(), Ok(1));
+    let (from, to) = (owner(&node, 0), owner(&node, 200));
+    fixture.kill(3);
+    wait(node.move_shard(key(0), to)).unwrap();
+    eventually("the source is free again", || node.layout().group(from).unwrap().moving.is_none());
+    assert_eq!(node.layout().moves().map(|it| it.phase).collect::<Vec<_>>(), [MovePhase::Undone]);
+    assert_eq!((owner(&node, 0), node.write(count(0)).wait()), (from, Ok(2)));
+
+    fixture.start(3);
+    rest(&node);
+    wait(node.move_shard(key(0), to)).unwrap();
+    rest(&node);
+    assert_eq!((owner(&node, 0), node.read(0).wait()), (to, Ok(2)));
+}
+
+#[test]
+fn a_move_continues_after_all_nodes_have_crashed() {
+    let fixture = Fixture::new(3, |setup| setup.timing.copy_bytes_per_second = 400);
+    let node = fixture.node(1);
+    wait(node.set_balancing(false)).unwrap();
+    let replies: Vec<_> = (0..80).map(|name| node.write(count(name))).collect();
+    replies.into_iter().for_each(|reply| assert_eq!(reply.wait(), Ok(1)));
+    let to = owner(&node, 200);
+    wait(node.move_shard(key(0), to)).unwrap();
+    eventually("the copy has begun", || (1..=3).any(|id| fixture.node(id).copied_bytes() > 0));
+    (1..=3).for_each(|id| fixture.kill(id));
+
+    let node = (1..=3).map(|id| fixture.start(id)).last().unwrap();
+    rest(&node);
+    assert_eq!(owner(&node, 0), to);
+    let replies: Vec<_> = (0..80).map(|name| node.read(name)).collect();
+    replies.into_iter().for_each(|reply| assert_eq!(reply.wait(), Ok(1)));
+}
