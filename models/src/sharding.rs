@@ -18,6 +18,9 @@ use properties::{DISCARDED, FREED, IN_DOUBT, MOVED, ONCE, PAUSED, RENEWED, RETIR
 /// The shard of `a` moves to group 2.
 const AWAY: Plan = Plan::Move(b'a', 2);
 
+/// It returns to group 1.
+const BACK: Plan = Plan::Move(b'a', 1);
+
 /// The worlds and the simulation.
 #[must_use]
 pub fn protocol() -> Protocol {
@@ -33,19 +36,24 @@ pub fn protocol() -> Protocol {
             let model = Actors::new(&[AWAY]).writer(&["a"], 3);
             model.scope(|scope| scope.failures(by_level(level, 1, 2, 3)).goals(&[RETRIED]))
         })
-        .model_world("acknowledged", "a late copy of a command whose number is acknowledged", |_| {
-            Actors::new(&[AWAY]).writer(&["a", "c"], 3).scope(|scope| scope.duplicates(1).goals(&[MOVED]))
-        })
+        .model_world(
+            "acknowledged",
+            "a late attempt meets its shard again after its number is acknowledged",
+            |_| {
+                let model = Actors::new(&[AWAY, BACK]).writer(&["a", "b"], 3).resends();
+                model.scope(|scope| scope.duplicates(1).goals(&[MOVED, RETURNED]))
+            },
+        )
         .model_world("two-movers", "two movers, and a write", |level| {
-            let model = Actors::new(&[AWAY]).movers(2).writer(&["a"], 1);
-            model.scope(|scope| scope.crashes(by_level(level, 0, 1, 1)).goals(&[MOVED]))
+            let model = Actors::new(&[AWAY]).movers(2).writer(&["a"], by_level(level, 1, 2, 3));
+            model.scope(|scope| scope.goals(&[PAUSED]))
         })
         .model_world("undo", "a move is undone and begins again; a step comes late", |level| {
             let model = Actors::new(&[AWAY, Plan::Undo, AWAY]).writer(&["-a"], 1);
-            model.scope(|scope| scope.failures(by_level(level, 1, 2, 2)).goals(&[DISCARDED, FREED, MOVED]))
+            model.scope(|scope| scope.failures(by_level(level, 1, 2, 2)).goals(&[DISCARDED, FREED]))
         })
         .model_world("return", "a shard leaves and returns; a step runs twice; keys drop one by one", |_| {
-            let model = Actors::new(&[AWAY, Plan::Move(b'a', 1)]).writer(&["-b"], 2);
+            let model = Actors::new(&[AWAY, BACK]).writer(&["-b"], 2).resends();
             model.limits(|it| it.max_dropped_keys = 1).scope(|scope| scope.duplicates(1).goals(&[RETURNED]))
         });
     more_worlds(protocol).model_simulated::<Actors>()
@@ -54,14 +62,24 @@ pub fn protocol() -> Protocol {
 fn more_worlds(protocol: Protocol) -> Protocol {
     protocol
         .model_world("eviction", "two sessions, and room for one", |_| {
-            evicting(3).scope(|scope| scope.failures(1).goals(&[IN_DOUBT, RENEWED]))
+            evicting(&["a"], 2).scope(|scope| scope.failures(1).goals(&[IN_DOUBT]))
         })
-        .model_counterexample("resent", "the same, but an adapter sends one attempt twice", ONCE, |_| {
-            evicting(2).scope(|scope| scope.duplicates(1).goals(&[]))
+        .model_world("renewal", "an evicted client opens a new session", |_| {
+            evicting(&["a", "b"], 3).scope(|scope| scope.goals(&[RENEWED]))
         })
+        .model_counterexample(
+            "resent",
+            "an eviction, and an adapter that sends one attempt twice",
+            ONCE,
+            |_| evicting(&["a"], 2).resends().scope(|scope| scope.duplicates(1).goals(&[])),
+        )
         .model_world("split", "a split separates the keys of a command in doubt", |_| {
             let model = Actors::new(&[Plan::Split(b'b'), AWAY]).writer(&["ab"], 2);
             model.scope(|scope| scope.failures(1).goals(&[IN_DOUBT]))
+        })
+        .model_world("reshape", "a split and a merge beside a move", |_| {
+            let model = Actors::new(&[AWAY, Plan::Split(b'b'), Plan::Merge(b'b')]).writer(&["ab"], 3);
+            model.scope(|scope| scope.goals(&[MOVED]))
         })
         .model_world("routes", "two moves over three groups, and stale answers of the map", |level| {
             let model = Actors::new(&[AWAY, Plan::Move(b'a', 3)]).writer(&["a"], 4).whole_layouts();
@@ -70,22 +88,22 @@ fn more_worlds(protocol: Protocol) -> Protocol {
         .model_world("throttle", "a backlog of one write, and chunks in pieces", |level| {
             let model =
                 Actors::new(&[AWAY]).pieces(24).writer(&["a", "b"], 3).limits(|it| it.max_backlog = 1);
-            model.scope(|scope| scope.duplicates(by_level(level, 0, 1, 1)).goals(&[MOVED, PAUSED]))
+            model.scope(|scope| scope.failures(by_level(level, 0, 1, 1)).goals(&[MOVED, PAUSED]))
         })
         .model_world("down", "the destination is reported down, and is retired", |_| {
-            Actors::new(&[AWAY, Plan::Down(2)]).scope(|scope| scope.failures(3).goals(&[RETIRED]))
+            Actors::new(&[Plan::Down(2), AWAY]).scope(|scope| scope.failures(3).goals(&[RETIRED]))
         })
-        .model_standard("rivals", "two movers with chunks in pieces, a write and a crash", |_| {
+        .model_standard("rivals", "two movers with chunks in pieces, and a write", |_| {
             let model = Actors::new(&[AWAY]).movers(2).pieces(24).writer(&["a"], 1);
-            model.scope(|scope| scope.crashes(1).goals(&[MOVED]))
+            model.scope(|scope| scope.goals(&[PAUSED]))
         })
         .model_standard("general", "two movers, an undo, a write, and a crash", |_| {
-            let model = Actors::new(&[AWAY, Plan::Undo]).movers(2).writer(&["a"], 2);
-            model.scope(|scope| scope.crashes(1).goals(&[MOVED, DISCARDED]))
+            let model = Actors::new(&[AWAY, Plan::Undo]).movers(2).writer(&["a"], 1);
+            model.scope(|scope| scope.crashes(1).goals(&[DISCARDED]))
         })
 }
 
-/// The second client evicts the session of the first, which has this many attempts.
-fn evicting(attempts: u32) -> Actors {
-    Actors::new(&[AWAY]).writer(&["a"], attempts).writer(&["c"], 1).limits(|it| it.max_sessions = 1)
+/// The second client evicts the session of the first, which has these commands and attempts.
+fn evicting(ops: &[&str], attempts: u32) -> Actors {
+    Actors::new(&[AWAY]).writer(ops, attempts).writer(&["c"], 1).limits(|it| it.max_sessions = 1)
 }

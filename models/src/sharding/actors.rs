@@ -1,6 +1,7 @@
 //! The clients of the model: an operator with a script, movers, and writers with routers. They only carry calls.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
 use quorate::id::{GroupId, NodeId};
 use quorate::replicated::SessionId;
@@ -43,7 +44,7 @@ impl Plan {
 }
 
 /// Client 0 is the operator. The movers follow, and then the writers.
-#[derive(Clone, Debug, Hash)]
+#[derive(Clone, Hash)]
 pub(super) struct Actors {
     /// The newest layout that the operator or a mover has received. It may be stale.
     known: Layout,
@@ -58,12 +59,22 @@ pub(super) struct Actors {
     chunk_bytes: u32,
     piece_bytes: u32,
     has_whole_layouts: bool,
+    resends: bool,
     pub(super) not_applied: BTreeSet<u32>,
     /// The goal that the last step has reached.
     pub(super) event: Option<&'static str>,
 }
 
-#[derive(Clone, Debug, Hash)]
+/// Traces omit the layouts, which would hide the rest.
+impl fmt::Debug for Actors {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let writers: Vec<_> =
+            self.writers.iter().map(|it| (it.router.layout().epoch(), &it.current)).collect();
+        write!(f, "{}, movers {:?}, writers {writers:?}", self.known.epoch(), self.movers)
+    }
+}
+
+#[derive(Clone, Hash)]
 struct Writer {
     router: Router,
     /// The next command is the last.
@@ -101,6 +112,7 @@ impl Actors {
             chunk_bytes: 1 << 10,
             piece_bytes: 1 << 10,
             has_whole_layouts: false,
+            resends: false,
             not_applied: BTreeSet::new(),
             event: None,
         }
@@ -137,6 +149,11 @@ impl Actors {
     /// Routers receive whole layouts, as after a long absence.
     pub(super) fn whole_layouts(self) -> Self {
         Self { has_whole_layouts: true, ..self }
+    }
+
+    /// For a scope with duplicates. The refusal of one copy implies nothing about the other, so no writer reports "not applied".
+    pub(super) fn resends(self) -> Self {
+        Self { resends: true, ..self }
     }
 
     pub(super) fn limits(mut self, change: impl FnOnce(&mut GroupLimits)) -> Self {
@@ -204,7 +221,7 @@ impl Actors {
             Some(Err(_)) => false,
             None => ticket.is_in_doubt(),
         };
-        self.not_applied.extend((!is_in_doubt).then_some(op.id));
+        self.not_applied.extend((!is_in_doubt && !self.resends).then_some(op.id));
         self.writers[at].finish();
     }
 
@@ -361,7 +378,8 @@ impl Model for Actors {
         (model.limits.max_dropped_keys, model.has_whole_layouts) = (any(&[1, 100]), any(&[0, 1]) == 1);
         model.polls = true;
         // A duplicate and an eviction together violate the rule for adapters: see the world `resent`.
-        let duplicates = (model.limits.max_sessions > 2).into();
+        model.resends = model.limits.max_sessions > 2 && any(&[0, 1]) == 1;
+        let duplicates = model.resends.into();
         model.scope(|scope| scope.crashes(1).lag(2).duplicates(duplicates).goals(&[MOVED, PAUSED, DISCARDED]))
     }
 

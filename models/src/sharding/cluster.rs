@@ -1,5 +1,7 @@
 //! The machine of the model: the map and three groups, around a small application.
 
+use std::fmt;
+
 use quorate::id::{GroupId, NodeId};
 use quorate::raft::Index;
 use quorate::replicated::StateMachine;
@@ -93,7 +95,7 @@ impl Keyed for Registers {
     }
 }
 
-#[derive(Clone, Debug, Default, Hash)]
+#[derive(Clone, Default, Hash)]
 pub(super) struct Cluster {
     pub(super) map: ShardMap,
     pub(super) groups: [Group<Registers>; 3],
@@ -105,7 +107,7 @@ pub(super) enum Command {
     Group(GroupId, GroupCommand<Op>),
 }
 
-#[derive(Clone, Debug, Hash, Serialize, Deserialize)]
+#[derive(Clone, Hash, Serialize, Deserialize)]
 pub(super) enum Response {
     /// With the layout after the command, which saves the movers a read.
     Map(MapResponse, Layout),
@@ -130,6 +132,24 @@ pub(super) enum Answer {
 pub(super) enum Part {
     Map(MapPart),
     Group(GroupId, GroupPart<(Option<Key>, u32)>),
+}
+
+impl fmt::Debug for Cluster {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "moves {:?}", Vec::from_iter(self.map.layout().moves()))?;
+        self.groups
+            .iter()
+            .try_for_each(|it| write!(f, "; {:?} has {:?}", Vec::from_iter(it.owned()), it.state().table))
+    }
+}
+
+impl fmt::Debug for Response {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Map(response, _) => response.fmt(f),
+            Self::Group(response) => response.fmt(f),
+        }
+    }
 }
 
 fn place(group: GroupId) -> usize {
