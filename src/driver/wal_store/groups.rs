@@ -7,6 +7,8 @@
 //!
 //! Outside of the newest segment, the files occupy about twice the live bytes at most, and one segment more. Relocation
 //! needs free space for a checkpoint and a pack. Without it, only files without any live entry are freed.
+//!
+//! Tombstones are never dropped. A run of consecutive removed ids costs at most 10 bytes in each checkpoint.
 
 use core::ops::Range;
 use std::collections::BTreeSet;

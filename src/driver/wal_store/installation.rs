@@ -127,7 +127,12 @@ fn discard(volume: &dyn Volume) -> io::Result<()> {
 }
 
 /// Writes the first segment. `index` has no values.
-fn begin(volume: Box<dyn Volume>, head: Head, sizes: Sizes, index: Catalog) -> Result<Wal, StoreError> {
+pub(super) fn begin(
+    volume: Box<dyn Volume>,
+    head: Head,
+    sizes: Sizes,
+    index: Catalog,
+) -> Result<Wal, StoreError> {
     let id = FileId { number: 1, is_segment: true };
     let checkpoint = Checkpoint::new(&head, id, 1, index.clone(), core::iter::empty())?;
     // This also makes the name of the head durable, before that of any data file.

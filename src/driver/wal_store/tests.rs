@@ -1,5 +1,7 @@
 mod crashes;
 mod damage;
+#[cfg(feature = "raft")]
+mod groups;
 mod resources;
 mod simulated;
 
@@ -110,6 +112,23 @@ fn the_store_conforms_with_small_files() {
         drop(store);
         reopen()
     });
+}
+
+#[test]
+fn a_plain_node_writes_the_bytes_of_the_pinned_directory() {
+    let mut pinned = crashes::load(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/store/format-3"));
+    let (volume, salt) = (Simulated::default(), open(&Simulated::of(pinned.clone())).unwrap().wal.head.salt);
+    let file = volume.open(head::NAME, volume::Access::Create).unwrap();
+    let mut head = Head::create(file, IDENTITY, Format::Plain).unwrap();
+    head.salt = salt;
+    let mut wal =
+        installation::begin(volume.boxed(), head, SMALL, Catalog::plain(index::Index::default())).unwrap();
+    [Vec::new()].iter().chain(&history()).for_each(|batch| wal.write(batch, true).unwrap());
+    let mut written = volume.files();
+    for files in [&mut pinned, &mut written] {
+        files.retain(|name, _| FileId::parse(name).is_some());
+    }
+    assert!(written == pinned, "{:?}", written.keys());
 }
 
 #[test]

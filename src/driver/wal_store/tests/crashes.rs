@@ -5,7 +5,7 @@ use std::fs;
 use super::*;
 
 /// Runs `run` on copies of `volume`: once for each call that ends the process, and once for each that fails alone.
-fn fail_each_call<T>(
+pub(super) fn fail_each_call<T>(
     volume: &Simulated,
     run: impl Fn(&Simulated) -> T,
     mut check: impl FnMut(&Simulated, T),
@@ -25,7 +25,7 @@ fn fail_each_call<T>(
 }
 
 /// The volume after a kill, and after power cuts that retain none, some and most of the unsynced changes.
-fn outcomes(volume: &Simulated, rng: &mut Rng) -> Vec<Simulated> {
+pub(super) fn outcomes(volume: &Simulated, rng: &mut Rng) -> Vec<Simulated> {
     [volume.after_kill()]
         .into_iter()
         .chain((0..4).map(|quarters| volume.after_power_cut(quarters, rng)))
@@ -118,12 +118,12 @@ fn a_creation_is_atomic_and_can_be_repeated() {
     });
 }
 
-fn load(directory: &Path) -> Files {
+pub(super) fn load(directory: &Path) -> Files {
     let paths = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap());
     paths.map(|entry| (entry.file_name().into_string().unwrap(), fs::read(entry.path()).unwrap())).collect()
 }
 
-fn save(files: &Files) -> tempfile::TempDir {
+pub(super) fn save(files: &Files) -> tempfile::TempDir {
     let directory = tempfile::tempdir().unwrap();
     files.iter().for_each(|(name, bytes)| fs::write(directory.path().join(name), bytes).unwrap());
     directory
