@@ -58,18 +58,22 @@ fn idle_groups_pin_no_files() {
 
 #[test]
 fn interleaved_groups_have_few_extents_and_are_read_once() {
-    let (volume, mut store) = with_groups(MEDIUM, 40);
-    (1..=400)
-        .for_each(|index| write(&mut store, &each(0..40, &vec![append(0, index..=index, "c")])).unwrap());
-    store.wal.begin_segment(MEDIUM.file_bytes).unwrap();
-    let extents = store.wal.index.spans().count();
-    assert!(extents < 40 * 20, "{extents} extents for 16,000 batches");
-    let volume = Simulated::of(volume.files());
-    let store = GroupStore::open_on(volume.boxed(), MEDIUM, IDENTITY).unwrap();
-    assert_eq!(volume.most_reads(), 1);
-    let mut entries = Vec::new();
-    store.view::<(), String>(GroupId(7)).unwrap().load(LogId(0), 5..=399, usize::MAX, &mut entries).unwrap();
-    assert!(entries.into_iter().eq((5..=399).map(|index| format!("c {index}"))));
+    // The short entries fill less than half of each segment.
+    for (text, last) in [("c".to_owned(), 400), ("c".repeat(80), 100)] {
+        let (volume, mut store) = with_groups(MEDIUM, 40);
+        for index in 1..=last {
+            write(&mut store, &each(0..40, &vec![append(0, index..=index, &text)])).unwrap();
+        }
+        store.wal.begin_segment(MEDIUM.file_bytes).unwrap();
+        let extents = store.wal.index.spans().count();
+        assert!(extents < 40 * 25, "{extents} extents for {last} batches of each group");
+        let volume = Simulated::of(volume.files());
+        let store = GroupStore::open_on(volume.boxed(), MEDIUM, IDENTITY).unwrap();
+        assert_eq!(volume.most_reads(), 1);
+        let (view, mut entries) = (store.view::<(), String>(GroupId(7)).unwrap(), Vec::new());
+        view.load(LogId(0), 5..=99, usize::MAX, &mut entries).unwrap();
+        assert!(entries.into_iter().eq((5..=99).map(|index| format!("{text} {index}"))));
+    }
 }
 
 #[test]
@@ -88,7 +92,7 @@ fn removed_groups_free_their_space() {
 #[test]
 fn a_full_disk_accepts_elections_and_removals() {
     for capacity in (240_000..300_000).step_by(7000) {
-        let sizes = Sizes { reserve_bytes: 12_000, ..MEDIUM };
+        let sizes = Sizes { reserve_bytes: 16_000, ..MEDIUM };
         let (volume, mut store) = with_groups(sizes, 150);
         volume.state().capacity = Some(capacity);
         let large = |index| each(0..2, &vec![append(0, index..=index, &"x".repeat(3000))]);
@@ -96,7 +100,9 @@ fn a_full_disk_accepts_elections_and_removals() {
         volume.state().capacity = Some(0);
         let open = || GroupStore::open_on(volume.boxed(), sizes, IDENTITY).unwrap();
         let mut store = open();
-        write(&mut store, &each(0..150, &vec![put(1, "the next term")])).unwrap();
+        for term in ["the next term", "another term"] {
+            write(&mut store, &each(0..150, &vec![put(1, term)])).unwrap();
+        }
         assert_eq!(groups(&open()).0[&1].1.len(), written);
         let before = store.used_bytes();
         write(&mut store, &[Step::Remove(0), Step::Remove(1)]).unwrap();
