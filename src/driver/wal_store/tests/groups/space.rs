@@ -66,7 +66,7 @@ fn interleaved_groups_have_few_extents_and_are_read_once() {
         }
         store.wal.begin_segment(MEDIUM.file_bytes).unwrap();
         let extents = store.wal.index.spans().count();
-        assert!(extents < 40 * 25, "{extents} extents for {last} batches of each group");
+        assert!(extents < 40 * 20, "{extents} extents for {last} batches of each group");
         let volume = Simulated::of(volume.files());
         let store = GroupStore::open_on(volume.boxed(), MEDIUM, IDENTITY).unwrap();
         assert_eq!(volume.most_reads(), 1);
