@@ -7,8 +7,8 @@
 //! # Tasks
 //! [`Options::runtime`] chooses whether tasks are threads or run on tokio. All else is the same code. On either runtime, the
 //! application may block or `await`.
-//! - One task steps the machine behind the [ledger](crate::ledger). It waits only for its inbox and its timers:
-//!   never for the disk, a peer or the application.
+//! - One task, the event loop, steps the machine behind the [ledger](crate::ledger). It waits only for its inbox and its timers:
+//!   never for the disk, a peer or the application. On a host, the same loop and the same tasks serve many Raft groups.
 //! - One writes to the store, always on a thread. The records that accumulate during a sync form the next batch (group commit).
 //! - One for each peer maintains a connection and writes frames to it, many at a time. While there is no connection,
 //!   each attempt to connect has a task of its own, and the lookup of a [host name](Endpoint) a thread.

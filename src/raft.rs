@@ -80,6 +80,8 @@ mod progress;
 mod propose;
 mod read;
 mod recovery;
+#[cfg(feature = "std")]
+mod sharing;
 mod snapshot;
 mod stores;
 mod transfer;

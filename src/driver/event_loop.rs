@@ -9,7 +9,7 @@
 //! So a heartbeat waits for one slice and one step, however many lanes are busy. An idle lane costs nothing between its timers.
 
 use core::time::Duration;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -52,7 +52,7 @@ pub(super) struct Outlook {
 }
 
 /// The number of a lane. It is never reused.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct LaneId(u64);
 
 /// A lane has new input.
@@ -149,7 +149,7 @@ pub(super) struct EventLoop {
     runtime: Runtime,
     /// Timers are rounded up to a multiple of this, so that many lanes share a wake-up and a write to each peer.
     grid: Duration,
-    slots: BTreeMap<LaneId, Slot>,
+    slots: HashMap<LaneId, Slot>,
     timers: BTreeSet<(Time, LaneId)>,
     backlog: VecDeque<LaneId>,
     commons: Box<dyn Commons>,

@@ -20,6 +20,9 @@ use crate::machine::{Machine, Origin, RecordOf};
 /// The calls that a task has gathered for [`Agenda::call`].
 pub(super) type Calls = SmallVec<[Call; 2]>;
 
+/// Selects urgent messages for which the event loop is not called. Its next visit takes them.
+pub(super) type Patience<M> = Option<fn(&M) -> bool>;
+
 /// The sender of a message, and the origin that it has announced on that connection.
 pub(super) type Remote = (NodeId, Option<Origin>);
 
@@ -55,6 +58,7 @@ struct Queues<Mc: Machine> {
     lane: LaneId,
     /// For each kind of [`Visit`], whether the event loop was called since the last one.
     is_called: [bool; 2],
+    patience: Patience<Mc::Message>,
 }
 
 impl<Mc: Machine> Queues<Mc> {
@@ -80,8 +84,11 @@ impl<Mc: Machine> Queues<Mc> {
         if queue.len() >= max {
             return Some(message);
         }
+        let can_wait = queue.len() < max / 2 && self.patience.is_some_and(|can_wait| can_wait(&message));
         queue.push_back((from, message));
-        self.call(visit, calls);
+        if !can_wait {
+            self.call(visit, calls);
+        }
         None
     }
 }
@@ -126,8 +133,13 @@ pub(super) struct Inbox<Mc: Machine> {
 impl<Mc: Machine> Inbox<Mc> {
     pub(super) fn new(agenda: Arc<Agenda>, limits: &Limits) -> Self {
         let lane = agenda.next_id();
-        let queues =
-            Monitor::new(Queues { inputs: Burst::default(), stop: None, lane, is_called: [false; 2] });
+        let queues = Monitor::new(Queues {
+            inputs: Burst::default(),
+            stop: None,
+            lane,
+            is_called: [false; 2],
+            patience: None,
+        });
         Self {
             queues,
             agenda,
@@ -189,6 +201,17 @@ impl<Mc: Machine> Inbox<Mc> {
     /// Stops the node. The first reason is kept, but a failure replaces a requested stop.
     pub(super) fn stop(&self, stop: Stop) {
         self.change(|queues| stop.record(&mut queues.stop));
+    }
+
+    pub(super) fn set_patience(&self, patience: Patience<Mc::Message>) {
+        let mut calls = Calls::new();
+        self.queues.change(|queues| {
+            queues.patience = patience;
+            if !queues.inputs.urgent.is_empty() {
+                queues.call(Visit::Urgent, &mut calls);
+            }
+        });
+        self.agenda.call(&calls);
     }
 
     /// Whether the node is stopping.

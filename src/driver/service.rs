@@ -2,7 +2,8 @@
 //!
 //! [`Setup`] starts a [`Replica`](crate::replicated::Replica) on either [runtime](super::Runtime).
 //! Each request to the [`Service`] is submitted at once and
-//! returns a [`Reply`]: `.await` it, or block with [`.wait()`](Reply::wait). `docs/service.md` builds an HTTP service.
+//! returns a [`Reply`]: `.await` it, or block with [`.wait()`](Reply::wait). `docs/service.md` builds an HTTP service. A [`Host`] runs many such
+//! groups in one process.
 //!
 //! ```no_run
 //! # use quorate::driver::service::{Served, Setup};

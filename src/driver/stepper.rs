@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::Driven;
 use super::disk::Job;
 use super::event_loop::{Lane, Outlook, SLICE, Visit};
-use super::inbox::{Burst, Loaded, Remote, Stop};
+use super::inbox::{Burst, Loaded, Patience, Remote, Stop};
 use super::node::Shared;
 use super::options::Limits;
 use super::rng::Rng;
@@ -20,6 +20,11 @@ pub(super) trait Application<Mc: Driven>: Send + 'static {
 
     /// The event loop has processed a burst of inputs.
     fn after_burst(&mut self) {}
+
+    /// The urgent messages that may wait until the next timer, in the present state of `machine`.
+    fn patience(&self, _machine: &Mc) -> Patience<Mc::Message> {
+        None
+    }
 
     /// Whether `timer` continues long work, and so waits for the turn of its lane.
     fn is_work(&self, _timer: Mc::Timer) -> bool {
@@ -53,6 +58,8 @@ pub(super) struct Stepper<Mc: Driven> {
     /// The inputs that were taken from the inbox and not stepped yet.
     burst: Burst<Mc>,
     is_started: bool,
+    /// Whether the inbox has a [`Patience`].
+    is_patient: bool,
     /// False while the application has too many notices to receive.
     intake: bool,
 }
@@ -76,6 +83,10 @@ impl<Mc: Driven> Lane for Stepper<Mc> {
             self.application.after_burst();
         }
         self.intake = self.shared.backpressure.accepts_input(self.intake);
+        let patience = self.application.patience(&self.machine);
+        if core::mem::replace(&mut self.is_patient, patience.is_some()) != patience.is_some() {
+            self.shared.inbox.set_patience(patience);
+        }
         let has_backlog = is_resumed || !self.burst.is_empty();
         let due = |is_work| self.next_timer(is_work).map(|(due, _)| due);
         Some(Outlook { timer: due(false), work: if has_backlog { Some(Time::ZERO) } else { due(true) } })
@@ -110,6 +121,7 @@ impl<Mc: Driven> Stepper<Mc> {
             record_buffer: Vec::new(),
             burst: Burst::default(),
             is_started: false,
+            is_patient: false,
             intake: true,
         };
         inbox.agenda.add(inbox.lane, Box::new(stepper));

@@ -88,6 +88,10 @@ pub struct Config {
     /// [`Self::max_command_bytes`].
     #[cfg_attr(feature = "serde", serde(default = "default_trailing_bytes"))]
     pub trailing_bytes: usize,
+    /// Whether proposals also gather while earlier entries are uncommitted. A host sets it while many of its groups are busy.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    #[cfg_attr(feature = "arbitrary", arbitrary(default))]
+    pub(crate) is_paced: bool,
 }
 
 const fn default_trailing_bytes() -> usize {
@@ -131,6 +135,7 @@ impl Config {
             max_clock_error: Duration::from_millis(30),
             priority: 0,
             trailing_bytes: default_trailing_bytes(),
+            is_paced: false,
         }
     }
 

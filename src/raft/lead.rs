@@ -224,16 +224,6 @@ impl<C: Payload> Raft<C> {
         cx.send(self.me, Message::AppendEntriesReply { term, session: 0, store, outcome });
     }
 
-    /// Replaces the configured limits of the cache.
-    #[cfg(feature = "std")]
-    pub(crate) fn set_cache_limits(&mut self, entries: usize, bytes: usize) {
-        if (entries, bytes) != (self.config.max_cached_entries, self.config.max_cached_bytes) {
-            let config = alloc::sync::Arc::make_mut(&mut self.config.0);
-            (config.max_cached_entries, config.max_cached_bytes) = (entries, bytes);
-            self.evict();
-        }
-    }
-
     /// Evicts entries if they exceed the cache. Remembers the bytes of unfinished ones until they are finished.
     pub(super) fn evict(&mut self) {
         if self.log.is_within_limits(&self.config) {

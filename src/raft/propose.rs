@@ -84,6 +84,9 @@ impl<C: Payload> Raft<C> {
     /// Whether the leader's disk and all other voters are busy with earlier entries.
     pub(super) fn is_busy(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
+        if self.config.is_paced && self.commit < self.last().index {
+            return true;
+        }
         let awaits_reply = |slot| leader.progress.get(slot).is_some_and(Progress::awaits_reply);
         let own = self.own_slot();
         self.is_writing()

@@ -87,6 +87,8 @@ const MAX_GRID: Duration = Duration::from_millis(10);
 /// - **Memory.** The limits of the log's cache, [`max_cached_bytes`](raft::Config::max_cached_bytes) and
 ///   [`max_cached_entries`](raft::Config::max_cached_entries), are divided among the groups, and again among those that are being
 ///   written. All other limits apply to each group.
+/// - **Batches.** While several groups are written at a high rate, each commits one batch before it appends the next. Batches are
+///   then larger, and the other groups keep the disk and the network busy.
 /// - **Addresses and [metrics](Service::metrics)** belong to the host.
 ///
 /// # Blocking
@@ -258,7 +260,7 @@ impl Host {
                     let (hosted, router) =
                         core.site.recover(config, prototype, &stored, Arc::clone(&running.space))?;
                     let (hosted, state) =
-                        (hosted.sharing(Arc::clone(&running.sharers)), Arc::clone(&router.state));
+                        (hosted.sharing(Arc::clone(&running.share)), Arc::clone(&router.state));
                     running.measure(store, group, store.free_bytes());
                     core.groups.insert(group, running);
                     let outlet = Box::new(GroupOutlet::new(group, Arc::clone(&core.post)));

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::{Builder, JoinHandle};
 use std::time::Instant;
@@ -30,12 +30,21 @@ pub(super) struct Hosted<S: Served> {
     replica: Replica<Guarded<S>>,
     state: Arc<State<S>>,
     space: Reading,
-    /// On a host: the number of groups that share the limits of the cache.
-    sharers: Option<Arc<AtomicUsize>>,
+    /// `None` on a plain node.
+    share: Option<Arc<Share>>,
     watch: Watch,
     stopping: Option<Stopping>,
     /// The backups whose reads have ended. They wait while another snapshot is copied.
     backups: Vec<RequestId>,
+}
+
+/// What a host grants to one of its groups.
+#[derive(Default)]
+pub(super) struct Share {
+    /// The number of groups that divide the limits of the cache.
+    pub(super) sharers: AtomicUsize,
+    /// Whether the group has only one batch of proposals under way.
+    pub(super) is_paced: AtomicBool,
 }
 
 /// The result of a query.
@@ -61,23 +70,28 @@ impl<S: Served> Hosted<S> {
             replica,
             state,
             space,
-            sharers: None,
+            share: None,
             watch: Watch::default(),
             stopping: None,
             backups: Vec::new(),
         }
     }
 
-    pub(super) fn sharing(self, sharers: Arc<AtomicUsize>) -> Self {
-        Self { sharers: Some(sharers), ..self }
+    pub(super) fn sharing(self, share: Arc<Share>) -> Self {
+        Self { share: Some(share), ..self }
     }
 
-    fn share_cache(&mut self) {
-        if let Some(sharers) = &self.sharers {
-            let share = |whole: usize| whole.div_ceil(sharers.load(Ordering::Relaxed).max(1));
+    /// Whether the replies to heartbeats may wait for the next step. For an idle group on a host, that saves two visits of three.
+    pub(super) fn is_dozing(&self) -> bool {
+        self.share.is_some() && self.stopping.is_none() && self.replica.raft().is_quiet_leader()
+    }
+
+    fn adopt_share(&mut self) {
+        if let Some(share) = &self.share {
+            let part = |whole: usize| whole.div_ceil(share.sharers.load(Ordering::Relaxed).max(1));
             let whole = &self.replica.config().raft;
-            let (entries, bytes) = (share(whole.max_cached_entries), share(whole.max_cached_bytes));
-            self.replica.applier.raft.set_cache_limits(entries, bytes);
+            let (entries, bytes) = (part(whole.max_cached_entries), part(whole.max_cached_bytes));
+            self.replica.applier.raft.set_share(entries, bytes, share.is_paced.load(Ordering::Relaxed));
         }
     }
 
@@ -190,8 +204,13 @@ impl<S: Served> Machine for Hosted<S> {
             self.watch.on_message(*from, message, self.replica.raft(), cx.now());
         }
         let is_start = matches!(input, Input::Start);
-        if !is_request && !is_start {
-            self.share_cache();
+        let is_heartbeat = match &input {
+            Input::Message { message, .. } => Self::is_urgent(message),
+            input => matches!(input, Input::Timer(Timer::Raft(_))),
+        };
+        // Most steps of a host are heartbeats, and their cost is that of the memory that they touch.
+        if !(is_request || is_start || (is_heartbeat && self.share.is_some())) {
+            self.adopt_share();
             self.report_space(start, cx);
         }
         self.step_replica(input, start, cx);

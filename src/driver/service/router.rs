@@ -15,14 +15,14 @@ use super::reply::Promise;
 use super::session::Closer;
 use super::{Served, Session};
 use crate::Run;
-use crate::driver::inbox::Stop;
+use crate::driver::inbox::{Patience, Stop};
 use crate::driver::monitor::Channel;
 use crate::driver::node::Shared;
 use crate::driver::stepper::Application;
 use crate::driver::{NodeError, lock};
 use crate::id::{NodeId, RequestId};
 use crate::raft::{self, Index, Membership};
-use crate::replicated::{Cause, Error, Notice, Operation, Status, Timer};
+use crate::replicated::{Cause, Error, Message, Notice, Operation, Status, Timer};
 
 /// The most events that wait for the application.
 const EVENTS_MAX: usize = 1024;
@@ -158,6 +158,12 @@ impl<S: Served> Application<Hosted<S>> for Router<S> {
     fn after_burst(&mut self) {
         self.state.feed.collect(&mut self.wakers);
         self.wakers.drain(..).for_each(Waker::wake);
+    }
+
+    fn patience(&self, machine: &Hosted<S>) -> Patience<Message> {
+        machine
+            .is_dozing()
+            .then_some(|message| matches!(message, Message::Raft(raft::Message::HeartbeatReply { .. })))
     }
 
     fn is_work(&self, timer: Timer) -> bool {

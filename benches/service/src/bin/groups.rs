@@ -101,7 +101,14 @@ fn busy(name: &str, cluster: &Cluster, time: Duration, in_flight: usize) -> Resu
     if !(done..=done + failed).contains(&applied) {
         return Err(format!("{done} writes were acknowledged, but {applied} were applied").into());
     }
-    println!("{name}: {rate:.0} writes/s, {:.2} µs of CPU for each, {failed} failed", cpu * 1e6 / done as f64);
+    let metrics = cluster.groups[0][0].metrics();
+    let each = |count: u64| done as f64 / count as f64;
+    println!(
+        "{name}: {rate:.0} writes/s, {:.2} µs of CPU for each, {failed} failed; node 1 has {:.1} in a record, {:.1} in a sync",
+        cpu * 1e6 / done as f64,
+        each(metrics.records),
+        each(metrics.batches),
+    );
     Ok(rate)
 }
 

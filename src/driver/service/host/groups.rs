@@ -1,8 +1,7 @@
 //! The groups that run on a host, and the delivery of parcels to them.
 
 use core::pin::Pin;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::atomic::AtomicUsize;
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 
 use super::post::{Content, Letter, Parcel};
@@ -17,7 +16,7 @@ use crate::driver::network::Network;
 use crate::driver::node::Shared;
 use crate::driver::peers::{Directory, Peers};
 use crate::driver::service::Served;
-use crate::driver::service::hosted::Hosted;
+use crate::driver::service::hosted::{Hosted, Share};
 use crate::driver::wal_store::GroupStore;
 use crate::durable::Record;
 use crate::id::{GroupId, NodeId};
@@ -71,16 +70,16 @@ impl<S: Served> Port for Shared<Hosted<S>> {
 }
 
 /// A group from its start until the disk thread has done its last job.
+#[derive(Clone)]
 pub(super) struct Running {
     pub(super) port: Arc<dyn Port>,
     pub(super) space: Reading,
-    /// The number of groups with which it shares the limits of the cache.
-    pub(super) sharers: Arc<AtomicUsize>,
+    pub(super) share: Arc<Share>,
 }
 
 impl Running {
     pub(super) fn new(port: Arc<dyn Port>) -> Self {
-        Self { port, space: Reading::default(), sharers: Arc::new(AtomicUsize::new(1)) }
+        Self { port, space: Reading::default(), share: Arc::default() }
     }
 
     pub(super) fn measure(&self, store: &GroupStore, group: GroupId, free: Option<u64>) {
@@ -90,7 +89,7 @@ impl Running {
 
 pub(super) struct Groups {
     /// Only the disk thread changes these two.
-    running: RwLock<BTreeMap<GroupId, Arc<Running>>>,
+    running: RwLock<HashMap<GroupId, Running>>,
     pub(super) stored: Mutex<BTreeSet<GroupId>>,
     notes: Monitor<NoteQueue>,
     agenda: Arc<Agenda>,
@@ -117,16 +116,16 @@ impl Groups {
         }
     }
 
-    pub(super) fn running(&self) -> RwLockReadGuard<'_, BTreeMap<GroupId, Arc<Running>>> {
+    pub(super) fn running(&self) -> RwLockReadGuard<'_, HashMap<GroupId, Running>> {
         self.running.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn get(&self, group: GroupId) -> Option<Arc<Running>> {
+    pub(super) fn get(&self, group: GroupId) -> Option<Running> {
         self.running().get(&group).cloned()
     }
 
     pub(super) fn insert(&self, group: GroupId, running: Running) {
-        self.running.write().unwrap_or_else(PoisonError::into_inner).insert(group, Arc::new(running));
+        self.running.write().unwrap_or_else(PoisonError::into_inner).insert(group, running);
     }
 
     /// Completes the stop of a group. It can then be started again.

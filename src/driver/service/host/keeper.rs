@@ -25,6 +25,9 @@ use crate::replicated::Operation;
 const FRAME_BYTES: usize = 4 << 20;
 /// All groups learn the free space when it has changed by this fraction. A group that writes always learns it.
 const FREE_STEPS: u64 = 64;
+/// Groups are paced if at least this many have written in an interval, with this many batches in all.
+const PACED_GROUPS: usize = 4;
+const PACED_BATCHES: usize = 256;
 
 type Records = Vec<Record<Cell, Entry<Operation>>>;
 
@@ -42,7 +45,7 @@ pub(super) enum Order {
 /// Who waits for a batch.
 enum Author {
     /// With the buffer of its records.
-    Group(Arc<Running>, Records),
+    Group(Running, Records),
     Caller(Sender<Result<(), GroupError>>),
 }
 
@@ -52,8 +55,9 @@ pub(super) struct Keeper {
     /// The next frame.
     batches: Vec<GroupBatch>,
     authors: Vec<Author>,
-    /// The groups that have written since the last survey, and the number of those before it.
+    /// The groups that have written since the last survey, their batches, and the number of those groups before it.
     busy: BTreeSet<GroupId>,
+    busy_batches: usize,
     sharers: usize,
     surveyed: Instant,
     /// The free space at the last measurement, the size of the store then, and the free space that all groups know.
@@ -66,7 +70,19 @@ impl Keeper {
     pub(super) fn new(store: GroupStore, core: Arc<Core>) -> Self {
         let (free, used, surveyed) = (store.free_bytes(), store.used_bytes(), Instant::now());
         let (batches, authors, busy) = Default::default();
-        Self { store, core, batches, authors, busy, sharers: 1, surveyed, free, used, announced: free }
+        Self {
+            store,
+            core,
+            batches,
+            authors,
+            busy,
+            busy_batches: 0,
+            sharers: 1,
+            surveyed,
+            free,
+            used,
+            announced: free,
+        }
     }
 
     /// Runs until the host has stopped, and publishes the outcome. `store_open` is dropped with the store.
@@ -164,8 +180,12 @@ impl Keeper {
         let batch = GroupBatch::write(group, &records).map_err(|error| fail(&running, error.into()));
         let Ok(batch) = batch else { return 0 };
         if self.busy.insert(group) {
-            running.sharers.store(self.sharers.max(self.busy.len().next_power_of_two()), Ordering::Relaxed);
+            running
+                .share
+                .sharers
+                .store(self.sharers.max(self.busy.len().next_power_of_two()), Ordering::Relaxed);
         }
+        self.busy_batches += 1;
         let bytes = batch.bytes();
         self.batches.push(batch);
         self.authors.push(Author::Group(running, records));
@@ -231,7 +251,7 @@ impl Keeper {
         Ok(())
     }
 
-    /// Divides the cache among the groups again, and notifies them of a change of the free space.
+    /// Divides the cache among the groups again, paces them, and notifies them of a change of the free space.
     fn survey(&mut self) {
         let (running, busy) = (self.core.groups.running(), core::mem::take(&mut self.busy));
         (self.surveyed, self.sharers) = (Instant::now(), busy.len().next_power_of_two());
@@ -241,9 +261,12 @@ impl Keeper {
         if is_news {
             self.announced = self.free;
         }
+        let is_paced = core::mem::take(&mut self.busy_batches) >= PACED_BATCHES && busy.len() >= PACED_GROUPS;
+        #[allow(clippy::iter_over_hash_type, reason = "the order has no effect")]
         for (group, it) in running.iter() {
             let sharers = if busy.contains(group) { self.sharers } else { running.len().next_power_of_two() };
-            it.sharers.store(sharers, Ordering::Relaxed);
+            it.share.sharers.store(sharers, Ordering::Relaxed);
+            it.share.is_paced.store(is_paced, Ordering::Relaxed);
             if is_news {
                 it.measure(&self.store, *group, self.free);
             }

@@ -23,10 +23,10 @@ use crate::driver::peers::Peers;
 use crate::driver::stepper::Outlet;
 use crate::id::{GroupId, NodeId};
 use crate::machine::{Capabilities, Origin};
-use crate::raft::{Cell, Entry};
+use crate::raft::{self, Cell, Entry};
 use crate::replicated::{Encoded, Message, Operation, level};
 
-/// The most urgent messages in one parcel. Each takes less than 128 bytes.
+/// The most short messages in one parcel. Each takes less than 200 bytes.
 const LETTERS_MAX: usize = 256;
 /// The limit of messages that a host needs for its own.
 pub(super) const MIN_MESSAGE_BYTES: usize = 64 << 10;
@@ -83,9 +83,18 @@ pub(super) struct Post {
 
 #[derive(Default)]
 struct Gathered {
-    /// By peer and urgency.
-    parcels: BTreeMap<(NodeId, bool), Vec<Parcel>>,
+    parcels: BTreeMap<(NodeId, Class), Vec<Parcel>>,
     orders: Vec<Order>,
+}
+
+/// In the order in which parcels leave.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Class {
+    Urgent,
+    /// Acknowledgements and commit indices.
+    Short,
+    /// Each of these may need a whole frame.
+    Bulk,
 }
 
 impl Post {
@@ -108,8 +117,8 @@ impl Post {
             // The disk thread receives until the event loop has ended.
             let _ = self.disk.send(core::mem::take(&mut gathered.orders));
         }
-        while let Some(((to, is_urgent), parcels)) = gathered.parcels.pop_first() {
-            self.peers.send(to, parcels, None, is_urgent);
+        while let Some(((to, class), parcels)) = gathered.parcels.pop_first() {
+            self.peers.send(to, parcels, None, class == Class::Urgent);
         }
     }
 }
@@ -128,13 +137,21 @@ impl GroupOutlet {
 
 impl Outlet<Message, Cell, Entry<Operation>> for GroupOutlet {
     fn send(&mut self, to: NodeId, message: Message, origin: Option<Origin>, is_urgent: bool) {
+        let class = match message {
+            _ if is_urgent => Class::Urgent,
+            Message::Raft(raft::Message::AppendEntriesReply { .. } | raft::Message::Commit { .. }) => {
+                Class::Short
+            }
+            _ => Class::Bulk,
+        };
         let letter = Letter { group: self.group, origin, message };
         let mut gathered = lock(&self.post.gathered);
-        let parcels = gathered.parcels.entry((to, is_urgent)).or_default();
+        let parcels = gathered.parcels.entry((to, class)).or_default();
         match parcels.last_mut() {
-            // Any other message may need a whole frame.
-            Some(Parcel(_, Content::Letters(letters))) if is_urgent && letters.len() < LETTERS_MAX => {
-                letters.push(letter)
+            Some(Parcel(_, Content::Letters(letters)))
+                if class != Class::Bulk && letters.len() < LETTERS_MAX =>
+            {
+                letters.push(letter);
             }
             _ => parcels.push(Parcel::new(Content::Letters(vec![letter]))),
         }
@@ -178,5 +195,30 @@ impl Commons for Yard {
     fn retire(&mut self, lane: Box<dyn Lane>) {
         // The thread receives until this is dropped.
         let _ = self.retired.send(lane);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire;
+
+    #[test]
+    fn parcels_keep_their_bytes_and_no_plain_node_reads_them() {
+        let letter =
+            Letter { group: GroupId(300), origin: Some(Origin::new(5, Some(6))), message: Message::Room(9) };
+        let parcels =
+            [Content::Letters(vec![letter]), Content::Note(Encoded([1, 2].into()))].map(Parcel::new);
+        let golden: [&[u8]; 2] = [
+            include_bytes!("../../../../tests/golden/parcel-letters.bin"),
+            include_bytes!("../../../../tests/golden/parcel-note.bin"),
+        ];
+        for (parcel, bytes) in parcels.into_iter().zip(golden) {
+            assert_eq!(wire::decode(bytes), Ok(parcel));
+            assert!(wire::decode::<Message>(bytes).is_err());
+            let mut unmarked = bytes.to_vec();
+            unmarked[1] = 0;
+            assert!(wire::decode::<Parcel>(&unmarked).is_err());
+        }
     }
 }
