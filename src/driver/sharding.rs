@@ -164,8 +164,7 @@ impl<S: Sharded> Node<S> {
 
     /// Refuses new requests, hands over each leadership, and stops the node; returns at once. Then call [`join`](Self::join).
     pub fn shutdown_gracefully(&self) {
-        self.shared().view.change(|view| view.is_stopping = true);
-        self.shared().executor.spawn(Arc::clone(self.shared()).stop_gracefully());
+        self.shared().stop_gracefully();
     }
 
     /// Blocks until the node has stopped, and has closed its sockets and its store. A [drained](Self::drain) node stops by itself.

@@ -22,14 +22,15 @@ use quorate::time::Delay;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const PATIENCE: Duration = Duration::from_secs(40);
 
 type Node = sharding::Node<Counters>;
 /// The name of a counter. Names spread over the whole order of keys.
 type Name = u8;
 
+/// The counters, and whether this replica has a bug.
 #[derive(Default)]
-struct Counters(Table<u64>);
+struct Counters(Table<u64>, bool);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 enum Command {
@@ -55,6 +56,7 @@ impl StateMachine for Counters {
     type Snapshot = Table<u64>;
 
     fn apply(&mut self, _: Index, command: Command) -> u64 {
+        assert!(!self.1, "this replica has a bug");
         if let Command::CountSlowly(_, duration) = command {
             thread::sleep(duration);
         }
@@ -72,6 +74,10 @@ impl StateMachine for Counters {
 
     fn snapshot(&self) -> Table<u64> {
         self.0.clone()
+    }
+
+    fn empty(&self) -> Self {
+        Self(Table::default(), self.1)
     }
 
     fn restore(&mut self, (key, value): (Key, u64)) {

@@ -226,8 +226,11 @@ impl Counts {
 
 #[test]
 fn a_run_without_load_or_without_a_fault_is_incomplete() {
-    let mut whole =
-        Counts::new(&HistoryOf::<Kv>::from_events([]).unwrap(), &Vec::from_iter(faults::kinds()), needed_events(1, 1));
+    let mut whole = Counts::new(
+        &HistoryOf::<Kv>::from_events([]).unwrap(),
+        &Vec::from_iter(faults::kinds()),
+        needed_events(1, 1),
+    );
     (whole.reads, whole.writes, whole.unknown) = (2000, 2000, 9);
     assert_eq!(whole.lack(4000), None);
     assert!(whole.lack(4001).is_some());

@@ -3,7 +3,8 @@
 //! All of this waits for the disk, so the keeper has a thread on either runtime. Each step can be repeated after a crash.
 
 use core::time::Duration;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
@@ -18,8 +19,8 @@ use crate::driver::{NodeError, lock};
 use crate::id::{GroupId, NodeId};
 use crate::sharding::{Layout, MAP, ShardMap};
 
-/// A layout with the same nodes and groups is saved at most this often.
-const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+/// The longest time between two rounds.
+const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Starts a stored group with the application's state machine.
 pub(super) type Starter = Box<dyn Fn(&Host, GroupId) -> Result<Arc<dyn Replica>, GroupError> + Send>;
@@ -29,9 +30,8 @@ pub(super) struct Keeper {
     starter: Starter,
     directory: PathBuf,
     saved: Saved,
-    saved_at: Instant,
-    /// The nodes of the layout whose addresses the host has.
-    peers: BTreeSet<NodeId>,
+    /// The peers that have left the layout, and when.
+    left: BTreeMap<NodeId, Instant>,
 }
 
 impl Keeper {
@@ -42,9 +42,8 @@ impl Keeper {
         directory: PathBuf,
         saved: Saved,
     ) -> Result<Self, GroupError> {
-        let mut keeper =
-            Self { shared, starter, directory, saved, saved_at: Instant::now(), peers: BTreeSet::new() };
-        keeper.connect(&keeper.saved.layout.clone(), true);
+        let keeper = Self { shared, starter, directory, saved, left: BTreeMap::new() };
+        keeper.connect_at_start().map_err(|error| GroupError::Start(error.into()))?;
         let host = &keeper.shared.host;
         if !keeper.saved.founders.is_empty() && !host.groups().contains(&MAP) {
             host.create_group(MAP, keeper.saved.founders.iter().copied())?;
@@ -72,7 +71,7 @@ impl Keeper {
             let has_news = |view: &mut View| {
                 (view.layout.epoch() > layout.epoch() || view.is_invited || view.is_stopped).then_some(())
             };
-            block_for(SAVE_INTERVAL, shared.view.until(has_news));
+            block_for(INTERVAL, shared.view.until(has_news));
         }
     }
 
@@ -84,8 +83,13 @@ impl Keeper {
             shared.reject(Objection::IdInUse(me));
             return Ok(());
         }
-        let was_member = self.saved.layout.node(me).is_some();
-        self.connect(layout, false);
+        // Only a node that has a layout with itself can tell that it is the one that was removed.
+        if layout.is_removed(me) && !self.saved.layout.is_removed(me) && self.saved.layout.node(me).is_none()
+        {
+            shared.reject(Objection::IdInUse(me));
+            return Ok(());
+        }
+        self.connect(layout).map_err(|error| GroupError::Start(error.into()))?;
         self.save(layout)?;
         let stored = shared.host.groups();
         for &group in stored.iter().filter(|group| layout.is_retired(**group)) {
@@ -106,40 +110,59 @@ impl Keeper {
             shared.host.join_group(MAP)?;
             self.launch(MAP)?;
         }
-        match layout.is_removed(me) {
-            true if was_member => shared.stop(None),
-            true => shared.reject(Objection::IdInUse(me)),
-            false => {}
+        if layout.is_removed(me) {
+            shared.stop_gracefully();
         }
         Ok(())
     }
 
-    /// At the start, an address of the setup is newer than a saved one.
-    fn connect(&mut self, layout: &Layout, is_start: bool) {
-        let (host, seeds) = (&self.shared.host, lock(&self.shared.contacts).seeds.clone());
-        self.peers.extract_if(.., |node| layout.is_removed(*node)).for_each(|node| host.remove_peer(node));
-        for (id, node) in layout.nodes().filter(|(id, _)| *id != self.shared.me) {
-            let is_news = match is_start {
-                true => !seeds.contains(&id),
-                false => {
-                    !self.peers.contains(&id)
-                        || self.saved.layout.node(id).is_none_or(|old| old.address != node.address)
-                }
-            };
-            // Without a thread for the peer, the next round tries again.
-            if is_news && node.address.parse().is_ok_and(|address| host.set_peer(id, address).is_err()) {
-                self.peers.remove(&id);
-            } else {
-                self.peers.insert(id);
+    /// An address of the setup is newer than a saved one, unless a layout has replaced it.
+    fn connect_at_start(&self) -> io::Result<()> {
+        let (shared, saved) = (&self.shared, &self.saved);
+        for (id, node) in saved.layout.nodes() {
+            if shared.seeds.get(&id).is_none_or(|seed| saved.outdated.get(&id) == Some(seed)) {
+                shared.set_peer(id, &node.address)?;
             }
         }
+        Ok(())
+    }
+
+    /// Adopts the addresses that are news to the saved layout.
+    fn connect(&mut self, layout: &Layout) -> io::Result<()> {
+        let (shared, saved) = (&self.shared, &mut self.saved);
+        for (id, node) in layout.nodes() {
+            let known = saved.layout.node(id).map(|old| &old.address).or(shared.seeds.get(&id));
+            if known != Some(&node.address) {
+                shared.set_peer(id, &node.address)?;
+                saved.outdated.remove(&id);
+                saved.outdated.extend(
+                    shared.seeds.get(&id).filter(|it| **it != node.address).map(|it| (id, it.clone())),
+                );
+            }
+        }
+        // A node that has left still finishes its requests.
+        for id in saved.layout.nodes().map(|(id, _)| id).chain(shared.seeds.keys().copied()) {
+            if layout.is_removed(id) {
+                self.left.entry(id).or_insert_with(Instant::now);
+            }
+        }
+        self.left.retain(|id, since| {
+            let is_gone = since.elapsed() / 2 > shared.timing.request_timeout;
+            is_gone.then(|| shared.host.remove_peer(*id)).is_none()
+        });
+        Ok(())
     }
 
     fn save(&mut self, layout: &Layout) -> Result<(), Trouble> {
         let old = &self.saved.layout;
-        let is_urgent = old.next_group() != layout.next_group() || !old.nodes().eq(layout.nodes());
-        if is_urgent || (old.epoch() < layout.epoch() && self.saved_at.elapsed() >= SAVE_INTERVAL) {
-            (self.saved.layout, self.saved_at) = (layout.clone(), Instant::now());
+        let is_same = old.next_group() == layout.next_group()
+            && old.nodes().eq(layout.nodes())
+            && old.voters() == layout.voters()
+            && old.moves().all(|it| layout.shard_move(it.id).is_some())
+            && old.shards().map(|it| it.epoch).eq(layout.shards().map(|it| it.epoch));
+        // Other changes are mostly reports of sizes, which are frequent and do not affect routing.
+        if !is_same {
+            self.saved.layout = layout.clone();
             self.saved.write(&self.directory).map_err(|error| Trouble::Node(NodeError::Store(error)))?;
         }
         Ok(())

@@ -69,8 +69,14 @@ async fn drive(shared: &Arc<Shared>, task: &ShardMove, obstacle: &mut Option<Obs
     let (timing, max_command_bytes) = (&shared.timing, shared.host.config().raft.max_command_bytes);
     let piece_bytes = u32::try_from(max_command_bytes / 2).unwrap_or(u32::MAX);
     let mut mover = Mover::new(task.clone()).chunk_bytes(timing.chunk_bytes).piece_bytes(piece_bytes);
-    let (mut progressed, mut failures) = (Instant::now(), Failures::default());
+    let (mut progressed, mut pause, mut failures) = (Instant::now(), Duration::ZERO, Failures::default());
     while let Some(call) = mover.call().filter(|_| !shared.executor.is_closed()) {
+        // The pace leaves room for clients and heartbeats. After the last chunk it would only prolong the pause of the keys.
+        if !pause.is_zero() && !matches!(call, MoverCall::Map(_)) {
+            shared.executor.sleep(pause).await;
+            progressed = Instant::now();
+        }
+        pause = Duration::ZERO;
         let copied = mover.copied_bytes();
         let result = match call {
             MoverCall::Map(change) => shared.change(change).await.map(|result| mover.on_map(result)).ok(),
@@ -88,9 +94,8 @@ async fn drive(shared: &Arc<Shared>, task: &ShardMove, obstacle: &mut Option<Obs
         if !mover.is_waiting() {
             let bytes = mover.copied_bytes().saturating_sub(copied);
             shared.copied_bytes.fetch_add(bytes, Relaxed);
-            let share =
-                Duration::from_micros(bytes.saturating_mul(1_000_000) / timing.copy_bytes_per_second.max(1));
-            shared.executor.sleep(share.saturating_sub(progressed.elapsed())).await;
+            pause = Duration::from_micros(bytes.saturating_mul(1_000_000) / timing.copy_bytes_per_second)
+                .saturating_sub(progressed.elapsed());
             progressed = Instant::now();
             continue;
         }

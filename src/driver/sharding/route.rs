@@ -11,7 +11,7 @@ use super::shared::Shared;
 use super::{Error, Moved, Sharded};
 use crate::driver::lock;
 use crate::driver::reply::{Promise, Reply};
-use crate::driver::service::{self, Service};
+use crate::driver::service::{self, Condition, Service};
 use crate::id::{GroupId, NodeId};
 use crate::replicated::{self, Cause, CommandNumber, Data, Encoded};
 use crate::sharding::{
@@ -271,12 +271,15 @@ impl Attempts {
         if shared.view.read(|view| view.is_stopping) {
             return Err(Error::NotApplied(Cause::Stopped));
         }
-        match shared.members(&layout, group).first() {
+        let replica = shared.replica(group);
+        let has_halted = self.failures > 0
+            && replica.as_ref().is_some_and(|it| it.health().condition == Condition::Stopped);
+        match shared.members(&layout, group).get(usize::from(has_halted)) {
             Some(&node) if node != shared.me => {
                 let label = layout.node(node).map(|node| node.label.to_string()).unwrap_or_default();
                 Err(Error::Moved(Moved { group, node, label, epoch: layout.epoch() }))
             }
-            _ => Ok(shared.replica(group)),
+            _ => Ok(replica),
         }
     }
 

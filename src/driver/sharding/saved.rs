@@ -1,5 +1,6 @@
 //! The file `layout`: what a node needs to start, and to route, while the map is down.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -22,6 +23,8 @@ pub(super) struct Saved {
     pub(super) disk: u64,
     /// The first voters of the map. Empty for a node that has joined.
     pub(super) founders: Vec<NodeId>,
+    /// The addresses of the setup that a layout has replaced.
+    pub(super) outdated: BTreeMap<NodeId, Arc<str>>,
     /// A committed layout, which may be of any age.
     pub(super) layout: Layout,
 }

@@ -3,6 +3,7 @@
 use core::fmt;
 use core::marker::PhantomData;
 use core::time::Duration;
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -11,7 +12,7 @@ use std::sync::{Arc, Mutex};
 use super::keeper::{Keeper, Starter};
 use super::link::Link;
 use super::saved::Saved;
-use super::shared::{Contacts, Shared, View};
+use super::shared::{Shared, View};
 use super::{Node, Running, Sharded, follow};
 use crate::config::{ConfigError, require};
 use crate::driver::monitor::Monitor;
@@ -47,7 +48,7 @@ pub struct Timing {
     pub stuck_after: Duration,
     /// How often a leader measures its shards, and checks whether the preferred leader can take over; 1 s by default.
     pub report_interval: Duration,
-    /// How much a move copies in one step; 256 KiB by default. Keys pause while about two chunks are copied.
+    /// How much a move copies in one step; 256 KiB by default. Keys pause while about two chunks are copied, at the next field's pace.
     pub chunk_bytes: u32,
     /// The most that one move copies in a second; 64 MiB by default.
     pub copy_bytes_per_second: u64,
@@ -166,7 +167,8 @@ impl Setup {
         check_contact(&founders, &Layout::default(), self.service.nodes().len() == 1)
             .map_err(StartError::Options)?;
         self.service.create_host(&directory)?;
-        let saved = Saved { disk: random().max(1), founders, layout: Layout::default() };
+        let saved =
+            Saved { disk: random().max(1), founders, outdated: BTreeMap::new(), layout: Layout::default() };
         saved.write(directory.as_ref()).map_err(StartError::Store)
     }
 
@@ -215,7 +217,8 @@ impl Setup {
             executor: Arc::default(),
             router: Mutex::default(),
             view: Monitor::new(View::default()),
-            contacts: Mutex::new(Contacts { seeds: nodes.keys().copied().collect(), ..Contacts::default() }),
+            seeds: nodes.iter().map(|(id, it)| (*id, it.endpoint.to_string().into())).collect(),
+            contacts: Mutex::default(),
             replicas: Mutex::default(),
             map: Mutex::default(),
             office: Mutex::default(),

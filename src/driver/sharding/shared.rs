@@ -3,6 +3,7 @@
 use core::future::ready;
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
@@ -28,6 +29,8 @@ pub(super) struct Shared {
     pub(super) info: NodeInfo,
     /// Whether the saved layout had this node at the start.
     pub(super) was_member: bool,
+    /// The nodes of the setup, and their addresses.
+    pub(super) seeds: BTreeMap<NodeId, Arc<str>>,
     pub(super) partitioning: Partitioning,
     pub(super) goals: Goals,
     pub(super) timing: Timing,
@@ -64,8 +67,6 @@ pub(super) struct View {
 /// Hints about whom to call. They affect only the delay.
 #[derive(Default)]
 pub(super) struct Contacts {
-    /// The nodes of the setup.
-    pub(super) seeds: Vec<NodeId>,
     /// The leader of the map.
     pub(super) leader: Option<NodeId>,
     pub(super) silent: BTreeSet<NodeId>,
@@ -129,8 +130,14 @@ impl Shared {
         self.stop(Some(NodeError::Halted(Arc::new(Error::Refused(objection)))));
     }
 
+    pub(super) fn stop_gracefully(self: &Arc<Self>) {
+        if !self.view.change(|view| core::mem::replace(&mut view.is_stopping, true)) {
+            self.executor.spawn(Arc::clone(self).wind_down());
+        }
+    }
+
     /// Lets the routed requests end, and then each replica.
-    pub(super) async fn stop_gracefully(self: Arc<Self>) {
+    async fn wind_down(self: Arc<Self>) {
         while self.routed.load(Relaxed) > 0 && !self.executor.is_closed() {
             self.executor.sleep(self.timing.heartbeat_interval / 25).await;
         }
@@ -194,11 +201,14 @@ impl Shared {
     /// may have run.
     pub(super) async fn call_map(self: &Arc<Self>, call: MapCall) -> Result<(Answer, bool), Error> {
         let (began, mut asked, mut timeouts, mut is_in_doubt) = (Instant::now(), BTreeSet::new(), 0, false);
+        let mut is_late = false;
         while let Some(left) = self.timing.request_timeout.checked_sub(began.elapsed()) {
             if self.executor.is_closed() {
                 return Err(Error::new(Cause::Stopped, is_in_doubt));
             }
             let Some(node) = self.next_contact(&asked) else {
+                // A heartbeat waits longer only after a whole round: a dead node must not delay it, but a large layout may.
+                timeouts += u32::from(core::mem::take(&mut is_late));
                 asked.clear();
                 self.executor.sleep(self.timing.heartbeat_interval / 5).await;
                 continue;
@@ -215,8 +225,7 @@ impl Shared {
                 Err(Failure::NotLeader(leader)) => leader.into_iter().for_each(|it| self.meet_leader(it)),
                 Err(Failure::Replica(error)) if !error.is_transient() => return Err(error.into()),
                 Err(Failure::Replica(replicated::Error::NotApplied(_))) => {}
-                // A heartbeat must not wait longer for each dead node that it meets.
-                Err(Failure::Replica(_)) if matches!(call, MapCall::Follow { .. }) => {}
+                Err(Failure::Replica(_)) if matches!(call, MapCall::Follow { .. }) => is_late = true,
                 Err(Failure::Replica(_)) => (timeouts, is_in_doubt) = (timeouts + 1, true),
                 Err(Failure::AnswerNotSent) => return Err(Error::AnswerNotSent),
             }
@@ -231,11 +240,15 @@ impl Shared {
         }
     }
 
+    /// Each node has registered a valid address of its own.
+    pub(super) fn set_peer(&self, node: NodeId, address: &str) -> io::Result<()> {
+        address.parse().map_or(Ok(()), |address| self.host.set_peer(node, address))
+    }
+
     /// A node that joins, or was down for long, may not know the leader yet.
     fn meet_leader(&self, (leader, address): (NodeId, Arc<str>)) {
-        let is_seed = lock(&self.contacts).seeds.contains(&leader);
-        let is_known = is_seed || self.layout().node(leader).is_some();
-        if is_known || address.parse().is_ok_and(|address| self.host.set_peer(leader, address).is_ok()) {
+        let is_known = self.seeds.contains_key(&leader) || self.layout().node(leader).is_some();
+        if is_known || self.set_peer(leader, &address).is_ok() {
             lock(&self.contacts).leader = Some(leader);
         }
     }
@@ -243,7 +256,7 @@ impl Shared {
     /// The next node to ask for the map. All voters may have changed, so each known node has its turn.
     fn next_contact(&self, asked: &BTreeSet<NodeId>) -> Option<NodeId> {
         let (layout, mut contacts) = (self.layout(), lock(&self.contacts));
-        let known = contacts.leader.iter().chain(layout.voters()).chain(&contacts.seeds).copied();
+        let known = contacts.leader.iter().chain(layout.voters()).chain(self.seeds.keys()).copied();
         let known = known.chain(layout.nodes().map(|(id, _)| id));
         let is_fresh = |node: &NodeId| !asked.contains(node) && !layout.is_removed(*node);
         if let Some(node) = known.filter(is_fresh).find(|node| !contacts.silent.contains(node)) {

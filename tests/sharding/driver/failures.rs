@@ -1,7 +1,8 @@
 //! Nodes join, leave, restart and die.
 
+use quorate::driver::service::Condition;
 use quorate::driver::sharding::Objection;
-use quorate::sharding::{MAP, MovePhase};
+use quorate::sharding::{Layout, MAP, MovePhase};
 
 use super::*;
 
@@ -106,6 +107,10 @@ fn a_node_starts_and_serves_while_the_map_is_down() {
     rest(&node);
     let name = Load::names().find(|name| node.leader_of(owner(&node, *name)) == Some(NodeId(4))).unwrap();
     let before = node.read(name).wait().unwrap();
+    eventually("the layout is saved", || {
+        saved_layout(&fixture, 4).shard(&key(name)).unwrap().epoch
+            == node.layout().shard(&key(name)).unwrap().epoch
+    });
     (1..=4).for_each(|id| fixture.kill(id));
 
     let node = fixture.start(4);
@@ -155,4 +160,60 @@ fn a_move_continues_after_all_nodes_have_crashed() {
     assert_eq!(owner(&node, 0), to);
     let replies: Vec<_> = (0..80).map(|name| node.read(name)).collect();
     replies.into_iter().for_each(|reply| assert_eq!(reply.wait(), Ok(1)));
+}
+
+#[test]
+fn a_new_address_outlasts_the_setups_of_the_others() {
+    let mut fixture = Fixture::new(3, |_| {});
+    fixture.kill(2);
+    let outdated = fixture.setup(1, &[2, 3]);
+    let _old = fixture.listeners.insert(2, TcpListener::bind("127.0.0.1:0").unwrap());
+    assert_eq!(fixture.start(2).write(count(0)).wait(), Ok(1));
+    let address = fixture.listeners[&2].local_addr().unwrap().to_string();
+    eventually("the address is saved", || {
+        saved_layout(&fixture, 1).node(NodeId(2)).is_some_and(|node| *node.address == address)
+    });
+    [1, 3].into_iter().for_each(|id| fixture.kill(id));
+    assert_eq!(fixture.run(1, outdated).write(count(0)).wait(), Ok(2));
+}
+
+/// The file has the disk's id, the founders, the outdated addresses, and the layout.
+fn saved_layout(fixture: &Fixture, id: u64) -> Layout {
+    let bytes = std::fs::read(fixture.directory(id).join("layout")).unwrap();
+    let saved: (u64, Vec<NodeId>, BTreeMap<NodeId, String>, Layout) =
+        quorate::wire::decode_with_checksum(&bytes, b"quorate sharding node 1").unwrap();
+    saved.3
+}
+
+#[test]
+fn the_saved_layout_of_this_release_is_read() {
+    let golden = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/sharding-node-1.bin");
+    if !golden.exists() && std::env::var_os("QUORATE_BLESS").is_some() {
+        let fixture = Fixture::new(2, |_| {});
+        eventually("the shards are saved", || saved_layout(&fixture, 1).shard_count() == 2);
+        std::fs::copy(fixture.directory(1).join("layout"), &golden).unwrap();
+    }
+    let fixture = Fixture::new(0, |_| {});
+    // The setup replaces the saved address of the other node.
+    let setup = fixture.setup(1, &[2]);
+    setup.create(fixture.directory(1)).unwrap();
+    std::fs::copy(golden, fixture.directory(1).join("layout")).unwrap();
+    let layout = fixture.run(1, setup).layout();
+    assert_eq!(layout.shards().map(|shard| shard.group.0).collect::<Vec<_>>(), [1, 2]);
+    assert_eq!(
+        (layout.voters(), &*layout.node(NodeId(2)).unwrap().label),
+        (&[NodeId(1), NodeId(2)][..], "clients-2")
+    );
+}
+
+#[test]
+fn a_replica_that_has_halted_redirects_its_clients() {
+    let fixture = Fixture::new(3, |_| {});
+    fixture.kill(1);
+    let node = fixture.run(1, fixture.setup(1, &[]).with_state(Counters(Table::default(), true)));
+    assert_eq!(fixture.node(2).write(count(0)).wait(), Ok(1));
+    eventually("the replica has halted", || matches!(wait(node.read_here(0)), Err(Error::Moved(_))));
+    let halted = node.health().into_iter().filter(|(_, health)| health.condition == Condition::Stopped);
+    assert_eq!(halted.map(|(group, _)| group).collect::<Vec<_>>(), [owner(&node, 0)]);
+    assert_eq!(node.write(count(1)).wait(), Ok(1));
 }

@@ -19,7 +19,7 @@ fn a_command_whose_attempts_time_out_runs_once() {
 
 #[test]
 fn requests_here_are_held_in_a_move_and_then_redirected() {
-    let fixture = Fixture::new(2, |setup| setup.goals.replicas = 1);
+    let fixture = Fixture::new(2, |setup| (setup.goals.replicas, setup.timing.chunk_bytes) = (1, 64 << 10));
     let (first, second) = (fixture.node(1), fixture.node(2));
     wait(first.set_balancing(false)).unwrap();
     let to = owner(&first, 200);
