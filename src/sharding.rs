@@ -1,4 +1,121 @@
-//! Sharding: a keyed state machine on many Raft groups, whose shards split, merge and move while they are written to.
+//! Sharding: one keyed state machine on many Raft groups, with shards that split, merge and move while they are written to.
+//!
+//! Keys are partitioned by hash slot or by range. A [`ShardMap`] on a Raft group of its own records which [`Group`] owns each
+//! shard. A [`Mover`] migrates a shard, and a [`Router`] finds owners and retries commands. None of them does I/O. The
+//! application implements [`Keyed`], most easily on a [`Table`].
+//!
+//! ```
+//! use quorate::id::{GroupId, NodeId};
+//! use quorate::{raft::Index, replicated::StateMachine, sharding::*};
+//!
+//! #[derive(Default)]
+//! struct Counters(Table<u64>);
+//!
+//! impl StateMachine for Counters {
+//!     type Command = String;
+//!     type Response = u64;
+//!     type Query = String;
+//!     type Answer = Option<u64>;
+//!     type Snapshot = Table<u64>;
+//!
+//!     fn apply(&mut self, _: Index, name: String) -> u64 {
+//!         let count = self.query(name.clone()).unwrap_or(0).saturating_add(1);
+//!         self.0.insert(Key::slot(name), count);
+//!         count
+//!     }
+//!     fn query(&self, name: String) -> Option<u64> { self.0.get(&Key::slot(name)).copied() }
+//!     fn snapshot(&self) -> Table<u64> { self.0.clone() }
+//!     fn restore(&mut self, (key, count): (Key, u64)) { self.import(key, count) }
+//! }
+//!
+//! impl Keyed for Counters {
+//!     type Value = u64;
+//!
+//!     fn command_keys(name: &String) -> Vec<Key> { vec![Key::slot(name)] }
+//!     fn query_keys(name: &String) -> Vec<Key> { vec![Key::slot(name)] }
+//!     fn export(&self, range: &KeyRange) -> impl Iterator<Item = (Key, u64)> { self.0.export(range) }
+//!     fn import(&mut self, key: Key, count: u64) { self.0.insert(key, count); }
+//!     fn drop_range(&mut self, range: &KeyRange, limit: usize) -> usize { self.0.drop_range(range, limit) }
+//!     fn measure(&self, range: &KeyRange) -> Measure { self.0.measure(range) }
+//! }
+//!
+//! // An adapter sends these calls through Raft. Here they are pure steps.
+//! fn run_move(layout: &mut Layout, groups: &mut [Group<Counters>]) {
+//!     let mut mover = Mover::new(layout.moves().next().unwrap().clone());
+//!     while let Some(call) = mover.call() {
+//!         match call {
+//!             MoverCall::Map(change) => mover.on_map(layout.apply(&change)),
+//!             MoverCall::Write(id, step) => match groups[id.0 as usize - 1].apply(Index(1), GroupCommand::Step(step)) {
+//!                 GroupResponse::Step(reply) => mover.on_group(reply),
+//!                 _ => mover.on_failure(layout),
+//!             },
+//!             MoverCall::Read(id, export) => match groups[id.0 as usize - 1].query(GroupQuery::Export(export)) {
+//!                 GroupAnswer::Step(reply) => mover.on_group(reply),
+//!                 _ => mover.on_failure(layout),
+//!             },
+//!         }
+//!     }
+//! }
+//!
+//! let (mut layout, mut groups) = (Layout::default(), [Group::default(), Group::default()]);
+//! let (node, from, to) = (NodeId(1), GroupId(1), GroupId(2));
+//! layout.apply(&Change::AddNode { id: node, node: NodeInfo::new("10.0.0.1:7000") })?;
+//! layout.apply(&Change::CreateGroup { id: from, members: vec![node] })?;
+//! layout.apply(&Change::CreateGroup { id: to, members: vec![node] })?;
+//! layout.apply(&Change::Found { partitioning: Counters::PARTITIONING, groups: vec![from] })?;
+//! run_move(&mut layout, &mut groups);
+//!
+//! let mut router = Router::default();
+//! router.update(layout.clone().into());
+//! router.opened(quorate::replicated::SessionId(1));
+//! let mut ticket = router.write(&[Key::slot("visits")]);
+//! let Next::Send { number, .. } = router.next(&mut ticket)? else { panic!() };
+//! let write = GroupCommand::Write { command: "visits".to_owned(), number };
+//! assert_eq!(groups[0].apply(Index(1), write.clone()), GroupResponse::Written(1));
+//!
+//! // The response is lost, and the shard moves. The retry is redirected, and does not count again.
+//! layout.apply(&Change::Move { range: KeyRange::all(), from, to })?;
+//! run_move(&mut layout, &mut groups);
+//! assert!(matches!(groups[0].apply(Index(2), write.clone()), GroupResponse::Refused(Refusal::Moved(Some(_)))));
+//! assert_eq!(groups[1].apply(Index(1), write), GroupResponse::Written(1));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! # The rules of a move
+//! At most one group serves a key, for reads too. Any party may crash at any step.
+//!
+//! 1. The map numbers the move. A group takes part in one move at a time, and refuses the steps of earlier ones.
+//! 2. The source continues to serve, and records the written keys in a journal. Chunks copy the range, the journal and the
+//!    sessions. The destination holds the cursor, and accepts a chunk only at that cursor.
+//! 3. When about two chunks of writes are left, the source stops the range. If writers outrun the copy, the source admits one
+//!    write for every two that are copied, so the stop comes under any load.
+//! 4. After the destination has committed the last chunk of the stopped source, the map completes the move. Until then, anyone
+//!    may undo it. The map decides once.
+//! 5. After *complete*, the destination serves, and the source drops the range. After *undone*, the source resumes, and the
+//!    destination drops its copy. Then the map forgets the move.
+//!
+//! Keys pause from step 3 to step 5: for four commits, and one more for each further chunk. They stay paused while the map or one
+//! of the two groups lacks a majority. Other keys do not need the map.
+//!
+//! # Retries
+//! The map issues session ids that are valid in all groups. A group retains the response to each number until it is
+//! acknowledged, and the response moves with the command's first key. At its [limits](GroupLimits) a group expires its oldest
+//! sessions. A command with an unanswered attempt then ends [in doubt](RouteError::InDoubt); it never runs twice.
+//!
+//! # What is not supported
+//! - A command over several shards. [Hash tags](slot_of) keep related keys together.
+//! - Restoring a backup of only the map or only one group: it would own keys that it has given away.
+//! - Moving a machine with an archive. For log time, see [`Keyed::expiring`].
+//!
+//! | file | concern |
+//! |---|---|
+//! | `key.rs`, `keyed.rs` | keys, ranges and slots; the trait of the application |
+//! | `table.rs`, `tree.rs` | an ordered map whose snapshots share its memory |
+//! | `layout.rs`, `change.rs`, `apply.rs`, `map.rs` | the layout, its changes, their rules, and its state machine |
+//! | `api.rs`, `group.rs`, `snapshot.rs` | the state machine of a group |
+//! | `member.rs`, `source.rs`, `ranges.rs`, `sessions.rs` | a group's ownership, its roles in a move, and its sessions |
+//! | `mover.rs`, `step.rs` | the order of a move, and its messages |
+//! | `router.rs` | the client's side |
 
 mod api;
 mod apply;

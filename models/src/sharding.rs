@@ -32,6 +32,12 @@ pub fn protocol() -> Protocol {
             let model = Actors::new(&[AWAY]).chunks(1).writer(&["b", "-a"], by_level(level, 2, 3, 4));
             model.scope(|scope| scope.failures(by_level(level, 0, 1, 1)).goals(&[MOVED, PAUSED]))
         })
+        .model_world("backlog", "the stop leaves more writes than fit into one chunk", |_| {
+            Actors::new(&[AWAY])
+                .chunks(80)
+                .writer(&["a", "b", "a"], 4)
+                .scope(|scope| scope.goals(&[MOVED, PAUSED]))
+        })
         .model_world("retry", "a lost or late call, and a retry after the move", |level| {
             let model = Actors::new(&[AWAY]).writer(&["a"], 3);
             model.scope(|scope| scope.failures(by_level(level, 1, 2, 3)).goals(&[RETRIED]))
@@ -62,7 +68,7 @@ pub fn protocol() -> Protocol {
 fn more_worlds(protocol: Protocol) -> Protocol {
     protocol
         .model_world("eviction", "two sessions, and room for one", |_| {
-            evicting(&["a"], 2).scope(|scope| scope.failures(1).goals(&[IN_DOUBT]))
+            evicting(&["a"], 3).scope(|scope| scope.failures(1).goals(&[IN_DOUBT]))
         })
         .model_world("renewal", "an evicted client opens a new session", |_| {
             evicting(&["a", "b"], 3).scope(|scope| scope.goals(&[RENEWED]))

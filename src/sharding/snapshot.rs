@@ -40,13 +40,10 @@ enum Part<P> {
 
 impl<I> GroupSnapshot<I> {
     pub(super) fn new(member: &Member, application: I) -> Self {
-        let mut head = Box::new(member.head.clone());
-        let journal = match &mut head.role {
-            Role::Source(source) => core::mem::take(&mut source.journal),
-            _ => Tree::default(),
-        };
+        let journal =
+            if let Role::Source(source) = &member.head.role { &source.journal } else { &Tree::default() };
         Self {
-            head: Some((head, member.sessions.expired)),
+            head: Some((Box::new(member.head.clone()), member.sessions.expired)),
             owned: member.owned.0.entries(),
             journal: journal.entries(),
             watermarks: member.sessions.watermarks.entries(),
@@ -78,7 +75,7 @@ impl<P> GroupPart<P> {
             Part::Owned(range) => member.owned.add(range),
             Part::Journal(number, written) => {
                 if let Role::Source(source) = &mut member.head.role {
-                    source.journal.insert(number, written);
+                    source.append(number, written);
                 }
             }
             Part::Watermark(session, number) => member.sessions.acknowledge(session, number),

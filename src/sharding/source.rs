@@ -27,6 +27,9 @@ pub(super) struct Source {
     /// The writes that the destination may lack. A snapshot has a part for each.
     #[serde(skip)]
     pub(super) journal: Tree<u64, Written>,
+    /// For each key in the journal, the number of its last write. Only that write copies the value, so a hot key costs little.
+    #[serde(skip)]
+    latest: Tree<Key, u64>,
 }
 
 /// A written key, and the command whose record moves with it.
@@ -35,7 +38,7 @@ pub(super) type Written = (Key, Option<Slot>);
 impl Source {
     pub(super) fn new(range: KeyRange, max_backlog: u32) -> Self {
         let room = 2 * u64::from(max_backlog);
-        Self { range, is_stopped: false, next: 0, room, journal: Tree::default() }
+        Self { range, is_stopped: false, next: 0, room, journal: Tree::default(), latest: Tree::default() }
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -44,9 +47,14 @@ impl Source {
 
     pub(super) fn note(&mut self, key: &Key, slot: Option<Slot>) {
         if self.range.contains(key) {
-            self.journal.insert(self.next, (key.clone(), slot));
+            self.append(self.next, (key.clone(), slot));
             self.next = self.next.saturating_add(1);
         }
+    }
+
+    pub(super) fn append(&mut self, number: u64, written: Written) {
+        self.latest.insert(written.0.clone(), number);
+        self.journal.insert(number, written);
     }
 
     /// Discards the writes that the destination has, and stops the range if few are left.
@@ -55,7 +63,14 @@ impl Source {
     /// writers continue at half the speed of the copy.
     pub(super) fn catch_up(&mut self, cursor: &Cursor, stop_within: u64) {
         let is_scanned = cursor.scan == Scan::Done;
-        while self.journal.pop_from(&0, |number| *number < cursor.journal).is_some() {
+        if is_scanned {
+            // Room beyond twice the backlog would only delay the throttle.
+            self.room = self.room.min(4 * self.journal.len() as u64);
+        }
+        while let Some((key, _)) = self.journal.pop_from(&0, |number| *number < cursor.journal) {
+            if self.latest.get(&key).is_some_and(|latest| *latest < cursor.journal) {
+                self.latest.remove(&key);
+            }
             self.room = self.room.saturating_sub(is_scanned.into());
         }
         self.is_stopped |= is_scanned && self.journal.len() as u64 <= stop_within;
@@ -83,9 +98,9 @@ impl Source {
             records: Vec::new(),
         };
         let mut writer = Writer { source: self, sessions, values, body, bytes: 0, items: 0 };
-        // The scan gets at least as much of a chunk as the journal, so it outruns the writes ahead of it.
-        writer.copy_journal(if export.cursor.scan == Scan::Done { budget } else { budget.div_ceil(2) })?;
-        writer.scan(budget.max(writer.bytes.saturating_mul(2)))?;
+        // The scan gets twice as much of a chunk as the journal. Otherwise appended keys could extend it for ever.
+        writer.copy_journal(if export.cursor.scan == Scan::Done { budget } else { budget.div_ceil(3) })?;
+        writer.scan(budget.max(writer.bytes.saturating_mul(3)))?;
         let Writer { mut body, bytes, items, .. } = writer;
 
         let is_scanned = body.next.scan == Scan::Done;
@@ -119,14 +134,14 @@ impl Writer<'_> {
 
     /// Adds the current values of written keys, until the chunk has `limit` bytes.
     fn copy_journal(&mut self, limit: usize) -> Result<(), Obstacle> {
-        let (mut keys, mut sessions) = (BTreeSet::new(), BTreeSet::new());
+        let mut sessions = BTreeSet::new();
         for (number, (key, slot)) in self.source.journal.starting_at(&self.body.next.journal) {
             if self.bytes >= limit {
                 break;
             }
             self.body.next.journal = number.saturating_add(1);
             self.count(0);
-            if keys.insert(key) {
+            if self.source.latest.get(key) == Some(number) {
                 self.copy_key(key)?;
             }
             let Some(slot) = *slot else { continue };
@@ -145,12 +160,9 @@ impl Writer<'_> {
     fn copy_key(&mut self, key: &Key) -> Result<(), Obstacle> {
         let value = self.values.encoded(&KeyRange::only(key.clone())).next();
         let value = value.map(|(_, value)| value.ok_or(Obstacle::Unreadable)).transpose()?;
-        let size = key.as_bytes().len() + value.as_ref().map_or(0, |value| value.0.len());
-        if matches!(&self.body.next.scan, Scan::Keys(next) if next <= key) {
-            // The scan will copy this key. It counts twice, or appended keys could extend the scan for ever.
-            self.bytes += 2 * (ITEM_BYTES + size);
-        } else {
-            self.bytes += size;
+        self.bytes += key.as_bytes().len() + value.as_ref().map_or(0, |value| value.0.len());
+        // A key ahead of the scan only counts: the scan will copy it.
+        if !matches!(&self.body.next.scan, Scan::Keys(next) if next <= key) {
             self.body.values.push((key.clone(), value));
         }
         Ok(())
