@@ -1,0 +1,13 @@
+//! The family `sharding`.
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "tests of the driver use threads and clocks"
+)]
+
+mod golden;
+mod keys;
+mod map;
+mod moves;
+mod pure;
+mod retries;
