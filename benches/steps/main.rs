@@ -24,6 +24,8 @@ mod resilience;
 mod routing;
 mod rpc;
 mod saga;
+#[cfg(feature = "sharding")]
+mod sharding;
 
 use std::time::Duration;
 
@@ -53,6 +55,8 @@ fn main() {
     cqrs::all(&mut criterion);
     #[cfg(feature = "events")]
     broker::all(&mut criterion);
+    #[cfg(feature = "sharding")]
+    sharding::all(&mut criterion);
     criterion.final_summary();
 }
 
