@@ -43,10 +43,12 @@ pub(super) enum Stop {
 }
 
 impl Stop {
-    /// The first reason is kept, but a failure replaces a requested stop.
+    /// The first reason is kept, but a failure replaces a requested stop. The end of the runtime is no failure after that request.
     pub(super) fn record(self, reason: &mut Option<Self>) {
-        if matches!((&*reason, &self), (None, _) | (Some(Self::Requested), Self::Failed(_))) {
-            *reason = Some(self);
+        match (&*reason, &self) {
+            (Some(_), Self::Failed(NodeError::RuntimeStopped)) => {}
+            (None, _) | (Some(Self::Requested), Self::Failed(_)) => *reason = Some(self),
+            _ => {}
         }
     }
 }

@@ -140,6 +140,13 @@ impl<M: Send, V: Send, E: Send + Sync> Outlet<M, V, E> for Direct<M, V, E> {
     }
 }
 
+impl<M, V, E> Drop for Direct<M, V, E> {
+    fn drop(&mut self) {
+        // The disk may hang, and the peers must not take this node for alive meanwhile.
+        self.peers.stop();
+    }
+}
+
 /// The state that the handles and the tasks share.
 pub(super) struct Shared<Mc: Machine> {
     pub(super) inbox: Arc<Inbox<Mc>>,

@@ -153,12 +153,6 @@ impl<M: Serialize + Send + 'static> Peers<M> {
             let _ = self.change(peer, |routes, open| routes.introduce(endpoint, open));
         }
     }
-
-    /// Stops all tasks.
-    pub(super) fn stop(&self) {
-        *lock(&self.is_stopped) = true;
-        self.outboxes.write().unwrap_or_else(PoisonError::into_inner).clear();
-    }
 }
 
 impl<M: Serialize + Send + 'static> Directory for Peers<M> {
@@ -193,6 +187,12 @@ impl<M: Serialize + Send + 'static> Directory for Peers<M> {
 }
 
 impl<M> Peers<M> {
+    /// Stops all tasks.
+    pub(super) fn stop(&self) {
+        *lock(&self.is_stopped) = true;
+        self.outboxes.write().unwrap_or_else(PoisonError::into_inner).clear();
+    }
+
     /// Whether unknown senders may introduce themselves.
     pub(super) const fn accepts_introductions(&self) -> bool {
         self.introduction.is_some()

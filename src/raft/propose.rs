@@ -81,7 +81,7 @@ impl<C: Payload> Raft<C> {
         }
     }
 
-    /// Whether the leader's disk and all other voters are busy with earlier entries.
+    /// Whether the leader's disk and all other voters are busy with earlier entries, or a paced leader waits for their commit.
     pub(super) fn is_busy(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         if self.config.is_paced && self.commit < self.last().index {

@@ -16,12 +16,15 @@ use core::any::Any;
 use core::fmt;
 use core::time::Duration;
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::thread::Builder;
 
+use super::hosted::Hosted;
 use super::launch::Site;
+use super::router::State;
 use super::transport::check_limits;
 use super::{Node, Served, Service, Setup};
 use crate::config::{ConfigError, require};
@@ -92,7 +95,8 @@ const MAX_GRID: Duration = Duration::from_millis(10);
 /// - **Addresses and [metrics](Service::metrics)** belong to the host.
 ///
 /// # Blocking
-/// The methods that create, start or remove a group wait for the disk. On tokio, call them in `spawn_blocking`.
+/// The methods that create, start or remove a group wait for the disk. On tokio, call them in `spawn_blocking`. While a start
+/// reads the log of its group, the writes of other groups wait.
 #[derive(Clone)]
 pub struct Host(Arc<Owner>);
 
@@ -117,7 +121,8 @@ struct Core {
 
 impl Setup {
     /// Creates the store of a [`Host`] in `directory`, once in the life of a node. As with [`create`](Self::create), a host that
-    /// has lost its store must return under a new id: its groups refuse it.
+    /// has lost its store must return under a new id: the other members of its groups refuse it. A group with one
+    /// voter has nobody to notice the loss, and would begin again with an empty state.
     ///
     /// # Errors
     /// The setup is invalid, the directory is not empty, or the disk failed.
@@ -245,31 +250,20 @@ impl Host {
     pub fn start_with<S: Served>(
         &self,
         group: GroupId,
-        mut config: Config,
+        config: Config,
         prototype: S,
     ) -> Result<Service<S>, GroupError> {
         let core = Arc::clone(&self.0.core);
         check_limits(&config.raft, &core.limits)?;
         core.groups.wait_if_stopping(group);
-        let (handle, state) = self.ask(|reply| {
+        let started = self.ask(|reply| {
             // On the disk thread: the store then has every record of an earlier run.
             Order::Start(Box::new(move |store| {
-                let started = core.stored(store, group, &mut config.raft).and_then(|stored| {
-                    let shared = Shared::new(&core.network, &core.limits);
-                    let running = Running::new(Arc::clone(&shared) as _);
-                    let (hosted, router) =
-                        core.site.recover(config, prototype, &stored, Arc::clone(&running.space))?;
-                    let (hosted, state) =
-                        (hosted.sharing(Arc::clone(&running.share)), Arc::clone(&router.state));
-                    running.measure(store, group, store.free_bytes());
-                    core.groups.insert(group, running);
-                    let outlet = Box::new(GroupOutlet::new(group, Arc::clone(&core.post)));
-                    Stepper::start(hosted, Arc::clone(&shared), Box::new(router), outlet, &core.limits);
-                    Ok((Handle { shared }, state))
-                });
-                let _ = reply.send(started);
+                let started = catch_unwind(AssertUnwindSafe(|| core.run(store, group, config, prototype)));
+                let _ = reply.send(Ok(started));
             }))
-        })?;
+        });
+        let (handle, state) = started?.unwrap_or_else(|panic| resume_unwind(panic))?;
         Ok(Service(Arc::new(Node { handle, state, _host: Some(self.clone()) })))
     }
 
@@ -358,7 +352,29 @@ impl Host {
     }
 }
 
+type Started<S> = (Handle<Hosted<S>>, Arc<State<S>>);
+
 impl Core {
+    /// Recovers a group, and hands it to the event loop.
+    fn run<S: Served>(
+        &self,
+        store: &GroupStore,
+        group: GroupId,
+        mut config: Config,
+        prototype: S,
+    ) -> Result<Started<S>, GroupError> {
+        let stored = self.stored(store, group, &mut config.raft)?;
+        let shared = Shared::new(&self.network, &self.limits);
+        let running = Running::new(Arc::clone(&shared) as _);
+        let (hosted, router) = self.site.recover(config, prototype, &stored, Arc::clone(&running.space))?;
+        let (hosted, state) = (hosted.sharing(Arc::clone(&running.share)), Arc::clone(&router.state));
+        running.measure(store, group, store.free_bytes());
+        self.groups.insert(group, running);
+        let outlet = Box::new(GroupOutlet::new(group, Arc::clone(&self.post)));
+        Stepper::start(hosted, Arc::clone(&shared), Box::new(router), outlet, &self.limits);
+        Ok((Handle { shared }, state))
+    }
+
     /// The stored state of a group that does not run. Sets its cluster and its founders in `config`.
     fn stored<'a>(
         &self,

@@ -86,6 +86,15 @@ impl<S: Served> Hosted<S> {
         self.share.is_some() && self.stopping.is_none() && self.replica.raft().is_quiet_leader()
     }
 
+    /// Whether `input` is an urgent message or a timer of Raft, on a host. The event loop serves those of all groups in one go.
+    fn is_shared_heartbeat(&self, input: &InputOf<Self>) -> bool {
+        self.share.is_some()
+            && match input {
+                Input::Message { message, .. } => Self::is_urgent(message),
+                input => matches!(input, Input::Timer(Timer::Raft(_))),
+            }
+    }
+
     fn adopt_share(&mut self) {
         if let Some(share) = &self.share {
             let part = |whole: usize| whole.div_ceil(share.sharers.load(Ordering::Relaxed).max(1));
@@ -96,11 +105,14 @@ impl<S: Served> Hosted<S> {
     }
 
     fn step_replica(&mut self, input: InputOf<Self>, start: Instant, cx: &mut impl Context<Self>) {
+        // On a host, long work waits for the turn of its group: `Timer::Work` begins it.
+        let (is_on_host, is_hurried) = (self.share.is_some(), self.is_shared_heartbeat(&input));
         let Self { replica, backups, watch, .. } = self;
         let cx = &mut InnerContext::new(cx, |effect, cx| match effect {
             Effect::Notify { notice: Notice::Answered { id, answer: Answer::Barrier }, .. } => {
                 backups.push(id);
             }
+            Effect::Send { message: Message::Continue, .. } if is_on_host => {}
             effect => {
                 if let Effect::Notify { notice: Notice::Raft(notice), .. } = &effect {
                     watch.on_notice(notice);
@@ -108,7 +120,7 @@ impl<S: Served> Hosted<S> {
                 cx.emit(lift(effect));
             }
         });
-        let begins_slice = matches!(input, Input::Timer(Timer::Work)) || !replica.has_work();
+        let begins_slice = matches!(input, Input::Timer(Timer::Work)) || !(is_hurried || replica.has_work());
         let stepped = catch_unwind(AssertUnwindSafe(|| {
             replica.step(input, cx);
             while begins_slice
@@ -204,12 +216,8 @@ impl<S: Served> Machine for Hosted<S> {
             self.watch.on_message(*from, message, self.replica.raft(), cx.now());
         }
         let is_start = matches!(input, Input::Start);
-        let is_heartbeat = match &input {
-            Input::Message { message, .. } => Self::is_urgent(message),
-            input => matches!(input, Input::Timer(Timer::Raft(_))),
-        };
         // Most steps of a host are heartbeats, and their cost is that of the memory that they touch.
-        if !(is_request || is_start || (is_heartbeat && self.share.is_some())) {
+        if !(is_request || is_start || self.is_shared_heartbeat(&input)) {
             self.adopt_share();
             self.report_space(start, cx);
         }

@@ -222,6 +222,27 @@ fn a_slow_group_does_not_hold_up_the_others() {
 }
 
 #[test]
+fn busy_groups_apply_each_write_once() {
+    let (_machines, hosts) = three();
+    let groups: Vec<[Service<Counter>; 3]> = (0..16).map(|id| found(hosts.each_ref(), GroupId(id))).collect();
+    let mut sums = vec![Vec::new(); groups.len()];
+    // Enough batches that the hosts pace their groups, unless the machine is slow.
+    for round in 0..60 {
+        let replies: Vec<_> =
+            groups.iter().map(|replicas| [0, 1].map(|at| replicas[(round + at) % 3].write(1))).collect();
+        for (sums, replies) in sums.iter_mut().zip(replies) {
+            let results = replies.into_iter().map(|reply| reply.wait());
+            sums.extend(results.filter(|it| !matches!(it, Err(Error::NotApplied(_)))).map(Result::ok));
+        }
+    }
+    for (replicas, sums) in groups.iter().zip(sums) {
+        let known: std::collections::BTreeSet<_> = sums.iter().flatten().collect();
+        assert_eq!(known.len(), sums.iter().flatten().count());
+        assert!((known.len() as u64..=sums.len() as u64).contains(&replicas[0].read(()).wait().unwrap()));
+    }
+}
+
+#[test]
 fn a_lagging_host_receives_snapshots() {
     let (machines, mut hosts) = three();
     let groups = [A, B].map(|group| found::<Shelf, 3>(hosts.each_ref(), group));
@@ -389,4 +410,20 @@ fn the_cache_is_divided_among_the_groups() {
             break;
         }
     }
+}
+
+#[cfg(feature = "tokio")]
+#[test]
+fn groups_stop_with_the_runtime_of_their_host() {
+    let machine = Host::new(OLD, 1);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let mut setup = machine.setup(&[]);
+    setup.options.runtime = quorate::driver::Runtime::Tokio(runtime.handle().clone());
+    let host = machine.create_host(setup);
+    let [[running], [stopped]] = [A, B].map(|group| found::<Counter, 1>([&host], group));
+    assert_eq!(runtime.block_on(running.write(1)), Ok(1));
+    stopped.shutdown();
+    drop(runtime);
+    assert!(matches!(running.join(), Err(NodeError::RuntimeStopped)) && stopped.join().is_ok());
+    assert!(matches!(host.join(), Err(NodeError::RuntimeStopped)));
 }

@@ -158,8 +158,7 @@ impl Keeper {
                 }
                 Order::Start(start) => {
                     self.write()?;
-                    // A panic of the application fails only this start.
-                    let _ = catch_unwind(AssertUnwindSafe(|| start(&self.store)));
+                    start(&self.store);
                 }
                 Order::Close(group) => {
                     self.write()?;
