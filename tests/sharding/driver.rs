@@ -311,7 +311,7 @@ impl Load {
                 Err(Error::NotApplied(quorate::replicated::Cause::Stopped)) => {}
                 Err(error) => panic!("counter {name} at {node:?}: {error}"),
             }
-            thread::sleep(Duration::from_millis(20));
+            thread::sleep(Duration::from_millis(40));
         }
         tallies
     }
