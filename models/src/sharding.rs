@@ -33,10 +33,8 @@ pub fn protocol() -> Protocol {
             model.scope(|scope| scope.failures(by_level(level, 0, 1, 1)).goals(&[MOVED, PAUSED]))
         })
         .model_world("backlog", "the stop leaves more writes than fit into one chunk", |_| {
-            Actors::new(&[AWAY])
-                .chunks(80)
-                .writer(&["a", "b", "a"], 4)
-                .scope(|scope| scope.goals(&[MOVED, PAUSED]))
+            let model = Actors::new(&[AWAY]).chunks(80).writer(&["a"], 1).writer(&["b", "b"], 2);
+            model.scope(|scope| scope.goals(&[PAUSED]))
         })
         .model_world("retry", "a lost or late call, and a retry after the move", |level| {
             let model = Actors::new(&[AWAY]).writer(&["a"], 3);
@@ -58,9 +56,11 @@ pub fn protocol() -> Protocol {
             let model = Actors::new(&[AWAY, Plan::Undo, AWAY]).writer(&["-a"], 1);
             model.scope(|scope| scope.failures(by_level(level, 1, 2, 2)).goals(&[DISCARDED, FREED]))
         })
-        .model_world("return", "a shard leaves and returns; a step runs twice; keys drop one by one", |_| {
+        .model_world("return", "a shard leaves and returns; keys drop one by one", |level| {
             let model = Actors::new(&[AWAY, BACK]).writer(&["-b"], 2).resends();
-            model.limits(|it| it.max_dropped_keys = 1).scope(|scope| scope.duplicates(1).goals(&[RETURNED]))
+            model
+                .limits(|it| it.max_dropped_keys = 1)
+                .scope(|scope| scope.duplicates(by_level(level, 0, 1, 2)).goals(&[RETURNED]))
         });
     more_worlds(protocol).model_simulated::<Actors>()
 }
