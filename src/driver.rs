@@ -7,8 +7,8 @@
 //! # Tasks
 //! [`Options::runtime`] chooses whether tasks are threads or run on tokio. All else is the same code. On either runtime, the
 //! application may block or `await`.
-//! - One task steps the machine behind the [ledger](crate::ledger). It waits only for its inbox and its timers:
-//!   never for the disk, a peer or the application.
+//! - One task, the event loop, steps the machine behind the [ledger](crate::ledger). It waits only for its inbox and its timers:
+//!   never for the disk, a peer or the application. On a host, the same loop and the same tasks serve many Raft groups.
 //! - One writes to the store, always on a thread. The records that accumulate during a sync form the next batch (group commit).
 //! - One for each peer maintains a connection and writes frames to it, many at a time. While there is no connection,
 //!   each attempt to connect has a task of its own, and the lookup of a [host name](Endpoint) a thread.
@@ -60,6 +60,7 @@ mod dialer;
 mod disk;
 mod endpoint;
 mod error;
+mod event_loop;
 #[cfg(feature = "events")]
 pub mod events;
 mod gauge;
@@ -70,11 +71,12 @@ mod listener;
 mod memory_store;
 mod metrics;
 mod monitor;
+mod network;
 mod node;
 mod options;
 mod peer;
 mod peers;
-#[cfg(any(feature = "coordination", feature = "events"))]
+#[cfg(any(feature = "coordination", feature = "events", feature = "sharding"))]
 mod pending;
 mod redb_store;
 #[cfg(any(feature = "commit", feature = "raft", feature = "saga"))]
@@ -90,6 +92,8 @@ mod runtime;
 pub mod sagas;
 #[cfg(feature = "raft")]
 pub mod service;
+#[cfg(feature = "sharding")]
+pub mod sharding;
 mod slots;
 mod socket;
 mod stepper;
@@ -116,7 +120,7 @@ pub use memory_store::MemoryStore;
 pub use metrics::Metrics;
 pub use node::{Handle, Notices, Stopped, start, start_recovered};
 pub use options::{Limits, Options};
-#[cfg(any(feature = "coordination", feature = "events"))]
+#[cfg(any(feature = "coordination", feature = "events", feature = "sharding"))]
 pub use pending::Pending;
 pub use redb_store::RedbStore;
 #[cfg(any(feature = "commit", feature = "raft", feature = "saga"))]

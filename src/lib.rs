@@ -237,6 +237,8 @@ pub mod saga;
 pub mod saga_on_raft;
 #[cfg(feature = "serde")]
 mod serial;
+#[cfg(feature = "sharding")]
+pub mod sharding;
 #[cfg(any(
     feature = "commit",
     feature = "crdt",
@@ -297,6 +299,10 @@ mod manual {
     #[cfg(all(feature = "routing", feature = "std"))]
     #[doc = include_str!("../docs/routing.md")]
     mod routing {}
+
+    #[cfg(all(feature = "sharding", feature = "std"))]
+    #[doc = include_str!("../docs/sharding.md")]
+    mod sharding {}
 
     #[cfg(all(feature = "rpc", feature = "std"))]
     #[doc = include_str!("../docs/calls.md")]

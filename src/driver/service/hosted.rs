@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::{Builder, JoinHandle};
 use std::time::Instant;
@@ -30,10 +30,21 @@ pub(super) struct Hosted<S: Served> {
     replica: Replica<Guarded<S>>,
     state: Arc<State<S>>,
     space: Reading,
+    /// `None` on a plain node.
+    share: Option<Arc<Share>>,
     watch: Watch,
     stopping: Option<Stopping>,
     /// The backups whose reads have ended. They wait while another snapshot is copied.
     backups: Vec<RequestId>,
+}
+
+/// What a host grants to one of its groups.
+#[derive(Default)]
+pub(super) struct Share {
+    /// The number of groups that divide the limits of the cache.
+    pub(super) sharers: AtomicUsize,
+    /// Whether the group has only one batch of proposals under way.
+    pub(super) is_paced: AtomicBool,
 }
 
 /// The result of a query.
@@ -55,15 +66,53 @@ pub(super) enum Report<S: Served> {
 
 impl<S: Served> Hosted<S> {
     pub(super) fn new(replica: Replica<Guarded<S>>, state: Arc<State<S>>, space: Reading) -> Self {
-        Self { replica, state, space, watch: Watch::default(), stopping: None, backups: Vec::new() }
+        Self {
+            replica,
+            state,
+            space,
+            share: None,
+            watch: Watch::default(),
+            stopping: None,
+            backups: Vec::new(),
+        }
+    }
+
+    pub(super) fn sharing(self, share: Arc<Share>) -> Self {
+        Self { share: Some(share), ..self }
+    }
+
+    /// Whether the replies to heartbeats may wait for the next step. For an idle group on a host, that saves two visits of three.
+    pub(super) fn is_dozing(&self) -> bool {
+        self.share.is_some() && self.stopping.is_none() && self.replica.raft().is_quiet_leader()
+    }
+
+    /// Whether `input` is an urgent message or a timer of Raft, on a host. The event loop serves those of all groups in one go.
+    fn is_shared_heartbeat(&self, input: &InputOf<Self>) -> bool {
+        self.share.is_some()
+            && match input {
+                Input::Message { message, .. } => Self::is_urgent(message),
+                input => matches!(input, Input::Timer(Timer::Raft(_))),
+            }
+    }
+
+    fn adopt_share(&mut self) {
+        if let Some(share) = &self.share {
+            let part = |whole: usize| whole.div_ceil(share.sharers.load(Ordering::Relaxed).max(1));
+            let whole = &self.replica.config().raft;
+            let (entries, bytes) = (part(whole.max_cached_entries), part(whole.max_cached_bytes));
+            self.replica.applier.raft.set_share(entries, bytes, share.is_paced.load(Ordering::Relaxed));
+        }
     }
 
     fn step_replica(&mut self, input: InputOf<Self>, start: Instant, cx: &mut impl Context<Self>) {
+        // On a host, long work waits for the turn of its group: `Timer::Work` begins it.
+        let (is_on_host, is_hurried) = (self.share.is_some(), self.is_shared_heartbeat(&input));
         let Self { replica, backups, watch, .. } = self;
         let cx = &mut InnerContext::new(cx, |effect, cx| match effect {
             Effect::Notify { notice: Notice::Answered { id, answer: Answer::Barrier }, .. } => {
                 backups.push(id);
             }
+            Effect::Send { message: Message::Continue, .. } if is_on_host => {}
             effect => {
                 if let Effect::Notify { notice: Notice::Raft(notice), .. } = &effect {
                     watch.on_notice(notice);
@@ -71,7 +120,7 @@ impl<S: Served> Hosted<S> {
                 cx.emit(lift(effect));
             }
         });
-        let begins_slice = matches!(input, Input::Timer(Timer::Work)) || !replica.has_work();
+        let begins_slice = matches!(input, Input::Timer(Timer::Work)) || !(is_hurried || replica.has_work());
         let stepped = catch_unwind(AssertUnwindSafe(|| {
             replica.step(input, cx);
             while begins_slice
@@ -167,7 +216,9 @@ impl<S: Served> Machine for Hosted<S> {
             self.watch.on_message(*from, message, self.replica.raft(), cx.now());
         }
         let is_start = matches!(input, Input::Start);
-        if !is_request && !is_start {
+        // Most steps of a host are heartbeats, and their cost is that of the memory that they touch.
+        if !(is_request || is_start || self.is_shared_heartbeat(&input)) {
+            self.adopt_share();
             self.report_space(start, cx);
         }
         self.step_replica(input, start, cx);

@@ -1,0 +1,16 @@
+//! The family `sharding`.
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "tests of the driver use threads and clocks"
+)]
+
+#[cfg(feature = "std")]
+mod driver;
+mod golden;
+mod keys;
+mod map;
+mod moves;
+mod planner;
+mod pure;
+mod retries;
