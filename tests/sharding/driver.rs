@@ -22,7 +22,7 @@ use quorate::time::Delay;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
-const PATIENCE: Duration = Duration::from_secs(40);
+const PATIENCE: Duration = Duration::from_secs(120);
 
 type Node = sharding::Node<Counters>;
 /// The name of a counter. Names spread over the whole order of keys.

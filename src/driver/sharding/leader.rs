@@ -56,7 +56,7 @@ async fn move_shards(shared: &Arc<Shared>, group: GroupId) {
         done = either(overtaken, finished).await;
         // The planner would repeat the move at once, and in vain.
         let has_ended =
-            done.is_some() || !task_of(&shared.layout(), group).is_some_and(|now| now.id == task.id);
+            done.is_some() || task_of(&shared.layout(), group).is_none_or(|now| now.id != task.id);
         if let Some(obstacle) = obstacle.take_if(|_| has_ended) {
             drop(shared.call_map(MapCall::Obstructed(group, obstacle)).await);
             shared.executor.sleep(shared.timing.stuck_after).await;

@@ -44,7 +44,8 @@ pub struct Timing {
     pub heartbeat_interval: Duration,
     /// The silence after which a node is down, and its replicas are replaced; 30 s by default. A restart should take less.
     pub down_after: Duration,
-    /// The time without progress after which a move is undone; 10 s by default.
+    /// The time without progress after which a move is undone; 10 s by default. If its destination dies at the very
+    /// end, the keys pause for about this long.
     pub stuck_after: Duration,
     /// How often a leader measures its shards, and checks whether the preferred leader can take over; 1 s by default.
     pub report_interval: Duration,
@@ -162,7 +163,7 @@ impl Setup {
     /// # Errors
     /// The setup is invalid, the directory is not empty, or the disk failed.
     pub fn create(&self, directory: impl AsRef<Path>) -> Result<(), StartError> {
-        let founders: Vec<_> = self.service.config.raft.voters.iter().copied().collect();
+        let founders = self.service.config.raft.voters.to_vec();
         self.validate().map_err(StartError::Options)?;
         check_contact(&founders, &Layout::default(), self.service.nodes().len() == 1)
             .map_err(StartError::Options)?;

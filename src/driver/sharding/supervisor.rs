@@ -63,6 +63,13 @@ pub(super) async fn serve(shared: Arc<Shared>, from: NodeId, call: MapCall) -> O
     }
 }
 
+/// What the steward has decided.
+struct Agenda {
+    changes: Vec<Change>,
+    step: Option<VoterStep>,
+    silent: Vec<NodeId>,
+}
+
 /// One leadership of the map.
 struct Office {
     shared: Arc<Shared>,
@@ -114,7 +121,7 @@ impl Office {
         let mut at_rest = None;
         while !shared.executor.is_closed() {
             let (layout, members) = (shared.layout(), self.members());
-            let Ok((mut changes, step, silent)) = self.decide(&layout, &members) else { return };
+            let Ok(Agenda { mut changes, step, silent }) = self.decide(&layout, &members) else { return };
             // A silent node may return, and a group with it would not form. So the planner waits until it is up or down.
             let is_certain = silent.iter().all(|node| layout.node(*node).is_some_and(|node| node.is_down));
             if changes.is_empty() && is_certain && at_rest != Some(layout.epoch()) {
@@ -134,17 +141,16 @@ impl Office {
         }
     }
 
-    /// The steward's changes, its step for the voters, and the silent nodes.
-    fn decide(
-        &self,
-        layout: &Layout,
-        members: &[(NodeId, Status)],
-    ) -> Result<(Vec<Change>, Option<VoterStep>, Vec<NodeId>), Failure> {
+    fn decide(&self, layout: &Layout, members: &[(NodeId, Status)]) -> Result<Agenda, Failure> {
         let Shared { goals, timing, .. } = &*self.shared;
         self.steward(|steward| {
             let step = steward.voter_step(layout, members, goals).filter(|_| layout.shard_count() > 0);
             steward.invited = if let Some(VoterStep::Invite(node)) = step { Some(node) } else { None };
-            (steward.upkeep(layout, members, timing), step, steward.silent(layout, timing))
+            Agenda {
+                changes: steward.upkeep(layout, members, timing),
+                step,
+                silent: steward.silent(layout, timing),
+            }
         })
     }
 
@@ -175,7 +181,7 @@ impl Office {
 
     async fn progress(&self) -> Result<Progress, Failure> {
         let (layout, members) = (self.current().await?, self.members());
-        let (upkeep, step, silent) = self.decide(&layout, &members)?;
+        let Agenda { changes: upkeep, step, silent } = self.decide(&layout, &members)?;
         let Plan { changes, shortfalls, .. } = self.plan(&layout, &members);
         let (down, silent) =
             silent.into_iter().partition(|id| layout.node(*id).is_some_and(|node| node.is_down));
