@@ -85,7 +85,8 @@ const MAX_GRID: Duration = Duration::from_millis(10);
 /// - **The event loop.** Busy groups take turns of a millisecond, and heartbeats go in between. One call of a state machine is
 ///   never interrupted, so it must take much less than an election timeout. A group that halts or panics stops alone.
 /// - **Timers.** They are rounded up to a fifth of the heartbeat interval, at most 10 ms. The heartbeats of one step of that grid
-///   reach a peer in one write.
+///   reach a peer in one write. Idle groups still cost time for each heartbeat, so with hundreds of groups, raise the
+///   [interval](raft::Config::heartbeat_interval) and the election timeout.
 /// - **Connections.** A message for a group that does not run here, or whose queue is full, is dropped. It never delays others.
 /// - **Memory.** The limits of the log's cache, [`max_cached_bytes`](raft::Config::max_cached_bytes) and
 ///   [`max_cached_entries`](raft::Config::max_cached_entries), are divided among the groups, and again among those that are being

@@ -217,7 +217,7 @@ fn a_slow_group_does_not_hold_up_the_others() {
     let mut replies: Vec<_> = (0..4000).map(|_| slow.write(SLOW)).collect();
     let last = replies.pop().unwrap();
     assert!(replies.swap_remove(0).wait().is_ok());
-    (1..=5).for_each(|sum| assert_eq!(quick.write(1).wait(), Ok(sum)));
+    (1..=15).for_each(|sum| assert_eq!(quick.write(1).wait(), Ok(sum)));
     assert!(last.wait_timeout(Duration::ZERO).is_err());
 }
 
@@ -278,8 +278,10 @@ fn an_unknown_host_replaces_a_member_of_one_group() {
     eventually("it votes", || voters().eq([1, 2, 4]) && joiner.members().len() == 3);
     assert_eq!(add(&joiner, 1), 3);
     // The other group still reaches the host that has left this one.
+    eventually("all know it", || moved[..2].iter().all(|it| it.members().len() == 3));
     crash(&hosts[1]);
     assert_eq!((add(&kept[2], 1), add(&joiner, 1)), (1, 4));
+    assert_eq!(hosts[0].metrics().rejected_identity, 0);
 }
 
 #[test]

@@ -11,6 +11,7 @@ use quorate::driver::service::{Service, Setup};
 use quorate::id::{ClusterId, GroupId, NodeId};
 use quorate::raft::Index;
 use quorate::replicated::StateMachine;
+use quorate::time::Delay;
 use tempfile::TempDir;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
@@ -19,7 +20,8 @@ type Group = Vec<Service<Total>>;
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const VALUE_BYTES: usize = 256;
 const PATIENCE: Duration = Duration::from_secs(60);
-const USAGE: &str = "usage: groups idle GROUPS SECONDS | groups busy GROUPS SECONDS WRITES_IN_FLIGHT";
+const USAGE: &str =
+    "usage: groups idle GROUPS SECONDS [FACTOR_OF_TIMEOUTS] | groups busy GROUPS SECONDS WRITES_IN_FLIGHT";
 
 /// Counts the bytes of its commands, so that all work is that of the library.
 #[derive(Default)]
@@ -50,13 +52,16 @@ fn main() -> Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let seconds = |text: &str| Result::Ok(Duration::try_from_secs_f64(text.parse()?)?);
     match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        ["idle", groups, time] => idle(groups.parse::<std::num::NonZero<u32>>()?.get(), seconds(time)?),
+        ["idle", groups, time, ref rest @ ..] if rest.len() <= 1 => {
+            let factor = rest.first().unwrap_or(&"1").parse::<std::num::NonZero<u32>>()?.get();
+            idle(groups.parse::<std::num::NonZero<u32>>()?.get(), seconds(time)?, factor)
+        }
         ["busy", groups, time, in_flight] => {
             let (time, in_flight) = (seconds(time)?, in_flight.parse::<std::num::NonZero<usize>>()?.get());
             let groups = groups.parse::<std::num::NonZero<u32>>()?.get();
             let plain = busy("one plain service", &Cluster::plain()?, time, in_flight)?;
-            let one = busy("one group", &Cluster::hosted(1)?, time, in_flight)?;
-            let many = busy(&format!("{groups} groups"), &Cluster::hosted(groups)?, time, in_flight)?;
+            let one = busy("one group", &Cluster::hosted(1, 1)?, time, in_flight)?;
+            let many = busy(&format!("{groups} groups"), &Cluster::hosted(groups, 1)?, time, in_flight)?;
             println!("{:.2} of one group, {:.2} of one plain service", many / one, many / plain);
             Ok(())
         }
@@ -64,13 +69,16 @@ fn main() -> Result<()> {
     }
 }
 
-fn idle(groups: u32, time: Duration) -> Result<()> {
-    let cluster = Cluster::hosted(groups)?;
+/// `factor` multiplies the heartbeat interval and the election timeout.
+fn idle(groups: u32, time: Duration, factor: u32) -> Result<()> {
+    let cluster = Cluster::hosted(groups, factor)?;
     std::thread::sleep(Duration::from_secs(2));
     let terms = || cluster.groups.iter().map(|group| group[0].health().status.term.0).sum::<u64>();
-    let (terms_before, metrics, cpu, start) = (terms(), cluster.groups[0][0].metrics(), cpu_seconds()?, Instant::now());
+    let (terms_before, metrics, cpu, start) =
+        (terms(), cluster.groups[0][0].metrics(), cpu_seconds()?, Instant::now());
     std::thread::sleep(time);
-    let (cpu, seconds, after) = (cpu_seconds()? - cpu, start.elapsed().as_secs_f64(), cluster.groups[0][0].metrics());
+    let (cpu, seconds, after) =
+        (cpu_seconds()? - cpu, start.elapsed().as_secs_f64(), cluster.groups[0][0].metrics());
     println!(
         "{groups} idle groups, for each node: {:.3} cores, {:.0} MB at the peak, {:.0} steps/s, {:.0} writes to sockets/s; {} elections",
         cpu / seconds / 3.0,
@@ -97,7 +105,8 @@ fn busy(name: &str, cluster: &Cluster, time: Duration, in_flight: usize) -> Resu
         pending.extend((start.elapsed() < time).then(|| writes.next()).flatten());
     }
     let (rate, cpu) = (done as f64 / start.elapsed().as_secs_f64(), cpu_seconds()? - cpu);
-    let applied = leaders.iter().map(|it| it.read(()).wait()).sum::<std::result::Result<u64, _>>()? / VALUE_BYTES as u64;
+    let applied = leaders.iter().map(|it| it.read(()).wait()).sum::<std::result::Result<u64, _>>()?
+        / VALUE_BYTES as u64;
     if !(done..=done + failed).contains(&applied) {
         return Err(format!("{done} writes were acknowledged, but {applied} were applied").into());
     }
@@ -125,8 +134,12 @@ impl Cluster {
         })
     }
 
-    fn hosted(groups: u32) -> Result<Self> {
-        Self::start(groups, |setup, directory| {
+    fn hosted(groups: u32, factor: u32) -> Result<Self> {
+        Self::start(groups, |mut setup, directory| {
+            let raft = &mut setup.config.raft;
+            raft.heartbeat_interval *= factor;
+            raft.election_timeout =
+                Delay::between(raft.election_timeout.min * factor, raft.election_timeout.max * factor);
             setup.create_host(directory)?;
             let host = setup.start_host(directory)?;
             (0..groups).try_for_each(|group| host.create_group(GroupId(group), NODES))?;
@@ -136,7 +149,8 @@ impl Cluster {
 
     /// `node` starts the replicas of one node. Returns once all are ready.
     fn start(count: u32, node: impl Fn(Setup, &TempDir) -> Result<Group>) -> Result<Self> {
-        let listeners = NODES.iter().map(|_| TcpListener::bind("127.0.0.1:0")).collect::<std::io::Result<Vec<_>>>()?;
+        let listeners =
+            NODES.iter().map(|_| TcpListener::bind("127.0.0.1:0")).collect::<std::io::Result<Vec<_>>>()?;
         let addresses = listeners.iter().map(TcpListener::local_addr).collect::<std::io::Result<Vec<_>>>()?;
         let (mut groups, mut directories) = (vec![Group::new(); count as usize], Vec::new());
         for (me, listener) in NODES.into_iter().zip(listeners) {
@@ -175,6 +189,9 @@ fn cpu_seconds() -> Result<f64> {
 
 fn peak_bytes() -> Result<f64> {
     let status = std::fs::read_to_string("/proc/self/status")?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).ok_or("the system reports no peak of memory")?;
+    let line = status
+        .lines()
+        .find_map(|line| line.strip_prefix("VmHWM:"))
+        .ok_or("the system reports no peak of memory")?;
     Ok(line.trim_end_matches("kB").trim().parse::<f64>()? * 1024.0)
 }
