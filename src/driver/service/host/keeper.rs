@@ -150,7 +150,7 @@ impl Keeper {
                 Order::Job(group, Job::Write(records)) => bytes += self.gather(group, records),
                 // A ledger releases a load only while none of its batches is being written. So this overtakes no write of its group.
                 Order::Job(group, Job::Load { log, from, upto }) => {
-                    bytes += self.load(group, log, from, upto)
+                    bytes += self.load(group, log, from, upto);
                 }
                 Order::Change(batch, reply) => {
                     self.batches.push(batch);
