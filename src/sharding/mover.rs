@@ -169,7 +169,7 @@ impl Mover {
             (Stage::Complete | Stage::Undo, Err(MapError::WrongPhase(_, phase))) => self.learn(phase),
             (Stage::Forget, Ok(_)) | (_, Err(MapError::NoMove(_))) => self.stage = Stage::Finished,
             (Stage::Unblock(Change::RetireGroup(_)), Ok(_) | Err(MapError::NoGroup(_))) => {
-                self.stage = Stage::Forget
+                self.stage = Stage::Forget;
             }
             (Stage::Unblock(_), _) => self.learn(self.task.phase),
             _ => self.is_waiting = true,

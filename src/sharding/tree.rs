@@ -285,7 +285,7 @@ impl<K: Clone, V: Clone> Iterator for Entries<K, V> {
             match Arc::unwrap_or_clone(self.stack.pop()?.node) {
                 Node::Leaf(entries) => self.leaf = entries.into_iter(),
                 Node::Branch(children) => {
-                    self.stack.extend(children.into_iter().rev().map(|(_, child)| child))
+                    self.stack.extend(children.into_iter().rev().map(|(_, child)| child));
                 }
             }
         }
