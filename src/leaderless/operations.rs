@@ -1,0 +1,283 @@
+//! The coordinator of reads and writes: a first phase on a read quorum, a second on a write quorum, and read repair.
+//!
+//! The coordinator consults and updates its own copy within the step. That copy may not be durable yet. But every message and
+//! every successful answer waits for the records before it, so nothing that rests on the copy leaves earlier.
+
+use alloc::vec::Vec;
+
+use super::table::size_bytes;
+use super::{Body, Consistency, Error, Message, Notice, OperationId, Registers, Tag, Version};
+use crate::Payload;
+use crate::id::RequestId;
+use crate::machine::Context;
+use crate::quorum::SlotSet;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Intent<V> {
+    Read,
+    /// `None` deletes.
+    Write(Option<V>),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Phase {
+    /// Collects a read quorum.
+    Query,
+    /// Collects a write quorum. A write has its final tag.
+    Store,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Operation<K, V> {
+    request: RequestId,
+    key: K,
+    is_read: bool,
+    phase: Phase,
+    /// For a read, the newest version so far. For a write, its value, with the highest tag so far and then with its own.
+    version: Version<V>,
+    /// The members that have replied in the first phase.
+    replied: SlotSet,
+    /// The members that have `version`, or a newer one.
+    holders: SlotSet,
+    /// The expiries of the timer since the request.
+    age: u32,
+}
+
+impl<K, V> Operation<K, V> {
+    /// Forgets the replies of a store that was lost.
+    pub(super) fn uncount(&mut self, slot: usize) {
+        for set in [&mut self.replied, &mut self.holders] {
+            *set = set
+                .iter()
+                .filter(|other| *other != slot)
+                .map(SlotSet::of)
+                .fold(SlotSet::EMPTY, SlotSet::union);
+        }
+    }
+
+    /// Counts a reply of the first phase.
+    fn count(&mut self, slot: usize, version: Version<V>) {
+        self.replied.insert(slot);
+        if !self.is_read {
+            self.version.tag = self.version.tag.max(version.tag);
+        } else if version.tag > self.version.tag {
+            (self.version, self.holders) = (version, SlotSet::of(slot));
+        } else if version.tag == self.version.tag {
+            self.holders.insert(slot);
+        }
+    }
+
+    fn answer(self, result: Result<(), Error>) -> Notice<V> {
+        let id = self.request;
+        if self.is_read {
+            Notice::Read { id, result: result.map(|()| self.version.value) }
+        } else {
+            Notice::Written { id, result }
+        }
+    }
+}
+
+impl<K: Payload + Ord, V: Payload> Registers<K, V> {
+    pub(super) fn begin(
+        &mut self,
+        request: RequestId,
+        key: K,
+        intent: Intent<V>,
+        cx: &mut impl Context<Self>,
+    ) {
+        let (is_read, value) = match intent {
+            Intent::Read => (true, None),
+            Intent::Write(value) => (false, value),
+        };
+        let (version, none) = (Version { tag: Tag::default(), value }, SlotSet::EMPTY);
+        let operation = Operation {
+            request,
+            key,
+            is_read,
+            phase: Phase::Query,
+            version,
+            replied: none,
+            holders: none,
+            age: 0,
+        };
+        if let Err(error) = self.admit(&operation, cx) {
+            // Immediate: a refusal depends on no record.
+            return cx.notify_immediate(operation.answer(Err(error)));
+        }
+        let sequence = self.next_sequence;
+        self.next_sequence = sequence.wrapping_add(1);
+        self.operations.insert(sequence, operation);
+        if self.counts() {
+            self.query(sequence, cx);
+        }
+    }
+
+    fn admit(&self, operation: &Operation<K, V>, cx: &impl Context<Self>) -> Result<(), Error> {
+        let Operation { key, version, .. } = operation;
+        let (bytes, limit) = (size_bytes(key, version.value.as_ref()), self.config.max_entry_bytes);
+        if bytes > limit {
+            return Err(Error::TooLarge { bytes, limit });
+        }
+        if self.operations.len() >= self.config.max_operations {
+            return Err(Error::Busy { limit: self.config.max_operations });
+        }
+        let body = || Body::Write { id: None, key: key.clone(), version: version.clone() };
+        let reads_back = cx.can_encode(&|| Message { store: self.membership.store, body: body() });
+        if reads_back { Ok(()) } else { Err(Error::Unencodable) }
+    }
+
+    /// Begins the first phase, with this member's own copy.
+    pub(super) fn query(&mut self, sequence: u64, cx: &mut impl Context<Self>) {
+        let Some(operation) = self.operations.get_mut(&sequence) else { return };
+        operation.count(self.slot, self.table.version(&operation.key));
+        // A read asks the others even if it needs no reply, because the replies drive read repair.
+        if operation.is_read || self.membership.quorums.read > 1 {
+            self.send_phase(sequence, cx);
+        }
+        self.advance(sequence, cx);
+    }
+
+    pub(super) fn on_tag(&mut self, slot: usize, id: OperationId, tag: Tag, cx: &mut impl Context<Self>) {
+        if let Some(operation) = self.operation(id, Phase::Query).filter(|it| !it.is_read) {
+            operation.count(slot, Version { tag, value: None });
+            self.advance(id.sequence, cx);
+        }
+    }
+
+    pub(super) fn on_value(
+        &mut self,
+        slot: usize,
+        id: OperationId,
+        key: K,
+        version: Version<V>,
+        cx: &mut impl Context<Self>,
+    ) {
+        if let Some(operation) = self.operation(id, Phase::Query).filter(|it| it.is_read) {
+            operation.count(slot, version);
+            self.advance(id.sequence, cx);
+        } else if version.tag < self.table.tag(&key) && !self.is_open(id) {
+            // Read repair of a member that replied after the end of the read.
+            let version = self.table.version(&key);
+            self.send(slot, Body::Write { id: None, key, version }, cx);
+        } else {
+            self.store(key, version, cx);
+        }
+    }
+
+    pub(super) fn on_written(&mut self, slot: usize, id: OperationId, cx: &mut impl Context<Self>) {
+        if let Some(operation) = self.operation(id, Phase::Store) {
+            operation.holders.insert(slot);
+            self.advance(id.sequence, cx);
+        }
+    }
+
+    fn operation(&mut self, id: OperationId, phase: Phase) -> Option<&mut Operation<K, V>> {
+        let is_of_this_run = id.run == self.membership.run;
+        self.operations.get_mut(&id.sequence).filter(|it| is_of_this_run && it.phase == phase)
+    }
+
+    /// Ends each phase that has its quorum.
+    fn advance(&mut self, sequence: u64, cx: &mut impl Context<Self>) {
+        let Some(operation) = self.operations.get(&sequence) else { return };
+        let quorums = &self.membership.quorums;
+        if operation.phase == Phase::Query {
+            if operation.replied.len() < quorums.read {
+                return;
+            }
+            // A key that was never written needs no repair and no tombstone.
+            let is_absent = operation.version.tag == Tag::default() && operation.version.value.is_none();
+            if is_absent && (operation.is_read || quorums.intersect()) {
+                return self.end(sequence, Ok(()), cx);
+            }
+            if !self.has_room(operation) {
+                let full = Error::Full { keys: self.table.keys(), bytes: self.table.bytes() };
+                return self.end(sequence, Err(full), cx);
+            }
+            self.begin_store(sequence, cx);
+        }
+        let Some(operation) = self.operations.get(&sequence) else { return };
+        let quorums = &self.membership.quorums;
+        let waits = !operation.is_read || quorums.consistency == Consistency::Linearizable;
+        if !waits || operation.holders.len() >= quorums.write {
+            self.end(sequence, Ok(()), cx);
+        }
+    }
+
+    fn has_room(&self, Operation { key, version, is_read, .. }: &Operation<K, V>) -> bool {
+        let old = self.table.get(key);
+        let is_new = version.tag == Tag::default() && old.is_none();
+        let old_bytes = old.map_or(0, |old| size_bytes(key, old.value.as_ref()));
+        let growth = size_bytes(key, version.value.as_ref()).saturating_sub(old_bytes) as u64;
+        let fits = growth == 0 || self.table.bytes().saturating_add(growth) <= self.config.max_stored_bytes;
+        *is_read
+            || if is_new {
+                fits && self.table.keys() < self.config.max_keys
+            } else {
+                fits || version.value.is_none()
+            }
+    }
+
+    fn begin_store(&mut self, sequence: u64, cx: &mut impl Context<Self>) {
+        let write = OperationId { run: self.membership.run, sequence };
+        let Some(operation) = self.operations.get_mut(&sequence) else { return };
+        if !operation.is_read {
+            let counter = operation.version.tag.counter.saturating_add(1);
+            operation.version.tag = Tag { counter, node: self.me, write };
+        }
+        // A read whose quorum agrees has nothing to repair, and may have its write quorum already.
+        let is_settled = operation.is_read
+            && operation.holders == operation.replied
+            && (operation.holders.len() >= self.membership.quorums.write
+                || self.membership.quorums.consistency != Consistency::Linearizable);
+        (operation.phase, operation.replied) = (Phase::Store, SlotSet::EMPTY);
+        if !is_settled {
+            operation.holders.insert(self.slot);
+            let (key, version) = (operation.key.clone(), operation.version.clone());
+            // The messages precede the record, so that all members write to their disks at the same time.
+            self.send_phase(sequence, cx);
+            self.store(key, version, cx);
+        }
+    }
+
+    /// Sends the request of the current phase to the members that have not replied to it.
+    fn send_phase(&self, sequence: u64, cx: &mut impl Context<Self>) {
+        let Some(operation) = self.operations.get(&sequence) else { return };
+        let id = OperationId { run: self.membership.run, sequence };
+        let done = if operation.phase == Phase::Query { operation.replied } else { operation.holders };
+        for slot in self.others(done) {
+            let key = operation.key.clone();
+            let body = match operation.phase {
+                Phase::Query if operation.is_read => Body::Read { id, key },
+                Phase::Query => Body::ReadTag { id, key },
+                Phase::Store => Body::Write { id: Some(id), key, version: operation.version.clone() },
+            };
+            self.send(slot, body, cx);
+        }
+    }
+
+    fn end(&mut self, sequence: u64, result: Result<(), Error>, cx: &mut impl Context<Self>) {
+        match self.operations.remove(&sequence) {
+            Some(operation) if result.is_ok() => cx.notify(operation.answer(result)),
+            // Immediate: a failure depends on no record, and must be reported even if the disk hangs.
+            Some(operation) => cx.notify_immediate(operation.answer(result)),
+            None => {}
+        }
+    }
+
+    /// Repeats the current phase of each operation, with exponential backoff, and ends those that have timed out.
+    pub(super) fn retry(&mut self, cx: &mut impl Context<Self>) {
+        for sequence in Vec::from_iter(self.operations.keys().copied()) {
+            let Some(operation) = self.operations.get_mut(&sequence) else { continue };
+            // The first expiry may directly follow the request, so it does not count.
+            let waited = operation.age;
+            operation.age = waited.saturating_add(1);
+            let is_in_doubt = operation.phase == Phase::Store && !operation.is_read;
+            if self.config.retry_interval.saturating_mul(waited) >= self.config.timeout {
+                let failure = if self.counts() { Error::NoQuorum } else { Error::NotCounting(self.status()) };
+                self.end(sequence, Err(if is_in_doubt { Error::InDoubt } else { failure }), cx);
+            } else if waited.is_power_of_two() && self.counts() {
+                self.send_phase(sequence, cx);
+            }
+        }
+    }
+}
