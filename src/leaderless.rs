@@ -14,6 +14,7 @@
 //!
 //! | file | concern |
 //! |---|---|
+//! | `backlog.rs` | backpressure for a slow disk |
 //! | `config.rs` | members, quorums, limits |
 //! | `message.rs` | messages and records |
 //! | `request.rs` | requests, notices, errors |
@@ -39,6 +40,7 @@
 //! # Ok::<(), quorate::durable::RecoverError>(())
 //! ```
 
+mod backlog;
 mod config;
 mod message;
 mod operations;
@@ -54,9 +56,10 @@ use alloc::vec;
 use crate::Payload;
 use crate::durable::{DurableState, IDENTITY, Identity, Image, Record, Recover, RecoverError, read_cell};
 use crate::id::{CellId, NodeId};
-use crate::machine::{Context, Input, InputOf, Machine};
+use crate::machine::{Context, InnerContext, Input, InputOf, Machine};
 use crate::quorum::SlotSet;
 use crate::time::Delay;
+use backlog::{Backlog, waiting_bytes};
 use operations::{Intent, Operation};
 use stores::Joining;
 use table::Table;
@@ -85,6 +88,7 @@ pub struct Registers<K, V> {
     operations: BTreeMap<u64, Operation<K, V>>,
     next_sequence: u64,
     is_timer_set: bool,
+    backlog: Backlog,
 }
 
 impl<K: Payload + Ord, V: Payload> Machine for Registers<K, V> {
@@ -97,6 +101,20 @@ impl<K: Payload + Ord, V: Payload> Machine for Registers<K, V> {
     type Notice = Notice<V>;
 
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
+        let mut bytes = 0_u64;
+        let measured = InnerContext::<Self, _, _, _>::new(cx, |effect, cx| {
+            bytes = bytes.saturating_add(waiting_bytes(&effect));
+            cx.emit(effect);
+        });
+        self.handle(input, &mut measured.with_encoding(|message| message));
+        if self.backlog.add(bytes, self.config.max_backlog_bytes) {
+            self.send(self.slot, Body::Synced, cx);
+        }
+    }
+}
+
+impl<K: Payload + Ord, V: Payload> Registers<K, V> {
+    fn handle(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         if !core::mem::replace(&mut self.has_started, true) {
             let identity = Identity { cluster: self.config.cluster, node: self.me };
             identity.persist(&mut self.has_identity, Cell::Identity, cx);
@@ -107,6 +125,10 @@ impl<K: Payload + Ord, V: Payload> Machine for Registers<K, V> {
         }
         match input {
             Input::Start | Input::Loaded { .. } => {}
+            Input::Message { from, message: Message { body: Body::Synced, .. } } if from == self.me => {
+                self.backlog.on_marker()
+            }
+            Input::Message { .. } if self.backlog.is_full(self.config.max_backlog_bytes) => {}
             Input::Message { from, message } => self.receive(from, message, cx),
             Input::Timer(Timer::Retry) => {
                 self.is_timer_set = false;
@@ -127,9 +149,7 @@ impl<K: Payload + Ord, V: Payload> Machine for Registers<K, V> {
             _ => {}
         }
     }
-}
 
-impl<K: Payload + Ord, V: Payload> Registers<K, V> {
     /// Whether this store counts for quorums. It may be ahead of the disk, unlike [`Notice::Status`].
     #[must_use]
     pub const fn status(&self) -> Status {
@@ -147,7 +167,7 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
         self.table.get(key)
     }
 
-    /// Whether the operation `id` of this node can still receive a reply, now or later in this run.
+    /// Whether the operation `id` of this node is open: it belongs to this run, and has not ended.
     #[must_use]
     pub fn is_open(&self, id: OperationId) -> bool {
         id.run == self.membership.run && self.operations.contains_key(&id.sequence)
@@ -218,6 +238,7 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
             Body::Tag { id, tag } => self.on_tag(slot, id, tag, cx),
             Body::Value { id, key, version } => self.on_value(slot, id, key, version, cx),
             Body::Written { id } => self.on_written(slot, id, cx),
+            Body::Synced => {}
         }
     }
 
@@ -297,6 +318,7 @@ impl<K: Payload + Ord, V: Payload> Recover for Registers<K, V> {
             operations: BTreeMap::new(),
             next_sequence: 0,
             is_timer_set: false,
+            backlog: Backlog::default(),
         })
     }
 

@@ -67,6 +67,9 @@ pub struct Config {
     pub max_keys: usize,
     /// This node refuses a put that grows its keys and values beyond this size, as for `max_keys`. Default: 1 GiB.
     pub max_stored_bytes: u64,
+    /// The most bytes of records and messages that wait for a slow disk; then this node ignores messages, and refuses operations with
+    /// [`Error::DiskBehind`](super::Error::DiskBehind). `u64::MAX` turns the limit off. Default: 64 MiB.
+    pub max_backlog_bytes: u64,
     /// The log is compacted when it exceeds twice its live entries by this much. Default: 4 MiB.
     pub log_slack_bytes: u64,
     /// Unanswered messages are repeated after this time, then ever more rarely. Default: 100 ms.
@@ -89,6 +92,7 @@ impl Config {
             max_entry_bytes: 256 << 10,
             max_keys: 1_000_000,
             max_stored_bytes: 1 << 30,
+            max_backlog_bytes: 64 << 20,
             log_slack_bytes: 4 << 20,
             retry_interval: Duration::from_millis(100),
             timeout: Duration::from_secs(5),
@@ -129,6 +133,7 @@ impl Config {
             ("max_entry_bytes", self.max_entry_bytes == 0),
             ("max_keys", self.max_keys == 0),
             ("max_stored_bytes", self.max_stored_bytes == 0),
+            ("max_backlog_bytes", self.max_backlog_bytes == 0),
             ("retry_interval", self.retry_interval.is_zero()),
         ] {
             require!(!is_zero, field, "is 0, so the node could not work: raise it");

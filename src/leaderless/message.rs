@@ -208,4 +208,6 @@ pub enum Body<K, V> {
         /// Whether no key follows.
         is_last: bool,
     },
+    /// From a node to itself: the records before it are durable.
+    Synced,
 }

@@ -121,6 +121,9 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
         if self.operations.len() >= self.config.max_operations {
             return Err(Error::Busy { limit: self.config.max_operations });
         }
+        if self.backlog.is_full(self.config.max_backlog_bytes) {
+            return Err(Error::DiskBehind);
+        }
         let body = || Body::Write { id: None, key: key.clone(), version: version.clone() };
         let reads_back = cx.can_encode(&|| Message { store: self.membership.store, body: body() });
         if reads_back { Ok(()) } else { Err(Error::Unencodable) }
@@ -172,8 +175,8 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
     }
 
     fn operation(&mut self, id: OperationId, phase: Phase) -> Option<&mut Operation<K, V>> {
-        let is_of_this_run = id.run == self.membership.run;
-        self.operations.get_mut(&id.sequence).filter(|it| is_of_this_run && it.phase == phase)
+        let is_open = self.is_open(id);
+        self.operations.get_mut(&id.sequence).filter(|it| is_open && it.phase == phase)
     }
 
     /// Ends each phase that has its quorum.
@@ -203,18 +206,17 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
         }
     }
 
+    /// Only the coordinator of a write applies the limits, before the write has a tag.
     fn has_room(&self, Operation { key, version, is_read, .. }: &Operation<K, V>) -> bool {
         let old = self.table.get(key);
         let is_new = version.tag == Tag::default() && old.is_none();
+        if *is_read || version.value.is_none() && !is_new {
+            return true;
+        }
         let old_bytes = old.map_or(0, |old| size_bytes(key, old.value.as_ref()));
         let growth = size_bytes(key, version.value.as_ref()).saturating_sub(old_bytes) as u64;
-        let fits = growth == 0 || self.table.bytes().saturating_add(growth) <= self.config.max_stored_bytes;
-        *is_read
-            || if is_new {
-                fits && self.table.keys() < self.config.max_keys
-            } else {
-                fits || version.value.is_none()
-            }
+        (growth == 0 || self.table.bytes().saturating_add(growth) <= self.config.max_stored_bytes)
+            && (!is_new || self.table.keys() < self.config.max_keys)
     }
 
     fn begin_store(&mut self, sequence: u64, cx: &mut impl Context<Self>) {

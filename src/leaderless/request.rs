@@ -129,6 +129,8 @@ pub enum Error {
         /// That limit.
         limit: usize,
     },
+    /// `max_backlog_bytes` wait for the disk of this node.
+    DiskBehind,
     /// Key and value exceed `max_entry_bytes`.
     TooLarge {
         /// Their size.
@@ -163,6 +165,9 @@ impl fmt::Display for Error {
                 write!(f, "this store is {status:?}: it needs all members running, with the same quorums")
             }
             Self::Busy { limit } => write!(f, "max_operations is {limit}, and as many are open: retry later"),
+            Self::DiskBehind => {
+                f.write_str("max_backlog_bytes wait for the disk: retry later, or use another member")
+            }
             Self::TooLarge { bytes, limit } => {
                 write!(f, "key and value have {bytes} bytes, but max_entry_bytes is {limit}: raise it")
             }

@@ -15,7 +15,7 @@ use crate::Payload;
 use crate::durable::{DurableState, JOURNAL, Record, RecoverError, replay};
 
 /// An upper bound of the bytes of an entry beside its key and value.
-const HEADER_BYTES: u64 = 64;
+pub(super) const HEADER_BYTES: u64 = 64;
 /// Recovery refuses indices above this one, so that a node never runs out of indices.
 const MAX_INDEX: u64 = u64::MAX / 2;
 
@@ -37,7 +37,7 @@ pub(super) fn size_bytes(key: &impl Payload, value: Option<&impl Payload>) -> us
     key.size_bytes().saturating_add(value.map_or(0, Payload::size_bytes))
 }
 
-fn entry_bytes(key: &impl Payload, version: &Version<impl Payload>) -> u64 {
+pub(super) fn entry_bytes(key: &impl Payload, version: &Version<impl Payload>) -> u64 {
     (size_bytes(key, version.value.as_ref()) as u64).saturating_add(HEADER_BYTES)
 }
 
