@@ -1,0 +1,372 @@
+//! Awaitable leaderless replication: runs [`Registers`] with your key and value types, on threads or on tokio.
+//!
+//! A [`Setup`] creates a member's store once, and starts the member. Its [`Leaderless`] handle reads and writes. `docs/leaderless.md`
+//! has a cluster of three. The [machine](crate::leaderless) makes every decision: this module encodes values and wakes callers. It
+//! never repeats a write.
+
+use core::fmt;
+use core::marker::PhantomData;
+use std::collections::BTreeMap;
+use std::net::TcpListener;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::node::{Shared, launch};
+use super::reply::Promise;
+use super::rng::Rng;
+use super::stepper::Application;
+use super::{
+    Endpoint, Handle, Metrics, NodeError, Options, Pending, Reply, RequestError, StartError, WalStore, lock,
+};
+use crate::config::{ConfigError, require};
+use crate::durable::{Identity, Recover};
+use crate::id::{ClusterId, NodeId, RequestId};
+use crate::leaderless::{Cell, Config, Entry, Launch, Notice, Registers, Rejection, Request};
+use crate::wire::Encoding;
+
+pub use crate::leaderless::{Consistency, Error, Status};
+
+/// An encoded key or value.
+type Bytes = Arc<[u8]>;
+type Node = Registers<Bytes, Bytes>;
+type Disk = WalStore<Cell, Entry<Bytes, Bytes>>;
+
+/// An upper bound of the bytes in a message beside its keys and values.
+const HEADER_BYTES: usize = 1024;
+
+/// Everything that a member needs to start.
+#[derive(Debug)]
+#[must_use = "nothing runs before `start`"]
+pub struct Setup {
+    /// N, R and W, the limits and the timeout.
+    pub config: Config,
+    /// The runtime and the limits of the driver. Without a listener, the node binds its own address.
+    pub options: Options,
+    /// The format of the values that this node writes. Keys are always in postcard.
+    pub encoding: Encoding,
+    address: Option<Endpoint>,
+    /// The first address that could not be parsed.
+    invalid: Option<ConfigError>,
+}
+
+impl Setup {
+    /// The defaults for node `me`. `members` include `me`, and never change; their addresses may. An address is a socket address, or a
+    /// text such as `"db1:7100"`. Invalid text is an error of [`create`](Self::create) and [`start`](Self::start).
+    pub fn new(
+        cluster: ClusterId,
+        me: NodeId,
+        members: impl IntoIterator<Item = (NodeId, impl fmt::Display)>,
+    ) -> Self {
+        let mut options = Options::new(Identity { cluster, node: me });
+        let (mut ids, mut address, mut invalid) = (Vec::new(), None, None);
+        for (node, text) in members {
+            ids.push(node);
+            match text.to_string().parse::<Endpoint>() {
+                Ok(endpoint) if node == me => address = Some(endpoint),
+                Ok(endpoint) => options.add_peer(node, endpoint),
+                Err(error) => {
+                    let problem = format!("has an invalid address for {node}: {error}");
+                    invalid.get_or_insert(ConfigError { field: "members", problem });
+                }
+            }
+        }
+        Self { config: Config::new(cluster, ids), options, encoding: Encoding::default(), address, invalid }
+    }
+
+    /// Runs the node on the current tokio runtime.
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
+    #[cfg(feature = "tokio")]
+    pub fn on_tokio(mut self) -> Self {
+        self.options.runtime = super::Runtime::Tokio(tokio::runtime::Handle::current());
+        self
+    }
+
+    /// Creates an empty store: for a new cluster, or for the [rebuild](Leaderless::rebuild) of a node that lost its disk.
+    ///
+    /// # Errors
+    /// [`StartError`]: the setup is invalid, or the directory is not empty.
+    pub fn create(&self, directory: impl AsRef<Path>) -> Result<(), StartError> {
+        self.validate().map_err(StartError::Options)?;
+        Disk::create(directory.as_ref(), self.options.identity, &[]).map_err(StartError::Store)
+    }
+
+    /// Starts the member on its store. The store's first start fixes its [`Quorums`](crate::leaderless::Quorums).
+    ///
+    /// Keys are equal if their encodings are. `K: Ord` keeps out floats and hashed containers, whose equal values can differ there.
+    ///
+    /// # Errors
+    /// [`StartError`]: the setup is invalid, the address is in use, or the store is missing or belongs to other settings.
+    pub fn start<K, V>(self, directory: impl AsRef<Path>) -> Result<Leaderless<K, V>, StartError>
+    where
+        K: Serialize + DeserializeOwned + Ord,
+        V: Serialize + DeserializeOwned + 'static,
+    {
+        Ok(Leaderless { owner: Arc::new(self.launch(directory.as_ref())?), types: PhantomData })
+    }
+
+    fn launch(self, directory: &Path) -> Result<Owner, StartError> {
+        self.validate().map_err(StartError::Options)?;
+        let Self { config, mut options, encoding, address, .. } = self;
+        let store = Disk::open(directory, options.identity).map_err(StartError::Store)?;
+        let mut rng = Rng::new();
+        let entropy = u64::from(rng.next_u32()) << 32 | u64::from(rng.next_u32());
+        let max_operations = config.max_operations;
+        let machine = Node::recover(Launch::new(options.identity.node, config, entropy), &store, 0)?;
+        if let (None, Some(address)) = (&options.listener, address) {
+            let failed = |error: std::io::Error| {
+                std::io::Error::new(error.kind(), format!("cannot listen on {address}: {error}"))
+            };
+            options.listener = Some(TcpListener::bind(address.to_string()).map_err(failed)?);
+        }
+        // `Waiting` bounds the queue instead, so that there is one limit.
+        options.limits.requests = usize::MAX;
+        let waiting = Arc::new(Mutex::new(Waiting {
+            next: 0,
+            operations: BTreeMap::new(),
+            rebuilds: Vec::new(),
+            status: machine.status(),
+            rejection: None,
+            has_stopped: false,
+        }));
+        let handle = launch(options, machine, store, Dispatcher(Arc::clone(&waiting)))?;
+        Ok(Owner { handle, waiting, encoding, max_operations })
+    }
+
+    fn validate(&self) -> Result<(), ConfigError> {
+        self.invalid.clone().map_or(Ok(()), Err)?;
+        let me = self.options.identity.node;
+        require!(self.address.is_some(), "members", "lacks {me}, this node itself: add its address");
+        self.config.validate()?;
+        // The longest message is a chunk: an entry, and the key before it.
+        let (entry, frame) = (self.config.max_entry_bytes, self.options.limits.message_bytes);
+        let most = (frame as usize).saturating_sub(HEADER_BYTES) / 2;
+        require!(
+            entry <= most,
+            "max_entry_bytes",
+            "is {entry}, but limits.message_bytes is {frame}: use at most {most}, or raise that limit"
+        );
+        Ok(())
+    }
+}
+
+/// The handle of a running member. Clones refer to the same node, which stops when the last one is dropped.
+///
+/// Each operation begins at once, and ends within [`Config::timeout`]. Dropping its result does not cancel it.
+#[must_use = "the node stops when its last handle is dropped"]
+pub struct Leaderless<K, V> {
+    owner: Arc<Owner>,
+    types: PhantomData<fn(K, V) -> V>,
+}
+
+impl<K, V> Leaderless<K, V>
+where
+    K: Serialize + DeserializeOwned + Ord,
+    V: Serialize + DeserializeOwned + 'static,
+{
+    /// Reads `key`. `None` if it was deleted or never written.
+    pub fn get(&self, key: &K) -> Pending<Option<V>, Error> {
+        let reply = self.owner.submit(encode(Encoding::Postcard, key).map(|key| (key, None)));
+        // The caller decodes, so that the application's code does not run in the event loop.
+        Pending::lazy(async move {
+            reply.await?.map(|bytes| Encoding::decode(&bytes).map_err(|_| Error::Unreadable)).transpose()
+        })
+    }
+
+    /// Sets `key` to `value`. After [`Error::InDoubt`] the write may still take effect; after other errors it has none.
+    pub fn put(&self, key: &K, value: &V) -> Pending<(), Error> {
+        self.owner.write(encode(Encoding::Postcard, key), encode(self.owner.encoding, value).map(Some))
+    }
+
+    /// Deletes `key`, with the errors of [`put`](Self::put). Its tombstone occupies one of [`Config::max_keys`] for ever.
+    pub fn delete(&self, key: &K) -> Pending<(), Error> {
+        self.owner.write(encode(Encoding::Postcard, key), Ok(None))
+    }
+}
+
+impl<K, V> Leaderless<K, V> {
+    /// Replaces this node's lost store with the new one, and copies the data: see [`Request::Rebuild`]. Ends when the store counts,
+    /// at once if it does already. It has no timeout, and waits while another member is down.
+    pub fn rebuild(&self) -> Pending<(), Error> {
+        let mut waiting = lock(&self.owner.waiting);
+        let reply = if waiting.has_stopped || self.owner.handle.request(Request::Rebuild).is_err() {
+            Reply::failed(Error::Stopped)
+        } else if waiting.status == Status::Counting {
+            Reply::ready(Ok(()))
+        } else {
+            let (promise, reply) = Reply::new();
+            waiting.rebuilds.push(promise);
+            reply
+        };
+        Pending::lazy(reply)
+    }
+
+    /// Whether this member's store counts for quorums.
+    #[must_use]
+    pub fn status(&self) -> Status {
+        lock(&self.owner.waiting).status
+    }
+
+    /// The sender of the last message that this member rejected, and the reason. It shows a member with other settings.
+    #[must_use]
+    pub fn last_rejection(&self) -> Option<(NodeId, Rejection)> {
+        lock(&self.owner.waiting).rejection
+    }
+
+    /// The node's counters since its start.
+    #[must_use]
+    pub fn metrics(&self) -> Metrics {
+        self.owner.handle.metrics()
+    }
+
+    /// Stops the node; returns at once. Open writes end with [`Error::InDoubt`], and reads with [`Error::Stopped`].
+    pub fn shutdown(&self) {
+        self.owner.handle.shutdown();
+    }
+
+    /// Blocks until the node has stopped, and its store and sockets are closed.
+    ///
+    /// # Errors
+    /// [`NodeError`], if the node stopped because of a failure.
+    pub fn join(&self) -> Result<(), NodeError> {
+        self.owner.handle.join()
+    }
+
+    /// As [`join`](Self::join), for asynchronous code.
+    ///
+    /// # Errors
+    /// [`NodeError`], if the node stopped because of a failure.
+    pub async fn join_async(&self) -> Result<(), NodeError> {
+        self.owner.handle.join_async().await
+    }
+}
+
+impl<K, V> Clone for Leaderless<K, V> {
+    fn clone(&self) -> Self {
+        Self { owner: Arc::clone(&self.owner), types: PhantomData }
+    }
+}
+
+impl<K, V> fmt::Debug for Leaderless<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Leaderless").field(&self.owner.handle).finish()
+    }
+}
+
+fn encode<T: Serialize + DeserializeOwned>(encoding: Encoding, value: &T) -> Result<Bytes, Error> {
+    encoding.encode(value).map(Bytes::from).map_err(|_| Error::Unencodable)
+}
+
+/// Stops the node when it is dropped.
+struct Owner {
+    handle: Handle<Node>,
+    waiting: Arc<Mutex<Waiting>>,
+    encoding: Encoding,
+    max_operations: usize,
+}
+
+/// A key, and for a write its new content.
+type Access = (Bytes, Option<Option<Bytes>>);
+
+impl Owner {
+    fn write(&self, key: Result<Bytes, Error>, value: Result<Option<Bytes>, Error>) -> Pending<(), Error> {
+        let reply = self.submit(key.and_then(|key| Ok((key, Some(value?)))));
+        Pending::lazy(async move { reply.await.map(drop) })
+    }
+
+    fn submit(&self, access: Result<Access, Error>) -> Reply<Option<Bytes>, Error> {
+        access.and_then(|access| self.try_submit(access)).unwrap_or_else(Reply::failed)
+    }
+
+    fn try_submit(&self, (key, content): Access) -> Result<Reply<Option<Bytes>, Error>, Error> {
+        let busy = Error::Busy { limit: self.max_operations };
+        let mut waiting = lock(&self.waiting);
+        if waiting.has_stopped {
+            return Err(Error::Stopped);
+        }
+        if waiting.operations.len() >= self.max_operations {
+            return Err(busy);
+        }
+        waiting.next += 1;
+        let id = RequestId(waiting.next);
+        let (request, at_stop) = match content {
+            None => (Request::Get { id, key }, Error::Stopped),
+            Some(Some(value)) => (Request::Put { id, key, value }, Error::InDoubt),
+            Some(None) => (Request::Delete { id, key }, Error::InDoubt),
+        };
+        self.handle.request(request).map_err(|refusal| match refusal {
+            RequestError::Full(_) => busy,
+            RequestError::Stopped(_) => Error::Stopped,
+        })?;
+        let (promise, reply) = Reply::new();
+        waiting.operations.insert(id, (promise, at_stop));
+        Ok(reply)
+    }
+}
+
+impl Drop for Owner {
+    fn drop(&mut self) {
+        self.handle.shutdown();
+    }
+}
+
+/// The state that handles share with the event loop.
+struct Waiting {
+    next: u64,
+    /// Each open operation, with its error if the node stops.
+    operations: BTreeMap<RequestId, (Promise<Option<Bytes>, Error>, Error)>,
+    rebuilds: Vec<Promise<(), Error>>,
+    status: Status,
+    rejection: Option<(NodeId, Rejection)>,
+    has_stopped: bool,
+}
+
+/// Passes notices to the callers that wait for them.
+struct Dispatcher(Arc<Mutex<Waiting>>);
+
+impl Application<Node> for Dispatcher {
+    fn on_notice(&mut self, notice: Notice<Bytes>, _: &Shared<Node>) {
+        let (id, result) = match notice {
+            Notice::Read { id, result } => (id, result),
+            Notice::Written { id, result } => (id, result.map(|()| None)),
+            Notice::Status(status) => {
+                event!(info, "the store is {status:?}");
+                let mut waiting = lock(&self.0);
+                waiting.status = status;
+                let ended = if status == Status::Counting {
+                    core::mem::take(&mut waiting.rebuilds)
+                } else {
+                    Vec::new()
+                };
+                drop(waiting);
+                return ended.into_iter().for_each(|promise| promise.complete(Ok(())));
+            }
+            Notice::Rejected { from, reason } => {
+                if lock(&self.0).rejection.replace((from, reason)) != Some((from, reason)) {
+                    event!(warn, "rejected a message of {from}: {reason:?}");
+                }
+                return;
+            }
+        };
+        let operation = lock(&self.0).operations.remove(&id);
+        if let Some((promise, _)) = operation {
+            promise.complete(result);
+        }
+    }
+}
+
+impl Drop for Dispatcher {
+    fn drop(&mut self) {
+        let mut waiting = lock(&self.0);
+        waiting.has_stopped = true;
+        let (operations, rebuilds) =
+            (core::mem::take(&mut waiting.operations), core::mem::take(&mut waiting.rebuilds));
+        drop(waiting);
+        operations.into_values().for_each(|(promise, error)| promise.complete(Err(error)));
+        rebuilds.into_iter().for_each(|promise| promise.complete(Err(Error::Stopped)));
+    }
+}
