@@ -65,6 +65,8 @@ pub mod events;
 mod gauge;
 mod inbox;
 mod introduction;
+#[cfg(feature = "leaderless")]
+pub mod leaderless;
 mod link_error;
 mod listener;
 mod memory_store;
@@ -74,10 +76,10 @@ mod node;
 mod options;
 mod peer;
 mod peers;
-#[cfg(any(feature = "coordination", feature = "events"))]
+#[cfg(any(feature = "coordination", feature = "events", feature = "leaderless"))]
 mod pending;
 mod redb_store;
-#[cfg(any(feature = "commit", feature = "raft", feature = "saga"))]
+#[cfg(any(feature = "commit", feature = "leaderless", feature = "raft", feature = "saga"))]
 mod reply;
 mod rng;
 mod routes;
@@ -116,10 +118,10 @@ pub use memory_store::MemoryStore;
 pub use metrics::Metrics;
 pub use node::{Handle, Notices, Stopped, start, start_recovered};
 pub use options::{Limits, Options};
-#[cfg(any(feature = "coordination", feature = "events"))]
+#[cfg(any(feature = "coordination", feature = "events", feature = "leaderless"))]
 pub use pending::Pending;
 pub use redb_store::RedbStore;
-#[cfg(any(feature = "commit", feature = "raft", feature = "saga"))]
+#[cfg(any(feature = "commit", feature = "leaderless", feature = "raft", feature = "saga"))]
 pub use reply::Reply;
 pub use runtime::Runtime;
 pub use store::{Store, StoreError};

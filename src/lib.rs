@@ -25,6 +25,7 @@
 //! | high availability: replicate a durable state machine with Raft | [`on_raft`] |
 //! | a replicated transaction coordinator or saga orchestrator | [`commit_on_raft`], [`saga_on_raft`] |
 //! | local-first data that replicas change without coordination: CRDTs | [`crdt`] |
+//! | leaderless quorum replication: N, R and W, read repair, linearizable registers (ABD) | `leaderless`, `driver::leaderless` (feature `leaderless`) |
 //! | causality: Lamport, vector and hybrid logical clocks | [`clock`] |
 //! | admission control: circuit breaker, bulkhead, rate limiter, retries, hedging, backpressure | [`resilience`] |
 //! | request-response (RPC): deadlines, cancellation, retries that run at most once | [`rpc`], `driver::rpc` |
@@ -163,6 +164,7 @@
 //! - `raft`, `commit`, `saga`, `resilience`, `crdt`, `rpc`: the families of protocols, all enabled by default. [`commit_on_raft`]
 //!   and [`saga_on_raft`] need both of their families, and `wire`. `crdt` brings the logical clocks as well.
 //! - `routing`: one more family, also `no_std`. It is not enabled by default, because it depends on two hash functions.
+//! - `leaderless`: quorum replication, also `no_std`, and not enabled by default.
 //! - `std`: the driver, with threads, TCP and an embedded store. Enables `wire`.
 //! - `tokio`: the same driver on the tasks and sockets of tokio. Enables `std`.
 //! - `tls`: mutual TLS between nodes. Enables `std`, and needs a C compiler.
@@ -214,6 +216,8 @@ pub mod either;
 #[cfg(feature = "events")]
 pub mod events;
 pub mod id;
+#[cfg(feature = "leaderless")]
+pub mod leaderless;
 pub mod ledger;
 pub mod machine;
 #[cfg(all(feature = "raft", feature = "wire"))]
@@ -289,6 +293,10 @@ mod manual {
     #[cfg(all(feature = "events", feature = "std"))]
     #[doc = include_str!("../docs/events.md")]
     mod events {}
+
+    #[cfg(all(feature = "leaderless", feature = "std"))]
+    #[doc = include_str!("../docs/leaderless.md")]
+    mod leaderless {}
 
     #[cfg(all(feature = "resilience", feature = "std"))]
     #[doc = include_str!("../docs/admission.md")]

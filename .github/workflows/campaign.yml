@@ -31,7 +31,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        protocol: [raft, replicated, commit, commit-on-raft, paxos-commit, tcc, saga, choreography, breaker, policy, crdt, rpc, balancer, health, flights]
+        protocol: [raft, replicated, commit, commit-on-raft, paxos-commit, tcc, saga, choreography, breaker, policy, crdt, leaderless, rpc, balancer, health, flights]
         shard: [1, 2, 3, 4]
         shards: [4]
     runs-on: ubuntu-latest

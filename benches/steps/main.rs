@@ -15,6 +15,8 @@ mod ids;
 mod keyspace;
 #[cfg(feature = "wire")]
 mod layers;
+#[cfg(feature = "leaderless")]
+mod leaderless;
 #[cfg(feature = "coordination")]
 mod locks;
 mod nodes;
@@ -45,6 +47,8 @@ fn main() {
     layers::all(&mut criterion);
     #[cfg(feature = "coordination")]
     locks::all(&mut criterion);
+    #[cfg(feature = "leaderless")]
+    leaderless::all(&mut criterion);
     #[cfg(feature = "routing")]
     routing::all(&mut criterion);
     #[cfg(feature = "events")]

@@ -14,6 +14,7 @@
 //! | [`crdt`] | replicated data types (CRDTs) |
 //! | [`routing`] | load balancing, health and failover, cache flights |
 //! | [`locks`] | locks, semaphores, elections and the service registry |
+//! | [`leaderless`] | quorum replication of registers |
 //! | [`rpc`] | request-response |
 //! | [`coordination`] | the keyspace; locks and the registry, ids, jobs |
 //! | [`events`] | the event store; aggregates, projections, outbox and inbox, queues |
@@ -35,6 +36,8 @@ pub mod coordination;
 pub mod crdt;
 #[cfg(feature = "events")]
 pub mod events;
+#[cfg(feature = "leaderless")]
+pub mod leaderless;
 #[cfg(feature = "paxos-commit")]
 pub mod paxos_commit;
 #[cfg(any(feature = "choreography", feature = "saga"))]
@@ -102,6 +105,8 @@ pub fn registry() -> Registry {
         crdt::protocol().cross_checked("two-replicas"),
         #[cfg(feature = "rpc")]
         rpc::protocol().cross_checked("restarts"),
+        #[cfg(feature = "leaderless")]
+        leaderless::protocol().cross_checked("crashes"),
         #[cfg(feature = "balancer")]
         balancer::protocol().cross_checked("updates"),
         #[cfg(feature = "health")]

@@ -55,6 +55,8 @@ pub fn targets() -> Vec<Target> {
         crate::saga::workflow::fuzz::targets(),
         #[cfg(feature = "replicated")]
         crate::replicated::fuzz::targets(),
+        #[cfg(feature = "leaderless")]
+        crate::leaderless::fuzz::targets(),
         #[cfg(feature = "routing")]
         crate::routing::fuzz::targets(),
         #[cfg(feature = "rpc")]

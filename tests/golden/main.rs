@@ -14,6 +14,8 @@
 mod crdt;
 #[cfg(feature = "coordination")]
 mod keyspace;
+#[cfg(feature = "leaderless")]
+mod leaderless;
 mod negotiated;
 mod replicated;
 #[cfg(feature = "rpc")]
