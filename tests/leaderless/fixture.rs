@@ -48,10 +48,10 @@ impl Fixture {
         self.cluster.take_notices(node);
         self.cluster.request(node, request);
         self.cluster.deliver_all();
-        if !self.cluster.node(node).notices().iter().any(is_answer) {
+        self.cluster.node_mut(node).take_notice(is_answer).unwrap_or_else(|| {
             self.settle();
-        }
-        self.cluster.take_notices(node).into_iter().find(is_answer).expect("an answer")
+            self.cluster.expect_notice(node, is_answer)
+        })
     }
 
     pub(crate) fn get(&mut self, node: NodeId, key: u64) -> Result<Option<String>, Error> {

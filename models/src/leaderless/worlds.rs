@@ -27,6 +27,9 @@ pub fn protocol() -> Protocol {
     .world("retries", "a write is repeated while another one overtakes it", retries)
     .world("ties", "two concurrent writes, then two reads", ties)
     .world("crashes", "two writes of one node, which may restart", crashes)
+    .world("one-writer", "the same without a crash, with more messages in flight", |level| {
+        (crashes(level).0, Limits::faults(by_level(level, 3, 4, 5), 0, 0))
+    })
     .world("deletes", "a put, a deletion and a read, with compaction and a crash", deletes)
     .world("all-faults", "one write with retries, timeouts, duplicates and crashes", all_faults)
     .world("founding", "new stores register each other during a write", founding)
@@ -63,7 +66,7 @@ fn repair(level: Level) -> Setup {
 
 fn read_one(level: Level) -> Setup {
     let (spec, limits) = repair(level);
-    (spec.with_quorums(1, 3, Linearizable), Limits { in_flight: Some(by_level(level, 3, 3, 4)), ..limits })
+    (spec.with_quorums(1, 3, Linearizable), Limits { in_flight: Some(by_level(level, 4, 4, 5)), ..limits })
 }
 
 fn late_replies(level: Level) -> Setup {
