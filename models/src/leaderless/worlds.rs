@@ -35,7 +35,11 @@ pub fn protocol() -> Protocol {
     .world("founding", "new stores register each other during a write", founding)
     .world("emptied", "wrong starts without a rebuild", emptied)
     .world("rebuild", "a disk is lost and rebuilt during a write to all members", rebuild)
-    .standard("rebuild-majority", "the same with majorities, and a read", rebuild_majority)
+    .world("rebuild-restart", "the same with a crash, and fewer messages in flight", |level| {
+        let (spec, limits) = rebuild(Level::Quick);
+        (spec, Limits { in_flight: Some(by_level(level, 3, 3, 4)), crashes: Some(1), ..limits })
+    })
+    .standard("rebuild-majority", "a rebuild with majorities, and a read", rebuild_majority)
     .standard("whole", "two writes, two reads and a crash", whole)
     .standard("regular", "reads that do not wait for their repair see acknowledged writes", |level| {
         let (spec, limits) = no_write_back(level);
@@ -126,13 +130,7 @@ fn emptied(level: Level) -> Setup {
 /// With W = N one member's data completes a rebuild, and a write stays open after the lost store's reply.
 fn rebuild(level: Level) -> Setup {
     let spec = LeaderlessSpec::new(3, &[&[(0, Put)]]).with_quorums(1, 3, Linearizable);
-    with_wrong_starts(
-        LeaderlessSpec { rebuilds: true, ..spec },
-        &[1],
-        by_level(level, 3, 4, 4),
-        1,
-        by_level(level, 1, 1, 2),
-    )
+    with_wrong_starts(LeaderlessSpec { rebuilds: true, ..spec }, &[1], 4, 0, by_level(level, 1, 1, 2))
 }
 
 fn rebuild_majority(level: Level) -> Setup {
