@@ -126,7 +126,7 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
         match input {
             Input::Start | Input::Loaded { .. } => {}
             Input::Message { from, message: Message { body: Body::Synced, .. } } if from == self.me => {
-                self.backlog.on_marker()
+                self.backlog.on_marker();
             }
             Input::Message { .. } if self.backlog.is_full(self.config.max_backlog_bytes) => {}
             Input::Message { from, message } => self.receive(from, message, cx),
