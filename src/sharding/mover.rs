@@ -220,6 +220,19 @@ impl Mover {
         match layout.shard_move(self.task.id).map(|known| known.phase) {
             None if layout.epoch().0 >= self.task.id.0 => self.stage = Stage::Finished,
             _ if matches!(self.stage, Stage::Release(_) | Stage::Discard) => self.unblock(layout),
+            // A freed winner has committed the outcome, and may be retired by now.
+            Some(_)
+                if self
+                    .task
+                    .winner_and_loser()
+                    .is_some_and(|(it, _)| !layout.takes_part(it, self.task.id)) =>
+            {
+                match self.stage {
+                    Stage::Serve(epoch) => self.stage = Stage::Release(epoch),
+                    Stage::Resume => self.stage = Stage::Discard,
+                    _ => {}
+                }
+            }
             _ if self.task.phase != MovePhase::Copying || self.stage == Stage::Finished => {}
             Some(MovePhase::Copying) if !layout.is_available(self.task.to) => {
                 (self.stage, self.obstacle) = (Stage::Undo, Some(Obstacle::DestinationDown));

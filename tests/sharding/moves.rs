@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate::id::NodeId;
 use quorate::raft::Index;
 use quorate::replicated::StateMachine;
-use quorate::sharding::{Change, GroupAnswer, GroupQuery, KeyRange, MoverCall, Obstacle, Refusal};
+use quorate::sharding::{Change, GroupAnswer, GroupQuery, KeyRange, MoveId, MoverCall, Obstacle, Refusal};
 use quorate::wire::Encoding;
 
 use crate::pure::{A, B, C, Shards, founded, key};
@@ -145,4 +145,26 @@ fn a_dead_destination_is_retired_and_blocks_nothing() {
     assert!(shards.layout().is_retired(B) && shards.read(A, &["a"]).is_ok());
     shards.move_shard("a", C);
     assert_eq!(shards.read(C, &["a"]), Ok(None));
+}
+
+#[test]
+fn a_freed_move_ends_after_its_winner_is_retired() {
+    let mut shards = founded();
+    let run_without = |shards: &mut Shards, silent| {
+        let mut mover = shards.mover();
+        for _ in 0..20 {
+            match mover.call() {
+                Some(MoverCall::Write(id, _)) if id == silent => mover.on_failure(shards.layout()),
+                _ => _ = shards.step(&mut mover),
+            }
+        }
+    };
+    shards.begin("a", B);
+    shards.change(Change::Undo(MoveId(shards.layout().epoch().0))).unwrap();
+    run_without(&mut shards, B);
+    shards.move_shard("a", C);
+    shards.change(Change::RetireGroup(A)).unwrap();
+    assert_eq!(shards.layout().moves().count(), 1);
+    run_without(&mut shards, A);
+    assert_eq!(shards.layout().moves().count(), 0);
 }
