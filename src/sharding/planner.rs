@@ -72,7 +72,7 @@ pub fn plan(layout: &Layout, goals: &Goals) -> Plan {
     } else {
         (Vec::new(), layout.shards().collect())
     };
-    placement.offer(settled);
+    placement.offer(&settled);
     let shortfalls = placement.run(layout.is_balancing(), &mut changes);
     Plan { changes, shortfalls }
 }

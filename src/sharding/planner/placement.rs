@@ -10,6 +10,9 @@ use super::{Goals, Scale, Shortfall, Weight, count};
 use crate::id::GroupId;
 use crate::sharding::{Change, Layout, MovePhase, Shard};
 
+/// Bounds the work of one plan: each attempt to move may examine all groups. While nothing moves, the first one succeeds.
+const FAILURES_MAX: usize = 32;
+
 /// The layout as it will be after the moves in flight and the changes planned so far.
 pub(super) struct Placement<'a> {
     goals: &'a Goals,
@@ -25,6 +28,8 @@ pub(super) struct Placement<'a> {
     is_importing: Vec<bool>,
     /// The moves in flight that can end.
     moves: usize,
+    /// The moves for which no destination was free.
+    failures: usize,
     shortfalls: Vec<Shortfall>,
 }
 
@@ -71,6 +76,7 @@ impl<'a> Placement<'a> {
             led_share: 0,
             is_importing: vec![false; loads.len()],
             moves: 0,
+            failures: 0,
             shortfalls: Vec::new(),
             loads,
         };
@@ -85,10 +91,12 @@ impl<'a> Placement<'a> {
     }
 
     /// Names the shards that may move.
-    pub(super) fn offer(&mut self, shards: Vec<&'a Shard>) {
-        for shard in shards {
-            let weight = self.scale.weigh(shard);
-            self.group_mut(shard.group).into_iter().for_each(|group| group.shards.push((weight, shard)));
+    pub(super) fn offer(&mut self, shards: &[&'a Shard]) {
+        let scale = self.scale;
+        for run in shards.chunk_by(|shard, next| shard.group == next.group) {
+            if let Some(group) = self.group_mut(run[0].group) {
+                group.shards.extend(run.iter().map(|shard| (scale.weigh(shard), *shard)));
+            }
         }
     }
 
@@ -110,6 +118,7 @@ impl<'a> Placement<'a> {
                 leader: self.loads.seat(info.leader),
                 replicas,
                 down: down.count(),
+                weight: info.weight.into(),
                 has_shards: info.shards > 0,
                 is_misplaced: seats.len() < replicas || !self.loads.is_spread(&seats),
                 is_busy: info.moving.is_some(),
@@ -131,7 +140,9 @@ impl<'a> Placement<'a> {
         let add = |placement: &mut Self, group, weight| {
             placement.group_mut(group).into_iter().for_each(|group| group.weight += weight);
         };
-        layout.shards().for_each(|shard| add(self, shard.group, scale.weigh(shard)));
+        if scale.slot_weight.is_some() {
+            layout.shards().for_each(|shard| add(self, shard.group, scale.weigh_empty(shard)));
+        }
         for shard_move in layout.moves() {
             let parties = || shard_move.from.into_iter().chain([shard_move.to]);
             if !parties().all(|group| layout.is_available(group)) {
@@ -204,7 +215,10 @@ impl<'a> Placement<'a> {
     fn repair(&mut self, mut sources: Vec<Position>, changes: &mut Vec<Change>) {
         sources.retain(|at| !self.groups[*at].is_busy);
         sources.sort_by_key(|at| Reverse((self.groups[*at].down, self.groups[*at].weight)));
-        for source in sources.into_iter().take(self.attempts()) {
+        for source in sources {
+            if !self.may_try() {
+                break;
+            }
             let heaviest = self.groups[source].shards.iter().max_by_key(|(weight, _)| *weight);
             if let Some(&(weight, shard)) = heaviest
                 && let Some(least) = self.least_cost(source, weight)
@@ -220,15 +234,20 @@ impl<'a> Placement<'a> {
         let mut ranked: Vec<_> =
             sources.into_iter().filter_map(|at| Some((self.best_rate(at)?, at))).collect();
         let best = ranked.iter().map(|(rate, _)| *rate).max().unwrap_or(0);
-        let is_good = |rate: Weight| rate >= best - best / 4;
+        let least_rate = best - (best / 4).min(self.margin(2));
+        let is_good = |rate: Weight| rate >= least_rate;
         ranked.retain(|(rate, at)| is_good(*rate) && !self.groups[*at].is_busy);
         ranked.sort_by_cached_key(|&(rate, at)| {
             Reverse(((rate - best) / self.margin(1).max(1), self.pressure(&self.groups[at])))
         });
-        for (_, source) in ranked.into_iter().take(self.attempts()) {
+        for (_, source) in ranked {
+            if !self.may_try() {
+                break;
+            }
             if !self.groups[source].is_busy
                 && let Some(rate) = self.best_rate(source).filter(|rate| is_good(*rate))
-                && let Some((weight, shard, least)) = self.heaviest_at(source, rate - rate / 8)
+                && let Some((weight, shard, least)) =
+                    self.heaviest_at(source, rate - (rate / 8).min(self.margin(1) / 2))
             {
                 // `least` is negative, and so is this limit: the move lowers the potential.
                 self.try_move(source, shard, least + self.margin(weight).min(-least / 4), changes);
@@ -272,16 +291,16 @@ impl<'a> Placement<'a> {
 
     /// Plans a move, if there is a destination that is free and costs at most `limit`.
     fn try_move(&mut self, source: Position, shard: &Shard, limit: Weight, changes: &mut Vec<Change>) {
-        if self.moves >= self.goals.max_moves {
-            return;
-        }
         let weight = self.scale.weigh(shard);
         let limit = limit - self.loads.cost(&self.groups[source].seats, -weight);
         self.add(source, -weight);
         let destination = match self.destination(self.groups[source].replicas, weight, limit) {
             Some(Destination::Existing(at)) => at,
             Some(Destination::New(seats)) => self.create(seats, changes),
-            None => return self.add(source, weight),
+            None => {
+                self.failures += 1;
+                return self.add(source, weight);
+            }
         };
         self.add(destination, weight);
         self.groups[destination].seats.iter().for_each(|seat| self.is_importing[*seat] = true);
@@ -367,9 +386,8 @@ impl<'a> Placement<'a> {
         self.loads.unit() * weight / 8
     }
 
-    /// Bounds the work of one plan: each attempt may examine all groups.
-    const fn attempts(&self) -> usize {
-        self.goals.max_moves.saturating_sub(self.moves).saturating_mul(4)
+    const fn may_try(&self) -> bool {
+        self.moves < self.goals.max_moves && self.failures < FAILURES_MAX
     }
 }
 

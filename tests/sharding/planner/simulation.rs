@@ -2,7 +2,7 @@
 //! every load within 5 % of the mean, and move at most 1.2 times a lower bound of what any planner must move.
 //!
 //! ```sh
-//! cargo test --features sharding,std --test sharding -- --ignored --nocapture a_thousand_nodes
+//! cargo test --features sharding --test sharding -- --ignored --nocapture a_thousand_nodes
 //! ```
 
 use std::collections::BTreeMap;
@@ -48,6 +48,7 @@ fn simulate(nodes: u64) {
 
     println!("{nodes} nodes in {RACKS} racks, {} shards", fixture.layout.shard_count());
     println!("event                      nodes  shards  groups  plans  moves  moved/least  load  leaders");
+    let mut missed = Vec::new();
     let mut step = |name: &str, event: &mut dyn FnMut(&mut Fixture)| {
         event(&mut fixture);
         let least = least_movement(&fixture);
@@ -65,7 +66,9 @@ fn simulate(nodes: u64) {
         );
         assert_eq!(shortfalls, []);
         assert!(layout.groups().all(|(_, group)| group.members.iter().all(|node| fixture.is_up(*node))));
-        assert!(imbalance <= TOLERANCE + 1e-5 && (1.0 - 1e-5..=1.2).contains(&ratio));
+        // Shares are rounded to whole weights.
+        let is_met = imbalance <= TOLERANCE + 1e-5 && (0.999..=1.2).contains(&ratio);
+        missed.extend((!is_met).then(|| name.to_owned()));
     };
     let join = |fixture: &mut Fixture, count: u64, rack: &dyn Fn(u64) -> String| {
         let first = fixture.layout.nodes().count() as u64 + 1;
@@ -87,6 +90,7 @@ fn simulate(nodes: u64) {
     step("a tenth of the keys double", &mut |fixture| {
         fixture.reweigh(|cell, weight| if cell / run % 10 == 3 { 2 * weight } else { weight });
     });
+    assert!(missed.is_empty(), "the goals are missed after {missed:?}");
 }
 
 /// A lower bound of the weight that must move until each load is within the tolerance, even if shards could be cut at will.
