@@ -59,6 +59,8 @@ pub mod coordination;
 mod dialer;
 mod disk;
 mod endpoint;
+#[cfg(feature = "crdt")]
+mod epoch;
 mod error;
 #[cfg(feature = "events")]
 pub mod events;

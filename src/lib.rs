@@ -162,6 +162,7 @@
 //! Features are additive: none changes existing behaviour.
 //! - `raft`, `commit`, `saga`, `resilience`, `crdt`, `rpc`: the families of protocols, all enabled by default. [`commit_on_raft`]
 //!   and [`saga_on_raft`] need both of their families, and `wire`. `crdt` brings the logical clocks as well.
+//! - `derive`: records of CRDTs, by `#[derive(Fields)]`. Enables `crdt` and `wire`.
 //! - `routing`: one more family, also `no_std`. It is not enabled by default, because it depends on two hash functions.
 //! - `std`: the driver, with threads, TCP and an embedded store. Enables `wire`.
 //! - `tokio`: the same driver on the tasks and sockets of tokio. Enables `std`.
@@ -282,7 +283,7 @@ mod manual {
     #[doc = include_str!("../docs/coordination.md")]
     mod coordination {}
 
-    #[cfg(all(feature = "crdt", feature = "std"))]
+    #[cfg(all(feature = "derive", feature = "std"))]
     #[doc = include_str!("../docs/crdts.md")]
     mod crdts {}
 
