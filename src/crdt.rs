@@ -11,6 +11,8 @@
 //! | stock, quotas: never below zero | [`BoundedCounter`] | both count |
 //! | a set | [`AddWinsSet`] (OR-set), [`RemoveWinsSet`], [`LwwSet`] | as the name says |
 //! | a set that only grows, or removes for good | [`GSet`], [`TwoPhaseSet`] | both count |
+//! | a sequence | [`List`] | both count; a removal wins over a move |
+//! | a struct of any of these | `Document` (feature `derive`) | each field decides |
 //! | a map of any of these, maps included | [`OrMap`] | an update survives a removal |
 //! | | [`LwwMap`] | the later of update and removal wins |
 //!
@@ -41,6 +43,8 @@
 //! # }
 //! ```
 //!
+//! [`Crdt::apply_all`] makes one change of several operations, and [`Crdt::join_reporting`] returns the keys that a delta changes.
+//!
 //! [`sync::AntiEntropy`] is the pure state machine that persists and exchanges the deltas. Its [module](sync) begins with one step.
 //!
 //! # How it works
@@ -68,35 +72,62 @@
 //! | file | content |
 //! |---|---|
 //! | `kernel.rs` | states, deltas, and how they join |
-//! | `store.rs`, `sorted.rs` | the two stores that all types consist of |
+//! | `store.rs`, `table.rs`, `sorted.rs` | the stores that all types consist of |
 //! | `replica.rs`, `dot_set.rs` | the source of events, and what they supersede |
 //! | `collect.rs` | garbage collection in one state |
 //! | `sync.rs`, `sync/` | [anti-entropy](sync): replicas exchange their changes |
-//! | `register.rs`, `flag.rs`, `counter.rs`, `set.rs`, `map.rs` | the types |
+//! | `register.rs`, `flag.rs`, `counter.rs`, `set.rs`, `map.rs`, `list.rs`, `document.rs` | the types |
+//! | `report.rs`, `plain.rs`, `save.rs` | changed keys, plain values, and states as bytes |
 
 #[cfg(feature = "arbitrary")]
 mod arbitrary_impls;
 mod collect;
 mod counter;
+#[cfg(feature = "derive")]
+mod document;
 mod dot_set;
 mod flag;
 mod kernel;
+mod list;
 mod map;
+#[cfg(feature = "serde")]
+mod plain;
 mod register;
 mod replica;
+mod report;
+#[cfg(feature = "wire")]
+mod save;
 #[cfg(feature = "serde")]
 mod serial;
 mod set;
 mod sorted;
 mod store;
 pub mod sync;
+mod table;
+
+/// What the code of `#[derive(Fields)]` names. Not part of the API.
+#[cfg(feature = "derive")]
+#[doc(hidden)]
+pub mod derived {
+    pub use serde::ser::SerializeMap;
+
+    pub use super::document::{Accessor, Column};
+}
 
 pub use collect::Collector;
 pub use counter::{BoundedCounter, BoundedOp, GCounter, PnCounter};
+#[cfg(feature = "derive")]
+pub use document::{Document, Fields};
 pub use flag::{DisableWinsFlag, EnableWinsFlag};
 use kernel::Scope;
 pub use kernel::{Crdt, Delta, DotStore, Join, Patch, Refusal};
+pub use list::{ItemId, List, ListOp};
 pub use map::{LwwMap, MapOp, OrMap};
+#[cfg(feature = "serde")]
+pub use plain::Plain;
+#[cfg(feature = "derive")]
+pub use quorate_derive::Fields;
 pub use register::{LwwRegister, MaxRegister, MinRegister, MvRegister};
 pub use replica::{Change, Replica};
+pub use report::Keys;
 pub use set::{AddWinsSet, GSet, LwwSet, RemoveWinsSet, SetOp, TwoPhaseSet};

@@ -1,11 +1,23 @@
-//! `#[derive(Permute)]`: renames every node id in a value, for the symmetry reduction of the model checker.
+//! The derives of `quorate`: `Fields` for replicated records, and `Permute` for the symmetry reduction of the model checker.
 //!
-//! Do not depend on this package. The crate `quorate` exports the derive next to the trait, as `quorate::id::Permute`,
-//! with its feature `check`.
+//! Do not depend on this package. The crate `quorate` exports each derive next to its trait: `quorate::crdt::Fields` with its
+//! feature `derive`, and `quorate::id::Permute` with its feature `check`.
+
+mod fields;
 
 use proc_macro2::{Ident, TokenStream, TokenTree};
 use quote::{ToTokens as _, format_ident, quote};
 use syn::{Attribute, Data, DeriveInput, Error, Fields, Generics, Result, parse_macro_input, parse_quote};
+
+/// Implements `quorate::crdt::Fields` for a struct of replicated types, which `quorate::crdt::Document` then replicates.
+///
+/// For a struct `Card` with a field `due_at`, it defines the enum `CardOp` with a variant `DueAt`, which holds an operation of that
+/// field. The enum is `Clone` and `Debug`; `#[fields(op_derive(PartialEq, Serialize))]` on the struct derives more for it.
+#[proc_macro_derive(Fields, attributes(fields))]
+pub fn derive_fields(input: proc_macro::TokenStream) -> proc_macro::TokenStream {
+    let input = parse_macro_input!(input as DeriveInput);
+    fields::implement(&input).unwrap_or_else(|error| error.to_compile_error()).into()
+}
 
 /// Implements `quorate::id::Permute` for a struct or an enum: renames the nodes in every field.
 ///

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use arbitrary::{Arbitrary, Result, Unstructured};
 
 use super::sync::{Cell, Changes, Message, Snapshot};
-use super::{Crdt, Delta, DotStore, Patch, Replica};
+use super::{Crdt, Delta, DotStore, ListOp, Patch, Replica};
 use crate::clock::Epoch;
 use crate::id::NodeId;
 
@@ -35,6 +35,21 @@ fn replicate<'a, S: DotStore<Op: Arbitrary<'a>>>(
 impl<'a, S: DotStore<Op: Arbitrary<'a>>> Arbitrary<'a> for Crdt<S> {
     fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
         Ok(replicate(u)?.0)
+    }
+}
+
+/// Indices are small, so that most operations are accepted.
+impl<'a, T: Arbitrary<'a>> Arbitrary<'a> for ListOp<T> {
+    fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
+        let (from, to) = (u.int_in_range(0..=3)?, u.int_in_range(0..=3)?);
+        Ok(match u.int_in_range(0..=9)? {
+            0..=2 => Self::Push(u.arbitrary()?),
+            3 | 4 => Self::Insert(to, u.arbitrary()?),
+            5 => Self::Remove(from),
+            6 | 7 => Self::Move { from, to },
+            8 => Self::RemoveItem(u.arbitrary()?),
+            _ => Self::MoveItem { item: u.arbitrary()?, to },
+        })
     }
 }
 

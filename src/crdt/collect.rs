@@ -15,6 +15,8 @@ pub struct Collector<'a> {
     stable: &'a CausalContext,
     /// Whether the store is the value of a key that would disappear with the last entry.
     pub(super) is_nested: bool,
+    /// Whether all events of the state are stable, removals included.
+    pub(super) is_all_stable: bool,
 }
 
 impl Collector<'_> {
@@ -31,8 +33,8 @@ impl Collector<'_> {
 }
 
 impl<S: DotStore> Crdt<S> {
-    /// Removes the tombstones of remove-wins sets, last-writer-wins sets and last-writer-wins maps, and returns the delta for the
-    /// other replicas. Takes time in proportion to the state. [Anti-entropy](super::sync) calls this by itself.
+    /// Removes the tombstones of remove-wins sets, last-writer-wins sets and maps, and [lists](super::List#tombstones), and returns
+    /// the delta for the other replicas. Takes time in proportion to the state. [Anti-entropy](super::sync) calls this by itself.
     ///
     /// Readers see no difference if the events in `stable` are *causally stable*: every replica has them, and this one has
     /// all changes that were made without them. Otherwise an addition can survive a concurrent removal. Replicas converge in both
@@ -41,7 +43,8 @@ impl<S: DotStore> Crdt<S> {
     /// # Errors
     /// [`Refusal::EpochInUse`]. Nothing has changed.
     pub fn collect(&mut self, replica: &mut Replica, stable: &CausalContext) -> Result<Delta<S>, Refusal> {
-        let collector = Collector { stable, is_nested: false };
+        let collector =
+            Collector { stable, is_nested: false, is_all_stable: stable.is_superset(self.seen()) };
         self.change(replica, |store, change| Ok(store.collect(collector, change).unwrap_or_default()))
     }
 

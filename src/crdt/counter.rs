@@ -87,7 +87,7 @@ pub enum BoundedOp {
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
-struct Account {
+pub(super) struct Account {
     added: u64,
     subtracted: u64,
     given: BTreeMap<NodeId, u64>,

@@ -40,6 +40,13 @@ impl DotSet {
         matches!(self, Self::Few(dots) if dots.is_empty())
     }
 
+    pub(super) fn count_runs(&self) -> usize {
+        match self {
+            Self::Few(dots) => dots.runs().len(),
+            Self::Many(runs) => runs.len(),
+        }
+    }
+
     #[inline]
     pub(super) fn contains(&self, dot: Dot) -> bool {
         match self {

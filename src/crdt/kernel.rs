@@ -22,6 +22,12 @@ pub trait DotStore: Clone + Default + PartialEq {
     /// Whether there is no entry. A map drops such values.
     fn is_empty(&self) -> bool;
 
+    /// Whether there is no entry, except for the positions of lists. A map hides such values. A type that contains a
+    /// [`List`](super::List) must pass this call on.
+    fn is_vacant(&self) -> bool {
+        self.is_empty()
+    }
+
     /// Applies an operation, and returns the store of its delta. That contains the new entries, and each key that has a new or
     /// a superseded entry. If an operation changes one store several times, [combine](Change::combine) the results.
     ///
@@ -29,11 +35,18 @@ pub trait DotStore: Clone + Default + PartialEq {
     /// [`Refusal`], if the operation is not possible. Nothing has changed.
     fn apply(&mut self, op: Self::Op, change: &mut Change<'_>) -> Result<Self, Refusal>;
 
-    /// Removes all entries, and returns the store of the delta: all keys, without any new entry.
+    /// Removes all entries but the positions of lists, and returns the store of the delta: all keys, without any new entry.
     fn clear(&mut self, change: &mut Change<'_>) -> Self;
 
     /// Joins the entries of another store.
     fn join(&mut self, other: &Self, join: &Join<'_>);
+
+    /// Whether [`join`](Self::join) would insert or remove an entry. By default, it joins a copy and compares.
+    fn is_changed_by(&self, other: &Self, join: &Join<'_>) -> bool {
+        let mut joined = self.clone();
+        joined.join(other, join);
+        joined != *self
+    }
 
     /// Appends the dots of all entries.
     fn dots(&self, dots: &mut Vec<Dot>);
@@ -74,6 +87,8 @@ pub enum Refusal {
     TooManyReplicas,
     /// A key or a value does not [read back as written](crate::machine::Context::can_encode).
     Unreadable,
+    /// An index is beyond the end of the list.
+    OutOfRange,
 }
 crate::id::no_nodes_inside!(Refusal);
 
@@ -94,6 +109,7 @@ impl fmt::Display for Refusal {
             Self::Unreadable => {
                 "the value does not read back as written: check its serde attributes, or use SelfDescribing"
             }
+            Self::OutOfRange => "the index is beyond the end of the list: read its length again",
         })
     }
 }
@@ -249,25 +265,56 @@ impl<S: DotStore> Crdt<S> {
         self.change(replica, |store, change| store.apply(op, change))
     }
 
-    /// As [`apply`](Self::apply), but undoes and refuses a change whose delta is not readable. An operation cannot be cloned for a
-    /// trial, so the stores return the entries that they remove.
+    /// Applies operations in order as one change, on any fields and keys. Other replicas see all of them or none.
+    ///
+    /// # Errors
+    /// The first [`Refusal`]. The operations before it are undone, so nothing has changed.
+    ///
+    /// To be undone, a [`DotStore`] of your own must return the results of all calls to its parts. If it drops one that removed
+    /// an entry, the operations before a refused one remain, and their delta is returned.
+    pub fn apply_all(
+        &mut self,
+        replica: &mut Replica,
+        ops: impl IntoIterator<Item = S::Op>,
+    ) -> Result<Delta<S>, Refusal> {
+        self.apply_all_checked(replica, ops, |_| true)
+    }
+
+    /// As [`apply`](Self::apply), but undoes and refuses a change whose delta is not readable.
     pub(super) fn apply_checked(
         &mut self,
         replica: &mut Replica,
         op: S::Op,
         is_readable: impl FnOnce(&Delta<S>) -> bool,
     ) -> Result<Delta<S>, Refusal> {
-        let mut with_removed = S::default();
+        self.apply_all_checked(replica, [op], is_readable)
+    }
+
+    /// As [`apply_all`](Self::apply_all), and also refuses a change whose delta is not readable. An operation cannot be cloned for a
+    /// trial, so the stores return the entries that they remove.
+    pub(super) fn apply_all_checked(
+        &mut self,
+        replica: &mut Replica,
+        ops: impl IntoIterator<Item = S::Op>,
+        is_readable: impl FnOnce(&Delta<S>) -> bool,
+    ) -> Result<Delta<S>, Refusal> {
+        let (mut with_removed, mut refusal, mut ops) = (S::default(), None, ops.into_iter());
         let delta = self.change(replica, |store, change| {
             change.returns_superseded = true;
-            let touched = store.apply(op, change)?;
+            let Some(first) = ops.next() else { return Ok(S::default()) };
+            let mut touched = store.apply(first, change)?;
+            let rest = ops.try_for_each(|op| {
+                change.is_in_map = false;
+                store.apply(op, change).map(|later| change.combine(&mut touched, &later))
+            });
+            refusal = rest.err();
             if change.superseded.is_empty() {
                 return Ok(touched);
             }
             with_removed = touched;
             Ok(History::of(change.superseded.as_context().into_owned()).strip(&with_removed))
         })?;
-        if delta.is_empty() || is_readable(&delta) {
+        if refusal.is_none() && (delta.is_empty() || is_readable(&delta)) {
             return Ok(delta);
         }
         let events = History::of(delta.events().clone());
@@ -281,7 +328,7 @@ impl<S: DotStore> Crdt<S> {
         }
         self.history.seen = self.history.seen.difference(&events.seen);
         replica.take_back(events.seen.len());
-        Err(Refusal::Unreadable)
+        Err(refusal.unwrap_or(Refusal::Unreadable))
     }
 
     /// Whether the store has such a part. Only a join reaches all parts of an application's type; this one copies nothing else.

@@ -1,10 +1,13 @@
 //! Maps from keys to other replicated data types, to any depth.
 
 use alloc::vec::Vec;
+use core::borrow::Borrow;
 use core::mem::replace;
+use core::ops::RangeBounds;
 
-use super::store::{DotMap, dot_store, forward_to_store};
-use super::{Change, Collector, DotStore, Join, LwwRegister, Refusal};
+use super::kernel::History;
+use super::store::{Derived, DotMap, dot_store, forward_to_store};
+use super::{Change, Collector, DotStore, Join, Keys, LwwRegister, Refusal, Scope};
 use crate::clock::{CausalContext, Dot};
 
 /// An operation on a map whose values have operations of type `O`.
@@ -20,6 +23,56 @@ pub enum MapOp<K, O> {
     Remove(K),
 }
 
+/// Implements reading for a map whose stored values have a method `visible`.
+macro_rules! keyed {
+    ($name:ident) => {
+        impl<K: Ord + Clone, S> $name<K, S> {
+            /// The value of a key.
+            #[must_use]
+            pub fn get(&self, key: &K) -> Option<&S> {
+                self.lookup(key)
+            }
+
+            /// As [`get`](Self::get), by a borrowed form of the key: a `&str` for a `String`.
+            #[must_use]
+            pub fn lookup<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&S>
+            where
+                K: Borrow<Q>,
+            {
+                self.0.values.get(key)?.visible()
+            }
+
+            /// Counts the keys, in time proportional to the map.
+            #[must_use]
+            #[allow(clippy::len_without_is_empty, reason = "it would shadow `DotStore::is_empty`")]
+            pub fn len(&self) -> usize {
+                self.iter().count()
+            }
+
+            /// The keys with their values, in ascending order.
+            pub fn iter(&self) -> impl Iterator<Item = (&K, &S)> {
+                self.0.values.iter().filter_map(|(key, stored)| Some((key, stored.visible()?)))
+            }
+
+            /// The keys in a range with their values, in ascending order.
+            pub fn range<Q: Ord + ?Sized>(&self, keys: impl RangeBounds<Q>) -> impl Iterator<Item = (&K, &S)>
+            where
+                K: Borrow<Q>,
+            {
+                self.0.values.range(keys).filter_map(|(key, stored)| Some((key, stored.visible()?)))
+            }
+        }
+
+        impl<K: Ord + Clone, S: DotStore> Keys for $name<K, S> {
+            type Key = K;
+
+            fn changed_keys(&self, other: &Self, join: &Join<'_>) -> Vec<K> {
+                self.0.changed_keys(&other.0, join)
+            }
+        }
+    };
+}
+
 dot_store! {
     /// A map whose keys can be removed (OR-map). Values are of any replicated type, such as `OrMap<String, OrMap<u64, PnCounter>>`.
     ///
@@ -28,23 +81,13 @@ dot_store! {
     /// | two updates of a key | both have their effect, by the rules of the value's type |
     /// | update, remove | the update remains; what the remover had seen is gone |
     ///
-    /// A key exists while its value has any entry. A removed key leaves nothing behind. An update that writes nothing does not
-    /// retain its key: adding 0 to a counter, or a value that loses in a minimum or maximum register.
-    pub OrMap<K: Ord + Clone, S>(DotMap<K, S>)
+    /// A key exists while its value has any entry. A removed key leaves nothing behind, except for the
+    /// [tombstones of lists](super::List#tombstones). An update that writes nothing does not retain its key: adding 0 to a counter,
+    /// a value that loses in a minimum or maximum register, or a move in a list.
+    pub OrMap<K: Ord + Clone, S>(DotMap<K, Tenant<S>>)
 }
 
-impl<K: Ord + Clone, S> OrMap<K, S> {
-    /// The value of a key.
-    #[must_use]
-    pub fn get(&self, key: &K) -> Option<&S> {
-        self.0.values.get(key)
-    }
-
-    /// The keys with their values, in ascending order.
-    pub fn iter(&self) -> impl Iterator<Item = (&K, &S)> {
-        self.0.values.iter()
-    }
-}
+keyed!(OrMap);
 
 impl<K: Ord + Clone, S: DotStore> DotStore for OrMap<K, S> {
     type Op = MapOp<K, S::Op>;
@@ -68,6 +111,78 @@ impl<K: Ord + Clone, S: DotStore> DotStore for OrMap<K, S> {
     forward_to_store!();
 }
 
+/// The value of a key in an [`OrMap`], and whether it is [vacant](DotStore::is_vacant). Reading a map does not require
+/// `S: DotStore`, so each change notes the answer, and so does the decoding of a state.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize), serde(transparent))]
+#[cfg_attr(feature = "check", derive(crate::id::Permute))]
+pub(super) struct Tenant<S> {
+    pub(super) value: S,
+    #[cfg_attr(feature = "serde", serde(skip))]
+    #[cfg_attr(feature = "check", permute(skip))]
+    is_hidden: Derived<bool>,
+}
+
+impl<S> Tenant<S> {
+    fn visible(&self) -> Option<&S> {
+        (!self.is_hidden.0).then_some(&self.value)
+    }
+}
+
+impl<S: DotStore> Tenant<S> {
+    #[inline]
+    pub(super) fn new(value: S) -> Self {
+        Self { is_hidden: Derived(value.is_vacant()), value }
+    }
+
+    #[inline]
+    fn edit<R>(&mut self, edit: impl FnOnce(&mut S) -> R) -> R {
+        let result = edit(&mut self.value);
+        self.is_hidden.0 = self.value.is_vacant();
+        result
+    }
+}
+
+impl<S: DotStore> DotStore for Tenant<S> {
+    type Op = S::Op;
+
+    fn is_empty(&self) -> bool {
+        self.value.is_empty()
+    }
+
+    fn is_vacant(&self) -> bool {
+        self.is_hidden.0 || self.value.is_vacant()
+    }
+
+    fn apply(&mut self, op: S::Op, change: &mut Change<'_>) -> Result<Self, Refusal> {
+        self.edit(|value| value.apply(op, change)).map(Self::new)
+    }
+
+    fn clear(&mut self, change: &mut Change<'_>) -> Self {
+        Self::new(self.edit(|value| value.clear(change)))
+    }
+
+    fn join(&mut self, other: &Self, join: &Join<'_>) {
+        self.edit(|value| value.join(&other.value, join));
+    }
+
+    fn is_changed_by(&self, other: &Self, join: &Join<'_>) -> bool {
+        self.value.is_changed_by(&other.value, join)
+    }
+
+    fn collect(&mut self, collector: Collector<'_>, change: &mut Change<'_>) -> Option<Self> {
+        self.edit(|value| value.collect(collector, change)).map(Self::new)
+    }
+
+    fn sum_entries(&mut self, ended: &CausalContext) {
+        self.value.sum_entries(ended);
+    }
+
+    fn dots(&self, dots: &mut Vec<Dot>) {
+        self.value.dots(dots);
+    }
+}
+
 dot_store! {
     /// A map in which the later of an update and a removal wins (LWW-map). Call
     /// [`Replica::set_wall_time`](super::Replica::set_wall_time) before a change.
@@ -82,18 +197,7 @@ dot_store! {
     pub LwwMap<K: Ord + Clone, S>(DotMap<K, Slot<S>>)
 }
 
-impl<K: Ord + Clone, S> LwwMap<K, S> {
-    /// The value of a key.
-    #[must_use]
-    pub fn get(&self, key: &K) -> Option<&S> {
-        self.0.values.get(key).and_then(Slot::visible)
-    }
-
-    /// The keys with their values, in ascending order.
-    pub fn iter(&self) -> impl Iterator<Item = (&K, &S)> {
-        self.0.values.iter().filter_map(|(key, slot)| Some((key, slot.visible()?)))
-    }
-}
+keyed!(LwwMap);
 
 impl<K: Ord + Clone, S: DotStore> DotStore for LwwMap<K, S> {
     type Op = MapOp<K, S::Op>;
@@ -122,9 +226,9 @@ impl<K: Ord + Clone, S: DotStore> DotStore for LwwMap<K, S> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
-struct Slot<S> {
-    exists: LwwRegister<bool>,
-    value: S,
+pub(super) struct Slot<S> {
+    pub(super) exists: LwwRegister<bool>,
+    pub(super) value: S,
 }
 
 impl<S> Slot<S> {
@@ -141,16 +245,27 @@ impl<S: DotStore> DotStore for Slot<S> {
         self.exists.is_empty() && self.value.is_empty()
     }
 
+    fn is_vacant(&self) -> bool {
+        self.exists.is_empty() && self.value.is_vacant()
+    }
+
+    fn is_changed_by(&self, other: &Self, join: &Join<'_>) -> bool {
+        self.exists.is_changed_by(&other.exists, join) || self.value.is_changed_by(&other.value, join)
+    }
+
     fn apply(&mut self, op: Self::Op, change: &mut Change<'_>) -> Result<Self, Refusal> {
         let exists = op.is_some();
         let value = match op {
             None => self.value.clear(change),
-            Some(op) if self.visible().is_some() || self.value.is_empty() => self.value.apply(op, change)?,
+            Some(op) if self.visible().is_some() || self.value.is_vacant() => self.value.apply(op, change)?,
             // An update lost against a concurrent removal, and is hidden. It must not return with this one.
             Some(op) => {
                 let mut updated = S::default();
                 let delta = updated.apply(op, change)?;
-                let mut value = replace(&mut self.value, updated).clear(change);
+                let mut hidden = replace(&mut self.value, updated);
+                let mut value = hidden.clear(change);
+                // The positions of its lists remain.
+                self.value.join(&hidden, &Join::new(None, &History::default(), Scope::Delta));
                 change.combine(&mut value, &delta);
                 value
             }

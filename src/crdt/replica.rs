@@ -31,6 +31,13 @@ impl Replica {
         Self { actor, seq: 0, clock: HybridClock::new(MAX_AHEAD_MS), wall_ms: 0 }
     }
 
+    /// The handle of a process of `node` that has just started, with a [random epoch](Epoch::random).
+    #[cfg(feature = "std")]
+    #[must_use]
+    pub fn fresh(node: NodeId) -> Self {
+        Self::new(node, Epoch::random())
+    }
+
     /// The handle of a process that continues after its change number `seq`: only for checks, which explore many
     /// continuations of one run.
     #[cfg(feature = "check")]

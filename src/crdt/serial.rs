@@ -6,9 +6,11 @@ use serde::de::{Deserialize, Deserializer, Error};
 use serde::ser::{Serialize, SerializeSeq, Serializer};
 
 use super::kernel::{History, Part};
+use super::list::Place;
 use super::store::{DotMap, Entries};
-use super::{Crdt, Delta, DotStore};
-use crate::clock::Dot;
+use super::table::Table;
+use super::{Crdt, Delta, DotStore, List};
+use crate::clock::{Actor, CausalContext, Dot};
 use crate::serial::deserialize_checked;
 
 type Checked = Result<(), &'static str>;
@@ -50,8 +52,79 @@ impl<S: DotStore> Crdt<S> {
 }
 
 deserialize_checked! { Entries<V> { entries } |entries| entries.check() }
-deserialize_checked! { Crdt<S: DotStore> { store, history } |state| state.check() }
 deserialize_checked! { Delta<S: DotStore> { store, history } |delta| delta.history.check_store(&delta.store) }
+
+impl<'de, S: Deserialize<'de> + DotStore> Deserialize<'de> for Crdt<S> {
+    fn deserialize<Source: Deserializer<'de>>(source: Source) -> Result<Self, Source::Error> {
+        #[derive(serde::Deserialize)]
+        #[serde(rename = "Crdt")]
+        struct Unchecked<S> {
+            store: S,
+            history: History,
+        }
+        let Unchecked { store, history } = Unchecked::deserialize(source)?;
+        let mut state = Self { store, history };
+        state.check().map_err(Source::Error::custom)?;
+        // This visits every key without changing an entry, so that maps note which values are vacant.
+        state.forget(CausalContext::default());
+        Ok(state)
+    }
+}
+
+/// The entries of each actor. Each has the distance of its number from the previous one, which is short when it is encoded.
+type ByActor<V> = Vec<(Actor, Vec<(u64, V)>)>;
+
+impl<V> Table<V> {
+    fn by_actor(&self) -> ByActor<&V> {
+        let (mut actors, mut previous) = (ByActor::new(), 0);
+        for (dot, value) in self.entries.iter() {
+            match actors.last_mut() {
+                Some((actor, entries)) if *actor == dot.actor => entries.push((dot.seq - previous, value)),
+                _ => actors.push((dot.actor, alloc::vec![(dot.seq, value)])),
+            }
+            previous = dot.seq;
+        }
+        actors
+    }
+
+    fn checked(actors: ByActor<V>) -> Result<Self, &'static str> {
+        require(is_ascending(actors.iter().map(|(actor, _)| actor)), "the actors of a list are not sorted")?;
+        let mut table = Self::default();
+        for (actor, entries) in actors {
+            require(!entries.is_empty(), "an actor of a list has no entry")?;
+            let mut seq = 0u64;
+            for (distance, value) in entries {
+                seq = seq
+                    .checked_add(distance)
+                    .filter(|_| distance > 0)
+                    .ok_or("entries are not sorted by dot")?;
+                table.entries.add(Dot { actor, seq }, value);
+            }
+        }
+        Ok(table)
+    }
+}
+
+#[derive(serde::Serialize, serde::Deserialize)]
+#[serde(rename = "List")]
+struct Tables<T, P> {
+    items: ByActor<T>,
+    places: ByActor<P>,
+}
+
+impl<T: Serialize> Serialize for List<T> {
+    fn serialize<Sink: Serializer>(&self, sink: Sink) -> Result<Sink::Ok, Sink::Error> {
+        Tables { items: self.items.by_actor(), places: self.places.by_actor() }.serialize(sink)
+    }
+}
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for List<T> {
+    fn deserialize<Source: Deserializer<'de>>(source: Source) -> Result<Self, Source::Error> {
+        let Tables::<T, Place> { items, places } = Tables::deserialize(source)?;
+        let items = Table::checked(items).map_err(Source::Error::custom)?;
+        Ok(Self::indexed(items, Table::checked(places).map_err(Source::Error::custom)?))
+    }
+}
 
 /// A sequence of pairs, because keys need not be strings.
 impl<K: Serialize, S: Serialize> Serialize for DotMap<K, S> {

@@ -1,8 +1,12 @@
 //! Sets. A set maps each element to a flag, and the flag resolves conflicts.
 
+use alloc::vec::Vec;
+use core::borrow::Borrow;
+use core::ops::RangeBounds;
+
 use super::flag::{Flag, GrowFlag, TwoPhaseFlag};
 use super::store::{DotMap, dot_store, forward_to_store};
-use super::{Change, Collector, DisableWinsFlag, DotStore, EnableWinsFlag, LwwRegister, Refusal};
+use super::{Change, Collector, DisableWinsFlag, DotStore, EnableWinsFlag, Join, Keys, LwwRegister, Refusal};
 
 /// An operation on a set.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -28,12 +32,45 @@ macro_rules! set {
             /// Whether the element is in the set.
             #[must_use]
             pub fn contains(&self, element: &K) -> bool {
+                self.has(element)
+            }
+
+            /// As [`contains`](Self::contains), by a borrowed form of the element: a `&str` for a `String`.
+            #[must_use]
+            pub fn has<Q: Ord + ?Sized>(&self, element: &Q) -> bool
+            where
+                K: Borrow<Q>,
+            {
                 self.0.values.get(element).is_some_and(Flag::is_enabled)
+            }
+
+            /// Counts the elements, in time proportional to the set.
+            #[must_use]
+            #[allow(clippy::len_without_is_empty, reason = "it would shadow `DotStore::is_empty`")]
+            pub fn len(&self) -> usize {
+                self.iter().count()
+            }
+
+            /// The elements in a range, in ascending order.
+            pub fn range<Q: Ord + ?Sized>(&self, elements: impl RangeBounds<Q>) -> impl Iterator<Item = &K>
+            where
+                K: Borrow<Q>,
+            {
+                let flags = self.0.values.range(elements);
+                flags.filter(|(_, flag)| Flag::is_enabled(*flag)).map(|(element, _)| element)
             }
 
             /// The elements, in ascending order.
             pub fn iter(&self) -> impl Iterator<Item = &K> {
                 self.0.values.iter().filter(|(_, flag)| Flag::is_enabled(*flag)).map(|(element, _)| element)
+            }
+        }
+
+        impl<K: Ord + Clone> Keys for $name<K> {
+            type Key = K;
+
+            fn changed_keys(&self, other: &Self, join: &Join<'_>) -> Vec<K> {
+                self.0.changed_keys(&other.0, join)
             }
         }
 

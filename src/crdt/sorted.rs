@@ -3,7 +3,9 @@
 //! It is a tree of two levels: an index, and leaves of some dozen entries. Beside a `BTreeMap`, an operation touches fewer cache
 //! lines, and a map with one entry, as in most deltas, needs no allocation.
 
+use core::borrow::Borrow;
 use core::hash::{Hash, Hasher};
+use core::ops::{Bound, RangeBounds};
 
 use alloc::vec::Vec;
 use smallvec::SmallVec;
@@ -183,17 +185,42 @@ impl<K, V> SortedMap<K, V> {
 impl<K: Ord, V> SortedMap<K, V> {
     /// The position of a key, or where it belongs.
     #[inline]
-    pub(super) fn find(&self, key: &K) -> Result<Position, Position> {
-        let leaf = self.bounds.partition_point(|bound| bound <= key);
+    pub(super) fn find<Q: Ord + ?Sized>(&self, key: &Q) -> Result<Position, Position>
+    where
+        K: Borrow<Q>,
+    {
+        let leaf = self.bounds.partition_point(|bound| bound.borrow() <= key);
         let found = self.leaves.get(leaf).map_or(Err(0), |found| search(&found.keys, key));
         found.map(|at| Position { leaf, at }).map_err(|at| Position { leaf, at })
     }
 
     #[inline]
-    pub(super) fn get(&self, key: &K) -> Option<&V> {
+    pub(super) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
+    where
+        K: Borrow<Q>,
+    {
         let Position { leaf, at } = self.find(key).ok()?;
         let leaf = self.leaves.get(leaf)?;
         leaf.values.get(leaf.place(at))
+    }
+
+    /// The entries whose keys are in a range. A reversed range has none.
+    pub(super) fn range<Q: Ord + ?Sized>(&self, keys: impl RangeBounds<Q>) -> impl Iterator<Item = (&K, &V)>
+    where
+        K: Borrow<Q>,
+    {
+        let Position { leaf, mut at } = match keys.start_bound() {
+            Bound::Unbounded => Position { leaf: 0, at: 0 },
+            Bound::Included(key) => self.find(key).unwrap_or_else(|next| next),
+            Bound::Excluded(key) => {
+                self.find(key).map_or_else(|next| next, |found| Position { at: found.at + 1, ..found })
+            }
+        };
+        let entries = self.leaves.iter().skip(leaf).flat_map(move |leaf| {
+            let entry = move |at| Some((leaf.keys.get(at)?, leaf.values.get(leaf.place(at))?));
+            (core::mem::take(&mut at)..leaf.keys.len()).filter_map(entry)
+        });
+        entries.take_while(move |(key, _)| keys.contains::<Q>((*key).borrow()))
     }
 }
 
@@ -285,11 +312,11 @@ impl<'a, K, V> Cursor<'a, K, V> {
 ///
 /// In a large map, most keys are not in the cache. A binary search waits for each of them in turn; these reads overlap.
 #[inline]
-fn search<K: Ord>(keys: &[K], key: &K) -> Result<usize, usize> {
-    let block = keys.iter().step_by(8).skip(1).filter(|first| *first <= key).count() * 8;
-    let before = keys.iter().skip(block).take(8).filter(|other| *other < key).count();
+fn search<K: Borrow<Q>, Q: Ord + ?Sized>(keys: &[K], key: &Q) -> Result<usize, usize> {
+    let block = keys.iter().step_by(8).skip(1).filter(|first| (*first).borrow() <= key).count() * 8;
+    let before = keys.iter().skip(block).take(8).filter(|other| (*other).borrow() < key).count();
     let at = block + before;
-    if keys.get(at) == Some(key) { Ok(at) } else { Err(at) }
+    if keys.get(at).map(K::borrow) == Some(key) { Ok(at) } else { Err(at) }
 }
 
 impl<K: Ord + Clone, V> SortedMap<K, V> {
@@ -313,7 +340,7 @@ impl<K: Ord + Clone, V> SortedMap<K, V> {
     }
 
     /// Adds an entry. Ignores it if there is one for the key.
-    fn add(&mut self, key: K, value: V) {
+    pub(super) fn add(&mut self, key: K, value: V) {
         if let Err(position) = self.find(&key) {
             self.insert(position, key, value);
         }

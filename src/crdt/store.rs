@@ -1,6 +1,9 @@
-//! The two stores that all types consist of: a list of entries, and a map of stores.
+//! The two stores that most types consist of: a list of entries, and a map of stores.
 
 use alloc::vec::Vec;
+use core::cmp::Ordering;
+use core::fmt;
+use core::hash::{Hash, Hasher};
 use core::mem::{replace, take};
 
 use smallvec::SmallVec;
@@ -17,7 +20,7 @@ macro_rules! dot_store {
         #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
         #[cfg_attr(feature = "check", derive(crate::id::Permute))]
-        $vis struct $name<$($param $(: $bound $(+ $more)*)?),*>($store);
+        $vis struct $name<$($param $(: $bound $(+ $more)*)?),*>(pub(super) $store);
 
         impl<$($param $(: $bound $(+ $more)*)?),*> Default for $name<$($param),*> {
             #[inline]
@@ -35,6 +38,15 @@ macro_rules! forward_to_store {
         #[inline]
         fn is_empty(&self) -> bool {
             self.0.is_empty()
+        }
+
+        #[inline]
+        fn is_vacant(&self) -> bool {
+            self.0.is_vacant()
+        }
+
+        fn is_changed_by(&self, other: &Self, join: &$crate::crdt::Join<'_>) -> bool {
+            self.0.is_changed_by(&other.0, join)
         }
 
         fn clear(&mut self, change: &mut Change<'_>) -> Self {
@@ -56,6 +68,40 @@ macro_rules! forward_to_store {
 }
 pub(super) use forward_to_store;
 
+/// What a store computes from its entries. It takes no part in comparisons.
+#[derive(Clone, Default)]
+pub(super) struct Derived<T>(pub(super) T);
+
+impl<T> fmt::Debug for Derived<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("..")
+    }
+}
+
+impl<T> PartialEq for Derived<T> {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl<T> Eq for Derived<T> {}
+
+impl<T> PartialOrd for Derived<T> {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl<T> Ord for Derived<T> {
+    fn cmp(&self, _: &Self) -> Ordering {
+        Ordering::Equal
+    }
+}
+
+impl<T> Hash for Derived<T> {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
+}
+
 /// Entries, each with the dot of its event: a *dot function*. Concurrent changes leave several entries; usually there is one,
 /// and it is stored without allocation.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -74,6 +120,15 @@ impl<V> Default for Entries<V> {
 impl<V> Entries<V> {
     pub(super) fn is_empty(&self) -> bool {
         self.entries.is_empty()
+    }
+
+    pub(super) fn is_vacant(&self) -> bool {
+        self.is_empty()
+    }
+
+    pub(super) fn is_changed_by(&self, other: &Self, join: &Join<'_>) -> bool {
+        self.entries.iter().any(|(dot, _)| join.is_known_there(*dot) && other.position(*dot).is_err())
+            || other.entries.iter().any(|(dot, _)| !join.is_known_here(*dot) && self.position(*dot).is_err())
     }
 
     /// The entries that readers see, in the order of their dots: the newest of each actor. An older one is superseded by an
@@ -210,6 +265,32 @@ impl<K: Ord + Clone, S: DotStore> DotMap<K, S> {
         self.values.is_empty()
     }
 
+    pub(super) fn is_vacant(&self) -> bool {
+        self.values.iter().all(|(_, value)| value.is_vacant())
+    }
+
+    pub(super) fn is_changed_by(&self, other: &Self, join: &Join<'_>) -> bool {
+        self.changed(other, join).next().is_some()
+    }
+
+    pub(super) fn changed_keys(&self, other: &Self, join: &Join<'_>) -> Vec<K> {
+        let mut keys: Vec<K> = self.changed(other, join).cloned().collect();
+        keys.sort_unstable();
+        keys
+    }
+
+    /// The keys that a join would change: first those that `other` has.
+    fn changed<'a>(&'a self, other: &'a Self, join: &'a Join<'a>) -> impl Iterator<Item = &'a K> {
+        let there = other.values.iter().filter(|(key, theirs)| match self.values.get(*key) {
+            Some(mine) => mine.is_changed_by(theirs, join),
+            None => S::default().is_changed_by(theirs, join),
+        });
+        let here = self.values.iter().take_while(|_| join.scope == Scope::States).filter(|(key, mine)| {
+            other.values.get(*key).is_none() && mine.is_changed_by(&S::default(), join)
+        });
+        there.chain(here).map(|(key, _)| key)
+    }
+
     /// Applies `op` to the value of `key`.
     pub(super) fn update(&mut self, key: K, op: S::Op, change: &mut Change<'_>) -> Result<Self, Refusal> {
         let delta = match self.values.find(&key) {
@@ -237,12 +318,22 @@ impl<K: Ord + Clone, S: DotStore> DotMap<K, S> {
     pub(super) fn remove(&mut self, key: &K, change: &mut Change<'_>) -> Self {
         let removed = self.values.find(key).ok().and_then(|found| self.values.remove(found));
         let Some((key, mut value)) = removed else { return Self::default() };
-        Self { values: SortedMap::one(key, value.clear(change)) }
+        let (key, delta) = self.clear_value(key, &mut value, change);
+        Self { values: SortedMap::one(key, delta) }
+    }
+
+    /// Clears a value that was taken from the map, and puts back the positions of its lists.
+    fn clear_value(&mut self, key: K, value: &mut S, change: &mut Change<'_>) -> (K, S) {
+        let delta = value.clear(change);
+        if !value.is_empty() {
+            self.values.add(key.clone(), take(value));
+        }
+        (key, delta)
     }
 
     pub(super) fn clear(&mut self, change: &mut Change<'_>) -> Self {
         let values = take(&mut self.values).into_entries();
-        Self { values: values.map(|(key, mut value)| (key, value.clear(change))).collect() }
+        Self { values: values.map(|(key, mut value)| self.clear_value(key, &mut value, change)).collect() }
     }
 
     pub(super) fn dots(&self, dots: &mut Vec<Dot>) {
@@ -260,7 +351,8 @@ impl<K: Ord + Clone, S: DotStore> DotMap<K, S> {
         // The first key remains, so that the key above does. Concurrent collections agree on this choice.
         let mut must_remain = collector.is_nested;
         self.values.for_each_mut(|key, value| {
-            let delta = if !take(&mut must_remain) && !is_visible(value) && collector.is_stable(value) {
+            let may_go = !value.is_vacant() && !take(&mut must_remain);
+            let delta = if may_go && !is_visible(value) && collector.is_stable(value) {
                 Some(value.clear(change))
             } else {
                 value.collect(collector.nested(), change)

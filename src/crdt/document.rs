@@ -1,0 +1,291 @@
+//! Records: structs of replicated fields, to which a later release can add more.
+//!
+//! A record is a map from field names to stores, with the causal context of its root. A replica that dropped a field would still
+//! have its events, and so tell the others that its entries were removed. Therefore fields have an [encoding](coding) that shows
+//! their structure, and a replica joins the fields that it does not know as [opaque] stores.
+
+mod coding;
+mod opaque;
+
+use alloc::vec::Vec;
+use core::ops::Deref;
+
+use serde::ser::SerializeMap;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
+
+use super::{Change, Collector, DotStore, Join, Keys, Plain, Refusal};
+use crate::clock::{CausalContext, Dot};
+use coding::{Coded, Coding, Reader, Tag, Writer};
+use opaque::Unknown;
+
+/// The fields of a [`Document`]. Only its derive implements this trait.
+pub trait Fields: Clone + Default + PartialEq + 'static {
+    /// An operation on one field.
+    type Op;
+
+    /// Sorted by name.
+    #[doc(hidden)]
+    const COLUMNS: &'static [&'static dyn Column<Self>];
+
+    #[doc(hidden)]
+    fn apply_to_field(&mut self, op: Self::Op, change: &mut Change<'_>) -> Result<Self, Refusal>;
+
+    #[doc(hidden)]
+    fn serialize_plain<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error>;
+}
+
+/// A record: a struct `T` whose fields are replicated types. Dereferences to `T`, to read it.
+///
+/// `#[derive(Fields)]` on a struct `Card` defines the operations `CardOp`, with one variant for each field. A field has a type of this
+/// module, with keys and values that implement serde's traits. Records nest in maps and in other records.
+///
+/// ```
+/// use quorate::clock::Epoch;
+/// use quorate::crdt::{Crdt, Document, Fields, GCounter, LwwRegister, Replica};
+/// use quorate::id::NodeId;
+///
+/// #[derive(Clone, Default, PartialEq, Fields)]
+/// struct Card {
+///     title: LwwRegister<String>,
+///     votes: GCounter,
+/// }
+///
+/// #[derive(Clone, Default, PartialEq, Fields)]
+/// struct OlderCard {
+///     title: LwwRegister<String>,
+/// }
+///
+/// let mut card = Crdt::<Document<Card>>::default();
+/// let mut replica = Replica::new(NodeId(1), Epoch(0x5eed));
+/// let _ = card.apply_all(&mut replica, [CardOp::Title("Paint".into()), CardOp::Votes(2)])?;
+///
+/// let older = Crdt::<Document<OlderCard>>::from_saved(&card.save()?)?;
+/// assert!(older.unknown_fields().eq(["votes"]));
+/// assert_eq!(Crdt::<Document<Card>>::from_saved(&older.save()?)?.votes.value(), 2);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
+/// # Changing the struct
+/// The name identifies a field. **Add, reorder and delete fields freely.** A replica retains, joins and forwards the fields that it
+/// does not know, and removes them when it removes the record from a map. It does not collect their tombstones.
+///
+/// A renamed field is a new, empty one. **Never change the type of a field**, or reuse its name: stored states would not decode, or
+/// would be misread. The plain value in a register or a list is no record: to add fields to it, use `wire::SelfDescribing`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Document<T> {
+    known: T,
+    unknown: Unknown,
+}
+
+impl<T> Deref for Document<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.known
+    }
+}
+
+impl<T> Document<T> {
+    /// The names of the fields that have entries, but that `T` lacks: another release has written them.
+    pub fn unknown_fields(&self) -> impl Iterator<Item = &str> {
+        self.unknown.0.keys().filter_map(|name| str::from_utf8(name).ok())
+    }
+}
+
+impl<T: Fields> DotStore for Document<T> {
+    type Op = T::Op;
+
+    fn is_empty(&self) -> bool {
+        T::COLUMNS.iter().all(|column| column.is_empty(self)) && self.unknown.0.is_empty()
+    }
+
+    fn is_vacant(&self) -> bool {
+        T::COLUMNS.iter().all(|column| column.is_vacant(self)) && self.unknown.is_vacant()
+    }
+
+    fn apply(&mut self, op: T::Op, change: &mut Change<'_>) -> Result<Self, Refusal> {
+        Ok(Self { known: self.known.apply_to_field(op, change)?, unknown: Unknown::default() })
+    }
+
+    fn clear(&mut self, change: &mut Change<'_>) -> Self {
+        let mut known = T::default();
+        T::COLUMNS.iter().for_each(|column| column.clear(&mut self.known, &mut known, change));
+        Self { known, unknown: self.unknown.clear(change) }
+    }
+
+    fn join(&mut self, other: &Self, join: &Join<'_>) {
+        T::COLUMNS.iter().for_each(|column| column.join(&mut self.known, other, join));
+        self.unknown.join(&other.unknown, join);
+    }
+
+    fn is_changed_by(&self, other: &Self, join: &Join<'_>) -> bool {
+        T::COLUMNS.iter().any(|column| column.is_changed_by(self, other, join))
+            || self.unknown.is_changed_by(&other.unknown, join)
+    }
+
+    fn dots(&self, dots: &mut Vec<Dot>) {
+        T::COLUMNS.iter().for_each(|column| column.dots(self, dots));
+        self.unknown.dots(dots);
+    }
+
+    fn collect(&mut self, collector: Collector<'_>, change: &mut Change<'_>) -> Option<Self> {
+        let (mut delta, mut has_collected) = (Self::default(), false);
+        for column in T::COLUMNS {
+            has_collected |= column.collect(&mut self.known, &mut delta.known, collector, change);
+        }
+        has_collected.then_some(delta)
+    }
+
+    fn sum_entries(&mut self, ended: &CausalContext) {
+        T::COLUMNS.iter().for_each(|column| column.sum_entries(&mut self.known, ended));
+    }
+}
+
+/// The names of the known fields.
+impl<T: Fields> Keys for Document<T> {
+    type Key = &'static str;
+
+    fn changed_keys(&self, other: &Self, join: &Join<'_>) -> Vec<&'static str> {
+        let changed = T::COLUMNS.iter().filter(|column| column.is_changed_by(self, other, join));
+        changed.map(|column| column.name()).collect()
+    }
+}
+
+impl<T: Fields> Plain for Document<T> {
+    fn plain(&self) -> impl Serialize {
+        struct Known<'a, T>(&'a T);
+
+        impl<T: Fields> Serialize for Known<'_, T> {
+            fn serialize<Sink: Serializer>(&self, sink: Sink) -> Result<Sink::Ok, Sink::Error> {
+                let mut map = sink.serialize_map(Some(T::COLUMNS.len()))?;
+                self.0.serialize_plain(&mut map)?;
+                map.end()
+            }
+        }
+        Known(&self.known)
+    }
+}
+
+impl<T: Fields> Coded for Document<T> {
+    fn write(&self, writer: &mut Writer) -> Coding {
+        let mut unknown = self.unknown.0.iter().peekable();
+        for column in T::COLUMNS {
+            while let Some((name, field)) =
+                unknown.next_if(|(name, _)| name.as_slice() < column.name().as_bytes())
+            {
+                writer.child(Tag::Field, name, field)?;
+            }
+            column.write(self, writer)?;
+        }
+        unknown.try_for_each(|(name, field)| writer.child(Tag::Field, name, field))
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Coding<Self> {
+        let mut document = Self::default();
+        reader.children(Tag::Field, |name, reader| {
+            match T::COLUMNS.iter().find(|column| column.name().as_bytes() == name) {
+                Some(column) => column.read(&mut document.known, reader),
+                None => document.unknown.read_field(name, reader),
+            }
+        })?;
+        Ok(document)
+    }
+}
+
+/// A sequence of bytes in every format, and the same for each `T`.
+impl<T: Fields> Serialize for Document<T> {
+    fn serialize<Sink: Serializer>(&self, sink: Sink) -> Result<Sink::Ok, Sink::Error> {
+        coding::encode(self).map_err(ser::Error::custom)?.serialize(sink)
+    }
+}
+
+impl<'de, T: Fields> Deserialize<'de> for Document<T> {
+    fn deserialize<Source: Deserializer<'de>>(source: Source) -> Result<Self, Source::Error> {
+        coding::decode(&Vec::deserialize(source)?).map_err(de::Error::custom)
+    }
+}
+
+/// One field of the struct `T`, whatever its type. Passes each call on to the field.
+#[doc(hidden)]
+pub trait Column<T> {
+    fn name(&self) -> &'static str;
+    fn is_empty(&self, record: &T) -> bool;
+    fn is_vacant(&self, record: &T) -> bool;
+    fn clear(&self, record: &mut T, delta: &mut T, change: &mut Change<'_>);
+    fn join(&self, record: &mut T, other: &T, join: &Join<'_>);
+    fn is_changed_by(&self, record: &T, other: &T, join: &Join<'_>) -> bool;
+    fn dots(&self, record: &T, dots: &mut Vec<Dot>);
+    fn collect(
+        &self,
+        record: &mut T,
+        delta: &mut T,
+        collector: Collector<'_>,
+        change: &mut Change<'_>,
+    ) -> bool;
+    fn sum_entries(&self, record: &mut T, ended: &CausalContext);
+    fn write(&self, record: &T, writer: &mut Writer) -> Coding;
+    fn read(&self, record: &mut T, reader: &mut Reader<'_>) -> Coding;
+}
+
+/// The field of type `S` in the struct `T`.
+#[doc(hidden)]
+#[derive(Debug)]
+#[allow(clippy::exhaustive_structs, reason = "made by the derive")]
+pub struct Accessor<T, S> {
+    pub name: &'static str,
+    pub get: fn(&T) -> &S,
+    pub get_mut: fn(&mut T) -> &mut S,
+}
+
+impl<T, S: DotStore + Coded> Column<T> for Accessor<T, S> {
+    fn name(&self) -> &'static str {
+        self.name
+    }
+
+    fn is_empty(&self, record: &T) -> bool {
+        (self.get)(record).is_empty()
+    }
+
+    fn is_vacant(&self, record: &T) -> bool {
+        (self.get)(record).is_vacant()
+    }
+
+    fn clear(&self, record: &mut T, delta: &mut T, change: &mut Change<'_>) {
+        *(self.get_mut)(delta) = (self.get_mut)(record).clear(change);
+    }
+
+    fn join(&self, record: &mut T, other: &T, join: &Join<'_>) {
+        (self.get_mut)(record).join((self.get)(other), join);
+    }
+
+    fn is_changed_by(&self, record: &T, other: &T, join: &Join<'_>) -> bool {
+        (self.get)(record).is_changed_by((self.get)(other), join)
+    }
+
+    fn dots(&self, record: &T, dots: &mut Vec<Dot>) {
+        (self.get)(record).dots(dots);
+    }
+
+    fn collect(
+        &self,
+        record: &mut T,
+        delta: &mut T,
+        collector: Collector<'_>,
+        change: &mut Change<'_>,
+    ) -> bool {
+        let collected = (self.get_mut)(record).collect(collector, change);
+        collected.map(|collected| *(self.get_mut)(delta) = collected).is_some()
+    }
+
+    fn sum_entries(&self, record: &mut T, ended: &CausalContext) {
+        (self.get_mut)(record).sum_entries(ended);
+    }
+
+    fn write(&self, record: &T, writer: &mut Writer) -> Coding {
+        writer.child(Tag::Field, self.name.as_bytes(), (self.get)(record))
+    }
+
+    fn read(&self, record: &mut T, reader: &mut Reader<'_>) -> Coding {
+        reader.store().map(|field| *(self.get_mut)(record) = field)
+    }
+}

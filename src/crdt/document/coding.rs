@@ -1,0 +1,310 @@
+//! The encoding of fields. It shows their entries and keys to a replica that does not know their types.
+//!
+//! A store is a sequence of elements, and then the byte 0. Each element begins with its [`Tag`]:
+//!
+//! | element | after the tag |
+//! |---|---|
+//! | an entry | its actor, if the tag has [`NEW_ACTOR`]; its number, less that of the previous entry; the bytes of its value |
+//! | a key, a field | the bytes of the key or the name; a store |
+//!
+//! Elements are sorted by kind, then by dot or by bytes. A field without elements is left out. Numbers, keys and values are in
+//! postcard's format, and bytes follow their length.
+
+use alloc::vec::Vec;
+use core::mem::take;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::clock::Dot;
+use crate::crdt::flag::{GrowFlag, TwoPhaseFlag};
+use crate::crdt::map::{Slot, Tenant};
+use crate::crdt::store::{DotMap, Entries};
+use crate::crdt::table::Table;
+use crate::crdt::{
+    AddWinsSet, BoundedCounter, DisableWinsFlag, DotStore, EnableWinsFlag, GCounter, GSet, List, LwwMap,
+    LwwRegister, LwwSet, MaxRegister, MinRegister, MvRegister, OrMap, PnCounter, RemoveWinsSet, TwoPhaseSet,
+};
+
+pub(super) type Coding<T = ()> = Result<T, &'static str>;
+
+const END: u8 = 0;
+/// Added to the tag of an entry whose actor differs from that of the previous entry.
+const NEW_ACTOR: u8 = 8;
+/// The most stores inside each other. Without a limit, a few bytes could overflow the stack.
+const MAX_DEPTH: usize = 32;
+
+const MISFIT: &str = "a field does not fit its type: restore the type, and add a field with a new name";
+const UNSORTED: &str = "the entries, keys or fields of a record are not sorted";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) enum Tag {
+    Value = 1,
+    /// An entry of a counter, which a pruning may replace by a sum.
+    Total = 2,
+    /// A place of a list, which outlives the removal of the list.
+    Place = 3,
+    Key = 4,
+    Field = 5,
+}
+
+/// A store that can be a field.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be a field of a record",
+    note = "use a type of `quorate::crdt`, such as `LwwRegister<V>`, or `Document<T>` for a struct",
+    note = "its keys and values must implement `Serialize` and `Deserialize`"
+)]
+pub trait Coded: Sized {
+    fn write(&self, writer: &mut Writer) -> Coding;
+    fn read(reader: &mut Reader<'_>) -> Coding<Self>;
+}
+
+pub(super) fn encode(store: &impl Coded) -> Coding<Vec<u8>> {
+    let mut writer = Writer::default();
+    store.write(&mut writer)?;
+    writer.bytes.push(END);
+    Ok(writer.bytes)
+}
+
+pub(super) fn decode<S: Coded>(bytes: &[u8]) -> Coding<S> {
+    let mut reader = Reader { bytes, previous: Dot::default(), depth: 0 };
+    let store = reader.store()?;
+    reader.bytes.is_empty().then_some(store).ok_or("bytes follow a record")
+}
+
+fn append(value: &(impl Serialize + ?Sized), bytes: &mut Vec<u8>) -> Coding {
+    *bytes = postcard::to_extend(value, take(bytes)).map_err(|_| "postcard cannot encode a record")?;
+    Ok(())
+}
+
+/// Appends a key or a value. A check of the whole record sees only bytes, and would miss one that reads back as another value.
+fn append_checked<V: Serialize + DeserializeOwned>(value: &V, bytes: &mut Vec<u8>) -> Coding {
+    crate::wire::check(value).map_err(|_| "a key or a value does not read back as written")?;
+    append(value, bytes)
+}
+
+fn parse<V: DeserializeOwned>(bytes: &[u8]) -> Coding<V> {
+    match postcard::take_from_bytes(bytes) {
+        Ok((value, [])) => Ok(value),
+        _ => Err(MISFIT),
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Writer {
+    bytes: Vec<u8>,
+    previous: Dot,
+}
+
+impl Writer {
+    pub(super) fn entry(&mut self, tag: Tag, dot: Dot, value: &[u8]) -> Coding {
+        if dot.actor == self.previous.actor {
+            self.bytes.push(tag as u8);
+        } else {
+            append(&(tag as u8 + NEW_ACTOR, dot.actor), &mut self.bytes)?;
+        }
+        append(&(dot.seq.wrapping_sub(self.previous.seq).cast_signed(), value), &mut self.bytes)?;
+        self.previous = dot;
+        Ok(())
+    }
+
+    fn entries<'a, V: Serialize + DeserializeOwned + 'a>(
+        &mut self,
+        tag: Tag,
+        mut entries: impl Iterator<Item = (&'a Dot, &'a V)>,
+    ) -> Coding {
+        let mut bytes = Vec::new();
+        entries.try_for_each(|(dot, value)| {
+            bytes.clear();
+            (if tag == Tag::Value { append_checked } else { append })(value, &mut bytes)?;
+            self.entry(tag, *dot, &bytes)
+        })
+    }
+
+    pub(super) fn child(&mut self, tag: Tag, label: &[u8], store: &impl Coded) -> Coding {
+        let start = self.bytes.len();
+        append(&(tag as u8, label), &mut self.bytes)?;
+        let inside = self.bytes.len();
+        store.write(self)?;
+        // A release that lacks the field must produce the same bytes.
+        if tag == Tag::Field && self.bytes.len() == inside {
+            self.bytes.truncate(start);
+        } else {
+            self.bytes.push(END);
+        }
+        Ok(())
+    }
+}
+
+#[derive(Debug)]
+pub struct Reader<'a> {
+    bytes: &'a [u8],
+    previous: Dot,
+    depth: usize,
+}
+
+impl<'a> Reader<'a> {
+    fn next<V: Deserialize<'a>>(&mut self) -> Coding<V> {
+        let (value, rest) = postcard::take_from_bytes(self.bytes).map_err(|_| "a record is damaged")?;
+        self.bytes = rest;
+        Ok(value)
+    }
+
+    /// Skips the next byte if it is `byte`.
+    fn skip(&mut self, byte: u8) -> bool {
+        self.bytes.strip_prefix(&[byte]).map(|rest| self.bytes = rest).is_some()
+    }
+
+    /// Reads a store, and its end.
+    pub(super) fn store<S: Coded>(&mut self) -> Coding<S> {
+        if self.depth == MAX_DEPTH {
+            return Err("a record has more than 32 levels of maps and records");
+        }
+        self.depth += 1;
+        let store = S::read(self)?;
+        self.depth -= 1;
+        self.skip(END).then_some(store).ok_or(MISFIT)
+    }
+
+    /// Reads all entries of one kind.
+    pub(super) fn entries<V, C: FromIterator<(Dot, V)>>(
+        &mut self,
+        tag: Tag,
+        parse: impl Fn(&[u8]) -> Coding<V>,
+    ) -> Coding<C> {
+        let mut last = None;
+        core::iter::from_fn(|| self.entry(tag).transpose())
+            .map(|entry| {
+                let (dot, bytes) = entry?;
+                if last.replace(dot) < Some(dot) { Ok((dot, parse(bytes)?)) } else { Err(UNSORTED) }
+            })
+            .collect()
+    }
+
+    fn entry(&mut self, tag: Tag) -> Coding<Option<(Dot, &'a [u8])>> {
+        if self.skip(tag as u8 + NEW_ACTOR) {
+            self.previous.actor = self.next()?;
+        } else if !self.skip(tag as u8) {
+            return Ok(None);
+        }
+        self.previous.seq = self.previous.seq.wrapping_add_signed(self.next()?);
+        Ok(Some((self.previous, self.next()?)))
+    }
+
+    /// Passes each key or each name to `read`, which reads the store that follows it.
+    pub(super) fn children(&mut self, tag: Tag, mut read: impl FnMut(&[u8], &mut Self) -> Coding) -> Coding {
+        let mut last = None;
+        while self.skip(tag as u8) {
+            let label: &[u8] = self.next()?;
+            if last.replace(label) >= Some(label) {
+                return Err(UNSORTED);
+            }
+            if tag == Tag::Field && self.skip(END) {
+                return Err("a record lists an empty field");
+            }
+            read(label, self)?;
+        }
+        Ok(())
+    }
+}
+
+impl<V: Serialize + DeserializeOwned> Entries<V> {
+    fn write_as(&self, tag: Tag, writer: &mut Writer) -> Coding {
+        writer.entries(tag, self.entries.iter().map(|(dot, value)| (dot, value)))
+    }
+
+    fn read_as(tag: Tag, reader: &mut Reader<'_>) -> Coding<Self> {
+        Ok(Self { entries: reader.entries(tag, parse)? })
+    }
+}
+
+impl<K: Serialize + DeserializeOwned + Ord + Clone, S: Coded> DotMap<K, S> {
+    fn write_as(&self, tag: Tag, writer: &mut Writer) -> Coding {
+        let mut children = Vec::new();
+        for (key, store) in self.values.iter() {
+            let mut label = Vec::new();
+            append_checked(key, &mut label)?;
+            children.push((label, store));
+        }
+        // A replica that does not know the type of the keys cannot sort them in any other way.
+        children.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
+        children.into_iter().try_for_each(|(label, store)| writer.child(tag, &label, store))
+    }
+
+    fn read_as(tag: Tag, reader: &mut Reader<'_>) -> Coding<Self> {
+        let mut map = Self::default();
+        reader.children(tag, |label, reader| {
+            let key: K = parse(label)?;
+            let missing = map.values.find(&key).err().ok_or(UNSORTED)?;
+            map.values.insert(missing, key, reader.store()?);
+            Ok(())
+        })?;
+        Ok(map)
+    }
+}
+
+/// Implements [`Coded`] for types that consist of one store.
+macro_rules! coded {
+    ($($store:ident as $tag:ident, $bounds:tt: $($type:ty),+;)*) => {
+        $($(coded!(@ $store, $tag, $bounds, $type);)+)*
+    };
+    (@ $store:ident, $tag:ident, [$($bounds:tt)*], $type:ty) => {
+        impl<$($bounds)*> Coded for $type {
+            fn write(&self, writer: &mut Writer) -> Coding {
+                self.0.write_as(Tag::$tag, writer)
+            }
+
+            fn read(reader: &mut Reader<'_>) -> Coding<Self> {
+                $store::read_as(Tag::$tag, reader).map(Self)
+            }
+        }
+    };
+}
+
+coded! {
+    Entries as Value, [V: Serialize + DeserializeOwned]: MvRegister<V>, LwwRegister<V>, MinRegister<V>, MaxRegister<V>;
+    Entries as Value, []: EnableWinsFlag, DisableWinsFlag, GrowFlag, TwoPhaseFlag;
+    Entries as Total, []: GCounter, PnCounter, BoundedCounter;
+    DotMap as Key, [K: Serialize + DeserializeOwned + Ord + Clone]:
+        AddWinsSet<K>, RemoveWinsSet<K>, LwwSet<K>, GSet<K>, TwoPhaseSet<K>;
+    DotMap as Key, [K: Serialize + DeserializeOwned + Ord + Clone, S: DotStore + Coded]: OrMap<K, S>, LwwMap<K, S>;
+}
+
+impl<S: DotStore + Coded> Coded for Tenant<S> {
+    fn write(&self, writer: &mut Writer) -> Coding {
+        self.value.write(writer)
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Coding<Self> {
+        S::read(reader).map(Self::new)
+    }
+}
+
+/// The entries of the register, and the value as a field without a name.
+impl<S: DotStore + Coded> Coded for Slot<S> {
+    fn write(&self, writer: &mut Writer) -> Coding {
+        self.exists.write(writer)?;
+        writer.child(Tag::Field, &[], &self.value)
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Coding<Self> {
+        let mut slot = Self { exists: LwwRegister::read(reader)?, value: S::default() };
+        reader.children(Tag::Field, |name, reader| match name {
+            [] => reader.store().map(|value| slot.value = value),
+            _ => Err(MISFIT),
+        })?;
+        Ok(slot)
+    }
+}
+
+impl<T: Serialize + DeserializeOwned> Coded for List<T> {
+    fn write(&self, writer: &mut Writer) -> Coding {
+        writer.entries(Tag::Value, self.items.entries.iter())?;
+        writer.entries(Tag::Place, self.places.entries.iter())
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Coding<Self> {
+        let items = Table { entries: reader.entries(Tag::Value, parse)? };
+        Ok(Self::indexed(items, Table { entries: reader.entries(Tag::Place, parse)? }))
+    }
+}

@@ -1,0 +1,299 @@
+//! An ordered list, or sequence, with insertion, removal and moves.
+//!
+//! A list has two kinds of entries. An *item* is a value, and its dot is its identity. A *place* is a position in a
+//! [Fugue tree](tree). An insertion creates one of each, a move creates a place, and a removal supersedes the item.
+//!
+//! Sources: Weidner and Kleppmann, "The art of the fugue: minimizing interleaving in collaborative text editing" (2023). Kleppmann,
+//! "Moving elements in list CRDTs" (2020).
+
+mod order;
+mod tree;
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use core::ops::{Bound, RangeBounds};
+
+use super::store::Derived;
+use super::table::Table;
+use super::{Change, Collector, DotStore, Join, Keys, Refusal, Scope};
+use crate::clock::Dot;
+pub(super) use tree::Place;
+use tree::Tree;
+
+/// The identity of an item of a [`List`]: the same at all replicas, and after each move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+pub struct ItemId(Dot);
+
+/// An operation on a [`List`]. An index beyond the list is [refused](Refusal::OutOfRange).
+///
+/// An index counts in the list as it is when the operation is applied. If changes of other replicas can arrive after you have read
+/// the list, name the item by its [id](List::id).
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+pub enum ListOp<T> {
+    /// Inserts a value at the end.
+    Push(T),
+    /// Inserts a value, which then has this index.
+    Insert(usize, T),
+    /// Removes the item at an index.
+    Remove(usize),
+    /// Moves the item at an index.
+    Move {
+        /// Its index before the move.
+        from: usize,
+        /// Its index after the move.
+        to: usize,
+    },
+    /// Removes an item. Has no effect if the list does not contain it.
+    RemoveItem(ItemId),
+    /// Moves an item. Has no effect if the list does not contain it.
+    MoveItem {
+        /// The item.
+        item: ItemId,
+        /// Its index after the move.
+        to: usize,
+    },
+}
+
+/// An ordered list of values (Fugue). An edit, its join and a look-up take logarithmic time.
+///
+/// | concurrently | result |
+/// |---|---|
+/// | two runs of insertions at one index | one run follows the other; they do not interleave |
+/// | two moves of an item | one of them wins; the item is there once |
+/// | move, remove | removed |
+/// | insert, removal of the list from a map | the inserted items remain, in their order |
+///
+/// ```
+/// use quorate::clock::Epoch;
+/// use quorate::crdt::{Crdt, List, ListOp, Replica};
+/// use quorate::id::NodeId;
+///
+/// let [mut ann, mut bob] = [1, 2].map(|node| Replica::new(NodeId(node), Epoch(node)));
+/// let (mut here, mut there) = (Crdt::<List<char>>::default(), Crdt::<List<char>>::default());
+/// for (mine, theirs) in "tea".chars().zip("JAM".chars()) {
+///     let _ = here.apply(&mut ann, ListOp::Push(mine))?;
+///     let _ = there.apply(&mut bob, ListOp::Push(theirs))?;
+/// }
+/// here.merge(&there);
+/// assert_eq!(here.iter().collect::<String>(), "teaJAM");
+/// # Ok::<(), quorate::crdt::Refusal>(())
+/// ```
+///
+/// Values do not change. For items that do, list their keys in an [`OrMap`](super::OrMap), and
+/// [change both together](super::Crdt::apply_all).
+///
+/// An item that arrives before the neighbour beside which it was inserted is at the end, until that neighbour arrives.
+///
+/// # Tombstones
+/// A removal drops the value, but leaves its position, as does a move and the removal of the whole list from a map. A
+/// [collection](super::Crdt::collect) at a moment when *all* events are stable removes the positions on which no item depends.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct List<T> {
+    pub(super) items: Table<T>,
+    pub(super) places: Table<Place>,
+    /// `None` without places, and in deltas.
+    tree: Derived<Option<Box<Tree>>>,
+}
+
+impl<T> Default for List<T> {
+    fn default() -> Self {
+        Self::unindexed(Table::default(), Table::default())
+    }
+}
+
+impl<T> List<T> {
+    const fn unindexed(items: Table<T>, places: Table<Place>) -> Self {
+        Self { items, places, tree: Derived(None) }
+    }
+
+    #[cfg(feature = "serde")]
+    pub(super) fn indexed(items: Table<T>, places: Table<Place>) -> Self {
+        let mut list = Self::unindexed(items, places);
+        list.index();
+        list
+    }
+
+    fn index(&mut self) {
+        self.tree.0 = (!self.places.is_empty()).then(|| {
+            let mut tree = Box::new(Tree::new());
+            self.places
+                .entries
+                .for_each(|dot, place| tree.add(*dot, place, self.items.contains(place.item(*dot))));
+            tree
+        });
+    }
+
+    /// The number of items.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.tree.0.as_ref().map_or(0, |tree| tree.len())
+    }
+
+    /// Whether there is no item. In your own [`DotStore`], call `DotStore::is_empty(&list)`, which counts tombstones too.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The value at an index.
+    #[must_use]
+    pub fn get(&self, index: usize) -> Option<&T> {
+        self.items.entries.get(&self.id(index)?.0)
+    }
+
+    /// The identity of the item at an index.
+    #[must_use]
+    pub fn id(&self, index: usize) -> Option<ItemId> {
+        self.tree.0.as_ref()?.item_at(index).map(ItemId)
+    }
+
+    /// The index of an item; `None` if the list does not contain it.
+    #[must_use]
+    pub fn index_of(&self, item: ItemId) -> Option<usize> {
+        self.tree.0.as_ref()?.index_of(item.0)
+    }
+
+    /// The values, in order.
+    #[must_use]
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &T> {
+        self.range(..)
+    }
+
+    /// The values at those of the indices that exist.
+    pub fn range(&self, indices: impl RangeBounds<usize>) -> impl DoubleEndedIterator<Item = &T> {
+        let start = match indices.start_bound() {
+            Bound::Included(start) => *start,
+            Bound::Excluded(before) => before.saturating_add(1),
+            Bound::Unbounded => 0,
+        };
+        let end = match indices.end_bound() {
+            Bound::Included(last) => last.saturating_add(1),
+            Bound::Excluded(end) => *end,
+            Bound::Unbounded => usize::MAX,
+        };
+        (start..end.min(self.len())).filter_map(|index| self.get(index))
+    }
+
+    /// Creates a place before the item at `index`, for a new or a moved item.
+    fn place(&mut self, index: usize, moved: Option<Dot>, change: &mut Change<'_>) -> Table<Place> {
+        let (tree, dot) = (self.tree.0.get_or_insert_with(|| Box::new(Tree::new())), change.event());
+        let place = tree.place_at(index, dot, moved);
+        tree.add(dot, &place, true);
+        self.places.insert(dot, place)
+    }
+
+    fn insert(&mut self, index: usize, value: T, change: &mut Change<'_>) -> Result<Self, Refusal>
+    where
+        T: Clone,
+    {
+        if index > self.len() {
+            return Err(Refusal::OutOfRange);
+        }
+        let places = self.place(index, None, change);
+        Ok(Self::unindexed(self.items.insert(change.event(), value), places))
+    }
+
+    fn remove(&mut self, ItemId(item): ItemId, change: &mut Change<'_>) -> Self {
+        self.tree.0.iter_mut().for_each(|tree| tree.show(item, false));
+        Self::unindexed(self.items.remove(&[item], change), Table::default())
+    }
+
+    fn relocate(&mut self, from: usize, to: usize, change: &mut Change<'_>) -> Result<Self, Refusal> {
+        let ItemId(item) = self.id(from).filter(|_| to < self.len()).ok_or(Refusal::OutOfRange)?;
+        if from == to {
+            return Ok(Self::default());
+        }
+        Ok(Self::unindexed(Table::default(), self.place(to + usize::from(from < to), Some(item), change)))
+    }
+}
+
+impl<T: Clone + PartialEq> DotStore for List<T> {
+    type Op = ListOp<T>;
+
+    fn is_empty(&self) -> bool {
+        self.items.is_empty() && self.places.is_empty()
+    }
+
+    fn is_vacant(&self) -> bool {
+        self.items.is_empty()
+    }
+
+    fn apply(&mut self, op: ListOp<T>, change: &mut Change<'_>) -> Result<Self, Refusal> {
+        match op {
+            ListOp::Push(value) => self.insert(self.len(), value, change),
+            ListOp::Insert(index, value) => self.insert(index, value, change),
+            ListOp::Remove(index) => Ok(self.remove(self.id(index).ok_or(Refusal::OutOfRange)?, change)),
+            ListOp::Move { from, to } => self.relocate(from, to, change),
+            ListOp::RemoveItem(item) => Ok(self.remove(item, change)),
+            ListOp::MoveItem { item, to } => match self.index_of(item) {
+                Some(from) => self.relocate(from, to, change),
+                None => Ok(Self::default()),
+            },
+        }
+    }
+
+    /// The places remain: they order the items that other replicas insert concurrently.
+    fn clear(&mut self, change: &mut Change<'_>) -> Self {
+        if let Some(tree) = &mut self.tree.0 {
+            self.items.entries.for_each(|item, _| tree.show(*item, false));
+        }
+        Self::unindexed(self.items.clear(change), Table::default())
+    }
+
+    fn join(&mut self, other: &Self, join: &Join<'_>) {
+        let (items, places) = (self.items.join(&other.items, join), self.places.join(&other.places, join));
+        match &mut self.tree.0 {
+            _ if join.scope == Scope::Deltas => self.tree.0 = None,
+            Some(tree) if places.gone.is_empty() => {
+                items.gone.iter().for_each(|item| tree.show(*item, false));
+                items.new.iter().for_each(|item| tree.show(*item, true));
+                for dot in places.new {
+                    let Some(place) = other.places.entries.get(&dot) else { continue };
+                    tree.add(dot, place, self.items.contains(place.item(dot)));
+                }
+            }
+            // Places are removed rarely, and then many at once.
+            _ => self.index(),
+        }
+    }
+
+    fn is_changed_by(&self, other: &Self, join: &Join<'_>) -> bool {
+        !self.items.difference(&other.items, join).is_empty()
+            || !self.places.difference(&other.places, join).is_empty()
+    }
+
+    fn dots(&self, dots: &mut Vec<Dot>) {
+        self.items.dots(dots);
+        self.places.dots(dots);
+    }
+
+    fn collect(&mut self, collector: Collector<'_>, change: &mut Change<'_>) -> Option<Self> {
+        // A removal leaves no entry to ask about. While it is unstable, a replica may still insert beside the removed item.
+        let unused = self.tree.0.as_ref().filter(|_| collector.is_all_stable)?.unused();
+        if unused.is_empty() {
+            return None;
+        }
+        let places = self.places.remove(&unused, change);
+        self.index();
+        Some(Self::unindexed(Table::default(), places))
+    }
+}
+
+/// The items that are inserted, removed or moved.
+impl<T: Clone + PartialEq> Keys for List<T> {
+    type Key = ItemId;
+
+    fn changed_keys(&self, other: &Self, join: &Join<'_>) -> Vec<ItemId> {
+        let items = self.items.difference(&other.items, join);
+        let places = self.places.difference(&other.places, join).new;
+        let placed = places.iter().filter_map(|dot| Some(other.places.entries.get(dot)?.item(*dot)));
+        let moved = placed.filter(|item| self.items.contains(*item));
+        let all: BTreeSet<Dot> = items.gone.into_iter().chain(items.new).chain(moved).collect();
+        all.into_iter().map(ItemId).collect()
+    }
+}

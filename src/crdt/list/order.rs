@@ -1,0 +1,198 @@
+//! A sequence of marks, some of them shown: an order-statistic tree.
+//!
+//! The tree is a treap with links to parents, so a mark knows its rank, and a range moves as a whole. Each operation takes
+//! logarithmic time, and none is recursive.
+
+use alloc::vec::Vec;
+
+/// A member of the sequence. Marks are numbered from 1, in the order of their creation.
+pub(super) type Mark = u32;
+
+const NONE: Mark = 0;
+const LEFT: usize = 0;
+const RIGHT: usize = 1;
+
+#[derive(Clone, Copy, Default)]
+struct Node {
+    parent: Mark,
+    children: [Mark; 2],
+    /// The shown marks in this subtree.
+    count: u32,
+    is_shown: bool,
+}
+
+#[derive(Clone)]
+pub(super) struct Order {
+    /// By mark. The node of [`NONE`] has no children, and counts nothing.
+    nodes: Vec<Node>,
+    root: Mark,
+}
+
+/// A parent has a higher priority than its children. A hash needs no random source.
+const fn priority(mark: Mark) -> u32 {
+    let mixed = mark.wrapping_mul(0x9E37_79B1);
+    let mixed = (mixed ^ (mixed >> 15)).wrapping_mul(0x85EB_CA6B);
+    (mixed ^ (mixed >> 13)).wrapping_mul(0xC2B2_AE35)
+}
+
+impl Order {
+    /// A sequence of the hidden mark 1.
+    pub(super) fn new() -> Self {
+        Self { nodes: alloc::vec![Node::default(); 2], root: 1 }
+    }
+
+    fn node(&self, mark: Mark) -> &Node {
+        &self.nodes[mark as usize]
+    }
+
+    fn node_mut(&mut self, mark: Mark) -> &mut Node {
+        &mut self.nodes[mark as usize]
+    }
+
+    /// The number of shown marks.
+    pub(super) fn len(&self) -> usize {
+        self.node(self.root).count as usize
+    }
+
+    /// The shown mark that has `rank` shown marks before it.
+    pub(super) fn select(&self, rank: usize) -> Option<Mark> {
+        let (mut mark, mut rank) = (self.root, u32::try_from(rank).ok()?);
+        while mark != NONE {
+            let Node { children: [left, right], is_shown, .. } = *self.node(mark);
+            mark = match rank.checked_sub(self.node(left).count) {
+                None => left,
+                Some(0) if is_shown => return Some(mark),
+                Some(rest) => {
+                    rank = rest - u32::from(is_shown);
+                    right
+                }
+            };
+        }
+        None
+    }
+
+    /// The number of shown marks before `mark`.
+    pub(super) fn rank(&self, mut mark: Mark) -> usize {
+        let mut rank = self.node(self.node(mark).children[LEFT]).count;
+        while let parent @ 1.. = self.node(mark).parent {
+            if self.side(mark) == RIGHT {
+                rank += self.node(parent).count - self.node(mark).count;
+            }
+            mark = parent;
+        }
+        rank as usize
+    }
+
+    pub(super) fn is_shown(&self, mark: Mark) -> bool {
+        self.node(mark).is_shown
+    }
+
+    pub(super) fn show(&mut self, mut mark: Mark, is_shown: bool) {
+        if core::mem::replace(&mut self.node_mut(mark).is_shown, is_shown) == is_shown {
+            return;
+        }
+        while mark != NONE {
+            let node = self.node_mut(mark);
+            node.count = if is_shown { node.count + 1 } else { node.count - 1 };
+            mark = node.parent;
+        }
+    }
+
+    /// Creates a hidden mark directly before `next`.
+    pub(super) fn insert_before(&mut self, next: Mark) -> Mark {
+        // Memory ends long before the numbers do.
+        let mark = Mark::try_from(self.nodes.len()).unwrap_or(Mark::MAX);
+        self.nodes.push(Node::default());
+        let (mut parent, mut side) = (next, LEFT);
+        while let child @ 1.. = self.node(parent).children[side] {
+            (parent, side) = (child, RIGHT);
+        }
+        self.link(parent, side, mark);
+        while self.root != mark && priority(self.node(mark).parent) < priority(mark) {
+            self.rotate_up(mark);
+        }
+        mark
+    }
+
+    /// Moves the marks from `first` to `last` directly before `next`. Returns false, and moves nothing, if `next` is among them.
+    pub(super) fn move_before(&mut self, first: Mark, last: Mark, next: Mark) -> bool {
+        let [before, _] = self.split(first, RIGHT);
+        let [range, after] = self.split(last, LEFT);
+        let mut top = next;
+        while let parent @ 1.. = self.node(top).parent {
+            top = parent;
+        }
+        let [before, after] = if top == range {
+            [before, after]
+        } else {
+            self.concat(before, after);
+            self.split(next, RIGHT)
+        };
+        let front = self.concat(before, range);
+        self.concat(front, after);
+        top != range
+    }
+
+    /// Which child of its parent `mark` is.
+    fn side(&self, mark: Mark) -> usize {
+        usize::from(self.node(self.node(mark).parent).children[RIGHT] == mark)
+    }
+
+    /// Makes `child` a child of `parent`, or the root if there is no parent.
+    fn link(&mut self, parent: Mark, side: usize, child: Mark) {
+        self.node_mut(child).parent = parent;
+        if parent == NONE {
+            self.root = child;
+        } else {
+            self.node_mut(parent).children[side] = child;
+        }
+    }
+
+    fn recount(&mut self, mark: Mark) {
+        let Node { children: [left, right], is_shown, .. } = *self.node(mark);
+        self.node_mut(mark).count = self.node(left).count + self.node(right).count + u32::from(is_shown);
+    }
+
+    fn rotate_up(&mut self, mark: Mark) {
+        let (parent, side) = (self.node(mark).parent, self.side(mark));
+        self.link(self.node(parent).parent, self.side(parent), mark);
+        self.link(parent, side, self.node(mark).children[1 - side]);
+        self.link(mark, 1 - side, parent);
+        self.recount(parent);
+        self.recount(mark);
+    }
+
+    /// Cuts the tree of `mark` in two, with `mark` at the edge of the part `side`. Returns both roots.
+    fn split(&mut self, mut mark: Mark, side: usize) -> [Mark; 2] {
+        let mut parts = [mark; 2];
+        parts[1 - side] = core::mem::take(&mut self.node_mut(mark).children[1 - side]);
+        self.recount(mark);
+        let mut parent = self.node(mark).parent;
+        while parent != NONE {
+            let from = usize::from(self.node(parent).children[RIGHT] == mark);
+            self.link(parent, from, parts[1 - from]);
+            self.recount(parent);
+            parts[1 - from] = parent;
+            (mark, parent) = (parent, self.node(parent).parent);
+        }
+        for part in parts {
+            self.node_mut(part).parent = NONE;
+        }
+        parts
+    }
+
+    /// Joins two trees into one, which becomes the root.
+    fn concat(&mut self, left: Mark, right: Mark) -> Mark {
+        let (mut parts, mut parent, mut side) = ([left, right], NONE, LEFT);
+        while !parts.contains(&NONE) {
+            let upper = usize::from(priority(parts[LEFT]) < priority(parts[RIGHT]));
+            let top = parts[upper];
+            self.node_mut(top).count += self.node(parts[1 - upper]).count;
+            self.link(parent, side, top);
+            (parent, side) = (top, 1 - upper);
+            parts[upper] = self.node(top).children[side];
+        }
+        self.link(parent, side, parts[LEFT].max(parts[RIGHT]));
+        self.root
+    }
+}

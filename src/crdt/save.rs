@@ -1,0 +1,47 @@
+//! A state as bytes, for an application that stores it by itself.
+
+use alloc::vec::Vec;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{Crdt, DotStore};
+use crate::wire::{self, DecodeError, EncodeError};
+
+/// Covered by the checksum, so that no other stored value passes for a state.
+const PLACE: &[u8] = b"crdt";
+
+impl<S: DotStore + Serialize + DeserializeOwned> Crdt<S> {
+    /// The state as bytes, with a version and a checksum. They contain no [`Replica`](super::Replica), so any node can load them.
+    ///
+    /// Do not merge a saved state with one that [anti-entropy](super::sync) has pruned since: removed entries would return, and
+    /// counts would double. Back up its store instead.
+    ///
+    /// # Errors
+    /// [`EncodeError`], if a key or a value would not read back as written.
+    pub fn save(&self) -> Result<Vec<u8>, EncodeError> {
+        let mut bytes = Vec::new();
+        wire::encode_for_storage(self, PLACE, usize::MAX, &mut bytes)?;
+        Ok(bytes)
+    }
+
+    /// The state that [`save`](Self::save) wrote, and a replica of `node` with a new random epoch. So no dot is used twice, however
+    /// old the bytes are and however often they are loaded. Each epoch with a change remains in the causal context, with 32 bytes.
+    ///
+    /// # Errors
+    /// [`DecodeError`], if the bytes are damaged or do not fit the type.
+    #[cfg(feature = "std")]
+    pub fn load(bytes: &[u8], node: crate::id::NodeId) -> Result<(Self, super::Replica), DecodeError> {
+        Ok((Self::from_saved(bytes)?, super::Replica::fresh(node)))
+    }
+
+    /// The state that [`save`](Self::save) wrote, to read or to merge it. To change it, create a replica with a new random epoch,
+    /// as `load` does with the feature `std`.
+    ///
+    /// # Errors
+    /// [`DecodeError`], if the bytes are damaged or do not fit the type.
+    pub fn from_saved(bytes: &[u8]) -> Result<Self, DecodeError> {
+        // A state checks its own order, so it need not be encoded again for a comparison.
+        wire::Encoding::decode(wire::without_checksum(bytes, PLACE)?)
+    }
+}
