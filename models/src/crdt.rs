@@ -6,6 +6,7 @@
 //! | `spec.rs` | the replicas, their changes and their disks |
 //! | `properties.rs` | the past, and the safety and liveness properties |
 //! | `types.rs` | the types themselves: all histories of some changes |
+//! | `lists.rs`, `records.rs` | the same for lists, and for records in two releases |
 //! | `worlds.rs` | the list of worlds and their bounds |
 //! | `fuzz.rs` | fuzzing of histories, of a group of replicas, and of decoders |
 //! | `simulation.rs` | deterministic simulation of long runs by a seed |
@@ -13,7 +14,9 @@
 //! The type combines registers, a set with tombstones, and counters (`store.rs`).
 
 pub mod fuzz;
+mod lists;
 pub mod properties;
+mod records;
 mod simulation;
 mod spec;
 mod store;

@@ -1,9 +1,14 @@
 //! Fuzzing replicated types: random histories, a group of replicas, and the decoders of messages and records.
 
 use arbitrary::{Result as Drawn, Unstructured};
+use quorate::clock::Epoch;
 use quorate::crdt::sync::{Cell, Changes, Message, Request};
+use quorate::crdt::{Crdt, Delta, ListOp, MapOp, Replica};
 use quorate::durable::Record;
+use quorate::id::NodeId;
 
+use super::lists::Lists;
+use super::records::{self, Newer, Older};
 use super::{CrdtSpec, Op, Store, types};
 use quorate_check::fuzz::{
     Outcome, Target, decode_mutated, json_round_trip, seal_round_trip, world_from_bytes,
@@ -14,7 +19,12 @@ use quorate_check::world::Limits;
 #[must_use]
 #[inline]
 pub fn targets() -> &'static [Target] {
-    &[("crdt_data", data), ("crdt_histories", histories), ("crdt_world", world)]
+    &[
+        ("crdt_data", data),
+        ("crdt_documents", documents),
+        ("crdt_histories", histories),
+        ("crdt_world", world),
+    ]
 }
 
 /// Decodes messages, records and requests. The first byte selects the type.
@@ -33,6 +43,47 @@ pub fn data(bytes: &[u8]) -> Outcome {
         _ => json_round_trip::<Request<Op>>(rest)?.is_some(),
     };
     Ok(u64::from(decoded))
+}
+
+/// Decodes lists and records, and uses what was accepted. The first byte selects the type.
+///
+/// # Errors
+/// The violated property.
+#[inline]
+pub fn documents(bytes: &[u8]) -> Outcome {
+    let Some((which, rest)) = bytes.split_first() else { return Ok(0) };
+    let holds = match which % 3 {
+        0 => decode_mutated::<Crdt<Lists>>(rest)?.map(accepts_insertions),
+        1 => decode_mutated::<Crdt<Newer>>(rest)?.map(|state| {
+            let older: Option<Crdt<Older>> = records::transcode(&state);
+            older.and_then(|older| records::transcode(&older)) == Some(state)
+        }),
+        _ => decode_mutated::<Delta<Newer>>(rest)?.map(|delta| {
+            let (mut newer, mut older) = (Crdt::<Newer>::default(), Crdt::<Older>::default());
+            newer.join(&delta);
+            older.join(&records::transcode(&delta).unwrap_or_default());
+            records::encoded(&newer) == records::encoded(&older)
+        }),
+    };
+    match holds {
+        Some(false) => Err("a decoded list misplaces an item, or an older release changes a record".into()),
+        _ => Ok(u64::from(holds.is_some())),
+    }
+}
+
+/// Whether each list shows an inserted item at its index, however damaged its tree is.
+fn accepts_insertions(mut state: Crdt<Lists>) -> bool {
+    let mut replica = Replica::new(NodeId(9), Epoch(9));
+    let read =
+        |state: &Crdt<Lists>, key| state.get(&key).iter().flat_map(|list| list.iter()).copied().collect();
+    let keys: Vec<u8> = state.iter().map(|(key, _)| *key).collect();
+    keys.into_iter().all(|key| {
+        let mut expected: Vec<u8> = read(&state, key);
+        let index = expected.len() / 2;
+        expected.insert(index, 0);
+        state.apply(&mut replica, MapOp::Update(key, ListOp::Insert(index, 0))).is_err()
+            || read(&state, key) == expected
+    })
 }
 
 /// Explores one history of a replicated type. The first byte selects the type.

@@ -15,6 +15,9 @@ use quorate_check::crdt::{
     Bounds, Change, Explored, HistoryCheck, Origin, Replicated, Violation, Visible, from_bytes, random,
 };
 
+use super::lists::{list, list_map, list_runs};
+use super::records::records;
+
 /// A type of ours, with the operations to try. `V` is what readers see.
 pub struct Subject<S: DotStore, V> {
     ops: Vec<S::Op>,
@@ -41,8 +44,7 @@ where
     }
 
     fn apply(&self, state: &mut Crdt<S>, origin: Origin, op: &S::Op) -> Option<Delta<S>> {
-        let actor = Actor { node: NodeId(origin.replica), epoch: Epoch(0) };
-        let mut replica = Replica::resumed(actor, state.seen().last(actor));
+        let mut replica = replica_of(state, origin);
         replica.set_wall_time((self.wall_ms)(origin));
         // An accepted operation counts for the oracle, even if its delta is empty. In longer histories that would cost too much.
         state.apply(&mut replica, op.clone()).ok().filter(|delta| !delta.is_empty() || origin.time < 2)
@@ -68,6 +70,12 @@ where
     fn allows_early(&self, view: &V, arrived: &Visible<'_, S::Op>, known: &Visible<'_, S::Op>) -> bool {
         (self.early)(view, arrived, known)
     }
+}
+
+/// The replica that makes a change of `state`.
+pub(super) fn replica_of<S: DotStore>(state: &Crdt<S>, origin: Origin) -> Replica {
+    let actor = Actor { node: NodeId(origin.replica), epoch: Epoch(0) };
+    Replica::resumed(actor, state.seen().last(actor))
 }
 
 fn has<O: PartialEq>(seen: &Visible<'_, O>, op: &O) -> bool {
@@ -378,6 +386,11 @@ fn fewer(level: Level) -> Bounds {
     Bounds { replicas: 3, changes: by_level(level, 3, 4, 5) }
 }
 
+/// Lists refuse many operations, so they have few histories. Two runs beside a common item need five changes.
+fn longer(level: Level) -> Bounds {
+    Bounds { replicas: 3, changes: by_level(level, 4, 5, 5) }
+}
+
 /// Defines all that runs over the list of types.
 macro_rules! types {
     ($($name:literal, $what:literal, $subject:ident, $bounds:ident;)*) => {
@@ -410,6 +423,10 @@ types! {
     "lww-register", "a register with equal wall times", lww_register, bounds;
     "bounded-counter", "a bounded counter", bounded_counter, bounds;
     "map-of-grow-sets", "a map of grow-only sets", grow_set_map, bounds;
+    "list", "a list", list, longer;
+    "list-runs", "runs of insertions into a list, which must not interleave", list_runs, longer;
+    "map-of-lists", "a list that is removed from a map", list_map, longer;
+    "records", "a record, also at a release that lacks most of its fields", records, fewer;
 }
 
 /// Explores the history that these bytes describe, of the type that the first one selects.

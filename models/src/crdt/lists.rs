@@ -1,0 +1,225 @@
+//! All histories of a list: its order against an oracle that sorts paths, and that concurrent runs do not interleave.
+
+use std::collections::BTreeMap;
+
+use quorate::crdt::{Crdt, Delta, List, ListOp, MapOp, OrMap};
+use quorate_check::crdt::{Change, Origin, Replicated, Visible};
+
+use super::types::replica_of;
+
+/// The list under check has the key 0. An item is the number of the change that inserted it.
+pub(super) type Lists = OrMap<u8, List<u8>>;
+
+fn items(state: &Crdt<Lists>) -> Vec<u8> {
+    state.get(&0).iter().flat_map(|list| list.iter()).copied().collect()
+}
+
+fn number(time: impl TryInto<u8>) -> u8 {
+    time.try_into().unwrap_or(u8::MAX)
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Edit {
+    Insert(usize),
+    Remove(usize),
+    Move(usize, usize),
+    RemoveList,
+}
+
+pub(super) struct Edits(&'static [Edit]);
+
+pub(super) const fn list() -> Edits {
+    Edits(&[Edit::Insert(0), Edit::Insert(1), Edit::Remove(0), Edit::Move(0, 1), Edit::Move(2, 0)])
+}
+
+pub(super) const fn list_map() -> Edits {
+    Edits(&[Edit::Insert(0), Edit::Insert(1), Edit::RemoveList])
+}
+
+impl Replicated for Edits {
+    type State = Crdt<Lists>;
+    type Op = Edit;
+    type Delta = Delta<Lists>;
+    /// The length and the items, if the key exists.
+    type View = Option<(usize, Vec<u8>)>;
+
+    fn ops(&self) -> Vec<Edit> {
+        self.0.into()
+    }
+
+    fn apply(&self, state: &mut Self::State, origin: Origin, edit: &Edit) -> Option<Self::Delta> {
+        let op = match *edit {
+            Edit::Insert(index) => MapOp::Update(0, ListOp::Insert(index, number(origin.time))),
+            Edit::Remove(index) => MapOp::Update(0, ListOp::Remove(index)),
+            Edit::Move(from, to) => MapOp::Update(0, ListOp::Move { from, to }),
+            Edit::RemoveList => MapOp::Remove(0),
+        };
+        state.apply(&mut replica_of(state, origin), op).ok().filter(|delta| !delta.is_empty())
+    }
+
+    fn join(&self, state: &mut Self::State, delta: &Self::Delta) {
+        state.join(delta);
+    }
+
+    fn merge(&self, state: &mut Self::State, other: &Self::State) -> bool {
+        state.merge(other);
+        true
+    }
+
+    fn view(&self, state: &Self::State) -> Self::View {
+        state.get(&0).map(|list| (list.len(), items(state)))
+    }
+
+    fn expected(&self, seen: &Visible<'_, Edit>) -> Option<Self::View> {
+        let mut effects: Vec<(Change<'_, Edit>, Effect)> = Vec::new();
+        for change in seen.all() {
+            let before = sorted(effects.iter().filter(|(earlier, _)| change.saw(earlier)));
+            let effect = effect(change, &before)?;
+            effects.push((*change, effect));
+        }
+        let items: Vec<u8> = sorted(effects.iter()).iter().map(|spot| spot.item).collect();
+        Some((!items.is_empty()).then_some((items.len(), items)))
+    }
+
+    fn allows_early(&self, view: &Self::View, arrived: &Visible<'_, Edit>, _: &Visible<'_, Edit>) -> bool {
+        view.as_ref().is_none_or(|(len, items)| {
+            let shown = arrived.all().filter(|change| items.contains(&number(change.number)));
+            *len == items.len() && shown.count() == *len
+        })
+    }
+}
+
+/// One step down the tree: the side, and the change that made the child.
+type Step = (Side, u64, usize);
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Side {
+    Left,
+    Here,
+    Right,
+}
+
+/// An item at a position, which is its whole path from the root.
+struct Spot {
+    item: u8,
+    moves: usize,
+    path: Vec<Step>,
+}
+
+enum Effect {
+    Place(Spot),
+    Remove(Vec<u8>),
+}
+
+/// What a change does to the list that its replica saw.
+fn effect(change: &Change<'_, Edit>, list: &[&Spot]) -> Option<Effect> {
+    let place = |index: usize, item, moves| {
+        let (previous, next) = (index.checked_sub(1).and_then(|at| list.get(at)), list.get(index));
+        let (parent, side) = match (previous, next) {
+            (Some(previous), Some(next)) if next.path.starts_with(&previous.path) => (Some(next), Side::Left),
+            (Some(_), _) => (previous, Side::Right),
+            (None, _) => (next, Side::Left),
+        };
+        let mut path = parent.map(|parent| parent.path.clone()).unwrap_or_default();
+        path.push((side, change.replica, change.number));
+        Effect::Place(Spot { item, moves, path })
+    };
+    Some(match *change.op {
+        Edit::Insert(index) => place(index, number(change.number), 0),
+        Edit::Move(from, to) => {
+            place(to + usize::from(from < to), list.get(from)?.item, list.get(from)?.moves + 1)
+        }
+        Edit::Remove(index) => Effect::Remove(vec![list.get(index)?.item]),
+        Edit::RemoveList => Effect::Remove(list.iter().map(|spot| spot.item).collect()),
+    })
+}
+
+/// The items that nothing removes, each after its longest chain of moves, in the order of their paths.
+fn sorted<'a>(effects: impl Iterator<Item = &'a (Change<'a, Edit>, Effect)>) -> Vec<&'a Spot> {
+    let (mut spots, mut removed) = (Vec::new(), Vec::<u8>::new());
+    for (change, effect) in effects {
+        match effect {
+            Effect::Place(spot) => spots.push((spot, change.replica)),
+            Effect::Remove(items) => removed.extend(items),
+        }
+    }
+    spots.sort_by_key(|(spot, replica)| (spot.moves, *replica));
+    let last: BTreeMap<u8, &Spot> = spots.into_iter().map(|(spot, _)| (spot.item, spot)).collect();
+    let mut list: Vec<&Spot> = last.into_values().filter(|spot| !removed.contains(&spot.item)).collect();
+    list.sort_by_cached_key(|spot| [&spot.path[..], &[(Side::Here, 0, 0)]].concat());
+    list
+}
+
+/// A run is what a replica inserts side by side while it receives nothing.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Typing {
+    Begin(usize),
+    Append,
+    Prepend,
+}
+
+/// The run of an item.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct Run {
+    id: u64,
+    replica: u64,
+    /// The runs of which the replica had an item, as bits.
+    saw: u64,
+    /// The length of the list after this insertion.
+    len: usize,
+}
+
+/// Needs no oracle of the order: any list is right in which concurrent runs are apart.
+pub(super) struct Runs;
+
+pub(super) const fn list_runs() -> Runs {
+    Runs
+}
+
+impl Replicated for Runs {
+    type State = Crdt<List<Run>>;
+    type Op = Typing;
+    type Delta = Delta<List<Run>>;
+    /// A run with an item of a concurrent run inside it, and that run.
+    type View = Option<(u64, u64)>;
+
+    fn ops(&self) -> Vec<Typing> {
+        vec![Typing::Begin(0), Typing::Begin(1), Typing::Append, Typing::Prepend]
+    }
+
+    fn apply(&self, state: &mut Self::State, origin: Origin, op: &Typing) -> Option<Self::Delta> {
+        let runs: Vec<Run> = state.iter().copied().collect();
+        let open = runs.iter().find(|run| run.replica == origin.replica && run.len == runs.len()).copied();
+        let is_open = |run: &Run| open.is_some_and(|open| open.id == run.id);
+        let (index, run) = match *op {
+            Typing::Begin(index) => {
+                let saw = runs.iter().fold(0, |saw, run| saw | 1 << run.id);
+                (index, Run { id: origin.time, replica: origin.replica, saw, len: 0 })
+            }
+            Typing::Append => (runs.iter().rposition(is_open)? + 1, open?),
+            Typing::Prepend => (runs.iter().position(is_open)?, open?),
+        };
+        let insertion = ListOp::Insert(index, Run { len: runs.len() + 1, ..run });
+        state.apply(&mut replica_of(state, origin), insertion).ok()
+    }
+
+    fn join(&self, state: &mut Self::State, delta: &Self::Delta) {
+        state.join(delta);
+    }
+
+    fn view(&self, state: &Self::State) -> Self::View {
+        let runs: Vec<&Run> = state.iter().collect();
+        runs.iter().enumerate().find_map(|(at, inner)| {
+            let (before, after) = runs.split_at(at);
+            let is_concurrent =
+                |run: &Run| run.id != inner.id && (run.saw >> inner.id | inner.saw >> run.id) & 1 == 0;
+            let outer =
+                before.iter().find(|run| is_concurrent(run) && after.iter().any(|late| late.id == run.id));
+            outer.map(|outer| (outer.id, inner.id))
+        })
+    }
+
+    fn expected(&self, _: &Visible<'_, Typing>) -> Option<Self::View> {
+        Some(None)
+    }
+}

@@ -1,0 +1,155 @@
+//! All histories of a record in a map. Each replica has a twin of an older release, which knows one field and gets the same bytes.
+
+use arbitrary::Arbitrary;
+use quorate::crdt::{
+    AddWinsSet, Crdt, Delta, Document, DotStore, EnableWinsFlag, Fields, GCounter, List, ListOp, LwwMap,
+    MapOp, OrMap, SetOp,
+};
+use quorate::wire;
+use quorate_check::crdt::{Origin, Replicated, Visible};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::types::replica_of;
+
+#[derive(Clone, Debug, Default, PartialEq, Fields)]
+#[fields(op_derive(Arbitrary))]
+pub(super) struct Card {
+    open: EnableWinsFlag,
+    done: EnableWinsFlag,
+    tags: AddWinsSet<u8>,
+    steps: List<u8>,
+    votes: LwwMap<u8, GCounter>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Fields)]
+pub(super) struct OlderCard {
+    open: EnableWinsFlag,
+}
+
+pub(super) type Newer = OrMap<u8, Document<Card>>;
+pub(super) type Older = OrMap<u8, Document<OlderCard>>;
+
+pub(super) fn encoded(value: &impl Serialize) -> Option<Vec<u8>> {
+    let mut bytes = Vec::new();
+    wire::encode(value, usize::MAX, &mut bytes).ok().map(|()| bytes)
+}
+
+/// What another release decodes. It must encode to the same bytes there.
+pub(super) fn transcode<T: Serialize + DeserializeOwned>(value: &impl Serialize) -> Option<T> {
+    wire::decode(&encoded(value)?).ok()
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Edit {
+    /// One change of three fields.
+    Fill,
+    Undone,
+    Untag,
+    OpenByOlder,
+    RemoveByOlder,
+}
+
+pub(super) struct Records;
+
+pub(super) const fn records() -> Records {
+    Records
+}
+
+/// Makes a change at one twin, and sends it to the other.
+fn change<A, B>(
+    here: &mut Crdt<A>,
+    twin: &mut Crdt<B>,
+    origin: Origin,
+    ops: Vec<A::Op>,
+) -> Option<(Delta<A>, Delta<B>)>
+where
+    A: DotStore + Serialize,
+    B: DotStore + Serialize + DeserializeOwned,
+{
+    let delta = here.apply_all(&mut replica_of(here, origin), ops).ok().filter(|delta| !delta.is_empty())?;
+    // If it does not decode, the twins differ.
+    let received = transcode(&delta).unwrap_or_default();
+    twin.join(&received);
+    Some((delta, received))
+}
+
+#[derive(Debug, PartialEq)]
+pub(super) struct View {
+    twins_have_equal_bytes: bool,
+    /// Whether the key exists, at each twin.
+    exists: [bool; 2],
+    open: bool,
+    done: bool,
+    is_tagged: bool,
+    steps: usize,
+}
+
+impl Replicated for Records {
+    type State = (Crdt<Newer>, Crdt<Older>);
+    type Op = Edit;
+    type Delta = (Delta<Newer>, Delta<Older>);
+    type View = View;
+
+    fn ops(&self) -> Vec<Edit> {
+        vec![Edit::Fill, Edit::Undone, Edit::Untag, Edit::OpenByOlder, Edit::RemoveByOlder]
+    }
+
+    fn apply(&self, (newer, older): &mut Self::State, origin: Origin, edit: &Edit) -> Option<Self::Delta> {
+        let mut by_older = |op| change(older, newer, origin, vec![op]).map(|(older, newer)| (newer, older));
+        let ops = match edit {
+            Edit::OpenByOlder => return by_older(MapOp::Update(0, OlderCardOp::Open(true))),
+            Edit::RemoveByOlder => return by_older(MapOp::Remove(0)),
+            Edit::Fill => {
+                vec![CardOp::Done(true), CardOp::Tags(SetOp::Add(0)), CardOp::Steps(ListOp::Push(0))]
+            }
+            Edit::Undone => vec![CardOp::Done(false)],
+            Edit::Untag => vec![CardOp::Tags(SetOp::Remove(0))],
+        };
+        change(newer, older, origin, ops.into_iter().map(|op| MapOp::Update(0, op)).collect())
+    }
+
+    fn join(&self, state: &mut Self::State, delta: &Self::Delta) {
+        state.0.join(&delta.0);
+        state.1.join(&delta.1);
+    }
+
+    fn merge(&self, state: &mut Self::State, other: &Self::State) -> bool {
+        state.0.merge(&other.0);
+        state.1.merge(&other.1);
+        true
+    }
+
+    fn view(&self, (newer, older): &Self::State) -> View {
+        let card = newer.get(&0);
+        View {
+            twins_have_equal_bytes: encoded(newer).is_some_and(|bytes| Some(bytes) == encoded(older)),
+            exists: [card.is_some(), older.get(&0).is_some()],
+            open: card.is_some_and(|card| card.open.is_enabled()),
+            done: card.is_some_and(|card| card.done.is_enabled()),
+            is_tagged: card.is_some_and(|card| card.tags.contains(&0)),
+            steps: card.map_or(0, |card| card.steps.len()),
+        }
+    }
+
+    fn expected(&self, seen: &Visible<'_, Edit>) -> Option<View> {
+        let survives =
+            |add, remove| seen.survives(|op| *op == add, |op| [remove, Edit::RemoveByOlder].contains(op));
+        let removals = || seen.all().filter(|change| *change.op == Edit::RemoveByOlder);
+        let fills = seen.all().filter(|fill| *fill.op == Edit::Fill);
+        let steps = fills.filter(|fill| !removals().any(|removal| removal.saw(fill))).count();
+        let open = survives(Edit::OpenByOlder, Edit::RemoveByOlder);
+        Some(View {
+            twins_have_equal_bytes: true,
+            exists: [open || steps > 0; 2],
+            open,
+            done: survives(Edit::Fill, Edit::Undone),
+            is_tagged: survives(Edit::Fill, Edit::Untag),
+            steps,
+        })
+    }
+
+    fn allows_early(&self, view: &View, _: &Visible<'_, Edit>, _: &Visible<'_, Edit>) -> bool {
+        view.twins_have_equal_bytes && view.exists[0] == view.exists[1]
+    }
+}
