@@ -5,7 +5,7 @@ use std::sync::Arc;
 use criterion::Criterion;
 use quorate::clock::Epoch;
 use quorate::crdt::sync::{AntiEntropy, Config, Incarnation, Notice, Request};
-use quorate::crdt::{AddWinsSet, GCounter, SetOp};
+use quorate::crdt::{AddWinsSet, GCounter, List, ListOp, SetOp};
 use quorate::id::{ClusterId, NodeId};
 
 use crate::bench;
@@ -28,6 +28,15 @@ pub(crate) fn all(criterion: &mut Criterion) {
     };
     bench(criterion, "crdt", "add to a set of 1000", BATCH, |bencher| {
         sets.measure(bencher, 0, &mut add, is_answer);
+    });
+    let (mut lists, mut edits) = (Nodes::<AntiEntropy<List<u64>>>::new(member), 0usize);
+    let mut edit = || {
+        edits += 1;
+        let op = if edits > 1000 && edits % 2 == 0 { ListOp::Remove(500) } else { ListOp::Insert(0, 7) };
+        Request::Change { id: ID, wall_ms: 0, op }
+    };
+    bench(criterion, "crdt", "edit a list of 1000", BATCH, |bencher| {
+        lists.measure(bencher, 0, &mut edit, is_answer);
     });
 }
 

@@ -11,7 +11,7 @@ use crate::network::{ID, Network};
 
 /// The numbers are runs with one change each: before the backup, with both members, and in a partition after the restore. The run of
 /// the backup makes one more change.
-fn restored<S: DotStore + Serialize + DeserializeOwned>(
+pub fn diverged<S: DotStore + Serialize + DeserializeOwned>(
     [before, together, after]: [u32; 3],
     op: fn(u32) -> S::Op,
 ) -> Network<S> {
@@ -34,6 +34,11 @@ fn restored<S: DotStore + Serialize + DeserializeOwned>(
     network.settle();
     network.peers[0].disk = backup;
     run(&mut network, after, 0);
+    network
+}
+
+fn restored<S: DotStore + Serialize + DeserializeOwned>(runs: [u32; 3], op: fn(u32) -> S::Op) -> Network<S> {
+    let mut network = diverged(runs, op);
     network.restart(0);
     network.settle();
     network

@@ -13,8 +13,14 @@ mod encoding;
 mod garbage;
 mod history;
 #[cfg(feature = "wire")]
+mod lists;
+#[cfg(feature = "wire")]
 mod network;
 mod operations;
+#[cfg(feature = "wire")]
+mod reading;
+#[cfg(feature = "derive")]
+mod records;
 #[cfg(feature = "wire")]
 mod transfer;
 #[cfg(feature = "wire")]

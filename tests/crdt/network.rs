@@ -29,7 +29,7 @@ pub fn incarnation(me: usize, nodes: usize) -> Incarnation {
 }
 
 pub struct Peer<S: DotStore> {
-    run: Incarnation,
+    pub run: Incarnation,
     ledger: LedgerOf<AntiEntropy<S>>,
     pub machine: AntiEntropy<S>,
     pub disk: Image<Cell<S>, Changes<S>>,

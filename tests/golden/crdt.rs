@@ -3,7 +3,7 @@
 use quorate::durable::Identity;
 use quorate::id::{ClusterId, NodeId};
 
-use crate::same_values;
+use crate::{same_bytes, same_values};
 
 #[test]
 fn crdt_messages_and_records() {
@@ -49,4 +49,46 @@ fn crdt_messages_and_records() {
             ("members", Cell::Members(digest.decisions)),
         ],
     );
+}
+
+#[test]
+fn crdt_lists() {
+    use quorate::clock::Epoch;
+    use quorate::crdt::{Crdt, List, ListOp, Replica};
+
+    let [mut first, mut second] = [300, 301].map(|node| Replica::new(NodeId(node), Epoch(70_000)));
+    let mut state = Crdt::<List<char>>::default();
+    let _ =
+        state.apply_all(&mut first, [ListOp::Push('a'), ListOp::Push('b'), ListOp::Insert(0, 'c')]).unwrap();
+    let edits = [ListOp::Move { from: 0, to: 2 }, ListOp::Remove(0), ListOp::Insert(1, 'd')];
+    same_values("crdt-list", &[("delta", state.apply_all(&mut second, edits).unwrap())]);
+    let saved = state.save().unwrap();
+    same_bytes("crdt-list/saved", &saved);
+    assert_eq!(Crdt::<List<char>>::from_saved(&saved).unwrap().iter().collect::<String>(), "bdc");
+}
+
+#[cfg(feature = "derive")]
+#[test]
+fn crdt_documents() {
+    use quorate::clock::Epoch;
+    use quorate::crdt::{
+        Crdt, Document, Fields, List, ListOp, LwwMap, MapOp, MvRegister, PnCounter, Replica,
+    };
+
+    #[derive(Clone, Debug, Default, PartialEq, Fields)]
+    struct Card {
+        title: MvRegister<String>,
+        steps: List<char>,
+        votes: LwwMap<u16, PnCounter>,
+    }
+
+    let mut replica = Replica::new(NodeId(300), Epoch(70_000));
+    let mut state = Crdt::<Document<Card>>::default();
+    // The bytes of the key 256 are less than those of 129.
+    let votes = [129, 256].map(|key| CardOp::Votes(MapOp::Update(key, -2)));
+    let ops = [CardOp::Title("é".into()), CardOp::Steps(ListOp::Push('a'))].into_iter().chain(votes);
+    let insertion = state.apply_all(&mut replica, ops).unwrap();
+    let removal = state.apply(&mut replica, CardOp::Votes(MapOp::Remove(129))).unwrap();
+    same_values("crdt-document", &[("insertion", insertion), ("removal", removal)]);
+    same_values("crdt-document", &[("state", state)]);
 }
