@@ -10,8 +10,9 @@ use super::types::replica_of;
 /// The list under check has the key 0. An item is the number of the change that inserted it.
 pub(super) type Lists = OrMap<u8, List<u8>>;
 
-fn items(state: &Crdt<Lists>) -> Vec<u8> {
-    state.get(&0).iter().flat_map(|list| list.iter()).copied().collect()
+/// The length and the items, if the key exists.
+fn shown(state: &Crdt<Lists>) -> Option<(usize, Vec<u8>)> {
+    state.get(&0).map(|list| (list.len(), list.iter().copied().collect()))
 }
 
 fn number(time: impl TryInto<u8>) -> u8 {
@@ -36,18 +37,27 @@ pub(super) const fn list_map() -> Edits {
     Edits(&[Edit::Insert(0), Edit::Insert(1), Edit::RemoveList])
 }
 
+/// A list compares its entries, but not the index that orders them. That index must not depend on the order of arrival either.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Shown(Crdt<Lists>);
+
+impl PartialEq for Shown {
+    fn eq(&self, other: &Self) -> bool {
+        self.0 == other.0 && shown(&self.0) == shown(&other.0)
+    }
+}
+
 impl Replicated for Edits {
-    type State = Crdt<Lists>;
+    type State = Shown;
     type Op = Edit;
     type Delta = Delta<Lists>;
-    /// The length and the items, if the key exists.
     type View = Option<(usize, Vec<u8>)>;
 
     fn ops(&self) -> Vec<Edit> {
         self.0.into()
     }
 
-    fn apply(&self, state: &mut Self::State, origin: Origin, edit: &Edit) -> Option<Self::Delta> {
+    fn apply(&self, Shown(state): &mut Shown, origin: Origin, edit: &Edit) -> Option<Self::Delta> {
         let op = match *edit {
             Edit::Insert(index) => MapOp::Update(0, ListOp::Insert(index, number(origin.time))),
             Edit::Remove(index) => MapOp::Update(0, ListOp::Remove(index)),
@@ -57,17 +67,17 @@ impl Replicated for Edits {
         state.apply(&mut replica_of(state, origin), op).ok().filter(|delta| !delta.is_empty())
     }
 
-    fn join(&self, state: &mut Self::State, delta: &Self::Delta) {
+    fn join(&self, Shown(state): &mut Shown, delta: &Self::Delta) {
         state.join(delta);
     }
 
-    fn merge(&self, state: &mut Self::State, other: &Self::State) -> bool {
+    fn merge(&self, Shown(state): &mut Shown, Shown(other): &Shown) -> bool {
         state.merge(other);
         true
     }
 
-    fn view(&self, state: &Self::State) -> Self::View {
-        state.get(&0).map(|list| (list.len(), items(state)))
+    fn view(&self, Shown(state): &Shown) -> Self::View {
+        shown(state)
     }
 
     fn expected(&self, seen: &Visible<'_, Edit>) -> Option<Self::View> {
