@@ -30,7 +30,8 @@ pub(super) enum Edit {
 pub(super) struct Edits(&'static [Edit]);
 
 pub(super) const fn list() -> Edits {
-    Edits(&[Edit::Insert(0), Edit::Insert(1), Edit::Remove(0), Edit::Move(0, 1), Edit::Move(2, 0)])
+    use Edit::{Insert, Move, Remove};
+    Edits(&[Insert(0), Insert(1), Remove(0), Move(0, 1), Move(1, 0), Move(0, 2)])
 }
 
 pub(super) const fn list_map() -> Edits {
