@@ -52,12 +52,13 @@ pub fn data(bytes: &[u8]) -> Outcome {
 #[inline]
 pub fn documents(bytes: &[u8]) -> Outcome {
     let Some((which, rest)) = bytes.split_first() else { return Ok(0) };
-    let holds = match which % 3 {
+    let holds = match which % 4 {
         0 => decode_mutated::<Crdt<Lists>>(rest)?.map(accepts_insertions),
         1 => decode_mutated::<Crdt<Newer>>(rest)?.map(|state| {
             let older: Option<Crdt<Older>> = records::transcode(&state);
             older.and_then(|older| records::transcode(&older)) == Some(state)
         }),
+        3 => seal_round_trip::<Delta<Newer>>(rest)?.map(|_| true),
         _ => decode_mutated::<Delta<Newer>>(rest)?.map(|delta| {
             let (mut newer, mut older) = (Crdt::<Newer>::default(), Crdt::<Older>::default());
             newer.join(&delta);

@@ -386,7 +386,7 @@ fn fewer(level: Level) -> Bounds {
     Bounds { replicas: 3, changes: by_level(level, 3, 4, 5) }
 }
 
-/// Lists refuse many operations, so they have few histories. Two runs beside a common item need five changes.
+/// Two runs beside a common item need five changes.
 fn longer(level: Level) -> Bounds {
     Bounds { replicas: 3, changes: by_level(level, 4, 5, 5) }
 }
@@ -423,9 +423,9 @@ types! {
     "lww-register", "a register with equal wall times", lww_register, bounds;
     "bounded-counter", "a bounded counter", bounded_counter, bounds;
     "map-of-grow-sets", "a map of grow-only sets", grow_set_map, bounds;
-    "list", "a list", list, longer;
+    "list", "a list", list, bounds;
     "list-runs", "runs of insertions into a list, which must not interleave", list_runs, longer;
-    "map-of-lists", "a list that is removed from a map", list_map, longer;
+    "map-of-lists", "a list that is removed from a map", list_map, bounds;
     "records", "a record, also at a release that lacks most of its fields", records, fewer;
 }
 
