@@ -163,6 +163,7 @@
 //! Features are additive: none changes existing behaviour.
 //! - `raft`, `commit`, `saga`, `resilience`, `crdt`, `rpc`: the families of protocols, all enabled by default. [`commit_on_raft`]
 //!   and [`saga_on_raft`] need both of their families, and `wire`. `crdt` brings the logical clocks as well.
+//! - `derive`: records of CRDTs, by `#[derive(Fields)]`. Enables `crdt` and `wire`.
 //! - `routing`: one more family, also `no_std`. It is not enabled by default, because it depends on two hash functions.
 //! - `leaderless`: quorum replication, also `no_std`, and not enabled by default.
 //! - `std`: the driver, with threads, TCP and an embedded store. Enables `wire`.
@@ -288,7 +289,7 @@ mod manual {
     #[doc = include_str!("../docs/coordination.md")]
     mod coordination {}
 
-    #[cfg(all(feature = "crdt", feature = "std"))]
+    #[cfg(all(feature = "derive", feature = "std"))]
     #[doc = include_str!("../docs/crdts.md")]
     mod crdts {}
 
