@@ -34,7 +34,7 @@ impl Fixture {
             for effect in self.cx.effects.drain(..) {
                 match effect {
                     Effect::Send { to, message, .. } => {
-                        self.inputs.push_back((to, Input::Message { from, message }))
+                        self.inputs.push_back((to, Input::Message { from, message }));
                     }
                     Effect::Notify {
                         notice:

@@ -13,7 +13,7 @@ use fixture::{Fixture, goals};
 fn ring(nodes: u64) -> Fixture {
     let groups: Vec<_> =
         (0..nodes).map(|first| (first..first + 3).map(|node| node % nodes + 1).collect()).collect();
-    Fixture::ordered(&vec![String::new(); nodes as usize], &groups, 60, vec![10; nodes as usize * 240])
+    Fixture::ordered(&vec![String::new(); groups.len()], &groups, 60, vec![10; groups.len() * 240])
 }
 
 #[test]

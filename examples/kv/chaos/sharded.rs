@@ -55,9 +55,9 @@ pub(super) fn drive(
     while load.acknowledged() < options.operations || !KINDS.iter().all(|kind| injected.contains(kind)) {
         for (phase, kill) in [(KINDS[0], KINDS[1]), (KINDS[2], KINDS[3])] {
             if phase == KINDS[0] {
-                cluster.grow()?
+                cluster.grow()?;
             } else {
-                cluster.begin_to_shrink(random)?
+                cluster.begin_to_shrink(random)?;
             }
             for _ in 0..KILLS_MAX {
                 if !cluster.await_move()? {

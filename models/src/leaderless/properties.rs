@@ -96,7 +96,7 @@ impl History {
             Event::Requested(&Request::Get { id, key }) => self.begin(id.0, seen.node, key, Access::Get),
             Event::Requested(&Request::Put { id, key, .. }) => self.begin(id.0, seen.node, key, Access::Put),
             Event::Requested(&Request::Delete { id, key }) => {
-                self.begin(id.0, seen.node, key, Access::Delete)
+                self.begin(id.0, seen.node, key, Access::Delete);
             }
             _ => {}
         }
@@ -104,7 +104,7 @@ impl History {
             match *output {
                 Output::Notify(Notice::Read { id, result }) => self.end(spec, id.0, result)?,
                 Output::Notify(Notice::Written { id, result }) => {
-                    self.end(spec, id.0, result.map(|()| None))?
+                    self.end(spec, id.0, result.map(|()| None))?;
                 }
                 _ => {}
             }

@@ -124,7 +124,7 @@ fn a_node_starts_and_serves_while_the_map_is_down() {
 #[test]
 fn a_move_to_a_dead_group_is_undone() {
     let fixture = Fixture::new(3, |setup| {
-        (setup.goals.replicas, setup.timing.stuck_after) = (1, Duration::from_millis(500))
+        (setup.goals.replicas, setup.timing.stuck_after) = (1, Duration::from_millis(500));
     });
     let node = fixture.node(1);
     wait(node.set_balancing(false)).unwrap();
@@ -155,7 +155,7 @@ fn a_move_continues_after_all_nodes_have_crashed() {
     eventually("the copy has begun", || (1..=3).any(|id| fixture.node(id).copied_bytes() > 0));
     (1..=3).for_each(|id| fixture.kill(id));
 
-    let node = (1..=3).map(|id| fixture.start(id)).last().unwrap();
+    let [.., node] = [1, 2, 3].map(|id| fixture.start(id));
     rest(&node);
     assert_eq!(owner(&node, 0), to);
     let replies: Vec<_> = (0..80).map(|name| node.read(name)).collect();

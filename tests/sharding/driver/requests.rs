@@ -7,7 +7,7 @@ use super::*;
 #[test]
 fn a_command_whose_attempts_time_out_runs_once() {
     let fixture = Fixture::new(2, |setup| {
-        (setup.goals.replicas, setup.timing.heartbeat_interval) = (1, Duration::from_millis(50))
+        (setup.goals.replicas, setup.timing.heartbeat_interval) = (1, Duration::from_millis(50));
     });
     let node = fixture.node(1);
     // The first counter is on this node, and the second one is not.
@@ -25,7 +25,7 @@ fn requests_here_are_held_in_a_move_and_then_redirected() {
     let to = owner(&first, 200);
     let assert_moved = |result| match result {
         Err(Error::Moved(moved)) => {
-            assert_eq!((moved.group, moved.node, &*moved.label), (to, NodeId(2), "clients-2"))
+            assert_eq!((moved.group, moved.node, &*moved.label), (to, NodeId(2), "clients-2"));
         }
         other => panic!("expected a redirect, got {other:?}"),
     };

@@ -29,7 +29,7 @@ pub(super) fn goals(max_shard_weight: u64) -> Goals {
 }
 
 fn key(cell: usize) -> Key {
-    Key::ordered(&cell.to_be_bytes())
+    Key::ordered(cell.to_be_bytes())
 }
 
 /// Founding and events.
