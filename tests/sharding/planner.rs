@@ -81,23 +81,23 @@ fn a_move_in_flight_counts_as_done() {
     fixture.join(4, "");
     let mut waits = 0;
     while fixture.submit(&goals) > 0 {
-        // The balance that the last move will reach is not reported as missing, and nothing more is sent to node 4.
+        // Node 4 imports one shard at a time.
         let during = plan(&fixture.layout, &goals);
         assert!(!during.changes.iter().any(|change| matches!(change, Change::Move { .. })), "{during:?}");
         waits += fixture.finish_moves();
     }
     assert!(waits > 100 && fixture.imbalance() <= 0.05);
 
-    // One heavy move suffices here, and five other nodes would be free to import a second one.
-    let groups: Vec<_> = (1..=6).map(|node| vec![node]).collect();
+    // One move relieves node 1. Its other group, and four other nodes, would be free for a second one.
+    let groups: Vec<_> = (0..12).map(|group| vec![group / 2 + 1]).collect();
     let mut cells = vec![10; 60];
     cells[..10].fill(12);
-    let (mut fixture, mut goals) = (Fixture::ordered(&vec![String::new(); 6], &groups, 10, cells), goals);
+    let (mut fixture, mut goals) = (Fixture::ordered(&vec![String::new(); 6], &groups, 5, cells), goals);
     (goals.replicas, goals.tolerance_percent, goals.min_shard_weight) = (1, 12, 100);
     goals.max_shard_weight = 20;
     let shard = fixture.layout.shards().next().unwrap().clone();
     assert!(plan(&fixture.layout, &goals).changes.iter().any(|change| matches!(change, Change::Move { .. })));
-    fixture.apply(&Change::Move { range: shard.range, from: shard.group, to: GroupId(2) });
+    fixture.apply(&Change::Move { range: shard.range, from: shard.group, to: GroupId(3) });
     assert_eq!(plan(&fixture.layout, &goals), Default::default());
 }
 
