@@ -167,6 +167,7 @@
 //! - `tokio`: the same driver on the tasks and sockets of tokio. Enables `std`.
 //! - `tls`: mutual TLS between nodes. Enables `std`, and needs a C compiler.
 //! - `tower`: admission control as a `tower::Layer`. Enables `resilience` and `tokio`.
+//! - `http`: a rate limit for HTTP servers such as axum, and a classifier for HTTP clients. Enables `tower`.
 //! - `tracing`, `metrics`: events and counters for the crates of these names. Each enables `std`.
 //! - `wire`: versioned serialisation of records and messages, and network frames. With `raft`, it enables
 //!   [`replicated`] and the machines [`on_raft`], which encode snapshots.
