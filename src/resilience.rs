@@ -5,6 +5,7 @@
 //! |---|---|
 //! | stop calling a service that fails or is slow | [`breaker`] |
 //! | limit concurrent calls, and shed load beyond a bounded queue | [`bulkhead`] |
+//! | find the concurrency that a service can take | [`adaptive`] |
 //! | limit calls for each second, also for each user | [`rate_limit`] |
 //! | repeat failed calls and hedge slow ones, within a retry budget | [`retry`] |
 //! | pass the remaining time on to the next service | [`Deadline`] |
@@ -18,8 +19,10 @@
 //!   step back ends no wait, and loses at most the part of a wait that had passed.
 //! - **Jitter is passed in**: `choose(n)` returns a random number below `n`.
 //! - **A configuration file names only what differs from the defaults** (feature `serde`). An unknown key is an error.
+//!   A duration is `"250ms"`, `"1.5s"`, `"1h 30m"` or `{ secs = 1, nanos = 0 }`. A range is one duration, or has `min` and `max`.
 //! - **Nothing is durable.** A token is valid only for the value that issued it.
 
+pub mod adaptive;
 mod backoff;
 pub mod backpressure;
 pub mod breaker;
@@ -30,6 +33,8 @@ mod queue;
 pub mod rate_limit;
 mod ratio;
 pub mod retry;
+#[cfg(feature = "serde")]
+mod text;
 mod token;
 
 use core::time::Duration;

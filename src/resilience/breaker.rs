@@ -123,6 +123,7 @@ mod machine;
 mod state;
 #[cfg(test)]
 mod tests;
+mod untracked;
 #[cfg(feature = "serde")]
 mod untrusted;
 mod window;
@@ -137,6 +138,7 @@ pub use super::{FinishError, Generation, Outcome, Ratio, Token};
 pub use config::{Config, ConfigError, MAX_IN_FLIGHT, MAX_WINDOW, Mode, SlowCalls};
 pub use machine::{Notice, Request};
 pub use state::{Change, Event, Refusal, State};
+pub use untracked::UntrackedConfig;
 
 use leases::Outstanding;
 use window::{Sample, Window};

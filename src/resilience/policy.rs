@@ -285,6 +285,18 @@ impl Policy {
         [Some(timeout), cell, lease].into_iter().flatten().min()
     }
 
+    /// Lets only `limit` calls run, but at least 1 and at most `max_calls`: for an [adaptive limit](super::adaptive).
+    /// Running calls keep their places. Waiting calls start at the next step. A serialised policy omits this limit.
+    pub fn set_limit(&mut self, limit: u32) {
+        self.queue.set_limit(limit);
+    }
+
+    /// How many calls may run at once.
+    #[must_use]
+    pub const fn limit(&self) -> u32 {
+        self.queue.limit()
+    }
+
     /// The breaker, as of the last step.
     #[must_use]
     pub const fn breaker(&self) -> Option<&Breaker> {

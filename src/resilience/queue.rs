@@ -16,6 +16,9 @@ use crate::time::Time;
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(super) struct Queue<T> {
     config: Config,
+    /// The places that a lower limit keeps empty.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    withheld: u32,
     next: Generation,
     slots: Vec<Option<(Generation, T)>>,
     /// The empty slots.
@@ -47,6 +50,7 @@ impl<T: Clone> Queue<T> {
         let (places, waiting) = (config.max_calls as usize, config.max_waiting as usize);
         Self {
             config,
+            withheld: 0,
             next: Generation(1),
             slots: Vec::with_capacity(places + waiting),
             free: Vec::with_capacity(places + waiting),
@@ -68,7 +72,15 @@ impl<T: Clone> Queue<T> {
     }
 
     pub(super) fn has_place(&self) -> bool {
-        self.running() < self.config.max_calls as usize
+        self.running() < self.limit() as usize
+    }
+
+    pub(super) const fn limit(&self) -> u32 {
+        self.config.max_calls - self.withheld
+    }
+
+    pub(super) fn set_limit(&mut self, limit: u32) {
+        self.withheld = self.config.max_calls.saturating_sub(limit.max(1));
     }
 
     /// Whether a new call may start. It never overtakes a waiting call.
@@ -191,6 +203,7 @@ impl<T: Clone> Queue<T> {
                 None => queue.run(rename(data)),
             };
         }
+        queue.withheld = self.withheld;
         queue
     }
 

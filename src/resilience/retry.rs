@@ -46,8 +46,10 @@ pub use budget::Budget;
 #[non_exhaustive]
 pub struct Config {
     /// The deadline of the call, with all its attempts and waits. Default: 30 s.
+    #[cfg_attr(feature = "serde", serde(deserialize_with = "crate::resilience::text::duration"))]
     pub timeout: Duration,
     /// The caller abandons an attempt after this time, and reports [`Class::Failed`]. Default: only at the deadline.
+    #[cfg_attr(feature = "serde", serde(deserialize_with = "crate::resilience::text::optional"))]
     pub attempt_timeout: Option<Duration>,
     /// Whether the call may take effect more than once. Default: no.
     pub idempotent: bool,
@@ -64,6 +66,7 @@ pub struct Config {
     #[cfg_attr(feature = "serde", serde(with = "optional"))]
     pub overloaded: Option<Backoff>,
     /// An idempotent call is hedged when its latest attempt has run for this long. Default: never.
+    #[cfg_attr(feature = "serde", serde(deserialize_with = "crate::resilience::text::optional"))]
     pub hedge_after: Option<Duration>,
 }
 

@@ -29,6 +29,7 @@ pub struct Config {
     pub window: u32,
     /// Makes the window time-based: an outcome leaves it at this age; above zero. `window` still bounds the memory, so
     /// choose it above the number of calls in this time.
+    #[cfg_attr(feature = "serde", serde(deserialize_with = "crate::resilience::text::optional"))]
     pub max_age: Option<Duration>,
     /// The smallest number of outcomes in the window at which the breaker may open: 1 to `window`.
     pub min_calls: u32,
@@ -38,9 +39,11 @@ pub struct Config {
     pub slow: Option<SlowCalls>,
     /// How long the breaker stays open; above zero. If this is a range, each opening draws its wait from it
     /// (jitter), so that many breakers in front of one service do not all probe it at once.
+    #[cfg_attr(feature = "serde", serde(deserialize_with = "crate::resilience::text::delay"))]
     pub open_for: Delay,
     /// Exponential backoff: each failed half-open round doubles `open_for` up to this limit, until the breaker closes.
     /// At least the upper end of `open_for`.
+    #[cfg_attr(feature = "serde", serde(deserialize_with = "crate::resilience::text::optional"))]
     pub max_open_for: Option<Duration>,
     /// The number of outcomes in a half-open round: 1 to [`MAX_WINDOW`].
     pub probes: u32,
@@ -51,6 +54,7 @@ pub struct Config {
     pub probe_threshold: Ratio,
     /// How long a call may take; above zero. A token that has not ended by then counts as failed, so that the
     /// breaker never waits for ever for a lost caller.
+    #[cfg_attr(feature = "serde", serde(deserialize_with = "crate::resilience::text::duration"))]
     pub lease: Duration,
     /// How many tokens may be outstanding at once, in any state: 1 to [`MAX_IN_FLIGHT`]. The breaker allocates
     /// room for all of them when it is created, 16 bytes each.
@@ -64,6 +68,7 @@ pub struct Config {
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct SlowCalls {
     /// A call that succeeds or fails after this time or later is slow: above zero, up to [`Config::lease`].
+    #[cfg_attr(feature = "serde", serde(deserialize_with = "crate::resilience::text::duration"))]
     pub after: Duration,
     /// The breaker opens when at least this share of the window, or of a half-open round, is slow.
     pub threshold: Ratio,

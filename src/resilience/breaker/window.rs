@@ -45,6 +45,18 @@ impl Window {
         self.slow += u32::from(sample.slow);
     }
 
+    /// Adds fast successes to a window without `max_age`.
+    #[inline]
+    pub(super) fn record_successes(&mut self, config: &Config, count: u32) {
+        let count = count.min(config.window);
+        let leaving = (self.len() + count).saturating_sub(config.window);
+        for Sample { failed, slow } in self.samples.drain(..leaving as usize) {
+            self.failures -= u32::from(failed);
+            self.slow -= u32::from(slow);
+        }
+        self.samples.extend(core::iter::repeat_n(Sample { failed: false, slow: false }, count as usize));
+    }
+
     /// Whether one more fast success would change nothing: the usual case.
     #[inline]
     pub(super) fn is_full_of_successes(&self, config: &Config) -> bool {

@@ -7,7 +7,7 @@ use crate::config::{ConfigError, require};
 use crate::resilience::{canonicalize_time, nanos};
 use crate::time::Time;
 
-/// A rate and a burst.
+/// A rate and a burst. In a file: `{ cells = 100, per = "1s", burst = 20 }`, or `{ interval_ns = 10000000, burst = 20 }`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct Quota {
@@ -109,8 +109,39 @@ impl<'de> serde::Deserialize<'de> for Quota {
             interval_ns: core::num::NonZeroU64,
             burst: u32,
         }
-        let Quota { interval_ns, burst } = Quota::deserialize(source)?;
-        Self::new(1, Duration::from_nanos(interval_ns.get()), burst).map_err(serde::de::Error::custom)
+        #[derive(serde::Deserialize)]
+        #[serde(rename = "Quota", deny_unknown_fields)]
+        struct Written {
+            #[serde(default, deserialize_with = "present")]
+            interval_ns: Option<core::num::NonZeroU64>,
+            burst: u32,
+            #[serde(default, deserialize_with = "present")]
+            cells: Option<u32>,
+            #[serde(default, deserialize_with = "crate::resilience::text::optional")]
+            per: Option<Duration>,
+        }
+        fn present<'de, T: serde::Deserialize<'de>, D: serde::Deserializer<'de>>(
+            source: D,
+        ) -> Result<Option<T>, D::Error> {
+            T::deserialize(source).map(Some)
+        }
+
+        let written = if source.is_human_readable() {
+            Written::deserialize(source)?
+        } else {
+            let Quota { interval_ns, burst } = Quota::deserialize(source)?;
+            Written { interval_ns: Some(interval_ns), burst, cells: None, per: None }
+        };
+        let (cells, per) = match (written.interval_ns, written.cells, written.per) {
+            (Some(interval_ns), None, None) => (1, Duration::from_nanos(interval_ns.get())),
+            (None, Some(cells), Some(per)) => (cells, per),
+            _ => {
+                return Err(serde::de::Error::custom(
+                    "a quota needs `cells` and `per`, or else `interval_ns`",
+                ));
+            }
+        };
+        Self::new(cells, per, written.burst).map_err(serde::de::Error::custom)
     }
 }
 

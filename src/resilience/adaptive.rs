@@ -1,0 +1,181 @@
+//! An adaptive concurrency limit: finds how many calls a service can take at once, by additive increase and
+//! multiplicative decrease (AIMD; Chiu and Jain, 1989). As in TCP Vegas, rising latency is the sign of a queue.
+//!
+//! The limit changes after each *round* of 16 signals. The *baseline* is the upper quartile of the latency without a
+//! queue. A call is *slow* if it takes longer than [`Config::tolerance_percent`] of the baseline.
+//!
+//! | the round | the limit |
+//! |---|---|
+//! | most calls were slow, or two were [overloaded](Signal::Overloaded) | falls by a quarter, at most once for each round trip |
+//! | otherwise, if half of the limit was in use | rises by one |
+//!
+//! The baseline follows a lower latency at any time. It follows a higher one only if less than half of the limit is in
+//! use, or if the limit is at its minimum. So lasting overload cannot raise it. The price: if a busy service becomes
+//! slower for another reason, the limit visits its minimum before it rises again.
+//!
+//! ```
+//! use core::time::Duration;
+//! use quorate::resilience::adaptive::{AdaptiveLimit, Config, Signal};
+//! use quorate::time::Time;
+//!
+//! let (mut limit, mut now) = (AdaptiveLimit::new(Config::default(), 100)?, Time::ZERO);
+//! for (millis, expected) in [(10, 17), (10, 18), (50, 13)] {
+//!     let began = now;
+//!     now = now.after(Duration::from_millis(millis));
+//!     (0..16).for_each(|_| limit.record(Signal::Succeeded, 16, began, now));
+//!     assert_eq!(limit.limit(), expected);
+//! }
+//! # Ok::<(), quorate::config::ConfigError>(())
+//! ```
+//! Pass the limit to [`Policy::set_limit`](super::policy::Policy::set_limit), or use
+//! `driver::admission::SharedPolicy::adaptive`.
+
+use crate::config::{ConfigError, require};
+use crate::time::Time;
+
+/// The signals of one round.
+const ROUND: usize = 16;
+
+/// The start, the minimum and the sensitivity of an adaptive limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", serde(default, deny_unknown_fields))]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[non_exhaustive]
+pub struct Config {
+    /// The lowest limit: at least 1. Default: 2.
+    pub min: u32,
+    /// The first limit, under which the first baseline is measured: `min` to the maximum. Default: 16.
+    pub initial: u32,
+    /// A call is slow beyond this percentage of the baseline: above 100. Default: 200.
+    pub tolerance_percent: u32,
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        Self { min: 2, initial: 16, tolerance_percent: 200 }
+    }
+}
+
+/// How an admitted call ended. A refused call is no signal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[non_exhaustive]
+pub enum Signal {
+    /// Its time is a sample of the latency.
+    Succeeded,
+    /// It failed or was cancelled. Its time is no sample, and it counts only if it was slow: an outer timeout looks so.
+    Unsuccessful,
+    /// It timed out, or the service declined it because of its load.
+    Overloaded,
+}
+
+/// An adaptive concurrency limit. See the [module](self).
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct AdaptiveLimit {
+    config: Config,
+    max_calls: u32,
+    limit: u32,
+    /// In nanoseconds; `None` until a round has had a success.
+    baseline: Option<u64>,
+    /// A moving average of the rounds. The minimum of single rounds would sink for ever if latencies scatter.
+    recent: u64,
+    /// The lowest reading of the clock since the last decrease.
+    decreased: Time,
+    round: Round,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct Round {
+    signals: usize,
+    /// The first `successes` are the samples, in nanoseconds.
+    latencies: [u64; ROUND],
+    successes: usize,
+    slow: usize,
+    overloaded: usize,
+    /// The calls that began before the last decrease. They say nothing about the present limit.
+    outdated: usize,
+    most_running: u32,
+}
+
+impl AdaptiveLimit {
+    /// Creates a limit that stays between [`Config::min`] and `max_calls`.
+    ///
+    /// # Errors
+    /// [`ConfigError`], if `config` is invalid.
+    pub fn new(config: Config, max_calls: u32) -> Result<Self, ConfigError> {
+        let Config { min, initial, tolerance_percent: percent } = config;
+        require!((1..=max_calls).contains(&min), "min", "is {min}, but must be 1 to max_calls, {max_calls}");
+        let fits = (min..=max_calls).contains(&initial);
+        require!(fits, "initial", "is {initial}, but must be min, {min}, to max_calls, {max_calls}");
+        require!(percent > 100, "tolerance_percent", "is {percent}, but must be above 100");
+        let round = Round::default();
+        Ok(Self {
+            config,
+            max_calls,
+            limit: initial,
+            baseline: None,
+            recent: 0,
+            decreased: Time::ZERO,
+            round,
+        })
+    }
+
+    /// How many calls may run at once. After a decrease, more may still be running.
+    #[must_use]
+    pub const fn limit(&self) -> u32 {
+        self.limit
+    }
+
+    /// Counts a call that was admitted at `began`, after any wait in a queue, and ends `now`. `running` includes it.
+    pub fn record(&mut self, signal: Signal, running: u32, began: Time, now: Time) {
+        self.decreased = self.decreased.min(now);
+        // The clock went back, so the time of the call is unknown.
+        let Some(took) = now.0.checked_sub(began.0) else { return };
+        let tolerated = |baseline| u128::from(baseline) * u128::from(self.config.tolerance_percent) / 100;
+        let is_slow = self.baseline.is_some_and(|baseline| u128::from(took) > tolerated(baseline));
+        let round = &mut self.round;
+        match signal {
+            Signal::Succeeded => {
+                round.latencies[round.successes] = took;
+                round.successes += 1;
+            }
+            Signal::Unsuccessful if is_slow => {}
+            Signal::Unsuccessful => return,
+            Signal::Overloaded => round.overloaded += 1,
+        }
+        round.signals += 1;
+        round.slow += usize::from(is_slow);
+        round.outdated += usize::from(began < self.decreased);
+        round.most_running = round.most_running.max(running);
+        if round.signals == ROUND {
+            self.end_round(now);
+        }
+    }
+
+    fn end_round(&mut self, now: Time) {
+        let mut round = core::mem::take(&mut self.round);
+        let is_current = round.outdated < ROUND / 2;
+        let is_used = round.most_running >= self.limit.div_ceil(2);
+        let samples = &mut round.latencies[..round.successes];
+        samples.sort_unstable();
+        if let Some(&latency) = samples.get(samples.len() * 3 / 4) {
+            let follow = |average: u64| average - average / 8 + latency / 8;
+            let (baseline, recent) = match self.baseline {
+                None => (latency, latency),
+                Some(_) if is_current && self.limit == self.config.min => (latency, latency),
+                Some(baseline) if is_used => (baseline.min(follow(self.recent)), follow(self.recent)),
+                Some(baseline) => (follow(baseline), follow(self.recent)),
+            };
+            (self.baseline, self.recent) = (Some(baseline), recent);
+        }
+        let is_congested = round.slow > ROUND / 2 || round.overloaded >= 2;
+        if is_congested && is_current {
+            self.limit = (self.limit - self.limit.div_ceil(4)).max(self.config.min);
+            self.decreased = now;
+        } else if !is_congested && is_used {
+            self.limit = self.limit.saturating_add(1).min(self.max_calls);
+        }
+    }
+}
