@@ -5,6 +5,12 @@
 //! | make a call with retries, hedges and a deadline | [`SharedPolicy::call_blocking`], `SharedPolicy::call` (feature `tokio`) |
 //! | guard any code with a [`Permit`] | [`SharedPolicy::acquire_blocking`], `SharedPolicy::acquire` (feature `tokio`) |
 //! | wrap a tower service | `PolicyLayer` (feature `tower`) |
+//! | replace the result of a failed call | [`SharedPolicy::call_blocking_or`], `SharedPolicy::call_or`, `CallRules::fallback` |
+//! | adapt the concurrency limit to the service | [`SharedPolicy::adaptive`] |
+//! | observe retries and transitions | [`SharedPolicy::on_retry`], [`SharedPolicy::on_transition`] |
+//! | use only a circuit breaker, at the lowest cost | [`SharedBreaker`] |
+//! | limit each user | [`SharedKeyedLimiter`] |
+//! | answer 429 in axum, or classify HTTP responses | `http` (feature `http`) |
 //! | find policies by name | [`Registry`] |
 //! | share a rate limit without a lock | [`AtomicLimiter`] |
 //! | connect producers and a consumer with backpressure | [`channel()`] |
@@ -23,7 +29,7 @@
 //! ```
 //!
 //! A shared policy is the [model-checked machine](crate::resilience::policy) behind a mutex. No code of yours runs under
-//! that mutex: no call, classifier, waker, subscriber or recorder. There is no background task.
+//! that mutex: no call, classifier, listener, waker, subscriber or recorder. There is no background task.
 //!
 //! # Observability
 //! With the feature `tracing`, a breaker that opens is a warning, other transitions are information, and refusals are
@@ -34,14 +40,20 @@
 
 mod call;
 mod channel;
+mod fallback;
+#[cfg(feature = "http")]
+pub mod http;
+mod keyed;
 #[cfg(feature = "tower")]
 mod layer;
 mod limiter;
+mod listeners;
 mod registry;
 mod shared;
+mod shared_breaker;
 mod telemetry;
 
-// `tests/loom` compiles `channel.rs`, `shared.rs` and `limiter.rs` with its own versions of these.
+// `tests/loom` compiles the files that share state with its own versions of these.
 use std::sync::Mutex;
 use std::sync::atomic::AtomicU64;
 #[cfg(not(feature = "tokio"))]
@@ -58,7 +70,12 @@ use telemetry::Telemetry;
 pub use call::CallError;
 pub use channel::{Consumer, Producer, SendError, channel};
 #[cfg(feature = "tower")]
+pub use fallback::Fallback;
+pub use keyed::SharedKeyedLimiter;
+#[cfg(feature = "tower")]
 pub use layer::{CallRules, PolicyLayer, PolicyService};
 pub use limiter::AtomicLimiter;
+pub use listeners::{Retry, Transition};
 pub use registry::Registry;
 pub use shared::{Permit, SharedPolicy, Status};
+pub use shared_breaker::{BreakerPermit, SharedBreaker};

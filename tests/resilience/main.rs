@@ -6,10 +6,15 @@
     reason = "the shared parts use clocks and threads"
 )]
 
+mod adaptive;
 #[cfg(feature = "wire")]
 mod files;
 #[cfg(feature = "tower")]
 mod overload;
+#[cfg(feature = "tower")]
+mod reactions;
+#[cfg(feature = "tower")]
+mod shared_breaker;
 mod steps;
 #[cfg(feature = "tower")]
 mod tasks;
@@ -17,6 +22,8 @@ mod tasks;
 mod telemetry;
 #[cfg(feature = "std")]
 mod threads;
+#[cfg(feature = "http")]
+mod web;
 
 use std::time::Duration;
 

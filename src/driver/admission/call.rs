@@ -11,7 +11,7 @@ use std::io;
 
 use smallvec::SmallVec;
 
-use super::{Permit, Rng, SharedPolicy};
+use super::{Permit, Retry, Rng, SharedBreaker, SharedPolicy};
 use crate::driver::Runtime;
 use crate::driver::monitor::block_on;
 use crate::resilience::Outcome;
@@ -162,6 +162,7 @@ impl SharedPolicy {
     ) -> Result<T, CallError<E>> {
         let (mut call, mut in_flight, mut last) = (Call::new(config), InFlight::new(), None);
         let (limit, mut waited) = (config.attempt_timeout.unwrap_or(Duration::MAX), Duration::ZERO);
+        let (mut number, mut after) = (0, None);
         let jitter = |upto: u32| Rng::new().next_u32() % upto;
         loop {
             let ended = match call.poll(self.now()) {
@@ -178,6 +179,10 @@ impl SharedPolicy {
                         (Ok(permit), left) if !left.is_zero() => {
                             // The last result may hold a connection that this attempt needs.
                             last = None;
+                            if kind != Attempt::First {
+                                number += 1;
+                                self.report_retry(Retry { attempt: kind, number, after });
+                            }
                             let running = Running { permit, began: now, given: left.min(limit), full };
                             let future = runtime.timeout(limit, attempt(running.given, &mut call));
                             in_flight.push((Box::pin(future), running));
@@ -201,6 +206,7 @@ impl SharedPolicy {
                 Next::End(End::Deadline) if !in_flight.is_empty() => {
                     for (_, running) in &mut in_flight {
                         running.permit.outcome = self.outcome(running, Class::Failed, &config);
+                        running.permit.is_overloaded = true;
                     }
                     return Err(CallError::TimedOut);
                 }
@@ -209,7 +215,9 @@ impl SharedPolicy {
             if let Some((result, mut running)) = ended {
                 let class = result.as_ref().map_or(Class::Failed, &classify);
                 running.permit.outcome = self.outcome(&running, class, &config);
+                running.permit.is_overloaded = result.is_none() || matches!(class, Class::Overloaded { .. });
                 drop(running);
+                after = Some(class);
                 call.report(Report::Ended(class), self.now(), jitter);
                 // A failure is never returned while another attempt runs, so it is dropped at once.
                 if in_flight.is_empty() || class.outcome() != Outcome::Failed {
@@ -231,6 +239,40 @@ impl SharedPolicy {
             Class::Failed | Class::NotSent if is_impatient && took >= nearly(given) => Outcome::Cancelled,
             _ => outcome,
         }
+    }
+}
+
+impl SharedBreaker {
+    /// Makes one call on this thread, if the breaker admits it.
+    ///
+    /// # Errors
+    /// [`CallError`], but never [`CallError::TimedOut`].
+    #[inline]
+    pub fn call_blocking<T, E>(
+        &self,
+        classify: impl FnOnce(&Result<T, E>) -> Class,
+        call: impl FnOnce() -> Result<T, E>,
+    ) -> Result<T, CallError<E>> {
+        let permit = self.try_acquire().map_err(|refusal| CallError::Refused(Refusal::Breaker(refusal)))?;
+        let result = call();
+        permit.finish(classify(&result).outcome());
+        result.map_err(CallError::Failed)
+    }
+
+    /// Awaits `call` on any runtime, if the breaker admits it. A timeout around this future drops the
+    /// [permit](super::BreakerPermit), which by default counts as a failure.
+    ///
+    /// # Errors
+    /// [`CallError`], but never [`CallError::TimedOut`].
+    pub async fn call<T, E>(
+        &self,
+        classify: impl FnOnce(&Result<T, E>) -> Class,
+        call: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, CallError<E>> {
+        let permit = self.try_acquire().map_err(|refusal| CallError::Refused(Refusal::Breaker(refusal)))?;
+        let result = call.await;
+        permit.finish(classify(&result).outcome());
+        result.map_err(CallError::Failed)
     }
 }
 

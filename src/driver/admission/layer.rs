@@ -8,7 +8,7 @@ use core::time::Duration;
 use tower_layer::Layer;
 use tower_service::Service;
 
-use super::{CallError, SharedPolicy};
+use super::{CallError, Fallback, SharedPolicy};
 use crate::driver::Runtime;
 use crate::resilience::retry::{Call, Class, Config};
 
@@ -35,6 +35,12 @@ pub trait CallRules<Request, Response, Error> {
     /// The classifier.
     fn classify(&self, result: &Result<Response, Error>) -> Class {
         Class::of(result)
+    }
+
+    /// The fallback if this request fails or is refused, as in [`SharedPolicy::call_or`]. It is created before the first
+    /// attempt, so it can capture what it needs of the request.
+    fn fallback(&self, _request: &Request) -> Option<Fallback<Response, Error>> {
+        None
     }
 }
 
@@ -90,6 +96,7 @@ where
         let Self { layer: PolicyLayer { policy, rules }, inner } = self.clone();
         let config = rules.config(&request);
         Box::pin(async move {
+            let fallback = rules.fallback(&request);
             let (mut original, mut retries, rules) = (Some(request), 0..config.max_retries, &rules);
             let attempt = move |left, call: &mut Call| {
                 let copy = retries.next().and(original.as_ref()).and_then(|request| rules.try_copy(request));
@@ -107,7 +114,11 @@ where
                 }
             };
             let runtime = Runtime::Tokio(tokio::runtime::Handle::current());
-            policy.run(&runtime, config, |result| rules.classify(result), attempt).await
+            let called = policy.run(&runtime, config, |result| rules.classify(result), attempt).await;
+            match fallback {
+                Some(fallback) => fallback.after(called, |result| rules.classify(result)).await,
+                None => called,
+            }
         })
     }
 }

@@ -8,10 +8,12 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
+use super::listeners::{Listeners, Retry, Transition, Transitions, state_after};
 use super::{Instant, Mutex, Rng, Telemetry, lock};
 use crate::config::ConfigError;
 use crate::id::RequestId;
 use crate::machine::{Context, Effect, EffectOf, Input, InputOf};
+use crate::resilience::adaptive::{self, AdaptiveLimit, Signal};
 use crate::resilience::breaker::{self, Breaker, Mode};
 use crate::resilience::policy::{Config, Notice, Policy, Refusal, Request, Shedder};
 use crate::resilience::rate_limit::Quota;
@@ -31,7 +33,9 @@ pub struct SharedPolicy(Arc<Shared>);
 struct Shared {
     origin: Instant,
     telemetry: Telemetry,
-    state: Mutex<(Policy, Callers, Deadlines)>,
+    transitions: Transitions,
+    retries: Listeners<Retry>,
+    state: Mutex<(Policy, Option<AdaptiveLimit>, Callers, Deadlines)>,
 }
 
 #[derive(Debug, Default)]
@@ -70,6 +74,8 @@ pub struct Status {
     pub waiting: usize,
     /// The retries that the budget allows, if there is one.
     pub retries: Option<u32>,
+    /// How many calls may run: `max_calls`, or the [adaptive limit](SharedPolicy::adaptive).
+    pub limit: u32,
 }
 
 /// The guard of one admitted call. If it is dropped without [`finish`](Self::finish), the call is cancelled.
@@ -82,6 +88,10 @@ pub struct Permit {
     pub(super) outcome: Outcome,
     /// Set while the call waits. Users only get permits of running calls.
     waits_until: Option<Time>,
+    /// Set while the call runs.
+    began: Option<Time>,
+    /// Whether the call timed out, or the service declined it.
+    pub(super) is_overloaded: bool,
 }
 
 impl SharedPolicy {
@@ -90,14 +100,48 @@ impl SharedPolicy {
     /// # Errors
     /// [`ConfigError`], if `config` is invalid.
     pub fn new(name: &str, config: Config) -> Result<Self, ConfigError> {
+        Ok(Self::assemble(name, Policy::new(config)?, None))
+    }
+
+    /// Creates a policy whose limit on running calls [adapts](adaptive) to the service, up to the bulkhead's `max_calls`.
+    ///
+    /// # Errors
+    /// [`ConfigError`], if a configuration is invalid.
+    pub fn adaptive(name: &str, config: Config, limit: adaptive::Config) -> Result<Self, ConfigError> {
+        let mut policy = Policy::new(config)?;
+        let adaptive = AdaptiveLimit::new(limit, config.bulkhead.max_calls)?;
+        policy.set_limit(adaptive.limit());
+        Ok(Self::assemble(name, policy, Some(adaptive)))
+    }
+
+    fn assemble(name: &str, policy: Policy, adaptive: Option<AdaptiveLimit>) -> Self {
         let callers = Callers {
             rng: Rng::new(),
             timer: Time::ZERO,
             waiting: BTreeMap::new(),
             decided: BTreeMap::new(),
         };
-        let state = Mutex::new((Policy::new(config)?, callers, Deadlines::default()));
-        Ok(Self(Arc::new(Shared { origin: Instant::now(), telemetry: Telemetry::new(name), state })))
+        Self(Arc::new(Shared {
+            origin: Instant::now(),
+            telemetry: Telemetry::new(name),
+            transitions: Transitions::new(),
+            retries: Listeners::new(),
+            state: Mutex::new((policy, adaptive, callers, Deadlines::default())),
+        }))
+    }
+
+    /// Adds a listener for each later [`Transition`] of the breaker.
+    pub fn on_transition(&self, listener: impl Fn(Transition) + Send + Sync + 'static) {
+        self.0.transitions.listeners.add(Arc::new(listener));
+    }
+
+    /// Adds a listener for each later [`Retry`]. It runs in the task of the call, which its panic does not end.
+    pub fn on_retry(&self, listener: impl Fn(Retry) + Send + Sync + 'static) {
+        self.0.retries.add(Arc::new(listener));
+    }
+
+    pub(super) fn report_retry(&self, retry: Retry) {
+        self.0.retries.notify(retry);
     }
 
     /// Requests a permit without waiting.
@@ -130,6 +174,7 @@ impl SharedPolicy {
             running: policy.running(),
             waiting: policy.waiting(),
             retries: policy.budget().map(Budget::available),
+            limit: policy.limit(),
         })
     }
 
@@ -144,12 +189,14 @@ impl SharedPolicy {
         let request = Request::Acquire { id: RequestId(0), attempt, max_wait };
         // The guard exists before any code of the user runs, so a panic there loses no place.
         self.step(Input::Request(request), |_, step, deadlines| {
-            let permit = |token: &Token, waits_until| {
+            let permit = |token: &Token, waits_until: Option<Time>| {
                 Ok(Permit {
                     policy: self.clone(),
                     token: token.clone(),
                     outcome: Outcome::Cancelled,
                     waits_until,
+                    began: waits_until.is_none().then_some(step.now),
+                    is_overloaded: false,
                 })
             };
             let reply = step.notices.iter().find_map(|notice| match notice {
@@ -175,19 +222,33 @@ impl SharedPolicy {
         Time::ZERO.after(self.0.origin.elapsed())
     }
 
-    /// Steps the policy and calls `then`, under the lock. Wakes callers and reports events after it.
     fn step<R>(
         &self,
         input: InputOf<Policy>,
         then: impl FnOnce(&Policy, &mut Step<'_>, &mut Deadlines) -> R,
     ) -> R {
+        self.step_after(None, input, then)
+    }
+
+    /// Adapts the limit to a call that has `ended`, steps the policy and calls `then`, under the lock. Wakes callers and
+    /// reports events after it.
+    fn step_after<R>(
+        &self,
+        ended: Option<(Signal, Time)>,
+        input: InputOf<Policy>,
+        then: impl FnOnce(&Policy, &mut Step<'_>, &mut Deadlines) -> R,
+    ) -> R {
         let (mut notices, mut wakers) = (SmallVec::new(), SmallVec::new());
         let mut state = lock(&self.0.state);
-        let (policy, callers, deadlines) = &mut *state;
+        let (policy, adaptive, callers, deadlines) = &mut *state;
         let (timer, first) = (callers.timer, callers.waiting.keys().next().cloned());
         let before = [policy.running(), policy.waiting()];
         // The clock is read under the lock, so that the policy sees its readings in order.
         let mut step = Step { now: self.now(), callers, notices: &mut notices, wakers: &mut wakers };
+        if let (Some(adaptive), Some((signal, began))) = (adaptive, ended) {
+            adaptive.record(signal, policy.running().try_into().unwrap_or(u32::MAX), began, step.now);
+            policy.set_limit(adaptive.limit());
+        }
         policy.step_shedding(input, &mut step, |call| {
             deadlines.full_times.get(&call.token).is_some_and(|full| deadlines.shedder.sheds(call, *full))
         });
@@ -197,8 +258,21 @@ impl SharedPolicy {
             step.wakers.extend(waker.take());
         }
         let (result, after) = (then(policy, &mut step, deadlines), [policy.running(), policy.waiting()]);
+        let states = notices.iter().filter_map(|notice| match notice {
+            Notice::Changed(change) => Some(state_after(*change)),
+            Notice::ModeSet(_) => policy.breaker().map(Breaker::state),
+            _ => None,
+        });
+        let mut has_changed = false;
+        for next in states {
+            self.0.transitions.push(next);
+            has_changed = true;
+        }
         drop(state);
         wakers.into_iter().for_each(Waker::wake);
+        if has_changed {
+            self.0.transitions.deliver();
+        }
         self.0.telemetry.report(&notices, before, after);
         result
     }
@@ -210,6 +284,12 @@ impl Permit {
         self.outcome = outcome;
     }
 
+    /// Ends the call as failed, because it timed out or the service declined it. Unlike other failures, this lowers an
+    /// [adaptive limit](SharedPolicy::adaptive) even if the call was fast.
+    pub fn finish_overloaded(mut self) {
+        (self.outcome, self.is_overloaded) = (Outcome::Failed, true);
+    }
+
     /// Returns the end of the wait, or how long to sleep unless `waker` is woken.
     pub(super) fn poll_start(&mut self, waker: &Waker) -> ControlFlow<Result<(), Refusal>, Duration> {
         let Some(timeout) = self.waits_until else { return ControlFlow::Break(Ok(())) };
@@ -217,7 +297,7 @@ impl Permit {
         let mut waker = Some(waker.clone());
         self.policy.step(Input::Timer(()), |_, Step { now, callers, .. }, _| {
             if let Some(decision) = callers.decided.remove(&self.token) {
-                self.waits_until = None;
+                (self.waits_until, self.began) = (None, decision.is_ok().then_some(*now));
                 return ControlFlow::Break(decision);
             }
             waker = callers.waiting.insert(self.token.clone(), waker.take()).flatten();
@@ -231,7 +311,13 @@ impl Permit {
 impl Drop for Permit {
     fn drop(&mut self) {
         let finish = Request::Finish { token: self.token.clone(), outcome: self.outcome };
-        self.policy.step(Input::Request(finish), |_, step, deadlines| {
+        let signal = match self.outcome {
+            Outcome::Succeeded => Signal::Succeeded,
+            Outcome::Failed if self.is_overloaded => Signal::Overloaded,
+            Outcome::Failed | Outcome::Ignored | Outcome::Cancelled => Signal::Unsuccessful,
+        };
+        let ended = self.began.map(|began| (signal, began));
+        self.policy.step_after(ended, Input::Request(finish), |_, step, deadlines| {
             step.callers.decided.remove(&self.token);
             deadlines.full_times.remove(&self.token);
         });

@@ -5,19 +5,28 @@
 
 #[path = "../../../src/driver/admission/channel.rs"]
 mod channel;
+#[path = "../../../src/driver/admission/keyed.rs"]
+mod keyed;
 #[path = "../../../src/driver/admission/limiter.rs"]
 mod limiter;
+#[path = "../../../src/driver/admission/listeners.rs"]
+mod listeners;
 #[path = "../../../src/driver/admission/shared.rs"]
 mod shared;
+#[path = "../../../src/driver/admission/shared_breaker.rs"]
+mod shared_breaker;
 
+mod breaker_alone;
+
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use loom::future::block_on;
-use loom::sync::atomic::AtomicU64;
+use loom::sync::atomic;
 use loom::sync::{Mutex, MutexGuard};
 use loom::thread::spawn;
 use quorate::{config, id, machine, resilience, time};
@@ -34,10 +43,12 @@ use time::Time;
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Three threads at a policy have too many interleavings. Tries those with up to three preemptions.
-fn bounded(test: fn()) {
+fn bounded(test: impl Fn() + Send + Sync + 'static) {
     let mut model = loom::model::Builder::new();
     model.preemption_bound = Some(3);
+    EVERY_ORDER.set(true);
     model.check(test);
+    EVERY_ORDER.set(false);
 }
 
 fn limiter(burst: u32) -> Arc<AtomicLimiter> {
@@ -75,6 +86,17 @@ fn a_delayed_thread_is_not_refused_without_cause() {
             let clock = || Time::ZERO.after(Duration::from_secs(readings.fetch_add(1, SeqCst)));
             limiter.reserve_by(1, Duration::ZERO, clock).is_ok()
         };
+        let other = spawn(take.clone());
+        assert!(take() & other.join().unwrap());
+    });
+}
+
+#[test]
+fn a_keyed_limiter_sees_its_clock_in_order() {
+    loom::model(|| {
+        TICK.set(SECOND);
+        let limiter = keyed::SharedKeyedLimiter::new(Quota::new(1, SECOND, 1).unwrap(), 1).unwrap();
+        let take = move || limiter.check(&0, 1).is_ok();
         let other = spawn(take.clone());
         assert!(take() & other.join().unwrap());
     });
@@ -160,8 +182,37 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap()
 }
 
-/// A clock that stands still.
+/// loom compares a write only with the last access, which may be a read by the same thread, and then skips orders that
+/// matter. With `EVERY_ORDER`, each access first writes a second word, which orders no memory. That needs a bound.
 #[derive(Debug)]
+struct AtomicU64([atomic::AtomicU64; 2]);
+
+impl AtomicU64 {
+    fn new(value: u64) -> Self {
+        Self([value, 0].map(atomic::AtomicU64::new))
+    }
+}
+
+impl std::ops::Deref for AtomicU64 {
+    type Target = atomic::AtomicU64;
+
+    fn deref(&self) -> &Self::Target {
+        if EVERY_ORDER.get() {
+            self.0[1].fetch_add(1, Relaxed);
+        }
+        &self.0[0]
+    }
+}
+
+thread_local! {
+    // loom runs all threads of a test on one thread of the system, so they share these.
+    static NOW: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+    static EVERY_ORDER: Cell<bool> = const { Cell::new(false) };
+    static TICK: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+}
+
+/// A clock that advances by `TICK` with each reading.
+#[derive(Clone, Copy, Debug)]
 struct Instant;
 
 impl Instant {
@@ -169,7 +220,7 @@ impl Instant {
         Self
     }
     fn elapsed(&self) -> Duration {
-        Duration::ZERO
+        NOW.replace(NOW.get() + TICK.get())
     }
 }
 

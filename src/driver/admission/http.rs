@@ -1,0 +1,103 @@
+//! Admission control for HTTP, on the types of the crate `http`: for axum, hyper and their clients.
+//!
+//! | to | use |
+//! |---|---|
+//! | answer 429 with `Retry-After` to clients that send too much | [`RateLimitLayer`] |
+//! | retry the requests of a tower client | [`HttpRules`] in a [`PolicyLayer`](super::PolicyLayer) |
+//! | classify results in your own rules or calls | [`classify`], [`classify_error`] |
+
+mod client_key;
+mod rate_limit;
+
+use core::error::Error;
+use core::time::Duration;
+use std::io;
+use std::time::SystemTime;
+
+use http::header::{DATE, RETRY_AFTER};
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
+
+use super::CallRules;
+use crate::resilience::retry::{Class, Config};
+use crate::resilience::{policy, rate_limit::Refusal};
+
+pub use client_key::ClientKey;
+pub use rate_limit::{RateLimitLayer, RateLimitService};
+
+/// Classifies a response.
+///
+/// | status | class |
+/// |---|---|
+/// | 429; 503 with `Retry-After` | `Overloaded`: declined without effect, so any method is retried after that time |
+/// | 408; other 5xx except 501 and 505 | `Failed`: it may have taken effect, so only an idempotent call is retried |
+/// | other 4xx; 501, 505 | `Permanent` |
+/// | all others | `Succeeded` |
+///
+/// `Retry-After` has seconds or a date. A call whose deadline is earlier returns the response at once.
+#[must_use]
+pub fn classify(status: StatusCode, headers: &HeaderMap) -> Class {
+    match (status.as_u16(), requested_pause(headers)) {
+        (429, pause) | (503, pause @ Some(_)) => Class::Overloaded { retry_after: pause.unwrap_or_default() },
+        (400..=407 | 409..=499 | 501 | 505, _) => Class::Permanent,
+        (408 | 500.., _) => Class::Failed,
+        _ => Class::Succeeded,
+    }
+}
+
+/// Classifies an error by its chain of causes: a refused connection is `NotSent`, a refusal by a local policy or limiter
+/// is `Permanent`, and all else is `Failed`.
+///
+/// A client that follows redirects may have sent the request before a connection is refused. Treat its errors as `Failed`.
+#[must_use]
+pub fn classify_error(error: &(dyn Error + 'static)) -> Class {
+    let class = |cause: &(dyn Error + 'static)| match cause.downcast_ref::<io::Error>() {
+        Some(error) => (error.kind() == io::ErrorKind::ConnectionRefused).then_some(Class::NotSent),
+        None => (cause.is::<policy::Refusal>() || cause.is::<Refusal>()).then_some(Class::Permanent),
+    };
+    core::iter::successors(Some(error), |&cause| cause.source()).find_map(class).unwrap_or(Class::Failed)
+}
+
+/// The value of a `Retry-After` header: whole seconds, at least 1, and rounded up so that a client is never early.
+#[must_use]
+pub fn retry_after(wait: Duration) -> HeaderValue {
+    wait.as_secs().saturating_add((wait.subsec_nanos() > 0).into()).max(1).into()
+}
+
+fn requested_pause(headers: &HeaderMap) -> Option<Duration> {
+    let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
+    if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return Some(text.parse().map_or(Duration::MAX, Duration::from_secs));
+    }
+    // The server's own clock is the better reference for its date.
+    let sent = headers.get(DATE).and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok());
+    let until = httpdate::parse_http_date(text).ok()?;
+    Some(until.duration_since(sent.unwrap_or_else(SystemTime::now)).unwrap_or_default())
+}
+
+/// The rules of an HTTP client whose bodies can be cloned, with [`classify`] and [`classify_error`].
+#[derive(Clone, Copy, Debug, Default)]
+pub struct HttpRules(Config);
+
+impl HttpRules {
+    /// Creates rules under which a request is idempotent if its method is, as GET and PUT are. With
+    /// [`Config::idempotent`], a POST is too.
+    #[must_use]
+    pub const fn new(config: Config) -> Self {
+        Self(config)
+    }
+}
+
+impl<B: Clone, R, E: Error + 'static> CallRules<Request<B>, Response<R>, E> for HttpRules {
+    const COPY: Option<fn(&Request<B>) -> Request<B>> = Some(Clone::clone);
+
+    fn config(&self, request: &Request<B>) -> Config {
+        Config { idempotent: self.0.idempotent || request.method().is_idempotent(), ..self.0 }
+    }
+
+    fn classify(&self, result: &Result<Response<R>, E>) -> Class {
+        match result {
+            Ok(response) => classify(response.status(), response.headers()),
+            Err(error) => classify_error(error),
+        }
+    }
+}

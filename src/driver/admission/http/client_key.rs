@@ -1,0 +1,62 @@
+//! The client that a request is charged to.
+
+use core::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::hash::{BuildHasher, RandomState};
+use std::sync::LazyLock;
+
+use http::{HeaderMap, HeaderName};
+
+/// The key of a client in a rate limiter. Its size is fixed, and it is valid only within one process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ClientKey(Key);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+enum Key {
+    Address(IpAddr),
+    Name([u64; 2]),
+}
+
+impl ClientKey {
+    /// The key of an IPv4 address, or of the /64 of an IPv6 address, because one host usually owns all of that.
+    #[must_use]
+    pub fn address(address: IpAddr) -> Self {
+        // A socket for both families reports IPv4 clients as `::ffff:a.b.c.d`, which all lie in one /64.
+        Self(Key::Address(match address.to_canonical() {
+            IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+            address @ IpAddr::V4(_) => address,
+        }))
+    }
+
+    /// The key of a user or an API key: a hash of 128 bits with a secret seed. Authenticate the name first, or a client
+    /// can invent names to get new quotas and to fill the limiter.
+    #[must_use]
+    pub fn name(name: impl AsRef<[u8]>) -> Self {
+        static SEED: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+        Self(Key::Name([0_u8, 1].map(|half| SEED.hash_one((half, name.as_ref())))))
+    }
+}
+
+/// The nearest hop that is no proxy. Each proxy appends its peer, so all that lies further left is the client's own text.
+/// An entry that is no address ends the search at the proxy that wrote it.
+pub(super) fn forwarded_for(
+    peer: IpAddr,
+    headers: &HeaderMap,
+    header: &HeaderName,
+    is_proxy: impl Fn(IpAddr) -> bool,
+) -> IpAddr {
+    let lines = headers.get_all(header).iter().rev();
+    let mut hops = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b',')).map(parse_hop);
+    let mut client = peer.to_canonical();
+    while is_proxy(client)
+        && let Some(Some(hop)) = hops.next()
+    {
+        client = hop.to_canonical();
+    }
+    client
+}
+
+fn parse_hop(bytes: &[u8]) -> Option<IpAddr> {
+    let text = str::from_utf8(bytes).ok()?.trim();
+    let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
+    bare.parse().or_else(|_| text.parse().map(|with_port: SocketAddr| with_port.ip())).ok()
+}

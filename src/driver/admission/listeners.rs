@@ -1,0 +1,121 @@
+//! Listeners for retries and for the transitions of a breaker. None runs under a lock.
+
+use core::fmt;
+use core::panic::AssertUnwindSafe;
+use std::collections::VecDeque;
+use std::panic::catch_unwind;
+use std::sync::Arc;
+
+use super::{Mutex, lock};
+use crate::resilience::breaker::{Change, State};
+use crate::resilience::retry::{Attempt, Class};
+
+/// The most transitions that wait for a listener that has not returned.
+const MAX_PENDING: usize = 1024;
+
+/// A change of a breaker's state, by itself or by a new mode.
+///
+/// Listeners receive transitions one at a time and in order, on the thread of some caller. There is no timer, so a
+/// breaker half-opens at its first use after the open time. A listener may use the breaker, and its panic does not reach
+/// the caller. If it blocks for 1,024 transitions, further ones are merged, so that the last `to` is still the state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Transition {
+    /// The state before.
+    pub from: State,
+    /// The state after.
+    pub to: State,
+}
+
+/// A retry or a hedge that was admitted, and is about to begin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Retry {
+    /// Whether it is a retry or a hedge.
+    pub attempt: Attempt,
+    /// 1 for the second attempt of a call.
+    pub number: u32,
+    /// The class of the call's latest result. A hedge may have none.
+    pub after: Option<Class>,
+}
+
+type Listener<E> = Arc<dyn Fn(E) + Send + Sync>;
+
+pub(super) struct Listeners<E>(Mutex<Vec<Listener<E>>>);
+
+impl<E: Copy> Listeners<E> {
+    pub(super) fn new() -> Self {
+        Self(Mutex::new(Vec::new()))
+    }
+
+    pub(super) fn add(&self, listener: Listener<E>) {
+        lock(&self.0).push(listener);
+    }
+
+    pub(super) fn notify(&self, event: E) {
+        let listeners = lock(&self.0).clone();
+        for listener in listeners {
+            // The panic hook reports a panic. It must not escape, because this may run in a destructor.
+            _ = catch_unwind(AssertUnwindSafe(|| listener(event)));
+        }
+    }
+}
+
+impl<E> fmt::Debug for Listeners<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Listeners")
+    }
+}
+
+/// Transitions are queued under the lock of their breaker, which orders them. One thread at a time delivers them.
+#[derive(Debug)]
+pub(super) struct Transitions {
+    pub(super) listeners: Listeners<Transition>,
+    queue: Mutex<Queue>,
+}
+
+#[derive(Debug)]
+struct Queue {
+    pending: VecDeque<State>,
+    delivered: State,
+    is_delivering: bool,
+}
+
+impl Transitions {
+    pub(super) fn new() -> Self {
+        let queue = Queue { pending: VecDeque::new(), delivered: State::Closed, is_delivering: false };
+        Self { listeners: Listeners::new(), queue: Mutex::new(queue) }
+    }
+
+    /// Call it under the lock of the breaker, and [`deliver`](Self::deliver) after it.
+    pub(super) fn push(&self, state: State) {
+        let pending = &mut lock(&self.queue).pending;
+        pending.truncate(MAX_PENDING - 1);
+        pending.push_back(state);
+    }
+
+    pub(super) fn deliver(&self) {
+        let mut queue = lock(&self.queue);
+        if queue.is_delivering {
+            return;
+        }
+        while let Some(to) = queue.pending.pop_front() {
+            let from = core::mem::replace(&mut queue.delivered, to);
+            queue.is_delivering = true;
+            drop(queue);
+            if from != to {
+                self.listeners.notify(Transition { from, to });
+            }
+            queue = lock(&self.queue);
+        }
+        queue.is_delivering = false;
+    }
+}
+
+pub(super) const fn state_after(change: Change) -> State {
+    match change {
+        Change::Opened { .. } => State::Open,
+        Change::HalfOpened => State::HalfOpen,
+        Change::Closed => State::Closed,
+    }
+}

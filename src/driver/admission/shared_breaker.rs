@@ -1,0 +1,290 @@
+//! A circuit breaker whose closed state admits calls and counts successes without a lock.
+//!
+//! The pure [`Breaker`] is behind a mutex. One atomic word describes it:
+//! ```text
+//! generation (45 bits) | ADMITS | COUNTS | room (17 bits)
+//! ```
+//! - `ADMITS`: the breaker is closed. A call only notes the generation.
+//! - `COUNTS`: no number of successes can open the breaker, so a success may be counted later. It takes one from `room`.
+//! - `room`: after this many successes, the window holds nothing else. A further one changes nothing, and only reads.
+//!
+//! All else takes the lock, and first passes the deferred successes to the pure breaker. If the state may change, it clears
+//! `COUNTS` meanwhile. So the pure breaker sees the outcomes in an order that respects real time: the shared one is
+//! linearizable.
+
+use core::sync::atomic::Ordering::{AcqRel, Acquire, Release};
+use std::sync::Arc;
+
+use smallvec::SmallVec;
+
+use super::listeners::{Transition, Transitions, state_after};
+use super::{AtomicU64, Instant, Mutex, Rng, Telemetry, lock};
+use crate::config::ConfigError;
+use crate::resilience::breaker::{Breaker, Change, Event, MAX_WINDOW, Mode, Refusal, State, UntrackedConfig};
+use crate::resilience::policy::Notice;
+use crate::resilience::{Outcome, Token};
+use crate::time::Time;
+
+const ROOM: u64 = 2 * MAX_WINDOW as u64 - 1;
+const COUNTS: u64 = ROOM + 1;
+const ADMITS: u64 = COUNTS << 1;
+const GENERATION: u64 = ADMITS << 1;
+
+/// A circuit breaker alone, for many threads and tasks. Clones refer to the same breaker.
+///
+/// While it is closed, it admits a call with one atomic read. It does not track such a call, so there is no lease and no
+/// limit on calls in flight: **a call that hangs counts only when it ends or is dropped**. See [`UntrackedConfig`].
+/// Probes are tracked, and their limit is exact. Its metrics and events are those of a policy, but only for transitions.
+///
+/// ```
+/// use quorate::driver::admission::{CallError, SharedBreaker};
+/// use quorate::resilience::{breaker::UntrackedConfig, retry::Class};
+///
+/// let breaker = SharedBreaker::new("payments", UntrackedConfig::consecutive(1))?;
+/// breaker.on_transition(|it| println!("payments: {:?}", it.to));
+/// let pay = || breaker.call_blocking(Class::of, || Err::<(), _>("down"));
+/// assert_eq!(pay(), Err(CallError::Failed("down")));
+/// assert!(matches!(pay(), Err(CallError::Refused(_))));
+/// # Ok::<(), quorate::config::ConfigError>(())
+/// ```
+#[derive(Clone, Debug)]
+pub struct SharedBreaker(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    word: AtomicU64,
+    /// The outcome of a permit that is dropped.
+    dropped: Outcome,
+    origin: Instant,
+    locked: Mutex<Locked>,
+    transitions: Transitions,
+    telemetry: Telemetry,
+}
+
+#[derive(Debug)]
+struct Locked {
+    breaker: Breaker,
+    rng: Rng,
+    /// The room that the word had before its deferred successes.
+    room: u64,
+}
+
+type Changes = SmallVec<[Change; 2]>;
+
+/// The guard of one call through a [`SharedBreaker`]. If it is dropped without [`finish`](Self::finish), the call has
+/// [failed](UntrackedConfig::dropped_is_failure).
+#[derive(Debug)]
+#[must_use = "dropping a permit ends its call"]
+pub struct BreakerPermit<'a> {
+    shared: &'a Shared,
+    admission: Admission,
+    outcome: Outcome,
+}
+
+#[derive(Debug)]
+enum Admission {
+    /// With the generation and `ADMITS`, as in the word.
+    Closed(u64),
+    Probe(Token),
+}
+
+impl SharedBreaker {
+    /// Creates a closed breaker. `name` appears in its metrics and events.
+    ///
+    /// # Errors
+    /// [`ConfigError`], if `config` is invalid.
+    pub fn new(name: &str, config: UntrackedConfig) -> Result<Self, ConfigError> {
+        let mut locked = Locked { breaker: Breaker::untracked(config)?, rng: Rng::new(), room: 0 };
+        Ok(Self(Arc::new(Shared {
+            word: AtomicU64::new(locked.next_word()),
+            dropped: if config.dropped_is_failure { Outcome::Failed } else { Outcome::Cancelled },
+            origin: Instant::now(),
+            locked: Mutex::new(locked),
+            transitions: Transitions::new(),
+            telemetry: Telemetry::new(name),
+        })))
+    }
+
+    /// Requests a permit. It never waits.
+    ///
+    /// # Errors
+    /// [`Refusal`]: the call must not be made.
+    #[inline]
+    pub fn try_acquire(&self) -> Result<BreakerPermit<'_>, Refusal> {
+        let (shared, word) = (&*self.0, self.0.word.load(Acquire));
+        let admission = match word & ADMITS {
+            0 => shared.admit()?,
+            _ => Admission::Closed(word & !(COUNTS | ROOM)),
+        };
+        Ok(BreakerPermit { shared, admission, outcome: shared.dropped })
+    }
+
+    /// The current state.
+    #[must_use]
+    pub fn state(&self) -> State {
+        self.0.with_lock(|locked, changes| {
+            locked.poll(self.0.now(), changes);
+            locked.breaker.state()
+        })
+    }
+
+    /// Sets the [mode](Breaker::set_mode).
+    pub fn set_mode(&self, mode: Mode) {
+        self.0.with_lock(|Locked { breaker, .. }, _| {
+            breaker.set_mode(mode);
+            self.0.transitions.push(breaker.state());
+        });
+        self.0.transitions.deliver();
+        self.0.telemetry.report(&[Notice::ModeSet(Some(mode))], [0; 2], [0; 2]);
+    }
+
+    /// Adds a listener for each later [`Transition`].
+    pub fn on_transition(&self, listener: impl Fn(Transition) + Send + Sync + 'static) {
+        self.0.transitions.listeners.add(Arc::new(listener));
+    }
+}
+
+impl BreakerPermit<'_> {
+    /// Ends the call with this outcome.
+    #[inline]
+    pub fn finish(mut self, outcome: Outcome) {
+        self.outcome = outcome;
+    }
+}
+
+impl Drop for BreakerPermit<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        match (&self.admission, self.outcome) {
+            (&Admission::Closed(began), Outcome::Succeeded) => self.shared.count_success(began),
+            (&Admission::Closed(began), Outcome::Failed) => self.shared.count(began, true),
+            (Admission::Closed(_), Outcome::Ignored | Outcome::Cancelled) => {}
+            (Admission::Probe(token), outcome) => self.shared.finish_probe(token.clone(), outcome),
+        }
+    }
+}
+
+impl Shared {
+    #[inline]
+    fn count_success(&self, began: u64) {
+        let mut word = self.word.load(Acquire);
+        while word & !ROOM == began | COUNTS {
+            if word & ROOM == 0 {
+                return;
+            }
+            match self.word.compare_exchange_weak(word, word - 1, AcqRel, Acquire) {
+                Ok(_) => return,
+                Err(changed) => word = changed,
+            }
+        }
+        self.count(began, false);
+    }
+
+    fn count(&self, began: u64, failed: bool) {
+        let mut locked = lock(&self.locked);
+        if locked.phase() == began && locked.survives_a_failure() {
+            // Other threads continue to count successes, which come after this outcome.
+            let window = locked.breaker.config().window.into();
+            locked.catch_up(self.word.swap(began | COUNTS | window, AcqRel));
+            locked.room = window;
+            locked.breaker.record(1, failed, || Time::ZERO, |_| 0);
+        } else {
+            drop(locked);
+            self.count_exclusively(began, failed);
+        }
+    }
+
+    #[cold]
+    fn count_exclusively(&self, began: u64, failed: bool) {
+        self.with_lock(|locked, changes| {
+            if locked.phase() == began {
+                let Locked { breaker, rng, .. } = locked;
+                changes.extend(breaker.record(1, failed, || self.now(), |upto| rng.next_u32() % upto));
+            }
+        });
+    }
+
+    fn admit(&self) -> Result<Admission, Refusal> {
+        self.with_lock(|locked, changes| {
+            let now = self.now();
+            locked.poll(now, changes);
+            match locked.breaker.state() {
+                State::Closed => Ok(Admission::Closed(locked.phase())),
+                State::Open | State::HalfOpen => locked.breaker.acquire(now, |_| 0).map(Admission::Probe),
+            }
+        })
+    }
+
+    fn finish_probe(&self, token: Token, outcome: Outcome) {
+        self.with_lock(|locked, changes| {
+            let now = self.now();
+            locked.poll(now, changes);
+            let finished = locked.breaker.finish(token, outcome, now, |upto| locked.rng.next_u32() % upto);
+            changes.extend(finished.ok().flatten());
+        });
+    }
+
+    /// Brings the pure breaker up to date, calls `change`, and publishes the result. Reports transitions after the lock.
+    fn with_lock<R>(&self, change: impl FnOnce(&mut Locked, &mut Changes) -> R) -> R {
+        let (mut locked, mut changes) = (lock(&self.locked), Changes::new());
+        locked.catch_up(self.word.fetch_and(!COUNTS, AcqRel));
+        let result = change(&mut locked, &mut changes);
+        self.word.store(locked.next_word(), Release);
+        changes.iter().for_each(|change| self.transitions.push(state_after(*change)));
+        drop(locked);
+        if !changes.is_empty() {
+            self.report(&changes);
+        }
+        result
+    }
+
+    #[cold]
+    fn report(&self, changes: &[Change]) {
+        self.transitions.deliver();
+        changes.iter().for_each(|change| self.telemetry.report(&[Notice::Changed(*change)], [0; 2], [0; 2]));
+    }
+
+    fn now(&self) -> Time {
+        Time::ZERO.after(self.origin.elapsed())
+    }
+}
+
+impl Locked {
+    /// Records the successes that `word` has counted.
+    #[inline]
+    fn catch_up(&mut self, word: u64) {
+        let successes = u32::try_from(self.room - (word & ROOM)).unwrap_or(MAX_WINDOW);
+        self.breaker.record(successes, false, || Time::ZERO, |_| 0);
+    }
+
+    /// Whether the breaker stays closed after one more failure, among any number of successes.
+    fn survives_a_failure(&self) -> bool {
+        let (config, calls) = (self.breaker.config(), self.breaker.calls());
+        calls >= config.min_calls && !config.threshold.is_reached_by(self.breaker.failures() + 1, calls)
+    }
+
+    /// `acquire` and `finish` would do the same, but without returning the transitions.
+    fn poll(&mut self, now: Time, changes: &mut Changes) {
+        while let Some(event) = self.breaker.poll(now, |upto| self.rng.next_u32() % upto) {
+            changes.extend(match event {
+                Event::HalfOpened => Some(Change::HalfOpened),
+                Event::LeaseExpired { change, .. } => change,
+            });
+        }
+    }
+
+    /// The generation and `ADMITS`.
+    fn phase(&self) -> u64 {
+        let admits = if self.breaker.state() == State::Closed { ADMITS } else { 0 };
+        self.breaker.generation().0.wrapping_mul(GENERATION) | admits
+    }
+
+    fn next_word(&mut self) -> u64 {
+        let (config, calls, failures) =
+            (self.breaker.config(), self.breaker.calls(), self.breaker.failures());
+        // A success opens the breaker if it completes `min_calls` after too many failures.
+        let counts = if failures == 0 || calls >= config.min_calls { COUNTS } else { 0 };
+        self.room = config.window.saturating_sub(if failures == 0 { calls } else { 0 }).into();
+        self.phase() | counts | self.room
+    }
+}
