@@ -10,13 +10,14 @@ use hyper::body::{Body, Incoming};
 use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue, TRANSFER_ENCODING};
 use hyper::http::request::Parts;
 use hyper::{Request, Response};
+use quorate::driver::admission::http::ClientKey;
 use quorate::driver::service::Setup;
 use quorate::resilience::rate_limit::Quota;
 
 use crate::auth::{API_KEY, Authenticator};
 use crate::cache::{Key, Responses};
 use crate::config::{self, File, Invalid, Limit, Requests};
-use crate::limits::{Client, Failures, Limiter};
+use crate::limits::{Failures, Limiter, limiter, too_many};
 use crate::message::{Payload, Reject, Stream, TOO_LARGE};
 use crate::metrics::METRICS;
 use crate::routes::{Route, Routes};
@@ -27,7 +28,7 @@ static FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto"
 
 /// The other end of a connection.
 pub(crate) struct Peer {
-    pub client: Client,
+    pub client: ClientKey,
     pub address: HeaderValue,
 }
 
@@ -39,7 +40,7 @@ pub(crate) struct Gateway {
     routes: Routes,
     auth: Authenticator,
     failures: (Quota, Arc<Failures>),
-    limiters: BTreeMap<String, Arc<Limiter>>,
+    limiters: BTreeMap<String, Limiter>,
     cache: Option<Responses>,
 }
 
@@ -81,7 +82,7 @@ impl Gateway {
         }
         for (name, Limit(quota)) in &file.limits {
             let retained = old.and_then(|old| old.limiters.get(name)).cloned();
-            limiters.insert(name.clone(), retained.unwrap_or_else(|| Arc::new(Limiter::new(*quota))));
+            limiters.insert(name.clone(), retained.unwrap_or_else(|| limiter(*quota)));
         }
         let routes = Routes::new(&file.routes, &upstreams, &limiters)?;
         let auth = Authenticator::new(&file.auth)?;
@@ -131,11 +132,12 @@ impl Gateway {
         };
         let Some(roles) = &route.roles else {
             let Some(limiter) = &route.limit else { return Ok(()) };
-            return limiter.check(&verify().map_or_else(|_| peer.client.clone(), |it| Client::User(it.user)));
+            let client = verify().map_or(peer.client, |it| ClientKey::name(it.user));
+            return limiter.check(&client, 1).map_err(too_many);
         };
         let identity = verify()?;
         if let Some(limiter) = &route.limit {
-            limiter.check(&Client::User(identity.user.clone()))?;
+            limiter.check(&ClientKey::name(&identity.user), 1).map_err(too_many)?;
         }
         identity.authorize(roles, &mut head.headers)
     }

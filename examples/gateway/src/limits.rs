@@ -1,15 +1,15 @@
 //! Rate limits for each client, and for failed authentication.
 
 use std::hash::{BuildHasher, RandomState};
-use std::net::{IpAddr, Ipv6Addr};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use hyper::StatusCode;
-use hyper::header::HeaderValue;
-use quorate::resilience::rate_limit::{KeyedRateLimiter, Quota, Refusal};
+use quorate::driver::admission::SharedKeyedLimiter;
+use quorate::driver::admission::http::ClientKey;
+use quorate::resilience::rate_limit::{Quota, Refusal};
 use quorate::time::Time;
 
 use crate::message::Reject;
@@ -17,37 +17,10 @@ use crate::message::Reject;
 /// The clients that one limit tracks. Only a client with its whole allowance is forgotten.
 const MAX_CLIENTS: usize = 100_000;
 
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum Client {
-    Address(IpAddr),
-    User(HeaderValue),
-}
+pub(crate) type Limiter = SharedKeyedLimiter<ClientKey>;
 
-impl Client {
-    /// One IPv6 host usually owns a whole /64.
-    pub(crate) fn at(address: IpAddr) -> Self {
-        Self::Address(match address {
-            IpAddr::V4(_) => address,
-            IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
-        })
-    }
-}
-
-pub(crate) struct Limiter(Mutex<KeyedRateLimiter<Client>>);
-
-impl Limiter {
-    pub(crate) fn new(quota: Quota) -> Self {
-        Self(Mutex::new(KeyedRateLimiter::new(quota, MAX_CLIENTS).expect("MAX_CLIENTS is above 0")))
-    }
-
-    pub(crate) fn check(&self, client: &Client) -> Result<(), Reject> {
-        lock(&self.0).check(client, 1, now()).map_err(too_many)
-    }
-
-    /// Retains what each client has used.
-    pub(crate) fn set_quota(&self, quota: Quota) {
-        lock(&self.0).set_quota(quota, now());
-    }
+pub(crate) fn limiter(quota: Quota) -> Limiter {
+    Limiter::new(quota, MAX_CLIENTS).expect("MAX_CLIENTS is above 0")
 }
 
 /// Limits failed authentication. Addresses hash to a fixed table, so a flood of them can neither evict an entry nor
@@ -66,7 +39,7 @@ impl Failures {
     pub(crate) fn guard<T>(
         &self,
         quota: Quota,
-        client: &Client,
+        client: &ClientKey,
         verify: impl FnOnce() -> Result<T, Reject>,
     ) -> Result<T, Reject> {
         let slot = &self.slots[self.hasher.hash_one(client) as usize % self.slots.len()];
@@ -78,7 +51,7 @@ impl Failures {
     }
 }
 
-fn too_many(refusal: Refusal) -> Reject {
+pub(crate) fn too_many(refusal: Refusal) -> Reject {
     let wait =
         if let Refusal::Limited { retry_after } = refusal { retry_after } else { Duration::from_secs(1) };
     Reject::new(StatusCode::TOO_MANY_REQUESTS, "too many requests").retry_after(wait)

@@ -7,7 +7,7 @@
 //! | `normal.rs` | one form of host and path; headers that are dropped | |
 //! | `routes.rs` | routes by path, host and method | |
 //! | `auth.rs` | API keys, JWT and roles | |
-//! | `limits.rs` | rate limits | `KeyedRateLimiter`, `Quota` |
+//! | `limits.rs` | rate limits | `SharedKeyedLimiter`, `Quota` |
 //! | `cache.rs` | shared responses | `Cache` |
 //! | `upstream.rs` | breaker, retries, balancing, health | `SharedPolicy`, `SharedBalancer` |
 //! | `registry.rs` | servers that register themselves | `KeyspaceNode`, `Roster` |

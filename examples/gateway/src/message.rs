@@ -10,6 +10,7 @@ use http_body_util::{Either, Full};
 use hyper::body::{Body, Bytes, Frame, Incoming, SizeHint};
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
 use hyper::{Response, StatusCode};
+use quorate::driver::admission::http::retry_after;
 use tokio::time::{Sleep, sleep};
 
 use crate::config::Requests;
@@ -45,9 +46,8 @@ impl Reject {
         Self { header: Some(Arc::new((name, value))), ..self }
     }
 
-    /// Rounds up, so that a client that obeys is not early.
     pub(crate) fn retry_after(self, wait: Duration) -> Self {
-        self.with(RETRY_AFTER, wait.as_secs().saturating_add((wait.subsec_nanos() > 0).into()).into())
+        self.with(RETRY_AFTER, retry_after(wait))
     }
 
     pub(crate) fn response(self) -> Response<Payload> {

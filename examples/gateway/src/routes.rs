@@ -24,7 +24,7 @@ pub(crate) struct Route {
     pub upstream: Arc<Upstream>,
     /// `None` for a public route.
     pub roles: Option<Vec<String>>,
-    pub limit: Option<Arc<Limiter>>,
+    pub limit: Option<Limiter>,
     pub cache: Option<Duration>,
 }
 
@@ -40,7 +40,7 @@ impl Routes {
     pub(crate) fn new(
         configs: &[config::Route],
         upstreams: &BTreeMap<String, Arc<Upstream>>,
-        limits: &BTreeMap<String, Arc<Limiter>>,
+        limits: &BTreeMap<String, Limiter>,
     ) -> Result<Self, Invalid> {
         let (mut routes, mut positions) = (Self::default(), BTreeMap::new());
         for config in configs {

@@ -5,8 +5,10 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use hyper::{Request, StatusCode};
+use hyper::body::Incoming;
+use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
+use quorate::driver::admission::http::{classify, classify_error};
 use quorate::driver::admission::{CallRules, PolicyLayer, SharedPolicy};
 use quorate::resilience::rate_limit::Quota;
 use quorate::resilience::retry::{self, Budget, Class};
@@ -35,7 +37,7 @@ pub fn policy() -> Result<SharedPolicy, Box<dyn Error>> {
 #[derive(Clone)]
 struct Http;
 
-impl CallRules<Request<String>, StatusCode, io::Error> for Http {
+impl CallRules<Request<String>, Response<Incoming>, io::Error> for Http {
     const COPY: Option<fn(&Request<String>) -> Request<String>> = Some(Clone::clone);
 
     fn config(&self, request: &Request<String>) -> retry::Config {
@@ -51,14 +53,10 @@ impl CallRules<Request<String>, StatusCode, io::Error> for Http {
         request.headers_mut().insert(TIME_LEFT_MS, left.into());
     }
 
-    fn classify(&self, result: &io::Result<StatusCode>) -> Class {
+    fn classify(&self, result: &io::Result<Response<Incoming>>) -> Class {
         match result {
-            Ok(StatusCode::TOO_MANY_REQUESTS) => Class::Overloaded { retry_after: Duration::ZERO },
-            Ok(status) if status.is_server_error() => Class::Failed,
-            Ok(status) if status.is_client_error() => Class::Permanent,
-            Ok(_) => Class::Succeeded,
-            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Class::NotSent,
-            Err(_) => Class::Failed,
+            Ok(response) => classify(response.status(), response.headers()),
+            Err(error) => classify_error(error),
         }
     }
 }
@@ -66,18 +64,19 @@ impl CallRules<Request<String>, StatusCode, io::Error> for Http {
 /// One call under the policy. Returns whether it succeeded.
 pub async fn guarded(server: SocketAddr, policy: SharedPolicy) -> bool {
     let service = PolicyLayer::new(policy, Http).layer(service_fn(move |request| send(server, request)));
-    matches!(service.oneshot(Request::default()).await, Ok(StatusCode::OK))
+    service.oneshot(Request::default()).await.is_ok_and(|response| response.status().is_success())
 }
 
 /// One call with only a timeout. Returns whether it succeeded.
 pub async fn plain(server: SocketAddr) -> bool {
-    matches!(tokio::time::timeout(DEADLINE, send(server, Request::default())).await, Ok(Ok(StatusCode::OK)))
+    let result = tokio::time::timeout(DEADLINE, send(server, Request::default())).await;
+    matches!(result, Ok(Ok(response)) if response.status().is_success())
 }
 
-async fn send(server: SocketAddr, request: Request<String>) -> io::Result<StatusCode> {
+async fn send(server: SocketAddr, request: Request<String>) -> io::Result<Response<Incoming>> {
     let stream = TokioIo::new(TcpStream::connect(server).await?);
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(stream).await.map_err(io::Error::other)?;
     tokio::spawn(connection);
-    Ok(sender.send_request(request).await.map_err(io::Error::other)?.status())
+    sender.send_request(request).await.map_err(io::Error::other)
 }
