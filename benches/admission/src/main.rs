@@ -1,4 +1,4 @@
-//! quorate's admission control beside other libraries, in one process and one thread.
+//! quorate's admission control beside other libraries, in one process.
 //!
 //! ```sh
 //! cargo run --release --manifest-path benches/admission/Cargo.toml
@@ -6,6 +6,7 @@
 
 mod scenarios;
 mod speed;
+mod threads;
 
 use std::iter::{Repeat, repeat};
 use std::pin::Pin;
@@ -13,7 +14,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use failsafe::failure_policy::{ConsecutiveFailures, consecutive_failures};
-use quorate::driver::admission::SharedPolicy;
+use quorate::driver::admission::{SharedBreaker, SharedPolicy};
 use quorate::resilience::{breaker, policy};
 use quorate::time::Delay;
 use recloser::Recloser;
@@ -22,6 +23,7 @@ use tower_resilience_circuitbreaker::CircuitBreakerLayer;
 fn main() {
     scenarios::print();
     speed::print();
+    threads::print();
 }
 
 // All breakers open when half of the last 10 calls have failed, and have rounds of 2 probes.
@@ -35,6 +37,15 @@ fn quorate(open_for: Duration) -> breaker::Config {
 
 fn shared(open_for: Duration) -> SharedPolicy {
     SharedPolicy::new("", policy::Config { breaker: Some(quorate(open_for)), ..Default::default() }).unwrap()
+}
+
+fn alone(open_for: Duration) -> SharedBreaker {
+    let mut config = breaker::UntrackedConfig::default();
+    (config.window, config.min_calls, config.probes, config.probes_in_flight) = (10, 10, 2, 2);
+    (config.open_for, config.probe_lease) = (Delay::exactly(open_for), 3 * open_for);
+    // The scenarios cancel calls by dropping them.
+    config.dropped_is_failure = false;
+    SharedBreaker::new("", config).unwrap()
 }
 
 /// failsafe has neither a window by count nor rounds. It opens after 5 consecutive failures, its fastest rule.

@@ -48,7 +48,7 @@ const SCENARIOS: [Scenario; 5] = [
 
 pub fn print() {
     println!(
-        "| scenario | right | quorate | failsafe | recloser | tower-resilience |\n|---|--:|--:|--:|--:|--:|"
+        "| scenario | right | `SharedPolicy` | `SharedBreaker` | failsafe | recloser | tower-resilience |\n|---|--:|--:|--:|--:|--:|--:|"
     );
     for (name, right, run) in SCENARIOS {
         let cell = |found: usize| if found == right { found.to_string() } else { format!("**{found}**") };
@@ -56,13 +56,17 @@ pub fn print() {
     }
 }
 
-fn breakers() -> [Breaker; 4] {
+fn breakers() -> [Breaker; 5] {
     [
         Breaker::new(crate::shared(OPEN_FOR), |policy, work| async move {
             if let Ok(permit) = policy.try_acquire() {
                 permit.finish(Class::of(&work.await).outcome());
             }
         }),
+        Breaker::new(
+            crate::alone(OPEN_FOR),
+            |breaker, work| async move { breaker.call(Class::of, work).await },
+        ),
         Breaker::new(crate::failsafe(OPEN_FOR), |breaker, work| async move {
             if breaker.is_call_permitted() {
                 work.await.map_or_else(|()| breaker.on_error(), |()| breaker.on_success());

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use failsafe::CircuitBreaker;
 use governor::clock::{FakeRelativeClock, QuantaClock, QuantaUpkeepClock};
-use quorate::driver::admission::AtomicLimiter;
+use quorate::driver::admission::{AtomicLimiter, CallError, SharedBreaker};
 use quorate::resilience::breaker::Breaker;
 use quorate::resilience::bulkhead::{self, Admission, Bulkhead};
 use quorate::resilience::rate_limit::{Quota, RateLimiter};
@@ -53,6 +53,9 @@ fn breakers(fails: impl Fn(Time) -> bool + Copy + Send + 'static) -> Vec<Entrant
         }),
         entrant("quorate, `SharedPolicy`", crate::shared(HOUR), move |it, now| {
             it.try_acquire().map(|permit| permit.finish(Class::of(&work(now)).outcome())).is_ok()
+        }),
+        entrant("quorate, `SharedBreaker`", crate::alone(HOUR), move |it, now| {
+            !matches!(it.call_blocking(Class::of, || work(now)), Err(CallError::Refused(_)))
         }),
         entrant("failsafe", crate::failsafe(HOUR), move |it, now| {
             !matches!(it.call(|| work(now)), Err(failsafe::Error::Rejected))
@@ -105,7 +108,7 @@ fn bulkheads(running: usize) -> Vec<Entrant> {
 }
 
 /// Replaces a pseudo-random one of the running calls, and returns it.
-fn swap<T>(running: &mut [Option<T>; 32], call: Option<T>, now: Time) -> Option<T> {
+pub fn swap<T>(running: &mut [Option<T>; 32], call: Option<T>, now: Time) -> Option<T> {
     let random = now.0.wrapping_mul(0x9E37_79B9_7F4A_7C15).wrapping_mul(now.0) >> 59;
     std::mem::replace(&mut running[random as usize], call)
 }
@@ -116,8 +119,13 @@ fn shuffled_breakers() -> Vec<Entrant> {
         let ended = swap(running, it.acquire(now, |_| 0).ok(), now);
         ended.is_some_and(|token| it.finish(token, Class::Succeeded.outcome(), now, |_| 0).is_ok())
     });
+    let alone: &SharedBreaker = Box::leak(Box::new(crate::alone(HOUR)));
+    let shared = entrant("quorate, `SharedBreaker`", Default::default(), move |running, now| {
+        let ended = swap(running, alone.try_acquire().ok(), now);
+        ended.map(|permit| permit.finish(black_box(Class::Succeeded).outcome())).is_some()
+    });
     // The peers do not know which call ends, so the order makes no difference to them.
-    [ours].into_iter().chain(breakers(|_| false).drain(2..4)).collect()
+    [ours, shared].into_iter().chain(breakers(|_| false).drain(3..5)).collect()
 }
 
 fn shuffled_bulkheads() -> Vec<Entrant> {
