@@ -19,6 +19,95 @@
 //! No input reports a finished write. A node sends a message to itself instead, which the ledger releases behind all
 //! earlier records. A Raft leader acknowledges its own entries this way, so the code for followers counts them too, and
 //! a late completion is as harmless as any late message.
+//!
+//! # Three Raft nodes
+//! The network is a queue, the disk an `Image`, and the time virtual. This needs the features `raft` and `wire`.
+//!
+#![cfg_attr(all(feature = "raft", feature = "wire"), doc = "```")]
+#![cfg_attr(not(all(feature = "raft", feature = "wire")), doc = "```ignore")]
+//! use std::collections::VecDeque;
+//! use std::hash::{BuildHasher, RandomState};
+//!
+//! use quorate::durable::{Image, Recover};
+//! use quorate::id::{ClusterId, NodeId, RequestId};
+//! use quorate::ledger::{LedgerOf, Output};
+//! use quorate::machine::{Input, InputOf, Machine, Origin};
+//! use quorate::raft::{Cell, Config, Entry, Member, Message, Notice, Raft, Request};
+//! use quorate::{time::Time, wire};
+//!
+//! type Log = Raft<u64>;
+//! type Network = VecDeque<(NodeId, NodeId, Option<Origin>, Message<u64>)>;
+//!
+//! struct Node {
+//!     me: NodeId,
+//!     raft: Log,
+//!     ledger: LedgerOf<Log>,
+//!     disk: Image<Cell, Entry<u64>>,
+//!     applied: Vec<u64>,
+//! }
+//!
+//! impl Node {
+//!     fn step(&mut self, input: InputOf<Log>, now: Time) {
+//!         let cx = self.ledger.context(now, || RandomState::new().hash_one(0) as u32);
+//!         self.raft.step(input, &mut cx.with_encoding_check(|message| wire::check(message).is_ok()));
+//!     }
+//!
+//!     fn poll(&mut self, now: Time, network: &mut Network) {
+//!         while let Some(timer) = self.ledger.expire(now) {
+//!             self.step(Input::Timer(timer), now);
+//!         }
+//!         while let Some(output) = self.ledger.next_output() {
+//!             match output {
+//!                 Output::Send { to, message } => {
+//!                     let message = Log::for_peer(message, Log::CAPABILITIES); // those of `to`
+//!                     network.extend(message.map(|message| (self.me, to, self.raft.origin(), message)));
+//!                 }
+//!                 Output::Loopback(message) => self.step(Input::Message { from: self.me, message }, now),
+//!                 Output::Load { log, from, upto } => {
+//!                     let entries = self.disk.range(log, from..=upto).cloned().collect();
+//!                     self.step(Input::Loaded { log, from, entries }, now);
+//!                 }
+//!                 Output::Notify(Notice::Committed { entries, .. }) => {
+//!                     self.applied.extend(entries.iter().filter_map(Entry::command).cloned());
+//!                 }
+//!                 Output::Notify(_) => {}
+//!             }
+//!         }
+//!         if let Some(batch) = self.ledger.begin_batch(4096) {
+//!             self.ledger.batch().for_each(|record| self.disk.apply(record.clone()).unwrap());
+//!             self.ledger.complete(batch); // after the sync; releases outputs for the next poll
+//!         }
+//!     }
+//! }
+//!
+//! fn main() {
+//!     let ids = [0, 1, 2].map(NodeId);
+//!     let mut nodes = ids.map(|me| {
+//!         let (disk, config) = (Image::default(), Config::new(ClusterId(1), ids).into());
+//!         let raft = Log::recover(Member { me, config }, &disk, 0).unwrap();
+//!         Node { me, raft, ledger: LedgerOf::<Log>::new(me), disk, applied: vec![] }
+//!     });
+//!     nodes.iter_mut().for_each(|node| node.step(Input::Start, Time::ZERO));
+//!     let mut network = Network::new();
+//!     for ms in 0..6000 {
+//!         let now = Time(ms * 1_000_000);
+//!         for node in &mut nodes {
+//!             if ms == 5000 && node.raft.is_leader() {
+//!                 let commands = [42].into_iter().collect();
+//!                 node.step(Input::Request(Request::Propose { id: RequestId(1), commands }), now);
+//!             }
+//!             node.poll(now, &mut network);
+//!         }
+//!         for (from, to, origin, message) in network.drain(..) {
+//!             let node = &mut nodes[to.0 as usize];
+//!             if node.raft.admit_message(from, origin, &message) {
+//!                 node.step(Input::Message { from, message }, now);
+//!             }
+//!         }
+//!     }
+//!     assert!(nodes.iter().all(|node| node.applied == [42]));
+//! }
+//! ```
 
 #[cfg(feature = "arbitrary")]
 mod arbitrary_impls;

@@ -16,6 +16,8 @@
 //! | a replicated service: your state machine, with linearizable reads and exactly-once retries | [`replicated`] |
 //! | a keyspace with leases and watches; distributed locks, leader election, Snowflake ids, service discovery, jobs | `coordination`, `driver::coordination` (feature `coordination`) |
 //! | event sourcing, CQRS, outbox, publish-subscribe, queues | `events`, `driver::events` (feature `events`) |
+//! | sharding: shard map, split, merge, live moves, rebalancing | `sharding`, `driver::sharding` (feature `sharding`) |
+//! | many Raft groups in one process (multi-Raft) | `driver::service::Host` |
 //! | distributed transactions: two-phase commit (2PC) | [`commit`], `driver::transactions` |
 //! | non-blocking atomic commit: Paxos Commit | [`commit::paxos`] |
 //! | reservations that are all confirmed or all cancelled: try-confirm-cancel (TCC) | [`commit::tcc`] |

@@ -1,4 +1,29 @@
 //! The file of a mutant: one small TOML file for each bug.
+//!
+//! `PROTOCOL/NAME.toml`:
+//!
+//! ```toml
+//! name = "vote-not-durable"                  # the file name
+//! source = "Ongaro and Ousterhout 2014, figure 2"   # paper and section, issue, or code
+//! why = "A voter that forgets its vote in a crash votes again in the same term."
+//! expect = ["at most one vote per term, across crashes"]  # one of these properties must be violated
+//! world = ["one-term"]                       # optional: the worlds to check, the most likely first; default: all
+//! engine = "stateright"                      # optional: the engine of the exhaustive checks; default: "builtin"
+//! simulator_expect = ["the protocol heals once the faults end"]   # optional: also accepted from the simulator
+//! simulator_misses = "why"                   # optional: why the simulator does not find it; or `search_misses`
+//!
+//! [[edit]]                                   # several edits are planted together
+//! file = "src/raft/election.rs"              # relative to the root of the workspace
+//! find = '''cx.send(from, Message::RequestVoteReply { term, granted, store });'''   # must occur exactly once
+//! replace = '''@reached; cx.send_immediate(from, Message::RequestVoteReply { term, granted, store });'''
+//! ```
+//!
+//! `@reached;` becomes a statement that records that the line was executed. It distinguishes missing properties from worlds that are
+//! too small, so add it wherever possible. It does not work in a `const fn`, and needs a block where an expression is expected:
+//! `{ @reached; true }`.
+//!
+//! Each explorer must find each mutant, or the file explains why it cannot. `expect` names every property that may be violated first.
+//! `grade.rs` defines these rules and the outcomes.
 
 use std::fs;
 use std::path::{Path, PathBuf};
