@@ -63,6 +63,7 @@ fn racing_calls_count_as_in_some_order() {
         (2, "FF", "S", "S"),
         (2, "SSSS", "FF", "SSS"),
         (2, "SSSS", "F", "SSS"),
+        (3, "SSSF", "F", "SS"),
         (3, "SSSF", "SF", "FS"),
     ] {
         let after = |order| failures_to_open(failures, &format!("{before}{order}"));
