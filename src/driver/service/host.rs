@@ -86,11 +86,13 @@ const MAX_GRID: Duration = Duration::from_millis(10);
 ///   never interrupted, so it must take much less than an election timeout. A group that halts or panics stops alone.
 /// - **Timers.** They are rounded up to a fifth of the heartbeat interval, at most 10 ms. The heartbeats of one step of that grid
 ///   reach a peer in one write. Idle groups still cost time for each heartbeat, so with hundreds of groups, raise the
-///   [interval](raft::Config::heartbeat_interval) and the election timeout.
+///   [interval](raft::Config::heartbeat_interval) and the election timeout, and keep the
+///   [disk timeout](raft::Config::disk_timeout) at least as long.
 /// - **Connections.** A message for a group that does not run here, or whose queue is full, is dropped. It never delays others.
 /// - **Memory.** The limits of the log's cache, [`max_cached_bytes`](raft::Config::max_cached_bytes) and
 ///   [`max_cached_entries`](raft::Config::max_cached_entries), are divided among the groups, and again among those that are being
-///   written. All other limits apply to each group.
+///   written. All other limits apply to each group. A host that returns catches up in all groups at once, and can then need
+///   several times the memory of its states.
 /// - **Batches.** While several groups are written at a high rate, each commits one batch before it appends the next. Batches are
 ///   then larger, and the other groups keep the disk and the network busy.
 /// - **Addresses and [metrics](Service::metrics)** belong to the host.
@@ -235,6 +237,8 @@ impl Host {
     /// Recovers a group and runs it, until its last `Service` is dropped or shut down. It may then be started again.
     ///
     /// The state begins as that of [`Setup::with_state`] if that is an `S`, and otherwise as the default.
+    ///
+    /// The store does not record `S`. A wrong one halts the group only if it cannot decode the data, so derive it from the id.
     ///
     /// # Errors
     /// [`GroupError`]: the group does not exist here, runs already, or cannot be recovered.
