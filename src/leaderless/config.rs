@@ -72,7 +72,8 @@ pub struct Config {
     pub max_backlog_bytes: u64,
     /// The log is compacted when it exceeds twice its live entries by this much. Default: 4 MiB.
     pub log_slack_bytes: u64,
-    /// Unanswered messages are repeated after this time, then ever more rarely. Default: 100 ms.
+    /// Unanswered messages are repeated after this time, then ever more rarely. Each MiB in open operations delays the first
+    /// repetition by this time, until half of the timeout has passed. Default: 100 ms.
     pub retry_interval: Duration,
     /// An operation without a quorum fails after this time. Default: 5 s.
     pub timeout: Duration,

@@ -5,12 +5,15 @@
 
 use alloc::vec::Vec;
 
-use super::table::size_bytes;
+use super::table::{entry_bytes, size_bytes};
 use super::{Body, Consistency, Error, Message, Notice, OperationId, Registers, Tag, Version};
 use crate::Payload;
 use crate::id::RequestId;
 use crate::machine::Context;
 use crate::quorum::SlotSet;
+
+/// The bytes of open operations that members are expected to answer in one retry interval.
+const BYTES_PER_INTERVAL: u64 = 1 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Intent<V> {
@@ -267,17 +270,24 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
     }
 
     /// Repeats the current phase of each operation, with exponential backoff, and ends those that have timed out.
+    ///
+    /// A message that waits behind large values is late, not lost. Repeating it would lengthen the queue until every operation times
+    /// out (congestion collapse). So the first repetition waits for the open bytes, or for half of the timeout.
     pub(super) fn retry(&mut self, cx: &mut impl Context<Self>) {
+        let sizes = self.operations.values().map(|it| entry_bytes(&it.key, &it.version));
+        let patience = sizes.fold(0, u64::saturating_add) / BYTES_PER_INTERVAL;
         for sequence in Vec::from_iter(self.operations.keys().copied()) {
             let Some(operation) = self.operations.get_mut(&sequence) else { continue };
             // The first expiry may directly follow the request, so it does not count.
             let waited = operation.age;
             operation.age = waited.saturating_add(1);
             let is_in_doubt = operation.phase == Phase::Store && !operation.is_read;
-            if self.config.retry_interval.saturating_mul(waited) >= self.config.timeout {
+            let elapsed = self.config.retry_interval.saturating_mul(waited);
+            let is_overdue = u64::from(waited) >= patience || elapsed >= self.config.timeout / 2;
+            if elapsed >= self.config.timeout {
                 let failure = if self.counts() { Error::NoQuorum } else { Error::NotCounting(self.status()) };
                 self.end(sequence, Err(if is_in_doubt { Error::InDoubt } else { failure }), cx);
-            } else if waited.is_power_of_two() && self.counts() {
+            } else if waited.is_power_of_two() && is_overdue && self.counts() {
                 self.send_phase(sequence, cx);
             }
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate::durable::JOURNAL;
 use quorate::id::{ClusterId, NodeId};
-use quorate::leaderless::{Config, Error, Notice, Request, Status};
+use quorate::leaderless::{Config, Error, Notice, Request, Status, Timer};
 
 use crate::fixture::{A, B, C, Fixture, ID, put};
 
@@ -55,6 +55,22 @@ fn a_hung_disk_does_not_fill_the_memory() {
     fixture.cluster.node_mut(C).disk_works = true;
     fixture.cluster.carry_out(C);
     assert_eq!(fixture.get(C, 199), Ok(Some("x".into())));
+}
+
+#[test]
+fn a_burst_of_large_values_is_repeated_late_but_in_time() {
+    let mut fixture = Fixture::new(3, |_| {});
+    let large = "x".repeat(200_000);
+    fixture.write(A, 1, Some(&large)).unwrap();
+    (0..200).for_each(|_| fixture.cluster.request(A, Request::Get { id: ID, key: 1 }));
+    fixture.cluster.deliver_except(|_, _, _| true);
+    for interval in 0..20 {
+        fixture.cluster.fire(A, Timer::Retry);
+        assert!(!fixture.cluster.deliver_one(), "a repetition in interval {interval}");
+    }
+    fixture.settle();
+    let read = Notice::Read { id: ID, result: Ok(Some(large)) };
+    assert_eq!(fixture.cluster.take_notices(A).iter().filter(|it| **it == read).count(), 200);
 }
 
 #[test]
