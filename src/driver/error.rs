@@ -20,6 +20,10 @@ pub enum StartError {
     Options(ConfigError),
     /// The operating system could not create a thread or a socket.
     Io(Arc<io::Error>),
+    /// The store of a leaderless member is missing or damaged. Unlike other nodes, it keeps its id: create an empty store, and
+    /// [rebuild](super::leaderless::Leaderless::rebuild) it.
+    #[cfg(feature = "leaderless")]
+    NeedsRebuild(StoreError),
 }
 
 impl fmt::Display for StartError {
@@ -29,6 +33,12 @@ impl fmt::Display for StartError {
             Self::Store(error) => write!(f, "store: {error}"),
             Self::Options(what) => write!(f, "invalid options: {what}"),
             Self::Io(error) => write!(f, "starting: {error}"),
+            #[cfg(feature = "leaderless")]
+            Self::NeedsRebuild(error) => write!(
+                f,
+                "store: {}create one in an empty directory, start the node, and call rebuild",
+                error.to_string().trim_end_matches(super::store::LOST)
+            ),
         }
     }
 }
@@ -40,6 +50,9 @@ impl core::error::Error for StartError {
             Self::Store(error) => Some(error),
             Self::Options(error) => Some(error),
             Self::Io(error) => Some(error.as_ref()),
+            // The cause would name the remedy for other nodes.
+            #[cfg(feature = "leaderless")]
+            Self::NeedsRebuild(_) => None,
         }
     }
 }

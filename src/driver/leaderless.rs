@@ -18,6 +18,7 @@ use super::node::{Shared, launch};
 use super::reply::Promise;
 use super::rng::Rng;
 use super::stepper::Application;
+use super::store::LOST;
 use super::{
     Endpoint, Handle, Metrics, NodeError, Options, Pending, Reply, RequestError, StartError, WalStore, lock,
 };
@@ -48,7 +49,7 @@ pub struct Setup {
     /// The format of the values that this node writes. Keys are always in postcard.
     pub encoding: Encoding,
     address: Option<Endpoint>,
-    /// The first address that could not be parsed.
+    /// The first address that could not be parsed, or that two members share.
     invalid: Option<ConfigError>,
 }
 
@@ -62,9 +63,17 @@ impl Setup {
     ) -> Self {
         let mut options = Options::new(Identity { cluster, node: me });
         let (mut ids, mut address, mut invalid) = (Vec::new(), None, None);
+        let mut owners = BTreeMap::new();
         for (node, text) in members {
             ids.push(node);
-            match text.to_string().parse::<Endpoint>() {
+            let parsed = text.to_string().parse::<Endpoint>();
+            if let Ok(endpoint) = &parsed
+                && let Some(other) = owners.insert(endpoint.clone(), node).filter(|other| *other != node)
+            {
+                let problem = format!("has {endpoint} for {other} and for {node}: give each its own address");
+                invalid.get_or_insert(ConfigError { field: "members", problem });
+            }
+            match parsed {
                 Ok(endpoint) if node == me => address = Some(endpoint),
                 Ok(endpoint) => options.add_peer(node, endpoint),
                 Err(error) => {
@@ -112,7 +121,10 @@ impl Setup {
     fn launch(self, directory: &Path) -> Result<Owner, StartError> {
         self.validate().map_err(StartError::Options)?;
         let Self { config, mut options, encoding, address, .. } = self;
-        let store = Disk::open(directory, options.identity).map_err(StartError::Store)?;
+        let store = Disk::open(directory, options.identity).map_err(|error| {
+            let is_lost = error.to_string().ends_with(LOST);
+            if is_lost { StartError::NeedsRebuild(error) } else { StartError::Store(error) }
+        })?;
         let mut rng = Rng::new();
         let entropy = u64::from(rng.next_u32()) << 32 | u64::from(rng.next_u32());
         let max_operations = config.max_operations;

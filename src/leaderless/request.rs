@@ -161,9 +161,13 @@ impl fmt::Display for Error {
             Self::NotCounting(Status::Excluded) => {
                 f.write_str("this store is excluded, because the node had another one before: rebuild it")
             }
-            Self::NotCounting(status) => {
-                write!(f, "this store is {status:?}: it needs all members running, with the same quorums")
-            }
+            Self::NotCounting(Status::Rebuilding) => f.write_str(
+                "this store is being rebuilt: wait, with all members running. If W of them do not count, it never ends",
+            ),
+            Self::NotCounting(status) => write!(
+                f,
+                "this store is {status:?}: it needs all members running, with the same cluster id and quorums"
+            ),
             Self::Busy { limit } => write!(f, "max_operations is {limit}, and as many are open: retry later"),
             Self::DiskBehind => {
                 f.write_str("max_backlog_bytes wait for the disk: retry later, or use another member")

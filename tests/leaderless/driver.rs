@@ -116,7 +116,9 @@ fn an_operator_rebuilds_a_lost_disk() {
     stop(&first);
     let directory = machines.root.path().join("0");
     std::fs::remove_dir_all(&directory).unwrap();
-    assert!(matches!(machines.setup(0).start::<u8, u8>(directory), Err(StartError::Store(_))));
+    let lost = machines.setup(0).start::<u8, u8>(directory).unwrap_err();
+    assert!(matches!(lost, StartError::NeedsRebuild(_)));
+    assert!(lost.to_string().ends_with("call rebuild") && !lost.to_string().contains("new id"), "{lost}");
 
     let first = machines.create(0);
     assert_eq!((done(first.rebuild()), first.status()), (Ok(()), Status::Counting));
@@ -133,6 +135,7 @@ fn mistakes_get_typed_errors() {
     for (setup, expected) in [
         (setup(1, "nowhere"), "invalid address"),
         (setup(2, "127.0.0.1:1"), "lacks n2"),
+        (Setup::new(ClusterId(1), NodeId(1), [1, 2].map(|n| (NodeId(n), "127.0.0.1:1"))), "n1 and for n2"),
         (large, "max_entry_bytes"),
     ] {
         let refusal = setup.create(root.path()).unwrap_err().to_string();
