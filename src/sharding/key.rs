@@ -124,6 +124,26 @@ impl KeyRange {
         self.start <= *key && self.ends_after(key)
     }
 
+    /// The highest key of the range among those of at most `max_len` bytes. A scan to the end of a shard
+    /// [declares](super::Keyed::query_keys) it as its last key, and continues at [`end`](Self::end).
+    #[must_use]
+    pub fn last(&self, max_len: usize) -> Option<Key> {
+        let last = match self.end.as_ref().map(Key::as_bytes) {
+            None => alloc::vec![u8::MAX; max_len],
+            Some(end) if end.len() > max_len => end[..max_len].to_vec(),
+            Some([]) => return None,
+            Some([prefix @ .., 0]) => prefix.to_vec(),
+            Some([prefix @ .., byte]) => prefix
+                .iter()
+                .copied()
+                .chain([byte - 1])
+                .chain(core::iter::repeat(u8::MAX))
+                .take(max_len)
+                .collect(),
+        };
+        Some(Key::ordered(last)).filter(|last| self.start <= *last)
+    }
+
     /// The hash slots of a shard under [`Partitioning::Slots`].
     #[must_use]
     pub fn slots(&self) -> RangeInclusive<u16> {

@@ -19,7 +19,7 @@ pub trait Keyed: StateMachine {
     /// Everything that belongs to one key. It moves in the machine's [`ENCODING`](StateMachine::ENCODING).
     type Value: Data;
 
-    /// The kind of the keys. It must never change.
+    /// The kind of the keys. It must never change. Keys from [`Key::ordered`] need [`Partitioning::Order`], or they do not spread.
     const PARTITIONING: Partitioning = Partitioning::Slots;
 
     /// Every key that `command` may read or change. A change of an undeclared key can be lost in a move.
@@ -29,7 +29,8 @@ pub trait Keyed: StateMachine {
 
     /// The keys of `query`. It may read every key from the lowest to the highest of them, so a scan declares its two ends.
     ///
-    /// Beyond those keys, the state may contain stale copies from other groups.
+    /// Beyond those keys, the state may contain stale copies from other groups. Scan a longer range shard by shard, each up to
+    /// its [last key](KeyRange::last), and read the layout again if a shard has been split meanwhile.
     fn query_keys(query: &Self::Query) -> Vec<Key>;
 
     /// The entries of `range`, in ascending order. Only the first few are used, so the iterator must be lazy.
@@ -41,7 +42,7 @@ pub trait Keyed: StateMachine {
     /// Removes the lowest `limit` keys of `range`, or all if there are fewer. Returns their number.
     fn drop_range(&mut self, range: &KeyRange, limit: usize) -> usize;
 
-    /// The size of `range`, for balancing and splitting. An estimate is enough, and it must not visit every key.
+    /// The size of `range`, for balancing and splitting. It must not visit every key. An estimate that jumps makes shards move in vain.
     fn measure(&self, range: &KeyRange) -> Measure;
 
     /// For a machine with [log time](crate::replicated#log-time): the keys that an [`advance`](StateMachine::advance) by

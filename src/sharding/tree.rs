@@ -1,4 +1,4 @@
-//! An ordered map whose clones share their memory: a copy-on-write B-tree that counts the entries of each subtree.
+//! An ordered map whose clones share their memory: a copy-on-write B-tree that counts and weighs the entries of each subtree.
 
 use alloc::sync::Arc;
 use alloc::vec::{self, Vec};
@@ -12,6 +12,9 @@ const FANOUT: usize = 32;
 #[derive(Clone)]
 pub(super) struct Tree<K, V> {
     len: usize,
+    /// The sum of `weigh` over all values.
+    weight: u64,
+    weigh: fn(&V) -> u64,
     node: Arc<Node<K, V>>,
 }
 
@@ -28,12 +31,19 @@ fn child_for<K: Ord, T>(children: &[(K, T)], key: &K) -> usize {
 }
 
 impl<K, V> Tree<K, V> {
-    fn of(node: Node<K, V>) -> Self {
-        let len = match &node {
-            Node::Leaf(entries) => entries.len(),
-            Node::Branch(children) => children.iter().map(|(_, child)| child.len).sum(),
+    /// An empty tree. A change through [`get_mut`](Self::get_mut) must not change the weight of the value.
+    pub(super) fn weighing(weigh: fn(&V) -> u64) -> Self {
+        Self::of(Node::Leaf(Vec::new()), weigh)
+    }
+
+    fn of(node: Node<K, V>, weigh: fn(&V) -> u64) -> Self {
+        let (len, weight) = match &node {
+            Node::Leaf(entries) => (entries.len(), entries.iter().map(|(_, value)| weigh(value)).sum()),
+            Node::Branch(children) => {
+                children.iter().fold((0, 0), |(len, weight), (_, it)| (len + it.len, weight + it.weight))
+            }
         };
-        Self { len, node: Arc::new(node) }
+        Self { len, weight, weigh, node: Arc::new(node) }
     }
 
     pub(super) const fn len(&self) -> usize {
@@ -115,6 +125,21 @@ impl<K: Ord + Clone, V: Clone> Tree<K, V> {
         }
     }
 
+    /// The weight of the keys below `key`, or of all keys.
+    pub(super) fn weight_below(&self, key: Option<&K>) -> u64 {
+        let Some(key) = key else { return self.weight };
+        match &*self.node {
+            Node::Leaf(entries) => {
+                entries.iter().take_while(|(it, _)| it < key).map(|(_, value)| (self.weigh)(value)).sum()
+            }
+            Node::Branch(children) => {
+                let (before, rest) = children.split_at(child_for(children, key));
+                let below: u64 = before.iter().map(|(_, child)| child.weight).sum();
+                below + rest.first().map_or(0, |(_, child)| child.weight_below(Some(key)))
+            }
+        }
+    }
+
     /// The entries from `key` on.
     pub(super) fn starting_at<'a>(&'a self, key: &K) -> impl Iterator<Item = &'a (K, V)> + use<'a, K, V> {
         self.skip(self.rank(key))
@@ -134,13 +159,14 @@ impl<K: Ord + Clone, V: Clone> Tree<K, V> {
     pub(super) fn insert(&mut self, key: K, value: V) -> Option<V> {
         let old = self.insert_below(key, value);
         if let Some(upper) = self.split() {
-            let lower = (upper.0.clone(), core::mem::take(self));
-            *self = Self::of(Node::Branch(alloc::vec![lower, upper]));
+            let (weigh, lower) = (self.weigh, (upper.0.clone(), core::mem::take(self)));
+            *self = Self::of(Node::Branch(alloc::vec![lower, upper]), weigh);
         }
         old
     }
 
     fn insert_below(&mut self, key: K, value: V) -> Option<V> {
+        self.weight += (self.weigh)(&value);
         let old = match Arc::make_mut(&mut self.node) {
             Node::Leaf(entries) => match entries.binary_search_by(|(it, _)| it.cmp(&key)) {
                 Ok(at) => Some(core::mem::replace(&mut entries[at].1, value)),
@@ -159,6 +185,7 @@ impl<K: Ord + Clone, V: Clone> Tree<K, V> {
             }
         };
         self.len += usize::from(old.is_none());
+        self.weight -= old.as_ref().map_or(0, self.weigh);
         old
     }
 
@@ -173,8 +200,9 @@ impl<K: Ord + Clone, V: Clone> Tree<K, V> {
                 (children[FANOUT / 2].0.clone(), Node::Branch(children.split_off(FANOUT / 2)))
             }
         };
-        let upper = Self::of(upper);
+        let upper = Self::of(upper, self.weigh);
         self.len -= upper.len;
+        self.weight -= upper.weight;
         Some((bound, upper))
     }
 
@@ -183,7 +211,7 @@ impl<K: Ord + Clone, V: Clone> Tree<K, V> {
         while let Node::Branch(children) = &*self.node
             && children.len() <= 1
         {
-            *self = children.first().map(|(_, only)| only.clone()).unwrap_or_default();
+            *self = children.first().map_or_else(|| Self::weighing(self.weigh), |(_, only)| only.clone());
         }
         old
     }
@@ -203,6 +231,7 @@ impl<K: Ord + Clone, V: Clone> Tree<K, V> {
             }
         };
         self.len -= 1;
+        self.weight -= (self.weigh)(&old);
         Some(old)
     }
 
@@ -215,6 +244,7 @@ impl<K: Ord + Clone, V: Clone> Tree<K, V> {
         let (bound, upper) = children.remove(at + 1);
         let lower = &mut children[at].1;
         lower.len += upper.len;
+        lower.weight += upper.weight;
         match (Arc::make_mut(&mut lower.node), Arc::unwrap_or_clone(upper.node)) {
             (Node::Leaf(entries), Node::Leaf(more)) => entries.extend(more),
             (Node::Branch(children), Node::Branch(mut more)) => {
@@ -235,7 +265,7 @@ impl<K: Ord + Clone, V: Clone> Tree<K, V> {
 
 impl<K, V> Default for Tree<K, V> {
     fn default() -> Self {
-        Self::of(Node::Leaf(Vec::new()))
+        Self::weighing(|_| 0)
     }
 }
 

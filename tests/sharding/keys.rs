@@ -30,6 +30,48 @@ fn a_measure_has_the_size_and_the_middle() {
     assert_eq!(table.measure(&KeyRange { start: key(9), end: Some(key(3)) }).keys, 0);
 }
 
+#[test]
+fn a_measure_counts_each_large_value_once() {
+    let mut table = Table::default();
+    (0..5000).for_each(|number| _ = table.insert(key(number), String::new()));
+    let (before, range) = (table.clone(), KeyRange { start: key(1000), end: Some(key(4000)) });
+    for (large, number) in (1..).zip((1000..4000).step_by(71)) {
+        table.get_mut(&key(number)).unwrap().push_str(&"x".repeat(100_000));
+        assert_eq!(table.measure(&range).bytes, 9000 + large * 100_002);
+    }
+    (1000..4000).for_each(|number| table.get_mut(&key(number)).unwrap().clear());
+    assert_eq!(table.measure(&range).bytes, 9000);
+    assert_eq!(table, before);
+}
+
+#[cfg(feature = "cbor")]
+#[test]
+fn a_value_that_postcard_cannot_write_has_a_size() {
+    #[derive(Clone, serde::Serialize, serde::Deserialize)]
+    struct Open {
+        #[serde(flatten)]
+        fields: BTreeMap<String, String>,
+    }
+    let mut table = Table::default();
+    table.insert(key(0), Open { fields: [("text".into(), "x".repeat(1000))].into() });
+    assert!(table.measure(&KeyRange::all()).bytes > 1000);
+}
+
+#[test]
+fn the_last_key_of_a_range_is_the_highest_of_its_length() {
+    let bytes = [0, 1, 254, 255];
+    let pairs = bytes.iter().flat_map(|first| bytes.map(|second| vec![*first, second]));
+    let ends = pairs.chain(bytes.map(|byte| vec![byte])).chain([vec![], vec![1, 0, 0], vec![1, 1, 7]]);
+    let keys = (0..=u16::MAX).map(key).chain((0..=255).map(|byte| Key::ordered([byte])));
+    let keys = Vec::from_iter(keys.chain([Key::default()]));
+    for end in ends.map(Key::ordered).map(Some).chain([None]) {
+        for start in [Key::default(), Key::ordered([1, 1, 1])] {
+            let range = KeyRange { start, end: end.clone() };
+            assert_eq!(range.last(2).as_ref(), keys.iter().filter(|key| range.contains(key)).max());
+        }
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(12))]
 
@@ -57,6 +99,9 @@ proptest! {
             }
             assert!(table.range(&range).eq(map.range(key(start)..key(start + len))));
             assert_eq!((table.len(), table.nth(len.into())), (map.len(), map.iter().nth(len.into())));
+            let bytes = |(_, value): (&Key, &u16)| if *value < 128 { 3 } else { 4 };
+            assert_eq!(table.measure(&range).bytes, table.range(&range).map(bytes).sum::<u64>());
+            assert_eq!(table.measure(&KeyRange::all()).bytes, map.iter().map(bytes).sum::<u64>());
             clones.push((table.clone(), map.clone()));
         }
         assert!(map.iter().all(|(key, value)| table.get(key) == Some(value)));
