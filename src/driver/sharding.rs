@@ -17,6 +17,9 @@
 //! # Ok(()) }
 //! ```
 //!
+//! A move frees the disk of its source at that group's next [snapshot](crate::replicated::Config::compact_after_bytes), or when the
+//! group is retired.
+//!
 //! | file | concern |
 //! |---|---|
 //! | `route.rs` | the attempts of a client's request |
@@ -47,11 +50,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::monitor::block_on;
-use super::service::{Health, Served, Service};
-use super::{NodeError, Pending, Reply, lock};
+use super::service::{Health, Served};
+use super::{NodeError, Pending, Reply};
 use crate::id::{GroupId, NodeId};
 use crate::replicated::{Data, StateMachine};
-use crate::sharding::{Epoch, Keyed, Layout, MAP};
+use crate::sharding::{Epoch, Keyed, Layout};
 use route::{Read, Write};
 use shared::Shared;
 
@@ -142,13 +145,11 @@ impl<S: Sharded> Node<S> {
         leader.or_else(|| self.shared().member(group, 0))
     }
 
-    /// The health of each replica on this node, that of the [map](MAP) first. A replica that has halted stays down until the next
-    /// start, while the others continue.
+    /// The health of each replica on this node, that of the [map](crate::sharding::MAP) first. A replica that has halted stays
+    /// down until the next start, while the others continue.
     #[must_use]
     pub fn health(&self) -> Vec<(GroupId, Health)> {
-        let map = lock(&self.shared().map).as_ref().map(Service::health).map(|health| (MAP, health));
-        let replicas = lock(&self.shared().replicas).clone();
-        map.into_iter().chain(replicas.iter().map(|(group, replica)| (*group, replica.health()))).collect()
+        self.shared().health()
     }
 
     /// The bytes that this node has copied out of its groups since its start.

@@ -145,7 +145,7 @@ pub enum MapError {
 impl fmt::Display for MapError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoNode(node) => write!(f, "node {node} is unknown: add it first"),
+            Self::NoNode(node) => write!(f, "node {node} is unknown: choose a node of the layout"),
             Self::OtherDisk(node) => write!(f, "node {node} had another disk: remove it, and use a new id"),
             Self::NodeRemoved(node) => write!(f, "node {node} was removed: use a new id"),
             Self::NodeInUse(node, group) => write!(f, "node {node} is a member of {group}: drain it first"),
@@ -157,7 +157,10 @@ impl fmt::Display for MapError {
             Self::Busy(group, id) => write!(f, "{group} takes part in {id}: wait for its end"),
             Self::Founded => f.write_str("the layout has shards already: split or move them"),
             Self::CannotSplit(at) => {
-                write!(f, "cannot split at {at:?}: choose a key inside a shard, or the start of a slot there")
+                write!(
+                    f,
+                    "cannot split at {at:?}: choose a key inside a shard; with hash slots, a Key::slot_start"
+                )
             }
             Self::CannotMerge(at) => {
                 write!(f, "cannot merge at {at:?}: choose the boundary between two shards of one group")

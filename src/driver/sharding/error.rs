@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{GroupId, NodeId};
 use crate::replicated::{self, Cause};
-use crate::sharding::{Epoch, MapError};
+use crate::sharding::{Epoch, MapError, Partitioning};
 
 /// Why a request has failed. Only after [`Unknown`](Self::Unknown) may it have taken effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,6 +64,15 @@ pub enum Objection {
     },
     /// The id of this node belongs to another directory, or to a node that has left.
     IdInUse(NodeId),
+    /// This node was created as a founder, but the cluster was founded without it.
+    NotJoining(NodeId),
+    /// The [`PARTITIONING`](crate::sharding::Keyed::PARTITIONING) of this node's state machine is not that of the cluster.
+    OtherPartitioning {
+        /// That of this node.
+        own: Partitioning,
+        /// That of the cluster.
+        cluster: Partitioning,
+    },
 }
 
 pub(super) const STOPPED: Error = Error::NotApplied(Cause::Stopped);
@@ -88,7 +97,7 @@ impl fmt::Display for Error {
         match self {
             Self::Moved(Moved { group, node, .. }) => write!(f, "the key belongs to {group}: ask {node}"),
             Self::CrossShard => f.write_str(
-                "the keys belong to several shards: send one request for each key, or give the keys one hash tag",
+                "the keys belong to several shards: send one request for each shard; with hash slots, keys with one hash tag stay together",
             ),
             Self::NoKey => f.write_str("the request names no key: return one from command_keys and query_keys"),
             Self::AnswerNotSent => f.write_str(
@@ -115,6 +124,14 @@ impl fmt::Display for Objection {
             Self::IdInUse(node) => {
                 write!(f, "{node} has, or had, another directory in this cluster: join under a new id")
             }
+            Self::NotJoining(node) => write!(
+                f,
+                "{node} is no founder of this cluster: delete its directory, and create it with Setup::joining"
+            ),
+            Self::OtherPartitioning { own, cluster } => write!(
+                f,
+                "PARTITIONING is {own:?}, but the cluster has {cluster:?}: start the state machine that founded it"
+            ),
         }
     }
 }

@@ -55,6 +55,8 @@ pub(super) enum MapCall {
         disk: u64,
         /// The store of the caller's replica of the map, while that waits to be added.
         joining: Option<StoreId>,
+        /// The caller's replicas that have halted.
+        halted: Vec<GroupId>,
     },
     Operate(Request),
     Progress,

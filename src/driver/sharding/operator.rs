@@ -34,7 +34,7 @@ impl<S: Sharded> Node<S> {
         operate(self.shared(), Request::Remove(node))
     }
 
-    /// Makes `at` the start of a shard. No data moves.
+    /// Makes `at` the start of a shard. No data moves. With hash slots, `at` is a [`Key::slot_start`].
     pub fn split(&self, at: Key) -> Pending<(), Error> {
         operate(self.shared(), Request::Split(at))
     }
@@ -125,6 +125,8 @@ pub struct Progress {
     pub silent: Vec<NodeId>,
     /// The nodes that were silent for [`down_after`](super::Timing::down_after).
     pub down: Vec<NodeId>,
+    /// The replicas that have halted on nodes that run, for example after a panic. They are not replaced.
+    pub halted: Vec<(NodeId, GroupId)>,
     /// The goals that need an operator.
     pub shortfalls: Vec<Shortfall>,
     /// The groups that have recently given up a move, and why.
@@ -133,7 +135,7 @@ pub struct Progress {
 
 impl Progress {
     /// Whether the cluster is founded, nothing moves or is planned, and no node is leaving or silent. There may be
-    /// [`shortfalls`](Self::shortfalls), and nodes that are down.
+    /// [`shortfalls`](Self::shortfalls), [`halted`](Self::halted) replicas, and nodes that are down.
     #[must_use]
     pub const fn is_at_rest(&self) -> bool {
         self.shards > 0
@@ -149,6 +151,9 @@ impl fmt::Display for Progress {
         write!(f, "{} shards, {} moving, {} changes planned", self.shards, self.moves, self.planned)?;
         for (nodes, state) in [(&self.leaving, "leaving"), (&self.silent, "silent"), (&self.down, "down")] {
             nodes.iter().try_for_each(|node| write!(f, "; {node} is {state}"))?;
+        }
+        for (node, group) in &self.halted {
+            write!(f, "; {group} has halted on {node}: correct the cause, and restart the node")?;
         }
         self.obstacles.iter().try_for_each(|(group, obstacle)| write!(f, "; {group}: {obstacle}"))?;
         self.shortfalls.iter().try_for_each(|shortfall| write!(f, "; {shortfall}"))

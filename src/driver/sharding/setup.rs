@@ -227,7 +227,7 @@ impl Setup {
             copied_bytes: 0.into(),
         });
         shared.adopt(saved.layout.clone().into());
-        let running = Running(Arc::clone(&shared));
+        let (running, is_founder) = (Running(Arc::clone(&shared)), !saved.founders.is_empty());
         let keeper = Keeper::start(Arc::clone(&shared), starter, directory.into(), saved).map_err(
             |error| match error {
                 GroupError::Start(error) => fail(error),
@@ -236,7 +236,7 @@ impl Setup {
         )?;
         spawn(&shared, &Runtime::Threads, "keeper", async move { keeper.run() }).map_err(fail)?;
         shared.executor.spawn(follow::serve_calls(Arc::clone(&shared)));
-        shared.executor.spawn(follow::register(Arc::clone(&shared)));
+        shared.executor.spawn(follow::register(Arc::clone(&shared), is_founder));
         shared.executor.spawn(follow::follow(Arc::clone(&shared)));
         let (executor, own) = (Arc::clone(&shared.executor), runtime.clone());
         spawn(&shared, &runtime, "sharding", async move { executor.run(&own).await }).map_err(fail)?;

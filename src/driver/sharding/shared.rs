@@ -14,13 +14,13 @@ use super::replica::Replica;
 use super::steward::Steward;
 use super::{Error, Objection, Timing, error::STOPPED, supervisor};
 use crate::driver::monitor::Monitor;
-use crate::driver::service::{Host, Leadership, Service};
+use crate::driver::service::{Health, Host, Leadership, Service};
 use crate::driver::{NodeError, lock};
 use crate::id::{GroupId, NodeId};
 use crate::replicated::{self, Cause};
 use crate::sharding::{
-    Change, Epoch, Goals, Layout, LayoutUpdate, MapCommand, MapError, MapResponse, NodeInfo, Partitioning,
-    Router, ShardMap,
+    Change, Epoch, Goals, Layout, LayoutUpdate, MAP, MapCommand, MapError, MapResponse, NodeInfo,
+    Partitioning, Router, ShardMap,
 };
 
 pub(super) struct Shared {
@@ -81,6 +81,12 @@ impl Shared {
 
     pub(super) fn replica(&self, group: GroupId) -> Option<Arc<dyn Replica>> {
         lock(&self.replicas).get(&group).cloned()
+    }
+
+    pub(super) fn health(&self) -> Vec<(GroupId, Health)> {
+        let map = lock(&self.map).as_ref().map(Service::health).map(|health| (MAP, health));
+        let replicas = lock(&self.replicas).clone();
+        map.into_iter().chain(replicas.iter().map(|(group, replica)| (*group, replica.health()))).collect()
     }
 
     pub(super) fn adopt(&self, update: LayoutUpdate) {

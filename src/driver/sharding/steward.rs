@@ -9,7 +9,7 @@ use super::{Objection, Timing};
 use crate::id::{GroupId, NodeId};
 use crate::raft::{MemberChange, Status, StoreId};
 use crate::sharding::{
-    Change, Goals, Key, Layout, MapError, MovePhase, NodeInfo, Obstacle, Partitioning, ShardMove,
+    Change, Goals, Key, Layout, MAP, MapError, MovePhase, NodeInfo, Obstacle, Partitioning, ShardMove,
 };
 
 /// A node is silent after this many missed heartbeats.
@@ -48,6 +48,8 @@ pub(super) struct Steward {
     heard: BTreeMap<NodeId, Option<StoreId>>,
     /// Why a group has given up a move, and for how long that is still reported.
     obstacles: BTreeMap<GroupId, (Obstacle, Duration)>,
+    /// The halted replicas of each node, as of its last heartbeat.
+    halted: BTreeMap<NodeId, Vec<GroupId>>,
     pub(super) invited: Option<NodeId>,
 }
 
@@ -56,7 +58,8 @@ const fn is_fit(node: &NodeInfo) -> bool {
 }
 
 impl Steward {
-    pub(super) fn on_heartbeat(&mut self, node: NodeId, joining: Option<StoreId>) {
+    pub(super) fn on_heartbeat(&mut self, node: NodeId, joining: Option<StoreId>, halted: Vec<GroupId>) {
+        self.halted.insert(node, halted);
         self.silence.insert(node, Duration::ZERO);
         self.heard.insert(node, joining);
     }
@@ -66,6 +69,7 @@ impl Steward {
         let longer = |node| self.silence.get(&node).copied().unwrap_or_default().saturating_add(interval);
         self.silence = layout.nodes().map(|(node, _)| (node, longer(node))).collect();
         self.heard.retain(|node, _| layout.node(*node).is_some());
+        self.halted.retain(|node, _| layout.node(*node).is_some());
         self.obstacles.retain(|_, (_, left)| left.checked_sub(interval).map(|less| *left = less).is_some());
     }
 
@@ -76,6 +80,11 @@ impl Steward {
 
     pub(super) fn obstacles(&self) -> Vec<(GroupId, Obstacle)> {
         self.obstacles.iter().map(|(group, (obstacle, _))| (*group, *obstacle)).collect()
+    }
+
+    pub(super) fn halted(&self, layout: &Layout) -> Vec<(NodeId, GroupId)> {
+        let halted = self.halted.iter().flat_map(|(node, groups)| groups.iter().map(|group| (*node, *group)));
+        halted.filter(|(_, group)| *group == MAP || layout.group(*group).is_some()).collect()
     }
 
     fn is_silent_for(&self, node: NodeId, duration: Duration) -> bool {

@@ -44,10 +44,10 @@ pub(super) async fn serve(shared: Arc<Shared>, from: NodeId, call: MapCall) -> O
     let (shared, map) = (&office.shared, &office.map);
     match call {
         MapCall::Command(command) => Ok(Answer::Map(office.write(command).await?)),
-        MapCall::Follow { epoch, disk, joining } => {
+        MapCall::Follow { epoch, disk, joining, halted } => {
             let layout = shared.layout();
             if layout.node(from).is_some_and(|node| node.disk == disk) {
-                office.steward(|steward| steward.on_heartbeat(from, joining))?;
+                office.steward(|steward| steward.on_heartbeat(from, joining, halted))?;
             }
             shared.await_news(epoch, shared.timing.heartbeat_interval).await;
             let update = map.read_local(epoch).await?;
@@ -193,6 +193,7 @@ impl Office {
             leaving: layout.nodes().filter(|(_, node)| node.is_draining).map(|(id, _)| id).collect(),
             silent,
             down,
+            halted: self.steward(|steward| steward.halted(&layout))?,
             shortfalls,
             obstacles: self.steward(|steward| steward.obstacles())?,
         })

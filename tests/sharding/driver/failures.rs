@@ -217,4 +217,9 @@ fn a_replica_that_has_halted_redirects_its_clients() {
     let halted = node.health().into_iter().filter(|(_, health)| health.condition == Condition::Stopped);
     assert_eq!(halted.map(|(group, _)| group).collect::<Vec<_>>(), [owner(&node, 0)]);
     assert_eq!(node.write(count(1)).wait(), Ok(1));
+    let halted = || wait(fixture.node(2).progress()).unwrap().halted;
+    eventually("the cluster reports it", || halted() == [(NodeId(1), owner(&node, 0))]);
+    fixture.kill(1);
+    fixture.start(1);
+    eventually("the report ends", || halted().is_empty());
 }

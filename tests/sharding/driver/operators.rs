@@ -150,3 +150,16 @@ fn a_bad_setup_or_directory_is_refused() {
     std::fs::write(directory.join("layout"), b"damaged").unwrap();
     assert!(matches!(store_error(), StoreError::Damaged { .. }));
 }
+
+#[test]
+fn a_new_node_that_was_created_as_a_founder_is_refused() {
+    let fixture = Fixture::new(3, |_| {});
+    let mistaken = fixture.create(4, fixture.setup(4, &[1, 2, 3]));
+    assert_eq!(objection(mistaken.ready()), Objection::NotJoining(NodeId(4)));
+    assert!(mistaken.join().unwrap_err().to_string().contains("Setup::joining"));
+    std::fs::remove_dir_all(fixture.directory(4)).unwrap();
+    let node = fixture.join(4, 1);
+    wait(node.drain(NodeId(1))).unwrap();
+    rest(&node);
+    assert_eq!(node.layout().voters(), [2, 3, 4].map(NodeId));
+}
