@@ -56,6 +56,8 @@ mod backpressure;
 mod connection;
 #[cfg(feature = "coordination")]
 pub mod coordination;
+#[cfg(feature = "crdt")]
+pub mod crdt;
 mod dialer;
 mod disk;
 mod endpoint;
@@ -79,7 +81,7 @@ mod peers;
 #[cfg(any(feature = "coordination", feature = "events"))]
 mod pending;
 mod redb_store;
-#[cfg(any(feature = "commit", feature = "raft", feature = "saga"))]
+#[cfg(any(feature = "commit", feature = "crdt", feature = "raft", feature = "saga"))]
 mod reply;
 mod rng;
 mod routes;
@@ -121,7 +123,7 @@ pub use options::{Limits, Options};
 #[cfg(any(feature = "coordination", feature = "events"))]
 pub use pending::Pending;
 pub use redb_store::RedbStore;
-#[cfg(any(feature = "commit", feature = "raft", feature = "saga"))]
+#[cfg(any(feature = "commit", feature = "crdt", feature = "raft", feature = "saga"))]
 pub use reply::Reply;
 pub use runtime::Runtime;
 pub use store::{Store, StoreError};
