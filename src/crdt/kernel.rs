@@ -280,16 +280,6 @@ impl<S: DotStore> Crdt<S> {
         self.apply_all_checked(replica, ops, |_| true)
     }
 
-    /// As [`apply`](Self::apply), but undoes and refuses a change whose delta is not readable.
-    pub(super) fn apply_checked(
-        &mut self,
-        replica: &mut Replica,
-        op: S::Op,
-        is_readable: impl FnOnce(&Delta<S>) -> bool,
-    ) -> Result<Delta<S>, Refusal> {
-        self.apply_all_checked(replica, [op], is_readable)
-    }
-
     /// As [`apply_all`](Self::apply_all), and also refuses a change whose delta is not readable. An operation cannot be cloned for a
     /// trial, so the stores return the entries that they remove.
     pub(super) fn apply_all_checked(

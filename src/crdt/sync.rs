@@ -25,6 +25,7 @@
 //! | `api.rs` | requests, notices and messages |
 //! | `config.rs` | the configuration, with all limits |
 //! | `digest.rs`, `exchange.rs` | what is sent to whom |
+//! | `relay.rs` | bounded fan-out in large groups |
 //! | `flight.rs`, `transfer.rs` | flow control, and long messages in chunks |
 //! | `members.rs` | admitting and retiring replicas |
 //! | `stability.rs`, `prune.rs` | garbage collection: when it is safe, and how epochs are pruned |
@@ -40,6 +41,12 @@
 //!
 //! No message is repeated in full: an interval without an answer costs only another digest. While the disk writes, answers
 //! wait, at most one for each node. So a hung disk does not fill the memory.
+//!
+//! # Large groups
+//! With more than [`Config::fan_out`] other members, replicas relay changes along a tree, and report to each other which members have
+//! them. A change then costs three messages for each member. A replica without a report about some members asks `fan_out` of them
+//! in each interval, in rotation. So changes pass failed nodes and older releases, but later. Each start, each admission and each round
+//! of garbage collection still needs a digest from every member, at that rate. An absent member is asked until it is retired.
 //!
 //! # Large states
 //! With the [codec](Context::codec) of a driver, a message above 1 MiB travels in chunks. A transfer resumes after a lost connection, and
@@ -99,6 +106,7 @@ mod flight;
 mod members;
 mod prune;
 mod recovery;
+mod relay;
 mod stability;
 mod transfer;
 
@@ -144,6 +152,7 @@ pub struct AntiEntropy<S> {
     unsent: Delta<S>,
     /// The latest digest of each other node.
     known: BTreeMap<NodeId, Digest>,
+    relay: relay::Relay<S>,
     /// What to send once the disk has written.
     owed: BTreeMap<NodeId, Purpose>,
     flights: BTreeMap<NodeId, flight::Flight>,
@@ -183,10 +192,11 @@ impl<S: DotStore> AntiEntropy<S> {
         Digest { seen, generations, decisions: self.decisions.clone() }
     }
 
-    /// Whether the latest digests of all other members are equal to this replica's.
+    /// Whether all other members have this replica's digest: by their latest messages or, in a [large group](self#large-groups), by
+    /// the reports of others.
     #[must_use]
     pub fn is_in_sync(&self) -> bool {
-        self.others().all(|peer| self.is_equal(peer))
+        !self.others().any(|peer| self.needs_digest(peer))
     }
 
     fn others(&self) -> impl Iterator<Item = NodeId> + use<'_, S> {
@@ -217,7 +227,13 @@ impl<S: DotStore> AntiEntropy<S> {
         Identity { cluster: self.config.0.cluster, node: self.me }
     }
 
-    fn change(&mut self, id: RequestId, wall_ms: u64, op: S::Op, cx: &mut impl Context<Self>) {
+    fn change(
+        &mut self,
+        id: RequestId,
+        wall_ms: u64,
+        ops: impl IntoIterator<Item = S::Op>,
+        cx: &mut impl Context<Self>,
+    ) {
         if self.is_full() {
             return cx.notify_immediate(Notice::Refused { id, reason: Refusal::Full });
         }
@@ -228,7 +244,7 @@ impl<S: DotStore> AntiEntropy<S> {
                 Message::Exchange { digest: Digest::default(), purpose: Purpose::Push, changes }
             })
         };
-        match self.data.state.apply_checked(&mut self.own.0, op, is_readable) {
+        match self.data.state.apply_all_checked(&mut self.own.0, ops, is_readable) {
             Err(reason) => cx.notify_immediate(Notice::Refused { id, reason }),
             Ok(delta) => {
                 self.publish(delta, cx);
@@ -258,11 +274,12 @@ where
     type Entry = Changes<S>;
     type Notice = Notice<S>;
 
-    const CAPABILITIES: Capabilities = transfer::CHUNKS;
+    const CAPABILITIES: Capabilities = transfer::CHUNKS.union(relay::HOLDERS);
 
     fn for_peer(message: Message<S>, peer: Capabilities) -> Option<Message<S>> {
         match message {
             Message::Transfer(part) if !peer.contains(transfer::CHUNKS) => part.into_exchange(),
+            Message::Holders { .. } if !peer.contains(relay::HOLDERS) => None,
             message => Some(message),
         }
     }
@@ -281,7 +298,8 @@ where
                 }
                 self.greet_retired(cx);
             }
-            Input::Request(Request::Change { id, wall_ms, op }) => self.change(id, wall_ms, op, cx),
+            Input::Request(Request::Change { id, wall_ms, op }) => self.change(id, wall_ms, [op], cx),
+            Input::Request(Request::ChangeAll { id, wall_ms, ops }) => self.change(id, wall_ms, ops, cx),
             Input::Request(Request::Retire { id, node }) => self.decide(id, node, false, cx),
             Input::Request(Request::Admit { id, node }) => self.decide(id, node, true, cx),
             Input::Message { from, message: Message::Written { upto } } if from == self.me => {
@@ -297,15 +315,22 @@ where
             {
                 self.on_transfer(from, part, cx);
             }
+            Input::Message { from, message: Message::Holders { digest, holders } }
+                if from != self.me && self.is_replica(from) && self.has_room_for(digest.decisions.keys()) =>
+            {
+                self.on_holders(from, digest, holders, cx);
+            }
             Input::Message { from, .. } => cx.notify_immediate(Notice::Rejected { from }),
             Input::Timer(Timer::Sync) => self.on_sync(cx),
             Input::Timer(Timer::Recheck) => {
                 self.known.clear();
+                self.relay.compared.clear();
                 self.greet_retired(cx);
             }
             // Nothing is read back.
             Input::Loaded { .. } => {}
         }
+        self.echo(cx);
         self.set_sync_timer(cx);
     }
 }

@@ -38,16 +38,34 @@ pub struct Peer<S: DotStore> {
     pub is_old: bool,
 }
 
+impl<S: DotStore> Peer<S> {
+    /// Whether no timer is set.
+    pub fn is_idle(&self) -> bool {
+        self.ledger.next_due().is_none()
+    }
+}
+
 pub struct Network<S: DotStore> {
     pub peers: Vec<Peer<S>>,
     pub queue: VecDeque<(usize, usize, Vec<u8>)>,
     pub max_bytes: usize,
     pub delivered_bytes: usize,
+    /// The number of messages.
+    pub sent: usize,
     now: Time,
 }
 
 impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
     pub fn new(nodes: usize, max_bytes: usize) -> Self {
+        Self::configured(nodes, max_bytes, |_| ())
+    }
+
+    pub fn configured(nodes: usize, max_bytes: usize, configure: impl Fn(&mut Config)) -> Self {
+        let run = |me| {
+            let mut run = incarnation(me, nodes);
+            configure(std::sync::Arc::make_mut(&mut run.member.config));
+            run
+        };
         let peer = |run: Incarnation| Peer {
             ledger: LedgerOf::<AntiEntropy<S>>::new(run.member.me),
             machine: AntiEntropy::new(run.clone()).unwrap(),
@@ -56,9 +74,9 @@ impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
             notices: Vec::new(),
             is_old: false,
         };
-        let peers = (0..nodes).map(|me| peer(incarnation(me, nodes))).collect();
+        let peers = (0..nodes).map(|me| peer(run(me))).collect();
         let mut network =
-            Self { peers, queue: VecDeque::new(), max_bytes, delivered_bytes: 0, now: Time::ZERO };
+            Self { peers, queue: VecDeque::new(), max_bytes, delivered_bytes: 0, sent: 0, now: Time::ZERO };
         (0..nodes).for_each(|node| network.step(node, Input::Start));
         network
     }
@@ -102,6 +120,7 @@ impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
         assert!(!is_old || matches!(message, Message::Exchange { .. }));
         let bytes = encoded(&message);
         assert!(bytes.len() <= self.max_bytes, "a message of {} bytes", bytes.len());
+        self.sent += 1;
         self.queue.push_back((from, to, bytes));
     }
 

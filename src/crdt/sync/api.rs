@@ -1,6 +1,7 @@
 //! The interface to the application, and the messages between replicas.
 
 use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
 
 use super::{Digest, Snapshot, TransferMessage};
 use crate::crdt::{Crdt, Delta, DotStore, Patch, Refusal};
@@ -48,6 +49,15 @@ pub enum Request<O> {
         id: RequestId,
         /// The node.
         node: NodeId,
+    },
+    /// Make [one change of several operations](Crdt::apply_all): all of them or none. Answered like a change.
+    ChangeAll {
+        /// Correlates the answer.
+        id: RequestId,
+        /// The wall time, as in [`Self::Change`].
+        wall_ms: u64,
+        /// The operations, in order.
+        ops: Vec<O>,
     },
 }
 
@@ -125,6 +135,13 @@ pub enum Message<S> {
     },
     /// A part of a long exchange. Sent only if the driver provides a [codec](crate::machine::Context::codec).
     Transfer(#[cfg_attr(feature = "check", permute(skip))] TransferMessage<S>),
+    /// What the sender has, and who else has had it. Sent only in [large groups](super#large-groups).
+    Holders {
+        /// What the sender has.
+        digest: Digest,
+        /// Other nodes that have had exactly this digest.
+        holders: BTreeSet<NodeId>,
+    },
 }
 
 /// Why a message is sent.
@@ -171,6 +188,28 @@ impl<S: DotStore> Changes<S> {
                 state.clone_from(&snapshot.state);
                 true
             }
+        }
+    }
+}
+
+#[cfg(feature = "std")]
+impl<S: DotStore> Changes<S> {
+    /// The keys that these changes will change in a part of `state`. `None` for a whole state, which may change any.
+    pub(crate) fn keys<P: crate::crdt::Keys>(
+        &self,
+        state: &Crdt<S>,
+        part: fn(&S) -> &P,
+    ) -> Option<Vec<P::Key>> {
+        use crate::crdt::{Join, Scope};
+
+        match self {
+            Self::None => Some(Vec::new()),
+            Self::Delta(delta) => Some(state.keys_changed_by(delta, part)),
+            Self::Patch(Patch { rest, .. }) => {
+                let join = Join::new(Some(&state.history), &rest.history, Scope::States);
+                Some(part(state).changed_keys(part(rest), &join))
+            }
+            Self::State(_) => None,
         }
     }
 }

@@ -56,6 +56,11 @@ pub struct Config {
     /// Each pruning appends the whole state to the log. After so many, the log before the last one is discarded.
     #[cfg_attr(feature = "serde", serde(default = "discard_after_prunings"))]
     pub discard_after_prunings: u32,
+    /// The most members to which a replica relays a change, and which it asks in one sync interval. Its own changes go to one more.
+    /// With no more other members than this, each replica sends to all: see [large groups](super#large-groups). Nodes with different
+    /// values converge, but send more messages.
+    #[cfg_attr(feature = "serde", serde(default = "fan_out"))]
+    pub fan_out: usize,
 }
 
 /// The first interval may end at once.
@@ -67,10 +72,14 @@ const fn discard_after_prunings() -> u32 {
     1
 }
 
+const fn fan_out() -> usize {
+    8
+}
+
 impl Config {
     /// Replicas that ask each other once per second. They retain 1,024 deltas, and write the whole state after 65,536
     /// changes. They collect after 4,096 events, prune after 32 epochs, and are at most 1,024. Messages take at most two minutes.
-    /// Changes are sent again after 2 intervals, and each pruning discards the log.
+    /// Changes are sent again after 2 intervals, and each pruning discards the log. The fan-out is 8.
     #[must_use]
     pub fn new(cluster: ClusterId, replicas: impl IntoIterator<Item = NodeId>) -> Self {
         let mut replicas: Vec<NodeId> = replicas.into_iter().collect();
@@ -89,6 +98,7 @@ impl Config {
             prune_after_epochs: 32,
             resend_after_intervals: resend_after_intervals(),
             discard_after_prunings: discard_after_prunings(),
+            fan_out: fan_out(),
         }
     }
 
@@ -109,6 +119,7 @@ impl Config {
         require!(self.collect_after_events > 0, "collect_after_events", "is 0, but must be at least 1");
         require!(self.prune_after_epochs > 0, "prune_after_epochs", "is 0, but must be at least 1");
         require!(self.discard_after_prunings > 0, "discard_after_prunings", "is 0, but must be at least 1");
+        require!(self.fan_out > 0, "fan_out", "is 0, but must be at least 1");
         Ok(())
     }
 }

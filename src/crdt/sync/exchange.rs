@@ -20,14 +20,19 @@ impl<S: DotStore> AntiEntropy<S> {
     ) {
         // While the disk hangs, changes are dropped, and requested again later.
         if !self.is_full() {
+            let before = self.log_end;
             self.join_decisions(&digest.decisions, cx);
-            self.join(&digest, changes, cx);
+            self.join(from, &digest, changes, cx);
+            if self.log_end != before {
+                self.note_news(from, None);
+            }
         }
         let mine = self.digest();
         let (lacks_here, lacks_there) = (mine.lacks(&digest), digest.lacks(&mine));
         self.confirm_flight(from, &digest);
         // Not the union with what was known: a node that was restored from a backup has less than before.
         self.known.insert(from, digest);
+        self.note_digest(from, mine);
         let reply = match purpose {
             // An answer contains all that was asked for. If events are missing all the same, the timer asks again.
             Purpose::Push | Purpose::Ask if lacks_here => Some(Purpose::Ask),
@@ -47,7 +52,7 @@ impl<S: DotStore> AntiEntropy<S> {
     }
 
     /// Joins the changes of a replica that has `digest`.
-    fn join(&mut self, digest: &Digest, changes: Changes<S>, cx: &mut impl Context<Self>) {
+    fn join(&mut self, from: NodeId, digest: &Digest, changes: Changes<S>, cx: &mut impl Context<Self>) {
         let is_early = match changes {
             Changes::State(snapshot) => return self.join_snapshot(snapshot, cx),
             // Causal delivery: the delta will arrive again, together with the changes before it.
@@ -57,6 +62,9 @@ impl<S: DotStore> AntiEntropy<S> {
             Changes::None | Changes::Patch(_) => false,
         };
         if !is_early && self.has_generations(digest) && changes.join_into(&mut self.data.state) {
+            if let Changes::Delta(delta) = &changes {
+                self.note_news(from, Some(delta));
+            }
             self.record(changes, cx);
         }
     }
@@ -74,17 +82,22 @@ impl<S: DotStore> AntiEntropy<S> {
         self.collect_garbage(cx);
     }
 
-    /// Sends the own new changes to all other nodes.
+    /// Sends each neighbour the own new changes, and the news from other nodes.
     fn push(&mut self, cx: &mut impl Context<Self>) {
-        let delta = take(&mut self.unsent);
-        if delta.is_empty() {
+        let (own, news) = (take(&mut self.unsent), take(&mut self.relay.news));
+        if own.is_empty() && news.is_empty() {
             return;
         }
-        let others: Vec<NodeId> = self.others().collect();
-        for peer in others {
+        for peer in self.neighbours() {
+            // Nothing returns to its sender: under load, two neighbours would exchange an ever larger delta.
+            let mut relayed = news.iter().filter(|(from, _)| **from != peer).peekable();
+            let has_news = !own.is_empty() || relayed.peek().is_some();
             // A node that is owed a message gets these changes with it. During a transfer, they would arrive too early.
-            if !self.owed.contains_key(&peer) && !self.is_transferring(peer) {
-                self.send(peer, Purpose::Push, Changes::Delta(delta.clone()), cx);
+            if has_news && !self.owed.contains_key(&peer) && !self.is_transferring(peer) {
+                let mut delta = own.clone();
+                relayed.for_each(|(_, other)| delta.join(other));
+                let changes = if delta.is_empty() { Changes::None } else { Changes::Delta(delta) };
+                self.send(peer, Purpose::Push, changes, cx);
             }
         }
     }
@@ -94,6 +107,7 @@ impl<S: DotStore> AntiEntropy<S> {
             let changes = self.known.get(&peer).map_or(Changes::None, |known| self.lacking(known));
             let has_changes = !matches!(changes, Changes::None);
             self.send(peer, purpose, changes, cx);
+            self.share_holders(peer, cx);
             if has_changes && !self.is_transferring(peer) {
                 self.begin_flight(peer, None);
             }
@@ -138,15 +152,14 @@ impl<S: DotStore> AntiEntropy<S> {
         }
     }
 
-    /// Sends the digest to each node that may have other events.
+    /// Sends the digest to nodes that may have other events.
     pub(super) fn on_sync(&mut self, cx: &mut impl Context<Self>) {
         self.syncs = false;
         self.age_flights();
         self.age_transfers(cx);
         // While the disk writes, the digest would wait in memory.
         if self.unwritten == 0 {
-            let others: Vec<NodeId> = self.others().filter(|peer| !self.is_equal(*peer)).collect();
-            others.into_iter().for_each(|peer| self.send(peer, Purpose::Ask, Changes::None, cx));
+            self.next_to_ask().into_iter().for_each(|peer| self.send(peer, Purpose::Ask, Changes::None, cx));
         }
     }
 

@@ -63,6 +63,7 @@ impl<S: DotStore> AntiEntropy<S> {
         } else {
             let version = self.decisions.get(&node).map_or(0, |last| last.version.saturating_add(1));
             self.join_decisions(&BTreeMap::from([(node, Membership { version, is_member })]), cx);
+            self.note_news(self.me, None);
             return cx.notify(Notice::Changed { id });
         };
         cx.notify_immediate(Notice::Refused { id, reason });

@@ -196,6 +196,7 @@ impl<S: DotStore> AntiEntropy<S> {
     fn enter_generation(&mut self, cx: &mut impl Context<Self>) {
         self.data.state.history.seen.insert(Change::new(&mut self.own.0).event());
         self.unsent = Delta::default();
+        self.relay.news.clear();
         self.flights.clear();
         self.round = None;
         self.collected_at = 0;

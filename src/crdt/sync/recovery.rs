@@ -2,6 +2,7 @@
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use super::relay::{Echo, Relay};
 use super::{AntiEntropy, Changes, Generation, Incarnation, Membership, Message, Notice, Snapshot};
 use crate::clock::Epoch;
 use crate::crdt::replica::OwnReplica;
@@ -61,6 +62,7 @@ impl<S: DotStore> AntiEntropy<S> {
             recent: VecDeque::new(),
             unsent: Delta::default(),
             known: BTreeMap::new(),
+            relay: Relay::default(),
             owed: BTreeMap::new(),
             flights: BTreeMap::new(),
             incoming: BTreeMap::new(),
@@ -74,6 +76,20 @@ impl<S: DotStore> AntiEntropy<S> {
         })
     }
 
+    /// The records of a new disk that has `state`.
+    #[cfg(feature = "std")]
+    pub(crate) fn first_records(
+        owner: Identity,
+        state: &crate::crdt::Crdt<S>,
+    ) -> [Record<Cell<S>, Changes<S>>; 2] {
+        let whole = Snapshot { state: state.clone(), prunings: BTreeMap::new() };
+        let identity = Cell::Identity { owner, epoch: Epoch(0) };
+        [
+            Record::Put { cell: IDENTITY, value: identity },
+            Record::Put { cell: STATE, value: Cell::State(whole) },
+        ]
+    }
+
     /// Persists changes that were joined to the state.
     pub(super) fn record(&mut self, changes: Changes<S>, cx: &mut impl Context<Self>) {
         if !self.identity_persisted {
@@ -81,6 +97,7 @@ impl<S: DotStore> AntiEntropy<S> {
             let value = Cell::Identity { owner: self.identity(), epoch: self.own.0.actor().epoch };
             cx.persist(Record::Put { cell: IDENTITY, value });
         }
+        self.relay.echo = Echo::default();
         self.remember(&changes);
         self.log_end = self.log_end.saturating_add(1);
         self.log_entries = self.log_entries.saturating_add(1);

@@ -64,6 +64,11 @@ impl<S: DotStore> AntiEntropy<S> {
         None
     }
 
+    /// Whether a round waits for the digest of `peer`.
+    pub(super) fn is_awaited(&self, peer: NodeId) -> bool {
+        self.round.as_ref().is_some_and(|round| round.pending.contains(&peer))
+    }
+
     fn confirms(&self, digest: &Digest, events: &CausalContext) -> bool {
         self.is_comparable(digest)
             && digest.seen.is_superset(events)
