@@ -2,6 +2,8 @@
 #![cfg(feature = "crdt")]
 #![allow(missing_docs, unreachable_pub, reason = "a test")]
 
+#[cfg(all(feature = "derive", feature = "std"))]
+mod adapter;
 #[cfg(feature = "wire")]
 mod backups;
 mod clocks;
@@ -10,6 +12,8 @@ mod convergence;
 mod driver;
 #[cfg(feature = "serde")]
 mod encoding;
+#[cfg(feature = "wire")]
+mod fan_out;
 mod garbage;
 mod history;
 #[cfg(feature = "wire")]

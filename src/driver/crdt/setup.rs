@@ -1,0 +1,146 @@
+//! The configuration of a replica. Opens the store, and starts the node.
+
+use core::fmt::Display;
+use std::collections::BTreeMap;
+use std::io;
+use std::net::TcpListener;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::router::{Hub, Router};
+use super::{Node, Syncable, SyncedCrdt};
+use crate::clock::Epoch;
+use crate::config::{ConfigError, Member, require};
+use crate::crdt::Crdt;
+use crate::crdt::sync::{AntiEntropy, Cell, Changes, Config, Incarnation};
+use crate::driver::node::launch;
+use crate::driver::{Endpoint, Options, StartError, Store, StoreError, WalStore};
+use crate::durable::{Identity, Recover};
+use crate::id::{ClusterId, NodeId};
+
+/// Everything that a [`SyncedCrdt`] needs to start.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Setup {
+    /// The intervals and limits of the exchange.
+    pub config: Config,
+    /// The runtime, TLS, and the limits of the driver.
+    pub options: Options,
+    /// The most keys that wait for one subscriber: 4,096 by default. Beyond that, it receives [`Update::Missed`](super::Update::Missed).
+    pub max_pending_keys: usize,
+    /// This node's address, or what is wrong with the list of nodes.
+    address: Result<Endpoint, ConfigError>,
+}
+
+impl Setup {
+    /// The defaults for node `me`. `nodes` are the first members with their addresses, `me` included. An address is a socket address, or
+    /// a text such as `"db1:7100"`. The node listens on its own, unless there is an [`Options::listener`].
+    #[must_use]
+    pub fn new(
+        cluster: ClusterId,
+        me: NodeId,
+        nodes: impl IntoIterator<Item = (NodeId, impl Display)>,
+    ) -> Self {
+        let nodes: Vec<_> = nodes.into_iter().map(|(node, address)| (node, address.to_string())).collect();
+        let mut options = Options::new(Identity { cluster, node: me });
+        let address = add_peers(&mut options, &nodes);
+        let config = Config::new(cluster, nodes.iter().map(|(node, _)| *node));
+        Self { config, options, max_pending_keys: 4096, address }
+    }
+
+    /// Opens the [`WalStore`] in `directory`, and starts the node. Blocks while it reads the store. Creates an empty one if there
+    /// is none: the other replicas then send what they have. Migrates a [`RedbStore`](crate::driver::RedbStore).
+    ///
+    /// # Errors
+    /// The setup is invalid, the port or the store is in use, the store is of another node or type, or the disk failed.
+    pub fn open<S: Syncable>(mut self, directory: impl AsRef<Path>) -> Result<SyncedCrdt<S>, StartError> {
+        self.listen()?;
+        let open = || WalStore::open(directory.as_ref(), self.options.identity);
+        let store = match open() {
+            Err(StoreError::Missing { .. }) => {
+                self.create(&directory, &Crdt::<S>::default())?;
+                open()
+            }
+            opened => opened,
+        };
+        self.start(store.map_err(StartError::Store)?)
+    }
+
+    /// Creates a store that begins with `state`, to import data. Never pass a state that was read from a [`SyncedCrdt`] of this cluster:
+    /// after a [pruning](crate::crdt::sync#garbage-collection), its removed entries would return.
+    ///
+    /// # Errors
+    /// The setup is invalid, the directory is not empty, or the disk failed.
+    pub fn create<S: Syncable>(
+        &self,
+        directory: impl AsRef<Path>,
+        state: &Crdt<S>,
+    ) -> Result<(), StartError> {
+        self.validate().map_err(StartError::Options)?;
+        let owner = self.options.identity;
+        WalStore::create(directory.as_ref(), owner, &AntiEntropy::first_records(owner, state))
+            .map_err(StartError::Store)
+    }
+
+    /// As [`open`](Self::open), on a store of any kind.
+    ///
+    /// # Errors
+    /// The setup is invalid, the port is in use, or the store is of another node or type.
+    pub fn start<S: Syncable>(
+        mut self,
+        store: impl Store<Cell<S>, Changes<S>> + 'static,
+    ) -> Result<SyncedCrdt<S>, StartError> {
+        self.listen()?;
+        let max_callers = self.options.limits.requests.saturating_add(self.config.max_unwritten);
+        let member = Member { me: self.options.identity.node, config: Arc::new(self.config) };
+        let machine = AntiEntropy::<S>::recover(Incarnation { member, epoch: Epoch::random() }, &store, 0)?;
+        let hub = Arc::new(Hub::new(&machine, max_callers));
+        let handle = launch(self.options, machine, store, Router::new(Arc::clone(&hub)))?;
+        Ok(SyncedCrdt(Arc::new(Node { handle, hub, max_pending_keys: self.max_pending_keys })))
+    }
+
+    /// Returns this node's address.
+    fn validate(&self) -> Result<Endpoint, ConfigError> {
+        let (address, Identity { cluster, node }) = (self.address.clone()?, self.options.identity);
+        let configured = self.config.cluster;
+        require!(
+            configured == cluster,
+            "config.cluster",
+            "is {configured}, but must be {cluster}, as in the options"
+        );
+        self.config.validate(node).map(|()| address)
+    }
+
+    fn listen(&mut self) -> Result<(), StartError> {
+        let own = self.validate().map_err(StartError::Options)?;
+        if self.options.listener.is_none() {
+            let bound = self.options.resolver.resolve(&own).and_then(|sockets| TcpListener::bind(&*sockets));
+            self.options.listener = Some(bound.map_err(|error| {
+                io::Error::new(
+                    error.kind(),
+                    format!("cannot listen on {own}: {error}; choose another address"),
+                )
+            })?);
+        }
+        Ok(())
+    }
+}
+
+/// Adds the other nodes to `options`, and returns the address of this one.
+fn add_peers(options: &mut Options, nodes: &[(NodeId, String)]) -> Result<Endpoint, ConfigError> {
+    let invalid = |problem| ConfigError { field: "nodes", problem };
+    let (me, mut all) = (options.identity.node, BTreeMap::new());
+    for (node, text) in nodes {
+        let address =
+            text.parse().map_err(|error| invalid(format!("has an invalid address for {node}: {error}")))?;
+        require!(
+            all.insert(*node, address).is_none(),
+            "nodes",
+            "has {node} twice: give each node its own id"
+        );
+    }
+    let own =
+        all.remove(&me).ok_or_else(|| invalid(format!("lacks {me}, this node itself: add its address")));
+    all.into_iter().for_each(|(peer, address)| options.add_peer(peer, address));
+    own
+}
