@@ -133,6 +133,7 @@ fn an_emptied_disk_does_not_trust_a_replica_that_is_behind() {
     network.restart(11);
     // Node 12 reports that all have nothing. Later, the others report that node 11 has the change.
     run(&mut network, 13, |from, to| from >= 11 && to >= 11);
+    assert!(!network.peers[11].is_idle(), "it has not compared its digest with all");
     run(&mut network, 13, |from, to| from != 11 && to != 11);
     rest(&mut network);
     assert_eq!(values(&network), [1; 13]);

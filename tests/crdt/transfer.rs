@@ -141,3 +141,17 @@ proptest! {
         assert!(network.peers[0].machine.state().iter().map(|(_, note)| note).eq(&written));
     }
 }
+
+#[test]
+fn a_stream_of_long_changes_passes_a_lost_one() {
+    let mut network = Network::<LwwRegister<String>>::new(2, 200);
+    network.change(0, "lost".into());
+    network.queue.clear();
+    for _ in 0..12 {
+        network.change(0, "x".repeat(500));
+        network.deliver(10_000);
+        network.tick();
+    }
+    assert_eq!(network.peers[1].machine.state().value().map(String::len), Some(500));
+    network.settle();
+}

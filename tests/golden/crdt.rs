@@ -34,6 +34,7 @@ fn crdt_messages_and_records() {
             ("push", exchange(Purpose::Push, Changes::Delta(first))),
             ("answer", exchange(Purpose::Answer, patch.clone())),
             ("ask", exchange(Purpose::Ask, Changes::None)),
+            ("holders", Message::Holders { digest: digest.clone(), holders: [2, 302].map(NodeId).into() }),
         ],
     );
     same_values(

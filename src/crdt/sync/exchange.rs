@@ -96,7 +96,8 @@ impl<S: DotStore> AntiEntropy<S> {
             if has_news && !self.owed.contains_key(&peer) && !self.is_transferring(peer) {
                 let mut delta = own.clone();
                 relayed.for_each(|(_, other)| delta.join(other));
-                let changes = if delta.is_empty() { Changes::None } else { Changes::Delta(delta) };
+                let is_bare = delta.is_empty() || self.awaits_transfer(peer);
+                let changes = if is_bare { Changes::None } else { Changes::Delta(delta) };
                 self.send(peer, Purpose::Push, changes, cx);
             }
         }

@@ -20,6 +20,8 @@ pub(super) struct Flight {
     /// The sync intervals until they count as lost: in all, and from now on.
     pub(super) wait: u32,
     pub(super) left: u32,
+    /// Whether they were too long for one message.
+    is_long: bool,
     /// Their bytes, while the peer fetches them in chunks.
     #[cfg_attr(feature = "check", permute(skip))]
     pub(super) transfer: Option<Outgoing>,
@@ -34,13 +36,22 @@ impl<S: DotStore> AntiEntropy<S> {
         self.flights.get(&peer).is_some_and(|flight| flight.transfer.is_some())
     }
 
+    /// Whether a transfer to `peer` is unconfirmed. Pushes then contain only the digest. A long one would begin another flight, so
+    /// under load the requests of a replica that is behind would be ignored for ever.
+    pub(super) fn awaits_transfer(&self, peer: NodeId) -> bool {
+        self.flights.get(&peer).is_some_and(|flight| flight.is_long)
+    }
+
     pub(super) fn begin_flight(&mut self, peer: NodeId, transfer: Option<Outgoing>) {
         let first = self.config.resend_after_intervals;
         let wait = self.flights.get(&peer).map_or(first, |lost| lost.wait.saturating_mul(2));
         let wait = wait.min(first.saturating_mul(MAX_BACKOFF));
         let left = if transfer.is_some() { wait.max(Outgoing::UNANSWERED_INTERVALS) } else { wait };
         if left > 0 {
-            self.flights.insert(peer, Flight { digest: self.digest(), wait, left, transfer });
+            self.flights.insert(
+                peer,
+                Flight { digest: self.digest(), wait, left, is_long: transfer.is_some(), transfer },
+            );
         }
     }
 

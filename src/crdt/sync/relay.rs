@@ -158,10 +158,10 @@ impl<S: DotStore> AntiEntropy<S> {
     /// The members to ask in this sync interval.
     pub(super) fn next_to_ask(&mut self) -> Vec<NodeId> {
         let mut pending: Vec<NodeId> = self.others().filter(|peer| self.needs_digest(*peer)).collect();
+        let last = take(&mut self.relay.asked).unwrap_or(self.me);
         if pending.len() <= self.config.fan_out {
             return pending;
         }
-        let last = take(&mut self.relay.asked).unwrap_or(self.me);
         pending.sort_unstable_by_key(|peer| (*peer <= last, *peer));
         self.relay.asked = pending.first().copied();
         // Members with distant ids know other holders, and are less likely to have failed together.
