@@ -117,6 +117,7 @@ fn spec(u: &mut Unstructured<'_>) -> Drawn<CrdtSpec> {
             (config.collect_after_events, config.prune_after_epochs) = (1, 1);
         }
         config.resend_after_intervals = u32::from(unwritten % 2 == 0);
+        config.fan_out = recent;
         config.max_recent_deltas = recent;
         config.max_log_entries = entries;
         config.max_unwritten = unwritten;

@@ -22,6 +22,8 @@ pub const DOTS_UNIQUE: &str = "no two changes have the same dot";
 pub const APPLICATION_INFORMED: &str = "an application can follow the state";
 /// Replicas converge, and then send nothing.
 pub const CONVERGES: &str = "replicas become equal, and then silent";
+/// The first and the last replica converge, although the tree between them is cut.
+pub const DETOUR: &str = "connected replicas become equal";
 /// The twin of a replica gets the same operations in the same causal order, and retains all tombstones and epochs.
 pub const TWIN: &str = "readers see the same as in a twin that never collects";
 /// Only a restored backup can lose changes, and never those of its present run.
@@ -30,6 +32,8 @@ pub const NOTHING_LOST: &str = "pruning loses no change";
 pub const DIGESTS_DECIDE: &str = "replicas with equal digests have equal states";
 /// A replica that is behind repeats its request after each push. Only a timer may let the patch count as lost.
 pub const SENT_ONCE: &str = "a repeated request does not cause a second patch";
+/// With a bounded fan-out, a replica relies on the reports of others. Only a restored disk may have less than was reported.
+pub const REPORTS_TRUE: &str = "a silent replica has no change that a member lacks";
 
 /// All changes that were ever made, as a twin that never collects made them, and the copies that applications have.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -164,7 +168,17 @@ pub(super) fn all(spec: &CrdtSpec) -> Vec<Property<CrdtSpec>> {
         all.push(Property::observed(STATE_OF_EVENTS));
     }
     all.extend((spec.config.resend_after_intervals > 0).then(|| Property::observed(SENT_ONCE)));
+    if spec.relays() && !spec.retires && spec.config.prune_after_epochs == usize::MAX {
+        all.push(Property::always(REPORTS_TRUE, reports_are_true));
+    }
     all
+}
+
+fn reports_are_true(world: &World<CrdtSpec>) -> bool {
+    let have_all = |silent: &Replica| {
+        world.machines().all(|other| other.state().seen().is_superset(silent.state().seen()))
+    };
+    world.history().was_restored || world.machines().filter(|replica| replica.is_in_sync()).all(have_all)
 }
 
 fn digests_decide(world: &World<CrdtSpec>) -> bool {
@@ -200,7 +214,7 @@ pub(super) fn observe(
         Event::Recovered if actor.epoch > last_epoch(seen.node_after.disk()) => {
             history.changes.retain(|change| change.events().last(actor) == 0);
         }
-        Event::WrongStart { .. } => history.was_restored = spec.collects(),
+        Event::WrongStart { .. } => history.was_restored = spec.collects() || spec.relays(),
         Event::Requested(Request::Retire { .. }) => history.was_retired = true,
         Event::Requested(Request::Change { op, .. }) if has_changed => {
             let _ = history.change(&history.events(&seen.before.digest()), actor, *op)?;
@@ -270,6 +284,10 @@ pub(super) fn is_silent(world: &World<CrdtSpec>) -> bool {
     world.machines().all(Replica::is_in_sync) && are_equal(world)
 }
 
+fn ends_agree(world: &World<CrdtSpec>) -> bool {
+    world.machines().next().map(Replica::state) == world.machines().last().map(Replica::state)
+}
+
 fn are_equal(world: &World<CrdtSpec>) -> bool {
     let mut states = world.machines().map(Replica::state);
     let first = states.next();
@@ -286,11 +304,16 @@ impl Liveness<Self> for CrdtSpec {
     }
 
     fn leads_to(&self) -> Vec<LeadsTo<Self>> {
-        vec![LeadsTo {
-            name: CONVERGES,
-            from: |world| !is_silent(world),
-            to: is_silent,
-            allowed_forever: |action| !matches!(action, Action::Crash(..) | Action::Request(..)),
-        }]
+        let allowed_forever =
+            |action: &ActionOf<Self>| !matches!(action, Action::Crash(..) | Action::Request(..));
+        if self.cut_off.is_some() {
+            return vec![LeadsTo {
+                name: DETOUR,
+                from: |world| !ends_agree(world),
+                to: ends_agree,
+                allowed_forever,
+            }];
+        }
+        vec![LeadsTo { name: CONVERGES, from: |world| !is_silent(world), to: is_silent, allowed_forever }]
     }
 }

@@ -36,7 +36,9 @@ impl CrdtSpec {
         }
         let spec = Self { retires: collects && of(&[0, 1]) == 1, ..Self::new(replicas) }.with_ops(&ops);
         let (resend, discards) = (to_u32(of(&[0, 1, 2, 2])), of(&[0, 0, 1]) == 1);
+        let fan_out = to_usize(of(&[1, 2, 8, 8]));
         spec.configured(|config| {
+            config.fan_out = fan_out;
             config.resend_after_intervals = resend;
             if discards {
                 config.discard_after_prunings = 1;

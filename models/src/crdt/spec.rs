@@ -19,7 +19,7 @@ use quorate_check::simulate::to_usize;
 use quorate_check::spec::{
     Environment, Extensions, InitialState, Observation, Property, ReductionClaims, Rendering, Spec,
 };
-use quorate_check::world::{FoundState, Mistake, World};
+use quorate_check::world::{Action, ActionOf, FoundState, Mistake, World};
 
 pub(super) type Replica = AntiEntropy<Store>;
 /// The limit of a message in runs with chunks.
@@ -42,6 +42,9 @@ pub struct CrdtSpec {
     pub retires: bool,
     /// The node that makes each request. Any node makes those beyond this list.
     pub turns: Vec<NodeId>,
+    /// A node that reaches no other.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cut_off: Option<NodeId>,
 }
 
 impl CrdtSpec {
@@ -60,6 +63,7 @@ impl CrdtSpec {
             past: Vec::new(),
             retires: false,
             turns: Vec::new(),
+            cut_off: None,
         }
         .with_ops(&[Op::Write(0, 0)])
     }
@@ -73,6 +77,11 @@ impl CrdtSpec {
     /// Whether tombstones are collected or epochs pruned.
     pub(super) fn collects(&self) -> bool {
         self.config.collect_after_events < u64::MAX || self.config.prune_after_epochs < usize::MAX
+    }
+
+    /// Whether changes travel along a tree.
+    pub(super) fn relays(&self) -> bool {
+        self.config.replicas.len() - 1 > self.config.fan_out
     }
 
     /// Completes the disks of a world in which the first node can be the sole member. `past` has the past changes.
@@ -199,6 +208,20 @@ impl Environment<Self> for CrdtSpec {
         (self.config.resend_after_intervals > 1 && !self.collects()).then(|| Codec::wire(MESSAGE_BYTES))
     }
 
+    fn is_connected(&self, from: NodeId, to: NodeId) -> bool {
+        self.cut_off.is_none_or(|node| node != from && node != to)
+    }
+
+    /// A tree is explored from the moment at which it is at rest. The simulator covers its start.
+    fn prologue(&self, world: &World<Self>, offered: &[ActionOf<Self>]) -> Option<ActionOf<Self>> {
+        if !self.relays() || self.turns.is_empty() || self.cut_off.is_some() {
+            return None;
+        }
+        let delivery = offered.iter().find(|action| matches!(action, Action::Deliver(..)));
+        let expiry = offered.iter().find(|action| matches!(action, Action::Fire(..)));
+        delivery.or(expiry.filter(|_| world.in_flight() == 0)).cloned()
+    }
+
     fn initial_states(&self) -> Vec<InitialState<Self>> {
         let mut initial = InitialState::<Self>::default();
         initial.disks.resize(self.nodes(), (Image::default(), 0));
@@ -252,13 +275,14 @@ impl Environment<Self> for CrdtSpec {
 }
 
 impl ReductionClaims<Self> for CrdtSpec {
-    /// The member with the least id collects.
+    /// The member with the least id collects, and is the root of the tree.
     fn is_symmetric(&self) -> bool {
         let [first, others] = &self.ops;
         first == others
             && !self.collects()
             && !self.retires
             && self.turns.is_empty()
+            && !self.relays()
             && self.codec().is_none()
     }
 

@@ -22,6 +22,8 @@ pub fn protocol() -> Protocol {
         .world("retirement", "a retired replica returns with a change", retirement)
         .world("sole-backup", "a backup of a sole member prunes before it meets a later member", sole_backup)
         .world("lagging", "repeated requests of a replica that is behind", lagging)
+        .world("fan-out", "a change and its echo along a chain of three", fan_out)
+        .liveness("fan-out-detour", "the middle of a chain of three is cut off", fan_out_detour)
         .liveness("lagging-settles", "lost patches are sent again", lagging_settles)
         .liveness("settles", "lost messages and a crash", settles)
         .liveness("pruning-settles", "lost messages around a pruning", pruning_settles)
@@ -92,6 +94,19 @@ fn lagging(level: Level) -> (CrdtSpec, Limits) {
     let spec = CrdtSpec::new(2)
         .configured(|config| (config.max_recent_deltas, config.resend_after_intervals) = (0, 1));
     (spec, limits(2, 0, 0, by_level(level, 1, 2, 2)))
+}
+
+/// Three replicas in a chain. The first makes the first change.
+fn chain() -> CrdtSpec {
+    CrdtSpec { turns: vec![NodeId(0)], ..CrdtSpec::new(3) }.configured(|config| config.fan_out = 1)
+}
+
+fn fan_out(_: Level) -> (CrdtSpec, Limits) {
+    (chain(), limits(2, 0, 0, 1))
+}
+
+fn fan_out_detour(level: Level) -> (CrdtSpec, Limits) {
+    (CrdtSpec { cut_off: Some(NodeId(1)), ..chain() }, limits(3, by_level(level, 0, 1, 1), 0, 1))
 }
 
 fn lagging_settles(level: Level) -> (CrdtSpec, Limits) {
