@@ -29,7 +29,10 @@ pub(crate) fn run() -> Result<(), String> {
     let mut demo = Demo::start(directory.path())?;
     print_line("Three processes share a list.");
     demo.tell(0, "add milk")?;
+    demo.wait(|lists| lists.iter().all(|list| list == "[ ] milk"))?;
     demo.tell(1, "add bread")?;
+    demo.wait(|lists| lists.iter().all(|list| list == "[ ] milk, [ ] bread"))?;
+    demo.tell(2, "top bread")?;
     demo.wait(|lists| lists.iter().all(|list| list == "[ ] bread, [ ] milk"))?;
 
     print_line("\nProcess 3 is cut off. All go on.");

@@ -1,4 +1,4 @@
-//! A shared to-do list on [`quorate::crdt::sync`]: three processes over TCP. Each can change the list at any time, also while it
+//! A shared to-do list on [`quorate::driver::crdt`]: three processes over TCP. Each can change the list at any time, also while it
 //! is cut off from the others.
 //!
 //! ```sh
@@ -8,8 +8,9 @@
 //!
 //! | file | concern |
 //! |---|---|
-//! | `list.rs` | the list: a map from tasks to whether they are done |
+//! | `list.rs` | the list: a record of the tasks and their order |
 //! | `node.rs` | one process: commands come from stdin, and the list goes to stdout after each change |
+//! | `import.rs` | reads a directory whose store is a plain map |
 //! | `demo.rs` | starts three processes, cuts one off, and shows all lists |
 #![allow(
     clippy::disallowed_methods,
@@ -18,6 +19,7 @@
 )]
 
 mod demo;
+mod import;
 mod list;
 mod node;
 
@@ -37,14 +39,14 @@ struct CommandLine {
 enum Command {
     /// Three processes, one of which is cut off for a while. This is the default.
     Demo,
-    /// One process. It reads commands from stdin: add TASK, done TASK, remove TASK, cut, heal.
+    /// One process. It reads commands from stdin: add TASK, done TASK, top TASK, remove TASK, cut, heal.
     Node(node::NodeArgs),
 }
 
 fn main() -> ExitCode {
     let outcome = match CommandLine::parse().command.unwrap_or(Command::Demo) {
         Command::Demo => demo::run(),
-        Command::Node(args) => node::run(&args),
+        Command::Node(args) => node::run(args),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

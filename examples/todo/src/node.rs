@@ -1,27 +1,22 @@
 //! One process of the list.
 
-use std::collections::BTreeMap;
-use std::hash::{BuildHasher, Hasher, RandomState};
+use std::error::Error;
 use std::io::BufRead;
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::thread;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use quorate::clock::Epoch;
-use quorate::config::Member;
-use quorate::crdt::Crdt;
-use quorate::crdt::sync::{AntiEntropy, Config, Incarnation, Notice, Request};
-use quorate::driver::{self, Handle, Options, RedbStore, StoreError};
-use quorate::durable::Identity;
-use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::crdt::Document;
+use quorate::driver::crdt::{Setup, SyncedCrdt, Update};
+use quorate::driver::{StoreError, StoreReader};
+use quorate::id::{ClusterId, NodeId};
 use quorate::time::Delay;
 
-use crate::list::{self, List};
-use crate::print_line;
+use crate::list::Board;
+use crate::{import, print_line};
 
-type Replica = AntiEntropy<List>;
+type Replica = SyncedCrdt<Document<Board>>;
 
 /// The options of one process.
 #[derive(clap::Args)]
@@ -48,74 +43,57 @@ fn peer(text: &str) -> Result<(u64, SocketAddr), String> {
 }
 
 /// Runs the process until stdin closes.
-pub(crate) fn run(args: &NodeArgs) -> Result<(), String> {
-    let peers: BTreeMap<NodeId, SocketAddr> =
-        args.peers.iter().map(|(id, address)| (NodeId(*id), *address)).collect();
-    let (cluster, me) = (ClusterId(1), NodeId(args.id));
-    let mut config = Config::new(cluster, peers.keys().copied().chain([me]));
-    config.sync_interval = Delay::between(Duration::from_millis(200), Duration::from_millis(300));
-    let incarnation = Incarnation { member: Member { me, config: Arc::new(config) }, epoch: Epoch(random()) };
-
-    let identity = Identity { cluster, node: me };
-    let mut options = Options::new(identity);
-    options.listener =
-        Some(TcpListener::bind(args.listen).map_err(|error| {
-            format!("cannot listen on {}: {error}; choose another --listen", args.listen)
-        })?);
-    options.peers.clone_from(&peers);
-    let store = open(args, identity).map_err(|error| format!("{}: {error}", args.dir.display()))?;
-    let (handle, notices) =
-        driver::start::<Replica, _>(options, incarnation, 0, store).map_err(|error| error.to_string())?;
-
-    let commands = handle.clone();
+pub(crate) fn run(args: NodeArgs) -> Result<(), String> {
+    let replica = open(&args).map_err(|error| format!("{}: {error}", args.dir.display()))?;
+    let updates = replica.watch();
+    let commands = replica.clone();
     thread::spawn(move || {
-        read_commands(&commands, &peers);
+        for line in std::io::stdin().lock().lines().map_while(Result::ok) {
+            execute(&commands, &args.peers, &line).unwrap_or_else(|error| print_line(&error.to_string()));
+        }
         commands.shutdown();
     });
-    let mut list = Crdt::<List>::default();
-    for notice in notices.iter() {
-        match notice {
-            Notice::Restored { state } => list = state,
-            Notice::Joined { changes } => _ = changes.join_into(&mut list),
-            _ => continue,
-        }
-        print_line(&list::render(&list));
-    }
-    handle.join().map_err(|error| error.to_string())
-}
-
-/// The epoch of this start: a number that no earlier one had.
-fn random() -> u64 {
-    RandomState::new().build_hasher().finish()
-}
-
-type Stored =
-    RedbStore<<Replica as quorate::machine::Machine>::Cell, <Replica as quorate::machine::Machine>::Entry>;
-
-fn open(args: &NodeArgs, identity: Identity) -> Result<Stored, StoreError> {
-    match Stored::open(&args.dir, identity) {
-        // A lost disk does no harm: the others send the list again.
-        Err(StoreError::Missing { .. }) => {
-            Stored::create(&args.dir, identity, &[])?;
-            Stored::open(&args.dir, identity)
-        }
-        opened => opened,
-    }
-}
-
-fn read_commands(handle: &Handle<Replica>, peers: &BTreeMap<NodeId, SocketAddr>) {
-    for (line, number) in std::io::stdin().lock().lines().map_while(Result::ok).zip(0..) {
-        match (line.as_str(), list::parse(&line)) {
-            ("cut", _) => peers.keys().for_each(|peer| handle.remove_peer(*peer)),
-            ("heal", _) => peers.iter().for_each(|(peer, address)| _ = handle.set_peer(*peer, *address)),
-            (_, Some(op)) => {
-                let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-                let wall_ms = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
-                if handle.request(Request::Change { id: RequestId(number), wall_ms, op }).is_err() {
-                    print_line("busy: try again");
-                }
+    let show = || print_line(&replica.read(|board| board.render()));
+    show();
+    while let Some(update) = updates.recv() {
+        if update == Update::Lost {
+            while let Some(before) = replica.take_lost() {
+                print_line(&format!(
+                    "An old backup may have lost changes. The list was: {}",
+                    before.render()
+                ));
             }
-            _ => print_line("commands: add TASK, done TASK, remove TASK, cut, heal"),
         }
+        show();
     }
+    replica.join().map_err(|error| error.to_string())
+}
+
+fn open(args: &NodeArgs) -> Result<Replica, Box<dyn Error>> {
+    let nodes = args.peers.iter().copied().chain([(args.id, args.listen)]);
+    let mut setup =
+        Setup::new(ClusterId(2), NodeId(args.id), nodes.map(|(id, address)| (NodeId(id), address)));
+    setup.config.sync_interval = Delay::between(Duration::from_millis(200), Duration::from_millis(300));
+    // Bind first: an import can take long, and the port may be free only now.
+    let listener = TcpListener::bind(args.listen)
+        .map_err(|error| format!("cannot listen on {}: {error}", args.listen))?;
+    setup.options.listener = Some(listener);
+    let store = args.dir.join("board");
+    // Creation is atomic, so a crash cannot leave half of an import.
+    if let Err(StoreError::Missing { .. }) = StoreReader::<(), ()>::open(&store) {
+        setup.create(&store, &import::read(&args.dir, NodeId(args.id))?)?;
+    }
+    Ok(setup.open(store)?)
+}
+
+fn execute(replica: &Replica, peers: &[(u64, SocketAddr)], line: &str) -> Result<(), Box<dyn Error>> {
+    match (line, replica.read(|board| board.parse(line))) {
+        ("cut", _) => peers.iter().for_each(|(peer, _)| replica.remove_peer(NodeId(*peer))),
+        ("heal", _) => {
+            peers.iter().try_for_each(|(peer, address)| replica.set_peer(NodeId(*peer), *address))?
+        }
+        (_, Some(ops)) => replica.change_all(ops).wait()?,
+        _ => print_line("commands: add TASK, done TASK, top TASK, remove TASK, cut, heal"),
+    }
+    Ok(())
 }
