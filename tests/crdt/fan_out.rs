@@ -129,6 +129,7 @@ fn an_emptied_disk_does_not_trust_a_replica_that_is_behind() {
     let mut network = group::<GCounter>(|_| ());
     network.change(0, 1);
     run(&mut network, 10, |from, to| from != 12 && to != 12);
+    network.queue.clear();
     network.peers[11].disk = Image::default();
     network.restart(11);
     // Node 12 reports that all have nothing. Later, the others report that node 11 has the change.
