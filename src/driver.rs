@@ -56,6 +56,8 @@ mod backpressure;
 mod connection;
 #[cfg(feature = "coordination")]
 pub mod coordination;
+#[cfg(feature = "crdt")]
+pub mod crdt;
 mod dialer;
 mod disk;
 mod endpoint;
@@ -83,7 +85,7 @@ mod peers;
 #[cfg(any(feature = "coordination", feature = "events", feature = "leaderless", feature = "sharding"))]
 mod pending;
 mod redb_store;
-#[cfg(any(feature = "commit", feature = "leaderless", feature = "raft", feature = "saga"))]
+#[cfg(any(feature = "commit", feature = "crdt", feature = "leaderless", feature = "raft", feature = "saga"))]
 mod reply;
 mod rng;
 mod routes;
@@ -127,7 +129,7 @@ pub use options::{Limits, Options};
 #[cfg(any(feature = "coordination", feature = "events", feature = "leaderless", feature = "sharding"))]
 pub use pending::Pending;
 pub use redb_store::RedbStore;
-#[cfg(any(feature = "commit", feature = "leaderless", feature = "raft", feature = "saga"))]
+#[cfg(any(feature = "commit", feature = "crdt", feature = "leaderless", feature = "raft", feature = "saga"))]
 pub use reply::Reply;
 pub use runtime::Runtime;
 pub use store::{Store, StoreError};
