@@ -129,7 +129,13 @@ pub use options::{Limits, Options};
 #[cfg(any(feature = "coordination", feature = "events", feature = "leaderless", feature = "sharding"))]
 pub use pending::Pending;
 pub use redb_store::RedbStore;
-#[cfg(any(feature = "commit", feature = "crdt", feature = "leaderless", feature = "raft", feature = "saga"))]
+#[cfg(any(
+    feature = "commit",
+    feature = "crdt",
+    feature = "leaderless",
+    feature = "raft",
+    feature = "saga"
+))]
 pub use reply::Reply;
 pub use runtime::Runtime;
 pub use store::{Store, StoreError};
