@@ -4,6 +4,8 @@
 //! has a cluster of three. The [machine](crate::leaderless) makes every decision: this module encodes values and wakes callers. It
 //! never repeats a write.
 
+mod bytes;
+
 use core::fmt;
 use core::marker::PhantomData;
 use std::collections::BTreeMap;
@@ -14,6 +16,7 @@ use std::sync::{Arc, Mutex};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use self::bytes::Bytes;
 use super::node::{Shared, launch};
 use super::reply::Promise;
 use super::rng::Rng;
@@ -30,8 +33,6 @@ use crate::wire::Encoding;
 
 pub use crate::leaderless::{Consistency, Error, Status};
 
-/// An encoded key or value.
-type Bytes = Arc<[u8]>;
 type Node = Registers<Bytes, Bytes>;
 type Disk = WalStore<Cell, Entry<Bytes, Bytes>>;
 
@@ -185,7 +186,7 @@ where
         let reply = self.owner.submit(encode(Encoding::Postcard, key).map(|key| (key, None)));
         // The caller decodes, so that the application's code does not run in the event loop.
         Pending::lazy(async move {
-            reply.await?.map(|bytes| Encoding::decode(&bytes).map_err(|_| Error::Unreadable)).transpose()
+            reply.await?.map(|bytes| Encoding::decode(&bytes.0).map_err(|_| Error::Unreadable)).transpose()
         })
     }
 
@@ -270,7 +271,7 @@ impl<K, V> fmt::Debug for Leaderless<K, V> {
 }
 
 fn encode<T: Serialize + DeserializeOwned>(encoding: Encoding, value: &T) -> Result<Bytes, Error> {
-    encoding.encode(value).map(Bytes::from).map_err(|_| Error::Unencodable)
+    encoding.encode(value).map(|bytes| Bytes(bytes.into())).map_err(|_| Error::Unencodable)
 }
 
 /// Stops the node when it is dropped.
