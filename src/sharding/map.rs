@@ -1,5 +1,6 @@
 //! The shard map: the layout as a replicated state machine.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
@@ -54,12 +55,12 @@ pub struct LayoutUpdate(pub(super) Update);
 pub(super) enum Update {
     /// Each with the epoch before it.
     Changes(Vec<(Epoch, Change)>),
-    Whole(Layout),
+    Whole(Box<Layout>),
 }
 
 impl From<Layout> for LayoutUpdate {
     fn from(layout: Layout) -> Self {
-        Self(Update::Whole(layout))
+        Self(Update::Whole(Box::new(layout)))
     }
 }
 

@@ -146,7 +146,7 @@ impl Router {
     /// Adopts what is new in an answer of the map. Answers may arrive in any order.
     pub fn update(&mut self, update: LayoutUpdate) {
         match update.0 {
-            Update::Whole(layout) if layout.epoch() > self.layout.epoch() => self.layout = layout,
+            Update::Whole(layout) if layout.epoch() > self.layout.epoch() => self.layout = *layout,
             Update::Whole(_) => {}
             Update::Changes(changes) => {
                 for (before, change) in changes {

@@ -90,7 +90,7 @@ fn execute(replica: &Replica, peers: &[(u64, SocketAddr)], line: &str) -> Result
     match (line, replica.read(|board| board.parse(line))) {
         ("cut", _) => peers.iter().for_each(|(peer, _)| replica.remove_peer(NodeId(*peer))),
         ("heal", _) => {
-            peers.iter().try_for_each(|(peer, address)| replica.set_peer(NodeId(*peer), *address))?
+            peers.iter().try_for_each(|(peer, address)| replica.set_peer(NodeId(*peer), *address))?;
         }
         (_, Some(ops)) => replica.change_all(ops).wait()?,
         _ => print_line("commands: add TASK, done TASK, top TASK, remove TASK, cut, heal"),

@@ -108,6 +108,7 @@ pub(super) enum Command {
 }
 
 #[derive(Clone, Hash, Serialize, Deserialize)]
+#[allow(clippy::large_enum_variant, reason = "a response lives for one step")]
 pub(super) enum Response {
     /// With the layout after the command, which saves the movers a read.
     Map(MapResponse, Layout),
