@@ -145,7 +145,3 @@ pub fn registry() -> Registry {
 #[cfg(doctest)]
 #[doc = include_str!("checking.md")]
 mod guide {}
-
-#[cfg(doctest)]
-#[doc = include_str!("fuzzing.md")]
-mod fuzzing {}
