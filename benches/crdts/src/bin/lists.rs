@@ -101,7 +101,7 @@ impl Library for Automerge {
     }
 
     fn values(&self) -> Vec<i64> {
-        self.0.values(&self.1).map(|(value, _)| value.to_i64().unwrap()).collect()
+        self.0.values(&self.1).map(|(value, _)| value.as_i64().unwrap()).collect()
     }
 }
 
