@@ -61,7 +61,7 @@ const PANICKING_METHODS: &[&str] = &["unwrap", "expect", "unwrap_err", "expect_e
 const PANICKING_MACROS: &[&str] = &["panic", "unreachable", "todo", "unimplemented"];
 
 fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
+    Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
 }
 
 /// The sources of the core: all of `src/` without the driver. Never empty, so that no rule passes for lack of sources.

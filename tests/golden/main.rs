@@ -4,7 +4,7 @@
 //! byte and a decoder for the old format, not a new golden file. To write the files of new types, run
 //!
 //! ```text
-//! QUORATE_BLESS=1 cargo test --features wire --test golden
+//! QUORATE_BLESS=1 cargo test -p quorate-tests --test golden
 //! ```
 //!
 //! This writes missing files and never overwrites existing ones. The file of a released format may only be replaced by
@@ -40,7 +40,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 fn path(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(format!("{name}.bin"))
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("golden").join(format!("{name}.bin"))
 }
 
 /// Compares `bytes` with the golden file `name`.

@@ -1,8 +1,8 @@
 //! Scripted scenarios that serve as documentation: actions, and all their results.
 //!
 //! Each file in `commit/`, `raft/` and `saga/` is a scenario. The commands are below `when`. Below `----` is what each node
-//! writes, sends and notifies, in the order of events. After an intended change, run `REWRITE=1 cargo test --test
-//! scenarios` to write the new results, and review the diff.
+//! writes, sends and notifies, in the order of events. After an intended change, run `REWRITE=1 cargo test -p
+//! quorate-tests --test scenarios` to write the new results, and review the diff.
 //!
 //! | command | what it does |
 //! |---|---|
@@ -25,15 +25,15 @@ mod saga;
 
 #[test]
 fn commit_scripts_give_the_expected_output() {
-    runner::run_scripts("tests/scenarios/commit", commit::protocol);
+    runner::run_scripts("scenarios/commit", commit::protocol);
 }
 
 #[test]
 fn raft_scripts_give_the_expected_output() {
-    runner::run_scripts("tests/scenarios/raft", raft::protocol);
+    runner::run_scripts("scenarios/raft", raft::protocol);
 }
 
 #[test]
 fn saga_scripts_give_the_expected_output() {
-    runner::run_scripts("tests/scenarios/saga", saga::protocol);
+    runner::run_scripts("scenarios/saga", saga::protocol);
 }

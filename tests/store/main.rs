@@ -181,7 +181,7 @@ fn the_pinned_directory_of_format_3_opens_whole() {
 
 #[test]
 fn the_corpus_of_the_fuzz_target_passes() {
-    let corpus = files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus/wal_recovery"));
+    let corpus = files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus/wal_recovery"));
     let opened: u64 = corpus.values().map(|input| recovery::edit_and_open(input).unwrap()).sum();
     assert!(0 < opened && opened < corpus.len() as u64, "{opened} inputs open");
 }
