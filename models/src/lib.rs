@@ -101,7 +101,7 @@ pub fn registry() -> Registry {
         #[cfg(feature = "choreography")]
         choreography::protocol().cross_checked("deadline"),
         #[cfg(feature = "breaker")]
-        breaker::protocol().cross_checked("one-probe"),
+        breaker::protocol().cross_checked("window"),
         #[cfg(feature = "policy")]
         policy::protocol().cross_checked("hedged"),
         #[cfg(feature = "crdt")]

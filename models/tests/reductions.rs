@@ -256,11 +256,15 @@ fn check_layers_reduce(cases: &[(RaftSpec, Limits)]) {
 /// Without layers, the search visits exactly the worlds that stateright's own search visits.
 #[test]
 fn the_search_visits_the_same_worlds_as_stateright() {
-    let raft = || Rules::new(RaftSpec::new(2, 2), limits(2, 1, 1, 1)).without_layers();
     let claims =
         || Rules::new(Claims { nodes: 3, bug: Bug::None, signed: true }, limits(2, 1, 2, 1)).without_layers();
-    agrees_with_stateright(raft);
     agrees_with_stateright(claims);
+}
+
+#[test]
+#[ignore = "takes half a minute; `cargo verify` compares the engines in a smaller world of Raft"]
+fn the_search_visits_the_same_worlds_of_raft_as_stateright() {
+    agrees_with_stateright(|| Rules::new(RaftSpec::new(2, 2), limits(2, 1, 1, 1)).without_layers());
 }
 
 fn agrees_with_stateright<S: Spec>(rules: impl Fn() -> Rules<S>) {

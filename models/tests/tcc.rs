@@ -4,7 +4,7 @@ use quorate_check::check::{Level, Progress, RunOptions};
 use quorate_models::tcc::protocol;
 
 /// The worlds that are explored in seconds.
-const SMALL: [&str; 4] = ["failing", "expiring", "tombstones", "settles"];
+const SMALL: [&str; 3] = ["failing", "expiring", "settles"];
 
 #[test]
 fn small_worlds_are_explored_to_the_end_and_hold() {

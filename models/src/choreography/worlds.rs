@@ -24,12 +24,12 @@ pub fn protocol() -> Protocol {
         .world("operator", "steps before, at and after the pivot, stuck until an operator acts", operator)
         .world("late", "applications that survive their participant's crash and repeat their answers", late)
         .world("forgotten", "forgotten sagas, and late events about them", forgotten)
-        .world(
+        .standard(
             "low-watermarks",
             "a second saga, whose events report that the first is forgotten",
             low_watermarks,
         )
-        .world("concurrent", "one saga of each participant, at the same time", concurrent)
+        .standard("concurrent", "one saga of each participant, at the same time", concurrent)
         .standard("long-log", "a log that is compacted while a saga runs", long_log)
         .liveness("settles", "a saga that ends, or is reported as stuck without any answers", settles)
         .simulated(ChoreographySpec::sampled)

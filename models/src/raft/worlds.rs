@@ -44,7 +44,7 @@ pub fn protocol() -> Protocol {
         .standard("late-conflicts", "conflict replies that arrive after their term", late_conflicts)
         .standard("late-loads", "entries read from disk by a node that no longer leads", late_loads)
         .world("late-loads-asking", "entries read from disk by a node in pre-vote", late_loads_asking)
-        .world(
+        .standard(
             "late-loads-truncated",
             "entries read from disk while another leader truncates them",
             late_loads_truncated,
