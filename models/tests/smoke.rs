@@ -48,10 +48,23 @@ fn protocols() -> Vec<Protocol> {
 }
 
 #[test]
-fn every_small_world_holds_in_a_short_search() {
+#[ignore = "`cargo verify` explores these worlds to the end"]
+fn every_quick_world_holds_in_a_short_search() {
+    let ended = search_briefly(|level| level == Level::Quick);
+    assert!(ENDING.iter().all(|name| ended.contains(name)), "explored completely: only {ended:?}");
+}
+
+#[test]
+fn every_larger_world_holds_in_a_short_search() {
+    search_briefly(|level| level != Level::Quick);
+}
+
+/// Searches the worlds that run from these levels on. Returns those that were explored completely.
+fn search_briefly(is_selected: fn(Level) -> bool) -> Vec<&'static str> {
     let options = RunOptions { threads: 1, max_states: Some(STATES_MAX), ..RunOptions::default() };
     let mut ended = Vec::new();
-    for check in protocols().iter().flat_map(|protocol| &protocol.checks) {
+    let checks = protocols().into_iter().flat_map(|protocol| protocol.checks);
+    for check in checks.filter(|check| is_selected(check.min_level())) {
         let report = check.run(Level::Quick, &options, &Progress::default());
         assert!(report.violation.is_none(), "{}: {:?}", check.name(), report.violation);
         if report.complete {
@@ -59,7 +72,7 @@ fn every_small_world_holds_in_a_short_search() {
             ended.push(check.name());
         }
     }
-    assert!(ENDING.iter().all(|name| ended.contains(name)), "explored completely: only {ended:?}");
+    ended
 }
 
 #[test]
