@@ -192,7 +192,10 @@ impl fmt::Display for RecoverError {
                 write!(f, "the application has applied up to {applied}, the log ends at {last}")
             }
             Self::Config(what) => write!(f, "invalid configuration: {what}"),
-            Self::Unreadable => f.write_str("the store could not be read"),
+            Self::Unreadable => f.write_str(
+                "the store could not be read: it was written with other types, or the disk failed. Start the program \
+                 that wrote it, or check the disk",
+            ),
         }
     }
 }
