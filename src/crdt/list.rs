@@ -14,6 +14,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::ops::{Bound, RangeBounds};
 
+use super::sorted::Position;
 use super::store::Derived;
 use super::table::Table;
 use super::{Change, Collector, DotStore, Join, Keys, Refusal, Scope};
@@ -119,13 +120,10 @@ impl<T> List<T> {
     }
 
     fn index(&mut self) {
-        self.tree.0 = (!self.places.is_empty()).then(|| {
-            let mut tree = Box::new(Tree::new());
-            self.places
-                .entries
-                .for_each(|dot, place| tree.add(*dot, place, self.items.contains(place.item(*dot))));
-            tree
-        });
+        let mut guess = Position::default();
+        let mut exists = |item| self.items.entries.get_next(&item, &mut guess).is_some();
+        self.tree.0 =
+            (!self.places.is_empty()).then(|| Box::new(Tree::of(&self.places.entries, &mut exists)));
     }
 
     /// The number of items.
@@ -176,7 +174,9 @@ impl<T> List<T> {
             Bound::Excluded(end) => *end,
             Bound::Unbounded => usize::MAX,
         };
-        (start..end.min(self.len())).filter_map(|index| self.get(index))
+        let (items, mut guess) =
+            (self.tree.0.as_ref().map(|tree| tree.items(start..end)), Position::default());
+        items.into_iter().flatten().filter_map(move |item| self.items.entries.get_next(&item, &mut guess))
     }
 
     /// Creates a place before the item at `index`, for a new or a moved item.
@@ -246,6 +246,10 @@ impl<T: Clone + PartialEq> DotStore for List<T> {
     }
 
     fn join(&mut self, other: &Self, join: &Join<'_>) {
+        // A list has none of the parts that a search finds.
+        if join.search.is_some() {
+            return;
+        }
         let (items, places) = (self.items.join(&other.items, join), self.places.join(&other.places, join));
         match &mut self.tree.0 {
             _ if join.scope == Scope::Deltas => self.tree.0 = None,

@@ -20,8 +20,9 @@ impl<S: DotStore + Serialize + DeserializeOwned> Crdt<S> {
     /// # Errors
     /// [`EncodeError`], if a key or a value would not read back as written.
     pub fn save(&self) -> Result<Vec<u8>, EncodeError> {
-        let mut bytes = Vec::new();
-        wire::encode_for_storage(self, PLACE, usize::MAX, &mut bytes)?;
+        // This reads the bytes back as `from_saved` does, and compares.
+        let mut bytes = wire::Encoding::Postcard.encode(self)?;
+        bytes.extend(wire::checksum(&[PLACE, &bytes]).to_le_bytes());
         Ok(bytes)
     }
 

@@ -34,7 +34,8 @@ impl History {
     fn check_store<S: DotStore>(&self, store: &S) -> Checked {
         let mut dots = Vec::new();
         store.dots(&mut dots);
-        dots.sort_unstable();
+        // The dots of a list are two ascending runs, which this sort merges.
+        dots.sort();
         require(is_ascending(dots.iter()), "two entries have the same dot")?;
         require(dots.iter().all(|dot: &Dot| self.seen.contains(*dot)), "an entry belongs to no event")
     }

@@ -32,7 +32,7 @@ struct Leaf<K, V> {
 }
 
 /// Where an entry is, or where it belongs.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Position {
     leaf: usize,
     at: usize,
@@ -45,16 +45,31 @@ impl<K, V> Leaf<K, V> {
         Self { keys: SmallVec::from_buf([key]), places, values: SmallVec::from_buf([value]) }
     }
 
+    fn with_capacity(entries: usize) -> Self {
+        Self {
+            keys: SmallVec::with_capacity(entries),
+            places: SmallVec::with_capacity(entries),
+            values: SmallVec::with_capacity(entries),
+        }
+    }
+
     #[inline]
     fn place(&self, at: usize) -> usize {
         self.places.get(at).map_or(usize::MAX, |place| usize::from(*place))
     }
 
     fn insert(&mut self, at: usize, key: K, value: V) {
-        // A leaf has at most 255 entries, see `SortedMap::insert`.
+        // A leaf has at most 255 entries, see `SortedMap::max_entries`.
         let place = u8::try_from(self.values.len()).unwrap_or(u8::MAX);
         self.keys.insert(at, key);
         self.places.insert(at, place);
+        self.values.push(value);
+    }
+
+    #[inline]
+    fn push(&mut self, key: K, value: V) {
+        self.places.push(u8::try_from(self.values.len()).unwrap_or(u8::MAX));
+        self.keys.push(key);
         self.values.push(value);
     }
 
@@ -175,7 +190,7 @@ impl<K, V> SortedMap<K, V> {
             next.sort_values();
             if let Some(leaf) = self.leaves.get_mut(number) {
                 let entries = next.keys.into_iter().zip(next.values);
-                entries.for_each(|(key, value)| leaf.insert(leaf.keys.len(), key, value));
+                entries.for_each(|(key, value)| leaf.push(key, value));
             }
         }
         Some(removed)
@@ -202,6 +217,19 @@ impl<K: Ord, V> SortedMap<K, V> {
         let Position { leaf, at } = self.find(key).ok()?;
         let leaf = self.leaves.get(leaf)?;
         leaf.values.get(leaf.place(at))
+    }
+
+    /// As [`get`](Self::get), and faster for the key that follows the one of the previous call with this `guess`.
+    #[inline]
+    pub(super) fn get_next(&self, key: &K, guess: &mut Position) -> Option<&V> {
+        if self.leaves.get(guess.leaf).and_then(|leaf| leaf.keys.get(guess.at)) != Some(key) {
+            let found = self.find(key);
+            *guess = found.unwrap_or_else(|next| next);
+            found.ok()?;
+        }
+        let leaf = self.leaves.get(guess.leaf)?;
+        guess.at += 1;
+        leaf.values.get(leaf.place(guess.at - 1))
     }
 
     /// The entries whose keys are in a range. A reversed range has none.
@@ -320,10 +348,15 @@ fn search<K: Borrow<Q>, Q: Ord + ?Sized>(keys: &[K], key: &Q) -> Result<usize, u
 }
 
 impl<K: Ord + Clone, V> SortedMap<K, V> {
+    /// In larger maps the leaves grow with their number, so that neither becomes slow to insert into.
+    #[inline]
+    fn max_entries(&self) -> usize {
+        (self.leaves.len() / 32).clamp(MAX_ENTRIES, usize::from(u8::MAX) - 1)
+    }
+
     /// Inserts an entry where [`find`](Self::find) says that it belongs.
     pub(super) fn insert(&mut self, Position { leaf: number, at }: Position, key: K, value: V) {
-        // In larger maps the leaves grow with their number, so that neither becomes slow to insert into.
-        let max = (self.leaves.len() / 32).clamp(MAX_ENTRIES, usize::from(u8::MAX) - 1);
+        let max = self.max_entries();
         let Some(leaf) = self.leaves.get_mut(number) else {
             return self.leaves.push(Leaf::one(key, value));
         };
@@ -339,10 +372,23 @@ impl<K: Ord + Clone, V> SortedMap<K, V> {
         }
     }
 
-    /// Adds an entry. Ignores it if there is one for the key.
+    /// Adds an entry. Ignores it if there is one for the key. Ascending keys need no search.
+    #[inline]
     pub(super) fn add(&mut self, key: K, value: V) {
-        if let Err(position) = self.find(&key) {
-            self.insert(position, key, value);
+        let max = self.max_entries();
+        match self.leaves.last_mut().filter(|leaf| leaf.keys.last() < Some(&key)) {
+            Some(leaf) if leaf.keys.len() < max => leaf.push(key, value),
+            Some(_) => {
+                let mut leaf = Leaf::with_capacity(max);
+                self.bounds.push(key.clone());
+                leaf.push(key, value);
+                self.leaves.push(leaf);
+            }
+            None => {
+                if let Err(position) = self.find(&key) {
+                    self.insert(position, key, value);
+                }
+            }
         }
     }
 }

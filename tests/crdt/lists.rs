@@ -72,6 +72,42 @@ fn edits_act_as_on_a_vector_and_converge_in_any_order() {
     }
 }
 
+/// A load builds the index at once, and a join extends it.
+#[test]
+fn a_loaded_list_reads_and_continues_like_the_saved_one() {
+    for seed in 0..20 {
+        let (mut draw, mut replicas) = (dice(seed), replicas::<3>());
+        let (mut states, mut deltas) = (<[Numbers; 3]>::default(), Vec::new());
+        for value in 0..200 {
+            let at = draw(3);
+            if draw(8) == 0 {
+                states[at].merge(&states[draw(3)].clone());
+            }
+            let op = edit(&mut states[at].iter().copied().collect(), value, &mut draw);
+            deltas.push(states[at].apply(&mut replicas[at], op).unwrap());
+        }
+        let (mut joined, mut loaded) = (Numbers::default(), Numbers::default());
+        while !deltas.is_empty() {
+            let delta = deltas.swap_remove(draw(deltas.len()));
+            joined.join(&delta);
+            loaded.join(&delta);
+            if draw(10) == 0 {
+                loaded = Numbers::from_saved(&loaded.save().unwrap()).unwrap();
+            }
+            let values: Vec<_> = (0..joined.len()).map(|index| joined.get(index).unwrap()).collect();
+            let (start, mut rest) = (draw(values.len() + 1), values.iter().copied());
+            assert!(loaded.range(start..).eq(rest.clone().skip(start)), "seed {seed}");
+            let mut both_ends = loaded.iter();
+            for _ in 0..=values.len() {
+                match draw(2) {
+                    0 => assert_eq!(both_ends.next(), rest.next(), "seed {seed}"),
+                    _ => assert_eq!(both_ends.next_back(), rest.next_back(), "seed {seed}"),
+                }
+            }
+        }
+    }
+}
+
 #[test]
 fn deep_trees_need_no_stack_and_arrive_in_reverse() {
     const ITEMS: usize = 10_000;
@@ -86,6 +122,7 @@ fn deep_trees_need_no_stack_and_arrive_in_reverse() {
             let mut reversed = Numbers::default();
             deltas.iter().rev().for_each(|delta| _ = reversed.join(delta));
             assert!(list.iter().eq(&model) && reversed.iter().eq(&model));
+            assert!(Numbers::from_saved(&list.save().unwrap()).unwrap().iter().eq(&model));
         }
     };
     std::thread::Builder::new().stack_size(128 << 10).spawn(work).unwrap().join().unwrap();

@@ -4,11 +4,12 @@
 //! logarithmic time, and none is recursive.
 
 use alloc::vec::Vec;
+use core::ops::Range;
 
 /// A member of the sequence. Marks are numbered from 1, in the order of their creation.
 pub(super) type Mark = u32;
 
-const NONE: Mark = 0;
+pub(super) const NONE: Mark = 0;
 const LEFT: usize = 0;
 const RIGHT: usize = 1;
 
@@ -41,6 +42,29 @@ impl Order {
         Self { nodes: alloc::vec![Node::default(); 2], root: 1 }
     }
 
+    /// A sequence in linear time. `links` has for each mark the one before it, and whether it is shown. The last mark is 1.
+    /// Returns `None` unless all marks are on the way from there to [`NONE`].
+    pub(super) fn linked(links: &[(Mark, bool)]) -> Option<Self> {
+        let mut order = Self { nodes: alloc::vec![Node::default(); links.len()], root: NONE };
+        // The path from the root to the first mark so far. The marks on it are not counted yet.
+        let (mut edge, mut mark, mut reached) = (Vec::new(), 1, 1);
+        while mark != NONE {
+            let (previous, is_shown) = links[mark as usize];
+            let mut below = NONE;
+            while let Some(complete) = edge.pop_if(|lowest| priority(*lowest) < priority(mark)) {
+                order.recount(complete);
+                below = complete;
+            }
+            order.node_mut(mark).is_shown = is_shown;
+            order.link(mark, RIGHT, below);
+            order.link(edge.last().copied().unwrap_or(NONE), LEFT, mark);
+            edge.push(mark);
+            (mark, reached) = (previous, reached + 1);
+        }
+        edge.into_iter().rev().for_each(|mark| order.recount(mark));
+        (reached == links.len()).then_some(order)
+    }
+
     fn node(&self, mark: Mark) -> &Node {
         &self.nodes[mark as usize]
     }
@@ -69,6 +93,49 @@ impl Order {
             };
         }
         None
+    }
+
+    /// The shown marks with these ranks, which must exist.
+    pub(super) fn shown(&self, ranks: Range<usize>) -> Shown<'_> {
+        Shown { order: self, ranks, ends: [NONE; 2] }
+    }
+
+    /// The mark directly before `mark`, shown or not.
+    pub(super) fn previous(&self, mark: Mark) -> Mark {
+        let mut previous = self.node(mark).children[LEFT];
+        if previous == NONE {
+            return self.ancestor(mark, LEFT);
+        }
+        while let child @ 1.. = self.node(previous).children[RIGHT] {
+            previous = child;
+        }
+        previous
+    }
+
+    /// The nearest shown mark on one side of `mark`.
+    fn next_shown(&self, mut mark: Mark, side: usize) -> Mark {
+        let shows = |mark: Mark, side: usize| self.node(self.node(mark).children[side]).count > 0;
+        loop {
+            if shows(mark, side) {
+                mark = self.node(mark).children[side];
+                while shows(mark, 1 - side) {
+                    mark = self.node(mark).children[1 - side];
+                }
+            } else {
+                mark = self.ancestor(mark, side);
+            }
+            if mark == NONE || self.is_shown(mark) {
+                return mark;
+            }
+        }
+    }
+
+    /// The nearest ancestor on one side of `mark`.
+    fn ancestor(&self, mut mark: Mark, side: usize) -> Mark {
+        while self.node(mark).parent != NONE && self.side(mark) == side {
+            mark = self.node(mark).parent;
+        }
+        self.node(mark).parent
     }
 
     /// The number of shown marks before `mark`.
@@ -194,5 +261,37 @@ impl Order {
         }
         self.link(parent, side, parts[LEFT].max(parts[RIGHT]));
         self.root
+    }
+}
+
+/// Walks from one shown mark to the next, which is faster than to select each.
+pub(super) struct Shown<'a> {
+    order: &'a Order,
+    ranks: Range<usize>,
+    /// The latest mark of the walk towards each side.
+    ends: [Mark; 2],
+}
+
+impl Shown<'_> {
+    fn step(&mut self, rank: usize, side: usize) -> Option<Mark> {
+        self.ends[side] = match self.ends[side] {
+            NONE => self.order.select(rank)?,
+            latest => self.order.next_shown(latest, side),
+        };
+        Some(self.ends[side])
+    }
+}
+
+impl Iterator for Shown<'_> {
+    type Item = Mark;
+
+    fn next(&mut self) -> Option<Mark> {
+        self.ranks.next().and_then(|rank| self.step(rank, RIGHT))
+    }
+}
+
+impl DoubleEndedIterator for Shown<'_> {
+    fn next_back(&mut self) -> Option<Mark> {
+        self.ranks.next_back().and_then(|rank| self.step(rank, LEFT))
     }
 }

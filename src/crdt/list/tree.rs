@@ -6,12 +6,15 @@
 //! [`Tree`] is an index of the places. Each has three marks in an [`Order`]: where its subtree begins, itself, and where its subtree
 //! ends. A place whose parent is missing is at the end of the list, until the parent arrives.
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use core::mem::replace;
+use core::ops::Range;
 
-use super::order::{Mark, Order};
+use super::order::{Mark, NONE, Order};
 use crate::clock::Dot;
-use crate::crdt::sorted::SortedMap;
+use crate::crdt::sorted::{Position, SortedMap};
 
 /// A position in a list, for one item. It outlives the item, since other places may be its children.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -20,10 +23,10 @@ pub(in crate::crdt) struct Place {
     anchor: Anchor,
     /// The item that has moved here, and the number of this move among its moves. `None` for the first place of an item, whose
     /// dot directly precedes that of the item.
-    moved: Option<(Link, u64)>,
+    moved: Option<Box<(Link, u64)>>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 enum Anchor {
     Root,
@@ -31,37 +34,46 @@ enum Anchor {
     RightOf(Link),
 }
 
-/// A dot, as seen from the dot of a place. Most links are short when they are encoded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+/// A dot, as seen from the dot of a place. Most links are short, in memory and when they are encoded.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 enum Link {
     /// So many events earlier, by the same actor.
     Back(u64),
-    To(Dot),
+    To(Box<Dot>),
 }
 
 impl Link {
     fn new(from: Dot, to: Dot) -> Self {
-        from.seq.checked_sub(to.seq).filter(|_| from.actor == to.actor).map_or(Self::To(to), Self::Back)
+        let back = from.seq.checked_sub(to.seq).filter(|_| from.actor == to.actor);
+        back.map_or_else(|| Self::To(Box::new(to)), Self::Back)
     }
 
-    const fn follow(self, from: Dot) -> Dot {
+    #[inline]
+    fn follow(&self, from: Dot) -> Dot {
         match self {
-            Self::Back(events) => Dot { seq: from.seq.saturating_sub(events), ..from },
-            Self::To(dot) => dot,
+            Self::Back(events) => Dot { seq: from.seq.saturating_sub(*events), ..from },
+            Self::To(dot) => **dot,
         }
     }
 }
 
 impl Place {
     /// The item of the place with the dot `dot`.
+    #[inline]
     pub(super) fn item(&self, dot: Dot) -> Dot {
-        self.moved.map_or(Dot { seq: dot.seq.saturating_add(1), ..dot }, |(item, _)| item.follow(dot))
+        let next = Dot { seq: dot.seq.saturating_add(1), ..dot };
+        self.moved.as_deref().map_or(next, |(item, _)| item.follow(dot))
+    }
+
+    /// What decides among the moves of an item, with the mark of this one. `None` for its first place.
+    fn as_move(&self, dot: Dot, mark: Mark) -> Option<Move> {
+        self.moved.as_deref().map(|(_, number)| (*number, dot, mark))
     }
 
     /// The parent, and the distance from its own mark to the mark that follows its children on this side.
     fn parent(&self, dot: Dot) -> Option<(Dot, Mark)> {
-        match self.anchor {
+        match &self.anchor {
             Anchor::Root => None,
             Anchor::LeftOf(parent) => Some((parent.follow(dot), 0)),
             Anchor::RightOf(parent) => Some((parent.follow(dot), 1)),
@@ -69,10 +81,20 @@ impl Place {
     }
 }
 
+/// The number of a move, and the dot and the mark of its place.
+type Move = (u64, Dot, Mark);
+
 /// The mark that follows the children of the root.
 const ROOTS_END: Mark = 2;
 /// The last mark, which follows the places without a parent.
 const ORPHANS_END: Mark = 1;
+/// The own mark of the first place.
+const FIRST: Mark = 4;
+
+/// The place whose subtree ends at `mark`.
+fn ending_at(mark: Mark) -> Option<Mark> {
+    (mark > FIRST && mark % 3 == 2).then(|| mark - 1)
+}
 
 /// A place is named by its own mark. Its subtree begins at the mark with the previous number, and ends at that with the next.
 #[derive(Clone)]
@@ -81,12 +103,13 @@ pub(super) struct Tree {
     /// The dots of each place and of its item, in the order of their marks.
     dots: Vec<(Dot, Dot)>,
     marks: SortedMap<Dot, Mark>,
-    /// Each place, by the mark that follows all its siblings, and by its dot.
+    /// Each place, by the mark that follows all its siblings, and by its dot. The last sibling may be missing, so that an only child
+    /// costs nothing.
     siblings: BTreeMap<(Mark, Dot), Mark>,
     /// The places whose parents are missing, by parent and dot, with their sides.
     orphans: BTreeMap<(Dot, Dot), (Mark, Mark)>,
     /// The winning move of each moved item: the greatest by number, then by dot.
-    moves: BTreeMap<Dot, (u64, Dot, Mark)>,
+    moves: BTreeMap<Dot, Move>,
 }
 
 impl Tree {
@@ -95,6 +118,49 @@ impl Tree {
         order.insert_before(ORPHANS_END);
         let (siblings, orphans, moves) = Default::default();
         Self { order, dots: Vec::new(), marks: SortedMap::default(), siblings, orphans, moves }
+    }
+
+    /// The index of all places. `exists` is whether the list has an item.
+    pub(super) fn of(places: &SortedMap<Dot, Place>, exists: &mut dyn FnMut(Dot) -> bool) -> Self {
+        Self::without_cycles(places, exists).unwrap_or_else(|| {
+            let mut tree = Self::new();
+            places.for_each(|dot, place| tree.add(*dot, place, exists(place.item(*dot))));
+            tree
+        })
+    }
+
+    /// Links the marks of each subtree before the mark that follows its siblings, and then builds the order at once.
+    /// Returns `None` for damaged data, in which a place is its own ancestor.
+    fn without_cycles(places: &SortedMap<Dot, Place>, exists: &mut dyn FnMut(Dot) -> bool) -> Option<Self> {
+        let (mut tree, mut links) = (Self::new(), Vec::with_capacity(3 * places.len() + 3));
+        let marked = || places.iter().zip((FIRST..).step_by(3));
+        links.extend([NONE, ROOTS_END, NONE].map(|previous| (previous, false)));
+        tree.dots.reserve(places.len());
+        for ((&dot, place), mark) in marked() {
+            let item = place.item(dot);
+            links.extend([NONE, mark - 1, mark].map(|previous| (previous, false)));
+            tree.dots.push((dot, item));
+            tree.marks.add(dot, mark);
+            if let Some(this) = place.as_move(dot, mark) {
+                tree.moves.entry(item).and_modify(|winner| *winner = this.max(*winner)).or_insert(this);
+            }
+        }
+        let (mut siblings, mut guess) = (Vec::new(), Position::default());
+        for ((&dot, place), mark) in marked() {
+            let end = place.parent(dot).map_or(ROOTS_END, |(parent, side)| {
+                tree.marks.get_next(&parent, &mut guess).map_or(ORPHANS_END, |parent| parent + side)
+            });
+            if let (Some((parent, side)), ORPHANS_END) = (place.parent(dot), end) {
+                tree.orphans.insert((parent, dot), (mark, side));
+            }
+            let previous = replace(&mut links[end as usize].0, mark + 1);
+            links[mark as usize - 1].0 = previous;
+            siblings.extend(ending_at(previous).map(|sibling| ((end, tree.dots(sibling).0), sibling)));
+            let item = place.item(dot);
+            let is_present = tree.moves.get(&item).is_none_or(|(.., winner)| *winner == mark);
+            links[mark as usize].1 = is_present && exists(item);
+        }
+        Some(Self { order: Order::linked(&links)?, siblings: siblings.into_iter().collect(), ..tree })
     }
 
     pub(super) fn len(&self) -> usize {
@@ -108,6 +174,11 @@ impl Tree {
 
     pub(super) fn item_at(&self, index: usize) -> Option<Dot> {
         self.order.select(index).map(|mark| self.dots(mark).1)
+    }
+
+    /// The items at those of the indices that exist.
+    pub(super) fn items(&self, indices: Range<usize>) -> impl DoubleEndedIterator<Item = Dot> {
+        self.order.shown(indices.start..indices.end.min(self.len())).map(|mark| self.dots(mark).1)
     }
 
     pub(super) fn index_of(&self, item: Dot) -> Option<usize> {
@@ -141,7 +212,7 @@ impl Tree {
             _ => self.order.select(index).map_or(Anchor::Root, |next| Anchor::LeftOf(link(next))),
         };
         let number = |item| self.moves.get(&item).map_or(0, |(number, ..)| number.saturating_add(1));
-        Place { anchor, moved: moved.map(|item| (Link::new(dot, item), number(item))) }
+        Place { anchor, moved: moved.map(|item| Box::new((Link::new(dot, item), number(item)))) }
     }
 
     /// Adds a place. `exists` is whether the list has its item.
@@ -155,14 +226,16 @@ impl Tree {
         let item = place.item(dot);
         self.dots.push((dot, item));
         self.marks.add(dot, mark);
-        self.siblings.insert((end, dot), mark);
+        if next != end {
+            self.siblings.insert((end, dot), mark);
+        }
         if let (Some((parent, side)), ORPHANS_END) = (parent, end) {
             self.orphans.insert((parent, dot), (mark, side));
         }
         self.adopt_orphans(dot, mark);
 
         let winner = self.moves.get(&item).copied();
-        let this = place.moved.map(|(_, number)| (number, dot, mark));
+        let this = place.as_move(dot, mark);
         if this < winner {
             return;
         }
@@ -174,7 +247,9 @@ impl Tree {
     }
 
     /// The mark before which the subtree of `dot` belongs, among the siblings that precede `end`.
-    fn next_sibling(&self, end: Mark, dot: Dot) -> Mark {
+    fn next_sibling(&mut self, end: Mark, dot: Dot) -> Mark {
+        let Some(last) = ending_at(self.order.previous(end)) else { return end };
+        self.siblings.insert((end, self.dots(last).0), last);
         let next = self.siblings.range((end, dot)..).next();
         next.filter(|((of, _), _)| *of == end).map_or(end, |(_, sibling)| sibling - 1)
     }
@@ -185,8 +260,9 @@ impl Tree {
         {
             self.orphans.remove(&(of, dot));
             let end = parent_mark + side;
+            let next = self.next_sibling(end, dot);
             // Only damaged data has a place that is its own ancestor. It remains at the end.
-            if self.order.move_before(mark - 1, mark + 1, self.next_sibling(end, dot)) {
+            if self.order.move_before(mark - 1, mark + 1, next) {
                 self.siblings.remove(&(ORPHANS_END, dot));
                 self.siblings.insert((end, dot), mark);
             }

@@ -6,7 +6,8 @@
 //!
 //! The libraries take turns for some rounds, and the fastest round of each counts. Each edit is a change of its own. Loro uses its
 //! movable list; there are no moves, because automerge has none. Both peers retain their whole history, and quorate does not.
-//! Loading and merging start from bytes, and end when all values have been read.
+//! A library may defer the work of loading, so that is timed up to three points: its return, the first read of all values, and
+//! the first edit after that. Merging starts from bytes, and ends when all values have been read.
 
 use std::hint::black_box;
 
@@ -162,19 +163,29 @@ fn edits(run: usize) -> Vec<Edit> {
     (0..EDITS).map(edit).collect()
 }
 
-const LINES: [&str; 5] = ["all edits, ms", "save, ms", "load, ms", "merge two halves, ms", "saved size, kB"];
+const LINES: [&str; 7] = [
+    "all edits, ms",
+    "save, ms",
+    "load, ms",
+    "load, read, ms",
+    "load, read, edit, ms",
+    "merge two halves, ms",
+    "saved size, kB",
+];
 
 fn millis(work: impl FnOnce()) -> f64 {
     cpu_time(work).as_secs_f64() * 1e3
 }
 
 /// The measurements in the order of [`LINES`], and the values after all edits.
-fn round<L: Library>(edits: &[Edit]) -> ([f64; 5], Vec<i64>) {
-    let (mut list, mut saved, mut loaded) = (L::new(), Vec::new(), None);
+fn round<L: Library>(edits: &[Edit]) -> ([f64; 7], Vec<i64>) {
+    let (mut list, mut saved, mut loaded) = (L::new(), Vec::new(), L::new());
     let edit = millis(|| edits.iter().for_each(|edit| list.edit(*edit)));
     let save = millis(|| saved = list.save());
     let mut values = Vec::new();
-    let load = millis(|| values = loaded.insert(L::load(&saved)).values());
+    let load = millis(|| loaded = L::load(&saved));
+    let read = load + millis(|| values = loaded.values());
+    let resume = read + millis(|| loaded.edit(Edit::Insert(values.len() / 2, 0)));
     assert_eq!(values, list.values());
 
     let mut here = L::new();
@@ -189,12 +200,12 @@ fn round<L: Library>(edits: &[Edit]) -> ([f64; 5], Vec<i64>) {
         both = here.values().len();
     });
     assert_eq!(both, 2 * each);
-    ([edit, save, load, merge, saved.len() as f64 / 1e3], values)
+    ([edit, save, load, read, resume, merge, saved.len() as f64 / 1e3], values)
 }
 
 fn main() {
     for (name, run) in [("100,000 edits in runs of 20", 20), ("100,000 edits at random", 1)] {
-        let (edits, mut best) = (edits(run), [[f64::MAX; 5]; 3]);
+        let (edits, mut best) = (edits(run), [[f64::MAX; LINES.len()]; 3]);
         for _ in 0..ROUNDS {
             let rounds = [round::<Quorate>(&edits), round::<Automerge>(&edits), round::<Loro>(&edits)];
             for (best, (round, values)) in best.iter_mut().zip(&rounds) {
