@@ -121,7 +121,7 @@ impl<T> List<T> {
 
     fn index(&mut self) {
         let mut guess = Position::default();
-        let mut exists = |item| self.items.entries.get_next(&item, &mut guess).is_some();
+        let mut exists = |item| self.items.entries.get_near(&item, &mut guess).is_some();
         self.tree.0 =
             (!self.places.is_empty()).then(|| Box::new(Tree::of(&self.places.entries, &mut exists)));
     }
@@ -176,7 +176,7 @@ impl<T> List<T> {
         };
         let (items, mut guess) =
             (self.tree.0.as_ref().map(|tree| tree.items(start..end)), Position::default());
-        items.into_iter().flatten().filter_map(move |item| self.items.entries.get_next(&item, &mut guess))
+        items.into_iter().flatten().filter_map(move |item| self.items.entries.get_near(&item, &mut guess))
     }
 
     /// Creates a place before the item at `index`, for a new or a moved item.

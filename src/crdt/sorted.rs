@@ -12,6 +12,8 @@ use smallvec::SmallVec;
 
 /// A leaf is split when it has more entries than this, in a map of up to 100,000 entries.
 const MAX_ENTRIES: usize = 64;
+/// So many keys around a guess are compared before a search.
+const NEAR: usize = 6;
 
 #[derive(Clone, Debug)]
 pub(super) struct SortedMap<K, V> {
@@ -219,17 +221,17 @@ impl<K: Ord, V> SortedMap<K, V> {
         leaf.values.get(leaf.place(at))
     }
 
-    /// As [`get`](Self::get), and faster for the key that follows the one of the previous call with this `guess`.
+    /// As [`get`](Self::get), and faster for a key near that of the previous call with this `guess`, also for a missing one.
     #[inline]
-    pub(super) fn get_next(&self, key: &K, guess: &mut Position) -> Option<&V> {
-        if self.leaves.get(guess.leaf).and_then(|leaf| leaf.keys.get(guess.at)) != Some(key) {
-            let found = self.find(key);
-            *guess = found.unwrap_or_else(|next| next);
-            found.ok()?;
+    pub(super) fn get_near(&self, key: &K, guess: &mut Position) -> Option<&V> {
+        let start = guess.at.saturating_sub(1);
+        let keys = self.leaves.get(guess.leaf).and_then(|leaf| leaf.keys.get(start..)).unwrap_or_default();
+        match keys.iter().take(NEAR).position(|other| other >= key) {
+            Some(skipped) if skipped > 0 || keys.first() == Some(key) => guess.at = start + skipped,
+            _ => *guess = self.find(key).unwrap_or_else(|next| next),
         }
-        let leaf = self.leaves.get(guess.leaf)?;
-        guess.at += 1;
-        leaf.values.get(leaf.place(guess.at - 1))
+        let leaf = self.leaves.get(guess.leaf).filter(|leaf| leaf.keys.get(guess.at) == Some(key))?;
+        leaf.values.get(leaf.place(guess.at))
     }
 
     /// The entries whose keys are in a range. A reversed range has none.

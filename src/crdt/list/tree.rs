@@ -148,7 +148,7 @@ impl Tree {
         let (mut siblings, mut guess) = (Vec::new(), Position::default());
         for ((&dot, place), mark) in marked() {
             let end = place.parent(dot).map_or(ROOTS_END, |(parent, side)| {
-                tree.marks.get_next(&parent, &mut guess).map_or(ORPHANS_END, |parent| parent + side)
+                tree.marks.get_near(&parent, &mut guess).map_or(ORPHANS_END, |parent| parent + side)
             });
             if let (Some((parent, side)), ORPHANS_END) = (place.parent(dot), end) {
                 tree.orphans.insert((parent, dot), (mark, side));
