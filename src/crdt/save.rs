@@ -18,10 +18,11 @@ impl<S: DotStore + Serialize + DeserializeOwned> Crdt<S> {
     /// counts would double. Back up its store instead.
     ///
     /// # Errors
-    /// [`EncodeError`], if a key or a value would not read back as written.
+    /// [`EncodeError::Unreadable`], if a key or a value would not read back as written.
     pub fn save(&self) -> Result<Vec<u8>, EncodeError> {
-        // This reads the bytes back as `from_saved` does, and compares.
-        let mut bytes = wire::Encoding::Postcard.encode(self)?;
+        // This reads the bytes back as `from_saved` does, and compares. A record checks its values while it is
+        // encoded, and postcard drops the reason for which it refuses one.
+        let mut bytes = wire::Encoding::Postcard.encode(self).map_err(|_| EncodeError::Unreadable)?;
         bytes.extend(wire::checksum(&[PLACE, &bytes]).to_le_bytes());
         Ok(bytes)
     }
@@ -29,8 +30,10 @@ impl<S: DotStore + Serialize + DeserializeOwned> Crdt<S> {
     /// The state that [`save`](Self::save) wrote, and a replica of `node` with a new random epoch. So no dot is used twice, however
     /// old the bytes are and however often they are loaded. Each epoch with a change remains in the causal context, with 32 bytes.
     ///
+    /// The replica reads no clock: [set its wall time](super::Replica::set_wall_time) before each last-writer-wins change.
+    ///
     /// # Errors
-    /// [`DecodeError`], if the bytes are damaged or do not fit the type.
+    /// As for [`from_saved`](Self::from_saved).
     #[cfg(feature = "std")]
     pub fn load(bytes: &[u8], node: crate::id::NodeId) -> Result<(Self, super::Replica), DecodeError> {
         Ok((Self::from_saved(bytes)?, super::Replica::fresh(node)))
@@ -40,7 +43,8 @@ impl<S: DotStore + Serialize + DeserializeOwned> Crdt<S> {
     /// as `load` does with the feature `std`.
     ///
     /// # Errors
-    /// [`DecodeError`], if the bytes are damaged or do not fit the type.
+    /// [`DecodeError`], if the bytes are damaged or do not fit the type. Their checksum is checked first, so
+    /// [`Malformed`](DecodeError::Malformed) means that they were saved with another type, also of a single field.
     pub fn from_saved(bytes: &[u8]) -> Result<Self, DecodeError> {
         // A state checks its own order, so it need not be encoded again for a comparison.
         wire::Encoding::decode(wire::without_checksum(bytes, PLACE)?)

@@ -224,5 +224,5 @@ fn a_value_that_reads_back_as_another_is_not_saved() {
     }
     let ([mut replica], mut state) = (replicas(), Crdt::<Document<Holder>>::default());
     let _ = state.apply(&mut replica, HolderOp::Value(Shifted { first: None, second: Some(1) })).unwrap();
-    assert!(state.save().is_err());
+    assert_eq!(state.save(), Err(wire::EncodeError::Unreadable));
 }
