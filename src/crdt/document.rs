@@ -37,7 +37,8 @@ pub trait Fields: Clone + Default + PartialEq + 'static {
 /// A record: a struct `T` whose fields are replicated types. Dereferences to `T`, to read it.
 ///
 /// `#[derive(Fields)]` on a struct `Card` defines the operations `CardOp`, with one variant for each field. A field has a type of this
-/// module, with keys and values that implement serde's traits. Records nest in maps and in other records.
+/// module, with keys and values that implement serde's traits. Records nest in maps and in other records. The struct has no
+/// generic parameters.
 ///
 /// ```
 /// use quorate::clock::Epoch;

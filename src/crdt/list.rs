@@ -93,6 +93,9 @@ pub enum ListOp<T> {
 /// # Tombstones
 /// A removal drops the value, but leaves its position, as does a move and the removal of the whole list from a map. A
 /// [collection](super::Crdt::collect) at a moment when *all* events are stable removes the positions on which no item depends.
+///
+/// An item depends on the neighbour beside which it was placed, and on all that this one depends on. So **a list that is used as a
+/// queue retains every position** until it is empty. For a queue, use an [`OrMap`](super::OrMap) with ascending keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct List<T> {
     pub(super) items: Table<T>,

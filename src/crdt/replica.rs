@@ -54,7 +54,7 @@ impl Replica {
     }
 
     /// Sets the wall time, in milliseconds since an origin that all nodes share. Only last-writer-wins types use it: call this
-    /// before each change of one.
+    /// before each change of one. Until then the time is 0, and the change loses against concurrent ones that have a time.
     pub const fn set_wall_time(&mut self, wall_ms: u64) {
         self.wall_ms = wall_ms;
     }

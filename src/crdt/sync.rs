@@ -47,6 +47,7 @@
 //! them. A change then costs three messages for each member. A replica without a report about some members asks `fan_out` of them
 //! in each interval, in rotation. So changes pass failed nodes and older releases, but later. Each start, each admission and each round
 //! of garbage collection still needs a digest from every member, at that rate. An absent member is asked until it is retired.
+//! Choose a [`Config::sync_interval`] in which a change reaches all disks: each further interval costs such a round of questions.
 //!
 //! # Large states
 //! With the [codec](Context::codec) of a driver, a message above 1 MiB travels in chunks. A transfer resumes after a lost connection, and
@@ -66,12 +67,12 @@
 //!
 //! | garbage | is removed | what remains |
 //! |---|---|---|
-//! | tombstones | after [`Config::collect_after_events`] | those of two-phase sets; one in each nested set or map |
+//! | tombstones | after [`Config::collect_after_events`] | those of two-phase sets; one in each nested set or map; [some of lists](super::List#tombstones) |
 //! | epochs in the causal context, 32 bytes each | after [`Config::prune_after_epochs`] runs of their node | those that wrote an entry which still exists |
 //! | the entries of these epochs in counters | at the same time | one for each node |
 //!
-//! So the size of a state depends on its data and on the number of nodes, and not on how often they have started. Because of
-//! pruning, use the states in notices only to read: never [merge](Crdt::merge) them with others.
+//! So, apart from these, the size of a state depends on its data and on the number of nodes, and not on how often they have started.
+//! Because of pruning, use the states in notices only to read: never [merge](Crdt::merge) them with others.
 //!
 //! # Members
 //! One absent member stops garbage collection, and nothing else. An operator [retires](Request::Retire) a replica that will not

@@ -54,7 +54,8 @@ pub type Reply = super::reply::Reply<(), Error>;
 pub trait Syncable: DotStore<Op: Send> + Serialize + DeserializeOwned + Send + Sync + 'static {}
 impl<S: DotStore<Op: Send> + Serialize + DeserializeOwned + Send + Sync + 'static> Syncable for S {}
 
-/// The handle of a running replica. Clones share it, and dropping the last one stops the node.
+/// The handle of a running replica. Clones share it, and dropping the last one stops the node in the background. To open its
+/// directory again, call [`shutdown`](Self::shutdown) and [`join`](Self::join) first.
 ///
 /// Each request is submitted at once, and applied in the order of the calls. Readers and subscribers see only what is durable here.
 /// For that, the state is in memory twice.

@@ -53,6 +53,7 @@ impl Setup {
     ///
     /// # Errors
     /// The setup is invalid, the port or the store is in use, the store is of another node or type, or the disk failed.
+    /// Unlike a member of Raft, a replica with a damaged store retains its id: move the directory aside, and open an empty one.
     pub fn open<S: Syncable>(mut self, directory: impl AsRef<Path>) -> Result<SyncedCrdt<S>, StartError> {
         self.listen()?;
         let open = || WalStore::open(directory.as_ref(), self.options.identity);
