@@ -1,14 +1,16 @@
 //! What a shared policy does about failures: listeners, fallbacks and the adaptive limit. In tokio's virtual time.
 
 use std::future::{Ready, pending, ready};
+use std::pin::pin;
 use std::sync::mpsc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use quorate::driver::admission::{CallError, CallRules, Fallback, PolicyLayer, SharedPolicy};
 use quorate::resilience::breaker::{Mode, State};
 use quorate::resilience::retry::{Attempt, Class, Config};
-use quorate::resilience::{Outcome, adaptive, policy};
-use tokio::time::{Instant, sleep, timeout};
+use quorate::resilience::{Backoff, Outcome, adaptive, policy};
+use tokio::time::{Instant, advance, sleep, timeout};
 use tower_layer::Layer;
 use tower_service::Service;
 
@@ -154,4 +156,26 @@ fn a_rising_limit_starts_waiters_whose_wait_is_no_latency() {
         }
         assert_eq!(policy.status().limit, 11);
     });
+}
+
+#[test]
+fn a_slow_listener_uses_up_the_time_of_its_call() {
+    let mut config = Config::default();
+    (config.idempotent, config.max_retries, config.timeout) = (true, 1, ms(1000));
+    config.failed = Some(Backoff::full_jitter(ms(0), ms(0)));
+    for (pause, expected) in [(400, &[1000, 600][..]), (1000, &[1000])] {
+        run(async {
+            let (policy, mut given) = (shared(1), Vec::new());
+            // The first poll moves the clock.
+            policy.on_retry(move |_| {
+                _ = pin!(advance(ms(pause))).poll(&mut Context::from_waker(Waker::noop()));
+            });
+            let attempt = |left: Duration| {
+                given.push(left.as_millis());
+                ready(Ok(500))
+            };
+            assert_eq!(policy.call(config, classify, attempt).await, Ok(500));
+            assert_eq!((&given[..], policy.status().running), (expected, 0));
+        });
+    }
 }

@@ -23,8 +23,8 @@ const TIMED_OUT: &str = "the call timed out, and may have taken effect";
 
 /// Why a call has no value.
 ///
-/// `E` need not implement [`Error`], so a `dyn Error` of this type has no source. [`boxed`](Self::boxed) keeps the chain
-/// of causes.
+/// `E` need not implement [`Error`], so only a refusal is the source of a `dyn Error` of this type.
+/// [`boxed`](Self::boxed) keeps the whole chain of causes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CallError<E> {
     /// No attempt was made, so the call had no effect.
@@ -45,7 +45,11 @@ impl<E: fmt::Display> fmt::Display for CallError<E> {
     }
 }
 
-impl<E: fmt::Debug + fmt::Display> Error for CallError<E> {}
+impl<E: fmt::Debug + fmt::Display> Error for CallError<E> {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        if let Self::Refused(refusal) = self { Some(refusal) } else { None }
+    }
+}
 
 impl<E: Error + 'static> CallError<E> {
     /// The error of the last attempt, with which the chain of causes begins.
@@ -173,16 +177,18 @@ impl SharedPolicy {
                     let full = call.left(asked).saturating_add(waited).min(limit);
                     // A hedge is only worth its load if there is spare capacity.
                     let max_wait = if kind == Attempt::Hedge { Duration::ZERO } else { call.left(asked) };
-                    let (admitted, now) = (self.admit(runtime, kind, max_wait, Some(full)).await, self.now());
+                    let admitted = self.admit(runtime, kind, max_wait, Some(full)).await;
+                    if kind != Attempt::First && admitted.is_ok() && !call.left(self.now()).is_zero() {
+                        number += 1;
+                        self.report_retry(Retry { attempt: kind, number, after });
+                    }
+                    // Listeners take time too.
+                    let now = self.now();
                     waited += now.since(asked);
                     match (admitted, call.left(now)) {
                         (Ok(permit), left) if !left.is_zero() => {
                             // The last result may hold a connection that this attempt needs.
                             last = None;
-                            if kind != Attempt::First {
-                                number += 1;
-                                self.report_retry(Retry { attempt: kind, number, after });
-                            }
                             let running = Running { permit, began: now, given: left.min(limit), full };
                             let future = runtime.timeout(limit, attempt(running.given, &mut call));
                             in_flight.push((Box::pin(future), running));

@@ -15,9 +15,10 @@ const MAX_PENDING: usize = 1024;
 
 /// A change of a breaker's state, by itself or by a new mode.
 ///
-/// Listeners receive transitions one at a time and in order, on the thread of some caller. There is no timer, so a
-/// breaker half-opens at its first use after the open time. A listener may use the breaker, and its panic does not reach
-/// the caller. If it blocks for 1,024 transitions, further ones are merged, so that the last `to` is still the state.
+/// Listeners receive transitions one at a time and in order, on the thread of some caller, which waits until none is left.
+/// There is no timer, so a breaker half-opens at its first use after the open time. A listener may use the breaker, and its
+/// panic does not reach the caller. If it blocks for 1,024 transitions, further ones are merged, so that the last `to` is
+/// still the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Transition {
@@ -28,6 +29,9 @@ pub struct Transition {
 }
 
 /// A retry or a hedge that was admitted, and is about to begin.
+///
+/// Its listeners run while it holds its permit, so they must not wait for another one. If they outlast the deadline of the
+/// call, the attempt does not begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Retry {
