@@ -13,6 +13,7 @@ use quorate::driver::admission::http::{ClientKey, RateLimitLayer, classify, clas
 use quorate::driver::admission::{CallError, SharedKeyedLimiter};
 use quorate::resilience::policy::Refusal;
 use quorate::resilience::retry::Class;
+use quorate::resilience::{breaker, bulkhead, rate_limit};
 use tokio::time::advance;
 use tower_layer::Layer;
 use tower_service::Service;
@@ -63,7 +64,7 @@ fn each_address_has_a_quota_that_no_other_resets() {
             ("::ffff:192.0.2.2", "200"),
             ("2001:db8::1", "200"),
             ("2001:db8::2", "429 3"),
-            ("2001:db8:0:1::1", "503"),
+            ("2001:db8:0:1::1", "503 1"),
             ("192.0.2.1", "429 3"),
             ("unknown", "500"),
         ] {
@@ -106,6 +107,13 @@ fn a_client_cannot_choose_its_forwarded_address() {
 }
 
 #[test]
+fn a_translated_address_is_its_ipv4_client() {
+    let key = |text: &str| ClientKey::address(text.parse().unwrap());
+    assert_eq!(key("64:ff9b::192.0.2.1"), key("192.0.2.1"));
+    assert_ne!(key("64:ff9b::192.0.2.1"), key("64:ff9b::192.0.2.2"));
+}
+
+#[test]
 fn names_have_their_own_keys() {
     assert_eq!(ClientKey::name("ada"), ClientKey::name(b"ada"));
     assert_ne!(ClientKey::name("ada"), ClientKey::name("adam"));
@@ -131,6 +139,9 @@ fn responses_have_their_classes() {
         (503, "", Class::Failed),
         (503, "5", overloaded(ms(5000))),
         (429, "", overloaded(ms(0))),
+        (429, "1.5", overloaded(ms(1500))),
+        (503, "120, 120", overloaded(ms(120_000))),
+        (503, "inf", Class::Failed),
         (429, "-1", overloaded(ms(0))),
         (429, "99999999999999999999999", overloaded(Duration::MAX)),
         (429, "Sun, 06 Nov 1994 08:49:39 GMT", overloaded(ms(2000))),
@@ -152,4 +163,18 @@ fn only_a_refused_connection_was_not_sent() {
     assert_eq!(class(CallError::Failed(io::ErrorKind::ConnectionReset.into())), Class::Failed);
     assert_eq!(class(CallError::TimedOut), Class::Failed);
     assert_eq!(class(CallError::Refused(Refusal::Full)), Class::Permanent);
+}
+
+#[test]
+fn every_local_refusal_is_permanent_however_it_is_wrapped() {
+    let errors: [&(dyn std::error::Error + 'static); 5] = [
+        &CallError::<io::Error>::Refused(Refusal::Full),
+        &io::Error::other(Refusal::Budget),
+        &breaker::Refusal::ForcedOpen,
+        &bulkhead::Full,
+        &rate_limit::Refusal::TooManyKeys,
+    ];
+    assert_eq!(errors.map(classify_error), [Class::Permanent; 5]);
+    let wrapped = io::Error::other(io::Error::from(io::ErrorKind::ConnectionRefused));
+    assert_eq!(classify_error(&wrapped), Class::NotSent);
 }

@@ -19,7 +19,7 @@ use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
 
 use super::CallRules;
 use crate::resilience::retry::{Class, Config};
-use crate::resilience::{policy, rate_limit::Refusal};
+use crate::resilience::{breaker, bulkhead, policy, rate_limit::Refusal};
 
 pub use client_key::ClientKey;
 pub use rate_limit::{RateLimitLayer, RateLimitService};
@@ -48,13 +48,26 @@ pub fn classify(status: StatusCode, headers: &HeaderMap) -> Class {
 /// is `Permanent`, and all else is `Failed`.
 ///
 /// A client that follows redirects may have sent the request before a connection is refused. Treat its errors as `Failed`.
+/// [`CallError::Failed`](super::CallError::Failed) hides its causes unless it is [`boxed`](super::CallError::boxed).
 #[must_use]
 pub fn classify_error(error: &(dyn Error + 'static)) -> Class {
-    let class = |cause: &(dyn Error + 'static)| match cause.downcast_ref::<io::Error>() {
-        Some(error) => (error.kind() == io::ErrorKind::ConnectionRefused).then_some(Class::NotSent),
-        None => (cause.is::<policy::Refusal>() || cause.is::<Refusal>()).then_some(Class::Permanent),
-    };
-    core::iter::successors(Some(error), |&cause| cause.source()).find_map(class).unwrap_or(Class::Failed)
+    let mut next = Some(error);
+    while let Some(cause) = next {
+        if cause.is::<policy::Refusal>()
+            || cause.is::<Refusal>()
+            || cause.is::<breaker::Refusal>()
+            || cause.is::<bulkhead::Full>()
+        {
+            return Class::Permanent;
+        }
+        next = match cause.downcast_ref::<io::Error>() {
+            Some(error) if error.kind() == io::ErrorKind::ConnectionRefused => return Class::NotSent,
+            // Its `source` skips the error that it wraps.
+            Some(error) => error.get_ref().map(|wrapped| wrapped as _),
+            None => cause.source(),
+        };
+    }
+    Class::Failed
 }
 
 /// The value of a `Retry-After` header: whole seconds, at least 1, and rounded up so that a client is never early.
@@ -65,8 +78,10 @@ pub fn retry_after(wait: Duration) -> HeaderValue {
 
 fn requested_pause(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
-    if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
-        return Some(text.parse().map_or(Duration::MAX, Duration::from_secs));
+    // Beyond the standard, servers send fractions, and proxies join repeated headers with commas.
+    let number = text.split(',').next()?.trim_end();
+    if number.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
+        return Some(Duration::try_from_secs_f64(number.parse().ok()?).unwrap_or(Duration::MAX));
     }
     // The server's own clock is the better reference for its date.
     let sent = headers.get(DATE).and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok());

@@ -22,6 +22,11 @@ impl ClientKey {
     pub fn address(address: IpAddr) -> Self {
         // A socket for both families reports IPv4 clients as `::ffff:a.b.c.d`, which all lie in one /64.
         Self(Key::Address(match address.to_canonical() {
+            // So do the IPv4 clients of a translator with the prefix of RFC 6052.
+            IpAddr::V6(address) if address.segments()[..6] == [0x64, 0xff9b, 0, 0, 0, 0] => {
+                let [.., a, b, c, d] = address.octets();
+                [a, b, c, d].into()
+            }
             IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
             address @ IpAddr::V4(_) => address,
         }))

@@ -6,6 +6,7 @@ use core::net::{IpAddr, SocketAddr};
 use core::ops::Deref;
 use core::pin::Pin;
 use core::task::{Context, Poll};
+use core::time::Duration;
 use std::sync::Arc;
 
 use http::header::{CONTENT_TYPE, FORWARDED, RETRY_AFTER};
@@ -27,7 +28,7 @@ type Identify = dyn Fn(&Parts) -> Result<ClientKey, (StatusCode, &'static str)> 
 
 /// A `tower::Layer` that takes one cell of its client's quota for each request. All its services share the limiter.
 ///
-/// A client over its quota gets 429 with `Retry-After`. A new client gets 503 while the limiter is full. With axum:
+/// A client over its quota gets 429, and a new client gets 503 while the limiter is full, both with `Retry-After`. With axum:
 /// ```text
 /// let limiter = SharedKeyedLimiter::new(Quota::new(10, Duration::from_secs(1), 20)?, 100_000)?;
 /// let app = router.layer(RateLimitLayer::by_address::<ConnectInfo<SocketAddr>>(limiter));
@@ -86,7 +87,9 @@ impl RateLimitLayer {
                 ((StatusCode::TOO_MANY_REQUESTS, "too many requests"), Some(retry_after))
             }
             // One cell never exceeds the burst, so the limiter is full.
-            Ok(Err(_)) => ((StatusCode::SERVICE_UNAVAILABLE, "too many clients"), None),
+            Ok(Err(_)) => {
+                ((StatusCode::SERVICE_UNAVAILABLE, "too many clients"), Some(Duration::from_secs(1)))
+            }
             Err(unidentified) => (unidentified, None),
         };
         let mut response = Response::new(text);
