@@ -154,6 +154,17 @@ fn a_full_limiter_finds_its_only_idle_key() {
 }
 
 #[test]
+fn memory_follows_the_active_keys() {
+    let mut limiter = KeyedRateLimiter::new(quota(10, 1), 1_000_000).unwrap();
+    (0..1000).for_each(|key| limiter.check(&key, 1, at(0)).unwrap());
+    assert_eq!(limiter.keys(), 1000);
+    // One new key in each millisecond, of which the last 10 are active.
+    (1000..3000).for_each(|key| limiter.check(&key, 1, at(key)).unwrap());
+    assert_eq!(limiter.keys(), 10);
+    assert!((2990..3000).all(|key| limiter.check(&key, 1, at(2999)).is_err()));
+}
+
+#[test]
 fn keys_become_idle_after_the_clock_went_back() {
     let mut limiter = KeyedRateLimiter::new(quota(10, 1), 1).unwrap();
     limiter.check("old", 1, Time(u64::MAX)).unwrap();

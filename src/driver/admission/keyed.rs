@@ -40,7 +40,7 @@ impl<K: Ord> SharedKeyedLimiter<K> {
         self.with_lock(|limiter, now| limiter.check(key, cells, now))
     }
 
-    /// Changes the quota of all keys. Cells that are in use remain so.
+    /// Changes the quota of all keys. Cells that are in use remain so. All checks wait while it visits each key.
     pub fn set_quota(&self, quota: Quota) {
         self.with_lock(|limiter, now| limiter.set_quota(quota, now));
     }

@@ -11,8 +11,9 @@ use crate::time::Time;
 /// A rate limit for each user, address or other key, with a bound on the number of keys.
 ///
 /// Only an idle key is forgotten: one whose whole burst is available. So a flood of invented keys resets nobody's
-/// limit. A new key is refused only if no key is idle. After a step back of the clock, an idle key may be retained
-/// for the time that replenishes one burst. A check takes amortized logarithmic time.
+/// limit. Each new key displaces up to two idle ones, and is refused only if the limiter is full and no key is idle. After a
+/// step back of the clock, an idle key may be retained for the time that replenishes one burst. A check takes amortized
+/// logarithmic time.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct KeyedRateLimiter<K> {
     quota: Quota,
@@ -46,7 +47,15 @@ impl<K: Ord> KeyedRateLimiter<K> {
         }
         let mut bucket = Bucket::default();
         bucket.take(self.quota, cells, 0, now)?;
-        if self.keys() >= self.max_keys && !self.forget_an_idle_key(now) {
+        // Two turns for each new key let the table shrink after a flood. Only a full table searches for longer.
+        let mut turns = 0;
+        while (turns < 2 || self.keys() >= self.max_keys)
+            && let Some(key) = self.next_turn(now)
+        {
+            self.forget_if_idle(key, now);
+            turns += 1;
+        }
+        if self.keys() >= self.max_keys {
             return Err(Refusal::TooManyKeys);
         }
         self.buckets.insert(key.to_owned(), bucket);
@@ -69,16 +78,15 @@ impl<K: Ord> KeyedRateLimiter<K> {
         self.buckets.len()
     }
 
-    fn forget_an_idle_key(&mut self, now: Time) -> bool {
-        while let Some(key) = self.next_turn(now) {
-            let Some(bucket) = self.buckets.get_mut(&key).filter(|bucket| bucket.debt(now) > 0) else {
-                self.buckets.remove(&key);
-                return true;
-            };
-            bucket.observe(now);
-            self.turns.insert((idle_at(*bucket, now), key));
+    /// A key that is still active gets a later turn.
+    fn forget_if_idle(&mut self, key: K, now: Time) {
+        match self.buckets.get_mut(&key).filter(|bucket| bucket.debt(now) > 0) {
+            Some(bucket) => {
+                bucket.observe(now);
+                self.turns.insert((idle_at(*bucket, now), key));
+            }
+            None => _ = self.buckets.remove(&key),
         }
-        false
     }
 
     /// Removes a turn that is due, or one so far ahead that the clock must have gone back. No debt exceeds the burst,
