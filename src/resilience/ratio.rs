@@ -2,10 +2,9 @@
 
 use core::fmt;
 
-/// An exact share above 0 and up to 1: `numerator / denominator`.
+/// An exact share above 0 and up to 1: `numerator / denominator`. In a file, one half is `[1, 2]`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize), serde(try_from = "(u32, u32)"))]
-#[cfg_attr(feature = "serde", serde(into = "(u32, u32)"))]
+#[cfg_attr(feature = "serde", derive(serde::Serialize), serde(into = "(u32, u32)"))]
 pub struct Ratio {
     numerator: u32,
     denominator: u32,
@@ -72,6 +71,18 @@ impl TryFrom<(u32, u32)> for Ratio {
 impl From<Ratio> for (u32, u32) {
     fn from(ratio: Ratio) -> Self {
         (ratio.numerator, ratio.denominator)
+    }
+}
+
+#[cfg(feature = "serde")]
+impl<'de> serde::Deserialize<'de> for Ratio {
+    fn deserialize<D: serde::Deserializer<'de>>(source: D) -> Result<Self, D::Error> {
+        #[derive(serde::Deserialize)]
+        #[serde(rename = "Ratio", expecting = "a numerator and a denominator, such as [1, 2] for one half")]
+        struct Pair(u32, u32);
+
+        let Pair(numerator, denominator) = Pair::deserialize(source)?;
+        Self::new(numerator, denominator).map_err(serde::de::Error::custom)
     }
 }
 

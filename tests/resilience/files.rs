@@ -123,3 +123,11 @@ fn no_setting_is_ignored() {
         assert!(untracked(line).unwrap_err().message().contains("unknown field"), "{line}");
     }
 }
+
+#[test]
+fn a_wrong_ratio_names_its_form() {
+    for value in ["0.5", "'50%'", "[1]"] {
+        let error = toml::from_str::<breaker::Config>(&format!("threshold = {value}")).unwrap_err();
+        assert!(error.message().contains("such as [1, 2]"), "{error}");
+    }
+}
