@@ -11,7 +11,8 @@
 //!
 //! The baseline follows a lower latency at any time. It follows a higher one only if less than half of the limit is in
 //! use, or if the limit is at its minimum. So lasting overload cannot raise it. The price: if a busy service becomes
-//! slower for another reason, the limit visits its minimum before it rises again.
+//! slower for another reason, the limit visits its minimum before it rises again. So does any service of which
+//! a tenth of the calls time out, even without load: raise [`Config::min`] for it.
 //!
 //! ```
 //! use core::time::Duration;
@@ -46,6 +47,7 @@ pub struct Config {
     /// The lowest limit: at least 1. Default: 2.
     pub min: u32,
     /// The first limit, under which the first baseline is measured: `min` to the maximum. Default: 16.
+    /// Above the capacity of the service, the baseline includes a queue, and the limit stays too high.
     pub initial: u32,
     /// A call is slow beyond this percentage of the baseline: above 100. Default: 200.
     pub tolerance_percent: u32,
