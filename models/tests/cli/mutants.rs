@@ -221,6 +221,45 @@ fn every_outcome_of_a_mutant_is_distinguished() {
 }
 
 #[test]
+fn edits_inside_function_bodies_share_one_build() {
+    let toy = Toy::new();
+    let more = "fn zero() -> u32 { NONE + none() }\nconst NONE: u32 = 0;\nconst fn none() -> u32 { 0_u32 }\n";
+    toy.write("src/lib.rs", &format!("{}{more}", LIB.replace("two * x", "two * x + zero()")));
+    let same = "expected_outcome = \"equivalent\"\nargument = \"Even.\"";
+    toy.mutant("a-constant", "", "u32 = 0", "u32 = 1");
+    toy.mutant("b-const-fn", "", "0_u32", "1");
+    toy.mutant("c-mistyped", "", "two = 2;", "two = 2; assert_eq!(two, \"2\");");
+    toy.mutant("d-body", "", "two = 2;", "two = 3; @reached;");
+    toy.mutant("e-same-body", same, "two = 2;", "two = 4; @reached;");
+    // Either edit alone makes the result odd.
+    let second = "[[edit]]\nfile = \"src/lib.rs\"\nfind = \"NONE +\"\nreplace = \"1 +\"";
+    toy.mutant("f-two-bodies", &format!("{same}\n{second}"), "two = 2;", "two = 3;");
+
+    let (grades, said) = toy.grades(VIOLATED, &[]);
+    let outcomes: Vec<&Value> =
+        grades.as_object().expect("grades").values().map(|grade| &grade["outcome"]).collect();
+    assert_eq!(outcomes, ["killed", "killed", "build_failed", "killed", "equivalent", "equivalent"]);
+    assert!(said.err.contains("built separately, at the end: 3 mutants"), "{}", said.err);
+    assert!(said.err.contains("1/6 fake/d-body") && said.err.contains("4/6 fake/a-constant"), "{}", said.err);
+}
+
+/// In a shared build, the build script would run before any mutant is selected.
+#[test]
+fn a_function_that_a_build_script_calls_is_built_separately() {
+    let toy = Toy::new();
+    let manifest = fs::read_to_string(toy.folder.path().join("models/Cargo.toml")).expect("written");
+    toy.write("models/Cargo.toml", &format!("{manifest}[build-dependencies]\ntoy.path = \"..\"\n"));
+    toy.write("models/build.rs", r#"fn main() { println!("cargo::rustc-env=SIX={}", toy::double(3)); }"#);
+    toy.write(
+        "models/src/main.rs",
+        &MAIN.replace("toy::double(3)", r#"env!("SIX").parse::<u32>().unwrap()"#),
+    );
+    toy.mutant("killed", "", "two = 2;", "two = 3;");
+    let (_, said) = toy.grades(HOLDS, &[]);
+    assert!(said.err.contains("built separately, at the end: 1 mutant"), "{}", said.err);
+}
+
+#[test]
 fn a_mutant_that_one_explorer_misses_needs_a_valid_reason() {
     let toy = Toy::simulated();
     toy.mutant("both", "", "two = 2;", "two = 3; @reached;");

@@ -3,13 +3,14 @@
 //!
 //! A check proves little until it has been seen to fail. A mutant is a small edit of the real source, with the property
 //! that it must violate. A surviving mutant shows a gap in the model. A mutant whose line is never executed shows that
-//! the worlds are too small. Each mutant is built once and run by two explorers: exhaustive checks of small worlds, and
+//! the worlds are too small. Each mutant is run by two explorers: exhaustive checks of small worlds, and
 //! the simulator. Each explorer must find every mutant, or the mutant's file argues why it cannot.
 //!
 //! | file | concern |
 //! |---|---|
 //! | `spec.rs` | the file of a mutant |
 //! | `workspace_copy.rs` | the copy of the workspace in which mutants are applied, built and run |
+//! | `schemata.rs`, `bodies.rs` | one build for many mutants |
 //! | `search.rs`, `simulator.rs` | runs an explorer and reads its results |
 //! | `finding.rs`, `grade.rs` | the result of one explorer, and of the mutant |
 //! | `summary.rs`, `markdown.rs` | output for people |
@@ -40,9 +41,11 @@ use super::run::NEVER_PANICS;
 use super::table::{count, count_noun};
 use super::{Engine, Explorers, HOLDS, MutantsArgs, Registry, Screen, VIOLATED, json, select};
 
+mod bodies;
 mod finding;
 mod grade;
 mod markdown;
+mod schemata;
 mod search;
 mod simulator;
 mod spec;
@@ -52,8 +55,9 @@ mod workspace_copy;
 pub(super) use spec::Mutant;
 
 use grade::{Grade, Outcome};
+use schemata::SharedBuild;
 use spec::Claim;
-use workspace_copy::{RunError, WorkspaceCopy};
+use workspace_copy::{Binary, RunError, WorkspaceCopy};
 
 /// The default seeds of the simulator. The arguments in the mutants' files (why the simulator misses a mutant) hold for
 /// these seeds.
@@ -180,7 +184,10 @@ pub(super) fn mutants(
     }
     let names = protocols.iter().map(|protocol| protocol.name).collect();
     let planter = WorkspaceCopy::new(&workspace_root(registry)?, &registry.mutants, names)?;
-    let hunt = MutationRun { planter, protocols, args };
+    let line = ProgressLine::new("building".to_owned(), screen.live);
+    let shared = SharedBuild::new(&planter, &chosen);
+    drop(line);
+    let hunt = MutationRun { planter, shared, protocols, args };
     let known = match hunt.baseline(&chosen, screen) {
         Ok(known) => known,
         Err(why) => {
@@ -190,15 +197,7 @@ pub(super) fn mutants(
             return Ok(VIOLATED);
         }
     };
-    let mut grades = Vec::new();
-    for (number, mutant) in (1..).zip(&chosen) {
-        let title = format!("{number}/{} {}/{}", chosen.len(), mutant.protocol, mutant.spec.name);
-        let line = ProgressLine::new(title.clone(), screen.live);
-        let grade = hunt.grade(mutant, known.get(&mutant.protocol));
-        drop(line);
-        screen.print(format_args!("{title}: {}", summary::grade_text(&grade)));
-        grades.push(grade);
-    }
+    let grades = hunt.grade_all(&chosen, &known, screen);
     screen.print(summary::summary(&grades, screen.width));
     let document = Document::new(args, &grades);
     if let Some(file) = &args.json {
@@ -248,6 +247,7 @@ fn check_explorers(protocol: &Protocol, args: &MutantsArgs, screen: &mut Screen<
 /// A run over several mutants.
 struct MutationRun<'a> {
     planter: WorkspaceCopy,
+    shared: Option<SharedBuild>,
     protocols: Vec<&'a Protocol>,
     args: &'a MutantsArgs,
 }
@@ -268,7 +268,8 @@ impl MutationRun<'_> {
             return Ok(known);
         }
         let line = ProgressLine::new("unmodified sources: building".to_owned(), screen.live);
-        let binary = self.planter.build()?;
+        let binary =
+            self.shared.as_ref().map_or_else(|| self.build(None), |shared| Ok(shared.unmodified()))?;
         drop(line);
         for protocol in &self.protocols {
             let ours: Vec<&Mutant> = planted().filter(|mutant| mutant.protocol == protocol.name).collect();
@@ -290,7 +291,7 @@ impl MutationRun<'_> {
     /// Checks that an unmodified protocol passes in these worlds. Returns their properties.
     fn search_baseline(
         &self,
-        binary: &Path,
+        binary: &Binary,
         protocol: &Protocol,
         worlds: &[String],
         screen: &mut Screen<'_>,
@@ -312,7 +313,7 @@ impl MutationRun<'_> {
     /// Checks that an unmodified protocol passes with all seeds.
     fn simulator_baseline(
         &self,
-        binary: &Path,
+        binary: &Binary,
         protocol: &Protocol,
         screen: &mut Screen<'_>,
     ) -> Result<(), String> {
@@ -337,8 +338,40 @@ impl MutationRun<'_> {
         self.args.explorers.includes_simulator() && protocol.simulation.is_some()
     }
 
-    /// Applies a mutant, builds it, runs it in the explorers and grades it.
-    fn grade(&self, mutant: &Mutant, known: Option<&BTreeSet<String>>) -> Grade {
+    /// Builds the copy as it is, for all protocols or `only` for one.
+    fn build(&self, only: Option<&str>) -> Result<Binary, String> {
+        Ok(Binary { path: self.planter.build(only).map_err(|error| error.output)?, mutant: None })
+    }
+
+    /// The grades of `chosen`, in their order. `known` has the properties of each protocol.
+    fn grade_all(
+        &self,
+        chosen: &[Mutant],
+        known: &BTreeMap<String, BTreeSet<String>>,
+        screen: &mut Screen<'_>,
+    ) -> Vec<Grade> {
+        let shared = |index| self.shared.as_ref()?.select(index);
+        // These mutants run last, because their builds overwrite the shared binary.
+        let is_alone = |index: &usize| shared(*index).is_none() && !chosen[*index].spec.edit.is_empty();
+        let (alone, others): (Vec<usize>, Vec<usize>) = (0..chosen.len()).partition(is_alone);
+        if !alone.is_empty() {
+            screen.print(format_args!("built separately, at the end: {}", count_noun(alone.len(), "mutant")));
+        }
+        let mut grades = BTreeMap::new();
+        for (number, index) in (1..).zip(others.into_iter().chain(alone)) {
+            let mutant = &chosen[index];
+            let title = format!("{number}/{} {}/{}", chosen.len(), mutant.protocol, mutant.spec.name);
+            let line = ProgressLine::new(title.clone(), screen.live);
+            let grade = self.grade(mutant, shared(index), known.get(&mutant.protocol));
+            drop(line);
+            screen.print(format_args!("{title}: {}", summary::grade_text(&grade)));
+            grades.insert(index, grade);
+        }
+        grades.into_values().collect()
+    }
+
+    /// Runs a mutant in the explorers and grades it. Without a `shared` binary, applies and builds it first.
+    fn grade(&self, mutant: &Mutant, shared: Option<Binary>, known: Option<&BTreeSet<String>>) -> Grade {
         let ungraded = |outcome, detail| Grade::without_findings(mutant, outcome, Some(detail));
         let spec = &mutant.spec;
         if spec.edit.is_empty() {
@@ -352,15 +385,16 @@ impl MutationRun<'_> {
         if let Some(unknown) = unknown_name(mutant, protocol, known) {
             return ungraded(Outcome::Stale, unknown);
         }
-        let planted = match self.planter.apply_edits(&spec.edit) {
-            Ok(planted) => planted,
+        let apply = || self.planter.apply(self.planter.changes(&spec.edit)?);
+        let _applied = match shared.is_none().then(apply).transpose() {
+            Ok(applied) => applied,
             Err(why) => return ungraded(Outcome::Stale, why),
         };
-        let binary = match self.planter.build() {
+        let binary = match shared.map_or_else(|| self.build(Some(protocol.name)), Ok) {
             Ok(binary) => binary,
             Err(why) => return ungraded(Outcome::BuildFailed, why),
         };
-        let (planter, marked) = (&self.planter, planted.marked);
+        let (planter, marked) = (&self.planter, spec.is_marked());
         let search = || search::evaluate(planter, self.args, &binary, protocol, mutant, marked);
         let simulate = || simulator::evaluate(planter, self.args, &binary, protocol, mutant, marked);
         let search = self.args.explorers.includes_search().then(search);

@@ -1,6 +1,5 @@
 //! Runs the exhaustive checks on a mutant and reads their results.
 
-use std::path::Path;
 use std::process::ExitStatus;
 use std::time::Duration;
 
@@ -11,7 +10,7 @@ use crate::check::{Kind, Protocol};
 use super::super::{Bounds, Engine, MutantsArgs};
 use super::finding::{Finding, Role};
 use super::spec::{Claim, Mutant};
-use super::workspace_copy::{RunError, WorkspaceCopy};
+use super::workspace_copy::{Binary, RunError, WorkspaceCopy};
 use super::{GRACE, TIMEOUT_SECONDS, parse_results};
 
 /// The default limit of distinct states: a bug may make a world far larger.
@@ -74,7 +73,7 @@ impl RunCheck {
 pub(super) fn run(
     planter: &WorkspaceCopy,
     args: &MutantsArgs,
-    binary: &Path,
+    binary: &Binary,
     protocol: &Protocol,
     worlds: &[String],
     until: &[String],
@@ -103,7 +102,7 @@ pub(super) fn run(
 pub(super) fn evaluate(
     planter: &WorkspaceCopy,
     args: &MutantsArgs,
-    binary: &Path,
+    binary: &Binary,
     protocol: &Protocol,
     mutant: &Mutant,
     marked: bool,

@@ -1,6 +1,5 @@
 //! Runs the simulator on a mutant and reads its results.
 
-use std::path::Path;
 use std::process::ExitStatus;
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use super::super::MutantsArgs;
 use super::super::run::NEVER_PANICS;
 use super::finding::{Finding, Role};
 use super::spec::Mutant;
-use super::workspace_copy::{RunError, WorkspaceCopy};
+use super::workspace_copy::{Binary, RunError, WorkspaceCopy};
 use super::{EVENTS, GRACE, SEEDS, TIMEOUT_SECONDS, parse_results};
 
 /// The part of the document of `simulate --json` that is read here.
@@ -51,7 +50,7 @@ struct RunExplained {
 pub(super) fn run(
     planter: &WorkspaceCopy,
     args: &MutantsArgs,
-    binary: &Path,
+    binary: &Binary,
     protocol: &Protocol,
 ) -> Result<(ExitStatus, Run), RunError> {
     let mut call = vec!["simulate".to_owned(), protocol.name.to_owned(), "--fail-fast".to_owned()];
@@ -68,7 +67,7 @@ pub(super) fn run(
 pub(super) fn evaluate(
     planter: &WorkspaceCopy,
     args: &MutantsArgs,
-    binary: &Path,
+    binary: &Binary,
     protocol: &Protocol,
     mutant: &Mutant,
     marked: bool,

@@ -32,6 +32,9 @@ use serde::{Deserialize, Serialize};
 
 use super::super::Engine;
 
+/// The marker in a replacement. It becomes a statement that records that its line was executed.
+pub(super) const TOKEN: &str = "@reached;";
+
 /// The content of a mutant's file.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -110,6 +113,11 @@ impl Spec {
             Claim::Equivalent => "none: equivalent".to_owned(),
             Claim::Inapplicable => "none: inapplicable".to_owned(),
         }
+    }
+
+    /// Whether any edit marks its line.
+    pub(crate) fn is_marked(&self) -> bool {
+        self.edit.iter().any(|edit| edit.replace.contains(TOKEN))
     }
 
     /// Whether the file has claims about single explorers.

@@ -5,19 +5,19 @@
 use std::collections::BTreeSet;
 use std::fmt::{Display, Formatter};
 use std::fs::{self, File};
-use std::io::{BufRead as _, BufReader};
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::{Component, Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use super::super::MutantConfig;
-use super::spec::Edit;
+use super::spec::{Edit, TOKEN};
 
-/// The marker in a replacement. It becomes a statement that records that its line was executed.
-const TOKEN: &str = "@reached;";
 /// The flag that is appended to the marked crate in the copy.
 const MARK: &str = "\n/// Set once a planted line is executed.\n\
     pub static PLANTED: core::sync::atomic::AtomicBool = core::sync::atomic::AtomicBool::new(false);\n";
+/// The environment variable that selects a mutant of a shared build.
+pub(super) const SELECTION: &str = "QUORATE_MUTANT";
 /// Folders that no build needs, at any depth.
 const SKIPPED: [&str; 4] = ["target", "corpus", "artifacts", "node_modules"];
 /// The exit status of a program whose main thread panicked.
@@ -63,13 +63,36 @@ impl Display for RunError {
     }
 }
 
-/// The edits of one mutant. They are reverted on drop.
+/// A build of the command line, and the mutant that is selected if the build is shared.
+#[derive(Debug)]
+pub(crate) struct Binary {
+    pub(crate) path: PathBuf,
+    pub(crate) mutant: Option<usize>,
+}
+
+/// Why a build failed.
+#[derive(Debug)]
+pub(crate) struct BuildError {
+    /// The end of the compiler's output.
+    pub(crate) output: String,
+    /// The files and byte offsets of the errors.
+    pub(crate) places: Vec<(PathBuf, usize)>,
+}
+
+/// A new text for one file.
+#[derive(Debug)]
+pub(crate) struct Change {
+    /// The file, relative to the workspace's root.
+    pub(crate) file: PathBuf,
+    pub(crate) before: String,
+    pub(crate) after: String,
+}
+
+/// Changes of the copy. They are reverted on drop.
 #[derive(Debug)]
 pub(crate) struct AppliedEdits {
     /// The edited files of the copy, with their text before the edits.
     before: Vec<(PathBuf, String)>,
-    /// Whether any edit marks its line.
-    pub(crate) marked: bool,
 }
 
 impl Drop for AppliedEdits {
@@ -150,24 +173,27 @@ impl WorkspaceCopy {
         bytes
     }
 
-    /// Applies `edits`, or returns why they no longer match the sources.
-    pub(crate) fn apply_edits(&self, edits: &[Edit]) -> Result<AppliedEdits, String> {
-        let mut planted = AppliedEdits { before: Vec::new(), marked: false };
-        let mut texts: Vec<(PathBuf, String)> = Vec::new();
+    /// The text of `file` in the copy.
+    pub(crate) fn read(&self, file: &Path) -> Result<String, String> {
+        let inside = file.components().all(|part| matches!(part, Component::Normal(_)));
+        let path = self.tree.join(file);
+        if !inside || !path.is_file() {
+            return Err(format!("there is no file {}", file.display()));
+        }
+        fs::read_to_string(path).map_err(|error| format!("{}: {error}", file.display()))
+    }
+
+    /// The files as `edits` would leave them, or why the edits no longer match the sources.
+    pub(crate) fn changes(&self, edits: &[Edit]) -> Result<Vec<Change>, String> {
+        let mut changes: Vec<Change> = Vec::new();
         for edit in edits {
             let shown = edit.file.display();
-            let inside = edit.file.components().all(|part| matches!(part, Component::Normal(_)));
-            let file = self.tree.join(&edit.file);
-            if !inside || !file.is_file() {
-                return Err(format!("there is no file {shown}"));
+            let place = changes.iter().position(|change| change.file == edit.file).unwrap_or(changes.len());
+            if place == changes.len() {
+                let before = self.read(&edit.file)?;
+                changes.push(Change { file: edit.file.clone(), after: before.clone(), before });
             }
-            if !texts.iter().any(|(known, _)| *known == file) {
-                let text = fs::read_to_string(&file).map_err(|error| format!("{shown}: {error}"))?;
-                planted.before.push((file.clone(), text.clone()));
-                texts.push((file.clone(), text));
-            }
-            let text = texts.iter_mut().find(|(known, _)| *known == file).map(|(_, text)| text);
-            let text = text.ok_or("a file was lost")?;
+            let text = &mut changes[place].after;
             // Do not count the appended marker code.
             let own = text.strip_suffix(MARK).unwrap_or(text);
             match occurrences(own, &edit.find) {
@@ -175,71 +201,97 @@ impl WorkspaceCopy {
                 0 => return Err(format!("its text does not occur in {shown}")),
                 many => return Err(format!("its text occurs {many} times in {shown}, not once")),
             }
-            planted.marked |= edit.replace.contains(TOKEN);
         }
-        for (file, text) in &texts {
-            fs::write(file, text).map_err(|error| format!("{}: {error}", file.display()))?;
+        Ok(changes)
+    }
+
+    /// Writes `changes` to the copy.
+    pub(crate) fn apply(&self, changes: Vec<Change>) -> Result<AppliedEdits, String> {
+        let mut applied = AppliedEdits { before: Vec::new() };
+        for Change { file, before, after } in changes {
+            let file = self.tree.join(file);
+            applied.before.push((file.clone(), before));
+            fs::write(&file, after).map_err(|error| format!("{}: {error}", file.display()))?;
         }
-        Ok(planted)
+        Ok(applied)
+    }
+
+    /// The root file of the marked crate.
+    pub(crate) fn marker_file(&self) -> &Path {
+        &self.config.marker_file
+    }
+
+    /// The path by which the code in `file` names the marked crate.
+    pub(crate) fn marker_path(&self, file: &Path) -> &str {
+        let in_marked_crate = self.marker_file().parent().is_some_and(|folder| file.starts_with(folder));
+        if in_marked_crate { "crate" } else { &self.config.marker_crate }
     }
 
     /// The replacement of `edit`, with its marker expanded.
     fn replacement(&self, edit: &Edit) -> String {
-        let in_marked_crate =
-            self.config.marker_file.parent().is_some_and(|folder| edit.file.starts_with(folder));
-        let path = if in_marked_crate { "crate" } else { self.config.marker_crate.as_str() };
+        let path = self.marker_path(&edit.file);
         let statement = format!("{path}::PLANTED.store(true, core::sync::atomic::Ordering::Relaxed);");
         edit.replace.replace(TOKEN, &statement)
     }
 
-    /// Builds the copy. Returns the path of the command line's binary, or the end of the compiler's output.
-    pub(crate) fn build(&self) -> Result<PathBuf, String> {
+    /// Builds the copy for all protocols of the run, or `only` for one. Returns the path of the command line's binary.
+    pub(crate) fn build(&self, only: Option<&str>) -> Result<PathBuf, BuildError> {
         let log = self.home.join("build.log");
-        let failed = |error: &dyn Display| format!("cargo could not be run: {error}");
+        let unplaced = |output| BuildError { output, places: Vec::new() };
+        let failed = |error: &dyn Display| unplaced(format!("cargo could not be run: {error}"));
+        let mut output = File::create(&log).map_err(|error| failed(&error))?;
         let mut flags = std::env::var("RUSTFLAGS").unwrap_or_default();
         // A mutant may leave a variable unused.
         flags.push_str(" --cap-lints=warn");
         let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
-            .args(["build", "--message-format", "json-render-diagnostics"])
+            .args(["build", "--message-format", "json"])
             .args(["--package", &self.config.package, "--bins", "--target-dir"])
             .arg(self.home.join("target"))
-            .args(self.features())
+            .args(self.features(only))
             .current_dir(&self.tree)
             .env("RUSTFLAGS", flags.trim_start())
             .env_remove("CARGO_ENCODED_RUSTFLAGS")
+            .env_remove(SELECTION)
             // Each mutant changes little, so incremental builds are fast.
             .env("CARGO_INCREMENTAL", "1")
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
-            .stderr(File::create(&log).map_err(|error| failed(&error))?)
+            .stderr(output.try_clone().map_err(|error| failed(&error))?)
             .spawn()
             .map_err(|error| failed(&error))?;
-        let mut binary = None;
+        let (mut binary, mut places) = (None, Vec::new());
         for line in cargo.stdout.take().into_iter().flat_map(|out| BufReader::new(out).lines()) {
             let line = line.map_err(|error| failed(&error))?;
             let message: serde_json::Value = serde_json::from_str(&line).unwrap_or_default();
             if let Some(executable) = message["executable"].as_str() {
                 binary = Some(PathBuf::from(executable));
             }
+            let diagnostic = &message["message"];
+            if diagnostic["level"].as_str().is_some_and(|level| level.starts_with("error")) {
+                let text = diagnostic["rendered"].as_str().unwrap_or_default();
+                output.write_all(text.as_bytes()).map_err(|error| failed(&error))?;
+                places.extend(error_places(diagnostic));
+            }
         }
         if !cargo.wait().map_err(|error| failed(&error))?.success() {
-            return Err(last_lines(&log, 40));
+            return Err(BuildError { output: last_lines(&log, 40), places });
         }
-        binary.ok_or_else(|| format!("package {} has no binary", self.config.package))
+        binary.ok_or_else(|| unplaced(format!("package {} has no binary", self.config.package)))
     }
 
     /// The cargo options that select the features to build.
-    fn features(&self) -> Vec<String> {
+    fn features(&self, only: Option<&str>) -> Vec<String> {
         if !self.config.by_features {
             return Vec::new();
         }
-        vec!["--no-default-features".to_owned(), "--features".to_owned(), self.protocols.join(",")]
+        let features = only.map_or_else(|| self.protocols.join(","), str::to_owned);
+        vec!["--no-default-features".to_owned(), "--features".to_owned(), features]
     }
 
     /// Runs `binary` with `args`. Returns the JSON it wrote, or how it ended without results.
     pub(crate) fn run(
         &self,
-        binary: &Path,
+        binary: &Binary,
         args: &[String],
         limit: Duration,
     ) -> Result<(ExitStatus, String), RunError> {
@@ -249,7 +301,8 @@ impl WorkspaceCopy {
             fs::remove_file(&json).map_err(|error| failed(&error))?;
         }
         let out = File::create(&log).map_err(|error| failed(&error))?;
-        let mut child = Command::new(binary)
+        let mut child = Command::new(&binary.path)
+            .env(SELECTION, binary.mutant.map_or_else(|| "none".to_owned(), |mutant| mutant.to_string()))
             .args(args)
             .arg("--json")
             .arg(&json)
@@ -279,6 +332,19 @@ impl WorkspaceCopy {
             }
         }
     }
+}
+
+/// The places of a diagnostic of the compiler, with the calls of the macros that it arose in.
+fn error_places(diagnostic: &serde_json::Value) -> Vec<(PathBuf, usize)> {
+    let mut places = Vec::new();
+    let spans = diagnostic["spans"].as_array().into_iter().flatten();
+    for mut span in spans.filter(|span| span["is_primary"] == true) {
+        while let (Some(file), Some(byte)) = (span["file_name"].as_str(), span["byte_start"].as_u64()) {
+            places.push((file.into(), usize::try_from(byte).unwrap_or(usize::MAX)));
+            span = &span["expansion"]["span"];
+        }
+    }
+    places
 }
 
 /// Whether `folder` is marked as a cache, as cargo's target folders are.
@@ -362,8 +428,7 @@ mod tests {
         let (_root, planter) = planter();
         let before = copied(&planter, "src/lib.rs");
         let edits = [edit("src/lib.rs", "once();", "@reached; never();"), edit("src/lib.rs", "fn a", "fn b")];
-        let planted = planter.apply_edits(&edits).expect("planted");
-        assert!(planted.marked);
+        let planted = planter.apply(planter.changes(&edits).expect("current")).expect("planted");
         let during = copied(&planter, "src/lib.rs");
         assert!(during.contains(
             "fn b() { crate::PLANTED.store(true, core::sync::atomic::Ordering::Relaxed); never();"
@@ -371,7 +436,7 @@ mod tests {
         drop(planted);
         assert_eq!(copied(&planter, "src/lib.rs"), before);
         let outside = [edit("models/kit/src/planted.rs", "pub fn", "@reached; pub fn")];
-        let _planted = planter.apply_edits(&outside).expect("planted");
+        let _planted = planter.apply(planter.changes(&outside).expect("current")).expect("planted");
         assert!(copied(&planter, "models/kit/src/planted.rs").contains("quorate::PLANTED.store(true"));
     }
 
@@ -388,7 +453,7 @@ mod tests {
             (vec![edit("src/none.rs", "once", "")], "no file"),
             (vec![edit("../lock", "once", "")], "no file"),
         ] {
-            let error = planter.apply_edits(&edits).expect_err(why);
+            let error = planter.changes(&edits).expect_err(why);
             assert!(error.contains(why), "{error}");
             assert_eq!(copied(&planter, "src/lib.rs"), before);
         }
