@@ -34,11 +34,10 @@ impl fmt::Display for StartError {
             Self::Options(what) => write!(f, "invalid options: {what}"),
             Self::Io(error) => write!(f, "starting: {error}"),
             #[cfg(feature = "leaderless")]
-            Self::NeedsRebuild(error) => write!(
-                f,
-                "store: {}create one in an empty directory, start the node, and call rebuild",
-                error.to_string().trim_end_matches(super::store::LOST)
-            ),
+            Self::NeedsRebuild(error) => {
+                f.write_str("store: ")?;
+                error.describe(f, "create one in an empty directory, start the node, and call rebuild")
+            }
         }
     }
 }

@@ -21,7 +21,6 @@ use super::node::{Shared, launch};
 use super::reply::Promise;
 use super::rng::Rng;
 use super::stepper::Application;
-use super::store::LOST;
 use super::{
     Endpoint, Handle, Metrics, NodeError, Options, Pending, Reply, RequestError, StartError, WalStore, lock,
 };
@@ -123,8 +122,7 @@ impl Setup {
         self.validate().map_err(StartError::Options)?;
         let Self { config, mut options, encoding, address, .. } = self;
         let store = Disk::open(directory, options.identity).map_err(|error| {
-            let is_lost = error.to_string().ends_with(LOST);
-            if is_lost { StartError::NeedsRebuild(error) } else { StartError::Store(error) }
+            if error.is_lost() { StartError::NeedsRebuild(error) } else { StartError::Store(error) }
         })?;
         let mut rng = Rng::new();
         let entropy = u64::from(rng.next_u32()) << 32 | u64::from(rng.next_u32());

@@ -165,11 +165,28 @@ pub enum StoreError {
 }
 
 /// The remedy if a node lost records that it acknowledged.
-pub(super) const LOST: &str = "do not create a new one for this node. Replace the node by one with a new id; if a majority is lost, \
-                               recover the cluster from another disk or a backup";
+const LOST: &str = "do not create a new one for this node. Replace the node by one with a new id; if a majority is lost, \
+                    recover the cluster from another disk or a backup";
 
 impl fmt::Display for StoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.describe(f, LOST)
+    }
+}
+
+impl StoreError {
+    /// Whether the node may have lost records that it acknowledged.
+    #[cfg(feature = "leaderless")]
+    pub(super) const fn is_lost(&self) -> bool {
+        use StoreError::{Damaged, Emptied, Incomplete, LostBatch, Missing};
+        matches!(
+            self,
+            Missing { .. } | Emptied { .. } | Incomplete { .. } | LostBatch { .. } | Damaged { .. }
+        )
+    }
+
+    /// Writes the message. That of a lost store ends with `remedy`.
+    pub(super) fn describe(&self, f: &mut fmt::Formatter<'_>, remedy: &str) -> fmt::Result {
         match self {
             Self::Exists { path } => {
                 let path = path.display();
@@ -178,24 +195,26 @@ impl fmt::Display for StoreError {
             Self::Missing { path } => write!(
                 f,
                 "{} does not exist. In a new cluster, create the store first. If there was a store, it is lost: \
-                 {LOST}",
+                 {remedy}",
                 path.display()
             ),
-            Self::Emptied { path } => write!(f, "{} is empty, what it held is lost: {LOST}", path.display()),
+            Self::Emptied { path } => {
+                write!(f, "{} is empty, what it held is lost: {remedy}", path.display())
+            }
             Self::Incomplete { path } => write!(
                 f,
                 "{} is missing or too short: was the directory copied in part? Start the node on the original \
-                 directory. If that is gone, {LOST}",
+                 directory. If that is gone, {remedy}",
                 path.display()
             ),
             Self::LostBatch { path, found, acknowledged } => write!(
                 f,
                 "{} ends with batch {found}, but batch {acknowledged} was acknowledged. The file is damaged or an \
-                 older copy: {LOST}",
+                 older copy: {remedy}",
                 path.display()
             ),
             Self::Damaged { path, found } => {
-                write!(f, "{} is damaged ({found}): {LOST}", path.display())
+                write!(f, "{} is damaged ({found}): {remedy}", path.display())
             }
             Self::Locked { path } => write!(f, "{} is open in another process", path.display()),
             Self::NotAStore { path } => {

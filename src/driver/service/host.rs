@@ -108,8 +108,6 @@ struct Owner {
     core: Arc<Core>,
     config: Config,
     prototype: Option<Mutex<Box<dyn Any + Send>>>,
-    #[allow(dead_code, reason = "only sharding needs it")]
-    store_id: u64,
 }
 
 /// The state that the handles and the disk thread share.
@@ -161,7 +159,7 @@ impl Host {
     fn launch(mut setup: Setup, store: GroupStore) -> Result<Self, StartError> {
         let prototype = setup.prototype.take();
         let (config, mut options, nodes) = setup.listen()?;
-        let (me, store_id) = (options.identity.node, store.id());
+        let me = options.identity.node;
         let network = Network::new(&mut options, post::DIALECT)?;
         let (orders, received) = channel();
         let core = Arc::new(Core {
@@ -187,7 +185,7 @@ impl Host {
             let _ = store_closed.recv();
             return Err(error.into());
         }
-        Ok(Self(Arc::new(Owner { core, config, prototype, store_id })))
+        Ok(Self(Arc::new(Owner { core, config, prototype })))
     }
 
     /// Creates a group durably. Call it with the same `founders`, the first voters, on each of them. The group elects a leader once
@@ -338,20 +336,8 @@ impl Host {
     pub async fn join_async(&self) -> Result<(), NodeError> {
         self.0.core.outcome.until(|outcome| outcome.clone()).await
     }
-}
 
-#[allow(dead_code, reason = "only sharding needs these")]
-impl Host {
-    /// The random id of the store. It differs after the directory was emptied and created again.
-    pub(in crate::driver) fn store_id(&self) -> u64 {
-        self.0.store_id
-    }
-
-    /// As [`Notes::send`].
-    pub(in crate::driver) fn send(&self, to: NodeId, bytes: Vec<u8>) {
-        self.notes().send(to, bytes);
-    }
-
+    #[cfg_attr(not(feature = "sharding"), allow(dead_code, reason = "only sharding sends notes"))]
     pub(in crate::driver) fn notes(&self) -> Notes {
         Notes(Arc::clone(&self.0.core.groups))
     }

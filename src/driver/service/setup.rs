@@ -131,7 +131,7 @@ impl Setup {
         Ok((config, options, nodes))
     }
 
-    #[allow(dead_code, reason = "only sharding needs it")]
+    #[cfg(feature = "sharding")]
     pub(in crate::driver) const fn nodes(&self) -> &BTreeMap<NodeId, Location> {
         &self.nodes
     }

@@ -184,11 +184,6 @@ impl GroupStore {
         Ok(Self { wal, may_have_garbage: true, next_search: 0, next_attempt: 0 })
     }
 
-    /// A random number that was drawn when the store was created.
-    pub(in crate::driver) const fn id(&self) -> u64 {
-        self.wal.head.salt.0
-    }
-
     /// The live groups, in ascending order.
     pub(in crate::driver) fn groups(&self) -> impl Iterator<Item = GroupId> {
         self.wal.index.groups.keys().copied()

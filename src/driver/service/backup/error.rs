@@ -107,10 +107,10 @@ impl fmt::Display for BackupError {
             Self::Setup(error) => write!(f, "invalid setup: {error}"),
             Self::Recover(error) => write!(f, "the surviving store is unusable: {error}"),
             // There is no cluster left in which a node could be replaced.
-            Self::Store(error) => match error.to_string().strip_suffix(crate::driver::store::LOST) {
-                Some(problem) => write!(f, "store: {problem}use the disk of another node, or restore a backup"),
-                None => write!(f, "store: {error}"),
-            },
+            Self::Store(error) => {
+                f.write_str("store: ")?;
+                error.describe(f, "use the disk of another node, or restore a backup")
+            }
             Self::Io(error) => error.fmt(f),
         }
     }

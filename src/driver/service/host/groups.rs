@@ -193,7 +193,7 @@ impl Sink<Parcel> for Groups {
 #[derive(Clone)]
 pub(in crate::driver) struct Notes(pub(super) Arc<Groups>);
 
-#[allow(dead_code, reason = "only sharding sends notes")]
+#[cfg_attr(not(feature = "sharding"), allow(dead_code, reason = "only sharding sends notes"))]
 impl Notes {
     /// Sends `bytes` to a peer, or to this host. They may be lost, and must fit a message.
     pub(in crate::driver) fn send(&self, to: NodeId, bytes: Vec<u8>) {
