@@ -22,6 +22,8 @@ use crate::client::{Connection, masters, request, sections};
 const VALUE_BYTES: usize = 1000;
 /// The keys of one pipeline while loading.
 const BATCH: u64 = 1000;
+/// The keys with one hash tag. A pipeline writes them with one command, so loading needs few round trips.
+const KEYS_PER_TAG: u64 = 25;
 /// One slot in this many has a probed key. Shards are wider until there are about 250 of them.
 const SLOTS_PER_KEY: u16 = 64;
 const PROBES: usize = 8;
@@ -76,7 +78,7 @@ fn measure(cluster: &mut Cluster, probes: &Probes) -> Result<(), Verdict> {
 }
 
 fn name(number: u64) -> Vec<u8> {
-    format!("key:{number}").into_bytes()
+    format!("key:{{{}}}:{number}", number / KEYS_PER_TAG).into_bytes()
 }
 
 fn value(number: u64) -> Vec<u8> {
