@@ -166,7 +166,7 @@ struct Segment {
 /// No part of the format: tests use small values.
 #[derive(Clone, Copy)]
 struct Sizes {
-    /// The length at which a file is followed by the next one.
+    /// The length at which a file is followed by the next one. It also bounds a pack, for which all groups of a host wait.
     file_bytes: u64,
     /// The length up to which neighbouring entries share one extent of the index, and one read.
     extent_bytes: u64,
@@ -176,8 +176,6 @@ struct Sizes {
 
 impl Sizes {
     const DEFAULT: Self = Self { file_bytes: 4 << 20, extent_bytes: 256 << 10, reserve_bytes: 128 << 10 };
-    #[cfg(feature = "raft")]
-    const HOST: Self = Self { file_bytes: 8 << 20, ..Self::DEFAULT };
 }
 
 impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> WalStore<V, E> {

@@ -31,6 +31,8 @@ use crate::wire::{self, EncodeError};
 
 /// The writes between two searches for garbage. A search visits the whole index.
 const SEARCH_INTERVAL: u64 = 64;
+/// A segment ends early once its small batches have this many entries. All groups wait while these are packed, one by one.
+const FRAGMENTS_MAX: usize = 8192;
 
 /// The store of the groups of a host. It has two open files and at most one thread, for any number of groups.
 pub(in crate::driver) struct GroupStore {
@@ -41,6 +43,8 @@ pub(in crate::driver) struct GroupStore {
     next_search: u64,
     /// The first batch before which a write tries again to begin a segment, after the disk was full.
     next_attempt: u64,
+    /// The entries of small batches in the newest segment, since the store was opened.
+    fragments: usize,
 }
 
 /// What a store knows about the id of a group.
@@ -140,7 +144,7 @@ impl GroupStore {
     ) -> Result<(), StoreError> {
         std::fs::create_dir_all(directory).map_err(failed("creating the store"))?;
         sync_directories(directory)?;
-        Self::create_on(Directory::boxed(directory), Sizes::HOST, identity, first)
+        Self::create_on(Directory::boxed(directory), Sizes::DEFAULT, identity, first)
     }
 
     pub(super) fn create_on(
@@ -163,7 +167,7 @@ impl GroupStore {
 
     /// Opens the store, and checks all live values except those of archives. A refused directory is unchanged.
     pub(in crate::driver) fn open(directory: &Path, identity: Identity) -> Result<Self, StoreError> {
-        Self::open_on(Directory::boxed(directory), Sizes::HOST, identity)
+        Self::open_on(Directory::boxed(directory), Sizes::DEFAULT, identity)
     }
 
     pub(super) fn open_on(
@@ -181,7 +185,7 @@ impl GroupStore {
             });
         }
         let wal = Wal::recover(volume, sizes, Mode::Host(identity))?;
-        Ok(Self { wal, may_have_garbage: true, next_search: 0, next_attempt: 0 })
+        Ok(Self { wal, may_have_garbage: true, next_search: 0, next_attempt: 0, fragments: 0 })
     }
 
     /// The live groups, in ascending order.
@@ -201,12 +205,17 @@ impl GroupStore {
         batches: &[GroupBatch],
     ) -> Result<Vec<(usize, Refusal)>, StoreError> {
         self.wal.refuse_after_failure()?;
-        if self.wal.is_segment_full() && self.wal.batch >= self.next_attempt {
+        let is_fragmented =
+            self.fragments >= FRAGMENTS_MAX && self.wal.has_written(self.wal.least_segment_bytes());
+        if (self.wal.is_segment_full() || is_fragmented) && self.wal.batch >= self.next_attempt {
             self.begin_segment()?;
         } else if self.wal.batch >= self.next_search {
             self.tidy()?;
         }
         let refused = self.wal.write_groups(batches)?;
+        let small = batches.iter().filter(|batch| (batch.bytes() as u64) < self.wal.small_bytes());
+        self.fragments +=
+            small.flat_map(|batch| &batch.records).map(|it| it.appended().count()).sum::<usize>();
         let frees =
             |record: &Record<_, _>| matches!(record, Record::Truncate { .. } | Record::Discard { .. });
         self.may_have_garbage |= batches.iter().flat_map(|batch| &batch.records).any(frees);
@@ -237,7 +246,7 @@ impl GroupStore {
         self.wal.failed = true;
         // On a nearly full disk, a smaller pack may still fit.
         if self.wal.begin_segment(self.wal.segment_bytes())? || self.wal.begin_segment(0)? {
-            self.may_have_garbage = true;
+            (self.may_have_garbage, self.fragments) = (true, 0);
         } else {
             self.next_attempt = self.wal.batch.saturating_add(SEARCH_INTERVAL);
         }

@@ -1,6 +1,7 @@
 //! The index: where each live value is. The serialised form of these types is a part of the format.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::OnceLock;
 
 use serde::{Deserialize, Serialize};
 
@@ -66,11 +67,18 @@ pub(super) struct Log {
     /// The index of the first entry. In an empty log, that of the next one.
     pub(super) first: u64,
     pub(super) extents: VecDeque<Extent>,
+    /// The sum of the live bytes, if it is known. A host asks for it after each write.
+    #[serde(skip)]
+    total: OnceLock<u64>,
 }
 
 impl Log {
     pub(super) const fn empty(first: u64) -> Self {
-        Self { first, extents: VecDeque::new() }
+        Self::of(first, VecDeque::new())
+    }
+
+    pub(super) const fn of(first: u64, extents: VecDeque<Extent>) -> Self {
+        Self { first, extents, total: OnceLock::new() }
     }
 
     /// The bytes of `extent`, without an estimated share for its discarded entries.
@@ -88,7 +96,10 @@ impl Log {
         if extent.first != expected {
             return Err(ApplyError::Gap { expected, found: extent.first });
         }
-        if !self.extents.back_mut().is_some_and(|back| back.absorb(&extent, max_bytes)) {
+        if self.extents.back_mut().is_some_and(|back| back.absorb(&extent, max_bytes)) {
+            self.total.take();
+        } else {
+            self.total.get_mut().into_iter().for_each(|total| *total += extent.span.end - extent.span.start);
             self.extents.push_back(extent);
         }
         Ok(())
@@ -98,6 +109,7 @@ impl Log {
         if self.extents.back().is_none_or(|back| back.last < from) {
             return;
         }
+        self.total.take();
         self.extents.truncate(self.extents.partition_point(|extent| extent.first.max(self.first) < from));
         if let Some(back) = self.extents.back_mut() {
             (back.last, back.is_closed) = (back.last.min(from.saturating_sub(1)), true);
@@ -106,6 +118,7 @@ impl Log {
 
     fn discard(&mut self, upto: u64) -> Result<(), ApplyError> {
         self.first = self.first.max(upto.checked_add(1).ok_or(ApplyError::Exhausted)?);
+        self.total.take();
         self.extents.drain(..self.extents.partition_point(|extent| extent.last <= upto));
         Ok(())
     }
@@ -171,7 +184,7 @@ impl Index {
     pub(super) fn outline(&self) -> Self {
         let outline = |log: &Log| {
             let whole = log.extents.back().map(|back| Extent { first: log.first, ..*back });
-            Log { first: log.first, extents: whole.into_iter().collect() }
+            Log::of(log.first, whole.into_iter().collect())
         };
         Self {
             cells: BTreeMap::new(),
@@ -181,8 +194,8 @@ impl Index {
 
     #[cfg(feature = "raft")]
     pub(super) fn live_bytes(&self) -> u64 {
-        let entries =
-            self.logs.values().flat_map(|log| log.extents.iter().map(|extent| log.live_bytes(extent)));
+        let count = |log: &Log| log.extents.iter().map(|extent| log.live_bytes(extent)).sum();
+        let entries = self.logs.values().map(|log| *log.total.get_or_init(|| count(log)));
         self.cells.values().map(|span| span.end - span.start).chain(entries).sum()
     }
 

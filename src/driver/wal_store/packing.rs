@@ -74,8 +74,13 @@ impl Wal {
         sparse
     }
 
+    /// A shorter extent is small.
+    pub(super) const fn small_bytes(&self) -> u64 {
+        self.sizes.extent_bytes / SMALL_FACTOR
+    }
+
     fn is_small(&self, log: &Log, extent: &Extent) -> bool {
-        log.live_bytes(extent) < self.sizes.extent_bytes / SMALL_FACTOR
+        log.live_bytes(extent) < self.small_bytes()
     }
 
     fn is_fragment(&self, log: &Log, extent: &Extent) -> bool {
@@ -129,7 +134,7 @@ impl Wal {
                 }
             }
         }
-        log.extents = extents;
+        *log = Log::of(log.first, extents);
         Ok(())
     }
 }

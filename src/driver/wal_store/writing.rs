@@ -138,12 +138,20 @@ impl Wal {
     /// The bytes of frames after which a segment ends. They are a multiple of its checkpoint, so that large cells and many
     /// groups are copied in linear time.
     pub(super) fn segment_bytes(&self) -> u64 {
-        let factor = if self.head.format == Format::Plain { 2 } else { 4 };
-        self.sizes.file_bytes.max(factor * self.segment.checkpoint_bytes)
+        self.sizes.file_bytes.max(self.least_segment_bytes())
+    }
+
+    pub(super) fn least_segment_bytes(&self) -> u64 {
+        self.segment.checkpoint_bytes * if self.head.format == Format::Plain { 2 } else { 4 }
+    }
+
+    /// Whether the frames of the segment have this many bytes.
+    pub(super) const fn has_written(&self, bytes: u64) -> bool {
+        self.segment.end - self.segment.checkpoint_bytes >= bytes
     }
 
     pub(super) fn is_segment_full(&self) -> bool {
-        self.segment.end - self.segment.checkpoint_bytes >= self.segment_bytes()
+        self.has_written(self.segment_bytes())
     }
 
     /// After a restart, all groups hold an election.

@@ -27,7 +27,7 @@ fn used(volume: &Simulated) -> u64 {
 
 #[test]
 fn snapshots_of_a_thousand_groups_cost_one_sync() {
-    let (volume, mut store) = with_groups(Sizes::HOST, 1000);
+    let (volume, mut store) = with_groups(Sizes::DEFAULT, 1000);
     volume.state().calls.clear();
     let records = vec![append(0, 1..=1, "command"), append(1, 1..=1, "chunk"), append(255, 1..=1, "event")];
     write(&mut store, &each(0..1000, &records)).unwrap();
@@ -74,6 +74,30 @@ fn interleaved_groups_have_few_extents_and_are_read_once() {
         view.load(LogId(0), 5..=99, usize::MAX, &mut entries).unwrap();
         assert!(entries.into_iter().eq((5..=99).map(|index| format!("{text} {index}"))));
     }
+}
+
+#[test]
+fn many_short_entries_end_a_segment_early() {
+    let (_, mut store) = with_groups(Sizes::DEFAULT, 10);
+    let first = store.wal.segment.id;
+    for round in 0..20 {
+        write(&mut store, &each(0..10, &vec![append(0, round * 50 + 1..=round * 50 + 50, "x")])).unwrap();
+        assert_eq!(store.wal.segment.id == first, round * 500 < 8192, "after round {round}");
+    }
+}
+
+#[test]
+fn the_size_of_a_group_follows_each_change_of_its_log() {
+    let (_, mut store) = with_groups(MEDIUM, 1);
+    let (log, empty) = (LogId(0), store.group_bytes(GroupId(0)));
+    let mut size_after = |record| {
+        write(&mut store, &each(0..1, &vec![record])).unwrap();
+        store.group_bytes(GroupId(0)) - empty
+    };
+    let [one, two, three] = [1, 2, 3].map(|index| size_after(append(0, index..=index, "entry")));
+    assert_eq!((two, three), (2 * one, 3 * one));
+    assert_eq!(size_after(Record::Truncate { log, from: 3 }), two);
+    assert_eq!(size_after(Record::Discard { log, upto: 1 }), one);
 }
 
 #[test]
