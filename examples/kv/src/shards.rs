@@ -13,6 +13,9 @@ pub(crate) mod node;
 mod state;
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::Poll;
 
 use quorate::driver::sharding::{self, Error, Objection};
 use quorate::replicated;
@@ -44,12 +47,20 @@ pub(crate) async fn run(node: &Sharded, ops: Vec<Op>) -> Vec<Result<Outcome, Rep
     };
     let mut submitted = slots.into_iter().map(|(slot, (positions, ops))| (slot, positions, submit(ops)));
     while submitted.len() > 0 {
-        for (slot, positions, outcomes) in submitted.by_ref().take(PARALLEL_MAX).collect::<Vec<_>>() {
-            match outcomes.await.map_err(|error| refusal(error, slot)) {
-                Ok(outcomes) => positions.into_iter().zip(outcomes).for_each(|(at, it)| results[at] = Ok(it)),
-                Err(error) => positions.into_iter().for_each(|at| results[at] = Err(error.clone())),
-            }
-        }
+        let mut open: Vec<_> = submitted.by_ref().take(PARALLEL_MAX).collect();
+        // A request whose keys move is repeated only while it is polled. One after another, their pauses would add up.
+        poll_fn(|cx| {
+            open.retain_mut(|(slot, positions, outcomes)| {
+                let Poll::Ready(outcomes) = Pin::new(outcomes).poll(cx) else { return true };
+                match outcomes.map_err(|error| refusal(error, *slot)) {
+                    Ok(outcomes) => positions.iter().zip(outcomes).for_each(|(at, it)| results[*at] = Ok(it)),
+                    Err(error) => positions.iter().for_each(|at| results[*at] = Err(error.clone())),
+                }
+                false
+            });
+            if open.is_empty() { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
     }
     results
 }
