@@ -22,6 +22,8 @@ use crate::client::{Connection, masters, request, sections};
 const VALUE_BYTES: usize = 1000;
 /// The keys of one pipeline while loading.
 const BATCH: u64 = 1000;
+/// The clients that load, and that read back.
+const LOADERS: u64 = 8;
 /// The keys with one hash tag. A pipeline writes them with one command, so loading needs few round trips.
 const KEYS_PER_TAG: u64 = 25;
 /// One slot in this many has a probed key. Shards are wider until there are about 250 of them.
@@ -93,16 +95,22 @@ fn bytes_held(node: SocketAddr) -> Option<u64> {
 fn each_key(
     cluster: &Cluster,
     keys: u64,
-    words: impl Fn(u64) -> Vec<Vec<u8>>,
-    is_right: impl Fn(u64, &OwnedFrame) -> bool,
+    words: impl Fn(u64) -> Vec<Vec<u8>> + Sync,
+    is_right: impl Fn(u64, &OwnedFrame) -> bool + Sync,
 ) -> Result<(), Verdict> {
-    let mut client = Client::new(cluster.addresses()[0]);
-    for first in (0..keys.div_ceil(BATCH)).map(|batch| batch * BATCH) {
-        cluster.check("the values")?;
-        let requests: Vec<_> = (first..keys.min(first + BATCH)).map(&words).collect();
-        client.call(&requests, |position, reply| is_right(first + position as u64, reply))?;
-    }
-    Ok(())
+    let load = |loader| {
+        let mut client = Client::new(cluster.addresses()[0]);
+        for first in (0..).map(|round| (round * LOADERS + loader) * BATCH).take_while(|first| *first < keys) {
+            cluster.check("the values")?;
+            let requests: Vec<_> = (first..keys.min(first + BATCH)).map(&words).collect();
+            client.call(&requests, |position, reply| is_right(first + position as u64, reply))?;
+        }
+        Ok(())
+    };
+    thread::scope(|scope| {
+        let threads: Vec<_> = (0..LOADERS).map(|loader| scope.spawn(move || load(loader))).collect();
+        threads.into_iter().try_for_each(|thread| thread.join().expect("no loader panics"))
+    })
 }
 
 /// A key in each run of slots.
