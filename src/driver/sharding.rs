@@ -22,7 +22,7 @@
 //!
 //! | file | concern |
 //! |---|---|
-//! | `route.rs` | the attempts of a client's request |
+//! | `route.rs`, `turns.rs` | the attempts of a client's request, and the member for each |
 //! | `follow.rs` | heartbeats, which also fetch the layout |
 //! | `keeper.rs`, `saved.rs` | the groups, peers and saved layout of this node |
 //! | `leader.rs` | the leader of a data group: moves and sizes |
@@ -43,6 +43,7 @@ mod setup;
 mod shared;
 mod steward;
 mod supervisor;
+mod turns;
 
 use core::fmt;
 use core::marker::PhantomData;
@@ -142,7 +143,7 @@ impl<S: Sharded> Node<S> {
     #[must_use]
     pub fn leader_of(&self, group: GroupId) -> Option<NodeId> {
         let leader = self.shared().replica(group).and_then(|replica| replica.health().status.leader);
-        leader.or_else(|| self.shared().member(group, 0))
+        leader.or_else(|| self.shared().members(&self.layout(), group).first().copied())
     }
 
     /// The health of each replica on this node, that of the [map](crate::sharding::MAP) first. A replica that has halted stays

@@ -28,9 +28,16 @@ type Node = sharding::Node<Counters>;
 /// The name of a counter. Names spread over the whole order of keys.
 type Name = u8;
 
-/// The counters, and whether this replica has a bug.
 #[derive(Default)]
-struct Counters(Table<u64>, bool);
+struct Counters(Table<u64>, Option<Flaw>);
+
+/// What is wrong with the replicas of one node.
+#[derive(Clone, Copy)]
+enum Flaw {
+    Bug,
+    /// Each command takes this long.
+    Slow(Duration),
+}
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 enum Command {
@@ -56,8 +63,9 @@ impl StateMachine for Counters {
     type Snapshot = Table<u64>;
 
     fn apply(&mut self, _: Index, command: Command) -> u64 {
-        assert!(!self.1, "this replica has a bug");
-        if let Command::CountSlowly(_, duration) = command {
+        assert!(!matches!(self.1, Some(Flaw::Bug)), "this replica has a bug");
+        if let (&Command::CountSlowly(_, duration), _) | (_, Some(Flaw::Slow(duration))) = (&command, self.1)
+        {
             thread::sleep(duration);
         }
         let count = |key| {

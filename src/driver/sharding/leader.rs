@@ -6,22 +6,31 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use super::executor::either;
-use super::link::{Answer, Call, Failure, GroupCall, MapCall};
+use super::link::{Answer, Call, GroupCall, MapCall};
 use super::replica::Replica;
 use super::shared::Shared;
+use super::turns::Turns;
 use crate::id::GroupId;
-use crate::sharding::{Change, Layout, Measure, MovePhase, Mover, MoverCall, Obstacle, Shard, ShardMove};
+use crate::sharding::{
+    Change, GroupLimits, Layout, Measure, MovePhase, Mover, MoverCall, Obstacle, Shard, ShardMove, StepReply,
+};
 
 /// The bounds of a mover's pause after a call without progress. Between them it is a quarter of the time without progress.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 /// The most shards in one report, which must fit into a command.
 const REPORT_MAX: usize = 256;
+/// The keys that one entry drops after a move. No other key of the host is served meanwhile. The default must stay, since old logs
+/// are applied with it.
+const DROPPED_KEYS: u32 = 256;
 
 /// Runs until the replica stops.
 pub(super) async fn run(shared: Arc<Shared>, group: GroupId, replica: Arc<dyn Replica>) {
     while let Ok(leadership) = replica.leadership().await {
         let ended = async { _ = leadership.ended().await };
+        let limited =
+            replica.set_limits(GroupLimits { max_dropped_keys: DROPPED_KEYS, ..Default::default() });
+        shared.executor.spawn(limited);
         either(ended, either(move_shards(&shared, group), tend(&shared, group, &*replica))).await;
         if shared.executor.is_closed() {
             return;
@@ -69,7 +78,7 @@ async fn drive(shared: &Arc<Shared>, task: &ShardMove, obstacle: &mut Option<Obs
     let (timing, max_command_bytes) = (&shared.timing, shared.host.config().raft.max_command_bytes);
     let piece_bytes = u32::try_from(max_command_bytes / 2).unwrap_or(u32::MAX);
     let mut mover = Mover::new(task.clone()).chunk_bytes(timing.chunk_bytes).piece_bytes(piece_bytes);
-    let (mut progressed, mut pause, mut failures) = (Instant::now(), Duration::ZERO, Failures::default());
+    let (mut progressed, mut pause, mut turns) = (Instant::now(), Duration::ZERO, Turns::default());
     while let Some(call) = mover.call().filter(|_| !shared.executor.is_closed()) {
         // The pace leaves room for clients and heartbeats. After the last chunk it would only prolong the pause of the keys.
         if !pause.is_zero() && !matches!(call, MoverCall::Map(_)) {
@@ -81,10 +90,10 @@ async fn drive(shared: &Arc<Shared>, task: &ShardMove, obstacle: &mut Option<Obs
         let result = match call {
             MoverCall::Map(change) => shared.change(change).await.map(|result| mover.on_map(result)).ok(),
             MoverCall::Write(group, step) => {
-                failures.call(shared, group, GroupCall::Step(step), &mut mover).await
+                ask(shared, &mut turns, group, GroupCall::Step(step)).await.map(|it| mover.on_group(it))
             }
             MoverCall::Read(group, export) => {
-                failures.call(shared, group, GroupCall::Export(export), &mut mover).await
+                ask(shared, &mut turns, group, GroupCall::Export(export)).await.map(|it| mover.on_group(it))
             }
         };
         if result.is_none() {
@@ -109,39 +118,13 @@ async fn drive(shared: &Arc<Shared>, task: &ShardMove, obstacle: &mut Option<Obs
     }
 }
 
-/// The failed calls of a mover.
-#[derive(Default)]
-struct Failures {
-    /// Each one makes the mover ask another member.
-    turn: u32,
-    /// Each one in a row doubles the timeout.
-    timeouts: u32,
-}
-
-impl Failures {
-    async fn call(
-        &mut self,
-        shared: &Arc<Shared>,
-        group: GroupId,
-        call: GroupCall,
-        mover: &mut Mover,
-    ) -> Option<()> {
-        let node = shared.member(group, self.turn)?;
-        match shared.call(node, Call::Group(group, call), shared.timing.attempt_timeout(self.timeouts)).await
-        {
-            Ok(Answer::Step(reply)) => {
-                *self = Self::default();
-                mover.on_group(reply);
-                Some(())
-            }
-            outcome => {
-                let is_late = matches!(outcome, Err(Failure::Replica(crate::replicated::Error::Unknown(_))));
-                (self.turn, self.timeouts) =
-                    (self.turn.wrapping_add(1), self.timeouts.saturating_add(is_late.into()));
-                None
-            }
-        }
-    }
+/// One attempt of a mover's call to a group.
+async fn ask(shared: &Arc<Shared>, turns: &mut Turns, group: GroupId, call: GroupCall) -> Option<StepReply> {
+    let (node, timeout) = turns.next(shared, group)?;
+    let outcome = shared.call(node, Call::Group(group, call), timeout).await;
+    let reply = if let Ok(Answer::Step(reply)) = outcome { Some(reply) } else { None };
+    turns.end(reply.is_some());
+    reply
 }
 
 async fn tend(shared: &Arc<Shared>, id: GroupId, replica: &dyn Replica) {
@@ -156,11 +139,16 @@ async fn tend(shared: &Arc<Shared>, id: GroupId, replica: &dyn Replica) {
             measured = now;
         }
         if group.leader != shared.me && group.moving.is_none() {
-            // A transfer to a member that lags would hold up writes.
+            // A transfer to a member that lags would hold up writes. Only a read shows that the member has also applied its log.
             let members = replica.health().members;
             if members
                 .iter()
                 .any(|it| it.node == group.leader && it.is_live == Some(true) && it.waits_for.is_none())
+                && let Some(read) = replica.empty_read()
+                && shared
+                    .call(group.leader, Call::Group(id, read), shared.timing.attempt_timeout(0))
+                    .await
+                    .is_ok()
             {
                 _ = replica.transfer_leadership(group.leader).await;
             }

@@ -10,12 +10,17 @@ use crate::driver::service::{Health, Leadership, Reply, Service};
 use crate::id::NodeId;
 use crate::raft::Index;
 use crate::replicated::{Cause, Data, Encoded, Error};
-use crate::sharding::{Group, GroupAnswer, GroupCommand, GroupQuery, GroupResponse, KeyRange, Measure};
+use crate::sharding::{
+    Group, GroupAnswer, GroupCommand, GroupLimits, GroupQuery, GroupResponse, KeyRange, Measure,
+};
 
 pub(super) trait Replica: Any + Send + Sync {
     /// Submits the call at once.
     fn serve(&self, call: GroupCall) -> Boxed<Outcome>;
     fn measure(&self, ranges: Vec<KeyRange>) -> Boxed<Option<Vec<(KeyRange, Measure)>>>;
+    fn set_limits(&self, limits: GroupLimits) -> Boxed<()>;
+    /// A linearizable read of nothing, for another replica.
+    fn empty_read(&self) -> Option<GroupCall>;
     fn applied(&self) -> Index;
     fn health(&self) -> Health;
     fn leadership(&self) -> Reply<Leadership>;
@@ -62,6 +67,15 @@ impl<S: Sharded> Replica for Service<Group<S>> {
         Box::pin(async {
             if let Ok(GroupAnswer::Measured(shards)) = reply.await { Some(shards) } else { None }
         })
+    }
+
+    fn set_limits(&self, limits: GroupLimits) -> Boxed<()> {
+        let reply = self.write(GroupCommand::SetLimits(limits));
+        Box::pin(async { drop(reply.await) })
+    }
+
+    fn empty_read(&self) -> Option<GroupCall> {
+        Encoded::with(S::ENCODING, &GroupQuery::<S::Query>::Measure(Vec::new())).map(GroupCall::Read)
     }
 
     fn applied(&self) -> Index {

@@ -8,6 +8,7 @@ use std::time::Instant;
 use super::link::{Answer, Call, Failure, GroupCall, MapCall};
 use super::replica::{Replica, typed};
 use super::shared::Shared;
+use super::turns::Turns;
 use super::{Error, Moved, Sharded};
 use crate::driver::lock;
 use crate::driver::reply::{Promise, Reply};
@@ -213,8 +214,9 @@ struct Attempts {
     ticket: Option<Ticket>,
     is_write: bool,
     began: Instant,
-    /// The attempts that have failed at a node.
-    failures: u32,
+    turns: Turns,
+    /// Whether an attempt has failed at a node.
+    has_failed: bool,
     /// What to report at the deadline.
     cause: Cause,
 }
@@ -224,7 +226,15 @@ impl Attempts {
         let router = lock(&shared.router);
         let ticket = Some(if is_write { router.write(keys) } else { router.read(keys) });
         let (shared, began) = (Arc::clone(shared), Instant::now());
-        Self { shared, ticket, is_write, began, failures: 0, cause: Cause::TimedOut }
+        Self {
+            shared,
+            ticket,
+            is_write,
+            began,
+            turns: Turns::default(),
+            has_failed: false,
+            cause: Cause::TimedOut,
+        }
     }
 
     fn error(&self, cause: Cause) -> Error {
@@ -272,8 +282,8 @@ impl Attempts {
             return Err(Error::NotApplied(Cause::Stopped));
         }
         let replica = shared.replica(group);
-        let has_halted = self.failures > 0
-            && replica.as_ref().is_some_and(|it| it.health().condition == Condition::Stopped);
+        let has_halted =
+            self.has_failed && replica.as_ref().is_some_and(|it| it.health().condition == Condition::Stopped);
         match shared.members(&layout, group).get(usize::from(has_halted)) {
             Some(&node) if node != shared.me => {
                 let label = layout.node(node).map(|node| node.label.to_string()).unwrap_or_default();
@@ -284,13 +294,13 @@ impl Attempts {
     }
 
     async fn send<S: Sharded, O: Operation<S>>(
-        &self,
+        &mut self,
         group: GroupId,
         request: O::Request,
     ) -> Result<O::Output, Setback> {
         let shared = &self.shared;
-        let node = shared.member(group, self.failures).ok_or(Failure::ABSENT)?;
-        let timeout = shared.timing.attempt_timeout(self.failures).min(self.time_left());
+        let (node, timeout) = self.turns.next(shared, group).ok_or(Failure::ABSENT)?;
+        let timeout = timeout.min(self.time_left());
         if node == shared.me {
             let replica = shared.replica(group).ok_or(Failure::ABSENT)?;
             let reply = O::submit(typed(&*replica).ok_or(Failure::ABSENT)?, request);
@@ -332,7 +342,8 @@ impl Attempts {
         if error == replicated::Error::NotApplied(cause) {
             ticket.not_applied();
         }
-        self.failures = self.failures.saturating_add(1);
+        self.turns.end(false);
+        self.has_failed = true;
         // It is another node that has stopped.
         self.cause = if cause == Cause::Stopped { Cause::TimedOut } else { cause };
         (!error.is_transient()).then(|| self.error(cause))

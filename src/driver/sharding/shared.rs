@@ -171,12 +171,6 @@ impl Shared {
         members
     }
 
-    /// The member to ask after this many failed attempts.
-    pub(super) fn member(&self, group: GroupId, failures: u32) -> Option<NodeId> {
-        let members = self.members(&self.layout(), group);
-        members.get((failures as usize).checked_rem(members.len())?).copied()
-    }
-
     /// Submits a call of another node, or of this one.
     pub(super) fn serve(self: &Arc<Self>, from: NodeId, call: Call) -> Boxed<Outcome> {
         match call {

@@ -211,7 +211,7 @@ fn the_saved_layout_of_this_release_is_read() {
 fn a_replica_that_has_halted_redirects_its_clients() {
     let fixture = Fixture::new(3, |_| {});
     fixture.kill(1);
-    let node = fixture.run(1, fixture.setup(1, &[]).with_state(Counters(Table::default(), true)));
+    let node = fixture.run(1, fixture.setup(1, &[]).with_state(Counters(Table::default(), Some(Flaw::Bug))));
     assert_eq!(fixture.node(2).write(count(0)).wait(), Ok(1));
     eventually("the replica has halted", || matches!(wait(node.read_here(0)), Err(Error::Moved(_))));
     let halted = node.health().into_iter().filter(|(_, health)| health.condition == Condition::Stopped);
@@ -222,4 +222,33 @@ fn a_replica_that_has_halted_redirects_its_clients() {
     fixture.kill(1);
     fixture.start(1);
     eventually("the report ends", || halted().is_empty());
+}
+
+#[test]
+fn a_replica_that_replays_its_log_holds_up_no_write() {
+    const WRITES: u64 = 3000;
+    let fixture = Fixture::new(3, |_| {});
+    let (node, group) = (fixture.node(1), owner(&fixture.node(1), 0));
+    wait(node.set_balancing(false)).unwrap();
+    assert_eq!(node.layout().group(group).unwrap().leader, NodeId(1));
+    let replies: Vec<_> = (0..WRITES).map(|_| node.write(count(0))).collect();
+    replies.into_iter().for_each(|reply| assert!(reply.wait().is_ok()));
+    fixture.kill(1);
+    assert_eq!(fixture.node(2).write(count(0)).wait(), Ok(WRITES + 1));
+
+    // The replay takes a minute, and so would an attempt at this replica.
+    let slow = Counters(Table::default(), Some(Flaw::Slow(Duration::from_millis(20))));
+    let mut setup = fixture.setup(1, &[]).with_state(slow);
+    (setup.timing.heartbeat_interval, setup.timing.down_after) = (PATIENCE / 8, PATIENCE);
+    let node = fixture.run(1, setup);
+    let is_replaying = || {
+        node.health().iter().any(|(id, it)| *id == group && matches!(it.condition, Condition::CatchingUp(_)))
+    };
+    eventually("the replay has begun", is_replaying);
+    // Meanwhile the leader has several occasions to yield to node 1.
+    for value in WRITES + 2..WRITES + 22 {
+        assert_eq!(node.write(count(0)).wait(), Ok(value));
+        assert!(is_replaying(), "write {value} has waited for the replay");
+        thread::sleep(Duration::from_millis(50));
+    }
 }
