@@ -6,8 +6,8 @@ use quorate::id::GroupId;
 use quorate::raft::Index;
 use quorate::replicated::StateMachine;
 use quorate::sharding::{
-    Change, GroupAnswer, GroupCommand, GroupQuery, GroupResponse, Key, Layout, MapCommand, MapResponse,
-    MovePhase,
+    Change, Goals, GroupAnswer, GroupCommand, GroupQuery, GroupResponse, Key, Layout, MapCommand,
+    MapResponse, Measure, MovePhase, Shard, plan,
 };
 use quorate_check::spec::ensure;
 use quorate_check::state_machine::{Property, View};
@@ -26,6 +26,7 @@ pub(super) const ONCE: &str = "a command runs at most once";
 const SAME_RESPONSE: &str = "a retry gets the response of the run";
 const ASCENDING: &str = "the index of a key ascends";
 const HONEST: &str = "a command that is reported as not applied never runs";
+const RESTS: &str = "the planner comes to rest";
 pub(super) const NEWEST: &str = "an old route never replaces a newer one";
 
 pub(super) const MOVED: &str = "a command runs at a destination";
@@ -107,6 +108,11 @@ impl Ghost {
         for decided in old.moves().filter(|it| it.phase != MovePhase::Copying) {
             ensure(new.shard_move(decided.id).is_none_or(|it| it.phase == decided.phase), DECIDED_ONCE)?;
         }
+        if let Change::Forget(id) = change
+            && old.shard_move(*id).is_some_and(|it| it.from.is_some())
+        {
+            ensure(comes_to_rest(new.clone()), RESTS)?;
+        }
         if let Change::Complete(id) = change
             && let Some(task) = old.shard_move(*id)
         {
@@ -148,6 +154,29 @@ impl Ghost {
     }
 }
 
+/// Whether the planner stops, if all shards are equally heavy and cannot be split. Two such shards never balance three nodes.
+fn comes_to_rest(mut layout: Layout) -> bool {
+    const ROUNDS_MAX: usize = 16;
+    let mut goals = Goals::default();
+    goals.replicas = 1;
+    let report = |shard: &Shard| Change::Report {
+        group: shard.group,
+        shards: vec![(shard.range.clone(), Measure::new(1, 1 << 20, None))],
+    };
+    (0..ROUNDS_MAX).any(|_| {
+        let ends = layout.moves().flat_map(|it| [Change::Complete(it.id), Change::Forget(it.id)]);
+        for change in ends.chain(layout.shards().map(report)).collect::<Vec<_>>() {
+            // A move that is already decided is only forgotten.
+            let _refused = layout.apply(&change);
+        }
+        let changes = plan(&layout, &goals).changes;
+        for change in &changes {
+            let _refused = layout.apply(change);
+        }
+        changes.is_empty()
+    })
+}
+
 /// Whether each shard begins where the previous one ends, and the groups' sums agree with the shards.
 pub(super) fn is_tiled(layout: &Layout) -> bool {
     let end = layout.shards().try_fold(Some(Key::default()), |start, shard| {
@@ -163,8 +192,20 @@ pub(super) fn is_tiled(layout: &Layout) -> bool {
 }
 
 pub(super) fn all() -> Vec<Property<Actors>> {
-    let observed =
-        [ONE_OWNER, LATEST, TILES, EPOCHS, DECIDED_ONCE, WHOLE, ENDS, ONCE, SAME_RESPONSE, ASCENDING, NEWEST];
+    let observed = [
+        ONE_OWNER,
+        LATEST,
+        TILES,
+        EPOCHS,
+        DECIDED_ONCE,
+        WHOLE,
+        ENDS,
+        ONCE,
+        SAME_RESPONSE,
+        ASCENDING,
+        NEWEST,
+        RESTS,
+    ];
     let others = [
         Property::always(HONEST, |view: &View<'_, Actors>| {
             view.model.not_applied.iter().all(|id| !view.ghost.runs.contains_key(id))
