@@ -19,6 +19,7 @@ pub fn protocol() -> Protocol {
         .world("tombstones", "a collection beside concurrent additions", tombstones)
         .world("confirmations", "a member confirms a tombstone, and crashes", confirmations)
         .world("pruning", "epochs are pruned and counters summed beside concurrent changes", pruning)
+        .standard("late-patch", "the patch for an emptied disk arrives after a pruning", late_patch)
         .world("retirement", "a retired replica returns with a change", retirement)
         .world("sole-backup", "a backup of a sole member prunes before it meets a later member", sole_backup)
         .world("lagging", "repeated requests of a replica that is behind", lagging)
@@ -78,6 +79,10 @@ fn about_to_prune(others: &[Op]) -> CrdtSpec {
 
 fn pruning(level: Level) -> (CrdtSpec, Limits) {
     (about_to_prune(&[Op::Reset]), limits(2, by_level(level, 0, 1, 1), by_level(level, 0, 0, 1), 2))
+}
+
+fn late_patch(_: Level) -> (CrdtSpec, Limits) {
+    (about_to_prune(&[]), Limits { wrong_starts: Some(1), ..limits(2, 0, 0, 1) })
 }
 
 fn retirement(level: Level) -> (CrdtSpec, Limits) {
