@@ -240,15 +240,23 @@ fn a_replica_that_replays_its_log_holds_up_no_write() {
     let slow = Counters(Table::default(), Some(Flaw::Slow(Duration::from_millis(20))));
     let mut setup = fixture.setup(1, &[]).with_state(slow);
     (setup.timing.heartbeat_interval, setup.timing.down_after) = (PATIENCE / 8, PATIENCE);
+    // Only a transfer can make it the leader.
+    let raft = &mut setup.service.config.raft;
+    (raft.election_timeout, raft.disk_timeout) = (Delay::between(PATIENCE, PATIENCE * 2), PATIENCE * 2);
     let node = fixture.run(1, setup);
     let is_replaying = || {
         node.health().iter().any(|(id, it)| *id == group && matches!(it.condition, Condition::CatchingUp(_)))
     };
     eventually("the replay has begun", is_replaying);
+    eventually("the leader knows that node 1 has the whole log", || {
+        let replicas = [2, 3].into_iter().flat_map(|id| fixture.node(id).health()).filter(|it| it.0 == group);
+        replicas.flat_map(|it| it.1.members).any(|it| it.node == NodeId(1) && it.lag == Some(0))
+    });
     // Meanwhile the leader has several occasions to yield to node 1.
-    for value in WRITES + 2..WRITES + 22 {
+    for value in WRITES + 2..WRITES + 42 {
         assert_eq!(node.write(count(0)).wait(), Ok(value));
         assert!(is_replaying(), "write {value} has waited for the replay");
+        assert_ne!(node.leader_of(group), Some(NodeId(1)), "clients are sent to the replay");
         thread::sleep(Duration::from_millis(50));
     }
 }
