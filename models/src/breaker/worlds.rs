@@ -22,7 +22,7 @@ pub fn protocol() -> Protocol {
             "two probes at once, of which both must fail to reopen",
             uncrashed(two_probes),
         )
-        .standard("round", "rounds of more probes than may be in flight", uncrashed(round))
+        .world("round", "rounds of more probes than may be in flight", uncrashed(round))
         .standard("long-lease", "leases that outlast the open time", uncrashed(long_lease))
         .standard("long-wait", "an open time that outlasts leases, drawn from a range", uncrashed(long_wait))
         .liveness("settles", "a breaker that nobody reports to, while time passes", uncrashed(settles))

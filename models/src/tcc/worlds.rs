@@ -13,7 +13,7 @@ pub fn protocol() -> Protocol {
         .world("two-services", "two services that reserve or refuse, with crashes", two_services)
         .world("failing", "a service that fails to carry out decisions, with operators", failing)
         .world("expiring", "reservations that expire", expiring)
-        .standard("tombstones", "more finished transactions than tombstones", tombstones)
+        .world("tombstones", "more finished transactions than tombstones", tombstones)
         .liveness("settles", "one transaction, with lost messages and crashes", settles)
         .simulated(TccSpec::sampled)
 }
