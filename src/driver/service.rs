@@ -29,6 +29,7 @@ mod host;
 mod hosted;
 mod launch;
 mod members;
+mod pacing;
 mod prometheus;
 mod reply;
 mod router;

@@ -24,6 +24,7 @@ use std::thread::Builder;
 
 use super::hosted::Hosted;
 use super::launch::Site;
+use super::pacing::Pace;
 use super::router::State;
 use super::transport::check_limits;
 use super::{Node, Served, Service, Setup};
@@ -84,6 +85,7 @@ const MAX_GRID: Duration = Duration::from_millis(10);
 ///   [quota](crate::replicated#the-quota) of each group counts all free space.
 /// - **The event loop.** Busy groups take turns of a millisecond, and heartbeats go in between. One call of a state machine is
 ///   never interrupted, so it must take much less than an election timeout. A group that halts or panics stops alone.
+///   The snapshots of all groups together take about a quarter of the loop's time at most.
 /// - **Timers.** They are rounded up to a fifth of the heartbeat interval, at most 10 ms. The heartbeats of one step of that grid
 ///   reach a peer in one write. Idle groups still cost time for each heartbeat, so with hundreds of groups, raise the
 ///   [interval](raft::Config::heartbeat_interval) and the election timeout, and keep the
@@ -117,6 +119,7 @@ struct Core {
     network: Arc<Network<Parcel>>,
     groups: Arc<Groups>,
     post: Arc<Post>,
+    pace: Pace,
     outcome: Monitor<Option<Result<(), NodeError>>>,
 }
 
@@ -168,6 +171,7 @@ impl Host {
             groups: Arc::new(Groups::new(&network, store.groups())),
             post: Arc::new(Post::new(Arc::clone(&network.peers), orders)),
             network: Arc::clone(&network),
+            pace: Pace::default(),
             outcome: Monitor::default(),
         });
         let (store_open, store_closed) = channel::<()>();
@@ -358,7 +362,8 @@ impl Core {
         let shared = Shared::new(&self.network, &self.limits);
         let running = Running::new(Arc::clone(&shared) as _);
         let (hosted, router) = self.site.recover(config, prototype, &stored, Arc::clone(&running.space))?;
-        let (hosted, state) = (hosted.sharing(Arc::clone(&running.share)), Arc::clone(&router.state));
+        let hosted = hosted.sharing(Arc::clone(&running.share), self.pace.clone());
+        let state = Arc::clone(&router.state);
         running.measure(store, group, store.free_bytes());
         self.groups.insert(group, running);
         let outlet = Box::new(GroupOutlet::new(group, Arc::clone(&self.post)));

@@ -9,6 +9,7 @@ use std::time::Instant;
 
 use super::Served;
 use super::backup::Capture;
+use super::pacing::Pace;
 use super::router::State;
 use super::stopping::Stopping;
 use super::watch::Watch;
@@ -21,8 +22,10 @@ use crate::machine::{
 use crate::raft::{Cell, Entry, Index};
 use crate::replicated::budget::TIME_SLICE;
 use crate::replicated::{Halt, Message, Notice, Operation, PartOf, Replica, Request, StateMachine, Timer};
+use crate::time::Delay;
 use crate::wire::Encoding;
 
+type ReplicaInput<S> = InputOf<Replica<Guarded<S>>>;
 type PartsOf<S> = <<S as StateMachine>::Snapshot as IntoIterator>::IntoIter;
 
 /// A replica that makes one call of the state machine in each step, and is stepped for a [`TIME_SLICE`].
@@ -32,6 +35,7 @@ pub(super) struct Hosted<S: Served> {
     space: Reading,
     /// `None` on a plain node.
     share: Option<Arc<Share>>,
+    pace: Pace,
     watch: Watch,
     stopping: Option<Stopping>,
     /// The backups whose reads have ended. They wait while another snapshot is copied.
@@ -45,6 +49,14 @@ pub(super) struct Share {
     pub(super) sharers: AtomicUsize,
     /// Whether the group has only one batch of proposals under way.
     pub(super) is_paced: AtomicBool,
+}
+
+/// A timer of the replica, or of its host.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum HostedTimer {
+    Replica(Timer),
+    /// The [turn](Pace) for the next chunk of a snapshot has come.
+    Chunk,
 }
 
 /// The result of a query.
@@ -71,14 +83,15 @@ impl<S: Served> Hosted<S> {
             state,
             space,
             share: None,
+            pace: Pace::default(),
             watch: Watch::default(),
             stopping: None,
             backups: Vec::new(),
         }
     }
 
-    pub(super) fn sharing(self, share: Arc<Share>) -> Self {
-        Self { share: Some(share), ..self }
+    pub(super) fn sharing(self, share: Arc<Share>, pace: Pace) -> Self {
+        Self { share: Some(share), pace, ..self }
     }
 
     /// Whether the replies to heartbeats may wait for the next step. For an idle group on a host, that saves two visits of three.
@@ -87,12 +100,29 @@ impl<S: Served> Hosted<S> {
     }
 
     /// Whether `input` is an urgent message or a timer of Raft, on a host. The event loop serves those of all groups in one go.
-    fn is_shared_heartbeat(&self, input: &InputOf<Self>) -> bool {
+    fn is_shared_heartbeat(&self, input: &ReplicaInput<S>) -> bool {
         self.share.is_some()
             && match input {
                 Input::Message { message, .. } => Self::is_urgent(message),
                 input => matches!(input, Input::Timer(Timer::Raft(_))),
             }
+    }
+
+    /// The input for the replica. On a host, the message that continues a snapshot first waits for its turn.
+    fn lower(&self, input: InputOf<Self>, cx: &mut impl Context<Self>) -> Option<ReplicaInput<S>> {
+        let me = self.replica.raft().id();
+        Some(match input {
+            Input::Message { from, message: Message::ChunkSaved } if from == me && self.share.is_some() => {
+                cx.set_timer(HostedTimer::Chunk, Delay::exactly(self.pace.reserve(cx.now())));
+                return None;
+            }
+            Input::Timer(HostedTimer::Chunk) => Input::Message { from: me, message: Message::ChunkSaved },
+            Input::Timer(HostedTimer::Replica(timer)) => Input::Timer(timer),
+            Input::Start => Input::Start,
+            Input::Message { from, message } => Input::Message { from, message },
+            Input::Request(request) => Input::Request(request),
+            Input::Loaded { log, from, entries } => Input::Loaded { log, from, entries },
+        })
     }
 
     fn adopt_share(&mut self) {
@@ -104,7 +134,7 @@ impl<S: Served> Hosted<S> {
         }
     }
 
-    fn step_replica(&mut self, input: InputOf<Self>, start: Instant, cx: &mut impl Context<Self>) {
+    fn step_replica(&mut self, input: ReplicaInput<S>, start: Instant, cx: &mut impl Context<Self>) {
         // On a host, long work waits for the turn of its group: `Timer::Work` begins it.
         let (is_on_host, is_hurried) = (self.share.is_some(), self.is_shared_heartbeat(&input));
         let Self { replica, backups, watch, .. } = self;
@@ -175,8 +205,8 @@ fn lift<S: Served>(effect: EffectOf<Replica<Guarded<S>>>) -> EffectOf<Hosted<S>>
         Effect::Notify { notice, release } => Effect::Notify { notice: Report::Replica(notice), release },
         Effect::Persist(record) => Effect::Persist(record),
         Effect::Send { to, message, release } => Effect::Send { to, message, release },
-        Effect::SetTimer { timer, after } => Effect::SetTimer { timer, after },
-        Effect::CancelTimer(timer) => Effect::CancelTimer(timer),
+        Effect::SetTimer { timer, after } => Effect::SetTimer { timer: HostedTimer::Replica(timer), after },
+        Effect::CancelTimer(timer) => Effect::CancelTimer(HostedTimer::Replica(timer)),
         Effect::Load { log, from, upto } => Effect::Load { log, from, upto },
     }
 }
@@ -184,7 +214,7 @@ fn lift<S: Served>(effect: EffectOf<Replica<Guarded<S>>>) -> EffectOf<Hosted<S>>
 impl<S: Served> Machine for Hosted<S> {
     type Config = ();
     type Message = Message;
-    type Timer = Timer;
+    type Timer = HostedTimer;
     type Request = Request<S::Command, Option<S::Query>>;
     type Cell = Cell;
     type Entry = Entry<Operation>;
@@ -211,6 +241,8 @@ impl<S: Served> Machine for Hosted<S> {
     }
 
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
+        let is_chunk = matches!(input, Input::Timer(HostedTimer::Chunk));
+        let Some(input) = self.lower(input, cx) else { return };
         let (start, is_request) = (Instant::now(), matches!(input, Input::Request(_)));
         if let Input::Message { from, message } = &input {
             self.watch.on_message(*from, message, self.replica.raft(), cx.now());
@@ -222,6 +254,9 @@ impl<S: Served> Machine for Hosted<S> {
             self.report_space(start, cx);
         }
         self.step_replica(input, start, cx);
+        if is_chunk {
+            self.pace.chunk_time = start.elapsed();
+        }
         if is_start {
             self.report_space(start, cx);
         }

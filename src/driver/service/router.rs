@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use super::backup::Capture;
 use super::feed::Feed;
 use super::health::Published;
-use super::hosted::{Answer, Hosted, Report};
+use super::hosted::{Answer, Hosted, HostedTimer, Report};
 use super::members::View;
 use super::reply::Promise;
 use super::session::Closer;
@@ -166,8 +166,8 @@ impl<S: Served> Application<Hosted<S>> for Router<S> {
             .then_some(|message| matches!(message, Message::Raft(raft::Message::HeartbeatReply { .. })))
     }
 
-    fn is_work(&self, timer: Timer) -> bool {
-        timer == Timer::Work
+    fn is_work(&self, timer: HostedTimer) -> bool {
+        matches!(timer, HostedTimer::Replica(Timer::Work) | HostedTimer::Chunk)
     }
 }
 
