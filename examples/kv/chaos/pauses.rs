@@ -2,11 +2,16 @@
 //!
 //! Probes increment keys all over the slots, each as soon as its last reply has arrived. The longest time between two replies for
 //! one key is therefore an upper bound of its pause. It includes redirects, and the wait for other keys of the same probe.
+//!
+//! No write is faster than the disk, which all nodes share. So a witness syncs a small file meanwhile, and notes when that stalls.
 
 use std::collections::BTreeMap;
-use std::io::Write;
+use std::fs::File;
+use std::io::{Seek, Write};
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::path::Path;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -31,6 +36,8 @@ const SLOTS_PER_KEY: u16 = 64;
 const PROBES: usize = 8;
 /// The pause between two rounds of a probe.
 const PAUSE: Duration = Duration::from_millis(10);
+/// A longer sync is a stall of the disk.
+const STALL: Duration = Duration::from_millis(50);
 
 pub(super) fn run(directory: &Path, options: &Options, megabytes: u64) -> Result<Verdict, Verdict> {
     let (mut cluster, begun) = (Cluster::found(directory, options)?, Instant::now());
@@ -45,7 +52,8 @@ pub(super) fn run(directory: &Path, options: &Options, megabytes: u64) -> Result
     let (probes, probed) = (&Probes::default(), probed_keys());
     thread::scope(|scope| {
         let spawn = |keys| scope.spawn(move || probes.run(seed, keys));
-        let threads: Vec<_> = probed.chunks(probed.len() / PROBES).map(spawn).collect();
+        let mut threads: Vec<_> = probed.chunks(probed.len() / PROBES).map(spawn).collect();
+        threads.push(scope.spawn(|| probes.witness(directory).map_err(|error| error.to_string())));
         let measured = measure(&mut cluster, probes);
         probes.is_stopped.store(true, Relaxed);
         threads.into_iter().try_for_each(|thread| thread.join().expect("no probe panics"))?;
@@ -60,9 +68,8 @@ pub(super) fn run(directory: &Path, options: &Options, megabytes: u64) -> Result
 
 fn measure(cluster: &mut Cluster, probes: &Probes) -> Result<(), Verdict> {
     let keys = u64::from(SLOTS / SLOTS_PER_KEY);
-    let longest = || Duration::from_micros(probes.longest_micros.swap(0, Relaxed));
     cluster.wait("the probes", || (probes.replies.load(Relaxed) > 20 * keys).then_some(()))?;
-    println!("longest pause of {keys} probed keys at rest: {:.0?}", longest());
+    println!("longest pause of {keys} probed keys at rest: {}", probes.report());
     let (begun, before) = (Instant::now(), probes.replies.load(Relaxed));
     cluster.grow()?;
     while !cluster.is_at_rest() {
@@ -75,7 +82,7 @@ fn measure(cluster: &mut Cluster, probes: &Probes) -> Result<(), Verdict> {
     let copied = |node| sections(node, "shards")?.get("copied_bytes")?.parse::<u64>().ok();
     let moved: u64 = cluster.wait("the counters", || cluster.addresses().into_iter().map(copied).sum())?;
     println!("3 to 6 nodes: {moved} bytes moved in {elapsed:.1?}, during {} increments", replies - before);
-    println!("longest pause of {keys} probed keys while they moved: {:.0?}", longest());
+    println!("longest pause of {keys} probed keys while they moved: {}", probes.report());
     Ok(())
 }
 
@@ -127,22 +134,54 @@ fn probed_keys() -> Vec<Vec<u8>> {
 #[derive(Default)]
 struct Probes {
     replies: AtomicU64,
-    longest_micros: AtomicU64,
+    /// The longest pause in each round of each probe.
+    pauses: Mutex<Vec<Range<Instant>>>,
+    stalls: Mutex<Vec<Range<Instant>>>,
     is_stopped: AtomicBool,
 }
 
+fn length(span: &Range<Instant>) -> Duration {
+    span.end - span.start
+}
+
 impl Probes {
+    /// Describes the time since the last report.
+    fn report(&self) -> String {
+        let [pauses, stalls] = [&self.pauses, &self.stalls]
+            .map(|spans| std::mem::take(&mut *spans.lock().expect("no probe panics")));
+        let longest = |spans: &[Range<Instant>]| spans.iter().map(length).max().unwrap_or_default();
+        let mut others = pauses.clone();
+        others.retain(|pause| stalls.iter().all(|stall| stall.end < pause.start || pause.end < stall.start));
+        let (all, stall, other) = (longest(&pauses), longest(&stalls), longest(&others));
+        format!("{all:.0?}; {other:.0?} outside {} stalls of the disk of up to {stall:.0?}", stalls.len())
+    }
+
+    fn witness(&self, directory: &Path) -> std::io::Result<()> {
+        let mut file = File::create(directory.join("witness"))?;
+        while !self.is_stopped.load(Relaxed) {
+            let begun = Instant::now();
+            file.rewind().and_then(|()| file.write_all(b"x")).and_then(|()| file.sync_data())?;
+            if begun.elapsed() > STALL {
+                self.stalls.lock().expect("no probe panics").push(begun..Instant::now());
+            }
+            thread::sleep(PAUSE);
+        }
+        Ok(())
+    }
+
     fn run(&self, seed: SocketAddr, keys: &[Vec<u8>]) -> Result<(), String> {
         let requests: Vec<_> = keys.iter().map(|key| vec![b"INCR".into(), key.clone()]).collect();
         let (mut client, mut last) = (Client::new(seed), vec![Instant::now(); keys.len()]);
         for round in (1..).take_while(|_| !self.is_stopped.load(Relaxed)) {
+            let mut pauses = Vec::new();
             let called = client.call(&requests, |position, reply| {
-                let pause = std::mem::replace(&mut last[position], Instant::now()).elapsed();
-                self.longest_micros.fetch_max(pause.as_micros().try_into().unwrap_or(u64::MAX), Relaxed);
+                let now = Instant::now();
+                pauses.push(std::mem::replace(&mut last[position], now)..now);
                 self.replies.fetch_add(1, Relaxed);
                 *reply == OwnedFrame::Integer(round)
             });
             called?;
+            self.pauses.lock().expect("no probe panics").extend(pauses.into_iter().max_by_key(length));
             thread::sleep(PAUSE);
         }
         Ok(())
