@@ -29,6 +29,8 @@ const ROOM: u64 = 2 * MAX_WINDOW as u64 - 1;
 const COUNTS: u64 = ROOM + 1;
 const ADMITS: u64 = COUNTS << 1;
 const GENERATION: u64 = ADMITS << 1;
+/// About a microsecond.
+const BACKOFF_SPINS: u32 = 32;
 
 /// A circuit breaker alone, for many threads and tasks. Clones refer to the same breaker.
 ///
@@ -172,12 +174,19 @@ impl Shared {
             if word & ROOM == 0 {
                 return;
             }
-            match self.word.compare_exchange_weak(word, word - 1, AcqRel, Acquire) {
-                Ok(_) => return,
-                Err(changed) => word = changed,
+            if self.word.compare_exchange(word, word - 1, AcqRel, Acquire).is_ok() {
+                return;
             }
+            word = self.after_a_lost_race();
         }
         self.count(began, false);
+    }
+
+    /// Waits briefly, so that the winner ends some calls while its core holds the word. Returns the word.
+    #[cold]
+    fn after_a_lost_race(&self) -> u64 {
+        (0..BACKOFF_SPINS).for_each(|_| core::hint::spin_loop());
+        self.word.load(Acquire)
     }
 
     fn count(&self, began: u64, failed: bool) {
