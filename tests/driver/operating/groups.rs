@@ -1,14 +1,15 @@
 //! Many groups on each of several hosts. Even hosts run on tokio.
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::channel;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate::driver::service::{self, Condition, GroupError, Served, Service, Setup};
 use quorate::driver::{LinkErrorKind, NodeError, OnLinkError, StartError, StoreError};
 use quorate::id::{GroupId, NodeId};
 use quorate::raft::{self, MemberChange};
-use quorate::replicated::{Cause, Error, Halt};
+use quorate::replicated::{Cause, Error, Halt, StateMachine};
 
 use super::{Host, OLD, Shelf, put, read};
 use crate::service::{Counter, PANICS_IN_SNAPSHOT, SLOW};
@@ -219,6 +220,49 @@ fn a_slow_group_does_not_hold_up_the_others() {
     assert!(replies.swap_remove(0).wait().is_ok());
     (1..=15).for_each(|sum| assert_eq!(quick.write(1).wait(), Ok(sum)));
     assert!(last.wait_timeout(Duration::ZERO).is_err());
+}
+
+/// A state of [`PARTS`] parts. To copy one takes a millisecond.
+#[derive(Default)]
+struct Bulky;
+
+const PARTS: u32 = 200;
+/// When each part of a [`Bulky`] was copied.
+static COPIED: Mutex<Vec<Instant>> = Mutex::new(Vec::new());
+
+impl StateMachine for Bulky {
+    type Command = String;
+    type Response = ();
+    type Query = ();
+    type Answer = ();
+    type Snapshot = std::iter::Map<std::ops::Range<u32>, fn(u32) -> [u8; 32]>;
+    const VERSION: u32 = 1;
+
+    fn apply(&mut self, _: raft::Index, _: String) {}
+    fn query(&self, (): ()) {}
+    fn snapshot(&self) -> Self::Snapshot {
+        (0..PARTS).map(|_| {
+            std::thread::sleep(Duration::from_millis(1));
+            COPIED.lock().unwrap().push(Instant::now());
+            [0; 32]
+        })
+    }
+    fn restore(&mut self, _: [u8; 32]) {}
+}
+
+#[test]
+fn snapshots_leave_most_of_the_loop_to_writes() {
+    let machine = Host::new(OLD, 1);
+    let mut setup = machine.setup(&[]);
+    setup.config.raft.max_chunk_bytes = 256;
+    let host = machine.create_host(setup);
+    let groups = [A, B].map(|group| found::<Bulky, 1>([&host], group));
+    groups.iter().for_each(|[group]| group.write("x".repeat(5000)).wait().unwrap());
+    let last = 2 * PARTS as usize - 1;
+    eventually("both snapshots are copied", || COPIED.lock().unwrap().len() > last);
+    let copied = COPIED.lock().unwrap();
+    // Only a lower bound, which a slow machine meets too. The first chunks of each group do not wait.
+    assert!(copied[last] - copied[0] > Duration::from_millis(3) * 2 * PARTS);
 }
 
 #[test]
