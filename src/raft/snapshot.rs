@@ -41,7 +41,7 @@ use crate::machine::Context;
 pub(crate) use founding::Founding;
 pub use receive::SentChunk;
 pub(super) use recovery::LogRepair;
-use restore::ChunkRead;
+use restore::{ChunkLoad, ChunkRead};
 pub(super) use save::SavedChunk;
 
 /// The cell that names the current snapshot.
@@ -96,6 +96,9 @@ pub(super) struct Snapshots {
     incoming: Option<Incoming>,
     /// The chunk that the application is reading.
     read: Option<ChunkRead>,
+    /// The chunk that the disk is reading.
+    #[cfg_attr(feature = "serde", serde(default))]
+    load: Option<ChunkLoad>,
 }
 
 /// A snapshot that is not complete yet.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate::durable::DurableState as _;
 use quorate::id::{NodeId, RequestId};
 use quorate::machine::Input;
 use quorate::raft::{
@@ -190,6 +191,32 @@ fn a_follower_far_behind_receives_a_snapshot() {
     assert_eq!((list.restored, &list.commands), (1, &(1..=25).collect::<Vec<_>>()));
     let chunks = cluster.delivered.iter().filter(|(.., message)| is_chunk(message)).count();
     assert_eq!(chunks, 10, "each chunk is sent once");
+}
+
+#[test]
+fn a_late_chunk_does_not_count_for_a_later_snapshot_in_the_same_log() {
+    let mut cluster = cluster(10, |config| config.max_chunk_bytes = 1000);
+    cluster.node_mut(n(3)).loads_wait = true;
+    let mut late = None;
+    for commands in [1..=10, 11..=20, 21..=30] {
+        cluster.network.cut_off = vec![n(3)];
+        pass_time(&mut cluster);
+        for command in commands {
+            propose(&mut cluster, command);
+            cluster.deliver_all();
+        }
+        cluster.network.heal();
+        pass_time(&mut cluster);
+        // The disk has read the first snapshot at once, but its reply is delayed.
+        let (log, from, upto) = cluster.node(n(3)).loads[0];
+        let entries = cluster.disk(n(3)).range(log, from..=upto).cloned().collect();
+        late.get_or_insert(Input::Loaded { log, from, entries });
+    }
+    assert_eq!(cluster.machine(n(3)).snapshot().unwrap().last.index, Index(30));
+    cluster.node_mut(n(3)).loads_wait = false;
+    cluster.step(n(3), late.unwrap());
+    pass_time(&mut cluster);
+    assert_eq!(cluster.application.replicas[&n(3)].commands, (1..=30).collect::<Vec<_>>());
 }
 
 #[test]

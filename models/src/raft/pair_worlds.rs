@@ -4,7 +4,7 @@ use quorate::Run;
 use quorate::id::NodeId;
 use quorate::raft::MemberChange;
 
-use super::Call::{self, Change, Read, Transfer};
+use super::Call::{self, Change, Propose, Read, Transfer};
 use super::RaftSpec;
 use super::members::{add, promote, remove};
 use super::read_worlds::{leased, led};
@@ -28,6 +28,7 @@ pub(super) fn add_to(protocol: Protocol) -> Protocol {
         .world("members-snapshot", "snapshots before, between and after changes of members", members_snapshot)
         .world("promotion", "a new leader during a promotion, and any minority lost", promotion)
         .world("slow-disk", "reads that outlast the disk timeout", slow_disk)
+        .world("late-chunks", "a chunk read from disk while later snapshots reuse its log", late_chunks)
 }
 
 fn under_lease(nodes: u64, script: &[&[Call]]) -> RaftSpec {
@@ -96,6 +97,12 @@ fn deposed_reads(level: Level) -> (RaftSpec, Limits) {
 fn members_snapshot(level: Level) -> (RaftSpec, Limits) {
     let spec = joining(led(1, &[0], &[&[new_address()], &[Change(vec![add(1)])], SAVE]));
     (spec, limits(by_level(level, 1, 2, 2), 1, 0, 3))
+}
+
+/// The learner may install three snapshots. The first and the third have the same log of chunks. The last request reads one.
+fn late_chunks(level: Level) -> (RaftSpec, Limits) {
+    let spec = joining(led(1, &[0], &[SAVE, &[Change(vec![add(1)])], SAVE, &[Propose], SAVE]));
+    (RaftSpec { has_probes: true, ..spec }, limits(by_level(level, 1, 1, 2), by_level(level, 0, 0, 1), 0, 6))
 }
 
 /// Begins when only the first leader has the joint members. Above quick bounds, it campaigns again, and then the learner does.

@@ -57,6 +57,9 @@ impl<A: Application> RaftSpec<A> {
         if next.is_some_and(Vec::is_empty) {
             requests.extend(self.next_snapshot(world, node));
         }
+        if next.is_none() {
+            requests.extend(Self::next_restore(world, node));
+        }
         for call in next.into_iter().flatten() {
             match call {
                 Read(at) if *at == node.0 && raft.leader().is_some() => requests.push(Request::Read { id }),

@@ -71,6 +71,14 @@ impl<A: Application> RaftSpec<A> {
         let saved = node.machine.snapshot().map_or(0, |snapshot| snapshot.last.index.0);
         (node.applied > saved).then(|| save(node.applied))
     }
+
+    /// The request to read the first chunk of the snapshot, if the application of `id` has applied less. Unlike a
+    /// [`response`], it may overtake a reply of the disk.
+    pub(super) fn next_restore(world: &World<Self>, id: NodeId) -> Option<Request<A::Command>> {
+        let node = world.node(id)?;
+        let snapshot = node.machine.snapshot()?.last.index;
+        (node.applied < snapshot.0).then(|| Part { snapshot, is_read: true, is_last: false }.request())
+    }
 }
 
 /// What the application does next to save or to restore a snapshot.

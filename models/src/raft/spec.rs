@@ -69,7 +69,8 @@ pub struct RaftSpec<A = NoApplication> {
     /// Whether reads, leases, transfers and foreign messages are checked. Then the requests are those of the
     /// [script](Self::script), and a world that starts with a leader starts before the first of them.
     pub checks_reads: bool,
-    /// The alternatives for each request, in order. Where there are none, an application may save a snapshot.
+    /// The alternatives for each request, in order. Where there are none, an application may save a snapshot. After the last
+    /// one, it may begin to restore one.
     pub script: Vec<Vec<Call>>,
     /// The priority of each node. Empty if all have that of the configuration.
     pub priorities: Vec<u8>,

@@ -2,7 +2,6 @@
 
 use alloc::boxed::Box;
 
-use super::restore::load_chunk;
 use super::{SentChunk, SnapshotInfo};
 use crate::Run;
 use crate::id::NodeId;
@@ -19,7 +18,7 @@ impl<C: Payload> Raft<C> {
 
     /// Reads the next chunk for the peer at `slot` from disk. Only one such read is in progress at a time.
     pub(in crate::raft) fn read_chunk_for_peer(&mut self, slot: usize, cx: &mut impl Context<Self>) {
-        let Some((snapshot, log)) = self.snapshots.current else { return };
+        let Some((snapshot, _)) = self.snapshots.current else { return };
         let Some((_, progress)) = self.peer_mut(slot) else { return };
         let chunk = match progress.mode {
             Mode::Snapshot(transfer) if transfer.last == snapshot.last.index => transfer.chunk,
@@ -32,7 +31,7 @@ impl<C: Payload> Raft<C> {
             && leader.pending_chunk_read.is_none()
         {
             leader.pending_chunk_read = Some((slot, chunk));
-            load_chunk(log, chunk, cx);
+            self.load_chunk(cx);
             self.watch_disk(false, cx);
         }
     }
