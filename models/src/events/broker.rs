@@ -15,7 +15,7 @@ use quorate::raft::Index;
 use quorate_check::check::{Level, Protocol};
 use quorate_check::state_machine::Scope;
 
-use backlogs::{DEAD, DRAINED, REFUSED, REPEATED, STALE};
+use backlogs::{DEAD, DRAINED, ONCE, REFUSED, REPEATED, STALE};
 use clients::{Clients, Order, config, declare};
 
 /// The worlds and the simulation.
@@ -28,6 +28,12 @@ pub fn protocol() -> Protocol {
         .model_world("producer", "a producer repeats or gives up batches while the broker is full", producer)
         .model_world("expiry", "a named producer is replaced during a publish", |it| expiry(true, it))
         .model_world("eviction", "an unnamed producer is forgotten during a publish", |it| expiry(false, it))
+        .model_counterexample(
+            "resent",
+            "an eviction, and a transport that sends one attempt twice",
+            ONCE,
+            resent,
+        )
         .model_world("fan-out", "groups with wildcards come and go, under retention", fan_out)
         .model_world("restore", "a backup replaces a delivery", restore)
         .model_world("lost-batch", "a backup lacks a batch of an open producer", lost_batch)
@@ -69,6 +75,11 @@ fn expiry(is_named: bool, level: Level) -> (Clients, Scope) {
     let clients = Clients::default().limits(|it| it.max_producers = 1).producer(is_named, [&["a"]]);
     let open = Order::Send(BrokerCommand::OpenProducer { name: is_named.then(|| "p".into()) });
     (clients.operator([open]), Scope::new(2).failures(1).crashes(1 + more(level)).goals(&[REPEATED]))
+}
+
+/// The producer takes `ProducerExpired` for proof that its batch is not stored.
+fn resent(_: Level) -> (Clients, Scope) {
+    (expiry(false, Level::Quick).0, Scope::new(2).duplicates(1).goals(&[]))
 }
 
 fn fan_out(level: Level) -> (Clients, Scope) {

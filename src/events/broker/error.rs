@@ -65,6 +65,9 @@ pub enum BrokerError {
         largest: String,
     },
     /// The producer is replaced, deleted or older than a restore, or it has a name and an earlier publish has failed.
+    ///
+    /// The broker no longer knows its batches. So if your transport may have sent a [`Publish`](super::BrokerCommand::Publish) twice,
+    /// the outcome is unknown.
     ProducerExpired,
     /// The producer has sent a later batch.
     OldSequence {

@@ -14,7 +14,7 @@ use quorate_check::state_machine::{Entry, Property, View};
 
 use super::clients::{Clients, Role};
 
-const ONCE: &str = "a message is stored at most once, in its producer's order";
+pub(super) const ONCE: &str = "a message is stored at most once, in its producer's order";
 const OUTCOME: &str = "an acknowledged message is stored, and a refused one is not";
 const FENCED: &str = "a replaced producer stores nothing";
 const OWED: &str = "exactly the matching groups hold a message until it is acknowledged";

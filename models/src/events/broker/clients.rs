@@ -40,6 +40,8 @@ pub(super) struct Producer {
     pub(super) batches: VecDeque<Vec<TopicMessage>>,
     /// Whether an attempt of the first batch has an unknown outcome.
     is_unknown: bool,
+    /// Whether it knows that its transport may run an attempt twice. That of `driver::events` never does.
+    expects_copies: bool,
     /// The messages whose outcome it knows, with the ids of the stored ones.
     pub(super) outcomes: Vec<(u8, Option<MessageId>)>,
 }
@@ -198,7 +200,11 @@ impl Producer {
                 }
                 self.next_batch(published.refusal.is_some());
             }
-            Some(Response::Refused(BrokerError::ProducerExpired)) if !self.is_unknown => self.id = None,
+            Some(Response::Refused(BrokerError::ProducerExpired))
+                if !self.is_unknown && !self.expects_copies =>
+            {
+                self.id = None
+            }
             Some(_) => self.next_batch(true),
         }
     }
@@ -342,7 +348,14 @@ impl Model for Clients {
         }
         let open = Order::Send(Command::OpenProducer { name: None });
         let delete = Order::Send(Command::DeleteGroup { group: "idle".into() });
-        let scope = Scope::new(6).failures(1).duplicates(1).crashes(1).lag(2).ticks(1).in_flight(8);
+        let has_copies = rng.per_mille(750);
+        for (role, _) in &mut clients.roles {
+            if let Role::Producer(it) = role {
+                it.expects_copies = has_copies;
+            }
+        }
+        let scope =
+            Scope::new(6).failures(1).duplicates(has_copies.into()).crashes(1).lag(2).ticks(1).in_flight(8);
         (clients.operator([open, delete, Order::Redrive("g")]), scope)
     }
 
