@@ -23,10 +23,14 @@ impl<C: Payload> Raft<C> {
         Some(self.membership().reached_by_quorum(matched))
     }
 
-    /// Raises the commit index to `index`, but not past the end of the log. A lower index has no effect.
+    /// Raises the commit index to `index`, but not past the end of the log. It never falls.
     pub(super) fn commit_up_to(&mut self, index: Index, cx: &mut impl Context<Self>) {
         let index = index.min(self.last().index);
         if index <= self.commit {
+            // A read that delivered nothing is repeated. A late reply to an earlier leadership may have taken its place.
+            if self.applying < self.commit && self.pending_apply_read.is_none() && !self.is_restoring() {
+                self.notify_committed(cx);
+            }
             return;
         }
         self.commit = index;
@@ -97,7 +101,7 @@ impl<C: Payload> Raft<C> {
         let committed = usize::try_from(self.commit.0.saturating_sub(self.applying.0)).unwrap_or(usize::MAX);
         let entries: Entries<C> = entries.iter().take(committed).cloned().collect();
         if entries.is_empty() {
-            // The driver returned nothing usable. The next commit reads again; reading at once could loop for ever.
+            // The driver returned nothing usable. The next heartbeat or commit reads again; reading at once could loop for ever.
             return reject(self.me, Rejection::UnexpectedLoad, cx);
         }
         self.deliver(from, entries, cx);

@@ -67,6 +67,10 @@ fn a_driver_with_nothing_to_read_is_not_asked_in_a_loop() {
     assert!(cluster.node(2).loads.is_empty());
     let said = Notice::Rejected { from: n(2), reason: Rejection::UnexpectedLoad };
     cluster.node_mut(2).expect_notice(|notice| *notice == said);
+    cluster.heartbeat(1);
+    cluster.deliver_all();
+    assert_eq!(cluster.node_mut(2).loads.drain(..).count(), 1, "asked again with the next heartbeat");
+    cluster.step(n(2), Input::Loaded { log: LOG, from, entries: vec![] });
     cluster.propose(1, &[50]);
     cluster.deliver_all();
     assert_eq!(cluster.node(2).loads.len(), 1, "asked again with the next commit");

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate::durable::DurableState as _;
 use quorate::id::{NodeId, RequestId};
 use quorate::machine::Input;
 use quorate::raft::{

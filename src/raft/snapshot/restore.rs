@@ -86,7 +86,8 @@ impl<C: Payload> Raft<C> {
         cx: &mut impl Context<Self>,
     ) {
         let Some(load) = self.snapshots.load.take_if(|load| (load.log, load.index()) == (log, from)) else {
-            return;
+            // A deserialised state may lack the note.
+            return self.load_chunk(cx);
         };
         let data = entries.first().and_then(|entry| match &entry.payload {
             EntryPayload::Chunk(chunk) => Some(&chunk.data),
