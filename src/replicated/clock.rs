@@ -135,10 +135,9 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    pub(super) fn on_supports(&mut self, from: NodeId, version: u32, cx: &mut impl Context<Self>) {
+    pub(super) fn on_supports(&mut self, from: NodeId, version: u32) {
         if self.raft().is_leader() && self.raft().membership().get(from).is_some() {
             self.clock.reports.insert(from, version);
-            self.on_version_reported(from, cx);
         }
     }
 

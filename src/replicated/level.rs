@@ -16,9 +16,14 @@ use crate::wire::Encoding;
 pub(super) const LEVEL: u32 = 1;
 /// The messages, operations and snapshots of level 1.
 pub(super) const LEVEL_1: Capabilities = Capabilities::bit(8);
+/// [`Message::SupportsVersion`], which no node of level 0 sends.
+const VERSION_REPLY: Capabilities = Capabilities::bit(11);
 /// The capabilities of every replica, whatever its state machine is.
-pub(crate) const CAPABILITIES: Capabilities =
-    Raft::<Operation>::CAPABILITIES.union(LEVEL_1).union(super::quota::ROOM).union(super::fetch::PAGES);
+pub(crate) const CAPABILITIES: Capabilities = Raft::<Operation>::CAPABILITIES
+    .union(LEVEL_1)
+    .union(super::quota::ROOM)
+    .union(super::fetch::PAGES)
+    .union(VERSION_REPLY);
 /// Asks for the receiver's level. A node of level 0 can decode this message, which has no effect there: no session has id 0.
 pub(super) const ASK_LEVEL: Message = Message::Forward(Operation::Close(SessionId(0)));
 
@@ -75,7 +80,7 @@ impl<S: StateMachine> Replica<S> {
         self.propose_rules(cx);
     }
 
-    /// A version that the leader has not asked for answers the question for the level: see [`for_peer`].
+    /// A [`Message::Supports`] that the leader has not asked for answers the question for the level: see [`for_peer`].
     pub(super) fn on_version_reported(&mut self, peer: NodeId, cx: &mut impl Context<Self>) {
         if self.level() > self.reported_level(peer) && self.version() == self.supported_version() {
             self.on_level_reported(peer, 0, cx);
@@ -112,6 +117,9 @@ pub(crate) fn for_peer(message: Message, peer: Capabilities) -> Option<Message> 
         Message::Snapshot(message) => Raft::for_peer(message, peer).map(Message::Snapshot),
         Message::Forward(operation) if is_old && operation.level() > 0 => None,
         Message::SupportsLevel(_) if is_old => None,
+        Message::SupportsVersion(version) if !peer.contains(VERSION_REPLY) => {
+            Some(Message::Supports(version))
+        }
         Message::Room(_) if !peer.contains(super::quota::ROOM) => None,
         Message::CoveringSnapshot { .. } | Message::FetchPages(_) | Message::Pages { .. }
             if !peer.contains(super::fetch::PAGES) =>

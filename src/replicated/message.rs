@@ -22,7 +22,7 @@ pub enum Message {
     Forward(Operation),
     /// The leader supports a higher version than the active one, and asks for that of the receiver.
     AskVersion,
-    /// The reply: the highest version that the sender supports.
+    /// The reply between two nodes of which one lacks [`SupportsVersion`](Self::SupportsVersion).
     Supports(u32),
     /// From a node to itself: a chunk of a snapshot is durable, so the next one may be encoded.
     ChunkSaved,
@@ -54,6 +54,8 @@ pub enum Message {
         /// Whether the last page continues in the next message.
         is_cut: bool,
     },
+    /// The reply to [`AskVersion`](Self::AskVersion): the highest version that the sender supports.
+    SupportsVersion(u32),
 }
 
 impl Message {

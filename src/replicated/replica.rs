@@ -112,8 +112,14 @@ impl<S: StateMachine> Replica<S> {
             level::ASK_LEVEL => cx.send_immediate(from, Message::SupportsLevel(self.supported_level())),
             Message::Forward(operation) if operation.level() > self.level() => {}
             Message::Forward(operation) if operation.is_repeatable() => self.propose(IGNORED, operation, cx),
-            Message::AskVersion => cx.send_immediate(from, Message::Supports(self.supported_version())),
-            Message::Supports(version) => self.on_supports(from, version, cx),
+            Message::AskVersion => {
+                cx.send_immediate(from, Message::SupportsVersion(self.supported_version()));
+            }
+            Message::SupportsVersion(version) => self.on_supports(from, version),
+            Message::Supports(version) => {
+                self.on_supports(from, version);
+                self.on_version_reported(from, cx);
+            }
             Message::SupportsLevel(level) => self.on_level_reported(from, level, cx),
             Message::Continue if from == self.raft().id() => self.on_continue(cx.now()),
             Message::ChunkSaved if from == self.raft().id() => {

@@ -46,6 +46,7 @@ fn operations_and_messages() {
         ("forward", Message::Forward(Operation::Close(SessionId(2)))),
         ("ask-version", Message::AskVersion),
         ("supports", Message::Supports(1)),
+        ("supports-version", Message::SupportsVersion(1)),
         ("supports-level", Message::SupportsLevel(1)),
         ("room", Message::Room(300)),
     ];

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use quorate::id::NodeId;
-use quorate::machine::Capabilities;
+use quorate::machine::{Capabilities, Machine as _};
 use quorate::raft::{self, MemberChange, Status};
-use quorate::replicated::{Member, Message, Notice, Operation, Request};
+use quorate::replicated::{Member, Message, Notice, Operation, Replica, Request};
 
-use crate::bench::{Bench, ID, item};
+use crate::bench::{Bench, ID, List, item};
 use crate::snapshots::compacting;
 
 fn levels(bench: &Bench) -> Vec<u32> {
@@ -52,6 +52,12 @@ fn an_outdated_learner_is_reported_and_not_promoted() {
             bench.cluster.machine(leader).raft().membership().get(node).unwrap().status == Status::Voter
         };
         bench.wait(3);
+        // The reply of this release may be late, and says nothing about the level. That of an old release does.
+        assert!(!bench.cluster.take_notices(leader).iter().any(|it| matches!(it, Notice::Outdated { .. })));
+        let mut replies = bench.cluster.delivered.iter().filter(|(from, ..)| *from == node);
+        let (.., reply) = replies.find(|(.., it)| matches!(it, Message::SupportsVersion(_))).unwrap();
+        let old = Replica::<List>::for_peer(reply.clone(), Capabilities::NONE).unwrap();
+        bench.cluster.deliver_to(leader, node, old);
         bench.cluster.expect_notice(leader, |notice| *notice == Notice::Outdated { peer: node, level: 1 });
         assert!(!votes(&bench) && bench.cluster.machine(node).state().items.is_empty());
         bench.cluster.node_mut(node).capabilities = upgraded;
