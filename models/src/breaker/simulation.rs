@@ -50,8 +50,9 @@ impl BreakerSpec {
 }
 
 impl Simulated for BreakerSpec {
+    /// It also paces the probes, which must not be slow calls.
     fn detection_time(&self) -> Duration {
-        self.config.open_for.min.min(self.config.lease)
+        self.config.open_for.min.min(self.config.slow.map_or(self.config.lease, |slow| slow.after))
     }
 
     /// A breaker has no peers and loses everything in a crash, tokens included, so a restart equals a new

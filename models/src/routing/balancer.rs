@@ -208,7 +208,8 @@ fn reaches_all(balancer: &Balancer, reading: Time) -> bool {
     for _ in 0..missing.iter().map(|of| of.endpoint.weight).sum() {
         let Ok(token) = balancer.pick(reading, |_| 0) else { return true };
         missing.retain(|of| of.id != token.endpoint());
-        balancer.finish(token, Outcome::Succeeded, reading);
+        // A success could restore an endpoint, and so change which ones are eligible.
+        balancer.finish(token, Outcome::Cancelled, reading);
     }
     missing.is_empty()
 }
