@@ -203,7 +203,7 @@ impl Producer {
             Some(Response::Refused(BrokerError::ProducerExpired))
                 if !self.is_unknown && !self.expects_copies =>
             {
-                self.id = None
+                self.id = None;
             }
             Some(_) => self.next_batch(true),
         }
