@@ -27,14 +27,18 @@ impl<C: Payload> Raft<C> {
     pub(super) fn commit_up_to(&mut self, index: Index, cx: &mut impl Context<Self>) {
         let index = index.min(self.last().index);
         if index <= self.commit {
-            // A read that delivered nothing is repeated. A late reply to an earlier leadership may have taken its place.
-            if self.applying < self.commit && self.pending_apply_read.is_none() && !self.is_restoring() {
-                self.notify_committed(cx);
-            }
-            return;
+            return self.repeat_empty_read(cx);
         }
         self.commit = index;
         self.notify_committed(cx);
+    }
+
+    /// Reads committed entries again if the last read delivered none. A late reply to an earlier leadership may have
+    /// taken its place. Every heartbeat calls this, on the leader and on its followers.
+    pub(super) fn repeat_empty_read(&mut self, cx: &mut impl Context<Self>) {
+        if self.applying < self.commit && self.pending_apply_read.is_none() && !self.is_restoring() {
+            self.notify_committed(cx);
+        }
     }
 
     /// Sends the peer at `slot` a new commit index, as far as it has acknowledged the entries. It can be lost: then the

@@ -281,6 +281,7 @@ impl<C: Payload> Raft<C> {
         for slot in 0..self.members_len() {
             self.send_heartbeat(slot, cx);
         }
+        self.repeat_empty_read(cx);
     }
 
     /// Sends every peer the entries that it lacks. If there are none to send, but an append is unanswered, it or the answer

@@ -77,6 +77,23 @@ fn a_driver_with_nothing_to_read_is_not_asked_in_a_loop() {
 }
 
 #[test]
+fn an_idle_leader_repeats_a_read_that_delivered_nothing() {
+    let mut cluster = small_cache();
+    cluster.elect(1);
+    let commands: Vec<_> = (0..50).collect();
+    commands.iter().for_each(|command| cluster.replicate(1, &[*command]));
+    cluster.crash(n(1), 0);
+    cluster.elect(1);
+    let (_, from, _) = cluster.node_mut(1).loads.pop().expect("a read of the committed entries");
+    // Nothing is left of a late reply whose entries another leader has replaced.
+    cluster.step(n(1), Input::Loaded { log: LOG, from, entries: vec![] });
+    assert!(cluster.node(1).loads.is_empty() && cluster.applied(1).is_empty());
+    cluster.heartbeat(1);
+    while cluster.answer_loads(1, usize::MAX) > 0 {}
+    assert_eq!(cluster.applied(1), commands);
+}
+
+#[test]
 fn a_slow_peer_does_not_starve_the_others() {
     let mut cluster = Cluster::with(5, |config| {
         config.max_cached_entries = 1;

@@ -29,7 +29,7 @@ const ROOM: u64 = 2 * MAX_WINDOW as u64 - 1;
 const COUNTS: u64 = ROOM + 1;
 const ADMITS: u64 = COUNTS << 1;
 const GENERATION: u64 = ADMITS << 1;
-/// About a microsecond.
+/// How long a thread spins after it lost a race, so that the winner can go on.
 const BACKOFF_SPINS: u32 = 32;
 
 /// A circuit breaker alone, for many threads and tasks. Clones refer to the same breaker.

@@ -85,7 +85,8 @@ const MAX_GRID: Duration = Duration::from_millis(10);
 ///   [quota](crate::replicated#the-quota) of each group counts all free space.
 /// - **The event loop.** Busy groups take turns of a millisecond, and heartbeats go in between. One call of a state machine is
 ///   never interrupted, so it must take much less than an election timeout. A group that halts or panics stops alone.
-///   The snapshots of all groups together take about a quarter of the loop's time at most. A log grows until its snapshot ends.
+///   All groups together save snapshots in about a quarter of the loop's time at most, apart from the first chunk of each.
+///   A log grows until its snapshot is saved. Restoring a snapshot is not paced.
 /// - **Timers.** They are rounded up to a fifth of the heartbeat interval, at most 10 ms. The heartbeats of one step of that grid
 ///   reach a peer in one write. Idle groups still cost time for each heartbeat, so with hundreds of groups, raise the
 ///   [interval](raft::Config::heartbeat_interval) and the election timeout, and keep the
