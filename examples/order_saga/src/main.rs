@@ -16,9 +16,8 @@
 //! | `lines.rs` | the protocol of clients: one line a request, one or more lines a reply |
 //! | `demo.rs` | runs a shop, kills its processes, resolves stuck steps, checks the accounts |
 //! | `processes.rs`, `kill.rs`, `customers.rs`, `operator.rs`, `audit.rs` | parts of the demo, which the test uses too
-//! |
 //!
-//! The README in this directory shows the saga, and defines `shop`. To operate it yourself:
+//! The README in this directory links to the saga, and defines `shop`. To operate it yourself:
 //!
 //! ```sh
 //! for role in orders stock payment shipping; do
