@@ -60,6 +60,8 @@ struct Tables {
 struct Runner {
     version: u32,
     phase: Phase,
+    /// It is deployed once the writer has sent this many events.
+    starts_after: u8,
 }
 
 #[derive(Clone, Debug, Hash)]
@@ -85,13 +87,14 @@ pub enum Action {
 
 impl Runners {
     fn new(versions: &[u32], prepared: u8, unwritten: u8) -> Self {
-        let runners = versions.iter().map(|&version| Runner { version, phase: STARTING }).collect();
+        let runner = |&version| Runner { version, phase: STARTING, starts_after: 0 };
+        let runners = versions.iter().map(runner).collect();
         let (tables, awaited) = (Tables::default(), EventPosition::START);
         Self { runners, tables, prepared, written: 0, unwritten, is_writing: false, wipes: 0, awaited }
     }
 
     fn update(&mut self, client: usize, count: usize) {
-        let (Runner { version, phase }, tables) = (&mut self.runners[client], &mut self.tables);
+        let (Runner { version, phase, .. }, tables) = (&mut self.runners[client], &mut self.tables);
         let Phase::Has(after, events) = phase else { return };
         let (changes, checkpoint) = Batch::new(*version, *after, &events[..count]).plan(tables.checkpoint);
         for change in changes {
@@ -123,7 +126,11 @@ impl Model for Runners {
     type Ghost = ();
 
     fn actions(&self, client: usize, _: Time) -> Vec<Action> {
-        match self.runners.get(client).map(|runner| &runner.phase) {
+        let runner = self.runners.get(client);
+        if runner.is_some_and(|runner| runner.starts_after > self.written) {
+            return vec![];
+        }
+        match runner.map(|runner| &runner.phase) {
             Some(Phase::Has(_, events)) => (events.len().min(1)..=events.len()).map(Action::Update).collect(),
             // A subscription reads again only after a wake-up.
             Some(Phase::At(after)) if after.0 < (self.prepared + self.written).into() => vec![Action::Poll],
@@ -202,7 +209,12 @@ impl Model for Runners {
 
     fn sampled(rng: &mut Rng) -> (Self, Scope) {
         let versions = [1, 2, 3].map(|most| quorate_check::simulate::to_u32(rng.between(1, most)));
-        (Self::new(&versions, 2, 10), Scope::new(4).crashes(1).lag(2))
+        let mut model = Self::new(&versions, 2, 10);
+        // A rebuild that starts late has events to catch up on, and the next version can interrupt it.
+        for runner in model.runners.iter_mut().skip(1) {
+            runner.starts_after = rng.pick(&[0, 1, 2, 3, 4, 6]).copied().unwrap_or(0);
+        }
+        (model, Scope::new(4).crashes(1).lag(2))
     }
 
     fn is_settled(view: &View<'_, Self>) -> bool {
