@@ -29,6 +29,8 @@ use properties::{AGAIN, FENCED, HANDED_OVER, IN_ORDER, RELISTED, RENEWED, SHARED
 const NAME: &str = "a";
 /// The lease that the callers of a server share. It outlasts every run.
 const CALLERS_LEASE: LeaseId = LeaseId(7);
+/// The time that a simulated client needs for a renewal. After the faults, only one of all clients acts in 250 ms.
+const TURN_MS: u64 = 400;
 
 /// The worlds and the simulation.
 #[must_use]
@@ -147,7 +149,9 @@ fn sampled(rng: &mut Rng) -> (Recipes, Scope) {
         5 => callers_lock(),
         _ => registration(client),
     };
-    let ttl_ms = rng.between(1_000, 4_000) + drift * 2_000;
+    // Instances heal only if all hold at once, so a lease must last until each has had a turn to renew it.
+    let shortest_ms = if kind > 5 { clients as u64 * TURN_MS } else { 0 };
+    let ttl_ms = rng.between(1_000, 4_000).max(shortest_ms) + drift * 2_000;
     let claims = (0..clients).map(|client| timed(claim(client), ttl_ms, drift * 1_000)).collect();
     let budget = Budget {
         releases: 12,
