@@ -81,7 +81,9 @@ fn an_idle_leader_repeats_a_read_that_delivered_nothing() {
     let mut cluster = small_cache();
     cluster.elect(1);
     let commands: Vec<_> = (0..50).collect();
-    commands.iter().for_each(|command| cluster.replicate(1, &[*command]));
+    for command in &commands {
+        cluster.replicate(1, &[*command]);
+    }
     cluster.crash(n(1), 0);
     cluster.elect(1);
     let (_, from, _) = cluster.node_mut(1).loads.pop().expect("a read of the committed entries");
