@@ -33,8 +33,8 @@ impl<C: Payload> Raft<C> {
         self.notify_committed(cx);
     }
 
-    /// Reads committed entries again if the last read delivered none. A late reply to an earlier leadership may have
-    /// taken its place. Every heartbeat calls this, on the leader and on its followers.
+    /// Reads committed entries again if the last read delivered none. That happens when a late reply from an earlier
+    /// leadership counts as its reply. Leaders and followers call this with every heartbeat.
     pub(super) fn repeat_empty_read(&mut self, cx: &mut impl Context<Self>) {
         if self.applying < self.commit && self.pending_apply_read.is_none() && !self.is_restoring() {
             self.notify_committed(cx);

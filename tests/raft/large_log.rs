@@ -87,7 +87,7 @@ fn an_idle_leader_repeats_a_read_that_delivered_nothing() {
     cluster.crash(n(1), 0);
     cluster.elect(1);
     let (_, from, _) = cluster.node_mut(1).loads.pop().expect("a read of the committed entries");
-    // Nothing is left of a late reply whose entries another leader has replaced.
+    // A late reply counts as empty if another leader has replaced its entries.
     cluster.step(n(1), Input::Loaded { log: LOG, from, entries: vec![] });
     assert!(cluster.node(1).loads.is_empty() && cluster.applied(1).is_empty());
     cluster.heartbeat(1);

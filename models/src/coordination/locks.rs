@@ -29,7 +29,7 @@ use properties::{AGAIN, FENCED, HANDED_OVER, IN_ORDER, RELISTED, RENEWED, SHARED
 const NAME: &str = "a";
 /// The lease that the callers of a server share. It outlasts every run.
 const CALLERS_LEASE: LeaseId = LeaseId(7);
-/// The time that a simulated client needs for a renewal. After the faults, only one of all clients acts in 250 ms.
+/// The lease time that each simulated client needs. After the faults, all clients share one action every 250 ms.
 const TURN_MS: u64 = 400;
 
 /// The worlds and the simulation.

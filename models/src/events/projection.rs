@@ -60,7 +60,7 @@ struct Tables {
 struct Runner {
     version: u32,
     phase: Phase,
-    /// It is deployed once the writer has sent this many events.
+    /// The runner starts once the writer has sent this many events.
     starts_after: u8,
 }
 
