@@ -23,6 +23,7 @@
 //! | `liveness.rs` | liveness: what eventually happens once faults have ended |
 //! | `render.rs` | short forms of messages and records, for traces |
 //! | `worlds.rs` | all worlds, and the bounds of each |
+//! | `successors.rs` | worlds that begin after several leaders |
 //! | `walks.rs` | larger worlds, for random walks |
 //! | `simulation.rs` | long runs with injected faults, reproducible from a seed |
 //! | `fuzz.rs` | fuzzing: a node with arbitrary inputs, and the decoders of its messages and records |
@@ -49,6 +50,7 @@ mod render;
 mod simulation;
 mod snapshots;
 mod spec;
+mod successors;
 mod trial;
 mod walks;
 mod worlds;

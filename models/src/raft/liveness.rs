@@ -14,6 +14,8 @@ use quorate_check::world::{Action, ActionOf, World};
 pub const COMMITS: &str = "a leader commits what it appended";
 /// Followers eventually have the log and the commit index of their leader.
 pub const CATCHES_UP: &str = "followers catch up with their leader";
+/// While there is a leader, every node eventually applies the entries that it knows to be committed.
+const APPLIES: &str = "committed entries are applied";
 
 impl<A: Application> Liveness<Self> for RaftSpec<A> {
     /// A node handles entries that it has read from disk, and a timer of a leader expires, even if the bound on messages in
@@ -39,6 +41,12 @@ impl<A: Application> Liveness<Self> for RaftSpec<A> {
                 to: |world| !has_lagging_follower(world),
                 allowed_forever: is_fault_free,
             },
+            LeadsTo {
+                name: APPLIES,
+                from: has_unapplied_entries,
+                to: |world| !has_unapplied_entries(world),
+                allowed_forever: is_fault_free,
+            },
         ]
     }
 }
@@ -62,4 +70,8 @@ fn has_lagging_follower<A: Application>(world: &World<RaftSpec<A>>) -> bool {
     leader(world).is_some_and(|leader| {
         world.machines().any(|raft| raft.last() != leader.last() || raft.commit() != leader.commit())
     })
+}
+
+fn has_unapplied_entries<A: Application>(world: &World<RaftSpec<A>>) -> bool {
+    leader(world).is_some() && world.nodes().iter().any(|node| node.applied < node.machine.commit().0)
 }

@@ -62,7 +62,8 @@ pub struct RaftSpec<A = NoApplication> {
     /// Whether leaders ask for unanswered appends.
     pub has_probes: bool,
     /// Whether the world begins with the first node as leader, the first entry of its term on every disk, and one
-    /// request that it has just received.
+    /// request that it has just received. With [initial disks](Self::initial_disks) and several
+    /// [candidates](Self::candidates), these have led in turn instead, and no read of the first has returned.
     pub starts_with_leader: bool,
     /// Whether the world begins with new stores: no node takes part before all have registered.
     pub has_new_stores: bool,
@@ -313,6 +314,9 @@ impl<A: Application> Environment<Self> for RaftSpec<A> {
     /// The first node campaigns. Nothing is lost or late until it leads and all nodes have its first entry. The
     /// prologue ends with the request: its consequences are explored.
     fn prologue(&self, world: &World<Self>, offered: &[ActionOf<Self>]) -> Option<ActionOf<Self>> {
+        if self.has_successors() {
+            return self.next_of_succession(world, offered);
+        }
         if !self.starts_with_leader || world.machines().any(members::has_joining) {
             return None;
         }
@@ -357,6 +361,10 @@ impl<A: Application> Environment<Self> for RaftSpec<A> {
 
     fn is_connected(&self, from: NodeId, to: NodeId) -> bool {
         !self.cut_links.contains(&(from.0, to.0))
+    }
+
+    fn loopbacks_overtake_reads(&self) -> bool {
+        self.has_successors()
     }
 
     fn ticks(&self) -> &[i64] {

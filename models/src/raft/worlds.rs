@@ -1,7 +1,7 @@
 //! The worlds of Raft: many small state spaces, each explored completely, rather than one that is too large to finish.
 
 use super::application::Sizes;
-use super::{Expect, RaftSpec, members, mistakes, pair_worlds, read_worlds};
+use super::{Expect, RaftSpec, members, mistakes, pair_worlds, read_worlds, successors};
 use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::liveness::LivenessCheck;
 use quorate_check::world::Limits;
@@ -63,6 +63,12 @@ pub fn protocol() -> Protocol {
             )
             .from_level(Level::Standard),
         )
+        .liveness(
+            "late-load-follower",
+            "a follower's read of a replaced entry",
+            successors::late_load_follower,
+        )
+        .liveness("late-load-leader", "a leader's read of a replaced entry", successors::late_load_leader)
         .liveness("small-bytes", "a command larger than an append, a window and the cache", small_bytes)
         .world("emptied-disk", "nodes started with the wrong disk or the wrong peers", mistakes::emptied_disk)
         .world("older-disk", "a node started with an older copy of its disk", mistakes::older_disk)

@@ -97,6 +97,12 @@ pub trait Environment<S: Spec> {
         let _ = (id, timer);
         true
     }
+
+    /// Whether a node's messages to itself overtake its unanswered reads from disk, as in a runtime that reads in the
+    /// background. By default, both arrive in the order of their effects.
+    fn loopbacks_overtake_reads(&self) -> bool {
+        false
+    }
 }
 
 /// An initial state of a world.

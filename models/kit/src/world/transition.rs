@@ -489,7 +489,14 @@ impl<S: Spec> StepRunner<'_, S> {
                 });
             }
             Output::Send { .. } => {}
-            Output::Loopback(message) => node.inbox.push_back(PendingInput::Loopback(message.clone())),
+            Output::Loopback(message) => {
+                let first_read =
+                    node.inbox.iter().position(|owed| matches!(owed, PendingInput::Loaded { .. }));
+                let overtaken =
+                    first_read.filter(|_| spec.extensions().environment.loopbacks_overtake_reads());
+                node.inbox
+                    .insert(overtaken.unwrap_or(node.inbox.len()), PendingInput::Loopback(message.clone()));
+            }
             Output::Notify(notice) => notify_application(spec, node, notice),
             Output::Load { log, from, upto } => {
                 let entries = node.disk().range(*log, *from..=*upto).cloned().collect();

@@ -1,0 +1,64 @@
+//! Worlds that begin after several leaders, with a read from disk that is as old as the first of them.
+//!
+//! A search of the elections would be too large for a check of liveness, so a prologue runs them. Loopbacks
+//! overtake reads: otherwise a node could not count its own vote before the read returns.
+
+use quorate::raft::Timer;
+
+use super::worlds::limits;
+use super::{Application, RaftOf, RaftSpec};
+use quorate_check::check::{Level, by_level};
+use quorate_check::node::PendingInput;
+use quorate_check::world::{Action, ActionOf, Limits, World};
+
+/// The first node leads and reads its first entry for a follower. The second node leads and replaces that entry. The
+/// first node reads the same index for its application, and takes the reply to the old read for the new one.
+pub(super) fn late_load_follower(level: Level) -> (RaftSpec, Limits) {
+    led_by(&[(3, 0), (4, 1)], 4, level)
+}
+
+/// The same, but the first node leads again before the old read returns.
+pub(super) fn late_load_leader(level: Level) -> (RaftSpec, Limits) {
+    led_by(&[(3, 0), (4, 1), (5, 0)], 5, level)
+}
+
+fn led_by(candidates: &[(u64, u64)], max_term: u64, level: Level) -> (RaftSpec, Limits) {
+    let spec = RaftSpec { starts_with_leader: true, ..RaftSpec::new(3, max_term) }
+        .configured(|config| (config.max_cached_entries, config.max_append_entries) = (1, 1))
+        .configured(|config| config.max_inflight_messages = 1)
+        .with_initial_disks(&[(2, &[1]), (2, &[2]), (2, &[])])
+        .with_candidates(candidates);
+    (spec, limits(3, 0, 0, by_level(level, 1, 1, 2)))
+}
+
+impl<A: Application> RaftSpec<A> {
+    /// Whether the world begins with [`Self::next_of_succession`].
+    pub(super) fn has_successors(&self) -> bool {
+        self.starts_with_leader
+            && !self.checks_reads
+            && !self.initial_disks.is_empty()
+            && self.candidates.len() > 1
+    }
+
+    /// The prologue: the candidates lead in turn, each until nothing is left to do. No message is lost, and no read
+    /// of the first candidate returns. Its messages go first, so that its cache drops entries before they commit.
+    pub(super) fn next_of_succession(
+        &self,
+        world: &World<Self>,
+        offered: &[ActionOf<Self>],
+    ) -> Option<ActionOf<Self>> {
+        let &(_, first) = self.candidates.first()?;
+        let latest = world.machines().map(RaftOf::<A>::term).max()?;
+        let next = self.candidates.iter().find(|(term, _)| *term > latest).map(|(_, node)| *node);
+        let is_reading = matches!(world.node(first)?.inbox.front(), Some(PendingInput::Loaded { .. }));
+        let rank = |action: &ActionOf<Self>| match action {
+            Action::Flush(_) => Some(0),
+            Action::Deliver(envelope, _) if envelope.to == first || envelope.from == first => Some(1),
+            Action::Inbox(node, _) if *node != first || !is_reading => Some(2),
+            Action::Deliver(..) => Some(3),
+            Action::Fire(node, Timer::Election, _) if Some(*node) == next => Some(4),
+            _ => None,
+        };
+        offered.iter().filter(|action| rank(action).is_some()).min_by_key(|action| rank(action)).cloned()
+    }
+}
