@@ -17,7 +17,7 @@ jobs:
         command:
           - cargo verify check --bounds standard
           - cargo verify check --engine both
-          - cargo verify mutants
+          - cargo verify mutants --no-traces
           - cargo chaos
           - bash tests/loom/run
           - cargo test --manifest-path benches/Cargo.toml

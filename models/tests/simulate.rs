@@ -386,6 +386,14 @@ fn the_command_reports_a_violation_with_seed_and_trace() {
     assert!(folder.path().join(format!("raft-seed-{seed}.jsonl")).exists());
     let document: serde_json::Value = serde_json::from_slice(&std::fs::read(json).unwrap()).unwrap();
     assert_eq!(document["simulations"][0]["violations"][0]["property"], CANARY);
+
+    let (status, out, _) =
+        command(&["raft", "--seeds", &seeds, "--events", "100", "--canary", "--no-traces"]);
+    assert_eq!(status, VIOLATED);
+    assert!(
+        out.contains("1 seed failed:") && out.contains(CANARY) && !out.contains("a short trace"),
+        "{out}"
+    );
 }
 
 #[test]

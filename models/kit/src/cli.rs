@@ -351,6 +351,9 @@ struct MutantsArgs {
     /// Skip the check that the unmodified sources pass.
     #[arg(long)]
     no_baseline: bool,
+    /// Do not shorten the simulator's traces, which takes most of the time and only tells their steps.
+    #[arg(long)]
+    no_traces: bool,
     /// Write the results as JSON; `-` is standard output, and the tables then go to standard error.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
@@ -413,6 +416,9 @@ struct SimulateArgs {
     /// Stop at the first failing seed.
     #[arg(long)]
     fail_fast: bool,
+    /// Only name the failing seeds. Shortening their traces can take minutes.
+    #[arg(long, conflicts_with = "trace")]
+    no_traces: bool,
     /// Violate a property on purpose in one seed of a hundred, to test that violations are reported.
     #[arg(long)]
     canary: bool,

@@ -56,6 +56,7 @@ fn simulate(args: &[String], file: &str, even: bool, small: bool) {
     let reached = planted::reached().map_or("null".to_owned(), |reached| reached.to_string());
     let fall = seed.map_or(String::new(), |seed| format!(r#"{{"seed":{seed},"property":"{fell}","event":9,"healing":false"#));
     let (violation, explained) = match seed {
+        Some(_) if args.iter().any(|arg| arg == "--no-traces") => (format!("{fall}}}"), String::new()),
         Some(_) => (format!("{fall}}}"), format!(r#"{fall},"steps":["double","double"]}}"#)),
         None => (String::new(), String::new()),
     };
@@ -337,6 +338,9 @@ fn each_explorer_can_be_run_alone() {
     let (grades, _) = toy.grades(HOLDS, &["--explorers", "simulate"]);
     assert_eq!(grades["seed"]["found_by"], json!(["simulator"]));
     assert_eq!(grades["seed"]["search"], Value::Null);
+    assert_eq!(grades["seed"]["steps"], 2);
+    let (grades, _) = toy.grades(HOLDS, &["--explorers", "simulate", "--no-traces"]);
+    assert_eq!((&grades["seed"]["outcome"], &grades["seed"]["steps"]), (&json!("killed"), &Value::Null));
     let (grades, said) = toy.grades(HOLDS, &["--explorers", "exhaustive"]);
     assert_eq!(grades["seed"]["outcome"], "missed", "{}", said.err);
     // Seeds 0 to 2 do not find it.

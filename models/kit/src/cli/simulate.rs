@@ -147,6 +147,7 @@ fn plan(args: &SimulateArgs) -> Campaign {
         options: Options { events: args.events, canary: args.canary },
         threads: args.threads.map_or(default.threads, usize::from),
         fail_fast: args.fail_fast,
+        explained_max: if args.no_traces { 0 } else { default.explained_max },
         ..default
     }
 }
@@ -217,7 +218,8 @@ fn violation_text(explained: &ExplainedFailure, command: &str, width: u16) -> St
 fn unexplained_violations(report: &Report, command: impl Fn(u64) -> String) -> Option<String> {
     let explained = |fall: &&SeedFailure| report.explained.iter().any(|one| one.failure.seed == fall.seed);
     let others: Vec<&SeedFailure> = report.failures.iter().filter(|fall| !explained(fall)).collect();
-    let mut text = format!("\n{} more failed:", count_noun(others.len(), "seed"));
+    let more = if report.explained.is_empty() { "" } else { " more" };
+    let mut text = format!("\n{}{more} failed:", count_noun(others.len(), "seed"));
     for fall in others.iter().take(SEEDS_NAMED_MAX) {
         let _ = write!(text, "\n  {} ({})", command(fall.seed), fall.property);
     }

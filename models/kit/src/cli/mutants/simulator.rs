@@ -56,6 +56,7 @@ pub(super) fn run(
     let mut call = vec!["simulate".to_owned(), protocol.name.to_owned(), "--fail-fast".to_owned()];
     call.push(format!("--seeds={}..{}", args.seeds.start, args.seeds.end));
     call.push(format!("--events={}", args.events));
+    call.extend(args.no_traces.then(|| "--no-traces".to_owned()));
     // The first failing seed is the same for any number of threads.
     call.extend(args.limits.threads.map(|threads| format!("--threads={threads}")));
     let limit = Duration::from_secs(args.limits.timeout.unwrap_or(TIMEOUT_SECONDS)).saturating_add(GRACE);
