@@ -100,7 +100,7 @@ fn more_worlds(protocol: Protocol) -> Protocol {
             Actors::new(&[Plan::Down(2), AWAY]).scope(|scope| scope.failures(3).goals(&[RETIRED]))
         })
         .model_standard("rivals", "two movers with chunks in pieces, and a write", |_| {
-            let model = Actors::new(&[AWAY]).movers(2).pieces(24).writer(&["a"], 1);
+            let model = Actors::new(&[AWAY]).movers(2).pieces(24).long_waits().writer(&["a"], 1);
             model.scope(|scope| scope.goals(&[PAUSED]))
         })
         .model_standard("general", "two movers, an undo, a write, and a crash", |_| {

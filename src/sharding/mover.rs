@@ -49,6 +49,8 @@ enum Stage {
         chunk: Chunk,
         digest: u64,
         offset: u64,
+        /// How often the destination has replied that it buffers another mover's chunk.
+        refusals: u32,
     },
     CatchUp {
         cursor: Cursor,
@@ -137,7 +139,7 @@ impl Mover {
             Stage::Export(cursor) => {
                 MoverCall::Read(source, Export { id, cursor, max_bytes: self.chunk_bytes })
             }
-            Stage::Import { cursor, chunk, digest, offset } => {
+            Stage::Import { cursor, chunk, digest, offset, .. } => {
                 let rest =
                     usize::try_from(offset).ok().and_then(|at| chunk.body.0.get(at..)).unwrap_or_default();
                 let (bytes, rest) = rest.split_at(rest.len().min(self.piece_bytes as usize));
@@ -187,10 +189,23 @@ impl Mover {
             (Stage::Accept, Reply::At(cursor)) => Stage::Offer(cursor),
             (Stage::Offer(cursor) | Stage::CatchUp { cursor, .. }, Reply::Done) => Stage::Export(cursor),
             (Stage::Export(cursor), Reply::Chunk(chunk)) => {
-                Stage::Import { cursor, digest: xxhash_rust::xxh3::xxh3_64(&chunk.body.0), chunk, offset: 0 }
+                let digest = xxhash_rust::xxh3::xxh3_64(&chunk.body.0);
+                Stage::Import { cursor, chunk, digest, offset: 0, refusals: 0 }
             }
-            (Stage::Import { cursor, chunk, digest, .. }, Reply::Buffered(offset)) => {
-                Stage::Import { cursor, chunk, digest, offset }
+            // A first piece displaces the rival's chunk in turn. So a mover waits twice as long before each new start.
+            (Stage::Import { cursor, chunk, digest, offset, refusals }, Reply::Buffered(0)) => {
+                let refusals = refusals.saturating_add(1);
+                self.is_waiting = !refusals.is_power_of_two();
+                Stage::Import {
+                    cursor,
+                    chunk,
+                    digest,
+                    offset: if self.is_waiting { offset } else { 0 },
+                    refusals,
+                }
+            }
+            (Stage::Import { cursor, chunk, digest, refusals, .. }, Reply::Buffered(offset)) => {
+                Stage::Import { cursor, chunk, digest, offset, refusals }
             }
             (Stage::Import { chunk, .. }, Reply::At(cursor)) => match chunk.catch_up {
                 Some(stop_within) => Stage::CatchUp { cursor, stop_within },

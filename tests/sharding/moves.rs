@@ -63,6 +63,26 @@ fn a_large_value_moves_in_pieces() {
     assert_eq!(shards.read(B, &["a"]), Ok(Some(large)));
 }
 
+/// Two movers read different values, and then take turns. The second stops after `turns`.
+fn move_with_rival(turns: usize) {
+    let (mut shards, [old, new]) = (founded(), ["x", "y"].map(|letter| letter.repeat(100_000)));
+    shards.write(A, "a", &old, None).unwrap();
+    let mut first = shards.begin("a", B).piece_bytes(4000);
+    let mut second = first.clone();
+    assert!((0..3).all(|_| shards.step(&mut first)));
+    shards.write(A, "a", &new, None).unwrap();
+    assert!((0..3).all(|_| shards.step(&mut second)));
+    let has_ended =
+        (0..1000).any(|turn| !shards.step(&mut first) || turn < turns && !shards.step(&mut second));
+    assert!(has_ended, "the rival stops after {turns} turns");
+    assert!(shards.read(B, &["a"]) == Ok(Some(old + &new)));
+}
+
+#[test]
+fn rival_movers_do_not_displace_each_others_pieces_for_ever() {
+    (0..100).chain([usize::MAX]).for_each(move_with_rival);
+}
+
 #[test]
 fn a_query_needs_all_keys_between_its_ends() {
     let mut shards = founded();

@@ -60,6 +60,7 @@ pub(super) struct Actors {
     piece_bytes: u32,
     has_whole_layouts: bool,
     resends: bool,
+    has_long_waits: bool,
     pub(super) not_applied: BTreeSet<u32>,
     /// The goal that the last step has reached.
     pub(super) event: Option<&'static str>,
@@ -113,6 +114,7 @@ impl Actors {
             piece_bytes: 1 << 10,
             has_whole_layouts: false,
             resends: false,
+            has_long_waits: false,
             not_applied: BTreeSet::new(),
             event: None,
         }
@@ -156,6 +158,12 @@ impl Actors {
         Self { resends: true, ..self }
     }
 
+    /// A mover that must wait makes no further call. Otherwise an unfair schedule lets two movers displace each other's
+    /// pieces without end, and the world is infinite.
+    pub(super) fn long_waits(self) -> Self {
+        Self { has_long_waits: true, ..self }
+    }
+
     pub(super) fn limits(mut self, change: impl FnOnce(&mut GroupLimits)) -> Self {
         change(&mut self.limits);
         self
@@ -180,6 +188,9 @@ impl Actors {
     }
 
     fn call_for_mover(&mut self, at: usize, cx: &mut Client<'_, Self>) {
+        if self.has_long_waits && self.movers[at].as_ref().is_some_and(Mover::is_waiting) {
+            return;
+        }
         match self.movers[at].as_ref().and_then(Mover::call) {
             Some(MoverCall::Map(change)) => cx.write((), Command::Map(MapCommand::Change(change))),
             Some(MoverCall::Write(id, step)) => cx.write((), Command::Group(id, GroupCommand::Step(step))),
