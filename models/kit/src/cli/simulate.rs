@@ -148,7 +148,6 @@ fn plan(args: &SimulateArgs) -> Campaign {
         threads: args.threads.map_or(default.threads, usize::from),
         fail_fast: args.fail_fast,
         explained_max: if args.no_traces { 0 } else { default.explained_max },
-        ..default
     }
 }
 
