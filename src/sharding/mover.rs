@@ -192,7 +192,7 @@ impl Mover {
                 let digest = xxhash_rust::xxh3::xxh3_64(&chunk.body.0);
                 Stage::Import { cursor, chunk, digest, offset: 0, refusals: 0 }
             }
-            // A first piece displaces the rival's chunk in turn. So a mover waits twice as long before each new start.
+            // Another mover has displaced this chunk. A restart would displace that mover's, so back off exponentially.
             (Stage::Import { cursor, chunk, digest, offset, refusals }, Reply::Buffered(0)) => {
                 let refusals = refusals.saturating_add(1);
                 self.is_waiting = !refusals.is_power_of_two();

@@ -351,7 +351,7 @@ struct MutantsArgs {
     /// Skip the check that the unmodified sources pass.
     #[arg(long)]
     no_baseline: bool,
-    /// Do not shorten the simulator's traces, which takes most of the time and only tells their steps.
+    /// Do not shorten the simulator's traces. The run is much faster, but does not report their lengths.
     #[arg(long)]
     no_traces: bool,
     /// Write the results as JSON; `-` is standard output, and the tables then go to standard error.
