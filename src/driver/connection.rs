@@ -22,8 +22,10 @@ use crate::wire::frame::{Address, Decoder, Expected};
 
 /// A connection is silent if no byte has arrived for this number of keep-alive intervals.
 pub(super) const SILENT_INTERVALS: u32 = 3;
-/// The minimum time between two looks at what has arrived: each takes three system calls.
+/// The minimum time between two looks at what has arrived: each takes several system calls.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// The most reads of one look, so that a peer which sends without end cannot hold up the writer.
+const CHECK_READS_MAX: usize = 16;
 /// The longest body of a keep-alive, in bytes.
 const MAX_KEEP_ALIVE_BYTES: u32 = 4096;
 
@@ -85,20 +87,18 @@ impl<'a> Connection<'a> {
             return Ok(());
         }
         self.checked = now;
-        match self.stream.try_discard() {
-            Ok(0) => Err(io::ErrorKind::UnexpectedEof.into()),
-            Ok(_) => {
-                self.received = now;
-                Ok(())
+        // The end of the stream waits behind the peer's last keep-alives.
+        for _ in 0..CHECK_READS_MAX {
+            match self.stream.try_discard() {
+                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                Ok(_) => self.received = now,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                Err(error) => return Err(error),
             }
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(()),
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                let is_silent =
-                    now.duration_since(self.received) >= self.keep_alive.saturating_mul(SILENT_INTERVALS);
-                if is_silent { Err(io::ErrorKind::TimedOut.into()) } else { Ok(()) }
-            }
-            Err(error) => Err(error),
         }
+        let is_silent = now.duration_since(self.received) >= self.keep_alive.saturating_mul(SILENT_INTERVALS);
+        if is_silent { Err(io::ErrorKind::TimedOut.into()) } else { Ok(()) }
     }
 
     /// Writes all of `bytes`, however long it takes, as long as the peer is not silent.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::time::Duration;
 
 use quorate::driver::{Handle, MemoryStore, Metrics, Options, RedbStore};
@@ -206,6 +206,47 @@ fn invalid_frames_close_their_connection_and_are_counted() {
         while node.next() != Notice::Padded(3) {}
         node.stop();
     }
+}
+
+#[test]
+fn no_message_is_lost_on_an_idle_connection_that_the_peer_has_closed() {
+    let peer = crate::tally::listener();
+    peer.set_nonblocking(true).unwrap();
+    let (node, _) = victim(|options| {
+        options.peers.insert(NodeId(2), peer.local_addr().unwrap());
+        // Only a message wakes the writer.
+        options.limits.keep_alive = Duration::from_secs(600);
+    });
+    let accept_and_read = |expected: &[u8]| {
+        let mut accepted = None;
+        eventually("the node connects", || {
+            accepted = peer.accept().ok();
+            accepted.is_some()
+        });
+        let (mut stream, mut bytes) = (accepted.unwrap().0, Vec::new());
+        stream.set_nonblocking(true).unwrap();
+        eventually("the frames arrive", || {
+            drop(stream.read_to_end(&mut bytes));
+            bytes.ends_with(expected)
+        });
+        stream
+    };
+    let keep_alive = |sender, receiver| {
+        frame::keep_alive(Address { cluster: CLUSTER, sender: NodeId(sender), receiver: NodeId(receiver) })
+    };
+    let mut old = accept_and_read(&keep_alive(1, 2).repeat(2));
+    // The end of the stream waits behind keep-alives that the node has not read.
+    old.write_all(&keep_alive(2, 1).repeat(100)).unwrap();
+    old.shutdown(Shutdown::Write).unwrap();
+    // A node looks at a connection at most every 50 ms.
+    std::thread::sleep(Duration::from_millis(100));
+
+    node.request(Request::Pad { to: NodeId(2), bytes: 3 });
+    let mut message = Vec::new();
+    let address = Address { cluster: CLUSTER, sender: NodeId(1), receiver: NodeId(2) };
+    frame::encode(address, &Message::Padding(vec![7; 3]), 1000, &mut message).unwrap();
+    accept_and_read(&message);
+    node.stop();
 }
 
 /// An address where nothing listens.
