@@ -22,8 +22,9 @@ use crate::wire::frame::{Address, Decoder, Expected};
 
 /// A connection is silent if no byte has arrived for this number of keep-alive intervals.
 pub(super) const SILENT_INTERVALS: u32 = 3;
-/// The minimum time between two looks at what has arrived: each takes several system calls.
-const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// The minimum time between two looks at what has arrived: each takes several system calls. It is shorter than the restart of a
+/// process, whose first answers would otherwise go to the old connection.
+const CHECK_INTERVAL: Duration = Duration::from_millis(2);
 /// The most reads of one look, so that a peer which sends without end cannot hold up the writer.
 const CHECK_READS_MAX: usize = 16;
 /// The longest body of a keep-alive, in bytes.

@@ -238,8 +238,8 @@ fn no_message_is_lost_on_an_idle_connection_that_the_peer_has_closed() {
     // The end of the stream waits behind keep-alives that the node has not read.
     old.write_all(&keep_alive(2, 1).repeat(100)).unwrap();
     old.shutdown(Shutdown::Write).unwrap();
-    // A node looks at a connection at most every 50 ms.
-    std::thread::sleep(Duration::from_millis(100));
+    // A node looks at a connection at most every 2 ms.
+    std::thread::sleep(Duration::from_millis(20));
 
     node.request(Request::Pad { to: NodeId(2), bytes: 3 });
     let mut message = Vec::new();

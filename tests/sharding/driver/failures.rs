@@ -242,8 +242,6 @@ fn a_replica_that_replays_its_log_holds_up_no_write() {
     // Only a transfer can make it the leader.
     let raft = &mut setup.service.config.raft;
     (raft.election_timeout, raft.disk_timeout) = (Delay::between(PATIENCE, PATIENCE * 2), PATIENCE * 2);
-    // For 50 ms, peers may still write to their old connections. A lost answer would cost a minute, like the replay.
-    thread::sleep(Duration::from_millis(100));
     let node = fixture.run(1, setup);
     let is_replaying = || {
         node.health().iter().any(|(id, it)| *id == group && matches!(it.condition, Condition::CatchingUp(_)))
