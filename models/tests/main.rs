@@ -10,6 +10,7 @@ mod engines;
 mod examples;
 mod history;
 mod liveness;
+mod mutant_files;
 mod operators;
 mod raft;
 mod raft_starts;
