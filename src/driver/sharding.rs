@@ -139,9 +139,13 @@ impl<S: Sharded> Node<S> {
         })
     }
 
-    /// The node that clients should ask for the keys of `group`: its leader if this node knows it, or else a likely one.
+    /// The node that clients should ask for the keys of `group`: its leader if this node knows it, or else a likely one. The
+    /// group may also be the [map](crate::sharding::MAP).
     #[must_use]
     pub fn leader_of(&self, group: GroupId) -> Option<NodeId> {
+        if group == crate::sharding::MAP {
+            return self.shared().map_leader();
+        }
         let leader = self.shared().replica(group).and_then(|replica| replica.health().status.leader);
         leader.or_else(|| self.shared().members(&self.layout(), group).first().copied())
     }

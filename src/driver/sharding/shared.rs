@@ -89,6 +89,12 @@ impl Shared {
         map.into_iter().chain(replicas.iter().map(|(group, replica)| (*group, replica.health()))).collect()
     }
 
+    /// The leader that this node's replica of the map follows, or else the last one that this node has heard of.
+    pub(super) fn map_leader(&self) -> Option<NodeId> {
+        let followed = lock(&self.map).as_ref().and_then(|map| map.health().status.leader);
+        followed.or_else(|| lock(&self.contacts).leader)
+    }
+
     pub(super) fn adopt(&self, update: LayoutUpdate) {
         let layout = {
             let mut router = lock(&self.router);

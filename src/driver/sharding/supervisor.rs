@@ -33,9 +33,8 @@ pub(super) async fn run(shared: Arc<Shared>, map: Service<ShardMap>) {
 pub(super) async fn serve(shared: Arc<Shared>, from: NodeId, call: MapCall) -> Outcome {
     let leadership = lock(&shared.office).as_ref().map(|(leadership, _)| leadership.clone());
     let map = lock(&shared.map).clone();
-    let Some((map, leadership)) = map.clone().zip(leadership.filter(Leadership::is_current)) else {
-        let leader = map.and_then(|map| map.health().status.leader);
-        let (leader, layout) = (leader.or(lock(&shared.contacts).leader), shared.layout());
+    let Some((map, leadership)) = map.zip(leadership.filter(Leadership::is_current)) else {
+        let (leader, layout) = (shared.map_leader(), shared.layout());
         return Err(Failure::NotLeader(
             leader.and_then(|id| Some((id, Arc::clone(&layout.node(id)?.address)))),
         ));

@@ -163,3 +163,14 @@ fn a_new_node_that_was_created_as_a_founder_is_refused() {
     rest(&node);
     assert_eq!(node.layout().voters(), [2, 3, 4].map(NodeId));
 }
+
+#[test]
+fn every_node_names_the_leader_of_the_map() {
+    let fixture = Fixture::new(3, |_| {});
+    let (voter, other) = (fixture.node(1), fixture.join(4, 1));
+    assert!(other.health().iter().all(|(group, _)| *group != quorate::sharding::MAP));
+    eventually("both name the leader", || {
+        let leader = voter.health()[0].1.status.leader;
+        leader.is_some() && [&voter, &other].map(|node| node.leader_of(quorate::sharding::MAP)) == [leader; 2]
+    });
+}
