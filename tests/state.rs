@@ -357,6 +357,57 @@ fn an_impossible_orchestrator_is_refused() {
     );
 }
 
+/// Two compensatable steps at node 3, one after the other.
+fn a_chain() -> saga::Definition {
+    let mut outline = saga::StepGraph::new();
+    for after in [vec![], vec![StepId(0)]] {
+        let (task, service, policy) = (saga::TaskId(1), NodeId(3), saga::Policy::default());
+        outline.add_step(saga::Step { task, service, kind: Kind::Compensatable, after, policy });
+    }
+    saga::Definition::new(saga::DefinitionId(5), saga::Version(2), outline).unwrap()
+}
+
+/// The first step is done, so it is the turn of the second, in either direction. `done` is the place of the done steps,
+/// and the changes in `cancelled` start the compensation.
+fn a_stuck_first_step_is_refused<M>(machine: &M, done: &str, cancelled: &[(&str, Value)])
+where
+    M: Serialize + DeserializeOwned + PartialEq + Debug,
+{
+    let stuck = |action| {
+        let second = ("/sagas/0/1/attempts", json!(["Idle", { "InFlight": action }]));
+        [(done, json!(1)), ("/sagas/0/1/state/stuck", json!(1)), second]
+    };
+    let back = [&stuck("Undo"), cancelled].concat();
+    refused(machine, &[(&stuck("Do"), "not its turn"), (&back, "not its turn")]);
+}
+
+#[test]
+fn an_orchestrator_with_a_step_stuck_out_of_turn_is_refused() {
+    let plan = a_chain();
+    let (definition, version, saga) = (plan.id(), plan.version(), SagaId(9));
+    let begin = saga::Request::Begin { id: RequestId(1), saga, definition, version, input: 5_u32 };
+    let member = saga::Member { me: NodeId(3), config: Arc::new(saga::Config::new(ClusterId(7), [plan])) };
+    let machine = after(Orchestrator::new(member).unwrap(), [Input::Request(begin)]);
+    let cancelled = [("/sagas/0/1/state/cause", json!("Cancelled"))];
+    a_stuck_first_step_is_refused(&machine, "/sagas/0/1/state/done", &cancelled);
+}
+
+#[test]
+fn a_choreography_participant_with_a_step_stuck_out_of_turn_is_refused() {
+    let plan = a_chain();
+    let (definition, version, saga) = (plan.id(), plan.version(), SagaId(9));
+    let begin = choreography::Request::Begin { id: RequestId(1), saga, definition, version, input: 5_u32 };
+    let config = Arc::new(choreography::Config::new(ClusterId(7), [NodeId(3)], [plan]));
+    let machine = choreography::Participant::new(choreography::Member { me: NodeId(3), config }).unwrap();
+    let machine = after(machine, [Input::Request(begin)]);
+    let cancelled = [
+        ("/sagas/0/1/state/facts/cancel_requested", json!("Cancelled")),
+        ("/sagas/0/1/state/facts/cause", json!("Cancelled")),
+        ("/sagas/0/1/state/facts/failed", json!(2)),
+    ];
+    a_stuck_first_step_is_refused(&machine, "/sagas/0/1/state/facts/done", &cancelled);
+}
+
 #[test]
 fn an_impossible_saga_service_is_refused() {
     use saga::service::{Config, Member, Service};

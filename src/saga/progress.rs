@@ -140,17 +140,21 @@ impl<D> SagaState<D> {
         self.done.union(open.filter(|step| self.is_pending(plan, *step)).collect())
     }
 
-    /// The steps to call now. Forward: all pending steps. During compensation: each step that may have an effect while
-    /// no step that depends on it may have one. Stuck steps are excluded.
-    pub(super) fn steps_to_call(&self, plan: &Definition) -> StepSet {
-        let wanted = if self.cause.is_some() {
+    /// The steps whose turn it is. Forward: all pending steps. During compensation: each step that may have an effect
+    /// while no step that depends on it may have one.
+    fn steps_in_turn(&self, plan: &Definition) -> StepSet {
+        if self.cause.is_some() {
             let exposed = self.steps_with_possible_effect(plan);
             let last = exposed.iter().filter(|step| plan.dependents(*step).intersection(exposed).is_empty());
             last.collect()
         } else {
             self.steps_with_possible_effect(plan).difference(self.done)
-        };
-        wanted.difference(self.stuck)
+        }
+    }
+
+    /// The steps to call now: those whose turn it is, unless they are stuck.
+    pub(super) fn steps_to_call(&self, plan: &Definition) -> StepSet {
+        self.steps_in_turn(plan).difference(self.stuck)
     }
 
     /// Whether compensation may still start: it has not started yet, and the pivot has not begun or, without a pivot,
@@ -202,8 +206,8 @@ impl<D> SagaState<D> {
         if self.cause.is_some() && past_pivot {
             return Err("a saga is being compensated although its pivot may have an effect");
         }
-        if !self.steps_with_possible_effect(plan).is_superset(self.stuck) {
-            return Err("a step is stuck, but was never called");
+        if !self.steps_in_turn(plan).is_superset(self.stuck) {
+            return Err("a step is stuck, but it is not its turn");
         }
         Ok(())
     }

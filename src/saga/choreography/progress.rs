@@ -132,13 +132,13 @@ impl<D> SagaState<D> {
         self.has_possible_effect(plan, step) && !self.facts.done.union(self.facts.failed).contains(step)
     }
 
-    /// The steps among `mine` to call now. Forward: all pending steps. During compensation: each step that may have an
-    /// effect while no step that depends on it may have one. Stuck steps are excluded.
-    pub(super) fn steps_to_call(&self, plan: &Definition, mine: StepSet) -> StepSet {
+    /// The steps among `mine` whose turn it is. Forward: all pending steps. During compensation: each step that may
+    /// have an effect while no step that depends on it may have one.
+    fn steps_in_turn(&self, plan: &Definition, mine: StepSet) -> StepSet {
         let is_last = |step| {
             !self.facts.done.contains(step) || self.facts.without_effect.is_superset(plan.dependents(step))
         };
-        let wanted = mine.difference(self.stuck).iter().filter(|step| {
+        let wanted = mine.iter().filter(|step| {
             if self.facts.is_compensating() {
                 self.has_possible_effect(plan, *step) && is_last(*step)
             } else {
@@ -146,6 +146,11 @@ impl<D> SagaState<D> {
             }
         });
         wanted.collect()
+    }
+
+    /// The steps among `mine` to call now: those whose turn it is, unless they are stuck.
+    pub(super) fn steps_to_call(&self, plan: &Definition, mine: StepSet) -> StepSet {
+        self.steps_in_turn(plan, mine).difference(self.stuck)
     }
 
     /// The next decision that this participant can take alone: to give up a step because the initiator requested a
@@ -181,8 +186,8 @@ impl<D> SagaState<D> {
             return Err("a saga does not match the fingerprint or the number of steps of its definition");
         }
         self.facts.check(plan)?;
-        if self.stuck.iter().any(|step| !mine.contains(step) || !self.has_possible_effect(plan, step)) {
-            return Err("a step is stuck, but was never called here");
+        if !self.steps_in_turn(plan, mine).is_superset(self.stuck) {
+            return Err("a step is stuck, but it is not its turn here");
         }
         if self.end_acknowledged && self.facts.end(plan).is_none() {
             return Err("the end of an unfinished saga is acknowledged");
