@@ -308,11 +308,11 @@ fn an_impossible_tcc_service_is_refused() {
     );
 }
 
-/// A compensatable step at node 2, then a pivot.
-fn a_definition() -> saga::Definition {
+/// A compensatable step, then a step of the kind `second`, both at `service`.
+fn two_steps(service: NodeId, second: Kind) -> saga::Definition {
     let mut outline = saga::StepGraph::new();
-    for (kind, after) in [(Kind::Compensatable, vec![]), (Kind::Pivot, vec![StepId(0)])] {
-        let (task, service, policy) = (saga::TaskId(1), NodeId(2), saga::Policy::default());
+    for (kind, after) in [(Kind::Compensatable, vec![]), (second, vec![StepId(0)])] {
+        let (task, policy) = (saga::TaskId(1), saga::Policy::default());
         outline.add_step(saga::Step { task, service, kind, after, policy });
     }
     saga::Definition::new(saga::DefinitionId(5), saga::Version(2), outline).unwrap()
@@ -320,7 +320,7 @@ fn a_definition() -> saga::Definition {
 
 #[test]
 fn an_impossible_orchestrator_is_refused() {
-    let plan = a_definition();
+    let plan = two_steps(NodeId(2), Kind::Pivot);
     let begin = |id: u64| {
         let (definition, version, saga) = (plan.id(), plan.version(), SagaId(id));
         Input::Request(saga::Request::Begin { id: RequestId(id), saga, definition, version, input: 5_u32 })
@@ -357,19 +357,9 @@ fn an_impossible_orchestrator_is_refused() {
     );
 }
 
-/// Two compensatable steps at node 3, one after the other.
-fn a_chain() -> saga::Definition {
-    let mut outline = saga::StepGraph::new();
-    for after in [vec![], vec![StepId(0)]] {
-        let (task, service, policy) = (saga::TaskId(1), NodeId(3), saga::Policy::default());
-        outline.add_step(saga::Step { task, service, kind: Kind::Compensatable, after, policy });
-    }
-    saga::Definition::new(saga::DefinitionId(5), saga::Version(2), outline).unwrap()
-}
-
-/// The first step is done, so it is the turn of the second, in either direction. `done` is the place of the done steps,
-/// and the changes in `cancelled` start the compensation.
-fn a_stuck_first_step_is_refused<M>(machine: &M, done: &str, cancelled: &[(&str, Value)])
+/// Asserts that a stuck first step is refused while the second is in flight, forward and during compensation. `done` is
+/// the JSON pointer to the done steps. The changes in `cancelled` start the compensation.
+fn assert_stuck_step_refused<M>(machine: &M, done: &str, cancelled: &[(&str, Value)])
 where
     M: Serialize + DeserializeOwned + PartialEq + Debug,
 {
@@ -382,19 +372,19 @@ where
 }
 
 #[test]
-fn an_orchestrator_with_a_step_stuck_out_of_turn_is_refused() {
-    let plan = a_chain();
+fn an_orchestrator_stuck_out_of_turn_is_refused() {
+    let plan = two_steps(NodeId(3), Kind::Compensatable);
     let (definition, version, saga) = (plan.id(), plan.version(), SagaId(9));
     let begin = saga::Request::Begin { id: RequestId(1), saga, definition, version, input: 5_u32 };
     let member = saga::Member { me: NodeId(3), config: Arc::new(saga::Config::new(ClusterId(7), [plan])) };
     let machine = after(Orchestrator::new(member).unwrap(), [Input::Request(begin)]);
     let cancelled = [("/sagas/0/1/state/cause", json!("Cancelled"))];
-    a_stuck_first_step_is_refused(&machine, "/sagas/0/1/state/done", &cancelled);
+    assert_stuck_step_refused(&machine, "/sagas/0/1/state/done", &cancelled);
 }
 
 #[test]
-fn a_choreography_participant_with_a_step_stuck_out_of_turn_is_refused() {
-    let plan = a_chain();
+fn a_choreography_stuck_out_of_turn_is_refused() {
+    let plan = two_steps(NodeId(3), Kind::Compensatable);
     let (definition, version, saga) = (plan.id(), plan.version(), SagaId(9));
     let begin = choreography::Request::Begin { id: RequestId(1), saga, definition, version, input: 5_u32 };
     let config = Arc::new(choreography::Config::new(ClusterId(7), [NodeId(3)], [plan]));
@@ -405,7 +395,7 @@ fn a_choreography_participant_with_a_step_stuck_out_of_turn_is_refused() {
         ("/sagas/0/1/state/facts/cause", json!("Cancelled")),
         ("/sagas/0/1/state/facts/failed", json!(2)),
     ];
-    a_stuck_first_step_is_refused(&machine, "/sagas/0/1/state/facts/done", &cancelled);
+    assert_stuck_step_refused(&machine, "/sagas/0/1/state/facts/done", &cancelled);
 }
 
 #[test]
@@ -447,7 +437,7 @@ fn an_impossible_saga_service_is_refused() {
 
 #[test]
 fn an_impossible_choreography_participant_is_refused() {
-    let plan = a_definition();
+    let plan = two_steps(NodeId(2), Kind::Pivot);
     let (definition, version, saga) = (plan.id(), plan.version(), SagaId(9));
     let begin = choreography::Request::Begin { id: RequestId(1), saga, definition, version, input: 5_u32 };
     let config = choreography::Config::new(ClusterId(7), [2, 3].map(NodeId), [plan]);
