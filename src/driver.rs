@@ -93,7 +93,6 @@ mod pending;
 mod redb_store;
 #[cfg(any(feature = "commit", feature = "crdt", feature = "leaderless", feature = "raft", feature = "saga"))]
 mod reply;
-mod rng;
 mod routes;
 #[cfg(feature = "routing")]
 pub mod routing;

@@ -64,7 +64,7 @@ use tokio::time::Instant;
 
 use super::lock;
 use super::monitor::block_on;
-use super::rng::Rng;
+use super::runtime::Rng;
 use telemetry::Telemetry;
 
 pub use call::CallError;

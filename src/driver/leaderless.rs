@@ -19,7 +19,7 @@ use serde::de::DeserializeOwned;
 use self::bytes::Bytes;
 use super::node::{Shared, launch};
 use super::reply::Promise;
-use super::rng::Rng;
+use super::runtime::Rng;
 use super::stepper::Application;
 use super::{
     Endpoint, Handle, Metrics, NodeError, Options, Pending, Reply, RequestError, StartError, WalStore, lock,

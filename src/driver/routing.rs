@@ -34,7 +34,7 @@ use std::time::Instant;
 #[cfg(feature = "driver-tokio")]
 use tokio::time::Instant;
 
-use super::rng::Rng;
+use super::runtime::Rng;
 
 #[cfg(feature = "driver-tokio")]
 pub use cache::{Cache, CacheError, Storage};

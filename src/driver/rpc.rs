@@ -21,7 +21,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::node::launch;
-use super::rng::Rng;
+use super::runtime::Rng;
 use super::{Endpoint, Handle, MemoryStore, Metrics, NodeError, Options, StartError};
 use crate::config::ConfigError;
 use crate::durable::Recover;

@@ -1,9 +1,19 @@
-//! Tasks and timers, on threads or on tokio.
+//! The one runtime: time, randomness, tasks, threads, sockets and files, on threads or on tokio. No other module of the driver
+//! reaches the operating system.
 //!
 //! The rest of the driver is written once, as `async` functions. On threads each task has a thread of its own, and the
 //! functions of this module and of [`socket`](super::socket) block that thread.
 //!
 //! The runtime is a value and not a type parameter, so there is one type of handle.
+#![allow(dead_code, unused_imports, reason = "each adapter uses a part, and each is a feature")]
+
+mod callers;
+mod clock;
+mod executor;
+mod futures;
+mod pool;
+mod random;
+mod throttle;
 
 use core::time::Duration;
 use std::io;
@@ -11,6 +21,14 @@ use std::sync::Arc;
 use std::thread;
 
 use super::monitor::{Monitor, block_for, block_on};
+
+pub(crate) use self::callers::{Callers, NoRoom};
+pub(crate) use self::clock::{ClockHold, Stopwatch, ambient_now};
+pub(crate) use self::executor::{Executor, Sleep};
+pub(crate) use self::futures::{Boxed, OnDrop, catching, either};
+pub(crate) use self::pool::Pool;
+pub(crate) use self::random::{Rng, random};
+pub(crate) use self::throttle::{Throttle, print_problem};
 
 /// Where the tasks of a node run. Nodes on different runtimes can form one cluster.
 #[derive(Clone, Debug, Default)]
@@ -27,6 +45,15 @@ pub enum Runtime {
 }
 
 impl Runtime {
+    /// The tokio runtime of the caller.
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
+    #[cfg(feature = "driver-tokio")]
+    pub(super) fn current_tokio() -> Self {
+        Self::Tokio(tokio::runtime::Handle::current())
+    }
+
     /// Waits for `future`, at most for `timeout`. The future must not use a socket.
     pub(super) async fn timeout<F: Future>(&self, timeout: Duration, future: F) -> Option<F::Output> {
         match self {
@@ -44,6 +71,20 @@ impl Runtime {
             tokio::task::yield_now().await;
         }
     }
+}
+
+/// Starts a thread for work that blocks, such as that of a disk. Its waits are [`block_on`] and [`block_for`].
+pub(super) fn spawn_thread(name: String, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    spawn_boxed_thread(name, Box::new(work))
+}
+
+fn spawn_boxed_thread(name: String, work: Box<dyn FnOnce() + Send>) -> io::Result<()> {
+    thread::Builder::new().name(name).spawn(work).map(drop)
+}
+
+/// Blocks this thread for `duration`.
+pub(super) fn block_thread(duration: Duration) {
+    block_for(duration, core::future::pending::<()>());
 }
 
 /// The running tasks of one node.
@@ -76,18 +117,13 @@ impl Tasks {
         self.start(name, Box::pin(work), running)
     }
 
-    fn start(
-        &self,
-        name: String,
-        work: core::pin::Pin<Box<dyn Future<Output = ()> + Send>>,
-        running: Running,
-    ) -> io::Result<()> {
+    fn start(&self, name: String, work: Boxed<()>, running: Running) -> io::Result<()> {
         let task = async move {
             work.await;
             drop(running);
         };
         match &self.runtime {
-            Runtime::Threads => drop(thread::Builder::new().name(name).spawn(|| block_on(task))?),
+            Runtime::Threads => spawn_thread(name, || block_on(task))?,
             #[cfg(feature = "driver-tokio")]
             Runtime::Tokio(handle) => drop(handle.spawn(task)),
         }

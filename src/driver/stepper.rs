@@ -8,7 +8,7 @@ use super::event_loop::{Lane, Outlook, SLICE, Visit};
 use super::inbox::{Burst, Loaded, Patience, Remote, Stop};
 use super::node::Shared;
 use super::options::Limits;
-use super::rng::Rng;
+use super::runtime::Rng;
 use crate::id::NodeId;
 use crate::ledger::{Batch, Ledger, LedgerOf, Output};
 use crate::machine::{Codec, Input, InputOf, Origin, RecordOf};

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use super::*;
-use crate::driver::rng::Rng;
+use crate::driver::runtime::Rng;
 use crate::durable::{Identity, Image};
 use crate::id::{ClusterId, NodeId};
 use disk::Memory;

@@ -13,7 +13,7 @@ use super::{Error, Node, Saga, Sagas};
 use crate::config::{ConfigError, Member};
 use crate::driver::drain::Drain;
 use crate::driver::node::launch;
-use crate::driver::rng::Rng;
+use crate::driver::runtime::Rng;
 use crate::driver::stepper::Application;
 use crate::driver::{Driven, Handle, NodeError, Options, RequestError, StartError, StoreError, WalStore};
 #[cfg(feature = "raft")]

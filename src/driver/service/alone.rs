@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::{BackupError, Restored, Served, Service, Setup};
 use crate::config::ConfigError;
-use crate::driver::rng::Rng;
+use crate::driver::runtime::Rng;
 use crate::driver::{Options, StartError, StoreError};
 use crate::durable::Identity;
 use crate::id::{ClusterId, NodeId};

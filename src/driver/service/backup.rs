@@ -25,7 +25,7 @@ use std::time::SystemTime;
 use super::router::Waiter;
 use super::{Progress, Served, Service};
 use crate::Run;
-use crate::driver::rng::Rng;
+use crate::driver::runtime::Rng;
 use crate::durable::Identity;
 use crate::raft::Position;
 use crate::replicated::{Error, Request, Status};

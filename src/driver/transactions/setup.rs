@@ -23,7 +23,7 @@ use crate::commit::participant::Phase;
 use crate::commit::{Config, Mode};
 use crate::config::ConfigError;
 use crate::driver::node::launch;
-use crate::driver::rng::Rng;
+use crate::driver::runtime::Rng;
 use crate::driver::{Endpoint, Options, StartError, StoreError, WalStore};
 use crate::durable::{DurableState, Identity, RecoverError};
 use crate::id::{ClusterId, NodeId};

@@ -8,7 +8,7 @@ use std::io;
 use super::frame::{Salt, seal, unseal};
 use super::volume::{Access, Volume, VolumeFile};
 use super::{Format, failed};
-use crate::driver::rng::Rng;
+use crate::driver::runtime::Rng;
 use crate::driver::store::StoreError;
 use crate::durable::Identity;
 use crate::id::{ClusterId, NodeId};

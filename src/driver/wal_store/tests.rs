@@ -6,7 +6,7 @@ mod resources;
 mod simulated;
 
 use super::*;
-use crate::driver::rng::Rng;
+use crate::driver::runtime::Rng;
 use crate::durable::Image;
 use crate::id::{ClusterId, NodeId};
 use crate::wire;

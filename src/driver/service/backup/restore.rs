@@ -11,7 +11,7 @@ use super::pages::{self, Pages};
 use super::{BackupError, BackupInfo, Stage, survivor, unix_time};
 use crate::config::ConfigError;
 use crate::driver::directory::{DirectoryHandle, HEAD, Permissions};
-use crate::driver::rng::Rng;
+use crate::driver::runtime::Rng;
 use crate::driver::service::{Progress, Served, Setup};
 use crate::driver::{Store, StoreReader, WalStore};
 use crate::durable::{IDENTITY, Identity};

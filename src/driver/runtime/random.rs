@@ -3,21 +3,26 @@
 
 use std::hash::{BuildHasher, RandomState};
 
+/// A number from the operating system, taken from the keys of a standard hasher.
+pub(crate) fn random() -> u64 {
+    RandomState::new().hash_one(0u8)
+}
+
 #[derive(Clone, Debug)]
-pub(super) struct Rng(oorandom::Rand32);
+pub(crate) struct Rng(oorandom::Rand32);
 
 impl Rng {
-    /// Creates a generator with a seed from the operating system, taken from the keys of a standard hasher.
-    pub(super) fn new() -> Self {
-        Self::seeded(RandomState::new().hash_one(0u8))
+    /// Creates a generator with a [`random`] seed.
+    pub(crate) fn new() -> Self {
+        Self::seeded(random())
     }
 
-    pub(super) fn seeded(seed: u64) -> Self {
+    pub(crate) fn seeded(seed: u64) -> Self {
         Self(oorandom::Rand32::new(seed))
     }
 
     /// A random number, uniform over all of `u32`.
-    pub(super) fn next_u32(&mut self) -> u32 {
+    pub(crate) fn next_u32(&mut self) -> u32 {
         self.0.rand_u32()
     }
 }

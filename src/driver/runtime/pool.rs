@@ -1,0 +1,117 @@
+//! A pool of threads for users' blocking functions. The threads start on demand, and end when they are idle.
+//!
+//! Each kind of work has a pool of its own, so that one kind never waits behind another.
+
+use core::panic::AssertUnwindSafe;
+use core::time::Duration;
+use std::collections::VecDeque;
+use std::panic::catch_unwind;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+
+use super::{ClockHold, Runtime, spawn_thread};
+use crate::driver::lock;
+
+/// A thread ends after this time without a job.
+const IDLE_MAX: Duration = Duration::from_secs(10);
+
+type Job = (Box<dyn FnOnce() + Send>, ClockHold);
+
+/// See the [module](self).
+pub(crate) struct Pool {
+    runtime: Runtime,
+    name: String,
+    max_threads: usize,
+    queue: Mutex<Queue>,
+    /// A `Monitor` would wake all idle threads for each job.
+    has_job: Condvar,
+}
+
+#[derive(Default)]
+struct Queue {
+    jobs: VecDeque<Job>,
+    threads: usize,
+    /// The threads that are starting or waiting.
+    idle: usize,
+    is_stopped: bool,
+}
+
+impl Pool {
+    /// At `max_threads`, jobs wait for a thread. The caller bounds their number.
+    pub(crate) fn new(runtime: &Runtime, name: &str, max_threads: usize) -> Arc<Self> {
+        Arc::new(Self {
+            runtime: runtime.clone(),
+            name: name.to_owned(),
+            max_threads,
+            queue: Mutex::default(),
+            has_job: Condvar::new(),
+        })
+    }
+
+    /// Runs `job`, and ignores its panic. If the pool has no thread and cannot create one, the job is dropped.
+    pub(crate) fn run(self: &Arc<Self>, job: impl FnOnce() + Send + 'static) {
+        self.run_boxed(Box::new(job));
+    }
+
+    fn run_boxed(self: &Arc<Self>, job: Box<dyn FnOnce() + Send>) {
+        let hold = self.runtime.hold_clock();
+        let mut queue = lock(&self.queue);
+        queue.jobs.push_back((job, hold));
+        self.staff(queue);
+    }
+
+    /// Lets each thread end once the queue is empty.
+    pub(crate) fn stop(&self) {
+        lock(&self.queue).is_stopped = true;
+        self.has_job.notify_all();
+    }
+
+    /// Provides a thread for the first job. That thread does the same for the next one, so no job waits for another to finish, and
+    /// a burst of short jobs starts few threads.
+    fn staff(self: &Arc<Self>, mut queue: MutexGuard<'_, Queue>) {
+        if queue.jobs.is_empty() {
+            return;
+        }
+        if queue.idle > 0 {
+            drop(queue);
+            return self.has_job.notify_one();
+        }
+        if queue.threads >= self.max_threads {
+            return;
+        }
+        queue.idle += 1;
+        queue.threads += 1;
+        drop(queue);
+        let pool = Arc::clone(self);
+        if let Err(error) = spawn_thread(self.name.clone(), move || pool.work()) {
+            event!(warn, "no thread for {}: {error}", self.name);
+            let mut queue = lock(&self.queue);
+            queue.idle -= 1;
+            queue.threads -= 1;
+            // The jobs wait for a busy thread. Without one, they would wait for ever.
+            let _dropped_after_the_guard = (queue.threads == 0).then(|| core::mem::take(&mut queue.jobs));
+            drop(queue);
+        }
+    }
+
+    fn work(self: Arc<Self>) {
+        let mut queue = lock(&self.queue);
+        loop {
+            let is_idle = |queue: &mut Queue| queue.jobs.is_empty() && !queue.is_stopped;
+            (queue, _) = self
+                .has_job
+                .wait_timeout_while(queue, IDLE_MAX, is_idle)
+                .unwrap_or_else(PoisonError::into_inner);
+            queue.idle -= 1;
+            let Some((job, hold)) = queue.jobs.pop_front() else {
+                queue.threads -= 1;
+                return;
+            };
+            self.staff(queue);
+            // A job that panics has replied while it unwound.
+            let _ = catch_unwind(AssertUnwindSafe(job));
+            drop(hold);
+            queue = lock(&self.queue);
+            queue.idle += 1;
+        }
+    }
+}
