@@ -64,7 +64,7 @@
 //! # Sessions
 //! A client [opens a session](Request::OpenSession) and gives each command a [number](CommandNumber). The replicas retain
 //! the response to each number until the client acknowledges it. So the client can repeat a command at any node, and the
-//! command runs once. A follower forwards writes without a number in a session of its own.
+//! command runs once. A follower forwards writes without a number in a session of its own. The [`client`] keeps these rules for you.
 //!
 //! # Log time
 //! Unused sessions expire by *log time*: each leader appends the time that has passed on its own monotonic clock. So all
@@ -127,6 +127,7 @@
 //! | `quota.rs` | growth is refused before a disk is full |
 //! | `detached.rs` | the state outside of a replica, for backups and recovery |
 //! | `digest.rs` | detection of replicas that diverge |
+//! | `client.rs` | the client: retries, sessions and command numbers |
 
 mod answer;
 mod api;
@@ -135,6 +136,7 @@ pub(crate) mod archive;
 mod backlog;
 pub(crate) mod budget;
 mod catch_up;
+pub mod client;
 mod clock;
 mod codec;
 mod config;

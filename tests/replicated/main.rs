@@ -5,6 +5,7 @@ mod archive;
 mod bench;
 mod budget;
 mod catch_up;
+mod client;
 mod ids;
 mod leadership;
 mod levels;

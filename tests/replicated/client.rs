@@ -1,0 +1,122 @@
+//! The pure client, without a cluster.
+
+use std::time::Duration;
+
+use quorate::raft::Refusal;
+use quorate::replicated::client::{
+    Attempts, RetrySchedule, RetryTiming, SessionClient, SessionEnd, SessionWrite, WriteStep,
+};
+use quorate::replicated::{Cause, CommandNumber, Error, SessionId};
+use quorate::time::Time;
+
+const FULL: Error = Error::NotApplied(Cause::Full);
+const SILENCE: Error = Error::Unknown(Cause::TimedOut);
+const MAX_IDLE: Duration = Duration::from_millis(100);
+
+fn at(millis: u64) -> Time {
+    Time::ZERO.after(Duration::from_millis(millis))
+}
+
+fn send(session: u64, number: u64, acknowledged: u64) -> Result<WriteStep, Error> {
+    Ok(WriteStep::Send(CommandNumber { session: SessionId(session), number, acknowledged }))
+}
+
+fn client_in_session(session: u64) -> SessionClient {
+    let mut client = SessionClient::new(MAX_IDLE);
+    client.on_opened(Ok(SessionId(session)), at(0));
+    client
+}
+
+#[test]
+fn an_unknown_outcome_outlasts_later_refusals() {
+    for mut attempts in [Attempts::idempotent(), Attempts::numbered()] {
+        assert_eq!(attempts.on_failure(FULL), Ok(()));
+        assert_eq!(attempts.give_up(Cause::Full), FULL);
+        assert_eq!(attempts.on_failure(SILENCE), Ok(()));
+        let end = attempts.on_failure(Error::NotApplied(Cause::NotEncodable));
+        assert_eq!(end, Err(Error::Unknown(Cause::NotEncodable)));
+    }
+}
+
+#[test]
+fn a_plain_command_is_repeated_only_if_it_has_not_run() {
+    let mut attempts = Attempts::at_most_once();
+    assert_eq!(attempts.on_failure(FULL), Ok(()));
+    assert_eq!(attempts.on_failure(SILENCE), Err(SILENCE));
+}
+
+#[test]
+fn a_stopped_node_ends_a_request_that_has_no_other() {
+    let stopped = Error::NotApplied(Cause::Stopped);
+    assert_eq!(Attempts::idempotent().on_failure(stopped), Err(stopped));
+    assert_eq!(Attempts::idempotent().at_any_node().on_failure(stopped), Ok(()));
+}
+
+#[test]
+fn a_numbered_command_that_is_too_large_has_not_run() {
+    let cause = Cause::Refused(Refusal::TooLarge { limit: 1 });
+    let mut attempts = Attempts::numbered();
+    assert_eq!(attempts.clone().on_failure(Error::Unknown(cause)), Err(Error::NotApplied(cause)));
+    // Another node, with a higher limit, may have accepted an earlier attempt.
+    assert_eq!(attempts.on_failure(SILENCE), Ok(()));
+    assert_eq!(attempts.on_failure(Error::Unknown(cause)), Err(Error::Unknown(cause)));
+}
+
+#[test]
+fn pauses_double_up_to_their_limit_until_the_deadline() {
+    let mut schedule = RetrySchedule::new(RetryTiming::new(Duration::from_secs(1)), at(0));
+    let pauses: Vec<_> = (0..9).flat_map(|_| schedule.next_pause(at(999))).map(|it| it.as_millis()).collect();
+    assert_eq!(pauses, [2, 4, 8, 16, 32, 64, 128, 250, 250]);
+    assert_eq!(schedule.on_failure(&mut Attempts::idempotent(), FULL, at(1000)), Err(FULL));
+}
+
+#[test]
+fn writes_share_one_opening_and_its_failure() {
+    let mut client = SessionClient::new(MAX_IDLE);
+    let mut first = SessionWrite::new(at(0));
+    let mut second = SessionWrite::new(at(0));
+    assert_eq!(client.next(&mut first), Ok(WriteStep::OpenSession));
+    assert_eq!(client.next(&mut second), Ok(WriteStep::AwaitSession));
+
+    client.on_opened(Err(SILENCE), at(1));
+    assert_eq!(client.next(&mut first), Err(Error::NotApplied(Cause::TimedOut)));
+    assert_eq!(client.next(&mut first), Ok(WriteStep::OpenSession));
+
+    client.on_opened(Ok(SessionId(7)), at(2));
+    assert_eq!(client.next(&mut second), send(7, 0, 0));
+    assert_eq!(client.next(&mut first), send(7, 1, 0));
+    client.finish(second, Ok(()));
+    assert_eq!(client.next(&mut first), send(7, 1, 1));
+}
+
+#[test]
+fn an_idle_session_ends_after_its_last_write() {
+    let mut client = client_in_session(7);
+    let mut slow = SessionWrite::new(at(100));
+    assert_eq!(client.next(&mut slow), send(7, 0, 0));
+
+    let mut late = SessionWrite::new(at(101));
+    assert_eq!(client.next(&mut late), Ok(WriteStep::OpenSession));
+    client.on_opened(Ok(SessionId(8)), at(102));
+    assert_eq!(client.next(&mut late), send(8, 0, 0));
+    assert_eq!(client.next(&mut slow), send(7, 0, 0));
+    assert_eq!(client.take_ended(), None);
+
+    client.finish(slow, Err(Error::Unknown(Cause::SessionExpired)));
+    assert_eq!(client.take_ended(), Some(SessionEnd::Close(SessionId(7))));
+    assert_eq!(client.next(&mut SessionWrite::new(at(103))), send(8, 1, 0));
+}
+
+#[test]
+fn only_a_successful_write_keeps_its_session_in_use() {
+    let expired = Error::Unknown(Cause::SessionExpired);
+    for (result, now, is_kept) in [(Ok(()), 190, true), (Err(SILENCE), 190, false), (Err(expired), 91, false)]
+    {
+        let mut client = client_in_session(7);
+        let mut write = SessionWrite::new(at(90));
+        assert_eq!(client.next(&mut write), send(7, 0, 0));
+        client.finish(write, result);
+        let expected = if is_kept { send(7, 1, 1) } else { Ok(WriteStep::OpenSession) };
+        assert_eq!(client.next(&mut SessionWrite::new(at(now))), expected, "{result:?}");
+    }
+}
