@@ -93,6 +93,8 @@ mod pending;
 mod redb_store;
 #[cfg(any(feature = "commit", feature = "crdt", feature = "leaderless", feature = "raft", feature = "saga"))]
 mod reply;
+#[cfg(feature = "coordination")]
+mod retry;
 mod routes;
 #[cfg(feature = "routing")]
 pub mod routing;

@@ -16,7 +16,6 @@
 //! ```
 
 mod admission;
-mod background;
 mod error;
 mod holder;
 mod ids;
@@ -26,7 +25,8 @@ mod leases;
 mod locks;
 mod node;
 mod registry;
-mod retry;
+mod requests;
+mod session;
 mod watch;
 
 pub use error::CoordinationError;

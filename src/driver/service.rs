@@ -54,7 +54,6 @@ use crate::replicated::{Cause, CommandNumber, Error, Request, StateMachine, Stat
 use hosted::Hosted;
 use reply::Promise;
 use router::{State, UNANSWERED, Waiter};
-use session::Ending;
 
 pub use backup::{BackupError, BackupInfo, Restored, Stage};
 pub use feed::Leadership;
@@ -158,12 +157,9 @@ impl<S: Served> Service<S> {
     /// Opens a session, which is valid at every node. Dropping it ends it through this node.
     pub fn open_session(&self) -> Reply<Session> {
         let node = Arc::downgrade(&self.0);
-        let closer = Box::new(move |session, ending| {
+        let closer = Box::new(move |end: crate::replicated::client::SessionEnd| {
             let Some(node) = node.upgrade() else { return };
-            let _ = node.handle.request(match ending {
-                Ending::Close => Request::CloseSession(session),
-                Ending::Release => Request::ReleaseSession(session),
-            });
+            let _ = node.handle.request(end.into());
         });
         self.submit(
             |promise| Waiter::Open(promise, closer),

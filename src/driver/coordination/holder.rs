@@ -5,13 +5,13 @@ use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
 use std::sync::{Arc, Mutex};
 
-use super::background::Sleep;
 use super::keys::variant;
 use super::{CoordinationError, KeyspaceCall, KeyspaceNode, Watch};
 use crate::coordination::keyspace::{Answer, KeyRange, KeyspaceError, Query, Revision};
 use crate::coordination::locks::{Claim, Contender, Move, RecipeError, Standing};
 use crate::driver::lock;
 use crate::driver::monitor::Monitor;
+use crate::driver::runtime::Sleep;
 use crate::time::Time;
 
 pub(super) const STOPPED: RecipeError = RecipeError::Unavailable(super::error::STOPPED);

@@ -5,13 +5,13 @@ use core::time::Duration;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::background::OnDrop;
 use super::error::STOPPED;
 use super::keys::variant;
 use super::{CoordinationError, KeyspaceCall, KeyspaceNode};
 use crate::coordination::keyspace::{Command, KeyspaceError, LeaseId, Outcome, Revision};
 use crate::driver::monitor::Monitor;
 use crate::driver::reply::{Promise, Reply};
+use crate::driver::runtime::OnDrop;
 use crate::replicated::{Cause, Error};
 
 /// One batch is in flight at a time, so this bounds the leases that a node can renew in one round trip.

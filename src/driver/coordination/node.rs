@@ -1,20 +1,17 @@
 //! The handle of a node: its start and stop, and what recipes build on.
 
 use core::fmt;
-use core::future::poll_fn;
-use core::pin::pin;
-use core::task::Poll;
 use core::time::Duration;
 use std::path::Path;
 use std::sync::Arc;
 
 use super::admission::Lane;
-use super::background::{Background, OnDrop, Sleep};
 use super::leases::Renewals;
-use super::retry::SharedSession;
+use super::session::Sessions;
 use super::watch::Watchers;
 use crate::coordination::keyspace::Keyspace;
 use crate::driver::monitor::{Monitor, block_for};
+use crate::driver::runtime::{Executor, OnDrop, Sleep};
 use crate::driver::service::{BackupError, Restored, Service, Setup, alone};
 use crate::driver::{NodeError, Runtime, StartError};
 use crate::time::Time;
@@ -36,8 +33,8 @@ pub struct KeyspaceNode {
 
 pub(super) struct Shared {
     pub(super) service: Service<Keyspace>,
-    background: Arc<Background>,
-    pub(super) session: Monitor<SharedSession>,
+    pub(super) executor: Arc<Executor>,
+    pub(super) sessions: Monitor<Sessions>,
     pub(super) renewals: Monitor<Renewals>,
     pub(super) watchers: Monitor<Watchers>,
     pub(super) writes: Lane,
@@ -47,11 +44,11 @@ pub(super) struct Shared {
     clean_ups: Monitor<usize>,
 }
 
-struct Owner(Arc<Background>);
+struct Owner(Arc<Executor>);
 
 impl Drop for Owner {
     fn drop(&mut self) {
-        self.0.stop();
+        self.0.close();
     }
 }
 
@@ -93,22 +90,30 @@ impl KeyspaceNode {
         let runtime = setup.options.runtime.clone();
         let max_idle = Duration::from_millis(setup.config.sessions.timeout_ms.into()) / 4;
         let retry_timeout = setup.config.request_timeout.saturating_mul(3);
-        let node = Self::new(setup.start(directory)?, runtime)?;
-        node.shared.session.change(|session| session.max_idle = max_idle);
-        Ok(Self { retry_timeout, ..node })
+        Self::wrap(setup.start(directory)?, &runtime, max_idle, retry_timeout)
     }
 
     /// Wraps a running service, and starts one more task on `runtime`. The service's sessions must last at least 30 s.
     ///
     /// # Errors
     /// [`StartError::Io`], if no thread can be started.
+    #[allow(clippy::needless_pass_by_value, reason = "the signature is released")]
     pub fn new(service: Service<Keyspace>, runtime: Runtime) -> Result<Self, StartError> {
-        let background = Background::start(runtime)?;
-        let owner = Some(Arc::new(Owner(Arc::clone(&background))));
+        Self::wrap(service, &runtime, DEFAULT_PATIENCE, DEFAULT_PATIENCE)
+    }
+
+    fn wrap(
+        service: Service<Keyspace>,
+        runtime: &Runtime,
+        max_idle: Duration,
+        retry_timeout: Duration,
+    ) -> Result<Self, StartError> {
+        let executor = Executor::start(runtime, "quorate-keyspace")?;
+        let owner = Some(Arc::new(Owner(Arc::clone(&executor))));
         let shared = Arc::new(Shared {
             service,
-            background,
-            session: Monitor::new(SharedSession::new(DEFAULT_PATIENCE)),
+            executor,
+            sessions: Monitor::new(Sessions::new(max_idle)),
             renewals: Monitor::default(),
             watchers: Monitor::default(),
             writes: Lane::default(),
@@ -116,12 +121,12 @@ impl KeyspaceNode {
             local_reads: Lane::default(),
             clean_ups: Monitor::default(),
         });
-        let node = Self { shared, retry_timeout: DEFAULT_PATIENCE, owner };
+        let node = Self { shared, retry_timeout, owner };
         node.spawn_with(Self::send_renewals, Self::close_renewals);
         node.spawn_with(Self::feed_watchers, Self::close_watchers);
         node.spawn_with(
             |node| async move { _ = node.service().join_async().await },
-            |node| node.shared.background.stop(),
+            |node| node.shared.executor.close(),
         );
         Ok(node)
     }
@@ -152,7 +157,7 @@ impl KeyspaceNode {
         block_for(self.retry_timeout / 3, released);
         self.service().shutdown_gracefully();
         let result = self.service().join();
-        self.shared.background.stop();
+        self.shared.executor.close();
         result
     }
 }
@@ -161,12 +166,12 @@ impl KeyspaceNode {
 impl KeyspaceNode {
     /// The monotonic clock of this node.
     pub(super) fn now(&self) -> Time {
-        self.shared.background.now()
+        self.shared.executor.now()
     }
 
     /// Once the node [is stopped](Self::is_stopped), each sleep ends at once.
     pub(super) fn sleep_until(&self, at: Time) -> Sleep {
-        self.shared.background.sleep_until(at)
+        self.shared.executor.sleep_until(at)
     }
 
     pub(super) fn sleep(&self, duration: Duration) -> Sleep {
@@ -175,21 +180,16 @@ impl KeyspaceNode {
 
     /// `None` after `timeout`, or once the node is stopped.
     pub(super) async fn timeout<F: Future>(&self, timeout: Duration, future: F) -> Option<F::Output> {
-        let (mut future, mut sleep) = (pin!(future), pin!(self.sleep(timeout)));
-        poll_fn(|cx| match future.as_mut().poll(cx) {
-            Poll::Ready(output) => Poll::Ready(Some(output)),
-            Poll::Pending => sleep.as_mut().poll(cx).map(|()| None),
-        })
-        .await
+        self.shared.executor.timeout(timeout, future).await
     }
 
     pub(super) fn is_stopped(&self) -> bool {
-        self.shared.background.is_stopped()
+        self.shared.executor.is_closed()
     }
 
     /// Runs `job` on the node's one background task, so it must not block. It is dropped when the node stops.
     pub(super) fn spawn(&self, job: impl Future<Output = ()> + Send + 'static) {
-        self.shared.background.spawn(Box::pin(job));
+        self.shared.executor.spawn(job);
     }
 
     /// Runs the end of something that was dropped. [`close`](Self::close) waits for it.
@@ -206,7 +206,8 @@ impl KeyspaceNode {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let (job, node) = (job(self.background()), self.background());
+        let job = job(self.background());
+        let node = self.background();
         let guard = OnDrop(move || at_end(&node));
         self.spawn(async move {
             job.await;

@@ -1,10 +1,10 @@
 //! The client's side of a session: numbers for commands, and acknowledgements.
 
 use core::fmt;
-use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 use crate::driver::lock;
+use crate::replicated::client::{CommandNumbers, SessionEnd};
 use crate::replicated::{CommandNumber, SessionId};
 
 /// A client session, for exactly-once retries. It belongs to no node.
@@ -35,23 +35,18 @@ pub struct CommandGuard {
 }
 
 /// Ends a session through the node that opened it.
-pub(super) type Closer = Box<dyn FnOnce(SessionId, Ending) + Send>;
+pub(super) type Closer = Box<dyn FnOnce(SessionEnd) + Send>;
 
-pub(super) enum Ending {
-    Close,
-    Release,
-}
-
+/// What a session and its guards share. The last of them ends the session.
 struct Numbers {
     session: SessionId,
-    next: u64,
-    unfinished: BTreeSet<u64>,
+    commands: CommandNumbers,
     closer: Option<Closer>,
 }
 
 impl Session {
     pub(super) fn new(id: SessionId, closer: Closer) -> Self {
-        let numbers = Numbers { session: id, next: 0, unfinished: BTreeSet::new(), closer: Some(closer) };
+        let numbers = Numbers { session: id, commands: CommandNumbers::default(), closer: Some(closer) };
         Self { id, numbers: Arc::new(Mutex::new(numbers)) }
     }
 
@@ -88,7 +83,7 @@ impl Session {
     /// Declares that a command will not be repeated, so the replicas may forget its response. Call this for every command:
     /// an unfinished one blocks the session after [`max_responses`](crate::replicated::SessionLimits::max_responses) more.
     pub fn finish(&mut self, number: CommandNumber) {
-        lock(&self.numbers).unfinished.remove(&number.number);
+        lock(&self.numbers).commands.finish(number.number);
     }
 }
 
@@ -102,38 +97,31 @@ impl CommandGuard {
 
 impl Drop for CommandGuard {
     fn drop(&mut self) {
-        lock(&self.numbers).unfinished.remove(&self.number);
+        lock(&self.numbers).commands.finish(self.number);
     }
 }
 
 impl Numbers {
     fn begin(&mut self) -> CommandNumber {
-        let number = self.next;
-        self.next = number.saturating_add(1);
-        self.unfinished.insert(number);
+        let number = self.commands.begin();
         self.attempt(number)
     }
 
     fn attempt(&self, number: u64) -> CommandNumber {
-        let acknowledged = self.unfinished.first().copied().unwrap_or(self.next);
-        CommandNumber { session: self.session, number, acknowledged }
+        self.commands.attempt(self.session, number)
     }
 }
 
 impl Drop for Numbers {
     fn drop(&mut self) {
-        let is_finished = self.next > 0 && self.unfinished.is_empty();
         if let Some(closer) = self.closer.take() {
-            closer(self.session, if is_finished { Ending::Close } else { Ending::Release });
+            closer(self.commands.end(self.session));
         }
     }
 }
 
 impl fmt::Debug for Numbers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Numbers")
-            .field("next", &self.next)
-            .field("unfinished", &self.unfinished)
-            .finish_non_exhaustive()
+        self.commands.fmt(f)
     }
 }
