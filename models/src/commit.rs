@@ -9,6 +9,7 @@
 //! | `observe.rs` | the properties that are checked at each event |
 //! | `ways_out.rs` | write-offs and recorded prepares: their requests and properties |
 //! | `turns.rs` | the properties of ordered prepares |
+//! | `resources.rs` | local resources: their calls, the scan, and the answer to the caller |
 //! | `coverage.rs` | the phases, inputs and transitions to cover |
 //! | `fuzz.rs`, `fuzz/` | fuzz targets: single machines, whole worlds, and the decoders |
 //! | `liveness.rs` | liveness properties, once faults have ended |
@@ -24,6 +25,7 @@ pub mod liveness;
 mod observe;
 pub mod properties;
 mod render;
+mod resources;
 mod simulation;
 mod spec;
 pub mod turns;

@@ -59,6 +59,8 @@ pub mod rpc;
 pub mod saga;
 #[cfg(feature = "sharding")]
 pub mod sharding;
+#[cfg(any(feature = "commit", feature = "saga"))]
+mod staged;
 pub mod targets;
 #[cfg(feature = "tcc")]
 pub mod tcc;

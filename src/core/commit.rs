@@ -125,6 +125,9 @@
 
 mod config;
 pub mod coordinator;
+#[cfg(feature = "wire")]
+#[allow(missing_docs, clippy::must_use_candidate, reason = "only the driver and the models use it")]
+pub(crate) mod hosted;
 mod ids;
 mod message;
 pub mod participant;

@@ -55,11 +55,19 @@ pub mod wire {
     }
 }
 
-#[cfg(all(feature = "saga", feature = "cbor"))]
+#[cfg(feature = "saga")]
 pub mod saga {
+    pub use crate::saga::workflow::calls::{CallTable, Sequel};
+
+    #[cfg(feature = "cbor")]
     pub const fn set_adaptive_values(config: &mut crate::saga::workflow::Config) {
         config.has_adaptive_values = true;
     }
+}
+
+#[cfg(all(feature = "commit", feature = "wire"))]
+pub mod commit {
+    pub use crate::commit::hosted::*;
 }
 
 #[cfg(feature = "raft")]

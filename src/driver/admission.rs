@@ -56,15 +56,10 @@ mod telemetry;
 // `tests/loom` compiles the files that share state with its own versions of these.
 use std::sync::Mutex;
 use std::sync::atomic::AtomicU64;
-#[cfg(not(feature = "driver-tokio"))]
-use std::time::Instant;
-// The same clock, unless a test has paused it.
-#[cfg(feature = "driver-tokio")]
-use tokio::time::Instant;
 
 use super::lock;
 use super::monitor::block_on;
-use super::runtime::Rng;
+use super::runtime::{Moment, Rng};
 use telemetry::Telemetry;
 
 pub use call::CallError;

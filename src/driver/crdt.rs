@@ -33,7 +33,6 @@ use core::fmt;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -84,13 +83,13 @@ impl<S: Syncable> fmt::Debug for SyncedCrdt<S> {
 impl<S: Syncable> SyncedCrdt<S> {
     /// Applies an operation. Replies once it is durable on this node, and visible to [`read`](Self::read). Waits for no other node.
     pub fn change(&self, op: S::Op) -> Reply {
-        self.submit(|id| Request::Change { id, wall_ms: wall_ms(), op })
+        self.submit(|id| Request::Change { id, wall_ms: self.wall_ms(), op })
     }
 
     /// As [`change`](Self::change), for operations on several fields or keys. Every replica sees all of them or none.
     pub fn change_all(&self, ops: impl IntoIterator<Item = S::Op>) -> Reply {
         let ops = ops.into_iter().collect();
-        self.submit(|id| Request::ChangeAll { id, wall_ms: wall_ms(), ops })
+        self.submit(|id| Request::ChangeAll { id, wall_ms: self.wall_ms(), ops })
     }
 
     /// Calls `read` with the state. The node waits meanwhile, so `read` must be short, and must neither wait for a reply nor read again.
@@ -194,6 +193,10 @@ impl<S: Syncable> SyncedCrdt<S> {
         self.0.handle.join_async().await
     }
 
+    fn wall_ms(&self) -> u64 {
+        self.0.handle.shared.tasks.runtime.wall_time().as_millis().try_into().unwrap_or(u64::MAX)
+    }
+
     fn submit(&self, request: impl FnOnce(RequestId) -> Request<S::Op>) -> Reply {
         let callers = &self.0.hub.callers;
         let Some(ticket) = self.0.handle.drain().accept() else { return Reply::failed(Error::Stopped) };
@@ -204,10 +207,6 @@ impl<S: Syncable> SyncedCrdt<S> {
             })
         })
     }
-}
-
-fn wall_ms() -> u64 {
-    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis().try_into().unwrap_or(u64::MAX))
 }
 
 /// Why a request to a [`SyncedCrdt`] failed. Except after [`Interrupted`](Self::Interrupted), nothing has changed.

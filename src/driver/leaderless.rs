@@ -19,14 +19,14 @@ use serde::de::DeserializeOwned;
 use self::bytes::Bytes;
 use super::node::{Shared, launch};
 use super::reply::Promise;
-use super::runtime::Rng;
+use super::runtime::{Callers, random};
 use super::stepper::Application;
 use super::{
     Endpoint, Handle, Metrics, NodeError, Options, Pending, Reply, RequestError, StartError, WalStore, lock,
 };
 use crate::config::ConfigError;
 use crate::durable::{Identity, Recover};
-use crate::id::{ClusterId, NodeId, RequestId};
+use crate::id::{ClusterId, NodeId};
 use crate::internal::require;
 use crate::leaderless::{Cell, Config, Entry, Launch, Notice, Registers, Rejection, Request};
 use crate::wire::Encoding;
@@ -129,10 +129,8 @@ impl Setup {
         let store = Disk::open(directory, options.identity).map_err(|error| {
             if error.is_lost() { StartError::NeedsRebuild(error) } else { StartError::Store(error) }
         })?;
-        let mut rng = Rng::new();
-        let entropy = u64::from(rng.next_u32()) << 32 | u64::from(rng.next_u32());
         let max_operations = config.max_operations;
-        let machine = Node::recover(Launch::new(options.identity.node, config, entropy), &store, 0)?;
+        let machine = Node::recover(Launch::new(options.identity.node, config, random()), &store, 0)?;
         if let (None, Some(address)) = (&options.listener, address) {
             let failed = |error: std::io::Error| {
                 std::io::Error::new(error.kind(), format!("cannot listen on {address}: {error}"))
@@ -142,8 +140,7 @@ impl Setup {
         // `Waiting` bounds the queue instead, so that there is one limit.
         options.limits.requests = usize::MAX;
         let waiting = Arc::new(Mutex::new(Waiting {
-            next: 0,
-            operations: BTreeMap::new(),
+            operations: Callers::new(max_operations),
             rebuilds: Vec::new(),
             status: machine.status(),
             rejection: None,
@@ -309,14 +306,7 @@ impl Owner {
         let busy = Error::Busy { limit: self.max_operations };
         let ticket = self.handle.drain().accept().ok_or(Error::Stopped)?;
         let mut waiting = lock(&self.waiting);
-        if waiting.has_stopped {
-            return Err(Error::Stopped);
-        }
-        if waiting.operations.len() >= self.max_operations {
-            return Err(busy);
-        }
-        waiting.next += 1;
-        let id = RequestId(waiting.next);
+        let id = waiting.operations.next_id().map_err(|reason| reason.pick(busy, Error::Stopped))?;
         let is_write = content.is_some();
         let (request, at_stop) = match content {
             None => (Request::Get { id, key }, Error::Stopped),
@@ -329,7 +319,8 @@ impl Owner {
         })?;
         let (promise, reply) =
             if is_write { Reply::reported(ticket, |_| true) } else { Reply::awaited(ticket) };
-        waiting.operations.insert(id, (promise, at_stop));
+        // The lock has kept the room for this id.
+        let _ = waiting.operations.insert((promise, at_stop));
         Ok(reply)
     }
 }
@@ -342,9 +333,8 @@ impl Drop for Owner {
 
 /// The state that handles share with the event loop.
 struct Waiting {
-    next: u64,
     /// Each open operation, with its error if the node stops.
-    operations: BTreeMap<RequestId, (Promise<Option<Bytes>, Error>, Error)>,
+    operations: Callers<(Promise<Option<Bytes>, Error>, Error)>,
     rebuilds: Vec<Promise<(), Error>>,
     status: Status,
     rejection: Option<(NodeId, Rejection)>,
@@ -380,7 +370,7 @@ impl Application<Node> for Dispatcher {
             }
             _ => crate::driver::unknown_variant(),
         };
-        let operation = lock(&self.0).operations.remove(&id);
+        let operation = lock(&self.0).operations.remove(id);
         if let Some((promise, _)) = operation {
             promise.complete(result);
         }
@@ -391,10 +381,10 @@ impl Drop for Dispatcher {
     fn drop(&mut self) {
         let mut waiting = lock(&self.0);
         waiting.has_stopped = true;
-        let (operations, rebuilds) =
-            (core::mem::take(&mut waiting.operations), core::mem::take(&mut waiting.rebuilds));
+        let operations = waiting.operations.close();
+        let rebuilds = core::mem::take(&mut waiting.rebuilds);
         drop(waiting);
-        operations.into_values().for_each(|(promise, error)| promise.complete(Err(error)));
+        operations.for_each(|(promise, error)| promise.complete(Err(error)));
         rebuilds.into_iter().for_each(|promise| promise.complete(Err(Error::Stopped)));
     }
 }

@@ -28,13 +28,7 @@ mod cache;
 mod service;
 mod shared;
 
-#[cfg(not(feature = "driver-tokio"))]
-use std::time::Instant;
-// The same clock, unless a test has paused it.
-#[cfg(feature = "driver-tokio")]
-use tokio::time::Instant;
-
-use super::runtime::Rng;
+use super::runtime::{Moment, Rng};
 
 #[cfg(feature = "driver-tokio")]
 pub use cache::{Cache, CacheError, Storage};

@@ -8,20 +8,18 @@
 
 mod call;
 mod handler;
-mod workers;
 
 use core::fmt;
 use core::marker::PhantomData;
 use core::time::Duration;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock};
-use std::time::Instant;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::node::launch;
-use super::runtime::Rng;
+use super::runtime::random;
 use super::{Endpoint, Handle, MemoryStore, Metrics, NodeError, Options, StartError};
 use crate::config::ConfigError;
 use crate::durable::Recover;
@@ -139,14 +137,12 @@ impl Setup {
         let Self { mut options, config, encoding, handlers } = self;
         // A reply or a cancellation must never be refused. `Calls` and `max_running` bound the queue instead.
         let max_open = core::mem::replace(&mut options.limits.requests, usize::MAX).max(1);
-        let mut rng = Rng::new();
-        let entropy = u64::from(rng.next_u32()) << 32 | u64::from(rng.next_u32());
         let store = MemoryStore::new();
-        let machine = RpcNode::recover(Incarnation::new(config, entropy), &store, 0)?;
+        let machine = RpcNode::recover(Incarnation::new(config, random()), &store, 0)?;
         let calls = Mutex::new(Calls::new(max_open));
-        let node = Arc::new(Node { handle: OnceLock::new(), origin: Instant::now(), encoding, calls });
+        let node = Arc::new(Node { handle: OnceLock::new(), encoding, calls });
         let handlers = BTreeMap::from_iter(handlers.into_iter().map(|(name, it)| (name.as_bytes(), it)));
-        let dispatcher = Dispatcher::new(Arc::clone(&node), handlers);
+        let dispatcher = Dispatcher::new(Arc::clone(&node), handlers, &options.runtime);
         let handle = launch(options, machine, store, dispatcher)?;
         node.handle.get_or_init(|| handle);
         Ok(Rpc(Arc::new(Owner(node))))
@@ -264,8 +260,6 @@ impl Drop for Owner {
 /// The state that handles, calls and handlers share.
 struct Node {
     handle: OnceLock<Handle<RpcNode<Bytes>>>,
-    /// Read just before the event loop reads its own origin, so no call times out early.
-    origin: Instant,
     encoding: Encoding,
     calls: Mutex<Calls>,
 }
@@ -276,7 +270,8 @@ impl Node {
         self.handle.wait()
     }
 
+    /// The time of the machine.
     fn now(&self) -> Time {
-        Time::ZERO.after(self.origin.elapsed())
+        self.handle().shared.inbox.agenda.now()
     }
 }

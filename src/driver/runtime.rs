@@ -11,6 +11,8 @@ mod callers;
 mod clock;
 mod executor;
 mod futures;
+#[cfg(feature = "driver-tokio")]
+pub(crate) mod on_tokio;
 mod pool;
 mod random;
 mod throttle;
@@ -23,11 +25,11 @@ use std::thread;
 use super::monitor::{Monitor, block_for, block_on};
 
 pub(crate) use self::callers::{Callers, NoRoom};
-pub(crate) use self::clock::{ClockHold, Stopwatch, ambient_now};
+pub(crate) use self::clock::{ClockHold, Moment, Stopwatch, wall_clock};
 pub(crate) use self::executor::{Executor, Sleep};
 pub(crate) use self::futures::{Boxed, OnDrop, catching, either};
 pub(crate) use self::pool::Pool;
-pub(crate) use self::random::{Rng, random};
+pub(crate) use self::random::{Rng, random, secret_hash};
 pub(crate) use self::throttle::{Throttle, print_problem};
 
 /// Where the tasks of a node run. Nodes on different runtimes can form one cluster.
@@ -57,6 +59,9 @@ impl Runtime {
     /// Waits for `future`, at most for `timeout`. The future must not use a socket.
     pub(super) async fn timeout<F: Future>(&self, timeout: Duration, future: F) -> Option<F::Output> {
         match self {
+            // A paused clock would jump to the end of the longest timeout.
+            #[cfg(feature = "driver-tokio")]
+            Self::Tokio(_) if timeout == Duration::MAX => Some(future.await),
             // tokio would round a timeout of zero up to the next millisecond.
             #[cfg(feature = "driver-tokio")]
             Self::Tokio(_) if !timeout.is_zero() => tokio::time::timeout(timeout, future).await.ok(),
@@ -73,13 +78,34 @@ impl Runtime {
     }
 }
 
-/// Starts a thread for work that blocks, such as that of a disk. Its waits are [`block_on`] and [`block_for`].
-pub(super) fn spawn_thread(name: String, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
-    spawn_boxed_thread(name, Box::new(work))
+/// A task of tokio that can be dropped from outside.
+pub(crate) struct Abort(#[cfg(feature = "driver-tokio")] Option<tokio::task::AbortHandle>);
+
+impl Abort {
+    pub(super) fn abort(self) {
+        #[cfg(feature = "driver-tokio")]
+        self.0.iter().for_each(tokio::task::AbortHandle::abort);
+    }
 }
 
-fn spawn_boxed_thread(name: String, work: Box<dyn FnOnce() + Send>) -> io::Result<()> {
-    thread::Builder::new().name(name).spawn(work).map(drop)
+/// Starts a thread for work that blocks, such as that of a disk. Its waits are [`block_on`] and [`block_for`].
+pub(super) fn spawn_thread(name: String, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    spawn_joinable(name, Box::new(work)).map(drop)
+}
+
+/// As [`spawn_thread`], for an owner that waits for the end of the thread.
+pub(super) fn spawn_joinable(name: String, work: Box<dyn FnOnce() + Send>) -> io::Result<Joinable> {
+    thread::Builder::new().name(name).spawn(work).map(Joinable)
+}
+
+/// A running thread.
+pub(super) struct Joinable(thread::JoinHandle<()>);
+
+impl Joinable {
+    /// Blocks until the thread has ended, also by a panic.
+    pub(super) fn join(self) {
+        drop(self.0.join());
+    }
 }
 
 /// Blocks this thread for `duration`.

@@ -49,7 +49,6 @@ mod workers;
 use core::any::{TypeId, type_name};
 use core::fmt;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -105,7 +104,7 @@ impl Node {
         if let Some(ticket) = drain.accept() {
             self.requests.close(ticket);
             self.workers.begin_drain();
-            if self.running.request(stamped(Command::Drain)).is_err() {
+            if self.running.request(stamped(&self.workers.runtime, Command::Drain)).is_err() {
                 self.requests.end_drain();
             }
         }
@@ -307,7 +306,7 @@ impl Sagas {
 
     fn submit(&self, expect: Expect, command: impl FnOnce(RequestId) -> Command) {
         if let Some(id) = self.0.requests.register(expect)
-            && let Err(error) = self.0.running.request(stamped(command(id)))
+            && let Err(error) = self.0.running.request(stamped(&self.0.workers.runtime, command(id)))
         {
             self.0.requests.fail(id, error);
         }
@@ -348,8 +347,8 @@ impl Sagas {
 }
 
 /// Adds the time to a command.
-fn stamped(command: Command) -> Request {
-    Request { now: WallTime(0).after(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()), command }
+fn stamped(runtime: &super::Runtime, command: Command) -> Request {
+    Request { now: WallTime(0).after(runtime.wall_time()), command }
 }
 
 /// Equal values may have different bytes: those of a hashed container do, and those in another format.

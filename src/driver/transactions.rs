@@ -15,24 +15,15 @@
 //!
 //! | file | concern |
 //! |---|---|
-//! | `resource.rs`, `reports.rs` | what the application implements, and what it receives |
-//! | `setup.rs` | configuration and start |
-//! | `host.rs`, `records.rs` | several machines on one store |
-//! | `finished.rs`, `shape.rs` | a change of the work's type: finished work is discarded, and unfinished work is checked |
-//! | `router.rs`, `waiters.rs` | notices, and the requests that wait for them |
-//! | `calls.rs`, `worker.rs` | calls of the resources, their queues, and the scan |
+//! | `resource.rs` | what the application implements |
+//! | `setup.rs`, `finished.rs` | configuration and start; discarding finished work |
+//! | `calls.rs`, `waiters.rs` | calls of the resources, and the requests that wait for replies |
 
 mod calls;
 mod finished;
-mod host;
-mod records;
-mod reports;
 mod resource;
-mod router;
 mod setup;
-mod shape;
 mod waiters;
-mod worker;
 
 use core::fmt;
 use std::sync::Arc;
@@ -41,19 +32,19 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::reply::Promise;
-use super::{Handle, Metrics, NodeError};
+use super::{Driven, Handle, Metrics, NodeError};
 use crate::Payload;
-use crate::commit::{Coordinator, Mode, Participant, coordinator, participant};
-use crate::id::{NodeId, RequestId};
-use host::{Host, Main, Request};
-use records::Slot;
+use crate::commit::{Coordinator, Participant, coordinator, participant};
+use crate::id::RequestId;
+use crate::internal::commit::{Host, Main, Request, Roster};
 use waiters::{Waiter, Waiters};
 
 pub use crate::commit::coordinator::WriteOff;
 pub use crate::commit::{Outcome, TxId, Vote};
+#[doc(inline)]
+pub use crate::internal::commit::{BranchId, Error, Event, InvalidBranchId, Status};
 pub use finished::discard_finished_work;
-pub use reports::{Error, Event, Status};
-pub use resource::{BranchId, InvalidBranchId, Resource, ResourceError};
+pub use resource::{Resource, ResourceError};
 pub use setup::Setup;
 
 /// The future result of a request that is already submitted: `.await` it, or block with `.wait()`. Dropping it does
@@ -73,13 +64,16 @@ pub trait Work: Payload + Serialize + DeserializeOwned + Send + Sync + 'static {
 
 impl<W: Payload + Serialize + DeserializeOwned + Send + Sync + 'static> Work for W {}
 
+/// The machine that other nodes see: a coordinator, or the participant of a served resource.
+trait Role<W: Work>: Main<W> + Driven {}
+
+impl<W: Work, M: Main<W> + Driven> Role<W> for M {}
+
 /// A running coordinator. Clones refer to the same one, which stops when the last is dropped.
 #[doc(alias = "transaction manager")]
 #[derive(Clone, Debug)]
 pub struct Transactions<W: Work> {
     node: Arc<Node<W, Coordinator<W>>>,
-    mode: Mode,
-    parallel_prepares: bool,
 }
 
 impl<W: Work> Transactions<W> {
@@ -92,27 +86,15 @@ impl<W: Work> Transactions<W> {
     /// It stops waiting for a resource whose call has failed once, or takes longer than `vote_timeout`. Remote resources
     /// follow a moment later.
     pub fn run(&self, branches: impl IntoIterator<Item = (impl AsRef<str>, W)>) -> Reply<TxId> {
-        let mut branches: Vec<_> = branches.into_iter().collect();
-        // Node ids would not do: those of local resources differ between coordinators.
-        branches.sort_by(|(a, _), (b, _)| a.as_ref().cmp(b.as_ref()));
-        let named = branches.into_iter().map(|(name, work)| Ok((self.node.find(name.as_ref())?, work)));
-        let branches = match named.collect::<Result<Vec<_>, _>>() {
+        let branches = match self.node.roster.order(branches.into_iter().collect()) {
             Ok(branches) => branches,
             Err(error) => return Reply::failed(error),
         };
-        // The coordinator must retain a commit until a local resource has carried it out, or a write-off would miss it.
-        let has_local = branches.iter().any(|(node, _)| Slot::of(*node).is_some());
-        let forgets_commits = branches.len() == 1 || (has_local && self.mode == Mode::PresumedCommit);
-        let mode = if forgets_commits { Mode::PresumedNothing } else { self.mode };
-        let turns = if self.parallel_prepares { 1 } else { branches.len() };
-        let begin = |id| match self.parallel_prepares {
-            true => coordinator::Request::Begin { id, mode, branches },
-            false => coordinator::Request::BeginInOrder { id, mode, branches },
-        };
         let Some(ticket) = self.node.handle.drain().accept() else { return Reply::failed(Error::Stopped) };
         let (promise, reply) = Reply::reported(ticket, |error| matches!(error, Error::Unknown { .. }));
-        let submit = |id| self.node.handle.request(Request::Coordinator(begin(id))).is_ok();
-        self.node.waiters.submit(Waiter::Run { promise, turns }, submit);
+        self.node.waiters.submit(Waiter::Run(promise), |dispatcher, id| {
+            self.node.handle.request(dispatcher.begin(id, branches)).is_ok()
+        });
         reply
     }
 
@@ -124,7 +106,7 @@ impl<W: Work> Transactions<W> {
     /// Writes off a resource that is lost for good, and reports the transactions that waited for it. It is never called
     /// again. Its replacement needs a new node id, or a new name if it is local. Repeating the request repeats the report.
     pub fn write_off(&self, resource: &str) -> Reply<WriteOff> {
-        self.node.find(resource).map_or_else(Reply::failed, |participant| {
+        self.node.roster.find(resource).map_or_else(Reply::failed, |participant| {
             let request = |id| Request::Coordinator(coordinator::Request::WriteOff { id, participant });
             self.node.submit(Waiter::WriteOff, request)
         })
@@ -195,23 +177,20 @@ macro_rules! lifecycle {
 }
 lifecycle!(Transactions, ResourceServer);
 
-struct Node<W: Work, M: Main<W>> {
+struct Node<W: Work, M: Role<W>> {
     handle: Handle<Host<W, M>>,
-    waiters: Arc<Waiters>,
+    roster: Arc<Roster>,
+    waiters: Arc<Waiters<W>>,
 }
 
-impl<W: Work, M: Main<W>> Node<W, M> {
-    fn find(&self, resource: &str) -> Result<NodeId, Error> {
-        self.waiters.nodes.get(resource).copied().ok_or_else(|| Error::NoSuchResource(resource.to_owned()))
-    }
-
+impl<W: Work, M: Role<W>> Node<W, M> {
     /// A reply does not cover the end of its transaction. So the stop also waits until the machines are idle.
     fn shutdown(&self) {
         if let Some(ticket) = self.handle.drain().accept() {
-            self.waiters.delay_stop(ticket);
+            self.waiters.delay_stop(Some(ticket));
             self.handle.drain().refuse();
             if self.handle.request(Request::Drain).is_err() {
-                self.waiters.allow_stop();
+                self.waiters.delay_stop(None);
             }
         }
         self.handle.shutdown();
@@ -223,18 +202,18 @@ impl<W: Work, M: Main<W>> Node<W, M> {
         request: impl FnOnce(RequestId) -> Request<W>,
     ) -> Reply<T> {
         let (promise, reply) = Reply::new();
-        self.waiters.submit(waiter(promise), |id| self.handle.request(request(id)).is_ok());
+        self.waiters.submit(waiter(promise), |_, id| self.handle.request(request(id)).is_ok());
         reply
     }
 }
 
-impl<W: Work, M: Main<W>> fmt::Debug for Node<W, M> {
+impl<W: Work, M: Role<W>> fmt::Debug for Node<W, M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.handle.fmt(f)
     }
 }
 
-impl<W: Work, M: Main<W>> Drop for Node<W, M> {
+impl<W: Work, M: Role<W>> Drop for Node<W, M> {
     fn drop(&mut self) {
         self.shutdown();
     }

@@ -14,7 +14,7 @@ use quorate_check::world::Limits;
 #[cfg_attr(fuzzing, inline)]
 pub fn protocol() -> Protocol {
     let source = "Mohan, Lindsay and Obermarck, Transaction Management in the R* Distributed Database Management System, 1986";
-    Protocol::new("commit", source)
+    let protocol = Protocol::new("commit", source)
         .world("presumed-abort", "two participants, any crashes, presumed abort", |level| {
             two(level, PresumedAbort)
         })
@@ -77,7 +77,8 @@ pub fn protocol() -> Protocol {
         .liveness("settles-one-phase", "the same, with the participant deciding alone", |level| {
             settles(level, PresumedAbort)
         })
-        .simulated(CommitSpec::sampled)
+        .simulated(CommitSpec::sampled);
+    super::resources::add_worlds(protocol)
 }
 
 type Setup = (CommitSpec, Limits);

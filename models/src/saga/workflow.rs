@@ -3,9 +3,11 @@
 //! | file | concern |
 //! |---|---|
 //! | `properties.rs` | the ghost state and the safety properties |
+//! | `functions.rs` | the application's side: functions that outlive their timeouts |
 //! | `worlds.rs` | the worlds and their scripts |
 //! | `fuzz.rs` | fuzz targets: one engine with arbitrary inputs or disks, and a whole world |
 
+mod functions;
 pub mod fuzz;
 mod properties;
 mod worlds;

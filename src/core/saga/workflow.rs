@@ -12,6 +12,7 @@
 //! | `serial.rs` | values as byte strings, for serde |
 //! | `decide.rs` | which event follows from a state |
 //! | `execution.rs` | calls, their answers, and alarms |
+//! | `calls.rs` | for the application's side: one function at a time for each step, and timeouts |
 //! | `request.rs` | requests of applications and operators |
 //! | `recovery.rs` | records, crash recovery and invariants |
 //!
@@ -50,6 +51,7 @@
 //! ```
 
 mod api;
+pub(crate) mod calls;
 mod config;
 mod decide;
 mod execution;

@@ -80,7 +80,7 @@ impl SharedPolicy {
     /// Outside of a tokio runtime with timers.
     #[cfg(feature = "driver-tokio")]
     pub async fn acquire(&self, max_wait: Duration) -> Result<Permit, Refusal> {
-        self.admit(&Runtime::Tokio(tokio::runtime::Handle::current()), Attempt::First, max_wait, None).await
+        self.admit(&Runtime::current_tokio(), Attempt::First, max_wait, None).await
     }
 
     /// Blocks this thread until it has a permit, for less than `max_wait`.
@@ -117,10 +117,7 @@ impl SharedPolicy {
         classify: impl Fn(&Result<T, E>) -> Class,
         mut attempt: impl FnMut(Duration) -> F,
     ) -> Result<T, CallError<E>> {
-        self.run(&Runtime::Tokio(tokio::runtime::Handle::current()), config, classify, |left, _| {
-            attempt(left)
-        })
-        .await
+        self.run(&Runtime::current_tokio(), config, classify, |left, _| attempt(left)).await
     }
 
     /// Makes a call with [retries](crate::resilience::retry) on this thread, and returns the result of the last attempt.

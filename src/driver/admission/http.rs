@@ -12,7 +12,6 @@ mod rate_limit;
 use core::error::Error;
 use core::time::Duration;
 use std::io;
-use std::time::SystemTime;
 
 use http::header::{DATE, RETRY_AFTER};
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
@@ -86,7 +85,7 @@ fn requested_pause(headers: &HeaderMap) -> Option<Duration> {
     // The server's own clock is the better reference for its date.
     let sent = headers.get(DATE).and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok());
     let until = httpdate::parse_http_date(text).ok()?;
-    Some(until.duration_since(sent.unwrap_or_else(SystemTime::now)).unwrap_or_default())
+    Some(until.duration_since(sent.unwrap_or_else(crate::driver::runtime::wall_clock)).unwrap_or_default())
 }
 
 /// The rules of an HTTP client whose bodies can be cloned, with [`classify`] and [`classify_error`].

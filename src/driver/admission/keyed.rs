@@ -3,7 +3,7 @@
 use core::borrow::Borrow;
 use std::sync::Arc;
 
-use super::{Instant, Mutex, lock};
+use super::{Moment, Mutex, lock};
 use crate::config::ConfigError;
 use crate::resilience::rate_limit::{KeyedRateLimiter, Quota, Refusal};
 use crate::time::Time;
@@ -14,7 +14,7 @@ use crate::time::Time;
 /// bound the size of keys that come from outside, as `http::ClientKey` does. Keys are compared under a lock.
 #[derive(Debug)]
 pub struct SharedKeyedLimiter<K> {
-    origin: Instant,
+    origin: Moment,
     limiter: Arc<Mutex<KeyedRateLimiter<K>>>,
 }
 
@@ -25,7 +25,7 @@ impl<K: Ord> SharedKeyedLimiter<K> {
     /// [`ConfigError`], if `max_keys` is 0.
     pub fn new(quota: Quota, max_keys: usize) -> Result<Self, ConfigError> {
         let limiter = Arc::new(Mutex::new(KeyedRateLimiter::new(quota, max_keys)?));
-        Ok(Self { origin: Instant::now(), limiter })
+        Ok(Self { origin: Moment::now(), limiter })
     }
 
     /// Takes `cells` of `key` if they are available now.

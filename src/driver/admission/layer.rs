@@ -105,7 +105,7 @@ where
                     forbid_retries(call);
                     original.take()
                 });
-                let (mut inner, began) = (inner.clone(), super::Instant::now());
+                let (mut inner, began) = (inner.clone(), super::Moment::now());
                 async move {
                     // No attempt follows the one that takes the original, so there always is a request.
                     let Some(mut request) = request else { return pending().await };
@@ -114,7 +114,7 @@ where
                     inner.call(request).await
                 }
             };
-            let runtime = Runtime::Tokio(tokio::runtime::Handle::current());
+            let runtime = Runtime::current_tokio();
             let called = policy.run(&runtime, config, |result| rules.classify(result), attempt).await;
             match fallback {
                 Some(fallback) => fallback.after(called, |result| rules.classify(result)).await,

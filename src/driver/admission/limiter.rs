@@ -3,7 +3,7 @@
 use core::sync::atomic::Ordering::{AcqRel, Acquire};
 use core::time::Duration;
 
-use super::{AtomicU64, Instant};
+use super::{AtomicU64, Moment};
 use crate::resilience::rate_limit::{Quota, Refusal};
 use crate::time::Time;
 
@@ -12,7 +12,7 @@ use crate::time::Time;
 #[derive(Debug)]
 pub struct AtomicLimiter {
     quota: Quota,
-    origin: Instant,
+    origin: Moment,
     full_at: AtomicU64,
 }
 
@@ -20,7 +20,7 @@ impl AtomicLimiter {
     /// Creates a limiter whose whole burst is available.
     #[must_use]
     pub fn new(quota: Quota) -> Self {
-        Self { quota, origin: Instant::now(), full_at: AtomicU64::new(0) }
+        Self { quota, origin: Moment::now(), full_at: AtomicU64::new(0) }
     }
 
     /// Takes `cells` if they are available now.

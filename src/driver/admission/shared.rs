@@ -9,7 +9,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::listeners::{Listeners, Retry, Transition, Transitions, state_after};
-use super::{Instant, Mutex, Rng, Telemetry, lock};
+use super::{Moment, Mutex, Rng, Telemetry, lock};
 use crate::config::ConfigError;
 use crate::id::RequestId;
 use crate::machine::{Context, Effect, EffectOf, Input, InputOf};
@@ -31,7 +31,7 @@ pub struct SharedPolicy(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    origin: Instant,
+    origin: Moment,
     telemetry: Telemetry,
     transitions: Transitions,
     retries: Listeners<Retry>,
@@ -122,7 +122,7 @@ impl SharedPolicy {
             decided: BTreeMap::new(),
         };
         Self(Arc::new(Shared {
-            origin: Instant::now(),
+            origin: Moment::now(),
             telemetry: Telemetry::new(name),
             transitions: Transitions::new(),
             retries: Listeners::new(),

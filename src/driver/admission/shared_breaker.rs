@@ -18,7 +18,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::listeners::{Transition, Transitions, state_after};
-use super::{AtomicU64, Instant, Mutex, Rng, Telemetry, lock};
+use super::{AtomicU64, Moment, Mutex, Rng, Telemetry, lock};
 use crate::config::ConfigError;
 use crate::resilience::breaker::{Breaker, Change, Event, MAX_WINDOW, Mode, Refusal, State, UntrackedConfig};
 use crate::resilience::policy::Notice;
@@ -57,7 +57,7 @@ struct Shared {
     word: AtomicU64,
     /// The outcome of a permit that is dropped.
     dropped: Outcome,
-    origin: Instant,
+    origin: Moment,
     locked: Mutex<Locked>,
     transitions: Transitions,
     telemetry: Telemetry,
@@ -100,7 +100,7 @@ impl SharedBreaker {
         Ok(Self(Arc::new(Shared {
             word: AtomicU64::new(locked.next_word()),
             dropped: if config.dropped_is_failure { Outcome::Failed } else { Outcome::Cancelled },
-            origin: Instant::now(),
+            origin: Moment::now(),
             locked: Mutex::new(locked),
             transitions: Transitions::new(),
             telemetry: Telemetry::new(name),

@@ -1,7 +1,6 @@
 //! Passes each notice of a replica to the readable copy, to a waiting caller, or to the subscribers.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::io::Write;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use super::subscription::{Feed, Subscriber, Subscription};
@@ -12,6 +11,7 @@ use crate::driver::drain::Ticket;
 use crate::driver::lock;
 use crate::driver::node::Shared;
 use crate::driver::reply::Promise;
+use crate::driver::runtime::{Callers, print_problem};
 use crate::driver::stepper::Application;
 use crate::id::{NodeId, RequestId};
 
@@ -26,7 +26,7 @@ pub(super) struct Hub<S> {
     subscribers: Mutex<Option<Vec<Subscriber<S>>>>,
     pub(super) lost: Mutex<VecDeque<Crdt<S>>>,
     pub(super) members: Mutex<BTreeSet<NodeId>>,
-    pub(super) callers: Callers,
+    pub(super) callers: Requests,
 }
 
 impl<S: Syncable> Hub<S> {
@@ -36,7 +36,7 @@ impl<S: Syncable> Hub<S> {
             subscribers: Mutex::new(Some(Vec::new())),
             lost: Mutex::default(),
             members: Mutex::new(machine.members().collect()),
-            callers: Callers { waiting: Mutex::default(), limit: max_callers },
+            callers: Requests(Mutex::new(Callers::new(max_callers))),
         }
     }
 
@@ -92,19 +92,9 @@ impl<S: Syncable> Hub<S> {
 }
 
 /// The requests without a reply.
-pub(super) struct Callers {
-    waiting: Mutex<Waiting>,
-    limit: usize,
-}
+pub(super) struct Requests(Mutex<Callers<Promise<(), Error>>>);
 
-#[derive(Default)]
-struct Waiting {
-    last_id: u64,
-    promises: BTreeMap<RequestId, Promise<(), Error>>,
-    is_closed: bool,
-}
-
-impl Callers {
+impl Requests {
     /// Submits a request under a new id.
     pub(super) fn register(
         &self,
@@ -112,32 +102,22 @@ impl Callers {
         submit: impl FnOnce(RequestId) -> Result<(), Error>,
     ) -> Reply {
         let (promise, reply) = Reply::reported(ticket, |error| !matches!(error, Error::Refused(_)));
-        let mut waiting = lock(&self.waiting);
-        if waiting.is_closed {
-            return Reply::failed(Error::Stopped);
-        }
-        if waiting.promises.len() >= self.limit {
-            return Reply::failed(Error::Busy);
-        }
-        waiting.last_id = waiting.last_id.wrapping_add(1);
-        let id = RequestId(waiting.last_id);
-        waiting.promises.insert(id, promise);
-        drop(waiting);
-        if let Err(error) = submit(id) {
-            self.answer(id, Err(error));
+        let inserted = lock(&self.0).insert(promise);
+        match inserted {
+            Ok(id) => submit(id).unwrap_or_else(|error| self.answer(id, Err(error))),
+            Err((promise, reason)) => promise.complete(Err(reason.pick(Error::Busy, Error::Stopped))),
         }
         reply
     }
 
     fn answer(&self, id: RequestId, result: Result<(), Error>) {
-        let promise = lock(&self.waiting).promises.remove(&id);
+        let promise = lock(&self.0).remove(id);
         promise.into_iter().for_each(|promise| promise.complete(result));
     }
 
     fn close(&self) {
-        let open =
-            core::mem::replace(&mut *lock(&self.waiting), Waiting { is_closed: true, ..Waiting::default() });
-        open.promises.into_values().for_each(|promise| promise.complete(Err(Error::Interrupted)));
+        let open = lock(&self.0).close();
+        open.for_each(|promise| promise.complete(Err(Error::Interrupted)));
     }
 }
 
@@ -205,5 +185,5 @@ impl<S: Syncable> Drop for Router<S> {
 /// Reports on standard error, as the rest of the driver does: the application may have no subscriber.
 fn warn(message: &str) {
     event!(warn, "{message}");
-    let _ = writeln!(std::io::stderr(), "quorate: {message}");
+    print_problem(&message);
 }

@@ -5,14 +5,14 @@ use core::fmt;
 use core::time::Duration;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
-use tokio::time::timeout;
-
-use super::{Instant, Rng, choose};
+use super::{Moment, Rng, choose};
 use crate::config::ConfigError;
 use crate::driver::lock;
 use crate::driver::monitor::Channel;
+use crate::driver::runtime::on_tokio::{detach, timeout};
+use crate::driver::runtime::wall_clock;
 use crate::id::RequestId;
 use crate::machine::{Effect, Input, Machine, Recorder};
 use crate::routing::flights::{Config, Entry, Flights, Freshness, Notice, Request};
@@ -96,7 +96,7 @@ struct Inner<K, V, E, S> {
     config: Config,
     storage: S,
     /// One moment on the monotonic clock, and since the Unix epoch.
-    origin: (Instant, Time),
+    origin: (Moment, Time),
     state: Mutex<State<K, V, E>>,
 }
 
@@ -121,11 +121,11 @@ where
     pub fn new(config: Config, storage: S) -> Result<Self, ConfigError> {
         let (flights, mailboxes) = (Flights::new(config)?, BTreeMap::new());
         let state = Mutex::new(State { flights, mailboxes, next_id: RequestId(0), rng: Rng::new() });
-        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let since_epoch = wall_clock().duration_since(UNIX_EPOCH).unwrap_or_default();
         Ok(Self(Arc::new(Inner {
             config,
             storage,
-            origin: (Instant::now(), Time::ZERO.after(since_epoch)),
+            origin: (Moment::now(), Time::ZERO.after(since_epoch)),
             state,
         })))
     }
@@ -155,7 +155,7 @@ where
                 Freshness::Refresh => {
                     let caller = Caller::new(&self.0, |id| Request::Refresh { id, key: key.clone() });
                     if let Some(Notice::Load(_)) = caller.mailbox.pop().await {
-                        tokio::spawn(caller.load(key, entry.expires, loader));
+                        drop(detach(caller.load(key, entry.expires, loader)));
                     }
                     return Ok(entry.value);
                 }
@@ -166,11 +166,11 @@ where
         // The second round is for one replacement of a hung loader. All waiters would otherwise time out in turn.
         for _ in 0..2 {
             match timeout(self.0.config.load_timeout, caller.mailbox.pop()).await {
-                Ok(Some(Notice::Load(_))) => return to_the_end(caller.load(key, Time::ZERO, loader)).await,
-                Ok(Some(Notice::Answer(_, result))) => return Arc::unwrap_or_clone(result),
-                Ok(_) => return Err(CacheError::Overloaded),
+                Some(Some(Notice::Load(_))) => return detach(caller.load(key, Time::ZERO, loader)).await,
+                Some(Some(Notice::Answer(_, result))) => return Arc::unwrap_or_clone(result),
+                Some(_) => return Err(CacheError::Overloaded),
                 // A loader that blocks its thread cannot notice its own timeout.
-                Err(_) => self.0.step(Request::Poll(caller.id)),
+                None => self.0.step(Request::Poll(caller.id)),
             }
         }
         Err(CacheError::TimedOut)
@@ -195,7 +195,7 @@ where
 
     async fn remove(&self, key: Option<K>) -> Result<(), CacheError<S::Error>> {
         let caller = Caller::new(&self.0, |id| Request::Invalidate { id, key: key.clone() });
-        to_the_end(async move {
+        detach(async move {
             let Some(Notice::Invalidated(_)) = caller.mailbox.pop().await else {
                 return Err(CacheError::Overloaded);
             };
@@ -219,16 +219,6 @@ impl<K, V, E, S> Clone for Cache<K, V, E, S> {
 impl<K, V, E, S> fmt::Debug for Cache<K, V, E, S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Cache").field("config", &self.0.config).finish_non_exhaustive()
-    }
-}
-
-/// Runs `work` in a task of its own, so that dropping the caller does not interrupt it.
-async fn to_the_end<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> T {
-    match tokio::spawn(work).await.map_err(tokio::task::JoinError::try_into_panic) {
-        Ok(result) => result,
-        Err(Ok(panic)) => std::panic::resume_unwind(panic),
-        // The runtime is shutting down, and drops this task too.
-        Err(Err(_)) => core::future::pending().await,
     }
 }
 
@@ -298,8 +288,7 @@ where
                 None => (loader().await.map_err(|error| CacheError::Failed(Arc::new(error))), true),
             }
         };
-        let (result, is_new) =
-            timeout(cache.config.load_timeout, load).await.map_err(|_| CacheError::TimedOut)?;
+        let (result, is_new) = timeout(cache.config.load_timeout, load).await.ok_or(CacheError::TimedOut)?;
         let fresh_for = match &result {
             Ok(Some(value)) if is_new => {
                 cache.storage.fresh_for(&key, value).unwrap_or(cache.config.fresh_for)
@@ -322,7 +311,7 @@ where
                 self.cache.storage.put(key, entry).await;
                 drop(self);
             };
-            let _ = timeout(limit, to_the_end(write)).await;
+            let _ = timeout(limit, detach(write)).await;
         }
         result
     }

@@ -5,7 +5,7 @@ use core::ops::Deref;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use super::{Instant, Rng, choose};
+use super::{Moment, Rng, choose};
 use crate::config::ConfigError;
 use crate::driver::lock;
 use crate::routing::balancer::{Balancer, Config, EndpointStatus, Outcome, Refusal, Token};
@@ -16,7 +16,7 @@ use crate::time::Time;
 pub struct SharedBalancer<T>(Arc<Inner<T>>);
 
 struct Inner<T> {
-    origin: Instant,
+    origin: Moment,
     state: Mutex<State<T>>,
 }
 
@@ -34,7 +34,7 @@ impl<T> SharedBalancer<T> {
     /// A field of `config` is invalid.
     pub fn new(config: Config) -> Result<Self, ConfigError> {
         let state = State { balancer: Balancer::new(config)?, targets: Vec::new(), rng: Rng::new() };
-        Ok(Self(Arc::new(Inner { origin: Instant::now(), state: Mutex::new(state) })))
+        Ok(Self(Arc::new(Inner { origin: Moment::now(), state: Mutex::new(state) })))
     }
 
     /// Replaces the set of endpoints, and all targets. An endpoint whose name remains retains its load and health. An old target
@@ -105,20 +105,17 @@ impl<T> SharedBalancer<T> {
     ) where
         F: Future<Output = bool> + Send + 'static,
     {
+        use crate::driver::runtime::{catching, on_tokio};
+
         loop {
-            let (mut checks, mut endpoints) = (tokio::task::JoinSet::new(), std::collections::HashMap::new());
             let targets = lock(&self.0.state).targets.clone();
-            for (endpoint, target) in targets {
-                endpoints.insert(checks.spawn(tokio::time::timeout(timeout, check(target))).id(), endpoint);
-            }
-            while let Some(ended) = checks.join_next_with_id().await {
-                let (task, passed) = ended
-                    .map_or_else(|panic| (panic.id(), false), |(task, result)| (task, result == Ok(true)));
-                if let Some(endpoint) = endpoints.get(&task) {
-                    self.checked(*endpoint, passed);
-                }
-            }
-            tokio::time::sleep(interval).await;
+            let begin = |(endpoint, target)| {
+                let passed = catching(on_tokio::timeout(timeout, check(target)));
+                async move { (endpoint, matches!(passed.await, Ok(Some(true)))) }
+            };
+            let checks = targets.into_iter().map(begin).collect();
+            on_tokio::each(checks, |(endpoint, passed)| self.checked(endpoint, passed)).await;
+            on_tokio::sleep(interval).await;
         }
     }
 

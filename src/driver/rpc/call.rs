@@ -4,7 +4,6 @@ use core::fmt;
 use core::marker::PhantomData;
 use core::pin::Pin;
 use core::task::{Context, Poll, ready};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::Serialize;
@@ -14,6 +13,7 @@ use super::{Bytes, CallError, Cause, Method, NAME_END, Node};
 use crate::driver::drain::Ticket;
 use crate::driver::lock;
 use crate::driver::monitor::{Monitor, block_on};
+use crate::driver::runtime::Callers;
 use crate::id::{NodeId, RequestId};
 use crate::rpc::Request;
 use crate::time::Time;
@@ -44,7 +44,8 @@ impl<A> Call<A> {
         let slot = Slot::default();
         let submitted = node.encoding.encode(request).map_err(|_| Cause::Unencodable).and_then(|value| {
             let request = [method.name.as_bytes(), &[NAME_END], &value].concat().into();
-            let id = lock(&node.calls).insert(Arc::clone(&slot), ticket.ok_or(Cause::Stopped)?)?;
+            let inserted = lock(&node.calls).insert((Arc::clone(&slot), ticket.ok_or(Cause::Stopped)?));
+            let id = inserted.map_err(|(_, reason)| reason.pick(Cause::CallerBusy, Cause::Stopped))?;
             let taken = node.handle().request(Request::Call { id, to, deadline, request });
             taken.map(|()| id).map_err(|_| Cause::Stopped)
         });
@@ -58,7 +59,7 @@ impl<A> Call<A> {
     /// Cancels the call without dropping it. Its result then shows whether it may have run, or is an answer that came first.
     pub fn cancel(&mut self) {
         if let Some((node, id)) = self.open.take()
-            && lock(&node.calls).slots.contains_key(&id)
+            && lock(&node.calls).get(id).is_some()
         {
             // An error means that the node has stopped, which ends the call too.
             let _ = node.handle().request(Request::Cancel { id });
@@ -99,35 +100,12 @@ impl<A> fmt::Debug for Call<A> {
 }
 
 /// The calls that the machine has not ended yet.
-pub(super) struct Calls {
-    slots: BTreeMap<RequestId, (Slot, Ticket)>,
-    last: RequestId,
-    max_open: usize,
-    is_stopped: bool,
-}
-
-impl Calls {
-    pub(super) const fn new(max_open: usize) -> Self {
-        Self { slots: BTreeMap::new(), last: RequestId(0), max_open, is_stopped: false }
-    }
-
-    fn insert(&mut self, slot: Slot, ticket: Ticket) -> Result<RequestId, Cause> {
-        if self.is_stopped {
-            return Err(Cause::Stopped);
-        }
-        if self.slots.len() >= self.max_open {
-            return Err(Cause::CallerBusy);
-        }
-        self.last.0 += 1;
-        self.slots.insert(self.last, (slot, ticket));
-        Ok(self.last)
-    }
-}
+pub(super) type Calls = Callers<(Slot, Ticket)>;
 
 /// Wakers are code of the user, so these functions run them without the lock.
 impl Node {
     pub(super) fn end(&self, id: RequestId, outcome: Outcome) {
-        let slot = lock(&self.calls).slots.remove(&id);
+        let slot = lock(&self.calls).remove(id);
         if let Some((slot, _ticket)) = slot {
             slot.change(|slot| *slot = Some(outcome));
         }
@@ -135,11 +113,8 @@ impl Node {
 
     /// Ends all open calls, and refuses further ones.
     pub(super) fn end_all(&self) {
-        let mut calls = lock(&self.calls);
-        calls.is_stopped = true;
-        let slots = core::mem::take(&mut calls.slots);
-        drop(calls);
-        for (slot, _ticket) in slots.into_values() {
+        let open = lock(&self.calls).close();
+        for (slot, _ticket) in open {
             slot.change(|slot| *slot = Some(Err(CallError::MayHaveRun(Cause::Stopped))));
         }
     }

@@ -1,22 +1,19 @@
 //! Runs the application's handlers for the notices of the machine.
 
 use core::fmt;
-use core::future::poll_fn;
-use core::pin::{Pin, pin};
-use core::task::Poll;
+use core::pin::Pin;
 use core::time::Duration;
 use std::collections::BTreeMap;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::workers::Workers;
 use super::{Bytes, Call, CallError, Cause, Method, NAME_END, Node};
 use crate::driver::drain::{LINGER, Ticket};
-use crate::driver::monitor::Monitor;
+use crate::driver::monitor::{Monitor, block_on};
 use crate::driver::node::Shared;
+use crate::driver::runtime::{Pool, catching, either};
 use crate::driver::stepper::Application;
 use crate::driver::{Runtime, lock};
 use crate::id::NodeId;
@@ -108,16 +105,12 @@ impl Handler {
     /// Runs the handler until it answers, panics or is abandoned.
     async fn run(self, request: &[u8], incoming: Incoming) -> Result<Bytes, CallError> {
         let is_abandoned = Arc::clone(&incoming.is_abandoned);
-        let mut abandoned = pin!(is_abandoned.until(|is_abandoned| is_abandoned.then_some(())));
-        let mut answer = pin!(async move { (self.begin)(request, incoming)?.await });
-        poll_fn(|cx| {
-            if abandoned.as_mut().poll(cx).is_ready() {
-                return Poll::Ready(Err(CallError::MayHaveRun(Cause::Cancelled)));
-            }
-            catch_unwind(AssertUnwindSafe(|| answer.as_mut().poll(cx)))
-                .unwrap_or(Poll::Ready(Err(CallError::MayHaveRun(Cause::Panicked))))
-        })
-        .await
+        let abandoned = async {
+            is_abandoned.until(|is_abandoned| is_abandoned.then_some(())).await;
+            Err(CallError::MayHaveRun(Cause::Cancelled))
+        };
+        let answer = catching(async move { (self.begin)(request, incoming)?.await });
+        either(abandoned, async { answer.await.unwrap_or(Err(CallError::MayHaveRun(Cause::Panicked))) }).await
     }
 }
 
@@ -146,12 +139,18 @@ pub(super) struct Dispatcher {
     node: Arc<Node>,
     handlers: BTreeMap<&'static [u8], Handler>,
     running: Running,
-    workers: Arc<Workers>,
+    /// The machine's `max_running` bounds its threads.
+    pool: Arc<Pool>,
 }
 
 impl Dispatcher {
-    pub(super) fn new(node: Arc<Node>, handlers: BTreeMap<&'static [u8], Handler>) -> Self {
-        Self { node, handlers, running: Running::default(), workers: Arc::default() }
+    pub(super) fn new(
+        node: Arc<Node>,
+        handlers: BTreeMap<&'static [u8], Handler>,
+        runtime: &Runtime,
+    ) -> Self {
+        let pool = Pool::new(runtime, "rpc-handler", usize::MAX);
+        Self { node, handlers, running: Running::default(), pool }
     }
 
     fn dispatch(
@@ -177,16 +176,18 @@ impl Dispatcher {
             Incoming { node: Arc::clone(&node), caller: key.0, deadline, is_abandoned: Arc::default() };
         lock(&running).insert(key, (Arc::clone(&incoming.is_abandoned), ticket));
         let may_block = handler.may_block;
+        // The task may be dropped before it begins, if there is no thread for it.
+        let responder = Responder { node, running, key, result: Err(CallError::NotRun(Cause::CalleeBusy)) };
         let task = Box::pin(async move {
+            let mut responder = responder;
             // The destructor of an abandoned future may panic too.
-            let mut responder =
-                Responder { node, running, key, result: Err(CallError::MayHaveRun(Cause::Panicked)) };
+            responder.result = Err(CallError::MayHaveRun(Cause::Panicked));
             responder.result = handler.run(request.get(start..).unwrap_or_default(), incoming).await;
         });
         match (&shared.tasks.runtime, may_block) {
             #[cfg(feature = "driver-tokio")]
-            (Runtime::Tokio(runtime), false) => drop(runtime.spawn(task)),
-            (Runtime::Threads, false) | (_, true) => self.workers.run(task),
+            (tokio @ Runtime::Tokio(_), false) => drop(tokio.spawn_abortable(task)),
+            (Runtime::Threads, false) | (_, true) => self.pool.run(|| block_on(task)),
         }
     }
 }
@@ -214,6 +215,6 @@ impl Drop for Dispatcher {
         self.node.end_all();
         let running = core::mem::take(&mut *lock(&self.running));
         running.values().for_each(|(it, _)| it.change(|is_abandoned| *is_abandoned = true));
-        self.workers.stop();
+        self.pool.stop();
     }
 }

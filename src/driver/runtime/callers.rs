@@ -22,6 +22,16 @@ pub(crate) enum NoRoom {
     Closed,
 }
 
+impl NoRoom {
+    /// The error of an adapter for this reason.
+    pub(crate) fn pick<E>(self, if_full: E, if_closed: E) -> E {
+        match self {
+            Self::Full => if_full,
+            Self::Closed => if_closed,
+        }
+    }
+}
+
 impl<W> Callers<W> {
     /// A table for up to `limit` callers. The first id is 1.
     pub(crate) const fn new(limit: usize) -> Self {

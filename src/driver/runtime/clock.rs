@@ -90,13 +90,30 @@ impl Runtime {
     }
 }
 
-/// The monotonic time for code that belongs to no node, such as a circuit breaker. Inside a tokio runtime it is that runtime's.
-pub(crate) fn ambient_now() -> Time {
-    #[cfg(feature = "driver-tokio")]
-    let instant = tokio::time::Instant::now().into_std();
-    #[cfg(not(feature = "driver-tokio"))]
-    let instant = Instant::now();
-    time_of(instant)
+/// The wall clock, for code that belongs to no node.
+pub(crate) fn wall_clock() -> SystemTime {
+    SystemTime::now()
+}
+
+/// A point in time for code that belongs to no node, such as a circuit breaker. Inside a tokio runtime it is that runtime's.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Moment(AmbientInstant);
+
+#[cfg(feature = "driver-tokio")]
+type AmbientInstant = tokio::time::Instant;
+#[cfg(not(feature = "driver-tokio"))]
+type AmbientInstant = Instant;
+
+impl Moment {
+    #[inline]
+    pub(crate) fn now() -> Self {
+        Self(AmbientInstant::now())
+    }
+
+    #[inline]
+    pub(crate) fn elapsed(self) -> Duration {
+        self.0.elapsed()
+    }
 }
 
 fn time_of(instant: Instant) -> Time {

@@ -1,11 +1,18 @@
 //! Random numbers for jitter and choices. They need not be unpredictable. But two stores must never draw the same id,
 //! so callers cannot set the seed.
 
-use std::hash::{BuildHasher, RandomState};
+use std::hash::{BuildHasher, Hash, RandomState};
+use std::sync::LazyLock;
 
 /// A number from the operating system, taken from the keys of a standard hasher.
 pub(crate) fn random() -> u64 {
     RandomState::new().hash_one(0u8)
+}
+
+/// A hash under a key that only this process knows.
+pub(crate) fn secret_hash(value: impl Hash) -> u64 {
+    static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+    KEY.hash_one(value)
 }
 
 #[derive(Clone, Debug)]

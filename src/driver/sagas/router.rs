@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::panic::catch_unwind;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use super::definition::Catalog;
@@ -13,6 +12,7 @@ use super::{Error, Refusal, Report, Status, stamped};
 use crate::driver::drain::Ticket;
 use crate::driver::node::Shared;
 use crate::driver::reply::Promise;
+use crate::driver::runtime::Callers;
 use crate::driver::stepper::Application;
 use crate::driver::{Driven, lock};
 use crate::id::RequestId;
@@ -90,28 +90,19 @@ impl Expect {
 /// The requests without a reply.
 pub(super) struct Requests {
     pub(super) catalog: Arc<Catalog>,
-    limit: usize,
-    is_closed: AtomicBool,
     /// Delays a clean stop until the engine has drained.
     draining: Mutex<Option<Ticket>>,
-    /// The last id, and the callers.
-    table: Mutex<(u64, BTreeMap<RequestId, Expect>)>,
+    callers: Mutex<Callers<Expect>>,
 }
 
 impl Requests {
     pub(super) fn new(catalog: Arc<Catalog>, limit: usize) -> Self {
-        Self {
-            catalog,
-            limit,
-            is_closed: AtomicBool::new(false),
-            draining: Mutex::default(),
-            table: Mutex::default(),
-        }
+        Self { catalog, draining: Mutex::default(), callers: Mutex::new(Callers::new(limit)) }
     }
 
     /// Refuses all further requests, and holds `ticket` until the engine has drained.
     pub(super) fn close(&self, ticket: Ticket) {
-        self.is_closed.store(true, Ordering::SeqCst);
+        lock(&self.callers).refuse();
         let earlier = lock(&self.draining).replace(ticket);
         drop(earlier);
     }
@@ -124,20 +115,8 @@ impl Requests {
 
     /// Returns the id for a request, or fails it if the table is full.
     pub(super) fn register(&self, expect: Expect) -> Option<RequestId> {
-        if self.is_closed.load(Ordering::SeqCst) {
-            expect.fail(Error::Stopped);
-            return None;
-        }
-        let mut table = lock(&self.table);
-        if table.1.len() >= self.limit {
-            drop(table);
-            expect.fail(Error::Busy);
-            return None;
-        }
-        table.0 = table.0.wrapping_add(1);
-        let id = RequestId(table.0);
-        table.1.insert(id, expect);
-        Some(id)
+        let inserted = lock(&self.callers).insert(expect);
+        inserted.map_err(|(expect, reason)| expect.fail(reason.pick(Error::Busy, Error::Stopped))).ok()
     }
 
     pub(super) fn fail(&self, id: RequestId, error: Error) {
@@ -147,7 +126,7 @@ impl Requests {
     }
 
     fn take(&self, id: RequestId) -> Option<Expect> {
-        lock(&self.table).1.remove(&id)
+        lock(&self.callers).remove(id)
     }
 }
 
@@ -207,12 +186,13 @@ impl Router {
             Notice::Call(call) => {
                 self.workers.answer_to(|| {
                     let inbox = Arc::clone(&node.inbox);
+                    let runtime = self.workers.runtime.clone();
                     // Fails only if the node has stopped.
-                    Box::new(move |answer| drop(inbox.request(stamped(answer))))
+                    Box::new(move |answer| drop(inbox.request(stamped(&runtime, answer))))
                 });
                 self.workers.submit(call);
             }
-            Notice::TimeWanted => drop(node.inbox.request(stamped(Command::Tick))),
+            Notice::TimeWanted => drop(node.inbox.request(stamped(&self.workers.runtime, Command::Tick))),
             _ => crate::driver::unknown_variant(),
         }
     }
@@ -248,8 +228,8 @@ impl Router {
     /// The engine is gone: no reply will arrive, and no call counts.
     fn abandon_all(&mut self) {
         self.workers.cancel_all();
-        let pending = core::mem::take(&mut lock(&self.requests.table).1);
-        pending.into_values().for_each(|expect| expect.fail(Error::Unknown));
+        let pending = lock(&self.requests.callers).take_all();
+        pending.for_each(|expect| expect.fail(Error::Unknown));
         let waiters = core::mem::take(&mut self.waiters);
         waiters.into_values().flatten().for_each(|promise| promise.complete(Err(Error::Unknown)));
     }
@@ -279,7 +259,7 @@ impl Application<EngineOnRaft> for Router {
             on_raft::Notice::LevelActivated { .. } => {
                 self.requests.catalog.raise_format(Format::Configured);
                 // The sagas that have waited for the level continue with the next request.
-                drop(node.inbox.request(stamped(Command::Tick)));
+                drop(node.inbox.request(stamped(&self.workers.runtime, Command::Tick)));
             }
             on_raft::Notice::LeadershipGained { .. } => self.leaderships += 1,
             on_raft::Notice::LeadershipLost { .. } => {

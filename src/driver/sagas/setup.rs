@@ -13,7 +13,7 @@ use super::{Error, Node, Saga, Sagas};
 use crate::config::{ConfigError, Member};
 use crate::driver::drain::Drain;
 use crate::driver::node::launch;
-use crate::driver::runtime::Rng;
+use crate::driver::runtime::random;
 use crate::driver::stepper::Application;
 use crate::driver::{Driven, Handle, NodeError, Options, RequestError, StartError, StoreError, WalStore};
 #[cfg(feature = "raft")]
@@ -70,10 +70,8 @@ impl Setup {
     /// The defaults: one directory, no socket, and no definition yet.
     #[must_use]
     pub fn new() -> Self {
-        let mut rng = Rng::new();
-        let nonce = u64::from(rng.next_u32()) << 32 | u64::from(rng.next_u32());
         Self {
-            config: Config::new(LOCAL.cluster, Vec::new(), nonce),
+            config: Config::new(LOCAL.cluster, Vec::new(), random()),
             options: Options::new(LOCAL),
             encoding: Encoding::Adaptive,
             #[cfg(feature = "raft")]

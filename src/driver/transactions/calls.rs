@@ -1,231 +1,162 @@
-//! Calls the resources as their participants instruct, and passes the results back. Also the scan for branches that no
-//! participant knows.
+//! Carries out the actions of the [`Dispatcher`]: calls the resources, and completes the replies.
 
-use core::future::poll_fn;
-use core::panic::AssertUnwindSafe;
-use core::pin::pin;
-use core::task::Poll;
-use core::time::Duration;
-use std::collections::{BTreeMap, BTreeSet};
-use std::panic::catch_unwind;
-use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
 
-use super::records::Slot;
-use super::resource::{DynResource, Owner};
+use super::resource::DynResource;
 use super::waiters::Waiters;
-use super::worker::{Call, Worker};
-use super::{Event, OnEvent, ResourceError, Work};
-use crate::commit::participant::{Notice, Refusal, Request};
-use crate::commit::{TxId, Vote};
-use crate::driver::lock;
-use crate::driver::runtime::Tasks;
-use crate::id::NodeId;
+use super::{OnEvent, ResourceError, Role, TxId, Vote, Work};
+use crate::commit::participant;
+use crate::driver::drain::LINGER;
+use crate::driver::node::Shared;
+use crate::driver::runtime::{Tasks, catching};
+use crate::driver::stepper::Application;
+use crate::driver::{Runtime, lock};
+use crate::internal::commit::{Action, Call, CallFailure, Dispatcher, Host, Notice, Owner, Request, Slot};
 
-/// A resource, and the state of its calls.
-pub(super) struct Attached<W> {
-    pub(super) name: String,
-    pub(super) owner: Owner,
-    pub(super) resource: Box<dyn DynResource<W>>,
-    /// `None` once the resource is written off, or the node has stopped.
-    pub(super) worker: Mutex<Option<Worker<W>>>,
-    /// When the next scan is due; `None` while one runs.
-    pub(super) next_scan: Mutex<Option<Instant>>,
-}
-
-/// The resources of a node.
-pub(super) struct Resources<W> {
-    pub(super) me: NodeId,
-    pub(super) attached: BTreeMap<Slot, Arc<Attached<W>>>,
-    pub(super) waiters: Arc<Waiters>,
-    pub(super) on_event: OnEvent,
-    pub(super) max_calls: usize,
-    pub(super) scan_interval: Duration,
-}
-
-/// The resources of a running node.
+/// The resources of a node. The event loop and the running calls own them.
 pub(super) struct Calls<W> {
-    pub(super) resources: Arc<Resources<W>>,
-    pub(super) tasks: Arc<Tasks>,
-    /// Passes a request to the participant in a slot. It is lost only if the node stops.
-    pub(super) submit: Box<dyn Fn(Slot, Request) + Send + Sync>,
+    pub(super) resources: BTreeMap<Slot, Box<dyn DynResource<W>>>,
+    pub(super) on_event: OnEvent,
+    pub(super) runtime: Runtime,
+    pub(super) waiters: Arc<Waiters<W>>,
+    /// Set by the first notice, which precedes all calls.
+    pub(super) node: OnceLock<Running>,
 }
 
-impl<W> Attached<W> {
-    fn with_worker<R>(&self, change: impl FnOnce(&mut Worker<W>) -> R) -> Option<R> {
-        lock(&self.worker).as_mut().map(change)
-    }
-
-    /// Begins no further call.
-    pub(super) fn detach(&self) {
-        *lock(&self.worker) = None;
-    }
+pub(super) struct Running {
+    tasks: Arc<Tasks>,
+    task_name: String,
+    /// Passes a request to the participant in a slot. It is lost only if the node stops.
+    submit: Box<dyn Fn(Slot, participant::Request) + Send + Sync>,
+    /// Delays the stop, so that the last messages can leave.
+    linger: Box<dyn Fn() + Send + Sync>,
 }
 
 impl<W: Work> Calls<W> {
-    #[warn(clippy::wildcard_enum_match_arm)]
-    pub(super) fn on_notice(self: &Arc<Self>, slot: Slot, notice: Notice<W>) {
-        let Resources { me, attached, waiters, on_event, .. } = &*self.resources;
-        let Some(attached) = attached.get(&slot).filter(|it| lock(&it.worker).is_some()) else { return };
-        let (tx, call) = match notice {
-            Notice::Prepare { tx, work } => {
-                waiters.wait_for_resource(tx, slot);
-                (tx, Call::Prepare(Arc::new(work)))
-            }
-            Notice::Commit { tx, work, .. } => (tx, Call::Commit(Arc::new(work))),
-            Notice::Abort { tx, .. } => (tx, Call::Abort),
-            // The answer to a scan: the branch has no open yes vote, so it aborts in every mode.
-            Notice::Refused { tx, reason: Refusal::AlreadyFinished } => {
-                // The report precedes the abort, which removes the only trace of the branch.
-                if attached.with_worker(|worker| worker.knows(tx)) == Some(false) {
-                    on_event(Event::OrphanAborted { resource: attached.name.clone(), tx });
-                }
-                (tx, Call::Abort)
-            }
-            Notice::Refused {
-                reason: reason @ (Refusal::NotInDoubt | Refusal::TooManyResolved | Refusal::NothingToForget),
-                ..
-            } => return waiters.refuse_operator(reason),
-            Notice::HeuristicDamage { tx, heuristic_outcome, .. } => {
-                on_event(Event::HeuristicDamage { tx, participant: *me, heuristic_outcome });
-                // Otherwise the end of the call for the operator's decision confirms both.
-                if attached.with_worker(|worker| worker.knows(tx)) == Some(false) {
-                    (self.submit)(slot, Request::Done { tx });
-                }
-                return;
-            }
-            Notice::InDoubt { tx } => return on_event(Event::InDoubt { tx }),
-            Notice::WrittenOff { tx } => return on_event(Event::WrittenOff { tx }),
-            Notice::Rejected { from, reason } => return on_event(Event::Rejected { from, reason }),
-            // An instruction follows or precedes each vote that is refused. Other refusals concern repetitions.
-            Notice::Undecided { .. } | Notice::Refused { .. } => return,
-            _ => crate::driver::unknown_variant(),
-        };
-        attached.with_worker(|worker| worker.push(tx, call));
-        self.begin_calls(attached);
-    }
-
-    /// Repeats failed calls, and begins the scans that are due.
-    pub(super) fn on_tick(self: &Arc<Self>) {
-        for attached in self.resources.attached.values() {
-            if attached.with_worker(|worker| worker.retry(self.resources.max_calls)).is_none() {
-                continue;
-            }
-            self.begin_calls(attached);
-            if lock(&attached.next_scan).take_if(|due| *due <= Instant::now()).is_some() {
-                let (calls, scanned) = (Arc::clone(self), Arc::clone(attached));
-                let scan = async move { calls.scan_returned(&scanned, catching(calls.scan(&scanned)).await) };
-                if let Err(error) =
-                    self.tasks.spawn(format!("{}-scan", self.resources.me), Some("scan"), scan)
-                {
-                    self.scan_returned(attached, Err(error.into()));
-                }
+    /// Steps the dispatcher, and carries out its actions.
+    fn step(self: &Arc<Self>, step: impl FnOnce(&mut Dispatcher<W>, &mut Vec<Action<W>>)) {
+        let mut actions = self.decide(step).into_iter();
+        // A task that cannot start fails at once, and causes further actions. A recursion could be as deep as the queue is long.
+        let mut further = Vec::new();
+        while let Some(action) = actions.next() {
+            further.extend(self.carry_out(action));
+            if actions.len() == 0 {
+                actions = core::mem::take(&mut further).into_iter();
             }
         }
     }
 
-    fn begin_calls(self: &Arc<Self>, attached: &Arc<Attached<W>>) {
-        while let Some((tx, call)) = attached.with_worker(Worker::pop).flatten() {
-            let (calls, called, begun) = (Arc::clone(self), Arc::clone(attached), call.clone());
-            let task = async move {
-                let (resource, id) = (&called.resource, called.owner.branch(tx));
-                let result = catching(async {
-                    match &begun {
-                        Call::Prepare(work) => resource.call_prepare(&id, work).await,
-                        Call::Commit(work) => resource.call_commit(&id, work).await.map(|()| Vote::Yes),
-                        Call::Abort => resource.call_abort(&id).await.map(|()| Vote::No),
-                    }
-                });
-                let result = result.await;
-                calls.returned(&called, tx, begun, result);
-                calls.begin_calls(&called);
-            };
-            if let Err(error) = self.tasks.spawn(format!("{}-call", self.resources.me), Some("call"), task) {
-                self.returned(attached, tx, call, Err(error.into()));
+    /// Submits requests under the lock, so they reach the machine in the order of the steps. Returns the other actions.
+    fn decide(&self, step: impl FnOnce(&mut Dispatcher<W>, &mut Vec<Action<W>>)) -> Vec<Action<W>> {
+        let mut actions = Vec::new();
+        let mut state = lock(&self.waiters.state);
+        step(&mut state.dispatcher, &mut actions);
+        for action in actions.extract_if(.., |action| matches!(action, Action::Submit(..))) {
+            if let (Action::Submit(slot, request), Some(node)) = (action, self.node.get()) {
+                (node.submit)(slot, request);
             }
         }
+        actions
     }
 
-    /// Passes the result of a call on. Only that of a prepare has a meaningful vote.
-    fn returned(&self, attached: &Attached<W>, tx: TxId, call: Call<W>, result: Result<Vote, ResourceError>) {
-        let Resources { waiters, on_event, .. } = &*self.resources;
-        let (slot, resource) = (attached.owner.slot, &attached.name);
-        match (call, result) {
-            (Call::Prepare(_), Ok(vote)) => {
-                if vote == Vote::No {
-                    waiters.blame(tx, resource, None);
-                }
-                if attached.with_worker(|worker| worker.prepare_returned(tx, vote != Vote::Yes)) != Some(true)
-                {
-                    return;
-                }
-                (self.submit)(slot, Request::Vote { tx, vote });
-                if vote == Vote::Yes {
-                    return;
+    /// Runs without the lock, because events and wakers are code of the user. Returns the actions that follow.
+    fn carry_out(self: &Arc<Self>, action: Action<W>) -> Vec<Action<W>> {
+        match action {
+            Action::Submit(..) => unreachable!("`decide` has taken it"),
+            Action::Call { owner, tx, call } => {
+                if let Err(cause) = self.spawn(Arc::clone(self).call(owner, tx, call.clone())) {
+                    return self.decide(|it, out| it.returned(owner.slot, tx, call, Err(cause), out));
                 }
             }
-            (Call::Prepare(_), Err(cause)) => {
-                if let Some(cause) = waiters.blame(tx, resource, Some(cause.into())) {
-                    on_event(Event::NotPrepared { resource: resource.clone(), tx, cause });
+            Action::List(owner) => {
+                if let Err(cause) = self.spawn(Arc::clone(self).list(owner)) {
+                    return self.decide(|it, out| it.listed(owner.slot, Err(cause), self.runtime.now(), out));
                 }
-                if attached.with_worker(|worker| worker.prepare_returned(tx, false)) == Some(true) {
-                    (self.submit)(slot, Request::Fail { tx });
+            }
+            Action::Report(event) => (self.on_event)(event),
+            Action::Reported(report) => return self.decide(|it, out| it.reported(report, out)),
+            Action::Answer(id, result) => {
+                let waiter = lock(&self.waiters.state).callers.remove(id);
+                if let Some(waiter) = waiter {
+                    waiter.complete(result);
                 }
-                return;
             }
-            (_, Ok(_)) => {
-                // Both under the lock: the report of damage and the scan rely on this order.
-                attached.with_worker(|worker| {
-                    worker.ended(tx);
-                    (self.submit)(slot, Request::Done { tx });
-                });
-            }
-            (call, Err(cause)) => {
-                attached.with_worker(|worker| worker.failed(tx, call));
-                on_event(Event::Failed { resource: resource.clone(), tx: Some(tx), cause: cause.into() });
+            Action::Drained => {
+                self.node.get().inspect(|node| (node.linger)());
+                self.waiters.delay_stop(None);
             }
         }
-        waiters.resource_finished(tx, slot);
+        Vec::new()
     }
 
-    /// Asks the participant about each prepared branch that is neither in doubt nor being called.
-    async fn scan(&self, attached: &Attached<W>) -> Result<(), ResourceError> {
-        let first = unknown_branches(attached).await?;
-        if !first.is_empty() {
-            // A branch of the first list may have committed since, and must not be aborted. It is missing in the second.
-            for tx in unknown_branches(attached).await?.intersection(&first) {
-                (self.submit)(attached.owner.slot, Request::QueryOutcome { tx: *tx });
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> Result<(), CallFailure> {
+        let node = self.node.get().ok_or_else(|| failure("the node has not started".into()))?;
+        node.tasks.spawn(node.task_name.clone(), Some("call"), task).map_err(|error| failure(error.into()))
+    }
+
+    async fn call(self: Arc<Self>, owner: Owner, tx: TxId, call: Call<W>) {
+        let resource = &self.resources[&owner.slot];
+        let id = owner.branch(tx);
+        let result = guarded(async {
+            match &call {
+                Call::Prepare(work) => resource.call_prepare(&id, work).await,
+                Call::Commit(work) => resource.call_commit(&id, work).await.map(|()| Vote::Yes),
+                Call::Abort => resource.call_abort(&id).await.map(|()| Vote::No),
             }
-        }
-        Ok(())
+        });
+        let result = result.await;
+        self.step(|it, out| it.returned(owner.slot, tx, call, result, out));
     }
 
-    fn scan_returned(&self, attached: &Attached<W>, result: Result<(), ResourceError>) {
-        let pause = if result.is_ok() { self.resources.scan_interval } else { Duration::ZERO };
-        *lock(&attached.next_scan) = Instant::now().checked_add(pause);
-        if let Err(cause) = result {
-            (self.resources.on_event)(Event::Failed {
-                resource: attached.name.clone(),
-                tx: None,
-                cause: cause.into(),
-            });
-        }
+    async fn list(self: Arc<Self>, owner: Owner) {
+        let prefix = owner.to_string();
+        let ids = guarded(async { self.resources[&owner.slot].call_prepared(&prefix).await }).await;
+        self.step(|it, out| it.listed(owner.slot, ids, self.runtime.now(), out));
     }
-}
-
-/// The prepared branches of this store that are neither in doubt nor being called.
-async fn unknown_branches<W>(attached: &Attached<W>) -> Result<BTreeSet<TxId>, ResourceError> {
-    let ids = attached.resource.call_prepared(&attached.owner.to_string()).await?;
-    let own = ids.iter().filter_map(|id| attached.owner.transaction(id));
-    Ok(attached.with_worker(|worker| own.filter(|tx| !worker.knows(*tx)).collect()).unwrap_or_default())
 }
 
 /// Turns a panic into an error.
-async fn catching<T>(call: impl Future<Output = Result<T, ResourceError>>) -> Result<T, ResourceError> {
-    let mut call = pin!(call);
-    let poll = poll_fn(|cx| {
-        let polled = catch_unwind(AssertUnwindSafe(|| call.as_mut().poll(cx)));
-        polled.unwrap_or_else(|_| Poll::Ready(Err("the resource panicked".into())))
-    });
-    poll.await
+async fn guarded<T>(call: impl Future<Output = Result<T, ResourceError>>) -> Result<T, CallFailure> {
+    catching(call).await.unwrap_or_else(|_| Err("the resource panicked".into())).map_err(failure)
+}
+
+fn failure(error: ResourceError) -> CallFailure {
+    CallFailure(error.into())
+}
+
+/// Runs inside the event loop, and is dropped when the node stops.
+pub(super) struct Router<W: Work> {
+    pub(super) calls: Arc<Calls<W>>,
+    pub(super) has_peers: bool,
+}
+
+impl<W: Work, M: Role<W>> Application<Host<W, M>> for Router<W> {
+    fn on_notice(&mut self, notice: Notice<W>, node: &Shared<Host<W, M>>) {
+        self.calls.node.get_or_init(|| {
+            let inbox = Arc::clone(&node.inbox);
+            // No reply confirms an acknowledgement or a presumed outcome. Without them, a peer waits for the next start.
+            let drain = self.has_peers.then(|| Arc::clone(&node.drain));
+            Running {
+                tasks: Arc::clone(&node.tasks),
+                task_name: format!("{}-call", node.peers.me()),
+                submit: Box::new(move |slot, request| {
+                    drop(inbox.request(Request::Participant(slot, request)))
+                }),
+                linger: Box::new(move || drain.iter().for_each(|drain| drain.linger(LINGER))),
+            }
+        });
+        let now = self.calls.runtime.now();
+        self.calls.step(|dispatcher, out| dispatcher.on_notice(notice, now, out));
+    }
+}
+
+impl<W: Work> Drop for Router<W> {
+    fn drop(&mut self) {
+        self.calls.waiters.delay_stop(None);
+        lock(&self.calls.waiters.state).callers.refuse();
+        self.calls.step(Dispatcher::stop);
+        let unanswered = lock(&self.calls.waiters.state).callers.close();
+        unanswered.for_each(|waiter| waiter.complete(Err(Dispatcher::<W>::INTERRUPTED)));
+    }
 }

@@ -1,13 +1,10 @@
-//! The interface of a resource manager, and the ids of its transaction branches.
+//! The interface of a resource manager.
 
-use core::fmt;
 use core::pin::Pin;
-use core::str::FromStr;
 use std::sync::Arc;
 
-use super::records::Slot;
-use crate::commit::{TxId, Vote};
-use crate::id::NodeId;
+use super::BranchId;
+use crate::commit::Vote;
 
 /// Why a call of a [`Resource`] failed.
 pub type ResourceError = Box<dyn core::error::Error + Send + Sync>;
@@ -98,78 +95,3 @@ impl<W: 'static, R: Resource<W>> DynResource<W> for R {
         Box::pin(self.prepared(prefix))
     }
 }
-
-/// The id of one resource's part (branch) of a transaction. It is never reused, also not by another store.
-///
-/// Its text is `quorate-STORE-RESOURCE-COORDINATOR-NUMBER`: at most 70 ASCII letters, digits and hyphens. `STORE` is a
-/// random number that is durable in the directory of the node that calls the resource.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct BranchId {
-    owner: Owner,
-    tx: TxId,
-}
-
-/// The store and the resource of a branch. Its text is the common prefix of their ids.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Owner {
-    pub(super) store: u64,
-    pub(super) slot: Slot,
-}
-
-impl Owner {
-    pub(super) const fn branch(self, tx: TxId) -> BranchId {
-        BranchId { owner: self, tx }
-    }
-
-    /// The transaction of the branch `id`, if that belongs to this owner.
-    pub(super) fn transaction(self, id: &str) -> Option<TxId> {
-        id.parse::<BranchId>().ok().filter(|id| id.owner == self).map(|id| id.tx)
-    }
-}
-
-impl BranchId {
-    /// The transaction.
-    #[must_use]
-    pub const fn tx(&self) -> TxId {
-        self.tx
-    }
-}
-
-impl fmt::Display for Owner {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "quorate-{:016x}-{}-", self.store, self.slot.0)
-    }
-}
-
-impl fmt::Display for BranchId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}-{}", self.owner, self.tx.coordinator.0, self.tx.number)
-    }
-}
-
-impl FromStr for BranchId {
-    type Err = InvalidBranchId;
-
-    fn from_str(text: &str) -> Result<Self, InvalidBranchId> {
-        let parse = || {
-            let mut parts = text.strip_prefix("quorate-")?.split('-');
-            let store = u64::from_str_radix(parts.next()?, 16).ok()?;
-            let owner = Owner { store, slot: Slot(parts.next()?.parse().ok()?) };
-            let coordinator = NodeId(parts.next()?.parse().ok()?);
-            Some(owner.branch(TxId { coordinator, number: parts.next()?.parse().ok()? }))
-        };
-        parse().filter(|id| id.to_string() == text).ok_or_else(|| InvalidBranchId(text.to_owned()))
-    }
-}
-
-/// A text is not a [`BranchId`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct InvalidBranchId(String);
-
-impl fmt::Display for InvalidBranchId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} is not a branch id such as quorate-00000000000000a7-1-1-42", self.0)
-    }
-}
-
-impl core::error::Error for InvalidBranchId {}

@@ -2,36 +2,34 @@
 
 use core::fmt;
 use core::time::Duration;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
-use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::sync::{Arc, Mutex, OnceLock};
 
-use super::calls::{Attached, Resources};
+use super::calls::{Calls, Router};
 use super::finished::discard_in_slots;
-use super::host::{Cell, Entry, Host, Main};
-use super::records::{AdapterCell, CATALOG, Catalog, MISPLACED, SLOTS_MAX, Slot, Stored};
-use super::reports::print_events;
-use super::resource::{DynResource, Owner};
-use super::router::Router;
+use super::resource::DynResource;
 use super::waiters::Waiters;
-use super::worker::Worker;
-use super::{Event, Node, OnEvent, Resource, ResourceServer, Transactions, Work};
-use crate::commit::participant::Phase;
+use super::{Event, Node, OnEvent, Resource, ResourceServer, Role, Transactions, Work};
 use crate::commit::{Config, Mode};
 use crate::config::ConfigError;
 use crate::driver::node::launch;
-use crate::driver::runtime::Rng;
-use crate::driver::{Endpoint, Options, StartError, StoreError, WalStore};
-use crate::durable::{DurableState, Identity, RecoverError};
+use crate::driver::runtime::{Throttle, print_problem, random};
+use crate::driver::{Endpoint, Options, StartError, StoreError, WalStore, lock};
+use crate::durable::{Identity, RecoverError};
 use crate::id::{ClusterId, NodeId};
+use crate::internal::commit::{
+    CallLimits, Catalog, Cell, Dispatcher, Entry, Host, Owner, Roster, ShapeError, Slot,
+};
 use crate::internal::require;
 
 /// An upper bound for the encoding of a prepare without its work and its participants, and for one participant.
 const MESSAGE_OVERHEAD_BYTES: usize = 1024;
 const NODE_BYTES: usize = 10;
+/// The least time between two events that are printed by default.
+const PRINT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Everything that a coordinator or a served resource needs to start. See the [module](super).
 pub struct Setup<W> {
@@ -165,8 +163,7 @@ impl<W: Work> Setup<W> {
     /// # Errors
     /// [`StartError`].
     pub fn open(self, directory: impl AsRef<Path>) -> Result<Transactions<W>, StartError> {
-        let Self { mode, parallel_prepares, .. } = self;
-        Ok(Transactions { node: self.start(directory.as_ref(), false)?, mode, parallel_prepares })
+        Ok(Transactions { node: self.start(directory.as_ref(), false)? })
     }
 
     /// Serves `resource` to the coordinators among the [peers](Self::peer), with the store that was
@@ -183,24 +180,17 @@ impl<W: Work> Setup<W> {
         Ok(ResourceServer { node: self.resource(name, resource).start(directory.as_ref(), true)? })
     }
 
-    fn start<M: Main<W>>(mut self, directory: &Path, is_served: bool) -> Result<Arc<Node<W, M>>, StartError> {
+    fn start<M: Role<W>>(mut self, directory: &Path, is_served: bool) -> Result<Arc<Node<W, M>>, StartError> {
         self.validate(is_served).map_err(StartError::Options)?;
         let mut store = self.open_store::<M>(directory)?;
-        let mut catalog = match store.cell(CATALOG)? {
-            Some(Stored::Adapter(AdapterCell::Catalog(catalog))) => catalog,
-            Some(_) => return Err(MISPLACED.into()),
-            None => Catalog { store: random_id(), names: Vec::new() },
-        };
+        let mut catalog = Catalog::load(&store, random())?;
         let slots = if is_served {
             vec![Slot::MAIN]
         } else {
             self.assign_slots(&mut catalog).map_err(StartError::Options)?
         };
-        let (me, config) = (self.options.identity.node, Arc::new(self.complete_config(&slots)));
-        let known = catalog.names.iter().zip(1..).map(|(name, slot)| (name.clone(), Slot(slot).node()));
-        let nodes = known.chain(self.remotes.iter().cloned()).collect();
-        let waiters = Arc::new(Waiters::new(nodes, config.vote_timeout.max, config.max_transactions));
-        let owner = catalog.store;
+        let me = self.options.identity.node;
+        let config = Arc::new(self.complete_config(&slots));
         let recover = |store: &WalStore<_, _>| {
             Host::<W, M>::recover(me, &config, catalog.clone(), slots.iter().copied(), store)
         };
@@ -217,30 +207,36 @@ impl<W: Work> Setup<W> {
             }
             recovered => recovered?,
         };
-        host.track_shapes(&store)?;
+        host.track_shapes(&store).map_err(|error| match error {
+            ShapeError::Store(error) => error.into(),
+            ShapeError::Changed(error) => StartError::Options(error),
+        })?;
         self.listen()?;
 
-        let Self { mut options, max_calls, scan_interval, locals, on_event, .. } = self;
-        let mut attached = BTreeMap::new();
-        for (slot, (name, resource)) in slots.into_iter().zip(locals) {
-            let Some(participant) = host.participant(slot) else { continue };
-            let in_doubt =
-                participant.transactions().filter(|(_, phase)| *phase == Phase::InDoubt { heuristic: None });
-            let worker = Mutex::new(Some(Worker::new(max_calls, in_doubt.map(|(tx, _)| tx))));
-            let (owner, next_scan) = (Owner { store: owner, slot }, Mutex::new(Some(Instant::now())));
-            attached.insert(slot, Arc::new(Attached { name, owner, resource, worker, next_scan }));
-        }
-        let resources =
-            Resources { me, attached, waiters: Arc::clone(&waiters), on_event, max_calls, scan_interval };
+        let Self { mut options, mode, max_calls, scan_interval, locals, remotes, on_event, .. } = self;
+        let nodes =
+            catalog.slots().map(|(name, slot)| (name.to_owned(), slot.node())).chain(remotes).collect();
+        let roster = Arc::new(Roster { nodes, mode, has_parallel_prepares: self.parallel_prepares });
+        let (names, resources): (Vec<_>, Vec<_>) = locals.into_iter().unzip();
+        let owners = slots.iter().map(|slot| Owner { store: catalog.store, slot: *slot });
+        let limits = CallLimits { max_calls, scan_interval, vote_timeout: config.vote_timeout.max };
+        let dispatcher = Dispatcher::new(&host, names.into_iter().zip(owners), Arc::clone(&roster), limits);
+        let waiters = Arc::new(Waiters::new(dispatcher, config.max_transactions));
+        let calls = Arc::new(Calls {
+            resources: slots.into_iter().zip(resources).collect(),
+            on_event,
+            runtime: options.runtime.clone(),
+            waiters: Arc::clone(&waiters),
+            node: OnceLock::new(),
+        });
         // The results of calls must never be refused. The waiters and the workers limit what is submitted.
         options.limits.requests = usize::MAX;
         let has_peers = !options.peer_endpoints().is_empty();
-        let router = Router { resources: Arc::new(resources), calls: None, unfinished: 0, has_peers };
-        let handle = launch(options, host, store, router)?;
-        Ok(Arc::new(Node { handle, waiters }))
+        let handle = launch(options, host, store, Router { calls, has_peers })?;
+        Ok(Arc::new(Node { handle, roster, waiters }))
     }
 
-    fn open_store<M: Main<W>>(&self, directory: &Path) -> Result<WalStore<Cell<M>, Entry<W, M>>, StartError> {
+    fn open_store<M: Role<W>>(&self, directory: &Path) -> Result<WalStore<Cell<M>, Entry<W, M>>, StartError> {
         let open = || WalStore::open(directory, self.options.identity);
         match open() {
             // A new store has a new prefix, so it leaves the branches of a lost one alone.
@@ -266,22 +262,7 @@ impl<W: Work> Setup<W> {
                 "{name:?} is a local resource in this store: rename it"
             );
         }
-        let mut slots = Vec::new();
-        for (name, _) in &self.locals {
-            if !catalog.names.contains(name) {
-                catalog.names.push(name.clone());
-            }
-            let fits = catalog.names.len() <= usize::from(SLOTS_MAX);
-            require!(
-                fits,
-                "resource",
-                "{name:?} exceeds the {SLOTS_MAX} names of a store: serve it as a remote one"
-            );
-            slots.extend(
-                catalog.names.iter().zip(1..).find(|(known, _)| *known == name).map(|(_, slot)| Slot(slot)),
-            );
-        }
-        Ok(slots)
+        self.locals.iter().map(|(name, _)| catalog.assign(name)).collect()
     }
 
     fn complete_config(&self, slots: &[Slot]) -> Config {
@@ -347,7 +328,16 @@ impl<W: Work> Setup<W> {
     }
 }
 
-fn random_id() -> u64 {
-    let mut rng = Rng::new();
-    u64::from(rng.next_u32()) << 32 | u64::from(rng.next_u32())
+/// Prints all possible damage and the report of a stop to standard error, and one other event in each [`PRINT_INTERVAL`].
+fn print_events() -> OnEvent {
+    let throttle = Mutex::new(Throttle::new(PRINT_INTERVAL));
+    Box::new(move |event| {
+        let is_grave = matches!(
+            event,
+            Event::HeuristicDamage { .. } | Event::OrphanAborted { .. } | Event::Unfinished { .. }
+        );
+        if lock(&throttle).admits(()) || is_grave {
+            print_problem(&event);
+        }
+    })
 }

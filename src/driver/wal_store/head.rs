@@ -8,7 +8,7 @@ use std::io;
 use super::frame::{Salt, seal, unseal};
 use super::volume::{Access, Volume, VolumeFile};
 use super::{Format, failed};
-use crate::driver::runtime::Rng;
+use crate::driver::runtime::random;
 use crate::driver::store::StoreError;
 use crate::durable::Identity;
 use crate::id::{ClusterId, NodeId};
@@ -52,8 +52,7 @@ impl Head {
         identity: Identity,
         format: Format,
     ) -> io::Result<Self> {
-        let mut rng = Rng::new();
-        let salt = Salt(u64::from(rng.next_u32()) << 32 | u64::from(rng.next_u32()));
+        let salt = Salt(random());
         let mut bytes =
             [MAGIC, &seal(&[format as u64, identity.cluster.0, identity.node.0, salt.0], MAGIC)].concat();
         bytes.resize(3 * BLOCK_BYTES, 0);

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::path::Path;
-use std::sync::mpsc::{Sender, channel};
-use std::thread::{Builder, JoinHandle};
+use std::sync::Arc;
 
 use crate::driver::directory::{Claim, DATABASE, DirectoryHandle};
+use crate::driver::monitor::{Channel, block_on};
+use crate::driver::runtime::{Joinable, spawn_joinable};
 use crate::driver::store::StoreError;
 
 pub(super) use crate::driver::directory::Access;
@@ -45,7 +46,7 @@ pub(super) trait VolumeFile: Send + Sync {
 pub(super) struct Directory {
     handle: DirectoryHandle,
     /// The thread that deletes files, from the first deletion on.
-    deleter: Option<(Sender<String>, JoinHandle<()>)>,
+    deleter: Option<(Arc<Channel<String>>, Joinable)>,
 }
 
 impl Directory {
@@ -82,14 +83,19 @@ impl Volume for Directory {
 
     fn remove_later(&mut self, name: &str) {
         if self.deleter.is_none() {
-            let (sender, names) = channel::<String>();
+            let names = Arc::new(Channel::<String>::new());
+            let queued = Arc::clone(&names);
             let handle = self.handle.clone();
-            let work = move || names.iter().for_each(|name| delete(&handle, &name));
-            let thread = Builder::new().name("quorate-delete".to_owned()).spawn(work);
-            self.deleter = thread.ok().map(|thread| (sender, thread));
+            let work = move || {
+                while let Some(name) = block_on(queued.pop()) {
+                    delete(&handle, &name);
+                }
+            };
+            let thread = spawn_joinable("quorate-delete".to_owned(), Box::new(work));
+            self.deleter = thread.ok().map(|thread| (names, thread));
         }
         match &self.deleter {
-            Some((sender, _)) => drop(sender.send(name.to_owned())),
+            Some((names, _)) => names.push(name.to_owned(), usize::MAX),
             None => delete(&self.handle, name),
         }
     }
@@ -109,9 +115,9 @@ impl Volume for Directory {
 
 impl Drop for Directory {
     fn drop(&mut self) {
-        if let Some((sender, thread)) = self.deleter.take() {
-            drop(sender);
-            drop(thread.join());
+        if let Some((names, thread)) = self.deleter.take() {
+            names.close();
+            thread.join();
         }
     }
 }

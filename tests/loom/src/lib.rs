@@ -213,9 +213,9 @@ thread_local! {
 
 /// A clock that advances by `TICK` with each reading.
 #[derive(Clone, Copy, Debug)]
-struct Instant;
+struct Moment;
 
-impl Instant {
+impl Moment {
     fn now() -> Self {
         Self
     }

@@ -7,6 +7,7 @@ use quorate::saga::Kind::{self, Compensatable, Pivot, Retriable};
 use quorate::saga::workflow::{Command, PlanStep, Remedy, Work};
 use quorate::saga::{StepId, Version};
 
+use super::functions::FunctionsSpec;
 use super::{NAME, TICK, WorkflowSpec};
 use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::world::Limits;
@@ -23,6 +24,11 @@ pub(in crate::saga) fn add_worlds(protocol: Protocol) -> Protocol {
         .world("changed-plan", "a workflow whose steps are renamed at a restart", changed_plan)
         .world("bad-values", "values that cannot be read, and results that cannot be stored", bad_values)
         .world("drain", "a graceful stop while steps run", drain)
+        .world(
+            "functions",
+            "functions that wait for a thread, and outlive a timeout or a leadership",
+            functions,
+        )
         .standard("workflow", "a workflow with all faults and a log that retains its events", general)
 }
 
@@ -90,6 +96,12 @@ fn results(level: Level) -> (WorkflowSpec, Limits) {
         WorkflowSpec { failures: true, refusals: true, stale_answers: true, expect, ..spec },
         crashes(by_level(level, 1, 2, 3)),
     )
+}
+
+fn functions(level: Level) -> (FunctionsSpec, Limits) {
+    let mut spec = chain(&[UNDOABLE], &[Start("a", 0)]);
+    spec.steps.iter_mut().for_each(|step| step.policy.max_attempts = 2);
+    (FunctionsSpec(spec), crashes(by_level(level, 1, 2, 3)))
 }
 
 fn keys(level: Level) -> (WorkflowSpec, Limits) {

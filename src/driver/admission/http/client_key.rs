@@ -1,8 +1,8 @@
 //! The client that a request is charged to.
 
 use core::net::{IpAddr, Ipv6Addr, SocketAddr};
-use std::hash::{BuildHasher, RandomState};
-use std::sync::LazyLock;
+
+use crate::driver::runtime::secret_hash;
 
 use http::{HeaderMap, HeaderName};
 
@@ -36,8 +36,7 @@ impl ClientKey {
     /// can invent names to get new quotas and to fill the limiter.
     #[must_use]
     pub fn name(name: impl AsRef<[u8]>) -> Self {
-        static SEED: LazyLock<RandomState> = LazyLock::new(RandomState::new);
-        Self(Key::Name([0_u8, 1].map(|half| SEED.hash_one((half, name.as_ref())))))
+        Self(Key::Name([0_u8, 1].map(|half| secret_hash((half, name.as_ref())))))
     }
 }
 

@@ -9,24 +9,30 @@
 //! **An acknowledgement is delayed until the resource has carried out the outcome.** The coordinator then still waits for
 //! a resource that is lost, and a write-off reports these transactions. To the machines, this is a slow network.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
 
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
-use super::Work;
 use super::records::{AdapterCell, CATALOG, Catalog, Part, Slot, Stored};
-use super::shape::ShapeTracker;
+use super::shape::{ShapeError, ShapeTracker};
+use crate::Payload;
 use crate::commit::{Config, Coordinator, Member, Message, Participant, TxId, coordinator, participant};
-use crate::driver::{Driven, StartError};
 use crate::durable::{DurableState, Record, Recover, RecoverError};
 use crate::id::{NodeId, RequestId};
-use crate::internal::InnerContext;
+use crate::machine::inner::InnerContext;
 use crate::machine::{Capabilities, Context, Effect, EffectOf, Input, InputOf, Machine};
 use crate::time::Delay;
 
-pub(super) enum Request<W> {
+/// The bounds of one resource's part of a transaction.
+pub trait Work: Payload + Serialize + DeserializeOwned {}
+
+impl<W: Payload + Serialize + DeserializeOwned> Work for W {}
+
+#[derive(Debug)]
+pub enum Request<W> {
     Coordinator(coordinator::Request<W>),
     Participant(Slot, participant::Request),
     /// An operator's request to the main participant, which has no id of its own. Followed by [`Notice::Handled`].
@@ -35,7 +41,9 @@ pub(super) enum Request<W> {
     Drain,
 }
 
-pub(super) enum Notice<W> {
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "check", derive(crate::id::Permute))]
+pub enum Notice<W> {
     Coordinator(coordinator::Notice),
     Participant(Slot, participant::Notice<W>),
     /// All notices for this request of an operator have been delivered.
@@ -46,21 +54,20 @@ pub(super) enum Notice<W> {
     Tick,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Timer<T> {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum Timer<T> {
     Main(T),
     Local(Slot, participant::Timer),
     Tick,
 }
 
 /// The machine that other nodes see: a coordinator, or the participant of a served resource.
-pub(super) trait Main<W: Work>:
-    Driven
-    + Recover<
+pub trait Main<W: Work>:
+    Recover<
         Config = Member,
         Message = Message<W>,
         Cell: Serialize + DeserializeOwned,
-        Entry: Serialize + DeserializeOwned,
+        Entry: Clone + Serialize + DeserializeOwned,
     >
 {
     fn own_request(request: Request<W>) -> Option<Self::Request>;
@@ -123,10 +130,11 @@ impl<W: Work> Main<W> for Participant<W> {
     }
 }
 
-pub(super) type Cell<M> = Stored<<M as Machine>::Cell, AdapterCell>;
-pub(super) type Entry<W, M> = Stored<<M as Machine>::Entry, participant::Entry<W>>;
+pub type Cell<M> = Stored<<M as Machine>::Cell, AdapterCell>;
+pub type Entry<W, M> = Stored<<M as Machine>::Entry, participant::Entry<W>>;
 
-pub(super) struct Host<W, M> {
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Host<W, M> {
     me: NodeId,
     main: M,
     locals: BTreeMap<Slot, Participant<W>>,
@@ -144,6 +152,7 @@ pub(super) struct Host<W, M> {
     unfinished: Option<usize>,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Mail<W> {
     To(Slot, Message<W>),
     From(Slot, Message<W>),
@@ -151,7 +160,7 @@ enum Mail<W> {
 
 impl<W: Work, M: Main<W>> Host<W, M> {
     /// Recovers the main machine, and the participants in `slots` that are not written off.
-    pub(super) fn recover(
+    pub fn recover(
         me: NodeId,
         config: &Arc<Config>,
         catalog: Catalog,
@@ -168,26 +177,22 @@ impl<W: Work, M: Main<W>> Host<W, M> {
             let part = Part { store, slot, cell, entry: Stored::into_adapter };
             locals.insert(slot, Participant::recover(member(slot.node()), &part, 0)?);
         }
-        let (mail, delayed, tick) = (VecDeque::new(), BTreeMap::new(), config.resend_interval);
         Ok(Self {
             me,
             main,
             locals,
             shapes: BTreeMap::new(),
             catalog: Some(catalog),
-            mail,
-            delayed,
-            tick,
+            mail: VecDeque::new(),
+            delayed: BTreeMap::new(),
+            tick: config.resend_interval,
             is_draining: false,
             unfinished: None,
         })
     }
 
     /// Checks that this type reads the unfinished work as it was stored, and begins to track the shape of new work.
-    pub(super) fn track_shapes(
-        &mut self,
-        store: &dyn DurableState<Cell<M>, Entry<W, M>>,
-    ) -> Result<(), StartError> {
+    pub fn track_shapes(&mut self, store: &dyn DurableState<Cell<M>, Entry<W, M>>) -> Result<(), ShapeError> {
         for slot in self.locals.keys().copied().chain([Slot::MAIN]) {
             let Some(participant) = self.participant(slot) else { continue };
             let entry = |stored| match stored {
@@ -211,7 +216,7 @@ impl<W: Work, M: Main<W>> Host<W, M> {
     }
 
     /// Those of `slots` whose participants would be recovered. Reads no work.
-    pub(super) fn running_slots(
+    pub fn running_slots(
         me: NodeId,
         config: &Arc<Config>,
         slots: &[Slot],
@@ -225,7 +230,11 @@ impl<W: Work, M: Main<W>> Host<W, M> {
         Ok(slots.iter().copied().filter(|slot| !main.has_written_off(slot.node())).collect())
     }
 
-    pub(super) fn participant(&self, slot: Slot) -> Option<&Participant<W>> {
+    pub(super) const fn id(&self) -> NodeId {
+        self.me
+    }
+
+    pub fn participant(&self, slot: Slot) -> Option<&Participant<W>> {
         if slot == Slot::MAIN { self.main.as_participant() } else { self.locals.get(&slot) }
     }
 
@@ -331,7 +340,8 @@ impl<W: Work, M: Main<W>> Host<W, M> {
     /// Steps a local participant. An input for one that does not run is lost, as for a node that is down.
     fn step_local<C: Context<Self>>(&mut self, slot: Slot, input: InputOf<Participant<W>>, cx: &mut C) {
         let Some(local) = self.locals.get_mut(&slot) else { return };
-        let (me, mail) = (self.me, &mut self.mail);
+        let me = self.me;
+        let mail = &mut self.mail;
         let emit = |effect: EffectOf<Participant<W>>, cx: &mut C| match effect {
             Effect::Persist(record) => {
                 cx.persist(slot.place(

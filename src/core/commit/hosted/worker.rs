@@ -2,20 +2,21 @@
 //!
 //! Prepares have a limit of their own. They may wait for locks that only a commit or an abort releases.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::sync::Arc;
 
 use crate::commit::TxId;
 
 /// A call of a resource for one branch.
-#[derive(Clone)]
-pub(super) enum Call<W> {
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Call<W> {
     Prepare(Arc<W>),
     Commit(Arc<W>),
     Abort,
 }
 
 /// A branch that is not finished.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Branch<W> {
     next: Option<Call<W>>,
     is_running: bool,
@@ -29,12 +30,13 @@ impl<W> Branch<W> {
 }
 
 /// Calls with a common limit.
-#[derive(Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Lane {
     waiting: BTreeSet<TxId>,
     running: usize,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Worker<W> {
     /// Bounded by the participant's `max_transactions`, and by what a scan finds.
     branches: BTreeMap<TxId, Branch<W>>,
@@ -90,7 +92,7 @@ impl<W> Worker<W> {
 
     /// A prepare has returned. `is_finished` if it has left nothing behind. Returns whether its vote is still wanted.
     pub(super) fn prepare_returned(&mut self, tx: TxId, is_finished: bool) -> bool {
-        self.prepares.running -= 1;
+        self.prepares.running = self.prepares.running.saturating_sub(1);
         let Some(branch) = self.branches.get_mut(&tx) else { return false };
         branch.is_running = false;
         if branch.is_ending {
@@ -105,7 +107,7 @@ impl<W> Worker<W> {
 
     /// A commit or an abort has succeeded.
     pub(super) fn ended(&mut self, tx: TxId) {
-        self.endings.running -= 1;
+        self.endings.running = self.endings.running.saturating_sub(1);
         // The resource works again, so the other failed calls need not wait for the next round.
         if self.branches.remove(&tx).is_some_and(|branch| branch.has_failed) {
             self.retry(1);
@@ -114,7 +116,7 @@ impl<W> Worker<W> {
 
     /// A commit or an abort has failed. It waits for [`retry`](Self::retry).
     pub(super) fn failed(&mut self, tx: TxId, call: Call<W>) {
-        self.endings.running -= 1;
+        self.endings.running = self.endings.running.saturating_sub(1);
         self.branches
             .insert(tx, Branch { next: Some(call), is_running: false, is_ending: true, has_failed: true });
         self.failed.push_back(tx);

@@ -10,8 +10,11 @@
 //! | a renamed field or type, a wider number, a variant at the end | accepted |
 //! | swapped elements of one type in a tuple; work that an earlier release has stored | not detected |
 
+use alloc::borrow::ToOwned;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::vec::Vec;
 use core::fmt;
-use std::collections::{BTreeMap, BTreeSet};
 
 use serde::ser::{self, Serializer};
 use serde::{Deserialize, Serialize};
@@ -20,19 +23,31 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::records::{AdapterCell, MISPLACED, Part, Stored};
 use crate::commit::TxId;
 use crate::commit::participant::{Cell, Entry};
-use crate::config::ConfigError;
-use crate::driver::StartError;
-use crate::durable::{DurableState, JOURNAL};
-use crate::internal::require;
+use crate::config::{ConfigError, require};
+use crate::durable::{DurableState, JOURNAL, RecoverError};
 
 /// The most names of a shape. Only a recursive type is likely to have more, and is then not checked.
 const NAMES_MAX: usize = 1024;
 /// The index under which the encoding of a number or a text is noted.
 const LEAF: u32 = u32::MAX;
 
+/// Why the unfinished work of a store cannot be continued.
+#[derive(Debug)]
+pub enum ShapeError {
+    Store(RecoverError),
+    /// This type would read it as other values.
+    Changed(ConfigError),
+}
+
+impl From<RecoverError> for ShapeError {
+    fn from(error: RecoverError) -> Self {
+        Self::Store(error)
+    }
+}
+
 /// The names that stored work has used.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Shape {
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Shape {
     /// The indexes and names under each [`Place`]. A hand-written `Serialize` may use several names for one index.
     names: BTreeMap<u64, Vec<(u32, String)>>,
     /// Whether [`NAMES_MAX`] was exceeded. `names` is then empty: a part of them could refuse an unchanged type.
@@ -73,6 +88,7 @@ impl Shape {
 }
 
 /// The shape of the work of a running participant.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct ShapeTracker {
     shape: Shape,
     is_persisted: bool,
@@ -83,7 +99,7 @@ impl ShapeTracker {
     pub(super) fn recover<W: Serialize, V, E>(
         journal: &Part<'_, Stored<V, AdapterCell>, E, Cell, Entry<W>>,
         has_unfinished: bool,
-    ) -> Result<Self, StartError> {
+    ) -> Result<Self, ShapeError> {
         let stored = match journal.store.cell(journal.slot.shape_cell())? {
             Some(Stored::Adapter(AdapterCell::Shape(shape))) => shape,
             Some(_) => return Err(MISPLACED.into()),
@@ -105,7 +121,7 @@ impl ShapeTracker {
         let mut shape = Shape::default();
         for (tx, work) in unfinished {
             let labels = labels(&work);
-            require_same(&stored, &labels, tx).map_err(StartError::Options)?;
+            require_same(&stored, &labels, tx).map_err(ShapeError::Changed)?;
             shape.add(&labels);
         }
         Ok(Self { is_persisted: shape == stored, shape })

@@ -1,18 +1,29 @@
 //! What the application receives: errors, the status of a transaction, and events for its operator.
 
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::fmt;
-use core::time::Duration;
-use std::io::Write;
-use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use core::hash::{Hash, Hasher};
 
-use super::OnEvent;
 use crate::commit::{Outcome, Rejection, TxId, coordinator, participant};
-use crate::driver::lock;
 use crate::id::NodeId;
 
-/// The least time between two events that are printed by default.
-const PRINT_INTERVAL: Duration = Duration::from_secs(1);
+/// The error of a call to a resource. No decision depends on its content, so all are equal.
+#[derive(Clone, Debug)]
+pub struct CallFailure(pub Arc<dyn core::error::Error + Send + Sync>);
+
+impl PartialEq for CallFailure {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for CallFailure {}
+
+impl Hash for CallFailure {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
+}
 
 /// Why a request failed. Only after [`Unknown`](Self::Unknown) may it have taken effect.
 #[derive(Clone, Debug)]
@@ -110,7 +121,7 @@ pub enum Status {
     Unknown,
 }
 
-/// Something that an operator should know. See [`Setup::on_event`](super::Setup::on_event).
+/// Something that an operator should know. See `Setup::on_event`.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 #[allow(missing_docs, reason = "the variants describe their fields")]
@@ -121,7 +132,7 @@ pub enum Event {
     /// A prepare failed, and no caller receives its error.
     #[non_exhaustive]
     NotPrepared { resource: String, tx: TxId, cause: Arc<dyn core::error::Error + Send + Sync> },
-    /// The coordinator waits for a resource, which [`status`](super::Transactions::status) names. Repeated.
+    /// The coordinator waits for a resource, which `Transactions::status` names. Repeated.
     #[non_exhaustive]
     Overdue { tx: TxId },
     /// A served resource holds its locks, and the coordinator does not answer. Repeated.
@@ -184,20 +195,4 @@ impl fmt::Display for Event {
             ),
         }
     }
-}
-
-/// Prints all possible damage and the report of a stop to standard error, and one other event in each [`PRINT_INTERVAL`].
-pub(super) fn print_events() -> OnEvent {
-    let printed = Mutex::new(None::<Instant>);
-    Box::new(move |event| {
-        let mut printed = lock(&printed);
-        if matches!(
-            event,
-            Event::HeuristicDamage { .. } | Event::OrphanAborted { .. } | Event::Unfinished { .. }
-        ) || printed.is_none_or(|at| at.elapsed() >= PRINT_INTERVAL)
-        {
-            *printed = Some(Instant::now());
-            let _ = writeln!(std::io::stderr(), "quorate: {event}");
-        }
-    })
 }

@@ -3,6 +3,8 @@
 //! The main machine's records are encoded as if it ran alone. So the store of a plain coordinator or participant opens
 //! without a migration.
 
+use alloc::string::String;
+use alloc::vec::Vec;
 use core::fmt;
 use core::marker::PhantomData;
 
@@ -12,8 +14,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::shape::Shape;
 use crate::commit::participant;
+use crate::config::ConfigError;
 use crate::durable::{DurableState, Record, RecoverError};
-use crate::id::{CellId, LogId, NodeId};
+use crate::id::{CellId, LogId, NodeId, no_nodes_inside};
 
 /// The cell of the [`Catalog`].
 pub(super) const CATALOG: CellId = CellId(15);
@@ -25,19 +28,21 @@ pub(super) const SLOTS_MAX: u8 = 60;
 const ADAPTER_VARIANT: u32 = 127;
 
 /// The place of a machine in the store. Local resources have the slots from 1 to [`SLOTS_MAX`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Slot(pub(super) u8);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Slot(pub u8);
+
+no_nodes_inside!(Slot, Catalog, Shape);
 
 impl Slot {
-    pub(super) const MAIN: Self = Self(0);
+    pub const MAIN: Self = Self(0);
 
     /// The node id of a local resource's participant. No other node can reach it.
-    pub(super) fn node(self) -> NodeId {
+    pub fn node(self) -> NodeId {
         NodeId(u64::MAX - u64::from(self.0))
     }
 
     /// The slot of `node`, if that is the id of a local resource.
-    pub(super) fn of(node: NodeId) -> Option<Self> {
+    pub fn of(node: NodeId) -> Option<Self> {
         u8::try_from(u64::MAX - node.0).ok().filter(|slot| (1..=SLOTS_MAX).contains(slot)).map(Self)
     }
 
@@ -76,25 +81,59 @@ impl Slot {
 }
 
 /// What makes the ids of branches unique and stable.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Catalog {
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Catalog {
     /// A random number.
-    pub(super) store: u64,
+    pub store: u64,
     /// The names of all local resources that the store ever had, by slot from 1 on.
-    pub(super) names: Vec<String>,
+    pub names: Vec<String>,
+}
+
+impl Catalog {
+    /// The catalog in `store`. A store without one gets the number `random`.
+    pub fn load<V, E>(
+        store: &dyn DurableState<Stored<V, AdapterCell>, E>,
+        random: u64,
+    ) -> Result<Self, RecoverError> {
+        match store.cell(CATALOG)? {
+            Some(Stored::Adapter(AdapterCell::Catalog(catalog))) => Ok(catalog),
+            Some(_) => Err(MISPLACED),
+            None => Ok(Self { store: random, names: Vec::new() }),
+        }
+    }
+
+    /// The slot of the local resource `name`. A new name gets the next one.
+    pub fn assign(&mut self, name: &str) -> Result<Slot, ConfigError> {
+        if !self.names.iter().any(|known| known == name) {
+            self.names.push(name.into());
+        }
+        self.slots().find(|(known, _)| *known == name).map(|(_, slot)| slot).ok_or_else(|| ConfigError {
+            field: "resource",
+            problem: alloc::format!(
+                "{name:?} exceeds the {SLOTS_MAX} names of a store: serve it as a remote one"
+            ),
+        })
+    }
+
+    /// All local resources that the store ever had.
+    pub fn slots(&self) -> impl Iterator<Item = (&str, Slot)> {
+        self.names.iter().map(String::as_str).zip((1..=SLOTS_MAX).map(Slot))
+    }
 }
 
 /// A cell that is not the main machine's.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum AdapterCell {
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "check", derive(crate::id::Permute))]
+pub enum AdapterCell {
     Catalog(Catalog),
     Local(participant::Cell),
     Shape(Shape),
 }
 
 /// A cell or an entry. `M` must be an enum.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Stored<M, A> {
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "check", derive(crate::id::Permute))]
+pub enum Stored<M, A> {
     Main(M),
     Adapter(A),
 }

@@ -1,0 +1,391 @@
+//! A coordinator with local resources, as `driver::transactions` runs it: the shipped host and dispatcher, and databases that
+//! outlive a crash of the node.
+//!
+//! A call may fail. A prepare whose caller has given up or crashed may still take effect. A list of prepared branches is read
+//! at one moment, and returns at a later one.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate::commit::{Config, Mode, TxId, Vote, coordinator, participant};
+use quorate::durable::RecoverError;
+use quorate::id::{ClusterId, NodeId, Permutation, Permute, RequestId};
+use quorate::internal::commit::{
+    Action, Answer, Call, CallFailure, CallLimits, Catalog, Dispatcher, Error, Event as Report, Host, Notice,
+    Owner, Request, Roster, Slot, Timer,
+};
+use quorate::ledger::Output;
+use quorate::time::Time;
+use serde::{Deserialize, Serialize};
+
+use super::Coordinator;
+use crate::staged::{Act, Staged};
+use quorate_check::check::{Protocol, by_level};
+use quorate_check::node::ImageOf;
+use quorate_check::spec::{Environment, Event, Extensions, Observation, Property, Spec, TimerOf, ensure};
+use quorate_check::world::{Limits, World};
+
+const ME: NodeId = NodeId(0);
+const STORE: u64 = 7;
+const RUN: RequestId = RequestId(1);
+
+const ATOMIC: &str = "no resource aborts what another commits";
+const TRUE_ANSWER: &str = "a caller is told the true outcome";
+const OWN_WRITES: &str = "a caller is answered after its resources have finished, or have failed to";
+const ONE_CALL: &str = "a branch has one call at a time, and one prepare";
+const CONFIRMED: &str = "a commit is confirmed only after it is carried out";
+const ORPHANS: &str = "the scan reports no branch that has committed";
+
+#[cfg_attr(fuzzing, inline)]
+pub(super) fn add_worlds(protocol: Protocol) -> Protocol {
+    protocol
+        .world(
+            "resources",
+            "two local resources whose calls fail or take long, and a waiting caller",
+            |level| {
+                let spec = ResourcesSpec {
+                    resources: 2,
+                    failures: by_level(level, 1, 2, 2),
+                    ticks: 1,
+                    has_scans: false,
+                };
+                (spec, Limits::faults(0, by_level(level, 1, 1, 2), 0))
+            },
+        )
+        .world("scan", "the scan for prepared branches, beside a commit and a late prepare", |level| {
+            let spec =
+                ResourcesSpec { resources: 1, failures: 1, ticks: by_level(level, 1, 2, 3), has_scans: true };
+            (spec, Limits::faults(0, by_level(level, 1, 2, 2), 0))
+        })
+}
+
+/// One transaction over all resources.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct ResourcesSpec {
+    resources: u8,
+    /// The most calls that fail.
+    failures: u8,
+    /// The most ticks of the dispatcher, beside that of each start.
+    ticks: u8,
+    /// Whether lists of prepared branches ever return.
+    has_scans: bool,
+}
+
+type Node = Host<(), Coordinator>;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+enum Step {
+    Run(coordinator::Request<()>),
+    /// The oldest request of the dispatcher reaches the host.
+    Submit(Slot, participant::Request),
+    /// The running call returns with this vote, or fails without an effect.
+    Return(Slot, Option<Vote>),
+    LatePrepare(Slot),
+    ReadList(Slot),
+    ReturnList(Slot),
+    Tick,
+}
+
+impl Act<Node> for Step {
+    fn into_request(self) -> Option<Request<()>> {
+        match self {
+            Self::Run(request) => Some(Request::Coordinator(request)),
+            Self::Submit(slot, request) => Some(Request::Participant(slot, request)),
+            _ => None,
+        }
+    }
+}
+
+impl Permute for Step {
+    fn permute(&mut self, _: &Permutation<'_>) {}
+}
+
+/// The state of the transaction's branch in a database.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+enum Branch {
+    #[default]
+    Absent,
+    Prepared,
+    Committed,
+    Aborted,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Listing {
+    Asked,
+    Read { has_branch: bool },
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct Database {
+    branch: Branch,
+    call: Option<Call<()>>,
+    was_asked_to_prepare: bool,
+    /// Whether a prepare that nobody waits for is still on its way.
+    has_late_prepare: bool,
+    has_failed_to_end: bool,
+    listing: Option<Listing>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct History {
+    /// `None` while the node is down.
+    dispatcher: Option<Dispatcher<()>>,
+    submitted: VecDeque<(Slot, participant::Request)>,
+    databases: BTreeMap<Slot, Database>,
+    /// Whether the first tick has arrived. Ticks are notices, so none overtakes those of the start.
+    has_started: bool,
+    has_run: bool,
+    tx: Option<TxId>,
+    /// Whether the caller was told of a commit, or of an abort.
+    told_commit: Option<bool>,
+    has_aborted_an_orphan: bool,
+    failures: u8,
+    ticks: u8,
+}
+
+impl Permute for History {
+    fn permute(&mut self, _: &Permutation<'_>) {}
+}
+
+impl ResourcesSpec {
+    fn slots(&self) -> impl Iterator<Item = Slot> + use<> {
+        (1..=self.resources).map(Slot)
+    }
+
+    fn branches(&self) -> Vec<(NodeId, ())> {
+        self.slots().map(|slot| (slot.node(), ())).collect()
+    }
+
+    fn dispatcher(&self, host: &Node) -> Dispatcher<()> {
+        let resources = self.slots().map(|slot| (slot.0.to_string(), Owner { store: STORE, slot }));
+        let roster =
+            Roster { nodes: BTreeMap::new(), mode: Mode::PresumedAbort, has_parallel_prepares: true };
+        // Time stands still: each tick scans, and no caller stops waiting.
+        let limits = CallLimits { max_calls: 1, scan_interval: Duration::ZERO, vote_timeout: Duration::MAX };
+        Dispatcher::new(host, resources, Arc::new(roster), limits)
+    }
+}
+
+impl History {
+    fn database(&mut self, slot: Slot) -> &mut Database {
+        self.databases.entry(slot).or_default()
+    }
+
+    fn has(&self, branch: Branch) -> bool {
+        self.databases.values().any(|database| database.branch == branch)
+    }
+
+    /// Steps the dispatcher, and carries out its actions as the driver does.
+    fn dispatch(
+        &mut self,
+        step: impl FnOnce(&mut Dispatcher<()>, &mut Vec<Action<()>>),
+    ) -> Result<(), &'static str> {
+        let mut actions = Vec::new();
+        if let Some(dispatcher) = &mut self.dispatcher {
+            step(dispatcher, &mut actions);
+        }
+        actions.into_iter().try_for_each(|action| self.carry_out(action))
+    }
+
+    fn carry_out(&mut self, action: Action<()>) -> Result<(), &'static str> {
+        match action {
+            Action::Submit(slot, request) => {
+                let is_done = matches!(request, participant::Request::Done { .. });
+                let is_open = self.database(slot).branch == Branch::Prepared;
+                ensure(!(is_done && is_open && self.has(Branch::Committed)), CONFIRMED)?;
+                self.submitted.push_back((slot, request));
+            }
+            Action::Call { owner, tx, call } => {
+                self.tx = Some(tx);
+                let database = self.database(owner.slot);
+                let is_prepare = matches!(call, Call::Prepare(_));
+                ensure(database.call.is_none() && !(is_prepare && database.was_asked_to_prepare), ONE_CALL)?;
+                database.was_asked_to_prepare |= is_prepare;
+                database.call = Some(call);
+            }
+            Action::List(owner) => self.database(owner.slot).listing = Some(Listing::Asked),
+            Action::Report(Report::OrphanAborted { .. }) => {
+                ensure(!self.has(Branch::Committed), ORPHANS)?;
+                self.has_aborted_an_orphan = true;
+            }
+            Action::Reported(step) => self.dispatch(|dispatcher, out| dispatcher.reported(step, out))?,
+            Action::Answer(_, result) => {
+                let is_finished = |database: &Database| {
+                    database.has_failed_to_end || database.branch != Branch::Prepared || result.is_err()
+                };
+                ensure(self.databases.values().all(is_finished), OWN_WRITES)?;
+                self.told_commit = match result {
+                    Ok(Answer::Committed(_)) => Some(true),
+                    Err(Error::Aborted { .. }) => Some(false),
+                    _ => None,
+                };
+            }
+            Action::Report(_) | Action::Drained => {}
+        }
+        Ok(())
+    }
+
+    fn take(&mut self, spec: &ResourcesSpec, step: &Step) -> Result<(), &'static str> {
+        match *step {
+            Step::Run(_) => {
+                self.has_run = true;
+                self.dispatch(|dispatcher, _| drop(dispatcher.begin(RUN, spec.branches())))?;
+            }
+            Step::Submit(..) => drop(self.submitted.pop_front()),
+            Step::Return(slot, vote) => self.return_call(slot, vote)?,
+            Step::LatePrepare(slot) => {
+                let database = self.database(slot);
+                database.has_late_prepare = false;
+                database.branch = Branch::Prepared;
+            }
+            Step::ReadList(slot) => {
+                let database = self.database(slot);
+                database.listing = Some(Listing::Read { has_branch: database.branch == Branch::Prepared });
+            }
+            Step::ReturnList(slot) => {
+                let has_branch =
+                    self.database(slot).listing.take() == Some(Listing::Read { has_branch: true });
+                let listed = self.tx.filter(|_| has_branch).map(|tx| Owner { store: STORE, slot }.branch(tx));
+                let ids = listed.iter().map(ToString::to_string).collect();
+                self.dispatch(|dispatcher, out| dispatcher.listed(slot, Ok(ids), Time::ZERO, out))?;
+            }
+            Step::Tick => {
+                self.ticks += 1;
+                self.dispatch(|dispatcher, out| dispatcher.on_notice(Notice::Tick, Time::ZERO, out))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn return_call(&mut self, slot: Slot, vote: Option<Vote>) -> Result<(), &'static str> {
+        self.failures += u8::from(vote.is_none());
+        let (Some(tx), Some(call)) = (self.tx, self.database(slot).call.take()) else { return Ok(()) };
+        let database = self.database(slot);
+        match (&call, vote) {
+            (Call::Prepare(_), None) => database.has_late_prepare = true,
+            (_, None) => database.has_failed_to_end = true,
+            (Call::Prepare(_), Some(Vote::Yes)) => database.branch = Branch::Prepared,
+            (Call::Commit(_), _) => {
+                ensure(matches!(database.branch, Branch::Prepared | Branch::Committed), ATOMIC)?;
+                database.branch = Branch::Committed;
+            }
+            _ => {
+                ensure(database.branch != Branch::Committed, ATOMIC)?;
+                database.branch = Branch::Aborted;
+            }
+        }
+        let result = vote.ok_or_else(|| CallFailure(Arc::new(std::fmt::Error)));
+        self.dispatch(|dispatcher, out| dispatcher.returned(slot, tx, call, result, out))
+    }
+
+    fn crash(&mut self) {
+        self.dispatcher = None;
+        self.has_started = false;
+        self.submitted.clear();
+        for database in self.databases.values_mut() {
+            database.has_late_prepare |= matches!(database.call.take(), Some(Call::Prepare(_)));
+            database.listing = None;
+        }
+    }
+}
+
+impl Spec for ResourcesSpec {
+    type Machine = Staged<Node, Step>;
+    type History = History;
+
+    fn nodes(&self) -> usize {
+        1
+    }
+
+    fn recover(&self, _: NodeId, disk: &ImageOf<Self>, _: u64) -> Result<Self::Machine, RecoverError> {
+        let mut config = Config::new(ClusterId(1), self.slots().map(Slot::node).chain([ME]));
+        config.record_prepares = true;
+        Host::recover(ME, &Arc::new(config), Catalog::load(disk, STORE)?, self.slots(), disk).map(Staged::new)
+    }
+
+    /// The worlds of the coordinator and the participant compare what they recover.
+    fn check_durable_state(&self, _: &Self::Machine, disk: &ImageOf<Self>) -> Result<(), &'static str> {
+        self.recover(ME, disk, 0).map(drop).map_err(|_| "what is durable does not recover")
+    }
+
+    fn requests(&self, world: &World<Self>, _: NodeId, steps: &mut Vec<Step>) {
+        let history = world.history();
+        if let Some(mut dispatcher) = history.dispatcher.clone().filter(|_| !history.has_run)
+            && let Request::Coordinator(request) = dispatcher.begin(RUN, self.branches())
+        {
+            steps.push(Step::Run(request));
+        }
+        steps.extend(history.submitted.front().map(|(slot, request)| Step::Submit(*slot, *request)));
+        steps.extend(
+            (history.ticks < self.ticks && history.has_started && history.has_run).then_some(Step::Tick),
+        );
+        for (&slot, database) in &history.databases {
+            if let Some(call) = &database.call {
+                steps.push(Step::Return(slot, Some(Vote::Yes)));
+                steps.extend(matches!(call, Call::Prepare(_)).then_some(Step::Return(slot, Some(Vote::No))));
+                steps.extend((history.failures < self.failures).then_some(Step::Return(slot, None)));
+            }
+            if self.has_scans {
+                steps.extend(database.has_late_prepare.then_some(Step::LatePrepare(slot)));
+                steps.extend(database.listing.map(|listing| match listing {
+                    Listing::Asked => Step::ReadList(slot),
+                    Listing::Read { .. } => Step::ReturnList(slot),
+                }));
+            }
+        }
+    }
+
+    fn observe(&self, seen: &Observation<'_, Self>, history: &mut History) -> Result<(), &'static str> {
+        match seen.event {
+            Event::Started => history.dispatcher = Some(self.dispatcher(&seen.before.0)),
+            Event::Requested(step) => history.take(self, step)?,
+            _ => {}
+        }
+        for output in seen.outputs {
+            if let Output::Notify(notice) = output {
+                history.has_started |= *notice == Notice::Tick;
+                history.dispatch(|dispatcher, out| dispatcher.on_notice(notice.clone(), Time::ZERO, out))?;
+            }
+        }
+        if matches!(seen.event, Event::Crashed) {
+            history.crash();
+        }
+        ensure(!(history.has(Branch::Committed) && history.has(Branch::Aborted)), ATOMIC)?;
+        let contradiction =
+            history.told_commit.map(|commit| if commit { Branch::Aborted } else { Branch::Committed });
+        ensure(!contradiction.is_some_and(|branch| history.has(branch)), TRUE_ANSWER)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        let mut properties =
+            Vec::from([ATOMIC, TRUE_ANSWER, OWN_WRITES, ONE_CALL, CONFIRMED].map(Property::observed));
+        properties.extend([
+            Property::sometimes("a caller is told of a commit", |world: &World<Self>| {
+                world.history().told_commit == Some(true)
+            }),
+            Property::sometimes("a caller is told of an abort", |world: &World<Self>| {
+                world.history().told_commit == Some(false)
+            }),
+        ]);
+        if self.has_scans {
+            properties.push(Property::observed(ORPHANS));
+            properties.push(Property::sometimes("the scan aborts a late prepare", |world: &World<Self>| {
+                world.history().has_aborted_an_orphan && world.history().has(Branch::Aborted)
+            }));
+        }
+        properties
+    }
+
+    fn extensions(&self) -> Extensions<'_, Self> {
+        Extensions { environment: self, ..Extensions::default() }
+    }
+}
+
+impl Environment<Self> for ResourcesSpec {
+    /// Local messages are never lost, so nothing needs to be sent again. Ticks are steps, because they have a limit.
+    fn can_expire(&self, _: NodeId, timer: &TimerOf<Self>) -> bool {
+        *timer == Timer::Main(coordinator::Timer::Votes)
+    }
+}

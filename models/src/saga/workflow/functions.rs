@@ -1,0 +1,190 @@
+//! An engine with the shipped table of calls, as `driver::sagas` runs it. A function may wait for its thread, and outlive its
+//! timeout.
+//!
+//! A crash of the engine stands for the loss of a leadership: the process and its functions go on.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use quorate::durable::RecoverError;
+use quorate::id::{NodeId, Permutation, Permute};
+use quorate::internal::saga::{CallTable, Sequel};
+use quorate::ledger::Output;
+use quorate::saga::workflow::{Call, Command, Engine, Notice, Request, Returned, Status, WallTime};
+use quorate::time::Time;
+use serde::{Deserialize, Serialize};
+
+use super::WorkflowSpec;
+use crate::staged::{Act, Staged};
+use quorate_check::node::ImageOf;
+use quorate_check::spec::{Event, Observation, Property, Spec, ensure};
+use quorate_check::world::World;
+
+const EXCLUSIVE: &str = "the functions of a step never overlap";
+const ONE_ANSWER: &str = "a call is answered at most once";
+const NO_LATE_BEGIN: &str = "a function never begins after its call was answered or cancelled";
+const NO_IDLE_WAIT: &str = "a call waits only for a function that has not ended";
+
+/// A workflow of one step.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct FunctionsSpec(pub(super) WorkflowSpec);
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) enum Step {
+    /// The oldest command reaches the engine.
+    Send(Command),
+    /// A thread takes the function of the call with this number.
+    Begin(u32),
+    End {
+        number: u32,
+        has_failed: bool,
+    },
+    TimeOut,
+}
+
+impl Act<Engine> for Step {
+    fn into_request(self) -> Option<Request> {
+        if let Self::Send(command) = self { Some(Request { now: WallTime(0), command }) } else { None }
+    }
+}
+
+impl Permute for Step {
+    fn permute(&mut self, _: &Permutation<'_>) {}
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct History {
+    table: CallTable,
+    has_started: bool,
+    commands: VecDeque<Command>,
+    /// The functions that wait for a thread, and those that run.
+    queued: Vec<Call>,
+    running: Vec<Call>,
+    /// The numbers of the calls that the engine waits for.
+    unanswered: BTreeSet<u32>,
+}
+
+impl Permute for History {
+    fn permute(&mut self, _: &Permutation<'_>) {}
+}
+
+fn remove(calls: &mut Vec<Call>, number: u32) -> Option<Call> {
+    calls.iter().position(|call| call.number == number).map(|at| calls.remove(at))
+}
+
+impl History {
+    fn take(&mut self, step: &Step) -> Result<(), &'static str> {
+        match *step {
+            Step::Send(_) => drop(self.commands.pop_front()),
+            Step::Begin(number) => {
+                let Some(call) = remove(&mut self.queued, number) else { return Ok(()) };
+                if !self.table.is_open(&call) {
+                    return self.end(&call, None);
+                }
+                ensure(self.unanswered.contains(&number), NO_LATE_BEGIN)?;
+                ensure(self.running.is_empty(), EXCLUSIVE)?;
+                self.running.push(call);
+            }
+            Step::End { number, has_failed } => {
+                let Some(call) = remove(&mut self.running, number) else { return Ok(()) };
+                let result = if has_failed { Returned::Failed("".into()) } else { Returned::Done([].into()) };
+                self.end(&call, Some(result))?;
+            }
+            Step::TimeOut => {
+                for (call, returned) in self.table.expire(Time::ZERO) {
+                    self.answer(&call, returned)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn end(&mut self, call: &Call, result: Option<Returned>) -> Result<(), &'static str> {
+        match self.table.end(call, result) {
+            Sequel::Answer(returned) => self.answer(call, returned)?,
+            Sequel::Start(next) => self.queued.push(next),
+            Sequel::Nothing => {}
+        }
+        Ok(())
+    }
+
+    fn answer(&mut self, call: &Call, returned: Returned) -> Result<(), &'static str> {
+        self.commands.push_back(call.answer(returned));
+        ensure(self.unanswered.remove(&call.number), ONE_ANSWER)
+    }
+}
+
+impl Spec for FunctionsSpec {
+    type Machine = Staged<Engine, Step>;
+    type History = History;
+
+    fn nodes(&self) -> usize {
+        1
+    }
+
+    fn recover(
+        &self,
+        node: NodeId,
+        disk: &ImageOf<Self>,
+        applied: u64,
+    ) -> Result<Self::Machine, RecoverError> {
+        self.0.recover(node, disk, applied).map(Staged::new)
+    }
+
+    fn check_durable_state(&self, engine: &Self::Machine, disk: &ImageOf<Self>) -> Result<(), &'static str> {
+        self.0.check_durable_state(&engine.0, disk)
+    }
+
+    fn requests(&self, world: &World<Self>, _: NodeId, steps: &mut Vec<Step>) {
+        let history = world.history();
+        steps.extend(history.commands.front().cloned().map(Step::Send));
+        steps.extend(history.queued.iter().map(|call| Step::Begin(call.number)));
+        for call in &history.running {
+            steps.extend([false, true].map(|has_failed| Step::End { number: call.number, has_failed }));
+        }
+        steps.extend(history.table.next_deadline().map(|_| Step::TimeOut));
+    }
+
+    fn observe(&self, seen: &Observation<'_, Self>, history: &mut History) -> Result<(), &'static str> {
+        if let Event::Requested(step) = seen.event {
+            history.take(step)?;
+        }
+        if !core::mem::replace(&mut history.has_started, true) {
+            history.commands.extend(self.0.script.iter().cloned());
+        }
+        for output in seen.outputs {
+            match output {
+                Output::Notify(Notice::Call(call)) => {
+                    history.unanswered.insert(call.number);
+                    if history.table.submit(call, Time::ZERO) {
+                        history.queued.push(call.clone());
+                    }
+                }
+                Output::Notify(Notice::TimeWanted) if !history.commands.contains(&Command::Tick) => {
+                    history.commands.push_back(Command::Tick);
+                }
+                _ => {}
+            }
+        }
+        if matches!(seen.event, Event::Crashed) {
+            history.table.cancel_all();
+            history.unanswered.clear();
+        }
+        let has_function = !history.queued.is_empty() || !history.running.is_empty();
+        ensure(history.unanswered.is_empty() || has_function, NO_IDLE_WAIT)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        let overtaken = Property::sometimes("a function outlives its call", |world: &World<Self>| {
+            let History { running, unanswered, .. } = world.history();
+            running.iter().any(|call| unanswered.iter().any(|later| *later > call.number))
+        });
+        let compensated = Property::sometimes("a workflow is compensated", |world: &World<Self>| {
+            world
+                .machines()
+                .flat_map(|engine| engine.0.sagas())
+                .any(|saga| saga.status(true) == Status::Compensated)
+        });
+        let observed = [EXCLUSIVE, ONE_ANSWER, NO_LATE_BEGIN, NO_IDLE_WAIT].map(Property::observed);
+        observed.into_iter().chain([overtaken, compensated]).collect()
+    }
+}

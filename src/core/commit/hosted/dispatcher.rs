@@ -1,0 +1,344 @@
+//! Turns the instructions of participants into calls of their resources, and the results into requests. Also the scan for branches
+//! that no participant knows.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::waiters::{Verdict, Waiters};
+use super::worker::Worker;
+use super::{
+    Answer, Call, CallFailure, Error, Event, Host, Main, Notice, Owner, Request, Roster, Slot, Work,
+};
+use crate::commit::participant::{self, Phase, Refusal};
+use crate::commit::{TxId, Vote, coordinator};
+use crate::id::{NodeId, RequestId};
+use crate::time::Time;
+
+/// What the driver must do. It keeps the order of the actions.
+#[derive(Debug)]
+pub enum Action<W> {
+    /// Pass a request to the participant in a slot, **before the dispatcher's next step**: the report of damage and the scan rely
+    /// on that order.
+    Submit(Slot, participant::Request),
+    /// Call a resource, then [`Dispatcher::returned`].
+    Call {
+        owner: Owner,
+        tx: TxId,
+        call: Call<W>,
+    },
+    /// List the prepared branches of a resource, then call [`Dispatcher::listed`].
+    List(Owner),
+    Report(Event),
+    /// Call [`Dispatcher::reported`], once the reports before this action are made.
+    Reported(AfterReport),
+    Answer(RequestId, Result<Answer, Error>),
+    /// A clean stop has no transaction left to wait for.
+    Drained,
+}
+
+/// A step that removes the only trace of a problem, and so must follow its report.
+#[derive(Clone, Copy, Debug)]
+pub enum AfterReport {
+    AbortOrphan(Slot, TxId),
+    ConfirmDamage(Slot, TxId),
+}
+
+/// The limits of the calls to each resource.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct CallLimits {
+    /// The most prepares at a time, and the most commits and aborts.
+    pub max_calls: usize,
+    pub scan_interval: Duration,
+    pub vote_timeout: Duration,
+}
+
+/// A resource, and the state of its calls.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Attached<W> {
+    name: String,
+    owner: Owner,
+    /// `None` once the resource is written off, or the node has stopped.
+    worker: Option<Worker<W>>,
+    scan: Scan,
+}
+
+/// The search for prepared branches that are neither in doubt nor being called.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum Scan {
+    Due(Time),
+    Listing,
+    /// These branches were unknown after the first list. One may have committed since that list was made, and must not be aborted.
+    /// It is then missing in the second.
+    Confirming(BTreeSet<TxId>),
+}
+
+/// The calls and the waiting callers of one node, from its start to its stop.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Dispatcher<W> {
+    me: NodeId,
+    limits: CallLimits,
+    attached: BTreeMap<Slot, Attached<W>>,
+    waiters: Waiters,
+    /// Why the operator's request that is being handled was refused.
+    refusal: Option<Refusal>,
+    /// The transactions that a clean stop still waits for.
+    unfinished: usize,
+}
+
+impl<W: Work> Dispatcher<W> {
+    /// The dispatcher of a `host` that has not started. Those of the named `resources` that are written off are left out.
+    pub fn new<M: Main<W>>(
+        host: &Host<W, M>,
+        resources: impl IntoIterator<Item = (String, Owner)>,
+        roster: Arc<Roster>,
+        limits: CallLimits,
+    ) -> Self {
+        let mut attached = BTreeMap::new();
+        for (name, owner) in resources {
+            let Some(participant) = host.participant(owner.slot) else { continue };
+            let in_doubt =
+                participant.transactions().filter(|(_, phase)| *phase == Phase::InDoubt { heuristic: None });
+            let worker = Some(Worker::new(limits.max_calls, in_doubt.map(|(tx, _)| tx)));
+            attached.insert(owner.slot, Attached { name, owner, worker, scan: Scan::Due(Time::ZERO) });
+        }
+        let waiters = Waiters::new(roster, limits.vote_timeout);
+        Self { me: host.id(), limits, attached, waiters, refusal: None, unfinished: 0 }
+    }
+
+    /// The request for a transaction of [ordered](Roster::order) branches.
+    pub fn begin(&mut self, id: RequestId, branches: Vec<(NodeId, W)>) -> Request<W> {
+        Request::Coordinator(self.waiters.begin(id, branches))
+    }
+
+    /// Takes a notice that the ledger has released.
+    pub fn on_notice(&mut self, notice: Notice<W>, now: Time, out: &mut Vec<Action<W>>) {
+        match notice {
+            Notice::Participant(slot, notice) => self.on_participant(slot, notice, out),
+            Notice::Coordinator(notice) => self.on_coordinator(notice, now, out),
+            Notice::Tick => self.on_tick(now, out),
+            Notice::Handled(id) => {
+                let result =
+                    self.refusal.take().map_or(Ok(Answer::Handled), |reason| Err(Error::NotResolved(reason)));
+                out.push(Action::Answer(id, result));
+            }
+            Notice::Unfinished(count) => {
+                self.unfinished = count;
+                out.extend((count == 0).then_some(Action::Drained));
+            }
+        }
+    }
+
+    fn on_participant(&mut self, slot: Slot, notice: participant::Notice<W>, out: &mut Vec<Action<W>>) {
+        use participant::Notice;
+
+        let Some(Attached { name, worker: Some(worker), .. }) = self.attached.get_mut(&slot) else { return };
+        match notice {
+            Notice::Prepare { tx, work } => {
+                self.waiters.wait_for_resource(tx, slot);
+                worker.push(tx, Call::Prepare(Arc::new(work)));
+            }
+            Notice::Commit { tx, work, .. } => worker.push(tx, Call::Commit(Arc::new(work))),
+            Notice::Abort { tx, .. } => worker.push(tx, Call::Abort),
+            // The answer to a scan: the branch has no open yes vote, so it aborts in every mode.
+            Notice::Refused { tx, reason: Refusal::AlreadyFinished } => {
+                if !worker.knows(tx) {
+                    out.push(Action::Report(Event::OrphanAborted { resource: name.clone(), tx }));
+                }
+                out.push(Action::Reported(AfterReport::AbortOrphan(slot, tx)));
+            }
+            Notice::Refused {
+                reason: reason @ (Refusal::NotInDoubt | Refusal::TooManyResolved | Refusal::NothingToForget),
+                ..
+            } => self.refusal = Some(reason),
+            Notice::HeuristicDamage { tx, heuristic_outcome, .. } => {
+                out.push(Action::Report(Event::HeuristicDamage {
+                    tx,
+                    participant: self.me,
+                    heuristic_outcome,
+                }));
+                out.push(Action::Reported(AfterReport::ConfirmDamage(slot, tx)));
+            }
+            Notice::InDoubt { tx } => out.push(Action::Report(Event::InDoubt { tx })),
+            Notice::WrittenOff { tx } => out.push(Action::Report(Event::WrittenOff { tx })),
+            Notice::Rejected { from, reason } => out.push(Action::Report(Event::Rejected { from, reason })),
+            // An instruction follows or precedes each vote that is refused. Other refusals concern repetitions.
+            Notice::Undecided { .. } | Notice::Refused { .. } => {}
+        }
+        self.begin_calls(slot, out);
+    }
+
+    fn on_coordinator(&mut self, notice: coordinator::Notice, now: Time, out: &mut Vec<Action<W>>) {
+        use coordinator::Notice;
+
+        match notice {
+            Notice::Overdue { tx, .. } => out.push(Action::Report(Event::Overdue { tx })),
+            Notice::HeuristicDamage { tx, participant, heuristic_outcome } => {
+                out.push(Action::Report(Event::HeuristicDamage { tx, participant, heuristic_outcome }));
+            }
+            Notice::Rejected { from, reason } => out.push(Action::Report(Event::Rejected { from, reason })),
+            Notice::WrittenOff { ref report, .. } => {
+                // No caller waits for a resource that is never called again.
+                if let Some(lost) = Slot::of(report.participant).and_then(|slot| self.attached.get_mut(&slot))
+                {
+                    lost.worker = None;
+                    for (tx, _) in report.transactions.iter() {
+                        answer(self.waiters.resource_finished(*tx, lost.owner.slot), out);
+                    }
+                }
+                answer(self.waiters.on_notice(notice, now), out);
+            }
+            notice => answer(self.waiters.on_notice(notice, now), out),
+        }
+    }
+
+    /// Repeats failed calls, begins the scans that are due, and ends the waits that took too long.
+    fn on_tick(&mut self, now: Time, out: &mut Vec<Action<W>>) {
+        for attached in self.attached.values_mut() {
+            let Some(worker) = &mut attached.worker else { continue };
+            worker.retry(self.limits.max_calls);
+            attached.begin_calls(out);
+            if matches!(attached.scan, Scan::Due(due) if due <= now) {
+                attached.scan = Scan::Listing;
+                out.push(Action::List(attached.owner));
+            }
+        }
+        answer(self.waiters.expire(now), out);
+    }
+
+    /// Completes [`Action::Reported`].
+    pub fn reported(&mut self, step: AfterReport, out: &mut Vec<Action<W>>) {
+        let (AfterReport::AbortOrphan(slot, tx) | AfterReport::ConfirmDamage(slot, tx)) = step;
+        let Some(Attached { worker: Some(worker), .. }) = self.attached.get_mut(&slot) else { return };
+        match step {
+            AfterReport::AbortOrphan(..) => worker.push(tx, Call::Abort),
+            // The end of the call for the operator's decision confirms the damage too.
+            AfterReport::ConfirmDamage(..) if worker.knows(tx) => {}
+            AfterReport::ConfirmDamage(..) => {
+                out.push(Action::Submit(slot, participant::Request::Done { tx }))
+            }
+        }
+        self.begin_calls(slot, out);
+    }
+
+    /// Takes the result of a call. Only that of a prepare has a meaningful vote.
+    pub fn returned(
+        &mut self,
+        slot: Slot,
+        tx: TxId,
+        call: Call<W>,
+        result: Result<Vote, CallFailure>,
+        out: &mut Vec<Action<W>>,
+    ) {
+        let Some(Attached { name, worker, .. }) = self.attached.get_mut(&slot) else { return };
+        let has_finished = match (call, result) {
+            (Call::Prepare(_), Ok(vote)) => {
+                if vote == Vote::No {
+                    self.waiters.blame(tx, name, None);
+                }
+                let has_left_nothing = vote != Vote::Yes;
+                let is_wanted =
+                    worker.as_mut().is_some_and(|worker| worker.prepare_returned(tx, has_left_nothing));
+                if is_wanted {
+                    out.push(Action::Submit(slot, participant::Request::Vote { tx, vote }));
+                }
+                is_wanted && has_left_nothing
+            }
+            (Call::Prepare(_), Err(cause)) => {
+                if let Some(CallFailure(cause)) = self.waiters.blame(tx, name, Some(cause)) {
+                    out.push(Action::Report(Event::NotPrepared { resource: name.clone(), tx, cause }));
+                }
+                // A part of the work may be prepared, so an abort must follow.
+                if worker.as_mut().is_some_and(|worker| worker.prepare_returned(tx, false)) {
+                    out.push(Action::Submit(slot, participant::Request::Fail { tx }));
+                }
+                false
+            }
+            (_, Ok(_)) => {
+                if let Some(worker) = worker {
+                    worker.ended(tx);
+                    out.push(Action::Submit(slot, participant::Request::Done { tx }));
+                }
+                true
+            }
+            (call, Err(CallFailure(cause))) => {
+                if let Some(worker) = worker {
+                    worker.failed(tx, call);
+                }
+                out.push(Action::Report(Event::Failed { resource: name.clone(), tx: Some(tx), cause }));
+                true
+            }
+        };
+        if has_finished {
+            answer(self.waiters.resource_finished(tx, slot), out);
+        }
+        self.begin_calls(slot, out);
+    }
+
+    /// Takes the ids that a resource has listed as prepared. A branch that is unknown in two lists is passed to its participant.
+    pub fn listed(
+        &mut self,
+        slot: Slot,
+        ids: Result<Vec<String>, CallFailure>,
+        now: Time,
+        out: &mut Vec<Action<W>>,
+    ) {
+        let Some(Attached { name, owner, worker, scan }) = self.attached.get_mut(&slot) else { return };
+        let ids = match ids {
+            Ok(ids) => ids,
+            Err(CallFailure(cause)) => {
+                *scan = Scan::Due(Time::ZERO);
+                return out.push(Action::Report(Event::Failed { resource: name.clone(), tx: None, cause }));
+            }
+        };
+        let own = ids.iter().filter_map(|id| owner.transaction(id));
+        let unknown: BTreeSet<TxId> =
+            own.filter(|tx| worker.as_ref().is_some_and(|worker| !worker.knows(*tx))).collect();
+        match core::mem::replace(scan, Scan::Due(now.after(self.limits.scan_interval))) {
+            Scan::Confirming(first) => {
+                for tx in unknown.intersection(&first) {
+                    out.push(Action::Submit(slot, participant::Request::QueryOutcome { tx: *tx }));
+                }
+            }
+            _ if unknown.is_empty() => {}
+            _ => {
+                *scan = Scan::Confirming(unknown);
+                out.push(Action::List(*owner));
+            }
+        }
+    }
+
+    /// The node has stopped: begins no further call. A request that gets no answer here has the error [`Self::INTERRUPTED`].
+    pub fn stop(&mut self, out: &mut Vec<Action<W>>) {
+        for attached in self.attached.values_mut() {
+            attached.worker = None;
+        }
+        answer(self.waiters.stop(), out);
+        if self.unfinished > 0 {
+            out.push(Action::Report(Event::Unfinished { count: self.unfinished }));
+        }
+    }
+
+    /// The error of a request that the machine had not answered when the node stopped.
+    pub const INTERRUPTED: Error = Error::Unknown { tx: None };
+
+    fn begin_calls(&mut self, slot: Slot, out: &mut Vec<Action<W>>) {
+        if let Some(attached) = self.attached.get_mut(&slot) {
+            attached.begin_calls(out);
+        }
+    }
+}
+
+impl<W> Attached<W> {
+    fn begin_calls(&mut self, out: &mut Vec<Action<W>>) {
+        while let Some((tx, call)) = self.worker.as_mut().and_then(Worker::pop) {
+            out.push(Action::Call { owner: self.owner, tx, call });
+        }
+    }
+}
+
+fn answer<W>(verdicts: impl IntoIterator<Item = Verdict>, out: &mut Vec<Action<W>>) {
+    out.extend(verdicts.into_iter().map(|(id, result)| Action::Answer(id, result)));
+}

@@ -1,0 +1,154 @@
+//! Decides when the caller of a transaction gets its answer, and which one.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::{CallFailure, Error, Roster, Slot, Status};
+use crate::commit::coordinator::{Notice, Phase, Request, WriteOff};
+use crate::commit::{Outcome, TxId};
+use crate::id::{NodeId, RequestId};
+use crate::time::Time;
+
+/// The result of a request that has succeeded.
+#[derive(Clone, Debug)]
+pub enum Answer {
+    Committed(TxId),
+    Status(Status),
+    WrittenOff(WriteOff),
+    /// An operator's request to a served resource is durable.
+    Handled,
+}
+
+/// What the caller of a request is told.
+pub(super) type Verdict = (RequestId, Result<Answer, Error>);
+
+/// A transaction whose caller waits.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Run {
+    id: RequestId,
+    outcome: Option<Outcome>,
+    /// When the caller stops waiting.
+    deadline: Time,
+    /// The local resources that have not finished their part.
+    busy: BTreeSet<Slot>,
+    /// The first local resource that did not prepare, and its error.
+    blamed: Option<(String, Option<CallFailure>)>,
+}
+
+impl Run {
+    fn end(self, tx: TxId) -> Verdict {
+        let (resource, cause) = self.blamed.unzip();
+        let result = match self.outcome {
+            Some(Outcome::Commit) => Ok(Answer::Committed(tx)),
+            Some(Outcome::Abort) => {
+                Err(Error::Aborted { tx, resource, cause: cause.flatten().map(|it| it.0) })
+            }
+            None => Err(Error::Unknown { tx: Some(tx) }),
+        };
+        (self.id, result)
+    }
+}
+
+/// The transactions whose callers wait. The driver bounds their number.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Waiters {
+    roster: Arc<Roster>,
+    vote_timeout: Duration,
+    /// The transactions that have no id yet, and in how many turns their resources prepare.
+    beginning: BTreeMap<RequestId, u32>,
+    runs: BTreeMap<TxId, Run>,
+}
+
+impl Waiters {
+    pub(super) const fn new(roster: Arc<Roster>, vote_timeout: Duration) -> Self {
+        Self { roster, vote_timeout, beginning: BTreeMap::new(), runs: BTreeMap::new() }
+    }
+
+    pub(super) fn begin<W>(&mut self, id: RequestId, branches: Vec<(NodeId, W)>) -> Request<W> {
+        let turns = if self.roster.has_parallel_prepares { 1 } else { branches.len() };
+        self.beginning.insert(id, turns.try_into().unwrap_or(u32::MAX));
+        self.roster.begin(id, branches)
+    }
+
+    pub(super) fn on_notice(&mut self, notice: Notice, now: Time) -> Option<Verdict> {
+        match notice {
+            Notice::Begun { id, tx } => {
+                // The coordinator decides within two vote timeouts for the first turn, and three for each later one. Only a single
+                // remote resource that does not answer takes longer.
+                let periods = self.beginning.remove(&id)?.saturating_mul(3);
+                let deadline = now.after(self.vote_timeout.saturating_mul(periods));
+                self.runs
+                    .insert(tx, Run { id, outcome: None, deadline, busy: BTreeSet::new(), blamed: None });
+                None
+            }
+            Notice::Refused { id, reason } => {
+                self.beginning.remove(&id);
+                Some((id, Err(self.roster.explain(reason))))
+            }
+            Notice::Decided { tx, outcome } => {
+                let run = self.runs.get_mut(&tx)?;
+                run.outcome = Some(outcome);
+                run.deadline = now.after(self.vote_timeout);
+                self.end_if_finished(tx)
+            }
+            Notice::OutcomeUnknown { tx } => Some(self.runs.remove(&tx)?.end(tx)),
+            Notice::WrittenOff { id, report } => Some((id, Ok(Answer::WrittenOff(report)))),
+            Notice::Status { id, phase, awaited } => {
+                let awaited = awaited.into_iter().map(|node| self.roster.name(node)).collect();
+                let status = match phase {
+                    Some(Phase::Decided(outcome)) => Status::Decided { outcome, awaited },
+                    Some(Phase::Collecting | Phase::OnePhase) => Status::Undecided,
+                    None => Status::Unknown,
+                };
+                Some((id, Ok(Answer::Status(status))))
+            }
+            _ => None,
+        }
+    }
+
+    /// A local resource is asked to prepare. This precedes the decision, because local messages are delivered at once.
+    pub(super) fn wait_for_resource(&mut self, tx: TxId, slot: Slot) {
+        if let Some(run) = self.runs.get_mut(&tx) {
+            run.busy.insert(slot);
+        }
+    }
+
+    /// A local resource has finished its part, or has failed to do so once.
+    pub(super) fn resource_finished(&mut self, tx: TxId, slot: Slot) -> Option<Verdict> {
+        self.runs.get_mut(&tx)?.busy.remove(&slot);
+        self.end_if_finished(tx)
+    }
+
+    /// A resource did not prepare. Returns `cause` if no caller will receive it.
+    pub(super) fn blame(
+        &mut self,
+        tx: TxId,
+        resource: &str,
+        cause: Option<CallFailure>,
+    ) -> Option<CallFailure> {
+        let Some(run) = self.runs.get_mut(&tx).filter(|run| run.blamed.is_none()) else { return cause };
+        run.blamed = Some((resource.into(), cause));
+        None
+    }
+
+    /// Ends the wait for a resource that hangs, and for a single remote resource that does not answer.
+    pub(super) fn expire(&mut self, now: Time) -> Vec<Verdict> {
+        let due: Vec<TxId> =
+            self.runs.iter().filter(|(_, run)| run.deadline <= now).map(|(tx, _)| *tx).collect();
+        due.into_iter().filter_map(|tx| Some(self.runs.remove(&tx)?.end(tx))).collect()
+    }
+
+    /// The node has stopped. Each transaction with an id gets what is known of it.
+    pub(super) fn stop(&mut self) -> impl Iterator<Item = Verdict> + use<> {
+        self.beginning.clear();
+        core::mem::take(&mut self.runs).into_iter().map(|(tx, run)| run.end(tx))
+    }
+
+    fn end_if_finished(&mut self, tx: TxId) -> Option<Verdict> {
+        self.runs.get(&tx).filter(|run| run.outcome.is_some() && run.busy.is_empty())?;
+        Some(self.runs.remove(&tx)?.end(tx))
+    }
+}
