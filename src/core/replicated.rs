@@ -110,7 +110,7 @@
 //!
 //! | file | concern |
 //! |---|---|
-//! | `state_machine.rs` | the trait of the application |
+//! | `state_machine.rs`, `application.rs` | the trait of the application, and the form in which a replica calls it |
 //! | `api.rs`, `config.rs` | requests, notices, errors, and every limit |
 //! | `message.rs` | messages, and the operations in the log |
 //! | `sessions.rs`, `session.rs`, `parts.rs` | the replicated state: sessions around the application's state |
@@ -126,17 +126,19 @@
 //! | `archive.rs`, `fetch.rs` | pages of history on disk, and their transfer to a follower |
 //! | `quota.rs` | growth is refused before a disk is full |
 //! | `detached.rs` | the state outside of a replica, for backups and recovery |
+//! | `verdict.rs` | the result that a waiting caller gets |
 //! | `digest.rs` | detection of replicas that diverge |
 
 mod answer;
 mod api;
+pub(crate) mod application;
 pub(crate) mod applier;
 pub(crate) mod archive;
 mod backlog;
 pub(crate) mod budget;
 mod catch_up;
 mod clock;
-mod codec;
+pub(crate) mod codec;
 mod config;
 #[cfg(feature = "std")]
 pub(crate) mod detached;
@@ -153,6 +155,8 @@ pub(crate) mod replica;
 mod session;
 mod sessions;
 mod state_machine;
+#[cfg(feature = "std")]
+pub(crate) mod verdict;
 
 pub use api::{Cause, CommandNumber, Error, Halt, Notice, Request, SessionId, Status, Timer};
 pub use archive::ARCHIVE;

@@ -23,12 +23,14 @@
 #[cfg(any(feature = "coordination", feature = "events"))]
 pub(super) mod alone;
 mod backup;
+mod erased;
 mod feed;
 mod health;
 mod host;
 mod hosted;
 mod launch;
 mod members;
+mod node;
 mod pacing;
 mod prometheus;
 mod reply;
@@ -41,20 +43,21 @@ pub(super) mod transport;
 mod watch;
 
 use core::fmt;
+use core::marker::PhantomData;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use super::drain::Drain;
-use super::monitor::block_on;
-use super::{Handle, Metrics, NodeError, RequestError, lock};
+use super::{Metrics, NodeError, lock};
 use crate::Run;
-use crate::id::{NodeId, RequestId};
+use crate::id::NodeId;
+use crate::internal::replicated::Application;
 use crate::raft::{MemberChange, StoreId};
-use crate::replicated::{Cause, CommandNumber, Error, Request, StateMachine, Status};
-use hosted::Hosted;
-use reply::Promise;
-use router::{State, UNANSWERED, Waiter};
-use session::Ending;
+#[cfg(doc)]
+use crate::replicated::{Cause, Error};
+use crate::replicated::{CommandNumber, StateMachine, Status};
+use erased::{AnyValue, Exchange};
+use node::{Node, SharedNode};
+use reply::Untyped;
 
 pub use backup::{BackupError, BackupInfo, Restored, Stage};
 pub use feed::Leadership;
@@ -99,20 +102,16 @@ impl<S> Served for S where
 ///
 /// A panic in `query` fails that request with [`Cause::QueryPanicked`]. A panic in `apply` stops the node:
 /// [`join`](Self::join) returns [`Halt::Panicked`](crate::replicated::Halt::Panicked) inside [`NodeError::Halted`].
-pub struct Service<S: Served>(Arc<Node<S>>);
-
-struct Node<S: Served> {
-    handle: Handle<Hosted<S>>,
-    state: Arc<State<S>>,
-    /// The host of a group runs as long as the group has a handle.
-    _host: Option<Host>,
+pub struct Service<S: Served> {
+    node: SharedNode,
+    state_machine: PhantomData<fn() -> S>,
 }
 
 /// Requests of clients.
 impl<S: Served> Service<S> {
     /// Applies a command at most once. Repeat it only after [`Error::NotApplied`], or use a [`Session`].
     pub fn write(&self, command: S::Command) -> Reply<S::Response> {
-        self.submit(Waiter::Write, Error::NotApplied, |id| Request::Write { id, command, number: None })
+        self.node().write(<S as Application>::prepare(command), None).typed()
     }
 
     /// Applies a command of a [`Session`]. Repeat it with the same number, at any node, while the error
@@ -121,13 +120,12 @@ impl<S: Served> Service<S> {
     /// Every error is [`Error::Unknown`], even for a command that is too large: a node with a higher limit may have accepted
     /// another attempt.
     pub fn write_once(&self, number: CommandNumber, command: S::Command) -> Reply<S::Response> {
-        // Even if this attempt is refused, another one may have run.
-        self.submit(Waiter::Write, Error::Unknown, |id| Request::Write { id, command, number: Some(number) })
+        self.node().write(<S as Application>::prepare(command), Some(number)).typed()
     }
 
     /// A linearizable read: it sees every write that has finished at any node.
     pub fn read(&self, query: S::Query) -> Reply<S::Answer> {
-        self.submit(Waiter::Read, Error::NotApplied, |id| Request::Read { id, query: Some(query) })
+        self.exchange(query, Node::read)
     }
 
     /// A stale read of this node's state, which may be of any age. It needs no other node.
@@ -135,7 +133,7 @@ impl<S: Served> Service<S> {
     /// The state never goes back while the node runs. **After a restart it may be older than before, or empty**, until the node
     /// reaches a leader. Use [`read_caught_up`](Self::read_caught_up) if a caller could take that for deleted data.
     pub fn read_local(&self, query: S::Query) -> Reply<S::Answer> {
-        self.submit(Waiter::Read, Error::NotApplied, |id| Request::ReadLocal { id, query: Some(query) })
+        self.exchange(query, Node::read_local)
     }
 
     /// As [`read_local`](Self::read_local), but waits until this node has caught up once since its start. The answer has every
@@ -144,7 +142,7 @@ impl<S: Served> Service<S> {
     /// Catching up needs a leader with a majority. Without one, the read fails with [`Cause::TimedOut`]. Afterwards it needs
     /// no other node, and may be of any age.
     pub fn read_caught_up(&self, query: S::Query) -> Reply<S::Answer> {
-        self.submit(Waiter::Read, Error::NotApplied, |id| Request::ReadCaughtUp { id, query: Some(query) })
+        self.exchange(query, Node::read_caught_up)
     }
 
     /// Reads a page of the [archive](crate::replicated#the-archive) from this node's disk, while the node goes on. Each page
@@ -152,86 +150,47 @@ impl<S: Served> Service<S> {
     ///
     /// A page's checksum is verified here, not at the start. A damaged page stops the node: replace it by a new member.
     pub fn read_page(&self, page: u64) -> Reply<Run<u8>> {
-        self.submit(Waiter::Page, Error::NotApplied, |id| Request::ReadPage { id, page })
+        self.node().read_page(page)
     }
 
     /// Opens a session, which is valid at every node. Dropping it ends it through this node.
     pub fn open_session(&self) -> Reply<Session> {
-        let node = Arc::downgrade(&self.0);
-        let closer = Box::new(move |session, ending| {
-            let Some(node) = node.upgrade() else { return };
-            let _ = node.handle.request(match ending {
-                Ending::Close => Request::CloseSession(session),
-                Ending::Release => Request::ReleaseSession(session),
-            });
-        });
-        self.submit(
-            |promise| Waiter::Open(promise, closer),
-            Error::NotApplied,
-            |id| Request::OpenSession { id },
-        )
+        Node::open_session(&self.node)
     }
 
     /// Ends a session early. If the request is lost, the session expires later.
     pub fn close_session(&self, session: Session) {
-        let _ = self.0.handle.request(Request::CloseSession(session.detach()));
-    }
-
-    fn submit<T>(
-        &self,
-        waiter: impl FnOnce(Promise<T>) -> Waiter<S>,
-        refused: fn(Cause) -> Error,
-        request: impl FnOnce(RequestId) -> Request<S::Command, Option<S::Query>>,
-    ) -> Reply<T> {
-        let Some(ticket) = self.drain().accept() else { return Reply::failed(refused(Cause::Stopped)) };
-        self.enqueue(waiter, refused, request, |is_change| {
-            if is_change { Reply::reported(ticket) } else { Reply::awaited(ticket) }
-        })
+        self.node().close_session(session);
     }
 
     /// As [`write`](Self::write), also during a clean stop: for work that has a ticket of its own.
     #[cfg(feature = "events")]
     pub(super) fn write_accepted(&self, command: S::Command) -> Reply<S::Response> {
-        let request = |id| Request::Write { id, command, number: None };
-        self.enqueue(Waiter::Write, Error::NotApplied, request, |_| Reply::new())
+        self.node().write_accepted(<S as Application>::prepare(command)).typed()
     }
 
     /// As [`read_local`](Self::read_local), also during a clean stop: for work that has a ticket of its own.
     #[cfg(feature = "events")]
     pub(super) fn read_accepted(&self, query: S::Query) -> Reply<S::Answer> {
-        let request = |id| Request::ReadLocal { id, query: Some(query) };
-        self.enqueue(Waiter::Read, Error::NotApplied, request, |_| Reply::new())
+        self.exchange(query, Node::read_accepted)
     }
 
+    #[allow(dead_code, reason = "only the adapters on top of a service have work of their own")]
     pub(super) fn drain(&self) -> &Arc<Drain> {
-        self.0.handle.drain()
+        self.node().handle.drain()
     }
 
-    /// `new_reply` learns whether the request changes the state.
-    fn enqueue<T>(
-        &self,
-        waiter: impl FnOnce(Promise<T>) -> Waiter<S>,
-        refused: fn(Cause) -> Error,
-        request: impl FnOnce(RequestId) -> Request<S::Command, Option<S::Query>>,
-        new_reply: impl FnOnce(bool) -> (Promise<T>, Reply<T>),
-    ) -> Reply<T> {
-        let Node { handle, state, .. } = &*self.0;
-        let mut waiters = lock(&state.waiters);
-        let request = request(waiters.next_id());
-        let is_change = matches!(
-            request,
-            Request::Write { .. } | Request::WriteInTerm { .. } | Request::ChangeMembers { .. }
-        );
-        let (promise, reply) = new_reply(is_change);
-        let id = waiters.insert(waiter(promise));
-        drop(waiters);
-        let cause = match handle.request(request) {
-            Ok(()) => return reply,
-            Err(RequestError::Full(_)) => Cause::Full,
-            Err(RequestError::Stopped(_)) => Cause::Stopped,
-        };
-        lock(&state.waiters).remove(id);
-        Reply::failed(refused(cause))
+    fn exchange(&self, query: S::Query, read: fn(&Node, AnyValue) -> Untyped) -> Reply<S::Answer> {
+        let exchange = Box::new(Exchange::<S> { query: Some(query), answer: None });
+        read(self.node(), exchange).converted(|value| value.downcast::<Exchange<S>>()?.answer)
+    }
+
+    const fn new(node: SharedNode) -> Self {
+        Self { node, state_machine: PhantomData }
+    }
+
+    fn node(&self) -> &Node {
+        Node::of(&self.node)
     }
 }
 
@@ -240,65 +199,55 @@ impl<S: Served> Service<S> {
     /// Changes the members, at the leader. Write each address with [`Location::to_bytes`]: all nodes connect to it. The reply
     /// arrives once the first entry is committed; [`members`](Self::members) shows the progress of a promotion.
     pub fn change_members(&self, changes: impl IntoIterator<Item = MemberChange>) -> Reply<()> {
-        let changes = changes.into_iter().collect();
-        let all = match lock(&self.0.state.view).with_addresses(changes) {
-            Ok(all) => all,
-            Err(refusal) => return Reply::failed(Error::NotApplied(Cause::Refused(refusal))),
-        };
-        self.submit(Waiter::Admin, Error::NotApplied, |id| Request::ChangeMembers { id, changes: all })
+        self.node().change_members(changes.into_iter().collect())
     }
 
     /// Transfers the leadership of this node to another voter.
     pub fn transfer_leadership(&self, to: NodeId) -> Reply<()> {
-        self.submit(Waiter::Admin, Error::NotApplied, |id| Request::TransferLeadership { id, to })
+        self.node().transfer_leadership(to)
     }
 
     /// This node's term, leader and progress.
     pub fn status(&self) -> Reply<Status> {
-        self.submit(Waiter::Status, Error::NotApplied, |id| Request::Status { id })
+        self.node().status()
     }
 
     /// Whether this node is ready or what it waits for, and what it knows about each member. It never waits for the node, so it
     /// also answers while the node loads a snapshot, hangs in the state machine, or has stopped.
     #[must_use]
     pub fn health(&self) -> Health {
-        let is_stopping = self.drain().is_stopping();
-        let mut health = lock(&self.0.state.health).read(is_stopping, self.metrics());
-        if let Condition::Joining { store } = &mut health.condition {
-            *store = self.joining_store();
-        }
-        health
+        self.node().health()
     }
 
     /// The members, as far as this node knows. Empty while it waits to join.
     #[must_use]
     pub fn members(&self) -> Vec<Member> {
-        lock(&self.0.state.view).members()
+        lock(&self.node().state.view).members()
     }
 
     /// The store to name in [`MemberChange::Add`], while this node waits to [join](Setup::joining). It is known shortly after
     /// the start.
     #[must_use]
     pub fn joining_store(&self) -> Option<StoreId> {
-        lock(&self.0.state.view).joining
+        lock(&self.node().state.view).joining
     }
 
     /// Blocks until the next event, and takes it. `None` once the node has stopped and all events were taken. The application
     /// may ignore events: only the latest 1,024 are retained.
     #[must_use]
     pub fn next_event(&self) -> Option<Event> {
-        block_on(self.next_event_async())
+        self.node().next_event()
     }
 
     /// As [`next_event`](Self::next_event), for asynchronous code.
     pub async fn next_event_async(&self) -> Option<Event> {
-        self.0.state.events.pop().await
+        self.node().state.events.pop().await
     }
 
     /// The counters of the driver.
     #[must_use]
     pub fn metrics(&self) -> Metrics {
-        self.0.handle.metrics()
+        self.node().handle.metrics()
     }
 
     /// Stops the node cleanly; returns at once. Then call [`join`](Self::join).
@@ -306,12 +255,12 @@ impl<S: Served> Service<S> {
     /// New requests fail with [`Cause::Stopped`]. The node stops once its pending requests are answered, or else after
     /// [`stop_timeout`](super::Limits::stop_timeout). [Wake-ups](Self::applied_after) do not delay it.
     pub fn shutdown(&self) {
-        self.0.handle.shutdown();
+        self.node().handle.drain().begin();
     }
 
     /// Stops the node as a crash would; returns at once. Pending requests fail with [`Cause::Stopped`].
     pub fn shutdown_now(&self) {
-        self.0.handle.shutdown_now();
+        self.node().handle.drain().stop_now();
     }
 
     /// Stops the node without an election timeout, for example at `SIGTERM`; returns at once. Then call [`join`](Self::join).
@@ -319,10 +268,7 @@ impl<S: Served> Service<S> {
     /// New requests fail with [`Cause::Stopped`]. A leader transfers its leadership to a running voter. The node stops once its
     /// pending requests are answered, or else after [`request_timeout`](crate::replicated::Config::request_timeout).
     pub fn shutdown_gracefully(&self) {
-        self.drain().refuse();
-        self.0.state.is_stopping.store(true, Ordering::Relaxed);
-        // Any step notices the flag. If the queue is full, one follows anyway.
-        let _ = self.0.handle.request(Request::Status { id: UNANSWERED });
+        self.node().shutdown_gracefully();
     }
 
     /// Blocks until the node has stopped, and has closed its sockets and its store.
@@ -331,7 +277,7 @@ impl<S: Served> Service<S> {
     /// [`NodeError`], if the node stopped because of a failure, or left a write [unfinished](NodeError::Unfinished) whose reply was
     /// dropped.
     pub fn join(&self) -> Result<(), NodeError> {
-        self.0.handle.join()
+        self.node().join()
     }
 
     /// As [`join`](Self::join), for asynchronous code.
@@ -339,24 +285,18 @@ impl<S: Served> Service<S> {
     /// # Errors
     /// [`NodeError`], if the node stopped because of a failure.
     pub async fn join_async(&self) -> Result<(), NodeError> {
-        self.0.handle.join_async().await
+        self.node().handle.join_async().await
     }
 }
 
 impl<S: Served> Clone for Service<S> {
     fn clone(&self) -> Self {
-        Self(Arc::clone(&self.0))
+        Self::new(Arc::clone(&self.node))
     }
 }
 
 impl<S: Served> fmt::Debug for Service<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Service").field(&self.0.handle).finish()
-    }
-}
-
-impl<S: Served> Drop for Node<S> {
-    fn drop(&mut self) {
-        self.handle.shutdown();
+        f.debug_tuple("Service").field(&self.node().handle).finish()
     }
 }

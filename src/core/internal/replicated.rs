@@ -1,10 +1,14 @@
 //! What services, their backups and their hosts need of a replica.
 
+pub use crate::replicated::application::{Application, Constants, Hooks, PreparedCommand, Retainable};
 pub use crate::replicated::archive::{GROUP_BYTES, Sealed, page_in, record as page_record, size_of_page};
 pub use crate::replicated::budget::TIME_SLICE;
+pub use crate::replicated::codec::PartSource;
 #[cfg(feature = "std")]
 pub use crate::replicated::detached::{Detached, begins_snapshot};
 pub use crate::replicated::level::{CAPABILITIES, for_peer};
+#[cfg(feature = "std")]
+pub use crate::replicated::verdict::Asked;
 #[cfg(feature = "std")]
 pub use functions::*;
 
@@ -12,11 +16,12 @@ pub use functions::*;
 mod functions {
     use alloc::sync::Arc;
 
+    use super::Application;
     use crate::id::NodeId;
     use crate::machine::Context;
     use crate::raft::{self, Index};
     use crate::replicated::replica::EncoderOf;
-    use crate::replicated::{Data, Encoded, Halt, Message, Operation, Replica, StateMachine};
+    use crate::replicated::{Data, Encoded, Halt, Message, Operation, Replica};
     use crate::wire::Encoding;
 
     pub fn encode_with<T: Data>(encoding: Encoding, value: &T) -> Option<Encoded> {
@@ -37,42 +42,37 @@ mod functions {
         message.of_raft()
     }
 
-    pub fn has_work<S: StateMachine>(replica: &Replica<S>) -> bool {
+    pub fn has_work<S: Application>(replica: &Replica<S>) -> bool {
         replica.has_work()
     }
 
-    pub fn halt<S: StateMachine>(replica: &mut Replica<S>, halt: Halt, cx: &mut impl Context<Replica<S>>) {
+    pub fn halt<S: Application>(replica: &mut Replica<S>, halt: Halt, cx: &mut impl Context<Replica<S>>) {
         replica.stop(halt, cx);
     }
 
-    pub fn export<S: StateMachine>(replica: &Replica<S>) -> (EncoderOf<S>, u64) {
+    pub fn export<S: Application>(replica: &Replica<S>) -> (EncoderOf<S>, u64) {
         replica.export()
     }
 
-    pub fn reported_room<S: StateMachine>(replica: &Replica<S>, node: NodeId) -> Option<u64> {
+    pub fn reported_room<S: Application>(replica: &Replica<S>, node: NodeId) -> Option<u64> {
         replica.reported_room(node)
     }
 
-    pub fn set_share<S: StateMachine>(
-        replica: &mut Replica<S>,
-        entries: usize,
-        bytes: usize,
-        is_paced: bool,
-    ) {
+    pub fn set_share<S: Application>(replica: &mut Replica<S>, entries: usize, bytes: usize, is_paced: bool) {
         replica.applier.raft.set_share(entries, bytes, is_paced);
     }
 
     /// Stops announcing this node's priority, so that no leader hands the leadership to it.
-    pub const fn hide_priority<S: StateMachine>(replica: &mut Replica<S>) {
+    pub const fn hide_priority<S: Application>(replica: &mut Replica<S>) {
         replica.applier.hides_priority = true;
     }
 
-    pub fn restored_chunks<S: StateMachine>(replica: &Replica<S>) -> Option<(u64, u64)> {
+    pub fn restored_chunks<S: Application>(replica: &Replica<S>) -> Option<(u64, u64)> {
         replica.applier.restored_chunks()
     }
 
     /// The last entry that was applied or restored.
-    pub const fn applied_index<S: StateMachine>(replica: &Replica<S>) -> Index {
+    pub const fn applied_index<S: Application>(replica: &Replica<S>) -> Index {
         replica.applier.applied.index
     }
 }

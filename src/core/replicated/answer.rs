@@ -7,17 +7,18 @@ use alloc::vec::Vec;
 
 use smallvec::SmallVec;
 
+use super::application::Application;
 use super::dispatch::{Fence, OwnSession};
 use super::pending::{Key, Pending, Task, Wait};
 use super::sessions::Outcome;
-use super::{Cause, CommandNumber, Error, Halt, Notice, Operation, Replica, SessionId, StateMachine, Timer};
+use super::{Cause, CommandNumber, Error, Halt, Notice, Operation, Replica, SessionId, Timer};
 use crate::id::RequestId;
 use crate::machine::Context;
 use crate::raft::{Index, Position, Term};
 
 const FIRST_ENTRY: Wait = Wait::Entry(Index(0), Term(0));
 
-impl<S: StateMachine> Replica<S> {
+impl<S: Application> Replica<S> {
     /// An entry was applied. `term_before` is the term of the entry before it.
     pub(super) fn on_applied(
         &mut self,
@@ -141,7 +142,7 @@ impl<S: StateMachine> Replica<S> {
             if let Some(Pending { id, task: Task::Read(query) | Task::ReadCaughtUp(query), .. }) =
                 self.finish(key, cx)
             {
-                cx.notify_immediate(Notice::Answered { id, answer: self.applier.state.query(query) });
+                cx.notify_immediate(Notice::Answered { id, answer: self.state().query(query) });
             }
         }
     }

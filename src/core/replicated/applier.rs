@@ -6,11 +6,10 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::mem::replace;
 
-use super::StateMachine;
 use super::archive::Archive;
 use super::backlog::Backlog;
 pub(crate) use super::codec::Encoder;
-use super::codec::take_parts;
+use super::codec::{PartSource, take_parts};
 use crate::Payload;
 use crate::id::RequestId;
 use crate::machine::{Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine, Release};
@@ -38,6 +37,50 @@ pub(crate) trait Host<C>: Machine<Cell = raft::Cell, Entry = raft::Entry<C>> {
     }
 
     fn timer(timer: raft::Timer) -> Self::Timer;
+}
+
+/// The state of an [`Applier`]: a state machine, or the sessions around one.
+pub(crate) trait Replicated {
+    type Command;
+    type Response;
+    type Parts: PartSource;
+
+    fn apply(&mut self, index: Index, command: Self::Command) -> Self::Response;
+
+    fn parts(&self) -> Self::Parts;
+
+    /// Returns false if the part cannot be decoded.
+    fn restore_part(&mut self, part: &[u8]) -> bool;
+
+    fn empty(&self) -> Self;
+
+    fn is_copying_snapshot(&self) -> bool;
+}
+
+impl<S: super::StateMachine> Replicated for S {
+    type Command = S::Command;
+    type Response = S::Response;
+    type Parts = <S::Snapshot as IntoIterator>::IntoIter;
+
+    fn apply(&mut self, index: Index, command: S::Command) -> S::Response {
+        super::StateMachine::apply(self, index, command)
+    }
+
+    fn parts(&self) -> Self::Parts {
+        self.snapshot().into_iter()
+    }
+
+    fn restore_part(&mut self, part: &[u8]) -> bool {
+        Encoding::decode(part).map(|part| self.restore(part)).is_ok()
+    }
+
+    fn empty(&self) -> Self {
+        super::StateMachine::empty(self)
+    }
+
+    fn is_copying_snapshot(&self) -> bool {
+        super::StateMachine::is_copying_snapshot(self)
+    }
 }
 
 /// A Raft node with state `T` and commands `C`. `E` is the [`Encoder`] of a snapshot.
@@ -94,9 +137,9 @@ pub(crate) enum Event<C, R> {
     Notice(Notice<C>, Release),
 }
 
-impl<T, C> Applier<T, C, Encoder<<T::Snapshot as IntoIterator>::IntoIter>>
+impl<T, C> Applier<T, C, Encoder<T::Parts>>
 where
-    T: StateMachine<Command = C>,
+    T: Replicated<Command = C>,
     C: Payload,
 {
     /// `raft` must have been recovered with nothing applied.
@@ -295,7 +338,7 @@ where
     fn begin_save(&mut self) {
         self.unsaved_bytes = self.unsaved_bytes.saturating_add(self.log_bytes);
         (self.log_bytes, self.snapshot_bytes) = (0, 0);
-        let encoder = Encoder::new(self.state.snapshot().into_iter(), self.encoding.unwrap_or_default());
+        let encoder = Encoder::new(self.state.parts(), self.encoding.unwrap_or_default());
         self.work = Work::Save { index: self.applied.index, pages: self.archive.sealed, chunk: 0, encoder };
     }
 
@@ -342,7 +385,7 @@ where
         let (index, chunk) = (snapshot.last.index, chunk.saturating_add(1));
         self.snapshot_bytes = self.snapshot_bytes.saturating_add(data.len() as u64);
         bytes.extend(data);
-        let is_readable = take_parts(&mut bytes, |part| state.restore(part));
+        let is_readable = take_parts(&mut bytes, |part| state.restore_part(part));
         if is_readable && chunk < snapshot.chunks {
             self.work = Work::Restore { snapshot, chunk, state, bytes };
             self.request(Request::ReadSnapshot { id: SNAPSHOT, index, chunk }, cx);

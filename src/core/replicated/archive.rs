@@ -9,8 +9,9 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
+use super::application::Application;
 use super::pending::{Pending, Task, Wait};
-use super::{Cause, Error, Halt, Notice, Replica, StateMachine};
+use super::{Cause, Error, Halt, Notice, Replica};
 use crate::durable::{DurableState, Record, RecoverError};
 use crate::id::{LogId, RequestId};
 use crate::machine::{Context, Machine};
@@ -112,7 +113,7 @@ pub fn size_of_page(page: &Chunk) -> usize {
     page.data.len().saturating_add(PAGE_OVERHEAD_BYTES)
 }
 
-impl<S: StateMachine> Replica<S> {
+impl<S: Application> Replica<S> {
     /// The state has changed: archives its new pages, except for those that this node has already.
     pub(super) fn archive_pages(&mut self, cx: &mut impl Context<Self>) {
         let (archive, state) = (&mut self.applier.archive, &mut self.applier.state);

@@ -5,7 +5,8 @@
 
 use core::time::Duration;
 
-use super::{Message, Replica, StateMachine, Timer};
+use super::application::Application;
+use super::{Message, Replica, Timer};
 use crate::machine::Context;
 use crate::time::{Delay, Time};
 
@@ -32,7 +33,7 @@ impl Budget {
     }
 }
 
-impl<S: StateMachine> Replica<S> {
+impl<S: Application> Replica<S> {
     /// During a run, other inputs make no calls: a burst of them would add up to one long step.
     pub(super) fn open_budget(&mut self) {
         self.budget.calls = if self.budget.slice.is_none() { self.config.max_calls_per_step } else { 0 };

@@ -3,14 +3,15 @@
 //! The state is in memory only, and the commit index is not stored. So a node that has restarted cannot tell by itself how much
 //! of its log it had applied. The read index of one linearizable read, the [fence](Fence), is at least that much.
 
+use super::application::Application;
 use super::dispatch::Fence;
 use super::pending::{FENCE, Key, Pending, Task, Wait};
-use super::{Halt, Notice, Replica, StateMachine};
+use super::{Halt, Notice, Replica};
 use crate::id::RequestId;
 use crate::machine::Context;
 use crate::raft::{self, Index};
 
-impl<S: StateMachine> Replica<S> {
+impl<S: Application> Replica<S> {
     pub(super) fn read_local(&mut self, id: RequestId, query: S::Query, cx: &mut impl Context<Self>) {
         // A panic may have left the state half changed.
         if !self.state().is_copying_snapshot() && !matches!(self.halt, Some(Halt::Panicked(_))) {

@@ -4,10 +4,11 @@ use alloc::collections::BTreeMap;
 use core::mem::take;
 use core::time::Duration;
 
+use super::application::Application;
 use super::budget::COPY_POLL;
 use super::level::Levels;
 use super::pending::IGNORED;
-use super::{Message, Operation, Replica, StateMachine, Timer};
+use super::{Message, Operation, Replica, Timer};
 use crate::id::NodeId;
 use crate::machine::Context;
 use crate::raft::Status;
@@ -61,14 +62,14 @@ impl Clock {
     }
 }
 
-impl<S: StateMachine> Replica<S> {
+impl<S: Application> Replica<S> {
     /// The active version.
     pub(super) const fn version(&self) -> u32 {
         self.applier.state.version
     }
 
     pub(super) fn supported_version(&self) -> u32 {
-        S::VERSION.min(self.config.max_version)
+        self.state().constants().version.min(self.config.max_version)
     }
 
     pub(super) fn set_clock_timer(&self, cx: &mut impl Context<Self>) {

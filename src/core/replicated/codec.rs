@@ -16,7 +16,7 @@ use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::Data;
-use crate::wire::Encoding;
+use crate::wire::{EncodeError, Encoding};
 use crate::{Payload, Run};
 
 /// An encoded command. Clones share the bytes.
@@ -54,30 +54,47 @@ pub(super) fn measure<T: Data>(encoding: Encoding, value: &T) -> u32 {
     size.and_then(|size| u32::try_from(size).ok()).unwrap_or(u32::MAX)
 }
 
+/// The parts of a snapshot, which are encoded one at a time.
+pub trait PartSource {
+    /// The next part, or `None` after the last one.
+    fn next_part(&mut self, encoding: Encoding) -> Option<Result<Vec<u8>, EncodeError>>;
+}
+
+impl<I: Iterator<Item: Data>> PartSource for I {
+    fn next_part(&mut self, encoding: Encoding) -> Option<Result<Vec<u8>, EncodeError>> {
+        self.next().map(|part| encoding.encode(&part))
+    }
+}
+
 /// Cuts the parts of a snapshot into chunks. Each part follows its length, and may span chunks.
 ///
 /// All encoders are equal and hash alike: the log, the index of the snapshot and the number of the next chunk determine one.
 #[derive(Clone)]
 #[allow(unreachable_pub, reason = "the default of a public type parameter")]
 pub struct Encoder<I> {
-    parts: core::iter::Fuse<I>,
+    /// `None` after the last part.
+    parts: Option<I>,
     encoding: Encoding,
     /// Encoded, but not in a chunk yet.
     bytes: VecDeque<u8>,
 }
 
-impl<I: Iterator<Item: Data>> Encoder<I> {
-    pub(super) fn new(parts: I, encoding: Encoding) -> Self {
-        Self { parts: parts.fuse(), encoding, bytes: VecDeque::new() }
+impl<I: PartSource> Encoder<I> {
+    pub(super) const fn new(parts: I, encoding: Encoding) -> Self {
+        Self { parts: Some(parts), encoding, bytes: VecDeque::new() }
     }
 
     /// The next chunk, and whether it is the last one. `None` if a part cannot be encoded.
     #[doc(hidden)]
     pub fn next_chunk(&mut self, max_bytes: usize) -> Option<(Run<u8>, bool)> {
         while self.bytes.len() <= max_bytes
-            && let Some(part) = self.parts.next()
+            && let Some(parts) = &mut self.parts
         {
-            let part = self.encoding.encode(&part).ok()?;
+            let Some(part) = parts.next_part(self.encoding) else {
+                self.parts = None;
+                break;
+            };
+            let part = part.ok()?;
             self.bytes.extend(u32::try_from(part.len()).ok()?.to_le_bytes());
             self.bytes.extend(&part);
         }
@@ -90,14 +107,15 @@ impl<I: Iterator<Item: Data>> Encoder<I> {
     }
 }
 
-/// Passes each complete part in `bytes` to `restore`, and removes it. Returns false if a part cannot be decoded.
-pub(super) fn take_parts<T: Data>(bytes: &mut Vec<u8>, mut restore: impl FnMut(T)) -> bool {
+/// Passes each complete part in `bytes` to `restore`, and removes it. Returns false as soon as `restore` does.
+pub(super) fn take_parts(bytes: &mut Vec<u8>, mut restore: impl FnMut(&[u8]) -> bool) -> bool {
     let mut rest = bytes.as_slice();
     while let Some((length, after)) = rest.split_first_chunk()
         && let Some((part, after)) = after.split_at_checked(u32::from_le_bytes(*length) as usize)
     {
-        let Ok(part) = Encoding::decode(part) else { return false };
-        restore(part);
+        if !restore(part) {
+            return false;
+        }
         rest = after;
     }
     bytes.drain(..bytes.len() - rest.len());

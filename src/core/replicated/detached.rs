@@ -3,18 +3,20 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use super::application::Application;
+use super::applier::Replicated;
 use super::archive::Sealed;
 use super::codec::{Encoder, take_parts};
 use super::level::LEVEL;
 use super::parts::Part;
 use super::replica::EncoderOf;
 use super::sessions::{Outcome, Sessions};
-use super::{Config, Halt, Operation, Replica, StateMachine};
+use super::{Config, Halt, Operation, Replica};
 use crate::raft::{Chunk, Entry, Index, Position};
 use crate::wire::Encoding;
 
 /// A state with its sessions, to which a snapshot and then entries are applied.
-pub struct Detached<S: StateMachine> {
+pub struct Detached<S: Application> {
     state: Sessions<S, S::Response>,
     /// The last entry in the state.
     pub last: Position,
@@ -26,10 +28,11 @@ pub struct Detached<S: StateMachine> {
     max_level: u32,
 }
 
-impl<S: StateMachine> Detached<S> {
+impl<S: Application> Detached<S> {
     /// The `empty` state, which waits for the chunks of the snapshot up to `last`, if there is one.
     pub fn new(empty: S, config: &Config, last: Position) -> Self {
-        let (max_version, max_level) = (S::VERSION.min(config.max_version), LEVEL.min(config.max_level));
+        let max_version = empty.constants().version.min(config.max_version);
+        let max_level = LEVEL.min(config.max_level);
         Self {
             state: Sessions::new(empty),
             last,
@@ -44,11 +47,7 @@ impl<S: StateMachine> Detached<S> {
     pub fn restore_chunk(&mut self, chunk: &[u8]) -> Result<(), Halt> {
         self.rest.extend(chunk);
         let Self { state, rest, max_version, .. } = self;
-        let is_readable = take_parts(rest, |part| {
-            if state.version <= *max_version {
-                state.restore(part);
-            }
-        });
+        let is_readable = take_parts(rest, |part| state.version <= *max_version && state.add_part(part));
         // A version that is too high explains unreadable parts.
         self.check_support()?;
         if is_readable { Ok(()) } else { Err(Halt::UnreadableSnapshot(self.last.index)) }
@@ -85,7 +84,11 @@ impl<S: StateMachine> Detached<S> {
     pub fn into_snapshot(mut self, index: Index) -> (EncoderOf<S>, Vec<Arc<Chunk>>) {
         self.state.application.index_jumped(self.last.index, index);
         self.state.take_pages();
-        let encoding = if self.state.rules.level > 0 { S::ENCODING } else { Encoding::Postcard };
+        let encoding = if self.state.rules.level > 0 {
+            self.state.application.constants().encoding
+        } else {
+            Encoding::Postcard
+        };
         (Encoder::new(self.state.parts_without_sessions(), encoding), self.state.new_pages)
     }
 }
@@ -95,13 +98,16 @@ impl<S: StateMachine> Detached<S> {
 pub fn begins_snapshot(chunk: &[u8]) -> bool {
     let part =
         chunk.split_first_chunk().and_then(|(length, rest)| rest.get(..u32::from_le_bytes(*length) as usize));
-    matches!(part.map(Encoding::decode::<Part<(), ()>>), Some(Ok(Part::Version(_))))
+    matches!(part.map(Encoding::decode::<Part>), Some(Ok(Part::Version(_))))
 }
 
-impl<S: StateMachine> Replica<S> {
+impl<S: Application> Replica<S> {
     /// The state after the last applied entry, without sessions, and the number of its pages.
     pub(crate) fn export(&self) -> (EncoderOf<S>, u64) {
         let state = &self.applier.state;
-        (Encoder::new(state.parts_without_sessions(), S::ENCODING), state.sealed.pages)
+        (
+            Encoder::new(state.parts_without_sessions(), state.application.constants().encoding),
+            state.sealed.pages,
+        )
     }
 }

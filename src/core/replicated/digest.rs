@@ -1,7 +1,8 @@
 //! Detection of divergence: all replicas hash their state at one entry, and the leader appends its hash.
 
+use super::application::Application;
 use super::pending::IGNORED;
-use super::{Notice, Operation, Replica, StateMachine};
+use super::{Notice, Operation, Replica};
 use crate::id::NodeId;
 use crate::machine::Context;
 use crate::raft::Index;
@@ -16,7 +17,7 @@ pub(super) struct Digests {
     pub(super) diverged: Option<Index>,
 }
 
-impl<S: StateMachine> Replica<S> {
+impl<S: Application> Replica<S> {
     pub(super) fn request_digests(&mut self, cx: &mut impl Context<Self>) {
         // While entries wait, an earlier request may be among them. Its comparison is then lost, not wrong.
         let is_due = self.digests.is_stale && self.level() > 0 && !self.state().is_copying_snapshot();

@@ -1,9 +1,10 @@
 //! Requests are admitted, proposed or forwarded to the leader, and repeated until they are answered or time out.
 
+use super::application::{Application, PreparedCommand};
 use super::pending::{Key, Pending, Task, Wait};
 use super::{
     Cause, CommandNumber, Encoded, Error, Message, Notice, Operation, Replica, Request, SessionId,
-    SessionLimits, StateMachine, Timer,
+    SessionLimits, Timer,
 };
 use crate::id::RequestId;
 use crate::machine::Context;
@@ -34,12 +35,14 @@ pub(super) enum OwnSession {
     Open { session: SessionId, next: u64 },
 }
 
-impl<S: StateMachine> Replica<S> {
+impl<S: Application> Replica<S> {
     pub(super) fn on_request(&mut self, request: Request<S::Command, S::Query>, cx: &mut impl Context<Self>) {
         let (id, task) = match request {
-            Request::Write { id, command, number } => return self.write(id, &command, number, None, cx),
+            Request::Write { id, command, number } => {
+                return self.write(id, S::prepare(command), number, None, cx);
+            }
             Request::WriteInTerm { id, command, term } => {
-                return self.write(id, &command, None, Some(term), cx);
+                return self.write(id, S::prepare(command), None, Some(term), cx);
             }
             Request::DiskSpace { used_bytes, free_bytes } => {
                 return self.on_disk_space(used_bytes, free_bytes);
@@ -75,13 +78,13 @@ impl<S: StateMachine> Replica<S> {
     fn write(
         &mut self,
         id: RequestId,
-        command: &S::Command,
+        command: PreparedCommand,
         number: Option<CommandNumber>,
         term: Option<Term>,
         cx: &mut impl Context<Self>,
     ) {
-        let (version, may_grow) = (S::version_of(command), S::may_grow(command));
-        let encoded = Encoded::with(S::ENCODING, command).ok_or(Cause::NotEncodable);
+        let PreparedCommand { encoded, version, may_grow } = command;
+        let encoded = encoded.ok_or(Cause::NotEncodable);
         match encoded.and_then(|it| self.check_quota(&it, may_grow, number).map(|()| it)) {
             Ok(command) => {
                 let task = Task::Write { command, number, version, term };

@@ -11,8 +11,9 @@ use alloc::vec::Vec;
 use core::mem::take;
 use core::time::Duration;
 
+use super::application::Application;
 use super::archive::{ARCHIVE, page_in, size_of_page};
-use super::{Halt, Message, Operation, PageOffset, Replica, StateMachine, Timer};
+use super::{Halt, Message, Operation, PageOffset, Replica, Timer};
 use crate::id::NodeId;
 use crate::machine::{Capabilities, Context, Input};
 use crate::raft::{self, Chunk, Entry};
@@ -45,7 +46,7 @@ struct Fetch {
 }
 
 /// The follower.
-impl<S: StateMachine> Replica<S> {
+impl<S: Application> Replica<S> {
     /// While this node fetches pages of the [archive](super#the-archive): the number that it has, and the number that it needs.
     pub fn fetched_pages(&self) -> Option<(u64, u64)> {
         self.transfers.fetch.as_ref().map(|fetch| (self.applier.archive.len(), fetch.pages))
@@ -152,7 +153,7 @@ impl<S: StateMachine> Replica<S> {
 }
 
 /// The leader.
-impl<S: StateMachine> Replica<S> {
+impl<S: Application> Replica<S> {
     pub(super) fn on_fetch_pages(&mut self, from: NodeId, start: PageOffset, cx: &mut impl Context<Self>) {
         let written = self.applier.archive.written;
         if start.page < written

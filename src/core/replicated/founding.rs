@@ -7,8 +7,9 @@
 use alloc::vec::Vec;
 use core::mem::replace;
 
+use super::application::Application;
 use super::pending::IGNORED;
-use super::{Config, Operation, Replica, StateMachine};
+use super::{Config, Operation, Replica};
 use crate::machine::Context;
 use crate::raft::Raft;
 use crate::time::Time;
@@ -36,7 +37,7 @@ impl Founding {
     }
 }
 
-impl<S: StateMachine> Replica<S> {
+impl<S: Application> Replica<S> {
     /// The leader has changed. The senders of withheld operations repeat them.
     pub(super) fn restart_founding(&mut self, now: Time) {
         self.founding = match self.founding {

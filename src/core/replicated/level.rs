@@ -5,8 +5,9 @@
 
 use alloc::collections::BTreeMap;
 
+use super::application::Application;
 use super::pending::IGNORED;
-use super::{ActiveLevel, Message, Notice, Operation, Replica, Rules, SessionId, StateMachine};
+use super::{ActiveLevel, Message, Notice, Operation, Replica, Rules, SessionId};
 use crate::id::NodeId;
 use crate::machine::{Capabilities, Context, Machine};
 use crate::raft::{self, Raft};
@@ -40,7 +41,7 @@ pub(super) struct Levels {
     is_proposed: bool,
 }
 
-impl<S: StateMachine> Replica<S> {
+impl<S: Application> Replica<S> {
     /// The active level.
     pub(super) const fn level(&self) -> u32 {
         self.applier.state.rules.level
@@ -52,14 +53,14 @@ impl<S: StateMachine> Replica<S> {
 
     /// Whether a member may be unable to decode this node's commands.
     pub(super) fn lacks_encoding(&self) -> bool {
-        S::ENCODING != Encoding::Postcard && self.level() == 0
+        self.state().constants().encoding != Encoding::Postcard && self.level() == 0
     }
 
     /// The state may have another version or level.
     pub(super) fn on_upgraded(&mut self) {
         self.is_unblocked = true;
         self.applier.level = self.level();
-        self.applier.encoding = (self.level() > 0).then_some(S::ENCODING);
+        self.applier.encoding = (self.level() > 0).then_some(self.state().constants().encoding);
     }
 
     /// Begins an interval at the leader: asks the members that have not reported this node's level.

@@ -1,4 +1,7 @@
 //! The replicated state as the parts of a snapshot. At level 0 and without an archive, it has only the first three kinds.
+//!
+//! All parts are variants of one stored enum. Two types share its variants: [`Part`] has those of this library, and
+//! [`ApplicationPart`] the one with a type of the application. So a program compiles only the latter for each state machine.
 #![allow(unreachable_pub, reason = "the default of a public type parameter names these types")]
 
 use alloc::collections::BTreeMap;
@@ -6,21 +9,27 @@ use alloc::vec::{self, Vec};
 
 use serde::{Deserialize, Serialize};
 
+use super::application::{Application, Retainable};
 use super::archive::Sealed;
+use super::codec::PartSource;
 use super::session::Session;
 use super::sessions::Sessions;
-use super::{Data, Encoded, PartOf, Rules, SessionId, SessionLimits, StateMachine};
-use crate::wire::Encoding;
+use super::{Data, Encoded, Rules, SessionId, SessionLimits};
+use crate::machine::Never;
+use crate::wire::{self, EncodeError, Encoding};
+
+/// The first bytes of a [`Part::Session`] in postcard.
+const SESSION_TAG: [u8; 2] = [wire::VERSION, 1];
 
 /// A part of a snapshot. Self-describing snapshots contain the names of these variants and of their fields.
 #[derive(Clone, Serialize, Deserialize)]
-pub enum Part<R, P> {
+pub(super) enum Part {
     /// The version: always the first part.
     Version(u32),
     /// A session.
-    Session(SessionId, StoredSession<R>),
-    /// A part of the application's state.
-    Application(P),
+    Session(SessionId, StoredSession),
+    /// See [`ApplicationPart`].
+    Application(Never),
     /// The rules. They precede the sessions.
     Rules(Rules),
     /// This session is released.
@@ -33,62 +42,118 @@ pub enum Part<R, P> {
     IdOffset(u64),
 }
 
+/// A part of the application's state. The other variants give it its position in [`Part`].
+#[derive(Serialize, Deserialize)]
+enum ApplicationPart<P> {
+    Version(Never),
+    Session(Never),
+    Application(P),
+}
+
 /// A session in a snapshot.
 #[derive(Clone, Serialize, Deserialize)]
-pub struct StoredSession<R> {
+pub(super) struct StoredSession {
     limits: SessionLimits,
     idle_ms: Option<u32>,
     acknowledged: u64,
-    /// Empty from level 1 on.
-    responses: BTreeMap<u64, R>,
+    /// Empty from level 1 on. For level 0, see [`encode_session`].
+    responses: BTreeMap<u64, Never>,
 }
+
+/// The parts of the application's state, from its iterator.
+#[derive(Clone)]
+pub struct ApplicationParts<I>(pub(super) I);
+
+impl<I: Iterator<Item: Data>> PartSource for ApplicationParts<I> {
+    fn next_part(&mut self, encoding: Encoding) -> Option<Result<Vec<u8>, EncodeError>> {
+        self.0.next().map(|part| encoding.encode(&ApplicationPart::Application(part)))
+    }
+}
+
+pub(super) fn decode_application_part<P: Data>(part: &[u8]) -> Option<P> {
+    let ApplicationPart::Application(part) = Encoding::decode(part).ok()?;
+    Some(part)
+}
+
+/// The responses inside a session of level 0, by number.
+type Inlined<R> = Vec<(u64, R)>;
 
 /// The parts of a snapshot.
 #[derive(Clone)]
 pub struct Parts<R, I> {
+    /// That of the responses.
     encoding: Encoding,
     version: Option<u32>,
     rules: Option<Rules>,
     id_offset: Option<u64>,
     sealed: Option<Sealed>,
-    sessions: vec::IntoIter<(SessionId, StoredSession<R>)>,
+    sessions: vec::IntoIter<(Part, Inlined<R>)>,
     released: vec::IntoIter<SessionId>,
     responses: vec::IntoIter<(SessionId, u64, Option<R>)>,
     application: I,
 }
 
-impl<R: Data, I: Iterator> Iterator for Parts<R, I> {
-    type Item = Part<R, I::Item>;
-
-    fn next(&mut self) -> Option<Self::Item> {
+impl<R: Retainable, I: PartSource> PartSource for Parts<R, I> {
+    fn next_part(&mut self, encoding: Encoding) -> Option<Result<Vec<u8>, EncodeError>> {
         let version = self.version.take().map(Part::Version);
-        version
+        let leading = version
             .or_else(|| self.rules.take().map(Part::Rules))
             .or_else(|| self.id_offset.take().map(Part::IdOffset))
-            .or_else(|| self.sealed.take().map(Part::Archive))
-            .or_else(|| self.sessions.next().map(|(id, session)| Part::Session(id, session)))
-            .or_else(|| self.released.next().map(Part::Released))
-            .or_else(|| {
-                let (id, number, response) = self.responses.next()?;
-                Some(Part::Response(id, number, response.and_then(|it| Encoded::with(self.encoding, &it))))
-            })
-            .or_else(|| self.application.next().map(Part::Application))
+            .or_else(|| self.sealed.take().map(Part::Archive));
+        if let Some(part) = leading {
+            return Some(encoding.encode(&part));
+        }
+        if let Some((session, responses)) = self.sessions.next() {
+            return Some(encode_session(encoding, &session, &responses));
+        }
+        let of_session = self.released.next().map(Part::Released).or_else(|| {
+            let (id, number, response) = self.responses.next()?;
+            Some(Part::Response(id, number, response.and_then(|it| it.encode(self.encoding))))
+        });
+        of_session.map(|part| encoding.encode(&part)).or_else(|| self.application.next_part(encoding))
     }
 }
 
-impl<S: StateMachine> Sessions<S, S::Response> {
-    pub(super) fn parts(&self) -> <Self as StateMachine>::Snapshot {
-        let (mut sessions, mut released, mut responses) = (Vec::new(), Vec::new(), Vec::new());
+/// A session of level 0 ends with the map of its responses. That level has only postcard, in which a map is its length, and then
+/// each key and value.
+fn encode_session<R: Retainable>(
+    encoding: Encoding,
+    session: &Part,
+    responses: &[(u64, R)],
+) -> Result<Vec<u8>, EncodeError> {
+    let mut bytes = encoding.encode(session)?;
+    if responses.is_empty() {
+        return Ok(bytes);
+    }
+    let append =
+        |bytes, number: u64| postcard::to_extend(&number, bytes).map_err(|_| EncodeError::Unsupported);
+    // The last byte is the length of the empty map.
+    bytes.pop();
+    bytes = append(bytes, responses.len() as u64)?;
+    for (number, response) in responses {
+        let response = response.encode(Encoding::Postcard).ok_or(EncodeError::Unreadable)?;
+        bytes = append(bytes, *number)?;
+        bytes.extend(response.0.iter().skip(size_of_val(&wire::VERSION)));
+    }
+    Ok(bytes)
+}
+
+impl<S: Application> Sessions<S, S::Response> {
+    pub(super) fn parts_with_sessions(&self) -> Parts<S::Response, S::Parts> {
+        let mut sessions = Vec::new();
+        let mut released = Vec::new();
+        let mut responses = Vec::new();
         for (&id, session) in &self.open {
             let Session { limits, idle_ms, acknowledged, .. } = *session;
-            let mut stored = StoredSession { limits, idle_ms, acknowledged, responses: BTreeMap::new() };
+            let stored = StoredSession { limits, idle_ms, acknowledged, responses: BTreeMap::new() };
+            let mut inlined = Vec::new();
             for (&number, retained) in &session.responses {
                 match retained.as_ref().map(|(response, _)| response.clone()) {
-                    Some(response) if self.rules.level == 0 => _ = stored.responses.insert(number, response),
+                    Some(response) if self.rules.level == 0 => inlined.push((number, response)),
                     response => responses.push((id, number, response)),
                 }
             }
-            sessions.push((id, stored));
+            sessions.push((Part::Session(id, stored), inlined));
             released.extend(session.is_released.then_some(id));
         }
         Parts {
@@ -99,9 +164,9 @@ impl<S: StateMachine> Sessions<S, S::Response> {
         }
     }
 
-    pub(super) fn parts_without_sessions(&self) -> <Self as StateMachine>::Snapshot {
+    pub(super) fn parts_without_sessions(&self) -> Parts<S::Response, S::Parts> {
         Parts {
-            encoding: S::ENCODING,
+            encoding: self.application.constants().encoding,
             version: Some(self.version),
             rules: (self.rules.level > 0).then_some(self.rules),
             id_offset: (self.rules.level > 1).then_some(self.id_offset),
@@ -109,27 +174,44 @@ impl<S: StateMachine> Sessions<S, S::Response> {
             sessions: vec::IntoIter::default(),
             released: vec::IntoIter::default(),
             responses: vec::IntoIter::default(),
-            application: self.application.snapshot().into_iter(),
+            application: self.application.snapshot(),
         }
     }
 
-    pub(super) fn add_part(&mut self, part: Part<S::Response, PartOf<S>>) {
+    /// Returns false if the part cannot be decoded. Most parts are the application's, so it is asked first.
+    pub(super) fn add_part(&mut self, bytes: &[u8]) -> bool {
+        if self.application.restore_part(bytes) {
+            return true;
+        }
+        let Ok(part) = Encoding::decode(bytes) else { return self.add_inlined_session(bytes).is_some() };
         match part {
             Part::Version(version) => self.set_version(version),
             Part::Archive(sealed) => self.sealed = sealed,
             Part::Rules(rules) => self.set_rules(rules),
             Part::IdOffset(id_offset) => self.id_offset = id_offset,
-            Part::Session(id, StoredSession { limits, idle_ms, acknowledged, responses }) => {
+            Part::Session(id, StoredSession { limits, idle_ms, acknowledged, .. }) => {
                 self.insert(id, Session { idle_ms, acknowledged, ..Session::new(limits) });
-                for (number, response) in responses {
-                    self.record(id, number, Some(&response));
-                }
             }
             Part::Released(id) => _ = self.open.entry(id).and_modify(|session| session.is_released = true),
             Part::Response(id, number, response) => {
-                self.record(id, number, response.and_then(|it| it.decode()).as_ref());
+                let response = response.and_then(|it| self.application.decode_response(&it));
+                self.record(id, number, response.as_ref());
             }
-            Part::Application(part) => self.application.restore(part),
         }
+        true
+    }
+
+    /// Reads what [`encode_session`] has written for a session with responses.
+    fn add_inlined_session(&mut self, bytes: &[u8]) -> Option<()> {
+        let ((id, limits, idle_ms, acknowledged, count), mut rest) =
+            postcard::take_from_bytes::<(_, _, _, _, u64)>(bytes.strip_prefix(&SESSION_TAG)?).ok()?;
+        self.insert(id, Session { idle_ms, acknowledged, ..Session::new(limits) });
+        for _ in 0..count {
+            let (number, after_number) = postcard::take_from_bytes(rest).ok()?;
+            let (response, after_response) = self.application.take_response(after_number)?;
+            self.record(id, number, Some(&response));
+            rest = after_response;
+        }
+        rest.is_empty().then_some(())
     }
 }

@@ -8,7 +8,8 @@
 use alloc::collections::BTreeMap;
 use core::mem::take;
 
-use super::{Cause, CommandNumber, Encoded, Message, Replica, StateMachine};
+use super::application::Application;
+use super::{Cause, CommandNumber, Encoded, Message, Replica};
 use crate::Payload;
 use crate::id::NodeId;
 use crate::machine::{Capabilities, Context};
@@ -92,7 +93,7 @@ impl Quota {
     }
 }
 
-impl<S: StateMachine> Replica<S> {
+impl<S: Application> Replica<S> {
     /// The node with the least room for new commands, and that room in bytes: see the [quota](super#the-quota). `None` if no
     /// limit is known.
     pub fn room(&self) -> Option<(NodeId, u64)> {

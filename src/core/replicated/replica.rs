@@ -1,5 +1,6 @@
 //! A replica, and one step of it.
 
+use super::application::Application;
 use super::applier::{Applier, Encoder, Event, Host};
 use super::archive::{ARCHIVE, Archive};
 use super::budget::Budget;
@@ -13,24 +14,23 @@ use super::parts::Parts;
 use super::pending::{FENCE, Table, Wait};
 use super::quota::Quota;
 use super::sessions::Sessions;
-use super::{
-    Cause, Config, Halt, Member, Message, Notice, Operation, Request, SessionId, StateMachine, Status, Timer,
-};
+use super::{Cause, Config, Halt, Member, Message, Notice, Operation, Request, SessionId, Status, Timer};
 use crate::durable::{DurableState, Image, Recover, RecoverError};
 use crate::id::NodeId;
 use crate::machine::{Capabilities, Context, Effect, Input, InputOf, Machine, Origin, Release};
 use crate::raft::{self, Index, Raft, Term};
 use crate::shared::Shared;
 
-pub(crate) type EncoderOf<S> =
-    Encoder<Parts<<S as StateMachine>::Response, <<S as StateMachine>::Snapshot as IntoIterator>::IntoIter>>;
+pub(crate) type EncoderOf<S> = Encoder<Parts<<S as Application>::Response, <S as Application>::Parts>>;
 
 /// One node of a replicated service: a Raft node, and a copy of the state `S`. See the [module](super).
+///
+/// `S` is any [`StateMachine`](super::StateMachine): each one implements the private trait `Application`.
 ///
 /// Create it with [`Recover::recover`], the first time as well. Leave out the second type parameter: it lets a replica be
 /// `Clone` exactly if the iterator over its snapshot is.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Replica<S: StateMachine, E = EncoderOf<S>> {
+pub struct Replica<S: Application, E = EncoderOf<S>> {
     pub(crate) applier: Applier<Sessions<S, S::Response>, Operation, E>,
     pub(super) config: Shared<Config>,
     pub(super) pending: Table<S::Query>,
@@ -49,7 +49,7 @@ pub struct Replica<S: StateMachine, E = EncoderOf<S>> {
     pub(super) halt: Option<Halt>,
 }
 
-impl<S: StateMachine> Machine for Replica<S> {
+impl<S: Application> Machine for Replica<S> {
     type Config = Member;
     type Message = Message;
     type Timer = Timer;
@@ -110,7 +110,7 @@ impl<S: StateMachine> Machine for Replica<S> {
     }
 }
 
-impl<S: StateMachine> Replica<S> {
+impl<S: Application> Replica<S> {
     fn on_message(&mut self, from: NodeId, message: Message, cx: &mut impl Context<Self>) {
         match message {
             Message::Raft(message)
@@ -216,7 +216,7 @@ impl<S: StateMachine> Replica<S> {
 }
 
 /// Read-only views of a replica, for checks, metrics and tests. They may be stale: answer clients from notices.
-impl<S: StateMachine> Replica<S> {
+impl<S: Application> Replica<S> {
     /// The Raft node of this replica.
     pub const fn raft(&self) -> &Raft<Operation> {
         &self.applier.raft
@@ -298,7 +298,7 @@ impl<S: StateMachine> Replica<S> {
     }
 }
 
-impl<S: StateMachine> Host<Operation> for Replica<S> {
+impl<S: Application> Host<Operation> for Replica<S> {
     const CHUNK_SAVED: Message = Message::ChunkSaved;
 
     fn message(message: raft::Message<Operation>) -> Message {
@@ -318,8 +318,8 @@ impl<S: StateMachine> Host<Operation> for Replica<S> {
     }
 }
 
-impl<S: StateMachine> Replica<S> {
-    /// As [`Recover::recover`], for a state with arguments. The replica begins with the [empty](StateMachine::empty) state of
+impl<S: Application> Replica<S> {
+    /// As [`Recover::recover`], for a state with arguments. The replica begins with the [empty](super::StateMachine::empty) state of
     /// `prototype`.
     ///
     /// # Errors
@@ -354,7 +354,7 @@ impl<S: StateMachine> Replica<S> {
 }
 
 /// The applied index is ignored: the state is rebuilt from the latest snapshot and the log.
-impl<S: StateMachine> Recover for Replica<S> {
+impl<S: Application + Default> Recover for Replica<S> {
     fn recover(
         member: Member,
         stored: &(impl DurableState<Self::Cell, Self::Entry> + ?Sized),
@@ -373,7 +373,7 @@ impl<S: StateMachine> Recover for Replica<S> {
 
 /// Nodes inside commands, queries and snapshots are not renamed. A world with such nodes is not symmetric.
 #[cfg(feature = "check")]
-impl<S: StateMachine<Response: crate::id::Permute> + crate::id::Permute + Clone> crate::id::Permute
+impl<S: Application<Response: crate::id::Permute> + crate::id::Permute + Clone> crate::id::Permute
     for Replica<S>
 {
     fn permute(&mut self, by: &crate::id::Permutation<'_>) {

@@ -7,17 +7,13 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
+use super::application::{Application, Retainable};
+use super::applier::Replicated;
 use super::archive::Sealed;
-use super::codec::measure;
 use super::level::LEVEL;
-use super::parts::{Part, Parts};
+use super::parts::Parts;
 use super::session::Session;
-use super::{
-    ActiveLevel, Cause, CommandNumber, Encoded, Operation, PartOf, Rules, SessionId, SessionLimits,
-    StateMachine,
-};
+use super::{ActiveLevel, Cause, CommandNumber, Encoded, Operation, Rules, SessionId, SessionLimits};
 use crate::id::NodeId;
 use crate::raft::{Chunk, Index};
 
@@ -41,7 +37,6 @@ pub(crate) struct Sessions<S, R> {
 }
 
 /// The result of an operation.
-#[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum Outcome<R> {
     /// A command without a number has run.
     Written(R),
@@ -61,12 +56,6 @@ pub(crate) enum Outcome<R> {
     Nothing,
 }
 
-impl<S: Default, R> Default for Sessions<S, R> {
-    fn default() -> Self {
-        Self::new(S::default())
-    }
-}
-
 impl<S, R> Sessions<S, R> {
     pub(super) fn new(application: S) -> Self {
         Self {
@@ -82,19 +71,16 @@ impl<S, R> Sessions<S, R> {
     }
 }
 
-impl<S: StateMachine> StateMachine for Sessions<S, S::Response> {
+impl<S: Application> Replicated for Sessions<S, S::Response> {
     type Command = Operation;
     type Response = Outcome<S::Response>;
-    type Query = S::Query;
-    type Answer = S::Answer;
-    type Snapshot = Parts<S::Response, <S::Snapshot as IntoIterator>::IntoIter>;
+    type Parts = Parts<S::Response, S::Parts>;
 
     fn apply(&mut self, index: Index, operation: Operation) -> Self::Response {
         match operation {
-            Operation::Write { command, number: None } => match command.decode() {
-                Some(command) => Outcome::Written(self.run(index, command)),
-                None => Outcome::Unreadable,
-            },
+            Operation::Write { command, number: None } => {
+                self.run(index, &command).map_or(Outcome::Unreadable, Outcome::Written)
+            }
             Operation::Write { command, number: Some(number) } => self.attempt(index, &command, number),
             Operation::Open { node, limits } => Outcome::Opened(node, self.open_session(index, limits)),
             Operation::Close(session) => {
@@ -135,16 +121,12 @@ impl<S: StateMachine> StateMachine for Sessions<S, S::Response> {
         }
     }
 
-    fn query(&self, query: S::Query) -> S::Answer {
-        self.application.query(query)
+    fn parts(&self) -> Self::Parts {
+        self.parts_with_sessions()
     }
 
-    fn snapshot(&self) -> Self::Snapshot {
-        self.parts()
-    }
-
-    fn restore(&mut self, part: Part<S::Response, PartOf<S>>) {
-        self.add_part(part);
+    fn restore_part(&mut self, part: &[u8]) -> bool {
+        self.add_part(part)
     }
 
     fn empty(&self) -> Self {
@@ -154,21 +136,22 @@ impl<S: StateMachine> StateMachine for Sessions<S, S::Response> {
     fn is_copying_snapshot(&self) -> bool {
         self.application.is_copying_snapshot()
     }
+}
 
-    fn set_version(&mut self, version: u32) {
+impl<S: Application> Sessions<S, S::Response> {
+    pub(super) fn set_version(&mut self, version: u32) {
         if version > self.version {
             self.version = version;
             // The replica halts at a version that the application does not know.
-            self.application.set_version(version.min(S::VERSION));
+            self.application.set_version(version.min(self.application.constants().version));
         }
     }
-}
 
-impl<S: StateMachine> Sessions<S, S::Response> {
-    fn run(&mut self, index: Index, command: S::Command) -> S::Response {
-        let response = self.application.apply(index, command);
+    /// `None` if the command cannot be decoded.
+    fn run(&mut self, index: Index, command: &Encoded) -> Option<S::Response> {
+        let response = self.application.apply(index, command)?;
         self.take_pages();
-        response
+        Some(response)
     }
 
     pub(super) fn take_pages(&mut self) {
@@ -214,8 +197,7 @@ impl<S: StateMachine> Sessions<S, S::Response> {
         if ahead >= u64::from(session.limits.max_responses) {
             return refuse(Cause::SessionFull);
         }
-        let Some(command) = command.decode() else { return Outcome::Unreadable };
-        let response = self.run(index, command);
+        let Some(response) = self.run(index, command) else { return Outcome::Unreadable };
         self.record(attempt.session, attempt.number, Some(&response));
         Outcome::Attempted(attempt, Ok(response))
     }
@@ -225,7 +207,7 @@ impl<S: StateMachine> Sessions<S, S::Response> {
         let Some(session) = self.open.get_mut(&id) else { return };
         let Rules { level, max_response_bytes, max_session_bytes } = self.rules;
         let retained = response.and_then(|response| {
-            let size = measure(S::ENCODING, response);
+            let size = response.measure(self.application.constants().encoding);
             let [own, all] = [session.bytes, self.bytes].map(|bytes| bytes.saturating_add(size.into()));
             if level > 0 && (own > max_session_bytes || all > max_response_bytes) {
                 return None;

@@ -22,13 +22,13 @@ use std::path::Path;
 use std::sync::TryLockError;
 use std::time::SystemTime;
 
-use super::router::Waiter;
 use super::{Progress, Served, Service};
 use crate::Run;
 use crate::driver::runtime::Rng;
 use crate::durable::Identity;
+use crate::internal::replicated::Asked;
 use crate::raft::Position;
-use crate::replicated::{Error, Request, Status};
+use crate::replicated::{Request, Status};
 use file::{BLOCK_BYTES, Header, Reader, Writer};
 
 pub use error::BackupError;
@@ -124,14 +124,14 @@ impl<S: Served> Service<S> {
         output: impl Write,
         mut progress: impl FnMut(Stage, Progress),
     ) -> Result<BackupInfo, BackupError> {
-        let _only_backup = match self.0.state.backup.try_lock() {
+        let _only_backup = match self.node().state.backup.try_lock() {
             Ok(guard) => guard,
             Err(TryLockError::Poisoned(guard)) => guard.into_inner(),
             Err(TryLockError::WouldBlock) => return Err(BackupError::InProgress),
         };
         let (health, unix_seconds) = (self.health(), unix_time().as_secs());
         // A linearizable read comes first, so a node that lags or is cut off writes no old state.
-        let capture = self.submit(Waiter::Backup, Error::NotApplied, |id| Request::Read { id, query: None });
+        let capture = self.node().submit(Asked::Read, None, |id| Request::Read { id, query: None }).typed();
         let Capture { status, pages, mut next_chunk } = capture.wait().map_err(BackupError::Request)?;
         // A restore cannot tell a wrong state from a right one, so the file must not exist.
         if let Some(since) = status.diverged {

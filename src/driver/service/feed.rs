@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 
-use super::reply::Promise;
-use super::router::Waiter;
+use super::reply::{Promise, Untyped, Value};
 use super::{Reply, Served, Service};
-use crate::driver::{self, lock};
+use crate::driver::lock;
+use crate::internal::replicated::Application;
 use crate::raft::{Index, Term};
-use crate::replicated::{Cause, Error, Request};
+use crate::replicated::{Cause, Error};
 
 const STOPPED: Error = Error::NotApplied(Cause::Stopped);
 
@@ -21,7 +21,7 @@ impl<S: Served> Service<S> {
     /// The index of the last entry that this node has applied. Each later read sees at least that entry.
     #[must_use]
     pub fn applied(&self) -> Index {
-        Index(self.0.state.feed.applied.load(SeqCst))
+        self.node().state.feed.applied()
     }
 
     /// Waits until this node has applied an entry after `index`, or has restored a snapshot with one. Returns the new index.
@@ -43,27 +43,22 @@ impl<S: Served> Service<S> {
     /// # }
     /// ```
     pub fn applied_after(&self, index: Index) -> Reply<Index> {
-        let feed = &self.0.state.feed;
-        feed.wait(
-            || Some(self.applied()).filter(|applied| *applied > index),
-            |waiting, promise| waiting.applied.entry(index).or_default().push(promise),
-        )
+        self.node().state.feed.applied_after(index)
     }
 
     /// Waits until this node leads, and has applied all writes of earlier leaders.
     pub fn leadership(&self) -> Reply<Leadership> {
-        let feed = &self.0.state.feed;
-        feed.wait(|| feed.leadership(), |waiting, promise| waiting.begun.push(promise))
+        self.node().state.feed.next_leadership()
     }
 
     /// As [`write`](Self::write), but only this node appends the command, and only during `leadership`. So the command precedes
     /// all entries of later leaders, or never runs. After the leadership it fails with [`Cause::LeadershipEnded`].
     pub fn write_as_leader(&self, leadership: &Leadership, command: S::Command) -> Reply<S::Response> {
-        if !Arc::ptr_eq(&leadership.feed, &self.0.state.feed) {
-            return Reply::failed(Error::NotApplied(Cause::LeadershipEnded));
+        if !Arc::ptr_eq(&leadership.feed, &self.node().state.feed) {
+            return Untyped::ready(Err(Error::NotApplied(Cause::LeadershipEnded))).typed();
         }
-        let term = leadership.term;
-        self.submit(Waiter::Write, Error::NotApplied, |id| Request::WriteInTerm { id, command, term })
+        let command = <S as Application>::prepare(command);
+        self.node().write_in_term(command, leadership.term).typed()
     }
 }
 
@@ -92,8 +87,8 @@ impl Leadership {
 
     /// Waits until the node no longer leads in this term, or has stopped. It never fails.
     pub fn ended(&self) -> Reply<()> {
-        let has_ended = || (!self.is_current()).then_some(());
-        self.feed.wait(has_ended, |waiting, promise| waiting.ended.push((self.term, promise)))
+        let has_ended = || (!self.is_current()).then(|| Value::new(()));
+        self.feed.wait(has_ended, |waiting, promise| waiting.ended.push((self.term, promise))).typed()
     }
 }
 
@@ -116,9 +111,9 @@ pub(super) struct Feed {
 
 #[derive(Default)]
 struct Waiting {
-    applied: BTreeMap<Index, Vec<Promise<Index>>>,
-    begun: Vec<Promise<Leadership>>,
-    ended: Vec<(Term, Promise<()>)>,
+    applied: BTreeMap<Index, Vec<Promise>>,
+    begun: Vec<Promise>,
+    ended: Vec<(Term, Promise)>,
     /// The new waiters until the next search for dropped replies.
     until_sweep: usize,
     is_closed: bool,
@@ -134,23 +129,36 @@ impl Feed {
         }
     }
 
-    fn leadership(self: &Arc<Self>) -> Option<Leadership> {
-        let term = self.term.load(SeqCst);
-        (term > 0).then(|| Leadership { term: Term(term), feed: Arc::clone(self) })
+    fn applied(&self) -> Index {
+        Index(self.applied.load(SeqCst))
+    }
+
+    fn applied_after(&self, index: Index) -> Reply<Index> {
+        let check = || Some(self.applied()).filter(|applied| *applied > index).map(Value::Index);
+        self.wait(check, |waiting, promise| waiting.applied.entry(index).or_default().push(promise)).typed()
+    }
+
+    fn next_leadership(self: &Arc<Self>) -> Reply<Leadership> {
+        let check = || self.leadership(Term(self.term.load(SeqCst)));
+        self.wait(check, |waiting, promise| waiting.begun.push(promise)).typed()
+    }
+
+    fn leadership(self: &Arc<Self>, term: Term) -> Option<Value> {
+        (term.0 > 0).then(|| Value::new(Leadership { term, feed: Arc::clone(self) }))
     }
 
     /// `check` runs under the lock. So it sees a change, or the next [`collect`](Self::collect) sees the waiter.
-    fn wait<T>(
+    fn wait(
         &self,
-        check: impl FnOnce() -> Option<T>,
-        enlist: impl FnOnce(&mut Waiting, Promise<T>),
-    ) -> Reply<T> {
+        check: impl FnOnce() -> Option<Value>,
+        enlist: impl FnOnce(&mut Waiting, Promise),
+    ) -> Untyped {
         let mut waiting = lock(&self.waiting);
         match check() {
-            Some(value) => Reply(driver::Reply::ready(Ok(value))),
-            None if waiting.is_closed => Reply::failed(STOPPED),
+            Some(value) => Untyped::ready(Ok(value)),
+            None if waiting.is_closed => Untyped::ready(Err(STOPPED)),
             None => {
-                let (promise, reply) = Reply::new();
+                let (promise, reply) = Untyped::new(None, false);
                 waiting.sweep();
                 enlist(&mut waiting, promise);
                 reply
@@ -166,12 +174,14 @@ impl Feed {
         let mut waiting = lock(&self.waiting);
         let (applied, term) = (Index(self.applied.load(SeqCst)), Term(self.term.load(SeqCst)));
         while let Some(first) = waiting.applied.first_entry().filter(|first| *first.key() < applied) {
-            wakers.extend(first.remove().into_iter().filter_map(|promise| promise.set(Ok(applied))));
+            wakers.extend(
+                first.remove().into_iter().filter_map(|promise| promise.set(Ok(Value::Index(applied)))),
+            );
         }
         let ended = waiting.ended.extract_if(.., |(own, _)| *own != term);
-        wakers.extend(ended.filter_map(|(_, promise)| promise.set(Ok(()))));
+        wakers.extend(ended.filter_map(|(_, promise)| promise.set(Ok(Value::new(())))));
         if term.0 > 0 {
-            let leadership = || Ok(Leadership { term, feed: Arc::clone(self) });
+            let leadership = || self.leadership(term).ok_or(STOPPED);
             wakers.extend(waiting.begun.drain(..).filter_map(|promise| promise.set(leadership())));
         }
         if waiting.is_closed {

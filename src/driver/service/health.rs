@@ -9,8 +9,9 @@ use crate::driver::Metrics;
 #[cfg(feature = "driver-tls")]
 use crate::driver::Tls;
 use crate::id::{ClusterId, NodeId};
+use crate::internal::replicated::Application;
 use crate::raft::{self, Index, StoreId};
-use crate::replicated::{Replica, StateMachine, Status};
+use crate::replicated::{Replica, Status};
 use crate::time::Time;
 
 /// One node's view of itself and of the members: see [`Service::health`](super::Service::health). `Display` gives lines for
@@ -177,7 +178,7 @@ pub(super) struct Published {
 }
 
 impl Published {
-    pub(super) fn new<S: StateMachine>(replica: &Replica<S>) -> Self {
+    pub(super) fn new<S: Application>(replica: &Replica<S>) -> Self {
         let raft = replica.raft();
         let health = Health {
             cluster: raft.config().cluster,

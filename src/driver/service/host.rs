@@ -22,8 +22,10 @@ use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::thread::Builder;
 
+use super::erased::AnyState;
 use super::hosted::Hosted;
 use super::launch::Site;
+use super::node::SharedNode;
 use super::pacing::Pace;
 use super::router::State;
 use super::transport::check_limits;
@@ -273,6 +275,15 @@ impl Host {
         config: Config,
         prototype: S,
     ) -> Result<Service<S>, GroupError> {
+        self.start_erased(group, config, Box::new(prototype)).map(Service::new)
+    }
+
+    fn start_erased(
+        &self,
+        group: GroupId,
+        config: Config,
+        prototype: Box<dyn AnyState>,
+    ) -> Result<SharedNode, GroupError> {
         let core = Arc::clone(&self.0.core);
         check_limits(&config.raft, &core.limits)?;
         core.groups.wait_if_stopping(group);
@@ -284,7 +295,7 @@ impl Host {
             }))
         });
         let (handle, state) = started?.unwrap_or_else(|panic| resume_unwind(panic))?;
-        Ok(Service(Arc::new(Node { handle, state, _host: Some(self.clone()) })))
+        Ok(Node::shared(handle, state, Some(self.clone())))
     }
 
     /// Sends an order to the disk thread, and waits for its reply.
@@ -368,7 +379,7 @@ impl Host {
     }
 }
 
-type Started<S> = (Handle<Hosted<S>>, Arc<State<S>>);
+type Started = (Handle<Hosted>, Arc<State>);
 
 impl Core {
     /// Stops each group cleanly, and then the host.
@@ -397,13 +408,13 @@ impl Core {
     }
 
     /// Recovers a group, and hands it to the event loop.
-    fn run<S: Served>(
+    fn run(
         &self,
         store: &GroupStore,
         group: GroupId,
         mut config: Config,
-        prototype: S,
-    ) -> Result<Started<S>, GroupError> {
+        prototype: Box<dyn AnyState>,
+    ) -> Result<Started, GroupError> {
         let stored = self.stored(store, group, &mut config.raft)?;
         let shared = Shared::new(&self.network, &self.limits);
         let running = Running::new(Arc::clone(&shared) as _);

@@ -1,39 +1,36 @@
 //! Protects a node from its application, with what a pure machine lacks: a clock, a thread, and a way to catch panics.
 
-use core::time::Duration;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
-use std::thread::{Builder, JoinHandle};
-use std::time::Instant;
 
-use super::Served;
 use super::backup::Capture;
+use super::erased::{Answer, AnyValue, Erased, Response};
 use super::pacing::Pace;
 use super::router::State;
 use super::stopping::Stopping;
 use super::watch::Watch;
 use crate::driver::gauge::Reading;
 use crate::driver::lock;
+use crate::driver::runtime::Stopwatch;
 use crate::id::{NodeId, RequestId};
 use crate::internal::InnerContext;
 use crate::internal::raft::is_quiet_leader;
-use crate::internal::replicated::{TIME_SLICE, export, halt, has_work, hide_priority, set_share};
-use crate::machine::{Capabilities, Context, Effect, EffectOf, Input, InputOf, Machine, Origin};
-use crate::raft::{Cell, Entry, Index};
-use crate::replicated::{
-    ActiveLevel, Halt, Message, Notice, Operation, PartOf, Replica, Request, StateMachine, Timer,
+use crate::internal::replicated::{
+    Hooks, PreparedCommand, TIME_SLICE, export, halt, has_work, hide_priority, set_share,
 };
+use crate::machine::{Capabilities, Context, Effect, EffectOf, Input, InputOf, Machine, Origin};
+use crate::raft::{Cell, Entry};
+use crate::replicated::{Halt, Message, Notice, Operation, Replica, Request, Timer};
 use crate::time::Delay;
-use crate::wire::Encoding;
 
-type ReplicaInput<S> = InputOf<Replica<Guarded<S>>>;
-type PartsOf<S> = <<S as StateMachine>::Snapshot as IntoIterator>::IntoIter;
+type ReplicaInput = InputOf<Replica<Erased>>;
+pub(super) type ErasedRequest = Request<PreparedCommand, Option<AnyValue>>;
 
 /// A replica that makes one call of the state machine in each step, and is stepped for a [`TIME_SLICE`].
-pub(super) struct Hosted<S: Served> {
-    replica: Replica<Guarded<S>>,
-    state: Arc<State<S>>,
+pub(super) struct Hosted {
+    replica: Replica<Erased>,
+    state: Arc<State>,
     space: Reading,
     /// `None` on a plain node.
     share: Option<Arc<Share>>,
@@ -61,25 +58,17 @@ pub(super) enum HostedTimer {
     Chunk,
 }
 
-/// The result of a query.
-pub(super) enum Answer<A> {
-    Given(A),
-    Panicked,
-    /// The read had no query: it precedes a backup.
-    Barrier,
-}
-
 /// A notice to the router.
-pub(super) enum Report<S: Served> {
-    Replica(Notice<S::Response, Answer<S::Answer>>),
+pub(super) enum Report {
+    Replica(Notice<Response, Answer>),
     Captured(RequestId, Capture),
     /// During a graceful stop: whether the cluster can do without this node now.
     HandedOver(bool),
     StopOverdue,
 }
 
-impl<S: Served> Hosted<S> {
-    pub(super) fn new(replica: Replica<Guarded<S>>, state: Arc<State<S>>, space: Reading) -> Self {
+impl Hosted {
+    pub(super) fn new(replica: Replica<Erased>, state: Arc<State>, space: Reading) -> Self {
         Self {
             replica,
             state,
@@ -102,7 +91,7 @@ impl<S: Served> Hosted<S> {
     }
 
     /// Whether `input` is an urgent message or a timer of Raft, on a host. The event loop serves those of all groups in one go.
-    fn is_shared_heartbeat(&self, input: &ReplicaInput<S>) -> bool {
+    fn is_shared_heartbeat(&self, input: &ReplicaInput) -> bool {
         self.share.is_some()
             && match input {
                 Input::Message { message, .. } => Self::is_urgent(message),
@@ -111,7 +100,7 @@ impl<S: Served> Hosted<S> {
     }
 
     /// The input for the replica. On a host, the message that continues a snapshot first waits for its turn.
-    fn lower(&self, input: InputOf<Self>, cx: &mut impl Context<Self>) -> Option<ReplicaInput<S>> {
+    fn lower(&self, input: InputOf<Self>, cx: &mut impl Context<Self>) -> Option<ReplicaInput> {
         let me = self.replica.raft().id();
         Some(match input {
             Input::Message { from, message: Message::ChunkSaved } if from == me && self.share.is_some() => {
@@ -136,7 +125,7 @@ impl<S: Served> Hosted<S> {
         }
     }
 
-    fn step_replica(&mut self, input: ReplicaInput<S>, start: Instant, cx: &mut impl Context<Self>) {
+    fn step_replica(&mut self, input: ReplicaInput, start: Stopwatch, cx: &mut impl Context<Self>) {
         // On a host, long work waits for the turn of its group: `Timer::Work` begins it.
         let (is_on_host, is_hurried) = (self.share.is_some(), self.is_shared_heartbeat(&input));
         let Self { replica, backups, watch, .. } = self;
@@ -169,7 +158,7 @@ impl<S: Served> Hosted<S> {
         }
     }
 
-    fn report_space(&mut self, start: Instant, cx: &mut impl Context<Self>) {
+    fn report_space(&mut self, start: Stopwatch, cx: &mut impl Context<Self>) {
         let reading = lock(&self.space).take();
         if let Some((used_bytes, free_bytes)) = reading {
             self.step_replica(Input::Request(Request::DiskSpace { used_bytes, free_bytes }), start, cx);
@@ -188,7 +177,7 @@ impl<S: Served> Hosted<S> {
         }
     }
 
-    fn continue_stop(&mut self, start: Instant, cx: &mut impl Context<Self>) {
+    fn continue_stop(&mut self, start: Stopwatch, cx: &mut impl Context<Self>) {
         // Otherwise the next leader could return the leadership.
         hide_priority(&mut self.replica);
         let mut stopping = self.stopping.unwrap_or_else(|| Stopping::new(self.replica.config(), cx.now()));
@@ -202,7 +191,7 @@ impl<S: Served> Hosted<S> {
     }
 }
 
-fn lift<S: Served>(effect: EffectOf<Replica<Guarded<S>>>) -> EffectOf<Hosted<S>> {
+fn lift(effect: EffectOf<Replica<Erased>>) -> EffectOf<Hosted> {
     match effect {
         Effect::Notify { notice, release } => Effect::Notify { notice: Report::Replica(notice), release },
         Effect::Persist(record) => Effect::Persist(record),
@@ -213,19 +202,19 @@ fn lift<S: Served>(effect: EffectOf<Replica<Guarded<S>>>) -> EffectOf<Hosted<S>>
     }
 }
 
-impl<S: Served> Machine for Hosted<S> {
+impl Machine for Hosted {
     type Config = ();
     type Message = Message;
     type Timer = HostedTimer;
-    type Request = Request<S::Command, Option<S::Query>>;
+    type Request = ErasedRequest;
     type Cell = Cell;
     type Entry = Entry<Operation>;
-    type Notice = Report<S>;
+    type Notice = Report;
 
-    const CAPABILITIES: Capabilities = Replica::<S>::CAPABILITIES;
+    const CAPABILITIES: Capabilities = Replica::<Erased>::CAPABILITIES;
 
     fn for_peer(message: Message, peer: Capabilities) -> Option<Message> {
-        Replica::<S>::for_peer(message, peer)
+        Replica::<Erased>::for_peer(message, peer)
     }
 
     fn origin(&self) -> Option<Origin> {
@@ -239,13 +228,13 @@ impl<S: Served> Machine for Hosted<S> {
     }
 
     fn is_urgent(message: &Message) -> bool {
-        Replica::<S>::is_urgent(message)
+        Replica::<Erased>::is_urgent(message)
     }
 
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         let is_chunk = matches!(input, Input::Timer(HostedTimer::Chunk));
         let Some(input) = self.lower(input, cx) else { return };
-        let (start, is_request) = (Instant::now(), matches!(input, Input::Request(_)));
+        let (start, is_request) = (Stopwatch::start(), matches!(input, Input::Request(_)));
         if let Input::Message { from, message } = &input {
             self.watch.on_message(*from, message, self.replica.raft(), cx.now());
         }
@@ -274,129 +263,5 @@ impl<S: Served> Machine for Hosted<S> {
         if !is_request {
             self.watch.publish(&self.replica, cx.now(), &mut lock(&self.state.health));
         }
-    }
-}
-
-/// The application's state machine. A query that panics has no answer, and another thread copies snapshots.
-#[derive(Default)]
-pub(super) struct Guarded<S> {
-    /// Shared only with the thread that copies a snapshot.
-    state: Arc<Mutex<S>>,
-    /// The entry inside `apply` or `advance`. It stays after a panic.
-    applying: Option<Index>,
-}
-
-impl<S> Guarded<S> {
-    pub(super) fn new(state: S) -> Self {
-        Self { state: Arc::new(Mutex::new(state)), applying: None }
-    }
-}
-
-impl<S: Served> StateMachine for Guarded<S> {
-    type Command = S::Command;
-    type Response = S::Response;
-    type Query = Option<S::Query>;
-    type Answer = Answer<S::Answer>;
-    type Snapshot = Copied<PartsOf<S>>;
-
-    const VERSION: u32 = S::VERSION;
-    const ENCODING: Encoding = S::ENCODING;
-    const APPLICATION: &'static str = S::APPLICATION;
-
-    fn apply(&mut self, index: Index, command: S::Command) -> S::Response {
-        self.applying = Some(index);
-        let response = lock(&self.state).apply(index, command);
-        self.applying = None;
-        response
-    }
-
-    fn advance(&mut self, index: Index, elapsed: Duration) {
-        self.applying = Some(index);
-        lock(&self.state).advance(index, elapsed);
-        self.applying = None;
-    }
-
-    fn next_deadline(&self) -> Option<Duration> {
-        lock(&self.state).next_deadline()
-    }
-
-    fn take_page(&mut self) -> Option<Vec<u8>> {
-        lock(&self.state).take_page()
-    }
-
-    fn empty(&self) -> Self {
-        Self::new(lock(&self.state).empty())
-    }
-
-    fn query(&self, query: Option<S::Query>) -> Answer<S::Answer> {
-        let Some(query) = query else { return Answer::Barrier };
-        let state = lock(&self.state);
-        catch_unwind(AssertUnwindSafe(|| state.query(query))).map_or(Answer::Panicked, Answer::Given)
-    }
-
-    fn snapshot(&self) -> Self::Snapshot {
-        let state = Arc::clone(&self.state);
-        let (locked, wait) = std::sync::mpsc::channel::<()>();
-        let thread = Builder::new().name("snapshot".to_owned()).spawn(move || {
-            let state = lock(&state);
-            drop(locked);
-            state.snapshot().into_iter()
-        });
-        // Once the thread holds the lock, no later command can enter the snapshot.
-        let _ = wait.recv();
-        let parts = thread.is_err().then(|| lock(&self.state).snapshot().into_iter());
-        Copied { thread: thread.ok(), parts }
-    }
-
-    fn is_copying_snapshot(&self) -> bool {
-        Arc::strong_count(&self.state) > 1
-    }
-
-    fn restore(&mut self, part: PartOf<S>) {
-        lock(&self.state).restore(part);
-    }
-
-    fn set_version(&mut self, version: u32) {
-        lock(&self.state).set_version(version);
-    }
-
-    fn set_level(&mut self, active: ActiveLevel) {
-        lock(&self.state).set_level(active);
-    }
-
-    fn version_of(command: &S::Command) -> u32 {
-        S::version_of(command)
-    }
-
-    fn may_grow(command: &S::Command) -> bool {
-        S::may_grow(command)
-    }
-
-    fn digest(&self) -> Option<u64> {
-        lock(&self.state).digest()
-    }
-}
-
-/// The parts of a snapshot, or the thread that returns them.
-pub(super) struct Copied<I> {
-    thread: Option<JoinHandle<I>>,
-    parts: Option<I>,
-}
-
-impl<I: Iterator> Iterator for Copied<I> {
-    type Item = I::Item;
-
-    fn next(&mut self) -> Option<I::Item> {
-        if let Some(thread) = self.thread.take() {
-            self.parts = Some(thread.join().unwrap_or_else(|panic| resume_unwind(panic)));
-        }
-        self.parts.as_mut()?.next()
-    }
-}
-
-/// No code of the application runs after its node has stopped.
-impl<I> Drop for Copied<I> {
-    fn drop(&mut self) {
-        drop(self.thread.take().map(JoinHandle::join));
     }
 }

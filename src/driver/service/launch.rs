@@ -3,11 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::erased::{AnyState, Erased};
 use super::health::Published;
-use super::hosted::{Guarded, Hosted};
+use super::hosted::Hosted;
 use super::members::View;
+use super::node::SharedNode;
 use super::router::Router;
+use super::storage::ReplicaStore;
 use super::{Event, Location, Node, Served, Service, Setup};
+use crate::config::ConfigError;
 use crate::driver::gauge::{Gauge, Reading};
 use crate::driver::node::launch_gauged;
 use crate::driver::{Options, StartError, Store};
@@ -15,6 +19,9 @@ use crate::durable::{DurableState, RecoverError};
 use crate::id::NodeId;
 use crate::raft::{Cell, Entry, Role};
 use crate::replicated::{Config, Member, Operation, Replica};
+
+/// [`Setup::erased_state`] for one type.
+pub(super) type EmptyState = fn(&Setup) -> Result<Box<dyn AnyState>, ConfigError>;
 
 impl Setup {
     /// Starts the node on any store.
@@ -25,8 +32,16 @@ impl Setup {
         self,
         store: impl Store<Cell, Entry<Operation>> + 'static,
     ) -> Result<Service<S>, StartError> {
+        self.launch(ReplicaStore::new(Box::new(store)), Self::erased_state::<S>).map(Service::new)
+    }
+
+    pub(super) fn erased_state<S: Served>(&self) -> Result<Box<dyn AnyState>, ConfigError> {
+        Ok(Box::new(self.empty_state::<S>()?))
+    }
+
+    pub(super) fn launch(self, store: ReplicaStore, empty: EmptyState) -> Result<SharedNode, StartError> {
         self.validate().map_err(StartError::Options)?;
-        let prototype = self.empty_state().map_err(StartError::Options)?;
+        let prototype = empty(&self).map_err(StartError::Options)?;
         let (config, options, nodes) = self.listen()?;
         let mut gauge = Gauge::default();
         gauge.measure(&store);
@@ -34,7 +49,7 @@ impl Setup {
         let (hosted, router) = site.recover(config, prototype, &store, Arc::clone(&gauge.reading))?;
         let state = Arc::clone(&router.state);
         let handle = launch_gauged(options, hosted, store, router, Some(gauge))?;
-        Ok(Service(Arc::new(Node { handle, state, _host: None })))
+        Ok(Node::shared(handle, state, None))
     }
 }
 
@@ -58,17 +73,17 @@ impl Site {
         }
     }
 
-    pub(super) fn recover<S: Served>(
+    pub(super) fn recover(
         &self,
         mut config: Config,
-        prototype: S,
+        prototype: Box<dyn AnyState>,
         stored: &dyn DurableState<Cell, Entry<Operation>>,
         space: Reading,
-    ) -> Result<(Hosted<S>, Router<S>), RecoverError> {
+    ) -> Result<(Hosted, Router), RecoverError> {
         // `Hosted` reads the clock after each call.
         config.max_calls_per_step = 1;
         let member = Member { me: self.me, config: Arc::new(config) };
-        let replica = Replica::recover_with(member, stored, &Guarded::new(prototype))?;
+        let replica = Replica::recover_with(member, stored, &Erased::new(prototype))?;
         let view = View::new(self.nodes.clone(), Arc::clone(replica.raft().membership()), self.is_host);
         let router = Router::new(view, Published::new(&replica));
         #[cfg(feature = "driver-tls")]

@@ -1,11 +1,15 @@
 //! The result of one request, for asynchronous and for blocking code.
 
+use core::any::Any;
+use core::fmt;
 use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
 
+use super::erased::AnyValue;
 use crate::driver::drain::Ticket;
 use crate::driver::reply;
+use crate::raft::Index;
 use crate::replicated::Error;
 
 /// The future result of a request that is already submitted. It works with any executor.
@@ -13,42 +17,88 @@ use crate::replicated::Error;
 /// For pipelining, submit many requests first, and wait for their replies later. Dropping a reply does not cancel its request.
 /// Each request ends, at the latest when it [times out](crate::replicated::Config::request_timeout) or its node stops.
 /// Only [wake-ups](super::Service::applied_after) have no timeout.
-#[derive(Debug)]
 #[must_use = "the request may fail"]
-pub struct Reply<T>(pub(super) reply::Reply<T, Error>);
+pub struct Reply<T> {
+    untyped: Untyped,
+    convert: fn(Value) -> Option<T>,
+}
+
+/// A reply without the type of its result. Its methods are compiled here, and not for each type.
+pub(super) struct Untyped(reply::Reply<Value, Error>);
 
 /// The sending end of a [`Reply`].
-pub(super) type Promise<T> = reply::Promise<T, Error>;
+pub(super) type Promise = reply::Promise<Value, Error>;
+
+/// The result of any request.
+pub(super) enum Value {
+    /// That of a wake-up, which needs no allocation.
+    Index(Index),
+    Boxed(AnyValue),
+}
+
+impl Value {
+    pub(super) fn new(value: impl Any + Send) -> Self {
+        Self::Boxed(Box::new(value))
+    }
+
+    pub(super) fn downcast<T: Any>(self) -> Option<T> {
+        match self {
+            Self::Index(index) => (&mut Some(index) as &mut dyn Any).downcast_mut::<Option<T>>()?.take(),
+            Self::Boxed(value) => value.downcast().ok().map(|value| *value),
+        }
+    }
+}
+
+impl Untyped {
+    /// With a ticket, a clean stop waits for the request. It reports an unfinished one that `is_change`.
+    pub(super) fn new(ticket: Option<Ticket>, is_change: bool) -> (Promise, Self) {
+        let is_unfinished = |error: &Error| error.is_transient() || matches!(error, Error::Unknown(_));
+        let (promise, reply) = match ticket {
+            Some(ticket) if is_change => reply::Reply::reported(ticket, is_unfinished),
+            Some(ticket) => reply::Reply::awaited(ticket),
+            None => reply::Reply::new(),
+        };
+        (promise, Self(reply))
+    }
+
+    pub(super) fn ready(result: Result<Value, Error>) -> Self {
+        Self(reply::Reply::ready(result))
+    }
+
+    /// The reply to a request whose result is a `T`.
+    pub(super) fn typed<T: Any>(self) -> Reply<T> {
+        self.converted(Value::downcast)
+    }
+
+    pub(super) const fn converted<T>(self, convert: fn(Value) -> Option<T>) -> Reply<T> {
+        Reply { untyped: self, convert }
+    }
+
+    fn wait(self) -> Result<Value, Error> {
+        self.0.wait()
+    }
+
+    fn wait_timeout(self, timeout: Duration) -> Result<Result<Value, Error>, Self> {
+        self.0.wait_timeout(timeout).map_err(Self)
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Value, Error>> {
+        Pin::new(&mut self.0).poll(cx)
+    }
+}
+
+/// Only a [`Service`](super::Service) of the same state machine reaches a node, and the router checks the kind of each notice.
+fn expect_type<T>(result: Result<Value, Error>, convert: fn(Value) -> Option<T>) -> Result<T, Error> {
+    result.map(|value| convert(value).expect("a result has the type that its request names"))
+}
 
 impl<T> Reply<T> {
-    pub(super) fn new() -> (Promise<T>, Self) {
-        let (promise, reply) = reply::Reply::new();
-        (promise, Self(reply))
-    }
-
-    /// The reply to a request that changes the state.
-    pub(super) fn reported(ticket: Ticket) -> (Promise<T>, Self) {
-        let is_unfinished = |error: &Error| error.is_transient() || matches!(error, Error::Unknown(_));
-        let (promise, reply) = reply::Reply::reported(ticket, is_unfinished);
-        (promise, Self(reply))
-    }
-
-    /// The reply to any other request.
-    pub(super) fn awaited(ticket: Ticket) -> (Promise<T>, Self) {
-        let (promise, reply) = reply::Reply::awaited(ticket);
-        (promise, Self(reply))
-    }
-
-    pub(super) fn failed(error: Error) -> Self {
-        Self(reply::Reply::failed(error))
-    }
-
     /// Blocks until the request has ended. In asynchronous code use `.await`: the node may need this thread.
     ///
     /// # Errors
     /// Whether the request may have taken effect, and the cause.
     pub fn wait(self) -> Result<T, Error> {
-        self.0.wait()
+        expect_type(self.untyped.wait(), self.convert)
     }
 
     /// As [`wait`](Self::wait), at most for `timeout`, which may be zero.
@@ -56,7 +106,10 @@ impl<T> Reply<T> {
     /// # Errors
     /// The reply itself, if the request is still pending.
     pub fn wait_timeout(self, timeout: Duration) -> Result<Result<T, Error>, Self> {
-        self.0.wait_timeout(timeout).map_err(Self)
+        match self.untyped.wait_timeout(timeout) {
+            Ok(result) => Ok(expect_type(result, self.convert)),
+            Err(untyped) => Err(untyped.converted(self.convert)),
+        }
     }
 }
 
@@ -64,6 +117,12 @@ impl<T> Future for Reply<T> {
     type Output = Result<T, Error>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        Pin::new(&mut self.0).poll(cx)
+        self.untyped.poll(cx).map(|result| expect_type(result, self.convert))
+    }
+}
+
+impl<T> fmt::Debug for Reply<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Reply").finish_non_exhaustive()
     }
 }

@@ -2,27 +2,27 @@
 //! client.
 
 use core::task::Waker;
-use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
-use super::backup::Capture;
+use super::Session;
+use super::erased::{Answer, Response};
 use super::feed::Feed;
 use super::health::Published;
-use super::hosted::{Answer, Hosted, HostedTimer, Report};
+use super::hosted::{Hosted, HostedTimer, Report};
 use super::members::View;
-use super::reply::Promise;
+use super::reply::{Promise, Value};
 use super::session::Closer;
-use super::{Served, Session};
-use crate::Run;
 use crate::driver::inbox::{Patience, Stop};
 use crate::driver::monitor::Channel;
 use crate::driver::node::Shared;
+use crate::driver::runtime::Callers;
 use crate::driver::stepper::Application;
 use crate::driver::{NodeError, lock};
 use crate::id::{NodeId, RequestId};
+use crate::internal::replicated::Asked;
 use crate::raft::{self, Index, Membership};
-use crate::replicated::{Cause, Error, Message, Notice, Operation, Status, Timer};
+use crate::replicated::{Cause, Error, Message, Notice, Operation, Timer};
 
 /// The most events that wait for the application.
 const EVENTS_MAX: usize = 1024;
@@ -57,8 +57,9 @@ pub enum Event {
 }
 
 /// The state that the router shares with the handles.
-pub(super) struct State<S: Served> {
-    pub(super) waiters: Mutex<Waiters<S>>,
+pub(super) struct State {
+    /// The limits of the driver's queue and of the replica bound their number.
+    pub(super) waiters: Mutex<Callers<Waiter>>,
     pub(super) view: Mutex<View>,
     pub(super) events: Channel<Event>,
     pub(super) health: Mutex<Published>,
@@ -69,17 +70,17 @@ pub(super) struct State<S: Served> {
     pub(super) backup: Mutex<()>,
 }
 
-pub(super) struct Router<S: Served> {
-    pub(super) state: Arc<State<S>>,
+pub(super) struct Router {
+    pub(super) state: Arc<State>,
     /// The clients with new results. They are woken after the burst, so that each finds all of its results at once.
     wakers: Vec<Waker>,
     /// Whether the node stops once all requests are answered.
     is_handed_over: bool,
 }
 
-impl<S: Served> Router<S> {
+impl Router {
     pub(super) fn new(view: View, health: Published) -> Self {
-        let waiters = Mutex::new(Waiters { last: 0, by_id: BTreeMap::new() });
+        let waiters = Mutex::new(Callers::new(usize::MAX));
         Self {
             state: Arc::new(State {
                 waiters,
@@ -109,13 +110,13 @@ impl<S: Served> Router<S> {
         self.state.events.push(event, EVENTS_MAX);
     }
 
-    fn on_members_changed(&self, members: &Arc<Membership>, node: &Shared<Hosted<S>>) {
+    fn on_members_changed(&self, members: &Arc<Membership>, node: &Shared<Hosted>) {
         if let Err(error) = lock(&self.state.view).follow(Arc::clone(members), &node.peers) {
             node.inbox.stop(Stop::Failed(NodeError::Halted(Arc::new(error))));
         }
     }
 
-    fn route(&mut self, notice: Notice<S::Response, Answer<S::Answer>>, node: &Shared<Hosted<S>>) {
+    fn route(&mut self, notice: Notice<Response, Answer>, node: &Shared<Hosted>) {
         match notice {
             Notice::Raft(notice) => {
                 match &notice {
@@ -137,20 +138,18 @@ impl<S: Served> Router<S> {
     }
 }
 
-impl<S: Served> Application<Hosted<S>> for Router<S> {
-    fn on_notice(&mut self, report: Report<S>, node: &Shared<Hosted<S>>) {
+impl Application<Hosted> for Router {
+    fn on_notice(&mut self, report: Report, node: &Shared<Hosted>) {
         match report {
             Report::Replica(notice) => self.route(notice, node),
             Report::Captured(id, capture) => {
                 let waiter = lock(&self.state.waiters).remove(id);
-                if let Some(Waiter::Backup(promise)) = waiter {
-                    self.wakers.extend(promise.set(Ok(capture)));
-                }
+                self.wakers.extend(waiter.and_then(|waiter| waiter.promise.set(Ok(Value::new(capture)))));
             }
             Report::HandedOver(is_handed_over) => self.is_handed_over = is_handed_over,
             Report::StopOverdue => node.drain.stop_now(),
         }
-        if self.is_handed_over && lock(&self.state.waiters).by_id.is_empty() {
+        if self.is_handed_over && lock(&self.state.waiters).is_empty() {
             node.drain.begin();
         }
     }
@@ -160,7 +159,7 @@ impl<S: Served> Application<Hosted<S>> for Router<S> {
         self.wakers.drain(..).for_each(Waker::wake);
     }
 
-    fn patience(&self, machine: &Hosted<S>) -> Patience<Message> {
+    fn patience(&self, machine: &Hosted) -> Patience<Message> {
         machine
             .is_dozing()
             .then_some(|message| matches!(message, Message::Raft(raft::Message::HeartbeatReply { .. })))
@@ -172,17 +171,12 @@ impl<S: Served> Application<Hosted<S>> for Router<S> {
 }
 
 /// The node refuses requests before it drops its router. So no request is left without an answer.
-impl<S: Served> Drop for Router<S> {
+impl Drop for Router {
     fn drop(&mut self) {
         lock(&self.state.health).is_stopped = true;
-        let waiters = core::mem::take(&mut lock(&self.state.waiters).by_id);
-        for waiter in waiters.into_values() {
-            let error = if matches!(waiter, Waiter::Write(_) | Waiter::Admin(_)) {
-                Error::Unknown
-            } else {
-                Error::NotApplied
-            };
-            self.wakers.extend(waiter.fail(error(Cause::Stopped)));
+        let waiters = lock(&self.state.waiters).take_all();
+        for Waiter { asked, promise, .. } in waiters {
+            self.wakers.extend(promise.set(Err(asked.abandoned())));
         }
         self.state.feed.close();
         self.after_burst();
@@ -190,68 +184,27 @@ impl<S: Served> Drop for Router<S> {
     }
 }
 
-/// The unanswered requests. The limits of the driver's queue and of the replica bound their number.
-pub(super) struct Waiters<S: Served> {
-    last: u64,
-    by_id: BTreeMap<RequestId, Waiter<S>>,
+/// The caller of an unanswered request.
+pub(super) struct Waiter {
+    pub(super) asked: Asked,
+    pub(super) promise: Promise,
+    /// For a request that opens a session.
+    pub(super) closer: Option<Closer>,
 }
 
-impl<S: Served> Waiters<S> {
-    /// The id that the next waiter gets.
-    pub(super) const fn next_id(&self) -> RequestId {
-        RequestId(self.last.wrapping_add(1))
-    }
-
-    pub(super) fn insert(&mut self, waiter: Waiter<S>) -> RequestId {
-        self.last = self.next_id().0;
-        self.by_id.insert(RequestId(self.last), waiter);
-        RequestId(self.last)
-    }
-
-    pub(super) fn remove(&mut self, id: RequestId) -> Option<Waiter<S>> {
-        self.by_id.remove(&id)
-    }
-}
-
-pub(super) enum Waiter<S: Served> {
-    Write(Promise<S::Response>),
-    Read(Promise<S::Answer>),
-    Open(Promise<Session>, Closer),
-    Page(Promise<Run<u8>>),
-    Admin(Promise<()>),
-    Status(Promise<Status>),
-    Backup(Promise<Capture>),
-}
-
-impl<S: Served> Waiter<S> {
-    fn answer(self, notice: Notice<S::Response, Answer<S::Answer>>) -> Option<Waker> {
-        match (self, notice) {
-            (Self::Write(promise), Notice::Applied { response, .. }) => promise.set(Ok(response)),
-            (Self::Read(promise), Notice::Answered { answer: Answer::Given(answer), .. }) => {
-                promise.set(Ok(answer))
+impl Waiter {
+    fn answer(self, notice: Notice<Response, Answer>) -> Option<Waker> {
+        let value = self.asked.check(&notice).and_then(|()| match (notice, self.closer) {
+            (Notice::Applied { response, .. }, _) => Ok(Value::Boxed(response.into_any())),
+            (Notice::Answered { answer: Answer::Given(exchange), .. }, _) => Ok(Value::Boxed(exchange)),
+            (Notice::Answered { .. }, _) => Err(Error::NotApplied(Cause::QueryPanicked)),
+            (Notice::SessionOpened { session, .. }, Some(closer)) => {
+                Ok(Value::new(Session::new(session, closer)))
             }
-            (waiter, Notice::Answered { .. }) => waiter.fail(Error::NotApplied(Cause::QueryPanicked)),
-            (Self::Open(promise, closer), Notice::SessionOpened { session, .. }) => {
-                promise.set(Ok(Session::new(session, closer)))
-            }
-            (Self::Page(promise), Notice::Page { data, .. }) => promise.set(Ok(data)),
-            (Self::Admin(promise), Notice::Done { .. }) => promise.set(Ok(())),
-            (Self::Status(promise), Notice::Status { status, .. }) => promise.set(Ok(status)),
-            (waiter, Notice::Failed { error, .. }) => waiter.fail(error),
-            // Only a faulty peer causes this: it sent another entry with the index and term of the request.
-            (waiter, _) => waiter.fail(Error::Unknown(Cause::Replaced)),
-        }
-    }
-
-    fn fail(self, error: Error) -> Option<Waker> {
-        match self {
-            Self::Write(promise) => promise.set(Err(error)),
-            Self::Read(promise) => promise.set(Err(error)),
-            Self::Open(promise, _) => promise.set(Err(error)),
-            Self::Page(promise) => promise.set(Err(error)),
-            Self::Admin(promise) => promise.set(Err(error)),
-            Self::Status(promise) => promise.set(Err(error)),
-            Self::Backup(promise) => promise.set(Err(error)),
-        }
+            (Notice::Page { data, .. }, _) => Ok(Value::new(data)),
+            (Notice::Status { status, .. }, _) => Ok(Value::new(status)),
+            _ => Ok(Value::new(())),
+        });
+        self.promise.set(value)
     }
 }

@@ -1,6 +1,5 @@
 //! A graceful stop: a leader transfers its leadership before its node stops.
 
-use super::Served;
 use super::hosted::Report;
 use super::router::UNANSWERED;
 use crate::raft::Raft;
@@ -38,7 +37,7 @@ impl Stopping {
         Some(Request::TransferLeadership { id: UNANSWERED, to })
     }
 
-    pub(super) fn report<S: Served>(&mut self, raft: &Raft<Operation>, now: Time) -> Option<Report<S>> {
+    pub(super) fn report(&mut self, raft: &Raft<Operation>, now: Time) -> Option<Report> {
         if now >= self.deadline {
             return Some(Report::StopOverdue);
         }

@@ -3,6 +3,8 @@
 use core::ops::RangeInclusive;
 use std::path::Path;
 
+use super::launch::EmptyState;
+use super::node::SharedNode;
 use super::{Served, Service, Setup};
 use crate::driver::{StartError, Store, StoreError, WalStore};
 use crate::durable::{DurableState, Identity, Record, RecoverError};
@@ -39,11 +41,14 @@ impl Setup {
     /// # Errors
     /// [`StartError`].
     pub fn start<S: Served>(self, directory: impl AsRef<Path>) -> Result<Service<S>, StartError> {
-        let directory = directory.as_ref();
+        self.start_in(directory.as_ref(), Self::erased_state::<S>).map(Service::new)
+    }
+
+    fn start_in(self, directory: &Path, empty: EmptyState) -> Result<SharedNode, StartError> {
         let identity = self.options.identity;
         let store = self.open_store(directory)?;
         let is_log = store.is_log;
-        self.start_with(store)
+        self.launch(store, empty)
             .map_err(|error| if is_log { name_damage(error, directory, identity) } else { error })
     }
 
@@ -51,7 +56,7 @@ impl Setup {
         self.validate().map_err(StartError::Options)?;
         #[cfg(feature = "redb")]
         if let Some(database) = self.migrate(directory).map_err(StartError::Store)? {
-            return Ok(ReplicaStore { store: Box::new(database), is_log: false });
+            return Ok(ReplicaStore::new(Box::new(database)));
         }
         #[cfg(not(feature = "redb"))]
         crate::driver::wal_store::require_log(directory).map_err(StartError::Store)?;
@@ -96,10 +101,16 @@ fn name_damage(error: StartError, directory: &Path, identity: Identity) -> Start
     }
 }
 
-/// The store of a replica in either format. It has no type parameter, so the stores are compiled here and not in each program.
-struct ReplicaStore {
+/// The store of a replica of any kind. It has no type parameter, so the stores are compiled here and not in each program.
+pub(super) struct ReplicaStore {
     store: Box<dyn Store<Cell, Entry<Operation>>>,
     is_log: bool,
+}
+
+impl ReplicaStore {
+    pub(super) const fn new(store: Box<dyn Store<Cell, Entry<Operation>>>) -> Self {
+        Self { store, is_log: false }
+    }
 }
 
 impl DurableState<Cell, Entry<Operation>> for ReplicaStore {

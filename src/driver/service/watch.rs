@@ -8,9 +8,9 @@ use super::health::Published;
 use super::{Condition, MemberHealth, Obstacle, Progress};
 use crate::id::NodeId;
 use crate::internal::raft::{has_other_store, is_for_other_store};
-use crate::internal::replicated::{applied_index, raft_message, reported_room, restored_chunks};
+use crate::internal::replicated::{Application, applied_index, raft_message, reported_room, restored_chunks};
 use crate::raft::{self, Index, MemberInfo, Mode, Raft, Role, Status};
-use crate::replicated::{Message, Operation, Replica, StateMachine};
+use crate::replicated::{Message, Operation, Replica};
 use crate::time::Time;
 
 /// A member is live, and a state is current, for this many election timeouts.
@@ -63,7 +63,7 @@ impl Watch {
         }
     }
 
-    pub(super) fn publish<S: StateMachine>(&mut self, replica: &Replica<S>, now: Time, to: &mut Published) {
+    pub(super) fn publish<S: Application>(&mut self, replica: &Replica<S>, now: Time, to: &mut Published) {
         let (raft, health, room) = (replica.raft(), &mut to.health, replica.room());
         to.at = Instant::now();
         self.commit = self.commit.max(raft.commit());
@@ -103,7 +103,7 @@ impl Watch {
         }
     }
 
-    fn condition<S: StateMachine>(&self, replica: &Replica<S>) -> Condition {
+    fn condition<S: Application>(&self, replica: &Replica<S>) -> Condition {
         let raft = replica.raft();
         if let Role::Registering { recorded_by, .. } = raft.role() {
             let is_known = |node| raft.stores().is_some_and(|stores| stores.ids.contains_key(node));

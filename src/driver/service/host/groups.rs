@@ -15,7 +15,6 @@ use crate::driver::monitor::{Monitor, block_on};
 use crate::driver::network::Network;
 use crate::driver::node::Shared;
 use crate::driver::peers::{Directory, Peers};
-use crate::driver::service::Served;
 use crate::driver::service::hosted::{Hosted, Share};
 use crate::driver::wal_store::GroupStore;
 use crate::durable::Record;
@@ -44,7 +43,7 @@ pub(super) trait Port: Send + Sync {
     fn wait_if_stopping(&self);
 }
 
-impl<S: Served> Port for Shared<Hosted<S>> {
+impl Port for Shared<Hosted> {
     fn offer(&self, from: Remote, message: Message, calls: &mut Calls) -> bool {
         self.inbox.offer(from, message, calls)
     }

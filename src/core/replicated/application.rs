@@ -1,0 +1,176 @@
+//! The interface through which a replica calls a state machine: type erasure without a second implementation.
+//!
+//! Every [`StateMachine`] is an [`Application`]. So is the boxed state machine of the driver, which has values where a
+//! state machine has constants, and bytes where it has types. A replica is written against this trait alone, so the
+//! driver compiles it once, and runs the code that the worlds check.
+#![allow(missing_docs, reason = "the methods without a comment are those of `StateMachine`")]
+
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::codec::{PartSource, measure};
+use super::parts::{ApplicationParts, decode_application_part};
+use super::{ActiveLevel, Data, Encoded, StateMachine};
+use crate::raft::Index;
+use crate::wire::Encoding;
+
+/// The constants of a [`StateMachine`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Constants {
+    pub version: u32,
+    pub encoding: Encoding,
+    pub name: &'static str,
+}
+
+/// A command as a replica proposes it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct PreparedCommand {
+    /// `None` if the command does not read back as written.
+    pub(super) encoded: Option<Encoded>,
+    pub(super) version: u32,
+    pub(super) may_grow: bool,
+}
+
+/// The methods of a [`StateMachine`] that name none of its types.
+pub trait Hooks {
+    fn constants(&self) -> Constants;
+    fn advance(&mut self, index: Index, elapsed: Duration);
+    fn next_deadline(&self) -> Option<Duration>;
+    fn take_page(&mut self) -> Option<Vec<u8>>;
+    fn set_version(&mut self, version: u32);
+    fn set_level(&mut self, active: ActiveLevel);
+    fn index_jumped(&mut self, from: Index, to: Index);
+    fn digest(&self) -> Option<u64>;
+    fn is_copying_snapshot(&self) -> bool;
+
+    /// Decodes a part of a snapshot, and restores it. Returns false if `part` is no readable part of the application.
+    fn restore_part(&mut self, part: &[u8]) -> bool;
+}
+
+/// What a replica runs: any [`StateMachine`].
+pub trait Application: Hooks + Sized {
+    type Command;
+    type Response: Retainable + Clone;
+    type Query;
+    type Answer;
+    type Parts: PartSource;
+
+    fn prepare(command: Self::Command) -> PreparedCommand;
+
+    /// Decodes a command, and applies it. `None` if it cannot be decoded.
+    fn apply(&mut self, index: Index, command: &Encoded) -> Option<Self::Response>;
+
+    fn query(&self, query: Self::Query) -> Self::Answer;
+
+    fn snapshot(&self) -> Self::Parts;
+
+    #[must_use]
+    fn empty(&self) -> Self;
+
+    /// Decodes what [`Retainable::encode`] has returned.
+    fn decode_response(&self, response: &Encoded) -> Option<Self::Response>;
+
+    /// Decodes the response at the start of the postcard `bytes`, and returns the rest.
+    fn take_response<'a>(&self, bytes: &'a [u8]) -> Option<(Self::Response, &'a [u8])>;
+}
+
+/// A response that a session can retain.
+pub trait Retainable {
+    /// The size that counts against the limits of sessions.
+    fn measure(&self, encoding: Encoding) -> u32;
+
+    /// `None` if the response does not read back as written.
+    fn encode(&self, encoding: Encoding) -> Option<Encoded>;
+}
+
+impl<R: Data> Retainable for R {
+    fn measure(&self, encoding: Encoding) -> u32 {
+        measure(encoding, self)
+    }
+
+    fn encode(&self, encoding: Encoding) -> Option<Encoded> {
+        Encoded::with(encoding, self)
+    }
+}
+
+impl<S: StateMachine> Hooks for S {
+    fn constants(&self) -> Constants {
+        Constants { version: S::VERSION, encoding: S::ENCODING, name: S::APPLICATION }
+    }
+
+    fn advance(&mut self, index: Index, elapsed: Duration) {
+        StateMachine::advance(self, index, elapsed);
+    }
+
+    fn next_deadline(&self) -> Option<Duration> {
+        StateMachine::next_deadline(self)
+    }
+
+    fn take_page(&mut self) -> Option<Vec<u8>> {
+        StateMachine::take_page(self)
+    }
+
+    fn set_version(&mut self, version: u32) {
+        StateMachine::set_version(self, version);
+    }
+
+    fn set_level(&mut self, active: ActiveLevel) {
+        StateMachine::set_level(self, active);
+    }
+
+    fn index_jumped(&mut self, from: Index, to: Index) {
+        StateMachine::index_jumped(self, from, to);
+    }
+
+    fn digest(&self) -> Option<u64> {
+        StateMachine::digest(self)
+    }
+
+    fn is_copying_snapshot(&self) -> bool {
+        StateMachine::is_copying_snapshot(self)
+    }
+
+    fn restore_part(&mut self, part: &[u8]) -> bool {
+        decode_application_part(part).map(|part| self.restore(part)).is_some()
+    }
+}
+
+impl<S: StateMachine> Application for S {
+    type Command = S::Command;
+    type Response = S::Response;
+    type Query = S::Query;
+    type Answer = S::Answer;
+    type Parts = ApplicationParts<<S::Snapshot as IntoIterator>::IntoIter>;
+
+    fn prepare(command: S::Command) -> PreparedCommand {
+        PreparedCommand {
+            version: S::version_of(&command),
+            may_grow: S::may_grow(&command),
+            encoded: Encoded::with(S::ENCODING, &command),
+        }
+    }
+
+    fn apply(&mut self, index: Index, command: &Encoded) -> Option<S::Response> {
+        Some(StateMachine::apply(self, index, command.decode()?))
+    }
+
+    fn query(&self, query: S::Query) -> S::Answer {
+        StateMachine::query(self, query)
+    }
+
+    fn snapshot(&self) -> Self::Parts {
+        ApplicationParts(StateMachine::snapshot(self).into_iter())
+    }
+
+    fn empty(&self) -> Self {
+        StateMachine::empty(self)
+    }
+
+    fn decode_response(&self, response: &Encoded) -> Option<S::Response> {
+        response.decode()
+    }
+
+    fn take_response<'a>(&self, bytes: &'a [u8]) -> Option<(S::Response, &'a [u8])> {
+        postcard::take_from_bytes(bytes).ok()
+    }
+}

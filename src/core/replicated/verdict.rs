@@ -1,0 +1,70 @@
+//! The result that a waiting caller gets: from a notice, or without one if its node refuses the request or stops.
+
+use super::{Cause, Error, Notice};
+
+/// The kind of a request whose caller waits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[allow(clippy::exhaustive_enums, reason = "no part of the interface")]
+pub enum Asked {
+    /// A write without a number.
+    Write,
+    /// One attempt of a command in a session.
+    Attempt,
+    /// A read of the state.
+    Read,
+    /// A read of the archive.
+    Page,
+    /// A new session.
+    Session,
+    /// A change of the members.
+    Members,
+    /// A transfer of the leadership.
+    Transfer,
+    /// The status.
+    Status,
+}
+
+impl Asked {
+    /// Whether the request changes what the cluster stores, so that a stop must report its loss.
+    #[must_use]
+    pub const fn is_change(self) -> bool {
+        matches!(self, Self::Write | Self::Attempt | Self::Members)
+    }
+
+    /// The error for a request that has not reached the replica.
+    #[must_use]
+    pub const fn refused(self, cause: Cause) -> Error {
+        match self {
+            // Another attempt may have run.
+            Self::Attempt => Error::Unknown(cause),
+            _ => Error::NotApplied(cause),
+        }
+    }
+
+    /// The error for a request that the replica may have received before its node stopped.
+    #[must_use]
+    pub const fn abandoned(self) -> Error {
+        match self {
+            Self::Write | Self::Attempt | Self::Members | Self::Transfer => Error::Unknown(Cause::Stopped),
+            Self::Read | Self::Page | Self::Session | Self::Status => Error::NotApplied(Cause::Stopped),
+        }
+    }
+
+    /// Checks the notice that answers the request.
+    ///
+    /// # Errors
+    /// The request has failed, or the notice is of another kind.
+    pub fn check<R, A>(self, notice: &Notice<R, A>) -> Result<(), Error> {
+        match (self, notice) {
+            (Self::Write | Self::Attempt, Notice::Applied { .. })
+            | (Self::Read, Notice::Answered { .. })
+            | (Self::Page, Notice::Page { .. })
+            | (Self::Session, Notice::SessionOpened { .. })
+            | (Self::Members | Self::Transfer, Notice::Done { .. })
+            | (Self::Status, Notice::Status { .. }) => Ok(()),
+            (_, Notice::Failed { error, .. }) => Err(*error),
+            // Only a faulty peer causes this: it sent another entry with the index and term of the request.
+            _ => Err(Error::Unknown(Cause::Replaced)),
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! The node behind a [`Service`](super::Service). Nothing here has a type parameter of the application.
+
+use core::borrow::Borrow;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::erased::AnyValue;
+use super::hosted::{ErasedRequest, Hosted};
+use super::reply::Untyped;
+use super::router::{State, UNANSWERED, Waiter};
+use super::session::{Closer, Ending};
+use super::{Condition, Event, Health, Host, Reply, Session};
+use crate::Run;
+use crate::driver::drain::Ticket;
+use crate::driver::monitor::block_on;
+use crate::driver::{Handle, NodeError, RequestError, lock};
+use crate::id::{NodeId, RequestId};
+use crate::internal::replicated::{Asked, PreparedCommand};
+use crate::raft::{MemberChange, Term};
+use crate::replicated::{Cause, CommandNumber, Error, Request, Status};
+
+/// Behind `dyn`, so that no program compiles the destructor of a node.
+pub(super) type SharedNode = Arc<dyn Borrow<Node> + Send + Sync>;
+
+/// Stops its replica when it is dropped.
+pub(super) struct Node {
+    pub(super) handle: Handle<Hosted>,
+    pub(super) state: Arc<State>,
+    /// The host of a group runs as long as the group has a handle.
+    _host: Option<Host>,
+}
+
+impl Node {
+    pub(super) fn shared(handle: Handle<Hosted>, state: Arc<State>, host: Option<Host>) -> SharedNode {
+        Arc::new(Self { handle, state, _host: host })
+    }
+
+    pub(super) fn write(&self, command: PreparedCommand, number: Option<CommandNumber>) -> Untyped {
+        let asked = if number.is_some() { Asked::Attempt } else { Asked::Write };
+        self.submit(asked, None, |id| Request::Write { id, command, number })
+    }
+
+    pub(super) fn write_in_term(&self, command: PreparedCommand, term: Term) -> Untyped {
+        self.submit(Asked::Write, None, |id| Request::WriteInTerm { id, command, term })
+    }
+
+    #[cfg(feature = "events")]
+    pub(super) fn write_accepted(&self, command: PreparedCommand) -> Untyped {
+        self.enqueue(Asked::Write, None, None, |id| Request::Write { id, command, number: None })
+    }
+
+    pub(super) fn read(&self, exchange: AnyValue) -> Untyped {
+        self.submit(Asked::Read, None, |id| Request::Read { id, query: Some(exchange) })
+    }
+
+    pub(super) fn read_local(&self, exchange: AnyValue) -> Untyped {
+        self.submit(Asked::Read, None, |id| Request::ReadLocal { id, query: Some(exchange) })
+    }
+
+    pub(super) fn read_caught_up(&self, exchange: AnyValue) -> Untyped {
+        self.submit(Asked::Read, None, |id| Request::ReadCaughtUp { id, query: Some(exchange) })
+    }
+
+    #[cfg(feature = "events")]
+    pub(super) fn read_accepted(&self, exchange: AnyValue) -> Untyped {
+        self.enqueue(Asked::Read, None, None, |id| Request::ReadLocal { id, query: Some(exchange) })
+    }
+
+    pub(super) fn read_page(&self, page: u64) -> Reply<Run<u8>> {
+        self.submit(Asked::Page, None, |id| Request::ReadPage { id, page }).typed()
+    }
+
+    pub(super) fn open_session(shared: &SharedNode) -> Reply<Session> {
+        let weak = Arc::downgrade(shared);
+        let closer = Box::new(move |session, ending| {
+            let Some(shared) = weak.upgrade() else { return };
+            let _ = Self::of(&shared).handle.request(match ending {
+                Ending::Close => Request::CloseSession(session),
+                Ending::Release => Request::ReleaseSession(session),
+            });
+        });
+        Self::of(shared).submit(Asked::Session, Some(closer), |id| Request::OpenSession { id }).typed()
+    }
+
+    pub(super) fn close_session(&self, session: Session) {
+        let _ = self.handle.request(Request::CloseSession(session.detach()));
+    }
+
+    pub(super) fn change_members(&self, changes: Vec<MemberChange>) -> Reply<()> {
+        let completed = lock(&self.state.view).with_addresses(changes);
+        match completed {
+            Ok(changes) => {
+                self.submit(Asked::Members, None, |id| Request::ChangeMembers { id, changes }).typed()
+            }
+            Err(refusal) => Untyped::ready(Err(Error::NotApplied(Cause::Refused(refusal)))).typed(),
+        }
+    }
+
+    pub(super) fn transfer_leadership(&self, to: NodeId) -> Reply<()> {
+        self.submit(Asked::Transfer, None, |id| Request::TransferLeadership { id, to }).typed()
+    }
+
+    pub(super) fn status(&self) -> Reply<Status> {
+        self.submit(Asked::Status, None, |id| Request::Status { id }).typed()
+    }
+
+    pub(super) fn health(&self) -> Health {
+        let is_stopping = self.handle.drain().is_stopping();
+        let mut health = lock(&self.state.health).read(is_stopping, self.handle.metrics());
+        if let Condition::Joining { store } = &mut health.condition {
+            *store = lock(&self.state.view).joining;
+        }
+        health
+    }
+
+    pub(super) fn next_event(&self) -> Option<Event> {
+        block_on(self.state.events.pop())
+    }
+
+    pub(super) fn shutdown_gracefully(&self) {
+        self.handle.drain().refuse();
+        self.state.is_stopping.store(true, Ordering::Relaxed);
+        // Any step notices the flag. If the queue is full, one follows anyway.
+        let _ = self.handle.request(Request::Status { id: UNANSWERED });
+    }
+
+    pub(super) fn join(&self) -> Result<(), NodeError> {
+        self.handle.join()
+    }
+
+    pub(super) fn of(shared: &SharedNode) -> &Self {
+        (**shared).borrow()
+    }
+
+    /// Sends a request that a clean stop waits for, unless that stop has begun.
+    pub(super) fn submit(
+        &self,
+        asked: Asked,
+        closer: Option<Closer>,
+        request: impl FnOnce(RequestId) -> ErasedRequest,
+    ) -> Untyped {
+        match self.handle.drain().accept() {
+            Some(ticket) => self.enqueue(asked, closer, Some(ticket), request),
+            None => Untyped::ready(Err(asked.refused(Cause::Stopped))),
+        }
+    }
+
+    fn enqueue(
+        &self,
+        asked: Asked,
+        closer: Option<Closer>,
+        ticket: Option<Ticket>,
+        request: impl FnOnce(RequestId) -> ErasedRequest,
+    ) -> Untyped {
+        let refuse = |cause| Untyped::ready(Err(asked.refused(cause)));
+        let (promise, reply) = Untyped::new(ticket, asked.is_change());
+        let inserted = lock(&self.state.waiters).insert(Waiter { asked, promise, closer });
+        let Ok(id) = inserted else { return refuse(Cause::Full) };
+        let cause = match self.handle.request(request(id)) {
+            Ok(()) => return reply,
+            Err(RequestError::Full(_)) => Cause::Full,
+            Err(RequestError::Stopped(_)) => Cause::Stopped,
+        };
+        lock(&self.state.waiters).remove(id);
+        refuse(cause)
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        self.handle.shutdown();
+    }
+}
