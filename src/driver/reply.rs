@@ -58,6 +58,7 @@ impl<T, E> Reply<T, E> {
         (Promise(Arc::clone(&slot)), Self(slot))
     }
 
+    #[allow(dead_code, reason = "each adapter is a feature")]
     pub(super) fn failed(error: E) -> Self {
         Self::ready(Err(error))
     }

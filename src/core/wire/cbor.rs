@@ -43,21 +43,25 @@ pub(super) fn decode_with<T: Serialize + DeserializeOwned>(
     let mut again = Vec::with_capacity(stored.len());
     ciborium::into_writer(&value, &mut again).map_err(|_| DecodeError::Malformed)?;
     if again != stored {
-        let mut retained = sorted_items(&again, |_| true)?.into_iter();
-        let required = match unknown {
-            UnknownFields::Refuse => sorted_items(stored, |_| true)?,
-            UnknownFields::Ignore => {
-                // The elements of an array share their path, and may have several types. Only some of those may lack a field.
-                let known = count_fields(&again)?;
-                let sent = count_fields(stored)?;
-                sorted_items(stored, |field| known.get(&field) >= sent.get(&field))?
-            }
-        };
-        if !required.into_iter().all(|item| retained.any(|other| other == item)) {
-            return Err(DecodeError::Lossy);
-        }
+        check_retained(stored, &again, unknown)?;
     }
     Ok(value)
+}
+
+/// Checks that `again` has all items of `stored`. This has no type parameter, so that no program compiles it again.
+fn check_retained(stored: &[u8], again: &[u8], unknown: UnknownFields) -> Result<(), DecodeError> {
+    let mut retained = sorted_items(again, |_| true)?.into_iter();
+    let required = match unknown {
+        UnknownFields::Refuse => sorted_items(stored, |_| true)?,
+        UnknownFields::Ignore => {
+            // The elements of an array share their path, and may have several types. Only some of those may lack a field.
+            let known = count_fields(again)?;
+            let sent = count_fields(stored)?;
+            sorted_items(stored, |field| known.get(&field) >= sent.get(&field))?
+        }
+    };
+    let is_retained = required.into_iter().all(|item| retained.any(|other| other == item));
+    if is_retained { Ok(()) } else { Err(DecodeError::Lossy) }
 }
 
 /// How often each field occurs in `bytes`, by the hash of the names that lead to it.

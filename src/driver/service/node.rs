@@ -8,7 +8,7 @@ use super::erased::AnyValue;
 use super::hosted::{ErasedRequest, Hosted};
 use super::reply::Untyped;
 use super::router::{State, UNANSWERED, Waiter};
-use super::session::{Closer, Ending};
+use super::session::Closer;
 use super::{Condition, Event, Health, Host, Reply, Session};
 use crate::Run;
 use crate::driver::drain::Ticket;
@@ -17,6 +17,7 @@ use crate::driver::{Handle, NodeError, RequestError, lock};
 use crate::id::{NodeId, RequestId};
 use crate::internal::replicated::{Asked, PreparedCommand};
 use crate::raft::{MemberChange, Term};
+use crate::replicated::client::SessionEnd;
 use crate::replicated::{Cause, CommandNumber, Error, Request, Status};
 
 /// Behind `dyn`, so that no program compiles the destructor of a node.
@@ -72,12 +73,9 @@ impl Node {
 
     pub(super) fn open_session(shared: &SharedNode) -> Reply<Session> {
         let weak = Arc::downgrade(shared);
-        let closer = Box::new(move |session, ending| {
+        let closer = Box::new(move |end: SessionEnd| {
             let Some(shared) = weak.upgrade() else { return };
-            let _ = Self::of(&shared).handle.request(match ending {
-                Ending::Close => Request::CloseSession(session),
-                Ending::Release => Request::ReleaseSession(session),
-            });
+            let _ = Self::of(&shared).handle.request(end.into());
         });
         Self::of(shared).submit(Asked::Session, Some(closer), |id| Request::OpenSession { id }).typed()
     }
