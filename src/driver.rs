@@ -1,4 +1,4 @@
-//! The ready-made event loop: runs a state machine on threads or on tokio, with TCP and a store on disk.
+//! The ready-made event loop: runs a state machine on threads or on tokio, with a store on disk, over TCP or your own [`link`].
 //!
 //! [`start`] recovers a machine from a [`Store`] and runs it. It returns a [`Handle`] for requests, and the
 //! [`Notices`] from the machine to the application, in order. The event loop, the network and the stores know no protocol.
@@ -73,10 +73,12 @@ mod event_loop;
 #[cfg(feature = "events")]
 pub mod events;
 mod gauge;
+mod health;
 mod inbox;
 mod introduction;
 #[cfg(feature = "leaderless")]
 pub mod leaderless;
+pub mod link;
 mod link_error;
 mod listener;
 mod memory_store;
@@ -85,6 +87,7 @@ mod monitor;
 mod network;
 mod node;
 mod options;
+mod own_address;
 mod peer;
 mod peers;
 #[cfg(any(feature = "coordination", feature = "events", feature = "leaderless", feature = "sharding"))]
@@ -106,9 +109,9 @@ pub mod service;
 #[cfg(feature = "sharding")]
 pub mod sharding;
 mod slots;
-mod socket;
 mod stepper;
 mod store;
+mod stream;
 #[cfg(feature = "driver-tls")]
 mod tls;
 #[cfg(feature = "commit")]
@@ -126,6 +129,7 @@ use crate::machine::Machine;
 pub use dialer::Resolver;
 pub use endpoint::{Endpoint, InvalidEndpoint};
 pub use error::{NodeError, RequestError, StartError};
+pub use health::{NodeCondition, NodeHealth, PeerHealth};
 pub use link_error::{LinkError, LinkErrorKind, OnLinkError};
 pub use memory_store::MemoryStore;
 pub use metrics::Metrics;

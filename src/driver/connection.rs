@@ -12,12 +12,11 @@
 
 use core::time::Duration;
 use std::io;
-use std::net::TcpStream;
-use std::time::Instant;
 
 use super::runtime::Runtime;
-use super::socket::{Stream, is_timeout};
+use super::stream::{Stream, Wire, is_timeout};
 use crate::machine::Capabilities;
+use crate::time::Time;
 use crate::wire::frame::{Address, Decoder, Expected};
 
 /// A connection is silent if no byte has arrived for this number of keep-alive intervals.
@@ -33,18 +32,19 @@ const MAX_KEEP_ALIVE_BYTES: u32 = 4096;
 /// A connection that this node opened. The peer sends nothing but keep-alives on it.
 pub(super) struct Connection<'a> {
     stream: Stream<'a>,
+    runtime: &'a Runtime,
     keep_alive: Duration,
-    checked: Instant,
-    received: Instant,
+    checked: Time,
+    received: Time,
 }
 
 impl<'a> Connection<'a> {
     /// Wraps a stream that was just opened.
-    pub(super) fn new(runtime: &Runtime, socket: &'a TcpStream, keep_alive: Duration) -> io::Result<Self> {
+    pub(super) fn new(runtime: &'a Runtime, wire: Box<dyn Wire>, keep_alive: Duration) -> io::Result<Self> {
         // A write to a full buffer returns in time to notice that the peer is silent.
-        let stream = Stream::new(runtime, socket, keep_alive)?;
-        let now = Instant::now();
-        Ok(Self { stream, keep_alive, checked: now, received: now })
+        let stream = Stream::new(runtime, wire, keep_alive)?;
+        let now = runtime.now();
+        Ok(Self { stream, runtime, keep_alive, checked: now, received: now })
     }
 
     /// Runs the TLS handshake with `peer`.
@@ -55,7 +55,7 @@ impl<'a> Connection<'a> {
         peer: crate::id::NodeId,
     ) -> io::Result<()> {
         tls.connect(&mut self.stream, peer).await?;
-        self.received = Instant::now();
+        self.received = self.runtime.now();
         Ok(())
     }
 
@@ -65,7 +65,7 @@ impl<'a> Connection<'a> {
         let Address { cluster, sender: me, receiver: peer } = address;
         let mut decoder = Decoder::new(Expected { cluster, receiver: me, max_body: MAX_KEEP_ALIVE_BYTES });
         let mut chunk = [0; 256];
-        while self.received.elapsed() < self.keep_alive.saturating_mul(SILENT_INTERVALS) {
+        while self.runtime.since(self.received) < self.keep_alive.saturating_mul(SILENT_INTERVALS) {
             match self.stream.read(&mut chunk).await {
                 Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 Ok(read) => decoder.push(chunk.get(..read).unwrap_or_default()),
@@ -73,7 +73,7 @@ impl<'a> Connection<'a> {
                 Err(error) => return Err(error),
             }
             if let Some(frame) = decoder.poll(|from| from == peer).map_err(io::Error::other)? {
-                self.received = Instant::now();
+                self.received = self.runtime.now();
                 return Ok(frame.capabilities().unwrap_or_default());
             }
         }
@@ -83,8 +83,8 @@ impl<'a> Connection<'a> {
     /// Reads what has arrived. Fails if the peer has closed the connection, and with [`io::ErrorKind::TimedOut`] if it
     /// is silent.
     pub(super) fn check(&mut self) -> io::Result<()> {
-        let now = Instant::now();
-        if now.duration_since(self.checked) < CHECK_INTERVAL {
+        let now = self.runtime.now();
+        if now.since(self.checked) < CHECK_INTERVAL {
             return Ok(());
         }
         self.checked = now;
@@ -98,7 +98,7 @@ impl<'a> Connection<'a> {
                 Err(error) => return Err(error),
             }
         }
-        let is_silent = now.duration_since(self.received) >= self.keep_alive.saturating_mul(SILENT_INTERVALS);
+        let is_silent = now.since(self.received) >= self.keep_alive.saturating_mul(SILENT_INTERVALS);
         if is_silent { Err(io::ErrorKind::TimedOut.into()) } else { Ok(()) }
     }
 
@@ -119,11 +119,12 @@ impl<'a> Connection<'a> {
 #[cfg(test)]
 mod tests {
     use std::io::{Read, Write};
-    use std::net::TcpListener;
+    use std::net::{TcpListener, TcpStream};
     use std::thread;
 
     use super::*;
     use crate::driver::monitor::block_on;
+    use crate::driver::runtime::socket::Socket;
 
     /// More than the buffers of both sockets can hold.
     const LONG: usize = 16 << 20;
@@ -134,10 +135,15 @@ mod tests {
         (ours, listener.accept().unwrap().0)
     }
 
+    fn wire(socket: &TcpStream) -> Box<dyn Wire> {
+        Box::new(Socket::new(&Runtime::Threads, socket.try_clone().unwrap()))
+    }
+
     #[test]
     fn a_blocked_write_ends_once_the_peer_is_silent() {
         let (ours, _theirs) = pair();
-        let mut connection = Connection::new(&Runtime::Threads, &ours, Duration::from_millis(20)).unwrap();
+        let mut connection =
+            Connection::new(&Runtime::Threads, wire(&ours), Duration::from_millis(20)).unwrap();
         let error = block_on(connection.write_all(&vec![0; LONG])).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
     }
@@ -156,7 +162,8 @@ mod tests {
             bytes
         });
         // Silence begins only after 30 seconds, so a slow machine does not matter.
-        let mut connection = Connection::new(&Runtime::Threads, &ours, Duration::from_secs(10)).unwrap();
+        let mut connection =
+            Connection::new(&Runtime::Threads, wire(&ours), Duration::from_secs(10)).unwrap();
         ours.set_write_timeout(Some(Duration::from_millis(100))).unwrap();
         let sent: Vec<u8> = (0..=250).cycle().take(LONG).collect();
         block_on(connection.write_all(&sent)).unwrap();
@@ -167,7 +174,8 @@ mod tests {
     #[test]
     fn a_closed_connection_is_detected_before_a_write() {
         let (ours, theirs) = pair();
-        let mut connection = Connection::new(&Runtime::Threads, &ours, Duration::from_secs(10)).unwrap();
+        let mut connection =
+            Connection::new(&Runtime::Threads, wire(&ours), Duration::from_secs(10)).unwrap();
         drop(theirs);
         let error = loop {
             if let Err(error) = connection.check() {

@@ -160,6 +160,12 @@ impl<S: Syncable> SyncedCrdt<S> {
         self.0.handle.remove_peer(peer);
     }
 
+    /// Whether the node runs, and which peers it reaches.
+    #[must_use]
+    pub fn health(&self) -> super::NodeHealth {
+        self.0.handle.health()
+    }
+
     /// The node's counters since its start.
     #[must_use]
     pub fn metrics(&self) -> Metrics {

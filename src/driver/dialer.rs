@@ -1,4 +1,4 @@
-//! Opens connections to an [`Endpoint`], and resolves its host name again for each attempt.
+//! Opens connections to an [`Endpoint`] on the node's link, and resolves its host name again for each attempt.
 //!
 //! A lookup blocks and cannot be cancelled. So it has a thread of its own on either runtime, an endpoint has at most one at a time,
 //! and a node that stops does not wait for it.
@@ -6,17 +6,16 @@
 use core::fmt;
 use core::panic::AssertUnwindSafe;
 use core::time::Duration;
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Instant;
-use std::{io, panic, thread};
+use std::{io, panic};
 
 use super::endpoint::Endpoint;
+use super::link::{AnyLink, Duplex};
 use super::link_error::{LinkError, LinkErrorKind, OnLinkError};
 use super::monitor::Monitor;
 use super::options::Options;
-use super::runtime::Runtime;
-use super::socket;
+use super::runtime::{Runtime, either, socket, spawn_thread};
 use crate::id::NodeId;
 
 type Resolve = dyn Fn(&str, u16) -> io::Result<Vec<SocketAddr>> + Send + Sync;
@@ -45,13 +44,55 @@ impl Resolver {
 
 impl Default for Resolver {
     fn default() -> Self {
-        Self::new(|host, port| Ok((host, port).to_socket_addrs()?.collect()))
+        Self::new(|host, port| Ok(socket::look_up(host, port)?.collect()))
     }
 }
 
 impl fmt::Debug for Resolver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Resolver").finish_non_exhaustive()
+    }
+}
+
+/// The node to which a [`Link`](super::link::Link) is to connect.
+pub struct Destination {
+    dialer: Arc<Dialer>,
+    /// The number of earlier attempts.
+    attempt: usize,
+}
+
+impl Destination {
+    /// The id of the node.
+    #[must_use]
+    pub fn node(&self) -> NodeId {
+        self.dialer.peer
+    }
+
+    /// Its address: from the setup, from the log of members, or from its introduction. Only the link gives it a meaning.
+    #[must_use]
+    pub fn endpoint(&self) -> &Endpoint {
+        &self.dialer.endpoint
+    }
+
+    /// At least one socket address of the endpoint, from the node's [`Resolver`]. Each attempt begins with another one, so an address
+    /// that is silent, or that leads to another program, does not hide the others.
+    ///
+    /// # Errors
+    /// The host name has never been resolved. The node reports the cause.
+    pub async fn resolve(&self) -> io::Result<Vec<SocketAddr>> {
+        let mut sockets = match self.endpoint().socket() {
+            Some(socket) => vec![socket],
+            None => self.dialer.look_up().await?,
+        };
+        let first = self.attempt.checked_rem(sockets.len());
+        sockets.rotate_left(first.ok_or_else(|| io::Error::other("the name is not resolved"))?);
+        Ok(sockets)
+    }
+}
+
+impl fmt::Debug for Destination {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Destination").field(&self.node()).field(self.endpoint()).finish()
     }
 }
 
@@ -95,37 +136,29 @@ struct Lookups {
 }
 
 impl Dialer {
-    /// Tries each address of the endpoint once. The `attempt`s begin at different addresses, so one that is silent, or that
-    /// leads to another program, does not hide the others.
-    pub(super) async fn connect(self: Arc<Self>, attempt: usize) -> io::Result<TcpStream> {
-        let mut sockets = match self.endpoint.socket() {
-            Some(socket) => vec![socket],
-            None => self.look_up().await?,
+    /// Tries to connect once, unless `cancelled` ends first.
+    pub(super) async fn connect(
+        self: &Arc<Self>,
+        link: &AnyLink,
+        attempt: usize,
+        cancelled: impl Future<Output = ()>,
+    ) -> io::Result<Duplex> {
+        let to = Destination { dialer: Arc::clone(self), attempt };
+        let cancelled = async {
+            cancelled.await;
+            Err(io::ErrorKind::Interrupted.into())
         };
-        let first = attempt.checked_rem(sockets.len()).unwrap_or(0);
-        sockets.rotate_left(first);
-        let Dialing { runtime, timeout, .. } = &self.dialing;
-        let begun = Instant::now();
-        let mut failure = io::Error::other("the name is not resolved");
-        for to in sockets {
-            let left = timeout.saturating_sub(begun.elapsed());
-            if left.is_zero() {
-                break;
-            }
-            match socket::connect(runtime.clone(), to, left).await {
-                Ok(stream) => return Ok(stream),
-                Err(error) => failure = error,
-            }
-        }
-        Err(failure)
+        // The lookup and the connection each have the timeout.
+        let timeout = self.dialing.timeout.saturating_mul(2);
+        let opened = self.dialing.runtime.timeout(timeout, either(link.connect(&to), cancelled)).await;
+        opened.unwrap_or_else(|| Err(io::ErrorKind::TimedOut.into()))
     }
 
     /// Starts a lookup unless one is running, waits for it for a limited time, and returns the latest addresses.
     async fn look_up(self: &Arc<Self>) -> io::Result<Vec<SocketAddr>> {
         if !self.lookups.change(|lookups| core::mem::replace(&mut lookups.is_running, true)) {
             let this = Arc::clone(self);
-            let spawned =
-                thread::Builder::new().name(format!("resolves-{}", self.peer)).spawn(move || this.resolve());
+            let spawned = spawn_thread(format!("resolves-{}", self.peer), move || this.resolve());
             spawned.inspect_err(|_| self.lookups.change(|lookups| lookups.is_running = false))?;
         }
         let ended = self.lookups.until(|lookups| (!lookups.is_running).then_some(()));

@@ -117,7 +117,7 @@ impl ToSocketAddrs for Endpoint {
     fn to_socket_addrs(&self) -> io::Result<Self::Iter> {
         match &self.0 {
             Form::Socket(socket) => Ok(vec![*socket].into_iter()),
-            Form::Name(name, port) => (&**name, *port).to_socket_addrs(),
+            Form::Name(name, port) => super::runtime::socket::look_up(name, *port),
         }
     }
 }

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use super::endpoint::Endpoint;
 use super::options::Options;
+use super::runtime::socket::bound_address;
 use crate::internal::wire::name_announcement;
 use crate::wire::frame::{self, Address};
 
@@ -21,20 +22,17 @@ impl Introduction {
         let own = options.own_endpoint()?;
         Some(match own.socket() {
             Some(socket) => Self { name: None, socket: Some(socket) },
-            None => Self {
-                name: Some(own),
-                socket: options.listener.as_ref().and_then(|it| it.local_addr().ok()),
-            },
+            None => Self { name: Some(own), socket: options.listener.as_ref().and_then(bound_address) },
         })
     }
 
     /// Appends the frames for a connection from the address `local`, which takes the place of a wildcard.
-    pub(super) fn encode(&self, address: Address, local: SocketAddr, out: &mut Vec<u8>) {
+    pub(super) fn encode(&self, address: Address, local: Option<SocketAddr>, out: &mut Vec<u8>) {
         if let Some(name) = &self.name {
             out.extend(name_announcement(address, &name.to_string()));
         }
         if let Some(mut socket) = self.socket {
-            if Endpoint::from(socket).is_wildcard() {
+            if let Some(local) = local.filter(|_| Endpoint::from(socket).is_wildcard()) {
                 socket.set_ip(local.ip());
             }
             frame::encode_introduction(address, socket, out);

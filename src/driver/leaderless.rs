@@ -9,7 +9,6 @@ mod bytes;
 use core::fmt;
 use core::marker::PhantomData;
 use std::collections::BTreeMap;
-use std::net::TcpListener;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
@@ -18,11 +17,13 @@ use serde::de::DeserializeOwned;
 
 use self::bytes::Bytes;
 use super::node::{Shared, launch};
+use super::own_address::{OwnAddress, as_text, network_methods};
 use super::reply::Promise;
 use super::runtime::Rng;
 use super::stepper::Application;
 use super::{
-    Endpoint, Handle, Metrics, NodeError, Options, Pending, Reply, RequestError, StartError, WalStore, lock,
+    Endpoint, Handle, Metrics, NodeError, NodeHealth, Options, Pending, Reply, RequestError, StartError,
+    WalStore, lock,
 };
 use crate::config::ConfigError;
 use crate::durable::{Identity, Recover};
@@ -49,9 +50,7 @@ pub struct Setup {
     pub options: Options,
     /// The format of the values that this node writes. Keys are always in postcard.
     pub encoding: Encoding,
-    address: Option<Endpoint>,
-    /// The first address that could not be parsed, or that two members share.
-    invalid: Option<ConfigError>,
+    own: OwnAddress,
 }
 
 impl Setup {
@@ -63,38 +62,14 @@ impl Setup {
         members: impl IntoIterator<Item = (NodeId, impl fmt::Display)>,
     ) -> Self {
         let mut options = Options::new(Identity { cluster, node: me });
-        let (mut ids, mut address, mut invalid) = (Vec::new(), None, None);
-        let mut owners = BTreeMap::new();
-        for (node, text) in members {
-            ids.push(node);
-            let parsed = text.to_string().parse::<Endpoint>();
-            if let Ok(endpoint) = &parsed
-                && let Some(other) = owners.insert(endpoint.clone(), node).filter(|other| *other != node)
-            {
-                let problem = format!("has {endpoint} for {other} and for {node}: give each its own address");
-                invalid.get_or_insert(ConfigError { field: "members", problem });
-            }
-            match parsed {
-                Ok(endpoint) if node == me => address = Some(endpoint),
-                Ok(endpoint) => options.add_peer(node, endpoint),
-                Err(error) => {
-                    let problem = format!("has an invalid address for {node}: {error}");
-                    invalid.get_or_insert(ConfigError { field: "members", problem });
-                }
-            }
-        }
-        Self { config: Config::new(cluster, ids), options, encoding: Encoding::default(), address, invalid }
+        let members = as_text(members);
+        let mut own = OwnAddress::among(&mut options, "members", &members);
+        own.listed = own.listed.and_then(|listed| require_distinct_addresses(&members).map(|()| listed));
+        let config = Config::new(cluster, members.iter().map(|(node, _)| *node));
+        Self { config, options, encoding: Encoding::default(), own }
     }
 
-    /// Runs the node on the current tokio runtime.
-    ///
-    /// # Panics
-    /// Outside of a tokio runtime.
-    #[cfg(feature = "driver-tokio")]
-    pub fn on_tokio(mut self) -> Self {
-        self.options.runtime = super::Runtime::Tokio(tokio::runtime::Handle::current());
-        self
-    }
+    network_methods!();
 
     /// Creates an empty store: for a new cluster, or for the [rebuild](Leaderless::rebuild) of a node that lost its disk.
     ///
@@ -125,7 +100,7 @@ impl Setup {
 
     fn launch(self, directory: &Path) -> Result<Owner, StartError> {
         self.validate().map_err(StartError::Options)?;
-        let Self { config, mut options, encoding, address, .. } = self;
+        let Self { config, mut options, encoding, own } = self;
         let store = Disk::open(directory, options.identity).map_err(|error| {
             if error.is_lost() { StartError::NeedsRebuild(error) } else { StartError::Store(error) }
         })?;
@@ -133,12 +108,7 @@ impl Setup {
         let entropy = u64::from(rng.next_u32()) << 32 | u64::from(rng.next_u32());
         let max_operations = config.max_operations;
         let machine = Node::recover(Launch::new(options.identity.node, config, entropy), &store, 0)?;
-        if let (None, Some(address)) = (&options.listener, address) {
-            let failed = |error: std::io::Error| {
-                std::io::Error::new(error.kind(), format!("cannot listen on {address}: {error}"))
-            };
-            options.listener = Some(TcpListener::bind(address.to_string()).map_err(failed)?);
-        }
+        own.listen(&mut options)?;
         // `Waiting` bounds the queue instead, so that there is one limit.
         options.limits.requests = usize::MAX;
         let waiting = Arc::new(Mutex::new(Waiting {
@@ -154,9 +124,7 @@ impl Setup {
     }
 
     fn validate(&self) -> Result<(), ConfigError> {
-        self.invalid.clone().map_or(Ok(()), Err)?;
-        let me = self.options.identity.node;
-        require!(self.address.is_some(), "members", "lacks {me}, this node itself: add its address");
+        self.own.validate()?;
         self.config.validate()?;
         // The longest message is a chunk: an entry, and the key before it.
         let (entry, frame) = (self.config.max_entry_bytes, self.options.limits.message_bytes);
@@ -168,6 +136,18 @@ impl Setup {
         );
         Ok(())
     }
+}
+
+fn require_distinct_addresses(members: &[(NodeId, String)]) -> Result<(), ConfigError> {
+    let mut owners = BTreeMap::new();
+    for (node, text) in members {
+        if let Some(other) = text.parse::<Endpoint>().ok().and_then(|endpoint| owners.insert(endpoint, node))
+        {
+            let problem = format!("has {text} for {other} and for {node}: give each its own address");
+            return Err(ConfigError { field: "members", problem });
+        }
+    }
+    Ok(())
 }
 
 /// The handle of a running member. Clones refer to the same node, which stops when the last one is dropped.
@@ -231,6 +211,12 @@ impl<K, V> Leaderless<K, V> {
     #[must_use]
     pub fn last_rejection(&self) -> Option<(NodeId, Rejection)> {
         lock(&self.owner.waiting).rejection
+    }
+
+    /// Whether the node runs, and which peers it reaches.
+    #[must_use]
+    pub fn health(&self) -> NodeHealth {
+        self.owner.handle.health()
     }
 
     /// The node's counters since its start.

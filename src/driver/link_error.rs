@@ -3,12 +3,10 @@
 use core::fmt;
 use core::panic::RefUnwindSafe;
 use core::time::Duration;
-use std::collections::BTreeMap;
-use std::io::Write;
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
 
 use super::lock;
+use super::runtime::{Throttle, print_problem};
 use crate::id::NodeId;
 
 /// The shortest time between two lines on standard error about one problem. A node tries to connect several times a second.
@@ -31,7 +29,7 @@ pub struct LinkError {
 pub enum LinkErrorKind {
     /// A host name does not resolve.
     Unresolved,
-    /// The node cannot accept connections, most likely because the process has no free file descriptor.
+    /// The node cannot accept connections: its link has failed, or most likely the process has no free file descriptor.
     Accept,
     /// The other side's certificate is not valid, or names another node or cluster.
     WrongCertificate,
@@ -47,6 +45,8 @@ pub enum LinkErrorKind {
     OtherKind,
     /// The sender belongs to another sharded cluster with the same cluster id.
     OtherCluster,
+    /// A frame or a certificate names another sender than the [link](super::link) has verified.
+    WrongSender,
 }
 
 impl LinkError {
@@ -82,14 +82,11 @@ impl OnLinkError {
 
 impl Default for OnLinkError {
     fn default() -> Self {
-        let mut printed = BTreeMap::<_, Instant>::new();
+        let mut throttle = Throttle::new(PRINT_INTERVAL);
         Self::new(move |error| {
-            printed.retain(|_, at| at.elapsed() < PRINT_INTERVAL);
-            printed.entry((error.kind, error.peer)).or_insert_with(|| {
-                // A closed standard error must not stop the node.
-                let _ = writeln!(std::io::stderr(), "quorate: {error}");
-                Instant::now()
-            });
+            if throttle.admits((error.kind, error.peer)) {
+                print_problem(&error);
+            }
         })
     }
 }

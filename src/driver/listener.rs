@@ -4,10 +4,8 @@ use core::pin::Pin;
 use core::time::Duration;
 use std::collections::VecDeque;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, TryRecvError, channel};
-use std::time::Instant;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -15,19 +13,22 @@ use serde::de::DeserializeOwned;
 use super::connection::SILENT_INTERVALS;
 use super::endpoint::Endpoint;
 use super::inbox::Remote;
+use super::link::{AnyLink, Duplex, PeerIdentity};
 use super::link_error::{LinkError, LinkErrorKind, OnLinkError};
 use super::metrics::Counters;
+use super::monitor::Monitor;
 use super::options::Limits;
 use super::peers::Peers;
-use super::runtime::Tasks;
+use super::runtime::{OnDrop, Tasks, either};
 use super::slots::Slots;
-use super::socket::{Acceptor, Stream, is_timeout};
+use super::stream::{Stream, is_timeout};
 #[cfg(feature = "driver-tls")]
 use super::tls::Opening;
 use super::undeliverable::{OnUndeliverable, Undeliverable};
 use crate::id::NodeId;
 use crate::internal::wire::announced_name;
 use crate::machine::Origin;
+use crate::time::Time;
 use crate::wire::frame::{self, Address, Decoder, Expected, FrameError};
 
 /// The number of bytes to read from a connection at a time.
@@ -58,6 +59,10 @@ pub(super) struct Listener<M> {
     pub(super) tasks: Arc<Tasks>,
     pub(super) on_undeliverable: OnUndeliverable,
     pub(super) on_link_error: OnLinkError,
+    /// What an operator can do if the link cannot accept connections.
+    pub(super) accept_remedy: &'static str,
+    /// Whether the node has closed its network.
+    pub(super) is_closed: Arc<Monitor<bool>>,
 }
 
 /// Why a connection ends.
@@ -75,63 +80,62 @@ enum CloseReason {
 
 impl<M: Serialize + DeserializeOwned + Send + 'static> Listener<M> {
     /// Starts the task that accepts connections.
-    pub(super) fn start(self, listener: TcpListener) -> io::Result<Accepting> {
-        let (socket, tasks) = (listener.local_addr()?, Arc::clone(&self.tasks));
-        let acceptor = Acceptor::new(&tasks.runtime, listener)?;
-        let (running, ended) = channel();
-        tasks.spawn(format!("{}-listen", self.expected.receiver), Some("listener"), async move {
-            Arc::new(self).run(&acceptor).await;
-            drop((running, acceptor));
-        })?;
-        Ok(Accepting { socket, ended })
+    pub(super) fn start(self, link: AnyLink) -> io::Result<()> {
+        let tasks = Arc::clone(&self.tasks);
+        tasks.spawn(format!("{}-listen", self.expected.receiver), Some("listener"), Arc::new(self).run(link))
     }
 
     /// Accepts connections until the node stops.
-    async fn run(self: Arc<Self>, acceptor: &Acceptor) {
+    async fn run(self: Arc<Self>, link: AnyLink) {
+        // Also after a panic of the link.
+        let _closes_all = OnDrop(|| self.slots.close_all());
         for id in 0..u64::MAX {
-            let accepted = acceptor.accept().await;
-            if self.sink.is_stopping() {
-                break;
-            }
-            let socket = match accepted {
-                Ok(socket) => socket,
-                Err(error) => {
+            let closed = async {
+                self.closed().await;
+                None
+            };
+            let accepted = either(closed, async { Some(link.accept().await) }).await;
+            let (identity, duplex) = match accepted.filter(|_| !self.sink.is_stopping()) {
+                Some(Ok(accepted)) => accepted,
+                Some(Err(error)) => {
                     self.on_accept_failed(&error).await;
                     continue;
                 }
+                None => return,
             };
             if !self.slots.has_room() && self.slots.evict(&self.tasks.runtime).await {
                 self.counters.connections_refused.increment();
             }
-            if self.slots.has_room() && self.spawn_reader(id, Arc::new(socket)).is_ok() {
+            if self.slots.has_room() && self.spawn_reader(id, identity, duplex).is_ok() {
                 self.counters.connections_accepted.increment();
             } else {
                 event!(warn, "connection refused: too many are open");
                 self.counters.connections_refused.increment();
             }
         }
-        self.slots.close_all();
+    }
+
+    async fn closed(&self) {
+        self.is_closed.until(|is_closed| is_closed.then_some(())).await;
     }
 
     async fn on_accept_failed(&self, error: &io::Error) {
         use io::ErrorKind::{ConnectionAborted, ConnectionReset, Interrupted};
         if !matches!(error.kind(), ConnectionAborted | ConnectionReset | Interrupted) {
-            let text = format!(
-                "cannot accept connections of peers ({error}): limit the clients, or raise the limit of open files"
-            );
+            let text = format!("cannot accept connections of peers ({error}): {}", self.accept_remedy);
             self.on_link_error.report(LinkError::new(LinkErrorKind::Accept, None, text));
         }
-        self.tasks.runtime.timeout(REFUSED_PAUSE, core::future::pending::<()>()).await;
+        self.tasks.runtime.timeout(REFUSED_PAUSE, self.closed()).await;
     }
 
     /// Starts the task that reads from a connection. A panic while it decodes ends only that connection.
-    fn spawn_reader(self: &Arc<Self>, id: u64, socket: Arc<TcpStream>) -> io::Result<()> {
-        self.slots.insert(id, Arc::clone(&socket));
+    fn spawn_reader(self: &Arc<Self>, id: u64, identity: PeerIdentity, duplex: Duplex) -> io::Result<()> {
+        self.slots.insert(id, &duplex);
         let guard = ConnectionGuard { listener: Arc::clone(self), id };
         self.tasks.spawn(format!("{}-in", self.expected.receiver), None, async move {
-            // Dropped before the guard, so a free slot means a free descriptor.
-            let socket = socket;
-            let reason = guard.listener.read(guard.id, &socket).await;
+            let other = duplex.remote;
+            // The connection is dropped before the guard, so a free slot means a free descriptor.
+            let reason = guard.listener.read(guard.id, identity, duplex).await;
             let counters = &guard.listener.counters;
             let counter = match reason {
                 CloseReason::Closed => return,
@@ -144,7 +148,7 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Listener<M> {
                 CloseReason::Rejected(FrameError::TooLong { .. }) => &counters.rejected_too_long,
                 CloseReason::Rejected(_) | CloseReason::Malformed => &counters.rejected_damaged,
             };
-            event!(warn, "connection from {:?} closed: {reason:?}", socket.peer_addr().ok());
+            event!(warn, "connection from {other:?} closed: {reason:?}");
             counter.increment();
         })
     }
@@ -156,31 +160,31 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Listener<M> {
     }
 
     /// Reads frames from a connection until it ends.
-    async fn read(&self, id: u64, socket: &TcpStream) -> CloseReason {
-        let Ok(mut stream) = Stream::new(&self.tasks.runtime, socket, self.answer_interval()) else {
+    async fn read(&self, id: u64, identity: PeerIdentity, duplex: Duplex) -> CloseReason {
+        let runtime = &self.tasks.runtime;
+        let Duplex { wire, remote: other, .. } = duplex;
+        let Ok(mut stream) = Stream::new(runtime, wire, self.answer_interval()) else {
             return CloseReason::Closed;
         };
-        // A socket that was reset no longer knows this address.
-        let other = socket.peer_addr().ok();
-        let mut incoming = Incoming::new(id, self.expected);
+        let mut incoming = Incoming::new(id, self.expected, identity, runtime.now());
         #[cfg(feature = "driver-tls")]
         if let Err(reason) = self.secure(other, &mut stream, &mut incoming).await {
             return reason;
         }
         let mut chunk = vec![0; READ_BYTES];
-        let mut last_read = Instant::now();
+        let mut last_read = runtime.now();
         // Since when the rest of a frame is awaited.
         let mut incomplete_since = last_read;
         loop {
             match stream.read(&mut chunk).await {
                 Ok(0) => return CloseReason::Closed,
                 Ok(read) => {
-                    last_read = Instant::now();
+                    last_read = runtime.now();
                     incoming.decoder.push(chunk.get(..read).unwrap_or_default());
                 }
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => last_read = Instant::now(),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => last_read = runtime.now(),
                 Err(error) if is_timeout(&error) => {
-                    if last_read.elapsed() >= self.limits.keep_alive.saturating_mul(SILENT_INTERVALS) {
+                    if runtime.since(last_read) >= self.limits.keep_alive.saturating_mul(SILENT_INTERVALS) {
                         return CloseReason::Silent;
                     }
                 }
@@ -190,12 +194,8 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Listener<M> {
                 return CloseReason::Closed;
             }
             let end = self.decode(&mut incoming);
-            #[cfg(feature = "driver-tls")]
-            if let (Some(tls), Some(certified)) = (&self.peers.tls, incoming.certified)
-                && let Some(CloseReason::Rejected(FrameError::UnknownSender { found })) = end
-                && found != certified
-            {
-                tls.report_sender(other, certified, found);
+            if let Some(CloseReason::Rejected(FrameError::UnknownSender { found })) = end {
+                self.report_sender(other, &incoming, found);
             }
             if !self.deliver(&mut stream, &mut incoming).await {
                 return CloseReason::Closed;
@@ -203,12 +203,15 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Listener<M> {
             if let Some(end) = end {
                 return end;
             }
-            if incoming.stranger_since.is_some_and(|since| since.elapsed() >= self.limits.handshake_timeout) {
+            if incoming
+                .stranger_since
+                .is_some_and(|since| runtime.since(since) >= self.limits.handshake_timeout)
+            {
                 return CloseReason::Silent;
             }
             if core::mem::take(&mut incoming.has_frame) || incoming.decoder.pending() == 0 {
-                incomplete_since = Instant::now();
-            } else if incomplete_since.elapsed() >= self.limits.frame_timeout {
+                incomplete_since = runtime.now();
+            } else if runtime.since(incomplete_since) >= self.limits.frame_timeout {
                 return CloseReason::Silent;
             }
         }
@@ -224,11 +227,33 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Listener<M> {
     ) -> Result<(), CloseReason> {
         let Some(tls) = &self.peers.tls else { return Ok(()) };
         match tls.accept(stream).await {
+            Ok(Opening::Certified(found)) if incoming.verified.is_some_and(|node| node != found) => {
+                self.report_sender(other, incoming, found);
+                return Err(CloseReason::Rejected(FrameError::UnknownSender { found }));
+            }
             Ok(Opening::Certified(node)) => incoming.certified = Some(node),
             Ok(Opening::Plain(first)) => incoming.decoder.push(&[first]),
             Err(error) => return Err(self.on_broken(other, &error)),
         }
         Ok(())
+    }
+
+    /// Reports a sender that differs from the node which the link or the certificate has authenticated.
+    #[cfg_attr(not(feature = "driver-tls"), allow(unused_variables, reason = "only TLS names the address"))]
+    fn report_sender(&self, other: Option<SocketAddr>, incoming: &Incoming<M>, found: NodeId) {
+        if let Some(verified) = incoming.verified.filter(|node| *node != found) {
+            let text = format!(
+                "a connection was refused: the link has verified {verified}, but the sender claims to be {found}: \
+                 give each node its own credentials"
+            );
+            self.on_link_error.report(LinkError::new(LinkErrorKind::WrongSender, None, text));
+        }
+        #[cfg(feature = "driver-tls")]
+        if let (Some(tls), Some(certified)) =
+            (&self.peers.tls, incoming.certified.filter(|node| *node != found))
+        {
+            tls.report_sender(other, certified, found);
+        }
     }
 
     /// Reports an error of a connection, if TLS is the cause.
@@ -241,11 +266,12 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Listener<M> {
         if is_timeout(error) { CloseReason::Silent } else { CloseReason::Closed }
     }
 
-    /// Decodes all complete frames. Returns a reason if the connection must be closed. The certificate determines the peer, or else
-    /// the first frame: all frames must have that sender.
+    /// Decodes all complete frames. Returns a reason if the connection must be closed. The link or the certificate determines the
+    /// peer, or else the first frame: all frames must have that sender.
     fn decode(&self, incoming: &mut Incoming<M>) -> Option<CloseReason> {
         loop {
-            let same = incoming.certified.or(incoming.sender);
+            let authenticated = incoming.verified.or(incoming.certified);
+            let same = authenticated.or(incoming.sender);
             let known = |from| {
                 same.is_none_or(|same| same == from)
                     && (self.peers.contains(from) || self.peers.accepts_introductions())
@@ -272,7 +298,7 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Listener<M> {
             }
             if incoming.stranger_since.take_if(|_| self.peers.contains(from)).is_some() {
                 self.slots.recognise(incoming.id);
-                self.counters.connections_plain.add(incoming.certified.is_none().into());
+                self.counters.connections_plain.add(authenticated.is_none().into());
             }
             if frame.is_keep_alive() || socket.is_some() {
                 incoming.origin = frame.origin().or(incoming.origin);
@@ -305,14 +331,17 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Listener<M> {
                     return false;
                 }
             }
-            if incoming.last_answer.is_none_or(|last| last.elapsed() >= self.answer_interval()) {
+            if incoming
+                .last_answer
+                .is_none_or(|last| self.tasks.runtime.since(last) >= self.answer_interval())
+            {
                 let address = Address { cluster, sender: me, receiver: peer };
                 let answer = frame::announcement(address, self.peers.dialect.capabilities);
                 // The buffer of the socket is full only if the peer has not read thousands of keep-alives.
                 if stream.write(&mut &answer[..]).await.ok() != Some(true) {
                     return false;
                 }
-                incoming.last_answer = Some(Instant::now());
+                incoming.last_answer = Some(self.tasks.runtime.now());
             }
             if incoming.messages.is_empty() {
                 return true;
@@ -327,9 +356,11 @@ struct Incoming<M> {
     id: u64,
     decoder: Decoder,
     /// When it was accepted, until it has delivered a valid frame of a peer.
-    stranger_since: Option<Instant>,
+    stranger_since: Option<Time>,
     /// Whether the peer has announced a host name, which overrides the IP address in its introduction.
     is_named: bool,
+    /// The node that the link vouches for.
+    verified: Option<NodeId>,
     /// The node that the certificate names; `None` for plain text.
     certified: Option<NodeId>,
     /// The peer, known from the first frame on.
@@ -340,16 +371,21 @@ struct Incoming<M> {
     /// Whether a complete frame has arrived since this was last reset.
     has_frame: bool,
     /// When this node last sent a keep-alive on the connection.
-    last_answer: Option<Instant>,
+    last_answer: Option<Time>,
 }
 
 impl<M> Incoming<M> {
-    fn new(id: u64, expected: Expected) -> Self {
+    fn new(id: u64, expected: Expected, identity: PeerIdentity, now: Time) -> Self {
+        let verified = match identity {
+            PeerIdentity::Verified(node) => Some(node),
+            PeerIdentity::Unverified => None,
+        };
         Self {
             id,
             decoder: Decoder::new(expected),
-            stranger_since: Some(Instant::now()),
+            stranger_since: Some(now),
             is_named: false,
+            verified,
             certified: None,
             sender: None,
             origin: None,
@@ -369,30 +405,5 @@ struct ConnectionGuard<M> {
 impl<M> Drop for ConnectionGuard<M> {
     fn drop(&mut self) {
         self.listener.slots.remove(self.id);
-    }
-}
-
-/// The task that accepts connections.
-pub(super) struct Accepting {
-    socket: SocketAddr,
-    /// Disconnects when the task ends.
-    ended: Receiver<()>,
-}
-
-impl Accepting {
-    /// Ends the task of a node that is stopping: connects to it until it has ended.
-    pub(super) fn stop(self) {
-        let Self { mut socket, ended } = self;
-        if socket.ip().is_unspecified() {
-            socket.set_ip(match socket {
-                SocketAddr::V4(_) => IpAddr::V4(Ipv4Addr::LOCALHOST),
-                SocketAddr::V6(_) => IpAddr::V6(Ipv6Addr::LOCALHOST),
-            });
-        }
-        while ended.try_recv() == Err(TryRecvError::Empty) {
-            // The result does not matter: the attempt alone wakes the task.
-            drop(TcpStream::connect_timeout(&socket, REFUSED_PAUSE));
-            let _ = ended.recv_timeout(REFUSED_PAUSE);
-        }
     }
 }

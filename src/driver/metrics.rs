@@ -115,7 +115,7 @@ counters! {
     rejected_tls,
     /// Connections accepted.
     connections_accepted,
-    /// Connections of peers that were accepted without TLS.
+    /// Connections of peers that were accepted without TLS, and that no link has verified.
     connections_plain,
     /// Connections refused or [replaced](super::Limits::handshakes) because there were too many,
     /// or because no thread could be started.

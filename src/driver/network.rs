@@ -10,14 +10,19 @@ use serde::de::DeserializeOwned;
 use super::error::{NodeError, StartError};
 use super::event_loop::Agenda;
 use super::inbox::Stop;
-use super::listener::{Accepting, Listener, Sink};
+use super::link::AnyLink;
+use super::link::tcp::Tcp;
+use super::listener::{Listener, Sink};
 use super::lock;
 use super::metrics::Counters;
+use super::monitor::Monitor;
 use super::options::Options;
 use super::peer::Dialect;
 use super::peers::{Directory, Peers};
 use super::runtime::Tasks;
+use super::runtime::socket::Acceptor;
 use super::slots::Slots;
+use super::stream::Closer;
 use crate::config::ConfigError;
 use crate::wire::frame::Expected;
 
@@ -27,10 +32,10 @@ pub(super) struct Network<M> {
     pub(super) tasks: Arc<Tasks>,
     /// A task that panics stops this event loop.
     pub(super) agenda: Arc<Agenda>,
-    accepting: Mutex<Option<Accepting>>,
-    /// The thread that reloads certificates runs until this is dropped.
-    #[cfg(feature = "driver-tls")]
-    reloading: Mutex<Option<std::sync::mpsc::Sender<()>>>,
+    /// Ends the task that accepts connections, and the thread that reloads certificates.
+    is_closed: Arc<Monitor<bool>>,
+    /// Interrupts that task, if it blocks in a socket.
+    interrupt: Mutex<Option<Closer>>,
 }
 
 impl<M: Serialize + DeserializeOwned + Send + 'static> Network<M> {
@@ -40,6 +45,10 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Network<M> {
         if options.peer_endpoints().contains_key(&me) {
             let problem = format!("contains {me}, this node itself: remove it");
             return Err(StartError::Options(ConfigError { field: "peers", problem }));
+        }
+        if options.link.is_some() && options.listener.is_some() {
+            let problem = "is set, but a node with a link uses no socket: remove one of them".to_owned();
+            return Err(StartError::Options(ConfigError { field: "listener", problem }));
         }
         #[cfg(feature = "driver-tls")]
         options.tls.iter().try_for_each(|tls| tls.validate(options.identity)).map_err(StartError::Options)?;
@@ -53,20 +62,29 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Network<M> {
             counters,
             tasks,
             agenda,
-            accepting: Mutex::default(),
-            #[cfg(feature = "driver-tls")]
-            reloading: Mutex::default(),
+            is_closed: Arc::default(),
+            interrupt: Mutex::default(),
         }))
     }
 
     /// Starts the tasks. Messages go to `sink`.
-    pub(super) fn connect(&self, options: Options, sink: Arc<dyn Sink<M>>) -> io::Result<()> {
+    pub(super) fn connect(&self, mut options: Options, sink: Arc<dyn Sink<M>>) -> io::Result<()> {
         options.peer_endpoints().iter().try_for_each(|(peer, endpoint)| self.peers.set(*peer, endpoint))?;
         #[cfg(feature = "driver-tls")]
-        if let Some(tls) = options.tls {
-            *lock(&self.reloading) = Some(tls.watch(options.on_link_error.clone())?);
+        if let Some(tls) = options.tls.take() {
+            tls.watch(options.on_link_error.clone(), Arc::clone(&self.is_closed))?;
         }
-        let Options { identity, listener, limits, on_undeliverable, on_link_error, .. } = options;
+        let (link, accept_remedy) = match (options.link.take(), options.listener.take()) {
+            (Some(link), _) => (link, "check the link"),
+            (None, Some(listener)) => {
+                let (acceptor, interrupt) = Acceptor::new(&options.runtime, listener)?;
+                *lock(&self.interrupt) = Some(interrupt);
+                let tcp = Tcp::new(&options, Some(acceptor));
+                (AnyLink::new(tcp), "limit the clients, or raise the limit of open files")
+            }
+            (None, None) => return Ok(()),
+        };
+        let Options { identity, limits, on_undeliverable, on_link_error, .. } = options;
         let state = Listener {
             expected: Expected {
                 cluster: identity.cluster,
@@ -80,21 +98,19 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Network<M> {
             peers: Arc::clone(&self.peers),
             on_undeliverable,
             on_link_error,
+            accept_remedy,
+            is_closed: Arc::clone(&self.is_closed),
             tasks: Arc::clone(&self.tasks),
         };
-        *lock(&self.accepting) = listener.map(|listener| state.start(listener)).transpose()?;
-        Ok(())
+        state.start(link)
     }
 
     /// Ends all tasks, once the event loop has stopped, and waits for them. The disk thread does this, because it outlives a runtime
     /// that shuts down.
     pub(super) fn close(&self) {
         self.peers.stop();
-        if let Some(accepting) = lock(&self.accepting).take() {
-            accepting.stop();
-        }
-        #[cfg(feature = "driver-tls")]
-        lock(&self.reloading).take();
+        self.is_closed.change(|is_closed| *is_closed = true);
+        lock(&self.interrupt).take().inspect(|interrupt| interrupt());
         self.tasks.join();
     }
 }

@@ -6,8 +6,9 @@ use std::net::{SocketAddr, TcpListener};
 
 use super::dialer::Resolver;
 use super::endpoint::Endpoint;
+use super::link::{AnyLink, Link};
 use super::link_error::OnLinkError;
-use super::runtime::Runtime;
+use super::runtime::{Runtime, socket};
 use super::undeliverable::OnUndeliverable;
 use crate::config::ConfigError;
 use crate::durable::Identity;
@@ -28,7 +29,8 @@ const PEERS_MIN: usize = 4;
 pub struct Options {
     /// The node and its cluster: the same as in the machine's configuration and in the store.
     pub identity: Identity,
-    /// The bound socket on which peers connect; `None` if no peer connects to this node.
+    /// The bound socket on which peers connect; `None` if no peer connects to this node, or if it has a
+    /// [link](Self::with_link).
     pub listener: Option<TcpListener>,
     /// The other nodes and their addresses. Frames from other senders are rejected, messages to other receivers are
     /// dropped. [`add_peer`](Self::add_peer) also takes host names.
@@ -51,6 +53,8 @@ pub struct Options {
     /// The certificates for mutual TLS. With `None`, the default, any host that reaches the listener can act as a peer.
     #[cfg(feature = "driver-tls")]
     pub tls: Option<super::Tls>,
+    /// The transport, if it is not TCP.
+    pub(super) link: Option<AnyLink>,
     /// The peers with host names. An entry in `peers` overrides one here.
     peer_names: BTreeMap<NodeId, Endpoint>,
     /// This node's host name. `introduction` overrides it.
@@ -74,9 +78,16 @@ impl Options {
             resolver: Resolver::default(),
             #[cfg(feature = "driver-tls")]
             tls: None,
+            link: None,
             peer_names: BTreeMap::new(),
             own_name: None,
         }
+    }
+
+    /// Reaches the other nodes through [`link`](super::link), and not through TCP. The node must then have no `listener`.
+    #[must_use]
+    pub fn with_link(self, link: impl Link) -> Self {
+        Self { link: Some(AnyLink::new(link)), ..self }
     }
 
     /// Adds a peer, or replaces its address. A host name need not resolve yet.
@@ -104,10 +115,7 @@ impl Options {
     /// # Errors
     /// The limit of open files leaves no room for a client.
     pub fn max_clients(&self) -> Result<usize, ConfigError> {
-        #[cfg(unix)]
-        let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-        #[cfg(not(unix))]
-        let limit: Option<u64> = None;
+        let limit = socket::open_files_limit();
         let Some(limit) = limit.and_then(|limit| usize::try_from(limit).ok()) else { return Ok(usize::MAX) };
         // One more peer, for the time in which a member is replaced.
         let peers = (self.peer_endpoints().len() + 1).max(PEERS_MIN);

@@ -7,25 +7,26 @@
 //! Attempts to connect overlap, and the first that succeeds is used. A single attempt would wait until TCP repeats a lost
 //! first packet, which takes a second. With a shorter timeout it would never succeed on a link with a longer round trip.
 
-use core::pin::Pin;
 use core::time::Duration;
 use std::collections::VecDeque;
 use std::io;
-use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
-use std::time::Instant;
 
 use serde::Serialize;
 
 use super::connection::Connection;
+use super::dialer::Dialer;
 use super::introduction::Introduction;
+use super::link::{AnyLink, Duplex};
 use super::link_error::{LinkError, LinkErrorKind, OnLinkError};
 use super::metrics::Counters;
 use super::monitor::Monitor;
 use super::options::Limits;
 use super::runtime::Tasks;
+use super::stream::Closer;
 use super::undeliverable::{OnUndeliverable, Undeliverable};
 use crate::machine::{Capabilities, Origin};
+use crate::time::Time;
 use crate::wire::frame::{self, Address};
 
 /// The maximum number of attempts to connect to one peer that run at the same time.
@@ -44,14 +45,22 @@ struct Queue<M> {
     origin: Option<Origin>,
     /// Whether the peer has answered on the open connection.
     is_answered: bool,
-    /// The open connection. [`Outbox::stop`] closes it, which interrupts a blocked write.
-    stream: Option<Arc<TcpStream>>,
+    /// Closes the open connection. [`Outbox::stop`] calls it, which interrupts a blocked write.
+    closer: Option<Closer>,
+    /// That connection, until the task takes it.
+    opened: Option<Duplex>,
 }
 
 impl<M> Outbox<M> {
     pub(super) fn new(messages_max: usize) -> Self {
-        let queue =
-            Queue { messages: VecDeque::new(), stop: false, origin: None, is_answered: false, stream: None };
+        let queue = Queue {
+            messages: VecDeque::new(),
+            stop: false,
+            origin: None,
+            is_answered: false,
+            closer: None,
+            opened: None,
+        };
         Self { queue: Monitor::new(queue), messages_max: messages_max.max(1) }
     }
 
@@ -67,13 +76,15 @@ impl<M> Outbox<M> {
 
     /// Ends the task, also if it is blocked.
     pub(super) fn stop(&self) {
-        self.queue.change(|queue| {
+        let closer = self.queue.change(|queue| {
             queue.stop = true;
-            if let Some(stream) = queue.stream.take() {
-                // An error means that the connection is already closed.
-                let _ = stream.shutdown(Shutdown::Both);
-            }
+            queue.closer.take()
         });
+        closer.inspect(|close| close());
+    }
+
+    pub(super) fn is_connected(&self) -> bool {
+        self.queue.read(|queue| queue.closer.is_some())
     }
 
     /// Whether there is a connection on which the expected node has answered.
@@ -91,27 +102,26 @@ impl<M> Outbox<M> {
     }
 
     /// Waits for an open connection. Returns `None` if the task must end.
-    async fn wait_for_connection(&self) -> Option<Arc<TcpStream>> {
-        self.queue.until(|queue| (queue.stop || queue.stream.is_some()).then(|| queue.stream.clone())).await
+    async fn wait_for_connection(&self) -> Option<Duplex> {
+        self.queue.until(|queue| (queue.stop || queue.opened.is_some()).then(|| queue.opened.take())).await
     }
 
     /// Provides an open connection. It is closed at once if there is already one, or if the task must end.
-    fn connected(&self, stream: TcpStream) {
-        self.queue.change(|queue| {
-            if !queue.stop && queue.stream.is_none() {
-                queue.stream = Some(Arc::new(stream));
+    fn connected(&self, duplex: Duplex) {
+        let _dropped_after_the_guard = self.queue.change(|queue| {
+            if queue.stop || queue.closer.is_some() {
+                return Some(duplex);
             }
+            queue.closer = Some(Arc::clone(&duplex.closer));
+            queue.opened.replace(duplex)
         });
     }
 
     /// Removes all messages unless there is a connection, and returns their number.
     fn clear_unless_connected(&self) -> usize {
-        self.queue.change(|queue| if queue.stream.is_some() { 0 } else { queue.messages.drain(..).count() })
+        self.queue.change(|queue| if queue.closer.is_some() { 0 } else { queue.messages.drain(..).count() })
     }
 }
-
-/// One attempt to connect.
-type Attempt = Pin<Box<dyn Future<Output = io::Result<TcpStream>> + Send>>;
 
 /// Announced by a host of many groups. Its messages have another format than those of a plain node.
 pub(super) const HOST: Capabilities = Capabilities::bit(31);
@@ -128,8 +138,8 @@ pub(super) struct Dialect<M> {
 pub(super) struct Writer<M> {
     pub(super) outbox: Arc<Outbox<M>>,
     pub(super) tasks: Arc<Tasks>,
-    /// Tries to connect to the peer once. It gets the number of the attempt.
-    pub(super) connect: Box<dyn Fn(usize) -> Attempt + Send + Sync>,
+    pub(super) link: AnyLink,
+    pub(super) dialer: Arc<Dialer>,
     /// Whether to connect only once there is a message.
     pub(super) waits_for_message: bool,
     pub(super) address: Address,
@@ -147,27 +157,27 @@ pub(super) struct Writer<M> {
 impl<M: Serialize + Send + 'static> Writer<M> {
     /// Connects and writes until the outbox is stopped.
     pub(super) async fn run(self: Arc<Self>) {
+        let runtime = &self.tasks.runtime;
         let interval = self.limits.connect_interval.max(self.limits.connect_timeout / ATTEMPTS_MAX);
-        let mut last_attempt: Option<Instant> = None;
+        let mut last_attempt: Option<Time> = None;
         let mut connected_before = false;
         let mut attempts = 0usize;
         if self.waits_for_message {
             self.outbox.wait().await;
         }
         while !self.outbox.is_stopped() {
-            let pause = last_attempt.map_or(Duration::ZERO, |last| interval.saturating_sub(last.elapsed()));
-            if let Some(Some(stream)) =
-                self.tasks.runtime.timeout(pause, self.outbox.wait_for_connection()).await
-            {
+            let pause =
+                last_attempt.map_or(Duration::ZERO, |last| interval.saturating_sub(runtime.since(last)));
+            if let Some(Some(duplex)) = runtime.timeout(pause, self.outbox.wait_for_connection()).await {
                 event!(debug, "connected");
                 self.counters.connects.increment();
                 if connected_before {
                     self.counters.reconnects.increment();
                 }
                 connected_before = true;
-                self.use_connection(&stream).await;
+                self.use_connection(duplex).await;
             } else if pause.is_zero() {
-                last_attempt = Some(Instant::now());
+                last_attempt = Some(runtime.now());
                 let name = format!("{}-dials-{}", self.address.sender, self.address.receiver);
                 if self.tasks.spawn(name, Some("peer"), Arc::clone(&self).attempt(attempts)).is_err() {
                     self.on_attempt_failed();
@@ -179,8 +189,9 @@ impl<M: Serialize + Send + 'static> Writer<M> {
 
     /// Tries to connect once.
     async fn attempt(self: Arc<Self>, number: usize) {
-        match (self.connect)(number).await {
-            Ok(stream) => self.outbox.connected(stream),
+        let stopped = self.outbox.queue.until(|queue| queue.stop.then_some(()));
+        match self.dialer.connect(&self.link, number, stopped).await {
+            Ok(duplex) => self.outbox.connected(duplex),
             Err(error) => {
                 event!(debug, "cannot connect: {error}");
                 self.on_attempt_failed();
@@ -195,9 +206,9 @@ impl<M: Serialize + Send + 'static> Writer<M> {
     }
 
     /// Writes to a connection until it ends, then closes it.
-    async fn use_connection(&self, stream: &TcpStream) {
-        let other = stream.peer_addr().ok();
-        if let Err(error) = self.write_until_closed(stream).await {
+    async fn use_connection(&self, duplex: Duplex) {
+        let other = duplex.remote;
+        if let Err(error) = self.write_until_closed(duplex).await {
             event!(info, "connection to {other:?} lost: {error}");
             #[cfg(feature = "driver-tls")]
             if let Some(tls) = self.tls.as_ref().filter(|_| !self.outbox.is_stopped()) {
@@ -207,12 +218,15 @@ impl<M: Serialize + Send + 'static> Writer<M> {
                 self.counters.connections_silent.increment();
             }
         }
-        self.outbox.queue.change(|queue| (queue.stream, queue.is_answered) = (None, false));
+        self.outbox.queue.change(|queue| {
+            queue.closer = None;
+            queue.is_answered = false;
+        });
     }
 
     /// Writes queued messages and keep-alives until the task must end. Fails if the connection breaks.
-    async fn write_until_closed(&self, stream: &TcpStream) -> io::Result<()> {
-        let mut connection = Connection::new(&self.tasks.runtime, stream, self.limits.keep_alive)?;
+    async fn write_until_closed(&self, duplex: Duplex) -> io::Result<()> {
+        let mut connection = Connection::new(&self.tasks.runtime, duplex.wire, self.limits.keep_alive)?;
         #[cfg(feature = "driver-tls")]
         if let Some(tls) = &self.tls {
             connection.secure(tls, self.address.receiver).await?;
@@ -221,7 +235,7 @@ impl<M: Serialize + Send + 'static> Writer<M> {
         let mut bytes = Vec::new();
         // The first frame tells the peer who has connected.
         match &self.introduction {
-            Some(own) => own.encode(self.address, stream.local_addr()?, &mut bytes),
+            Some(own) => own.encode(self.address, duplex.local, &mut bytes),
             None => bytes.extend(frame::keep_alive(self.address)),
         }
         connection.write_all(&bytes).await?;
@@ -317,16 +331,37 @@ impl<M: Serialize + Send + 'static> Writer<M> {
 
 #[cfg(test)]
 mod tests {
-    use std::net::TcpListener;
-    use std::sync::Mutex;
     use std::sync::atomic::{AtomicU32, Ordering};
-    use std::sync::mpsc::channel;
 
     use super::*;
-    use crate::driver::monitor::block_on;
-    use crate::driver::{Runtime, lock};
+    use crate::driver::dialer::Dialing;
+    use crate::driver::link::{Destination, Link, PeerIdentity, pipe};
+    use crate::driver::monitor::{block_for, block_on};
+    use crate::driver::{Options, Runtime};
     use crate::durable::Identity;
     use crate::id::{ClusterId, NodeId};
+
+    /// A link whose first attempt has no answer, as if its first packet was lost.
+    #[derive(Default)]
+    struct SlowStart {
+        attempts: AtomicU32,
+        has_connected: Arc<Monitor<bool>>,
+    }
+
+    impl Link for SlowStart {
+        async fn connect(&self, _: &Destination) -> io::Result<Duplex> {
+            if self.attempts.fetch_add(1, Ordering::Relaxed) == 0 {
+                return core::future::pending().await;
+            }
+            self.has_connected.change(|has_connected| *has_connected = true);
+            let (sender, receiver) = pipe();
+            Ok(Duplex::new(sender, receiver))
+        }
+
+        async fn accept(&self) -> io::Result<(PeerIdentity, Duplex)> {
+            core::future::pending().await
+        }
+    }
 
     #[test]
     fn a_full_queue_drops_its_oldest_message() {
@@ -340,27 +375,19 @@ mod tests {
 
     #[test]
     fn an_attempt_without_an_answer_does_not_delay_the_next() {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let socket = listener.local_addr().unwrap();
-        let (succeeded, second) = channel();
-        let (second, attempts) = (Mutex::new(second), AtomicU32::new(0));
-        let (overlap, overlaps) = channel();
-        let connect = move || {
-            if attempts.fetch_add(1, Ordering::Relaxed) == 0 {
-                // As if the first packet was lost: no answer until another attempt has succeeded.
-                overlap.send(lock(&second).recv_timeout(Duration::from_secs(60)).is_ok()).unwrap();
-                return Err(io::ErrorKind::TimedOut.into());
-            }
-            let stream = TcpStream::connect(socket);
-            succeeded.send(()).unwrap();
-            stream
-        };
+        let identity = Identity { cluster: ClusterId(1), node: NodeId(1) };
+        let mut options = Options::new(identity);
+        // Only the stop ends the first attempt.
+        options.limits.connect_timeout = Duration::MAX;
+        let link = SlowStart::default();
+        let has_connected = Arc::clone(&link.has_connected);
         let outbox = Arc::new(Outbox::<u8>::new(1));
         let tasks = Tasks::new(Runtime::Threads, |_| ());
         let writer = Writer {
             outbox: Arc::clone(&outbox),
             tasks: Arc::clone(&tasks),
-            connect: Box::new(move |_| Box::pin(core::future::ready(connect()))),
+            link: AnyLink::new(link),
+            dialer: Dialing::new(&options).to(NodeId(2), "n2:1".parse().unwrap()),
             waits_for_message: false,
             address: Address { cluster: ClusterId(1), sender: NodeId(1), receiver: NodeId(2) },
             introduction: None,
@@ -370,10 +397,10 @@ mod tests {
             #[cfg(feature = "driver-tls")]
             tls: None,
             on_undeliverable: OnUndeliverable::default(),
-            counters: Arc::new(Counters::new(Identity { cluster: ClusterId(1), node: NodeId(1) })),
+            counters: Arc::new(Counters::new(identity)),
         };
         tasks.spawn("writer".to_owned(), None, Arc::new(writer).run()).unwrap();
-        assert!(overlaps.recv().unwrap());
+        assert!(block_for(Duration::from_secs(60), has_connected.until(|it| it.then_some(()))).is_some());
         outbox.stop();
         tasks.join();
     }

@@ -11,7 +11,10 @@ use serde::Serialize;
 
 use super::dialer::{Dialer, Dialing};
 use super::endpoint::Endpoint;
+use super::health::PeerHealth;
 use super::introduction::Introduction;
+use super::link::AnyLink;
+use super::link::tcp::Tcp;
 use super::link_error::OnLinkError;
 use super::lock;
 use super::metrics::Counters;
@@ -37,6 +40,8 @@ pub(super) trait Directory: Send + Sync {
 
     /// Removes `peer` and stops its tasks.
     fn remove(&self, peer: NodeId);
+
+    fn health(&self) -> Vec<PeerHealth>;
 
     /// Sets the addresses of a member: the one in the setup, and the one in the log.
     #[cfg(feature = "raft")]
@@ -66,7 +71,8 @@ pub(super) struct Peers<M> {
     on_link_error: OnLinkError,
     on_undeliverable: OnUndeliverable,
     outboxes: RwLock<BTreeMap<NodeId, Routes<M>>>,
-    is_stopped: Mutex<bool>,
+    /// `None` once the node has stopped.
+    link: Mutex<Option<AnyLink>>,
     tasks: Arc<Tasks>,
 }
 
@@ -77,6 +83,7 @@ impl<M: Serialize + Send + 'static> Peers<M> {
         counters: Arc<Counters>,
         tasks: Arc<Tasks>,
     ) -> Self {
+        let link = options.link.clone().unwrap_or_else(|| AnyLink::new(Tcp::new(options, None)));
         Self {
             identity: options.identity,
             introduction: Introduction::new(options),
@@ -89,7 +96,7 @@ impl<M: Serialize + Send + 'static> Peers<M> {
             on_link_error: options.on_link_error.clone(),
             on_undeliverable: options.on_undeliverable.clone(),
             outboxes: RwLock::default(),
-            is_stopped: Mutex::default(),
+            link: Mutex::new(Some(link)),
             tasks,
         }
     }
@@ -100,28 +107,33 @@ impl<M: Serialize + Send + 'static> Peers<M> {
         peer: NodeId,
         change: impl FnOnce(&mut Routes<M>, Open<'_, M>) -> io::Result<()>,
     ) -> io::Result<()> {
-        let is_stopped = lock(&self.is_stopped);
-        if *is_stopped || peer == self.identity.node {
-            return Ok(());
-        }
+        let link = lock(&self.link);
+        let Some(link) = link.as_ref().filter(|_| peer != self.identity.node) else { return Ok(()) };
         let mut peers = self.outboxes.write().unwrap_or_else(PoisonError::into_inner);
-        change(peers.entry(peer).or_insert_with(Routes::new), &|endpoint| self.open(peer, endpoint))
+        change(peers.entry(peer).or_insert_with(Routes::new), &|endpoint| self.open(link, peer, endpoint))
     }
 
-    fn open(&self, peer: NodeId, endpoint: &Endpoint) -> io::Result<Route<M>> {
+    fn open(&self, link: &AnyLink, peer: NodeId, endpoint: &Endpoint) -> io::Result<Route<M>> {
         let dialer = self.dialing.to(peer, endpoint.clone());
-        let others = self.start_writer(peer, Arc::clone(&dialer), false)?;
-        let urgent = self.start_writer(peer, dialer, true).inspect_err(|_| others.stop())?;
+        let others = self.start_writer(link, peer, Arc::clone(&dialer), false)?;
+        let urgent = self.start_writer(link, peer, dialer, true).inspect_err(|_| others.stop())?;
         Ok(Route { endpoint: endpoint.clone(), urgent, others })
     }
 
     /// Starts a task that writes to `peer`, and returns its queue.
-    fn start_writer(&self, peer: NodeId, dialer: Arc<Dialer>, is_urgent: bool) -> io::Result<Arc<Outbox<M>>> {
+    fn start_writer(
+        &self,
+        link: &AnyLink,
+        peer: NodeId,
+        dialer: Arc<Dialer>,
+        is_urgent: bool,
+    ) -> io::Result<Arc<Outbox<M>>> {
         let Identity { cluster, node: me } = self.identity;
         let outbox = Arc::new(Outbox::new(self.limits.messages_out));
         let writer = Writer {
             outbox: Arc::clone(&outbox),
-            connect: Box::new(move |attempt| Box::pin(Arc::clone(&dialer).connect(attempt))),
+            link: link.clone(),
+            dialer,
             tasks: Arc::clone(&self.tasks),
             // Most machines have no urgent messages.
             waits_for_message: is_urgent,
@@ -168,6 +180,15 @@ impl<M: Serialize + Send + 'static> Directory for Peers<M> {
         self.outboxes.write().unwrap_or_else(PoisonError::into_inner).remove(&peer);
     }
 
+    fn health(&self) -> Vec<PeerHealth> {
+        let outboxes = self.outboxes.read().unwrap_or_else(PoisonError::into_inner);
+        let describe = |(node, routes): (&NodeId, &Routes<M>)| {
+            let Route { endpoint, others, .. } = routes.preferred()?;
+            Some(PeerHealth { node: *node, endpoint: endpoint.clone(), is_connected: others.is_connected() })
+        };
+        outboxes.iter().filter_map(describe).collect()
+    }
+
     #[cfg(feature = "raft")]
     fn assign(
         &self,
@@ -189,7 +210,7 @@ impl<M: Serialize + Send + 'static> Directory for Peers<M> {
 impl<M> Peers<M> {
     /// Stops all tasks.
     pub(super) fn stop(&self) {
-        *lock(&self.is_stopped) = true;
+        let _dropped_after_the_guard = lock(&self.link).take();
         self.outboxes.write().unwrap_or_else(PoisonError::into_inner).clear();
     }
 

@@ -21,11 +21,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::node::launch;
+use super::own_address::{OwnAddress, as_text, network_methods};
 use super::runtime::Rng;
 use super::{Endpoint, Handle, MemoryStore, Metrics, NodeError, Options, StartError};
 use crate::config::ConfigError;
-use crate::durable::Recover;
-use crate::id::NodeId;
+use crate::durable::{Identity, Recover};
+use crate::id::{ClusterId, NodeId};
 use crate::internal::require;
 use crate::rpc::{Config, Incarnation, RpcNode};
 use crate::time::Time;
@@ -88,14 +89,30 @@ pub struct Setup {
     pub config: Config,
     /// The format of the requests and answers that this node sends.
     pub encoding: Encoding,
+    own: OwnAddress,
     handlers: Vec<(&'static str, Handler)>,
 }
 
 impl Setup {
     /// A node with the default limits, and without handlers.
     pub fn new(options: Options) -> Self {
-        Self { options, config: Config::default(), encoding: Encoding::default(), handlers: Vec::new() }
+        let own = OwnAddress::new(None);
+        Self { options, config: Config::default(), encoding: Encoding::default(), own, handlers: Vec::new() }
     }
+
+    /// As [`new`](Self::new), for node `me` among `nodes`, which include it. An address is a socket address, or a text such as
+    /// `"db1:7100"`. The node listens on its own, unless [`listen_on`](Self::listen_on) names another socket.
+    pub fn among(
+        cluster: ClusterId,
+        me: NodeId,
+        nodes: impl IntoIterator<Item = (NodeId, impl fmt::Display)>,
+    ) -> Self {
+        let mut options = Options::new(Identity { cluster, node: me });
+        let own = OwnAddress::among(&mut options, "nodes", &as_text(nodes));
+        Self { own, ..Self::new(options) }
+    }
+
+    network_methods!();
 
     /// Serves `method` with an asynchronous handler. Each call is a task on tokio, and occupies a thread otherwise.
     ///
@@ -136,7 +153,8 @@ impl Setup {
     /// [`StartError`].
     pub fn start(self) -> Result<Rpc, StartError> {
         self.validate().map_err(StartError::Options)?;
-        let Self { mut options, config, encoding, handlers } = self;
+        let Self { mut options, config, encoding, own, handlers } = self;
+        own.listen(&mut options)?;
         // A reply or a cancellation must never be refused. `Calls` and `max_running` bound the queue instead.
         let max_open = core::mem::replace(&mut options.limits.requests, usize::MAX).max(1);
         let mut rng = Rng::new();
@@ -153,6 +171,7 @@ impl Setup {
     }
 
     fn validate(&self) -> Result<(), ConfigError> {
+        self.own.validate()?;
         self.config.validate()?;
         let Config { max_calls, max_payload_bytes, .. } = self.config;
         let frame = self.options.limits.message_bytes;
@@ -209,6 +228,12 @@ impl Rpc {
     /// Removes `peer`. Calls to it time out.
     pub fn remove_peer(&self, peer: NodeId) {
         self.0.0.handle().remove_peer(peer);
+    }
+
+    /// Whether the node runs, and which peers it reaches.
+    #[must_use]
+    pub fn health(&self) -> super::NodeHealth {
+        self.0.0.handle().health()
     }
 
     /// The node's counters since its start.

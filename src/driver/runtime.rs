@@ -2,7 +2,7 @@
 //! reaches the operating system.
 //!
 //! The rest of the driver is written once, as `async` functions. On threads each task has a thread of its own, and the
-//! functions of this module and of [`socket`](super::socket) block that thread.
+//! functions of this module and of [`socket`] block that thread.
 //!
 //! The runtime is a value and not a type parameter, so there is one type of handle.
 #![allow(dead_code, unused_imports, reason = "each adapter uses a part, and each is a feature")]
@@ -13,6 +13,7 @@ mod executor;
 mod futures;
 mod pool;
 mod random;
+pub(super) mod socket;
 mod throttle;
 
 use core::time::Duration;
@@ -54,7 +55,7 @@ impl Runtime {
         Self::Tokio(tokio::runtime::Handle::current())
     }
 
-    /// Waits for `future`, at most for `timeout`. The future must not use a socket.
+    /// Waits for `future`, at most for `timeout`. On threads, a future that uses a socket blocks for that socket's timeout.
     pub(super) async fn timeout<F: Future>(&self, timeout: Duration, future: F) -> Option<F::Output> {
         match self {
             // tokio would round a timeout of zero up to the next millisecond.
@@ -80,6 +81,11 @@ pub(super) fn spawn_thread(name: String, work: impl FnOnce() + Send + 'static) -
 
 fn spawn_boxed_thread(name: String, work: Box<dyn FnOnce() + Send>) -> io::Result<()> {
     thread::Builder::new().name(name).spawn(work).map(drop)
+}
+
+/// Reads a small file that is no part of a store, such as a certificate.
+pub(super) fn read_file(path: &std::path::Path) -> io::Result<Vec<u8>> {
+    std::fs::read(path)
 }
 
 /// Blocks this thread for `duration`.

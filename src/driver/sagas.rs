@@ -313,6 +313,18 @@ impl Sagas {
         }
     }
 
+    /// Whether the node runs, and which peers it reaches.
+    #[must_use]
+    pub fn health(&self) -> super::NodeHealth {
+        self.0.running.health()
+    }
+
+    /// The node's counters since its start.
+    #[must_use]
+    pub fn metrics(&self) -> super::Metrics {
+        self.health().metrics
+    }
+
     /// Begins a graceful stop, and returns at once. New requests fail with [`Error::Stopped`], and no further step is called. The
     /// node stops once the accepted requests and the results of the running steps are durable.
     ///

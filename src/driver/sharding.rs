@@ -170,6 +170,12 @@ impl<S: Sharded> Node<S> {
         self.shared().health()
     }
 
+    /// The counters of all groups on this node together, since its start.
+    #[must_use]
+    pub fn metrics(&self) -> super::Metrics {
+        self.shared().host.metrics()
+    }
+
     /// The bytes that this node has copied out of its groups since its start.
     #[must_use]
     pub fn copied_bytes(&self) -> u64 {

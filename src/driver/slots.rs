@@ -7,12 +7,14 @@
 use core::cmp::Reverse;
 use core::time::Duration;
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Shutdown, TcpStream};
+use std::net::IpAddr;
 use std::sync::Arc;
 
+use super::link::Duplex;
 use super::monitor::Monitor;
 use super::options::Limits;
 use super::runtime::Runtime;
+use super::stream::Closer;
 
 /// How long to wait for the task of an evicted connection. It normally ends at once.
 const EVICTION_TIMEOUT: Duration = Duration::from_secs(1);
@@ -25,7 +27,7 @@ pub(super) struct Slots {
 }
 
 struct Slot {
-    socket: Arc<TcpStream>,
+    close: Closer,
     host: Option<IpAddr>,
     is_stranger: bool,
 }
@@ -52,7 +54,7 @@ impl Slots {
             let strangers = || open.iter().filter(|(_, slot)| slot.is_stranger);
             let of_host = |host| strangers().filter(|(_, slot)| slot.host == host).count();
             let (id, slot) = strangers().min_by_key(|(id, slot)| (Reverse(of_host(slot.host)), **id))?;
-            let _ = slot.socket.shutdown(Shutdown::Both);
+            (slot.close)();
             Some(*id)
         });
         let Some(id) = evicted else { return false };
@@ -62,9 +64,10 @@ impl Slots {
         true
     }
 
-    pub(super) fn insert(&self, id: u64, socket: Arc<TcpStream>) {
-        let host = socket.peer_addr().ok().map(|address| address.ip());
-        self.open.change(|open| open.insert(id, Slot { socket, host, is_stranger: true }));
+    pub(super) fn insert(&self, id: u64, duplex: &Duplex) {
+        let host = duplex.remote.map(|address| address.ip());
+        let close = Arc::clone(&duplex.closer);
+        self.open.change(|open| open.insert(id, Slot { close, host, is_stranger: true }));
     }
 
     /// Records that the connection belongs to a peer.
@@ -78,6 +81,6 @@ impl Slots {
 
     /// Interrupts the reads of all connections.
     pub(super) fn close_all(&self) {
-        self.open.read(|open| open.values().for_each(|slot| _ = slot.socket.shutdown(Shutdown::Both)));
+        self.open.read(|open| open.values().for_each(|slot| (slot.close)()));
     }
 }

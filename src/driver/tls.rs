@@ -20,14 +20,14 @@ use core::fmt;
 use core::panic::AssertUnwindSafe;
 use core::str::FromStr;
 use core::time::Duration;
+use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
-use std::{io, thread};
 
 use super::link_error::{LinkError, LinkErrorKind, OnLinkError};
 use super::lock;
+use super::monitor::{Monitor, block_for};
+use super::runtime::{Stopwatch, spawn_thread};
 use crate::config::ConfigError;
 use crate::durable::Identity;
 use crate::id::{ClusterId, NodeId};
@@ -147,27 +147,26 @@ impl Tls {
         Ok(())
     }
 
-    /// Starts a thread that reloads the files, and reports their problems. It ends when the result is dropped.
-    pub(super) fn watch(self, on_error: OnLinkError) -> io::Result<Sender<()>> {
-        let (running, stopped) = channel();
+    /// Starts a thread that reloads the files, and reports their problems. It ends once the network `is_closed`.
+    pub(super) fn watch(self, on_error: OnLinkError, is_closed: Arc<Monitor<bool>>) -> io::Result<()> {
         let name = format!("{}-tls", self.credentials().identity.node);
-        thread::Builder::new().name(name).spawn(move || {
-            let (mut previous, mut reported) = (Vec::new(), Vec::<(LinkError, Instant)>::new());
-            while stopped.recv_timeout(RELOAD_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+        spawn_thread(name, move || {
+            let mut previous = Vec::new();
+            let mut reported = Vec::<(LinkError, Stopwatch)>::new();
+            while block_for(RELOAD_INTERVAL, is_closed.until(|is_closed| is_closed.then_some(()))).is_none() {
                 let problems = self.reload_and_check();
                 reported
                     .retain(|(problem, at)| problems.contains(problem) && at.elapsed() < REMINDER_INTERVAL);
                 // A problem counts once it was seen twice: a renewal writes certificate and key one after the other.
                 for problem in problems.iter().filter(|problem| previous.contains(*problem)) {
                     if reported.iter().all(|(known, _)| known != problem) {
-                        reported.push((problem.clone(), Instant::now()));
+                        reported.push((problem.clone(), Stopwatch::start()));
                         on_error.report(problem.clone());
                     }
                 }
                 previous = problems;
             }
-        })?;
-        Ok(running)
+        })
     }
 
     fn reload_and_check(&self) -> Vec<LinkError> {

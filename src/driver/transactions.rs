@@ -157,6 +157,12 @@ impl<W: Work> ResourceServer<W> {
 macro_rules! lifecycle {
     ($($handle:ident),+) => {$(
         impl<W: Work> $handle<W> {
+            /// Whether the node runs, and which peers it reaches.
+            #[must_use]
+            pub fn health(&self) -> super::NodeHealth {
+                self.node.handle.health()
+            }
+
             /// The node's counters since its start.
             #[must_use]
             pub fn metrics(&self) -> Metrics {

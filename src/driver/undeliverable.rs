@@ -3,11 +3,10 @@
 use core::fmt;
 use core::panic::RefUnwindSafe;
 use core::time::Duration;
-use std::io::Write;
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
 
 use super::lock;
+use super::runtime::{Throttle, print_problem};
 use crate::id::NodeId;
 use crate::wire::{DecodeError, EncodeError};
 
@@ -81,12 +80,10 @@ impl OnUndeliverable {
 
 impl Default for OnUndeliverable {
     fn default() -> Self {
-        let mut printed: Option<Instant> = None;
+        let mut throttle = Throttle::new(PRINT_INTERVAL);
         Self::new(move |message| {
-            if printed.is_none_or(|at| at.elapsed() >= PRINT_INTERVAL) {
-                printed = Some(Instant::now());
-                // A closed standard error must not stop the node.
-                let _ = writeln!(std::io::stderr(), "quorate: {message}");
+            if throttle.admits(()) {
+                print_problem(&message);
             }
         })
     }

@@ -39,7 +39,7 @@ impl Names {
 }
 
 /// Adds `joiner` as a voter, through the leader among `nodes`.
-fn add(nodes: &[Node], id: NodeId, joiner: &Node, location: &Location) {
+pub(crate) fn add(nodes: &[Node], id: NodeId, joiner: &Node, location: &Location) {
     eventually("the store is known", || joiner.joining_store().is_some());
     let (store, address) = (joiner.joining_store().unwrap(), location.to_bytes());
     let changes =

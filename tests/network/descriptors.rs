@@ -55,26 +55,55 @@ fn keep_alives_of_a_stranger_do_not_extend_its_deadline() {
     }
 }
 
-/// The limit applies to the whole process, so this test runs itself in a child.
+/// The limit of open files applies to the whole process. So this runs the test `name` in a child, and returns false in the parent.
+#[cfg(unix)]
+fn is_in_child(name: &str) -> bool {
+    const IN_CHILD: &str = "QUORATE_TEST_IN_CHILD";
+    if std::env::var_os(IN_CHILD).is_some() {
+        return true;
+    }
+    let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+    let output = child.arg(name).env(IN_CHILD, "1").output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(text.contains(" 1 passed"), "{text}");
+    false
+}
+
+#[cfg(unix)]
+fn set_limit(files: u64) {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+    setrlimit(Resource::Nofile, Rlimit { current: Some(files), ..getrlimit(Resource::Nofile) }).unwrap();
+}
+
+/// Without a free descriptor, as without a route to its own address, a node cannot connect to itself.
+#[cfg(unix)]
+#[test]
+fn a_node_stops_although_it_can_open_no_connection() {
+    if !is_in_child("can_open_no_connection") {
+        return;
+    }
+    let hosts = [1, 2].map(Host::new);
+    let nodes = hosts.each_ref().map(|host| host.start(host.setup(&hosts)));
+    all_write(&nodes);
+    // The standard streams use up this limit.
+    set_limit(3);
+    for node in &nodes {
+        node.shutdown();
+        crate::fixture::block_on(node.join_async()).unwrap();
+    }
+}
+
 #[cfg(unix)]
 #[test]
 fn a_node_works_within_the_limit_of_open_files() {
     use std::fs::File;
 
     use quorate::driver::LinkErrorKind;
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-    const IN_CHILD: &str = "QUORATE_TEST_IN_CHILD";
-    if std::env::var_os(IN_CHILD).is_none() {
-        let mut child = std::process::Command::new(std::env::current_exe().unwrap());
-        let output = child.arg("within_the_limit_of_open_files").env(IN_CHILD, "1").output().unwrap();
-        let text = String::from_utf8_lossy(&output.stdout);
-        assert!(text.contains(" 1 passed"), "{text}");
+    if !is_in_child("within_the_limit_of_open_files") {
         return;
     }
-    let set_limit = |files| {
-        setrlimit(Resource::Nofile, Rlimit { current: Some(files), ..getrlimit(Resource::Nofile) }).unwrap();
-    };
     let hosts = [2, 1].map(Host::new);
     let setup = hosts[0].setup(&hosts);
     set_limit(100);

@@ -1,7 +1,9 @@
 //! A replicated counter on hosts that a test can restart and move.
 
 use std::net::{SocketAddr, TcpListener};
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use quorate::driver::service::{Location, Service, Setup};
@@ -82,7 +84,7 @@ impl Host {
         setup.options.on_link_error = OnLinkError::new(move |error| errors.lock().unwrap().push(error));
         #[cfg(feature = "tokio")]
         if self.id.0.is_multiple_of(2) {
-            setup.options.runtime = tokio_runtime();
+            setup.options.runtime = quorate::driver::Runtime::Tokio(tokio_handle().clone());
         }
         setup
     }
@@ -107,14 +109,14 @@ impl Host {
 
 /// All nodes on tokio share one thread, so a task that blocks it stops them all.
 #[cfg(feature = "tokio")]
-fn tokio_runtime() -> quorate::driver::Runtime {
+pub(crate) fn tokio_handle() -> &'static tokio::runtime::Handle {
     static SHARED: std::sync::LazyLock<tokio::runtime::Handle> = std::sync::LazyLock::new(|| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let handle = runtime.handle().clone();
         std::thread::spawn(move || runtime.block_on(std::future::pending::<()>()));
         handle
     });
-    quorate::driver::Runtime::Tokio(SHARED.clone())
+    &SHARED
 }
 
 pub(crate) fn listener() -> TcpListener {
@@ -140,4 +142,17 @@ pub(crate) fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
         assert!(begun.elapsed() < PATIENCE, "hangs: {what}");
         std::thread::sleep(Duration::from_millis(10));
     }
+}
+
+/// Polls `future` until it is ready, as an executor that is not tokio. Fails after a timeout.
+pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
+    let mut future = pin!(future);
+    let mut output = None;
+    eventually("a future ends", || {
+        if let Poll::Ready(ready) = future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            output = Some(ready);
+        }
+        output.is_some()
+    });
+    output.unwrap()
 }

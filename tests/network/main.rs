@@ -1,10 +1,12 @@
-//! The connections between the nodes of a service: addresses, file descriptors and TLS. Even nodes run on tokio.
+//! The connections between the nodes of a service: addresses, file descriptors, TLS and links. Even nodes run on tokio.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
     reason = "a driver under test runs on real time and threads"
 )]
 
+#[cfg(all(feature = "tls", feature = "tokio"))]
+mod adapters;
 mod addresses;
 #[cfg(feature = "tls")]
 mod authority;
@@ -12,5 +14,8 @@ mod authority;
 mod certificate_files;
 mod descriptors;
 mod fixture;
+mod link;
+#[cfg(all(feature = "sharding", feature = "tokio"))]
+mod shards;
 #[cfg(feature = "tls")]
 mod tls;

@@ -140,6 +140,43 @@ impl KeyspaceNode {
         &self.shared.service
     }
 
+    /// As [`Service::health`].
+    #[must_use]
+    pub fn health(&self) -> crate::driver::service::Health {
+        self.service().health()
+    }
+
+    /// The node's counters since its start.
+    #[must_use]
+    pub fn metrics(&self) -> crate::driver::Metrics {
+        self.service().metrics()
+    }
+
+    /// Begins the stop of [`close`](Self::close), and returns at once. Then call [`join`](Self::join).
+    pub fn shutdown(&self) {
+        let release = |node: Self| async move {
+            let released = node.shared.clean_ups.until(|left| (*left == 0).then_some(()));
+            node.timeout(node.retry_timeout / 3, released).await;
+        };
+        self.spawn_with(release, |node| node.service().shutdown_gracefully());
+    }
+
+    /// Blocks until the node has stopped, and its directory is free.
+    ///
+    /// # Errors
+    /// As [`close`](Self::close).
+    pub fn join(&self) -> Result<(), NodeError> {
+        self.service().join()
+    }
+
+    /// As [`join`](Self::join), for asynchronous code.
+    ///
+    /// # Errors
+    /// As [`close`](Self::close).
+    pub async fn join_async(&self) -> Result<(), NodeError> {
+        self.service().join_async().await
+    }
+
     /// Stops the node [gracefully](Service::shutdown_gracefully), and blocks until its directory is free. A drop does not wait.
     ///
     /// Guards, registrations and leases that were dropped before are released first, for at most a third of the

@@ -1,9 +1,6 @@
 //! The configuration of a replica. Opens the store, and starts the node.
 
 use core::fmt::Display;
-use std::collections::BTreeMap;
-use std::io;
-use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -14,7 +11,8 @@ use crate::config::{ConfigError, Member};
 use crate::crdt::Crdt;
 use crate::crdt::sync::{AntiEntropy, Cell, Changes, Config, Incarnation};
 use crate::driver::node::launch;
-use crate::driver::{Endpoint, Options, StartError, Store, StoreError, WalStore};
+use crate::driver::own_address::{OwnAddress, as_text, network_methods};
+use crate::driver::{Options, StartError, Store, StoreError, WalStore};
 use crate::durable::{Identity, Recover};
 use crate::id::{ClusterId, NodeId};
 use crate::internal::crdt::first_records;
@@ -30,25 +28,26 @@ pub struct Setup {
     pub options: Options,
     /// The most keys that wait for one subscriber: 4,096 by default. Beyond that, it receives [`Update::Missed`](super::Update::Missed).
     pub max_pending_keys: usize,
-    /// This node's address, or what is wrong with the list of nodes.
-    address: Result<Endpoint, ConfigError>,
+    own: OwnAddress,
 }
 
 impl Setup {
     /// The defaults for node `me`. `nodes` are the first members with their addresses, `me` included. An address is a socket address, or
-    /// a text such as `"db1:7100"`. The node listens on its own, unless there is an [`Options::listener`].
+    /// a text such as `"db1:7100"`. The node listens on its own, unless [`listen_on`](Self::listen_on) names another socket.
     #[must_use]
     pub fn new(
         cluster: ClusterId,
         me: NodeId,
         nodes: impl IntoIterator<Item = (NodeId, impl Display)>,
     ) -> Self {
-        let nodes: Vec<_> = nodes.into_iter().map(|(node, address)| (node, address.to_string())).collect();
+        let nodes = as_text(nodes);
         let mut options = Options::new(Identity { cluster, node: me });
-        let address = add_peers(&mut options, &nodes);
+        let own = OwnAddress::among(&mut options, "nodes", &nodes);
         let config = Config::new(cluster, nodes.iter().map(|(node, _)| *node));
-        Self { config, options, max_pending_keys: 4096, address }
+        Self { config, options, max_pending_keys: 4096, own }
     }
+
+    network_methods!();
 
     /// Opens the [`WalStore`] in `directory`, and starts the node. Blocks while it reads the store. Creates an empty one if there
     /// is none: the other replicas then send what they have. Migrates an old store as [`WalStore::open`] does.
@@ -101,48 +100,20 @@ impl Setup {
         Ok(SyncedCrdt(Arc::new(Node { handle, hub, max_pending_keys: self.max_pending_keys })))
     }
 
-    /// Returns this node's address.
-    fn validate(&self) -> Result<Endpoint, ConfigError> {
-        let (address, Identity { cluster, node }) = (self.address.clone()?, self.options.identity);
+    fn validate(&self) -> Result<(), ConfigError> {
+        self.own.validate()?;
+        let Identity { cluster, node } = self.options.identity;
         let configured = self.config.cluster;
         require!(
             configured == cluster,
             "config.cluster",
             "is {configured}, but must be {cluster}, as in the options"
         );
-        self.config.validate(node).map(|()| address)
+        self.config.validate(node)
     }
 
     fn listen(&mut self) -> Result<(), StartError> {
-        let own = self.validate().map_err(StartError::Options)?;
-        if self.options.listener.is_none() {
-            let bound = self.options.resolver.resolve(&own).and_then(|sockets| TcpListener::bind(&*sockets));
-            self.options.listener = Some(bound.map_err(|error| {
-                io::Error::new(
-                    error.kind(),
-                    format!("cannot listen on {own}: {error}; choose another address"),
-                )
-            })?);
-        }
-        Ok(())
+        self.validate().map_err(StartError::Options)?;
+        self.own.listen(&mut self.options)
     }
-}
-
-/// Adds the other nodes to `options`, and returns the address of this one.
-fn add_peers(options: &mut Options, nodes: &[(NodeId, String)]) -> Result<Endpoint, ConfigError> {
-    let invalid = |problem| ConfigError { field: "nodes", problem };
-    let (me, mut all) = (options.identity.node, BTreeMap::new());
-    for (node, text) in nodes {
-        let address =
-            text.parse().map_err(|error| invalid(format!("has an invalid address for {node}: {error}")))?;
-        require!(
-            all.insert(*node, address).is_none(),
-            "nodes",
-            "has {node} twice: give each node its own id"
-        );
-    }
-    let own =
-        all.remove(&me).ok_or_else(|| invalid(format!("lacks {me}, this node itself: add its address")));
-    all.into_iter().for_each(|(peer, address)| options.add_peer(peer, address));
-    own
 }

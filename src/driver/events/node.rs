@@ -92,6 +92,39 @@ impl EventNode {
         &self.service
     }
 
+    /// As [`Service::health`].
+    #[must_use]
+    pub fn health(&self) -> crate::driver::service::Health {
+        self.service().health()
+    }
+
+    /// The node's counters since its start.
+    #[must_use]
+    pub fn metrics(&self) -> crate::driver::Metrics {
+        self.service().metrics()
+    }
+
+    /// Begins the stop of [`close`](Self::close), and returns at once. Then call [`join`](Self::join).
+    pub fn shutdown(&self) {
+        self.service.shutdown();
+    }
+
+    /// Blocks until the node has stopped, and its directory is free.
+    ///
+    /// # Errors
+    /// As [`close`](Self::close).
+    pub fn join(&self) -> Result<(), NodeError> {
+        self.service().join()
+    }
+
+    /// As [`join`](Self::join), for asynchronous code.
+    ///
+    /// # Errors
+    /// As [`close`](Self::close).
+    pub async fn join_async(&self) -> Result<(), NodeError> {
+        self.service().join_async().await
+    }
+
     /// Stops the node cleanly, and blocks until its directory can be opened again. Subscriptions end.
     ///
     /// It refuses new operations. It first finishes the pending publishes, verdicts and appends, and returns prefetched messages to

@@ -13,13 +13,13 @@ use super::{Error, Node, Saga, Sagas};
 use crate::config::{ConfigError, Member};
 use crate::driver::drain::Drain;
 use crate::driver::node::launch;
+use crate::driver::own_address::{OwnAddress, network_methods};
 use crate::driver::runtime::Rng;
-use crate::driver::stepper::Application;
-use crate::driver::{Driven, Handle, NodeError, Options, RequestError, StartError, StoreError, WalStore};
 #[cfg(feature = "raft")]
+use crate::driver::service::{Location, transport};
+use crate::driver::stepper::Application;
 use crate::driver::{
-    Endpoint,
-    service::{Location, transport},
+    Driven, Handle, NodeError, NodeHealth, Options, RequestError, StartError, StoreError, WalStore,
 };
 use crate::durable::{Identity, Recover};
 use crate::id::{ClusterId, NodeId};
@@ -54,9 +54,7 @@ pub struct Setup {
     /// The timeouts and limits of Raft, once the setup is [replicated](Self::replicated).
     #[cfg(feature = "raft")]
     pub raft: Option<raft::Config>,
-    /// This replica's address, or what is wrong with the list of nodes.
-    #[cfg(feature = "raft")]
-    address: Result<Option<Endpoint>, ConfigError>,
+    own: OwnAddress,
     definitions: Vec<Defined>,
 }
 
@@ -80,11 +78,12 @@ impl Setup {
             max_level: u8::MAX,
             #[cfg(feature = "raft")]
             raft: None,
-            #[cfg(feature = "raft")]
-            address: Ok(None),
+            own: OwnAddress::new(None),
             definitions: Vec::new(),
         }
     }
+
+    network_methods!();
 
     /// Registers a definition. Register each version that has sagas in progress.
     #[must_use]
@@ -114,11 +113,14 @@ impl Setup {
         let router = Router::new(Arc::clone(&requests), Arc::clone(&workers));
         #[cfg(feature = "raft")]
         if let Some(member) = self.replica(&config, max_requests).map_err(StartError::Options)? {
-            if let Ok(Some(own)) = &self.address {
-                transport::listen(&mut self.options, own)?;
-            }
+            self.own.listen(&mut self.options)?;
             let running = Running::Replicated(run(self.options, member, open(directory, identity)?, router)?);
             return Ok(Sagas(Arc::new(Node { running, requests, workers })));
+        }
+        if let Some(socket) = self.own.listen_on {
+            let problem =
+                format!("is {socket}, but the store has no other nodes: remove it, or call `replicated`");
+            return Err(StartError::Options(ConfigError { field: "listen_on", problem }));
         }
         let store = match open(directory, identity) {
             Err(StartError::Store(StoreError::Missing { .. })) => {
@@ -174,7 +176,7 @@ impl Setup {
 
     /// Replicates the store on `nodes`, which include `me` and are fixed. The leader runs the steps. On other nodes, requests
     /// fail with [`Error::NotLeader`]. An address is a socket address, or a text such as `"db1:7100"`. The node listens on its own,
-    /// unless there is an [`Options::listener`].
+    /// unless [`listen_on`](Self::listen_on) names another socket.
     ///
     /// A new leader reads all retained sagas in one step, which must take less than an election timeout. So the defaults become
     /// 100,000 sagas, 4 log entries for each, and an election timeout of 1 to 2 s. Raise that timeout with the number of sagas.
@@ -196,7 +198,7 @@ impl Setup {
         if (config.max_sagas, config.log_entries_per_saga) == (local.max_sagas, local.log_entries_per_saga) {
             (config.max_sagas, config.log_entries_per_saga) = (100_000, 4);
         }
-        self.address = invalid.map_or(Ok(nodes.remove(&me).map(|own| own.endpoint)), Err);
+        self.own.listed = invalid.map_or(Ok(nodes.remove(&me).map(|own| own.endpoint)), Err);
         nodes.into_iter().for_each(|(node, location)| self.options.add_peer(node, location.endpoint));
         self
     }
@@ -229,7 +231,11 @@ impl Setup {
         use crate::internal::require;
 
         let (Some(raft), me) = (&self.raft, self.options.identity.node) else { return Ok(None) };
-        require!(self.address.clone()?.is_some(), "nodes", "lacks {me}, this node itself: add its address");
+        require!(
+            self.own.listed.clone()?.is_some(),
+            "nodes",
+            "lacks {me}, this node itself: add its address"
+        );
         let limit = raft.max_command_bytes;
         let needed = self.needed_command_bytes();
         require!(limit >= needed, "raft.max_command_bytes", "is {limit}, but max_saga_bytes needs {needed}");
@@ -290,6 +296,14 @@ impl Running {
             Self::Local(handle) => handle.drain(),
             #[cfg(feature = "raft")]
             Self::Replicated(handle) => handle.drain(),
+        }
+    }
+
+    pub(super) fn health(&self) -> NodeHealth {
+        match self {
+            Self::Local(handle) => handle.health(),
+            #[cfg(feature = "raft")]
+            Self::Replicated(handle) => handle.health(),
         }
     }
 

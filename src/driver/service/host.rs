@@ -18,6 +18,7 @@ use core::time::Duration;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::thread::Builder;
@@ -37,7 +38,7 @@ use crate::driver::node::Shared;
 use crate::driver::peers::Directory;
 use crate::driver::stepper::Stepper;
 use crate::driver::wal_store::{GroupBatch, GroupStore};
-use crate::driver::{Endpoint, Handle, Limits, Metrics, NodeError, StartError, lock};
+use crate::driver::{Endpoint, Handle, Limits, Metrics, NodeError, NodeHealth, StartError, lock};
 use crate::durable::{DurableState, IDENTITY, RecoverError};
 use crate::id::{GroupId, NodeId};
 use crate::internal::require;
@@ -124,6 +125,8 @@ struct Core {
     groups: Arc<Groups>,
     post: Arc<Post>,
     pace: Pace,
+    /// Whether a clean stop has begun.
+    is_stopping: AtomicBool,
     outcome: Monitor<Option<Result<(), NodeError>>>,
 }
 
@@ -154,9 +157,19 @@ impl Setup {
     }
 
     fn launch_host(self, directory: &Path) -> Result<Host, StartError> {
+        self.start_host_after(directory, || Ok(())).map(|(host, ())| host)
+    }
+
+    /// Calls `prepare` once the store is locked, and before any task runs.
+    pub(in crate::driver) fn start_host_after<T>(
+        self,
+        directory: &Path,
+        prepare: impl FnOnce() -> Result<T, StartError>,
+    ) -> Result<(Host, T), StartError> {
         self.validate_host().map_err(StartError::Options)?;
         let store = GroupStore::open(directory, self.options.identity).map_err(StartError::Store)?;
-        Host::launch(self, store)
+        let prepared = prepare()?;
+        Ok((Host::launch(self, store)?, prepared))
     }
 
     /// A cluster may have more hosts than a group has voters.
@@ -185,6 +198,7 @@ impl Host {
             post: Arc::new(Post::new(Arc::clone(&network.peers), orders, guarded)),
             network: Arc::clone(&network),
             pace: Pace::default(),
+            is_stopping: AtomicBool::new(false),
             outcome: Monitor::default(),
         });
         let (store_open, store_closed) = channel::<()>();
@@ -312,6 +326,14 @@ impl Host {
         &self.0.config
     }
 
+    /// Whether the host runs, and which other hosts it reaches. Each group has its own [health](Service::health).
+    #[must_use]
+    pub fn health(&self) -> NodeHealth {
+        let Core { network, outcome, is_stopping, .. } = &*self.0.core;
+        let is_stopping = is_stopping.load(Ordering::Relaxed) || network.agenda.stopped().is_some();
+        NodeHealth::new(&*network.peers, is_stopping, outcome.read(Clone::clone), self.metrics())
+    }
+
     /// The counters of all groups together.
     #[must_use]
     pub fn metrics(&self) -> Metrics {
@@ -373,6 +395,7 @@ type Started<S> = (Handle<Hosted<S>>, Arc<State<S>>);
 impl Core {
     /// Stops each group cleanly, and then the host.
     fn stop_cleanly(self: &Arc<Self>) {
+        self.is_stopping.store(true, Ordering::Relaxed);
         let ports: Vec<_> = self.groups.running().values().map(|running| Arc::clone(&running.port)).collect();
         if ports.is_empty() {
             return self.stop_now();

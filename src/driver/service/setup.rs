@@ -3,14 +3,13 @@
 use core::any::{Any, type_name};
 use core::fmt;
 use std::collections::BTreeMap;
-use std::io;
-use std::net::SocketAddr;
 use std::sync::Mutex;
 
-use super::transport::{check_message_limit, listen, parse_nodes};
+use super::transport::{check_message_limit, parse_nodes};
 use super::{Location, Served};
 use crate::config::ConfigError;
-use crate::driver::{Endpoint, Options, lock};
+use crate::driver::own_address::{OwnAddress, network_methods};
+use crate::driver::{Options, StartError, lock};
 use crate::durable::Identity;
 use crate::id::{ClusterId, NodeId};
 use crate::internal::require;
@@ -43,9 +42,8 @@ pub struct Setup {
     /// The runtime and the limits of the driver. Without a listener, the node binds its own address.
     pub options: Options,
     nodes: BTreeMap<NodeId, Location>,
-    /// The first address that could not be parsed.
-    invalid: Option<ConfigError>,
-    listen_on: Option<SocketAddr>,
+    /// The listed address is the one in `options` at the start.
+    pub(in crate::driver) own: OwnAddress,
     pub(super) prototype: Option<Mutex<Box<dyn Any + Send>>>,
 }
 
@@ -53,7 +51,7 @@ impl Setup {
     /// The defaults for node `me`. `nodes` are the voters that the cluster is created with, including `me`. Once the members
     /// have changed, the log overrides this list. Its addresses still serve for members that do not answer at those in the log.
     ///
-    /// An address is a text such as `"db1:7100"`, a [`SocketAddr`], or a [`Location`]. Invalid text is an error of
+    /// An address is a text such as `"db1:7100"`, a [`SocketAddr`](std::net::SocketAddr), or a [`Location`]. Invalid text is an error of
     /// [`create`](Self::create) and [`start`](Self::start). Each address must be one that the other nodes can reach: see
     /// [`listen_on`](Self::listen_on).
     #[must_use]
@@ -72,16 +70,11 @@ impl Setup {
             }
         }
         let config = Config::new(raft::Config::new(cluster, locations.keys().copied()));
-        Self { config, options, nodes: locations, invalid, listen_on: None, prototype: None }
+        let own = OwnAddress { listed: invalid.map_or(Ok(None), Err), listen_on: None };
+        Self { config, options, nodes: locations, own, prototype: None }
     }
 
-    /// Listens for other nodes on `socket`, for example `0.0.0.0:7100`, and not on the node's own address. That address remains
-    /// the one that the node advertises. [`Options::listener`] overrides both.
-    #[must_use]
-    pub const fn listen_on(mut self, socket: SocketAddr) -> Self {
-        self.listen_on = Some(socket);
-        self
-    }
+    network_methods!();
 
     /// For a node that joins a running cluster: it waits until it is [added](super::Service::change_members) there. It needs no
     /// address but its own.
@@ -112,23 +105,11 @@ impl Setup {
         })
     }
 
-    /// Runs the node on the current tokio runtime.
-    ///
-    /// # Panics
-    /// Outside of a tokio runtime.
-    #[cfg(feature = "driver-tokio")]
-    #[must_use]
-    pub fn on_tokio(mut self) -> Self {
-        self.options.runtime = crate::driver::Runtime::Tokio(tokio::runtime::Handle::current());
-        self
-    }
-
-    /// Binds the node's address, unless there is a listener.
-    pub(super) fn listen(self) -> io::Result<(Config, Options, BTreeMap<NodeId, Location>)> {
-        let Self { config, mut options, nodes, listen_on, .. } = self;
-        if let Some(own) = listen_on.map(Endpoint::from).or_else(|| options.own_endpoint()) {
-            listen(&mut options, &own)?;
-        }
+    /// Binds the node's address, unless there is a listener or a link.
+    pub(super) fn listen(self) -> Result<(Config, Options, BTreeMap<NodeId, Location>), StartError> {
+        let Self { config, mut options, nodes, mut own, .. } = self;
+        own.listed = Ok(options.own_endpoint());
+        own.listen(&mut options)?;
         Ok((config, options, nodes))
     }
 
@@ -143,7 +124,7 @@ impl Setup {
 
     pub(super) fn validate_with(&self, config: &Config) -> Result<(), ConfigError> {
         let me = self.options.identity.node;
-        self.invalid.clone().map_or(Ok(()), Err)?;
+        self.own.validate()?;
         require!(self.nodes.contains_key(&me), "nodes", "lacks {me}, this node itself: add its address");
         config.validate(me)?;
         check_message_limit(&config.raft, &self.options)

@@ -1,13 +1,11 @@
-//! Prepares the transport of a node that runs Raft: its addresses, its listener and its limit of messages.
+//! Prepares the transport of a node that runs Raft: its addresses and its limit of messages.
 
 use core::fmt;
 use std::collections::BTreeMap;
-use std::io;
-use std::net::{SocketAddr, TcpListener};
 
 use super::Location;
 use crate::config::ConfigError;
-use crate::driver::{Endpoint, Limits, Options};
+use crate::driver::{Limits, Options};
 use crate::id::NodeId;
 use crate::internal::require;
 use crate::raft;
@@ -31,33 +29,6 @@ pub(in crate::driver) fn parse_nodes(
         }
     }
     (locations, invalid)
-}
-
-/// Binds `own`, unless there is a listener.
-pub(in crate::driver) fn listen(options: &mut Options, own: &Endpoint) -> io::Result<()> {
-    let explain = |error: io::Error| {
-        let remedy = match error.kind() {
-            io::ErrorKind::AddrInUse => "stop the process that uses the port, or choose another one",
-            _ => "check the address, or listen on another one, such as 0.0.0.0",
-        };
-        io::Error::new(error.kind(), format!("cannot listen for other nodes on {own}: {error}; {remedy}"))
-    };
-    if options.listener.is_none() {
-        options.listener = Some(options.resolver.resolve(own).and_then(bind).map_err(explain)?);
-    }
-    Ok(())
-}
-
-/// Binds the first of `sockets` that belongs to this machine. If that one is in use, another process runs under the same name.
-fn bind(sockets: Vec<SocketAddr>) -> io::Result<TcpListener> {
-    let mut failure = io::ErrorKind::AddrNotAvailable.into();
-    for socket in sockets {
-        match TcpListener::bind(socket) {
-            Err(error) if error.kind() != io::ErrorKind::AddrInUse => failure = error,
-            result => return result,
-        }
-    }
-    Err(failure)
 }
 
 /// Raft would repeat a message for ever that the driver drops as too long.

@@ -4,8 +4,6 @@ use core::fmt;
 use core::marker::PhantomData;
 use core::time::Duration;
 use std::collections::BTreeMap;
-use std::hash::{BuildHasher, RandomState};
-use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
@@ -17,14 +15,18 @@ use super::saved::{LayoutFile, Saved};
 use super::shared::{Shared, View};
 use super::{Node, Running, Sharded, follow};
 use crate::config::ConfigError;
-use crate::driver::monitor::Monitor;
-use crate::driver::runtime::Tasks;
+use crate::driver::monitor::{Monitor, block_for};
+use crate::driver::own_address::network_methods;
+use crate::driver::runtime::{Tasks, random};
 use crate::driver::service::{self, GroupError, Location};
 use crate::driver::{NodeError, Runtime, StartError};
 use crate::id::{ClusterId, NodeId};
 use crate::internal::require;
 use crate::internal::sharding::{Affiliation, Gate};
 use crate::sharding::{Goals, Group, Layout, NodeInfo, Partitioning};
+
+/// How long a failed start waits for its tasks on tokio.
+const ABANDON_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Everything that a node of a sharded service needs to start. See the [module](super).
 #[derive(Debug)]
@@ -134,26 +136,12 @@ impl Setup {
         Self { domain: domain.into(), ..self }
     }
 
-    /// As [`service::Setup::listen_on`].
-    #[must_use]
-    pub fn listen_on(self, socket: SocketAddr) -> Self {
-        Self { service: self.service.listen_on(socket), ..self }
-    }
+    network_methods!(service);
 
     /// As [`service::Setup::with_state`], for every group.
     #[must_use]
     pub fn with_state<S: Sharded>(self, prototype: S) -> Self {
         Self { service: self.service.with_state(prototype), ..self }
-    }
-
-    /// Runs the node on the current tokio runtime.
-    ///
-    /// # Panics
-    /// Outside of a tokio runtime.
-    #[cfg(feature = "driver-tokio")]
-    #[must_use]
-    pub fn on_tokio(self) -> Self {
-        Self { service: self.service.on_tokio(), ..self }
     }
 
     /// Whether `directory` belongs to a node of a sharded service.
@@ -212,15 +200,17 @@ impl Setup {
         let stop_timeout = options.limits.stop_timeout;
         let on_link_error = options.on_link_error.clone();
         let (is_lonely, Self { service, goals, timing, domain }) = (nodes.len() == 1, self);
-        let host = service.start_host(directory)?;
+        // A refusal comes before the host runs, so that no task has to end.
+        let (host, (file, saved)) = service.start_host_after(directory, || {
+            let file = LayoutFile::open(directory).map_err(StartError::Store)?;
+            let saved = file.read().map_err(StartError::Store)?;
+            check_saved(&saved, me, partitioning, is_lonely).map_err(StartError::Options)?;
+            Ok((file, saved))
+        })?;
         let fail = |error| {
-            host.shutdown_now();
-            drop(host.join());
+            abandon(&host, &runtime);
             error
         };
-        let file = LayoutFile::open(directory).map_err(|error| fail(StartError::Store(error)))?;
-        let saved = file.read().map_err(|error| fail(StartError::Store(error)))?;
-        check_saved(&saved, me, partitioning, is_lonely).map_err(|error| fail(StartError::Options(error)))?;
         let (address, label) =
             nodes.get(&me).map(|it| (it.endpoint.to_string(), &*it.metadata)).unwrap_or_default();
         let is_founder = !saved.founders.is_empty();
@@ -280,6 +270,14 @@ impl Setup {
     }
 }
 
+/// Stops the host of a start that has failed, and waits until its directory is free.
+fn abandon(host: &service::Host, runtime: &Runtime) {
+    host.shutdown_now();
+    // On tokio, the tasks of the host may need this very thread. They then end as soon as the caller yields.
+    let patience = if matches!(runtime, Runtime::Threads) { Duration::MAX } else { ABANDON_TIMEOUT };
+    block_for(patience, host.join_async());
+}
+
 fn check_contact(founders: &[NodeId], layout: &Layout, is_lonely: bool) -> Result<(), ConfigError> {
     let has_contact = !is_lonely || !founders.is_empty() || layout.nodes().next().is_some();
     require!(
@@ -330,8 +328,4 @@ impl Drop for Vital {
         self.0.stop(std::thread::panicking().then_some(NodeError::Panicked(self.1)));
         self.0.view.change(|view| view.tasks -= 1);
     }
-}
-
-fn random() -> u64 {
-    RandomState::new().hash_one(0u8)
 }

@@ -15,6 +15,7 @@ use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{CertificateError, ClientConfig, Error, RootCertStore, ServerConfig};
 
 use super::{TlsError, name};
+use crate::driver::runtime::{Runtime, read_file};
 use crate::durable::Identity;
 
 const HOUR_SECONDS: u64 = 3600;
@@ -38,9 +39,14 @@ impl Files {
     }
 }
 
+/// Certificates expire in real time, also under a paused clock.
+fn wall_time() -> UnixTime {
+    UnixTime::since_unix_epoch(Runtime::Threads.wall_time())
+}
+
 /// The text of a file without a byte order mark and indentation, which editors and templates add.
 fn read(path: &Path) -> Result<String, TlsError> {
-    let bytes = std::fs::read(path).map_err(|error| {
+    let bytes = read_file(path).map_err(|error| {
         TlsError::new(path, format!("cannot be read ({error}): check the path and its permissions"))
     })?;
     let text = String::from_utf8_lossy(&bytes);
@@ -106,7 +112,7 @@ impl Credentials {
     /// A sentence without its subject, if the certificate has expired or will soon.
     pub(super) fn expiry_warning(&self) -> Option<String> {
         let (first, last) = self.validity?;
-        let Some(left) = last.checked_sub(UnixTime::now().as_secs()) else {
+        let Some(left) = last.checked_sub(wall_time().as_secs()) else {
             return Some("has expired, so new connections fail: renew it".to_owned());
         };
         let is_soon = left <= (last.saturating_sub(first) / 10).min(WARNING_SECONDS_MAX);
@@ -164,7 +170,8 @@ impl Verifiers {
     /// The node of a valid chain. The error is a sentence without its subject.
     fn check(&self, chain: &[CertificateDer<'_>]) -> Result<Identity, String> {
         let (own, intermediates) = chain.split_first().ok_or("is empty")?;
-        let (now, refused) = (UnixTime::now(), |error| explain(&error));
+        let now = wall_time();
+        let refused = |error| explain(&error);
         self.of_clients.verify_client_cert(own, intermediates, now).map_err(refused)?;
         let identity = name::identity_in(own)?;
         let name = ServerName::try_from(name::of(identity)).map_err(|error| error.to_string())?;

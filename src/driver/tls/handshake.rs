@@ -4,7 +4,6 @@ use core::time::Duration;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Instant;
 
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, ClientConnection, Error, ServerConnection};
@@ -14,9 +13,11 @@ use super::{Session, Tls, TlsMode, name};
 use crate::driver::link_error::{LinkError, LinkErrorKind, OnLinkError};
 use crate::driver::metrics::Counters;
 use crate::driver::options::Options;
-use crate::driver::socket::{Stream, is_timeout};
+use crate::driver::runtime::Runtime;
+use crate::driver::stream::{Stream, is_timeout};
 use crate::durable::Identity;
 use crate::id::NodeId;
+use crate::time::Time;
 use crate::wire::frame;
 
 /// The first byte of a TLS handshake. A frame begins with another one.
@@ -27,6 +28,7 @@ const HANDSHAKE_RECORD: u8 = 0x16;
 pub(in crate::driver) struct Handshaker {
     tls: Tls,
     own: Identity,
+    runtime: Runtime,
     timeout: Duration,
     counters: Arc<Counters>,
     on_error: OnLinkError,
@@ -46,6 +48,7 @@ impl Handshaker {
         Some(Self {
             tls: options.tls.clone()?,
             own: options.identity,
+            runtime: options.runtime.clone(),
             timeout: options.limits.handshake_timeout,
             counters: Arc::clone(counters),
             on_error: options.on_link_error.clone(),
@@ -62,7 +65,7 @@ impl Handshaker {
         let name = ServerName::try_from(name::of(expected)).map_err(io::Error::other)?;
         let tls = ClientConnection::new(Arc::clone(&credentials.client), name).map_err(io::Error::other)?;
         stream.session = Some(Box::new(Session::new(tls.into(), Arc::clone(&credentials.is_trusted))));
-        let shaken = self.shake_hands(stream, Instant::now()).await.map_err(|error| match error.kind() {
+        let shaken = self.shake_hands(stream, self.runtime.now()).await.map_err(|error| match error.kind() {
             io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => refusal(
                 LinkErrorKind::Handshake,
                 "the peer closed it during the TLS handshake: if the peer has no TLS yet, use the mode `accept` here",
@@ -77,7 +80,8 @@ impl Handshaker {
 
     /// Secures an incoming connection, unless it begins in plain text and the mode allows that.
     pub(in crate::driver) async fn accept(&self, stream: &mut Stream<'_>) -> io::Result<Opening> {
-        let (begun, mut first) = (Instant::now(), [0]);
+        let begun = self.runtime.now();
+        let mut first = [0];
         while !self.is_done(begun, stream.read(&mut first).await.and_then(require_bytes))? {}
         match first {
             [HANDSHAKE_RECORD] => {}
@@ -101,7 +105,7 @@ impl Handshaker {
     }
 
     /// Runs the handshake of the stream's session. Returns the node that the other side's certificate names.
-    async fn shake_hands(&self, stream: &mut Stream<'_>, begun: Instant) -> io::Result<Identity> {
+    async fn shake_hands(&self, stream: &mut Stream<'_>, begun: Time) -> io::Result<Identity> {
         let mut buffer = [0; 4096];
         loop {
             while !self.is_done(begun, stream.write(&mut &[][..]).await)? {}
@@ -122,10 +126,10 @@ impl Handshaker {
     }
 
     /// Whether a read or write has succeeded. Fails once the whole handshake has taken too long.
-    fn is_done(&self, begun: Instant, result: io::Result<bool>) -> io::Result<bool> {
+    fn is_done(&self, begun: Time, result: io::Result<bool>) -> io::Result<bool> {
         match result {
             Err(error) if !is_timeout(&error) && error.kind() != io::ErrorKind::Interrupted => Err(error),
-            _ if begun.elapsed() >= self.timeout => Err(io::ErrorKind::TimedOut.into()),
+            _ if self.runtime.since(begun) >= self.timeout => Err(io::ErrorKind::TimedOut.into()),
             result => Ok(result.unwrap_or(false)),
         }
     }

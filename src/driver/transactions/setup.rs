@@ -3,8 +3,7 @@
 use core::fmt;
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
@@ -23,6 +22,7 @@ use crate::commit::participant::Phase;
 use crate::commit::{Config, Mode};
 use crate::config::ConfigError;
 use crate::driver::node::launch;
+use crate::driver::own_address::{OwnAddress, as_text, network_methods};
 use crate::driver::runtime::Rng;
 use crate::driver::{Endpoint, Options, StartError, StoreError, WalStore};
 use crate::durable::{DurableState, Identity, RecoverError};
@@ -52,7 +52,7 @@ pub struct Setup<W> {
     /// A transaction then takes as long as its slowest prepare, not as long as all together. But two transactions that
     /// lock the same rows can deadlock until a timeout aborts them.
     pub parallel_prepares: bool,
-    address: Option<SocketAddr>,
+    own: OwnAddress,
     locals: Vec<(String, Box<dyn DynResource<W>>)>,
     remotes: Vec<(String, NodeId)>,
     on_event: OnEvent,
@@ -87,7 +87,7 @@ impl<W: Work> Setup<W> {
             max_calls: 32,
             scan_interval: Duration::from_secs(5),
             parallel_prepares: false,
-            address: None,
+            own: OwnAddress::new(None),
             locals: Vec::new(),
             remotes: Vec::new(),
             on_event: print_events(),
@@ -97,8 +97,24 @@ impl<W: Work> Setup<W> {
     /// Node `me`, which listens for other nodes at `address`, unless [`Options::listener`] is set.
     #[must_use]
     pub fn node(cluster: ClusterId, me: NodeId, address: SocketAddr) -> Self {
-        Self { options: Options::new(Identity { cluster, node: me }), address: Some(address), ..Self::new() }
+        let own = OwnAddress::new(Some(address.into()));
+        Self { options: Options::new(Identity { cluster, node: me }), own, ..Self::new() }
     }
+
+    /// Node `me` among `nodes`, which include it. The others become its [peers](Self::peer). An address is a socket address, or a
+    /// text such as `"db1:7100"`. The node listens on its own, unless [`listen_on`](Self::listen_on) names another socket.
+    #[must_use]
+    pub fn among(
+        cluster: ClusterId,
+        me: NodeId,
+        nodes: impl IntoIterator<Item = (NodeId, impl fmt::Display)>,
+    ) -> Self {
+        let mut options = Options::new(Identity { cluster, node: me });
+        let own = OwnAddress::among(&mut options, "nodes", &as_text(nodes));
+        Self { options, own, ..Self::new() }
+    }
+
+    network_methods!();
 
     /// Adds a resource of this process to a coordinator. The store knows it by its name, so never give the name to
     /// another resource. A store has room for 60 names.
@@ -133,26 +149,16 @@ impl<W: Work> Setup<W> {
         self
     }
 
-    /// Runs the node and the calls of its resources on the current tokio runtime.
-    ///
-    /// # Panics
-    /// Outside of a tokio runtime.
-    #[cfg(feature = "driver-tokio")]
-    #[must_use]
-    pub fn on_tokio(mut self) -> Self {
-        self.options.runtime = crate::driver::Runtime::Tokio(tokio::runtime::Handle::current());
-        self
-    }
-
     /// Creates the store of a [node](Self::node) in `directory`, once in its life. Other nodes rely on what it has
     /// stored, so a node that has lost its store needs a new id.
     ///
     /// # Errors
-    /// The directory is not empty, or the disk failed.
+    /// The list of nodes is invalid, the directory is not empty, or the disk failed.
     pub fn create(&self, directory: impl AsRef<Path>) -> Result<(), StartError> {
         fn create(directory: &Path, identity: Identity) -> Result<(), StartError> {
             WalStore::<(), ()>::create(directory, identity, &[]).map_err(StartError::Store)
         }
+        self.own.validate().map_err(StartError::Options)?;
         create(directory.as_ref(), self.options.identity)
     }
 
@@ -218,7 +224,7 @@ impl<W: Work> Setup<W> {
             recovered => recovered?,
         };
         host.track_shapes(&store)?;
-        self.listen()?;
+        self.own.listen(&mut self.options)?;
 
         let Self { mut options, max_calls, scan_interval, locals, on_event, .. } = self;
         let mut attached = BTreeMap::new();
@@ -254,7 +260,7 @@ impl<W: Work> Setup<W> {
     }
 
     fn has_network(&self) -> bool {
-        self.address.is_some() || self.options.listener.is_some()
+        self.own.is_reachable(&self.options)
     }
 
     /// The slots of the local resources, in their order. Adds new names to the catalog.
@@ -296,17 +302,8 @@ impl<W: Work> Setup<W> {
         config
     }
 
-    fn listen(&mut self) -> io::Result<()> {
-        if let (None, Some(address)) = (&self.options.listener, self.address) {
-            let listener = TcpListener::bind(address).map_err(|error| {
-                io::Error::new(error.kind(), format!("cannot listen for other nodes on {address}: {error}"))
-            });
-            self.options.listener = Some(listener?);
-        }
-        Ok(())
-    }
-
     fn validate(&self, is_served: bool) -> Result<(), ConfigError> {
+        self.own.validate()?;
         let (me, config) = (self.options.identity.node, self.complete_config(&[]));
         config.validate(me)?;
         require!(self.max_calls > 0, "max_calls", "is 0, but must be at least 1");

@@ -1,0 +1,101 @@
+//! The health of any node: whether it runs, and which peers it reaches.
+
+use core::fmt;
+
+use super::endpoint::Endpoint;
+use super::error::NodeError;
+use super::metrics::Metrics;
+use super::node::Handle;
+use super::peers::Directory;
+use crate::id::NodeId;
+use crate::machine::Machine;
+
+/// Whether a node runs, and which peers it reaches: for probes and operators. `Display` gives lines for people.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct NodeHealth {
+    /// This node.
+    pub node: NodeId,
+    /// Whether it runs.
+    pub condition: NodeCondition,
+    /// Its peers, by ascending id. A node that has stopped has none.
+    pub peers: Vec<PeerHealth>,
+    /// The counters of the driver.
+    pub metrics: Metrics,
+}
+
+/// Whether a node runs.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum NodeCondition {
+    /// It accepts requests.
+    Running,
+    /// It refuses requests, and has not stopped yet.
+    Stopping,
+    /// It has stopped as requested.
+    Stopped,
+    /// It has stopped, and `join` returns this error.
+    Failed(NodeError),
+}
+
+/// The connection to one peer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PeerHealth {
+    /// The peer.
+    pub node: NodeId,
+    /// The address to which messages go.
+    pub endpoint: Endpoint,
+    /// Whether a connection to that address is open. A silent one is closed after three
+    /// [keep-alive intervals](super::Limits::keep_alive).
+    pub is_connected: bool,
+}
+
+impl NodeHealth {
+    /// `outcome` is what `join` returns, once the node has stopped.
+    pub(super) fn new(
+        peers: &dyn Directory,
+        is_stopping: bool,
+        outcome: Option<Result<(), NodeError>>,
+        metrics: Metrics,
+    ) -> Self {
+        let condition = match outcome {
+            Some(Ok(())) => NodeCondition::Stopped,
+            Some(Err(error)) => NodeCondition::Failed(error),
+            None if is_stopping => NodeCondition::Stopping,
+            None => NodeCondition::Running,
+        };
+        Self { node: peers.me(), condition, peers: peers.health(), metrics }
+    }
+
+    /// Whether the node accepts requests: the answer for a liveness probe.
+    #[must_use]
+    pub const fn is_running(&self) -> bool {
+        matches!(self.condition, NodeCondition::Running)
+    }
+}
+
+impl<Mc: Machine> Handle<Mc> {
+    /// Whether the node runs, and which peers it reaches.
+    #[must_use]
+    pub fn health(&self) -> NodeHealth {
+        let shared = &self.shared;
+        let is_stopping = shared.drain.is_stopping() || shared.inbox.is_stopping();
+        NodeHealth::new(&*shared.peers, is_stopping, shared.outcome.read(Clone::clone), self.metrics())
+    }
+}
+
+impl fmt::Display for NodeHealth {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: ", self.node)?;
+        match &self.condition {
+            NodeCondition::Running => f.write_str("running")?,
+            NodeCondition::Stopping => f.write_str("stopping")?,
+            NodeCondition::Stopped => f.write_str("stopped")?,
+            NodeCondition::Failed(error) => write!(f, "failed: {error}")?,
+        }
+        self.peers.iter().try_for_each(|PeerHealth { node, endpoint, is_connected }| {
+            write!(f, "\n{node} at {endpoint}: {}", if *is_connected { "connected" } else { "not connected" })
+        })
+    }
+}
