@@ -10,7 +10,7 @@
 //! # What a link must guarantee
 //! - **Authentication is the link's job.** A node trusts the sender in a frame's header. [`PeerIdentity::Verified`] restricts a
 //!   connection to one sender: a frame that names another one is rejected, and closes the connection. With
-//!   [`Unverified`](PeerIdentity::Unverified) and without TLS, whoever can connect can act as any member. Likewise,
+//!   [`Unverified`](PeerIdentity::Unverified) and without TLS, any host that can connect can act as a member. Likewise,
 //!   [`connect`](Link::connect) must verify that it has reached the [node](Destination::node) that was asked for, or others can read
 //!   its messages.
 //! - **Order, loss and duplicates.** On one connection, bytes arrive in order, once, and without gaps. A connection may end at any

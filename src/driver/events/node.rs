@@ -106,7 +106,7 @@ impl EventNode {
 
     /// Begins the stop of [`close`](Self::close), and returns at once. Then call [`join`](Self::join).
     pub fn shutdown(&self) {
-        self.service.shutdown();
+        self.service().shutdown();
     }
 
     /// Blocks until the node has stopped, and its directory is free.
