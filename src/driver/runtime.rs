@@ -2,7 +2,7 @@
 //! reaches the operating system.
 //!
 //! The rest of the driver is written once, as `async` functions. On threads each task has a thread of its own, and the
-//! functions of this module and of [`socket`](super::socket) block that thread.
+//! functions of this module and of [`socket`] block that thread.
 //!
 //! The runtime is a value and not a type parameter, so there is one type of handle.
 #![allow(dead_code, unused_imports, reason = "each adapter uses a part, and each is a feature")]
@@ -15,6 +15,7 @@ mod futures;
 pub(crate) mod on_tokio;
 mod pool;
 mod random;
+pub(super) mod socket;
 mod throttle;
 
 use core::time::Duration;
@@ -56,7 +57,7 @@ impl Runtime {
         Self::Tokio(tokio::runtime::Handle::current())
     }
 
-    /// Waits for `future`, at most for `timeout`. The future must not use a socket.
+    /// Waits for `future`, at most for `timeout`. On threads, a future that uses a socket blocks for that socket's timeout.
     pub(super) async fn timeout<F: Future>(&self, timeout: Duration, future: F) -> Option<F::Output> {
         match self {
             // A paused clock would jump to the end of the longest timeout.
@@ -106,6 +107,11 @@ impl Joinable {
     pub(super) fn join(self) {
         drop(self.0.join());
     }
+}
+
+/// Reads a small file that is no part of a store, such as a certificate.
+pub(super) fn read_file(path: &std::path::Path) -> io::Result<Vec<u8>> {
+    std::fs::read(path)
 }
 
 /// Blocks this thread for `duration`.

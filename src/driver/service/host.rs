@@ -18,12 +18,15 @@ use core::time::Duration;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::thread::Builder;
 
+use super::erased::AnyState;
 use super::hosted::Hosted;
 use super::launch::Site;
+use super::node::SharedNode;
 use super::pacing::Pace;
 use super::router::State;
 use super::transport::check_limits;
@@ -37,7 +40,7 @@ use crate::driver::node::Shared;
 use crate::driver::peers::Directory;
 use crate::driver::stepper::Stepper;
 use crate::driver::wal_store::{GroupBatch, GroupStore};
-use crate::driver::{Endpoint, Handle, Limits, Metrics, NodeError, StartError, lock};
+use crate::driver::{Endpoint, Handle, Limits, Metrics, NodeError, NodeHealth, StartError, lock};
 use crate::durable::{DurableState, IDENTITY, RecoverError};
 use crate::id::{GroupId, NodeId};
 use crate::internal::require;
@@ -124,6 +127,8 @@ struct Core {
     groups: Arc<Groups>,
     post: Arc<Post>,
     pace: Pace,
+    /// Whether a clean stop has begun.
+    is_stopping: AtomicBool,
     outcome: Monitor<Option<Result<(), NodeError>>>,
 }
 
@@ -154,9 +159,19 @@ impl Setup {
     }
 
     fn launch_host(self, directory: &Path) -> Result<Host, StartError> {
+        self.start_host_after(directory, || Ok(())).map(|(host, ())| host)
+    }
+
+    /// Calls `prepare` once the store is locked, and before any task runs.
+    pub(in crate::driver) fn start_host_after<T>(
+        self,
+        directory: &Path,
+        prepare: impl FnOnce() -> Result<T, StartError>,
+    ) -> Result<(Host, T), StartError> {
         self.validate_host().map_err(StartError::Options)?;
         let store = GroupStore::open(directory, self.options.identity).map_err(StartError::Store)?;
-        Host::launch(self, store)
+        let prepared = prepare()?;
+        Ok((Host::launch(self, store)?, prepared))
     }
 
     /// A cluster may have more hosts than a group has voters.
@@ -185,6 +200,7 @@ impl Host {
             post: Arc::new(Post::new(Arc::clone(&network.peers), orders, guarded)),
             network: Arc::clone(&network),
             pace: Pace::default(),
+            is_stopping: AtomicBool::new(false),
             outcome: Monitor::default(),
         });
         let (store_open, store_closed) = channel::<()>();
@@ -273,6 +289,15 @@ impl Host {
         config: Config,
         prototype: S,
     ) -> Result<Service<S>, GroupError> {
+        self.start_erased(group, config, Box::new(prototype)).map(Service::new)
+    }
+
+    fn start_erased(
+        &self,
+        group: GroupId,
+        config: Config,
+        prototype: Box<dyn AnyState>,
+    ) -> Result<SharedNode, GroupError> {
         let core = Arc::clone(&self.0.core);
         check_limits(&config.raft, &core.limits)?;
         core.groups.wait_if_stopping(group);
@@ -284,7 +309,7 @@ impl Host {
             }))
         });
         let (handle, state) = started?.unwrap_or_else(|panic| resume_unwind(panic))?;
-        Ok(Service(Arc::new(Node { handle, state, _host: Some(self.clone()) })))
+        Ok(Node::shared(handle, state, Some(self.clone())))
     }
 
     /// Sends an order to the disk thread, and waits for its reply.
@@ -310,6 +335,14 @@ impl Host {
     #[must_use]
     pub fn config(&self) -> &Config {
         &self.0.config
+    }
+
+    /// Whether the host runs, and which other hosts it reaches. Each group has its own [health](Service::health).
+    #[must_use]
+    pub fn health(&self) -> NodeHealth {
+        let Core { network, outcome, is_stopping, .. } = &*self.0.core;
+        let is_stopping = is_stopping.load(Ordering::Relaxed) || network.agenda.stopped().is_some();
+        NodeHealth::new(&*network.peers, is_stopping, outcome.read(Clone::clone), self.metrics())
     }
 
     /// The counters of all groups together.
@@ -368,11 +401,12 @@ impl Host {
     }
 }
 
-type Started<S> = (Handle<Hosted<S>>, Arc<State<S>>);
+type Started = (Handle<Hosted>, Arc<State>);
 
 impl Core {
     /// Stops each group cleanly, and then the host.
     fn stop_cleanly(self: &Arc<Self>) {
+        self.is_stopping.store(true, Ordering::Relaxed);
         let ports: Vec<_> = self.groups.running().values().map(|running| Arc::clone(&running.port)).collect();
         if ports.is_empty() {
             return self.stop_now();
@@ -397,13 +431,13 @@ impl Core {
     }
 
     /// Recovers a group, and hands it to the event loop.
-    fn run<S: Served>(
+    fn run(
         &self,
         store: &GroupStore,
         group: GroupId,
         mut config: Config,
-        prototype: S,
-    ) -> Result<Started<S>, GroupError> {
+        prototype: Box<dyn AnyState>,
+    ) -> Result<Started, GroupError> {
         let stored = self.stored(store, group, &mut config.raft)?;
         let shared = Shared::new(&self.network, &self.limits);
         let running = Running::new(Arc::clone(&shared) as _);
