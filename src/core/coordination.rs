@@ -2,6 +2,8 @@
 //!
 //! Everything here is pure. `driver::coordination` has the node that applications use, and `docs/coordination.md` is the guide.
 
+pub(crate) mod client;
+mod error;
 mod fence;
 mod holder;
 pub mod ids;
@@ -9,8 +11,9 @@ pub mod jobs;
 pub mod keyspace;
 pub mod locks;
 pub mod registry;
-pub(crate) mod wall;
+mod wall;
 
+pub use error::CoordinationError;
 pub use fence::{Fence, FencingToken, StaleToken};
 pub use holder::{Duty, Holder, LeaseTerms};
 pub use locks::RecipeError;

@@ -16,7 +16,6 @@
 //! ```
 
 mod admission;
-mod error;
 mod holder;
 mod ids;
 mod jobs;
@@ -29,7 +28,7 @@ mod requests;
 mod session;
 mod watch;
 
-pub use error::CoordinationError;
+pub use crate::coordination::CoordinationError;
 pub use ids::IdGenerator;
 pub use jobs::{JobRun, JobRunner};
 pub use leases::KeptLease;

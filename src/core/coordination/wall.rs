@@ -40,14 +40,13 @@ pub(super) fn millis(duration: Duration) -> u64 {
 const FORMAT: u8 = 1;
 
 /// The bytes of `record`, after the number of their format.
-pub fn encode(record: &impl Serialize) -> Vec<u8> {
+pub(super) fn encode(record: &impl Serialize) -> Vec<u8> {
     // Numbers and strings always encode.
     postcard::to_allocvec(&(FORMAT, record)).unwrap_or_default()
 }
 
 /// The record in `bytes`. `None` if they have another format or type.
-#[must_use]
-pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     let (record, rest) = postcard::take_from_bytes(bytes.strip_prefix(&[FORMAT])?).ok()?;
     rest.is_empty().then_some(record)
 }

@@ -1,4 +1,4 @@
-//! Runs a [`Contender`] on the background task of a node, so that it renews and cleans up whatever the application does.
+//! Runs a [`Tenure`] on the background task of a node, so that it renews and cleans up whatever the application does.
 
 use core::future::poll_fn;
 use core::pin::Pin;
@@ -6,19 +6,18 @@ use core::task::{Context, Poll, Waker};
 use std::sync::{Arc, Mutex};
 
 use super::keys::variant;
-use super::{CoordinationError, KeyspaceCall, KeyspaceNode, Watch};
-use crate::coordination::keyspace::{Answer, KeyRange, KeyspaceError, Query, Revision};
+use super::{KeyspaceCall, KeyspaceNode, Watch};
+use crate::coordination::keyspace::{Answer, KeyRange, Query, Revision};
 use crate::coordination::locks::{Claim, Contender, Move, RecipeError, Standing};
 use crate::driver::lock;
 use crate::driver::monitor::Monitor;
-use crate::driver::runtime::Sleep;
+use crate::driver::runtime::{Boxed, Sleep};
+use crate::internal::coordination::{Report, Tenure};
 use crate::time::Time;
 
-pub(super) const STOPPED: RecipeError = RecipeError::Unavailable(super::error::STOPPED);
-
-/// The application's end of a running contender. Dropping it releases the contender.
+/// The application's end of a running tenure. Dropping it releases the contender.
 #[derive(Debug)]
-pub(super) struct Tenure {
+pub(super) struct Holding {
     node: KeyspaceNode,
     shared: Arc<Shared>,
 }
@@ -26,40 +25,19 @@ pub(super) struct Tenure {
 #[derive(Debug)]
 struct Shared {
     state: Mutex<State>,
-    /// Changes when the standing, the published value or `State::done` does. Nothing else wakes the application.
+    /// Changes with the standing, the published value, and the end of the release. Nothing else wakes the application.
     news: Monitor<()>,
 }
 
 #[derive(Debug)]
-pub(super) struct State {
-    pub(super) contender: Contender,
-    /// The result of the release, once the background task has ended.
-    pub(super) done: Option<Result<(), RecipeError>>,
+struct State {
+    tenure: Tenure,
     runner: Option<Waker>,
 }
 
-impl State {
-    /// `None` while the contender waits.
-    pub(super) fn verdict(&mut self, now: Time) -> Option<Result<(), RecipeError>> {
-        match (self.contender.standing(now), &self.done) {
-            (Standing::Ended(reason), _) => Some(Err(reason.clone())),
-            (_, Some(_)) => Some(Err(STOPPED)),
-            (standing, None) => (*standing == Standing::Holding).then_some(Ok(())),
-        }
-    }
-
-    /// Why the contender does not hold, if it has failed.
-    pub(super) fn trouble(&mut self, now: Time) -> Option<RecipeError> {
-        match self.contender.standing(now) {
-            Standing::Retrying(reason) => Some(reason.clone()),
-            _ => self.verdict(now)?.err(),
-        }
-    }
-}
-
-impl Tenure {
+impl Holding {
     pub(super) fn start(node: KeyspaceNode, claim: Claim) -> Result<Self, RecipeError> {
-        let state = State { contender: Contender::new(claim)?, done: None, runner: None };
+        let state = State { tenure: Tenure::new(claim)?, runner: None };
         let shared = Arc::new(Shared { state: Mutex::new(state), news: Monitor::default() });
         let mut runner = Runner {
             node: node.background(),
@@ -74,15 +52,15 @@ impl Tenure {
     }
 
     /// Reads the clock under the lock, so that the contender receives the readings in order.
-    pub(super) fn inspect<R>(&self, inspect: impl FnOnce(&mut State, Time) -> R) -> R {
-        inspect(&mut lock(&self.shared.state), self.node.now())
+    pub(super) fn inspect<R>(&self, inspect: impl FnOnce(&mut Tenure, Time) -> R) -> R {
+        inspect(&mut lock(&self.shared.state).tenure, self.node.now())
     }
 
     pub(super) fn change(&self, change: impl FnOnce(&mut Contender)) {
-        let runner = self.inspect(|state, _| {
-            change(&mut state.contender);
-            state.runner.take()
-        });
+        let mut state = lock(&self.shared.state);
+        change(&mut state.tenure.contender);
+        let runner = state.runner.take();
+        drop(state);
         runner.into_iter().for_each(Waker::wake);
         self.shared.news.change(|()| ());
     }
@@ -90,47 +68,41 @@ impl Tenure {
     /// Waits until `check` has a result. The call does not delay the release.
     pub(super) fn until<R: Send + 'static, E: Send + 'static>(
         &self,
-        check: fn(&mut State, Time) -> Option<Result<R, E>>,
+        check: fn(&mut Tenure, Time) -> Option<Result<R, E>>,
     ) -> KeyspaceCall<R, E> {
-        let (shared, node) = (Arc::clone(&self.shared), self.node.background());
+        let shared = Arc::clone(&self.shared);
+        let node = self.node.background();
         KeyspaceCall::lazy(async move {
-            shared.news.until(|()| check(&mut lock(&shared.state), node.now())).await
+            shared.news.until(|()| check(&mut lock(&shared.state).tenure, node.now())).await
         })
     }
 
     /// Sets the value, and waits until the keyspace has it.
     pub(super) fn publish(&self, value: Vec<u8>) -> KeyspaceCall<(), RecipeError> {
         self.change(|contender| contender.set_value(value));
-        self.until(|state, now| match state.verdict(now) {
-            Some(Ok(())) => state.contender.is_published().then_some(Ok(())),
-            Some(failed) => Some(failed),
-            None => state.trouble(now).map(Err),
-        })
+        self.until(Tenure::published)
     }
 
     /// Releases at once. The call waits for the clean-up, and retains the node until then.
     pub(super) fn release(self) -> KeyspaceCall<(), RecipeError> {
         self.change(Contender::release);
-        KeyspaceCall::lazy(async move { self.until(|state, _| state.done.clone()).await })
+        KeyspaceCall::lazy(async move { self.until(|tenure, _| tenure.released()).await })
     }
 }
 
-impl Drop for Tenure {
+impl Drop for Holding {
     fn drop(&mut self) {
         self.change(Contender::release);
-        if self.inspect(|state, _| state.done.is_none()) {
-            self.node.clean_up(self.until(|state, _| state.done.clone()));
+        if self.inspect(|tenure, _| tenure.released().is_none()) {
+            self.node.clean_up(self.until(|tenure, _| tenure.released()));
         }
     }
 }
 
-/// Passes the result of a call to the contender.
-type Report = Box<dyn FnOnce(&mut Contender, Time) + Send>;
-
 struct Runner {
     node: KeyspaceNode,
     shared: Arc<Shared>,
-    calls: Vec<Pin<Box<dyn Future<Output = Report> + Send>>>,
+    calls: Vec<Boxed<Report>>,
     watches: Option<(Vec<KeyRange>, Revision, Vec<Watch>)>,
     alarm: Option<(Time, Sleep)>,
     /// The standing, and whether the value was published, when the application was last woken.
@@ -143,22 +115,23 @@ impl Runner {
             let shared = Arc::clone(&self.shared);
             let mut state = lock(&shared.state);
             let now = self.node.now();
-            let next = state.contender.poll(now);
-            let news = (state.contender.standing(now).clone(), state.contender.is_published());
-            let watched = state.contender.watched().map(|(keys, from)| (keys.to_vec(), from));
+            let next = state.tenure.poll(now);
+            let contender = &mut state.tenure.contender;
+            let news = (contender.standing(now).clone(), contender.is_published());
+            let watched = contender.watched().map(|(keys, from)| (keys.to_vec(), from));
             state.runner = Some(cx.waker().clone());
-            if let Move::Done(result) = next {
-                state.done = Some(result);
-                break;
-            }
             drop(state);
             if news != self.reported {
                 self.reported = news;
                 shared.news.change(|()| ());
             }
-            let Move::Wait(until) = next else {
-                self.calls.push(Box::pin(call(self.node.clone(), next, now)));
-                continue;
+            let until = match next {
+                Move::Done(_) => break,
+                Move::Wait(until) => until,
+                next => {
+                    self.calls.extend(call(self.node.clone(), next, now));
+                    continue;
+                }
             };
             let Some(report) = self.poll_calls(cx).or_else(|| self.poll_watches(watched, cx)) else {
                 if self.poll_alarm(until, cx) {
@@ -166,7 +139,7 @@ impl Runner {
                 }
                 return Poll::Pending;
             };
-            report(&mut lock(&shared.state).contender, self.node.now());
+            lock(&shared.state).tenure.report(report, self.node.now());
         }
         Poll::Ready(())
     }
@@ -195,7 +168,7 @@ impl Runner {
         });
         watches.iter_mut().find_map(|watch| watch.poll_next(cx).is_ready().then_some(()))?;
         self.watches = None;
-        Some(Box::new(|contender, _| contender.changed()))
+        Some(Report::Changed)
     }
 
     fn poll_alarm(&mut self, until: Option<Time>, cx: &mut Context<'_>) -> bool {
@@ -208,38 +181,20 @@ impl Runner {
 
 impl Drop for Runner {
     fn drop(&mut self) {
-        lock(&self.shared.state).done.get_or_insert(Err(STOPPED));
+        lock(&self.shared.state).tenure.stop();
         self.shared.news.change(|()| ());
     }
 }
 
-async fn call(node: KeyspaceNode, next: Move, sent: Time) -> Report {
-    match next {
-        Move::Write(command) => {
-            let result = node.write(command).await.map_err(RecipeError::from);
-            Box::new(|contender, now| contender.written(result, now))
-        }
-        Move::Read(get) => {
+/// `None` for a move that is no call.
+fn call(node: KeyspaceNode, next: Move, sent: Time) -> Option<Boxed<Report>> {
+    Some(match next {
+        Move::Write(command) => Box::pin(async move { Report::Written(node.write(command).await) }),
+        Move::Read(get) => Box::pin(async move {
             let answer = node.read_local(Query::Get(get)).await;
-            let result = answer.map(|answer| variant!(Answer::Found, answer)).map_err(RecipeError::from);
-            Box::new(|contender, now| contender.read(result, now))
-        }
-        Move::Renew(lease) => match node.renew(lease).await {
-            answer @ (Ok(_) | Err(CoordinationError::Refused(KeyspaceError::LeaseNotFound(_)))) => {
-                let is_alive = answer.is_ok();
-                Box::new(move |contender, now| contender.renewed(lease, sent, is_alive, now))
-            }
-            Err(_) => Box::new(|_, _| ()),
-        },
-        Move::Wait(_) | Move::Done(_) => Box::new(|_, _| ()),
-    }
-}
-
-impl From<CoordinationError> for RecipeError {
-    fn from(error: CoordinationError) -> Self {
-        match error {
-            CoordinationError::Refused(error) => Self::Refused(error),
-            CoordinationError::Unavailable(error) => Self::Unavailable(error),
-        }
-    }
+            Report::Read(answer.map(|answer| variant!(Answer::Found, answer)))
+        }),
+        Move::Renew(lease) => Box::pin(async move { Report::Renewed(lease, sent, node.renew(lease).await) }),
+        Move::Wait(_) | Move::Done(_) => return None,
+    })
 }

@@ -1,28 +1,21 @@
-//! A generator of Snowflake ids, which reserves its ranges on a thread of its own.
+//! A generator of Snowflake ids. The [`Dispenser`] decides, and a job in the background reserves its ranges.
 
 mod local;
 
 use core::fmt;
-use core::time::Duration;
-use std::collections::VecDeque;
-use std::hash::{BuildHasher, RandomState};
+use core::task::Waker;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
-use std::thread::{self, JoinHandle};
-use std::time::Instant;
 
-use super::error::STOPPED;
-use super::{CoordinationError, KeyspaceNode};
-use crate::coordination::UnixMillis;
+use super::KeyspaceNode;
+use super::node::wall_time;
 use crate::coordination::ids::{IdConfig, IdError, IdRange, Minter, Snowflake};
-use crate::coordination::keyspace::KeyspaceError;
-use crate::driver::lock;
+use crate::driver::monitor::{Monitor, block_on};
 use crate::driver::reply::{Promise, Reply};
-use crate::internal::coordination::{key_of_ids, longest_wait};
+use crate::driver::runtime::{Executor, OnDrop, random, spawn_thread};
+use crate::driver::{Runtime, lock};
+use crate::internal::coordination::{Dispenser, STOPPED, WorkerMark, granted_range, key_of_ids};
 use local::LocalMark;
-
-/// The pause after a failed reservation.
-const BACKOFF: Duration = Duration::from_millis(50);
 
 impl KeyspaceNode {
     /// A generator for the id space `name`, which takes a free worker from the keyspace. Use one for each process: if more
@@ -31,34 +24,10 @@ impl KeyspaceNode {
     /// # Errors
     /// The name or the configuration is invalid.
     pub fn ids(&self, name: &str, config: IdConfig) -> Result<IdGenerator, IdError> {
-        let (minter, node) = (Minter::new(config)?, self.background());
-        let (name, seed) = (name.to_owned(), RandomState::new().hash_one(0));
-        key_of_ids(&name)?;
-        IdGenerator::start(
-            minter,
-            Some(self.clone()),
-            Box::new(move |minter| node.reserve_ids(minter, &name, seed)),
-        )
-    }
-
-    fn reserve_ids(&self, minter: &Minter, name: &str, seed: u64) -> Result<Option<IdRange>, IdError> {
-        let view = self.view().wait()?;
-        let reservation = minter.reserve(&view, name, seed, UnixMillis::now())?;
-        drop(view);
-        match self.txn(reservation.txn).wait() {
-            Ok(outcome) => Ok(reservation.range.filter(|_| outcome.succeeded)),
-            Err(CoordinationError::Refused(KeyspaceError::Compacted { .. })) => Ok(None),
-            Err(error) => Err(error.into()),
-        }
-    }
-}
-
-impl From<CoordinationError> for IdError {
-    fn from(error: CoordinationError) -> Self {
-        match error {
-            CoordinationError::Refused(error) => Self::Refused(error),
-            CoordinationError::Unavailable(error) => Self::Unavailable(error),
-        }
+        let minter = Minter::new(config)?;
+        key_of_ids(name)?;
+        let source = Source::Keyspace { node: self.background(), name: name.to_owned(), seed: random() };
+        Ok(IdGenerator::start(minter, source, Arc::clone(&self.shared.executor), Some(self.clone())))
     }
 }
 
@@ -78,21 +47,28 @@ impl From<CoordinationError> for IdError {
 #[derive(Clone)]
 pub struct IdGenerator(Arc<Owner>);
 
-/// One attempt to reserve a range. `None` asks for another attempt.
-type Reserve = Box<dyn FnMut(&Minter) -> Result<Option<IdRange>, IdError> + Send>;
-
 struct Owner {
-    state: Arc<Mutex<State>>,
-    thread: Option<JoinHandle<()>>,
+    shared: Arc<Shared>,
     /// Keeps the node of a keyspace running.
-    node: Option<KeyspaceNode>,
+    _node: Option<KeyspaceNode>,
 }
 
-struct State {
-    minter: Minter,
-    waiters: VecDeque<Promise<Snowflake, IdError>>,
-    is_reserving: bool,
-    is_closed: bool,
+struct Shared {
+    dispenser: Mutex<Dispenser<Promise<Snowflake, IdError>>>,
+    /// Changes when a range is needed, and at the end. Other ids wake nothing.
+    needs: Monitor<()>,
+    source: Source,
+    executor: Arc<Executor>,
+}
+
+enum Source {
+    Keyspace {
+        node: KeyspaceNode,
+        name: String,
+        seed: u64,
+    },
+    /// `None` once the generator is dropped.
+    Local(Box<Mutex<Option<LocalMark>>>),
 }
 
 impl IdGenerator {
@@ -121,125 +97,113 @@ impl IdGenerator {
 
     fn local(directory: &Path, config: IdConfig, worker: u64, is_restored: bool) -> Result<Self, IdError> {
         let minter = Minter::new(config)?;
-        let mut mark = LocalMark::open(directory, &config, worker)?;
+        let mut local = LocalMark::open(directory, &WorkerMark::new(&config, worker)?)?;
+        // The writes block, so the generator has an executor of its own.
+        let executor = Executor::new(&Runtime::Threads);
         if is_restored {
-            mark.raise_to_floor(&config)?;
+            local.change(|mark| mark.raise_to_floor(&config, wall_time(&executor)))?;
         }
-        Self::start(minter, None, Box::new(move |minter| mark.reserve(minter).map(Some)))
+        let run = executor.run();
+        spawn_thread("quorate-ids".to_owned(), || block_on(run))
+            .map_err(|error| IdError::Io(format!("starting a thread: {error}")))?;
+        Ok(Self::start(minter, Source::Local(Box::new(Mutex::new(Some(local)))), executor, None))
     }
 
-    fn start(minter: Minter, node: Option<KeyspaceNode>, reserve: Reserve) -> Result<Self, IdError> {
-        let state = State { minter, waiters: VecDeque::new(), is_reserving: false, is_closed: false };
-        let state = Arc::new(Mutex::new(state));
-        let reserver = Reserver { state: Arc::clone(&state), reserve };
-        let thread = thread::Builder::new().name("quorate-ids".to_owned()).spawn(move || reserver.run());
-        let thread = thread.map_err(|error| IdError::Io(format!("starting a thread: {error}")))?;
-        Ok(Self(Arc::new(Owner { state, thread: Some(thread), node })))
+    fn start(minter: Minter, source: Source, executor: Arc<Executor>, node: Option<KeyspaceNode>) -> Self {
+        let dispenser = Mutex::new(Dispenser::new(minter));
+        let shared = Arc::new(Shared { dispenser, needs: Monitor::default(), source, executor });
+        let reserver = Arc::clone(&shared);
+        let closed = Arc::clone(&shared);
+        let closer = OnDrop(move || closed.close());
+        shared.executor.spawn(async move {
+            reserver.reserve_ranges().await;
+            drop(closer);
+        });
+        Self(Arc::new(Owner { shared, _node: node }))
     }
 
     /// The next id: `.await` it on any executor, or block with `.wait()`. It waits for a reservation after the start and after an
     /// idle time. It waits for the clock at most for `max_ahead` + `max_clock_error`, and otherwise fails at once.
     pub fn generate(&self) -> Reply<Snowflake, IdError> {
-        let now = UnixMillis::now();
-        let mut state = lock(&self.0.state);
-        // Earlier callers go first, so ids ascend in the order of the calls.
-        let id = if state.waiters.is_empty() { state.minter.mint(now) } else { None };
-        if !state.is_reserving && (id.is_none() || state.minter.wants_range(now)) {
-            state.is_reserving = true;
-            self.0.wake();
+        let shared = &self.0.shared;
+        let now = wall_time(&shared.executor);
+        let mut dispenser = lock(&shared.dispenser);
+        let reply = if let Some(id) = dispenser.mint(now) {
+            Reply::ready(Ok(id))
+        } else {
+            let (promise, reply) = Reply::new();
+            dispenser.wait(promise).map_or_else(|_| Reply::failed(IdError::Unavailable(STOPPED)), |()| reply)
+        };
+        if dispenser.start_reserving(now) {
+            drop(dispenser);
+            shared.needs.change(|()| ());
         }
-        if let Some(id) = id {
-            drop(state);
-            return Reply::ready(Ok(id));
-        }
-        let (promise, reply) = Reply::new();
-        state.waiters.push_back(promise);
         reply
     }
 }
 
 impl fmt::Debug for IdGenerator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("IdGenerator").field("minter", &lock(&self.0.state).minter).finish_non_exhaustive()
-    }
-}
-
-impl Owner {
-    fn wake(&self) {
-        self.thread.iter().for_each(|thread| thread.thread().unpark());
+        let dispenser = lock(&self.0.shared.dispenser);
+        f.debug_struct("IdGenerator").field("minter", dispenser.minter()).finish_non_exhaustive()
     }
 }
 
 impl Drop for Owner {
     fn drop(&mut self) {
-        let waiters = {
-            let mut state = lock(&self.state);
-            state.is_closed = true;
-            core::mem::take(&mut state.waiters)
-        };
-        self.wake();
-        waiters.into_iter().for_each(|waiter| waiter.complete(Err(IdError::Unavailable(STOPPED))));
-        // A local store is free once this returns. A call to a keyspace could take long, and holds nothing.
-        let may_join = |thread: &mut JoinHandle<()>| {
-            self.node.is_none() && thread.thread().id() != thread::current().id()
-        };
-        if let Some(thread) = self.thread.take_if(may_join) {
-            let _ = thread.join();
+        self.shared.close();
+        if let Source::Local(local) = &self.shared.source {
+            // The lock waits for a write in progress, so the store is free once this returns.
+            lock(local).take();
+            self.shared.executor.close();
         }
     }
 }
 
-struct Reserver {
-    state: Arc<Mutex<State>>,
-    reserve: Reserve,
-}
+impl Shared {
+    async fn reserve_ranges(&self) {
+        while let Some(minter) = self.next_request().await {
+            let began = wall_time(&self.executor);
+            let result = self.reserve(&minter).await;
+            // Wakers are code of the user, so they are woken without the lock.
+            let mut wakers = Vec::new();
+            let pause =
+                lock(&self.dispenser).on_reserved(result, began, |caller, id| wakers.extend(caller.set(id)));
+            wakers.into_iter().for_each(Waker::wake);
+            self.executor.sleep(pause).await;
+        }
+    }
 
-impl Reserver {
-    fn run(mut self) {
-        while let Some(minter) = self.next_request() {
-            let began = UnixMillis::now();
-            match (self.reserve)(&minter) {
-                Ok(Some(range)) => self.serve(Ok(range), began),
-                Ok(None) => {}
-                Err(IdError::ClockBehind(wait)) if wait <= longest_wait(minter.config()) => self.sleep(wait),
-                Err(error) => {
-                    self.serve(Err(error), began);
-                    self.sleep(BACKOFF);
-                }
+    /// Waits until a range is needed. `None` once the generator is dropped, or its node has stopped.
+    async fn next_request(&self) -> Option<Minter> {
+        let check = |(): &mut ()| {
+            let dispenser = lock(&self.dispenser);
+            if dispenser.is_closed() || self.executor.is_closed() {
+                return Some(None);
+            }
+            dispenser.is_reserving().then(|| Some(dispenser.minter().clone()))
+        };
+        self.needs.until(check).await
+    }
+
+    /// One attempt.
+    async fn reserve(&self, minter: &Minter) -> Result<Option<IdRange>, IdError> {
+        match &self.source {
+            Source::Keyspace { node, name, seed } => {
+                let reservation = minter.reserve(&node.view().await?, name, *seed, node.wall_time())?;
+                granted_range(reservation.range, node.txn(reservation.txn).await.map(|it| it.succeeded))
+            }
+            Source::Local(local) => {
+                let mut local = lock(local);
+                let local = local.as_mut().ok_or(IdError::Unavailable(STOPPED))?;
+                local.change(|mark| mark.reserve(minter, wall_time(&self.executor))).map(Some)
             }
         }
     }
 
-    /// Waits until a range is needed. `None` once the generator is dropped.
-    fn next_request(&self) -> Option<Minter> {
-        loop {
-            match &*lock(&self.state) {
-                State { is_closed: true, .. } => return None,
-                State { is_reserving: true, minter, .. } => return Some(minter.clone()),
-                State { .. } => {}
-            }
-            thread::park();
-        }
-    }
-
-    fn sleep(&self, duration: Duration) {
-        let began = Instant::now();
-        while !lock(&self.state).is_closed && began.elapsed() < duration {
-            thread::park_timeout(duration.saturating_sub(began.elapsed()));
-        }
-    }
-
-    /// Answers the waiters. Their ids have the time at which the reservation `began`: a slow one may outlast its own range.
-    fn serve(&self, reserved: Result<IdRange, IdError>, began: UnixMillis) {
-        let (mut state, mut wakers) = (lock(&self.state), Vec::new());
-        let failure = reserved.map(|range| state.minter.install(range)).err();
-        while !state.waiters.is_empty()
-            && let Some(result) = failure.clone().map(Err).or_else(|| state.minter.mint(began).map(Ok))
-        {
-            wakers.extend(state.waiters.pop_front().and_then(|waiter| waiter.set(result)));
-        }
-        state.is_reserving = !state.waiters.is_empty();
-        drop(state);
-        wakers.into_iter().for_each(core::task::Waker::wake);
+    fn close(&self) {
+        let callers = lock(&self.dispenser).close();
+        self.needs.change(|()| ());
+        callers.into_iter().for_each(|caller| caller.complete(Err(IdError::Unavailable(STOPPED))));
     }
 }

@@ -1,17 +1,10 @@
 //! Runs scheduled jobs on a node.
 
-use core::time::Duration;
-
-use super::{CoordinationError, KeyspaceCall, KeyspaceNode, LockGuard};
-use crate::coordination::jobs::{Job, JobError, JobState, Occurrence};
-use crate::coordination::keyspace::{Get, Revision};
-use crate::coordination::{LeaseTerms, RecipeError, UnixMillis};
-use crate::internal::coordination::key_of_job;
-
-/// Timers are monotonic, so a runner looks at the wall clock at least this often.
-const LONGEST_SLEEP: Duration = Duration::from_secs(10);
-/// The pause after the cluster has failed to answer.
-const BACKOFF: Duration = Duration::from_millis(250);
+use super::{KeyspaceCall, KeyspaceNode, LockGuard};
+use crate::coordination::LeaseTerms;
+use crate::coordination::jobs::{Job, JobError, Occurrence};
+use crate::coordination::keyspace::Get;
+use crate::internal::coordination::{ClaimedRun, JobStep, key_of_job, pause_of_runner};
 
 /// [Scheduled jobs](crate::coordination::jobs).
 impl KeyspaceNode {
@@ -33,7 +26,7 @@ impl KeyspaceNode {
     pub fn job(&self, job: Job) -> KeyspaceCall<JobRunner, JobError> {
         let node = self.clone();
         KeyspaceCall::lazy(async move {
-            while let Some(txn) = job.declare(node.get(job.key()).await?.as_ref(), UnixMillis::now())?
+            while let Some(txn) = job.declare(node.get(job.key()).await?.as_ref(), node.wall_time())?
                 && !node.txn(txn).await?.succeeded
             {}
             Ok(JobRunner { node, job, terms: LeaseTerms::default() })
@@ -44,12 +37,6 @@ impl KeyspaceNode {
     pub fn remove_job(&self, name: &str) -> KeyspaceCall<bool, JobError> {
         let (node, key) = (self.clone(), key_of_job(name));
         KeyspaceCall::lazy(async move { Ok(node.delete(key?).await? > 0) })
-    }
-}
-
-impl From<CoordinationError> for JobError {
-    fn from(error: CoordinationError) -> Self {
-        Self::Keyspace(error.into())
     }
 }
 
@@ -75,41 +62,36 @@ impl JobRunner {
         let runner = self.clone();
         KeyspaceCall::lazy(async move {
             loop {
-                match runner.attempt().await {
-                    Err(JobError::Keyspace(error)) if is_transient(&error) && !runner.node.is_stopped() => {
-                        runner.node.sleep(BACKOFF).await;
-                    }
-                    result => return result,
+                let result = runner.attempt().await;
+                match result.as_ref().err().and_then(pause_of_runner) {
+                    Some(pause) if !runner.node.is_stopped() => runner.node.sleep(pause).await,
+                    _ => return result,
                 }
             }
         })
     }
 
     async fn attempt(&self) -> Result<Option<JobRun>, JobError> {
-        let (node, key, mut guard) = (&self.node, self.job.key(), None::<LockGuard>);
+        let Self { node, job, terms } = self;
+        let mut guard = None;
         loop {
-            let (found, now) = (node.range(Get::new(key)).await?, UnixMillis::now());
-            match (self.job.poll(found.entries.first(), now)?, guard.take()) {
-                (JobState::Ended, _) => return Ok(None),
-                (JobState::Waiting(until), held) => {
-                    drop(held);
-                    let mut watch = node.watch_from(key, found.revision.next());
+            let found = node.range(Get::new(job.key())).await?;
+            match JobStep::after_read(job, &found, node.wall_time(), guard.as_ref().map(LockGuard::held))? {
+                JobStep::End => return Ok(None),
+                JobStep::Wait(from, timeout) => {
+                    guard = None;
                     // Whatever ends the wait, the next read shows it.
-                    let _ = node.timeout(until.since(now).min(LONGEST_SLEEP), watch.next()).await;
+                    let _ = node.timeout(timeout, node.watch_from(job.key(), from).next()).await;
                 }
-                // The previous holder may finish this occurrence, so the job is read again.
-                (JobState::Due(_), None) => {
-                    guard = Some(node.lock(key).terms(self.terms).await.map_err(JobError::Keyspace)?);
+                JobStep::Lock => {
+                    guard = Some(node.lock(job.key()).terms(*terms).await.map_err(JobError::Keyspace)?)
                 }
-                (JobState::Due(occurrence), Some(guard)) => {
-                    let outcome = node.txn(occurrence.claim(guard.held())).await?;
-                    if outcome.succeeded && guard.is_valid() {
-                        return Ok(Some(JobRun {
-                            node: node.clone(),
-                            occurrence,
-                            claimed: outcome.revision,
-                            guard,
-                        }));
+                JobStep::Claim(claim) => {
+                    let outcome = node.txn(claim.txn()).await?;
+                    if let Some(guard) = guard.take()
+                        && let Some(run) = claim.on_outcome(&outcome, guard.is_valid())
+                    {
+                        return Ok(Some(JobRun { node: node.clone(), run, guard }));
                     }
                 }
             }
@@ -117,17 +99,12 @@ impl JobRunner {
     }
 }
 
-const fn is_transient(error: &RecipeError) -> bool {
-    matches!(error, RecipeError::Unavailable(_) | RecipeError::LeaseLost | RecipeError::KeyLost)
-}
-
 /// A claimed occurrence, with the job's lock. Dropping it counts as a failed attempt: the occurrence runs again.
 #[derive(Debug)]
 #[must_use = "do the work, and then call `finish`"]
 pub struct JobRun {
     node: KeyspaceNode,
-    occurrence: Occurrence,
-    claimed: Revision,
+    run: ClaimedRun,
     guard: LockGuard,
 }
 
@@ -135,7 +112,7 @@ impl JobRun {
     /// The occurrence, and the number of this attempt.
     #[must_use]
     pub const fn occurrence(&self) -> &Occurrence {
-        &self.occurrence
+        self.run.occurrence()
     }
 
     /// The job's lock. Pass its token to the resource, and stop the work once it is lost.
@@ -146,9 +123,8 @@ impl JobRun {
     /// Records that the occurrence is done, and releases the lock. After an error it may run again.
     pub fn finish(self) -> KeyspaceCall<(), JobError> {
         KeyspaceCall::lazy(async move {
-            let Self { node, occurrence, claimed, guard } = self;
-            let outcome = node.txn(occurrence.finish(claimed, guard.held())).await?;
-            if outcome.succeeded { Ok(()) } else { Err(JobError::Superseded) }
+            let Self { node, run, guard: _held_until_the_end } = self;
+            ClaimedRun::on_finished(&node.txn(run.finish()).await?)
         })
     }
 }

@@ -1,29 +1,21 @@
-//! Leases. Renewals that wait at the same time share one entry of the log.
+//! Leases, and the job that sends their renewals in batches.
 
-use core::mem::take;
 use core::time::Duration;
-use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::error::STOPPED;
 use super::keys::variant;
-use super::{CoordinationError, KeyspaceCall, KeyspaceNode};
-use crate::coordination::keyspace::{Command, KeyspaceError, LeaseId, Outcome, Revision};
+use super::{KeyspaceCall, KeyspaceNode};
+use crate::coordination::keyspace::{Command, LeaseId, Outcome, Revision};
 use crate::driver::monitor::Monitor;
 use crate::driver::reply::{Promise, Reply};
 use crate::driver::runtime::OnDrop;
+use crate::internal::coordination::{
+    RenewalBatch, RenewalQueue, STOPPED, is_alive, keep_alive_interval, renewal_result,
+};
 use crate::replicated::{Cause, Error};
 
-/// One batch is in flight at a time, so this bounds the leases that a node can renew in one round trip.
-const MAX_BATCH: usize = 8192;
-/// The most renewals that wait for a batch. Further ones are retried.
-const MAX_WAITING: usize = 8 * MAX_BATCH;
-
-#[derive(Default)]
-pub(super) struct Renewals {
-    waiting: VecDeque<(LeaseId, Promise<Option<Duration>, Error>)>,
-    is_closed: bool,
-}
+/// The caller of a renewal.
+pub(super) type Renewal = Promise<Option<Duration>, Error>;
 
 /// Leases.
 impl KeyspaceNode {
@@ -34,12 +26,10 @@ impl KeyspaceNode {
     }
 
     /// Restarts the time to live of a lease, and returns it. A lease that has ended gives
-    /// [`LeaseNotFound`](KeyspaceError::LeaseNotFound).
+    /// [`LeaseNotFound`](crate::coordination::keyspace::KeyspaceError::LeaseNotFound).
     pub fn renew(&self, id: LeaseId) -> KeyspaceCall<Duration> {
         let node = self.clone();
-        KeyspaceCall::lazy(async move {
-            Ok(node.retry(|| node.enqueue_renewal(id)).await?.ok_or(KeyspaceError::LeaseNotFound(id))?)
-        })
+        KeyspaceCall::lazy(async move { renewal_result(id, node.retry(|| node.enqueue_renewal(id)).await) })
     }
 
     /// Ends a lease, deletes its keys, and returns the revision after that.
@@ -52,69 +42,60 @@ impl KeyspaceNode {
         let node = self.clone();
         KeyspaceCall::lazy(async move {
             let lease = KeptLease { id: node.grant(ttl).await?, has_ended: Arc::default(), node };
-            let (id, has_ended, node) = (lease.id, Arc::clone(&lease.has_ended), lease.node.background());
-            let guard = OnDrop({
-                let has_ended = Arc::clone(&has_ended);
-                move || has_ended.change(|it| *it = true)
-            });
-            lease.node.spawn(async move {
-                let _guard = guard;
-                while node.timeout(ttl / 3, has_ended.until(|it| it.then_some(()))).await.is_none()
-                    && !matches!(node.renew(id).await, Err(CoordinationError::Refused(_)))
-                    && !node.is_stopped()
-                {}
-            });
+            let has_ended = Arc::clone(&lease.has_ended);
+            lease.node.spawn(lease.node.background().keep_renewing(lease.id, ttl, has_ended));
             Ok(lease)
         })
     }
 
-    fn enqueue_renewal(&self, id: LeaseId) -> Reply<Option<Duration>, Error> {
-        self.shared.renewals.change(|renewals| {
-            if renewals.is_closed {
-                return Reply::failed(STOPPED);
-            } else if renewals.waiting.len() >= MAX_WAITING {
-                return Reply::failed(Error::NotApplied(Cause::Full));
-            }
-            let (promise, reply) = Reply::new();
-            renewals.waiting.push_back((id, promise));
-            reply
-        })
+    /// Sets `has_ended` however the future ends, also if the node drops it unpolled.
+    fn keep_renewing(
+        self,
+        id: LeaseId,
+        ttl: Duration,
+        has_ended: Arc<Monitor<bool>>,
+    ) -> impl Future<Output = ()> {
+        let ended = Arc::clone(&has_ended);
+        let guard = OnDrop(move || ended.change(|it| *it = true));
+        async move {
+            let _guard = guard;
+            while self
+                .timeout(keep_alive_interval(ttl), has_ended.until(|it| it.then_some(())))
+                .await
+                .is_none()
+                && is_alive(&self.renew(id).await) != Some(false)
+                && !self.is_stopped()
+            {}
+        }
     }
 
-    /// A renewal that runs twice only lengthens its lease, so batches need no session.
+    fn enqueue_renewal(&self, id: LeaseId) -> Reply<Option<Duration>, Error> {
+        let (promise, reply) = Reply::new();
+        if let Err((promise, error)) = self.shared.renewals.change(|queue| queue.push(id, promise)) {
+            promise.complete(Err(error));
+        }
+        reply
+    }
+
     pub(super) async fn send_renewals(self) {
         loop {
-            let batch = self.shared.renewals.until(|Renewals { waiting, .. }| {
-                (!waiting.is_empty()).then(|| waiting.drain(..waiting.len().min(MAX_BATCH)).unzip())
-            });
-            let (ids, promises) = batch.await;
-            let mut batch = Batch(promises);
-            let response = self.service().write(Command::Renew(ids)).await;
-            let ttls = response
-                .map(|response| response.map(|it| variant!(Outcome::Renewed, it).ttls).unwrap_or_default());
-            for (at, promise) in take(&mut batch.0).into_iter().enumerate() {
-                promise.complete(
-                    ttls.as_ref().map(|ttls| ttls.get(at).copied().flatten()).map_err(|error| *error),
-                );
-            }
+            let (command, batch) = self.shared.renewals.until(RenewalQueue::take_batch).await;
+            let mut batch = InFlight(batch);
+            batch.0.answer(&self.service().write(command).await, Promise::complete);
         }
     }
 
     pub(super) fn close_renewals(&self) {
-        let waiting = self.shared.renewals.change(|renewals| {
-            renewals.is_closed = true;
-            take(&mut renewals.waiting)
-        });
-        waiting.into_iter().for_each(|(_, promise)| promise.complete(Err(STOPPED)));
+        self.shared.renewals.change(RenewalQueue::close).answer(&Err(STOPPED), Promise::complete);
     }
 }
 
 /// The renewals in flight. They fail if the node stops first.
-struct Batch(Vec<Promise<Option<Duration>, Error>>);
+struct InFlight(RenewalBatch<Renewal>);
 
-impl Drop for Batch {
+impl Drop for InFlight {
     fn drop(&mut self) {
-        self.0.drain(..).for_each(|promise| promise.complete(Err(Error::Unknown(Cause::Stopped))));
+        self.0.answer(&Err(Error::Unknown(Cause::Stopped)), Promise::complete);
     }
 }
 

@@ -2,11 +2,12 @@
 
 use core::time::Duration;
 
-use super::holder::{STOPPED, Tenure};
+use super::holder::Holding;
 use super::{KeyspaceCall, KeyspaceNode};
 use crate::coordination::keyspace::{Compare, KeyValue, LeaseId, Operand, Relation, Revision};
 use crate::coordination::locks::{Claim, Contender};
 use crate::coordination::{FencingToken, LeaseTerms, RecipeError};
+use crate::internal::coordination::{STOPPED, Tenure};
 
 /// Locks, semaphores and elections. Contenders are served in the order of their arrival. No lock is reentrant.
 impl KeyspaceNode {
@@ -69,7 +70,7 @@ impl KeyspaceNode {
             acquire.claim.level = acquire.node.service().health().status.level;
             let LockGuard { tenure, entry } = acquire.await?;
             let revision =
-                tenure.inspect(|state, _| state.contender.confirmed_at()).ok_or(RecipeError::KeyLost)?;
+                tenure.inspect(|tenure, _| tenure.contender.confirmed_at()).ok_or(RecipeError::KeyLost)?;
             tenure.change(Contender::detach);
             Ok((entry, revision))
         })
@@ -136,16 +137,14 @@ impl IntoFuture for Acquire {
     fn into_future(self) -> Self::IntoFuture {
         let Self { node, claim, timeout } = self;
         KeyspaceCall::lazy(async move {
-            let tenure = Tenure::start(node.clone(), claim)?;
-            let held = tenure.until(|state, now| match state.verdict(now)? {
-                Ok(()) => state.contender.entry().cloned().map(Ok),
-                Err(reason) => Some(Err(reason)),
-            });
+            let tenure = Holding::start(node.clone(), claim)?;
+            let held = tenure.until(Tenure::acquired);
             let result = match timeout {
-                Some(timeout) => node
-                    .timeout(timeout, held)
-                    .await
-                    .unwrap_or_else(|| Err(if node.is_stopped() { STOPPED } else { RecipeError::TimedOut })),
+                Some(timeout) => match node.timeout(timeout, held).await {
+                    Some(result) => result,
+                    None if node.is_stopped() => Err(RecipeError::Unavailable(STOPPED)),
+                    None => Err(RecipeError::TimedOut),
+                },
                 None => held.await,
             };
             if result == Err(RecipeError::Busy) {
@@ -165,7 +164,7 @@ impl IntoFuture for Acquire {
 #[derive(Debug)]
 #[must_use = "dropping the guard releases the lock"]
 pub struct LockGuard {
-    tenure: Tenure,
+    tenure: Holding,
     entry: KeyValue,
 }
 
@@ -192,22 +191,19 @@ impl LockGuard {
     /// Whether the lock is still held, by this node's clock. Once false, it stays false.
     #[must_use]
     pub fn is_valid(&self) -> bool {
-        self.tenure.inspect(|state, now| state.verdict(now) == Some(Ok(())))
+        self.tenure.inspect(Tenure::is_valid)
     }
 
     /// The time for which the lock is held even without another renewal; zero once it is not valid.
     #[must_use]
     pub fn remaining(&self) -> Duration {
-        self.tenure.inspect(|state, now| {
-            let deadline = state.contender.deadline().filter(|_| state.verdict(now) == Some(Ok(())));
-            deadline.map_or(Duration::ZERO, |deadline| deadline.since(now))
-        })
+        self.tenure.inspect(Tenure::remaining)
     }
 
     /// Waits until the guard is not valid, and returns the reason. If renewals fail, that is about a tenth of the TTL before
     /// the lease can expire.
     pub fn lost(&self) -> KeyspaceCall<core::convert::Infallible, RecipeError> {
-        self.tenure.until(|state, now| state.verdict(now)?.err().map(Err))
+        self.tenure.until(|tenure, now| tenure.verdict(now)?.err().map(Err))
     }
 
     /// Replaces the value that observers see. The write starts at once. If it fails, the guard ends.

@@ -6,14 +6,16 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::admission::Lane;
-use super::leases::Renewals;
+use super::leases::Renewal;
 use super::session::Sessions;
-use super::watch::Watchers;
+use super::watch::Watches;
+use crate::coordination::UnixMillis;
 use crate::coordination::keyspace::Keyspace;
 use crate::driver::monitor::{Monitor, block_for};
 use crate::driver::runtime::{Executor, OnDrop, Sleep};
 use crate::driver::service::{BackupError, Restored, Service, Setup, alone};
 use crate::driver::{NodeError, Runtime, StartError};
+use crate::internal::coordination::RenewalQueue;
 use crate::time::Time;
 
 /// Three times the default `request_timeout`, and a quarter of the default timeout of a session.
@@ -35,8 +37,8 @@ pub(super) struct Shared {
     pub(super) service: Service<Keyspace>,
     pub(super) executor: Arc<Executor>,
     pub(super) sessions: Monitor<Sessions>,
-    pub(super) renewals: Monitor<Renewals>,
-    pub(super) watchers: Monitor<Watchers>,
+    pub(super) renewals: Monitor<RenewalQueue<Renewal>>,
+    pub(super) watches: Monitor<Watches>,
     pub(super) writes: Lane,
     pub(super) reads: Lane,
     pub(super) local_reads: Lane,
@@ -115,7 +117,7 @@ impl KeyspaceNode {
             executor,
             sessions: Monitor::new(Sessions::new(max_idle)),
             renewals: Monitor::default(),
-            watchers: Monitor::default(),
+            watches: Monitor::default(),
             writes: Lane::default(),
             reads: Lane::default(),
             local_reads: Lane::default(),
@@ -169,6 +171,10 @@ impl KeyspaceNode {
         self.shared.executor.now()
     }
 
+    pub(super) fn wall_time(&self) -> UnixMillis {
+        wall_time(&self.shared.executor)
+    }
+
     /// Once the node [is stopped](Self::is_stopped), each sleep ends at once.
     pub(super) fn sleep_until(&self, at: Time) -> Sleep {
         self.shared.executor.sleep_until(at)
@@ -219,6 +225,10 @@ impl KeyspaceNode {
     pub(super) fn background(&self) -> Self {
         Self { shared: Arc::clone(&self.shared), retry_timeout: self.retry_timeout, owner: None }
     }
+}
+
+pub(super) fn wall_time(executor: &Executor) -> UnixMillis {
+    UnixMillis(0).after(executor.runtime().wall_time())
 }
 
 impl fmt::Debug for KeyspaceNode {

@@ -7,16 +7,15 @@ use std::sync::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::holder::Tenure;
-use super::{CoordinationError, KeyspaceCall, KeyspaceNode, Watch};
-use crate::config::ConfigError;
-use crate::coordination::keyspace::{KeyValue, KeyspaceError, Revision};
+use super::holder::Holding;
+use super::{KeyspaceCall, KeyspaceNode, Watch};
+use crate::coordination::keyspace::{KeyValue, Revision};
 use crate::coordination::locks::Claim;
 use crate::coordination::registry::Mirror;
 use crate::coordination::{Instance, LeaseTerms, RecipeError, Roster};
 use crate::driver::lock;
 use crate::driver::monitor::{block_for, block_on};
-use crate::wire::{DecodeError, Encoding};
+use crate::internal::coordination::{Follower, Tenure, decode_setting, encode_setting};
 
 /// The registry, observers and configuration.
 impl KeyspaceNode {
@@ -36,8 +35,8 @@ impl KeyspaceNode {
         KeyspaceCall::lazy(async move {
             let mut claim = claim?;
             claim.terms = terms;
-            let tenure = Tenure::start(node, claim)?;
-            tenure.until(|state, now| state.verdict(now)).await?;
+            let tenure = Holding::start(node, claim)?;
+            tenure.until(Tenure::verdict).await?;
             Ok(Registration { tenure, instance: Mutex::new(instance) })
         })
     }
@@ -56,13 +55,14 @@ impl KeyspaceNode {
     /// # }
     /// ```
     pub fn discover(&self, service: &str) -> Observer<Roster> {
-        Observer::new(self, Mirror::of_service(service), all, |mirror| Ok(Roster::new(mirror)))
+        Observer::new(self, Follower::of_entries(Mirror::of_service(service)), |mirror| {
+            Ok(Roster::new(mirror))
+        })
     }
 
     /// Follows the leader of an election, or the holder of a lock: its key, with the value of its campaign.
     pub fn observe(&self, name: impl AsRef<[u8]>) -> Observer<Option<KeyValue>> {
-        let leader = |mirror: &Mirror| mirror.leader().cloned().into_iter().collect();
-        Observer::new(self, Mirror::of_election(name), leader, |mirror| Ok(mirror.leader().cloned()))
+        Observer::new(self, Follower::of_leader(name.as_ref()), |mirror| Ok(mirror.leader().cloned()))
     }
 
     /// The configuration value of type `T` under `key`.
@@ -75,7 +75,7 @@ impl KeyspaceNode {
 #[derive(Debug)]
 #[must_use = "dropping the registration removes the instance"]
 pub struct Registration {
-    tenure: Tenure,
+    tenure: Holding,
     instance: Mutex<Instance>,
 }
 
@@ -105,7 +105,7 @@ impl Registration {
     /// # Errors
     /// The latest failure, while the node registers the instance again.
     pub fn check(&self) -> Result<(), RecipeError> {
-        self.tenure.inspect(|state, now| state.trouble(now)).map_or(Ok(()), Err)
+        self.tenure.inspect(Tenure::trouble).map_or(Ok(()), Err)
     }
 
     /// Removes the instance at once. The call waits until the keyspace has deleted it.
@@ -125,13 +125,8 @@ pub struct Observer<T> {
 }
 
 impl<T> Observer<T> {
-    fn new(
-        node: &KeyspaceNode,
-        mirror: Mirror,
-        select: fn(&Mirror) -> Vec<KeyValue>,
-        decode: fn(&Mirror) -> Result<T, RecipeError>,
-    ) -> Self {
-        Self { feed: Feed { node: node.clone(), mirror, watch: None, select, returned: None }, decode }
+    fn new(node: &KeyspaceNode, follower: Follower, decode: fn(&Mirror) -> Result<T, RecipeError>) -> Self {
+        Self { feed: Feed { node: node.clone(), follower, watch: None }, decode }
     }
 
     /// The current value at the first call, and then the next change. Dropping the future loses nothing.
@@ -140,7 +135,7 @@ impl<T> Observer<T> {
     /// The cluster does not answer, the node has stopped, or the value is unreadable. The observer remains usable.
     pub async fn next(&mut self) -> Result<T, RecipeError> {
         self.feed.advance().await?;
-        (self.decode)(&self.feed.mirror)
+        (self.decode)(self.feed.follower.mirror())
     }
 
     /// As [`next`](Self::next), but blocks.
@@ -159,52 +154,38 @@ impl<T> Observer<T> {
     /// The revision at which the latest value was current.
     #[must_use]
     pub const fn revision(&self) -> Revision {
-        self.feed.mirror.revision()
+        self.feed.follower.mirror().revision()
     }
 }
 
 #[derive(Debug)]
 struct Feed {
     node: KeyspaceNode,
-    mirror: Mirror,
+    follower: Follower,
     watch: Option<Watch>,
-    /// The entries on which the value depends.
-    select: fn(&Mirror) -> Vec<KeyValue>,
-    returned: Option<Vec<KeyValue>>,
 }
 
 impl Feed {
     async fn advance(&mut self) -> Result<(), RecipeError> {
         loop {
-            if let Some((keys, from)) = self.mirror.cursor() {
-                match self.watch.get_or_insert_with(|| self.node.watch_from(keys.clone(), from)).next().await
-                {
-                    Ok(page) => self.mirror.apply(&page),
-                    Err(CoordinationError::Refused(KeyspaceError::Compacted { .. })) => {
-                        self.mirror.compacted();
-                    }
-                    Err(error) => return Err(error.into()),
-                }
+            let is_new = if let Some((keys, from)) = self.follower.mirror().cursor() {
+                let watch = self.watch.get_or_insert_with(|| self.node.watch_from(keys.clone(), from));
+                self.follower.on_page(watch.next().await)?
             } else {
                 self.watch = None;
-                self.mirror.listed(&self.node.range(self.mirror.list()).await?);
-            }
-            let selected = Some((self.select)(&self.mirror));
-            if selected != self.returned {
-                self.returned = selected;
+                let found = self.node.range(self.follower.mirror().list()).await?;
+                self.follower.on_listed(&found)
+            };
+            if is_new {
                 return Ok(());
             }
         }
     }
 }
 
-fn all(mirror: &Mirror) -> Vec<KeyValue> {
-    mirror.entries().cloned().collect()
-}
-
 /// A typed configuration value. It is `None` while its key does not exist.
 ///
-/// It is stored as [`Encoding::SelfDescribing`], so `T` may gain fields that are optional or have a default. A reader
+/// It is stored as [`SelfDescribing`](crate::wire::Encoding::SelfDescribing), so `T` may gain fields that are optional or have a default. A reader
 /// that lacks a field with a value gets [`RecipeError::Unreadable`]: upgrade all readers before you set one.
 #[derive(Clone, Debug)]
 #[must_use = "a setting is only a handle"]
@@ -217,11 +198,7 @@ pub struct Setting<T> {
 impl<T: Serialize + DeserializeOwned + Send + 'static> Setting<T> {
     /// Stores a value, unless it would not read back as written.
     pub fn set(&self, value: &T) -> KeyspaceCall<Revision, RecipeError> {
-        let invalid = |error| ConfigError { field: "value", problem: format!("cannot be stored: {error}") };
-        let put = Encoding::SelfDescribing
-            .encode(value)
-            .map_err(invalid)
-            .map(|bytes| self.node.put(self.key.clone(), bytes));
+        let put = encode_setting(value).map(|bytes| self.node.put(self.key.clone(), bytes));
         KeyspaceCall::lazy(async move { Ok(put?.await?) })
     }
 
@@ -233,19 +210,6 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Setting<T> {
 
     /// Follows the value.
     pub fn watch(&self) -> Observer<Option<T>> {
-        Observer::new(&self.node, Mirror::of_key(&self.key), all, |mirror| {
-            let Some(entry) = mirror.entries().next() else { return Ok(None) };
-            Encoding::decode(entry.value()).map(Some).map_err(|error| RecipeError::Unreadable {
-                key: entry.key().to_vec(),
-                problem: match error {
-                    DecodeError::UnknownVersion { .. } => "it was not written by `Setting::set`".into(),
-                    DecodeError::Lossy => {
-                        "it has a field that the reader's type lacks, perhaps of a newer release".into()
-                    }
-                    DecodeError::Malformed => format!("it is no `{}`", core::any::type_name::<T>()),
-                    error => error.to_string(),
-                },
-            })
-        })
+        Observer::new(&self.node, Follower::of_entries(Mirror::of_key(&self.key)), decode_setting)
     }
 }

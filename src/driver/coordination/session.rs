@@ -4,10 +4,10 @@ use core::time::Duration;
 use std::sync::Mutex;
 
 use super::KeyspaceNode;
-use super::error::STOPPED;
 use super::node::Shared;
 use crate::driver::lock;
 use crate::driver::service::Session;
+use crate::internal::coordination::STOPPED;
 use crate::replicated::client::{SessionClient, SessionEnd, SessionWrite, WriteStep};
 use crate::replicated::{CommandNumber, Error};
 

@@ -1,20 +1,24 @@
-//! Watches. After entries were applied, one job copies the replica's [`History`] and wakes the watchers of the changed keys.
-//! Each watcher then reads its events from that copy. It has no queue, so a slow watcher retains nothing.
+//! Watches. After entries were applied, one job copies the replica's history, and wakes the tasks that the [`Watchers`] name.
 
 use core::future::poll_fn;
-use core::mem::take;
-use core::ops::RangeInclusive;
-use core::task::{Context, Poll, Waker};
+use core::task::{Context, Poll, Waker, ready};
 use core::time::Duration;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::BTreeMap;
 
-use super::error::STOPPED;
 use super::keys::variant;
 use super::{CoordinationError, KeyspaceCall, KeyspaceNode};
-use crate::coordination::keyspace::{Answer, EventPage, History, KeyRange, Query, Revision};
+use crate::coordination::keyspace::{Answer, EventPage, KeyRange, Query, Revision};
 use crate::driver::monitor::{block_for, block_on};
-use crate::internal::coordination::{check_retained, common_prefix, events_since, events_until, is_one_key};
-use crate::raft::Index;
+use crate::internal::coordination::{STOPPED, Unread, WatchId, Watchers};
+use crate::replicated::client::Attempts;
+
+/// The watches of a node. Wakers are code of the user, so they are cloned, woken and dropped without the lock.
+#[derive(Default)]
+pub(super) struct Watches {
+    watchers: Watchers,
+    wakers: BTreeMap<WatchId, Waker>,
+    is_closed: bool,
+}
 
 /// Watches.
 impl KeyspaceNode {
@@ -26,40 +30,42 @@ impl KeyspaceNode {
 
     /// Watches from a revision on: the one after that of a read, or the [cursor](EventPage::next) of a watch at any node.
     pub fn watch_from(&self, keys: impl Into<KeyRange>, from: Revision) -> Watch {
-        let (keys, applied) = (keys.into(), self.service().applied());
-        let id = self.shared.watchers.change(|watchers| watchers.add(keys.clone(), from, applied));
+        let keys = keys.into();
+        let applied = self.service().applied();
+        let id = self.shared.watches.change(|watches| watches.watchers.add(keys.clone(), from, applied));
         Watch { node: self.clone(), id, keys }
     }
 
     pub(super) async fn feed_watchers(self) {
+        let watches = &self.shared.watches;
         while !self.is_stopped() {
-            self.shared.watchers.until(|watchers| (!watchers.all.is_empty()).then_some(())).await;
+            watches.until(|watches| (!watches.watchers.is_empty()).then_some(())).await;
             let applied = self.service().applied();
             let history = match self.read_local(Query::History).await {
                 Ok(answer) => variant!(Answer::History, answer),
-                Err(CoordinationError::Unavailable(error)) if error != STOPPED && error.is_transient() => {
+                Err(CoordinationError::Unavailable(error)) if Attempts::idempotent().may_pass(error) => {
                     continue;
                 }
                 Err(_) => return,
             };
-            let (wakers, _old) = self.shared.watchers.change(|watchers| watchers.publish(history, applied));
-            wakers.into_iter().for_each(Waker::wake);
+            let mut woken = Vec::new();
+            drop(watches.change(|Watches { watchers, wakers, .. }| {
+                watchers.publish(history, applied, |id| woken.extend(wakers.remove(&id)))
+            }));
+            woken.into_iter().for_each(Waker::wake);
             if self.service().applied_after(applied).await.is_err() {
                 return;
             }
-            // Without watchers the copy would grow old, and retain compacted events.
-            drop(
-                self.shared.watchers.change(|watchers| watchers.latest.take_if(|_| watchers.all.is_empty())),
-            );
+            drop(watches.change(|watches| watches.watchers.take_unused_copy()));
         }
     }
 
     pub(super) fn close_watchers(&self) {
-        let wakers: Vec<_> = self.shared.watchers.change(|watchers| {
-            watchers.is_closed = true;
-            watchers.all.values_mut().filter_map(|watcher| watcher.waker.take()).collect()
+        let wakers = self.shared.watches.change(|watches| {
+            watches.is_closed = true;
+            core::mem::take(&mut watches.wakers)
         });
-        wakers.into_iter().for_each(Waker::wake);
+        wakers.into_values().for_each(Waker::wake);
     }
 }
 
@@ -71,7 +77,7 @@ impl KeyspaceNode {
 #[must_use]
 pub struct Watch {
     node: KeyspaceNode,
-    id: u64,
+    id: WatchId,
     keys: KeyRange,
 }
 
@@ -100,18 +106,11 @@ impl Watch {
 
     /// As [`next`](Self::next), for streams.
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<EventPage, CoordinationError>> {
-        let (watchers, mut waker) = (&self.node.shared.watchers, Some(cx.waker().clone()));
-        let (history, unread) =
-            core::task::ready!(watchers.change(|it| it.take_unread(self.id, &mut waker)))?;
-        let (first, last) = unread.into_inner();
-        let mut page = events_until(&history, &self.keys, first, last);
-        match &mut page {
-            Ok(page) if page.next > last => page.next = history.revision().next(),
-            rest => {
-                let first = rest.as_ref().map_or(first, |page| page.next);
-                watchers.change(|it| it.all.get_mut(&self.id).map(|watcher| watcher.mark(first..=last)));
-            }
+        let (page, left) = ready!(self.poll_unread(cx))?.read(&self.keys);
+        if let Some(left) = left {
+            self.node.shared.watches.change(|watches| watches.watchers.put_back(self.id, left));
         }
+        // The work for one page is bounded. After an empty one, other tasks get their turn.
         if page.as_ref().is_ok_and(|page| page.events.is_empty()) {
             cx.waker().wake_by_ref();
             return Poll::Pending;
@@ -123,155 +122,27 @@ impl Watch {
     /// has not reached the revision before its start.
     #[must_use]
     pub fn progress(&self) -> Option<Revision> {
-        self.node.shared.watchers.read(|watchers| {
-            let (watcher, (history, _)) = (watchers.all.get(&self.id)?, watchers.latest.as_ref()?);
-            let is_current = watcher.unread.is_none() && !watchers.starting.contains_key(&self.id);
-            (is_current && watcher.from <= history.revision().next()).then(|| history.revision())
+        self.node.shared.watches.read(|watches| watches.watchers.progress(self.id))
+    }
+
+    fn poll_unread(&self, cx: &Context<'_>) -> Poll<Result<Unread, CoordinationError>> {
+        let mut waker = Some(cx.waker().clone());
+        self.node.shared.watches.change(|watches| match watches.watchers.take_unread(self.id) {
+            Some(unread) => Poll::Ready(Ok(unread)),
+            None if watches.is_closed => Poll::Ready(Err(STOPPED.into())),
+            None => {
+                waker = waker.take().and_then(|new| watches.wakers.insert(self.id, new));
+                Poll::Pending
+            }
         })
     }
 }
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        drop(self.node.shared.watchers.change(|watchers| watchers.remove(self.id)));
-    }
-}
-
-/// The watchers of a node.
-#[derive(Default)]
-pub(super) struct Watchers {
-    /// The latest copy, and an index that it contains. All its events are marked at their watchers.
-    latest: Option<(History, Index)>,
-    all: BTreeMap<u64, Watcher>,
-    /// The watchers that wait for a copy with the index that was applied at their creation.
-    starting: BTreeMap<u64, Index>,
-    index: RangeIndex,
-    last_id: u64,
-    is_closed: bool,
-}
-
-struct Watcher {
-    keys: KeyRange,
-    from: Revision,
-    /// The revisions that may have unread events. Others have none, so their compaction does not end the watch.
-    unread: Option<RangeInclusive<Revision>>,
-    waker: Option<Waker>,
-}
-
-impl Watcher {
-    fn mark(&mut self, revisions: RangeInclusive<Revision>) {
-        let (first, last) = ((*revisions.start()).max(self.from), *revisions.end());
-        if first <= last {
-            let unread = self.unread.take().unwrap_or(first..=last);
-            self.unread = Some(first.min(*unread.start())..=last.max(*unread.end()));
-        }
-    }
-
-    fn mark_and_wake(&mut self, revisions: RangeInclusive<Revision>, wakers: &mut Vec<Waker>) {
-        self.mark(revisions);
-        wakers.extend(self.waker.take_if(|_| self.unread.is_some()));
-    }
-}
-
-impl Watchers {
-    fn add(&mut self, keys: KeyRange, from: Revision, applied: Index) -> u64 {
-        self.last_id += 1;
-        self.index.insert(&keys, self.last_id);
-        let mut watcher = Watcher { keys, from, unread: None, waker: None };
-        match &self.latest {
-            Some((history, index)) if *index >= applied => watcher.mark(from..=history.revision()),
-            _ => _ = self.starting.insert(self.last_id, applied),
-        }
-        self.all.insert(self.last_id, watcher);
-        self.last_id
-    }
-
-    fn remove(&mut self, id: u64) -> Option<Watcher> {
-        self.starting.remove(&id);
-        self.all.remove(&id).inspect(|watcher| self.index.remove(&watcher.keys, id))
-    }
-
-    /// Returns the tasks to wake, and the old copy: both are handled without the lock.
-    fn publish(&mut self, history: History, applied: Index) -> (Vec<Waker>, Option<(History, Index)>) {
-        let (mut wakers, last) = (Vec::new(), history.revision());
-        let first = self.latest.as_ref().map_or(last, |(old, _)| old.revision()).next();
-        if check_retained(&history, first).is_err() {
-            self.all.values_mut().for_each(|watcher| watcher.mark_and_wake(first..=last, &mut wakers));
-        } else {
-            for event in events_since(&history, first) {
-                let key = event.entry.key();
-                for id in self.index.candidates(key) {
-                    let Some(watcher) = self.all.get_mut(id).filter(|it| it.keys.contains(key)) else {
-                        continue;
-                    };
-                    watcher.mark_and_wake(event.revision()..=event.revision(), &mut wakers);
-                }
-            }
-        }
-        for (id, index) in take(&mut self.starting) {
-            match self.all.get_mut(&id) {
-                Some(watcher) if index <= applied => watcher.mark_and_wake(watcher.from..=last, &mut wakers),
-                _ => _ = self.starting.insert(id, index),
-            }
-        }
-        (wakers, self.latest.replace((history, applied)))
-    }
-
-    /// Takes the unread revisions of a watcher, or else exchanges its waker with `waker`.
-    fn take_unread(
-        &mut self,
-        id: u64,
-        waker: &mut Option<Waker>,
-    ) -> Poll<Result<(History, RangeInclusive<Revision>), CoordinationError>> {
-        let Some(watcher) = self.all.get_mut(&id) else { return Poll::Ready(Err(STOPPED.into())) };
-        if !self.starting.contains_key(&id)
-            && let Some((history, _)) = &self.latest
-            && let Some(unread) = watcher.unread.take()
-        {
-            return Poll::Ready(Ok((history.clone(), unread)));
-        }
-        if self.is_closed {
-            return Poll::Ready(Err(STOPPED.into()));
-        }
-        core::mem::swap(&mut watcher.waker, waker);
-        Poll::Pending
-    }
-}
-
-/// Finds the watchers of a key with one look-up for each length of a watched prefix, however many watchers there are.
-#[derive(Default)]
-struct RangeIndex {
-    keys: Buckets,
-    /// The watchers of ranges, by the length of the prefix that all keys of the range share.
-    ranges: BTreeMap<usize, Buckets>,
-}
-
-type Buckets = HashMap<Vec<u8>, BTreeSet<u64>>;
-
-impl RangeIndex {
-    fn buckets(&mut self, keys: &KeyRange, prefix: &[u8]) -> &mut Buckets {
-        if is_one_key(keys) { &mut self.keys } else { self.ranges.entry(prefix.len()).or_default() }
-    }
-
-    fn insert(&mut self, keys: &KeyRange, id: u64) {
-        let prefix = common_prefix(keys);
-        self.buckets(keys, prefix).entry(prefix.to_vec()).or_default().insert(id);
-    }
-
-    fn remove(&mut self, keys: &KeyRange, id: u64) {
-        let prefix = common_prefix(keys);
-        let buckets = self.buckets(keys, prefix);
-        if buckets.get_mut(prefix).is_some_and(|ids| ids.remove(&id) && ids.is_empty()) {
-            buckets.remove(prefix);
-        }
-        if self.ranges.get(&prefix.len()).is_some_and(HashMap::is_empty) {
-            self.ranges.remove(&prefix.len());
-        }
-    }
-
-    fn candidates(&self, key: &[u8]) -> impl Iterator<Item = &u64> {
-        let ranges =
-            self.ranges.range(..=key.len()).filter_map(|(length, buckets)| buckets.get(&key[..*length]));
-        self.keys.get(key).into_iter().chain(ranges).flatten()
+        drop(self.node.shared.watches.change(|watches| {
+            watches.watchers.remove(self.id);
+            watches.wakers.remove(&self.id)
+        }));
     }
 }

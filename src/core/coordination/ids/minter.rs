@@ -66,7 +66,6 @@ impl IdConfig {
     }
 
     /// A generator waits this long for its clock. That covers the floor of a restore.
-    #[cfg(feature = "std")]
     pub(crate) const fn longest_wait(&self) -> Duration {
         self.max_ahead.saturating_add(self.max_clock_error)
     }

@@ -103,7 +103,6 @@ impl KeyRange {
     }
 
     /// The longest prefix that all keys of the range share.
-    #[cfg(feature = "std")]
     pub(crate) fn common_prefix(&self) -> &[u8] {
         let is_common = |length: usize| {
             let end = Self::prefix(&self.start[..length]).end;

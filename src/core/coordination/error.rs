@@ -2,11 +2,14 @@
 
 use core::fmt;
 
-use crate::coordination::keyspace::KeyspaceError;
-use crate::replicated::{self, Cause};
+use super::RecipeError;
+use super::ids::IdError;
+use super::jobs::JobError;
+use super::keyspace::KeyspaceError;
+use crate::replicated;
 
 /// Why a request to the keyspace has failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum CoordinationError {
     /// The keyspace has refused the request. Nothing has changed.
@@ -14,8 +17,6 @@ pub enum CoordinationError {
     /// There is no result despite retries, for example without a majority. The error tells whether a write may have run.
     Unavailable(replicated::Error),
 }
-
-pub(super) const STOPPED: replicated::Error = replicated::Error::NotApplied(Cause::Stopped);
 
 impl From<KeyspaceError> for CoordinationError {
     fn from(error: KeyspaceError) -> Self {
@@ -39,3 +40,27 @@ impl fmt::Display for CoordinationError {
 }
 
 impl core::error::Error for CoordinationError {}
+
+impl From<CoordinationError> for RecipeError {
+    fn from(error: CoordinationError) -> Self {
+        match error {
+            CoordinationError::Refused(error) => Self::Refused(error),
+            CoordinationError::Unavailable(error) => Self::Unavailable(error),
+        }
+    }
+}
+
+impl From<CoordinationError> for IdError {
+    fn from(error: CoordinationError) -> Self {
+        match error {
+            CoordinationError::Refused(error) => Self::Refused(error),
+            CoordinationError::Unavailable(error) => Self::Unavailable(error),
+        }
+    }
+}
+
+impl From<CoordinationError> for JobError {
+    fn from(error: CoordinationError) -> Self {
+        Self::Keyspace(error.into())
+    }
+}

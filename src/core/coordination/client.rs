@@ -1,0 +1,40 @@
+//! The decisions of a node that serves an application. `driver::coordination` makes their calls, and the models check them.
+//!
+//! | file | concern |
+//! |---|---|
+//! | `commands.rs` | what a node checks and chooses before it sends a command |
+//! | `renewals.rs` | batches of renewals, and what their results mean |
+//! | `watchers.rs`, `range_index.rs` | the cursors of watches, and which of them a write concerns |
+//! | `tenure.rs` | what the application learns about a lock or a registration |
+//! | `follower.rs` | observers and settings |
+//! | `runs.rs` | the steps of a job's runner |
+//! | `dispenser.rs`, `mark.rs` | callers that wait for ids, and the mark in a local store |
+#![allow(
+    clippy::missing_errors_doc,
+    clippy::exhaustive_enums,
+    reason = "only the driver and the models use this"
+)]
+
+mod commands;
+mod dispenser;
+mod follower;
+mod mark;
+mod range_index;
+mod renewals;
+mod runs;
+mod tenure;
+mod watchers;
+
+use crate::replicated::{Cause, Error};
+
+pub use commands::{check_depth, needs_lease_id, with_lease_id};
+pub use dispenser::{Dispenser, granted_range};
+pub use follower::{Follower, decode_setting, encode_setting};
+pub use mark::WorkerMark;
+pub use renewals::{RenewalBatch, RenewalQueue, is_alive, keep_alive_interval, renewal_result};
+pub use runs::{ClaimedRun, JobClaim, JobStep, pause_of_runner};
+pub use tenure::{Report, Tenure};
+pub use watchers::{Unread, WatchId, Watchers};
+
+/// The error of a request that a stopped node has not sent.
+pub const STOPPED: Error = Error::NotApplied(Cause::Stopped);
