@@ -4,11 +4,13 @@
 //! |---|---|
 //! | `counter.rs` | the state machine |
 //! | `spec.rs` | replicas in a world, and the script of their clients |
+//! | `caller.rs` | the shipped client, and its properties |
 //! | `properties.rs` | ghost state, linearizability and the other properties |
 //! | `worlds.rs` | all worlds, and the bounds of each |
 //! | `simulation.rs` | long runs with injected faults |
 //! | `fuzz.rs` | fuzz targets |
 
+mod caller;
 mod counter;
 pub mod fuzz;
 mod properties;

@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use arbitrary::Unstructured;
-use quorate::coordination::UnixMillis;
-use quorate::coordination::ids::{IdConfig, IdLayout, IdRange, Minter, Snowflake};
+use quorate::coordination::ids::{IdConfig, IdError, IdLayout, IdRange, Minter, Snowflake};
 use quorate::coordination::keyspace::{Answer, Command, Keyspace, Outcome, Query};
+use quorate::coordination::{CoordinationError, UnixMillis};
+use quorate::internal::coordination::{Dispenser, granted_range};
+use quorate::replicated::{Cause, Error};
 use quorate::time::Time;
 use quorate_check::check::{Protocol, by_level};
 use quorate_check::fuzz::{self, Target};
@@ -17,6 +19,9 @@ use quorate_check::state_machine::{self, Client, Model, Property, Reply, Scope, 
 const UNIQUE: &str = "no id repeats";
 const ASCENDING: &str = "the ids of a minter ascend";
 const BOUNDED: &str = "a range ends at most max_ahead after the clock";
+const IN_TURN: &str = "callers are answered in the order of their calls";
+const ATTENDED: &str = "a caller waits only while a range is being reserved";
+const QUEUED: &str = "three callers are answered";
 const SHARED: &str = "two minters use one worker";
 const SPREAD: &str = "a second worker is used";
 const RESUMED: &str = "ids are minted after a restore";
@@ -36,9 +41,14 @@ pub fn protocol() -> Protocol {
         })
         .model_world("clocks", "a restart, a clock that steps back, and full sequences", |level| {
             let mut model = Minters::new(0, &[by_level(level, 2, 3, 4)]);
-            (model.config.range, model.config.max_ahead) = (MS * 2, MS * 4);
+            model.set_range(MS * 2, MS * 4);
             (model.burst, model.steps_back, model.waits, model.nodes[0].mints) = (3, 1, 2, 3);
             (model, Scope::new(1).crashes(1).goals(&[]))
+        })
+        .model_world("callers", "callers wait for reservations, of which one fails", |_| {
+            let mut model = Minters { calls: 3, waits: 1, steps_back: 1, ..Minters::new(0, &[3]) };
+            model.nodes[0].mints = 0;
+            (model, Scope::new(1).failures(1).goals(&[QUEUED]))
         })
         .model_world("workers", "two workers, from an empty keyspace and stale views", |level| {
             let model = Minters { is_prepared: false, ..Minters::new(1, &[2, by_level(level, 1, 2, 3)]) };
@@ -66,6 +76,10 @@ struct Minters {
     steps_back: u32,
     /// How often all wall clocks may still move by a millisecond. Unlike a tick, that adds no entry to the log.
     waits: u32,
+    /// The calls of client 0 that wait for their id. Each caller has a number, from 0.
+    calls: u8,
+    called: u8,
+    answered: u8,
     minted: BTreeSet<Snowflake>,
     /// The workers of all ids, each with the client that minted it.
     users: BTreeSet<(u64, usize)>,
@@ -73,7 +87,7 @@ struct Minters {
 
 #[derive(Clone, Debug, Hash)]
 struct Node {
-    minter: Option<Minter>,
+    dispenser: Dispenser<u8>,
     last: Option<Snowflake>,
     is_reserving: bool,
     /// How far the wall clock is ahead, in milliseconds.
@@ -86,8 +100,13 @@ struct Node {
 enum Action {
     Reserve,
     Mint,
+    Call,
     StepBack,
     Wait,
+}
+
+fn dispenser(config: IdConfig) -> Dispenser<u8> {
+    Dispenser::new(Minter::new(config).expect("a valid configuration"))
 }
 
 impl Minters {
@@ -97,7 +116,7 @@ impl Minters {
         config.layout = IdLayout::new(UnixMillis(0), 41, 0, worker_bits, 1);
         (config.range, config.max_ahead, config.max_clock_error) = (MS, MS * 2, MS * 2);
         let node = |&reservations| Node {
-            minter: None,
+            dispenser: dispenser(config),
             last: None,
             is_reserving: false,
             offset: 0,
@@ -114,6 +133,9 @@ impl Minters {
             burst: 2,
             steps_back: 0,
             waits: 0,
+            calls: 0,
+            called: 0,
+            answered: 0,
             minted,
             users,
         }
@@ -130,17 +152,54 @@ impl Minters {
         UnixMillis(ORIGIN.after(now.since(Time::ZERO)).0.saturating_add_signed(self.nodes[client].offset))
     }
 
-    fn minter(&self, client: usize) -> Option<Minter> {
-        self.nodes[client].minter.clone().or_else(|| Minter::new(self.config).ok())
+    fn set_range(&mut self, range: Duration, max_ahead: Duration) {
+        self.config.range = range;
+        self.config.max_ahead = max_ahead;
+        self.nodes.iter_mut().for_each(|node| node.dispenser = dispenser(self.config));
     }
 
+    /// Takes ids for as long as none needs a reservation.
     fn mint(&mut self, wall: UnixMillis, cx: &mut Client<'_, Self>) {
+        self.nodes[cx.id()].mints -= 1;
+        for _ in 0..self.burst {
+            let Some(id) = self.nodes[cx.id()].dispenser.mint(wall) else { break };
+            self.record(id, cx);
+        }
+    }
+
+    /// One caller, as the adapter serves it.
+    fn call(&mut self, wall: UnixMillis, cx: &mut Client<'_, Self>) {
+        let caller = self.called;
+        self.called += 1;
+        match self.nodes[0].dispenser.mint(wall) {
+            Some(id) => self.answer(caller, Ok(id), cx),
+            None => self.nodes[0].dispenser.wait(caller).expect("the dispenser is open"),
+        }
+        self.nodes[0].dispenser.start_reserving(wall);
+    }
+
+    fn answer(&mut self, caller: u8, result: Result<Snowflake, IdError>, cx: &mut Client<'_, Self>) {
+        cx.ensure(caller == self.answered, IN_TURN);
+        self.answered += 1;
+        result.into_iter().for_each(|id| self.record(id, cx));
+    }
+
+    fn record(&mut self, id: Snowflake, cx: &mut Client<'_, Self>) {
+        cx.ensure(self.minted.insert(id), UNIQUE);
+        cx.ensure(self.nodes[cx.id()].last.replace(id) < Some(id), ASCENDING);
+        self.users.insert((self.config.layout.parts(id).worker, cx.id()));
+    }
+
+    fn on_reserved(&mut self, result: Result<Option<IdRange>, IdError>, cx: &mut Client<'_, Self>) {
+        let wall = self.wall(cx.id(), cx.now());
+        let granted = result.clone().ok().flatten();
+        let mut answers = Vec::new();
         let node = &mut self.nodes[cx.id()];
-        node.mints -= 1;
-        for id in std::iter::from_fn(|| node.minter.as_mut()?.mint(wall)).take(self.burst) {
-            cx.ensure(self.minted.insert(id), UNIQUE);
-            cx.ensure(node.last.replace(id) < Some(id), ASCENDING);
-            self.users.insert((self.config.layout.parts(id).worker, cx.id()));
+        node.is_reserving = false;
+        node.dispenser.on_reserved(result, wall, |caller, id| answers.push((caller, id)));
+        answers.into_iter().for_each(|(caller, id)| self.answer(caller, id, cx));
+        if let Some(range) = granted.filter(|_| self.is_eager) {
+            self.mint(range.start, cx);
         }
     }
 }
@@ -154,11 +213,13 @@ impl Model for Minters {
 
     fn actions(&self, client: usize, now: Time) -> Vec<Action> {
         let node = &self.nodes[client];
-        let has_id =
-            || node.minter.clone().and_then(|mut minter| minter.mint(self.wall(client, now))).is_some();
+        let has_id = || node.dispenser.clone().mint(self.wall(client, now)).is_some();
+        // Without callers, a reservation may begin at any time.
+        let is_needed = self.calls == 0 || node.dispenser.is_reserving();
         let may_wait = !self.is_eager || (node.reservations == 1 && !node.is_reserving);
         let possible = [
-            (Action::Reserve, node.reservations > 0 && !node.is_reserving),
+            (Action::Reserve, node.reservations > 0 && !node.is_reserving && is_needed),
+            (Action::Call, self.called < self.calls),
             (Action::Mint, node.mints > 0 && has_id()),
             (Action::StepBack, self.steps_back > 0 && node.last.is_some()),
             (Action::Wait, self.waits > 0 && client + 1 == self.nodes.len() && may_wait),
@@ -174,6 +235,7 @@ impl Model for Minters {
                 cx.read_local(None, Query::View);
             }
             Action::Mint => self.mint(self.wall(cx.id(), cx.now()), cx),
+            Action::Call => self.call(self.wall(cx.id(), cx.now()), cx),
             Action::Wait => {
                 self.waits -= 1;
                 self.nodes.iter_mut().for_each(|node| node.offset += 1);
@@ -186,38 +248,34 @@ impl Model for Minters {
     }
 
     fn reply(&mut self, range: Option<IdRange>, reply: Reply<Keyspace>, cx: &mut Client<'_, Self>) {
-        let (client, wall) = (cx.id(), self.wall(cx.id(), cx.now()));
-        let Some(mut minter) = self.minter(client) else { return };
-        self.nodes[client].is_reserving = false;
-        match (reply, range) {
-            (Reply::Read(Ok(Answer::View(view))), _) => {
-                let Ok(planned) = minter.reserve(&view, NAME, 0, wall) else { return };
-                cx.ensure(
-                    planned.range.is_none_or(|range| range.end <= wall.after(self.config.max_ahead)),
-                    BOUNDED,
-                );
-                self.nodes[client].is_reserving = true;
-                cx.write(planned.range, planned.txn.into());
+        let wall = self.wall(cx.id(), cx.now());
+        let succeeded = match reply {
+            Reply::Read(Ok(Answer::View(view))) => {
+                return match self.nodes[cx.id()].dispenser.minter().reserve(&view, NAME, 0, wall) {
+                    Ok(planned) => {
+                        let latest = wall.after(self.config.max_ahead);
+                        cx.ensure(planned.range.is_none_or(|range| range.end <= latest), BOUNDED);
+                        cx.write(planned.range, planned.txn.into());
+                    }
+                    Err(error) => self.on_reserved(Err(error), cx),
+                };
             }
-            (Reply::Written(Ok(Outcome::Txn(outcome))), Some(range)) if outcome.succeeded => {
-                minter.install(range);
-                self.nodes[client].minter = Some(minter);
-                if self.is_eager {
-                    self.mint(range.start, cx);
-                }
-            }
-            _ => {}
-        }
+            Reply::Written(Ok(Outcome::Txn(outcome))) => Ok(outcome.succeeded),
+            Reply::Written(Err(error)) => Err(CoordinationError::Refused(error)),
+            _ => Err(CoordinationError::Unavailable(Error::Unknown(Cause::TimedOut))),
+        };
+        self.on_reserved(granted_range(range, succeeded), cx);
     }
 
     fn crash(&mut self, cx: &mut Client<'_, Self>) {
         let node = &mut self.nodes[cx.id()];
-        (node.minter, node.last, node.is_reserving) = (None, None, false);
+        node.dispenser = dispenser(self.config);
+        node.last = None;
+        node.is_reserving = false;
     }
 
     fn prepared(&self) -> Vec<Command> {
-        let header =
-            self.minter(0).and_then(|minter| minter.reserve(&Keyspace::default(), NAME, 0, ORIGIN).ok());
+        let header = self.nodes[0].dispenser.minter().reserve(&Keyspace::default(), NAME, 0, ORIGIN).ok();
         header.filter(|_| self.is_prepared).map(|header| header.txn.into()).into_iter().collect()
     }
 
@@ -226,6 +284,11 @@ impl Model for Minters {
             Property::observed(UNIQUE),
             Property::observed(ASCENDING),
             Property::observed(BOUNDED),
+            Property::observed(IN_TURN),
+            Property::always(ATTENDED, |view: &View<'_, Self>| {
+                view.model.answered == view.model.called || view.model.nodes[0].dispenser.is_reserving()
+            }),
+            Property::sometimes(QUEUED, |view| view.model.answered == 3 && view.model.minted.len() == 3),
             Property::sometimes(SHARED, |view| {
                 view.model.users.iter().filter(|user| user.0 == 0).count() > 1
             }),
@@ -243,7 +306,7 @@ impl Model for Minters {
         let (clients, tick) = (if rng.per_mille(500) { 2 } else { 3 }, MS * 12);
         let mut model = Self::new(rng.per_mille(500).into(), &vec![u32::MAX; clients]);
         let range = tick * rng.pick(&[1, 4]).copied().unwrap_or(1);
-        (model.config.range, model.config.max_ahead) = (range, range * 4);
+        model.set_range(range, range * 4);
         (model.is_prepared, model.steps_back) = (false, 3);
         model.burst = rng.pick(&[3, 40]).copied().unwrap_or(1);
         (

@@ -7,10 +7,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate::coordination::UnixMillis;
-use quorate::coordination::jobs::{Job, JobState, Occurrence, Schedule};
+use quorate::coordination::jobs::{Job, JobState, Schedule};
 use quorate::coordination::keyspace::{
-    Answer, Command, Compare, Delete, Get, KeyValue, Keyspace, Outcome, Put, Query, Revision,
+    Answer, Command, Compare, Delete, Found, Get, Keyspace, Outcome, Put, Query, Revision,
 };
+use quorate::internal::coordination::{ClaimedRun, JobClaim, JobStep};
 use quorate::raft::Index;
 use quorate::replicated::StateMachine;
 use quorate::time::Time;
@@ -25,6 +26,7 @@ const NEVER_AGAIN: &str = "a finished occurrence never becomes due again";
 const FENCED: &str = "only the holder of the lock claims or finishes";
 const ON_TIME: &str = "a run is not early, and misses only what the rule allows";
 const REMOVED: &str = "a run does not revive a removed job";
+const AWAKE: &str = "a runner that waits misses neither its time nor a change";
 const REPEATED: &str = "an occurrence is attempted again";
 const TWICE: &str = "two occurrences are finished";
 const DEPOSED: &str = "a deposed runner fails to finish";
@@ -80,8 +82,8 @@ struct Runners {
 struct Runner {
     starts: u32,
     is_busy: bool,
-    /// The claimed occurrence, the token, and the revision of the claim.
-    run: Option<(Occurrence, Revision, Revision)>,
+    /// The claimed occurrence, and the token.
+    run: Option<(ClaimedRun, Revision)>,
     behind: Duration,
 }
 
@@ -99,7 +101,7 @@ enum Call {
     Poll,
     Lock,
     Read(Revision),
-    Claim(Occurrence, Revision),
+    Claim(JobClaim, Revision),
     Finish(Revision),
     Declare,
     Other,
@@ -160,40 +162,54 @@ impl Runners {
     }
 
     /// Continues after a read of the job. `None` if the runner is idle again.
-    fn on_read(&self, call: &Call, entry: Option<&KeyValue>, cx: &mut Client<'_, Self>) -> Option<()> {
+    fn on_read(&self, call: &Call, found: &Found, cx: &mut Client<'_, Self>) -> Option<()> {
         let (job, wall) = (self.job()?, self.wall(cx.id(), cx.now()));
         if matches!(call, Call::Declare) {
-            cx.write(Call::Other, job.declare(Some(entry?), wall).ok()??.into());
+            cx.write(Call::Other, job.declare(Some(found.entries.first()?), wall).ok()??.into());
             return Some(());
         }
-        let JobState::Due(run) = job.poll(entry, wall).ok()? else { return None };
-        let Call::Read(token) = *call else {
-            cx.write(Call::Lock, Put::new(LOCK, "").into());
-            return Some(());
+        let token = if let Call::Read(token) = *call { Some(token) } else { None };
+        let held = token.map(|token| Compare::modified_at(LOCK, token));
+        let claim = match JobStep::after_read(&job, found, wall, held).ok()? {
+            JobStep::Claim(claim) => claim,
+            JobStep::Lock => {
+                cx.write(Call::Lock, Put::new(LOCK, "").into());
+                return Some(());
+            }
+            JobStep::Wait(from, pause) => {
+                let is_due = |time| matches!(job.poll(found.entries.first(), time), Ok(JobState::Due(_)));
+                let just_before = UnixMillis(wall.after(pause).0 - 1);
+                cx.ensure(from == found.revision.next() && !is_due(just_before), AWAKE);
+                return None;
+            }
+            JobStep::End => return None,
         };
+        let run = claim.occurrence();
         // The oldest occurrence that must not be missed.
         let mut kept = run.due.after(self.interval);
         while kept.after(self.catch_up) <= wall {
             kept = kept.after(self.interval);
         }
         cx.ensure(run.due <= wall && run.following == Some(kept), ON_TIME);
-        let claim = run.claim(Compare::modified_at(LOCK, token));
-        cx.write(Call::Claim(run, token), claim.into());
+        let txn = claim.txn();
+        cx.write(Call::Claim(claim, token?), txn.into());
         Some(())
     }
 
     fn on_written(&mut self, call: Call, outcome: &Outcome, cx: &mut Client<'_, Self>) -> Option<()> {
-        let succeeded = matches!(outcome, Outcome::Txn(txn) if txn.succeeded);
-        match call {
-            Call::Lock => self.read(Call::Read(outcome.revision()), cx),
-            Call::Claim(run, token) if succeeded => {
-                (self.accepted, self.was_repeated) =
-                    (Some((token, outcome.revision())), self.was_repeated || run.attempt > 1);
-                self.runners[cx.id()].run = Some((run, token, outcome.revision()));
+        match (call, outcome) {
+            (Call::Lock, _) => self.read(Call::Read(outcome.revision()), cx),
+            (Call::Claim(claim, token), Outcome::Txn(outcome)) => {
+                // A runner that was deposed may not have noticed it.
+                let run = claim.on_outcome(outcome, true)?;
+                self.accepted = Some((token, outcome.revision));
+                self.was_repeated |= run.occurrence().attempt > 1;
+                self.runners[cx.id()].run = Some((run, token));
             }
-            Call::Finish(token) => {
-                self.accepted = succeeded.then_some((token, outcome.revision()));
-                self.was_deposed |= !succeeded;
+            (Call::Finish(token), Outcome::Txn(outcome)) => {
+                let is_finished = ClaimedRun::on_finished(outcome).is_ok();
+                self.accepted = is_finished.then_some((token, outcome.revision));
+                self.was_deposed |= !is_finished;
                 return None;
             }
             _ => return None,
@@ -232,9 +248,9 @@ impl Model for Runners {
                 }
             }
             Action::Work => {
-                let Some((run, token, claimed)) = runner.run.take() else { return };
-                self.worked.insert(run.due);
-                cx.write(Call::Finish(token), run.finish(claimed, Compare::modified_at(LOCK, token)).into());
+                let Some((run, token)) = runner.run.take() else { return };
+                self.worked.insert(run.occurrence().due);
+                cx.write(Call::Finish(token), run.finish().into());
             }
             Action::StepBack => {
                 (self.steps_back, runner.behind) = (self.steps_back - 1, runner.behind + self.interval * 2);
@@ -253,7 +269,7 @@ impl Model for Runners {
     fn reply(&mut self, call: Call, reply: Reply<Keyspace>, cx: &mut Client<'_, Self>) {
         let is_of_run = !matches!(call, Call::Declare | Call::Other);
         let continues = match reply {
-            Reply::Read(Ok(Answer::Found(found))) => self.on_read(&call, found.entries.first(), cx),
+            Reply::Read(Ok(Answer::Found(found))) => self.on_read(&call, &found, cx),
             Reply::Written(Ok(outcome)) => self.on_written(call, &outcome, cx),
             _ => None,
         };
@@ -298,6 +314,7 @@ impl Model for Runners {
             Property::observed(NEVER_AGAIN),
             Property::observed(ON_TIME),
             Property::observed(REMOVED),
+            Property::observed(AWAKE),
             Property::always(AT_LEAST_ONCE, |view: &View<'_, Self>| {
                 view.ghost.passed.is_subset(&view.model.worked)
             }),

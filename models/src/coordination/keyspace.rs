@@ -4,11 +4,15 @@
 //! |---|---|
 //! | `keyspace/clients.rs` | the clients, and what they may rely on |
 //! | `keyspace/record.rs` | every revision and lease so far, against which each entry is checked |
+//! | `keyspace/watches.rs` | the shipped watchers of one node |
 //! | `keyspace/fuzz.rs` | fuzz targets |
 
 mod clients;
 pub mod fuzz;
 mod record;
+mod watches;
+
+use std::ops::Range;
 
 use quorate_check::check::Protocol;
 use quorate_check::state_machine::Scope;
@@ -18,9 +22,9 @@ use clients::TTL;
 use clients::Write::{Compact, Delete, Move, Put, Revoke, Swap};
 pub use record::Record;
 
-/// The id offset of the cluster. Its predecessor had none, and has issued the ids below `FIRST_LEASE`.
+/// The id offset of the cluster. Its predecessor had none, and has issued the ids in `EARLIER_LEASES`.
 const ID_OFFSET: u64 = 1000;
-const FIRST_LEASE: u64 = (1 << 56) + ID_OFFSET;
+const EARLIER_LEASES: Range<u64> = 1 << 56..(1 << 56) + ID_OFFSET;
 
 const REVISIONS: &str = "a change takes one new revision, and a refusal changes nothing";
 const READS: &str = "a read at a retained revision returns the keys of that revision";
@@ -32,6 +36,7 @@ const NOT_EARLY: &str = "a lease lasts for its time to live after a request was 
 const NOT_LATE: &str = "a lease that is not renewed ends, with its keys";
 const NEW_LEASES: &str = "a lease id is issued once, and an ended lease never returns";
 const RENEWALS: &str = "a holder whose renewal succeeds still has its key";
+const OWN_ANSWER: &str = "each renewal of a batch gets the answer for its own lease";
 const BOUNDED: &str = "keys and history stay within their limits";
 
 const SEES_DELETE: &str = "the watcher sees a deletion";
@@ -46,6 +51,9 @@ pub fn protocol() -> Protocol {
             let clients = KeyspaceClients::new(&[&[Put(0), Move(0), Compact], &[Swap(0)]]).watched();
             (clients, Scope::new(4).lag(2).goals(&[SEES_DELETE, RELISTS]))
         })
+        .model_world("node-watches", "two watches begin and read at any time, across a compaction", |_| {
+            watches::world()
+        })
         .model_world("limits", "automatic compaction, and a quota of two keys", |_| {
             let clients =
                 KeyspaceClients::new(&[&[Put(0), Put(0), Put(1), Put(2), Delete]]).watched().limited();
@@ -54,6 +62,12 @@ pub fn protocol() -> Protocol {
         .model_world("lease", "a lease of one tick, one renewal, one failed call", |_| {
             let scope = Scope::new(2).tick(TTL).ticks(3).failures(1).goals(&[EXPIRES]);
             (KeyspaceClients::new(&[]).with_holder(1, 1), scope)
+        })
+        .model_world("outdated", "a cluster at level 1, whose nodes choose the ids of leases", |_| {
+            (
+                KeyspaceClients::new(&[]).outdated().with_holder(2, 0),
+                Scope::new(2).failures(1).in_flight(1).goals(&[]),
+            )
         })
         .model_world("restore", "a restored backup, under a watcher and a holder", |_| {
             (

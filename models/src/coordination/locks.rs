@@ -3,7 +3,7 @@
 //!
 //! | file | concern |
 //! |---|---|
-//! | `party.rs` | drives one contender, as the adapter does |
+//! | `party.rs` | drives one tenure, as the adapter does |
 //! | `model.rs` | applications, their resource, a watcher and an operator |
 //! | `properties.rs` | what is claimed |
 //! | `fuzz.rs` | fuzz targets |
@@ -64,6 +64,10 @@ pub fn protocol() -> Protocol {
                 Budget { releases: 1, ..Budget::default() },
             );
             (model.without_watches(), Scope::new(1).ticks(4).in_flight(2).goals(&[RENEWED, WARNED]))
+        })
+        .model_world("lost-renewal", "one holder, whose renewal fails", |_| {
+            let model = Recipes::new(vec![timed(Claim::lock(NAME), 1_999, 0)], Budget::default());
+            (model.without_watches(), Scope::new(1).ticks(3).failures(1).in_flight(1).goals(&[]))
         })
         .model_world("pause", "a holder pauses between its check and its write", |_| paused(Resource::Fenced))
         .model_counterexample("no-fence", "the resource ignores tokens", IN_ORDER, |_| {

@@ -13,6 +13,7 @@ use quorate::replicated::{ARCHIVE, Cause, Error, Operation, SessionId};
 use quorate::time::Time;
 use serde::{Deserialize, Serialize};
 
+use super::caller::{CLIENT_NUMBERS, CLIENT_ONCE, CLIENT_VERDICT, Caller};
 use super::counter::{id_of, page};
 use super::{Increment, Node, Notice, ReplicatedSpec, Request};
 use quorate_check::simulate::to_usize;
@@ -63,6 +64,9 @@ pub struct History {
     started: BTreeMap<NodeId, usize>,
     /// Those of the world's goals that were reached.
     reached: BTreeSet<Goal>,
+    /// The shipped client, in the worlds that have commands for it. They use no symmetry.
+    #[permute(skip)]
+    pub(super) caller: Option<Box<Caller>>,
 }
 
 /// The highest numbers that a client has sent.
@@ -110,6 +114,8 @@ pub(super) enum Goal {
     PageRead,
     Fetched,
     TimedOut,
+    DoubtRemains,
+    RetrySucceeds,
 }
 
 pub(super) fn all(spec: &ReplicatedSpec) -> Vec<Property<ReplicatedSpec>> {
@@ -136,6 +142,8 @@ pub(super) fn all(spec: &ReplicatedSpec) -> Vec<Property<ReplicatedSpec>> {
         PageRead => "a page is read after a snapshot was restored",
         Fetched => "a follower installs a snapshot after a fetch",
         TimedOut => "a timeout of the state ends",
+        DoubtRemains => "a client is refused after an unknown outcome",
+        RetrySucceeds => "a client succeeds after an unknown outcome",
     });
     let observed = [
         SAME_ORDER,
@@ -158,6 +166,9 @@ pub(super) fn all(spec: &ReplicatedSpec) -> Vec<Property<ReplicatedSpec>> {
         BUDGET,
         NO_ALARM,
         INVARIANTS,
+        CLIENT_ONCE,
+        CLIENT_VERDICT,
+        CLIENT_NUMBERS,
     ];
     let agree = Property::always("replicas at one index have the same sessions and version", replicas_agree);
     observed.map(Property::observed).into_iter().chain([agree]).chain(goals).collect()
@@ -207,6 +218,7 @@ impl History {
         }
         self.on_state(&seen.after.state().0)?;
         self.on_archive(seen)?;
+        self.drive_caller(spec, seen)?;
         check_level(spec, seen.after)?;
         check_id_offset(spec, seen.after)?;
         self.reached.extend(spec.goals.iter().filter(|goal| goal.is_reached_by_step(seen)));
@@ -222,6 +234,24 @@ impl History {
         ensure(calls == seen.after.status().pending, ANSWERED)?;
         ensure(seen.after.check().is_ok(), INVARIANTS)?;
         self.on_clock(spec, seen)
+    }
+
+    fn drive_caller(&mut self, spec: &ReplicatedSpec, seen: &Seen<'_>) -> Checked {
+        if spec.commands.is_empty() {
+            return Ok(());
+        }
+        let caller = self.caller.get_or_insert_with(|| Box::new(Caller::new(&spec.commands)));
+        match seen.event {
+            Event::Requested(request) => caller.on_request(seen.node, request),
+            Event::Recovered => caller.on_recovered(seen.node),
+            _ => {}
+        }
+        for output in seen.outputs {
+            let Output::Notify(notice) = output else { continue };
+            caller.on_notice(notice)?;
+        }
+        self.reached.extend(spec.goals.iter().filter(|goal| goal.is_reached_by_caller(caller)));
+        caller.check(&self.order)
     }
 
     fn on_recovered(&mut self, spec: &ReplicatedSpec, recovered: NodeId) {
@@ -355,6 +385,14 @@ impl History {
 }
 
 impl Goal {
+    fn is_reached_by_caller(self, caller: &Caller) -> bool {
+        match self {
+            Self::DoubtRemains => caller.has_retried_to(Err(Error::Unknown(Cause::Full))),
+            Self::RetrySucceeds => caller.has_retried_to(Ok(())),
+            _ => false,
+        }
+    }
+
     fn is_reached_by_step(self, seen: &Seen<'_>) -> bool {
         let (before, after) = (seen.before, seen.after);
         match self {
@@ -379,7 +417,7 @@ impl Goal {
             Self::Restored => is_applied && node.status().snapshots_restored > 0,
             Self::LeadershipEnded => fails(Error::NotApplied(Cause::LeadershipEnded)),
             Self::PageRead => matches!(notice, Notice::Page { .. }) && node.status().snapshots_restored > 0,
-            Self::Fetched | Self::TimedOut => false,
+            Self::Fetched | Self::TimedOut | Self::DoubtRemains | Self::RetrySucceeds => false,
             Self::Upgraded => node.status().version > 0,
             Self::TransferTimedOut => fails(Error::Unknown(Cause::Refused(Refusal::TimedOut))),
         }

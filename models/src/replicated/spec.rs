@@ -9,6 +9,7 @@ use quorate::raft::{self, Cell, HARD_STATE};
 use quorate::replicated::{CommandNumber, Config, Member, Message, Timer};
 use serde::{Deserialize, Serialize};
 
+use super::caller::Kind;
 use super::counter::{write, write_in_term, write_plain};
 use super::properties::{self, Goal};
 use super::{History, Increment, Node, Request};
@@ -29,6 +30,9 @@ pub struct ReplicatedSpec {
     pub(super) script: Vec<(u64, Call)>,
     /// How many of them are answered before the search begins.
     pub(super) prepared: usize,
+    /// The commands of the shipped client, which begins after the script.
+    #[serde(default)]
+    pub(super) commands: Vec<Kind>,
     /// The timers that expire, each with its node. `None`: all of them.
     pub(super) timers: Option<Vec<(u64, Timer)>>,
     /// The node that still runs the previous release.
@@ -82,6 +86,7 @@ impl ReplicatedSpec {
             config: Arc::new(config),
             script: Vec::new(),
             prepared: 0,
+            commands: Vec::new(),
             timers: None,
             outdated: None,
             outdated_level: 0,
@@ -122,6 +127,9 @@ impl Spec for ReplicatedSpec {
 
     fn requests(&self, world: &World<Self>, node: NodeId, requests: &mut Vec<Request>) {
         let history = world.history();
+        if let Some(caller) = history.caller.as_ref().filter(|_| history.requests >= self.script.len()) {
+            return requests.extend(caller.offers(node));
+        }
         let Some((_, call)) = self.script.get(history.requests).filter(|(at, _)| *at == node.0) else {
             return;
         };

@@ -4,6 +4,7 @@ use quorate::raft::Timer::{Election, Heartbeat, Probe, Transfer};
 use quorate::replicated::Timer::{self, Clock, Deadline, Fetch, Raft, Retry, Work};
 
 use super::ReplicatedSpec;
+use super::caller::Kind;
 use super::properties::Goal;
 use super::spec::Call::{self, Open, Read, ReadPage, Seal, Write};
 use quorate_check::check::{Level, Protocol, by_level};
@@ -20,6 +21,8 @@ pub fn protocol() -> Protocol {
         .world("session-full", "more commands than a session retains", session_full)
         .world("session-expiry", "a session that expires between two attempts", session_expiry)
         .world("session-snapshot", "a retry that finds its response in a snapshot", session_snapshot)
+        .world("client-retries", "the shipped client at a node that crashes, and is full", client_retries)
+        .world("client-session", "the shipped client with two numbered commands", client_session)
         .world("forward", "forwards that are lost, duplicated, repeated and reordered", forward)
         .world("forward-restart", "a follower that finds the session of its earlier run", forward_restart)
         .world("replaced", "a write at a leader that is deposed", replaced)
@@ -89,6 +92,19 @@ fn session_snapshot(level: Level) -> Bounded {
     let spec = scripted(by_level(level, 1, 1, 2), &[(0, Open)], &calls, Goal::Restored)
         .configured(|config| (config.compact_after_bytes, config.raft.max_chunk_bytes) = (64, 16));
     (spec.bounded(3, 6, &[]), limits(level, by_level(level, 1, 2, 2), 0))
+}
+
+fn client_retries(level: Level) -> Bounded {
+    let spec = scripted(1, &[(0, Read)], &[], Goal::DoubtRemains)
+        .configured(|config| config.max_pending_requests = 1);
+    let commands = vec![Kind::Idempotent, Kind::AtMostOnce];
+    (ReplicatedSpec { commands, ..spec.bounded(2, 6, &[]) }, limits(level, 1, 0))
+}
+
+fn client_session(level: Level) -> Bounded {
+    let spec = scripted(1, &[(0, Read)], &[], Goal::RetrySucceeds).bounded(2, 7, &[(0, Clock)]);
+    let ticks = Some(by_level(level, 0, 1, 2));
+    (ReplicatedSpec { commands: vec![Kind::Numbered; 2], ..spec }, Limits { ticks, ..limits(level, 1, 0) })
 }
 
 fn forward(level: Level) -> Bounded {

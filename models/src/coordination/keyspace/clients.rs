@@ -6,20 +6,22 @@ use quorate::coordination::keyspace::{
     Answer, Command, Compare, Delete, EventPage, Get, KeyRange, KeyValue, Keyspace, KeyspaceError,
     KeyspaceLimits, LeaseId, Outcome, Put, Query, Revision, Txn,
 };
+use quorate::internal::coordination::{RenewalBatch, RenewalQueue, with_lease_id};
 use quorate::replicated::{ActiveLevel, StateMachine};
 use quorate::time::Time;
 use quorate_check::simulate::Rng;
 use quorate_check::state_machine::{Client, Entry, Model, Property, Reply, Scope, View};
 
 use super::{
-    BOUNDED, COMPACTED, EVENTS, EXPIRES, FIRST_LEASE, ID_OFFSET, NEW_LEASES, NOT_EARLY, NOT_LATE, READS,
-    RELISTS, RENEWALS, REVISIONS, Record, SEES_DELETE, TRANSACTIONS, WATCHES,
+    BOUNDED, COMPACTED, EARLIER_LEASES, EVENTS, EXPIRES, ID_OFFSET, NEW_LEASES, NOT_EARLY, NOT_LATE,
+    OWN_ANSWER, READS, RELISTS, RENEWALS, REVISIONS, Record, SEES_DELETE, TRANSACTIONS, WATCHES,
 };
 
 const WATCHER: usize = 0;
 const HOLDER: usize = 1;
 pub(super) const TTL: Duration = Duration::from_secs(2);
-const HELD_KEY: &[u8] = b"held";
+/// A lease that is never granted. Its renewal shares the batch of the holder's.
+const UNKNOWN_LEASE: LeaseId = LeaseId(1);
 
 /// A command of a writer. The number is a key.
 #[derive(Clone, Copy, Debug, Hash)]
@@ -42,6 +44,8 @@ pub(super) enum Write {
 pub struct KeyspaceClients {
     is_busy: Vec<bool>,
     is_limited: bool,
+    /// Whether a member runs a release of level 1, so that the cluster has no id offset.
+    is_outdated: bool,
     /// In long runs the holder renews so long after its last request, and the watcher works in one of so many seconds.
     pace: Option<Duration>,
     /// The remaining commands of each writer, the next one last.
@@ -86,6 +90,14 @@ impl KeyspaceClients {
         Self { is_limited: true, ..self }
     }
 
+    pub(super) fn outdated(self) -> Self {
+        Self { is_outdated: true, ..self }
+    }
+
+    const fn level(&self) -> u32 {
+        if self.is_outdated { 1 } else { 2 }
+    }
+
     /// The holder asks for a second lease only after a crash or a failed grant.
     pub(super) fn with_holder(self, grants: u8, renewals: u8) -> Self {
         Self { holder: Some(Holder { grants, renewals, ..Holder::default() }), ..self }
@@ -102,7 +114,7 @@ impl KeyspaceClients {
 
     fn next_command(&self, client: usize) -> Option<Command> {
         if client == HOLDER {
-            return self.holder.as_ref()?.next_command();
+            return self.holder.as_ref()?.next_command(self.level());
         }
         let read_all = Get::new(KeyRange::all());
         Some(match *self.scripts.get(client.checked_sub(2)?)?.last()? {
@@ -121,24 +133,64 @@ impl KeyspaceClients {
     }
 }
 
+/// Each lease has its own key, so a delayed put for an earlier lease cannot take it over.
+fn key_of(lease: LeaseId) -> Vec<u8> {
+    [b"h", &lease.0.to_be_bytes()[..]].concat()
+}
+
+/// The batch that renews `lease`. The caller of each renewal is its lease.
+fn renewal_of(lease: LeaseId) -> Option<(Command, RenewalBatch<LeaseId>)> {
+    let mut queue = RenewalQueue::default();
+    [lease, UNKNOWN_LEASE].into_iter().try_for_each(|lease| queue.push(lease, lease)).ok()?;
+    queue.take_batch()
+}
+
 impl Holder {
-    fn next_command(&self) -> Option<Command> {
+    fn next_command(&self, level: u32) -> Option<Command> {
         match self.lease {
-            None => (self.grants > 0).then_some(Command::Grant { id: None, ttl: TTL }),
-            Some((id, _)) if self.put.is_none() => Some(Put::new(HELD_KEY, "").lease(id).into()),
-            Some((id, _)) => (self.renewals > 0).then(|| Command::Renew(vec![id])),
+            None => {
+                // The smallest random numbers, and a different one for each grant.
+                let random = self.grants.checked_sub(1)?.into();
+                Some(with_lease_id(Command::Grant { id: None, ttl: TTL }, level, random))
+            }
+            Some((id, _)) if self.put.is_none() => Some(Put::new(key_of(id), "").lease(id).into()),
+            Some((id, _)) => renewal_of(id).filter(|_| self.renewals > 0).map(|(command, _)| command),
         }
     }
 
-    fn on_response(&mut self, sent: Time, response: Result<Outcome, KeyspaceError>) {
+    fn on_response(
+        &mut self,
+        sent: Time,
+        response: Result<Outcome, KeyspaceError>,
+        cx: &mut Client<'_, KeyspaceClients>,
+    ) {
         match (response, self.lease) {
             (Ok(Outcome::Granted(granted)), _) => self.lease = Some((granted.id, sent.after(TTL))),
             (Ok(Outcome::Stored(stored)), _) => self.put = Some(stored.revision),
-            (Ok(Outcome::Renewed(renewed)), Some((id, _))) if renewed.ttls == [Some(TTL)] => {
-                (self.lease, self.renewed) = (Some((id, sent.after(TTL))), Some(renewed.revision));
-            }
+            (Ok(outcome @ Outcome::Renewed(_)), Some((id, _))) => self.on_renewal(id, sent, outcome, cx),
             _ => *self = Self::default(),
         }
+    }
+
+    fn on_renewal(
+        &mut self,
+        id: LeaseId,
+        sent: Time,
+        outcome: Outcome,
+        cx: &mut Client<'_, KeyspaceClients>,
+    ) {
+        let Some((_, mut batch)) = renewal_of(id) else { return };
+        let revision = outcome.revision();
+        batch.answer(&Ok(Ok(outcome)), |lease, ttl| {
+            if lease == UNKNOWN_LEASE {
+                cx.ensure(ttl == Ok(None), OWN_ANSWER);
+            } else if ttl == Ok(Some(TTL)) {
+                self.lease = Some((id, sent.after(TTL)));
+                self.renewed = Some(revision);
+            } else {
+                *self = Self::default();
+            }
+        });
     }
 }
 
@@ -194,7 +246,7 @@ impl Model for KeyspaceClients {
         self.is_busy[cx.id()] = false;
         match (reply, &mut self.watcher, &mut self.holder) {
             (Reply::Written(response), _, Some(holder)) if cx.id() == HOLDER => {
-                holder.on_response(sent, response);
+                holder.on_response(sent, response, cx);
             }
             (Reply::Written(Ok(outcome)), ..) => self.known = self.known.max(outcome.revision()),
             (Reply::Read(Ok(Answer::Found(found))), Some(watcher), _) => {
@@ -219,7 +271,7 @@ impl Model for KeyspaceClients {
 
     fn empty(&self) -> Keyspace {
         let mut keyspace = Keyspace::default();
-        keyspace.set_level(ActiveLevel::new(2, ID_OFFSET));
+        keyspace.set_level(ActiveLevel::new(self.level(), if self.is_outdated { 0 } else { ID_OFFSET }));
         keyspace
     }
 
@@ -239,11 +291,11 @@ impl Model for KeyspaceClients {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        let observed = [REVISIONS, READS, TRANSACTIONS, EVENTS, NOT_LATE, NEW_LEASES, BOUNDED];
+        let observed = [REVISIONS, READS, TRANSACTIONS, EVENTS, NOT_LATE, NEW_LEASES, BOUNDED, OWN_ANSWER];
         let mut properties = Vec::from(observed.map(Property::<Self>::observed));
         properties.extend([
             Property::<Self>::always("no lease has an id of an earlier cluster", |view| {
-                view.state.leases().all(|id| id.0 >= FIRST_LEASE)
+                view.state.leases().all(|id| !EARLIER_LEASES.contains(&id.0))
             }),
             Property::<Self>::always(WATCHES, |view| {
                 let mut watchers = view.model.watcher.iter();
@@ -259,10 +311,9 @@ impl Model for KeyspaceClients {
                         .all(|(id, until)| view.clock(HOLDER) >= until || view.state.lease(id, false).is_ok())
             }),
             Property::<Self>::always(RENEWALS, |view| {
-                let mut renewals = view.model.holder.iter().filter_map(|holder| holder.renewed);
-                // A delayed put for an earlier lease may take the key over, but only a restore loses it without an event.
-                renewals.all(|at| {
-                    view.ghost.restored != Some(at) || view.ghost.at(at).iter().any(|it| it.key() == HELD_KEY)
+                let mut renewals = view.model.holder.iter().filter_map(|it| it.lease.zip(it.renewed));
+                renewals.all(|((id, _), at)| {
+                    view.ghost.at(at).iter().any(|it| it.key() == key_of(id) && it.lease() == Some(id))
                 })
             }),
             Property::<Self>::sometimes(SEES_DELETE, |view| {

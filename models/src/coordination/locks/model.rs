@@ -10,12 +10,13 @@ use quorate::coordination::keyspace::{
 use quorate::coordination::locks::{Claim, Standing};
 use quorate::coordination::registry::Mirror;
 use quorate::coordination::{Fence, FencingToken};
+use quorate::internal::coordination::Follower;
 use quorate::time::Time;
 use quorate_check::simulate::Rng;
 use quorate_check::state_machine::{Client, Entry, Model, Property, Reply, Scope, View};
 
 use super::party::{Call, Party};
-use super::properties::{self, FAIR, IN_ORDER, NEVER_BACK, STAYS_LOST, UNIQUE};
+use super::properties::{self, FAIR, IN_ORDER, NEVER_BACK, NEWS, STAYS_LOST, UNIQUE};
 use super::{CALLERS_LEASE, NAME, instance};
 
 /// The lease of a holder that is no client of the world.
@@ -78,7 +79,7 @@ pub(super) struct Recipes {
     /// The key that was returned to a caller with its own lease.
     pub returned: Option<KeyValue>,
     /// The watcher shares the connection of client 0.
-    pub mirror: Option<Mirror>,
+    follower: Option<Follower>,
     mirror_calls: u8,
     pub was_fenced: bool,
     pub was_compacted: bool,
@@ -154,7 +155,7 @@ impl Recipes {
     fn all_wait(&self) -> bool {
         self.parties
             .iter()
-            .all(|party| party.as_ref().is_some_and(|party| party.contender.watched().is_some()))
+            .all(|party| party.as_ref().is_some_and(|party| party.tenure.contender.watched().is_some()))
     }
 
     pub(super) fn without_watches(self) -> Self {
@@ -174,14 +175,16 @@ impl Recipes {
     }
 
     pub(super) fn watched(self) -> Self {
-        Self {
-            mirror: Some(if self.is_registry() {
-                Mirror::of_service(NAME)
-            } else {
-                Mirror::of_election(NAME)
-            }),
-            ..self
-        }
+        let follower = if self.is_registry() {
+            Follower::of_entries(Mirror::of_service(NAME))
+        } else {
+            Follower::of_leader(NAME.as_bytes())
+        };
+        Self { follower: Some(follower), ..self }
+    }
+
+    pub(super) fn mirror(&self) -> Option<&Mirror> {
+        self.follower.as_ref().map(Follower::mirror)
     }
 
     pub(super) fn is_registry(&self) -> bool {
@@ -198,7 +201,7 @@ impl Recipes {
         let (shares_lease, is_registry) = (self.shares_lease(), self.is_registry());
         let Some(party) = &mut self.parties[cx.id()] else { return };
         party.run(cx);
-        let token = party.contender.entry().map(KeyValue::create_revision);
+        let token = party.tenure.contender.entry().map(KeyValue::create_revision);
         if let Some(token) =
             token.filter(|_| token != party.held && party.standing(cx.now()) == Standing::Holding)
         {
@@ -208,7 +211,7 @@ impl Recipes {
             cx.ensure(!is_exclusive || shares_lease || self.tokens.last() < Some(&token), FAIR);
             self.tokens.push(token);
         }
-        if party.done == Some(true) && !shares_lease {
+        if party.tenure.released() == Some(Ok(())) && !shares_lease {
             self.cleaned.extend(party.lease.take());
         }
     }
@@ -223,19 +226,28 @@ impl Recipes {
     }
 
     fn follow(&mut self, reply: Reply<Keyspace>, cx: &mut Client<'_, Self>) {
-        let Some(mirror) = &mut self.mirror else { return };
-        let before = mirror.revision();
+        let is_registry = self.is_registry();
+        let Some(follower) = &mut self.follower else { return };
+        let before = follower.mirror().clone();
         self.mirror_calls -= 1;
-        match reply {
-            Reply::Read(Ok(Answer::Found(found))) => mirror.listed(&found),
-            Reply::Read(Ok(Answer::Events(page))) => mirror.apply(&page),
-            Reply::Read(Err(_)) => {
-                mirror.compacted();
+        let is_new = match reply {
+            Reply::Read(Ok(Answer::Found(found))) => Ok(follower.on_listed(&found)),
+            Reply::Read(Ok(Answer::Events(page))) => follower.on_page(Ok(page)),
+            Reply::Read(Err(error)) => {
                 self.was_compacted = true;
+                follower.on_page(Err(error.into()))
             }
-            _ => {}
-        }
-        cx.ensure(mirror.revision() >= before, NEVER_BACK);
+            _ => return,
+        };
+        let after = follower.mirror();
+        let has_changed = if is_registry {
+            !after.entries().eq(before.entries())
+        } else {
+            after.leader() != before.leader()
+        };
+        let is_first = before.revision() == Revision(0);
+        cx.ensure(after.revision() >= before.revision(), NEVER_BACK);
+        cx.ensure(is_new == Ok(is_first || has_changed), NEWS);
     }
 
     fn party_actions(&self, party: &Party, client: usize, now: Time) -> Vec<Action> {
@@ -252,9 +264,10 @@ impl Recipes {
             (holds && self.shares_lease(), Action::Detach),
             (holds && budget.updates > 0, Action::Update),
             (holds && budget.writes > 0 && self.writes[client].is_none(), Action::Check),
-            (budget.deletions > 0 && party.contender.watched().is_some(), Action::DeleteKey),
+            (budget.deletions > 0 && party.tenure.contender.watched().is_some(), Action::DeleteKey),
         ];
         let watched = party
+            .tenure
             .contender
             .watched()
             .filter(|_| !party.is_polling && !self.lacks_watches)
@@ -270,16 +283,17 @@ impl Recipes {
             Action::Release => {
                 self.budget.releases = self.budget.releases.saturating_sub(1);
                 party.is_released = true;
-                party.contender.release();
+                party.tenure.contender.release();
             }
             Action::Detach => {
-                (self.returned, party.is_released) = (party.contender.entry().cloned(), true);
-                party.contender.detach();
+                (self.returned, party.is_released) = (party.tenure.contender.entry().cloned(), true);
+                party.tenure.contender.detach();
             }
             Action::Update => {
                 self.budget.updates -= 1;
                 self.weights[client] += 1;
                 party
+                    .tenure
                     .contender
                     .set_value(instance(client, self.weights[client]).to_text().expect("valid").into());
             }
@@ -333,11 +347,11 @@ impl Model for Recipes {
         let has_turn = client.checked_sub(1).filter(|_| self.begins_in_turn).is_none_or(|before| {
             self.parties[before]
                 .as_ref()
-                .is_some_and(|before| before.contender.watched().is_some() || before.held.is_some())
+                .is_some_and(|before| before.tenure.contender.watched().is_some() || before.held.is_some())
         });
         let repeats = |party: &Party| {
             self.repeats
-                && party.done.is_some()
+                && party.is_done()
                 && !party.is_polling
                 && (self.budget.releases > 0 || self.is_registry())
         };
@@ -346,7 +360,7 @@ impl Model for Recipes {
             (has_turn && party.is_none_or(repeats), Action::Begin),
             (self.writes[client].is_some(), Action::Write),
             (is_first && self.resource == Resource::Forgetful, Action::RestartResource),
-            (is_first && self.mirror.is_some() && self.mirror_calls < 2, Action::Follow),
+            (is_first && self.follower.is_some() && self.mirror_calls < 2, Action::Follow),
             (is_first && self.budget.compactions > 0, Action::Compact),
             (is_first && self.is_taken && !self.is_gathering, Action::Unlock),
             (is_first && self.expects_dead_call && self.all_wait(), Action::DeadCall),
@@ -368,10 +382,10 @@ impl Model for Recipes {
             Action::Write => self.writes[client].take().into_iter().for_each(|token| self.write(token, cx)),
             Action::RestartResource => self.fence = Fence::default(),
             Action::Follow => {
-                let Some(mirror) = &self.mirror else { return };
+                let Some(mirror) = self.mirror() else { return };
                 let events = mirror.cursor().map(|(keys, from)| Query::Events { keys: keys.clone(), from });
-                self.mirror_calls += 1;
                 cx.read_local(Tag::Mirror, events.unwrap_or_else(|| Query::Get(mirror.list())));
+                self.mirror_calls += 1;
             }
             Action::Compact => {
                 self.budget.compactions -= 1;
@@ -395,7 +409,7 @@ impl Model for Recipes {
             (Tag::Party(call), reply) => {
                 let Some(party) = &mut self.parties[cx.id()] else { return };
                 let had_ended = matches!(party.standing(cx.now()), Standing::Ended(_));
-                party.reply(&call, reply, cx.now());
+                party.reply(call, reply, cx.now());
                 cx.ensure(!had_ended || party.standing(cx.now()) != Standing::Holding, STAYS_LOST);
                 self.run(cx);
                 // A single call waits for the dead one.

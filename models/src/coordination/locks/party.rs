@@ -1,8 +1,9 @@
-//! Drives one contender: sends its calls, polls its watches, and rings its alarm.
+//! Drives one tenure: sends its calls, polls its watches, and rings its alarm.
 
-use quorate::coordination::RecipeError;
-use quorate::coordination::keyspace::{Answer, Command, Keyspace, LeaseId, Outcome, Query, Revision};
-use quorate::coordination::locks::{Claim, Contender, Move, Standing};
+use quorate::coordination::CoordinationError;
+use quorate::coordination::keyspace::{Answer, Keyspace, LeaseId, Outcome, Query, Revision};
+use quorate::coordination::locks::{Claim, Move, Standing};
+use quorate::internal::coordination::{RenewalBatch, RenewalQueue, Report, Tenure, renewal_result};
 use quorate::replicated::{Cause, Error};
 use quorate::time::Time;
 use quorate_check::state_machine::{Client, Reply};
@@ -10,11 +11,11 @@ use quorate_check::state_machine::{Client, Reply};
 use super::model::{Recipes, Tag};
 use super::properties::STOPS_RENEWING;
 
-const UNKNOWN: RecipeError = RecipeError::Unavailable(Error::Unknown(Cause::TimedOut));
+const UNKNOWN: Error = Error::Unknown(Cause::TimedOut);
 
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Party {
-    pub contender: Contender,
+    pub tenure: Tenure,
     /// The lease of the current attempt.
     pub lease: Option<LeaseId>,
     pub alarm: Option<Time>,
@@ -24,15 +25,13 @@ pub(super) struct Party {
     pub has_waited: bool,
     /// The token of the latest hold.
     pub held: Option<Revision>,
-    /// The result of the release.
-    pub done: Option<bool>,
 }
 
 #[derive(Clone, Debug, Hash)]
 pub(super) enum Call {
     Write,
     Read,
-    Renew(LeaseId, Time),
+    Renew(RenewalBatch<LeaseId>, Time),
     Poll,
 }
 
@@ -40,71 +39,83 @@ impl Party {
     pub(super) fn new(claim: Claim, stays_until: Time) -> Self {
         Self {
             lease: claim.lease,
-            contender: Contender::new(claim).expect("a valid claim"),
+            tenure: Tenure::new(claim).expect("a valid claim"),
             alarm: None,
             stays_until,
             is_polling: false,
             is_released: false,
             has_waited: false,
             held: None,
-            done: None,
         }
     }
 
     /// What the application would learn from a check at `now`.
     pub(super) fn standing(&self, now: Time) -> Standing {
-        self.contender.clone().standing(now).clone()
+        self.tenure.contender.clone().standing(now).clone()
+    }
+
+    /// What the application's guard would answer at `now`.
+    pub(super) fn is_valid(&self, now: Time) -> bool {
+        self.tenure.clone().is_valid(now)
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.tenure.released().is_some()
     }
 
     pub(super) fn run(&mut self, cx: &mut Client<'_, Recipes>) {
         self.alarm = loop {
-            match self.contender.poll(cx.now()) {
+            match self.tenure.poll(cx.now()) {
                 Move::Write(command) => cx.write(Tag::Party(Call::Write), command),
                 Move::Read(get) => cx.read_local(Tag::Party(Call::Read), Query::Get(get)),
                 Move::Renew(lease) => {
                     cx.ensure(!self.is_released, STOPS_RENEWING);
-                    cx.write(Tag::Party(Call::Renew(lease, cx.now())), Command::Renew(vec![lease]));
+                    let mut queue = RenewalQueue::default();
+                    queue.push(lease, lease).expect("an empty queue has room");
+                    let (command, batch) = queue.take_batch().expect("a renewal waits");
+                    cx.write(Tag::Party(Call::Renew(batch, cx.now())), command);
                 }
                 Move::Wait(until) => break until,
-                Move::Done(result) => {
-                    self.done = Some(result.is_ok());
-                    break None;
-                }
+                Move::Done(_) => break None,
             }
         };
     }
 
     /// Asks for the events of one watched key.
     pub(super) fn poll(&mut self, key: usize, cx: &mut Client<'_, Recipes>) {
-        let Some((keys, from)) = self.contender.watched() else { return };
+        let Some((keys, from)) = self.tenure.contender.watched() else { return };
         self.is_polling = true;
         cx.read_local(Tag::Party(Call::Poll), Query::Events { keys: keys[key].clone(), from });
     }
 
-    pub(super) fn reply(&mut self, call: &Call, reply: Reply<Keyspace>, now: Time) {
-        match (call, reply) {
+    pub(super) fn reply(&mut self, call: Call, reply: Reply<Keyspace>, now: Time) {
+        let report = match (call, reply) {
             (Call::Write, Reply::Written(result)) => {
                 if let Ok(Outcome::Granted(granted)) = &result {
                     self.lease = Some(granted.id);
                 }
-                self.contender.written(result.map_err(RecipeError::Refused), now);
+                Report::Written(result.map_err(CoordinationError::Refused))
             }
-            (Call::Write, _) => self.contender.written(Err(UNKNOWN), now),
+            (Call::Write, _) => Report::Written(Err(UNKNOWN.into())),
             (Call::Read, Reply::Read(Ok(Answer::Found(found)))) => {
                 self.has_waited |= found.entries.len() > 1;
-                self.contender.read(Ok(found), now);
+                Report::Read(Ok(found))
             }
-            (Call::Read, _) => self.contender.read(Err(UNKNOWN), now),
-            (Call::Renew(lease, sent), Reply::Written(Ok(Outcome::Renewed(renewed)))) => {
-                self.contender.renewed(*lease, *sent, renewed.ttls[0].is_some(), now);
+            (Call::Read, _) => Report::Read(Err(UNKNOWN.into())),
+            (Call::Renew(mut batch, sent), reply) => {
+                let response = if let Reply::Written(response) = reply { Ok(response) } else { Err(UNKNOWN) };
+                return batch.answer(&response, |lease, answer| {
+                    self.tenure.report(Report::Renewed(lease, sent, renewal_result(lease, answer)), now);
+                });
             }
-            (Call::Renew(..), _) => {}
             (Call::Poll, reply) => {
                 self.is_polling = false;
-                if !matches!(reply, Reply::Read(Ok(Answer::Events(page))) if page.events.is_empty()) {
-                    self.contender.changed();
+                if matches!(reply, Reply::Read(Ok(Answer::Events(page))) if page.events.is_empty()) {
+                    return;
                 }
+                Report::Changed
             }
-        }
+        };
+        self.tenure.report(report, now);
     }
 }

@@ -17,6 +17,7 @@ pub(super) const FAIR: &str = "a lock is granted in the order of arrival";
 pub(super) const STOPS_RENEWING: &str = "a released lease is never renewed";
 pub(super) const STAYS_LOST: &str = "a guard that was invalid is never valid again";
 pub(super) const NEVER_BACK: &str = "a view never goes back";
+pub(super) const NEWS: &str = "an observer returns its first value, and then exactly the changes";
 pub(super) const HANDED_OVER: &str = "a waiter acquires";
 pub(super) const SHARED: &str = "two hold permits at once";
 pub(super) const RENEWED: &str = "a holder outlasts its first deadline";
@@ -28,7 +29,8 @@ pub(super) const RELISTED: &str = "a view is listed again after a compaction";
 type Moment<'a> = View<'a, Recipes>;
 
 pub(super) fn all() -> Vec<Property<Recipes>> {
-    let observed = [IN_ORDER, UNIQUE, FAIR, STOPS_RENEWING, STAYS_LOST, NEVER_BACK].map(Property::observed);
+    let observed =
+        [IN_ORDER, UNIQUE, FAIR, STOPS_RENEWING, STAYS_LOST, NEVER_BACK, NEWS].map(Property::observed);
     let others = [
         Property::always("no more clients believe to hold than there are permits", is_exclusive),
         Property::always("a holder's key remains until its deadline", |view: &Moment<'_>| {
@@ -44,7 +46,7 @@ pub(super) fn all() -> Vec<Property<Recipes>> {
             view.model.returned.as_ref().is_none_or(|entry| view.state.get(entry.key()).is_some())
         }),
         Property::always("calls that are cancelled while they wait leave no key", |view: &Moment<'_>| {
-            let is_done = |party: &Option<Party>| party.as_ref().is_some_and(|party| party.done.is_some());
+            let is_done = |party: &Option<Party>| party.as_ref().is_some_and(|party| party.is_done());
             !view.model.is_taken
                 || !view.model.parties.iter().all(is_done)
                 || all_keys(view.state).iter().all(|entry| entry.lease() != Some(CALLERS_LEASE))
@@ -62,7 +64,7 @@ pub(super) fn all() -> Vec<Property<Recipes>> {
         }),
         Property::always("the registry shows the latest confirmed state of an instance", shows_latest),
         Property::always("a view equals the keyspace at its revision", |view: &Moment<'_>| {
-            view.model.mirror.as_ref().is_none_or(|mirror| {
+            view.model.mirror().is_none_or(|mirror| {
                 let then = view.ghost.iter().rfind(|(revision, _)| *revision <= mirror.revision());
                 mirror.entries().eq(then.into_iter().flat_map(|(_, entries)| entries.iter()))
             })
@@ -84,8 +86,7 @@ pub(super) fn all() -> Vec<Property<Recipes>> {
             view.model.is_registry() && view.model.tokens.len() > view.model.parties.len()
         }),
         Property::sometimes(RELISTED, |view: &Moment<'_>| {
-            view.model.was_compacted
-                && view.model.mirror.as_ref().is_some_and(|mirror| mirror.cursor().is_some())
+            view.model.was_compacted && view.model.mirror().is_some_and(|mirror| mirror.cursor().is_some())
         }),
     ];
     observed.into_iter().chain(others).collect()
@@ -102,9 +103,9 @@ fn parties<'a>(view: &'a Moment<'_>) -> impl Iterator<Item = (usize, &'a Party, 
 /// The holders whose applications may be at work. After the notice of a loss, that lasts until the deadline.
 fn working<'a>(view: &'a Moment<'_>) -> impl Iterator<Item = (usize, &'a Party)> {
     let is_working = |(_, party, now): &(_, &Party, _)| match party.standing(*now) {
-        Standing::Holding => !view.model.shares_lease(),
+        standing if standing == Standing::Holding || party.is_valid(*now) => !view.model.shares_lease(),
         Standing::Ended(RecipeError::LeaseLost) => {
-            party.held.is_some() && !party.is_released && party.contender.deadline() > Some(*now)
+            party.held.is_some() && !party.is_released && party.tenure.contender.deadline() > Some(*now)
         }
         _ => false,
     };
@@ -123,13 +124,13 @@ fn is_exclusive(view: &Moment<'_>) -> bool {
 /// Liveness as an invariant: if no watched key has an event, a contender has its key, and a waiter has a reason to wait.
 fn misses_nothing(view: &Moment<'_>) -> bool {
     parties(view).all(|(client, party, _)| {
-        let Some((keys, from)) = party.contender.watched() else { return true };
+        let Some((keys, from)) = party.tenure.contender.watched() else { return true };
         if !keys.iter().all(|keys| view.state.events(keys, from).is_ok_and(|page| page.events.is_empty())) {
             return true;
         }
         match own_key(view.state, party) {
             None => false,
-            Some(own) if party.contender.entry().is_none() => {
+            Some(own) if party.tenure.contender.entry().is_none() => {
                 let older = all_keys(view.state)
                     .into_iter()
                     .filter(|it| it.create_revision() < own.create_revision());
@@ -147,8 +148,10 @@ fn roster(state: &Keyspace) -> Roster {
 }
 
 fn shows_latest(view: &Moment<'_>) -> bool {
-    let is_shown = |(client, party, _): (usize, &Party, _)| {
-        let is_confirmed = party.contender.is_published() && own_key(view.state, party).is_some();
+    let is_shown = |(client, party, now): (usize, &Party, _)| {
+        let is_published =
+            party.tenure.contender.is_published() || party.tenure.clone().published(now) == Some(Ok(()));
+        let is_confirmed = is_published && own_key(view.state, party).is_some();
         !is_confirmed || roster(view.state).instances.contains(&instance(client, view.model.weights[client]))
     };
     !view.model.is_registry() || parties(view).all(is_shown)
@@ -159,8 +162,8 @@ pub(super) fn is_settled(view: &Moment<'_>) -> bool {
     let expected = if view.model.is_registry() { view.model.parties.len() } else { 0 };
     let keys = all_keys(view.state);
     let is_at_rest =
-        |party: &Party| if expected > 0 { party.contender.is_published() } else { party.done.is_some() };
+        |party: &Party| if expected > 0 { party.tenure.contender.is_published() } else { party.is_done() };
     (keys.len() == expected || view.model.shares_lease())
         && view.model.parties.iter().all(|party| party.as_ref().is_some_and(is_at_rest))
-        && view.model.mirror.as_ref().is_none_or(|mirror| mirror.entries().eq(&keys))
+        && view.model.mirror().is_none_or(|mirror| mirror.entries().eq(&keys))
 }
