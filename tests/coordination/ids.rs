@@ -256,3 +256,14 @@ fn ids_ascend_in_the_order_of_calls_on_tokio() {
     let all: Vec<_> = replies.into_iter().map(|reply| runtime.block_on(reply).unwrap()).collect();
     assert!(all.is_sorted_by(|a, b| a < b));
 }
+
+#[test]
+fn a_stop_of_the_node_fails_the_callers_of_its_generator() {
+    let cluster = Fixture::new(1);
+    let ids = cluster.nodes[0].ids("orders", IdConfig::default()).unwrap();
+    cluster.nodes[0].close().unwrap();
+    for _ in 0..2 {
+        let result = ids.generate().wait_timeout(crate::fixture::PATIENCE).expect("an answer");
+        assert!(matches!(result, Err(IdError::Unavailable(_))), "{result:?}");
+    }
+}

@@ -164,6 +164,54 @@ fn a_write_wakes_exactly_the_watchers_of_its_key() {
 }
 
 #[test]
+fn writes_wake_none_of_ten_thousand_idle_watchers() {
+    let cluster = Fixture::new(1);
+    let node = &cluster.nodes[0];
+    let wakes = Arc::new(Wakes::default());
+    let waker = Arc::clone(&wakes).into();
+    let from = node.put("other", "").wait().unwrap().next();
+    let keys = |number| match number % 2 {
+        0 => KeyRange::key(format!("idle/{number}")),
+        _ => KeyRange::prefix(format!("idle/{number}/")),
+    };
+    let mut watches: Vec<_> = (0..10_000).map(|number| node.watch_from(keys(number), from)).collect();
+    for watch in &mut watches {
+        eventually("the start", || watch.progress());
+        assert!(watch.poll_next(&mut Context::from_waker(&waker)).is_pending());
+    }
+
+    for number in 10_000..10_050 {
+        node.put(format!("idle/{number}/key"), "").wait().unwrap();
+    }
+    let last = node.put("idle/7/key", "").wait().unwrap();
+    eventually("the wake-up", || (wakes.0.load(SeqCst) > 0).then_some(()));
+    assert_eq!(next_events(&mut watches[7], 1)[0].revision(), last);
+    assert!(watches.iter().all(|watch| watch.progress() == Some(last)));
+    assert_eq!(wakes.0.load(SeqCst), 1);
+}
+
+#[test]
+fn a_hand_over_wakes_one_of_many_waiting_locks() {
+    let cluster = Fixture::new(1);
+    let node = &cluster.nodes[0];
+    let guard = node.lock("door").ttl(HOUR).wait().unwrap();
+    let wakes = Arc::new(Wakes::default());
+    let waker = Arc::clone(&wakes).into();
+    let mut waiters: Vec<_> = (0..100).map(|_| node.lock("door").ttl(HOUR).into_future()).collect();
+    for waiter in &mut waiters {
+        assert!(Pin::new(waiter).poll(&mut Context::from_waker(&waker)).is_pending());
+    }
+    eventually("the queue", || (node.range(Get::prefix("door/")).wait().unwrap().count == 101).then_some(()));
+
+    node.put("other", "").wait().unwrap();
+    assert_eq!(wakes.0.load(SeqCst), 0);
+    guard.release().wait().unwrap();
+    eventually("the wake-up", || (wakes.0.load(SeqCst) > 0).then_some(()));
+    node.put("other", "").wait().unwrap();
+    assert_eq!(wakes.0.load(SeqCst), 1);
+}
+
+#[test]
 fn a_compaction_ends_only_the_watches_that_lose_events() {
     let cluster = Fixture::new(1);
     let node = &cluster.nodes[0];
