@@ -96,7 +96,7 @@ mod pending;
 mod redb_store;
 #[cfg(any(feature = "commit", feature = "crdt", feature = "leaderless", feature = "raft", feature = "saga"))]
 mod reply;
-#[cfg(feature = "coordination")]
+#[cfg(any(feature = "coordination", feature = "events"))]
 mod retry;
 mod routes;
 #[cfg(feature = "routing")]

@@ -2,6 +2,7 @@
 
 pub mod aggregate;
 pub mod broker;
+mod caller;
 pub mod cqrs_fuzz;
 mod history;
 pub mod outbox;

@@ -116,20 +116,7 @@ pub mod sharding {
 
 #[cfg(feature = "events")]
 pub mod events {
-    use crate::events::broker::{BrokerCommand, BrokerError, TopicMessage};
-    use crate::events::{Append, EventError};
-
-    pub fn validate_append(append: &Append) -> Result<(), EventError> {
-        append.validate()
-    }
-
-    pub fn validate_command(command: &BrokerCommand) -> Result<(), BrokerError> {
-        command.validate()
-    }
-
-    pub fn validate_message(message: &TopicMessage) -> Result<(), BrokerError> {
-        message.validate()
-    }
+    pub use crate::events::client::*;
 }
 
 #[cfg(all(feature = "resilience", feature = "std"))]

@@ -18,15 +18,17 @@
 //!
 //! | file | concern |
 //! |---|---|
-//! | `node.rs` | the handle, and requests with retries |
+//! | `node.rs` | the handle, and the loop that performs the calls of a client machine |
 //! | `store.rs` | appends, reads, and subscriptions to events |
 //! | `topics.rs`, `queues.rs` | producers and subscribers of topics; consumer groups |
 //! | `subscription.rs` | a sequence of results, for threads and for tasks |
 //! | `aggregate.rs`, `projection.rs`, `outbox.rs` | the repository, the runner of a view, the relay |
+//! | `wakeups.rs`, `batcher.rs` | the waits of subscribers; the task that sends messages or verdicts |
 //! | `deferred.rs`, `background.rs` | work that runs while its caller waits, and work that has no caller |
 
 mod aggregate;
 mod background;
+mod batcher;
 mod deferred;
 mod node;
 mod outbox;
@@ -35,15 +37,20 @@ mod queues;
 mod store;
 mod subscription;
 mod topics;
+mod wakeups;
 
 pub use aggregate::Repository;
 pub use deferred::Deferred;
 pub use node::EventNode;
-pub use outbox::{RelayError, relay};
-pub use projection::{ProjectionError, Projector};
+pub use outbox::relay;
+pub use projection::Projector;
 pub use queues::Delivery;
 pub use subscription::{BlockingSubscription, Elapsed, Subscription};
-pub use topics::{Producer, Received};
+pub use topics::Producer;
+
+pub use crate::events::broker::Received;
+pub use crate::events::outbox::RelayError;
+pub use crate::events::projection::ProjectionError;
 
 /// An operation of an [`EventNode`]. Its first request is already submitted, so operations can be pipelined. They take effect in
 /// any order.

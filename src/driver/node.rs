@@ -289,6 +289,11 @@ impl<Mc: Machine> Handle<Mc> {
         self.shared.drain.stop_now();
     }
 
+    #[allow(dead_code, reason = "only some adapters start tasks")]
+    pub(super) fn runtime(&self) -> &super::Runtime {
+        &self.shared.tasks.runtime
+    }
+
     /// The work that an adapter has accepted.
     #[allow(dead_code, reason = "only adapters have such work")]
     pub(super) fn drain(&self) -> &Arc<Drain> {

@@ -175,6 +175,11 @@ impl<S: Served> Service<S> {
         self.exchange(query, Node::read_accepted)
     }
 
+    #[cfg(feature = "events")]
+    pub(super) fn runtime(&self) -> &super::Runtime {
+        self.node().handle.runtime()
+    }
+
     #[allow(dead_code, reason = "only the adapters on top of a service have work of their own")]
     pub(super) fn drain(&self) -> &Arc<Drain> {
         self.node().handle.drain()

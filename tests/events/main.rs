@@ -15,3 +15,4 @@ mod queues;
 mod single;
 mod stops;
 mod store;
+mod wakeups;

@@ -418,3 +418,35 @@ fn a_message_that_has_waited_gets_a_whole_timeout() {
     assert!(asked.elapsed() >= ACK_TIMEOUT - MOMENT, "{:?}", asked.elapsed());
     node.close().unwrap();
 }
+
+#[test]
+#[cfg(feature = "tokio")]
+fn a_prefetch_follows_the_paused_clock_of_tokio() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
+    runtime.unwrap().block_on(release_a_prefetch());
+}
+
+#[cfg(feature = "tokio")]
+async fn release_a_prefetch() {
+    const ACK_TIMEOUT: Duration = Duration::from_secs(60);
+    let directory = tempfile::tempdir().unwrap();
+    let setup = EventNode::single(ClusterId(1)).on_tokio();
+    setup.create(&directory).unwrap();
+    let node = EventNode::start(setup, &directory).unwrap();
+    let mut config = config("a");
+    config.ack_timeout = ACK_TIMEOUT;
+    node.declare_group("g", config).await.unwrap();
+    let producer = node.producer();
+    for number in 0..2_u32 {
+        producer.publish("a", &number).await.unwrap();
+    }
+    let mut busy = node.consume::<u32>("g", 2);
+    let began = tokio::time::Instant::now();
+    busy.recv().await.unwrap().unwrap().ack().await.unwrap();
+
+    let released = node.consume::<u32>("g", 1).recv().await.unwrap().unwrap();
+    assert_eq!((released.value, released.attempt()), (1, 1));
+    assert!(began.elapsed() >= ACK_TIMEOUT / 2);
+    node.service().shutdown();
+    node.service().join_async().await.unwrap();
+}

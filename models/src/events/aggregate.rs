@@ -3,21 +3,24 @@
 //! Each event records its command and the state that it was decided on, so the properties need only the log.
 
 use quorate::events::aggregate::{self, Aggregate, AggregateError, Execution, Root, Step};
-use quorate::events::{Append, EventCommand, EventId, EventLog, EventQuery, EventResponse, ExpectedVersion};
+use quorate::events::{Append, EventCommand, EventId, EventLog, EventQuery, ExpectedVersion};
 use quorate::events::{EventPosition, StoredEvent, StreamVersion};
+use quorate::internal::events::{Call, Operation, Outcome};
 use quorate::time::Time;
 use quorate_check::check::Protocol;
 use quorate_check::simulate::Rng;
 use quorate_check::state_machine::{Client, Model, Property, Reply, Scope, View};
 use serde::{Deserialize, Serialize};
 
-use super::history::{all_events, forget_ids, scanned};
+use super::caller::Caller;
+use super::history::{all_events, forget_ids};
 
 const FOLD: &str = "a root is the fold of its stream up to its version";
 const ONCE: &str = "a command appends its events once";
 const SERIAL: &str = "a command is decided on all events before its own";
 const RESULT: &str = "a result names the last event of its command";
 const CURRENT: &str = "a rejection has seen every command that ended before";
+const FRESH: &str = "a read has seen every command that ended before";
 const ENDS: &str = "a command ends only with a result or a rejection";
 const CONFLICT: &str = "a command succeeds after a conflict";
 const REPEAT: &str = "a repeated command gets the first result";
@@ -27,11 +30,14 @@ const RESTORED: &str = "a root continues from a snapshot";
 #[must_use]
 #[cfg_attr(fuzzing, inline)]
 pub fn protocol() -> Protocol {
-    use Order::{Deposit, Empty, Withdraw};
+    use Order::{Deposit, Empty, Look, Withdraw};
     Protocol::new("aggregate", "Kung and Robinson 1981, optimistic concurrency control")
         .model_world("stale-cache", "a writer withdraws twice while another deposits", |_| {
             let orders = [vec![Deposit(1)], vec![Withdraw(2), Withdraw(3)]];
             (Writers::new(orders, false), Scope::new(2).goals(&[]))
+        })
+        .model_world("reader", "a repository reads at a replica that lags", |_| {
+            (Writers::new([vec![Deposit(1)], vec![Look]], false), Scope::new(2).lag(1).goals(&[]))
         })
         .model_world(
             "lost-reply",
@@ -71,6 +77,8 @@ pub(super) enum Order {
     Withdraw(u8),
     /// An event for each coin.
     Empty(u8),
+    /// A read.
+    Look,
 }
 
 #[derive(Clone, Debug, Hash, Serialize, Deserialize)]
@@ -84,8 +92,10 @@ pub(super) struct Moved {
 
 impl Order {
     const fn number(self) -> u8 {
-        let (Self::Deposit(number) | Self::Withdraw(number) | Self::Empty(number)) = self;
-        number
+        match self {
+            Self::Deposit(number) | Self::Withdraw(number) | Self::Empty(number) => number,
+            Self::Look => 0,
+        }
     }
 }
 
@@ -100,6 +110,7 @@ impl<const VERSION: u32> Aggregate for Purse<VERSION> {
     fn decide(&self, order: &Order) -> Result<Vec<Moved>, ()> {
         let (coins, count) = match order {
             Order::Deposit(_) => (1, 1),
+            Order::Look => (0, 0),
             _ if self.coins <= 0 => return Err(()),
             Order::Withdraw(_) => (-1, 1),
             Order::Empty(_) => (-1, self.coins.unsigned_abs()),
@@ -137,20 +148,11 @@ struct Writer {
 
 #[derive(Clone, Debug, Hash)]
 struct Running {
-    execution: Execution<Purse>,
+    operation: Operation<Execution<Purse>>,
+    caller: Caller,
     /// The highest version in any result, when the command began.
     floor: StreamVersion,
     has_conflict: bool,
-}
-
-/// A call of a writer.
-#[derive(Clone, Debug, Hash)]
-#[allow(missing_docs, clippy::exhaustive_enums, reason = "only the checker sees it")]
-pub enum Call {
-    LoadSnapshot,
-    Read,
-    Append(Append),
-    StoreSnapshot,
 }
 
 impl Writers {
@@ -165,43 +167,50 @@ impl Writers {
         }
     }
 
-    fn follow(&mut self, step: Step<()>, cx: &mut Client<'_, Self>) {
-        let Writer { orders, root, running } = &mut self.writers[cx.id()];
-        let result = match step {
-            Step::Read => {
-                return cx.read(
-                    Call::Read,
-                    EventQuery::Stream { stream: root.stream().into(), after: root.version() },
-                );
-            }
-            Step::Append(expected, events) => {
-                let append = Append::new(root.stream(), expected, events);
-                return cx.write(Call::Append(append.clone()), EventCommand::Append(append));
-            }
-            Step::Done(result) => result,
+    fn begin(&mut self, client: usize) {
+        let Writer { orders, root, running } = &mut self.writers[client];
+        let number = orders[0].number();
+        let snapshot = EventId(1000 * (1 + client as u128) + u128::from(number));
+        let operation = match orders[0] {
+            Order::Look => Operation::read(),
+            _ if self.has_keys => Operation::command(Execution::once(root, &[number]), snapshot),
+            _ => Operation::command(Execution::new(EventId(number.into())), snapshot),
         };
-        let (order, Some(running)) = (orders.remove(0), running.take()) else { return };
+        let floor = self.results.iter().map(|(_, version)| *version).max().unwrap_or_default();
+        *running = Some(Running { operation, caller: Caller::default(), floor, has_conflict: false });
+    }
+
+    fn step(&mut self, outcome: Outcome, cx: &mut Client<'_, Self>) {
+        let Writer { orders, root, running: slot } = &mut self.writers[cx.id()];
+        let Some(running) = slot else { return };
+        running.has_conflict |= matches!(outcome, Outcome::Appended(Err(_)));
+        let order = orders[0];
+        let command = (!matches!(order, Order::Look)).then_some(&order);
+        let mut is_readable = true;
+        let mut report = |error| is_readable &= matches!(error, AggregateError::Store(_));
+        let step = |outcome| running.operation.step(root, command, outcome, &mut report);
+        let result = running.caller.drive(outcome, (), cx, step);
+        cx.ensure(is_readable, ENDS);
         match result {
-            Ok(appended) => {
+            None => return,
+            Some(Ok(_)) if command.is_none() => cx.ensure(root.version() >= running.floor, FRESH),
+            Some(Ok(appended)) => {
                 self.results.insert((order.number(), appended.version));
                 self.reached[0] |= running.has_conflict;
                 self.reached[1] |= appended.is_repeat;
-                let id = EventId(1000 * (1 + cx.id() as u128) + u128::from(root.version().0));
-                if let Ok(Some(snapshot)) = root.take_snapshot(|| id).map(|it| it.filter(|_| self.has_keys)) {
-                    let append = Append::new(root.snapshot_stream(), ExpectedVersion::Any, [snapshot]);
-                    cx.write(Call::StoreSnapshot, EventCommand::Append(append));
-                }
             }
-            Err(AggregateError::Rejected(())) => cx.ensure(root.version() >= running.floor, CURRENT),
-            Err(_) => cx.ensure(false, ENDS),
+            Some(Err(AggregateError::Rejected(()))) => cx.ensure(root.version() >= running.floor, CURRENT),
+            Some(Err(_)) => cx.ensure(false, ENDS),
         }
+        orders.remove(0);
+        *slot = None;
     }
 }
 
 impl Model for Writers {
     type State = EventLog;
     type Action = ();
-    type Tag = Call;
+    type Tag = ();
     type Ghost = ();
 
     fn actions(&self, client: usize, _: Time) -> Vec<()> {
@@ -210,56 +219,23 @@ impl Model for Writers {
     }
 
     fn act(&mut self, (): (), cx: &mut Client<'_, Self>) {
-        let Writer { orders, root, running } = &mut self.writers[cx.id()];
-        let number = orders[0].number();
-        let execution = if self.has_keys {
-            Execution::once(root, &[number])
-        } else {
-            Execution::new(EventId(number.into()))
-        };
-        let floor = self.results.iter().map(|(_, version)| *version).max().unwrap_or_default();
-        let running = running.insert(Running { execution, floor, has_conflict: false });
-        // To keep their worlds small, only writers with keys use snapshots.
-        if self.has_keys && root.needs_snapshot() {
-            let query = EventQuery::Stream { stream: root.snapshot_stream(), after: StreamVersion::EMPTY };
-            return cx.read(Call::LoadSnapshot, query);
-        }
-        let step = running.execution.start(root, &orders[0]);
-        self.follow(step, cx);
+        self.begin(cx.id());
+        self.step(Outcome::Begin, cx);
     }
 
-    fn reply(&mut self, call: Call, reply: Reply<EventLog>, cx: &mut Client<'_, Self>) {
-        let Writer { orders, root, running: slot } = &mut self.writers[cx.id()];
-        let (Some(running), Some(order)) = (slot.as_mut(), orders.first()) else { return };
-        let step = match (call, reply) {
-            (Call::StoreSnapshot, _) => return,
-            // The handle repeats a request. With a key, the caller repeats the whole command.
-            (Call::Append(append), Reply::Failed) if !self.has_keys => {
-                return cx.write(Call::Append(append.clone()), EventCommand::Append(append));
+    fn reply(&mut self, (): (), reply: Reply<EventLog>, cx: &mut Client<'_, Self>) {
+        let slot = &mut self.writers[cx.id()].running;
+        let Some(Running { caller, .. }) = slot else { return };
+        let is_snapshot = matches!(caller.call(), Some(Call::Read(EventQuery::Stream { stream, .. })) if stream.starts_with('$'));
+        match caller.receive(reply) {
+            Some(outcome) => {
+                self.step(outcome, cx);
+                self.reached[2] |= is_snapshot && self.writers[cx.id()].root.version() > StreamVersion::EMPTY;
             }
-            (Call::Read, Reply::Failed) if !self.has_keys => Step::Read,
-            (_, Reply::Failed) => return *slot = None,
-            (Call::LoadSnapshot, Reply::Read(answer)) => {
-                if let Some(snapshot) = scanned(answer).unwrap_or_default().last() {
-                    cx.ensure(root.restore(snapshot).is_ok(), ENDS);
-                    self.reached[2] = true;
-                }
-                running.execution.start(root, order)
-            }
-            (_, Reply::Read(answer)) => {
-                let Some(events) = scanned(answer) else { return cx.ensure(false, ENDS) };
-                running.execution.read(root, order, &events, events.is_empty())
-            }
-            (_, Reply::Written(EventResponse::Appended(appended))) => {
-                running.execution.appended(root, Ok(appended))
-            }
-            (_, Reply::Written(EventResponse::Refused(error))) => {
-                running.has_conflict = true;
-                running.execution.appended(root, Err(error))
-            }
-            (_, Reply::Written(_)) => return cx.ensure(false, ENDS),
-        };
-        self.follow(step, cx);
+            // With a key, the application repeats the whole command. Otherwise the handle repeats the request.
+            None if self.has_keys => *slot = None,
+            None => _ = caller.proceed((), cx),
+        }
     }
 
     fn crash(&mut self, cx: &mut Client<'_, Self>) {
@@ -319,6 +295,7 @@ impl Model for Writers {
                 view.model.results.iter().all(|(order, version)| ends(*order, version.0))
             }),
             Property::observed(CURRENT),
+            Property::observed(FRESH),
             Property::observed(ENDS),
             Property::sometimes(CONFLICT, |view| view.model.reached[0]),
             Property::sometimes(REPEAT, |view| view.model.reached[1]),

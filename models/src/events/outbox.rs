@@ -8,8 +8,9 @@ use std::task::{Context, Poll, Waker};
 
 use quorate::events::EventResponse;
 use quorate::events::inbox::{Inbox, InboxKey, handle_once};
-use quorate::events::outbox::{OutboxRow, Relay};
+use quorate::events::outbox::OutboxRow;
 use quorate::events::{Append, EventCommand, EventId, EventLog, EventPosition, EventQuery, ExpectedVersion};
+use quorate::internal::events::Round;
 use quorate::time::Time;
 use quorate_check::check::Protocol;
 use quorate_check::simulate::Rng;
@@ -21,6 +22,7 @@ const LEAVES: &str = "a row is marked only after it is in the log";
 const ORDER: &str = "the rows of a key first arrive in the order of their commits";
 const ONCE: &str = "a message takes effect at most once at each consumer";
 const HANDLED: &str = "a message that a consumer has passed has taken effect";
+const REPORTED: &str = "a round fails exactly if it leaves one of its rows unmarked";
 const LATE: &str = "a row is sent after a row with a higher number";
 const REPEATED: &str = "all rows are sent, and one is in the log twice";
 const DROPPED: &str = "all consumers have passed a repeated message";
@@ -70,8 +72,8 @@ pub struct Pipeline {
     /// In the order of their commits.
     committed: Vec<usize>,
     sent: BTreeSet<usize>,
-    /// A round, with the number of its rows in flight.
-    relays: Vec<Option<(Relay, usize)>>,
+    /// A round, with the number of its rows.
+    relays: Vec<Option<(Round<()>, usize)>>,
     consumers: Vec<Consumer>,
     tables: Tables,
     /// How many transactions of consumers may still fail.
@@ -174,9 +176,8 @@ impl Pipeline {
     }
 
     fn publish(&mut self, cx: &mut Client<'_, Self>) {
-        let Some((relay, in_flight)) = &mut self.relays[cx.id() - 1] else { return };
+        let Some((relay, _)) = &mut self.relays[cx.id() - 1] else { return };
         for row in relay.take_ready() {
-            *in_flight += 1;
             cx.write(row.id, append(&row));
         }
     }
@@ -226,9 +227,9 @@ impl Model for Pipeline {
             let begin = self.keys.get(self.begun).is_some_and(is_free).then_some(Action::Begin);
             return open().map(Action::Commit).chain(begin).collect();
         }
-        match self.relays[client - 1] {
+        match &self.relays[client - 1] {
             None if self.unsent().next().is_some() => vec![Action::Select],
-            Some((_, 0)) => vec![Action::Mark],
+            Some((round, _)) if round.is_over() => vec![Action::Mark],
             _ => vec![],
         }
     }
@@ -239,16 +240,18 @@ impl Model for Pipeline {
             Action::Begin => self.begun += 1,
             Action::Commit(row) => self.committed.push(row),
             Action::Select => {
-                self.relays[cx.id() - 1] = Some((Relay::new(self.unsent()), 0));
+                self.relays[cx.id() - 1] = Some((Round::new(self.unsent()), self.unsent().count()));
                 self.publish(cx);
             }
             Action::Mark => {
-                let Some((relay, _)) = self.relays[cx.id() - 1].take() else { return };
+                let Some((relay, rows)) = self.relays[cx.id() - 1].take() else { return };
                 let covers =
                     |sent: &EventId, row| *sent == row || (self.flaw == Some(Flaw::Cursor) && *sent > row);
                 let marked = (0..self.begun)
                     .filter(|row| relay.acknowledged().iter().any(|sent| covers(sent, id(*row))));
                 self.sent.extend(marked);
+                let is_complete = relay.acknowledged().len() == rows;
+                cx.ensure(relay.finish::<()>().ok() == is_complete.then_some(rows), REPORTED);
             }
             Action::Poll => {
                 self.consumers[consumer].is_reading = true;
@@ -264,11 +267,9 @@ impl Model for Pipeline {
                 if let Reply::Read(answer) = reply { scanned(answer).unwrap_or_default() } else { vec![] };
             let consumer = &mut self.consumers[consumer];
             (consumer.message, consumer.is_reading) = (events.first().map(|it| (it.position, it.id)), false);
-        } else if let Some((relay, in_flight)) = &mut self.relays[cx.id() - 1] {
-            *in_flight -= 1;
-            if matches!(reply, Reply::Written(EventResponse::Appended(_))) {
-                relay.acknowledge(row);
-            }
+        } else if let Some((relay, _)) = &mut self.relays[cx.id() - 1] {
+            let is_stored = matches!(reply, Reply::Written(EventResponse::Appended(_)));
+            relay.published(row, is_stored.then_some(()).ok_or(()));
             self.publish(cx);
         }
     }
@@ -307,6 +308,7 @@ impl Model for Pipeline {
                     passed.all(|event| tables.effects.contains_key(&(at, event.id)))
                 })
             }),
+            Property::observed(REPORTED),
             Property::sometimes(LATE, |view| {
                 Self::is_settled(view) && arrivals(view).first() == Some(&id(1))
             }),

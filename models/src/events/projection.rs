@@ -2,18 +2,21 @@
 //!
 //! A transaction of the view is one action. Its runner may have read the batch at any earlier time.
 
-use quorate::events::projection::{Batch, Change, Checkpoint, Slot};
-use quorate::events::{Append, EventCommand, EventId, EventLog, EventPosition, EventQuery, ExpectedVersion};
-use quorate::events::{NewEvent, StoredEvent};
+use quorate::events::projection::{Change, Checkpoint, ProjectionError, Slot};
+use quorate::events::{Append, EventAnswer, EventCommand, EventId, EventLimits, EventLog, EventPosition};
+use quorate::events::{EventQuery, ExpectedVersion, NewEvent};
+use quorate::internal::events::{self as machines, Outcome, ViewProgress};
+use quorate::replicated::StateMachine;
 use quorate::time::Time;
 use quorate_check::check::Protocol;
 use quorate_check::simulate::Rng;
 use quorate_check::state_machine::{Client, Model, Property, Reply, Scope, View};
 
-use super::history::{all_events, scanned};
+use super::caller::Caller;
 
 const FOLD: &str = "a view is the fold of exactly the events up to its checkpoint";
 const OWN_WRITE: &str = "a reader that has waited for an event always finds it";
+const FOLLOWS: &str = "a runner reads the events after its checkpoint, until it is superseded";
 const CAUGHT_UP: &str = "the highest version is live, with all events";
 
 /// The checks of projections.
@@ -27,7 +30,11 @@ pub fn protocol() -> Protocol {
             |_| (Runners { wipes: 1, ..Runners::new(&[1, 1], 1, 1) }, Scope::new(3).crashes(1)),
         )
         .model_world("rebuilds", "three versions at once", |_| {
-            (Runners::new(&[1, 2, 3], 2, 0), Scope::new(3))
+            (Runners { page_bytes: 1, ..Runners::new(&[1, 2, 3], 2, 0) }, Scope::new(3))
+        })
+        .model_world("restored", "the live copy has events that the log has lost", |_| {
+            let tables = Tables { checkpoint: "1@9".parse().unwrap_or_default(), ..Tables::default() };
+            (Runners { tables, page_bytes: 1, ..Runners::new(&[2], 2, 0) }, Scope::new(1).failures(1))
         })
         .model_simulated::<Runners>()
 }
@@ -42,6 +49,8 @@ pub struct Runners {
     written: u8,
     unwritten: u8,
     is_writing: bool,
+    /// A batch ends with its page.
+    page_bytes: u32,
     /// How often the database may still lose everything.
     wipes: u8,
     /// The highest position for which a wait would have ended.
@@ -59,20 +68,21 @@ struct Tables {
 #[derive(Clone, Debug, Hash)]
 struct Runner {
     version: u32,
+    machine: machines::Runner,
+    caller: Caller,
     phase: Phase,
+    /// The result of its last update.
+    checkpoint: Checkpoint,
     /// The runner starts once the writer has sent this many events.
     starts_after: u8,
 }
 
 #[derive(Clone, Debug, Hash)]
 enum Phase {
-    Has(EventPosition, Vec<StoredEvent>),
-    At(EventPosition),
-    Reading(EventPosition),
+    Updating,
+    Reading,
     Superseded,
 }
-
-const STARTING: Phase = Phase::Has(EventPosition::START, Vec::new());
 
 /// What a client does next.
 #[derive(Clone, Copy, Debug, Hash)]
@@ -81,34 +91,81 @@ pub enum Action {
     Append,
     Wipe,
     Poll,
-    /// With this many events of the batch.
-    Update(usize),
+    Update,
+}
+
+impl Runner {
+    fn new(version: u32, starts_after: u8) -> Self {
+        Self {
+            version,
+            machine: machines::Runner::new(version),
+            caller: Caller::default(),
+            phase: Phase::Updating,
+            checkpoint: Checkpoint::default(),
+            starts_after,
+        }
+    }
+
+    fn step(&mut self, outcome: Outcome, cx: &mut Client<'_, Runners>) {
+        let has_events = matches!(outcome, Outcome::Answered(EventAnswer::Scan(_)));
+        self.phase = match self.caller.drive(outcome, (), cx, |outcome| self.machine.step::<()>(outcome)) {
+            None => Phase::Reading,
+            Some(Ok(())) => {
+                let (changes, _) = self.machine.batch().plan(self.checkpoint);
+                cx.ensure(!has_events || changes.iter().any(|it| matches!(it, Change::Apply(..))), FOLLOWS);
+                Phase::Updating
+            }
+            Some(Err(error)) => {
+                cx.ensure(matches!(error, ProjectionError::Superseded { .. }), FOLLOWS);
+                // The state of a runner that has ended does not matter.
+                *self = Self::new(self.version, self.starts_after);
+                Phase::Superseded
+            }
+        };
+    }
 }
 
 impl Runners {
     fn new(versions: &[u32], prepared: u8, unwritten: u8) -> Self {
-        let runner = |&version| Runner { version, phase: STARTING, starts_after: 0 };
-        let runners = versions.iter().map(runner).collect();
-        let (tables, awaited) = (Tables::default(), EventPosition::START);
-        Self { runners, tables, prepared, written: 0, unwritten, is_writing: false, wipes: 0, awaited }
+        Self {
+            runners: versions.iter().map(|version| Runner::new(*version, 0)).collect(),
+            tables: Tables::default(),
+            prepared,
+            written: 0,
+            unwritten,
+            is_writing: false,
+            page_bytes: EventLimits::default().page_bytes,
+            wipes: 0,
+            awaited: EventPosition::START,
+        }
     }
 
-    fn update(&mut self, client: usize, count: usize) {
-        let (Runner { version, phase, .. }, tables) = (&mut self.runners[client], &mut self.tables);
-        let Phase::Has(after, events) = phase else { return };
-        let (changes, checkpoint) = Batch::new(*version, *after, &events[..count]).plan(tables.checkpoint);
+    fn update(&mut self, cx: &mut Client<'_, Self>) {
+        let runner = &mut self.runners[cx.id()];
+        let tables = &mut self.tables;
+        let (changes, checkpoint) = runner.machine.batch().plan(tables.checkpoint);
         for change in changes {
             match change {
                 Change::Reset => tables.rebuilt.clear(),
-                Change::Apply(Slot::Live, event) => tables.live.push((*version, event.position)),
-                Change::Apply(Slot::Rebuilt, event) => tables.rebuilt.push((*version, event.position)),
+                Change::Apply(Slot::Live, event) => tables.live.push((runner.version, event.position)),
+                Change::Apply(Slot::Rebuilt, event) => tables.rebuilt.push((runner.version, event.position)),
                 Change::Swap => tables.live = std::mem::take(&mut tables.rebuilt),
             }
         }
         tables.checkpoint = checkpoint;
-        self.awaited = self.awaited.max(checkpoint.position());
-        *phase = checkpoint.position_of(*version).map_or(Phase::Superseded, Phase::At);
+        runner.checkpoint = checkpoint;
+        // Readers wait for each event of the log.
+        let progress = ViewProgress { position: runner.machine.updated(checkpoint), has_stopped: false };
+        let positions = (1..=self.prepared + self.written).map(|position| EventPosition(position.into()));
+        self.awaited = positions.filter(|it| progress.verdict(*it).is_some()).fold(self.awaited, Ord::max);
+        runner.step(Outcome::Begin, cx);
     }
+}
+
+/// The position of each event.
+fn positions(log: &EventLog) -> impl Iterator<Item = EventPosition> {
+    let last = if let EventAnswer::Last(last) = log.query(EventQuery::Last) { last.0 } else { 0 };
+    (1..=last).map(EventPosition)
 }
 
 fn append(id: u8) -> EventCommand {
@@ -130,10 +187,13 @@ impl Model for Runners {
         if runner.is_some_and(|runner| runner.starts_after > self.written) {
             return vec![];
         }
-        match runner.map(|runner| &runner.phase) {
-            Some(Phase::Has(_, events)) => (events.len().min(1)..=events.len()).map(Action::Update).collect(),
+        let written = EventPosition((self.prepared + self.written).into());
+        match runner {
+            Some(Runner { phase: Phase::Updating, .. }) => vec![Action::Update],
             // A subscription reads again only after a wake-up.
-            Some(Phase::At(after)) if after.0 < (self.prepared + self.written).into() => vec![Action::Poll],
+            Some(it) if it.caller.is_paused() && it.checkpoint.position_of(it.version) != Some(written) => {
+                vec![Action::Poll]
+            }
             Some(_) => vec![],
             None => {
                 [(self.unwritten > 0 && !self.is_writing, Action::Append), (self.wipes > 0, Action::Wipe)]
@@ -156,45 +216,43 @@ impl Model for Runners {
                     (self.wipes - 1, Tables::default(), EventPosition::START);
             }
             Action::Poll => {
-                let phase = &mut self.runners[cx.id()].phase;
-                let Phase::At(after) = *phase else { return };
-                *phase = Phase::Reading(after);
-                cx.read_local((), EventQuery::After(after));
+                let runner = &mut self.runners[cx.id()];
+                if let Some(outcome) = runner.caller.proceed((), cx) {
+                    runner.step(outcome, cx);
+                }
             }
-            Action::Update(count) => self.update(cx.id(), count),
+            Action::Update => self.update(cx),
         }
     }
 
     fn reply(&mut self, (): (), reply: Reply<EventLog>, cx: &mut Client<'_, Self>) {
-        let Some(Runner { phase, .. }) = self.runners.get_mut(cx.id()) else {
-            return self.is_writing = false;
-        };
-        let Phase::Reading(after) = *phase else { return };
-        let events =
-            if let Reply::Read(answer) = reply { scanned(answer).unwrap_or_default() } else { vec![] };
-        *phase = if events.is_empty() { Phase::At(after) } else { Phase::Has(after, events) };
+        let Some(runner) = self.runners.get_mut(cx.id()) else { return self.is_writing = false };
+        // A read that fails has reached its deadline, and the runner must begin again.
+        if let Some(outcome) = runner.caller.receive(reply).or_else(|| runner.caller.give_up()) {
+            runner.step(outcome, cx);
+        }
     }
 
     fn crash(&mut self, cx: &mut Client<'_, Self>) {
         match self.runners.get_mut(cx.id()) {
-            Some(runner) => runner.phase = STARTING,
+            Some(runner) => *runner = Runner::new(runner.version, runner.starts_after),
             None => self.is_writing = false,
         }
     }
 
     fn prepared(&self) -> Vec<EventCommand> {
-        (0..self.prepared).map(append).collect()
+        let mut limits = EventLimits::default();
+        limits.page_bytes = self.page_bytes;
+        [EventCommand::SetLimits(limits)].into_iter().chain((0..self.prepared).map(append)).collect()
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
             Property::always(FOLD, |view| {
-                let (Tables { live, rebuilt, checkpoint }, events) =
-                    (&view.model.tables, all_events(view.state));
+                let Tables { live, rebuilt, checkpoint } = &view.model.tables;
                 view.model.runners.iter().all(|&Runner { version, .. }| {
                     let Some(upto) = checkpoint.position_of(version) else { return true };
-                    let fold =
-                        events.iter().map(|event| (version, event.position)).filter(|(_, at)| *at <= upto);
+                    let fold = positions(view.state).filter(|at| *at <= upto).map(|at| (version, at));
                     fold.eq(if version == checkpoint.version() { live } else { rebuilt }.iter().copied())
                 })
             }),
@@ -203,6 +261,7 @@ impl Model for Runners {
                 *awaited == EventPosition::START
                     || tables.live.iter().any(|(_, position)| position == awaited)
             }),
+            Property::observed(FOLLOWS),
             Property::sometimes(CAUGHT_UP, |view| Self::is_settled(view) && view.model.tables.live.len() > 1),
         ]
     }
@@ -210,6 +269,7 @@ impl Model for Runners {
     fn sampled(rng: &mut Rng) -> (Self, Scope) {
         let versions = [1, 2, 3].map(|most| quorate_check::simulate::to_u32(rng.between(1, most)));
         let mut model = Self::new(&versions, 2, 10);
+        model.page_bytes = quorate_check::simulate::to_u32(rng.log_uniform(1, 300));
         // A rebuild that starts late has events to catch up on, and the next version can interrupt it.
         for runner in model.runners.iter_mut().skip(1) {
             runner.starts_after = rng.pick(&[0, 1, 2, 3, 4, 6]).copied().unwrap_or(0);
@@ -220,6 +280,6 @@ impl Model for Runners {
     fn is_settled(view: &View<'_, Self>) -> bool {
         let Self { runners, tables, unwritten, .. } = view.model;
         let is_highest = runners.iter().all(|runner| runner.version <= tables.checkpoint.version());
-        *unwritten == 0 && is_highest && tables.live.len() == all_events(view.state).len()
+        *unwritten == 0 && is_highest && tables.live.len() == positions(view.state).count()
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! | file | concern |
 //! |---|---|
-//! | `store/clients.rs` | writers and subscribers, as in the driver |
+//! | `store/clients.rs` | writers and subscribers, which run the machines of the driver |
 //! | `store/history.rs` | the list of appended events, and the properties |
 //! | `store/fuzz.rs` | arbitrary commands, pages and snapshots |
 
@@ -22,7 +22,7 @@ pub fn protocol() -> Protocol {
     Protocol::new("event-store", "Young 2010, CQRS Documents: building an event storage")
         .model_world("writers", "two writers race for one version, and lose a reply", writers)
         .model_world("window", "a retry or a late request outlives the window of ids", window)
-        .model_world("overlap", "appends share some of their ids", overlap)
+        .model_world("overlap", "appends share some of their ids; writers drop their replies", overlap)
         .model_world(
             "subscriber",
             "a subscriber resumes at stale replicas, while pages are sealed",
@@ -52,7 +52,7 @@ fn window(level: Level) -> (Clients, Scope) {
 fn overlap(_: Level) -> (Clients, Scope) {
     let clients = Clients::new(8, 60).writer([Plan::any("a", [1, 2]), Plan::any("a", [3, 3])]);
     let others = [Plan::any("a", [2, 4]), Plan::any("b", [1, 2]), Plan::any("a", [1, 2])];
-    (clients.writer(others), Scope::new(2).goals(&[REPEATED]))
+    (clients.writer(others).dropping_replies(), Scope::new(2).goals(&[REPEATED]))
 }
 
 fn subscriber(level: Level) -> (Clients, Scope) {

@@ -40,6 +40,7 @@
 //! | `broker/api.rs`, `broker/config.rs`, `broker/error.rs` | commands and queries, settings, errors |
 //! | `broker/filter.rs` | topics, wildcards, and the tree of all filters |
 //! | `broker/group.rs`, `broker/timers.rs` | the queue of one group, and its timeouts |
+//! | `broker/journal.rs` | the groups whose consumers need a wake-up |
 //! | `broker/messages.rs` | stored messages, and retention |
 //! | `broker/producers.rs` | deduplication by sequence |
 //! | `broker/snapshot.rs` | the stored form |
@@ -49,6 +50,7 @@ mod config;
 mod error;
 mod filter;
 mod group;
+mod journal;
 mod messages;
 mod producers;
 mod snapshot;
@@ -62,15 +64,15 @@ use core::time::Duration;
 
 pub use api::{
     BrokerAnswer, BrokerCommand, BrokerQuery, BrokerResponse, BrokerStatus, DeadLetter, GroupStatus,
-    MessageId, ProducerId, Published, Receipt, TopicMessage, TopicPage, Verdict,
+    MessageId, ProducerId, Published, Receipt, Received, TopicMessage, TopicPage, Verdict,
 };
 pub use config::{BrokerLimits, GroupConfig};
 pub use error::BrokerError;
+pub(super) use filter::{Filters, check_filter};
 pub use snapshot::BrokerPart;
 
 use crate::raft::Index;
 use crate::replicated::ActiveLevel;
-use filter::Filters;
 use group::{Group, GroupId};
 use messages::Messages;
 use producers::Producers;
@@ -90,7 +92,7 @@ pub struct Broker {
     groups: BTreeMap<GroupId, Group>,
     /// Each group is either here and in `filters`, or in `deleted` until its backlog is released.
     names: BTreeMap<String, GroupId>,
-    filters: Filters,
+    filters: Filters<GroupId>,
     deleted: BTreeSet<GroupId>,
 }
 
@@ -177,7 +179,7 @@ impl Broker {
         matched.iter().filter_map(|id| self.groups.get(id)).try_for_each(|group| group.admit(bytes))?;
         if !self.messages.has_room(bytes, matched.len(), self.limits.max_bytes) {
             let largest = self.groups.values().max_by_key(|group| group.backlog_bytes);
-            let largest = largest.map(|group| group.name.clone()).unwrap_or_default();
+            let largest = largest.map(|group| String::from(&*group.name)).unwrap_or_default();
             return Err(BrokerError::Full { max_bytes: self.limits.max_bytes, largest });
         }
         self.messages.insert(id, Arc::new(message), self.timers.now_ms);
@@ -198,14 +200,14 @@ impl Broker {
         } else if self.groups.len() as u64 >= self.limits.max_groups.into() {
             return Err(BrokerError::TooManyGroups { max_groups: self.limits.max_groups });
         } else {
-            self.add_group(Group::new(id, name, config));
+            self.add_group(Group::new(id, &name, config));
         }
         Ok(())
     }
 
     fn add_group(&mut self, group: Group) {
         self.filters.insert(&group.config.filter, group.id);
-        self.names.insert(group.name.clone(), group.id);
+        self.names.insert(String::from(&*group.name), group.id);
         self.groups.insert(group.id, group);
     }
 
@@ -213,6 +215,7 @@ impl Broker {
         if let Some(group) = self.names.remove(name).and_then(|id| self.groups.get(&id)) {
             self.filters.remove(&group.config.filter, group.id);
             self.deleted.insert(group.id);
+            self.timers.journal.record(&group.name);
             self.release_deleted();
         }
     }
@@ -257,8 +260,9 @@ impl Broker {
             BrokerQuery::DeadLetters { group, after } => {
                 self.group(&group).map(|group| BrokerAnswer::DeadLetters(group.dead_letters(after)))
             }
-            BrokerQuery::Topics { filter, after } => filter::check_filter(&filter)
-                .map(|()| BrokerAnswer::Topics(self.messages.page(&filter, after))),
+            BrokerQuery::Topics { filter, after } => {
+                check_filter(&filter).map(|()| BrokerAnswer::Topics(self.messages.page(&filter, after)))
+            }
         };
         answer.unwrap_or_else(BrokerAnswer::Refused)
     }
@@ -294,5 +298,21 @@ impl Broker {
     /// Producer ids and receipts include the cluster's id offset from now on, so those of another cluster are not valid here.
     pub fn set_level(&mut self, active: ActiveLevel) {
         self.producers.set_id_offset(active.id_offset);
+    }
+}
+
+/// Wake-ups.
+impl Broker {
+    /// The following changes belong to the entry at `index`.
+    pub(super) fn begin_entry(&mut self, index: Index) {
+        self.timers.journal.begin(index);
+    }
+
+    pub(super) fn groups_changed_after(&self, since: Index) -> Option<Vec<Arc<str>>> {
+        self.timers.journal.after(since)
+    }
+
+    pub(super) fn published_after(&self, since: Index) -> Option<Vec<(MessageId, Arc<TopicMessage>)>> {
+        self.messages.published_after(since)
     }
 }

@@ -7,6 +7,7 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::broker::{Broker, BrokerAnswer, BrokerCommand, BrokerPart, BrokerQuery, BrokerResponse};
+use super::client::{Changes, ChangesQuery};
 use super::store::{Store, StorePart};
 use super::{Append, Appended, EventError, EventLimits, EventPosition, Scan, StreamVersion};
 use crate::raft::Index;
@@ -73,6 +74,10 @@ pub enum EventQuery {
     Last,
     /// A question about topics or queues.
     Broker(BrokerQuery),
+    /// For the driver's wake-ups. The answer may differ between replicas.
+    #[doc(hidden)]
+    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
+    Changes(ChangesQuery),
 }
 
 /// The result of an [`EventQuery`].
@@ -89,6 +94,9 @@ pub enum EventAnswer {
     Refused(EventError),
     /// The answer about topics or queues.
     Broker(BrokerAnswer),
+    /// For the driver's wake-ups.
+    #[doc(hidden)]
+    Changes(Changes),
 }
 
 /// A part of a snapshot of an [`EventLog`].
@@ -102,6 +110,17 @@ enum Part {
     Broker(BrokerPart),
 }
 
+impl EventLog {
+    fn changes(&self, query: ChangesQuery) -> Changes {
+        let ChangesQuery { since, has_streams, has_topics, has_groups } = query;
+        Changes {
+            streams: if has_streams { self.store.appended_after(since) } else { Some(Vec::new()) },
+            messages: if has_topics { self.broker.published_after(since) } else { Some(Vec::new()) },
+            groups: if has_groups { self.broker.groups_changed_after(since) } else { Some(Vec::new()) },
+        }
+    }
+}
+
 impl StateMachine for EventLog {
     type Command = EventCommand;
     type Response = EventResponse;
@@ -112,6 +131,7 @@ impl StateMachine for EventLog {
     const APPLICATION: &'static str = "quorate-events";
 
     fn apply(&mut self, index: Index, command: EventCommand) -> EventResponse {
+        self.broker.begin_entry(index);
         match command {
             EventCommand::Append(append) => {
                 self.store.append(index, &append).map_or_else(EventResponse::Refused, EventResponse::Appended)
@@ -135,6 +155,7 @@ impl StateMachine for EventLog {
             }
             EventQuery::Last => EventAnswer::Last(self.store.last()),
             EventQuery::Broker(query) => EventAnswer::Broker(self.broker.query(query)),
+            EventQuery::Changes(query) => EventAnswer::Changes(self.changes(query)),
         }
     }
 
@@ -150,7 +171,8 @@ impl StateMachine for EventLog {
         }
     }
 
-    fn advance(&mut self, _index: Index, elapsed: Duration) {
+    fn advance(&mut self, index: Index, elapsed: Duration) {
+        self.broker.begin_entry(index);
         self.broker.advance(elapsed);
     }
 

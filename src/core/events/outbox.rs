@@ -24,6 +24,7 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::fmt;
 
 use super::{EventId, NewEvent};
 
@@ -121,3 +122,29 @@ impl Relay {
         }
     }
 }
+
+/// Why a round of a relay has failed. A later round publishes the unmarked rows again.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RelayError<D, E> {
+    /// The database has failed.
+    Outbox(D),
+    /// This is the first row that was not acknowledged. The acknowledged rows are marked.
+    Publish {
+        /// The row.
+        id: EventId,
+        /// The error of the destination.
+        error: E,
+    },
+}
+
+impl<D: fmt::Display, E: fmt::Display> fmt::Display for RelayError<D, E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Outbox(error) => write!(f, "the outbox has failed: {error}"),
+            Self::Publish { id, error } => write!(f, "row {id} of the outbox is not published: {error}"),
+        }
+    }
+}
+
+impl<D: fmt::Debug + fmt::Display, E: fmt::Debug + fmt::Display> core::error::Error for RelayError<D, E> {}

@@ -23,10 +23,11 @@
 
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::convert::Infallible;
 use core::fmt;
 use core::str::FromStr;
 
-use super::{EventPosition, StoredEvent};
+use super::{EventError, EventPosition, StoredEvent};
 
 /// The storage of a read model: a live copy for readers, a second copy during a rebuild, and a checkpoint.
 #[allow(async_fn_in_trait, reason = "a runner is `Send` exactly if its view is")]
@@ -189,3 +190,47 @@ impl fmt::Display for InvalidCheckpoint {
 }
 
 impl core::error::Error for InvalidCheckpoint {}
+
+/// Why a runner has ended, or a wait has failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ProjectionError<E = Infallible> {
+    /// The view has failed. No event was skipped.
+    View(E),
+    /// The log has failed, or lacks the position. After a restore, rebuild the view with a higher version.
+    Log(EventError),
+    /// The view has no copy of this version: a higher one has replaced it.
+    Superseded {
+        /// The version of the runner.
+        version: u32,
+        /// The checkpoint of the view.
+        checkpoint: Checkpoint,
+    },
+    /// The runner has ended.
+    NotRunning,
+}
+
+impl<E> From<EventError> for ProjectionError<E> {
+    fn from(error: EventError) -> Self {
+        Self::Log(error)
+    }
+}
+
+impl<E: fmt::Display> fmt::Display for ProjectionError<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::View(error) => error.fmt(f),
+            Self::Log(error) => error.fmt(f),
+            Self::Superseded { version, checkpoint } => {
+                write!(
+                    f,
+                    "version {version} is not in the view's checkpoint {checkpoint}: run the version before \
+                     its last @, or a higher one to rebuild the view"
+                )
+            }
+            Self::NotRunning => f.write_str("the projection has stopped: see the error of its runner"),
+        }
+    }
+}
+
+impl<E: fmt::Debug + fmt::Display> core::error::Error for ProjectionError<E> {}

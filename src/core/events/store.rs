@@ -21,6 +21,7 @@ use core::mem;
 use serde::{Deserialize, Serialize};
 use serde_bytes::{ByteBuf, Bytes};
 
+use super::client::Changes;
 use crate::raft::Index;
 use ids::{IdWindow, Receipt};
 use page::Batch;
@@ -184,6 +185,15 @@ impl Store {
 
     pub(super) fn version(&self, stream: &str) -> StreamVersion {
         StreamVersion(self.streams.get(stream).map_or(0, |stream| stream.last.version))
+    }
+
+    /// The stream of each append after the entry `since`. `None` if one of them has left the window of ids.
+    pub(super) fn appended_after(&self, since: Index) -> Option<Vec<Arc<str>>> {
+        if self.head.forgotten > since {
+            return None;
+        }
+        let recent = self.ids.appends.iter().rev().take_while(|receipt| receipt.index > since);
+        Changes::list(recent.map(|receipt| Arc::clone(&receipt.stream)))
     }
 
     /// A version of `stream` that has no event after `position`, and is at most one mark before it.

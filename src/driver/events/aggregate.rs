@@ -1,22 +1,14 @@
 //! The repository: runs the commands of [aggregates](crate::events::aggregate), and caches their roots.
 
 use core::{fmt, mem};
-use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
 use super::{Deferred, EventNode};
 use crate::driver::lock;
 use crate::driver::monitor::Monitor;
-use crate::events::aggregate::{Aggregate, AggregateError, Execution, Root, Step};
-use crate::events::{
-    Append, Appended, EventAnswer, EventCommand, EventError, EventId, EventLog, EventQuery, EventResponse,
-    ExpectedVersion, NewEvent, StoredEvent, StreamVersion,
-};
-use crate::raft::Index;
-use crate::replicated::{Cause, Error, StateMachine};
-
-/// The most events of one read. It bounds the memory of a load.
-const READ_EVENTS: usize = 256;
+use crate::events::aggregate::{Aggregate, AggregateError, Execution, Root};
+use crate::events::{Appended, EventId, EventLog};
+use crate::internal::events::{Generations, Operation, run_in_memory};
 
 type Outcome<T, A> = Result<T, AggregateError<<A as Aggregate>::Rejection>>;
 
@@ -39,7 +31,7 @@ pub struct Repository<A>(Arc<Shared<A>>);
 
 struct Shared<A> {
     streams: Streams,
-    cache: Mutex<Cache<A>>,
+    cache: Mutex<Generations<Arc<Monitor<Place<A>>>>>,
     snapshot_error: Mutex<Option<AggregateError<core::convert::Infallible>>>,
 }
 
@@ -57,8 +49,7 @@ impl<A: Aggregate> Repository<A> {
     }
 
     fn on(streams: Streams) -> Self {
-        let cache = Mutex::new(Cache { capacity: 10_000, recent: HashMap::new(), older: HashMap::new() });
-        Self(Arc::new(Shared { streams, cache, snapshot_error: Mutex::default() }))
+        Self(Arc::new(Shared { streams, cache: Mutex::default(), snapshot_error: Mutex::default() }))
     }
 
     /// The cache retains the last `aggregates` that were used, and at most twice as many. The default is 10,000.
@@ -75,7 +66,7 @@ impl<A: Aggregate> Repository<A> {
         id: &str,
         command: A::Command,
     ) -> Deferred<impl Future<Output = Outcome<Appended, A>>> {
-        Deferred::new(self.run(id, command, |_| Execution::new(EventId::random())))
+        Deferred::new(self.command(id, command, |_| Execution::new(EventId::random())))
     }
 
     /// Runs a command under an idempotency key. Repeat it with the same key, at any node: see [`Execution::once`].
@@ -85,7 +76,7 @@ impl<A: Aggregate> Repository<A> {
         key: impl AsRef<[u8]>,
         command: A::Command,
     ) -> Deferred<impl Future<Output = Outcome<Appended, A>>> {
-        Deferred::new(self.run(id, command, move |root| Execution::once(root, key.as_ref())))
+        Deferred::new(self.command(id, command, move |root| Execution::once(root, key.as_ref())))
     }
 
     /// A linearizable read: calls `inspect` with the aggregate after every command that has finished at any node.
@@ -96,14 +87,9 @@ impl<A: Aggregate> Repository<A> {
     ) -> Deferred<impl Future<Output = Outcome<T, A>>> {
         Deferred::new(async move {
             let mut turn = self.turn(id).await;
-            let root = self.restored(&mut turn, id).await?;
-            loop {
-                let (events, is_end) = self.0.streams.read(root.stream(), root.version()).await?;
-                root.fold(&events)?;
-                if is_end {
-                    return Ok(inspect(root));
-                }
-            }
+            let root = turn.root(id);
+            self.run(Operation::read(), root, None).await?;
+            Ok(inspect(root))
         })
     }
 
@@ -113,59 +99,37 @@ impl<A: Aggregate> Repository<A> {
         lock(&self.0.snapshot_error).take()
     }
 
-    async fn run(
+    async fn command(
         &self,
         id: &str,
         command: A::Command,
         begin: impl FnOnce(&Root<A>) -> Execution<A>,
     ) -> Outcome<Appended, A> {
-        let (streams, mut turn) = (&self.0.streams, self.turn(id).await);
-        let root = self.restored(&mut turn, id).await?;
-        let mut execution = begin(root);
-        let mut step = execution.start(root, &command);
-        let appended = loop {
-            step = match step {
-                Step::Read => {
-                    let (events, is_end) = streams.read(root.stream(), root.version()).await?;
-                    execution.read(root, &command, &events, is_end)
-                }
-                Step::Append(expected, events) => {
-                    let result = streams.append(root.stream(), expected.into(), events).await;
-                    execution.appended(root, result)
-                }
-                Step::Done(result) => break result?,
-            };
-        };
-        let failure = match root.take_snapshot(EventId::random) {
-            Ok(None) => return Ok(appended),
-            Ok(Some(snapshot)) => {
-                let stream = root.snapshot_stream();
-                streams.append(&stream, ExpectedVersion::Any, vec![snapshot]).await.err().map(Into::into)
-            }
-            Err(error) => Some(AggregateError::Unwritable(error)),
-        };
-        if failure.is_some() {
-            *lock(&self.0.snapshot_error) = failure;
+        let mut turn = self.turn(id).await;
+        let root = turn.root(id);
+        self.run(Operation::command(begin(root), EventId::random()), root, Some(command)).await
+    }
+
+    async fn run(
+        &self,
+        mut operation: Operation<Execution<A>>,
+        root: &mut Root<A>,
+        command: Option<A::Command>,
+    ) -> Outcome<Appended, A> {
+        let snapshot_error = &self.0.snapshot_error;
+        let mut report = |error| *lock(snapshot_error) = Some(error);
+        let step = move |outcome| operation.step(root, command.as_ref(), outcome, &mut report);
+        match &self.0.streams {
+            Streams::Node(node) => node.run(None, step).await,
+            Streams::Memory(log) => run_in_memory(|| lock(log), step),
         }
-        Ok(appended)
     }
 
     async fn turn(&self, id: &str) -> Turn<A> {
-        let place = lock(&self.0.cache).place(id);
+        let place =
+            lock(&self.0.cache).get_or(id, || Arc::new(Monitor::new(Place { is_taken: false, root: None })));
         let root = place.until(|it| (!mem::replace(&mut it.is_taken, true)).then(|| it.root.take())).await;
         Turn { place, root }
-    }
-
-    /// The cached root, or else the last snapshot.
-    async fn restored<'a>(&self, turn: &'a mut Turn<A>, id: &str) -> Result<&'a mut Root<A>, EventError> {
-        let root = turn.root.get_or_insert_with(|| Box::new(Root::new(id)));
-        if root.needs_snapshot()
-            && let Some(snapshot) = self.0.streams.last(&root.snapshot_stream()).await?
-            && let Err(error) = root.restore(&snapshot)
-        {
-            *lock(&self.0.snapshot_error) = Some(error.into());
-        }
-        Ok(root)
     }
 }
 
@@ -181,37 +145,21 @@ impl<A: Aggregate> fmt::Debug for Repository<A> {
     }
 }
 
-/// Two generations of roots. An evicted root that is still in use can only cause a conflict.
-struct Cache<A> {
-    capacity: usize,
-    recent: HashMap<String, Arc<Monitor<Place<A>>>>,
-    older: HashMap<String, Arc<Monitor<Place<A>>>>,
-}
-
 struct Place<A> {
     is_taken: bool,
     root: Option<Box<Root<A>>>,
-}
-
-impl<A> Cache<A> {
-    fn place(&mut self, id: &str) -> Arc<Monitor<Place<A>>> {
-        if let Some(place) = self.recent.get(id) {
-            return Arc::clone(place);
-        }
-        let place = self.older.remove(id);
-        let place = place.unwrap_or_else(|| Arc::new(Monitor::new(Place { is_taken: false, root: None })));
-        self.recent.insert(id.into(), Arc::clone(&place));
-        if self.recent.len() >= self.capacity {
-            self.older = mem::take(&mut self.recent);
-        }
-        place
-    }
 }
 
 /// The exclusive use of a root. It ends also if the caller is cancelled.
 struct Turn<A> {
     place: Arc<Monitor<Place<A>>>,
     root: Option<Box<Root<A>>>,
+}
+
+impl<A: Aggregate> Turn<A> {
+    fn root(&mut self, id: &str) -> &mut Root<A> {
+        self.root.get_or_insert_with(|| Box::new(Root::new(id)))
+    }
 }
 
 impl<A> Drop for Turn<A> {
@@ -225,55 +173,4 @@ impl<A> Drop for Turn<A> {
 enum Streams {
     Node(EventNode),
     Memory(Box<Mutex<EventLog>>),
-}
-
-impl Streams {
-    async fn append(
-        &self,
-        stream: &str,
-        expected: ExpectedVersion,
-        events: Vec<NewEvent>,
-    ) -> Result<Appended, EventError> {
-        let log = match self {
-            Self::Node(node) => return node.append(stream, expected, events).await,
-            Self::Memory(log) => log,
-        };
-        match lock(log).apply(Index(1), EventCommand::Append(Append::new(stream, expected, events))) {
-            EventResponse::Appended(appended) => Ok(appended),
-            EventResponse::Refused(error) => Err(error),
-            _ => Err(Error::Unknown(Cause::NotEncodable).into()),
-        }
-    }
-
-    /// Some of the next events, and whether they are all.
-    async fn read(&self, stream: &str, after: StreamVersion) -> Result<(Vec<StoredEvent>, bool), EventError> {
-        match self {
-            Self::Node(node) => {
-                let events = node.read_stream(stream, after, READ_EVENTS).await?;
-                let is_end = events.len() < READ_EVENTS;
-                Ok((events, is_end))
-            }
-            Self::Memory(log) => match lock(log).query(EventQuery::Stream { stream: stream.into(), after }) {
-                EventAnswer::Scan(scan) => {
-                    let events = scan.into_events();
-                    let is_end = events.is_empty();
-                    Ok((events, is_end))
-                }
-                EventAnswer::Refused(error) => Err(error),
-                _ => Err(Error::NotApplied(Cause::NotEncodable).into()),
-            },
-        }
-    }
-
-    async fn last(&self, stream: &str) -> Result<Option<StoredEvent>, EventError> {
-        let version = match self {
-            Self::Node(node) => node.stream_version(stream).await?,
-            Self::Memory(log) => match lock(log).query(EventQuery::Version(stream.into())) {
-                EventAnswer::Version(version) => version,
-                _ => StreamVersion::EMPTY,
-            },
-        };
-        let Some(before) = version.0.checked_sub(1) else { return Ok(None) };
-        Ok(self.read(stream, StreamVersion(before)).await?.0.pop())
-    }
 }

@@ -1,105 +1,75 @@
-//! Work that must proceed although no caller polls it: the fetches of consumers, and writes whose replies were dropped.
+//! Work that must proceed although no caller polls it: batches, fetches, wake-ups, and writes whose replies were dropped.
 //!
-//! The executor is unknown, so one thread runs all such futures of a node. It ends when it has had none for a second.
+//! One executor runs all such futures of a node, and ends with the node. It calls no code of the application but its wakers.
 
 use core::fmt;
-use core::future::poll_fn;
-use core::panic::AssertUnwindSafe;
 use core::pin::Pin;
 use core::task::{Context, Poll, ready};
-use core::time::Duration;
-use std::panic::catch_unwind;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::io;
 use std::sync::{Arc, Mutex};
-use std::thread::{self, Thread};
 
+use super::wakeups::Subscribers;
 use super::{EventNode, EventReply};
+use crate::driver::drain::Ticket;
 use crate::driver::lock;
-use crate::driver::monitor::{block_for, block_on};
-use crate::replicated::{Cause, Error};
+use crate::driver::monitor::Monitor;
+use crate::driver::runtime::{Boxed, Executor, catching};
+use crate::driver::service::Service;
+use crate::events::EventLog;
+use crate::internal::events::{Budget, WriteError};
+use crate::raft::Index;
 
-/// How long the thread outlives its last job.
-const IDLE: Duration = Duration::from_secs(1);
-/// The most bytes of dropped writes. A further one ends with its current attempt.
-const MAX_BYTES: u64 = 64 << 20;
-/// The memory of a dropped write without its content.
-const WRITE_BYTES: u64 = 1024;
-
-type Job<T = ()> = Pin<Box<dyn Future<Output = T> + Send>>;
-
-#[derive(Default)]
 pub(super) struct Background {
-    queue: Mutex<Queue>,
-    /// The memory of the dropped writes.
-    bytes: AtomicU64,
-}
-
-#[derive(Default)]
-struct Queue {
-    spawned: Vec<Job>,
-    thread: Option<Thread>,
+    pub(super) executor: Arc<Executor>,
+    /// Whether a clean stop has begun.
+    pub(super) is_stopping: Arc<Monitor<bool>>,
+    pub(super) subscribers: Monitor<Subscribers>,
+    dropped_writes: Mutex<Budget>,
 }
 
 impl Background {
-    /// Runs `job`, which must not block. Fails if the operating system cannot create the thread.
-    pub(super) fn spawn(self: &Arc<Self>, job: Job) -> Result<(), Error> {
-        let mut queue = lock(&self.queue);
-        if let Some(thread) = &queue.thread {
-            thread.unpark();
-        } else {
-            let background = Arc::clone(self);
-            let started =
-                thread::Builder::new().name("quorate-events".into()).spawn(move || background.run());
-            queue.thread = Some(started.map_err(|_| Error::NotApplied(Cause::Full))?.thread().clone());
-        }
-        queue.spawned.push(job);
-        Ok(())
+    pub(super) fn start(service: &Service<EventLog>) -> io::Result<Arc<Self>> {
+        let background = Self::on(Executor::start(service.runtime(), "quorate-events")?);
+        let is_stopping = Arc::clone(&background.is_stopping);
+        service.drain().on_stop(move || is_stopping.change(|it| *it = true));
+        // This wait ends only with the node, and does not keep it running.
+        let stopped = service.applied_after(Index(u64::MAX));
+        let executor = Arc::clone(&background.executor);
+        background.spawn(async move {
+            let _ = stopped.await;
+            executor.close();
+        });
+        Ok(background)
     }
 
-    /// Both waits poll again whenever the thread is unparked.
-    fn run(&self) {
-        let mut jobs = Vec::new();
-        let ready_if = |is_ready| if is_ready { Poll::Ready(()) } else { Poll::Pending };
-        loop {
-            block_on(poll_fn(|cx| {
-                jobs.append(&mut lock(&self.queue).spawned);
-                // A job calls wakers of the application. A panic there must not end the other jobs.
-                jobs.retain_mut(|job| {
-                    catch_unwind(AssertUnwindSafe(|| job.as_mut().poll(cx).is_pending())).unwrap_or(false)
-                });
-                ready_if(jobs.is_empty())
-            }));
-            block_for(IDLE, poll_fn(|_| ready_if(!lock(&self.queue).spawned.is_empty())));
-            let mut queue = lock(&self.queue);
-            if queue.spawned.is_empty() {
-                queue.thread = None;
-                return;
-            }
-        }
+    /// Stops a node that has got no executor.
+    pub(super) fn stopped(service: &Service<EventLog>) -> Arc<Self> {
+        service.shutdown_now();
+        let executor = Executor::new(service.runtime());
+        executor.close();
+        Self::on(executor)
+    }
+
+    fn on(executor: Arc<Executor>) -> Arc<Self> {
+        let is_stopping = Arc::default();
+        Arc::new(Self {
+            executor,
+            is_stopping,
+            subscribers: Monitor::default(),
+            dropped_writes: Mutex::default(),
+        })
+    }
+
+    /// Runs `job`, which must not block. The end of the node drops it, perhaps before its first poll.
+    pub(super) fn spawn(&self, job: impl Future<Output = ()> + Send + 'static) {
+        // A panic in a waker of the application must not end the other jobs.
+        self.executor.spawn(async move { drop(catching(job).await) });
     }
 }
 
 impl fmt::Debug for Background {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Background").field("bytes", &self.bytes).finish_non_exhaustive()
-    }
-}
-
-/// The error of a write.
-pub(super) trait WriteError: Send + 'static {
-    /// Whether the write has no answer of the state machine.
-    fn is_unfinished(&self) -> bool;
-}
-
-impl WriteError for crate::events::EventError {
-    fn is_unfinished(&self) -> bool {
-        matches!(self, Self::Request(_))
-    }
-}
-
-impl WriteError for crate::events::broker::BrokerError {
-    fn is_unfinished(&self) -> bool {
-        matches!(self, Self::Request(_))
+        f.debug_struct("Background").field("dropped_writes", &self.dropped_writes).finish_non_exhaustive()
     }
 }
 
@@ -114,16 +84,20 @@ impl EventNode {
     where
         F: Future<Output = Result<T, E>> + Send + 'static,
     {
-        let node = self.for_one_write();
+        let node = self.for_work(false);
         let attempts = Box::pin(write(node.clone()));
-        EventReply::started(Write { attempts: Some(attempts), node, bytes: WRITE_BYTES + bytes as u64 })
+        EventReply::started(Write {
+            attempts: Some(attempts),
+            node,
+            bytes: Budget::WRITE_BYTES + bytes as u64,
+        })
     }
 }
 
 /// A write with its retries.
 struct Write<T: 'static, E: WriteError> {
     /// `None` once it has ended.
-    attempts: Option<Job<Result<T, E>>>,
+    attempts: Option<Boxed<Result<T, E>>>,
     /// The handle that the attempts use.
     node: EventNode,
     bytes: u64,
@@ -144,36 +118,34 @@ impl<T, E: WriteError> Drop for Write<T, E> {
     fn drop(&mut self) {
         let Some(attempts) = self.attempts.take() else { return };
         let Some(mut ticket) = self.node.service().drain().accept_follow_up() else { return };
-        let Some(room) = Room::reserve(&self.node.background, self.bytes) else { return };
+        // Without room, the write ends with its current attempt.
+        if !lock(&self.node.background.dropped_writes).reserve(self.bytes) {
+            return;
+        }
         ticket.unwatch();
         self.node.mark_accepted();
-        let job = async move {
-            if attempts.await.is_err_and(|error| error.is_unfinished()) {
-                ticket.fail();
+        let background = &self.node.background;
+        let room = Room { background: Arc::clone(background), bytes: self.bytes, ticket: Some(ticket) };
+        background.spawn(async move {
+            let mut room = room;
+            if !attempts.await.is_err_and(|error| error.is_unfinished()) {
+                room.ticket = None;
             }
-            drop(room);
-        };
-        // Without a thread, the write ends with its current attempt.
-        let _ = self.node.background.spawn(Box::pin(job));
+        });
     }
 }
 
-/// A part of [`MAX_BYTES`].
+/// The reservation of a dropped write.
 struct Room {
     background: Arc<Background>,
     bytes: u64,
-}
-
-impl Room {
-    fn reserve(background: &Arc<Background>, bytes: u64) -> Option<Self> {
-        let used = background.bytes.fetch_add(bytes, Ordering::Relaxed);
-        let room = Self { background: Arc::clone(background), bytes };
-        (used + bytes <= MAX_BYTES).then_some(room)
-    }
+    /// Until the state machine has answered.
+    ticket: Option<Ticket>,
 }
 
 impl Drop for Room {
     fn drop(&mut self) {
-        self.background.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+        lock(&self.background.dropped_writes).release(self.bytes);
+        self.ticket.take().into_iter().for_each(Ticket::fail);
     }
 }

@@ -1,24 +1,21 @@
-//! The handle of a node, and its requests with retries.
+//! The handle of a node. It performs the calls of the core's client machines, which make all decisions.
 
-use core::time::Duration;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
-use std::time::Instant;
 
+use super::EventReply;
 use super::background::Background;
-use super::queues::PrefetchTimer;
-use crate::driver::monitor::Monitor;
+use super::wakeups::Watch;
+use crate::driver::retry::retry;
 use crate::driver::service::{BackupError, Reply, Restored, Service, Setup, alone};
 use crate::driver::{NodeError, StartError};
-use crate::events::{EventAnswer, EventCommand, EventLog, EventQuery, EventResponse};
+use crate::events::{EventCommand, EventLog, EventQuery};
 use crate::id::ClusterId;
-use crate::replicated::{Cause, Error};
-
-/// No attempt of a request begins later than this after the first one.
-const RETRY_FOR: Duration = Duration::from_secs(10);
-const PAUSE: Duration = Duration::from_millis(20);
+use crate::internal::events::{Call, Next, Outcome, RETRY_TIMING, Stepped, attempts_of};
+use crate::raft::Index;
+use crate::replicated::Error;
+use crate::replicated::client::Attempts;
 
 /// The handle of an event store. Clones refer to the same node, which stops when the last one is dropped.
 ///
@@ -32,17 +29,9 @@ const PAUSE: Duration = Duration::from_millis(20);
 #[derive(Clone, Debug)]
 pub struct EventNode {
     service: Service<EventLog>,
-    pauses: Arc<Monitor<Pauses>>,
-    pub(super) prefetch_timer: Arc<PrefetchTimer>,
     pub(super) background: Arc<Background>,
     /// Whether this handle serves work that has a ticket, and so continues during a clean stop.
     is_for_accepted: Arc<AtomicBool>,
-}
-
-#[derive(Debug, Default)]
-struct Pauses {
-    is_running: bool,
-    ended: u64,
 }
 
 impl EventNode {
@@ -53,7 +42,7 @@ impl EventNode {
     /// [`StartError`], also if the store is open already, or belongs to a cluster of several nodes.
     pub fn open(directory: impl AsRef<Path>) -> Result<Self, StartError> {
         fn open(directory: &Path) -> Result<EventNode, StartError> {
-            alone::open(directory).map(EventNode::from)
+            EventNode::on(alone::open(directory)?)
         }
         open(directory.as_ref())
     }
@@ -81,9 +70,14 @@ impl EventNode {
     /// [`StartError`].
     pub fn start(setup: Setup, directory: impl AsRef<Path>) -> Result<Self, StartError> {
         fn start(setup: Setup, directory: &Path) -> Result<EventNode, StartError> {
-            setup.start(directory).map(EventNode::from)
+            EventNode::on(setup.start(directory)?)
         }
         start(setup, directory.as_ref())
+    }
+
+    fn on(service: Service<EventLog>) -> Result<Self, StartError> {
+        let background = Background::start(&service)?;
+        Ok(Self { service, background, is_for_accepted: Arc::default() })
     }
 
     /// The service below: members, health, backups, and a graceful stop.
@@ -139,16 +133,11 @@ impl EventNode {
     }
 }
 
-/// Requests with retries.
+/// Calls.
 impl EventNode {
-    /// A handle for the background work of producers and consumers.
-    pub(super) fn for_accepted(&self) -> Self {
-        Self { is_for_accepted: Arc::new(true.into()), ..self.clone() }
-    }
-
-    /// A handle for one write, which may [get a ticket](Self::mark_accepted) later.
-    pub(super) fn for_one_write(&self) -> Self {
-        Self { is_for_accepted: Arc::default(), ..self.clone() }
+    /// A handle for work that has a ticket, or that may [get one](Self::mark_accepted) later.
+    pub(super) fn for_work(&self, has_ticket: bool) -> Self {
+        Self { is_for_accepted: Arc::new(has_ticket.into()), ..self.clone() }
     }
 
     /// The work of this handle and its clones has got a ticket.
@@ -156,92 +145,75 @@ impl EventNode {
         self.is_for_accepted.store(true, Ordering::Relaxed);
     }
 
-    fn is_for_accepted(&self) -> bool {
-        self.is_for_accepted.load(Ordering::Relaxed)
-    }
-
-    /// One attempt of a write.
-    pub(super) fn submit(&self, command: EventCommand) -> Reply<EventResponse> {
-        if self.is_for_accepted() {
-            self.service.write_accepted(command)
-        } else {
-            self.service.write(command)
-        }
-    }
-
-    /// A command that is not idempotent is repeated only if it has not run.
-    pub(super) async fn write(
+    /// Steps a machine until it ends. A machine that waits for changes needs a `watch`.
+    pub(super) async fn run<T, E>(
         &self,
-        command: &EventCommand,
-        is_idempotent: bool,
-    ) -> Result<EventResponse, Error> {
-        self.retry(is_idempotent, &mut false, || self.submit(command.clone())).await
-    }
-
-    pub(super) async fn read(&self, query: &EventQuery) -> Result<EventAnswer, Error> {
-        self.retry(true, &mut false, || self.service.read(query.clone())).await
-    }
-
-    pub(super) async fn read_local(&self, query: &EventQuery) -> Result<EventAnswer, Error> {
-        let read = if self.is_for_accepted() { Service::read_accepted } else { Service::read_caught_up };
-        self.retry(true, &mut false, || read(&self.service, query.clone())).await
-    }
-
-    /// Sets `is_unknown` once an attempt has an unknown outcome. Then so has every later error.
-    pub(super) async fn retry<T>(
-        &self,
-        is_idempotent: bool,
-        is_unknown: &mut bool,
-        mut attempt: impl FnMut() -> Reply<T>,
-    ) -> Result<T, Error> {
-        let began = Instant::now();
+        watch: Option<&Watch>,
+        mut step: impl FnMut(Outcome) -> Stepped<T, E>,
+    ) -> Result<T, E> {
+        let mut outcome = Outcome::Begin;
         loop {
-            let error = match attempt().await {
-                Ok(result) => return Ok(result),
-                Err(error) => error,
+            let call = match step(outcome)? {
+                Next::Call(call) => call,
+                Next::Done(result) => return Ok(result),
             };
-            *is_unknown |= matches!(error, Error::Unknown(_));
-            if !may_pass(error) || (*is_unknown && !is_idempotent) || began.elapsed() >= RETRY_FOR {
-                let (Error::NotApplied(cause) | Error::Unknown(cause)) = error;
-                return Err(if *is_unknown { Error::Unknown(cause) } else { error });
-            }
-            self.pause().await;
+            outcome = self.perform(call, watch).await;
         }
     }
 
-    /// Waits briefly. The executor is unknown, so a thread is the timer: one for all callers that wait together.
-    pub(super) async fn pause(&self) {
-        let begin = |it: &mut Pauses| (it.ended, !core::mem::replace(&mut it.is_running, true));
-        let (number, is_first) = self.pauses.change(begin);
-        if is_first {
-            let pauses = Arc::clone(&self.pauses);
-            let end = move || {
-                thread::sleep(PAUSE);
-                pauses.change(|it| *it = Pauses { is_running: false, ended: it.ended + 1 });
-            };
-            if thread::Builder::new().name("quorate-pause".into()).spawn(end.clone()).is_err() {
-                end();
+    /// Starts a linearizable read, whose outcome `answer` interprets.
+    pub(super) fn start_read<T: Send + 'static, E: Send + 'static>(
+        &self,
+        query: EventQuery,
+        answer: fn(Outcome) -> Result<T, E>,
+    ) -> EventReply<T, E> {
+        let node = self.clone();
+        EventReply::started(async move { answer(node.perform(Call::Read(query), None).await) })
+    }
+
+    pub(super) async fn perform(&self, call: Call, watch: Option<&Watch>) -> Outcome {
+        let service = &self.service;
+        let result = match call {
+            Call::Write(command) => self.write(command).await,
+            Call::Append(append) => Ok(Outcome::Appended(self.submit_append(append).await)),
+            Call::Read(query) => self.read(|| service.read(query.clone())).await.map(Outcome::Answered),
+            Call::ReadLocal(query) => {
+                let has_ticket = self.is_for_accepted.load(Ordering::Relaxed);
+                let read = if has_ticket { Service::read_accepted } else { Service::read_caught_up };
+                self.read(|| read(service, query.clone())).await.map(Outcome::Answered)
             }
-        }
-        self.pauses.until(|it| (it.ended > number).then_some(())).await;
+            Call::Page(page) => self.read(|| service.read_page(page)).await.map(Outcome::Page),
+            Call::Watch => {
+                watch.inspect(|watch| watch.begin());
+                Ok(Outcome::Watching(service.applied()))
+            }
+            Call::Wait => {
+                Ok(Outcome::Woken(if let Some(watch) = watch { watch.wait().await } else { Index(0) }))
+            }
+        };
+        result.unwrap_or_else(Outcome::Failed)
+    }
+
+    async fn read<T>(&self, attempt: impl FnMut() -> Reply<T>) -> Result<T, Error> {
+        retry(&self.background.executor, RETRY_TIMING, &mut Attempts::idempotent(), attempt).await
+    }
+
+    async fn write(&self, command: EventCommand) -> Result<Outcome, Error> {
+        let mut attempts = attempts_of(&command);
+        let attempt = || {
+            let has_ticket = self.is_for_accepted.load(Ordering::Relaxed);
+            let write = if has_ticket { Service::write_accepted } else { Service::write };
+            write(&self.service, command.clone())
+        };
+        let response = retry(&self.background.executor, RETRY_TIMING, &mut attempts, attempt).await?;
+        Ok(Outcome::Written { command, response, is_in_doubt: attempts.is_in_doubt() })
     }
 }
 
-/// Whether another attempt at the same node may succeed.
-pub(super) const fn may_pass(error: Error) -> bool {
-    error.is_transient()
-        && !matches!(error, Error::NotApplied(Cause::Stopped) | Error::Unknown(Cause::Stopped))
-}
-
+/// If the operating system cannot create a thread, the node stops, and each operation fails.
 impl From<Service<EventLog>> for EventNode {
     fn from(service: Service<EventLog>) -> Self {
-        let prefetch_timer = PrefetchTimer::new(service.drain());
-        Self {
-            service,
-            pauses: Arc::default(),
-            prefetch_timer,
-            background: Arc::default(),
-            is_for_accepted: Arc::default(),
-        }
+        let background = Background::start(&service).unwrap_or_else(|_| Background::stopped(&service));
+        Self { service, background, is_for_accepted: Arc::default() }
     }
 }

@@ -1,12 +1,11 @@
 //! One round of the relay of an [outbox](crate::events::outbox).
 
-use core::fmt;
 use core::future::poll_fn;
 use core::task::Poll;
 
 use super::Deferred;
-use crate::events::EventId;
-use crate::events::outbox::{Outbox, OutboxRow, Relay};
+use crate::events::outbox::{Outbox, OutboxRow, RelayError};
+use crate::internal::events::Round;
 
 /// Publishes up to `limit` unsent rows, marks those that were acknowledged, and returns their number. Call it in a loop, and
 /// pause when it returns 0 or fails. Several relays may run at once.
@@ -28,57 +27,30 @@ pub fn relay<O: Outbox, T, E, F: Future<Output = Result<T, E>>>(
     mut publish: impl FnMut(OutboxRow) -> F,
 ) -> Deferred<impl Future<Output = Result<usize, RelayError<O::Error, E>>>> {
     Deferred::new(async move {
-        let mut round = Relay::new(outbox.unsent(limit.max(1)).await.map_err(RelayError::Outbox)?);
-        let (mut in_flight, mut failure) = (Vec::new(), None);
-        poll_fn(|cx| {
-            loop {
-                in_flight.extend(round.take_ready().into_iter().map(|row| (row.id, Box::pin(publish(row)))));
+        let mut round = Round::new(outbox.unsent(limit.max(1)).await.map_err(RelayError::Outbox)?);
+        let mut in_flight = Vec::new();
+        // Each turn starts the rows that are ready, and waits until at least one publish has ended.
+        loop {
+            in_flight.extend(round.take_ready().into_iter().map(|row| (row.id, Box::pin(publish(row)))));
+            if round.is_over() {
+                break;
+            }
+            poll_fn(|cx| {
                 let before = in_flight.len();
                 in_flight.retain_mut(|(id, sending)| {
-                    match sending.as_mut().poll(cx) {
-                        Poll::Pending => return true,
-                        Poll::Ready(Ok(_)) => round.acknowledge(*id),
-                        Poll::Ready(Err(error)) => {
-                            _ = failure.get_or_insert(RelayError::Publish { id: *id, error });
-                        }
-                    }
-                    false
+                    sending
+                        .as_mut()
+                        .poll(cx)
+                        .map(|result| round.published(*id, result.map(drop)))
+                        .is_pending()
                 });
-                if in_flight.len() == before {
-                    return if before == 0 { Poll::Ready(()) } else { Poll::Pending };
-                }
-            }
-        })
-        .await;
+                if in_flight.len() < before { Poll::Ready(()) } else { Poll::Pending }
+            })
+            .await;
+        }
         if !round.acknowledged().is_empty() {
             outbox.mark_sent(round.acknowledged()).await.map_err(RelayError::Outbox)?;
         }
-        failure.map_or(Ok(round.acknowledged().len()), Err)
+        round.finish()
     })
 }
-
-/// Why a round of a [`relay`] has failed. A later round publishes the unmarked rows again.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum RelayError<D, E> {
-    /// The database has failed.
-    Outbox(D),
-    /// This is the first row that was not acknowledged. The acknowledged rows are marked.
-    Publish {
-        /// The row.
-        id: EventId,
-        /// The error of the destination.
-        error: E,
-    },
-}
-
-impl<D: fmt::Display, E: fmt::Display> fmt::Display for RelayError<D, E> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Outbox(error) => write!(f, "the outbox has failed: {error}"),
-            Self::Publish { id, error } => write!(f, "row {id} of the outbox is not published: {error}"),
-        }
-    }
-}
-
-impl<D: fmt::Debug + fmt::Display, E: fmt::Debug + fmt::Display> core::error::Error for RelayError<D, E> {}

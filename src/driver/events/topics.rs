@@ -1,53 +1,15 @@
 //! Topics: producers, subscribers without a group, and the limits of the [broker](crate::events::broker).
 
-mod batcher;
 mod producer;
 
-use std::collections::VecDeque;
-use std::sync::Arc;
-
-pub(super) use batcher::Batcher;
 pub use producer::Producer;
 
-use super::node::may_pass;
-use super::{EventNode, EventReply, Subscription};
-use crate::events::broker::{
-    BrokerAnswer, BrokerCommand, BrokerError, BrokerLimits, BrokerQuery, BrokerResponse, BrokerStatus,
-    MessageId, TopicMessage,
-};
-use crate::events::{EventAnswer, EventCommand, EventQuery, EventResponse};
-use crate::internal::events::validate_command;
-use crate::replicated::{Cause, Data, Error};
-use crate::wire::Encoding;
-
-/// The broker has answered with another variant than the request has.
-pub(super) const MISMATCH: BrokerError = BrokerError::Request(Error::Unknown(Cause::NotEncodable));
-
-/// The node accepts no further work.
-pub(super) const STOPPED: BrokerError = BrokerError::Request(Error::NotApplied(Cause::Stopped));
-
-/// A message with its decoded value.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Received<T> {
-    /// The same in each delivery, so a consumer can recognise a repeat.
-    pub id: MessageId,
-    /// Its topic.
-    pub topic: String,
-    /// Its key.
-    pub key: Option<Arc<str>>,
-    /// What the producer has published.
-    pub value: T,
-}
-
-impl<T: Data> Received<T> {
-    pub(super) fn decode(id: MessageId, message: &TopicMessage) -> Result<Self, BrokerError> {
-        match Encoding::decode_message(&message.data) {
-            Ok(value) => Ok(Self { id, topic: message.topic.clone(), key: message.key.clone(), value }),
-            Err(error) => Err(BrokerError::NotDecodable { id, problem: error.to_string() }),
-        }
-    }
-}
+use super::wakeups::Watch;
+use super::{EventNode, EventReply, Received, Subscription};
+use crate::events::EventQuery;
+use crate::events::broker::{BrokerCommand, BrokerError, BrokerLimits, BrokerQuery, BrokerStatus, MessageId};
+use crate::internal::events::{Call, Outcome, TopicCursor, answers, concerns_only_messages, decode};
+use crate::replicated::Data;
 
 /// Topics.
 impl EventNode {
@@ -62,119 +24,38 @@ impl EventNode {
         filter: &str,
         after: MessageId,
     ) -> Subscription<Received<T>, BrokerError> {
-        let reported = (after != MessageId::START).then_some(after);
-        let reader =
-            Reader { node: self.clone(), filter: filter.into(), after, reported, page: VecDeque::new() };
-        Subscription::unfold(reader, |mut reader| async move {
-            let item = reader.next().await.and_then(|(id, message)| Received::decode(id, &message));
-            step(item, reader)
-        })
+        let cursor = TopicCursor::new(filter, after);
+        Subscription::unfold(
+            (Watch::new(self, cursor.interest()), cursor),
+            |(watch, mut cursor)| async move {
+                let message = watch.node.run(Some(&watch), |outcome| cursor.step(outcome)).await;
+                step(message.and_then(|(id, message)| decode(id, &message)), (watch, cursor))
+            },
+        )
     }
 
     /// Replaces the limits of the broker, for all nodes.
     pub fn set_broker_limits(&self, limits: BrokerLimits) -> EventReply<(), BrokerError> {
-        self.change_broker(BrokerCommand::SetLimits(limits))
+        self.change_broker(BrokerCommand::SetLimits(limits), answers::done)
     }
 
     /// The limits of the broker, and their use. The read is linearizable.
     pub fn broker_status(&self) -> EventReply<BrokerStatus, BrokerError> {
-        let node = self.clone();
-        EventReply::started(async move {
-            let BrokerAnswer::Status(status) = node.read_broker(BrokerQuery::Status).await? else {
-                return Err(MISMATCH);
-            };
-            Ok(status)
-        })
+        self.start_read(EventQuery::Broker(BrokerQuery::Status), answers::broker_status)
     }
 
-    pub(super) fn change_broker(&self, command: BrokerCommand) -> EventReply<(), BrokerError> {
-        self.start_write(
-            0,
-            |node| async move { node.write_broker(command, false, &mut false).await.map(drop) },
-        )
-    }
-
-    /// As [`retry`](Self::retry). A refusal is an error.
-    pub(super) async fn write_broker(
+    /// Starts a write to the broker, whose outcome `answer` interprets.
+    pub(super) fn change_broker<T: Send + 'static>(
         &self,
         command: BrokerCommand,
-        is_idempotent: bool,
-        is_unknown: &mut bool,
-    ) -> Result<BrokerResponse, BrokerError> {
-        validate_command(&command)?;
-        let attempt = || self.submit(EventCommand::Broker(command.clone()));
-        match self.retry(is_idempotent, is_unknown, attempt).await? {
-            EventResponse::Broker(BrokerResponse::Refused(error)) => Err(error),
-            EventResponse::Broker(response) => Ok(response),
-            _ => Err(MISMATCH),
-        }
-    }
-
-    pub(super) async fn read_broker(&self, query: BrokerQuery) -> Result<BrokerAnswer, BrokerError> {
-        answer(self.read(&EventQuery::Broker(query)).await?)
-    }
-
-    pub(super) async fn read_broker_local(&self, query: BrokerQuery) -> Result<BrokerAnswer, BrokerError> {
-        answer(self.read_local(&EventQuery::Broker(query)).await?)
+        answer: fn(Outcome) -> Result<T, BrokerError>,
+    ) -> EventReply<T, BrokerError> {
+        self.start_write(0, |node| async move { answer(node.perform(Call::broker(command)?, None).await) })
     }
 }
 
-fn answer(answer: EventAnswer) -> Result<BrokerAnswer, BrokerError> {
-    match answer {
-        EventAnswer::Broker(BrokerAnswer::Refused(error)) => Err(error),
-        EventAnswer::Broker(answer) => Ok(answer),
-        _ => Err(MISMATCH),
-    }
-}
-
-/// One step of a subscription. It waits through elections, and continues after an error that concerns only some messages.
+/// One step of a subscription to messages.
 pub(super) fn step<T, S>(item: Result<T, BrokerError>, state: S) -> (Result<Vec<T>, BrokerError>, Option<S>) {
-    match item {
-        Ok(item) => (Ok(vec![item]), Some(state)),
-        Err(BrokerError::Request(error)) if may_pass(error) => (Ok(Vec::new()), Some(state)),
-        Err(error @ (BrokerError::Missed { .. } | BrokerError::NotDecodable { .. })) => {
-            (Err(error), Some(state))
-        }
-        Err(error) => (Err(error), None),
-    }
-}
-
-/// The state of a subscriber without a group.
-struct Reader {
-    node: EventNode,
-    filter: String,
-    after: MessageId,
-    /// Evictions up to this message are no news. A reader from the start takes the value of its first page.
-    reported: Option<MessageId>,
-    page: VecDeque<(MessageId, Arc<TopicMessage>)>,
-}
-
-impl Reader {
-    async fn next(&mut self) -> Result<(MessageId, Arc<TopicMessage>), BrokerError> {
-        loop {
-            if let Some(message) = self.page.pop_front() {
-                return Ok(message);
-            }
-            let (seen, after) = (self.node.service().applied(), self.after);
-            if after.index > seen {
-                // This node may lag behind the one that issued the cursor. After a restore, all old cursors are behind the log.
-                let last = self.node.broker_status().await?.last;
-                if after > last && after.index > self.node.service().applied() {
-                    return Err(BrokerError::CursorAhead { cursor: after, last });
-                }
-            }
-            let query = BrokerQuery::Topics { filter: self.filter.clone(), after };
-            let BrokerAnswer::Topics(page) = self.node.read_broker_local(query).await? else {
-                return Err(MISMATCH);
-            };
-            (self.after, self.page) = (page.cursor, page.messages.into());
-            if self.reported.replace(page.evicted).is_some_and(|reported| page.evicted > reported.max(after))
-            {
-                return Err(BrokerError::Missed { up_to: page.evicted });
-            }
-            if page.cursor == after {
-                self.node.service().applied_after(seen).await?;
-            }
-        }
-    }
+    let continues = item.as_ref().err().is_none_or(concerns_only_messages);
+    (item.map(|item| vec![item]), continues.then_some(state))
 }

@@ -13,9 +13,16 @@ use quorate::replicated::StateMachine;
 use quorate_check::state_machine::{Entry, Property, View};
 
 use super::clients::{Clients, Role};
+use super::consumer::{CONTINUES, CREDIT, RETURNED, TIMELY};
+use super::subscriber::{NEWS, Subscriber};
+use super::wakeups::{self, WOKEN};
 
 pub(super) const ONCE: &str = "a message is stored at most once, in its producer's order";
 const OUTCOME: &str = "an acknowledged message is stored, and a refused one is not";
+const COUNT: &str = "the count of a named producer is the number of its stored messages";
+const GAPLESS: &str = "a named producer that resumes after its count leaves no gap";
+const STALE_ACK: &str = "an acknowledgement that fails as stale has had no effect";
+const SUBSCRIBED: &str = "a subscriber receives each matching message in order, or is told that it missed it";
 const FENCED: &str = "a replaced producer stores nothing";
 const OWED: &str = "exactly the matching groups hold a message until it is acknowledged";
 const RETAINED: &str = "retention removes nothing that a group needs";
@@ -37,7 +44,13 @@ type Checked = Result<(), &'static str>;
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Backlogs {
     groups: BTreeMap<String, (GroupConfig, Vec<Owed>)>,
-    stored: BTreeMap<u8, MessageId>,
+    /// The id and the topic of each message, and the ids that a restore has lost.
+    stored: BTreeMap<u8, (MessageId, String)>,
+    lost: BTreeSet<MessageId>,
+    /// The stored messages of the named producer. A world has only one name.
+    counted: Vec<u8>,
+    /// The deliveries that were acknowledged.
+    acknowledged: BTreeSet<(MessageId, Index)>,
     /// The last message of each producer, and the producer of each name.
     last: BTreeMap<ProducerId, u8>,
     named: BTreeMap<String, ProducerId>,
@@ -62,9 +75,31 @@ struct Owed {
 
 pub(super) fn properties() -> Vec<Property<Clients>> {
     let observed = [ONCE, FENCED, OWED, RETAINED, BOUNDED, ATTEMPTS, RECEIPTS, ORDER, PATIENT, MOVING];
+    let of_clients = [COUNT, CREDIT, TIMELY, RETURNED, CONTINUES, NEWS, WOKEN];
     let others = [
         Property::always(OUTCOME, |view| {
-            outcomes(view).all(|(number, id)| view.ghost.stored.get(number) == id.as_ref())
+            let Backlogs { stored, lost, .. } = view.ghost;
+            let is_lost = |id: &Option<MessageId>| id.is_some_and(|id| lost.contains(&id));
+            outcomes(view).all(|(number, id)| stored.get(number).map(|(id, _)| *id) == *id || is_lost(id))
+        }),
+        Property::<Clients>::always(GAPLESS, |view| {
+            let file = view.model.producers().flat_map(|it| it.file.iter().flatten().flatten());
+            file.zip(&view.ghost.counted).all(|(message, number)| message.data[0] == *number)
+        }),
+        Property::<Clients>::always(STALE_ACK, |view| {
+            let had_effect = |it: &Receipt| view.ghost.acknowledged.contains(&(it.message, it.delivery));
+            !view
+                .model
+                .roles
+                .iter()
+                .any(|role| matches!(role, Role::Consumer(it) if it.stale.iter().any(had_effect)))
+        }),
+        Property::<Clients>::always(SUBSCRIBED, |view| {
+            !view
+                .model
+                .roles
+                .iter()
+                .any(|role| matches!(role, Role::Subscriber(it) if !view.ghost.explains(it)))
         }),
         Property::sometimes(DEAD, |view| view.ghost.groups.keys().any(|it| !dead(view.state, it).is_empty())),
         Property::sometimes(DRAINED, is_drained),
@@ -72,7 +107,7 @@ pub(super) fn properties() -> Vec<Property<Clients>> {
         Property::sometimes(REPEATED, |view| view.ghost.has_repeated),
         Property::sometimes(STALE, |view| view.ghost.has_stale),
     ];
-    observed.into_iter().map(Property::observed).chain(others).collect()
+    observed.into_iter().chain(of_clients).map(Property::observed).chain(others).collect()
 }
 
 fn outcomes<'a>(view: &View<'a, Clients>) -> impl Iterator<Item = &'a (u8, Option<MessageId>)> {
@@ -80,12 +115,12 @@ fn outcomes<'a>(view: &View<'a, Clients>) -> impl Iterator<Item = &'a (u8, Optio
 }
 
 pub(super) fn is_drained(view: &View<'_, Clients>) -> bool {
-    view.model.roles.iter().all(|(role, _)| match role {
-        Role::Producer(producer) => producer.batches.is_empty(),
+    view.model.roles.iter().all(|role| match role {
+        Role::Producer(producer) => producer.is_finished(),
         Role::Consumer(consumer) => {
             status(view.state, consumer.group).is_some_and(|it| it.backlog == it.dead)
         }
-        Role::Operator(_) => true,
+        Role::Subscriber(_) | Role::Operator(..) => true,
     })
 }
 
@@ -93,11 +128,11 @@ fn ensure(holds: bool, property: &'static str) -> Checked {
     holds.then_some(()).ok_or(property)
 }
 
-fn ask(log: &EventLog, query: BrokerQuery) -> Option<BrokerAnswer> {
+pub(super) fn ask(log: &EventLog, query: BrokerQuery) -> Option<BrokerAnswer> {
     if let EventAnswer::Broker(answer) = log.query(EventQuery::Broker(query)) { Some(answer) } else { None }
 }
 
-fn status(log: &EventLog, group: &str) -> Option<GroupStatus> {
+pub(super) fn status(log: &EventLog, group: &str) -> Option<GroupStatus> {
     if let BrokerAnswer::Group(status) = ask(log, BrokerQuery::Group(group.into()))? {
         Some(status)
     } else {
@@ -158,13 +193,26 @@ impl Backlogs {
                     }
                 }
             }
-            Entry::Restored { to, .. } => {
+            Entry::Restored { from, to } => {
+                let lost = self.stored.extract_if(.., |_, (id, _)| id.index > from);
+                self.lost.extend(lost.map(|(_, (id, _))| id));
+                self.counted.retain(|number| self.stored.contains_key(number));
                 self.groups.clear();
                 self.restored = Some((to, BTreeMap::new()));
             }
             _ => {}
         }
-        self.compare(after)
+        self.compare(after)?;
+        let (Entry::Command { index, .. } | Entry::Advance { index, .. }) = *entry else { return Ok(()) };
+        let published = self.stored.values().filter(|(id, _)| id.index == index);
+        wakeups::check(before, index, &Vec::from_iter(published.map(|(_, topic)| topic.as_str())), after)
+    }
+
+    fn explains(&self, subscriber: &Subscriber) -> bool {
+        let Subscriber { filter, received, missed, .. } = subscriber;
+        let matching = self.stored.values().filter(|(_, topic)| matches(filter, topic));
+        let mut passed = matching.map(|(id, _)| id).filter(|id| Some(*id) < received.last());
+        received.is_sorted_by(|a, b| a < b) && passed.all(|id| id <= missed || received.contains(id))
     }
 
     fn command(
@@ -175,7 +223,8 @@ impl Backlogs {
         before: &EventLog,
     ) -> Checked {
         match (command, response) {
-            (Command::OpenProducer { name: Some(name) }, Response::Opened { producer, .. }) => {
+            (Command::OpenProducer { name: Some(name) }, Response::Opened { producer, stored }) => {
+                ensure(*stored == self.counted.len() as u64, COUNT)?;
                 self.replaced.extend(self.named.insert(name.clone(), *producer));
             }
             (Command::Publish { producer, messages, .. }, Response::Published(published)) => {
@@ -219,8 +268,9 @@ impl Backlogs {
         ensure(!is_restored && !self.replaced.contains(&producer), FENCED)?;
         for (offset, message) in (0..published.stored).zip(messages) {
             let (id, number) = (MessageId { index: published.index, offset }, message.data[0]);
-            ensure(self.stored.insert(number, id).is_none(), ONCE)?;
+            ensure(self.stored.insert(number, (id, message.topic.clone())).is_none(), ONCE)?;
             ensure(self.last.insert(producer, number) < Some(number), ONCE)?;
+            self.counted.extend(self.named.values().any(|it| *it == producer).then_some(number));
             for (_, owed) in
                 self.groups.values_mut().filter(|(config, _)| matches(&config.filter, &message.topic))
             {
@@ -248,6 +298,9 @@ impl Backlogs {
 
     fn settle(&mut self, group: &str, &(receipt, verdict): &(Receipt, Verdict), has_effect: bool) -> Checked {
         self.has_stale |= !has_effect;
+        if has_effect && verdict == Verdict::Ack {
+            self.acknowledged.insert((receipt.message, receipt.delivery));
+        }
         if let Some((_, latest)) = &self.restored {
             let is_stale = latest.get(&receipt.message).is_some_and(|it| *it != receipt.delivery);
             return ensure(!(is_stale && has_effect), RECEIPTS);

@@ -1,60 +1,52 @@
-//! Producers, consumers and an operator. They decide as `driver::events` does.
+//! The clients of a world: producers, consumers, subscribers and an operator. All but the operator run the machines of the driver.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use quorate::events::broker::{
-    BrokerAnswer, BrokerCommand as Command, BrokerError, BrokerLimits, BrokerQuery,
-    BrokerResponse as Response, GroupConfig, MessageId, ProducerId, Receipt, TopicMessage, Verdict,
+    BrokerAnswer, BrokerCommand as Command, BrokerLimits, BrokerQuery, GroupConfig, MessageId, ProducerId,
+    TopicMessage, Verdict,
 };
-use quorate::events::{EventAnswer, EventCommand, EventLog, EventQuery, EventResponse};
+use quorate::events::{EventAnswer, EventCommand, EventLog, EventQuery};
+use quorate::internal::events::Outcome;
 use quorate::raft::Index;
 use quorate::time::Time;
 use quorate_check::simulate::{Rng, to_u32};
 use quorate_check::state_machine::{Client, Entry, Model, Property, Reply, Scope, View};
 
 use super::backlogs::{self, Backlogs};
+use super::consumer::{Consumer, Pace};
+use super::producer::Producer;
+use super::subscriber::Subscriber;
 
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Clients {
     /// The limits are the first one.
-    prepared: Vec<Command>,
-    /// Each client, and whether it waits for a reply.
-    pub(super) roles: Vec<(Role, bool)>,
+    pub(super) prepared: Vec<Command>,
+    pub(super) roles: Vec<Role>,
     /// The content of a message is its number.
-    messages: u8,
+    pub(super) messages: u8,
+    /// Whether the clients know that their transport may run an attempt twice. That of `driver::events` never does.
+    pub(super) expects_copies: bool,
+    /// Whether the other clients begin after the operator's last order.
+    pub(super) awaits_operator: bool,
 }
 
 #[derive(Clone, Debug, Hash)]
 pub(super) enum Role {
-    Producer(Producer),
-    Consumer(Consumer),
-    Operator(VecDeque<Order>),
+    Producer(Box<Producer>),
+    Consumer(Box<Consumer>),
+    Subscriber(Box<Subscriber>),
+    /// Its orders, and whether it waits for a reply.
+    Operator(VecDeque<Order>, bool),
 }
 
-#[derive(Clone, Debug, Default, Hash)]
-pub(super) struct Producer {
-    name: Option<String>,
-    id: Option<ProducerId>,
-    sequence: u64,
-    pub(super) batches: VecDeque<Vec<TopicMessage>>,
-    /// Whether an attempt of the first batch has an unknown outcome.
-    is_unknown: bool,
-    /// Whether it knows that its transport may run an attempt twice. That of `driver::events` never does.
-    expects_copies: bool,
-    /// The messages whose outcome it knows, with the ids of the stored ones.
-    pub(super) outcomes: Vec<(u8, Option<MessageId>)>,
-}
-
-#[derive(Clone, Debug, Hash)]
-pub(super) struct Consumer {
-    pub(super) group: &'static str,
-    credit: u32,
-    held: Vec<Receipt>,
-    /// It may give each of these verdicts once, in place of an acknowledgement.
-    mishaps: Vec<Verdict>,
-    /// In a world: its remaining fetches. It then makes one call at a time, and does not read before a fetch.
-    fetches: Option<u8>,
+/// Which of a client's calls a reply belongs to.
+#[derive(Clone, Copy, Debug, Hash)]
+pub(super) enum Lane {
+    Main,
+    /// The verdicts of a consumer, or the job that wakes a subscriber.
+    Side,
 }
 
 #[derive(Clone, Debug, Hash)]
@@ -66,11 +58,13 @@ pub(super) enum Order {
 
 #[derive(Clone, Copy, Debug, Hash)]
 pub(super) enum Action {
-    Proceed,
-    /// A producer continues with its next batch after an unknown outcome.
+    Proceed(Lane),
+    /// The deadline of a producer's call passes.
     GiveUp,
     /// A verdict on the oldest delivery that a consumer holds.
     Settle(Verdict),
+    /// The application drops its consumer.
+    Leave,
 }
 
 /// A delivery times out with the first tick after its start, and has no backoff.
@@ -89,7 +83,8 @@ impl Default for Clients {
     /// Retention removes each message as early as it may.
     fn default() -> Self {
         let prepared = vec![Command::SetLimits(BrokerLimits::default())];
-        Self { prepared, roles: Vec::new(), messages: 0 }.limits(|limits| limits.retain_bytes = 0)
+        Self { prepared, roles: Vec::new(), messages: 0, expects_copies: false, awaits_operator: false }
+            .limits(|limits| limits.retain_bytes = 0)
     }
 }
 
@@ -120,202 +115,132 @@ impl Clients {
         TopicMessage::new(topic, key, [self.messages])
     }
 
-    /// Each batch is a list of topics.
-    pub(super) fn producer<const N: usize>(mut self, is_named: bool, batches: [&[&str]; N]) -> Self {
-        let batches =
-            batches.map(|topics| topics.iter().map(|topic| self.message(topic, None)).collect()).into();
-        self.role(Role::Producer(Producer {
-            name: is_named.then(|| "p".into()),
-            batches,
-            ..Producer::default()
-        }))
+    /// Each batch is a list of topics. With `opens` above 0, the producer has a name, and is opened at most so often.
+    pub(super) fn producer<const N: usize>(mut self, opens: u8, batches: [&[&str]; N]) -> Self {
+        let batches = batches.map(|topics| topics.iter().map(|topic| self.message(topic, None)).collect());
+        self.role(Role::Producer(Box::new(Producer::new(opens, batches.into()))))
     }
 
     pub(super) fn consumer(self, group: &'static str, credit: u32, mishaps: impl Into<Vec<Verdict>>) -> Self {
-        self.role(Role::Consumer(Consumer {
-            group,
-            credit,
-            held: Vec::new(),
-            mishaps: mishaps.into(),
-            fetches: None,
-        }))
+        self.role(Role::Consumer(Box::new(Consumer::new(group, credit, mishaps.into()))))
     }
 
     /// Bounds the fetches of each consumer.
-    pub(super) fn fetches(mut self, count: u8) -> Self {
-        for (role, _) in &mut self.roles {
+    pub(super) fn fetches(mut self, count: u8, pace: Pace) -> Self {
+        for role in &mut self.roles {
             if let Role::Consumer(it) = role {
                 it.fetches = Some(count);
+                it.pace = pace;
             }
         }
         self
     }
 
+    pub(super) fn subscriber(self, filter: &'static str) -> Self {
+        self.role(Role::Subscriber(Box::new(Subscriber::new(filter))))
+    }
+
     pub(super) fn operator(self, orders: impl Into<VecDeque<Order>>) -> Self {
-        self.role(Role::Operator(orders.into()))
+        self.role(Role::Operator(orders.into(), false))
     }
 
     fn role(mut self, role: Role) -> Self {
-        self.roles.push((role, false));
+        self.roles.push(role);
         self
     }
 
     pub(super) fn producers(&self) -> impl Iterator<Item = &Producer> {
-        self.roles.iter().filter_map(|(role, _)| if let Role::Producer(it) = role { Some(it) } else { None })
+        self.roles.iter().filter_map(|role| if let Role::Producer(it) = role { Some(&**it) } else { None })
     }
 }
 
-impl Consumer {
-    fn fetch(&self) -> Command {
-        Command::Fetch { group: self.group.into(), credit: self.credit - to_u32(self.held.len() as u64) }
-    }
-}
-
-impl Producer {
-    fn command(&self) -> Command {
-        match self.id {
-            None => Command::OpenProducer { name: self.name.clone() },
-            Some(producer) => {
-                Command::Publish { producer, sequence: self.sequence, messages: self.batches[0].clone() }
-            }
+/// The operator repeats an order until it has a response. Returns whether it waits for another reply.
+fn operate(orders: &mut VecDeque<Order>, reply: Reply<EventLog>, cx: &mut Client<'_, Clients>) -> bool {
+    match (reply, &orders[0]) {
+        (Reply::Written(_), _) => _ = orders.pop_front(),
+        (Reply::Read(EventAnswer::Broker(BrokerAnswer::DeadLetters(letters))), Order::Redrive(group))
+            if !letters.is_empty() =>
+        {
+            let ids = letters.iter().map(|it| it.id).collect();
+            cx.write(Lane::Main, EventCommand::Broker(Command::Redrive { group: (*group).into(), ids }));
+            return true;
         }
+        _ => {}
     }
-
-    /// A named producer is opened again after a failure, as by a new process.
-    fn next_batch(&mut self, has_failed: bool) {
-        self.batches.pop_front();
-        (self.sequence, self.is_unknown) = (self.sequence + 1, false);
-        self.id = self.id.filter(|_| !has_failed || self.name.is_none());
-    }
-
-    fn receive(&mut self, response: Option<Response>) {
-        match response {
-            None => self.is_unknown = self.id.is_some(),
-            Some(Response::Opened { producer, .. }) => self.id = Some(producer),
-            Some(Response::Published(published)) => {
-                for (offset, message) in (0..).zip(&self.batches[0]) {
-                    let id =
-                        (offset < published.stored).then_some(MessageId { index: published.index, offset });
-                    self.outcomes.push((message.data[0], id));
-                }
-                self.next_batch(published.refusal.is_some());
-            }
-            Some(Response::Refused(BrokerError::ProducerExpired))
-                if !self.is_unknown && !self.expects_copies =>
-            {
-                self.id = None;
-            }
-            Some(_) => self.next_batch(true),
-        }
-    }
+    false
 }
-
-/// A consumer need not wait for the reply to a verdict.
-type IsAwaited = bool;
 
 impl Model for Clients {
     type State = EventLog;
     type Action = Action;
-    type Tag = IsAwaited;
+    type Tag = Lane;
     type Ghost = Backlogs;
 
-    fn actions(&self, client: usize, _: Time) -> Vec<Action> {
-        let (role, is_waiting) = &self.roles[client];
-        let (may_proceed, mut actions) = match role {
-            Role::Producer(it) => (
-                !it.batches.is_empty(),
-                Vec::from_iter((it.is_unknown && !is_waiting).then_some(Action::GiveUp)),
-            ),
-            Role::Consumer(it) => {
-                let may_settle = !it.held.is_empty() && (it.fetches.is_none() || !is_waiting);
-                let verdicts = it.mishaps.iter().chain([&Verdict::Ack]).filter(|_| may_settle);
-                (
-                    it.held.len() < it.credit as usize && it.fetches != Some(0),
-                    verdicts.copied().map(Action::Settle).collect(),
-                )
-            }
-            Role::Operator(orders) => (!orders.is_empty(), Vec::new()),
-        };
-        actions.extend((may_proceed && !is_waiting).then_some(Action::Proceed));
-        actions
+    fn actions(&self, client: usize, now: Time) -> Vec<Action> {
+        let has_orders = |role: &Role| matches!(role, Role::Operator(orders, _) if !orders.is_empty());
+        let proceed = |is_possible: bool| Vec::from_iter(is_possible.then_some(Action::Proceed(Lane::Main)));
+        match &self.roles[client] {
+            Role::Operator(orders, is_waiting) => proceed(!orders.is_empty() && !is_waiting),
+            _ if self.awaits_operator && self.roles.iter().any(has_orders) => Vec::new(),
+            Role::Producer(it) if it.caller.is_paused() => vec![Action::GiveUp, Action::Proceed(Lane::Main)],
+            Role::Producer(it) => proceed(it.caller.is_idle() && !it.is_finished()),
+            Role::Consumer(it) => it.actions(now),
+            Role::Subscriber(it) => proceed(it.may_proceed()),
+        }
     }
 
     fn act(&mut self, action: Action, cx: &mut Client<'_, Self>) {
-        let (role, is_waiting) = &mut self.roles[cx.id()];
-        *is_waiting |= matches!(action, Action::Proceed);
-        match (role, action) {
-            (Role::Producer(it), Action::GiveUp) => it.next_batch(true),
-            (Role::Producer(it), _) => cx.write(true, EventCommand::Broker(it.command())),
-            (Role::Consumer(it), Action::Settle(verdict)) => {
-                if let Some(at) = it.mishaps.iter().position(|mishap| *mishap == verdict) {
-                    it.mishaps.remove(at);
+        match (&mut self.roles[cx.id()], action) {
+            (Role::Producer(it), Action::GiveUp) => {
+                if let Some(outcome) = it.caller.give_up() {
+                    it.receive(outcome, cx);
                 }
-                *is_waiting |= it.fetches.is_some();
-                let receipt = if verdict == Verdict::Extend { it.held[0] } else { it.held.remove(0) };
-                let command = Command::Settle { group: it.group.into(), verdicts: vec![(receipt, verdict)] };
-                cx.write(it.fetches.is_some(), EventCommand::Broker(command));
             }
-            (Role::Consumer(it), _) if it.fetches.is_some() => {
-                it.fetches = it.fetches.map(|left| left - 1);
-                cx.write(true, EventCommand::Broker(it.fetch()));
-            }
-            (Role::Consumer(it), _) => {
-                cx.read_local(true, EventQuery::Broker(BrokerQuery::Group(it.group.into())));
-            }
-            (Role::Operator(orders), _) => match &orders[0] {
-                Order::Send(command) => cx.write(true, EventCommand::Broker(command.clone())),
-                Order::Redrive(group) => {
-                    let query = BrokerQuery::DeadLetters { group: (*group).into(), after: MessageId::START };
-                    cx.read(true, EventQuery::Broker(query));
+            (Role::Producer(it), _) => it.proceed(cx),
+            (Role::Consumer(it), _) => it.act(action, cx),
+            (Role::Subscriber(it), _) => it.proceed(cx),
+            (Role::Operator(orders, is_waiting), _) => {
+                *is_waiting = true;
+                match &orders[0] {
+                    Order::Send(command) => cx.write(Lane::Main, EventCommand::Broker(command.clone())),
+                    Order::Redrive(group) => {
+                        let query =
+                            BrokerQuery::DeadLetters { group: (*group).into(), after: MessageId::START };
+                        cx.read(Lane::Main, EventQuery::Broker(query));
+                    }
                 }
-            },
+            }
         }
     }
 
-    fn reply(&mut self, is_awaited: bool, reply: Reply<EventLog>, cx: &mut Client<'_, Self>) {
-        if !is_awaited {
-            return;
-        }
-        let (response, answer) = match reply {
-            Reply::Written(EventResponse::Broker(response)) => (Some(response), None),
-            Reply::Read(EventAnswer::Broker(answer)) => (None, Some(answer)),
-            _ => (None, None),
+    fn reply(&mut self, lane: Lane, reply: Reply<EventLog>, cx: &mut Client<'_, Self>) {
+        let role = &mut self.roles[cx.id()];
+        let caller = match (&mut *role, lane) {
+            (Role::Operator(orders, is_waiting), _) => return *is_waiting = operate(orders, reply, cx),
+            (Role::Subscriber(it), Lane::Side) => return it.receive_changes(reply, cx),
+            (Role::Subscriber(it), Lane::Main) => &mut it.caller,
+            (Role::Producer(it), _) => &mut it.caller,
+            (Role::Consumer(it), _) => it.caller(lane),
         };
-        let (role, is_waiting) = &mut self.roles[cx.id()];
-        let mut next = None;
-        match (role, response, answer) {
-            (Role::Producer(it), response, _) => it.receive(response),
-            (Role::Consumer(it), Some(Response::Delivered(receipts)), _) => it.held.extend(receipts),
-            (Role::Consumer(it), _, Some(BrokerAnswer::Group(status))) if status.ready > 0 => {
-                next = Some(it.fetch());
-            }
-            (Role::Operator(orders), Some(_), _) => _ = orders.pop_front(),
-            (Role::Operator(orders), _, Some(BrokerAnswer::DeadLetters(letters))) if !letters.is_empty() => {
-                let Order::Redrive(group) = orders[0] else { return };
-                next = Some(Command::Redrive {
-                    group: group.into(),
-                    ids: letters.iter().map(|it| it.id).collect(),
-                });
-            }
-            _ => {}
+        let Some(mut outcome) = caller.receive(reply) else { return };
+        if let Outcome::Written { is_in_doubt, .. } = &mut outcome {
+            *is_in_doubt |= self.expects_copies;
         }
-        *is_waiting = next.is_some();
-        next.into_iter().for_each(|command| cx.write(true, EventCommand::Broker(command)));
+        match role {
+            Role::Producer(it) => it.receive(outcome, cx),
+            Role::Consumer(it) => it.receive(lane, outcome, cx),
+            Role::Subscriber(it) => it.receive(outcome, cx),
+            Role::Operator(..) => {}
+        }
     }
 
     fn crash(&mut self, cx: &mut Client<'_, Self>) {
-        let (role, is_waiting) = &mut self.roles[cx.id()];
-        match role {
-            Role::Producer(it) => {
-                if it.id.is_some() && (*is_waiting || it.is_unknown) {
-                    it.next_batch(true);
-                }
-                (it.id, it.sequence) = (None, 0);
-            }
-            Role::Consumer(it) => it.held.clear(),
-            Role::Operator(_) => {}
+        match &mut self.roles[cx.id()] {
+            Role::Producer(it) => it.restart(),
+            Role::Consumer(it) => it.restart(),
+            Role::Subscriber(it) => **it = Subscriber::new(it.filter),
+            Role::Operator(_, is_waiting) => *is_waiting = false,
         }
-        *is_waiting = false;
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
@@ -334,13 +259,13 @@ impl Model for Clients {
             clients = clients.group(name, config);
         }
         clients = clients.backlog([Some("k"), None]);
-        for name in [None, Some("p".into())] {
+        for opens in [0, 4] {
             let mut message = |rng: &mut Rng| {
                 let topic = rng.pick(&["a", "a/b", "c/b", "$a/b"]).unwrap_or(&"a");
                 clients.message(topic, rng.pick(&["k", "l"]).copied().filter(|_| rng.per_mille(700)))
             };
             let batches = (0..3).map(|_| (0..rng.between(1, 2)).map(|_| message(rng)).collect()).collect();
-            clients = clients.role(Role::Producer(Producer { name, batches, ..Producer::default() }));
+            clients = clients.role(Role::Producer(Box::new(Producer::new(opens, batches))));
         }
         for group in ["g", "g", "h"] {
             let mishaps = [Verdict::Retry, Verdict::Reject, Verdict::Release, Verdict::Extend];
@@ -349,11 +274,7 @@ impl Model for Clients {
         let open = Order::Send(Command::OpenProducer { name: None });
         let delete = Order::Send(Command::DeleteGroup { group: "idle".into() });
         let has_copies = rng.per_mille(750);
-        for (role, _) in &mut clients.roles {
-            if let Role::Producer(it) = role {
-                it.expects_copies = has_copies;
-            }
-        }
+        clients.expects_copies = has_copies;
         let scope =
             Scope::new(6).failures(1).duplicates(has_copies.into()).crashes(1).lag(2).ticks(1).in_flight(8);
         (clients.operator([open, delete, Order::Redrive("g")]), scope)

@@ -1,17 +1,19 @@
-//! Writers and subscribers. They decide as `driver::events` does.
+//! Writers and subscribers. They run the machines of the driver.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use quorate::events::{
-    Append, EventAnswer, EventCommand, EventError, EventId, EventLimits, EventLog, EventPosition, EventQuery,
-    EventResponse, ExpectedVersion, NewEvent, StreamVersion,
+    Append, EventCommand, EventError, EventId, EventLimits, EventLog, EventPosition, EventResponse,
+    ExpectedVersion, NewEvent, StreamVersion,
 };
+use quorate::internal::events::{Appender, Budget, Follower, Outcome};
 use quorate::raft::Index;
 use quorate::time::Time;
 use quorate_check::simulate::{Rng, to_u32};
 use quorate_check::state_machine::{Client, Entry, Model, Property, Reply, Scope, View};
 
-use super::history::{self, CAUGHT_UP, CONFLICTED, FORGOTTEN, History, REPEATED, SUBSCRIBED, Seen};
+use super::super::caller::Caller;
+use super::history::{self, BUDGET, CAUGHT_UP, CONFLICTED, FORGOTTEN, History, REPEATED, SUBSCRIBED, Seen};
 
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Clients {
@@ -19,6 +21,17 @@ pub(super) struct Clients {
     /// The first clients.
     pub(super) writers: Vec<Writer>,
     pub(super) subscribers: Vec<Subscriber>,
+    /// The memory of dropped writes, if writers drop their replies.
+    budget: Option<Budget>,
+}
+
+/// One dropped write fits, and two do not.
+const DROPPED_BYTES: u64 = Budget::MAX_BYTES / 2 + 1;
+
+#[derive(Clone, Copy, Debug, Hash)]
+pub(super) enum Action {
+    Proceed,
+    DropReply,
 }
 
 /// An append to make.
@@ -35,9 +48,10 @@ pub(super) struct Writer {
     pub(super) plans: VecDeque<Plan>,
     versions: BTreeMap<&'static str, StreamVersion>,
     since: Index,
-    is_waiting: bool,
-    /// Whether an attempt of the first plan has an unknown outcome.
-    is_unknown: bool,
+    appender: Option<Appender>,
+    caller: Caller,
+    /// Whether its append continues in the background.
+    has_room: bool,
     pub(super) acknowledged: Vec<Seen>,
     /// An id of each append that has ended with a conflict.
     pub(super) conflicted: Vec<EventId>,
@@ -45,15 +59,14 @@ pub(super) struct Writer {
     pub(super) has_given_up: bool,
 }
 
-#[derive(Clone, Debug, Default, Hash)]
+#[derive(Clone, Debug, Hash)]
 pub(super) struct Subscriber {
     pub(super) stream: Option<&'static str>,
     /// Durable. It handles one event at a time, so it may resume inside an append.
     pub(super) seen: Vec<Seen>,
     fetched: VecDeque<Seen>,
-    /// The cursor in its stream, after a seek.
-    version: Option<StreamVersion>,
-    is_waiting: bool,
+    follower: Follower,
+    caller: Caller,
     pub(super) is_lost: bool,
 }
 
@@ -72,7 +85,11 @@ impl Clients {
     pub(super) fn new(id_window: u32, page_bytes: u32) -> Self {
         let mut limits = EventLimits::default();
         (limits.id_window, limits.page_bytes, limits.index_interval) = (id_window, page_bytes, 3);
-        Self { limits, writers: Vec::new(), subscribers: Vec::new() }
+        Self { limits, writers: Vec::new(), subscribers: Vec::new(), budget: None }
+    }
+
+    pub(super) fn dropping_replies(self) -> Self {
+        Self { budget: Some(Budget::default()), ..self }
     }
 
     pub(super) fn writer(mut self, plans: impl IntoIterator<Item = Plan>) -> Self {
@@ -81,126 +98,141 @@ impl Clients {
     }
 
     pub(super) fn subscriber(mut self, stream: Option<&'static str>) -> Self {
-        self.subscribers.push(Subscriber { stream, ..Subscriber::default() });
+        self.subscribers.push(Subscriber::resume(stream, Vec::new()));
         self
     }
 }
 
+impl Clients {
+    fn receive(&mut self, outcome: Outcome, cx: &mut Client<'_, Self>) {
+        if let Some(at) = cx.id().checked_sub(self.writers.len()) {
+            return self.subscribers[at].receive(outcome, cx);
+        }
+        let writer = &mut self.writers[cx.id()];
+        writer.receive(outcome, cx);
+        if writer.caller.is_idle() && std::mem::take(&mut writer.has_room) {
+            self.budget.iter_mut().for_each(|budget| budget.release(DROPPED_BYTES));
+        }
+    }
+
+    fn caller(&mut self, client: usize) -> &mut Caller {
+        match client.checked_sub(self.writers.len()) {
+            None => &mut self.writers[client].caller,
+            Some(at) => &mut self.subscribers[at].caller,
+        }
+    }
+
+    fn drop_reply(&mut self, cx: &mut Client<'_, Self>) {
+        let is_free = !self.writers.iter().any(|writer| writer.has_room);
+        let has_room = self.budget.as_mut().is_some_and(|budget| budget.reserve(DROPPED_BYTES));
+        cx.ensure(has_room == is_free, BUDGET);
+        self.writers[cx.id()].has_room = has_room;
+    }
+}
+
 impl Writer {
-    fn send(&mut self, cx: &mut Client<'_, Clients>) {
+    fn append(&self) -> Append {
         let Plan { stream, ids, is_exact } = &self.plans[0];
         let version = self.versions.get(stream).copied().unwrap_or_default();
         let expected = if *is_exact { version.into() } else { ExpectedVersion::Any };
         let events =
             ids.iter().map(|id| NewEvent::with_id(EventId((*id).into()), "", &id.to_le_bytes()[..1]));
-        let mut append = Append::new(*stream, expected, events);
-        (append.since, self.is_waiting) = (Some(self.since), true);
-        cx.write(false, EventCommand::Append(append));
+        Append::new(*stream, expected, events)
     }
 
-    fn receive(&mut self, reply: Reply<EventLog>) {
-        self.is_waiting = false;
-        let Reply::Written(response) = reply else { return self.is_unknown = true };
-        let Plan { stream, ids, .. } = &self.plans[0];
+    fn receive(&mut self, outcome: Outcome, cx: &mut Client<'_, Clients>) {
+        // Its node has applied the entry of this refusal.
+        if let Outcome::Written {
+            response: EventResponse::Refused(EventError::WindowPassed { index }), ..
+        } = outcome
+        {
+            self.since = index;
+        }
+        let mut appender = self.appender.take().unwrap_or_else(|| Appender::new(self.append(), self.since));
+        let Some(result) = self.caller.drive(outcome, (), cx, |outcome| appender.step(outcome)) else {
+            return self.appender = Some(appender);
+        };
+        let Some(Plan { stream, ids, .. }) = self.plans.pop_front() else { return };
         let id = EventId(ids[ids.len() - 1].into());
-        match response {
-            EventResponse::Appended(appended) => {
+        match result {
+            Ok(appended) => {
                 self.versions.insert(stream, appended.version);
                 self.acknowledged.push((appended.position, id));
                 self.has_repeated |= appended.is_repeat;
             }
-            EventResponse::Refused(error) if self.is_unknown && !error.refuses_all_attempts() => {
-                self.has_given_up = true;
-            }
-            EventResponse::Refused(EventError::WindowPassed { index }) => return self.since = index,
-            EventResponse::Refused(EventError::Conflict { actual, .. }) => {
+            Err(EventError::Request(_)) => self.has_given_up = true,
+            Err(EventError::Conflict { actual, .. }) => {
                 self.versions.insert(stream, actual);
                 self.conflicted.push(id);
             }
-            _ => {}
+            Err(_) => {}
         }
-        self.plans.pop_front();
-        self.is_unknown = false;
     }
 }
 
 impl Subscriber {
-    pub(super) fn cursor(&self) -> EventPosition {
-        self.seen.last().map_or(EventPosition::START, |(position, _)| *position)
+    /// Subscribes after the last event that it has seen.
+    fn resume(stream: Option<&'static str>, seen: Vec<Seen>) -> Self {
+        let follower =
+            Follower::new(stream, seen.last().map_or(EventPosition::START, |(position, _)| *position));
+        Self { stream, seen, fetched: VecDeque::new(), follower, caller: Caller::default(), is_lost: false }
     }
 
-    fn query(&mut self) -> EventQuery {
-        self.is_waiting = true;
-        match (self.stream, self.version) {
-            (None, _) => EventQuery::After(self.cursor()),
-            (Some(stream), None) => EventQuery::Seek { stream: stream.into(), after: self.cursor() },
-            (Some(stream), Some(after)) => EventQuery::Stream { stream: stream.into(), after },
-        }
-    }
-
-    fn receive(&mut self, is_linearizable: bool, reply: Reply<EventLog>, cx: &mut Client<'_, Clients>) {
-        self.is_waiting = false;
-        let Reply::Read(answer) = reply else { return };
-        match answer {
-            EventAnswer::Version(version) => self.version = Some(version),
-            EventAnswer::Scan(scan) => {
-                let Some(events) = history::complete(scan, |number| cx.page(number)) else {
-                    return cx.ensure(false, SUBSCRIBED);
-                };
-                self.version = self.stream.and(events.last().map(|it| it.version).or(self.version));
-                // Only a seek may end too early.
-                let after = if self.stream.is_some() { self.cursor() } else { EventPosition::START };
-                self.fetched.extend(events.iter().map(|it| (it.position, it.id)).filter(|it| it.0 > after));
-            }
-            EventAnswer::Refused(EventError::PositionLost { .. }) => self.is_lost = true,
-            EventAnswer::Refused(EventError::PositionAhead { .. } | EventError::VersionAhead { .. })
-                if !is_linearizable =>
-            {
-                cx.read(true, self.query());
-            }
-            _ => cx.ensure(false, SUBSCRIBED),
+    fn receive(&mut self, outcome: Outcome, cx: &mut Client<'_, Clients>) {
+        match self.caller.drive(outcome, (), cx, |outcome| self.follower.step(outcome)) {
+            None => {}
+            Some(Ok(events)) => self.fetched.extend(events.iter().map(|it| (it.position, it.id))),
+            Some(Err(EventError::PositionLost { .. })) => self.is_lost = true,
+            Some(Err(_)) => cx.ensure(false, SUBSCRIBED),
         }
     }
 }
 
 impl Model for Clients {
     type State = EventLog;
-    type Action = ();
-    /// Whether a read is linearizable.
-    type Tag = bool;
+    type Action = Action;
+    type Tag = ();
     type Ghost = History;
 
-    fn actions(&self, client: usize, _: Time) -> Vec<()> {
-        let may_act = match client.checked_sub(self.writers.len()) {
-            None => !self.writers[client].is_waiting && !self.writers[client].plans.is_empty(),
-            Some(at) => !self.subscribers[at].is_waiting && !self.subscribers[at].is_lost,
+    fn actions(&self, client: usize, _: Time) -> Vec<Action> {
+        let action = match client.checked_sub(self.writers.len()).map(|at| &self.subscribers[at]) {
+            Some(it) => (!it.caller.is_in_flight() && !it.is_lost).then_some(Action::Proceed),
+            None => match &self.writers[client] {
+                it if it.caller.is_in_flight() => {
+                    self.budget.filter(|_| !it.has_room).map(|_| Action::DropReply)
+                }
+                it => (!it.plans.is_empty()).then_some(Action::Proceed),
+            },
         };
-        may_act.then_some(()).into_iter().collect()
+        action.into_iter().collect()
     }
 
-    fn act(&mut self, (): (), cx: &mut Client<'_, Self>) {
-        let Some(at) = cx.id().checked_sub(self.writers.len()) else { return self.writers[cx.id()].send(cx) };
-        let subscriber = &mut self.subscribers[at];
-        match subscriber.fetched.pop_front() {
-            Some(event) => subscriber.seen.push(event),
-            None => cx.read_local(false, subscriber.query()),
+    fn act(&mut self, action: Action, cx: &mut Client<'_, Self>) {
+        let subscriber = cx.id().checked_sub(self.writers.len()).map(|at| &mut self.subscribers[at]);
+        if let Some(subscriber) = subscriber
+            && let Some(event) = subscriber.fetched.pop_front()
+        {
+            subscriber.seen.push(event);
+        } else if matches!(action, Action::DropReply) {
+            self.drop_reply(cx);
+        } else if let Some(outcome) = self.caller(cx.id()).proceed((), cx) {
+            self.receive(outcome, cx);
         }
     }
 
-    fn reply(&mut self, is_linearizable: bool, reply: Reply<EventLog>, cx: &mut Client<'_, Self>) {
-        match cx.id().checked_sub(self.writers.len()) {
-            None => self.writers[cx.id()].receive(reply),
-            Some(at) => self.subscribers[at].receive(is_linearizable, reply, cx),
+    fn reply(&mut self, (): (), reply: Reply<EventLog>, cx: &mut Client<'_, Self>) {
+        if let Some(outcome) = self.caller(cx.id()).receive(reply) {
+            self.receive(outcome, cx);
         }
     }
 
     fn crash(&mut self, cx: &mut Client<'_, Self>) {
-        match cx.id().checked_sub(self.writers.len()) {
-            None if self.writers[cx.id()].is_waiting => self.writers[cx.id()].receive(Reply::Failed),
+        match cx.id().checked_sub(self.writers.len()).map(|at| &mut self.subscribers[at]) {
+            // A writer keeps its events, and sends them again.
+            None if self.writers[cx.id()].caller.is_in_flight() => self.reply((), Reply::Failed, cx),
             None => {}
-            Some(at) => {
-                let it = &mut self.subscribers[at];
-                (it.fetched, it.version, it.is_waiting) = (VecDeque::new(), None, false);
+            Some(it) => {
+                *it = Subscriber { is_lost: it.is_lost, ..Subscriber::resume(it.stream, it.seen.clone()) }
             }
         }
     }
@@ -241,7 +273,8 @@ impl Model for Clients {
         entry: Entry<'_, EventLog>,
         after: &EventLog,
     ) -> Result<(), &'static str> {
-        history.observe(&entry, before == after)
+        history.observe(&entry, before == after)?;
+        history.check_wakeups(&entry, after)
     }
 
     fn is_settled(view: &View<'_, Self>) -> bool {

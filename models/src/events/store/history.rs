@@ -4,6 +4,7 @@ use quorate::events::{
     Append, Appended, EventAnswer, EventCommand, EventError, EventId, EventLog, EventPosition, EventQuery,
     EventResponse, ExpectedVersion, Scan, StoredEvent, StreamVersion,
 };
+use quorate::internal::events::{Follower, Interests};
 use quorate::raft::Index;
 use quorate::replicated::StateMachine;
 use quorate_check::spec::ensure;
@@ -19,6 +20,8 @@ const RETRIED: &str = "exactly a retry within the window returns the first resul
 const REFUSED: &str = "a refusal has its cause, and changes nothing";
 const READ: &str = "reads return exactly the appended events";
 const OUTCOME: &str = "an acknowledged append is stored, and one that conflicted is not";
+const WOKEN: &str = "an append wakes the subscribers of its stream, and no others";
+pub(super) const BUDGET: &str = "dropped writes continue exactly while their budget has room";
 pub(super) const SUBSCRIBED: &str = "a subscriber sees every event once, in order, wherever it resumes";
 
 pub(super) const CONFLICTED: &str = "an append conflicts";
@@ -57,6 +60,34 @@ impl History {
                 self.events.retain(|(index, _)| index <= from);
             }
             _ => {}
+        }
+        Ok(())
+    }
+
+    /// A node asks for the changes of one entry, or of several. Their appends may have left the window of ids.
+    pub(super) fn check_wakeups(
+        &self,
+        entry: &Entry<'_, EventLog>,
+        after: &EventLog,
+    ) -> Result<(), &'static str> {
+        let Entry::Command { index, .. } = *entry else { return Ok(()) };
+        let streams = [None, Some("a"), Some("b")];
+        let mut interests = Interests::default();
+        for stream in streams {
+            interests.insert(Follower::new(stream, EventPosition::START).interest(), stream);
+        }
+        for entries in [1, 2] {
+            let since = Index(index.0.saturating_sub(entries));
+            let answer = after.query(interests.query(since));
+            let woken: Vec<_> = interests.concerned(Some(&answer)).copied().collect();
+            let new = &self.events[self.events.partition_point(|(index, _)| *index <= since)..];
+            for stream in streams {
+                let is_concerned = of(new, stream).next().is_some();
+                ensure(
+                    if woken.contains(&stream) { is_concerned || entries > 1 } else { !is_concerned },
+                    WOKEN,
+                )?;
+            }
         }
         Ok(())
     }
@@ -134,10 +165,7 @@ fn of<'a>(
 }
 
 /// The events of `scan`. `None` if a page is missing or damaged.
-pub(super) fn complete<'a>(
-    mut scan: Scan,
-    page: impl Fn(u64) -> Option<&'a [u8]>,
-) -> Option<Vec<StoredEvent>> {
+fn complete<'a>(mut scan: Scan, page: impl Fn(u64) -> Option<&'a [u8]>) -> Option<Vec<StoredEvent>> {
     while let Some(number) = scan.missing_page() {
         scan.add_page(page(number)?).ok()?;
     }
@@ -183,7 +211,9 @@ pub(super) fn is_caught_up(view: &View<'_, Clients>) -> bool {
 }
 
 pub(super) fn properties() -> Vec<Property<Clients>> {
-    let mut all = Vec::from([GAPLESS, EXPECTED, ORDERED, ONCE, RETRIED, REFUSED].map(Property::observed));
+    let mut all = Vec::from(
+        [GAPLESS, EXPECTED, ORDERED, ONCE, RETRIED, REFUSED, WOKEN, BUDGET].map(Property::observed),
+    );
     all.extend([
         Property::<Clients>::always(READ, |view| {
             [None, Some("a"), Some("b")].into_iter().all(|it| reads_back(view, it))

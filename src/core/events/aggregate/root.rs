@@ -147,7 +147,7 @@ impl<A: Aggregate> Root<A> {
     }
 
     /// The result of a command without events.
-    pub(super) const fn unchanged(&self) -> Appended {
+    pub(in crate::events) const fn unchanged(&self) -> Appended {
         Appended { version: self.folded.version, position: self.folded.position, is_repeat: false }
     }
 

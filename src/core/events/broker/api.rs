@@ -79,6 +79,20 @@ impl TopicMessage {
     }
 }
 
+/// A message with its decoded value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Received<T> {
+    /// The same in each delivery, so a consumer can recognise a repeat.
+    pub id: MessageId,
+    /// Its topic.
+    pub topic: String,
+    /// Its key.
+    pub key: Option<Arc<str>>,
+    /// What the producer has published.
+    pub value: T,
+}
+
 /// Names one delivery of a message. It is valid until the next delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]

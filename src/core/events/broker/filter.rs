@@ -7,7 +7,6 @@ use core::str::Split;
 
 use super::BrokerError;
 use super::error::in_range;
-use super::group::GroupId;
 
 pub(super) const MAX_NAME_BYTES: u64 = 255;
 /// It bounds the recursion in the tree.
@@ -22,7 +21,7 @@ pub(super) fn check_topic(topic: &str) -> Result<(), BrokerError> {
     check_levels(topic, !topic.contains(WILDCARDS))
 }
 
-pub(super) fn check_filter(filter: &str) -> Result<(), BrokerError> {
+pub(in crate::events) fn check_filter(filter: &str) -> Result<(), BrokerError> {
     let is_plain = |level: &str| level == "+" || !level.contains(WILDCARDS);
     check_levels(
         filter,
@@ -36,25 +35,31 @@ fn check_levels(name: &str, has_valid_wildcards: bool) -> Result<(), BrokerError
     has_valid_wildcards.then_some(()).ok_or_else(|| BrokerError::Wildcard { name: name.into() })
 }
 
-/// The groups whose filter ends at this level, and the longer filters. No child is empty.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Filters {
-    groups: BTreeSet<GroupId>,
-    children: BTreeMap<String, Filters>,
+/// The groups or subscribers whose filter ends at this level, and the longer filters. No child is empty.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(in crate::events) struct Filters<Id> {
+    groups: BTreeSet<Id>,
+    children: BTreeMap<String, Self>,
 }
 
-impl Filters {
-    pub(super) fn insert(&mut self, filter: &str, group: GroupId) {
+impl<Id> Default for Filters<Id> {
+    fn default() -> Self {
+        Self { groups: BTreeSet::new(), children: BTreeMap::new() }
+    }
+}
+
+impl<Id: Copy + Ord> Filters<Id> {
+    pub(in crate::events) fn insert(&mut self, filter: &str, group: Id) {
         let leaf = filter.split('/').fold(self, |node, level| node.children.entry(level.into()).or_default());
         leaf.groups.insert(group);
     }
 
-    pub(super) fn remove(&mut self, filter: &str, group: GroupId) {
+    pub(in crate::events) fn remove(&mut self, filter: &str, group: Id) {
         self.prune(filter.split('/'), group);
     }
 
     /// Returns whether this node has become empty.
-    fn prune(&mut self, mut levels: Split<'_, char>, group: GroupId) -> bool {
+    fn prune(&mut self, mut levels: Split<'_, char>, group: Id) -> bool {
         match levels.next() {
             None => _ = self.groups.remove(&group),
             Some(level) => {
@@ -66,13 +71,13 @@ impl Filters {
         self.groups.is_empty() && self.children.is_empty()
     }
 
-    pub(super) fn matching(&self, topic: &str) -> Vec<GroupId> {
+    pub(in crate::events) fn matching(&self, topic: &str) -> Vec<Id> {
         let mut found = Vec::new();
         self.collect(topic.split('/'), !topic.starts_with('$'), &mut found);
         found
     }
 
-    fn collect(&self, mut levels: Split<'_, char>, wildcards_match: bool, found: &mut Vec<GroupId>) {
+    fn collect(&self, mut levels: Split<'_, char>, wildcards_match: bool, found: &mut Vec<Id>) {
         let wildcard = |level| self.children.get(level).filter(|_| wildcards_match);
         found.extend(wildcard("#").into_iter().flat_map(|rest| &rest.groups));
         let Some(level) = levels.next() else { return found.extend(&self.groups) };

@@ -51,7 +51,7 @@ impl Progress {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Group {
     pub(super) id: GroupId,
-    pub(super) name: String,
+    pub(super) name: Arc<str>,
     pub(super) config: GroupConfig,
     backlog: BTreeMap<MessageId, (Progress, Arc<TopicMessage>)>,
     pub(super) backlog_bytes: u64,
@@ -65,14 +65,15 @@ pub(super) struct Group {
 }
 
 impl Group {
-    pub(super) fn new(id: GroupId, name: String, config: GroupConfig) -> Self {
+    pub(super) fn new(id: GroupId, name: &str, config: GroupConfig) -> Self {
         let (backlog, keys, ready, dead, suspects) = Default::default();
+        let name = name.into();
         Self { id, name, config, backlog, backlog_bytes: 0, keys, ready, dead, suspects, in_flight: 0 }
     }
 
     pub(super) fn admit(&self, bytes: u64) -> Result<(), BrokerError> {
         let max_backlog_bytes = self.config.max_backlog_bytes;
-        let error = || BrokerError::GroupFull { group: self.name.clone(), max_backlog_bytes };
+        let error = || BrokerError::GroupFull { group: String::from(&*self.name), max_backlog_bytes };
         (self.backlog_bytes + bytes <= max_backlog_bytes).then_some(()).ok_or_else(error)
     }
 
@@ -256,7 +257,13 @@ impl Group {
     fn index(&mut self, id: MessageId, phase: Phase, is_added: bool, timers: &mut Timers) {
         match phase {
             Phase::Blocked => {}
-            Phase::Ready => toggle(&mut self.ready, id, is_added),
+            Phase::Ready => {
+                // Consumers wait only while no message is ready.
+                if is_added && self.ready.is_empty() {
+                    timers.journal.record(&self.name);
+                }
+                toggle(&mut self.ready, id, is_added);
+            }
             Phase::Dead => toggle(&mut self.dead, id, is_added),
             Phase::Backoff(due) => timers.set(due, self.id, id, is_added),
             Phase::InFlight(due) => {

@@ -6,9 +6,9 @@ use alloc::vec::Vec;
 use core::ops::Bound::{Excluded, Unbounded};
 
 use super::filter::Filters;
-use super::group::GroupId;
 use super::timers::millis;
 use super::{Broker, BrokerLimits, BrokerStatus, MessageId, TopicMessage, TopicPage, WORK};
+use crate::events::client::Changes;
 use crate::raft::Index;
 
 /// The memory of a message in one group's backlog.
@@ -94,7 +94,7 @@ impl Messages {
 
     pub(super) fn page(&self, filter: &str, after: MessageId) -> TopicPage {
         let mut filters = Filters::default();
-        filters.insert(filter, GroupId(Index(0)));
+        filters.insert(filter, ());
         let mut page = TopicPage { messages: Vec::new(), cursor: after, evicted: self.evicted };
         for (id, Stored { message, .. }) in
             self.stored.range((Excluded(after), Unbounded)).take(Broker::MAX_BATCH)
@@ -105,6 +105,15 @@ impl Messages {
             }
         }
         page
+    }
+
+    /// The messages of the entries after `since`. `None` if retention has removed one of them.
+    pub(super) fn published_after(&self, since: Index) -> Option<Vec<(MessageId, Arc<TopicMessage>)>> {
+        if self.evicted.index > since {
+            return None;
+        }
+        let recent = self.stored.iter().rev().take_while(|(id, _)| id.index > since);
+        Changes::list(recent.map(|(id, stored)| (*id, Arc::clone(&stored.message))))
     }
 
     pub(super) fn status(&self, limits: BrokerLimits) -> BrokerStatus {

@@ -47,7 +47,8 @@ impl Broker {
         let messages = self.messages.entries();
         parts.extend(messages.map(|(id, message, published_ms)| Part::Message { id, message, published_ms }));
         for (&id, group) in &self.groups {
-            let (name, config) = (group.name.clone(), Box::new(group.config.clone()));
+            let name = String::from(&*group.name);
+            let config = Box::new(group.config.clone());
             parts.push(Part::Group { id, name, config, is_deleted: self.deleted.contains(&id) });
             let mut entries = group.entries().peekable();
             while entries.peek().is_some() {
@@ -71,10 +72,10 @@ impl Broker {
             Part::Producer { id, producer } => self.producers.insert(id, *producer),
             Part::Message { id, message, published_ms } => self.messages.insert(id, message, published_ms),
             Part::Group { id, name, config, is_deleted: false } => {
-                self.add_group(Group::new(id, name, *config));
+                self.add_group(Group::new(id, &name, *config));
             }
             Part::Group { id, name, config, is_deleted: true } => {
-                self.groups.insert(id, Group::new(id, name, *config));
+                self.groups.insert(id, Group::new(id, &name, *config));
                 self.deleted.insert(id);
             }
             Part::Suspect { group, id } => {

@@ -6,6 +6,7 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::group::GroupId;
+use super::journal::Journal;
 use super::{MessageId, WORK};
 
 /// The end of a timeout, in milliseconds.
@@ -23,6 +24,8 @@ pub(super) struct Timers {
     pub(super) now_ms: u64,
     unstarted: Queue,
     running: Queue,
+    /// It is here because each change of a message's phase reaches the timers.
+    pub(super) journal: Journal,
 }
 
 pub(super) fn millis(duration: Duration) -> u64 {

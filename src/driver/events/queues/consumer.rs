@@ -1,28 +1,20 @@
-//! A consumer: fetches within its credit, and verdicts in batches.
+//! A consumer and its deliveries.
 
+use core::convert::Infallible;
 use core::fmt;
 use core::ops::Deref;
-use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Instant;
 
-use super::super::topics::{Batcher, MISMATCH, STOPPED, step};
+use super::super::batcher::Batcher;
+use super::super::topics::step;
+use super::super::wakeups::Watch;
 use super::super::{EventNode, EventReply, Received, Subscription};
-use super::prefetch::{Prefetch, Prefetched};
-use super::{effects, status};
-use crate::driver::drain::Drain;
-use crate::driver::monitor::{Monitor, block_on};
-use crate::driver::reply::{Promise, Reply};
-use crate::events::broker::{
-    Broker, BrokerAnswer, BrokerCommand, BrokerError, BrokerQuery, BrokerResponse, Receipt, Verdict,
-};
-use crate::internal::events::validate_command;
-use crate::replicated::{Cause, Data, Error};
-
-type Item = ((Receipt, Verdict), Promise<(), BrokerError>);
-
-/// The memory of a waiting verdict.
-const ITEM_BYTES: u64 = 256;
+use crate::driver::monitor::Monitor;
+use crate::driver::reply::Reply;
+use crate::driver::runtime::{OnDrop, either};
+use crate::events::broker::{BrokerError, Receipt, Verdict};
+use crate::internal::events::{Interest, Prefetch, Readiness, STOPPED, Settler, Turn, WriteError, decode};
+use crate::replicated::Data;
 
 /// Consumers.
 impl EventNode {
@@ -60,13 +52,15 @@ impl EventNode {
         group: &str,
         credit: u32,
     ) -> Subscription<Delivery<T>, BrokerError> {
+        let shared = Arc::new(Shared {
+            group: group.into(),
+            prefetch: Monitor::new(Prefetch::new(group, credit)),
+            emptied: Monitor::default(),
+            verdicts: Batcher::new(self, Settler::new(group)),
+        });
+        let consumer = Consumer { watch: Watch::new(self, Interest::Group(group.into())), shared };
         // One message in each step, so that only those which the application has received count as attempts.
-        Subscription::unfold(Consumer::new(self, group, credit), |mut consumer| async move {
-            let item = consumer.next().await.and_then(|(claim, message)| {
-                Ok(Delivery { message: Received::decode(claim.receipt.message, &message)?, claim })
-            });
-            step(item, consumer)
-        })
+        Subscription::unfold(consumer, |consumer| async move { step(consumer.next().await, consumer) })
     }
 }
 
@@ -105,7 +99,7 @@ impl<T> Delivery<T> {
 
     /// Starts the timeout of this delivery again.
     pub fn extend(&self) -> EventReply<(), BrokerError> {
-        EventReply::started(self.claim.send(Verdict::Extend))
+        EventReply::started(self.claim.shared.send(self.claim.receipt, Verdict::Extend))
     }
 }
 
@@ -118,38 +112,25 @@ impl<T> Deref for Delivery<T> {
 }
 
 /// One unit of a consumer's credit, until its verdict.
-pub(super) struct Claim {
+struct Claim {
     receipt: Receipt,
-    /// The verdict that a drop sends.
-    unsent: Option<Verdict>,
-    verdicts: Arc<Batcher<Item>>,
-    held: Arc<Monitor<u32>>,
-    drain: Arc<Drain>,
+    has_verdict: bool,
+    shared: Arc<Shared>,
 }
 
 impl Claim {
-    pub(super) fn send(&self, verdict: Verdict) -> Reply<(), BrokerError> {
-        let Some(ticket) = self.drain.accept_follow_up() else { return Reply::failed(STOPPED) };
-        // The timeout of the delivery makes up for any other verdict that is lost.
-        let (promise, reply) = if matches!(verdict, Verdict::Ack | Verdict::Reject) {
-            Reply::reported(ticket, |error| matches!(error, BrokerError::Request(_)))
-        } else {
-            Reply::awaited(ticket)
-        };
-        let queued = self.verdicts.submit(((self.receipt, verdict), promise), ITEM_BYTES);
-        queued.map_or_else(|error| Reply::failed(error.into()), |()| reply)
-    }
-
     fn end(mut self, verdict: Verdict) -> EventReply<(), BrokerError> {
-        self.unsent = None;
-        EventReply::started(self.send(verdict))
+        self.has_verdict = true;
+        EventReply::started(self.shared.send(self.receipt, verdict))
     }
 }
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        drop(self.unsent.map(|verdict| self.send(verdict)));
-        self.held.change(|held| *held -= 1);
+        if !self.has_verdict {
+            drop(self.shared.send(self.receipt, Verdict::Retry));
+        }
+        self.shared.change(Prefetch::finish);
     }
 }
 
@@ -159,126 +140,97 @@ impl fmt::Debug for Claim {
     }
 }
 
-fn send_verdicts(node: &EventNode, group: &str, mut items: VecDeque<Item>) {
-    while !items.is_empty() {
-        let (verdicts, promises): (_, Vec<_>) = items.drain(..items.len().min(Broker::MAX_BATCH)).unzip();
-        let (command, mut is_unknown) = (BrokerCommand::Settle { group: group.into(), verdicts }, false);
-        let effects = block_on(node.write_broker(command, true, &mut is_unknown)).and_then(effects);
-        for (at, promise) in promises.into_iter().enumerate() {
-            promise.complete(match &effects {
-                Ok(effects) if effects.get(at) == Some(&true) => Ok(()),
-                // An earlier attempt may have had the effect.
-                Ok(_) if is_unknown => Err(Error::Unknown(Cause::TimedOut).into()),
-                Ok(_) => Err(BrokerError::StaleReceipt),
-                Err(error) => Err(error.clone()),
-            });
-        }
+/// The state of a consumer, its deliveries and its fetches.
+struct Shared {
+    group: String,
+    prefetch: Monitor<Prefetch>,
+    /// How often the prefetch was found empty. The job of a fetch waits here, so that no single message wakes it.
+    emptied: Monitor<u64>,
+    verdicts: Arc<Batcher<Settler>>,
+}
+
+impl Shared {
+    fn send(&self, receipt: Receipt, verdict: Verdict) -> Reply<(), BrokerError> {
+        self.verdicts.submit(Ok((receipt, verdict)), |drain| {
+            let ticket = drain.accept_follow_up()?;
+            let is_reported = Settler::is_reported(verdict);
+            Some(if is_reported {
+                Reply::reported(ticket, WriteError::is_unfinished)
+            } else {
+                Reply::awaited(ticket)
+            })
+        })
+    }
+
+    fn change<R>(&self, change: impl FnOnce(&mut Prefetch) -> R) -> R {
+        let (result, due) = self.prefetch.change(|it| (change(it), it.take_verdicts()));
+        due.into_iter().for_each(|(receipt, verdict)| drop(self.send(receipt, verdict)));
+        result
+    }
+
+    /// Fetches in the background. The application may stop polling, and the messages must still be released in time.
+    fn fetch(self: &Arc<Self>) -> Result<(), BrokerError> {
+        let background = &self.verdicts.node.background;
+        let ticket = self.verdicts.node.service().drain().accept().ok_or(STOPPED)?;
+        let mut fetching = self.change(|it| it.fetch(&self.group, background.executor.now()));
+        let round = self.emptied.read(|it| *it);
+        let shared = Arc::clone(self);
+        // The ticket outlives the releases, so a clean stop waits for them.
+        let releases = OnDrop(move || {
+            let _ticket = &ticket;
+            let node = &shared.verdicts.node;
+            let is_over = node.service().drain().is_stopping() || node.background.executor.is_closed();
+            shared.change(
+                |it| if is_over { it.close() } else { it.release_due(node.background.executor.now()) },
+            );
+        });
+        let shared = Arc::clone(self);
+        background.spawn(async move {
+            let _releases = releases;
+            let node = &shared.verdicts.node;
+            let executor = &node.background.executor;
+            let Ok(fetched) = node.run(None, |outcome| Ok::<_, Infallible>(fetching.step(outcome))).await;
+            let Some(release_at) = shared.change(|it| it.hold(fetched, executor.now())) else { return };
+            let emptied = shared.emptied.until(|it| (*it != round).then_some(()));
+            let stopping = node.background.is_stopping.until(|it| it.then_some(()));
+            either(either(emptied, stopping), executor.sleep_until(release_at)).await;
+        });
+        Ok(())
     }
 }
 
 struct Consumer {
-    node: EventNode,
-    group: String,
-    credit: u32,
-    /// The number of its claims.
-    held: Arc<Monitor<u32>>,
-    fetcher: Arc<Fetcher>,
-    prefetch: Option<Arc<Prefetch>>,
+    watch: Watch,
+    shared: Arc<Shared>,
 }
 
 impl Consumer {
-    fn new(node: &EventNode, group: &str, credit: u32) -> Self {
-        let held = Arc::default();
-        let fetcher = Arc::new(Fetcher::new(node.for_accepted(), group, Arc::clone(&held)));
-        Self { node: node.clone(), group: group.into(), credit, held, fetcher, prefetch: None }
-    }
-
-    async fn next(&mut self) -> Result<Prefetched, BrokerError> {
+    async fn next<T: Data>(&self) -> Result<Delivery<T>, BrokerError> {
+        let Self { watch, shared } = self;
         loop {
-            if let Some((mut claim, message)) = self.prefetch.as_deref().and_then(Prefetch::pop) {
-                claim.unsent = Some(Verdict::Retry);
-                return Ok((claim, message));
+            let turn = |it: &mut Prefetch| {
+                Some((it.turn(watch.node.background.executor.now())?, it.take_verdicts()))
+            };
+            let (turn, due) = shared.prefetch.until(turn).await;
+            due.into_iter().for_each(|(receipt, verdict)| drop(shared.send(receipt, verdict)));
+            match turn {
+                Turn::Deliver(receipt, message) => {
+                    let claim = Claim { receipt, has_verdict: false, shared: Arc::clone(shared) };
+                    return Ok(Delivery { message: decode(receipt.message, &message)?, claim });
+                }
+                Turn::End(error) => return Err(error),
+                Turn::Fetch => shared.emptied.change(|it| *it += 1),
             }
-            validate_command(&BrokerCommand::Fetch { group: self.group.clone(), credit: self.credit })?;
-            self.held.until(|held| (*held < self.credit).then_some(())).await;
-            // The mark precedes the read, so no entry falls between the read and the wait.
-            let seen = self.node.service().applied();
-            if self.ready().await? == 0 {
-                self.node.service().applied_after(seen).await?;
-            } else {
-                self.prefetch = Some(self.order()?.await?);
-            }
+            let mut readiness = Readiness::new(&shared.group);
+            watch.node.run(Some(watch), |outcome| readiness.step(outcome)).await?;
+            shared.fetch()?;
         }
-    }
-
-    async fn ready(&self) -> Result<u64, BrokerError> {
-        let query = || BrokerQuery::Group(self.group.clone());
-        let answer = match self.node.read_broker_local(query()).await {
-            // This node may lag behind the one that has declared the group.
-            Err(BrokerError::NoSuchGroup { .. }) => self.node.read_broker(query()).await,
-            answer => answer,
-        };
-        Ok(status(answer?)?.ready)
-    }
-
-    /// Fetches in the background. The application may stop polling, and the messages must still be released in time.
-    fn order(&self) -> Result<Reply<Arc<Prefetch>, BrokerError>, BrokerError> {
-        let ticket = self.node.service().drain().accept().ok_or(STOPPED)?;
-        let credit = self.credit - self.held.read(|held| *held);
-        let (promise, reply) = Reply::new();
-        let fetcher = Arc::clone(&self.fetcher);
-        self.node.background.spawn(Box::pin(async move {
-            promise.complete(fetcher.fetch(credit).await);
-            // The messages are held or released by now.
-            drop(ticket);
-        }))?;
-        Ok(reply)
     }
 }
 
-/// The background half of a consumer.
-struct Fetcher {
-    node: EventNode,
-    group: String,
-    held: Arc<Monitor<u32>>,
-    verdicts: Arc<Batcher<Item>>,
-}
-
-impl Fetcher {
-    fn new(node: EventNode, group: &str, held: Arc<Monitor<u32>>) -> Self {
-        let sender = node.clone();
-        let name = group.to_owned();
-        let verdicts = Batcher::new(move |items| send_verdicts(&sender, &name, items));
-        Self { node, group: group.into(), held, verdicts }
-    }
-
-    /// The deliveries of a fetch with an unknown outcome time out.
-    async fn fetch(&self, credit: u32) -> Result<Arc<Prefetch>, BrokerError> {
-        let began = Instant::now();
-        let command = BrokerCommand::Fetch { group: self.group.clone(), credit };
-        let BrokerResponse::Delivered(receipts) = self.node.write_broker(command, false, &mut false).await?
-        else {
-            return Err(MISMATCH);
-        };
-        let claims: Vec<_> = receipts.iter().map(|receipt| self.claim(*receipt)).collect();
-        // This node has applied the fetch. A message is missing only if its delivery has ended since.
-        let query = BrokerQuery::InFlight { group: self.group.clone(), receipts };
-        let BrokerAnswer::InFlight { messages, ack_timeout, .. } = self.node.read_broker_local(query).await?
-        else {
-            return Err(MISMATCH);
-        };
-        let open = claims.into_iter().zip(messages).filter_map(|(claim, it)| Some((claim, it?))).collect();
-        Ok(self.node.prefetch_timer.hold(open, began, ack_timeout))
-    }
-
-    fn claim(&self, receipt: Receipt) -> Claim {
-        self.held.change(|held| *held += 1);
-        Claim {
-            receipt,
-            unsent: Some(Verdict::Release),
-            verdicts: Arc::clone(&self.verdicts),
-            held: Arc::clone(&self.held),
-            drain: Arc::clone(self.node.service().drain()),
-        }
+impl Drop for Consumer {
+    fn drop(&mut self) {
+        self.shared.change(Prefetch::close);
+        self.shared.emptied.change(|it| *it += 1);
     }
 }

@@ -1,0 +1,43 @@
+//! The clients of an [`EventLog`](super::EventLog), as pure machines. The driver and the models run the same ones.
+//!
+//! A machine has a method `step`. Its first input is [`Outcome::Begin`]. It then returns one [`Call`] at a time, and receives the
+//! outcome of that call, until it is [done](Next::Done) or fails. A subscription begins again for its next items.
+//!
+//! | file | concern |
+//! |---|---|
+//! | `call.rs` | calls, their retries, and the answers of single requests |
+//! | `append.rs`, `cursor.rs` | appends; reads of events, and the cursors of their subscriptions |
+//! | `topics.rs` | the cursor of a subscriber of topics |
+//! | `backlog.rs`, `publisher.rs`, `settler.rs` | batches of messages and of verdicts, and the budget of memory |
+//! | `consumer.rs` | fetches, credit, and the deadlines of prefetched messages |
+//! | `repository.rs`, `runner.rs`, `round.rs` | the loops of aggregates, projections and the outbox |
+//! | `interests.rs` | which subscribers a write concerns |
+#![allow(clippy::must_use_candidate, reason = "only the driver and the models call these functions")]
+
+mod append;
+mod backlog;
+mod call;
+mod consumer;
+mod cursor;
+mod interests;
+mod publisher;
+mod repository;
+mod round;
+mod runner;
+mod settler;
+mod topics;
+
+pub use append::Appender;
+pub use backlog::{Backlog, Budget, Results, Sender};
+pub use call::{
+    Call, Next, Outcome, RETRY_TIMING, STOPPED, Stepped, WriteError, answers, attempts_of, may_pass,
+};
+pub use consumer::{Fetched, Fetching, Prefetch, Readiness, Turn};
+pub use cursor::{Follower, PositionCheck, RangeRead};
+pub use interests::{Changes, ChangesQuery, Interest, Interests, SubscriberId};
+pub use publisher::Publisher;
+pub use repository::{Generations, Operation, run_in_memory};
+pub use round::Round;
+pub use runner::{Runner, ViewProgress};
+pub use settler::Settler;
+pub use topics::{TopicCursor, concerns_only_messages, decode, encode};
