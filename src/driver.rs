@@ -39,11 +39,8 @@
 //! # Observability
 //! [`Handle::metrics`] returns counters; the feature `metrics` exports them. With the feature `tracing`, each task has a span
 //! `quorate`, with events for starts, stops, connections and batches. No event contains data of the application.
-#![allow(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "the driver is where clocks, threads, locks and sockets live"
-)]
+#![allow(clippy::disallowed_types, reason = "the driver shares state between tasks")]
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests use real files, sockets and threads"))]
 
 /// Emits a `tracing` event of this level, if that feature is enabled.
 macro_rules! event {

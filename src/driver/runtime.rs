@@ -5,6 +5,7 @@
 //! functions of this module and of [`socket`] block that thread.
 //!
 //! The runtime is a value and not a type parameter, so there is one type of handle.
+#![allow(clippy::disallowed_methods, reason = "this module is the way to the operating system")]
 #![allow(dead_code, unused_imports, reason = "each adapter uses a part, and each is a feature")]
 
 mod callers;
