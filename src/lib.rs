@@ -4,7 +4,7 @@
 //!
 //! A [state machine](machine::Machine) takes one input (a message, a timer, a request) and returns its next state and
 //! an ordered list of effects (records to persist, messages to send, timers to set). It does no I/O and reads no
-//! clock (*sans-I/O*). You write the event loop, for any runtime; the [`ledger`] decides when each effect may leave.
+//! clock (*sans-I/O*). A [`node`] runs it in your event loop, on any runtime, and decides when each effect may leave.
 //!
 //! [`Machine::stepped`](machine::Machine::stepped) is the pure form, `let (next, effects) = machine.stepped(..)`.
 //! [`Machine::step`](machine::Machine::step) does the same in place. The manual is in the folder `docs/` of the source.
@@ -33,7 +33,8 @@
 //! | request-response (RPC): deadlines, cancellation, retries that run at most once | [`rpc`], `driver::rpc` |
 //! | consistent hashing, load balancing, health checks, failover, single-flight caching | `routing`, `driver::routing` (feature `routing`) |
 //! | the contract of every state machine: inputs and effects | [`machine`] |
-//! | your own event loop: write-ahead ordering, group commit, timers | [`ledger`] |
+//! | your own event loop, transport or store | [`node`] |
+//! | write-ahead ordering, group commit, timers | [`ledger`] |
 //! | durable state and crash recovery | [`durable`] |
 //! | nodes of two kinds in one program or test | [`either`] |
 //! | majority quorums | [`quorum`] |
@@ -74,8 +75,8 @@
 //! ```
 //! use quorate::durable::{RecoverError, Image, Record, Recover, DurableState};
 //! use quorate::id::{CellId, NodeId};
-//! use quorate::ledger::{Ledger, LedgerOf, Output};
 //! use quorate::machine::{Context, Input, InputOf, Machine};
+//! use quorate::node::{TypedAction, TypedNode};
 //! use quorate::time::Time;
 //!
 //! /// Adds numbers and reports each sum, but only once the sum is durable.
@@ -114,34 +115,27 @@
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let mut disk = Image::default(); // your store
 //! let mut told = Vec::new(); // your application
-//! let mut machine = Counter::recover((), &disk, 0)?;
-//! let mut ledger: LedgerOf<Counter> = Ledger::new(NodeId(1));
+//! let seed = 7; // a new random number at each start
+//! let mut node = TypedNode::new(NodeId(1), Counter::recover((), &disk, 0)?, seed);
 //!
-//! for input in [Input::Start, Input::Request(2), Input::Request(3)] {
-//!     // 1. Step. The second argument draws random numbers, for jitter and choices.
-//!     let now = Time::ZERO; // your clock
-//!     machine.step(input, &mut ledger.context(now, || 4));
-//! }
-//! assert_eq!(ledger.next_output(), None); // nothing is durable yet, so no sum may be reported
-//!
-//! loop {
-//!     // 2. Carry out the outputs that may leave now.
-//!     while let Some(output) = ledger.next_output() {
-//!         match output {
-//!             Output::Notify(sum) => told.push(sum),
-//!             Output::Send { .. } => {} // to the network, which may lose it
-//!             Output::Loopback(()) => {} // step again: a message from the node to itself
-//!             Output::Load { .. } => {} // read a log, then step with its entries
+//! // 1. Pass the inputs.
+//! let now = Time::ZERO; // your clock
+//! node.request(2, now);
+//! node.request(3, now);
+//! // 2. Carry out the actions. No sum is reported before it is durable.
+//! while let Some(action) = node.poll(now) {
+//!     match action {
+//!         TypedAction::Write(records) => {
+//!             // Group commit: the records of both requests share one sync.
+//!             records.iter().try_for_each(|record| disk.apply(record.clone()))?;
+//!             node.written(records); // on failure drop the node instead, and recover
 //!         }
+//!         TypedAction::Notify(sum) => told.push(sum),
+//!         TypedAction::Send { .. } => {} // to the network, which may lose it
+//!         TypedAction::Load { .. } | TypedAction::Measure => {} // this machine has no log and no quota
 //!     }
-//!     // 3. Group commit: write the records of both steps in one batch, and sync.
-//!     let Some(batch) = ledger.begin_batch(usize::MAX) else { break };
-//!     for record in ledger.batch() {
-//!         disk.apply(record.clone())?;
-//!     }
-//!     ledger.complete(batch); // on failure drop the batch instead, and recover
 //! }
-//! // 4. Wait for a message, a request, or `ledger.next_due()`, the next timer; then step again.
+//! // 3. Wait for a message, a request, or `node.deadline()`; then poll again.
 //! assert_eq!(told, [2, 5]);
 //!
 //! // After a crash, the machine recovers from the disk.
@@ -157,7 +151,7 @@
 //! - `src/core/<protocol>.rs` describes a protocol and names its sources; `src/core/<protocol>/` has one file for each concern.
 //!   `models/src/<protocol>.rs` has the properties that are checked, `models/mutants/<protocol>/` the planted bugs
 //!   that these properties detect.
-//! - The foundation (`machine`, `ledger`, `clock`, `config`, `durable`, `either`, `time`, `id`, `quorum`, `payload`, `run`)
+//! - The foundation (`machine`, `ledger`, `node`, `clock`, `config`, `durable`, `either`, `time`, `id`, `quorum`, `payload`, `run`)
 //!   depends on no protocol. Only [`replicated`], the modules named `*on_raft`, and `coordination`, `events` and `sharding`
 //!   build on other families. No machine uses sockets, files, clocks or threads.
 //! - The tests in `tests/absences` enforce this.

@@ -129,6 +129,16 @@ where
         B::for_peer(A::for_peer(message, peer)?, peer)
     }
 
+    fn fit_to_messages(
+        config: &mut Self::Config,
+        max_bytes: usize,
+    ) -> Result<(), crate::config::ConfigError> {
+        match config {
+            Either::Left(config) => A::fit_to_messages(config, max_bytes),
+            Either::Right(config) => B::fit_to_messages(config, max_bytes),
+        }
+    }
+
     fn origin(&self) -> Option<Origin> {
         match self {
             Self::Left(machine) => machine.origin(),

@@ -7,6 +7,7 @@
 
 #[cfg(feature = "coordination")]
 pub mod coordination;
+pub mod node;
 #[cfg(all(feature = "raft", feature = "wire"))]
 pub mod replicated;
 
@@ -82,6 +83,10 @@ pub mod raft {
     #[cfg(feature = "std")]
     pub fn is_quiet_leader<C: Payload>(raft: &Raft<C>) -> bool {
         raft.is_quiet_leader()
+    }
+
+    pub fn message_bytes(config: &crate::raft::Config) -> usize {
+        config.message_bytes()
     }
 
     pub fn is_for_other_store<C: Payload>(raft: &Raft<C>, message: &Message<C>) -> bool {

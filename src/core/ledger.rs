@@ -8,105 +8,53 @@
 //! - It groups records into batches, so that one sync serves many steps.
 //! - It keeps the node's timers and reports which is due.
 //!
-//! The event loop of a driver, for any runtime:
+//! **To run a machine, use a [node](crate::node)**, which contains a ledger. A loop around a bare ledger has these steps:
 //! 1. [`Machine::step`] with a [`LedgerContext`] from [`Ledger::context`];
 //! 2. take each [`Output`] from [`Ledger::next_output`] and carry it out;
 //! 3. if no batch is being written: [`Ledger::begin_batch`], write [`Ledger::batch`] and sync, then
 //!    [`Ledger::complete`] and go to 2. [`Ledger::complete_into`] does both in one call;
-//! 4. wait for a message, a request, the completion of the batch, or the time [`Ledger::next_due`].
+//! 4. wait for a message, a request, the completion of the batch, or the time [`Ledger::next_due`], but never while
+//!    the ledger [has work](Ledger::has_work).
 //!
 //! # How a machine learns that a record is durable
 //! No input reports a finished write. A node sends a message to itself instead, which the ledger releases behind all
 //! earlier records. A Raft leader acknowledges its own entries this way, so the code for followers counts them too, and
 //! a late completion is as harmless as any late message.
 //!
-//! # Three Raft nodes
-//! The network is a queue, the disk an `Image`, and the time virtual. This needs the features `raft` and `wire`.
+//! # Example
+//! Outputs are carried out again after each batch, because its completion has released some.
 //!
-#![cfg_attr(all(feature = "raft", feature = "wire"), doc = "```")]
-#![cfg_attr(not(all(feature = "raft", feature = "wire")), doc = "```ignore")]
-//! use std::collections::VecDeque;
-//! use std::hash::{BuildHasher, RandomState};
-//!
+#![cfg_attr(feature = "raft", doc = "```")]
+#![cfg_attr(not(feature = "raft"), doc = "```ignore")]
 //! use quorate::durable::{Image, Recover};
-//! use quorate::id::{ClusterId, NodeId, RequestId};
+//! use quorate::id::{ClusterId, NodeId};
 //! use quorate::ledger::{LedgerOf, Output};
-//! use quorate::machine::{Input, InputOf, Machine, Origin};
-//! use quorate::raft::{Cell, Config, Entry, Member, Message, Notice, Raft, Request};
-//! use quorate::{time::Time, wire};
+//! use quorate::machine::{Input, Machine};
+//! use quorate::raft::{Config, Member, Raft};
+//! use quorate::time::Time;
 //!
-//! type Log = Raft<u64>;
-//! type Network = VecDeque<(NodeId, NodeId, Option<Origin>, Message<u64>)>;
-//!
-//! struct Node {
-//!     me: NodeId,
-//!     raft: Log,
-//!     ledger: LedgerOf<Log>,
-//!     disk: Image<Cell, Entry<u64>>,
-//!     applied: Vec<u64>,
-//! }
-//!
-//! impl Node {
-//!     fn step(&mut self, input: InputOf<Log>, now: Time) {
-//!         let cx = self.ledger.context(now, || RandomState::new().hash_one(0) as u32);
-//!         self.raft.step(input, &mut cx.with_encoding_check(|message| wire::check(message).is_ok()));
-//!     }
-//!
-//!     fn poll(&mut self, now: Time, network: &mut Network) {
-//!         while let Some(timer) = self.ledger.expire(now) {
-//!             self.step(Input::Timer(timer), now);
+//! let me = NodeId(1);
+//! let mut disk = Image::default();
+//! let mut raft = Raft::<u64>::recover(Member { me, config: Config::new(ClusterId(1), [me]).into() }, &disk, 0)?;
+//! let mut ledger = LedgerOf::<Raft<u64>>::new(me);
+//! let mut now = Time::ZERO;
+//! let draw = || 4; // only a node without peers can do without random numbers
+//! raft.step(Input::Start, &mut ledger.context(now, draw));
+//! while !raft.is_leader() {
+//!     if let Some(output) = ledger.next_output() {
+//!         if let Output::Loopback(message) = output {
+//!             raft.step(Input::Message { from: me, message }, &mut ledger.context(now, draw));
 //!         }
-//!         while let Some(output) = self.ledger.next_output() {
-//!             match output {
-//!                 Output::Send { to, message } => {
-//!                     let message = Log::for_peer(message, Log::CAPABILITIES); // those of `to`
-//!                     network.extend(message.map(|message| (self.me, to, self.raft.origin(), message)));
-//!                 }
-//!                 Output::Loopback(message) => self.step(Input::Message { from: self.me, message }, now),
-//!                 Output::Load { log, from, upto } => {
-//!                     let entries = self.disk.range(log, from..=upto).cloned().collect();
-//!                     self.step(Input::Loaded { log, from, entries }, now);
-//!                 }
-//!                 Output::Notify(Notice::Committed { entries, .. }) => {
-//!                     self.applied.extend(entries.iter().filter_map(Entry::command).cloned());
-//!                 }
-//!                 Output::Notify(_) => {}
-//!             }
-//!         }
-//!         if let Some(batch) = self.ledger.begin_batch(4096) {
-//!             self.ledger.batch().for_each(|record| self.disk.apply(record.clone()).unwrap());
-//!             self.ledger.complete(batch); // after the sync; releases outputs for the next poll
-//!         }
+//!     } else if let Some(batch) = ledger.begin_batch(4096) {
+//!         ledger.batch().try_for_each(|record| disk.apply(record.clone()))?;
+//!         ledger.complete(batch); // after the sync
+//!     } else {
+//!         now = ledger.next_due().ok_or("no timer is set")?; // sleep
+//!         let timer = ledger.expire(now).ok_or("no timer is due")?;
+//!         raft.step(Input::Timer(timer), &mut ledger.context(now, draw));
 //!     }
 //! }
-//!
-//! fn main() {
-//!     let ids = [0, 1, 2].map(NodeId);
-//!     let mut nodes = ids.map(|me| {
-//!         let (disk, config) = (Image::default(), Config::new(ClusterId(1), ids).into());
-//!         let raft = Log::recover(Member { me, config }, &disk, 0).unwrap();
-//!         Node { me, raft, ledger: LedgerOf::<Log>::new(me), disk, applied: vec![] }
-//!     });
-//!     nodes.iter_mut().for_each(|node| node.step(Input::Start, Time::ZERO));
-//!     let mut network = Network::new();
-//!     for ms in 0..6000 {
-//!         let now = Time(ms * 1_000_000);
-//!         for node in &mut nodes {
-//!             if ms == 5000 && node.raft.is_leader() {
-//!                 let commands = [42].into_iter().collect();
-//!                 node.step(Input::Request(Request::Propose { id: RequestId(1), commands }), now);
-//!             }
-//!             node.poll(now, &mut network);
-//!         }
-//!         for (from, to, origin, message) in network.drain(..) {
-//!             let node = &mut nodes[to.0 as usize];
-//!             if node.raft.admit_message(from, origin, &message) {
-//!                 node.step(Input::Message { from, message }, now);
-//!             }
-//!         }
-//!     }
-//!     assert!(nodes.iter().all(|node| node.applied == [42]));
-//! }
+//! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
 #[cfg(feature = "arbitrary")]
@@ -327,6 +275,11 @@ impl<M, T: Copy + Ord, V, E, N> Ledger<M, T, V, E, N> {
         }
     }
 
+    /// Completes the batch that is being written, if there is one.
+    pub(crate) fn complete_writing(&mut self) {
+        self.complete(Batch { records: self.writing });
+    }
+
     /// As [`complete`](Self::complete), but passes every output that may leave to `take`, in the order of
     /// [`next_output`](Self::next_output), instead of queueing it. Also passes each record of the batch, in its place
     /// among the outputs.
@@ -353,6 +306,17 @@ impl<M, T: Copy + Ord, V, E, N> Ledger<M, T, V, E, N> {
             *durable = durable.checked_sub(1)?;
         }
         self.pending.pop_front()
+    }
+
+    /// Whether an output is ready, or a batch can begin. An event loop must not sleep then.
+    #[must_use]
+    pub fn has_work(&self) -> bool {
+        !self.ready.is_empty() || (self.writing == 0 && self.has_pending())
+    }
+
+    /// Whether a load is among the outputs that may leave.
+    pub(crate) fn has_ready_load(&self) -> bool {
+        self.ready.iter().any(|output| matches!(output, Output::Load { .. }))
     }
 
     /// Whether any record waits to become durable.
@@ -393,7 +357,7 @@ impl<M, T: Copy + Ord, V, E, N> Ledger<M, T, V, E, N> {
         changes.take(kept)
     }
 
-    /// When the next timer is due.
+    /// When the next timer is due. Sleep until then only if the ledger [has no work](Self::has_work).
     #[must_use]
     pub fn next_due(&self) -> Option<Time> {
         self.timers.next_due()

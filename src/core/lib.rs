@@ -46,6 +46,7 @@ pub mod internal;
 pub mod leaderless;
 pub mod ledger;
 pub mod machine;
+pub mod node;
 #[cfg(all(feature = "raft", feature = "wire"))]
 pub mod on_raft;
 mod payload;

@@ -13,6 +13,7 @@ pub(crate) mod inner;
 
 use alloc::vec::Vec;
 
+use crate::config::ConfigError;
 use crate::durable::Record;
 use crate::id::{LogId, NodeId};
 use crate::time::{Delay, Time};
@@ -54,6 +55,22 @@ pub trait Machine: Sized {
     fn for_peer(message: Self::Message, peer: Capabilities) -> Option<Self::Message> {
         let _ = peer;
         Some(message)
+    }
+
+    /// Adapts the limits in `config` to a transport whose encoded messages have at most `max_bytes`. By default, nothing changes.
+    ///
+    /// # Errors
+    /// A limit that the application has set needs longer messages.
+    fn fit_to_messages(config: &mut Self::Config, max_bytes: usize) -> Result<(), ConfigError> {
+        let _ = (config, max_bytes);
+        Ok(())
+    }
+
+    /// The request that reports the size of the store, and the bytes by which it can still grow. `None` if the machine has no quota.
+    #[must_use]
+    fn space_request(used_bytes: u64, free_bytes: u64) -> Option<Self::Request> {
+        let _ = (used_bytes, free_bytes);
+        None
     }
 
     /// Whether `message` may overtake others on its way, and must not wait behind megabytes of them: a heartbeat, for example.

@@ -367,6 +367,10 @@ impl<C: Payload> Machine for Raft<C> {
         )
     }
 
+    fn fit_to_messages(member: &mut Self::Config, max_bytes: usize) -> Result<(), ConfigError> {
+        Arc::make_mut(&mut member.config).fit_to_messages(max_bytes)
+    }
+
     fn origin(&self) -> Option<Origin> {
         self.registered_store(self.me).map(|store| Origin::new(store.0, self.cluster_identity()))
     }

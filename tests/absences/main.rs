@@ -15,7 +15,7 @@ use source::Source;
 
 /// The modules that protocols are built on. All other modules in `src/core/` are protocols.
 const FOUNDATION: &[&str] = &[
-    "clock", "config", "durable", "either", "shared", "id", "ledger", "machine", "payload", "quorum",
+    "clock", "config", "durable", "either", "shared", "id", "ledger", "machine", "node", "payload", "quorum",
     "serial", "time", "wire",
 ];
 /// The layers above Raft, and the modules that each may use besides those in its name.

@@ -67,6 +67,17 @@ impl<M: Machine<Message: Clone>, C: PartialEq> Machine for GroupClient<M, C> {
         }
     }
 
+    fn fit_to_messages(
+        (config, _): &mut Self::Config,
+        max_bytes: usize,
+    ) -> Result<(), crate::config::ConfigError> {
+        M::fit_to_messages(config, max_bytes)
+    }
+
+    fn space_request(used_bytes: u64, free_bytes: u64) -> Option<Self::Request> {
+        M::space_request(used_bytes, free_bytes)
+    }
+
     fn origin(&self) -> Option<Origin> {
         self.machine.origin()
     }

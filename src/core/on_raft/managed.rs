@@ -102,6 +102,13 @@ macro_rules! like {
             <$node>::for_peer(message, peer)
         }
 
+        fn fit_to_messages(
+            config: &mut Self::Config,
+            max_bytes: usize,
+        ) -> Result<(), crate::config::ConfigError> {
+            <$node>::fit_to_messages(config, max_bytes)
+        }
+
         fn origin(&self) -> Option<Origin> {
             self.0.origin()
         }

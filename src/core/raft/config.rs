@@ -9,6 +9,10 @@ use crate::id::{ClusterId, NodeId};
 use crate::quorum::{MAX_NODES, majority};
 use crate::time::Delay;
 
+/// An upper bound for the encoding of an entry without its command, and for that of a message without its entries.
+const ENTRY_OVERHEAD_BYTES: usize = 64;
+const MESSAGE_OVERHEAD_BYTES: usize = 1024;
+
 /// A node and its configuration.
 pub type Member = crate::config::Member<Config>;
 
@@ -194,6 +198,57 @@ impl Config {
             "disk_timeout",
             "is {disk:?}, but must be at least the longest election timeout, {election:?}"
         );
+        Ok(())
+    }
+
+    /// The longest message under these limits. A leader would repeat a message for ever that its transport drops as too long.
+    pub(crate) fn message_bytes(&self) -> usize {
+        let payload = self.max_command_bytes.max(self.max_append_bytes).max(self.max_chunk_bytes);
+        payload.saturating_add(self.overhead_bytes())
+    }
+
+    fn overhead_bytes(&self) -> usize {
+        self.max_append_entries.saturating_mul(ENTRY_OVERHEAD_BYTES).saturating_add(MESSAGE_OVERHEAD_BYTES)
+    }
+
+    /// Lowers the limits that have their defaults until each message fits into `max_bytes`. Refuses other limits that are too high.
+    pub(crate) fn fit_to_messages(&mut self, max_bytes: usize) -> Result<(), ConfigError> {
+        if self.message_bytes() <= max_bytes {
+            return Ok(());
+        }
+        let defaults = Self::new(self.cluster, []);
+        // The headers of entries get an eighth of a message.
+        if self.max_append_entries == defaults.max_append_entries {
+            let entries = max_bytes.saturating_sub(MESSAGE_OVERHEAD_BYTES) / 8 / ENTRY_OVERHEAD_BYTES;
+            self.max_append_entries = entries.clamp(1, defaults.max_append_entries);
+        }
+        let entries = self.max_append_entries;
+        let overhead = self.overhead_bytes();
+        require!(
+            overhead < max_bytes,
+            "max_append_entries",
+            "is {entries}, which needs messages of more than {overhead} bytes, but they have {max_bytes}: lower it, or allow longer messages"
+        );
+        // Commands and chunks get the rest.
+        let room = max_bytes - overhead;
+        for (limit, default, field) in [
+            (&mut self.max_command_bytes, defaults.max_command_bytes, "max_command_bytes"),
+            (&mut self.max_append_bytes, defaults.max_append_bytes, "max_append_bytes"),
+            (&mut self.max_chunk_bytes, defaults.max_chunk_bytes, "max_chunk_bytes"),
+        ] {
+            if *limit == default {
+                *limit = default.min(room);
+            }
+            require!(
+                *limit <= room,
+                field,
+                "is {limit}, but messages of {max_bytes} bytes have room for {room}: lower it, or allow longer messages"
+            );
+        }
+        // A transport with short messages has small buffers, and a burst would overflow them.
+        if self.max_inflight_bytes == defaults.max_inflight_bytes {
+            self.max_inflight_bytes = room.saturating_mul(8).min(defaults.max_inflight_bytes);
+        }
         Ok(())
     }
 

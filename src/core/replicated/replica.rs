@@ -64,6 +64,17 @@ impl<S: Application> Machine for Replica<S> {
         level::for_peer(message, peer)
     }
 
+    fn fit_to_messages(
+        member: &mut Self::Config,
+        max_bytes: usize,
+    ) -> Result<(), crate::config::ConfigError> {
+        alloc::sync::Arc::make_mut(&mut member.config).raft.fit_to_messages(max_bytes)
+    }
+
+    fn space_request(used_bytes: u64, free_bytes: u64) -> Option<Self::Request> {
+        Some(Request::DiskSpace { used_bytes, free_bytes })
+    }
+
     fn origin(&self) -> Option<Origin> {
         self.raft().origin()
     }

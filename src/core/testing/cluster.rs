@@ -247,11 +247,12 @@ impl<M: Testable, A: Application<M>> Cluster<M, A> {
         let is_fixture = |node: &Node<M>| node.machine.origin().is_some_and(|origin| origin.store == 0);
         let is_old =
             |node: &Node<M>| node.capabilities == Capabilities::NONE && M::CAPABILITIES != Capabilities::NONE;
-        if is_fixture(sender) || is_fixture(receiver) || is_old(receiver) || !receiver.is_up() {
+        // A test may forge a loopback.
+        if from == to || is_fixture(sender) || is_fixture(receiver) || is_old(receiver) || !receiver.is_up() {
             return true;
         }
         let origin = sender.machine.origin().filter(|_| !is_old(sender));
-        self.node_mut(to).machine.admit_message(from, origin, message)
+        self.node_mut(to).duties().admits(from, origin, message)
     }
 
     /// Delivers messages until none is in flight. No timer expires.

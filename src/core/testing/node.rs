@@ -9,6 +9,7 @@ use crate::durable::{Image, Record, Recover};
 use crate::id::{LogId, NodeId};
 use crate::ledger::{Batch, LedgerOf, Output, PendingEffect};
 use crate::machine::{Capabilities, Input, InputOf, Machine, RecordOf};
+use crate::node::duties::{Departure, Duties};
 use crate::time::Time;
 
 /// A machine that a test can run: it recovers, and its inputs and notices can be copied and printed.
@@ -181,8 +182,15 @@ impl<M: Testable> Node<M> {
         if !self.up {
             return;
         }
-        self.machine.step(input, &mut self.ledger.context(self.now, || self.random.draw()));
+        let now = self.now;
+        self.duties().step(input, now);
         self.check_invariants(&self.machine);
+    }
+
+    /// The code that steps the machine of a [`TypedNode`](crate::node::TypedNode).
+    pub(super) fn duties(&mut self) -> Duties<'_, M, impl FnMut() -> u32> {
+        let Self { id, machine, ledger, random, .. } = self;
+        Duties { me: *id, machine, ledger, format: None, draw: || random.draw() }
     }
 
     /// Carries out the next effect and returns it: an output that may leave, or else the oldest record. `None` if
@@ -205,19 +213,22 @@ impl<M: Testable> Node<M> {
                 return None;
             }
             self.crash_after = self.crash_after.map(|effects| effects - 1);
-            match output {
-                None => return self.write_next().map(PendingEffect::Record),
-                Some(Output::Loopback(message)) => self.feed(Input::Message { from: self.id, message }),
-                Some(Output::Load { log, from, upto }) if self.loads_wait => {
-                    self.loads.push((log, from, upto));
+            let Some(output) = output else { return self.write_next().map(PendingEffect::Record) };
+            let now = self.now;
+            let departure = self.duties().route(output, || now);
+            match departure {
+                None => self.check_invariants(&self.machine),
+                Some(Departure::Load(log, from, upto)) if self.loads_wait => {
+                    self.loads.push((log, from, upto))
                 }
-                Some(Output::Load { log, from, upto }) => self.load(log, from, upto, usize::MAX),
-                Some(output) => {
-                    if let Output::Notify(notice) = &output {
-                        self.untaken.push(self.notices.len());
-                        self.notices.push(notice.clone());
-                    }
-                    return Some(PendingEffect::Output(output));
+                Some(Departure::Load(log, from, upto)) => self.load(log, from, upto, usize::MAX),
+                Some(Departure::Send(to, _, message)) => {
+                    return Some(PendingEffect::Output(Output::Send { to, message }));
+                }
+                Some(Departure::Notify(notice)) => {
+                    self.untaken.push(self.notices.len());
+                    self.notices.push(notice.clone());
+                    return Some(PendingEffect::Output(Output::Notify(notice)));
                 }
             }
         }

@@ -6,7 +6,7 @@
 //! |---|---|---|
 //! | 0 | 4 | magic, `b"QRTE"` |
 //! | 4 | 1 | version of this layout, [`VERSION`] |
-//! | 5 | 1 | kind: 0 for a message, 1 for an introduction, 2 for a keep-alive |
+//! | 5 | 1 | kind: 0 for a message, 1 for an introduction, 2 for a keep-alive, 3 for a fragment |
 //! | 6 | 2 | reserved, zero |
 //! | 8 | 4 | length of the body |
 //! | 12 | 4 | CRC-32 (ISO-HDLC) over bytes 0..12, bytes 16..40 and the body |
@@ -20,10 +20,15 @@
 //! [`Capabilities`]. An [`Origin`] may follow, in postcard's encoding; further bytes are ignored. If ten bytes `0xFF` follow,
 //! which are no origin, the rest is the sender's host name and port, as text. It precedes an introduction, and overrides it.
 //!
+//! Only a [`WireNode`](crate::node::WireNode) sends and accepts fragments. Their body has the number of a packet (8 bytes), the index of
+//! the fragment and the count of fragments (1 byte each), and a piece of the packet. A packet is a sequence of other frames.
+//!
 //! Every frame names its cluster, sender and receiver. So a message that reaches the wrong node or cluster (a reused
 //! address, a wrong line in a configuration file) is rejected. This is no authentication: a client that reaches the port
 //! can claim any identity. A transport that authenticates its peer, for example by mutual TLS, should compare that
 //! identity with the sender in the `known` callback of [`Decoder::poll`].
+
+pub(crate) mod packet;
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -45,8 +50,9 @@ pub const HEADER_LEN: usize = 40;
 /// The default limit for the length of a body, in bytes.
 pub const DEFAULT_MAX_BODY: u32 = 8 << 20;
 /// The start of a keep-alive's body before a host name: no capabilities, and an invalid varint in the place of an origin.
-#[cfg(feature = "std")]
 const NAME_PREFIX: &[u8] = b"\0\0\0\0\0\0\0\0\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF";
+/// The length of the body of an [`origin_announcement`]. Capabilities with an origin are shorter.
+const ORIGIN_BODY: usize = 32;
 
 /// The cluster, sender and receiver of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -165,7 +171,7 @@ pub fn announcement(address: Address, capabilities: Capabilities) -> Vec<u8> {
 /// A keep-alive that announces the origin of the messages after it on the same connection, and no capabilities.
 #[must_use]
 pub fn origin_announcement(address: Address, origin: Origin) -> Vec<u8> {
-    let mut body = [0; 32];
+    let mut body = [0; ORIGIN_BODY];
     // Two varints and a tag take at most 21 bytes.
     let _ = postcard::to_slice(&([0_u8; 8], origin), &mut body);
     [&Header { kind: Kind::KeepAlive, length: 32, checksum: 0, address }.to_bytes(&body)[..], &body].concat()
@@ -197,6 +203,7 @@ enum Kind {
     Message = 0,
     Introduction = 1,
     KeepAlive = 2,
+    Fragment = 3,
 }
 
 /// The variable fields of a header.
@@ -229,7 +236,11 @@ impl Header {
     }
 
     /// Parses a header and checks everything that does not need the body.
-    fn parse(bytes: &[u8; HEADER_LEN], expected: &Expected) -> Result<Self, FrameError> {
+    fn parse(
+        bytes: &[u8; HEADER_LEN],
+        expected: &Expected,
+        takes_fragments: bool,
+    ) -> Result<Self, FrameError> {
         if field::<4>(bytes, 0) != MAGIC {
             return Err(FrameError::Magic);
         }
@@ -241,6 +252,7 @@ impl Header {
             (0, [0, 0]) => Kind::Message,
             (1, [0, 0]) => Kind::Introduction,
             (2, [0, 0]) => Kind::KeepAlive,
+            (3, [0, 0]) if takes_fragments => Kind::Fragment,
             _ => return Err(FrameError::Reserved),
         };
         let length = u32::from_le_bytes(field(bytes, 8));
@@ -305,11 +317,13 @@ impl<'a> Frame<'a> {
         matches!(self.kind, Kind::KeepAlive)
     }
 
-    /// The capabilities of the sender, if this frame is a keep-alive.
+    /// The capabilities of the sender, if this frame is a keep-alive. An announcement of only an origin or a host name has none.
     #[must_use]
     pub fn capabilities(&self) -> Option<Capabilities> {
         let bits = self.body.first_chunk().copied().map_or(0, u64::from_le_bytes);
-        self.is_keep_alive().then_some(Capabilities(bits))
+        let announces_other =
+            bits == 0 && (self.body.len() == ORIGIN_BODY || self.body.starts_with(NAME_PREFIX));
+        (self.is_keep_alive() && !announces_other).then_some(Capabilities(bits))
     }
 
     /// The origin of the sender, if this frame is an [`origin_announcement`].
@@ -352,13 +366,14 @@ pub struct Decoder {
     /// The number of bytes at the start of `buffer` that belong to frames already returned.
     used: usize,
     failed: Option<FrameError>,
+    takes_fragments: bool,
 }
 
 impl Decoder {
     /// Creates a decoder for the start of a stream.
     #[must_use]
     pub const fn new(expected: Expected) -> Self {
-        Self { expected, buffer: Vec::new(), used: 0, failed: None }
+        Self { expected, buffer: Vec::new(), used: 0, failed: None, takes_fragments: false }
     }
 
     /// Appends bytes that were read from the stream. After an error they are ignored.
@@ -406,25 +421,36 @@ impl Decoder {
     /// Checks the next frame and returns the range of its body.
     fn next(&self, known: impl FnOnce(NodeId) -> bool) -> Result<Option<(Header, usize, usize)>, FrameError> {
         let unread = self.buffer.get(self.used..).unwrap_or_default();
-        let Some((bytes, rest)) = unread.split_first_chunk::<HEADER_LEN>() else {
-            // Reject a wrong protocol at its first bytes, without waiting for a complete header.
-            let same = unread.iter().zip(&MAGIC).all(|(found, expected)| found == expected);
-            return if same { Ok(None) } else { Err(FrameError::Magic) };
-        };
-        let header = Header::parse(bytes, &self.expected)?;
-        if !known(header.address.sender) {
-            return Err(FrameError::UnknownSender { found: header.address.sender });
-        }
-        let Some(body) = usize::try_from(header.length).ok().and_then(|length| rest.get(..length)) else {
-            return Ok(None);
-        };
-        let (front, back) = (bytes.get(..12).unwrap_or_default(), bytes.get(16..).unwrap_or_default());
-        if header.checksum != checksum(&[front, back, body]) {
-            return Err(FrameError::Checksum);
-        }
         let start = self.used.saturating_add(HEADER_LEN);
-        Ok(Some((header, start, start.saturating_add(body.len()))))
+        let found = check_first(unread, &self.expected, self.takes_fragments, known)?;
+        Ok(found.map(|(header, body)| (header, start, start.saturating_add(body.len()))))
     }
+}
+
+/// Checks the first frame of `unread`, and returns its header and body if it is complete.
+fn check_first<'a>(
+    unread: &'a [u8],
+    expected: &Expected,
+    takes_fragments: bool,
+    known: impl FnOnce(NodeId) -> bool,
+) -> Result<Option<(Header, &'a [u8])>, FrameError> {
+    let Some((bytes, rest)) = unread.split_first_chunk::<HEADER_LEN>() else {
+        // Reject a wrong protocol at its first bytes, without waiting for a complete header.
+        let same = unread.iter().zip(&MAGIC).all(|(found, expected)| found == expected);
+        return if same { Ok(None) } else { Err(FrameError::Magic) };
+    };
+    let header = Header::parse(bytes, expected, takes_fragments)?;
+    if !known(header.address.sender) {
+        return Err(FrameError::UnknownSender { found: header.address.sender });
+    }
+    let Some(body) = usize::try_from(header.length).ok().and_then(|length| rest.get(..length)) else {
+        return Ok(None);
+    };
+    let (front, back) = (bytes.get(..12).unwrap_or_default(), bytes.get(16..).unwrap_or_default());
+    if header.checksum != checksum(&[front, back, body]) {
+        return Err(FrameError::Checksum);
+    }
+    Ok(Some((header, body)))
 }
 
 #[cfg(test)]

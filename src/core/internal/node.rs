@@ -1,0 +1,45 @@
+//! The parts of [`TypedNode::poll`], for an event loop that shares its time among many nodes.
+
+use alloc::vec::Vec;
+
+use crate::machine::{Machine, RecordOf};
+use crate::node::TypedNode;
+pub use crate::node::duties::Departure;
+#[cfg(feature = "wire")]
+pub use crate::node::provenance::Provenance;
+use crate::time::Time;
+
+pub fn start<Mc: Machine>(node: &mut TypedNode<Mc>, now: Time) {
+    node.start(now);
+}
+
+#[inline]
+pub fn next_departure<Mc: Machine>(
+    node: &mut TypedNode<Mc>,
+    clock: impl Fn() -> Time,
+) -> Option<Departure<Mc::Message, Mc::Notice>> {
+    node.next_departure(clock)
+}
+
+pub fn next_batch<Mc: Machine<Cell: Clone, Entry: Clone>>(
+    node: &mut TypedNode<Mc>,
+) -> Option<Vec<RecordOf<Mc>>> {
+    node.next_batch()
+}
+
+pub fn next_timer<Mc: Machine>(node: &TypedNode<Mc>, wanted: impl Fn(Mc::Timer) -> bool) -> Option<Time> {
+    node.next_timer(wanted).map(|(due, _)| due)
+}
+
+pub fn expire<Mc: Machine>(
+    node: &mut TypedNode<Mc>,
+    limit: Time,
+    wanted: impl Fn(Mc::Timer) -> bool,
+    clock: impl FnOnce() -> Time,
+) -> bool {
+    node.expire(limit, wanted, clock)
+}
+
+pub fn take_steps<Mc: Machine>(node: &mut TypedNode<Mc>) -> usize {
+    node.take_steps()
+}

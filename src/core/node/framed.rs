@@ -1,0 +1,239 @@
+//! The node that exchanges bytes, and how it sends.
+//!
+//! Each packet stands alone: a greeting with the sender's capabilities and origin precedes its message. So packets may be lost or
+//! reordered, and a peer may restart or reconnect at any time, without a handshake.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+use core::fmt;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::draws::Draws;
+use super::reassembly::Reassembly;
+use super::{TypedAction, TypedNode, WireOptions, WireStartError};
+use crate::durable::{DurableState, Recover, RecoverError};
+use crate::id::{LogId, NodeId};
+use crate::machine::{Capabilities, Machine, Origin, RecordOf};
+use crate::time::Time;
+use crate::wire::EncodeError;
+use crate::wire::frame::packet::{Fragment, greeting};
+use crate::wire::frame::{self, Address};
+
+/// What a [`WireNode`] asks its event loop to do.
+#[allow(clippy::exhaustive_enums, reason = "a loop that skipped an action would break the machine")]
+#[allow(missing_debug_implementations, reason = "a machine's component types need not be Debug")]
+pub enum WireAction<Mc: Machine> {
+    /// Send a packet: as one datagram, or as the next bytes of a stream. It may be lost, but only as a whole.
+    Send {
+        /// The receiver.
+        to: NodeId,
+        /// At most [`WireOptions::max_packet_bytes`].
+        packet: Vec<u8>,
+        /// Whether the packet should overtake others in a queue: see [`Machine::is_urgent`].
+        is_urgent: bool,
+    },
+    /// Make these records durable, in order, and then call [`WireNode::written`].
+    Write(Vec<RecordOf<Mc>>),
+    /// Read a range of a log, and pass the entries to [`WireNode::loaded`].
+    Load {
+        /// The log to read.
+        log: LogId,
+        /// The first index wanted.
+        from: u64,
+        /// The last index wanted.
+        upto: u64,
+    },
+    /// Call [`WireNode::measured`], if the store knows its size. Only a machine with a [quota](Machine::space_request) asks.
+    Measure,
+    /// Notify the application.
+    Notify(Mc::Notice),
+    /// Report this to an operator: a message was dropped, and so will be its repetitions. Usually it is too long, because the
+    /// machine has no limit for it, or it was stored under higher limits.
+    Unsendable {
+        /// The receiver.
+        to: NodeId,
+        /// The reason.
+        error: EncodeError,
+    },
+}
+
+/// A [`TypedNode`] that sends and receives [frames](crate::wire::frame), over datagrams or streams. See the [module](super).
+///
+/// It verifies the cluster, sender and receiver of each frame, and exchanges origins and capabilities with its peers. **It
+/// authenticates nobody**: that is the task of the transport.
+pub struct WireNode<Mc: Machine> {
+    pub(super) typed: TypedNode<Mc>,
+    pub(super) options: WireOptions,
+    /// The senders of valid frames. Invariant: at most `options.max_peers`.
+    pub(super) peers: BTreeMap<NodeId, Peer>,
+    /// Packets that the next polls return.
+    outgoing: VecDeque<(NodeId, Vec<u8>, bool)>,
+    /// Numbers for fragmented packets. They are random, because a peer may still hold fragments from before a restart.
+    packet_numbers: Draws,
+}
+
+/// What a node knows about a peer.
+#[derive(Default)]
+pub(super) struct Peer {
+    pub(super) capabilities: Capabilities,
+    pub(super) heard_at: Time,
+    /// When a greeting was last sent to it.
+    pub(super) greeted_at: Option<Time>,
+    pub(super) reassembly: Reassembly,
+}
+
+impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
+    /// [Fits](Machine::fit_to_messages) `config` to the transport, and recovers the machine from `stored`. For `applied`, see
+    /// [`Recover::recover`]: it is 0 for a state in memory.
+    ///
+    /// # Errors
+    /// [`WireStartError`].
+    pub fn recover(
+        options: WireOptions,
+        config: Mc::Config,
+        stored: &(impl DurableState<Mc::Cell, Mc::Entry> + ?Sized),
+        applied: u64,
+    ) -> Result<Self, WireStartError>
+    where
+        Mc: Recover,
+    {
+        Self::recover_with(options, config, |config| Mc::recover(config, stored, applied))
+    }
+
+    /// As [`recover`](Self::recover), for a machine that has another constructor. `recover` receives the fitted configuration.
+    ///
+    /// # Errors
+    /// [`WireStartError`].
+    pub fn recover_with(
+        options: WireOptions,
+        mut config: Mc::Config,
+        recover: impl FnOnce(Mc::Config) -> Result<Mc, RecoverError>,
+    ) -> Result<Self, WireStartError> {
+        options.validate().map_err(WireStartError::Limits)?;
+        let max_bytes = options.max_message_bytes();
+        Mc::fit_to_messages(&mut config, max_bytes).map_err(WireStartError::Limits)?;
+        let machine = recover(config).map_err(WireStartError::Recover)?;
+        let mut draws = Draws::new(options.seed);
+        draws.mix(options.identity.cluster.0);
+        let typed =
+            TypedNode::new(options.identity.node, machine, draws.next_u64()).with_wire_encoding(max_bytes);
+        Ok(Self { typed, options, peers: BTreeMap::new(), outgoing: VecDeque::new(), packet_numbers: draws })
+    }
+
+    /// As [`TypedNode::poll`].
+    pub fn poll(&mut self, now: Time) -> Option<WireAction<Mc>>
+    where
+        RecordOf<Mc>: Clone,
+    {
+        loop {
+            if let Some((to, packet, is_urgent)) = self.outgoing.pop_front() {
+                return Some(WireAction::Send { to, packet, is_urgent });
+            }
+            return Some(match self.typed.poll(now)? {
+                TypedAction::Send { to, origin, message } => match self.send(to, origin, message, now) {
+                    Ok(()) => continue,
+                    Err(error) => WireAction::Unsendable { to, error },
+                },
+                TypedAction::Write(records) => WireAction::Write(records),
+                TypedAction::Load { log, from, upto } => WireAction::Load { log, from, upto },
+                TypedAction::Measure => WireAction::Measure,
+                TypedAction::Notify(notice) => WireAction::Notify(notice),
+            });
+        }
+    }
+
+    /// Queues the packets of a message.
+    fn send(
+        &mut self,
+        to: NodeId,
+        origin: Option<Origin>,
+        message: Mc::Message,
+        now: Time,
+    ) -> Result<(), EncodeError> {
+        let address = self.address_of(to);
+        let mut packet = greeting(address, Mc::CAPABILITIES, origin);
+        let is_urgent = Mc::is_urgent(&message);
+        let capabilities = self.peers.get(&to).map_or(Capabilities::NONE, |peer| peer.capabilities);
+        let max_body = u32::try_from(self.options.max_message_bytes()).unwrap_or(u32::MAX);
+        match Mc::for_peer(message, capabilities) {
+            Some(message) => frame::encode(address, &message, max_body, &mut packet)?,
+            // The peer may have more capabilities than this node knows. An empty keep-alive asks for them.
+            None => packet.extend(frame::keep_alive(address)),
+        }
+        self.peers.entry(to).and_modify(|peer| peer.greeted_at = Some(now));
+        if packet.len() <= self.options.max_packet_bytes {
+            self.outgoing.push_back((to, packet, is_urgent));
+            return Ok(());
+        }
+        // The options were validated, so the count fits.
+        let pieces = packet.chunks(self.options.piece_bytes());
+        let count = u8::try_from(pieces.len()).unwrap_or(u8::MAX);
+        self.packet_numbers.mix(now.0);
+        let number = self.packet_numbers.next_u64();
+        for (index, piece) in (0..count).zip(pieces) {
+            let fragment = Fragment { packet: number, index, count, piece };
+            self.outgoing.push_back((to, fragment.encode(address), is_urgent));
+        }
+        Ok(())
+    }
+}
+
+impl<Mc: Machine> WireNode<Mc> {
+    /// The machine. Its state may be ahead of the disk: reply to clients from notices.
+    #[must_use]
+    pub const fn machine(&self) -> &Mc {
+        self.typed.machine()
+    }
+
+    /// Passes a request of the application to the machine.
+    pub fn request(&mut self, request: Mc::Request, now: Time) {
+        self.typed.request(request, now);
+    }
+
+    /// Answers [`WireAction::Write`], as [`TypedNode::written`]. After a failed write or sync, drop the node instead.
+    pub fn written(&mut self, records: Vec<RecordOf<Mc>>) {
+        self.typed.written(records);
+    }
+
+    /// Answers [`WireAction::Load`], as [`TypedNode::loaded`].
+    pub fn loaded(&mut self, log: LogId, from: u64, entries: Vec<Mc::Entry>, now: Time) {
+        self.typed.loaded(log, from, entries, now);
+    }
+
+    /// Answers [`WireAction::Measure`], as [`TypedNode::measured`].
+    pub fn measured(&mut self, used_bytes: u64, free_bytes: u64, now: Time) {
+        self.typed.measured(used_bytes, free_bytes, now);
+    }
+
+    /// When to [`poll`](Self::poll) again, unless an input arrives first. It is [`Time::ZERO`] while an action is ready.
+    #[must_use]
+    pub fn deadline(&self) -> Option<Time> {
+        if self.outgoing.is_empty() { self.typed.deadline() } else { Some(Time::ZERO) }
+    }
+
+    /// Queues a packet that only announces this node's capabilities.
+    pub(super) fn greet(&mut self, to: NodeId, now: Time) {
+        let is_urgent = true;
+        self.outgoing.push_back((to, self.bare_greeting(to), is_urgent));
+        self.peers.entry(to).and_modify(|peer| peer.greeted_at = Some(now));
+    }
+
+    pub(super) fn bare_greeting(&self, to: NodeId) -> Vec<u8> {
+        greeting(self.address_of(to), Mc::CAPABILITIES, None)
+    }
+
+    const fn address_of(&self, receiver: NodeId) -> Address {
+        Address { cluster: self.options.identity.cluster, sender: self.options.identity.node, receiver }
+    }
+}
+
+impl<Mc: Machine> fmt::Debug for WireNode<Mc> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("WireNode")
+            .field("options", &self.options)
+            .field("deadline", &self.deadline())
+            .finish_non_exhaustive()
+    }
+}

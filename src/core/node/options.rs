@@ -1,0 +1,86 @@
+//! The options of a [`WireNode`](super::WireNode), and the sizes that follow from them.
+
+use core::fmt;
+
+use crate::config::{ConfigError, require};
+use crate::durable::{Identity, RecoverError};
+use crate::wire::frame::packet::{FRAGMENT_OVERHEAD, PACKET_OVERHEAD};
+
+/// The options of a [`WireNode`](super::WireNode). Use the same sizes on all nodes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WireOptions {
+    /// This node and its cluster.
+    pub identity: Identity,
+    /// The most bytes that the transport carries in one piece: for example 1,200 for UDP, or 8 MiB for a stream. The limits of the
+    /// machine [follow from it](crate::machine::Machine::fit_to_messages).
+    pub max_packet_bytes: usize,
+    /// Draw it from the operating system at each start. See [`TypedNode::new`](super::TypedNode::new).
+    pub seed: u64,
+    /// A message of up to this length travels in fragments if it exceeds a packet. The loss of one fragment loses the message, so
+    /// raise this only for larger commands. The default is 8 KiB.
+    pub max_fragmented_bytes: usize,
+    /// The most peers whose capabilities and fragments are retained. A further one replaces the peer that has been silent longest.
+    /// Each holds up to 16 incomplete messages. The default is 256.
+    pub max_peers: usize,
+}
+
+impl WireOptions {
+    /// The options with their defaults.
+    #[must_use]
+    pub const fn new(identity: Identity, max_packet_bytes: usize, seed: u64) -> Self {
+        Self { identity, max_packet_bytes, seed, max_fragmented_bytes: 8 << 10, max_peers: 256 }
+    }
+
+    /// The longest encoded message.
+    #[must_use]
+    pub fn max_message_bytes(&self) -> usize {
+        let bytes = self.max_packet_bytes.saturating_sub(PACKET_OVERHEAD).max(self.max_fragmented_bytes);
+        // The length of a frame has 32 bits.
+        bytes.min(u32::MAX as usize - PACKET_OVERHEAD - FRAGMENT_OVERHEAD)
+    }
+
+    /// The bytes of a packet that one fragment carries.
+    pub(super) const fn piece_bytes(&self) -> usize {
+        self.max_packet_bytes.saturating_sub(FRAGMENT_OVERHEAD)
+    }
+
+    pub(super) fn validate(&self) -> Result<(), ConfigError> {
+        let packet = self.max_packet_bytes;
+        require!(
+            packet > PACKET_OVERHEAD,
+            "max_packet_bytes",
+            "is {packet}, but must exceed {PACKET_OVERHEAD}"
+        );
+        let fragmented = self.max_fragmented_bytes;
+        let most = self.piece_bytes().saturating_mul(u8::MAX.into()) - PACKET_OVERHEAD;
+        require!(
+            fragmented <= most,
+            "max_fragmented_bytes",
+            "is {fragmented}, but 255 packets of {packet} bytes carry only {most}: lower it, or raise max_packet_bytes"
+        );
+        require!(self.max_peers > 0, "max_peers", "is 0, but must be at least 1");
+        Ok(())
+    }
+}
+
+/// Why a [`WireNode`](super::WireNode) did not start.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum WireStartError {
+    /// An option is invalid, or a limit of the machine needs longer messages.
+    Limits(ConfigError),
+    /// The machine did not recover from the store.
+    Recover(RecoverError),
+}
+
+impl fmt::Display for WireStartError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Limits(error) => write!(f, "invalid limits: {error}"),
+            Self::Recover(error) => write!(f, "cannot recover: {error}"),
+        }
+    }
+}
+
+impl core::error::Error for WireStartError {}

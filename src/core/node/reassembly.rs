@@ -1,0 +1,52 @@
+//! Joins the fragments of one sender's packets. Fragments may be lost, duplicated and reordered.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+
+use super::PacketError;
+use crate::wire::frame::packet::Fragment;
+
+/// The most incomplete packets of a sender. A further one replaces the oldest, which has probably lost a fragment.
+const INCOMPLETE_MAX: usize = 16;
+
+/// The incomplete packets, oldest first.
+#[derive(Default)]
+pub(super) struct Reassembly(VecDeque<Incomplete>);
+
+struct Incomplete {
+    packet: u64,
+    count: u8,
+    pieces: BTreeMap<u8, Vec<u8>>,
+}
+
+impl Reassembly {
+    /// Adds a fragment, and returns the packet that it completes. No packet may exceed `max_bytes`.
+    pub(super) fn add(
+        &mut self,
+        fragment: Fragment<'_>,
+        max_bytes: usize,
+    ) -> Result<Option<Vec<u8>>, PacketError> {
+        let Fragment { packet, index, count, piece } = fragment;
+        if index >= count {
+            return Err(PacketError::Fragment);
+        }
+        let at = self.0.iter().position(|it| it.packet == packet && it.count == count);
+        let mut incomplete = at.and_then(|at| self.0.remove(at)).unwrap_or(Incomplete {
+            packet,
+            count,
+            pieces: BTreeMap::new(),
+        });
+        incomplete.pieces.insert(index, piece.into());
+        if incomplete.pieces.values().map(Vec::len).sum::<usize>() > max_bytes {
+            return Err(PacketError::TooLong { limit: max_bytes });
+        }
+        if incomplete.pieces.len() == usize::from(count) {
+            return Ok(Some(incomplete.pieces.into_values().collect::<Vec<_>>().concat()));
+        }
+        if self.0.len() == INCOMPLETE_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back(incomplete);
+        Ok(None)
+    }
+}

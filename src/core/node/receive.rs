@@ -1,0 +1,216 @@
+//! How a [`WireNode`] receives datagrams and streams.
+
+use alloc::vec::Vec;
+use core::fmt;
+use core::time::Duration;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::WireNode;
+use super::framed::Peer;
+use super::provenance::Provenance;
+use crate::id::NodeId;
+use crate::machine::Machine;
+use crate::time::Time;
+use crate::wire::DecodeError;
+use crate::wire::frame::packet::{PACKET_OVERHEAD, take_frame};
+use crate::wire::frame::{Decoder, Expected, Frame, FrameError};
+
+/// A node that receives messages from a peer sends it a greeting at least this often. So the peer learns of another release.
+const GREETING_INTERVAL: Duration = Duration::from_millis(250);
+/// The shortest time between two replies on one connection.
+const REPLY_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The receiving side of one connection. See [`WireNode::accept`].
+#[derive(Clone, Debug)]
+pub struct InboundStream {
+    decoder: Decoder,
+    provenance: Provenance,
+    replied_at: Option<Time>,
+}
+
+impl InboundStream {
+    /// The peer, from its first frame on.
+    #[must_use]
+    pub const fn sender(&self) -> Option<NodeId> {
+        self.provenance.sender()
+    }
+}
+
+/// Why bytes were refused. The node continues, and the frames before the refused one have had their effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum PacketError {
+    /// A frame is damaged, too long, or not from a peer to this node.
+    Frame(FrameError),
+    /// The packet is empty, or ends inside a frame.
+    Truncated,
+    /// A fragment is invalid.
+    Fragment,
+    /// The fragments of a packet exceed the limit.
+    TooLong {
+        /// The limit, in bytes.
+        limit: usize,
+    },
+    /// A valid frame does not contain a message of this machine.
+    Unreadable {
+        /// The sender.
+        from: NodeId,
+        /// The reason.
+        error: DecodeError,
+    },
+}
+
+impl fmt::Display for PacketError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Frame(error) => error.fmt(f),
+            Self::Truncated => {
+                f.write_str("the packet is incomplete: receive into a buffer of max_packet_bytes")
+            }
+            Self::Fragment => f.write_str("the fragment is invalid"),
+            Self::TooLong { limit } => {
+                write!(f, "a packet exceeds {limit} bytes: use the same max_fragmented_bytes on all nodes")
+            }
+            Self::Unreadable { from, error } => {
+                write!(
+                    f,
+                    "a message of {from} cannot be decoded: {error}; check that it runs the same machine"
+                )
+            }
+        }
+    }
+}
+
+impl core::error::Error for PacketError {}
+
+impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
+    /// Receives one datagram, and returns its sender. If the transport has authenticated a peer, pass it as `certified`: frames
+    /// that name another sender are then refused.
+    ///
+    /// # Errors
+    /// [`PacketError`].
+    pub fn receive(
+        &mut self,
+        certified: Option<NodeId>,
+        datagram: &[u8],
+        now: Time,
+    ) -> Result<NodeId, PacketError> {
+        let is_reassembled = false;
+        self.receive_packet(Provenance::new(certified), datagram, is_reassembled, now)
+    }
+
+    /// Begins to receive from a new connection. `certified` is as for [`receive`](Self::receive).
+    #[must_use]
+    pub fn accept(&self, certified: Option<NodeId>) -> InboundStream {
+        InboundStream {
+            decoder: Decoder::of_packets(self.expected()),
+            provenance: Provenance::new(certified),
+            replied_at: None,
+        }
+    }
+
+    /// Receives the next bytes of a connection. They may end anywhere.
+    ///
+    /// Returns a keep-alive for the other direction of the same connection, if one is due. A node of `quorate::driver` waits for it.
+    /// Another `WireNode` does not need it.
+    ///
+    /// # Errors
+    /// [`PacketError`]. Close the connection then.
+    pub fn receive_stream(
+        &mut self,
+        stream: &mut InboundStream,
+        bytes: &[u8],
+        now: Time,
+    ) -> Result<Option<Vec<u8>>, PacketError> {
+        let InboundStream { decoder, provenance, replied_at } = stream;
+        decoder.push(bytes);
+        let mut wants_reply = false;
+        while let Some(frame) =
+            decoder.poll(|from| self.accepts(provenance, from)).map_err(PacketError::Frame)?
+        {
+            // A reply is a keep-alive with a body, so it causes no further reply.
+            wants_reply |= !frame.is_keep_alive() || frame.body().is_empty();
+            self.receive_frame(provenance, &frame, now)?;
+        }
+        let is_due = wants_reply && replied_at.is_none_or(|at| now.since(at) >= REPLY_INTERVAL);
+        let Some(peer) = provenance.sender().filter(|_| is_due) else { return Ok(None) };
+        *replied_at = Some(now);
+        Ok(Some(self.bare_greeting(peer)))
+    }
+
+    fn receive_packet(
+        &mut self,
+        mut provenance: Provenance,
+        mut packet: &[u8],
+        is_reassembled: bool,
+        now: Time,
+    ) -> Result<NodeId, PacketError> {
+        loop {
+            let frame = take_frame(&mut packet, &self.expected(), |from| self.accepts(&provenance, from));
+            let frame = frame.map_err(PacketError::Frame)?.ok_or(PacketError::Truncated)?;
+            // Nested fragments could exhaust the stack.
+            if is_reassembled && frame.is_fragment() {
+                return Err(PacketError::Fragment);
+            }
+            self.receive_frame(&mut provenance, &frame, now)?;
+            if packet.is_empty() {
+                return Ok(frame.address().sender);
+            }
+        }
+    }
+
+    fn receive_frame(
+        &mut self,
+        provenance: &mut Provenance,
+        frame: &Frame<'_>,
+        now: Time,
+    ) -> Result<(), PacketError> {
+        provenance.observe(frame);
+        let from = frame.address().sender;
+        let max_bytes = self.options.max_fragmented_bytes.saturating_add(PACKET_OVERHEAD);
+        let peer = self.hear(from, now);
+        if frame.is_fragment() {
+            let fragment = frame.fragment().ok_or(PacketError::Fragment)?;
+            if let Some(packet) = peer.reassembly.add(fragment, max_bytes)? {
+                let is_reassembled = true;
+                self.receive_packet(Provenance::new(Some(from)), &packet, is_reassembled, now)?;
+            }
+        } else if frame.is_message() {
+            // The greeting precedes the decoding, which fails if the peer overestimates this node's capabilities.
+            if peer.greeted_at.is_none_or(|at| now.since(at) >= GREETING_INTERVAL) {
+                self.greet(from, now);
+            }
+            let message = frame.message().map_err(|error| PacketError::Unreadable { from, error })?;
+            self.typed.receive(from, provenance.origin(), message, now);
+        } else if frame.body().is_empty() {
+            // The peer asks for the capabilities. The answer has a body, so it causes no further answer.
+            self.greet(from, now);
+        } else if let Some(capabilities) = frame.capabilities() {
+            peer.capabilities = capabilities;
+        }
+        Ok(())
+    }
+
+    fn accepts(&self, provenance: &Provenance, from: NodeId) -> bool {
+        from != self.options.identity.node && provenance.accepts(from)
+    }
+
+    /// Records that a peer has sent a frame.
+    fn hear(&mut self, from: NodeId, now: Time) -> &mut Peer {
+        if self.peers.len() >= self.options.max_peers && !self.peers.contains_key(&from) {
+            let most_silent = self.peers.iter().min_by_key(|(_, peer)| peer.heard_at).map(|(id, _)| *id);
+            self.peers.retain(|id, _| Some(*id) != most_silent);
+        }
+        let peer = self.peers.entry(from).or_default();
+        peer.heard_at = now;
+        peer
+    }
+
+    fn expected(&self) -> Expected {
+        // A greeting or a fragment may be longer than a short message.
+        let max_body = u32::try_from(self.options.max_message_bytes() + PACKET_OVERHEAD).unwrap_or(u32::MAX);
+        Expected { cluster: self.options.identity.cluster, receiver: self.options.identity.node, max_body }
+    }
+}

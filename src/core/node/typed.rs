@@ -1,0 +1,313 @@
+//! The node that exchanges typed messages.
+
+use alloc::vec::Vec;
+use core::time::Duration;
+use core::{fmt, mem};
+
+use super::draws::Draws;
+use super::duties::{Departure, Duties, Format};
+use crate::id::{LogId, NodeId};
+use crate::ledger::{Ledger, LedgerOf};
+use crate::machine::{Codec, Input, InputOf, Machine, Origin, RecordOf};
+use crate::time::Time;
+
+/// The most records of one batch, by default.
+const BATCH_RECORDS: usize = 4096;
+/// The most timers of a [`Round`], and the most loopbacks and loads.
+const ROUND_WORK: u32 = 16;
+/// The longest time between two measurements of the disk. Other programs fill and free it as well.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What a [`TypedNode`] asks its event loop to do.
+#[allow(clippy::exhaustive_enums, reason = "a loop that skipped an action would break the machine")]
+#[allow(missing_debug_implementations, reason = "a machine's component types need not be Debug")]
+pub enum TypedAction<Mc: Machine> {
+    /// Send a message, adapted by [`Machine::for_peer`] to the capabilities of the receiver. It may be lost.
+    Send {
+        /// The receiver.
+        to: NodeId,
+        /// The receiver passes it to [`TypedNode::receive`].
+        origin: Option<Origin>,
+        /// The message.
+        message: Mc::Message,
+    },
+    /// Make these records durable, in order, and then call [`TypedNode::written`].
+    Write(Vec<RecordOf<Mc>>),
+    /// Read a range of a log, and pass the entries to [`TypedNode::loaded`].
+    Load {
+        /// The log to read.
+        log: LogId,
+        /// The first index wanted.
+        from: u64,
+        /// The last index wanted.
+        upto: u64,
+    },
+    /// Call [`TypedNode::measured`], if the store knows its size. Only a machine with a [quota](Machine::space_request) asks.
+    Measure,
+    /// Notify the application.
+    Notify(Mc::Notice),
+}
+
+/// A machine with its ledger, timers and random numbers. See the [module](super).
+///
+/// Pass it each input, call [`poll`](Self::poll) until that returns `None`, and wait for the next input or the
+/// [`deadline`](Self::deadline). Read `now` from a monotonic clock, after the input has arrived.
+///
+/// The transport has two duties at this layer. It verifies the cluster, sender and receiver of each message. It also tells each peer
+/// this node's [`Machine::CAPABILITIES`].
+pub struct TypedNode<Mc: Machine> {
+    me: NodeId,
+    machine: Mc,
+    ledger: LedgerOf<Mc>,
+    draws: Draws,
+    format: Option<Format<Mc::Message>>,
+    batch_records: usize,
+    /// The buffer of the last batch, for reuse.
+    spare_records: Vec<RecordOf<Mc>>,
+    is_started: bool,
+    round: Round,
+    /// When to measure the disk; `None` if the machine has no use for that.
+    measure_at: Option<Time>,
+    /// The steps since [`take_steps`](Self::take_steps).
+    steps: usize,
+}
+
+/// The work since `poll` last returned `None`. It is limited, because one piece can cause the next, for example while a snapshot is
+/// saved. Heartbeats must not wait for the end of that.
+#[derive(Default)]
+struct Round {
+    timers: u32,
+    /// The loopbacks and loads.
+    outputs: u32,
+    has_written: bool,
+}
+
+impl<Mc: Machine> TypedNode<Mc> {
+    /// Runs a `machine` that was just [recovered](crate::durable::Recover::recover). The first input or poll starts it.
+    ///
+    /// Draw a new `seed` from the operating system at each start: the ids of stores and clusters come from it. Nodes with different
+    /// ids draw different numbers, even from the same seed.
+    #[must_use]
+    pub fn new(me: NodeId, machine: Mc, seed: u64) -> Self {
+        let mut draws = Draws::new(seed);
+        draws.mix(me.0);
+        Self {
+            me,
+            machine,
+            ledger: Ledger::new(me),
+            draws,
+            format: None,
+            batch_records: BATCH_RECORDS,
+            spare_records: Vec::new(),
+            is_started: false,
+            round: Round::default(),
+            measure_at: Mc::space_request(0, 0).map(|_| Time::ZERO),
+            steps: 0,
+        }
+    }
+
+    /// Tells the machine how its messages are encoded. `check` returns whether a message reads back as written.
+    #[must_use]
+    pub fn with_encoding(mut self, codec: Codec<Mc::Message>, check: fn(&Mc::Message) -> bool) -> Self {
+        self.format = Some(Format { codec, check });
+        self
+    }
+
+    /// As [`with_encoding`](Self::with_encoding), for the [wire format](crate::wire) and messages of at most `max_bytes`.
+    #[cfg(feature = "wire")]
+    #[must_use]
+    pub fn with_wire_encoding(self, max_bytes: usize) -> Self
+    where
+        Mc::Message: serde::Serialize + serde::de::DeserializeOwned,
+    {
+        self.with_encoding(Codec::wire(max_bytes), |message| crate::wire::check(message).is_ok())
+    }
+
+    /// Limits a batch to this many records, but at least one. The default is 4,096.
+    #[must_use]
+    pub fn with_batch_records(mut self, at_most: usize) -> Self {
+        self.batch_records = at_most.max(1);
+        self
+    }
+
+    /// The machine. Its state may be ahead of the disk: reply to clients from notices.
+    #[must_use]
+    pub const fn machine(&self) -> &Mc {
+        &self.machine
+    }
+
+    /// Passes a request of the application to the machine.
+    pub fn request(&mut self, request: Mc::Request, now: Time) {
+        self.step(Input::Request(request), now);
+    }
+
+    /// Passes a message of another node to the machine, if the machine [admits](Machine::admit_message) it. Returns whether it did.
+    pub fn receive(&mut self, from: NodeId, origin: Option<Origin>, message: Mc::Message, now: Time) -> bool {
+        self.start(now);
+        let is_admitted = self.duties().admits(from, origin, &message);
+        if is_admitted {
+            self.step(Input::Message { from, message }, now);
+        }
+        is_admitted
+    }
+
+    /// Reports that the `records` of [`TypedAction::Write`] are durable. The node reuses their buffer.
+    ///
+    /// After a failed write or sync, drop the node instead, and recover: a second sync can succeed without the data.
+    pub fn written(&mut self, mut records: Vec<RecordOf<Mc>>) {
+        records.clear();
+        self.spare_records = records;
+        self.ledger.complete_writing();
+        self.measure_at = self.measure_at.map(|_| Time::ZERO);
+    }
+
+    /// Answers [`TypedAction::Load`] with consecutive entries: at least one, unless there is none at `from`.
+    pub fn loaded(&mut self, log: LogId, from: u64, entries: Vec<Mc::Entry>, now: Time) {
+        self.step(Input::Loaded { log, from, entries }, now);
+    }
+
+    /// Answers [`TypedAction::Measure`] with the size of the store, and the bytes by which it can still grow.
+    pub fn measured(&mut self, used_bytes: u64, free_bytes: u64, now: Time) {
+        if let Some(request) = Mc::space_request(used_bytes, free_bytes) {
+            self.request(request, now);
+        }
+    }
+
+    /// When to [`poll`](Self::poll) again, unless an input arrives first. It is [`Time::ZERO`] while an action is ready.
+    #[must_use]
+    pub fn deadline(&self) -> Option<Time> {
+        if !self.is_started || self.ledger.has_work() {
+            return Some(Time::ZERO);
+        }
+        self.ledger.next_due().into_iter().chain(self.measure_at).min()
+    }
+
+    /// The next action. After `None`, receive what has arrived, and wait at most until the [`deadline`](Self::deadline).
+    ///
+    /// Long work also returns `None` now and then, so that it does not keep the loop from receiving.
+    pub fn poll(&mut self, now: Time) -> Option<TypedAction<Mc>>
+    where
+        RecordOf<Mc>: Clone,
+    {
+        self.start(now);
+        loop {
+            // Each kind of work has its own limit in a round, so none can starve another.
+            if self.round.timers < ROUND_WORK && self.expire(now, |_| true, || now) {
+                self.round.timers += 1;
+            } else if self.round.outputs < ROUND_WORK
+                && let Some(output) = self.ledger.next_output()
+            {
+                let departure = self.duties().route(output, || now);
+                match departure {
+                    Some(Departure::Send(to, origin, message)) => {
+                        return Some(TypedAction::Send { to, origin, message });
+                    }
+                    Some(Departure::Notify(notice)) => return Some(TypedAction::Notify(notice)),
+                    Some(Departure::Load(log, from, upto)) => {
+                        self.round.outputs += 1;
+                        return Some(TypedAction::Load { log, from, upto });
+                    }
+                    None => self.round.outputs += 1,
+                }
+            } else if self.measure_at.is_some_and(|at| at <= now) {
+                // The machine learns the space before it writes more.
+                self.measure_at = Some(now.after(MEASURE_INTERVAL));
+                return Some(TypedAction::Measure);
+            } else if !self.round.has_written
+                // A load must not see the records that were emitted after it.
+                && !self.ledger.has_ready_load()
+                && let Some(records) = self.next_batch()
+            {
+                self.round.has_written = true;
+                return Some(TypedAction::Write(records));
+            } else {
+                self.round = Round::default();
+                return None;
+            }
+        }
+    }
+}
+
+/// The parts of [`poll`](Self::poll). The driver calls them in its own order, since it shares its time among many nodes.
+impl<Mc: Machine> TypedNode<Mc> {
+    /// Steps [`Input::Start`], unless that has happened.
+    #[inline]
+    pub(crate) fn start(&mut self, now: Time) {
+        if !mem::replace(&mut self.is_started, true) {
+            // If a seed is reused, the clock may still distinguish two starts.
+            self.draws.mix(now.0);
+            self.step(Input::Start, now);
+        }
+    }
+
+    /// The next output that leaves the node. Steps the loopbacks before it.
+    #[inline]
+    pub(crate) fn next_departure(
+        &mut self,
+        clock: impl Fn() -> Time,
+    ) -> Option<Departure<Mc::Message, Mc::Notice>> {
+        loop {
+            let output = self.ledger.next_output()?;
+            let departure = self.duties().route(output, &clock);
+            if departure.is_some() {
+                return departure;
+            }
+            self.steps = self.steps.wrapping_add(1);
+        }
+    }
+
+    /// Group commit: the pending records, unless a batch is being written.
+    pub(crate) fn next_batch(&mut self) -> Option<Vec<RecordOf<Mc>>>
+    where
+        RecordOf<Mc>: Clone,
+    {
+        let _ = self.ledger.begin_batch(self.batch_records)?;
+        let mut records = mem::take(&mut self.spare_records);
+        records.extend(self.ledger.batch().cloned());
+        Some(records)
+    }
+
+    /// The earliest of the `wanted` timers.
+    pub(crate) fn next_timer(&self, wanted: impl Fn(Mc::Timer) -> bool) -> Option<(Time, Mc::Timer)> {
+        self.ledger.timers().iter().filter(|(timer, _)| wanted(*timer)).map(|(timer, due)| (due, timer)).min()
+    }
+
+    /// Steps the earliest of the `wanted` timers, if it is due by `limit`. Returns whether it was.
+    pub(crate) fn expire(
+        &mut self,
+        limit: Time,
+        wanted: impl Fn(Mc::Timer) -> bool,
+        clock: impl FnOnce() -> Time,
+    ) -> bool {
+        let Some((_, timer)) = self.next_timer(wanted).filter(|(due, _)| *due <= limit) else { return false };
+        self.ledger.timers_mut().cancel(timer);
+        self.step(Input::Timer(timer), clock());
+        true
+    }
+
+    /// The number of steps since the last call, for the driver's metrics. It lacks the loopbacks of `poll`.
+    pub(crate) fn take_steps(&mut self) -> usize {
+        mem::take(&mut self.steps)
+    }
+
+    fn step(&mut self, input: InputOf<Mc>, now: Time) {
+        self.start(now);
+        self.duties().step(input, now);
+        self.steps = self.steps.wrapping_add(1);
+    }
+
+    #[inline]
+    fn duties(&mut self) -> Duties<'_, Mc, impl FnMut() -> u32> {
+        let Self { me, machine, ledger, draws, format, .. } = self;
+        Duties { me: *me, machine, ledger, format: format.as_ref(), draw: || draws.next_u32() }
+    }
+}
+
+impl<Mc: Machine> fmt::Debug for TypedNode<Mc> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TypedNode")
+            .field("me", &self.me)
+            .field("deadline", &self.deadline())
+            .finish_non_exhaustive()
+    }
+}
