@@ -2,8 +2,8 @@
 
 use core::time::Duration;
 
-use super::Observation::{self, Expired, Loaded, Mark, Received, Started};
-use super::probe::{CELL, LOG};
+use super::Observation::{self, Admitted, Drew, Expired, Loaded, Mark, Received, Started};
+use super::probe::{self, ADAPTED, CELL, DRAW, LOG, REFUSED, UNADAPTED, WITH_ORIGIN};
 use super::{Disk, Driver, NODES, Probe};
 use crate::durable::Record;
 use crate::id::NodeId;
@@ -22,6 +22,7 @@ type Outcome = Result<(), String>;
 type Test = fn(&mut dyn Driver) -> Outcome;
 
 pub(super) const ALL: &[(&str, Test)] = &[
+    ("a node does not sleep while an output is ready", stays_awake),
     ("requests and notices keep their order", order),
     ("a notice waits for the records before it", notices_wait),
     ("an immediate effect does not wait for the disk", immediate_effects),
@@ -33,6 +34,10 @@ pub(super) const ALL: &[(&str, Test)] = &[
     ("acknowledged records survive a crash", recovery),
     ("no effect follows a failed write", failed_write),
     ("messages reach a peer that has restarted", reconnects),
+    ("admit_message sees the current origin of the sender", origins),
+    ("a message that is not admitted is not stepped", admission),
+    ("for_peer adapts each message to the capabilities of its receiver", adaptation),
+    ("each node and each start draws other random numbers", random_numbers),
 ];
 
 pub(super) fn run(driver: &mut dyn Driver, test: Test) -> Outcome {
@@ -41,6 +46,12 @@ pub(super) fn run(driver: &mut dyn Driver, test: Test) -> Outcome {
     let outcome = started.and_then(|()| test(driver));
     NODES.into_iter().for_each(|node| driver.crash(node));
     outcome
+}
+
+fn stays_awake(driver: &mut dyn Driver) -> Outcome {
+    // No timer is set and no message arrives, so nothing else wakes the node after its write.
+    driver.request(ONE, vec![put(1), mark(1, AfterPersist)]);
+    expect(driver, ONE, &Mark(1))
 }
 
 fn order(driver: &mut dyn Driver) -> Outcome {
@@ -141,19 +152,71 @@ fn reconnects(driver: &mut dyn Driver) -> Outcome {
     (2..4).try_for_each(|message| transmit(driver, message, AfterPersist))
 }
 
+fn origins(driver: &mut dyn Driver) -> Outcome {
+    // Connect first: the origin then changes on an open connection.
+    transmit(driver, 0, AfterPersist)?;
+    let origin = Some(probe::origin(true));
+    repeat_until(driver, &[WITH_ORIGIN], AfterPersist, &Admitted(origin), 0)
+}
+
+fn admission(driver: &mut dyn Driver) -> Outcome {
+    // Several rounds, since any one message may be lost.
+    (1..=4).try_for_each(|round| {
+        repeat_until(driver, &[REFUSED, 2 * round], AfterPersist, &Received(ONE, 2 * round), 2 * round)
+    })
+}
+
+fn adaptation(driver: &mut dyn Driver) -> Outcome {
+    // Until the sender knows the capabilities, the message arrives as 0.
+    repeat_until(driver, &[UNADAPTED], AfterPersist, &Received(ONE, ADAPTED), 0)
+}
+
+fn random_numbers(driver: &mut dyn Driver) -> Outcome {
+    let first = draw(driver, ONE)?;
+    if first == draw(driver, TWO)? {
+        return Err(format!("{ONE} and {TWO} both drew {first:?}"));
+    }
+    // Time passes, for a driver that takes its seed from the clock.
+    expect_nothing(driver, ONE)?;
+    restart(driver, ONE, &Started(None, Vec::new()))?;
+    if first == draw(driver, ONE)? {
+        return Err(format!("{ONE} drew {first:?} again after a restart"));
+    }
+    Ok(())
+}
+
+fn draw(driver: &mut dyn Driver, node: NodeId) -> Result<[u32; 4], String> {
+    driver.request(node, vec![send(node, DRAW, AfterPersist)]);
+    match driver.next_notice(node, PATIENCE) {
+        Some(Drew(numbers)) => Ok(numbers),
+        found => Err(format!("{node}: expected random numbers, found {found:?}")),
+    }
+}
+
 /// Sends `message` from the first node to the second until it arrives. Lower messages are late copies; higher ones are early.
 fn transmit(driver: &mut dyn Driver, message: u64, release: Release) -> Outcome {
+    repeat_until(driver, &[message], release, &Received(ONE, message), message)
+}
+
+/// Sends `messages` from the first node to the second until that reports `expected`. Ignores the messages up to `ignored`.
+fn repeat_until(
+    driver: &mut dyn Driver,
+    messages: &[u64],
+    release: Release,
+    expected: &Observation,
+    ignored: u64,
+) -> Outcome {
     for _ in 0..PATIENCE.as_millis() / MOMENT.as_millis() {
-        driver.request(ONE, vec![send(TWO, message, release)]);
+        driver.request(ONE, messages.iter().map(|message| send(TWO, *message, release)).collect());
         while let Some(found) = driver.next_notice(TWO, MOMENT) {
             match found {
-                Received(ONE, number) if number == message => return Ok(()),
-                Received(ONE, number) if number < message => {}
-                _ => return Err(format!("{TWO}: expected message {message} of {ONE}, found {found:?}")),
+                _ if found == *expected => return Ok(()),
+                Received(ONE, number) if number <= ignored => {}
+                _ => return Err(format!("{TWO}: expected {expected:?}, found {found:?}")),
             }
         }
     }
-    Err(format!("message {message} of {ONE} never reached {TWO}"))
+    Err(format!("{TWO}: expected {expected:?}, but it never arrived"))
 }
 
 fn restart(driver: &mut dyn Driver, node: NodeId, expected: &Observation) -> Outcome {

@@ -1,13 +1,16 @@
 //! Each rule detects a driver that violates it.
 
+use super::probe::{REFUSED, UNADAPTED};
 use super::*;
 use crate::durable::Record;
-use crate::machine::Effect;
 use crate::machine::Release::{AfterPersist, Immediate};
+use crate::machine::{Effect, Input};
+use crate::testing::Random;
 use crate::time::Delay;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Bug {
+    SleepsAfterWrite,
     Reorders,
     NotifiesEarly,
     BlocksOnDisk,
@@ -19,6 +22,10 @@ enum Bug {
     SkipsTruncation,
     RetriesWrite,
     NeverReconnects,
+    OmitsOrigins,
+    IgnoresAdmission,
+    SkipsAdaptation,
+    SharesSeed,
 }
 use Bug::*;
 
@@ -27,6 +34,9 @@ struct Broken(Cluster<Probe>, Bug);
 impl Driver for Broken {
     fn start(&mut self, node: NodeId) {
         self.0.start(node);
+        if self.1 == SharesSeed {
+            self.0.node_mut(node).random = Random::Seeded(1);
+        }
     }
 
     fn crash(&mut self, node: NodeId) {
@@ -46,6 +56,12 @@ impl Driver for Broken {
                 (LoopsBackEarly, Effect::Send { to, message, .. }) if *to == node => {
                     self.0.deliver_to(node, node, *message);
                 }
+                (IgnoresAdmission, Effect::Send { to, message: REFUSED, .. }) => {
+                    self.0.deliver_to(*to, node, REFUSED)
+                }
+                (SkipsAdaptation, Effect::Send { to, message: UNADAPTED, .. }) => {
+                    self.0.step(*to, Input::Message { from: node, message: UNADAPTED });
+                }
                 (LoadsTooMuch, Effect::Load { upto, .. }) => *upto += 1,
                 (ExpiresEarly, Effect::SetTimer { after, .. }) => *after = Delay::exactly(Duration::ZERO),
                 (IgnoresCancel, Effect::CancelTimer(_))
@@ -54,7 +70,18 @@ impl Driver for Broken {
             }
             true
         });
+        if self.1 == SleepsAfterWrite {
+            let node = self.0.node_mut(node);
+            node.feed(Input::Request(script));
+            node.write_next();
+            return;
+        }
         self.0.request(node, script);
+        if self.1 == OmitsOrigins {
+            for (from, to, message) in self.0.network.next_round() {
+                self.0.deliver_to(to, from, message);
+            }
+        }
     }
 
     fn next_notice(&mut self, node: NodeId, timeout: Duration) -> Option<Observation> {
@@ -76,6 +103,7 @@ fn the_simulated_cluster_conforms() {
 #[test]
 fn each_rule_detects_a_broken_driver() {
     let bugs = [
+        SleepsAfterWrite,
         Reorders,
         NotifiesEarly,
         BlocksOnDisk,
@@ -87,6 +115,10 @@ fn each_rule_detects_a_broken_driver() {
         SkipsTruncation,
         RetriesWrite,
         NeverReconnects,
+        OmitsOrigins,
+        IgnoresAdmission,
+        SkipsAdaptation,
+        SharesSeed,
     ];
     let violated =
         bugs.map(|bug| check(|| Broken(Cluster::new(1), bug)).err().map(|violation| violation.rule));
