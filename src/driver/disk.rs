@@ -1,14 +1,15 @@
 //! The disk thread: writes batches and reads log ranges, while the machine continues to run.
 
+use core::time::Duration;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::time::{Duration, Instant};
 
 use super::error::NodeError;
 use super::gauge::{self, Gauge};
 use super::inbox::{Calls, Inbox, Loaded, Stop};
 use super::metrics::Counters;
+use super::monitor::{Channel, block_for};
+use super::runtime::{ClockHold, Stopwatch};
 use super::store::{Store, StoreError};
 use crate::durable::Record;
 use crate::id::LogId;
@@ -22,11 +23,14 @@ pub(super) enum Job<V, E> {
     Load { log: LogId, from: u64, upto: u64 },
 }
 
+/// The queue of the disk thread. A paused clock stands still while a job waits or runs.
+pub(super) type Jobs<V, E> = Channel<(Job<V, E>, ClockHold)>;
+
 /// Runs jobs until the event loop closes the channel. If the store fails, stops the node and never uses the store
 /// again.
 pub(super) fn work<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>>(
     mut store: S,
-    jobs: &Receiver<Job<Mc::Cell, Mc::Entry>>,
+    jobs: &Jobs<Mc::Cell, Mc::Entry>,
     inbox: &Arc<Inbox<Mc>>,
     counters: &Counters,
     load_bytes: usize,
@@ -35,10 +39,12 @@ pub(super) fn work<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>>(
     let result = catch_unwind(AssertUnwindSafe(move || {
         let patience = if gauge.is_some() { gauge::INTERVAL } else { Duration::MAX };
         loop {
-            match jobs.recv_timeout(patience) {
-                Ok(job) => carry_out(&mut store, job, inbox, counters, load_bytes, &mut gauge)?,
-                Err(RecvTimeoutError::Timeout) => gauge.iter_mut().for_each(|gauge| gauge.measure(&store)),
-                Err(RecvTimeoutError::Disconnected) => return Ok(()),
+            match block_for(patience, jobs.pop()) {
+                Some(Some((job, _hold))) => {
+                    carry_out(&mut store, job, inbox, counters, load_bytes, &mut gauge)?
+                }
+                None => gauge.iter_mut().for_each(|gauge| gauge.measure(&store)),
+                Some(None) => return Ok(()),
             }
         }
     }));
@@ -59,7 +65,7 @@ fn carry_out<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>>(
 ) -> Result<(), StoreError> {
     match job {
         Job::Write(mut records) => {
-            let started = Instant::now();
+            let started = Stopwatch::start();
             store.write(&records)?;
             event!(trace, "{} records written in {:?}", records.len(), started.elapsed());
             #[cfg(feature = "driver-metrics")]

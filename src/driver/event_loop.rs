@@ -9,16 +9,15 @@
 //! So a heartbeat waits for one slice and one step, however many lanes are busy. An idle lane costs nothing between its timers.
 
 use core::time::Duration;
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
 
 use super::error::NodeError;
 use super::inbox::Stop;
 use super::monitor::Monitor;
-use super::runtime::Runtime;
+use super::runtime::{Runtime, Stopwatch};
 use crate::internal::nanos;
 use crate::time::Time;
 
@@ -63,7 +62,7 @@ pub(super) type Call = (LaneId, Visit);
 pub(super) struct Agenda {
     news: Monitor<News>,
     lanes: AtomicU64,
-    origin: Instant,
+    runtime: Runtime,
 }
 
 #[derive(Default)]
@@ -81,13 +80,13 @@ impl News {
 }
 
 impl Agenda {
-    pub(super) fn new() -> Arc<Self> {
-        Arc::new(Self { news: Monitor::default(), lanes: AtomicU64::new(0), origin: Instant::now() })
+    pub(super) fn new(runtime: &Runtime) -> Arc<Self> {
+        Arc::new(Self { news: Monitor::default(), lanes: AtomicU64::new(0), runtime: runtime.clone() })
     }
 
-    /// The time of all lanes.
+    /// The time of all lanes: that of the runtime.
     pub(super) fn now(&self) -> Time {
-        Time::ZERO.after(self.origin.elapsed())
+        self.runtime.now()
     }
 
     pub(super) fn next_id(&self) -> LaneId {
@@ -150,7 +149,7 @@ pub(super) struct EventLoop {
     runtime: Runtime,
     /// Timers are rounded up to a multiple of this, so that many lanes share a wake-up and a write to each peer.
     grid: Duration,
-    slots: HashMap<LaneId, Slot>,
+    slots: BTreeMap<LaneId, Slot>,
     timers: BTreeSet<(Time, LaneId)>,
     backlog: VecDeque<LaneId>,
     commons: Box<dyn Commons>,
@@ -197,7 +196,7 @@ impl EventLoop {
 
     /// Returns the time that urgent messages and timers took.
     fn round(&mut self, news: &mut News, slice: Duration) -> Duration {
-        let began = self.agenda.now();
+        let began = Stopwatch::start();
         for (id, lane) in news.arrivals.drain(..) {
             self.slots.insert(id, Slot { lane, wake_at: None, is_queued: false });
             self.enqueue(id);
@@ -208,17 +207,18 @@ impl EventLoop {
                 Visit::Full => self.enqueue(id),
             }
         }
-        let turns_began = self.agenda.now();
-        let mut now = turns_began;
+        let turns_began = Stopwatch::start();
+        let mut turns = Duration::ZERO;
         for _ in 0..self.backlog.len() {
             let Some(id) = self.backlog.pop_front() else { break };
             self.slots.entry(id).and_modify(|slot| slot.is_queued = false);
             self.visit(id, Visit::Full);
-            now = self.agenda.now();
-            if now.since(turns_began) >= slice {
+            turns = turns_began.elapsed();
+            if turns >= slice {
                 break;
             }
         }
+        let now = self.agenda.now();
         // Bounded, so that a timer which is set again without a delay waits for the next round.
         for _ in 0..self.timers.len() {
             let Some((due, id)) = self.timers.first().copied().filter(|(due, _)| *due <= now) else { break };
@@ -227,7 +227,7 @@ impl EventLoop {
             self.visit(id, Visit::Urgent);
         }
         self.commons.flush();
-        turns_began.since(began).saturating_add(self.agenda.now().since(now))
+        began.elapsed().saturating_sub(turns)
     }
 
     fn enqueue(&mut self, id: LaneId) {

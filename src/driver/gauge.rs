@@ -2,8 +2,8 @@
 
 use core::time::Duration;
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
 
+use super::runtime::Stopwatch;
 use super::{Store, lock};
 
 /// The longest time between two measurements. Other programs fill and free the disk as well.
@@ -18,7 +18,7 @@ pub(super) type Reading = Arc<Mutex<Option<(u64, u64)>>>;
 pub(super) struct Gauge {
     pub(super) reading: Reading,
     /// The size of the store at the last measurement, and its time.
-    last: Option<(u64, Instant)>,
+    last: Option<(u64, Stopwatch)>,
 }
 
 impl Gauge {
@@ -29,7 +29,7 @@ impl Gauge {
             .last
             .is_none_or(|(before, at)| used.abs_diff(before) >= STEP_BYTES || at.elapsed() >= INTERVAL)
         {
-            self.last = Some((used, Instant::now()));
+            self.last = Some((used, Stopwatch::start()));
             let reading = store.free_bytes().map(|free| (used, free));
             *lock(&self.reading) = reading;
         }

@@ -26,8 +26,8 @@ use super::stream::{Stream, is_timeout};
 use super::tls::Opening;
 use super::undeliverable::{OnUndeliverable, Undeliverable};
 use crate::id::NodeId;
+use crate::internal::node::Provenance;
 use crate::internal::wire::announced_name;
-use crate::machine::Origin;
 use crate::time::Time;
 use crate::wire::frame::{self, Address, Decoder, Expected, FrameError};
 
@@ -231,7 +231,10 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Listener<M> {
                 self.report_sender(other, incoming, found);
                 return Err(CloseReason::Rejected(FrameError::UnknownSender { found }));
             }
-            Ok(Opening::Certified(node)) => incoming.certified = Some(node),
+            Ok(Opening::Certified(node)) => {
+                incoming.certified = Some(node);
+                incoming.provenance = Provenance::new(incoming.verified.or(incoming.certified));
+            }
             Ok(Opening::Plain(first)) => incoming.decoder.push(&[first]),
             Err(error) => return Err(self.on_broken(other, &error)),
         }
@@ -271,23 +274,24 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Listener<M> {
     fn decode(&self, incoming: &mut Incoming<M>) -> Option<CloseReason> {
         loop {
             let authenticated = incoming.verified.or(incoming.certified);
-            let same = authenticated.or(incoming.sender);
             let known = |from| {
-                same.is_none_or(|same| same == from)
+                incoming.provenance.accepts(from)
                     && (self.peers.contains(from) || self.peers.accepts_introductions())
             };
             let frame = match incoming.decoder.poll(known) {
                 Ok(Some(frame)) => frame,
                 Ok(None) => return None,
                 Err(error) => {
-                    if let (Some(from), FrameError::TooLong { length, limit }) = (same, error) {
+                    if let (Some(from), FrameError::TooLong { length, limit }) =
+                        (authenticated.or(incoming.provenance.sender()), error)
+                    {
                         self.on_undeliverable.report(Undeliverable::TooLong { from, length, limit });
                     }
                     return Some(CloseReason::Rejected(error));
                 }
             };
             let from = frame.address().sender;
-            incoming.sender = Some(from);
+            incoming.provenance.observe(&frame);
             incoming.has_frame = true;
             let name = announced_name(&frame).and_then(|name| name.parse().ok());
             incoming.is_named |= name.is_some();
@@ -301,7 +305,6 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Listener<M> {
                 self.counters.connections_plain.add(authenticated.is_none().into());
             }
             if frame.is_keep_alive() || socket.is_some() {
-                incoming.origin = frame.origin().or(incoming.origin);
                 continue;
             }
             if !self.peers.contains(from) {
@@ -322,11 +325,12 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Listener<M> {
     /// otherwise the peer would replace the connection, and the next one would wait here too. Returns false if the
     /// connection is closed or the node is stopping.
     async fn deliver(&self, stream: &mut Stream<'_>, incoming: &mut Incoming<M>) -> bool {
-        let Some(peer) = incoming.sender else { return true };
+        let Some(peer) = incoming.provenance.sender() else { return true };
         let Expected { cluster, receiver: me, .. } = self.expected;
         loop {
             if !incoming.messages.is_empty() {
-                let delivered = self.sink.deliver((peer, incoming.origin), &mut incoming.messages);
+                let delivered =
+                    self.sink.deliver((peer, incoming.provenance.origin()), &mut incoming.messages);
                 if self.tasks.runtime.timeout(self.answer_interval(), delivered).await == Some(false) {
                     return false;
                 }
@@ -363,9 +367,7 @@ struct Incoming<M> {
     verified: Option<NodeId>,
     /// The node that the certificate names; `None` for plain text.
     certified: Option<NodeId>,
-    /// The peer, known from the first frame on.
-    sender: Option<NodeId>,
-    origin: Option<Origin>,
+    provenance: Provenance,
     /// Decoded messages that the machine has not received yet.
     messages: VecDeque<M>,
     /// Whether a complete frame has arrived since this was last reset.
@@ -387,8 +389,7 @@ impl<M> Incoming<M> {
             is_named: false,
             verified,
             certified: None,
-            sender: None,
-            origin: None,
+            provenance: Provenance::new(verified),
             messages: VecDeque::new(),
             has_frame: false,
             last_answer: None,

@@ -53,7 +53,7 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Network<M> {
         #[cfg(feature = "driver-tls")]
         options.tls.iter().try_for_each(|tls| tls.validate(options.identity)).map_err(StartError::Options)?;
         options.limits.keep_alive = options.limits.keep_alive.max(Duration::from_millis(1));
-        let (counters, agenda) = (Arc::new(Counters::new(options.identity)), Agenda::new());
+        let (counters, agenda) = (Arc::new(Counters::new(options.identity)), Agenda::new(&options.runtime));
         let stopped = Arc::clone(&agenda);
         let on_panic = move |role| stopped.stop(Stop::Failed(NodeError::Panicked(role)));
         let tasks = Tasks::new(options.runtime.clone(), on_panic);

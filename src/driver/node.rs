@@ -5,12 +5,10 @@ use core::time::Duration;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::mpsc::{Sender, channel};
-use std::thread;
 
 use super::Driven;
 use super::backpressure::Backpressure;
-use super::disk::{self, Job};
+use super::disk::{self, Job, Jobs};
 use super::drain::Drain;
 use super::endpoint::Endpoint;
 use super::error::{NodeError, RequestError, StartError};
@@ -22,12 +20,13 @@ use super::network::Network;
 use super::options::{Limits, Options};
 use super::peer::Dialect;
 use super::peers::{Directory, Peers};
-use super::runtime::Tasks;
+use super::runtime::{Runtime, Tasks, spawn_thread};
 use super::stepper::{Application, Outlet, Stepper};
 use super::store::Store;
 use crate::durable::Recover;
 use crate::id::NodeId;
 use crate::machine::{Machine, Origin};
+use crate::time::Time;
 
 /// Recovers a machine from `store` and runs it. `applied` is the last position that the application has applied
 /// durably: see [`Recover::recover`].
@@ -88,20 +87,27 @@ pub(super) fn launch_gauged<Mc: Driven>(
     let network =
         Network::new(&mut options, Dialect { capabilities: Mc::CAPABILITIES, for_peer: Mc::for_peer })?;
     let shared = Shared::new(&network, &options.limits);
-    let (disk, jobs) = channel();
-    let (node, sockets, load_bytes) = (Arc::clone(&shared), Arc::clone(&network), options.limits.load_bytes);
-    let (store_open, store_closed) = channel::<()>();
-    thread::Builder::new().name(format!("{me}-disk")).spawn(move || {
-        #[cfg(feature = "driver-tracing")]
-        let _span = tracing::info_span!("quorate", task = thread::current().name()).entered();
-        disk::work(store, &jobs, &node.inbox, &node.counters, load_bytes, gauge);
-        drop(store_open);
-        // After a failure of the store, the lane may not have stopped yet.
-        jobs.iter().for_each(drop);
-        sockets.close();
-        node.finish();
+    let disk = Arc::new(Jobs::new());
+    let store_closed = Arc::new(Channel::<()>::new());
+    spawn_thread(format!("{me}-disk"), {
+        let jobs = Arc::clone(&disk);
+        let node = Arc::clone(&shared);
+        let network = Arc::clone(&network);
+        let store_closed = Arc::clone(&store_closed);
+        let load_bytes = options.limits.load_bytes;
+        move || {
+            #[cfg(feature = "driver-tracing")]
+            let _span = tracing::info_span!("quorate", task = format!("{me}-disk")).entered();
+            disk::work(store, &jobs, &node.inbox, &node.counters, load_bytes, gauge);
+            store_closed.close();
+            // After a failure of the store, the lane may not have stopped yet.
+            while block_on(jobs.pop()).is_some() {}
+            network.close();
+            node.finish();
+        }
     })?;
-    let outlet = Box::new(Direct { peers: Arc::clone(&network.peers), disk });
+    let outlet =
+        Box::new(Direct { peers: Arc::clone(&network.peers), disk, runtime: options.runtime.clone() });
     Stepper::start(machine, Arc::clone(&shared), Box::new(application), outlet, &options.limits);
     let alone = Box::new(Alone(Arc::clone(&network.agenda)));
     let event_loop =
@@ -109,7 +115,7 @@ pub(super) fn launch_gauged<Mc: Driven>(
     let connected = network.connect(options, Arc::clone(&shared.inbox) as _);
     if let Err(error) = connected.and_then(|()| network.tasks.spawn(me.to_string(), None, event_loop.run())) {
         // Do not wait for the tasks as well: on tokio they may need this very thread.
-        let _ = store_closed.recv();
+        block_on(store_closed.pop());
         return Err(error.into());
     }
     Ok(Handle { shared })
@@ -127,7 +133,8 @@ impl Commons for Alone {
 /// The outlet of a plain node. When it is dropped, the disk thread sees its channel close, and waits for the other tasks.
 struct Direct<M, V, E> {
     peers: Arc<Peers<M>>,
-    disk: Sender<Job<V, E>>,
+    disk: Arc<Jobs<V, E>>,
+    runtime: Runtime,
 }
 
 impl<M: Send, V: Send, E: Send + Sync> Outlet<M, V, E> for Direct<M, V, E> {
@@ -136,8 +143,8 @@ impl<M: Send, V: Send, E: Send + Sync> Outlet<M, V, E> for Direct<M, V, E> {
     }
 
     fn submit(&mut self, job: Job<V, E>) {
-        // The disk thread receives until this channel closes.
-        let _ = self.disk.send(job);
+        // One batch is written at a time, and the machine limits its loads.
+        self.disk.push((job, self.runtime.hold_clock()), usize::MAX);
     }
 }
 
@@ -145,6 +152,7 @@ impl<M, V, E> Drop for Direct<M, V, E> {
     fn drop(&mut self) {
         // The disk may hang, and the peers must not take this node for alive meanwhile.
         self.peers.stop();
+        self.disk.close();
     }
 }
 
@@ -177,6 +185,11 @@ impl<Mc: Driven> Shared<Mc> {
             notices: Channel::new(),
             outcome: Monitor::default(),
         })
+    }
+
+    /// The time of the machine.
+    pub(super) fn now(&self) -> Time {
+        self.inbox.agenda.now()
     }
 
     /// Publishes the outcome of a node that has stopped.

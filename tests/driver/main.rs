@@ -13,6 +13,8 @@ mod link;
 mod observability;
 #[cfg(feature = "raft")]
 mod operating;
+#[cfg(all(feature = "raft", feature = "tokio"))]
+mod paused;
 #[cfg(all(feature = "commit", feature = "saga"))]
 mod payloads;
 #[cfg(feature = "rpc")]

@@ -10,10 +10,6 @@ use crate::id::NodeId;
 use crate::internal::require;
 use crate::raft;
 
-/// An upper bound for the encoding of an entry without its command, and for that of a message without its entries.
-const ENTRY_OVERHEAD_BYTES: usize = 64;
-const MESSAGE_OVERHEAD_BYTES: usize = 1024;
-
 /// The valid addresses, and the error of the first invalid one.
 pub(in crate::driver) fn parse_nodes(
     nodes: impl IntoIterator<Item = (NodeId, impl TryInto<Location, Error: fmt::Display>)>,
@@ -40,10 +36,8 @@ pub(in crate::driver) fn check_message_limit(
 }
 
 pub(super) fn check_limits(raft: &raft::Config, limits: &Limits) -> Result<(), ConfigError> {
-    let payload = raft.max_command_bytes.max(raft.max_append_bytes).max(raft.max_chunk_bytes);
-    let overhead =
-        raft.max_append_entries.saturating_mul(ENTRY_OVERHEAD_BYTES).saturating_add(MESSAGE_OVERHEAD_BYTES);
-    let (limit, needed) = (limits.message_bytes as usize, payload.saturating_add(overhead));
+    let limit = limits.message_bytes as usize;
+    let needed = crate::internal::raft::message_bytes(raft);
     require!(
         limit >= needed,
         "limits.message_bytes",
