@@ -1,0 +1,9 @@
+//! The pollable node, in virtual time on a network and disks in memory.
+#![allow(missing_docs, unreachable_pub, reason = "a test")]
+
+mod fixture;
+mod packets;
+mod polling;
+mod replicas;
+#[cfg(feature = "std")]
+mod with_driver;

@@ -1,0 +1,142 @@
+//! A replicated service on wire nodes, with the default configuration and packets of 1,200 bytes.
+
+use std::time::Duration;
+
+use quorate::durable::Image;
+use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::node::{WireNode, WireStartError};
+use quorate::raft::{self, Index};
+use quorate::replicated::{Cause, Config, Error, Member, Notice, Replica, Request, StateMachine};
+
+use crate::fixture::{Carrier, Net, ONE, options};
+
+const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+const MINUTE: Duration = Duration::from_secs(60);
+
+#[derive(Default)]
+struct Lines(Vec<String>);
+
+impl StateMachine for Lines {
+    type Command = String;
+    type Response = ();
+    type Query = ();
+    type Answer = ();
+    type Snapshot = Vec<String>;
+
+    fn apply(&mut self, _: Index, line: String) {
+        self.0.push(line);
+    }
+
+    fn query(&self, (): ()) {}
+
+    fn snapshot(&self) -> Vec<String> {
+        self.0.clone()
+    }
+
+    fn restore(&mut self, line: String) {
+        self.0.push(line);
+    }
+}
+
+type Group = Net<Replica<Lines>>;
+
+fn member(me: NodeId, tune: fn(&mut Config)) -> Member {
+    let mut config = Config::new(raft::Config::new(ClusterId(1), NODES));
+    tune(&mut config);
+    Member { me, config: config.into() }
+}
+
+/// Three nodes, and their leader.
+fn group(carrier: Carrier, tune: fn(&mut Config)) -> (Group, NodeId) {
+    let mut net = Group::new(carrier);
+    NODES.into_iter().for_each(|id| net.boot(id, member(id, tune)));
+    let leads =
+        |net: &mut Group| NODES.into_iter().find(|id| net.host(*id).node.machine().leadership().is_some());
+    let leader = net.until(MINUTE, leads).expect("a leader");
+    (net, leader)
+}
+
+fn write(net: &mut Group, at: NodeId, bytes: usize) -> Result<(), Error> {
+    net.ask(at, Request::Write { id: RequestId(1), command: "x".repeat(bytes), number: None });
+    let answer = net.until(MINUTE, |net| {
+        net.host(at).notices.drain(..).find_map(|notice| match notice {
+            Notice::Applied { .. } => Some(Ok(())),
+            Notice::Failed { error, .. } => Some(Err(error)),
+            _ => None,
+        })
+    });
+    answer.expect("an answer")
+}
+
+/// Returns the number of snapshots that the follower has restored.
+fn catch_up(carrier: Carrier, tune: fn(&mut Config)) -> u64 {
+    let (mut net, leader) = group(carrier, tune);
+    let follower = NODES.into_iter().find(|id| *id != leader).unwrap();
+    for number in 0..200 {
+        if number == 5 {
+            net.stop(follower);
+        }
+        write(&mut net, leader, 1000).unwrap();
+    }
+    net.boot(follower, member(follower, tune));
+    let has_all = |net: &mut Group| (net.host(follower).node.machine().state().0.len() == 200).then_some(());
+    net.until(MINUTE, has_all).expect("the follower catches up");
+    net.host(follower).node.machine().status().snapshots_restored
+}
+
+#[test]
+fn a_follower_catches_up_from_the_log_despite_faults() {
+    assert_eq!(catch_up(Carrier::FaultyDatagrams, |_| {}), 0);
+}
+
+#[test]
+fn a_follower_catches_up_from_a_snapshot_despite_faults() {
+    let compact_early = |config: &mut Config| {
+        config.compact_after_bytes = 20_000;
+        config.raft.trailing_entries = 4;
+    };
+    assert!(catch_up(Carrier::FaultyDatagrams, compact_early) > 0);
+}
+
+#[test]
+fn a_commit_takes_one_round_trip() {
+    let (mut net, leader) = group(Carrier::Datagrams, |_| {});
+    net.until(Duration::from_secs(3), |_| None::<()>);
+    let began = net.now;
+    write(&mut net, leader, 10).unwrap();
+    assert_eq!(net.now.since(began), Duration::from_millis(2));
+}
+
+#[test]
+fn the_largest_command_arrives_and_a_larger_one_is_refused() {
+    let (mut net, leader) = group(Carrier::Datagrams, |_| {});
+    let limit = net.host(leader).node.machine().config().raft.max_command_bytes;
+    assert_eq!(limit, 6272, "the manual states this limit");
+    assert_eq!(write(&mut net, leader, limit - 4), Ok(()));
+    let refusal = Error::NotApplied(Cause::Refused(raft::Refusal::TooLarge { limit }));
+    assert_eq!(write(&mut net, leader, limit), Err(refusal));
+}
+
+#[test]
+fn a_limit_of_the_application_is_retained_or_refused() {
+    let recover =
+        |tune| WireNode::<Replica<Lines>>::recover(options(ONE), member(ONE, tune), &Image::default(), 0);
+    let field = |tune| match recover(tune) {
+        Err(WireStartError::Limits(error)) => error.field,
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(field(|config| config.raft.max_command_bytes = 10_000), "max_command_bytes");
+    assert_eq!(field(|config| config.raft.max_append_entries = 500), "max_append_entries");
+    let node = recover(|config| config.raft.max_chunk_bytes = 100).unwrap();
+    assert_eq!(node.machine().config().raft.max_chunk_bytes, 100);
+}
+
+#[test]
+fn the_quota_follows_the_disk_without_a_request() {
+    let (mut net, leader) = group(Carrier::Datagrams, |_| {});
+    for (free_bytes, outcome) in [(0, Err(Error::NotApplied(Cause::DiskFull(leader)))), (1 << 40, Ok(()))] {
+        net.host(leader).free_bytes = free_bytes;
+        net.until(Duration::from_secs(2), |_| None::<()>);
+        assert_eq!(write(&mut net, leader, 1000), outcome);
+    }
+}
