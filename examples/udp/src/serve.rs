@@ -1,0 +1,96 @@
+//! The event loop.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::net::{SocketAddr, UdpSocket};
+use std::sync::mpsc::{Receiver, sync_channel};
+use std::time::{Duration, Instant};
+
+use quorate::driver::Store;
+use quorate::id::RequestId;
+use quorate::node::{PacketError, WireAction, WireNode};
+use quorate::replicated::{Notice, Replica};
+use quorate::time::Time;
+use quorate::wire::frame::FrameError;
+
+use crate::lines::{self, Lines};
+use crate::{Disk, MTU};
+
+/// The most datagrams that wait for the loop.
+const QUEUE: usize = 256;
+
+/// Runs `node` until its store fails or its replica halts. `peers` has the address of each node, by its id.
+pub(crate) fn serve(
+    mut node: WireNode<Replica<Lines>>,
+    mut store: Disk,
+    socket: &UdpSocket,
+    peers: &[SocketAddr],
+) -> Result<(), Box<dyn Error>> {
+    let inbox = read_in_background(socket.try_clone()?);
+    let started = Instant::now();
+    let now = || Time::ZERO.after(started.elapsed());
+    let mut clients = BTreeMap::new();
+    let mut ids = (0..).map(RequestId);
+    loop {
+        while let Some(action) = node.poll(now()) {
+            match action {
+                WireAction::Send { to, packet, .. } => {
+                    // A datagram that cannot be sent counts as lost.
+                    let _ = peers.get(usize::try_from(to.0)?).map(|to| socket.send_to(&packet, to));
+                }
+                WireAction::Write(records) => store.write(&records).map(|()| node.written(records))?,
+                WireAction::Load { log, from, upto } => {
+                    let mut entries = Vec::new();
+                    store.load(log, from..=upto, 1 << 20, &mut entries)?;
+                    node.loaded(log, from, entries, now());
+                }
+                WireAction::Measure => {
+                    if let Some((used, free)) = store.used_bytes().zip(store.free_bytes()) {
+                        node.measured(used, free, now());
+                    }
+                }
+                WireAction::Notify(Notice::Halted(reason)) => return Err(reason.into()),
+                WireAction::Notify(notice) => match notice.request().and_then(|id| clients.remove(&id)) {
+                    Some(client) => _ = socket.send_to(lines::reply(&notice).as_bytes(), client),
+                    None => eprintln!("{notice:?}"),
+                },
+                WireAction::Unsendable { to, error } => eprintln!("cannot send to {to}: {error}"),
+            }
+        }
+        // Take all datagrams that have arrived, so that one sync serves them.
+        let patience = node.deadline().map_or(Duration::MAX, |deadline| deadline.since(now()));
+        for (from, datagram) in inbox.recv_timeout(patience).into_iter().chain(inbox.try_iter().take(QUEUE)) {
+            match node.receive(None, &datagram, now()) {
+                Ok(_) => {}
+                // A datagram without a frame comes from a client.
+                Err(PacketError::Frame(FrameError::Magic)) => {
+                    let id = ids.next().ok_or("no id is left")?;
+                    clients.insert(id, from);
+                    node.request(lines::request(id, &datagram), now());
+                }
+                Err(error) => eprintln!("refused a datagram of {from}: {error}"),
+            }
+        }
+    }
+}
+
+/// Receives on a thread of its own, so that the socket does not overflow during a sync.
+fn read_in_background(socket: UdpSocket) -> Receiver<(SocketAddr, Vec<u8>)> {
+    let (sender, inbox) = sync_channel(QUEUE);
+    std::thread::spawn(move || {
+        // One byte more shows that a datagram was cut off.
+        let mut buffer = [0; MTU + 1];
+        loop {
+            match socket.recv_from(&mut buffer) {
+                Ok((length @ ..=MTU, from)) if sender.send((from, buffer[..length].into())).is_err() => {
+                    return;
+                }
+                Ok((..=MTU, _)) => {}
+                Ok((_, from)) => eprintln!("refused a datagram of {from}: it exceeds {MTU} bytes"),
+                // Some systems report here that an earlier datagram has found no receiver.
+                Err(error) => eprintln!("cannot receive: {error}"),
+            }
+        }
+    });
+    inbox
+}
