@@ -303,7 +303,7 @@ impl<Mc: Machine> Handle<Mc> {
     }
 
     #[allow(dead_code, reason = "only some adapters start tasks")]
-    pub(super) fn runtime(&self) -> &super::Runtime {
+    pub(super) fn runtime(&self) -> &Runtime {
         &self.shared.tasks.runtime
     }
 
