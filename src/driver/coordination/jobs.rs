@@ -84,7 +84,7 @@ impl JobRunner {
                     let _ = node.timeout(timeout, node.watch_from(job.key(), from).next()).await;
                 }
                 JobStep::Lock => {
-                    guard = Some(node.lock(job.key()).terms(*terms).await.map_err(JobError::Keyspace)?)
+                    guard = Some(node.lock(job.key()).terms(*terms).await.map_err(JobError::Keyspace)?);
                 }
                 JobStep::Claim(claim) => {
                     let outcome = node.txn(claim.txn()).await?;
