@@ -109,9 +109,9 @@ pub mod crdt {
 
 #[cfg(feature = "sharding")]
 pub mod sharding {
-    #[cfg(feature = "std")]
-    pub use crate::sharding::arrival::{GIVE_UP, convert_step, converts_imports, imported_version};
+    pub use crate::sharding::arrival::{Conversion, needs_conversion};
     pub use crate::sharding::gate::{Affiliation, Gate, Standing};
+    pub use crate::sharding::node::*;
 }
 
 #[cfg(feature = "events")]

@@ -118,6 +118,7 @@
 //! | `mover.rs`, `step.rs` | the order of a move, and its messages |
 //! | `router.rs` | the client's side |
 //! | `gate.rs` | which senders belong to the cluster |
+//! | `node.rs` | the decisions of a node of `driver::sharding` |
 
 mod api;
 mod apply;
@@ -131,6 +132,7 @@ mod layout;
 mod map;
 mod member;
 mod mover;
+pub(crate) mod node;
 mod planner;
 mod ranges;
 mod router;

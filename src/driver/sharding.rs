@@ -20,19 +20,18 @@
 //! A move frees the disk of its source at that group's next [snapshot](crate::replicated::Config::compact_after_bytes), or when the
 //! group is retired.
 //!
+//! The machines of the core make all decisions. These files wait, send and store for them:
+//!
 //! | file | concern |
 //! |---|---|
-//! | `route.rs`, `turns.rs` | the attempts of a client's request, and the member for each |
+//! | `route.rs`, `operator.rs` | the requests of clients and of operators |
 //! | `follow.rs` | heartbeats, which also fetch the layout |
 //! | `keeper.rs`, `saved.rs` | the groups, peers and saved layout of this node |
-//! | `border.rs` | the rejection of other clusters |
-//! | `leader.rs` | the leader of a data group: moves and sizes |
-//! | `supervisor.rs`, `steward.rs` | the leader of the map, and its pure decisions |
-//! | `link.rs`, `shared.rs`, `executor.rs` | calls between nodes, and the task that runs all of this |
+//! | `leader.rs`, `supervisor.rs` | the leader of a data group, and that of the map |
+//! | `link.rs`, `border.rs` | calls between nodes, and the rejection of other clusters |
+//! | `shared.rs`, `replica.rs` | what the tasks of a node share |
 
 mod border;
-mod error;
-mod executor;
 mod follow;
 mod keeper;
 mod leader;
@@ -43,9 +42,7 @@ mod route;
 mod saved;
 mod setup;
 mod shared;
-mod steward;
 mod supervisor;
-mod turns;
 
 use core::fmt;
 use core::marker::PhantomData;
@@ -54,16 +51,16 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::monitor::block_on;
 use super::service::{Health, Served};
-use super::{NodeError, Pending, Reply};
+use super::{NodeError, Pending, Reply, lock};
 use crate::id::{GroupId, NodeId};
+use crate::internal::sharding::{Read, Write};
 use crate::replicated::{Data, StateMachine};
 use crate::sharding::{Epoch, Keyed, Layout};
-use route::{Read, Write};
 use shared::Shared;
 
-pub use error::{Error, Moved, Objection};
-pub use operator::Progress;
-pub use setup::{Setup, Timing};
+#[doc(inline)]
+pub use crate::internal::sharding::{Error, Moved, Objection, Progress, Timing};
+pub use setup::Setup;
 
 /// A keyed state machine whose requests can be repeated, and sent to other nodes. Implemented for every such machine.
 pub trait Sharded: Keyed + Served + StateMachine<Command: Clone, Query: Data + Clone, Answer: Data> {}
@@ -123,7 +120,7 @@ impl<S: Sharded> Node<S> {
     /// The id of this node.
     #[must_use]
     pub fn id(&self) -> NodeId {
-        self.shared().me
+        self.shared().profile.id
     }
 
     /// The newest layout that this node knows. It is empty until the node has reached the map.
@@ -142,14 +139,9 @@ impl<S: Sharded> Node<S> {
     /// no timeout, and fails with [`Error::Refused`] if the cluster refuses this node.
     pub fn ready(&self) -> Pending<(), Error> {
         let shared = Arc::clone(self.shared());
-        Pending::lazy(async move {
-            let is_founded =
-                |layout: &Layout| layout.shard_count() > 0 && layout.moves().all(|it| it.from.is_some());
-            shared
-                .layout_with(|layout| is_founded(layout) && follow::is_registered(&shared, layout))
-                .await
-                .map(drop)
-        })
+        Pending::lazy(
+            async move { shared.layout_with(|layout| shared.profile.is_ready(layout)).await.map(drop) },
+        )
     }
 
     /// The node that clients should ask for the keys of `group`: its leader if this node knows it, or else a likely one. The
@@ -160,7 +152,10 @@ impl<S: Sharded> Node<S> {
             return self.shared().map_leader();
         }
         let leader = self.shared().replica(group).and_then(|replica| replica.health().status.leader);
-        leader.or_else(|| self.shared().members(&self.layout(), group).first().copied())
+        leader.or_else(|| {
+            let layout = self.layout();
+            lock(&self.shared().contacts).members(&layout, group).first().copied()
+        })
     }
 
     /// The health of each replica on this node, that of the [map](crate::sharding::MAP) first. A replica that has halted stays
@@ -232,7 +227,7 @@ impl<S> Clone for Node<S> {
 
 impl<S> fmt::Debug for Node<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Node").field(&self.0.shared.me).finish()
+        f.debug_tuple("Node").field(&self.0.shared.profile.id).finish()
     }
 }
 

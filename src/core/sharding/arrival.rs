@@ -6,8 +6,10 @@ use core::time::Duration;
 
 use super::key::Bytes;
 use super::member::{Member, Values};
+use super::step::{Action, Body, Reply};
 use super::tree::Tree;
-use super::{Key, KeyRange, Keyed};
+use super::{Key, KeyRange, Keyed, Obstacle, Step, StepReply};
+use crate::wire;
 
 /// The level of the log from which a group follows the rules of this file, and a stopped source records expiries.
 pub(crate) const ARRIVAL_LEVEL: u32 = 2;
@@ -70,54 +72,54 @@ impl Member {
     }
 }
 
-/// The version of the values that `step` imports, if it imports any.
-#[cfg(feature = "std")]
+/// Whether `step` may have old values that a group at `level` would not convert. `newest_version` is the highest that this node
+/// supports, since its replica may not know the active one yet. The level may be stale too, but never falls.
 #[must_use]
-pub const fn imported_version(step: &super::Step) -> Option<u32> {
-    if let super::step::Action::Import(piece) = &step.action { Some(piece.version) } else { None }
+pub fn needs_conversion(step: &Step, newest_version: u32, level: impl FnOnce() -> u32) -> bool {
+    matches!(&step.action, Action::Import(piece) if piece.version < newest_version) && level() < ARRIVAL_LEVEL
 }
 
-/// Whether a group at `level` converts the values that it imports.
-#[cfg(feature = "std")]
-#[must_use]
-pub const fn converts_imports(level: u32) -> bool {
-    level >= ARRIVAL_LEVEL
+/// The conversion of one step for a destination below `ARRIVAL_LEVEL`, whose replicas convert nothing. The node converts the
+/// chunk before it enters the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Conversion {
+    /// The active level of the destination, after a linearizable read.
+    pub level: u32,
+    /// Its active version at that moment.
+    pub version: u32,
 }
 
-/// The reply that makes a mover undo its move, so that the planner can begin it again.
-#[cfg(feature = "std")]
-pub const GIVE_UP: super::StepReply = super::StepReply(super::step::Reply::Ended);
-
-/// For a destination below `ARRIVAL_LEVEL`, whose replicas convert nothing: converts the chunk in `step` to their active
-/// `version`, before it enters the log.
-///
-/// # Errors
-/// The reply for the mover, if the chunk is unreadable, or is in several pieces and so must wait for the level.
-#[cfg(feature = "std")]
-pub fn convert_step<S: Keyed>(
-    prototype: &S,
-    mut step: super::Step,
-    level: u32,
-    version: u32,
-) -> Result<super::Step, super::StepReply> {
-    use super::step::{Action, Body, Reply};
-    use super::{Obstacle, StepReply};
-    use crate::wire;
-
-    let Action::Import(piece) = &mut step.action else { return Ok(step) };
-    if level >= ARRIVAL_LEVEL || piece.version >= version {
-        return Ok(step);
+impl Conversion {
+    /// The step to submit.
+    ///
+    /// # Errors
+    /// The reply for the mover, if the chunk is unreadable, or is in several pieces and so must wait for the level.
+    pub fn convert<S: Keyed>(self, prototype: &S, mut step: Step) -> Result<Step, StepReply> {
+        let Self { level, version } = self;
+        let Action::Import(piece) = &mut step.action else { return Ok(step) };
+        if level >= ARRIVAL_LEVEL || piece.version >= version {
+            return Ok(step);
+        }
+        if piece.offset > 0 || !piece.is_final {
+            return Err(StepReply(Reply::Outdated));
+        }
+        let unreadable = || StepReply(Reply::Blocked(Obstacle::Unreadable));
+        let mut body = wire::decode_in_any_order::<Body>(&piece.bytes.0).map_err(|_| unreadable())?;
+        body.values = convert(prototype, body.values, piece.version, version).ok_or_else(unreadable)?;
+        let mut bytes = Vec::new();
+        wire::encode(&body, usize::MAX, &mut bytes).map_err(|_| unreadable())?;
+        piece.version = version;
+        piece.digest = xxhash_rust::xxh3::xxh3_64(&bytes);
+        piece.bytes = bytes.into();
+        Ok(step)
     }
-    if piece.offset > 0 || !piece.is_final {
-        return Err(StepReply(Reply::Outdated));
+
+    /// The reply for the mover, after the group has replied to the step. `version` is its active version afterwards, if known.
+    #[must_use]
+    pub fn confirm(self, reply: StepReply, version: Option<u32>) -> StepReply {
+        // An upgrade may have entered the log just before the values, which would then stay unconverted. `Ended` makes the mover
+        // undo its move, so that the planner can begin it again.
+        let is_certain = self.level >= ARRIVAL_LEVEL || version == Some(self.version);
+        if is_certain { reply } else { StepReply(Reply::Ended) }
     }
-    let unreadable = || StepReply(Reply::Blocked(Obstacle::Unreadable));
-    let mut body = wire::decode_in_any_order::<Body>(&piece.bytes.0).map_err(|_| unreadable())?;
-    body.values = convert(prototype, body.values, piece.version, version).ok_or_else(unreadable)?;
-    let mut bytes = Vec::new();
-    wire::encode(&body, usize::MAX, &mut bytes).map_err(|_| unreadable())?;
-    piece.version = version;
-    piece.digest = xxhash_rust::xxh3::xxh3_64(&bytes);
-    piece.bytes = bytes.into();
-    Ok(step)
 }

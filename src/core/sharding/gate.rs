@@ -135,6 +135,11 @@ impl Gate {
         self.awaited.clone().unwrap_or_default()
     }
 
+    /// Whether the adopted layout has `node`.
+    pub(super) fn knows(&self, node: NodeId) -> bool {
+        self.disks.contains_key(&node)
+    }
+
     fn seal(&mut self) {
         if self.affiliation.identity.is_some() && self.awaited.as_ref().is_some_and(BTreeSet::is_empty) {
             self.affiliation.is_sealed = true;

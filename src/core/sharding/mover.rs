@@ -127,6 +127,14 @@ impl Mover {
         self.obstacle
     }
 
+    /// Whether the next call is for a group. Unlike `call`, this copies no chunk.
+    pub(super) const fn calls_group(&self) -> bool {
+        !matches!(
+            self.stage,
+            Stage::Complete | Stage::Undo | Stage::Unblock(_) | Stage::Forget | Stage::Finished
+        )
+    }
+
     /// The call to make now. `None` once the move has ended.
     #[must_use]
     pub fn call(&self) -> Option<MoverCall> {

@@ -1,6 +1,5 @@
 //! The client's side: a cache of the layout, the numbers of a session, and the attempts of each request.
 
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::fmt;
 
@@ -8,6 +7,7 @@ use super::key::Span;
 use super::map::Update;
 use super::{Key, Layout, LayoutUpdate, Refusal, Route};
 use crate::id::GroupId;
+use crate::replicated::client::CommandNumbers;
 use crate::replicated::{CommandNumber, SessionId};
 
 /// A router retains this many redirects that are newer than its layout.
@@ -28,8 +28,7 @@ pub struct Router {
     session: SessionId,
     is_open: bool,
     /// Numbers continue across sessions, so one set of pending numbers serves them all.
-    next_number: u64,
-    pending: BTreeSet<u64>,
+    numbers: CommandNumbers,
 }
 
 /// The state of one request across its attempts.
@@ -220,14 +219,11 @@ impl Router {
             if !self.is_open {
                 return Ok(Next::OpenSession);
             }
-            ticket.number = Some((self.session, self.next_number));
-            self.pending.insert(self.next_number);
-            self.next_number = self.next_number.saturating_add(1);
+            ticket.number = Some((self.session, self.numbers.begin()));
         }
         ticket.unanswered = ticket.unanswered.saturating_add(ticket.is_write.into());
         (ticket.group, ticket.needs_refresh) = (Some(group), true);
-        let acknowledged = self.pending.first().copied().unwrap_or(0);
-        let number = ticket.number.map(|(session, number)| CommandNumber { session, number, acknowledged });
+        let number = ticket.number.map(|(session, number)| self.numbers.attempt(session, number));
         Ok(Next::Send { group, number })
     }
 
@@ -265,9 +261,9 @@ impl Router {
         self.release(&mut ticket);
     }
 
-    fn release(&mut self, ticket: &mut Ticket) {
+    pub(super) fn release(&mut self, ticket: &mut Ticket) {
         if let Some((_, number)) = ticket.number.take() {
-            self.pending.remove(&number);
+            self.numbers.finish(number);
         }
     }
 

@@ -1,12 +1,11 @@
 //! The [`Gate`] of a node, which its host and its tasks share.
 
 use core::time::Duration;
-use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
-use std::time::Instant;
 
 use crate::driver::link_error::{LinkError, LinkErrorKind, OnLinkError};
 use crate::driver::lock;
+use crate::driver::runtime::Throttle;
 use crate::driver::service::{Admitted, Guard};
 use crate::id::NodeId;
 use crate::internal::sharding::{Gate, Standing};
@@ -19,12 +18,12 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) struct Border {
     gate: Mutex<Gate>,
     on_link_error: OnLinkError,
-    reported: Mutex<BTreeMap<NodeId, Instant>>,
+    reported: Mutex<Throttle<NodeId>>,
 }
 
 impl Border {
     pub(super) fn new(gate: Gate, on_link_error: OnLinkError) -> Self {
-        Self { gate: Mutex::new(gate), on_link_error, reported: Mutex::default() }
+        Self { gate: Mutex::new(gate), on_link_error, reported: Mutex::new(Throttle::new(REPORT_INTERVAL)) }
     }
 
     pub(super) fn gate(&self) -> MutexGuard<'_, Gate> {
@@ -32,13 +31,9 @@ impl Border {
     }
 
     pub(super) fn report(&self, from: NodeId) {
-        let mut reported = lock(&self.reported);
-        reported.retain(|_, at| at.elapsed() < REPORT_INTERVAL);
-        if reported.contains_key(&from) {
+        if !lock(&self.reported).admits(from) {
             return;
         }
-        reported.insert(from, Instant::now());
-        drop(reported);
         let text = format!(
             "{from} belongs to another cluster with the same id, or runs an earlier release than all nodes of this one: correct the address, or upgrade it"
         );

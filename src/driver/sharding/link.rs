@@ -1,166 +1,55 @@
 //! Calls between nodes, as notes on the connections of their hosts. A call is sent once, so it runs at most once.
 
 use core::time::Duration;
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use serde::{Deserialize, Serialize};
-
 use super::border::Border;
-use super::executor::Executor;
-use super::steward::Request;
-use super::{Objection, Progress};
 use crate::driver::lock;
 use crate::driver::reply::{Promise, Reply};
+use crate::driver::runtime::{Callers, Executor, OnDrop, random};
 use crate::driver::service::Notes;
-use crate::id::{GroupId, NodeId};
-use crate::internal::replicated::wrap_bytes;
-use crate::internal::sharding::Standing;
+use crate::id::{NodeId, RequestId};
+use crate::internal::sharding::{Answer, Call, Failure, Note, Outcome, Standing};
 use crate::machine::Origin;
-use crate::raft::{self, StoreId};
-use crate::replicated::{self, Cause, Encoded};
-use crate::sharding::{Epoch, Export, LayoutUpdate, MAP, MapCommand, MapResponse, Obstacle, Step, StepReply};
 use crate::wire;
-
-/// What the host adds to a note.
-const OVERHEAD_BYTES: usize = 64;
-
-/// Releases share a cluster, so a new variant of the types in this file goes last.
-#[derive(Serialize, Deserialize)]
-enum Note {
-    Call(u64, Call),
-    Outcome(u64, Outcome),
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) enum Call {
-    /// For any replica of a data group.
-    Group(GroupId, GroupCall),
-    /// For the leader of the map.
-    Map(MapCall),
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) enum GroupCall {
-    /// A `GroupCommand` of the application.
-    Write(Encoded),
-    /// A `GroupQuery` of the application.
-    Read(Encoded),
-    Step(Step),
-    Export(Export),
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) enum MapCall {
-    Command(MapCommand),
-    /// A heartbeat, and a long poll: it ends when the layout is newer than `epoch`, or after one interval.
-    Follow {
-        epoch: Epoch,
-        disk: u64,
-        /// The store of the caller's replica of the map, while that waits to be added.
-        joining: Option<StoreId>,
-        /// The caller's replicas that have halted.
-        halted: Vec<GroupId>,
-    },
-    Operate(Request),
-    Progress,
-    /// The source of a move has given it up.
-    Obstructed(GroupId, Obstacle),
-}
-
-pub(super) type Outcome = Result<Answer, Failure>;
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Answer {
-    Encoded(Encoded),
-    Step(StepReply),
-    Map(MapResponse),
-    News(News),
-    Operated(Result<Epoch, Objection>),
-    Progress(Progress),
-    Noted,
-}
-
-/// The answer to a heartbeat.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct News {
-    pub(super) update: LayoutUpdate,
-    /// The nodes whose heartbeats are missing.
-    pub(super) silent: Vec<NodeId>,
-    /// Whether the caller should create a replica of the map.
-    pub(super) is_invited: bool,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Failure {
-    Replica(replicated::Error),
-    /// The node does not lead the map, and has done nothing. It names the leader and its address, if it knows them.
-    NotLeader(Option<(NodeId, Arc<str>)>),
-    /// The call has run, but its answer is too long or cannot be encoded.
-    AnswerNotSent,
-}
-
-impl Failure {
-    /// The node runs no replica of the group.
-    pub(super) const ABSENT: Self = Self::not_applied(Cause::Stopped);
-    pub(super) const SILENCE: Self = Self::Replica(replicated::Error::Unknown(Cause::TimedOut));
-
-    pub(super) const fn not_applied(cause: Cause) -> Self {
-        Self::Replica(replicated::Error::NotApplied(cause))
-    }
-}
-
-impl From<replicated::Error> for Failure {
-    fn from(error: replicated::Error) -> Self {
-        Self::Replica(error)
-    }
-}
 
 pub(super) struct Link {
     notes: Notes,
     pub(super) border: Arc<Border>,
-    max_bytes: usize,
-    calls: Mutex<Calls>,
-}
-
-struct Calls {
-    /// It begins at random, so that an answer to a call from before a restart matches nothing.
-    last: u64,
-    waiting: BTreeMap<(NodeId, u64), Promise<Answer, Failure>>,
+    message_bytes: u32,
+    /// Each with its callee. The requests that make these calls are limited already.
+    calls: Mutex<Callers<(NodeId, Promise<Answer, Failure>)>>,
 }
 
 impl Link {
-    pub(super) fn new(notes: Notes, border: Arc<Border>, message_bytes: u32, random: u64) -> Self {
-        let calls = Mutex::new(Calls { last: random, waiting: BTreeMap::new() });
-        Self { notes, border, max_bytes: (message_bytes as usize).saturating_sub(OVERHEAD_BYTES), calls }
+    pub(super) fn new(notes: Notes, border: Arc<Border>, message_bytes: u32) -> Self {
+        // The ids begin at random, so that an answer to a call from before a restart matches nothing.
+        let calls = Mutex::new(Callers::after(RequestId(random()), usize::MAX));
+        Self { notes, border, message_bytes, calls }
     }
 
     /// `None` if there was no answer within `timeout`.
     pub(super) async fn call(
         &self,
-        executor: &Executor,
+        executor: &Arc<Executor>,
         to: NodeId,
         call: Call,
         timeout: Duration,
     ) -> Option<Outcome> {
         let (promise, reply) = Reply::new();
-        let waiting = {
-            let mut calls = lock(&self.calls);
-            calls.last = calls.last.wrapping_add(1);
-            let key = (to, calls.last);
-            calls.waiting.insert(key, promise);
-            Waiting(self, key)
-        };
-        if !self.send(to, &Note::Call(waiting.1.1, call)) {
-            let too_large = raft::Refusal::TooLarge { limit: self.max_bytes };
-            return Some(Err(Failure::not_applied(Cause::Refused(too_large))));
+        let Ok(id) = lock(&self.calls).insert((to, promise)) else { return Some(Err(Failure::ABSENT)) };
+        let _forget = OnDrop(|| {
+            let _dropped_after_the_guard = lock(&self.calls).remove(id);
+        });
+        match self.send(to, &Note::Call(id.0, call)) {
+            Ok(()) => executor.timeout(timeout, reply).await,
+            Err(failure) => Some(Err(failure)),
         }
-        executor.timeout(timeout, reply).await
     }
 
     pub(super) fn answer(&self, to: NodeId, id: u64, outcome: Outcome) {
-        if !self.send(to, &Note::Outcome(id, outcome)) {
-            self.send(to, &Note::Outcome(id, Err(Failure::AnswerNotSent)));
+        if self.send(to, &Note::Outcome(id, outcome)).is_err() {
+            _ = self.send(to, &Note::Outcome(id, Err(Failure::AnswerNotSent)));
         }
     }
 
@@ -172,41 +61,27 @@ impl Link {
                 Ok(Note::Call(id, call)) => {
                     return Some((from, self.border.gate().admit(from, origin), id, call));
                 }
-                Ok(Note::Outcome(id, outcome)) => self.complete(from, origin, id, outcome),
+                Ok(Note::Outcome(id, outcome)) => self.complete(from, origin, RequestId(id), outcome),
                 Err(error) => event!(warn, "a note from {from} is unreadable: {error}"),
             }
         }
     }
 
-    fn complete(&self, from: NodeId, origin: Option<Origin>, id: u64, outcome: Outcome) {
-        let Some(promise) = lock(&self.calls).waiting.remove(&(from, id)) else { return };
+    fn complete(&self, from: NodeId, origin: Option<Origin>, id: RequestId, outcome: Outcome) {
+        let mut calls = lock(&self.calls);
+        let is_awaited = calls.get(id).is_some_and(|(callee, _)| *callee == from);
+        let Some((_, promise)) = is_awaited.then(|| calls.remove(id)).flatten() else { return };
+        drop(calls);
         let standing = self.border.gate().admit_answer(from, origin);
-        promise.complete(match (standing, outcome) {
-            (Standing::Member, outcome) => outcome,
-            (_, Err(Failure::NotLeader(_))) => Err(Failure::ABSENT),
-            // A member that this node cannot recognise yet may have run the call.
-            _ => Err(Failure::SILENCE),
-        });
+        promise.complete(Failure::screen(standing, outcome));
     }
 
     /// Requests an answer that nobody waits for. It shows the origin of `to`.
     pub(super) fn probe(&self, to: NodeId) {
-        // The map is no data group, so each release refuses this call at once.
-        let call = Call::Group(MAP, GroupCall::Read(wrap_bytes([].into())));
-        self.send(to, &Note::Call(0, call));
+        _ = self.send(to, &Note::probe());
     }
 
-    fn send(&self, to: NodeId, note: &Note) -> bool {
-        let mut bytes = Vec::with_capacity(128);
-        wire::encode(note, self.max_bytes, &mut bytes).map(|()| self.notes.send(to, bytes)).is_ok()
-    }
-}
-
-/// Forgets a call that has ended or was cancelled.
-struct Waiting<'a>(&'a Link, (NodeId, u64));
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        let _dropped_after_the_guard = lock(&self.0.calls).waiting.remove(&self.1);
+    fn send(&self, to: NodeId, note: &Note) -> Result<(), Failure> {
+        note.encode(self.message_bytes).map(|bytes| self.notes.send(to, bytes))
     }
 }

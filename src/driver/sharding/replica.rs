@@ -5,15 +5,14 @@ use core::future::ready;
 use std::sync::Mutex;
 
 use super::Sharded;
-use super::executor::Boxed;
-use super::link::{Answer, Failure, GroupCall, Outcome};
 use crate::driver::lock;
+use crate::driver::runtime::Boxed;
 use crate::driver::service::{Health, Leadership, Reply, Service};
 use crate::id::NodeId;
-use crate::internal::replicated::encode_with;
-use crate::internal::sharding::{GIVE_UP, convert_step, converts_imports, imported_version};
+use crate::internal::sharding::{
+    Answer, Conversion, Failure, GroupCall, Outcome, Submission, needs_conversion,
+};
 use crate::raft::Index;
-use crate::replicated::{Cause, Data, Error};
 use crate::sharding::{
     Group, GroupAnswer, GroupCommand, GroupLimits, GroupQuery, GroupResponse, KeyRange, Measure, Step,
 };
@@ -50,33 +49,23 @@ impl<S: Sharded> Replica for Typed<S> {
     fn serve(&self, call: GroupCall) -> Boxed<Outcome> {
         let write = |command| -> Boxed<Outcome> {
             let reply = self.service.write(command);
-            Box::pin(async {
-                match reply.await? {
-                    GroupResponse::Step(reply) => Ok(Answer::Step(reply)),
-                    response => encoded::<S>(&response),
-                }
-            })
+            Box::pin(async { Submission::<S>::written(reply.await?) })
         };
-        let read = |query| -> Boxed<Outcome> {
-            let reply = self.service.read(query);
-            Box::pin(async {
-                match reply.await? {
-                    GroupAnswer::Step(reply) => Ok(Answer::Step(reply)),
-                    answer => encoded::<S>(&answer),
-                }
-            })
-        };
-        let submitted = match call {
-            GroupCall::Write(command) => command.decode().map(write),
-            GroupCall::Read(query) => query.decode().map(read),
-            GroupCall::Step(step) if self.must_convert(&step) => {
-                let prototype = lock(&self.prototype).empty();
-                return Box::pin(import_converted(self.service.clone(), prototype, step));
+        match Submission::<S>::of(call) {
+            Ok(Submission::Read(query)) => {
+                let reply = self.service.read(query);
+                Box::pin(async { Submission::<S>::answered(reply.await?) })
             }
-            GroupCall::Step(step) => Some(write(GroupCommand::Step(step))),
-            GroupCall::Export(export) => Some(read(GroupQuery::Export(export))),
-        };
-        submitted.unwrap_or_else(|| Box::pin(ready(Err(Error::NotApplied(Cause::NotEncodable).into()))))
+            Ok(Submission::Write(command)) => write(command),
+            Ok(Submission::Step(step))
+                if needs_conversion(&step, S::VERSION, || self.service.health().status.level) =>
+            {
+                let prototype = lock(&self.prototype).empty();
+                Box::pin(import_converted(self.service.clone(), prototype, step))
+            }
+            Ok(Submission::Step(step)) => write(GroupCommand::Step(step)),
+            Err(failure) => Box::pin(ready(Err(failure))),
+        }
     }
 
     fn measure(&self, ranges: Vec<KeyRange>) -> Boxed<Option<Vec<(KeyRange, Measure)>>> {
@@ -92,7 +81,7 @@ impl<S: Sharded> Replica for Typed<S> {
     }
 
     fn empty_read(&self) -> Option<GroupCall> {
-        encode_with(S::ENCODING, &GroupQuery::<S::Query>::Measure(Vec::new())).map(GroupCall::Read)
+        Submission::<S>::empty_read()
     }
 
     fn applied(&self) -> Index {
@@ -124,32 +113,19 @@ impl<S: Sharded> Replica for Typed<S> {
     }
 }
 
-impl<S: Sharded> Typed<S> {
-    /// Whether `step` may have old values that the group would not convert. The level in the health may be stale, but never falls.
-    fn must_convert(&self, step: &Step) -> bool {
-        imported_version(step).is_some_and(|version| version < S::VERSION)
-            && !converts_imports(self.service.health().status.level)
-    }
-}
-
 /// Converts the values of `step` to the active version of the group, and imports them.
 async fn import_converted<S: Sharded>(service: Service<Group<S>>, prototype: S, step: Step) -> Outcome {
     // A replica that has restarted, or lags, knows only an earlier version.
     service.read(GroupQuery::Measure(Vec::new())).await?;
     let before = service.status().await?;
-    let step = match convert_step(&prototype, step, before.level, before.version) {
+    let conversion = Conversion { level: before.level, version: before.version };
+    let step = match conversion.convert(&prototype, step) {
         Ok(step) => step,
         Err(reply) => return Ok(Answer::Step(reply)),
     };
     let GroupResponse::Step(reply) = service.write(GroupCommand::Step(step)).await? else {
         return Err(Failure::AnswerNotSent);
     };
-    // An upgrade may have entered the log just before the values, which would then stay unconverted.
-    let is_certain = converts_imports(before.level)
-        || service.status().await.is_ok_and(|after| after.version == before.version);
-    Ok(Answer::Step(if is_certain { reply } else { GIVE_UP }))
-}
-
-fn encoded<S: Sharded>(value: &impl Data) -> Outcome {
-    encode_with(S::ENCODING, value).map(Answer::Encoded).ok_or(Failure::AnswerNotSent)
+    let after = service.status().await.ok();
+    Ok(Answer::Step(conversion.confirm(reply, after.map(|status| status.version))))
 }

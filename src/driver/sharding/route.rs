@@ -1,205 +1,104 @@
-//! The attempts of one request of a client. The [`Router`](crate::sharding::Router) decides; this file waits and counts time.
+//! Sends the attempts of one request of a client, and waits between them, as its [`RouteAttempts`] decide.
 
 use core::time::Duration;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Instant;
 
-use super::error::STOPPED;
-use super::link::{Answer, Call, Failure, GroupCall, MapCall};
 use super::replica::{Replica, typed};
-use super::shared::Shared;
-use super::turns::Turns;
-use super::{Error, Moved, Sharded};
+use super::shared::{STOPPED, Shared};
+use super::{Error, Sharded};
 use crate::driver::lock;
 use crate::driver::reply::{Promise, Reply};
-use crate::driver::service::{self, Condition, Service};
-use crate::id::{GroupId, NodeId};
-use crate::internal::replicated::encode_with;
-use crate::replicated::{self, Cause, CommandNumber, Data, Encoded};
-use crate::sharding::{
-    Group, GroupAnswer, GroupCommand, GroupQuery, GroupResponse, Key, MapCommand, MapResponse, Next, Refusal,
-    RouteError, Ticket,
+use crate::driver::service::{self, Condition};
+use crate::id::GroupId;
+use crate::internal::sharding::{
+    Answer, Call, Failure, MapCall, Operation, PAUSE_MAX, Reach, Read, RouteAttempts, RouteStep, Setback,
+    Write,
 };
+use crate::replicated::{Cause, CommandNumber};
+use crate::sharding::{Key, MapCommand, MapResponse};
 
-/// The bounds of the pause between two attempts. Between them it is a quarter of the request's age.
-const PAUSE_MIN: Duration = Duration::from_millis(2);
-const PAUSE_MAX: Duration = Duration::from_millis(200);
-
-/// What differs between a write and a read of `S`.
-pub(super) trait Operation<S: Sharded>: Send + 'static {
-    const IS_WRITE: bool;
-    type Request: Data + Send;
-    type Response: Data + Send + 'static;
-    type Output: Send + 'static;
-
-    fn keys(&self) -> Vec<Key>;
-    fn request(&self, number: Option<CommandNumber>) -> Self::Request;
-    fn submit(service: &Service<Group<S>>, request: Self::Request) -> service::Reply<Self::Response>;
-    fn output(response: Self::Response) -> Result<Self::Output, Setback>;
+/// An operation that a replica can run.
+pub(super) trait Submit:
+    Operation<Request: Send, Response: Send + 'static, Output: Send + 'static> + Send + 'static
+{
+    /// `None` if the replica has another state machine.
+    fn submit(replica: &dyn Replica, request: Self::Request) -> Option<service::Reply<Self::Response>>;
 }
 
-pub(super) struct Write<S: Sharded>(pub(super) S::Command);
-/// Linearizable, unless `IS_LOCAL`.
-pub(super) struct Read<S: Sharded, const IS_LOCAL: bool = false>(pub(super) S::Query);
-
-impl<S: Sharded> Operation<S> for Write<S> {
-    const IS_WRITE: bool = true;
-    type Request = GroupCommand<S::Command>;
-    type Response = GroupResponse<S::Response>;
-    type Output = S::Response;
-
-    fn keys(&self) -> Vec<Key> {
-        S::command_keys(&self.0)
-    }
-
-    fn request(&self, number: Option<CommandNumber>) -> Self::Request {
-        GroupCommand::Write { command: self.0.clone(), number }
-    }
-
-    fn submit(service: &Service<Group<S>>, request: Self::Request) -> service::Reply<Self::Response> {
-        service.write(request)
-    }
-
-    fn output(response: Self::Response) -> Result<S::Response, Setback> {
-        match response {
-            GroupResponse::Written(response) => Ok(response),
-            GroupResponse::Refused(refusal) => Err(Setback::Refused(refusal)),
-            _ => Err(Failure::AnswerNotSent.into()),
-        }
+impl<S: Sharded> Submit for Write<S> {
+    fn submit(replica: &dyn Replica, request: Self::Request) -> Option<service::Reply<Self::Response>> {
+        Some(typed::<S>(replica)?.write(request))
     }
 }
 
-impl<S: Sharded, const IS_LOCAL: bool> Operation<S> for Read<S, IS_LOCAL> {
-    const IS_WRITE: bool = false;
-    type Request = GroupQuery<S::Query>;
-    type Response = GroupAnswer<S::Answer>;
-    type Output = S::Answer;
-
-    fn keys(&self) -> Vec<Key> {
-        S::query_keys(&self.0)
-    }
-
-    fn request(&self, _: Option<CommandNumber>) -> Self::Request {
-        GroupQuery::Read(self.0.clone())
-    }
-
-    fn submit(service: &Service<Group<S>>, request: Self::Request) -> service::Reply<Self::Response> {
-        if IS_LOCAL { service.read_caught_up(request) } else { service.read(request) }
-    }
-
-    fn output(answer: Self::Response) -> Result<S::Answer, Setback> {
-        match answer {
-            GroupAnswer::Read(answer) => Ok(answer),
-            GroupAnswer::Refused(refusal) => Err(Setback::Refused(refusal)),
-            _ => Err(Failure::AnswerNotSent.into()),
-        }
-    }
-}
-
-/// How an attempt has ended without a result.
-pub(super) enum Setback {
-    Refused(Refusal),
-    Failed(Failure),
-}
-
-impl<F: Into<Failure>> From<F> for Setback {
-    fn from(failure: F) -> Self {
-        Self::Failed(failure.into())
+impl<S: Sharded, const IS_LOCAL: bool> Submit for Read<S, IS_LOCAL> {
+    fn submit(replica: &dyn Replica, request: Self::Request) -> Option<service::Reply<Self::Response>> {
+        let service = typed::<S>(replica)?;
+        Some(if IS_LOCAL { service.read_caught_up(request) } else { service.read(request) })
     }
 }
 
 /// Sends the request to any node, until it has a result.
-pub(super) fn anywhere<S: Sharded, O: Operation<S>>(
-    shared: &Arc<Shared>,
-    operation: O,
-) -> Reply<O::Output, Error> {
+pub(super) fn anywhere<O: Submit>(shared: &Arc<Shared>, operation: O) -> Reply<O::Output, Error> {
     let (promise, reply) = Reply::new();
     let mut answer = Answerer {
         promise: Some(promise),
         shared: Arc::clone(shared),
         is_write: O::IS_WRITE,
-        is_in_doubt: false,
+        on_stop: STOPPED,
     };
     if shared.routed.fetch_add(1, Relaxed) >= shared.host.config().max_pending_requests {
         return Reply::failed(Error::NotApplied(Cause::Full));
     }
-    let mut attempts = Attempts::new(shared, &operation.keys(), O::IS_WRITE);
+    let routed = Routed::new(shared, &operation.keys(), O::IS_WRITE, Reach::Anywhere);
     if !shared.view.read(|view| view.is_stopping) {
         shared.executor.spawn(async move {
-            answer.is_in_doubt = O::IS_WRITE;
-            let result = loop {
-                let attempt = match attempts.next().await {
-                    Ok((group, number)) => attempts.send::<S, O>(group, operation.request(number)).await,
-                    Err(error) => break Err(error),
-                };
-                match attempt.map_err(|setback| attempts.on_setback(setback)) {
-                    Ok(output) => break Ok(output),
-                    Err(Some(error)) => break Err(error),
-                    Err(None) => {}
-                }
-            };
-            drop(attempts);
-            answer.complete(result);
+            if O::IS_WRITE {
+                answer.on_stop = Error::Unknown(Cause::Stopped);
+            }
+            answer.complete(routed.run_anywhere(operation).await);
         });
     }
     reply
 }
 
 /// Submits the request to this node's replica at once. Only after a refusal does it need a ticket.
-pub(super) fn here<S: Sharded, O: Operation<S>>(
+pub(super) fn here<O: Submit>(
     shared: &Arc<Shared>,
     operation: O,
-) -> impl Future<Output = Result<O::Output, Error>> + Send + use<S, O> {
-    let submit = |replica: Option<Arc<dyn Replica>>, operation: &O| {
-        Some(O::submit(typed(replica.as_deref()?)?, operation.request(None)))
-    };
+) -> impl Future<Output = Result<O::Output, Error>> + Send + use<O> {
     let keys = operation.keys();
     let route = lock(&shared.router).route(&keys);
     let is_accepted = !shared.view.read(|view| view.is_stopping);
-    let first =
-        submit(route.ok().filter(|_| is_accepted).and_then(|route| shared.replica(route.group)), &operation);
+    let replica = route.ok().filter(|_| is_accepted).and_then(|route| shared.replica(route.group));
+    let first = Submitted::new(shared, replica, &operation);
     let shared = Arc::clone(shared);
-    let first = first.map(|reply| Submitted::<S, O>::new(&shared, reply));
     async move {
-        if !is_accepted {
-            return Err(STOPPED);
-        }
-        if let Some(first) = first {
-            match first.outcome().await {
+        let setback = match first {
+            Some(first) => match first.outcome().await {
                 Ok(output) => return Ok(output),
-                Err(setback) => may_repeat(&setback, O::IS_WRITE)?,
-            }
-        }
-        Box::pin(async move {
-            let mut attempts = Attempts::new(&shared, &keys, false);
-            loop {
-                let reply = submit(attempts.next_here().await?, &operation);
-                let Some(reply) = reply else { continue };
-                match Submitted::<S, O>::new(&shared, reply).outcome().await {
-                    Ok(output) => return Ok(output),
-                    Err(setback) => {
-                        may_repeat(&setback, O::IS_WRITE)?;
-                        attempts.on_setback(setback).map_or(Ok(()), Err)?;
-                    }
-                }
-            }
-        })
-        .await
+                Err(setback) => Some(setback),
+            },
+            None if is_accepted => None,
+            None => return Err(STOPPED),
+        };
+        Box::pin(Routed::new(&shared, &keys, O::IS_WRITE, Reach::Here).run_here(operation, setback)).await
     }
 }
 
 /// A request to this node's replica. If its caller drops a write, a clean stop reports its failure.
-struct Submitted<S: Sharded, O: Operation<S>> {
+struct Submitted<O: Submit> {
     shared: Arc<Shared>,
     /// `None` once the outcome is known.
     reply: Option<service::Reply<O::Response>>,
     is_abandoned: bool,
 }
 
-impl<S: Sharded, O: Operation<S>> Submitted<S, O> {
-    fn new(shared: &Arc<Shared>, reply: service::Reply<O::Response>) -> Self {
-        Self { shared: Arc::clone(shared), reply: Some(reply), is_abandoned: false }
+impl<O: Submit> Submitted<O> {
+    fn new(shared: &Arc<Shared>, replica: Option<Arc<dyn Replica>>, operation: &O) -> Option<Self> {
+        let reply = O::submit(replica.as_deref()?, operation.request(None))?;
+        Some(Self { shared: Arc::clone(shared), reply: Some(reply), is_abandoned: false })
     }
 
     async fn outcome(mut self) -> Result<O::Output, Setback> {
@@ -217,7 +116,7 @@ impl<S: Sharded, O: Operation<S>> Submitted<S, O> {
     }
 }
 
-impl<S: Sharded, O: Operation<S>> Drop for Submitted<S, O> {
+impl<O: Submit> Drop for Submitted<O> {
     fn drop(&mut self) {
         let Some(reply) = self.reply.take().filter(|_| O::IS_WRITE) else { return };
         if self.is_abandoned {
@@ -231,23 +130,13 @@ impl<S: Sharded, O: Operation<S>> Drop for Submitted<S, O> {
     }
 }
 
-/// A request without a number is repeated after a refusal, or if its group was retired meanwhile.
-fn may_repeat(setback: &Setback, is_write: bool) -> Result<(), Error> {
-    use replicated::Error::{NotApplied, Unknown};
-    match setback {
-        Setback::Refused(_) | Setback::Failed(Failure::Replica(NotApplied(Cause::Stopped))) => Ok(()),
-        Setback::Failed(Failure::Replica(Unknown(Cause::Stopped))) if !is_write => Ok(()),
-        Setback::Failed(Failure::Replica(error)) => Err((*error).into()),
-        Setback::Failed(_) => Err(Error::new(Cause::NotEncodable, is_write)),
-    }
-}
-
 /// Ends a routed request, also if the node stops and drops it.
 struct Answerer<T> {
     promise: Option<Promise<T, Error>>,
     shared: Arc<Shared>,
     is_write: bool,
-    is_in_doubt: bool,
+    /// The verdict if the node drops the request. An attempt of a write may be in flight then.
+    on_stop: Error,
 }
 
 impl<T> Answerer<T> {
@@ -265,154 +154,102 @@ impl<T> Answerer<T> {
 
 impl<T> Drop for Answerer<T> {
     fn drop(&mut self) {
-        self.complete(Err(Error::new(Cause::Stopped, self.is_in_doubt)));
+        self.complete(Err(self.on_stop.clone()));
     }
 }
 
-/// A ticket with its deadline. Dropping it finishes the ticket.
-struct Attempts {
+/// A request in progress. Dropping it finishes the request.
+struct Routed {
     shared: Arc<Shared>,
-    ticket: Option<Ticket>,
-    is_write: bool,
-    began: Instant,
-    turns: Turns,
-    /// Whether an attempt has failed at a node.
-    has_failed: bool,
-    /// What to report at the deadline.
-    cause: Cause,
+    attempts: RouteAttempts,
 }
 
-impl Attempts {
-    fn new(shared: &Arc<Shared>, keys: &[Key], is_write: bool) -> Self {
-        let router = lock(&shared.router);
-        let ticket = Some(if is_write { router.write(keys) } else { router.read(keys) });
-        let (shared, began) = (Arc::clone(shared), Instant::now());
-        Self {
-            shared,
-            ticket,
-            is_write,
-            began,
-            turns: Turns::default(),
-            has_failed: false,
-            cause: Cause::TimedOut,
-        }
+impl Routed {
+    fn new(shared: &Arc<Shared>, keys: &[Key], is_write: bool, reach: Reach) -> Self {
+        let now = shared.executor.now();
+        let attempts = RouteAttempts::new(&lock(&shared.router), keys, is_write, reach, &shared.timing, now);
+        Self { shared: Arc::clone(shared), attempts }
     }
 
-    fn error(&self, cause: Cause) -> Error {
-        Error::new(cause, self.ticket.as_ref().is_some_and(Ticket::is_in_doubt))
-    }
-
-    fn time_left(&self) -> Duration {
-        self.shared.timing.request_timeout.saturating_sub(self.began.elapsed())
-    }
-
-    /// Waits until the router permits an attempt.
-    async fn next(&mut self) -> Result<(GroupId, Option<CommandNumber>), Error> {
+    async fn run_anywhere<O: Submit>(mut self, operation: O) -> Result<O::Output, Error> {
         loop {
-            if self.shared.view.read(|view| view.is_stopped) {
-                return Err(self.error(Cause::Stopped));
-            }
-            let (left, shared) = (self.time_left(), &self.shared);
-            let Some(ticket) = self.ticket.as_mut().filter(|_| !left.is_zero()) else {
-                return Err(self.error(self.cause));
-            };
-            let (next, epoch) = {
-                let mut router = lock(&shared.router);
-                (router.next(ticket), router.layout().epoch())
-            };
-            match next {
-                Ok(Next::Send { group, number }) => return Ok((group, number)),
-                Ok(Next::OpenSession) => drop(shared.executor.timeout(left, open_session(shared)).await),
-                // The layout arrives with the heartbeats, as soon as it changes.
-                Ok(Next::Refresh) => {
-                    shared.await_news(epoch, (self.began.elapsed() / 4).clamp(PAUSE_MIN, PAUSE_MAX)).await;
-                }
-                Err(RouteError::NoKey) => return Err(Error::NoKey),
-                Err(RouteError::SeveralShards { .. }) => return Err(Error::CrossShard),
-                Err(RouteError::ResponseLost) => return Err(Error::Unknown(Cause::ResponseNotRetained)),
-                Err(_) => return Err(self.error(Cause::SessionExpired)),
+            let (group, number) = self.next().await?;
+            match self.send::<O>(group, operation.request(number)).await {
+                Ok(output) => return Ok(output),
+                Err(setback) => self.on_setback(setback)?,
             }
         }
     }
 
-    /// This node's replica of the owner. `None` while the owner's members are unknown, or the replica has yet to start.
-    async fn next_here(&mut self) -> Result<Option<Arc<dyn Replica>>, Error> {
-        let (group, _) = self.next().await?;
-        let (shared, layout) = (&self.shared, self.shared.layout());
-        if shared.view.read(|view| view.is_stopping) {
-            return Err(Error::NotApplied(Cause::Stopped));
-        }
-        let replica = shared.replica(group);
-        let has_halted =
-            self.has_failed && replica.as_ref().is_some_and(|it| it.health().condition == Condition::Stopped);
-        match shared.members(&layout, group).get(usize::from(has_halted)) {
-            Some(&node) if node != shared.me => {
-                let label = layout.node(node).map(|node| node.label.to_string()).unwrap_or_default();
-                Err(Error::Moved(Moved { group, node, label, epoch: layout.epoch() }))
+    /// Continues after the `first` attempt, if there was one.
+    async fn run_here<O: Submit>(mut self, operation: O, first: Option<Setback>) -> Result<O::Output, Error> {
+        first.map_or(Ok(()), |setback| self.on_setback(setback))?;
+        loop {
+            let (group, _) = self.next().await?;
+            // The replica may have yet to start.
+            let Some(submitted) = Submitted::new(&self.shared, self.replica(group)?, &operation) else {
+                continue;
+            };
+            match submitted.outcome().await {
+                Ok(output) => return Ok(output),
+                Err(setback) => self.on_setback(setback)?,
             }
-            _ => Ok(replica),
         }
     }
 
-    async fn send<S: Sharded, O: Operation<S>>(
-        &mut self,
-        group: GroupId,
-        request: O::Request,
-    ) -> Result<O::Output, Setback> {
+    /// Waits until the next attempt is due.
+    async fn next(&mut self) -> Result<(GroupId, Option<CommandNumber>), Error> {
         let shared = &self.shared;
-        let (node, timeout) = self.turns.next(shared, group).ok_or(Failure::ABSENT)?;
-        let timeout = timeout.min(self.time_left());
-        if node == shared.me {
+        while !shared.view.read(|view| view.is_stopped) {
+            let step = self.attempts.next(&mut lock(&shared.router), shared.executor.now())?;
+            match step {
+                RouteStep::Send { group, number } => return Ok((group, number)),
+                RouteStep::OpenSession { timeout } => {
+                    _ = shared.executor.timeout(timeout, open_session(shared)).await;
+                }
+                RouteStep::AwaitLayout { epoch, timeout } => shared.await_news(epoch, timeout).await,
+            }
+        }
+        Err(self.attempts.give_up(Cause::Stopped))
+    }
+
+    /// This node's replica of `group`, or the redirect.
+    fn replica(&self, group: GroupId) -> Result<Option<Arc<dyn Replica>>, Error> {
+        let shared = &self.shared;
+        if shared.view.read(|view| view.is_stopping) {
+            return Err(self.attempts.give_up(Cause::Stopped));
+        }
+        let layout = shared.layout();
+        let replica = shared.replica(group);
+        let has_halted = replica.as_ref().is_some_and(|it| it.health().condition == Condition::Stopped);
+        self.attempts.check_here(&lock(&shared.contacts), &layout, group, has_halted)?;
+        Ok(replica)
+    }
+
+    async fn send<O: Submit>(&mut self, group: GroupId, request: O::Request) -> Result<O::Output, Setback> {
+        let shared = &self.shared;
+        let layout = shared.layout();
+        let lags = shared.lags(group);
+        let now = shared.executor.now();
+        let (node, timeout) =
+            self.attempts.member(&lock(&shared.contacts), &layout, group, lags, &shared.timing, now)?;
+        if node == shared.profile.id {
             let replica = shared.replica(group).ok_or(Failure::ABSENT)?;
-            let reply = O::submit(typed(&*replica).ok_or(Failure::ABSENT)?, request);
+            let reply = O::submit(&*replica, request).ok_or(Failure::ABSENT)?;
             return O::output(shared.executor.timeout(timeout, reply).await.ok_or(Failure::SILENCE)??);
         }
-        let encoded = encode_with(S::ENCODING, &request).ok_or(Failure::not_applied(Cause::NotEncodable))?;
-        O::output(self.send_to(node, group, encoded, timeout).await?.decode().ok_or(Failure::AnswerNotSent)?)
+        let call = Call::Group(group, O::call(request)?);
+        O::output_of_call(shared.call(node, call, timeout).await)
     }
 
-    async fn send_to(
-        &self,
-        node: NodeId,
-        group: GroupId,
-        request: Encoded,
-        timeout: Duration,
-    ) -> Result<Encoded, Failure> {
-        let call = if self.is_write { GroupCall::Write(request) } else { GroupCall::Read(request) };
-        match self.shared.call(node, Call::Group(group, call), timeout).await? {
-            Answer::Encoded(response) => Ok(response),
-            _ => Err(Failure::AnswerNotSent),
-        }
-    }
-
-    /// Returns the error that ends the request, if another attempt cannot help.
-    fn on_setback(&mut self, setback: Setback) -> Option<Error> {
-        let ticket = self.ticket.as_mut()?;
-        let error = match setback {
-            Setback::Refused(refusal) => {
-                lock(&self.shared.router).refused(ticket, refusal);
-                self.cause = Cause::TimedOut;
-                return None;
-            }
-            Setback::Failed(Failure::Replica(error)) => error,
-            Setback::Failed(_) if self.is_write => return Some(Error::Unknown(Cause::ResponseNotRetained)),
-            Setback::Failed(_) => return Some(Error::AnswerNotSent),
-        };
-        let (replicated::Error::NotApplied(cause) | replicated::Error::Unknown(cause)) = error;
-        if error == replicated::Error::NotApplied(cause) {
-            ticket.not_applied();
-        }
-        self.turns.end(false);
-        self.has_failed = true;
-        // It is another node that has stopped.
-        self.cause = if cause == Cause::Stopped { Cause::TimedOut } else { cause };
-        (!error.is_transient()).then(|| self.error(cause))
+    fn on_setback(&mut self, setback: Setback) -> Result<(), Error> {
+        self.attempts.on_setback(&mut lock(&self.shared.router), setback)
     }
 }
 
-impl Drop for Attempts {
+impl Drop for Routed {
     fn drop(&mut self) {
-        self.ticket.take().into_iter().for_each(|ticket| lock(&self.shared.router).finish(ticket));
+        self.attempts.finish(&mut lock(&self.shared.router));
     }
 }
 

@@ -2,36 +2,31 @@
 
 use core::future::ready;
 use core::time::Duration;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
 
-use super::executor::{Boxed, Executor};
-use super::link::{Answer, Call, Failure, Link, MapCall, Outcome};
+use super::link::Link;
 use super::replica::Replica;
-use super::steward::Steward;
-use super::{Error, Objection, Timing, error::STOPPED, supervisor};
+use super::{Error, Objection, Timing, supervisor};
 use crate::driver::monitor::Monitor;
-use crate::driver::service::{Health, Host, Leadership, Service};
+use crate::driver::runtime::{Boxed, Executor};
+use crate::driver::service::{Condition, Health, Host, Leadership, Service};
 use crate::driver::{NodeError, lock};
 use crate::id::{GroupId, NodeId};
-use crate::replicated::{self, Cause};
+use crate::internal::sharding::{
+    Answer, Call, Contacts, Failure, MapAttempts, MapCall, MapStep, Outcome, Profile, Steward,
+};
+use crate::replicated::Cause;
 use crate::sharding::{
-    Change, Epoch, Goals, Layout, LayoutUpdate, MAP, MapCommand, MapError, MapResponse, NodeInfo,
-    Partitioning, Router, ShardMap,
+    Change, Epoch, Goals, Layout, LayoutUpdate, MAP, MapCommand, MapError, MapResponse, Router, ShardMap,
 };
 
+pub(super) const STOPPED: Error = Error::NotApplied(Cause::Stopped);
+
 pub(super) struct Shared {
-    pub(super) me: NodeId,
-    /// This node, as the layout should describe it.
-    pub(super) info: NodeInfo,
-    /// Whether the saved layout had this node at the start.
-    pub(super) was_member: bool,
-    /// The nodes of the setup, and their addresses.
-    pub(super) seeds: BTreeMap<NodeId, Arc<str>>,
-    pub(super) partitioning: Partitioning,
+    pub(super) profile: Profile,
     pub(super) goals: Goals,
     pub(super) timing: Timing,
     pub(super) host: Host,
@@ -69,16 +64,6 @@ pub(super) struct View {
     pub(super) tasks: usize,
 }
 
-/// Hints about whom to call. They affect only the delay.
-#[derive(Default)]
-pub(super) struct Contacts {
-    /// The leader of the map.
-    pub(super) leader: Option<NodeId>,
-    pub(super) silent: BTreeSet<NodeId>,
-    /// The silent node that was last asked for the map.
-    pub(super) last_silent: Option<NodeId>,
-}
-
 impl Shared {
     pub(super) fn layout(&self) -> Arc<Layout> {
         self.view.read(|view| Arc::clone(&view.layout))
@@ -97,7 +82,7 @@ impl Shared {
     /// The leader that this node's replica of the map follows, or else the last one that this node has heard of.
     pub(super) fn map_leader(&self) -> Option<NodeId> {
         let followed = lock(&self.map).as_ref().and_then(|map| map.health().status.leader);
-        followed.or_else(|| lock(&self.contacts).leader)
+        followed.or_else(|| lock(&self.contacts).leader())
     }
 
     pub(super) fn adopt(&self, update: LayoutUpdate) {
@@ -137,7 +122,9 @@ impl Shared {
     pub(super) fn stop(&self, failure: Option<NodeError>) {
         self.view.change(|view| {
             if !view.is_stopped {
-                (view.is_stopping, view.is_stopped, view.failure) = (true, true, failure);
+                view.is_stopping = true;
+                view.is_stopped = true;
+                view.failure = failure;
             }
         });
         self.host.shutdown_now();
@@ -188,7 +175,8 @@ impl Shared {
     /// Lets the routed requests end, and then each replica.
     async fn wind_down(self: Arc<Self>) {
         self.await_routed().await;
-        let (map, replicas) = (lock(&self.map).clone(), lock(&self.replicas).clone());
+        let map = lock(&self.map).clone();
+        let replicas = lock(&self.replicas).clone();
         map.iter().for_each(Service::shutdown_gracefully);
         for stopped in replicas.values().map(|replica| replica.stop()).collect::<Vec<_>>() {
             stopped.await;
@@ -208,12 +196,10 @@ impl Shared {
         }
     }
 
-    /// The members of `group` in the order in which to ask them: this node, the preferred leader, and silent ones last.
-    pub(super) fn members(&self, layout: &Layout, group: GroupId) -> Vec<NodeId> {
-        let Some(group) = layout.group(group) else { return Vec::new() };
-        let (mut members, contacts) = (group.members.clone(), lock(&self.contacts));
-        members.sort_by_key(|node| (*node != self.me, contacts.silent.contains(node), *node != group.leader));
-        members
+    /// Whether this node has a replica of `group` that cannot answer. After a restart it must first apply its whole log.
+    pub(super) fn lags(&self, group: GroupId) -> bool {
+        let condition = self.replica(group).map(|replica| replica.health().condition);
+        !matches!(condition, None | Some(Condition::Ready | Condition::NoLeader))
     }
 
     /// Submits a call of another node, or of this one.
@@ -229,53 +215,40 @@ impl Shared {
 
     /// One attempt.
     pub(super) async fn call(self: &Arc<Self>, to: NodeId, call: Call, timeout: Duration) -> Outcome {
-        if to == self.me {
-            return self
-                .executor
-                .timeout(timeout, self.serve(to, call))
-                .await
-                .unwrap_or(Err(Failure::SILENCE));
-        }
-        let outcome = self.link.call(&self.executor, to, call, timeout).await;
-        let silent = &mut lock(&self.contacts).silent;
-        let _ = if outcome.is_some() { silent.remove(&to) } else { silent.insert(to) };
+        let outcome = if to == self.profile.id {
+            self.executor.timeout(timeout, self.serve(to, call)).await
+        } else {
+            let outcome = self.link.call(&self.executor, to, call, timeout).await;
+            lock(&self.contacts).on_call(to, outcome.is_some());
+            outcome
+        };
         outcome.unwrap_or(Err(Failure::SILENCE))
     }
 
     /// Repeats a call until the leader of the map answers, or the request times out. Also returns whether an earlier attempt
     /// may have run.
     pub(super) async fn call_map(self: &Arc<Self>, call: MapCall) -> Result<(Answer, bool), Error> {
-        let (began, mut asked, mut timeouts, mut is_in_doubt) = (Instant::now(), BTreeSet::new(), 0, false);
-        let mut is_late = false;
-        while let Some(left) = self.timing.request_timeout.checked_sub(began.elapsed()) {
-            if self.executor.is_closed() {
-                return Err(Error::new(Cause::Stopped, is_in_doubt));
-            }
-            let Some(node) = self.next_contact(&asked) else {
-                // A heartbeat waits longer only after a whole round: a dead node must not delay it, but a large layout may.
-                timeouts += u32::from(core::mem::take(&mut is_late));
-                asked.clear();
-                self.executor.sleep(self.timing.heartbeat_interval / 5).await;
-                continue;
-            };
-            asked.insert(node);
-            match self
-                .call(node, Call::Map(call.clone()), self.timing.attempt_timeout(timeouts).min(left))
-                .await
-            {
-                Ok(answer) => {
-                    lock(&self.contacts).leader = Some(node);
-                    return Ok((answer, is_in_doubt));
-                }
-                Err(Failure::NotLeader(leader)) => leader.into_iter().for_each(|it| self.meet_leader(it)),
-                Err(Failure::Replica(error)) if !error.is_transient() => return Err(error.into()),
-                Err(Failure::Replica(replicated::Error::NotApplied(_))) => {}
-                Err(Failure::Replica(_)) if matches!(call, MapCall::Follow { .. }) => is_late = true,
-                Err(Failure::Replica(_)) => (timeouts, is_in_doubt) = (timeouts + 1, true),
-                Err(Failure::AnswerNotSent) => return Err(Error::AnswerNotSent),
+        let mut attempts = MapAttempts::new(&call, &self.timing, self.executor.now());
+        while !self.executor.is_closed() {
+            let layout = self.layout();
+            let step =
+                attempts.next(&mut lock(&self.contacts), &layout, &self.timing, self.executor.now())?;
+            match step {
+                MapStep::Pause(pause) => self.executor.sleep(pause).await,
+                MapStep::Ask { node, timeout } => match self
+                    .call(node, Call::Map(call.clone()), timeout)
+                    .await
+                {
+                    Ok(answer) => {
+                        lock(&self.contacts).on_leader(node);
+                        return Ok((answer, attempts.is_in_doubt()));
+                    }
+                    Err(Failure::NotLeader(Some((leader, address)))) => self.meet_leader(leader, &address),
+                    Err(failure) => attempts.on_failure(&failure)?,
+                },
             }
         }
-        Err(Error::new(Cause::TimedOut, is_in_doubt))
+        Err(attempts.give_up(Cause::Stopped))
     }
 
     pub(super) async fn change(self: &Arc<Self>, change: Change) -> Result<Result<Epoch, MapError>, Error> {
@@ -291,28 +264,10 @@ impl Shared {
     }
 
     /// A node that joins, or was down for long, may not know the leader yet.
-    fn meet_leader(&self, (leader, address): (NodeId, Arc<str>)) {
-        let is_known = self.seeds.contains_key(&leader) || self.layout().node(leader).is_some();
-        if is_known || self.set_peer(leader, &address).is_ok() {
-            lock(&self.contacts).leader = Some(leader);
+    fn meet_leader(&self, leader: NodeId, address: &str) {
+        let is_known = self.profile.seeds.contains_key(&leader) || self.layout().node(leader).is_some();
+        if is_known || self.set_peer(leader, address).is_ok() {
+            lock(&self.contacts).on_leader(leader);
         }
-    }
-
-    /// The next node to ask for the map. All voters may have changed, so each known node has its turn.
-    fn next_contact(&self, asked: &BTreeSet<NodeId>) -> Option<NodeId> {
-        let (layout, mut contacts) = (self.layout(), lock(&self.contacts));
-        let known = contacts.leader.iter().chain(layout.voters()).chain(self.seeds.keys()).copied();
-        let known = known.chain(layout.nodes().map(|(id, _)| id));
-        let is_fresh = |node: &NodeId| !asked.contains(node) && !layout.is_removed(*node);
-        if let Some(node) = known.filter(is_fresh).find(|node| !contacts.silent.contains(node)) {
-            return Some(node);
-        }
-        // A silent node costs a timeout, so a round includes only one of them.
-        if asked.iter().any(|node| contacts.silent.contains(node)) {
-            return None;
-        }
-        let silent = contacts.silent.iter().copied().filter(is_fresh);
-        contacts.last_silent = silent.min_by_key(|node| (Some(*node) <= contacts.last_silent, *node));
-        contacts.last_silent
     }
 }

@@ -1,5 +1,6 @@
 //! Why a request to a sharded service has failed.
 
+use alloc::string::String;
 use core::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -12,14 +13,13 @@ use crate::sharding::{Epoch, MapError, Partitioning};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Error {
-    /// This node has no replica of the key. Only for [`write_here`](super::Node::write_here) and
-    /// [`read_here`](super::Node::read_here).
+    /// This node has no replica of the key. Only for `write_here` and `read_here`.
     Moved(Moved),
     /// The keys belong to several shards.
     CrossShard,
     /// The command or query names no key.
     NoKey,
-    /// The answer could not travel from another node: it exceeds [`message_bytes`](crate::driver::Limits::message_bytes), or
+    /// The answer could not travel from another node: it exceeds `limits.message_bytes`, or
     /// cannot be encoded.
     AnswerNotSent,
     /// The cluster has refused a request of an operator, or this node.
@@ -38,14 +38,14 @@ pub struct Moved {
     pub group: GroupId,
     /// The member to ask: the preferred leader, unless it is silent.
     pub node: NodeId,
-    /// The [`metadata`](crate::driver::service::Location::metadata) of that node, for example its address for clients.
+    /// The `metadata` in the `Location` of that node, for example its address for clients.
     pub label: String,
     /// The epoch of the layout that names the member.
     pub epoch: Epoch,
 }
 
 /// Why the cluster has refused a request of an operator, or a node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Objection {
     /// The shard map has refused the change.
@@ -74,8 +74,6 @@ pub enum Objection {
         cluster: Partitioning,
     },
 }
-
-pub(super) const STOPPED: Error = Error::NotApplied(Cause::Stopped);
 
 impl Error {
     pub(super) const fn new(cause: Cause, is_in_doubt: bool) -> Self {

@@ -1,0 +1,134 @@
+//! The reads and writes of an application, as they travel to a group and back.
+
+use alloc::vec::Vec;
+
+use super::{Answer, Failure, GroupCall, Outcome, Setback};
+use crate::replicated::{Cause, CommandNumber, Data, Encoded, StateMachine};
+use crate::sharding::{GroupAnswer, GroupCommand, GroupQuery, GroupResponse, Key, Keyed, Step};
+use crate::wire::Encoding;
+
+/// What differs between a write and a read.
+pub trait Operation {
+    const IS_WRITE: bool;
+    const ENCODING: Encoding;
+    type Request: Data;
+    type Response: Data;
+    type Output;
+
+    fn keys(&self) -> Vec<Key>;
+    /// One attempt.
+    fn request(&self, number: Option<CommandNumber>) -> Self::Request;
+    /// The result in the response to an attempt.
+    fn output(response: Self::Response) -> Result<Self::Output, Setback>;
+
+    /// Encodes an attempt for another node.
+    fn call(request: Self::Request) -> Result<GroupCall, Failure> {
+        let encoded = Encoded::with(Self::ENCODING, &request).ok_or(NOT_ENCODABLE)?;
+        Ok(if Self::IS_WRITE { GroupCall::Write(encoded) } else { GroupCall::Read(encoded) })
+    }
+
+    /// The result in the outcome of a [`call`](Self::call).
+    fn output_of_call(outcome: Outcome) -> Result<Self::Output, Setback> {
+        let Answer::Encoded(response) = outcome? else { return Err(Failure::AnswerNotSent.into()) };
+        Self::output(response.decode().ok_or(Failure::AnswerNotSent)?)
+    }
+}
+
+const NOT_ENCODABLE: Failure = Failure::not_applied(Cause::NotEncodable);
+
+pub struct Write<S: StateMachine>(pub S::Command);
+
+/// Linearizable, unless `IS_LOCAL`.
+pub struct Read<S: StateMachine, const IS_LOCAL: bool = false>(pub S::Query);
+
+impl<S: Keyed<Command: Clone>> Operation for Write<S> {
+    const IS_WRITE: bool = true;
+    const ENCODING: Encoding = S::ENCODING;
+    type Request = GroupCommand<S::Command>;
+    type Response = GroupResponse<S::Response>;
+    type Output = S::Response;
+
+    fn keys(&self) -> Vec<Key> {
+        S::command_keys(&self.0)
+    }
+
+    fn request(&self, number: Option<CommandNumber>) -> Self::Request {
+        GroupCommand::Write { command: self.0.clone(), number }
+    }
+
+    fn output(response: Self::Response) -> Result<S::Response, Setback> {
+        match response {
+            GroupResponse::Written(response) => Ok(response),
+            GroupResponse::Refused(refusal) => Err(Setback::Refused(refusal)),
+            GroupResponse::Step(_) | GroupResponse::LimitsSet => Err(Failure::AnswerNotSent.into()),
+        }
+    }
+}
+
+impl<S: Keyed<Query: Data + Clone, Answer: Data>, const IS_LOCAL: bool> Operation for Read<S, IS_LOCAL> {
+    const IS_WRITE: bool = false;
+    const ENCODING: Encoding = S::ENCODING;
+    type Request = GroupQuery<S::Query>;
+    type Response = GroupAnswer<S::Answer>;
+    type Output = S::Answer;
+
+    fn keys(&self) -> Vec<Key> {
+        S::query_keys(&self.0)
+    }
+
+    fn request(&self, _: Option<CommandNumber>) -> Self::Request {
+        GroupQuery::Read(self.0.clone())
+    }
+
+    fn output(answer: Self::Response) -> Result<S::Answer, Setback> {
+        match answer {
+            GroupAnswer::Read(answer) => Ok(answer),
+            GroupAnswer::Refused(refusal) => Err(Setback::Refused(refusal)),
+            GroupAnswer::Step(_) | GroupAnswer::Measured(_) => Err(Failure::AnswerNotSent.into()),
+        }
+    }
+}
+
+/// What a callee submits to its replica for a [`GroupCall`].
+pub enum Submission<S: StateMachine> {
+    Write(GroupCommand<S::Command>),
+    Read(GroupQuery<S::Query>),
+    /// A step of a move. It may [need a conversion](crate::sharding::arrival::needs_conversion).
+    Step(Step),
+}
+
+impl<S: Keyed<Query: Data, Answer: Data>> Submission<S> {
+    pub fn of(call: GroupCall) -> Result<Self, Failure> {
+        match call {
+            GroupCall::Write(command) => command.decode().map(Self::Write).ok_or(NOT_ENCODABLE),
+            GroupCall::Read(query) => query.decode().map(Self::Read).ok_or(NOT_ENCODABLE),
+            GroupCall::Step(step) => Ok(Self::Step(step)),
+            GroupCall::Export(export) => Ok(Self::Read(GroupQuery::Export(export))),
+        }
+    }
+
+    /// A linearizable read of nothing. Its answer shows that a replica has applied its log.
+    pub fn empty_read() -> Option<GroupCall> {
+        Encoded::with(S::ENCODING, &GroupQuery::<S::Query>::Measure(Vec::new())).map(GroupCall::Read)
+    }
+
+    /// What the caller of a write gets.
+    pub fn written(response: GroupResponse<S::Response>) -> Outcome {
+        match response {
+            GroupResponse::Step(reply) => Ok(Answer::Step(reply)),
+            response => Self::encoded(&response),
+        }
+    }
+
+    /// What the caller of a read gets.
+    pub fn answered(answer: GroupAnswer<S::Answer>) -> Outcome {
+        match answer {
+            GroupAnswer::Step(reply) => Ok(Answer::Step(reply)),
+            answer => Self::encoded(&answer),
+        }
+    }
+
+    fn encoded(value: &impl Data) -> Outcome {
+        Encoded::with(S::ENCODING, value).map(Answer::Encoded).ok_or(Failure::AnswerNotSent)
+    }
+}

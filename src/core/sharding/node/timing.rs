@@ -1,0 +1,68 @@
+//! The intervals and timeouts of a node.
+
+use core::time::Duration;
+
+use crate::config::{ConfigError, require};
+
+/// The intervals and timeouts of a node, and the pace of its moves. Safety depends on none of them.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct Timing {
+    /// How long a request is repeated; 10 s by default.
+    pub request_timeout: Duration,
+    /// The longest time between two heartbeats to the map; 250 ms by default. A call to a node is repeated after four intervals.
+    pub heartbeat_interval: Duration,
+    /// The silence after which a node is down, and its replicas are replaced; 30 s by default. A restart should take less.
+    pub down_after: Duration,
+    /// The time without progress after which a move is undone; 10 s by default. If its destination dies at the very
+    /// end, the keys pause for about this long.
+    pub stuck_after: Duration,
+    /// How often a leader measures its shards, and checks whether the preferred leader can take over; 1 s by default.
+    pub report_interval: Duration,
+    /// How much a move copies in one step; 256 KiB by default. Keys pause while about two chunks are copied, at the next field's pace.
+    pub chunk_bytes: u32,
+    /// The most that one move copies in a second; 64 MiB by default.
+    pub copy_bytes_per_second: u64,
+}
+
+impl Default for Timing {
+    fn default() -> Self {
+        Self {
+            request_timeout: Duration::from_secs(10),
+            heartbeat_interval: Duration::from_millis(250),
+            down_after: Duration::from_secs(30),
+            stuck_after: Duration::from_secs(10),
+            report_interval: Duration::from_secs(1),
+            chunk_bytes: 256 << 10,
+            copy_bytes_per_second: 64 << 20,
+        }
+    }
+}
+
+impl Timing {
+    /// It doubles with each failure, so that retries do not add much to an overload.
+    pub(super) fn attempt_timeout(&self, failures: u32) -> Duration {
+        self.heartbeat_interval.saturating_mul(4 << failures.min(3))
+    }
+}
+
+pub fn validate_timing(timing: &Timing) -> Result<(), ConfigError> {
+    let positive = [
+        (!timing.request_timeout.is_zero(), "timing.request_timeout"),
+        (!timing.heartbeat_interval.is_zero(), "timing.heartbeat_interval"),
+        (!timing.stuck_after.is_zero(), "timing.stuck_after"),
+        (!timing.report_interval.is_zero(), "timing.report_interval"),
+        (timing.chunk_bytes > 0, "timing.chunk_bytes"),
+        (timing.copy_bytes_per_second > 0, "timing.copy_bytes_per_second"),
+    ];
+    for (is_positive, field) in positive {
+        require!(is_positive, field, "is 0, but must be greater");
+    }
+    let (down_after, least) = (timing.down_after, timing.heartbeat_interval.saturating_mul(8));
+    require!(
+        down_after >= least,
+        "timing.down_after",
+        "is {down_after:?}, but must be at least 8 heartbeat intervals, {least:?}"
+    );
+    Ok(())
+}

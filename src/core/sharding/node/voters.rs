@@ -1,0 +1,68 @@
+//! The voters of the map: its leader replaces those that drain or are down, by one membership change at a time.
+
+use alloc::vec::Vec;
+
+use crate::id::NodeId;
+use crate::raft::{MemberChange, Status, StoreId};
+use crate::sharding::{Goals, Layout, NodeInfo};
+
+/// The map has at least this many voters, if there are as many nodes.
+const VOTERS_MIN: usize = 3;
+
+/// The next step toward the voters that the map should have.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) enum VoterStep {
+    Change(MemberChange),
+    /// The node should create a replica of the map.
+    Invite(NodeId),
+    /// A change is in progress.
+    Wait,
+}
+
+/// A voter that drains or is down loses its vote after another node has got one. It remains a learner until it leaves the
+/// layout, so that it can vote again. `joining_store` is the store of a node's replica that waits to be added.
+pub(super) fn next_step(
+    layout: &Layout,
+    members: &[(NodeId, Status)],
+    goals: &Goals,
+    joining_store: impl Fn(NodeId) -> Option<StoreId>,
+) -> Option<VoterStep> {
+    let is_usable = |id| layout.node(id).is_some_and(is_fit);
+    let change = |change| Some(VoterStep::Change(change));
+    // A change in progress ends first.
+    for &(node, status) in members {
+        match status {
+            Status::Learner if layout.is_removed(node) => return change(MemberChange::Remove { node }),
+            Status::Promoting { .. } if !is_usable(node) => return change(MemberChange::Demote { node }),
+            Status::Voter | Status::Learner => {}
+            _ => return Some(VoterStep::Wait),
+        }
+    }
+    // The best new voter is in a failure domain without one, and has a replica already.
+    let voters = members.iter().filter(|(_, status)| *status == Status::Voter).map(|(node, _)| *node);
+    let (fit, unfit): (Vec<_>, Vec<_>) = voters.partition(|node| is_usable(*node));
+    let domains: Vec<_> = fit.iter().filter_map(|id| layout.node(*id)).map(|node| &node.domain).collect();
+    let is_member = |id| members.iter().any(|(member, _)| *member == id);
+    let candidates = layout.nodes().filter(|(id, node)| is_fit(node) && !fit.contains(id));
+    let is_crowded = |node: &NodeInfo| !node.domain.is_empty() && domains.contains(&&node.domain);
+    let candidate = candidates.min_by_key(|(id, node)| (is_crowded(node), !is_member(*id), *id));
+    let wanted = goals.replicas.max(VOTERS_MIN);
+    match candidate.filter(|_| fit.len() < wanted) {
+        Some((node, _)) if is_member(node) => change(MemberChange::Promote { node, replaces: None }),
+        Some((node, info)) => match joining_store(node) {
+            Some(store) => {
+                change(MemberChange::Add { node, store, address: info.address.as_bytes().to_vec().into() })
+            }
+            None => Some(VoterStep::Invite(node)),
+        },
+        None => {
+            let drains = |id| layout.node(id).is_some_and(|node| node.is_draining);
+            let may_go = |id: &NodeId| fit.len() >= if drains(*id) { goals.replicas.max(1) } else { wanted };
+            change(MemberChange::Demote { node: unfit.into_iter().find(may_go)? })
+        }
+    }
+}
+
+const fn is_fit(node: &NodeInfo) -> bool {
+    !node.is_down && !node.is_draining
+}
