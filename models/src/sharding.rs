@@ -10,13 +10,20 @@ mod arrivals;
 mod cluster;
 pub mod fuzz;
 mod identity;
+mod keeper;
+mod operator;
 mod properties;
+mod steward;
+mod writer;
 
+use quorate::id::NodeId;
+use quorate::internal::sharding::Request;
 use quorate_check::check::{Protocol, by_level};
 
 use actors::{Actors, Plan};
 use arrivals::Event;
 use properties::{DISCARDED, FREED, IN_DOUBT, MOVED, ONCE, PAUSED, RENEWED, RETIRED, RETRIED, RETURNED};
+use steward::{FORGOTTEN, Incident, NEW_VOTER, RETURNS, UNSTUCK};
 
 /// The shard of `a` moves to group 2.
 const AWAY: Plan = Plan::Move(b'a', 2);
@@ -65,7 +72,7 @@ pub fn protocol() -> Protocol {
                 .limits(|it| it.max_dropped_keys = 1)
                 .scope(|scope| scope.duplicates(by_level(level, 0, 1, 2)).goals(&[RETURNED]))
         });
-    more_worlds(protocol).model_simulated::<Actors>()
+    node_worlds(more_worlds(protocol)).model_simulated::<Actors>()
 }
 
 fn more_worlds(protocol: Protocol) -> Protocol {
@@ -120,6 +127,40 @@ fn more_worlds(protocol: Protocol) -> Protocol {
         .model_standard("general", "two movers, an undo, a write, and a crash", |_| {
             let model = Actors::new(&[AWAY, Plan::Undo]).movers(2).writer(&["a"], 1);
             model.scope(|scope| scope.crashes(1).goals(&[DISCARDED]))
+        })
+}
+
+/// The decisions of a node, beside the protocol of a move.
+fn node_worlds(protocol: Protocol) -> Protocol {
+    protocol
+        .model_world("verdicts", "an attempt is lost, and another one is rejected or its node stops", |_| {
+            Actors::new(&[AWAY])
+                .writer(&["a"], 2)
+                .troubles(1)
+                .scope(|scope| scope.failures(1).goals(&[IN_DOUBT, MOVED]))
+        })
+        .model_world("here", "a write without a number, whose replica stops during a move", |_| {
+            Actors::new(&[AWAY])
+                .writer(&["a"], 2)
+                .here()
+                .scope(|scope| scope.failures(1).goals(&[IN_DOUBT, MOVED]))
+        })
+        .model_world("operator", "the attempts of a merge are lost and rejected", |_| operator::world())
+        .model_world("conversion", "a node converts chunks while their destination is upgraded", |_| {
+            arrivals::below_level_2()
+        })
+        .model_world("keeper", "a node follows two moves and leaves; it crashes, or loses its disk", |_| {
+            keeper::world()
+        })
+        .model_world("dead-node", "a voter dies and returns, across two leaders of the map", |_| {
+            let script = [Incident::Stop(NodeId(3)), Incident::NewLeader, Incident::Start(NodeId(3))];
+            steward::world(&script, &[NEW_VOTER, RETURNS])
+        })
+        .model_world("drain", "a voter drains, and the node that should replace it dies", |_| {
+            let requests = [Request::Remove(NodeId(3)), Request::Drain(NodeId(3)), Request::Drain(NodeId(2))];
+            let mut script = Vec::from(requests.map(Incident::Operate));
+            script.push(Incident::Stop(NodeId(4)));
+            steward::world(&script, &[FORGOTTEN, UNSTUCK])
         })
 }
 

@@ -4,17 +4,19 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use quorate::id::{GroupId, NodeId};
-use quorate::replicated::SessionId;
+use quorate::internal::sharding::{Error, Reach};
+use quorate::replicated::{Cause, SessionId};
 use quorate::sharding::{
-    Change, GroupAnswer, GroupCommand, GroupLimits, GroupResponse, Keyed, Layout, MapCommand, MapResponse,
-    MoveId, MovePhase, Mover, MoverCall, Next, Refusal, RouteError, Router, Ticket,
+    Change, GroupAnswer, GroupCommand, GroupLimits, GroupResponse, Layout, MapCommand, MapResponse, MoveId,
+    MovePhase, Mover, MoverCall, Refusal, Router,
 };
 use quorate::time::Time;
 use quorate_check::simulate::{Rng, to_u32};
 use quorate_check::state_machine::{Client, Entry, Model, Property, Reply, Scope, View};
 
-use super::cluster::{Answer, Cluster, Command, KEYS, Op, Query, Registers, Response, key};
+use super::cluster::{Answer, Cluster, Command, KEYS, Op, Query, Response, key};
 use super::properties::{self, DISCARDED, Ghost, IN_DOUBT, MOVED, NEWEST, PAUSED, RENEWED};
+use super::writer::{Trouble, Turn, Writer};
 
 /// A line of the operator's script. It waits until it is possible, and is skipped if no move could make it so.
 #[derive(Clone, Copy, Debug, Hash)]
@@ -61,6 +63,8 @@ pub(super) struct Actors {
     has_whole_layouts: bool,
     resends: bool,
     has_long_waits: bool,
+    /// How many more attempts may meet a trouble.
+    troubles: u32,
     pub(super) not_applied: BTreeSet<u32>,
     /// The goal that the last step has reached.
     pub(super) event: Option<&'static str>,
@@ -75,22 +79,14 @@ impl fmt::Debug for Actors {
     }
 }
 
-#[derive(Clone, Hash)]
-struct Writer {
-    router: Router,
-    /// The next command is the last.
-    ops: Vec<Op>,
-    current: Option<(Op, Ticket)>,
-    /// The attempts that are left, for all commands together.
-    attempts: u32,
-}
-
 #[derive(Clone, Copy, Debug, Hash)]
 pub(super) enum Action {
     Operate,
     Poll,
     StartMover(MoveId),
     Write,
+    /// The next attempt of the writer meets this trouble.
+    Arm(Trouble),
 }
 
 enum Role {
@@ -115,6 +111,7 @@ impl Actors {
             has_whole_layouts: false,
             resends: false,
             has_long_waits: false,
+            troubles: 0,
             not_applied: BTreeSet::new(),
             event: None,
         }
@@ -122,7 +119,8 @@ impl Actors {
 
     /// Adds a writer with a session. `"ab"` sets two keys, and `"-a"` deletes one.
     pub(super) fn writer(mut self, ops: &[&str], attempts: u32) -> Self {
-        let (mut router, number) = (Router::default(), self.writers.len() as u64 + 1);
+        let mut router = Router::default();
+        let number = self.writers.len() as u64 + 1;
         router.update(self.known.clone().into());
         router.opened(SessionId(number));
         let op = |(id, text): (u32, &&str)| Op {
@@ -132,8 +130,18 @@ impl Actors {
         };
         let mut ops: Vec<_> = (to_u32(number) * 100..).zip(ops).map(op).collect();
         ops.reverse();
-        self.writers.push(Writer { router, ops, current: None, attempts });
+        self.writers.push(Writer::new(router, ops, attempts));
         self
+    }
+
+    /// The last writer uses `write_here`, at a node with a replica of each group. Its commands have no numbers.
+    pub(super) fn here(mut self) -> Self {
+        self.writers.last_mut().into_iter().for_each(|writer| writer.reach = Reach::Here);
+        self
+    }
+
+    pub(super) fn troubles(self, troubles: u32) -> Self {
+        Self { troubles, ..self }
     }
 
     pub(super) fn movers(self, count: usize) -> Self {
@@ -214,59 +222,52 @@ impl Actors {
     }
 
     fn call_for_writer(&mut self, at: usize, cx: &mut Client<'_, Self>) {
-        let Writer { router, current, attempts, .. } = &mut self.writers[at];
-        let Some((op, ticket)) = current else { return };
-        let is_in_doubt = match (*attempts > 0).then(|| router.next(ticket)) {
-            Some(Ok(Next::Send { group, number })) => {
-                *attempts -= 1;
-                return cx
-                    .write((), Command::Group(group, GroupCommand::Write { command: op.clone(), number }));
-            }
-            Some(Ok(Next::OpenSession)) => return cx.write((), Command::Map(MapCommand::OpenSession)),
-            Some(Ok(Next::Refresh)) if self.has_whole_layouts => return cx.read_local((), Query::Layout),
-            Some(Ok(Next::Refresh)) => return cx.read_local((), Query::Since(router.layout().epoch())),
-            Some(Err(RouteError::InDoubt | RouteError::ResponseLost)) => {
-                self.event = Some(IN_DOUBT);
-                true
-            }
-            Some(Err(_)) => false,
-            None => ticket.is_in_doubt(),
-        };
-        self.not_applied.extend((!is_in_doubt && !self.resends).then_some(op.id));
-        self.writers[at].finish();
+        let writer = &mut self.writers[at];
+        match writer.next() {
+            Ok(Turn::Write(group, command)) => cx.write((), Command::Group(group, command)),
+            Ok(Turn::OpenSession) => cx.write((), Command::Map(MapCommand::OpenSession)),
+            Ok(Turn::Refresh) if self.has_whole_layouts => cx.read_local((), Query::Layout),
+            Ok(Turn::Refresh) => cx.read_local((), Query::Since(writer.router.layout().epoch())),
+            Ok(Turn::Idle) => {}
+            Err(error) => self.conclude(at, &error),
+        }
     }
 
     fn reply_to_writer(&mut self, at: usize, reply: Reply<Cluster>, cx: &mut Client<'_, Self>) {
         let writer = &mut self.writers[at];
         let epochs = |router: &Router| KEYS.map(|name| router.route(&[key(name)]).ok().map(|it| it.epoch));
         let before = epochs(&writer.router);
-        match (reply, &mut writer.current) {
-            (Reply::Written(Response::Group(GroupResponse::Refused(refusal))), Some((_, ticket))) => {
-                self.event = (refusal == Refusal::Paused).then_some(PAUSED);
-                writer.router.refused(ticket, refusal);
+        let mut verdict = Ok(());
+        match reply {
+            Reply::Written(Response::Group(response)) => {
+                self.event = (response == GroupResponse::Refused(Refusal::Paused)).then_some(PAUSED);
+                verdict = writer.on_outcome(Some(response));
             }
-            (Reply::Written(Response::Group(_)), _) => return writer.finish(),
-            (Reply::Written(Response::Map(MapResponse::Opened(session), _)), _) => {
+            Reply::Written(Response::Map(MapResponse::Opened(session), _)) => {
                 self.event = Some(RENEWED);
                 writer.router.opened(session);
             }
-            (Reply::Read(Answer::Update(update)), _) => writer.router.update(update),
-            (Reply::Read(Answer::Layout(layout)), _) => writer.router.update(layout.into()),
-            _ => {}
+            Reply::Read(Answer::Update(update)) => writer.router.update(update),
+            Reply::Read(Answer::Layout(layout)) => writer.router.update(layout.into()),
+            _ => verdict = writer.on_outcome(None),
         }
-        cx.ensure(before.iter().zip(epochs(&writer.router)).all(|(old, new)| *old <= new), NEWEST);
-        self.call_for_writer(at, cx);
+        if writer.current.is_some() {
+            cx.ensure(before.iter().zip(epochs(&writer.router)).all(|(old, new)| *old <= new), NEWEST);
+        }
+        match verdict {
+            Ok(()) => self.call_for_writer(at, cx),
+            Err(error) => self.conclude(at, &error),
+        }
     }
-}
 
-impl Writer {
-    fn finish(&mut self) {
-        if let Some((_, ticket)) = self.current.take() {
-            self.router.finish(ticket);
-        }
-        // States that differ only in a router which is never used again count as one.
-        if self.ops.is_empty() || self.attempts == 0 {
-            (self.router, self.ops, self.attempts) = Default::default();
+    /// Records the error that the caller of a writer gets. Only after `Unknown` may its command have run.
+    fn conclude(&mut self, at: usize, error: &Error) {
+        let Some(op) = self.writers[at].finish() else { return };
+        match error {
+            // The writer has used up its attempts.
+            Error::Unknown(Cause::TimedOut) => {}
+            Error::Unknown(_) => self.event = Some(IN_DOUBT),
+            _ => self.not_applied.extend((!self.resends).then_some(op.id)),
         }
     }
 }
@@ -290,6 +291,9 @@ impl Model for Actors {
             }
             Role::Writer(at) if self.writers[at].current.is_none() && !self.writers[at].ops.is_empty() => {
                 vec![Action::Write]
+            }
+            Role::Writer(at) if self.troubles > 0 && self.writers[at].may_meet_trouble() => {
+                Trouble::ALL.map(Action::Arm).into()
             }
             _ => Vec::new(),
         }
@@ -316,9 +320,12 @@ impl Model for Actors {
                 self.call_for_mover(at, cx);
             }
             (Action::Write, Role::Writer(at)) => {
-                let Writer { router, ops, current, .. } = &mut self.writers[at];
-                *current = ops.pop().map(|op| (op.clone(), router.write(&Registers::command_keys(&op))));
+                self.writers[at].begin();
                 self.call_for_writer(at, cx);
+            }
+            (Action::Arm(trouble), Role::Writer(at)) => {
+                self.troubles -= 1;
+                self.writers[at].trouble = Some(trouble);
             }
             _ => {}
         }
@@ -390,6 +397,11 @@ impl Model for Actors {
         model.polls = true;
         // A duplicate and an eviction together violate the rule for adapters: see the world `resent`.
         model.resends = model.limits.max_sessions > 2 && any(&[0, 1]) == 1;
+        model.troubles = any(&[0, 12]);
+        // Nothing protects a command without a number from a duplicate.
+        if !model.resends && any(&[0, 1]) == 1 {
+            model = model.here();
+        }
         let duplicates = model.resends.into();
         model.scope(|scope| scope.crashes(1).lag(2).duplicates(duplicates).goals(&[MOVED, PAUSED, DISCARDED]))
     }

@@ -4,11 +4,12 @@
 
 use std::time::Duration;
 
+use quorate::internal::sharding::{Conversion, needs_conversion};
 use quorate::raft::Index;
 use quorate::replicated::{ActiveLevel, StateMachine};
 use quorate::sharding::{
     Change, Epoch, Export, Group, GroupAnswer, GroupCommand, GroupLimits, GroupPart, GroupQuery,
-    GroupResponse, Key, KeyRange, Keyed, Measure, Mover, MoverCall, Partitioning, Step, Table,
+    GroupResponse, Key, KeyRange, Keyed, Measure, Mover, MoverCall, Partitioning, Step, StepReply, Table,
 };
 use quorate::time::Time;
 use quorate_check::simulate::Rng;
@@ -26,7 +27,22 @@ pub(super) fn world(events: &[Event]) -> (Arrivals, Scope) {
     let range = KeyRange { start: Key::default(), end: Some(cluster::key(b'c')) };
     let _refusal_leaves_no_mover = layout.apply(&Change::Move { range, from: GROUPS[0], to: GROUPS[1] });
     let mover = layout.moves().next().cloned().map(|task| Mover::new(task).chunk_bytes(16));
-    (Arrivals { mover, is_moving: false, events: events.to_vec() }, Scope::new(2).goals(&[ARRIVED]))
+    let arrivals = Arrivals { mover, is_moving: false, events: events.to_vec(), level: 2, import: None };
+    (arrivals, Scope::new(2).goals(&[ARRIVED]))
+}
+
+/// The groups are at level 1, so the node of the destination converts each chunk. It races with an upgrade of that group.
+pub(super) fn below_level_2() -> (Arrivals, Scope) {
+    let (arrivals, scope) = world(&[Event::Upgrade(1)]);
+    (Arrivals { level: 1, ..arrivals }, scope)
+}
+
+/// The stage of an import that a node converts.
+#[derive(Clone, Debug, Hash)]
+enum Import {
+    ReadsVersion(Step),
+    Writes(Conversion),
+    ReadsVersionAgain(Conversion, StepReply),
 }
 
 /// An entry beside those of the move. Group 0 is the source.
@@ -44,6 +60,8 @@ pub(super) struct Arrivals {
     mover: Option<Mover>,
     is_moving: bool,
     events: Vec<Event>,
+    level: u32,
+    import: Option<Import>,
 }
 
 impl Arrivals {
@@ -52,10 +70,44 @@ impl Arrivals {
         while let Some(call) = mover.call() {
             match call {
                 MoverCall::Map(_) => mover.on_map(Ok(Epoch(100))),
+                MoverCall::Write(_, step) if needs_conversion(&step, Wallet::VERSION, || self.level) => {
+                    self.import = Some(Import::ReadsVersion(step));
+                    return cx.read((), Query::Version);
+                }
                 MoverCall::Write(id, step) => return cx.write((), Command::Step(id.0 as usize - 1, step)),
-                MoverCall::Read(_, export) => return cx.read((), export),
+                MoverCall::Read(_, export) => return cx.read((), Query::Export(export)),
             }
         }
+    }
+
+    /// Continues an import that the node converts. Returns the reply for the mover, once there is one.
+    fn convert(&mut self, reply: Reply<Pair>, cx: &mut Client<'_, Self>) -> Option<StepReply> {
+        let (version, reply) = match reply {
+            Reply::Written(Some(GroupResponse::Step(reply))) | Reply::Read(GroupAnswer::Step(reply)) => {
+                (None, Some(reply))
+            }
+            Reply::Read(GroupAnswer::Read(version)) => (u32::try_from(version).ok(), None),
+            _ => return None,
+        };
+        match self.import.take() {
+            None => return reply,
+            Some(Import::ReadsVersion(step)) => {
+                let conversion = Conversion { level: self.level, version: version? };
+                match conversion.convert(&Wallet::default(), step) {
+                    Ok(step) => cx.write((), Command::Step(1, step)),
+                    Err(reply) => return Some(reply),
+                }
+                self.import = Some(Import::Writes(conversion));
+            }
+            Some(Import::Writes(conversion)) => {
+                self.import = Some(Import::ReadsVersionAgain(conversion, reply?));
+                cx.read((), Query::Version);
+            }
+            Some(Import::ReadsVersionAgain(conversion, reply)) => {
+                return Some(conversion.confirm(reply, version));
+            }
+        }
+        None
     }
 }
 
@@ -83,8 +135,7 @@ impl Model for Arrivals {
     }
 
     fn reply(&mut self, (): (), reply: Reply<Pair>, cx: &mut Client<'_, Self>) {
-        if let Reply::Written(Some(GroupResponse::Step(reply))) | Reply::Read(GroupAnswer::Step(reply)) =
-            reply
+        if let Some(reply) = self.convert(reply, cx)
             && let Some(mover) = &mut self.mover
         {
             mover.on_group(reply);
@@ -93,6 +144,10 @@ impl Model for Arrivals {
                 self.call(cx);
             }
         }
+    }
+
+    fn empty(&self) -> Pair {
+        Pair::at_level(self.level)
     }
 
     fn prepared(&self) -> Vec<Command> {
@@ -118,7 +173,7 @@ impl Model for Arrivals {
     }
 }
 
-/// The source and the destination, at level 2.
+/// The source and the destination.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Pair([Group<Wallet>; 2]);
 
@@ -130,7 +185,20 @@ pub(super) enum Command {
     Event(Event),
 }
 
+#[derive(Clone, Debug, Hash)]
+pub(super) enum Query {
+    Export(Export),
+    /// The active version of the destination.
+    Version,
+}
+
 impl Pair {
+    fn at_level(level: u32) -> Self {
+        let mut group = Group::default();
+        group.set_level(ActiveLevel::new(level, 0));
+        Self([group.clone(), group])
+    }
+
     fn money(&self, at: usize) -> Option<u64> {
         if let GroupAnswer::Read(cents) = self.0[at].query(GroupQuery::Read(())) { Some(cents) } else { None }
     }
@@ -138,16 +206,14 @@ impl Pair {
 
 impl Default for Pair {
     fn default() -> Self {
-        let mut group = Group::default();
-        group.set_level(ActiveLevel::new(2, 0));
-        Self([group.clone(), group])
+        Self::at_level(2)
     }
 }
 
 impl StateMachine for Pair {
     type Command = Command;
     type Response = Option<GroupResponse<()>>;
-    type Query = Export;
+    type Query = Query;
     type Answer = GroupAnswer<u64>;
     /// For each group: its version, and its parts.
     type Snapshot = Vec<(usize, u32, Vec<GroupPart<(Key, u64)>>)>;
@@ -164,8 +230,11 @@ impl StateMachine for Pair {
         None
     }
 
-    fn query(&self, export: Export) -> GroupAnswer<u64> {
-        self.0[0].query(GroupQuery::Export(export))
+    fn query(&self, query: Query) -> GroupAnswer<u64> {
+        match query {
+            Query::Export(export) => self.0[0].query(GroupQuery::Export(export)),
+            Query::Version => GroupAnswer::Read(self.0[1].state().version.into()),
+        }
     }
 
     fn snapshot(&self) -> Self::Snapshot {

@@ -4,7 +4,7 @@
 //! driver takes. The gate is saved when it has the second format or its seal, and a restart may lose any later change.
 
 use quorate::id::{GroupId, NodeId};
-use quorate::internal::sharding::{Affiliation, Gate, Standing};
+use quorate::internal::sharding::{Gate, Saved, Standing};
 use quorate::machine::Origin;
 use quorate::sharding::{Change, Layout, NodeInfo, Partitioning, ShardMap};
 use quorate::time::Time;
@@ -77,14 +77,13 @@ pub(super) struct Border {
     start: Option<Start>,
     gate: Gate,
     has_layout: bool,
-    /// The affiliation on the disk, and whether a layout is there.
-    saved: (Affiliation, bool),
+    saved: Saved,
     peers: [Release; 2],
 }
 
 pub(super) fn world() -> (Border, Scope) {
-    let gate = Gate::new(ME, OWN + ME.0, false, Affiliation::default());
-    let saved = (Affiliation::default(), false);
+    let saved = Saved::new(OWN + ME.0, Vec::new());
+    let gate = saved.gate(ME);
     (Border { start: None, gate, has_layout: false, saved, peers: [Release::Old; 2] }, Scope::new(1))
 }
 
@@ -104,10 +103,9 @@ fn layout_of(cluster: u64) -> Layout {
 
 impl Border {
     fn restart(&mut self) {
-        let (affiliation, has_layout) = self.saved;
-        self.gate = Gate::new(ME, OWN + ME.0, self.start == Some(Start::Founder), affiliation);
+        self.gate = self.saved.gate(ME);
         self.has_layout = false;
-        if has_layout {
+        if self.saved.layout.shard_count() > 0 {
             self.adopt();
         }
     }
@@ -178,7 +176,11 @@ impl Model for Border {
         match action {
             Action::Begin(start) => {
                 self.start = Some(start);
-                self.saved.1 = start == Start::Upgraded;
+                self.saved.founders.extend((start == Start::Founder).then_some(ME));
+                if start == Start::Upgraded {
+                    self.saved.layout = layout_of(OWN);
+                    self.saved.affiliation = None;
+                }
                 self.restart();
             }
             Action::Message(sender) => self.on_message(sender, cx),
@@ -190,10 +192,8 @@ impl Model for Border {
             Action::Advance(at) if self.peers[at] == Release::Old => self.peers[at] = Release::Anonymous,
             Action::Advance(at) => self.peers[at] = Release::Identified,
             Action::Save => {
-                let affiliation = self.gate.affiliation();
-                if affiliation.is_sealed || self.start != Some(Start::Upgraded) {
-                    self.saved = (affiliation, self.has_layout);
-                }
+                let layout = if self.has_layout { layout_of(OWN) } else { Layout::default() };
+                self.saved.update(&layout, self.gate.affiliation());
             }
             Action::Restart => self.restart(),
         }
