@@ -55,11 +55,19 @@ pub mod wire {
     }
 }
 
-#[cfg(all(feature = "saga", feature = "cbor"))]
+#[cfg(feature = "saga")]
 pub mod saga {
+    pub use crate::saga::workflow::calls::{CallTable, Sequel};
+
+    #[cfg(feature = "cbor")]
     pub const fn set_adaptive_values(config: &mut crate::saga::workflow::Config) {
         config.has_adaptive_values = true;
     }
+}
+
+#[cfg(all(feature = "commit", feature = "wire"))]
+pub mod commit {
+    pub use crate::commit::hosted::*;
 }
 
 #[cfg(feature = "raft")]
@@ -116,20 +124,7 @@ pub mod sharding {
 
 #[cfg(feature = "events")]
 pub mod events {
-    use crate::events::broker::{BrokerCommand, BrokerError, TopicMessage};
-    use crate::events::{Append, EventError};
-
-    pub fn validate_append(append: &Append) -> Result<(), EventError> {
-        append.validate()
-    }
-
-    pub fn validate_command(command: &BrokerCommand) -> Result<(), BrokerError> {
-        command.validate()
-    }
-
-    pub fn validate_message(message: &TopicMessage) -> Result<(), BrokerError> {
-        message.validate()
-    }
+    pub use crate::events::client::*;
 }
 
 #[cfg(all(feature = "resilience", feature = "std"))]
