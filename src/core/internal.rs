@@ -7,6 +7,7 @@
 
 #[cfg(feature = "coordination")]
 pub mod coordination;
+pub mod node;
 #[cfg(all(feature = "raft", feature = "wire"))]
 pub mod replicated;
 
@@ -84,6 +85,10 @@ pub mod raft {
         raft.is_quiet_leader()
     }
 
+    pub fn message_bytes(config: &crate::raft::Config) -> usize {
+        config.message_bytes()
+    }
+
     pub fn is_for_other_store<C: Payload>(raft: &Raft<C>, message: &Message<C>) -> bool {
         raft.is_for_other_store(message)
     }
@@ -117,9 +122,9 @@ pub mod crdt {
 
 #[cfg(feature = "sharding")]
 pub mod sharding {
-    #[cfg(feature = "std")]
-    pub use crate::sharding::arrival::{GIVE_UP, convert_step, converts_imports, imported_version};
+    pub use crate::sharding::arrival::{Conversion, needs_conversion};
     pub use crate::sharding::gate::{Affiliation, Gate, Standing};
+    pub use crate::sharding::node::*;
 }
 
 #[cfg(feature = "events")]
