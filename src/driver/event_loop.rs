@@ -63,6 +63,7 @@ pub(super) struct Agenda {
     news: Monitor<News>,
     lanes: AtomicU64,
     runtime: Runtime,
+    origin: Time,
 }
 
 #[derive(Default)]
@@ -81,12 +82,17 @@ impl News {
 
 impl Agenda {
     pub(super) fn new(runtime: &Runtime) -> Arc<Self> {
-        Arc::new(Self { news: Monitor::default(), lanes: AtomicU64::new(0), runtime: runtime.clone() })
+        Arc::new(Self {
+            news: Monitor::default(),
+            lanes: AtomicU64::new(0),
+            runtime: runtime.clone(),
+            origin: runtime.now(),
+        })
     }
 
-    /// The time of all lanes: that of the runtime.
+    /// The time of all lanes. It begins at zero, and applications may compute the deadlines in their requests from that.
     pub(super) fn now(&self) -> Time {
-        self.runtime.now()
+        Time::ZERO.after(self.runtime.since(self.origin))
     }
 
     pub(super) fn next_id(&self) -> LaneId {
