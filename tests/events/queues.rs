@@ -450,3 +450,18 @@ async fn release_a_prefetch() {
     node.service().shutdown();
     node.service().join_async().await.unwrap();
 }
+
+#[test]
+fn a_handler_that_panics_fails_its_attempt() {
+    let (node, _directory) = node_with(1, |_| {});
+    let producer = node.producer();
+    let mut consumer = node.consume::<u32>("g", 1);
+    let delivery = next(&mut consumer).unwrap();
+    let handled = std::panic::catch_unwind(move || {
+        producer.publish("b", &delivery.value).wait().unwrap();
+        panic!("the handler fails on {delivery:?}");
+    });
+    assert!(handled.is_err());
+    assert_eq!(next(&mut consumer).unwrap().attempt(), 2);
+    node.close().unwrap();
+}

@@ -2,6 +2,7 @@
 
 mod client;
 mod history;
+mod idle;
 mod servers;
 
 use std::error::Error;
@@ -12,7 +13,8 @@ use servers::Servers;
 
 type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 
-const USAGE: &str = "usage: event-store nats PATH_OF_NATS_SERVER [SECONDS [ROUNDS]], or history [EVENTS]";
+const USAGE: &str =
+    "usage: event-store nats PATH_OF_NATS_SERVER [SECONDS [ROUNDS]], history [EVENTS], or idle [WRITES]";
 const EVENT_BYTES: usize = 256;
 const PRODUCERS: usize = 64;
 
@@ -24,6 +26,7 @@ fn main() -> Outcome {
     match args[..] {
         ["nats", path, ..] => runtime.block_on(compare(path, number(2, 10)?, number(3, 3)?)),
         ["history", ..] => history::run(number(1, 10_000_000)?),
+        ["idle", ..] => idle::run(number(1, 2000)?),
         ["serve", directory, node, ref ports @ ..] => {
             runtime.block_on(servers::serve(directory, node.parse()?, ports))
         }

@@ -1,6 +1,7 @@
 //! Sends the messages of a producer, or the verdicts of a consumer. A caller need not poll its reply, so a job sends them.
 
 use core::convert::Infallible;
+use core::panic::RefUnwindSafe;
 use core::task::Waker;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -20,6 +21,9 @@ pub(super) struct Batcher<S: Sender> {
     pub(super) node: EventNode,
     backlog: Mutex<Backlog<S, S::Item, Waiter<S>>>,
 }
+
+/// Producers and deliveries may cross `catch_unwind`. They use the node only through its locks.
+impl<S: Sender> RefUnwindSafe for Batcher<S> {}
 
 impl<S: Sender<Item: Send, Done: Send> + Send + 'static> Batcher<S> {
     pub(super) fn new(node: &EventNode, sender: S) -> Arc<Self> {
