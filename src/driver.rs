@@ -187,7 +187,14 @@ where
 ///
 /// This package requires one version of the core, so it knows every variant. Each function with such an arm enables
 /// `clippy::wildcard_enum_match_arm`, which reports a new variant that the arm would take.
-#[cfg(any(feature = "commit", feature = "crdt", feature = "leaderless", feature = "rpc", feature = "saga"))]
+#[cfg(any(
+    feature = "commit",
+    feature = "crdt",
+    feature = "leaderless",
+    feature = "raft",
+    feature = "rpc",
+    feature = "saga"
+))]
 fn unknown_variant() -> ! {
     unreachable!("the core has a variant that the driver does not know")
 }

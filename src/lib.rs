@@ -287,6 +287,10 @@ mod manual {
     #[doc = include_str!("../docs/operating.md")]
     mod operating {}
 
+    #[cfg(all(feature = "raft", feature = "wire", feature = "testing"))]
+    #[doc = include_str!("../docs/backups.md")]
+    mod backups {}
+
     #[cfg(all(feature = "raft", feature = "driver-tls"))]
     #[doc = include_str!("../docs/network.md")]
     mod network {}

@@ -5,12 +5,14 @@
 //! | `counter.rs` | the state machine |
 //! | `spec.rs` | replicas in a world, and the script of their clients |
 //! | `properties.rs` | ghost state, linearizability and the other properties |
+//! | `operating.rs` | backups, recoveries and the health of a replica |
 //! | `worlds.rs` | all worlds, and the bounds of each |
 //! | `simulation.rs` | long runs with injected faults |
 //! | `fuzz.rs` | fuzz targets |
 
 mod counter;
 pub mod fuzz;
+mod operating;
 mod properties;
 mod simulation;
 mod spec;

@@ -65,24 +65,11 @@ pub mod saga {
 #[cfg(feature = "raft")]
 pub mod raft {
     use crate::Payload;
-    use crate::raft::{Leader, Message, Raft};
-
-    pub use crate::raft::log::MAX_SNAPSHOT_INDEX;
-    #[cfg(feature = "std")]
-    pub use crate::raft::snapshot::founding::Founding;
+    use crate::raft::Raft;
 
     #[cfg(feature = "std")]
     pub fn is_quiet_leader<C: Payload>(raft: &Raft<C>) -> bool {
         raft.is_quiet_leader()
-    }
-
-    pub fn is_for_other_store<C: Payload>(raft: &Raft<C>, message: &Message<C>) -> bool {
-        raft.is_for_other_store(message)
-    }
-
-    /// Whether the member in `slot` has answered `leader` from another store than the registered one.
-    pub fn has_other_store(leader: &Leader, slot: usize) -> bool {
-        leader.other_stores.contains(slot)
     }
 }
 

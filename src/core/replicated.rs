@@ -105,6 +105,9 @@
 //! The node that receives a request decides before it proposes the command. A committed command runs on every replica,
 //! whatever its disk. The size of a disk comes from [`Request::DiskSpace`] and [`Config::max_disk_bytes`].
 //!
+//! # Backups
+//! The module [`backup`] saves the state of a replica, and founds a new cluster from that file or from one surviving disk.
+//!
 //! # Which effects wait for the disk
 //! Answers and forwarded commands are immediate. An answer depends only on committed entries, which a majority has on disk.
 //!
@@ -125,40 +128,49 @@
 //! | `catch_up.rs` | local reads, and the first catching up after a start |
 //! | `archive.rs`, `fetch.rs` | pages of history on disk, and their transfer to a follower |
 //! | `quota.rs` | growth is refused before a disk is full |
-//! | `detached.rs` | the state outside of a replica, for backups and recovery |
+//! | `backup.rs`, `detached.rs` | backups and recovery; the state outside of a replica |
+//! | `health.rs`, `watch.rs` | whether a node is ready, or what it waits for |
+//! | `addresses.rs` | the addresses of the members |
+//! | `stopping.rs` | a leader hands over before it stops |
+//! | `sharing.rs`, `parcel.rs` | the groups of one host share time, memory and messages |
 //! | `verdict.rs` | the result that a waiting caller gets |
 //! | `digest.rs` | detection of replicas that diverge |
 //! | `client.rs` | the client: retries, sessions and command numbers |
 
+pub(crate) mod addresses;
 mod answer;
 mod api;
 pub(crate) mod application;
 pub(crate) mod applier;
-pub(crate) mod archive;
+mod archive;
 mod backlog;
+pub mod backup;
 pub(crate) mod budget;
 mod catch_up;
 pub mod client;
 mod clock;
 pub(crate) mod codec;
 mod config;
-#[cfg(feature = "std")]
-pub(crate) mod detached;
+mod detached;
 mod digest;
 mod dispatch;
 mod fetch;
 mod founding;
+pub(crate) mod health;
 pub(crate) mod level;
 mod message;
+pub(crate) mod parcel;
 mod parts;
 mod pending;
 mod quota;
 pub(crate) mod replica;
 mod session;
 mod sessions;
+pub(crate) mod sharing;
 mod state_machine;
-#[cfg(feature = "std")]
+pub(crate) mod stopping;
 pub(crate) mod verdict;
+pub(crate) mod watch;
 
 pub use api::{Cause, CommandNumber, Error, Halt, Notice, Request, SessionId, Status, Timer};
 pub use archive::ARCHIVE;

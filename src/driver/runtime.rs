@@ -10,6 +10,7 @@
 mod callers;
 mod clock;
 mod executor;
+pub(crate) mod files;
 mod futures;
 mod pool;
 mod random;

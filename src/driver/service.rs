@@ -31,16 +31,13 @@ mod hosted;
 mod launch;
 mod members;
 mod node;
-mod pacing;
 mod prometheus;
 mod reply;
 mod router;
 mod session;
 mod setup;
-mod stopping;
 mod storage;
 pub(super) mod transport;
-mod watch;
 
 use core::fmt;
 use core::marker::PhantomData;
@@ -59,9 +56,12 @@ use erased::{AnyValue, Exchange};
 use node::{Node, SharedNode};
 use reply::Untyped;
 
-pub use backup::{BackupError, BackupInfo, Restored, Stage};
+#[doc(inline)]
+pub use crate::internal::replicated::{Condition, MemberHealth, Obstacle};
+pub use crate::replicated::backup::{Progress, Restored, Stage};
+pub use backup::{BackupError, BackupInfo};
 pub use feed::Leadership;
-pub use health::{Condition, Health, MemberHealth, Obstacle, Progress};
+pub use health::Health;
 #[allow(unused_imports, reason = "only sharding sends notes")]
 pub(super) use host::{Admitted, Guard, Notes};
 pub use host::{GroupError, Host};
@@ -229,7 +229,7 @@ impl<S: Served> Service<S> {
     /// the start.
     #[must_use]
     pub fn joining_store(&self) -> Option<StoreId> {
-        lock(&self.node().state.view).joining
+        lock(&self.node().state.view).book.joining
     }
 
     /// Blocks until the next event, and takes it. `None` once the node has stopped and all events were taken. The application

@@ -2,6 +2,7 @@
 
 mod archive;
 mod backup;
+mod embedded;
 mod feed;
 mod groups;
 mod health;

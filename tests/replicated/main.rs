@@ -2,6 +2,7 @@
 #![allow(unreachable_pub, reason = "a test binary has no public")]
 
 mod archive;
+mod backup;
 mod bench;
 mod budget;
 mod catch_up;

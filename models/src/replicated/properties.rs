@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::id::{NodeId, Permute, RequestId};
+use quorate::internal::replicated::Asked;
 use quorate::ledger::Output;
 use quorate::raft::{Cell, Index, Refusal, SNAPSHOT};
 use quorate::replicated::{ARCHIVE, Cause, Error, Operation, SessionId};
@@ -14,6 +15,7 @@ use quorate::time::Time;
 use serde::{Deserialize, Serialize};
 
 use super::counter::{id_of, page};
+use super::operating::{self, FRESH, READY, RECOVERED, RESTORED};
 use super::{Increment, Node, Notice, ReplicatedSpec, Request};
 use quorate_check::simulate::to_usize;
 use quorate_check::spec::{Event, Observation, Property, ensure};
@@ -157,6 +159,10 @@ pub(super) fn all(spec: &ReplicatedSpec) -> Vec<Property<ReplicatedSpec>> {
         CAUGHT_UP,
         BUDGET,
         NO_ALARM,
+        RESTORED,
+        RECOVERED,
+        FRESH,
+        READY,
         INVARIANTS,
     ];
     let agree = Property::always("replicas at one index have the same sessions and version", replicas_agree);
@@ -198,8 +204,13 @@ fn check_budget(spec: &ReplicatedSpec, seen: &Seen<'_>) -> Checked {
     ensure(has_restored || commands <= spec.config.max_calls_per_step, BUDGET)
 }
 
+const fn asked(increment: &Increment) -> Asked {
+    if matches!(increment, Increment::Numbered(..)) { Asked::Attempt } else { Asked::Write }
+}
+
 impl History {
     pub(super) fn observe(&mut self, spec: &ReplicatedSpec, seen: &Seen<'_>) -> Checked {
+        self.check_verdicts(seen)?;
         match seen.event {
             Event::Requested(request) => self.on_request(seen, request),
             Event::Recovered => self.on_recovered(spec, seen.node),
@@ -221,7 +232,25 @@ impl History {
         let calls = self.calls.keys().filter(|(node, _)| *node == seen.node).count();
         ensure(calls == seen.after.status().pending, ANSWERED)?;
         ensure(seen.after.check().is_ok(), INVARIANTS)?;
+        if spec.checks_backups {
+            operating::check_backups(seen)?;
+        }
+        if let Some(started) = self.started.get(&seen.node) {
+            operating::check_health(seen.after, seen.node_after.now, *started)?;
+        }
         self.on_clock(spec, seen)
+    }
+
+    /// The errors that a driver gives without a notice: its full queue may refuse any request, and its node may stop at any time.
+    fn check_verdicts(&self, seen: &Seen<'_>) -> Checked {
+        let is_true = |increment: &Increment, error| {
+            matches!(error, Error::Unknown(_)) || !self.order.contains(increment)
+        };
+        if let Event::Requested(Request::Write { command, .. }) = seen.event {
+            ensure(is_true(command, asked(command).refused(Cause::Full)), NOT_APPLIED)?;
+        }
+        let is_safe = |call: &Call| !matches!(call, Call::Write(it) if !is_true(it, asked(it).abandoned()));
+        ensure(self.calls.values().all(is_safe), NOT_APPLIED)
     }
 
     fn on_recovered(&mut self, spec: &ReplicatedSpec, recovered: NodeId) {

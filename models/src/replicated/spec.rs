@@ -42,6 +42,9 @@ pub struct ReplicatedSpec {
     /// The node that receives no message before the search begins.
     #[serde(default)]
     pub(super) lagging: Option<u64>,
+    /// Whether each step is followed by a backup and a recovery. It needs at most two voters.
+    #[serde(default)]
+    pub(super) checks_backups: bool,
     pub(super) max_term: u64,
     pub(super) max_entries: u64,
     pub(super) goals: Vec<Goal>,
@@ -87,6 +90,7 @@ impl ReplicatedSpec {
             outdated_level: 0,
             is_new_cluster: false,
             lagging: None,
+            checks_backups: false,
             max_term: u64::MAX,
             max_entries: u64::MAX,
             goals: Vec::new(),

@@ -55,6 +55,11 @@ impl ReplicatedSpec {
     fn bounded(self, max_term: u64, max_entries: u64, timers: &[(u64, Timer)]) -> Self {
         Self { max_term, max_entries, timers: Some(timers.to_vec()), ..self }
     }
+
+    /// A recovery costs as much as dozens of steps, and a second node adds no further kind of disk.
+    fn with_backups(self, level: Level) -> Self {
+        Self { checks_backups: by_level(level, true, true, false), ..self }
+    }
 }
 
 /// Clocks stand still.
@@ -88,7 +93,7 @@ fn session_snapshot(level: Level) -> Bounded {
     let calls = [(0, numbered(0, 0)), (0, numbered(0, 0)), (0, Read)];
     let spec = scripted(by_level(level, 1, 1, 2), &[(0, Open)], &calls, Goal::Restored)
         .configured(|config| (config.compact_after_bytes, config.raft.max_chunk_bytes) = (64, 16));
-    (spec.bounded(3, 6, &[]), limits(level, by_level(level, 1, 2, 2), 0))
+    (spec.bounded(3, 6, &[]).with_backups(level), limits(level, by_level(level, 1, 2, 2), 0))
 }
 
 fn forward(level: Level) -> Bounded {
@@ -189,7 +194,7 @@ fn archive(level: Level) -> Bounded {
     let calls = [(0, Seal), (0, Seal), (0, ReadPage(0)), (0, ReadPage(1))];
     let spec = scripted(by_level(level, 1, 1, 2), &[], &calls, Goal::PageRead)
         .configured(|config| config.compact_after_bytes = 64);
-    (spec.bounded(3, 5, &[]), limits(level, by_level(level, 1, 2, 2), 0))
+    (spec.bounded(3, 5, &[]).with_backups(level), limits(level, by_level(level, 1, 2, 2), 0))
 }
 
 /// A page takes two messages.

@@ -20,7 +20,7 @@ use crate::Run;
 const MAX_LENGTH: u64 = u64::MAX / 2;
 
 /// The last index that a snapshot may contain, so that the log after it never reaches `MAX_LENGTH`.
-pub const MAX_SNAPSHOT_INDEX: u64 = MAX_LENGTH / 2;
+pub(crate) const MAX_SNAPSHOT_INDEX: u64 = MAX_LENGTH / 2;
 
 /// The index and the term of an entry; both 0 before the first entry.
 ///

@@ -21,7 +21,7 @@
 
 #[cfg(feature = "serde")]
 mod bytes;
-#[cfg(feature = "std")]
+#[cfg(feature = "wire")]
 pub(crate) mod founding;
 mod receive;
 mod recovery;

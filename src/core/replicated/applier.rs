@@ -324,8 +324,7 @@ where
     }
 
     /// The chunks that are restored, and all chunks, while the state waits for a snapshot.
-    #[cfg(feature = "std")]
-    pub(crate) fn restored_chunks(&self) -> Option<(u64, u64)> {
+    pub(super) fn restored_chunks(&self) -> Option<(u64, u64)> {
         match (&self.work, self.raft.snapshot()) {
             (Work::Restore { snapshot, chunk, .. }, _) => Some((*chunk, snapshot.chunks)),
             (_, Some(snapshot)) if self.raft.applying() < self.raft.log_start().index => {

@@ -20,7 +20,7 @@ use crate::raft::{Cell, Chunk, Entry, EntryPayload, Index, Term};
 /// The log of the [archive](super#the-archive) in a replica's store.
 pub const ARCHIVE: LogId = LogId(255);
 /// Pages are written in groups of this size, since a store may need a sync of its own for them.
-pub const GROUP_BYTES: usize = 1 << 20;
+pub(super) const GROUP_BYTES: usize = 1 << 20;
 /// What each page counts besides its bytes, so that empty pages are limited as well.
 pub(crate) const PAGE_OVERHEAD_BYTES: usize = 32;
 /// The most reads of pages at the disk. They delay the next write.
@@ -28,19 +28,16 @@ const MAX_LOADS: usize = 16;
 
 /// The pages that a state has sealed. Self-describing snapshots contain the names of the fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Sealed {
-    #[doc(hidden)]
-    pub pages: u64,
+pub(crate) struct Sealed {
+    pub(super) pages: u64,
     pub(crate) bytes: u64,
     /// The hash of the last page.
-    #[doc(hidden)]
-    pub hash: u64,
+    pub(super) hash: u64,
 }
 
 impl Sealed {
     /// Counts the next page, and returns it with its hash.
-    #[doc(hidden)]
-    pub fn push(&mut self, data: crate::Run<u8>) -> Arc<Chunk> {
+    pub(super) fn push(&mut self, data: crate::Run<u8>) -> Arc<Chunk> {
         let page = Chunk::after(self.hash, data);
         let bytes = self.bytes.saturating_add(size_of_page(&page) as u64);
         *self = Self { pages: self.pages.saturating_add(1), bytes, hash: page.hash };
@@ -97,19 +94,18 @@ impl Archive {
 }
 
 /// The record that appends `pages`, of which the first has the number `first`.
-pub fn record<V, C>(first: u64, pages: impl Iterator<Item = Arc<Chunk>>) -> Record<V, Entry<C>> {
+pub(super) fn record<V, C>(first: u64, pages: impl Iterator<Item = Arc<Chunk>>) -> Record<V, Entry<C>> {
     let entries = pages.map(|page| Entry { term: Term(0), payload: EntryPayload::Chunk(page) }).collect();
     Record::Append { log: ARCHIVE, index: first.saturating_add(1), entries }
 }
 
 /// The page that an entry of the archive holds.
-pub fn page_in<C>(entry: &Entry<C>) -> Option<&Chunk> {
+pub(super) fn page_in<C>(entry: &Entry<C>) -> Option<&Chunk> {
     if let EntryPayload::Chunk(page) = &entry.payload { Some(page) } else { None }
 }
 
 /// The bytes that `page` counts against the limits.
-#[must_use]
-pub fn size_of_page(page: &Chunk) -> usize {
+pub(super) fn size_of_page(page: &Chunk) -> usize {
     page.data.len().saturating_add(PAGE_OVERHEAD_BYTES)
 }
 

@@ -85,8 +85,7 @@ impl<I: PartSource> Encoder<I> {
     }
 
     /// The next chunk, and whether it is the last one. `None` if a part cannot be encoded.
-    #[doc(hidden)]
-    pub fn next_chunk(&mut self, max_bytes: usize) -> Option<(Run<u8>, bool)> {
+    pub(super) fn next_chunk(&mut self, max_bytes: usize) -> Option<(Run<u8>, bool)> {
         while self.bytes.len() <= max_bytes
             && let Some(parts) = &mut self.parts
         {

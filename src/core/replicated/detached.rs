@@ -11,17 +11,17 @@ use super::level::LEVEL;
 use super::parts::Part;
 use super::replica::EncoderOf;
 use super::sessions::{Outcome, Sessions};
-use super::{Config, Halt, Operation, Replica};
+use super::{Config, Halt, Operation};
 use crate::raft::{Chunk, Entry, Index, Position};
 use crate::wire::Encoding;
 
 /// A state with its sessions, to which a snapshot and then entries are applied.
-pub struct Detached<S: Application> {
+pub(super) struct Detached<S: Application> {
     state: Sessions<S, S::Response>,
     /// The last entry in the state.
-    pub last: Position,
+    pub(super) last: Position,
     /// The pages that its snapshot covers.
-    pub covered: Sealed,
+    pub(super) covered: Sealed,
     /// The start of a part that continues in the next chunk.
     rest: Vec<u8>,
     max_version: u32,
@@ -30,7 +30,7 @@ pub struct Detached<S: Application> {
 
 impl<S: Application> Detached<S> {
     /// The `empty` state, which waits for the chunks of the snapshot up to `last`, if there is one.
-    pub fn new(empty: S, config: &Config, last: Position) -> Self {
+    pub(super) fn new(empty: S, config: &Config, last: Position) -> Self {
         let max_version = empty.constants().version.min(config.max_version);
         let max_level = LEVEL.min(config.max_level);
         Self {
@@ -44,7 +44,7 @@ impl<S: Application> Detached<S> {
     }
 
     /// Restores the next chunk of the snapshot.
-    pub fn restore_chunk(&mut self, chunk: &[u8]) -> Result<(), Halt> {
+    pub(super) fn restore_chunk(&mut self, chunk: &[u8]) -> Result<(), Halt> {
         self.rest.extend(chunk);
         let Self { state, rest, max_version, .. } = self;
         let is_readable = take_parts(rest, |part| state.version <= *max_version && state.add_part(part));
@@ -54,14 +54,14 @@ impl<S: Application> Detached<S> {
     }
 
     /// Checks that the snapshot ends with a whole part.
-    pub fn end_snapshot(&mut self) -> Result<(), Halt> {
+    pub(super) fn end_snapshot(&mut self) -> Result<(), Halt> {
         self.covered = self.state.sealed;
         self.state.announce_level();
         if self.rest.is_empty() { Ok(()) } else { Err(Halt::UnreadableSnapshot(self.last.index)) }
     }
 
     /// Applies the next entry as a replica does: a retry in a session runs once.
-    pub fn apply(&mut self, index: Index, entry: &Entry<Operation>) -> Result<(), Halt> {
+    pub(super) fn apply(&mut self, index: Index, entry: &Entry<Operation>) -> Result<(), Halt> {
         self.last = Position { term: entry.term, index };
         match entry.command().map(|operation| self.state.apply(index, operation.clone())) {
             Some(Outcome::Unreadable) => Err(Halt::UnreadableCommand(index)),
@@ -81,7 +81,7 @@ impl<S: Application> Detached<S> {
 
     /// The first snapshot of a new cluster, which ends at `index`. It has the old version, level and id offset, and no sessions. Also
     /// returns the pages after the [covered](Self::covered) ones.
-    pub fn into_snapshot(mut self, index: Index) -> (EncoderOf<S>, Vec<Arc<Chunk>>) {
+    pub(super) fn into_snapshot(mut self, index: Index) -> (EncoderOf<S>, Vec<Arc<Chunk>>) {
         self.state.application.index_jumped(self.last.index, index);
         self.state.take_pages();
         let encoding = if self.state.rules.level > 0 {
@@ -93,21 +93,9 @@ impl<S: Application> Detached<S> {
     }
 }
 
-/// Whether `chunk` begins a snapshot of a [`Replica`], and not one of another machine on Raft.
-#[must_use]
-pub fn begins_snapshot(chunk: &[u8]) -> bool {
+/// Whether `chunk` begins a snapshot of a [`Replica`](super::Replica), and not one of another machine on Raft.
+pub(super) fn begins_snapshot(chunk: &[u8]) -> bool {
     let part =
         chunk.split_first_chunk().and_then(|(length, rest)| rest.get(..u32::from_le_bytes(*length) as usize));
     matches!(part.map(Encoding::decode::<Part>), Some(Ok(Part::Version(_))))
-}
-
-impl<S: Application> Replica<S> {
-    /// The state after the last applied entry, without sessions, and the number of its pages.
-    pub(crate) fn export(&self) -> (EncoderOf<S>, u64) {
-        let state = &self.applier.state;
-        (
-            Encoder::new(state.parts_without_sessions(), state.application.constants().encoding),
-            state.sealed.pages,
-        )
-    }
 }

@@ -134,7 +134,7 @@ impl<S: Application> Replica<S> {
 }
 
 /// The form of `message` that a node with the capabilities `peer` can follow.
-pub fn for_peer(message: Message, peer: Capabilities) -> Option<Message> {
+pub(super) fn for_peer(message: Message, peer: Capabilities) -> Option<Message> {
     let known = level_of(peer);
     let is_old = known == 0;
     match message {

@@ -105,8 +105,7 @@ impl<S: Application> Replica<S> {
     }
 
     /// The room that a member has reported, unless it is ample.
-    #[cfg(feature = "std")]
-    pub(crate) fn reported_room(&self, node: NodeId) -> Option<u64> {
+    pub(super) fn reported_room(&self, node: NodeId) -> Option<u64> {
         self.quota.peers.get(&node).map(|(room, _)| *room)
     }
 

@@ -1,38 +1,41 @@
-//! Backups, and new clusters from a backup or from one surviving disk.
-//!
-//! | file | concern |
-//! |---|---|
-//! | `backup/file.rs` | the format of a backup |
-//! | `backup/pages.rs` | the archive is copied to a backup, and to a new store |
-//! | `backup/restore.rs` | a state founds a new cluster |
-//! | `backup/survivor.rs` | the state on the disk of a stopped node |
-//! | `backup/error.rs` | errors |
+//! Backups in files. The [core](crate::replicated::backup) decides their bytes; this module waits for the node, and moves them.
 
 mod error;
-mod file;
-mod pages;
 mod restore;
-mod survivor;
 
 use core::fmt;
 use core::time::Duration;
-use std::fs::{self, File};
+use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 use std::path::Path;
 use std::sync::TryLockError;
-use std::time::SystemTime;
 
-use super::{Progress, Served, Service};
+use super::erased::Erased;
+use super::node::Node;
+use super::{Progress, Reply, Served, Service, Stage};
 use crate::Run;
-use crate::driver::runtime::Rng;
+use crate::driver::lock;
+use crate::driver::runtime::block_thread;
+use crate::driver::runtime::files::{self, Draft};
 use crate::durable::Identity;
 use crate::internal::replicated::Asked;
 use crate::raft::Position;
-use crate::replicated::{Request, Status};
-use file::{BLOCK_BYTES, Header, Reader, Writer};
+use crate::replicated::backup::{BackupFault, BackupStep, BackupSummary, BackupVerifier, BackupWriter};
+use crate::replicated::{Cause, Error, Request};
 
 pub use error::BackupError;
-pub use restore::Restored;
+
+/// The bytes of one read of a backup.
+const BUFFER_BYTES: usize = 64 << 10;
+/// The reads of pages that a backup has pending.
+const WINDOW: u64 = 16;
+/// A busy node refuses reads. A backup repeats each one this often, after a pause.
+const ATTEMPTS: u32 = 500;
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// The state of a replica at one entry.
+pub(super) type Capture = Result<BackupWriter<Erased>, BackupFault>;
+type Reporter<'a> = &'a mut dyn FnMut(Stage, Progress);
 
 /// The description of a complete backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,29 +57,6 @@ pub struct BackupInfo {
     pub checksum: u64,
 }
 
-/// What a backup, a restore or a recovery is doing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Stage {
-    /// It reads a backup or a snapshot. Progress is in bytes.
-    Reading,
-    /// It applies the log of a surviving disk. Progress is in entries.
-    Replaying,
-    /// It writes a backup or a new store. Progress is in bytes.
-    Writing,
-}
-
-/// The state of a replica at one entry.
-pub(super) struct Capture {
-    pub(super) status: Status,
-    /// The number of pages that it has sealed.
-    pub(super) pages: u64,
-    pub(super) next_chunk: Box<NextChunk>,
-}
-
-/// Encodes up to this many bytes. Returns them and whether they are the last ones, or `None` if a part cannot be encoded.
-type NextChunk = dyn FnMut(usize) -> Option<(Run<u8>, bool)> + Send;
-
 /// Backups. These calls block: on tokio, use `spawn_blocking`.
 impl<S: Served> Service<S> {
     /// Writes a backup to the new file `path`, at any node. It contains every write that was acknowledged before the call,
@@ -90,29 +70,9 @@ impl<S: Served> Service<S> {
     pub fn backup(
         &self,
         path: impl AsRef<Path>,
-        progress: impl FnMut(Stage, Progress),
+        mut progress: impl FnMut(Stage, Progress),
     ) -> Result<BackupInfo, BackupError> {
-        let path = path.as_ref();
-        let refuse_existing = || match path.symlink_metadata() {
-            Ok(_) => Err(BackupError::Exists { path: path.to_owned() }),
-            Err(_) => Ok(()),
-        };
-        refuse_existing()?;
-        let mut temporary = path.as_os_str().to_owned();
-        temporary.push(format!(".{:08x}.partial", Rng::new().next_u32()));
-        let mut file =
-            create_private(temporary.as_ref()).map_err(|error| BackupError::from(error).at(path))?;
-        let result = self.backup_to(&mut file, progress).and_then(|info| {
-            file.sync_all()?;
-            refuse_existing()?;
-            fs::rename(&temporary, path)?;
-            sync_parent(path)?;
-            Ok(info)
-        });
-        if result.is_err() {
-            let _ = fs::remove_file(temporary);
-        }
-        result.map_err(|error| error.at(path))
+        self.node().backup(path.as_ref(), &mut progress)
     }
 
     /// As [`backup`](Self::backup), to any writer. The caller makes the bytes durable.
@@ -121,51 +81,67 @@ impl<S: Served> Service<S> {
     /// [`BackupError`]. What was written until then is no valid backup.
     pub fn backup_to(
         &self,
-        output: impl Write,
+        mut output: impl Write,
         mut progress: impl FnMut(Stage, Progress),
     ) -> Result<BackupInfo, BackupError> {
-        let _only_backup = match self.node().state.backup.try_lock() {
+        self.node().backup_to(&mut output, &mut progress)
+    }
+}
+
+impl Node {
+    fn backup(&self, path: &Path, progress: Reporter<'_>) -> Result<BackupInfo, BackupError> {
+        let refuse_existing =
+            || if files::exists(path) { Err(BackupError::Exists { path: path.to_owned() }) } else { Ok(()) };
+        refuse_existing()?;
+        let written = Draft::beside(path).map_err(BackupError::from).and_then(|mut draft| {
+            let info = self.backup_to(&mut draft.file, progress)?;
+            draft.file.sync_all()?;
+            refuse_existing()?;
+            draft.publish(path)?;
+            Ok(info)
+        });
+        written.map_err(|error| error.at(path))
+    }
+
+    fn backup_to(&self, output: &mut dyn Write, progress: Reporter<'_>) -> Result<BackupInfo, BackupError> {
+        let _only_backup = match self.state.backup.try_lock() {
             Ok(guard) => guard,
             Err(TryLockError::Poisoned(guard)) => guard.into_inner(),
             Err(TryLockError::WouldBlock) => return Err(BackupError::InProgress),
         };
-        let (health, unix_seconds) = (self.health(), unix_time().as_secs());
         // A linearizable read comes first, so a node that lags or is cut off writes no old state.
-        let capture = self.node().submit(Asked::Read, None, |id| Request::Read { id, query: None }).typed();
-        let Capture { status, pages, mut next_chunk } = capture.wait().map_err(BackupError::Request)?;
-        // A restore cannot tell a wrong state from a right one, so the file must not exist.
-        if let Some(since) = status.diverged {
-            return Err(BackupError::Diverged { since });
-        }
-        let header = Header {
-            source: Identity { cluster: health.cluster, node: health.node },
-            application: S::APPLICATION.to_owned(),
-            last: status.applied,
-            version: status.version,
-            unix_seconds,
-        };
-        let mut writer = Writer::begin(output, header, pages > 0)?;
+        let capture = self.submit(Asked::Read, None, |id| Request::Read { id, query: None });
+        let mut writer = capture.typed::<Capture>().wait().map_err(BackupError::Request)??;
+        let mut window = VecDeque::new();
         loop {
-            let (chunk, is_last) = next_chunk(BLOCK_BYTES).ok_or(BackupError::NotEncodable)?;
-            writer.write(&chunk)?;
-            progress(Stage::Writing, Progress { done: writer.bytes(), total: None });
-            if is_last {
-                break;
+            let status = lock(&self.state.health).status;
+            match writer.next_step(&status)? {
+                BackupStep::Write(bytes) => {
+                    output.write_all(&bytes)?;
+                    progress(Stage::Writing, writer.progress());
+                }
+                BackupStep::ReadPage(page) => {
+                    let ahead = page + window.len() as u64..writer.pages().min(page + WINDOW);
+                    window.extend(ahead.map(|page| self.read_page(page)));
+                    writer.add_page(self.wait_for_page(page, window.pop_front())?);
+                }
+                BackupStep::Done(summary) => {
+                    output.flush()?;
+                    return Ok(summary.into());
+                }
             }
         }
-        if pages > 0 {
-            writer.write(&[])?;
-            pages::read_all(pages, &|page| self.read_page(page), &mut |page| {
-                writer.write_page(&page)?;
-                progress(Stage::Writing, Progress { done: writer.bytes(), total: None });
-                Ok(())
-            })?;
+    }
+
+    /// Waits for the read that was `begun`, and repeats it while the node is busy.
+    fn wait_for_page(&self, page: u64, begun: Option<Reply<Run<u8>>>) -> Result<Run<u8>, BackupError> {
+        let mut result = begun.unwrap_or_else(|| self.read_page(page)).wait();
+        for _ in 1..ATTEMPTS {
+            let Err(Error::NotApplied(Cause::Full)) = result else { break };
+            block_thread(PAUSE);
+            result = self.read_page(page).wait();
         }
-        // A large backup takes long, and digests are compared only from time to time.
-        match self.health().status.diverged {
-            Some(since) => Err(BackupError::Diverged { since }),
-            None => Ok(writer.finish()?),
-        }
+        result.map_err(BackupError::Request)
     }
 }
 
@@ -174,31 +150,39 @@ impl BackupInfo {
     ///
     /// # Errors
     /// [`BackupError`].
-    pub fn verify(input: impl Read) -> Result<Self, BackupError> {
-        let mut reader = Reader::begin(input)?;
-        while reader.next_chunk()?.is_some() {}
-        while reader.next_page()?.is_some() {}
-        Ok(reader.info())
+    pub fn verify(mut input: impl Read) -> Result<Self, BackupError> {
+        Self::verify_all(&mut input)
+    }
+
+    fn verify_all(input: &mut dyn Read) -> Result<Self, BackupError> {
+        let mut verifier = BackupVerifier::default();
+        let mut buffer = vec![0; BUFFER_BYTES];
+        loop {
+            match read_some(input, &mut buffer)? {
+                [] => return Ok(verifier.finish()?.into()),
+                bytes => verifier.feed(bytes)?,
+            }
+        }
     }
 }
 
-/// A backup contains all data of the service, so only its owner may read it.
-fn create_private(path: &Path) -> io::Result<File> {
-    let mut options = File::options();
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    options.write(true).create_new(true).open(path)
-}
-
-fn sync_parent(path: &Path) -> io::Result<()> {
-    match std::path::absolute(path)?.parent() {
-        Some(parent) if cfg!(unix) => File::open(parent)?.sync_all(),
-        _ => Ok(()),
+/// No bytes at the end of the input.
+fn read_some<'a>(input: &mut dyn Read, buffer: &'a mut [u8]) -> Result<&'a [u8], BackupError> {
+    loop {
+        match input.read(buffer) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            // A decompressor reports a cut in this way.
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Err(BackupError::Truncated),
+            read => return Ok(&buffer[..read?]),
+        }
     }
 }
 
-fn unix_time() -> Duration {
-    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
+impl From<BackupSummary> for BackupInfo {
+    fn from(summary: BackupSummary) -> Self {
+        let BackupSummary { source, application, last, version, unix_seconds, bytes, checksum, .. } = summary;
+        Self { source, application, last, version, unix_seconds, bytes, checksum }
+    }
 }
 
 impl fmt::Display for BackupInfo {
@@ -209,15 +193,5 @@ impl fmt::Display for BackupInfo {
             f,
             "a backup of {cluster} up to index {index}, from {node}: {bytes} bytes, checksum {checksum:016x}"
         )
-    }
-}
-
-impl fmt::Display for Stage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Reading => "bytes read",
-            Self::Replaying => "entries applied",
-            Self::Writing => "bytes written",
-        })
     }
 }

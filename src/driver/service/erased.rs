@@ -162,7 +162,7 @@ impl Application for Erased {
             let locked = lock(&state);
             progress.change(|copying| copying.has_lock = true);
             let parts = catch_unwind(AssertUnwindSafe(|| locked.snapshot()));
-            // Whoever finds the parts may be the last owner of the state.
+            // The state is released first: nothing of the application may outlive the wait for the parts.
             drop(locked);
             drop(state);
             progress.change(|copying| copying.parts = Some(parts));

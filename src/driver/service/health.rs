@@ -1,18 +1,13 @@
 //! The health of a node, for operators, readiness probes and monitors.
 
 use core::fmt;
-use core::time::Duration;
-use std::time::Instant;
 
-use super::watch::Watch;
+use super::{Condition, MemberHealth};
 use crate::driver::Metrics;
-#[cfg(feature = "driver-tls")]
-use crate::driver::Tls;
 use crate::id::{ClusterId, NodeId};
-use crate::internal::replicated::Application;
-use crate::raft::{self, Index, StoreId};
-use crate::replicated::{Replica, Status};
-use crate::time::Time;
+use crate::internal::replicated::Vitals;
+use crate::raft::Index;
+use crate::replicated::Status;
 
 /// One node's view of itself and of the members: see [`Service::health`](super::Service::health). `Display` gives lines for
 /// people, and [`to_prometheus`](Self::to_prometheus) the same for monitors.
@@ -41,190 +36,32 @@ pub struct Health {
     pub certificate_expiry: Option<u64>,
     /// The counters of the driver.
     pub metrics: Metrics,
-    /// The [random identity](raft::Raft::cluster_identity) of the cluster, once this node knows it.
+    /// The [random identity](crate::raft::Raft::cluster_identity) of the cluster, once this node knows it.
     pub cluster_identity: Option<u64>,
 }
 
-/// Whether a node is ready, or what it waits for.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Condition {
-    /// It has a leader, and has applied what was committed a moment ago.
-    Ready,
-    /// The first start of a cluster needs all of its nodes.
-    #[non_exhaustive]
-    Registering {
-        /// The voters that have not recorded this node's store, or that it has not recorded.
-        missing: Vec<NodeId>,
-        /// One of them that has refused this node, and why. Waiting does not help then.
-        rejection: Option<(NodeId, raft::Rejection)>,
-    },
-    /// It waits to be added to a cluster.
-    #[non_exhaustive]
-    Joining {
-        /// The store to add, once it is durable.
-        store: Option<StoreId>,
-    },
-    /// It restores its state from a snapshot on its disk, in chunks.
-    Loading(Progress),
-    /// It receives the leader's snapshot, in chunks.
-    Receiving(Progress),
-    /// It applies or receives committed entries, by index.
-    CatchingUp(Progress),
-    /// It knows no leader.
-    NoLeader,
-    /// It was removed from the cluster.
-    Removed,
-    /// It has taken no step for this long. All other fields are as old.
-    Stalled(Duration),
-    /// It [stops gracefully](super::Service::shutdown_gracefully).
-    Stopping,
-    /// It has stopped. [`join`](super::Service::join) returns the reason.
-    Stopped,
-    /// It receives the pages of the [archive](crate::replicated#the-archive) that the leader's snapshot covers.
-    Fetching(Progress),
-}
-
-/// The progress of a long operation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Progress {
-    /// The finished part.
-    pub done: u64,
-    /// The whole, if it is known.
-    pub total: Option<u64>,
-}
-
-/// What a node knows about a member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct MemberHealth {
-    /// Its id.
-    pub node: NodeId,
-    /// Whether it votes. Never [`raft::Status::Removed`].
-    pub status: raft::Status,
-    /// At the leader: the entries that are not on its disk yet. `None` until it has acknowledged one to this leader.
-    pub lag: Option<u64>,
-    /// The time since its last message. A leader knows it for members that have replied, and a follower for its leader.
-    pub last_contact: Option<Duration>,
-    /// Whether it has sent a message within four election timeouts. `None` if this node expects none.
-    pub is_live: Option<bool>,
-    /// At the leader: why it is not up to date, or not promoted yet.
-    pub waits_for: Option<Obstacle>,
-}
-
-/// What a leader waits for until a member is up to date, or promoted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Obstacle {
-    /// A reply.
-    Contact,
-    /// An operator: the node replies from another store than the one that was added.
-    OtherStore,
-    /// An operator: the learner's disk lacks room, so writes would fail once it votes. A promotion does not wait for this.
-    DiskFull,
-    /// The transfer of a snapshot, in chunks.
-    Snapshot(Progress),
-    /// This many entries.
-    Entries(u64),
-    /// The commit of the entries that make it a voter.
-    Promotion,
-}
-
 impl Health {
+    pub(super) fn new(vitals: Vitals, metrics: Metrics, certificate_expiry: Option<u64>) -> Self {
+        Self {
+            cluster: vitals.cluster,
+            node: vitals.node,
+            condition: vitals.condition,
+            status: vitals.status,
+            commit: vitals.commit,
+            last: vitals.last,
+            members: vitals.members,
+            room_bytes: vitals.room_bytes,
+            full_disk: vitals.full_disk,
+            certificate_expiry,
+            metrics,
+            cluster_identity: vitals.cluster_identity,
+        }
+    }
+
     /// Whether the node can serve linearizable requests without delay: the answer for a readiness probe.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.condition == Condition::Ready
-    }
-}
-
-impl Condition {
-    /// One word for programs, for example `ready` or `no_leader`.
-    #[must_use]
-    pub const fn name(&self) -> &'static str {
-        match self {
-            Self::Ready => "ready",
-            Self::Registering { .. } => "registering",
-            Self::Joining { .. } => "joining",
-            Self::Loading(_) => "loading",
-            Self::Fetching(_) => "fetching",
-            Self::Receiving(_) => "receiving",
-            Self::CatchingUp(_) => "catching_up",
-            Self::NoLeader => "no_leader",
-            Self::Removed => "removed",
-            Self::Stalled(_) => "stalled",
-            Self::Stopping => "stopping",
-            Self::Stopped => "stopped",
-        }
-    }
-}
-
-impl Progress {
-    pub(super) const fn of((done, total): (u64, u64)) -> Self {
-        Self { done, total: Some(total) }
-    }
-}
-
-/// The health as of the node's latest step.
-pub(super) struct Published {
-    pub(super) health: Health,
-    pub(super) at: Instant,
-    pub(super) is_stopped: bool,
-    /// Even an idle node takes a step in each interval of its clock.
-    stalled_after: Duration,
-    #[cfg(feature = "driver-tls")]
-    pub(super) tls: Option<Tls>,
-}
-
-impl Published {
-    pub(super) fn new<S: Application>(replica: &Replica<S>) -> Self {
-        let raft = replica.raft();
-        let health = Health {
-            cluster: raft.config().cluster,
-            node: raft.id(),
-            condition: Condition::NoLeader,
-            status: replica.status(),
-            commit: raft.commit(),
-            last: raft.last().index,
-            certificate_expiry: None,
-            members: Vec::new(),
-            room_bytes: None,
-            full_disk: None,
-            metrics: Metrics::default(),
-            cluster_identity: None,
-        };
-        let stalled_after = replica.config().clock_interval.saturating_add(raft.config().disk_timeout);
-        let mut published = Self {
-            health,
-            at: Instant::now(),
-            is_stopped: false,
-            stalled_after,
-            #[cfg(feature = "driver-tls")]
-            tls: None,
-        };
-        Watch::default().publish(replica, Time::ZERO, &mut published);
-        published
-    }
-
-    pub(super) fn read(&self, is_stopping: bool, metrics: Metrics) -> Health {
-        let (mut health, age) = (Health { metrics, ..self.health.clone() }, self.at.elapsed());
-        if self.is_stopped {
-            (health.condition, health.status.leader) = (Condition::Stopped, None);
-        } else if age > self.stalled_after {
-            health.condition = Condition::Stalled(age);
-        } else if is_stopping {
-            health.condition = Condition::Stopping;
-        }
-        #[cfg(feature = "driver-tls")]
-        {
-            health.certificate_expiry = self.tls.as_ref().and_then(Tls::expiry);
-        }
-        for member in &mut health.members {
-            member.last_contact = member.last_contact.map(|silence| silence.saturating_add(age));
-            member.is_live = member.is_live.filter(|_| !self.is_stopped && age <= self.stalled_after);
-        }
-        health
     }
 }
 
@@ -248,72 +85,5 @@ impl fmt::Display for Health {
             write!(f, "\nthe state has differed from the leader's since {index}")?;
         }
         self.members.iter().try_for_each(|member| write!(f, "\n{member}"))
-    }
-}
-
-impl fmt::Display for Condition {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Registering { rejection: Some((peer, reason)), .. } => write!(
-                f,
-                "rejected by {peer}: {reason}. Replace an emptied node by one with a new id, or correct the list of voters"
-            ),
-            Self::Registering { missing, .. } => {
-                f.write_str("registering: the first start needs all nodes; waiting for")?;
-                missing.iter().try_for_each(|node| write!(f, " {node}"))
-            }
-            Self::Joining { store: Some(store) } => write!(f, "joining: waiting to be added with {store}"),
-            Self::Loading(chunks) => write!(f, "loading a snapshot: {chunks} chunks"),
-            Self::Fetching(pages) => write!(f, "fetching the archive: {pages} pages"),
-            Self::Receiving(chunks) => write!(f, "receiving a snapshot: {chunks} chunks"),
-            Self::CatchingUp(entries) => write!(f, "catching up: at index {entries}"),
-            Self::NoLeader => f.write_str("no leader: waiting for a majority of the voters"),
-            Self::Removed => f.write_str("removed from the cluster: stop this node"),
-            Self::Stalled(age) => write!(f, "stalled for {age:.1?}: the state machine or the host is slow"),
-            Self::Ready | Self::Joining { .. } | Self::Stopping | Self::Stopped => f.write_str(self.name()),
-        }
-    }
-}
-
-impl fmt::Display for Progress {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.done)?;
-        self.total.map_or(Ok(()), |total| write!(f, " of {total}"))
-    }
-}
-
-impl fmt::Display for MemberHealth {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let role = match self.status {
-            raft::Status::Voter => "voter",
-            raft::Status::Learner => "learner",
-            raft::Status::Promoting { .. } | raft::Status::Joining => "becoming a voter",
-            raft::Status::Demoting => "becoming a learner",
-            raft::Status::Leaving | raft::Status::Removed => "leaving",
-        };
-        write!(f, "{}: {role}", self.node)?;
-        self.is_live.map_or(Ok(()), |is_live| f.write_str(if is_live { ", live" } else { ", silent" }))?;
-        self.lag.map_or(Ok(()), |lag| write!(f, ", lag {lag}"))?;
-        self.last_contact.map_or(Ok(()), |silence| write!(f, ", last contact {silence:.0?} ago"))?;
-        self.waits_for.map_or(Ok(()), |obstacle| write!(f, "; {obstacle}"))
-    }
-}
-
-impl fmt::Display for Obstacle {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Contact => {
-                f.write_str("waiting for a reply: check that it runs, its address and its cluster id, and its disk if it has stopped")
-            }
-            Self::OtherStore => {
-                f.write_str("it replies from another store: remove it, and add it under a new id")
-            }
-            Self::DiskFull => {
-                f.write_str("its disk is too small, so writes would fail once it votes: enlarge it, or delete data")
-            }
-            Self::Snapshot(chunks) => write!(f, "sending a snapshot: {chunks} chunks"),
-            Self::Entries(lag) => write!(f, "sending {lag} entries"),
-            Self::Promotion => f.write_str("waiting for the old and the new voters to commit its promotion"),
-        }
     }
 }

@@ -19,15 +19,12 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
-use std::thread::Builder;
 
 use super::erased::AnyState;
-use super::hosted::Hosted;
+use super::hosted::{Hosted, Share};
 use super::launch::Site;
 use super::node::SharedNode;
-use super::pacing::Pace;
 use super::router::State;
 use super::transport::check_limits;
 use super::{Node, Served, Service, Setup};
@@ -38,17 +35,20 @@ use crate::driver::monitor::{Monitor, block_on};
 use crate::driver::network::Network;
 use crate::driver::node::Shared;
 use crate::driver::peers::Directory;
+use crate::driver::reply::Reply;
+use crate::driver::runtime::spawn_thread;
 use crate::driver::stepper::Stepper;
 use crate::driver::wal_store::{GroupBatch, GroupStore};
 use crate::driver::{Endpoint, Handle, Limits, Metrics, NodeError, NodeHealth, StartError, lock};
 use crate::durable::{DurableState, IDENTITY, RecoverError};
 use crate::id::{GroupId, NodeId};
+use crate::internal::replicated::{Parcel, SnapshotTurns};
 use crate::internal::require;
 use crate::raft::{self, Cell, Entry};
 use crate::replicated::{Config, Operation};
 use groups::{Groups, Running};
-use keeper::{Keeper, Order};
-use post::{GroupOutlet, Guarded, Parcel, Post, Yard};
+use keeper::{Caller, Keeper, Order};
+use post::{GroupOutlet, Guarded, Post, Yard};
 
 pub use error::GroupError;
 pub(in crate::driver) use groups::Notes;
@@ -126,7 +126,8 @@ struct Core {
     network: Arc<Network<Parcel>>,
     groups: Arc<Groups>,
     post: Arc<Post>,
-    pace: Pace,
+    turns: Arc<Mutex<SnapshotTurns>>,
+    is_store_closed: Monitor<bool>,
     /// Whether a clean stop has begun.
     is_stopping: AtomicBool,
     outcome: Monitor<Option<Result<(), NodeError>>>,
@@ -191,22 +192,21 @@ impl Host {
         let (config, mut options, nodes) = setup.listen()?;
         let me = options.identity.node;
         let network = Network::new(&mut options, post::DIALECT)?;
-        let (orders, received) = channel();
         let guarded = Guarded::default();
         let core = Arc::new(Core {
             site: Site::new(&options, nodes, true),
             limits: options.limits.clone(),
             groups: Arc::new(Groups::new(&network, store.groups(), guarded.clone())),
-            post: Arc::new(Post::new(Arc::clone(&network.peers), orders, guarded)),
+            post: Arc::new(Post::new(Arc::clone(&network.peers), options.runtime.clone(), guarded)),
             network: Arc::clone(&network),
-            pace: Pace::default(),
+            turns: Arc::default(),
+            is_store_closed: Monitor::default(),
             is_stopping: AtomicBool::new(false),
             outcome: Monitor::default(),
         });
-        let (store_open, store_closed) = channel::<()>();
         let yard = Yard::start(Arc::clone(&core.post), me)?;
         let keeper = Keeper::new(store, Arc::clone(&core));
-        Builder::new().name(format!("{me}-disk")).spawn(move || keeper.run(received, store_open))?;
+        spawn_thread(format!("{me}-disk"), move || keeper.run())?;
         let grid = (config.raft.heartbeat_interval / GRID_STEPS).min(MAX_GRID);
         let event_loop =
             EventLoop::new(Arc::clone(&network.agenda), options.runtime.clone(), grid, Box::new(yard));
@@ -215,7 +215,7 @@ impl Host {
             connected.and_then(|()| network.tasks.spawn(me.to_string(), None, event_loop.run()))
         {
             // Do not wait for the tasks as well: on tokio they may need this very thread.
-            let _ = store_closed.recv();
+            block_on(core.is_store_closed.until(|is_closed| is_closed.then_some(())));
             return Err(error.into());
         }
         Ok(Self(Arc::new(Owner { core, config, prototype })))
@@ -253,7 +253,7 @@ impl Host {
         let first =
             raft::Member { me: self.id(), config: Arc::new(raft) }.identity_record::<Entry<Operation>>();
         let batch = GroupBatch::create(group, [&first]).map_err(|error| StartError::Store(error.into()))?;
-        self.ask(|reply| Order::Change(batch, reply))
+        self.ask(|caller| Order::Change(batch, caller))
     }
 
     /// Stops a group and deletes its data on this host, for ever: the id can never be created here again, even if it was unknown.
@@ -262,7 +262,7 @@ impl Host {
     /// # Errors
     /// [`GroupError::Stopped`].
     pub fn remove_group(&self, group: GroupId) -> Result<(), GroupError> {
-        self.ask(|reply| Order::Change(GroupBatch::remove(group), reply))
+        self.ask(|caller| Order::Change(GroupBatch::remove(group), caller))
     }
 
     /// Recovers a group and runs it, until its last `Service` is dropped or shut down. It may then be started again.
@@ -301,11 +301,11 @@ impl Host {
         let core = Arc::clone(&self.0.core);
         check_limits(&config.raft, &core.limits)?;
         core.groups.wait_if_stopping(group);
-        let started = self.ask(|reply| {
+        let started = self.ask(|mut caller| {
             // On the disk thread: the store then has every record of an earlier run.
             Order::Start(Box::new(move |store| {
                 let started = catch_unwind(AssertUnwindSafe(|| core.run(store, group, config, prototype)));
-                let _ = reply.send(Ok(started));
+                caller.answer(Ok(started));
             }))
         });
         let (handle, state) = started?.unwrap_or_else(|panic| resume_unwind(panic))?;
@@ -313,10 +313,10 @@ impl Host {
     }
 
     /// Sends an order to the disk thread, and waits for its reply.
-    fn ask<T>(&self, order: impl FnOnce(Sender<Result<T, GroupError>>) -> Order) -> Result<T, GroupError> {
-        let (reply, replied) = channel();
-        self.0.core.post.order(order(reply));
-        replied.recv().unwrap_or(Err(GroupError::Stopped))
+    fn ask<T>(&self, order: impl FnOnce(Caller<T>) -> Order) -> Result<T, GroupError> {
+        let (promise, reply) = Reply::new();
+        self.0.core.post.order(order(Caller(Some(promise))));
+        reply.wait()
     }
 
     /// The groups in the store, whether they run or not, in ascending order.
@@ -407,18 +407,16 @@ impl Core {
     /// Stops each group cleanly, and then the host.
     fn stop_cleanly(self: &Arc<Self>) {
         self.is_stopping.store(true, Ordering::Relaxed);
-        let ports: Vec<_> = self.groups.running().values().map(|running| Arc::clone(&running.port)).collect();
-        if ports.is_empty() {
+        let groups: Vec<_> = self.groups.running().values().cloned().collect();
+        if groups.is_empty() {
             return self.stop_now();
         }
-        for port in &ports {
-            port.shutdown();
+        for group in &groups {
+            group.port.drain.begin();
         }
         let core = Arc::clone(self);
-        let waiter = Builder::new().name(format!("{}-stop", self.site.me)).spawn(move || {
-            for port in ports {
-                port.wait_if_stopping();
-            }
+        let waiter = spawn_thread(format!("{}-stop", self.site.me), move || {
+            groups.iter().for_each(Running::wait_if_stopping);
             core.stop_now();
         });
         if waiter.is_err() {
@@ -440,9 +438,10 @@ impl Core {
     ) -> Result<Started, GroupError> {
         let stored = self.stored(store, group, &mut config.raft)?;
         let shared = Shared::new(&self.network, &self.limits);
-        let running = Running::new(Arc::clone(&shared) as _);
+        let running =
+            Running::new(Arc::clone(&shared), Share { turns: Arc::clone(&self.turns), ..Share::default() });
         let (hosted, router) = self.site.recover(config, prototype, &stored, Arc::clone(&running.space))?;
-        let hosted = hosted.sharing(Arc::clone(&running.share), self.pace.clone());
+        let hosted = hosted.sharing(Arc::clone(&running.share));
         let state = Arc::clone(&router.state);
         running.measure(store, group, store.free_bytes());
         self.groups.insert(group, running);
@@ -467,7 +466,8 @@ impl Core {
         else {
             return Err(RecoverError::Inconsistent("a group has no identity").into());
         };
-        (config.cluster, config.voters) = (owner.cluster, voters);
+        config.cluster = owner.cluster;
+        config.voters = voters;
         Ok(stored)
     }
 }

@@ -1,15 +1,13 @@
 //! Protects a node from its application, with what a pure machine lacks: a clock, a thread, and a way to catch panics.
 
+use core::time::Duration;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 
 use super::backup::Capture;
 use super::erased::{Answer, AnyValue, Erased, Response};
-use super::pacing::Pace;
-use super::router::State;
-use super::stopping::Stopping;
-use super::watch::Watch;
+use super::router::{State, UNANSWERED};
 use crate::driver::gauge::Reading;
 use crate::driver::lock;
 use crate::driver::runtime::Stopwatch;
@@ -17,10 +15,12 @@ use crate::id::{NodeId, RequestId};
 use crate::internal::InnerContext;
 use crate::internal::raft::is_quiet_leader;
 use crate::internal::replicated::{
-    Hooks, PreparedCommand, TIME_SLICE, export, halt, has_work, hide_priority, set_share,
+    Hooks, PreparedCommand, SnapshotTurns, StopReport, Stopping, TIME_SLICE, Watch, halt, has_work,
+    hide_priority, set_share,
 };
 use crate::machine::{Capabilities, Context, Effect, EffectOf, Input, InputOf, Machine, Origin};
 use crate::raft::{Cell, Entry};
+use crate::replicated::backup::BackupWriter;
 use crate::replicated::{Halt, Message, Notice, Operation, Replica, Request, Timer};
 use crate::time::Delay;
 
@@ -34,7 +34,8 @@ pub(super) struct Hosted {
     space: Reading,
     /// `None` on a plain node.
     share: Option<Arc<Share>>,
-    pace: Pace,
+    /// How long the last chunk of a snapshot took to encode.
+    chunk_time: Duration,
     watch: Watch,
     stopping: Option<Stopping>,
     /// The backups whose reads have ended. They wait while another snapshot is copied.
@@ -48,23 +49,23 @@ pub(super) struct Share {
     pub(super) sharers: AtomicUsize,
     /// Whether the group has only one batch of proposals under way.
     pub(super) is_paced: AtomicBool,
+    /// Those of the whole host.
+    pub(super) turns: Arc<Mutex<SnapshotTurns>>,
 }
 
 /// A timer of the replica, or of its host.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum HostedTimer {
     Replica(Timer),
-    /// The [turn](Pace) for the next chunk of a snapshot has come.
+    /// The [turn](SnapshotTurns) for the next chunk of a snapshot has come.
     Chunk,
 }
 
 /// A notice to the router.
 pub(super) enum Report {
     Replica(Notice<Response, Answer>),
-    Captured(RequestId, Capture),
-    /// During a graceful stop: whether the cluster can do without this node now.
-    HandedOver(bool),
-    StopOverdue,
+    Captured(RequestId, Box<Capture>),
+    Stop(StopReport),
 }
 
 impl Hosted {
@@ -74,15 +75,15 @@ impl Hosted {
             state,
             space,
             share: None,
-            pace: Pace::default(),
+            chunk_time: Duration::ZERO,
             watch: Watch::default(),
             stopping: None,
             backups: Vec::new(),
         }
     }
 
-    pub(super) fn sharing(self, share: Arc<Share>, pace: Pace) -> Self {
-        Self { share: Some(share), pace, ..self }
+    pub(super) fn sharing(self, share: Arc<Share>) -> Self {
+        Self { share: Some(share), ..self }
     }
 
     /// Whether the replies to heartbeats may wait for the next step. For an idle group on a host, that saves two visits of three.
@@ -102,11 +103,14 @@ impl Hosted {
     /// The input for the replica. On a host, the message that continues a snapshot first waits for its turn.
     fn lower(&self, input: InputOf<Self>, cx: &mut impl Context<Self>) -> Option<ReplicaInput> {
         let me = self.replica.raft().id();
+        if let (Input::Message { from, message: Message::ChunkSaved }, Some(share)) = (&input, &self.share)
+            && *from == me
+        {
+            let wait = lock(&share.turns).reserve(self.chunk_time, cx.now());
+            cx.set_timer(HostedTimer::Chunk, Delay::exactly(wait));
+            return None;
+        }
         Some(match input {
-            Input::Message { from, message: Message::ChunkSaved } if from == me && self.share.is_some() => {
-                cx.set_timer(HostedTimer::Chunk, Delay::exactly(self.pace.reserve(cx.now())));
-                return None;
-            }
             Input::Timer(HostedTimer::Chunk) => Input::Message { from: me, message: Message::ChunkSaved },
             Input::Timer(HostedTimer::Replica(timer)) => Input::Timer(timer),
             Input::Start => Input::Start,
@@ -120,14 +124,16 @@ impl Hosted {
         if let Some(share) = &self.share {
             let part = |whole: usize| whole.div_ceil(share.sharers.load(Ordering::Relaxed).max(1));
             let whole = &self.replica.config().raft;
-            let (entries, bytes) = (part(whole.max_cached_entries), part(whole.max_cached_bytes));
+            let entries = part(whole.max_cached_entries);
+            let bytes = part(whole.max_cached_bytes);
             set_share(&mut self.replica, entries, bytes, share.is_paced.load(Ordering::Relaxed));
         }
     }
 
     fn step_replica(&mut self, input: ReplicaInput, start: Stopwatch, cx: &mut impl Context<Self>) {
         // On a host, long work waits for the turn of its group: `Timer::Work` begins it.
-        let (is_on_host, is_hurried) = (self.share.is_some(), self.is_shared_heartbeat(&input));
+        let is_on_host = self.share.is_some();
+        let is_hurried = self.is_shared_heartbeat(&input);
         let Self { replica, backups, watch, .. } = self;
         let cx = &mut InnerContext::new(cx, |effect, cx| match effect {
             Effect::Notify { notice: Notice::Answered { id, answer: Answer::Barrier }, .. } => {
@@ -171,9 +177,8 @@ impl Hosted {
             && !self.replica.state().is_copying_snapshot()
             && let Some(id) = self.backups.pop()
         {
-            let (status, (mut encoder, pages)) = (self.replica.status(), export(&self.replica));
-            let next_chunk = Box::new(move |max_bytes| encoder.next_chunk(max_bytes));
-            cx.notify_immediate(Report::Captured(id, Capture { status, pages, next_chunk }));
+            let capture = BackupWriter::new(&self.replica, self.state.runtime.wall_time());
+            cx.notify_immediate(Report::Captured(id, Box::new(capture)));
         }
     }
 
@@ -181,11 +186,12 @@ impl Hosted {
         // Otherwise the next leader could return the leadership.
         hide_priority(&mut self.replica);
         let mut stopping = self.stopping.unwrap_or_else(|| Stopping::new(self.replica.config(), cx.now()));
-        if let Some(request) = stopping.next_transfer(self.replica.raft(), cx.now()) {
+        if let Some(to) = stopping.next_transfer(self.replica.raft(), cx.now()) {
+            let request = Request::TransferLeadership { id: UNANSWERED, to };
             self.step_replica(Input::Request(request), start, cx);
         }
         if let Some(report) = stopping.report(self.replica.raft(), cx.now()) {
-            cx.notify_immediate(report);
+            cx.notify_immediate(Report::Stop(report));
         }
         self.stopping = Some(stopping);
     }
@@ -234,7 +240,8 @@ impl Machine for Hosted {
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         let is_chunk = matches!(input, Input::Timer(HostedTimer::Chunk));
         let Some(input) = self.lower(input, cx) else { return };
-        let (start, is_request) = (Stopwatch::start(), matches!(input, Input::Request(_)));
+        let start = Stopwatch::start();
+        let is_request = matches!(input, Input::Request(_));
         if let Input::Message { from, message } = &input {
             self.watch.on_message(*from, message, self.replica.raft(), cx.now());
         }
@@ -246,7 +253,7 @@ impl Machine for Hosted {
         }
         self.step_replica(input, start, cx);
         if is_chunk {
-            self.pace.chunk_time = start.elapsed();
+            self.chunk_time = start.elapsed();
         }
         if is_start {
             self.step_replica(Input::Request(Request::CatchUp), start, cx);
@@ -261,7 +268,9 @@ impl Machine for Hosted {
         self.state.feed.publish(self.replica.applied(), self.replica.leadership());
         // Requests are the most frequent input, and messages or timers follow them soon.
         if !is_request {
-            self.watch.publish(&self.replica, cx.now(), &mut lock(&self.state.health));
+            let mut health = lock(&self.state.health);
+            self.watch.publish(&self.replica, cx.now(), &mut health);
+            health.at = self.state.runtime.now();
         }
     }
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::erased::{AnyState, Erased};
-use super::health::Published;
 use super::hosted::Hosted;
 use super::members::View;
 use super::node::SharedNode;
@@ -14,9 +13,10 @@ use super::{Event, Location, Node, Served, Service, Setup};
 use crate::config::ConfigError;
 use crate::driver::gauge::{Gauge, Reading};
 use crate::driver::node::launch_gauged;
-use crate::driver::{Options, StartError, Store};
+use crate::driver::{Options, Runtime, StartError, Store};
 use crate::durable::{DurableState, RecoverError};
 use crate::id::NodeId;
+use crate::internal::replicated::{AddressBook, Watch};
 use crate::raft::{Cell, Entry, Role};
 use crate::replicated::{Config, Member, Operation, Replica};
 
@@ -58,8 +58,9 @@ pub(super) struct Site {
     pub(super) me: NodeId,
     nodes: BTreeMap<NodeId, Location>,
     is_host: bool,
+    pub(super) runtime: Runtime,
     #[cfg(feature = "driver-tls")]
-    tls: Option<crate::driver::Tls>,
+    pub(super) tls: Option<crate::driver::Tls>,
 }
 
 impl Site {
@@ -68,6 +69,7 @@ impl Site {
             me: options.identity.node,
             nodes,
             is_host,
+            runtime: options.runtime.clone(),
             #[cfg(feature = "driver-tls")]
             tls: options.tls.clone(),
         }
@@ -84,10 +86,14 @@ impl Site {
         config.max_calls_per_step = 1;
         let member = Member { me: self.me, config: Arc::new(config) };
         let replica = Replica::recover_with(member, stored, &Erased::new(prototype))?;
-        let view = View::new(self.nodes.clone(), Arc::clone(replica.raft().membership()), self.is_host);
-        let router = Router::new(view, Published::new(&replica));
-        #[cfg(feature = "driver-tls")]
-        crate::driver::lock(&router.state.health).tls.clone_from(&self.tls);
+        let book = AddressBook::new(
+            self.me,
+            self.nodes.clone(),
+            Arc::clone(replica.raft().membership()),
+            self.is_host,
+        );
+        let view = View::new(book);
+        let router = Router::new(self, view, Watch::first_vitals(&replica, self.runtime.now()));
         if matches!(replica.raft().role(), Role::Registering { .. }) {
             router.report(Event::Registering);
         }

@@ -1,6 +1,5 @@
 //! The members and their addresses: from the setup at first, then from the log.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,7 +8,8 @@ use crate::Run;
 use crate::driver::peers::Directory;
 use crate::driver::{Endpoint, InvalidEndpoint};
 use crate::id::NodeId;
-use crate::raft::{ChangeError, MemberChange, MemberInfo, Membership, Refusal, Status, StoreId};
+use crate::internal::replicated::{AddressBook, PeerChange, Place};
+use crate::raft::{MemberChange, MemberInfo, Membership, Refusal, Status};
 
 /// The address of a member: a host name or an IP address with a port, and a text of the application.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -114,127 +114,76 @@ pub struct Member {
     pub location: Option<Location>,
 }
 
+impl Place for Location {
+    type Endpoint = Endpoint;
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        Self::from_bytes(bytes)
+    }
+
+    fn encode(&self) -> Run<u8> {
+        self.to_bytes()
+    }
+
+    fn endpoint(&self) -> &Endpoint {
+        &self.endpoint
+    }
+
+    fn is_wildcard(&self) -> bool {
+        self.endpoint.is_wildcard()
+    }
+
+    fn moved_to(self, endpoint: Endpoint) -> Self {
+        Self { endpoint, ..self }
+    }
+}
+
 /// One node's view of the members.
 pub(super) struct View {
-    configured: BTreeMap<NodeId, Location>,
-    /// The members when the node started.
-    recovered: Arc<Membership>,
-    pub(super) membership: Arc<Membership>,
-    pub(super) joining: Option<StoreId>,
-    /// Whether other groups use the same peers.
-    is_hosted: bool,
+    pub(super) book: AddressBook<Location>,
     /// Known once the node runs.
     peers: Option<Arc<dyn Directory>>,
 }
 
 impl View {
-    pub(super) fn new(
-        configured: BTreeMap<NodeId, Location>,
-        membership: Arc<Membership>,
-        is_hosted: bool,
-    ) -> Self {
-        Self {
-            configured,
-            recovered: Arc::clone(&membership),
-            membership,
-            joining: None,
-            is_hosted,
-            peers: None,
-        }
+    pub(super) const fn new(book: AddressBook<Location>) -> Self {
+        Self { book, peers: None }
     }
 
     pub(super) fn members(&self) -> Vec<Member> {
         let describe = |member: &MemberInfo| {
-            let location = self.location(member);
+            let location = self.book.location(member, &|node| self.answers_at(node));
             let address = location.as_ref().and_then(|Location { endpoint, metadata }| {
                 Some(Address { socket: endpoint.socket()?, metadata: metadata.clone() })
             });
             Member { node: member.node, status: member.status, address, location }
         };
-        self.present().map(describe).collect()
+        self.book.present().map(describe).collect()
     }
 
-    /// `changes`, after those that record missing and outdated addresses in the log, for nodes that join later.
     pub(super) fn with_addresses(&self, changes: Vec<MemberChange>) -> Result<Vec<MemberChange>, Refusal> {
-        for change in &changes {
-            if let MemberChange::Add { node, address, .. } | MemberChange::Move { node, address } = change
-                && Location::from_bytes(address).is_some_and(|it| it.endpoint.is_wildcard())
-            {
-                return Err(Refusal::MemberChange(ChangeError::WildcardAddress(*node)));
-            }
-        }
-        let record = |member: &MemberInfo| {
-            let logged = Location::from_bytes(&member.address);
-            // Bytes in another format belong to the application.
-            let is_ours = logged.is_some() || member.address.is_empty();
-            // An introduced address is not recorded: it may come from a node of another cluster.
-            let location = self.configured.get(&member.node).filter(|it| !it.endpoint.is_wildcard())?;
-            let is_news =
-                logged.as_ref() != Some(location) && self.location(member).as_ref() == Some(location);
-            (is_ours && is_news)
-                .then(|| MemberChange::Move { node: member.node, address: location.to_bytes() })
-        };
-        Ok(self.present().filter_map(record).chain(changes).collect())
+        self.book.with_addresses(changes, &|node| self.answers_at(node))
     }
 
-    /// Adopts new members: connects to them, and disconnects from nodes that have left the list. Other peers stay, since a node
-    /// that catches up sees old lists without its leader.
-    ///
-    /// The peers of a host outlive its groups, whose logs may disagree. So a group removes none, and passes on an address only if it
-    /// is new in its log, or if the peer answers at no other.
+    /// Adopts new members, and connects to them.
     pub(super) fn follow(
         &mut self,
         membership: Arc<Membership>,
         peers: &Arc<dyn Directory>,
     ) -> io::Result<()> {
-        let left = self.membership.members().iter().filter(|old| membership.get(old.node).is_none());
-        left.filter(|_| !self.is_hosted).for_each(|old| peers.remove(old.node));
-        self.joining.take_if(|store| membership.members().iter().any(|member| member.store == *store));
-        let before = core::mem::replace(&mut self.membership, membership);
         self.peers = Some(Arc::clone(peers));
-        for member in self.membership.members() {
-            let mut configured = self.configured.get(&member.node).map(|it| &it.endpoint);
-            let mut logged = self.logged(member).map(|it| it.endpoint);
-            if self.is_hosted {
-                let is_new = before.get(member.node).is_none_or(|old| old.address != member.address);
-                let is_needed =
-                    member.status != Status::Removed && (is_new || peers.answers_at(member.node).is_none());
-                (configured, logged) = (None, logged.filter(|_| is_needed));
-            }
-            if configured.is_some() || logged.is_some() {
-                peers.assign(member.node, configured, logged.as_ref())?;
+        for change in self.book.follow(membership, &|node| peers.answers_at(node)) {
+            match change {
+                PeerChange::Remove(node) => peers.remove(node),
+                PeerChange::Assign { node, configured, logged } => {
+                    peers.assign(node, configured.as_ref(), logged.as_ref())?
+                }
             }
         }
         Ok(())
     }
 
-    fn present(&self) -> impl Iterator<Item = &MemberInfo> {
-        self.membership.members().iter().filter(|member| member.status != Status::Removed)
-    }
-
-    /// The address in the log. A wildcard counts only if there is no other address: it works among nodes of one machine.
-    fn logged(&self, member: &MemberInfo) -> Option<Location> {
-        let logged = Location::from_bytes(&member.address)?;
-        (!logged.endpoint.is_wildcard() || !self.configured.contains_key(&member.node)).then_some(logged)
-    }
-
-    fn location(&self, member: &MemberInfo) -> Option<Location> {
-        let configured = self.configured.get(&member.node);
-        let Some(logged) = self.logged(member) else { return configured.cloned() };
-        let Some(peers) = &self.peers else { return Some(logged) };
-        // An address that the log has received since the start is newer than the setup, even if the member has yet to move there.
-        let is_old = self.recovered.get(member.node).is_some_and(|then| then.address == member.address);
-        let in_use = if member.node == peers.me() {
-            configured.map(|own| own.endpoint.clone()).filter(|own| !own.is_wildcard())
-        } else {
-            peers.answers_at(member.node)
-        };
-        Some(match in_use.filter(|endpoint| is_old && *endpoint != logged.endpoint) {
-            Some(endpoint) => configured
-                .filter(|it| it.endpoint == endpoint)
-                .cloned()
-                .unwrap_or(Location { endpoint, ..logged }),
-            None => logged,
-        })
+    fn answers_at(&self, node: NodeId) -> Option<Endpoint> {
+        self.peers.as_ref()?.answers_at(node)
     }
 }

@@ -9,7 +9,7 @@ use super::hosted::{ErasedRequest, Hosted};
 use super::reply::Untyped;
 use super::router::{State, UNANSWERED, Waiter};
 use super::session::Closer;
-use super::{Condition, Event, Health, Host, Reply, Session};
+use super::{Event, Health, Host, Reply, Session};
 use crate::Run;
 use crate::driver::drain::Ticket;
 use crate::driver::monitor::block_on;
@@ -104,11 +104,13 @@ impl Node {
 
     pub(super) fn health(&self) -> Health {
         let is_stopping = self.handle.drain().is_stopping();
-        let mut health = lock(&self.state.health).read(is_stopping, self.handle.metrics());
-        if let Condition::Joining { store } = &mut health.condition {
-            *store = lock(&self.state.view).joining;
-        }
-        health
+        let joining = lock(&self.state.view).book.joining;
+        let vitals = lock(&self.state.health).read(self.state.runtime.now(), is_stopping, joining);
+        #[cfg(feature = "driver-tls")]
+        let certificate_expiry = self.state.tls.as_ref().and_then(crate::driver::Tls::expiry);
+        #[cfg(not(feature = "driver-tls"))]
+        let certificate_expiry = None;
+        Health::new(vitals, self.handle.metrics(), certificate_expiry)
     }
 
     pub(super) fn next_event(&self) -> Option<Event> {

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex};
 use super::Session;
 use super::erased::{Answer, Response};
 use super::feed::Feed;
-use super::health::Published;
 use super::hosted::{Hosted, HostedTimer, Report};
+use super::launch::Site;
 use super::members::View;
 use super::reply::{Promise, Value};
 use super::session::Closer;
@@ -18,9 +18,9 @@ use crate::driver::monitor::Channel;
 use crate::driver::node::Shared;
 use crate::driver::runtime::Callers;
 use crate::driver::stepper::Application;
-use crate::driver::{NodeError, lock};
+use crate::driver::{NodeError, Runtime, lock};
 use crate::id::{NodeId, RequestId};
-use crate::internal::replicated::Asked;
+use crate::internal::replicated::{Asked, StopReport, Vitals};
 use crate::raft::{self, Index, Membership};
 use crate::replicated::{Cause, Error, Message, Notice, Operation, Timer};
 
@@ -62,7 +62,10 @@ pub(super) struct State {
     pub(super) waiters: Mutex<Callers<Waiter>>,
     pub(super) view: Mutex<View>,
     pub(super) events: Channel<Event>,
-    pub(super) health: Mutex<Published>,
+    pub(super) health: Mutex<Vitals>,
+    #[cfg(feature = "driver-tls")]
+    pub(super) tls: Option<crate::driver::Tls>,
+    pub(super) runtime: Runtime,
     pub(super) feed: Arc<Feed>,
     /// Whether a graceful stop has begun.
     pub(super) is_stopping: AtomicBool,
@@ -79,7 +82,7 @@ pub(super) struct Router {
 }
 
 impl Router {
-    pub(super) fn new(view: View, health: Published) -> Self {
+    pub(super) fn new(site: &Site, view: View, health: Vitals) -> Self {
         let waiters = Mutex::new(Callers::new(usize::MAX));
         Self {
             state: Arc::new(State {
@@ -87,6 +90,9 @@ impl Router {
                 view: Mutex::new(view),
                 events: Channel::new(),
                 health: Mutex::new(health),
+                #[cfg(feature = "driver-tls")]
+                tls: site.tls.clone(),
+                runtime: site.runtime.clone(),
                 feed: Arc::default(),
                 is_stopping: AtomicBool::new(false),
                 backup: Mutex::new(()),
@@ -121,7 +127,7 @@ impl Router {
             Notice::Raft(notice) => {
                 match &notice {
                     raft::Notice::MembersChanged { members } => self.on_members_changed(members, node),
-                    raft::Notice::Joining { store } => lock(&self.state.view).joining = Some(*store),
+                    raft::Notice::Joining { store } => lock(&self.state.view).book.joining = Some(*store),
                     _ => {}
                 }
                 self.report(Event::Raft(notice));
@@ -144,10 +150,10 @@ impl Application<Hosted> for Router {
             Report::Replica(notice) => self.route(notice, node),
             Report::Captured(id, capture) => {
                 let waiter = lock(&self.state.waiters).remove(id);
-                self.wakers.extend(waiter.and_then(|waiter| waiter.promise.set(Ok(Value::new(capture)))));
+                self.wakers.extend(waiter.and_then(|waiter| waiter.promise.set(Ok(Value::Boxed(capture)))));
             }
-            Report::HandedOver(is_handed_over) => self.is_handed_over = is_handed_over,
-            Report::StopOverdue => node.drain.stop_now(),
+            Report::Stop(StopReport::HandedOver(is_handed_over)) => self.is_handed_over = is_handed_over,
+            Report::Stop(StopReport::Overdue) => node.drain.stop_now(),
         }
         if self.is_handed_over && lock(&self.state.waiters).is_empty() {
             node.drain.begin();

@@ -12,35 +12,33 @@ use crate::raft::{
 };
 
 /// Produces the records of the founder's store, in order. Recovery refuses each prefix of them but the empty one.
-pub struct Founding {
+pub(crate) struct Founding {
     member: Member,
     snapshot: SnapshotInfo,
 }
 
 impl Founding {
     /// Begins the store of `member`, whose snapshot ends at `last`.
-    #[must_use]
-    pub const fn new(member: Member, last: Position) -> Self {
+    pub(crate) const fn new(member: Member, last: Position) -> Self {
         Self { member, snapshot: SnapshotInfo { last, chunks: 0, hash: 0 } }
     }
 
     /// A snapshot without chunks marks the store as unfinished.
-    #[must_use]
-    pub fn first_records<C>(&self) -> [Record<Cell, Entry<C>>; 2] {
+    pub(crate) fn first_records<C>(&self) -> [Record<Cell, Entry<C>>; 2] {
         [self.snapshot_record(), self.member.identity_record()]
     }
 
     /// The record of the next chunk of the snapshot.
-    pub fn chunk_record<C>(&mut self, data: Run<u8>) -> Record<Cell, Entry<C>> {
+    pub(crate) fn chunk_record<C>(&mut self, data: Run<u8>) -> Record<Cell, Entry<C>> {
         let SnapshotInfo { chunks, hash, .. } = &mut self.snapshot;
-        (*chunks, *hash) = (chunks.saturating_add(1), extend_hash(*hash, &data));
+        *chunks = chunks.saturating_add(1);
+        *hash = extend_hash(*hash, &data);
         let payload = EntryPayload::Chunk(Arc::new(Chunk { hash: *hash, data }));
         Record::append(CHUNKS[0], *chunks, Entry { term: Term(0), payload })
     }
 
     /// `store` must be random. As in any cluster of one, it is also the identity of the cluster.
-    #[must_use]
-    pub fn last_records<C>(self, store: StoreId) -> [Record<Cell, Entry<C>>; 4] {
+    pub(crate) fn last_records<C>(self, store: StoreId) -> [Record<Cell, Entry<C>>; 4] {
         let stores = Stores { registered: true, ids: [(self.member.me, store)].into() };
         [
             Record::Put { cell: STORES, value: Cell::Stores(stores) },

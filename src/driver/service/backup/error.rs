@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::config::ConfigError;
-use crate::driver::StoreError;
+use crate::driver::{StoreError, unknown_variant};
 use crate::durable::RecoverError;
 use crate::raft::Index;
-use crate::replicated::{Error, Halt};
+use crate::replicated::backup::BackupFault;
+use crate::replicated::{Cause, Error, Halt};
 
 /// Why a backup, a restore or a recovery has failed. Its source is unchanged.
 #[derive(Clone, Debug)]
@@ -88,42 +89,60 @@ impl BackupError {
 
 impl fmt::Display for BackupError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
+        let fault = match self.clone() {
             Self::Request(Error::NotApplied(cause) | Error::Unknown(cause)) => {
-                write!(f, "the node cannot confirm that its state is current: {cause}")
+                return write!(f, "the node cannot confirm that its state is current: {cause}");
             }
-            Self::InProgress => f.write_str("this node is writing another backup: wait, or use another node"),
-            Self::Exists { path } => write!(f, "{} exists: choose a new name", path.display()),
-            Self::NotEncodable => f.write_str("a part of the snapshot does not read back as written: correct its type"),
-            Self::NotABackup => f.write_str("the file is not a backup, or its first bytes are damaged"),
-            Self::UnknownFormat { found } => write!(f, "the backup has format {found}: use a newer release"),
-            Self::Truncated => f.write_str("the backup ends early: copy it again, or use another one"),
-            Self::Damaged { offset } => {
-                write!(f, "the backup is damaged after byte {offset}: copy it again, or use another one")
+            Self::InProgress => {
+                return f.write_str("this node is writing another backup: wait, or use another node");
             }
-            Self::OtherApplication { found } => {
-                write!(f, "the backup belongs to the application {found:?}: restore it with that one")
-            }
-            Self::Incompatible(halt) => write!(f, "the state is of another application or release: {halt}"),
-            Self::NotAService => f.write_str(
-                "the store does not belong to a replicated service. A coordinator, an orchestrator or a participant \
-                 cannot be restored, since it could contradict its lost decisions: replace lost members instead",
-            ),
-            Self::Empty => f.write_str("this node never received an entry: use the disk of another one"),
-            Self::IndexExhausted => f.write_str("the last index is too high to jump beyond it"),
-            Self::Setup(error) => write!(f, "invalid setup: {error}"),
-            Self::Recover(error) => write!(f, "the surviving store is unusable: {error}"),
+            Self::Exists { path } => return write!(f, "{} exists: choose a new name", path.display()),
             // There is no cluster left in which a node could be replaced.
             Self::Store(error) => {
                 f.write_str("store: ")?;
-                error.describe(f, "use the disk of another node, or restore a backup")
+                return error.describe(f, "use the disk of another node, or restore a backup");
             }
-            Self::Io(error) => error.fmt(f),
-            Self::Diverged { since } => write!(
-                f,
-                "the state of this node has differed from the leader's since {since}: back up another node. If this one \
-                 is right, restart it and make it the leader"
-            ),
+            Self::Io(error) => return error.fmt(f),
+            Self::NotEncodable => BackupFault::NotEncodable,
+            Self::NotABackup => BackupFault::NotABackup,
+            Self::UnknownFormat { found } => BackupFault::UnknownFormat(found),
+            Self::Truncated => BackupFault::Truncated,
+            Self::Damaged { offset } => BackupFault::Damaged(offset),
+            Self::OtherApplication { found } => BackupFault::OtherApplication(found),
+            Self::Incompatible(halt) => BackupFault::Incompatible(halt),
+            Self::NotAService => BackupFault::NotAService,
+            Self::Empty => BackupFault::Empty,
+            Self::IndexExhausted => BackupFault::IndexExhausted,
+            Self::Setup(error) => BackupFault::Setup(error),
+            Self::Recover(error) => BackupFault::Recover(error),
+            Self::Diverged { since } => BackupFault::Diverged(since),
+        };
+        fault.fmt(f)
+    }
+}
+
+impl From<BackupFault> for BackupError {
+    #[warn(clippy::wildcard_enum_match_arm)]
+    fn from(fault: BackupFault) -> Self {
+        match fault {
+            // The read before a backup fails at such a node.
+            BackupFault::NothingApplied | BackupFault::Halted(_) => {
+                Self::Request(Error::NotApplied(Cause::Stopped))
+            }
+            BackupFault::NotEncodable => Self::NotEncodable,
+            BackupFault::NotABackup => Self::NotABackup,
+            BackupFault::UnknownFormat(found) => Self::UnknownFormat { found },
+            BackupFault::Truncated => Self::Truncated,
+            BackupFault::Damaged(offset) => Self::Damaged { offset },
+            BackupFault::OtherApplication(found) => Self::OtherApplication { found },
+            BackupFault::Incompatible(halt) => Self::Incompatible(halt),
+            BackupFault::NotAService => Self::NotAService,
+            BackupFault::Empty => Self::Empty,
+            BackupFault::IndexExhausted => Self::IndexExhausted,
+            BackupFault::Setup(error) => Self::Setup(error),
+            BackupFault::Recover(error) => Self::Recover(error),
+            BackupFault::Diverged(since) => Self::Diverged { since },
+            _ => unknown_variant(),
         }
     }
 }

@@ -1,13 +1,13 @@
 //! The groups that run on a host, and the delivery of parcels to them.
 
 use core::pin::Pin;
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 
-use super::post::{Admitted, Content, Guarded, Letter, Parcel};
+use super::post::{Admitted, Guarded};
 use crate::driver::event_loop::Agenda;
 use crate::driver::gauge::Reading;
-use crate::driver::inbox::{Calls, Loaded, Remote, Stop};
+use crate::driver::inbox::{Calls, Remote};
 use crate::driver::listener::Sink;
 use crate::driver::lock;
 use crate::driver::metrics::Counters;
@@ -17,75 +17,31 @@ use crate::driver::node::Shared;
 use crate::driver::peers::{Directory, Peers};
 use crate::driver::service::hosted::{Hosted, Share};
 use crate::driver::wal_store::GroupStore;
-use crate::durable::Record;
 use crate::id::{GroupId, NodeId};
-use crate::internal::replicated::{bytes_of, wrap_bytes};
-use crate::raft::{Cell, Entry};
-use crate::replicated::{Message, Operation};
+use crate::internal::replicated::{Content, Letter, Parcel, bytes_of};
 
-/// Notes up to this length use the connection of urgent messages.
-const URGENT_NOTE_BYTES: usize = 16 << 10;
 /// The most bytes of notes that wait for the application, and what each counts beyond its length.
 const NOTES_BYTES_MAX: usize = 64 << 20;
 const NOTE_OVERHEAD_BYTES: usize = 64;
 
-/// The inbox of a group, whatever its state machine is.
-pub(super) trait Port: Send + Sync {
-    fn offer(&self, from: Remote, message: Message, calls: &mut Calls) -> bool;
-    fn push_written(&self, records: Vec<Record<Cell, Entry<Operation>>>, calls: &mut Calls);
-    fn push_loaded(&self, loaded: Loaded<Entry<Operation>>);
-    fn stop(&self, stop: Stop);
-    /// Begins a clean stop.
-    fn shutdown(&self);
-    /// Publishes the outcome of the group.
-    fn finish(&self);
-    /// If the group is stopping, blocks until it has stopped.
-    fn wait_if_stopping(&self);
-}
-
-impl Port for Shared<Hosted> {
-    fn offer(&self, from: Remote, message: Message, calls: &mut Calls) -> bool {
-        self.inbox.offer(from, message, calls)
-    }
-
-    fn push_written(&self, records: Vec<Record<Cell, Entry<Operation>>>, calls: &mut Calls) {
-        self.inbox.push_written(records, calls);
-    }
-
-    fn push_loaded(&self, loaded: Loaded<Entry<Operation>>) {
-        self.inbox.push_loaded(loaded);
-    }
-
-    fn stop(&self, stop: Stop) {
-        self.inbox.stop(stop);
-    }
-
-    fn shutdown(&self) {
-        self.drain.begin();
-    }
-
-    fn finish(&self) {
-        self.finish();
-    }
-
-    fn wait_if_stopping(&self) {
-        if self.inbox.is_stopping() || self.drain.is_stopping() {
-            block_on(self.outcome.until(|outcome| outcome.is_some().then_some(())));
-        }
-    }
-}
-
 /// A group from its start until the disk thread has done its last job.
 #[derive(Clone)]
 pub(super) struct Running {
-    pub(super) port: Arc<dyn Port>,
+    pub(super) port: Arc<Shared<Hosted>>,
     pub(super) space: Reading,
     pub(super) share: Arc<Share>,
 }
 
 impl Running {
-    pub(super) fn new(port: Arc<dyn Port>) -> Self {
-        Self { port, space: Reading::default(), share: Arc::default() }
+    pub(super) fn new(port: Arc<Shared<Hosted>>, share: Share) -> Self {
+        Self { port, space: Reading::default(), share: Arc::new(share) }
+    }
+
+    /// If the group is stopping, blocks until it has stopped.
+    pub(super) fn wait_if_stopping(&self) {
+        if self.port.inbox.is_stopping() || self.port.drain.is_stopping() {
+            block_on(self.port.outcome.until(|outcome| outcome.is_some().then_some(())));
+        }
     }
 
     pub(super) fn measure(&self, store: &GroupStore, group: GroupId, free: Option<u64>) {
@@ -95,7 +51,7 @@ impl Running {
 
 pub(super) struct Groups {
     /// Only the disk thread changes these two.
-    running: RwLock<HashMap<GroupId, Running>>,
+    running: RwLock<BTreeMap<GroupId, Running>>,
     pub(super) stored: Mutex<BTreeSet<GroupId>>,
     pub(super) guarded: Guarded,
     notes: Monitor<NoteQueue>,
@@ -128,7 +84,7 @@ impl Groups {
         }
     }
 
-    pub(super) fn running(&self) -> RwLockReadGuard<'_, HashMap<GroupId, Running>> {
+    pub(super) fn running(&self) -> RwLockReadGuard<'_, BTreeMap<GroupId, Running>> {
         self.running.read().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -147,7 +103,7 @@ impl Groups {
     }
 
     pub(super) fn wait_if_stopping(&self, group: GroupId) {
-        self.get(group).inspect(|running| running.port.wait_if_stopping());
+        self.get(group).inspect(|running| running.wait_if_stopping());
     }
 
     pub(super) fn close_notes(&self) {
@@ -180,7 +136,7 @@ impl Groups {
                         let is_taken = running
                             .get(&group)
                             .filter(|_| admitted == Admitted::All || admitted == Admitted::NotesAnd(group))
-                            .is_some_and(|it| it.port.offer((from, origin), message, &mut calls));
+                            .is_some_and(|it| it.port.inbox.offer((from, origin), message, &mut calls));
                         dropped += usize::from(!is_taken);
                     }
                 }
@@ -217,13 +173,8 @@ impl Notes {
         if to == self.0.peers.me() {
             return self.0.receive_note((to, self.0.guarded.origin()), bytes);
         }
-        let is_urgent = bytes.len() <= URGENT_NOTE_BYTES;
-        self.0.peers.send(
-            to,
-            [Parcel::new(Content::Note(wrap_bytes(bytes.into())))],
-            self.0.guarded.origin(),
-            is_urgent,
-        );
+        let (parcel, is_urgent) = Parcel::note(bytes);
+        self.0.peers.send(to, [parcel], self.0.guarded.origin(), is_urgent);
     }
 
     /// Waits for the next note and its sender. `None` once the host has stopped.

@@ -2,51 +2,66 @@
 //!
 //! A group has at most one batch here, and orders run in the order of their arrival. So no group can crowd out the others.
 
-use std::collections::BTreeSet;
+use core::time::Duration;
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
-use std::time::{Duration, Instant};
 
 use super::groups::Running;
 use super::{Core, GroupError};
 use crate::driver::disk::Job;
 use crate::driver::inbox::{Calls, Loaded, Stop};
+use crate::driver::reply::Promise;
+use crate::driver::runtime::{ClockHold, Stopwatch};
 use crate::driver::wal_store::{GroupBatch, GroupState, GroupStore, Refusal};
 use crate::driver::{NodeError, StoreError, gauge, lock};
 use crate::durable::Record;
 use crate::id::{GroupId, LogId};
+use crate::internal::replicated::Census;
 use crate::raft::{Cell, Entry};
 use crate::replicated::Operation;
 
 /// No further order joins a frame once this many bytes were gathered or read.
 const FRAME_BYTES: usize = 4 << 20;
-/// All groups learn the free space when it has changed by this fraction. A group that writes always learns it.
-const FREE_STEPS: u64 = 64;
-/// Groups are paced if at least this many have written in an interval, with this many batches in all.
-const PACED_GROUPS: usize = 4;
-const PACED_BATCHES: usize = 256;
 
 type Records = Vec<Record<Cell, Entry<Operation>>>;
 
 pub(super) enum Order {
     Job(GroupId, Job<Cell, Entry<Operation>>),
     /// Create or remove a group.
-    Change(GroupBatch, Sender<Result<(), GroupError>>),
+    Change(GroupBatch, Caller<()>),
     Start(Box<dyn FnOnce(&GroupStore) + Send>),
+    /// A paused clock stands still until the orders before this one are done.
+    Hold(ClockHold),
     /// The lane of this group was dropped.
     Close(GroupId),
     /// The event loop and all its lanes were dropped.
     End,
 }
 
+/// Waits for the result of an order. If the order is dropped, the host has stopped.
+pub(super) struct Caller<T>(pub(super) Option<Promise<T, GroupError>>);
+
+impl<T> Caller<T> {
+    pub(super) fn answer(&mut self, result: Result<T, GroupError>) {
+        if let Some(promise) = self.0.take() {
+            promise.complete(result);
+        }
+    }
+}
+
+impl<T> Drop for Caller<T> {
+    fn drop(&mut self) {
+        self.answer(Err(GroupError::Stopped));
+    }
+}
+
 /// Who waits for a batch.
 enum Author {
     /// With the buffer of its records.
     Group(Running, Records),
-    Caller(Sender<Result<(), GroupError>>),
+    Caller(Caller<()>),
 }
 
 pub(super) struct Keeper {
@@ -55,57 +70,52 @@ pub(super) struct Keeper {
     /// The next frame.
     batches: Vec<GroupBatch>,
     authors: Vec<Author>,
-    /// The groups that have written since the last survey, their batches, and the number of those groups before it.
-    busy: BTreeSet<GroupId>,
-    busy_batches: usize,
-    sharers: usize,
-    surveyed: Instant,
-    /// The free space at the last measurement, the size of the store then, and the free space that all groups know.
+    census: Census,
+    surveyed: Stopwatch,
+    /// The free space at the last measurement, and the size of the store then.
     free: Option<u64>,
     used: u64,
-    announced: Option<u64>,
 }
 
 impl Keeper {
     pub(super) fn new(store: GroupStore, core: Arc<Core>) -> Self {
-        let (free, used, surveyed) = (store.free_bytes(), store.used_bytes(), Instant::now());
-        let (batches, authors, busy) = Default::default();
+        let free = store.free_bytes();
         Self {
+            used: store.used_bytes(),
+            free,
             store,
             core,
-            batches,
-            authors,
-            busy,
-            busy_batches: 0,
-            sharers: 1,
-            surveyed,
-            free,
-            used,
-            announced: free,
+            batches: Vec::new(),
+            authors: Vec::new(),
+            census: Census::new(free),
+            surveyed: Stopwatch::start(),
         }
     }
 
-    /// Runs until the host has stopped, and publishes the outcome. `store_open` is dropped with the store.
-    pub(super) fn run(mut self, orders: Receiver<Vec<Order>>, store_open: Sender<()>) {
+    /// Runs until the host has stopped, and publishes the outcome.
+    pub(super) fn run(mut self) {
         #[cfg(feature = "driver-tracing")]
-        let _span = tracing::info_span!("quorate", task = std::thread::current().name()).entered();
-        let (core, mut queue) = (Arc::clone(&self.core), VecDeque::new());
-        let served = catch_unwind(AssertUnwindSafe(|| self.serve(&orders, &mut queue)));
+        let _span = tracing::info_span!("quorate", task = format!("{}-disk", self.core.site.me)).entered();
+        let core = Arc::clone(&self.core);
+        let mut queue = VecDeque::new();
+        let served = catch_unwind(AssertUnwindSafe(|| self.serve(&mut queue)));
         let failure =
             served.map_or(Some(NodeError::Panicked("disk")), |served| served.err().map(NodeError::Store));
         let agenda = &core.network.agenda;
         failure.clone().into_iter().for_each(|error| agenda.stop(Stop::Failed(error)));
-        drop((self, store_open));
-        if failure.is_some() {
-            queue.into_iter().chain(orders.iter().flatten()).find(|order| matches!(order, Order::End));
+        drop(self);
+        core.is_store_closed.change(|is_closed| *is_closed = true);
+        // After a failure, orders are dropped until the lanes have ended.
+        while !queue.drain(..).any(|order| matches!(order, Order::End)) {
+            core.post.receive(Duration::MAX, &mut queue);
         }
-        drop(orders);
+        core.post.close();
         core.groups.close_notes();
         core.network.close();
         let stop = agenda.stopped().unwrap_or(Stop::Requested);
         let left: Vec<_> = core.groups.running().keys().copied().collect();
         for group in left {
-            core.groups.get(group).inspect(|running| running.port.stop(stop.clone()));
+            core.groups.get(group).inspect(|running| running.port.inbox.stop(stop.clone()));
             core.groups.finish(group);
         }
         core.outcome.change(|outcome| {
@@ -114,23 +124,13 @@ impl Keeper {
     }
 
     /// Carries out orders until [`Order::End`], which stays in `queue`. After an error the store is never used again.
-    fn serve(
-        &mut self,
-        orders: &Receiver<Vec<Order>>,
-        queue: &mut VecDeque<Order>,
-    ) -> Result<(), StoreError> {
+    fn serve(&mut self, queue: &mut VecDeque<Order>) -> Result<(), StoreError> {
         let mut patience = Duration::ZERO;
         loop {
-            if queue.is_empty() {
-                match orders.recv_timeout(patience) {
-                    Ok(received) => queue.extend(received),
-                    Err(RecvTimeoutError::Disconnected) => return Ok(()),
-                    Err(RecvTimeoutError::Timeout) => {
-                        patience = if self.store.tidy()? { Duration::ZERO } else { gauge::INTERVAL };
-                    }
-                }
+            let wait = if queue.is_empty() { patience } else { Duration::ZERO };
+            if !self.core.post.receive(wait, queue) && queue.is_empty() {
+                patience = if self.store.tidy()? { Duration::ZERO } else { gauge::INTERVAL };
             }
-            queue.extend(orders.try_iter().flatten());
             self.next_frame(queue)?;
             if matches!(queue.front(), Some(Order::End)) {
                 return Ok(());
@@ -143,6 +143,7 @@ impl Keeper {
 
     fn next_frame(&mut self, queue: &mut VecDeque<Order>) -> Result<(), StoreError> {
         let mut bytes = 0;
+        let mut _hold = None;
         while bytes < FRAME_BYTES
             && let Some(order) = queue.pop_front()
         {
@@ -156,6 +157,7 @@ impl Keeper {
                     self.batches.push(batch);
                     self.authors.push(Author::Caller(reply));
                 }
+                Order::Hold(hold) => _hold = Some(hold),
                 Order::Start(start) => {
                     self.write()?;
                     start(&self.store);
@@ -178,13 +180,9 @@ impl Keeper {
         let Some(running) = self.core.groups.get(group) else { return 0 };
         let batch = GroupBatch::write(group, &records).map_err(|error| fail(&running, error.into()));
         let Ok(batch) = batch else { return 0 };
-        if self.busy.insert(group) {
-            running
-                .share
-                .sharers
-                .store(self.sharers.max(self.busy.len().next_power_of_two()), Ordering::Relaxed);
+        if let Some(sharers) = self.census.on_batch(group) {
+            running.share.sharers.store(sharers, Ordering::Relaxed);
         }
-        self.busy_batches += 1;
         let bytes = batch.bytes();
         self.batches.push(batch);
         self.authors.push(Author::Group(running, records));
@@ -197,7 +195,7 @@ impl Keeper {
         let (Some(running), Some(stored)) = (running, stored) else { return 0 };
         let (mut entries, max_bytes) = (Vec::new(), self.core.limits.load_bytes);
         match stored.load(log, from..=upto, max_bytes, &mut entries) {
-            Ok(()) => running.port.push_loaded(Loaded { log, from, entries }),
+            Ok(()) => running.port.inbox.push_loaded(Loaded { log, from, entries }),
             Err(error) => fail(&running, error),
         }
         self.core.network.counters.loads.increment();
@@ -209,14 +207,16 @@ impl Keeper {
         if self.batches.is_empty() {
             return Ok(());
         }
-        let (started, Core { network, groups, .. }) = (Instant::now(), &*self.core);
+        let started = Stopwatch::start();
+        let Core { network, groups, .. } = &*self.core;
         let mut refusals = self.store.write(&self.batches)?;
         event!(trace, "{} batches written in {:?}", self.batches.len(), started.elapsed());
         #[cfg(feature = "driver-metrics")]
         network.counters.batch_seconds.record(started.elapsed());
         network.counters.batches.increment();
         if self.store.used_bytes().abs_diff(self.used) >= gauge::STEP_BYTES {
-            (self.free, self.used) = (self.store.free_bytes(), self.store.used_bytes());
+            self.free = self.store.free_bytes();
+            self.used = self.store.used_bytes();
         }
         let mut calls = Calls::new();
         for (at, (batch, author)) in self.batches.drain(..).zip(self.authors.drain(..)).enumerate() {
@@ -229,20 +229,19 @@ impl Keeper {
                     records.clear();
                     // First, so that the group knows the space before it writes more.
                     running.measure(&self.store, group, self.free);
-                    running.port.push_written(records, &mut calls);
+                    running.port.inbox.push_written(records, &mut calls);
                 }
                 (Author::Group(running, _), Some(Refusal::Invalid(error))) => fail(&running, error),
                 // Its removal has stopped the group.
                 (Author::Group(..), Some(_)) => {}
-                (Author::Caller(reply), refusal) => {
+                (Author::Caller(mut caller), refusal) => {
                     if matches!(self.store.state(group), GroupState::Live) {
                         lock(&groups.stored).insert(group);
                     } else {
                         lock(&groups.stored).remove(&group);
-                        groups.get(group).inspect(|running| running.port.stop(Stop::Requested));
+                        groups.get(group).inspect(|running| running.port.inbox.stop(Stop::Requested));
                     }
-                    let _ = reply
-                        .send(refusal.map_or(Ok(()), |refusal| Err(GroupError::refused(refusal, group))));
+                    caller.answer(refusal.map_or(Ok(()), |refusal| Err(GroupError::refused(refusal, group))));
                 }
             }
         }
@@ -252,21 +251,15 @@ impl Keeper {
 
     /// Divides the cache among the groups again, paces them, and notifies them of a change of the free space.
     fn survey(&mut self) {
-        let (running, busy) = (self.core.groups.running(), core::mem::take(&mut self.busy));
-        (self.surveyed, self.sharers) = (Instant::now(), busy.len().next_power_of_two());
-        (self.free, self.used) = (self.store.free_bytes(), self.store.used_bytes());
-        let is_news =
-            self.free.zip(self.announced).is_none_or(|(now, then)| now.abs_diff(then) > then / FREE_STEPS);
-        if is_news {
-            self.announced = self.free;
-        }
-        let is_paced = core::mem::take(&mut self.busy_batches) >= PACED_BATCHES && busy.len() >= PACED_GROUPS;
-        #[allow(clippy::iter_over_hash_type, reason = "the order has no effect")]
+        let running = self.core.groups.running();
+        self.surveyed = Stopwatch::start();
+        self.free = self.store.free_bytes();
+        self.used = self.store.used_bytes();
+        let survey = self.census.survey(running.len(), self.free);
         for (group, it) in running.iter() {
-            let sharers = if busy.contains(group) { self.sharers } else { running.len().next_power_of_two() };
-            it.share.sharers.store(sharers, Ordering::Relaxed);
-            it.share.is_paced.store(is_paced, Ordering::Relaxed);
-            if is_news {
+            it.share.sharers.store(survey.sharers(*group), Ordering::Relaxed);
+            it.share.is_paced.store(survey.is_paced, Ordering::Relaxed);
+            if survey.is_space_news {
                 it.measure(&self.store, *group, self.free);
             }
         }
@@ -275,5 +268,5 @@ impl Keeper {
 
 /// Stops one group. The store remains usable for the others.
 fn fail(running: &Running, error: StoreError) {
-    running.port.stop(Stop::Failed(NodeError::Store(error)));
+    running.port.inbox.stop(Stop::Failed(NodeError::Store(error)));
 }

@@ -1,24 +1,22 @@
 //! Derives the health of a node from its replica. Nothing here affects the protocol.
 
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
 use core::time::Duration;
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
 
-use super::health::Published;
-use super::{Condition, MemberHealth, Obstacle, Progress};
+use super::application::Application;
+use super::health::{Condition, MemberHealth, Obstacle, Progress, Vitals};
+use super::{Message, Operation, Replica};
 use crate::id::NodeId;
-use crate::internal::raft::{has_other_store, is_for_other_store};
-use crate::internal::replicated::{Application, applied_index, raft_message, reported_room, restored_chunks};
 use crate::raft::{self, Index, MemberInfo, Mode, Raft, Role, Status};
-use crate::replicated::{Message, Operation, Replica};
 use crate::time::Time;
 
 /// A member is live, and a state is current, for this many election timeouts.
 const PATIENCE: u32 = 4;
 
 /// What a node observes besides the state of Raft.
-#[derive(Default)]
-pub(super) struct Watch {
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Watch {
     /// The latest message of a leader.
     contact: Option<(NodeId, Time)>,
     /// The highest commit index that a leader has sent. That of Raft ends with the node's own log.
@@ -33,13 +31,38 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    pub(super) fn on_notice(&mut self, notice: &raft::Notice<Operation>) {
+    /// The health of a replica before its first step.
+    #[must_use]
+    pub fn first_vitals<S: Application>(replica: &Replica<S>, now: Time) -> Vitals {
+        let raft = replica.raft();
+        let mut health = Vitals {
+            cluster: raft.config().cluster,
+            node: raft.id(),
+            condition: Condition::NoLeader,
+            status: replica.status(),
+            commit: raft.commit(),
+            last: raft.last().index,
+            members: Vec::new(),
+            room_bytes: None,
+            full_disk: None,
+            cluster_identity: None,
+            at: now,
+            is_stopped: false,
+            stalled_after: replica.config().clock_interval.saturating_add(raft.config().disk_timeout),
+        };
+        Self::default().publish(replica, now, &mut health);
+        health
+    }
+
+    /// Raft has emitted `notice`.
+    pub fn on_notice(&mut self, notice: &raft::Notice<Operation>) {
         if let raft::Notice::NotRegistered { peer, reason } = notice {
             self.rejections.insert(*peer, *reason);
         }
     }
 
-    pub(super) fn on_admission(
+    /// The replica has admitted or refused `message`.
+    pub fn on_admission(
         &mut self,
         from: NodeId,
         message: &Message,
@@ -52,9 +75,10 @@ impl Watch {
         }
     }
 
-    pub(super) fn on_message(&mut self, from: NodeId, message: &Message, raft: &Raft<Operation>, now: Time) {
+    /// The replica is about to receive `message`.
+    pub fn on_message(&mut self, from: NodeId, message: &Message, raft: &Raft<Operation>, now: Time) {
         // The leader of another cluster may have the same id. Raft rejects its messages only in the step.
-        let is_foreign = raft_message(message).is_some_and(|it| is_for_other_store(raft, it));
+        let is_foreign = message.of_raft().is_some_and(|it| raft.is_for_other_store(it));
         if raft.leader() == Some(from) && !is_foreign {
             self.contact = Some((from, now));
             if let Message::Raft(raft::Message::AppendEntries { commit, .. }) = message {
@@ -63,11 +87,14 @@ impl Watch {
         }
     }
 
-    pub(super) fn publish<S: Application>(&mut self, replica: &Replica<S>, now: Time, to: &mut Published) {
-        let (raft, health, room) = (replica.raft(), &mut to.health, replica.room());
-        to.at = Instant::now();
+    /// Updates `health` after a step.
+    pub fn publish<S: Application>(&mut self, replica: &Replica<S>, now: Time, health: &mut Vitals) {
+        let raft = replica.raft();
+        let room = replica.room();
         self.commit = self.commit.max(raft.commit());
-        (health.status, health.commit, health.last) = (replica.status(), self.commit, raft.last().index);
+        health.status = replica.status();
+        health.commit = self.commit;
+        health.last = raft.last().index;
         self.follow_goal(raft, health.status.applied, now);
         health.condition = self.condition(replica);
         health.cluster_identity = raft.cluster_identity();
@@ -81,7 +108,7 @@ impl Watch {
         // If a voter is full already, a learner makes nothing worse, and may have to replace a lost node.
         if raft.is_leader() && replica.config().enforce_quota && health.full_disk.is_none() {
             for member in &mut health.members {
-                let is_full = reported_room(replica, member.node).is_some_and(|bytes| bytes < largest);
+                let is_full = replica.reported_room(member.node).is_some_and(|bytes| bytes < largest);
                 if is_full && member.is_live == Some(true) {
                     member.waits_for = Some(Obstacle::DiskFull);
                 }
@@ -118,7 +145,7 @@ impl Watch {
         // A leader must still commit its own removal.
         if is_removed && !raft.is_leader() {
             Condition::Removed
-        } else if let Some(chunks) = restored_chunks(replica) {
+        } else if let Some(chunks) = replica.applier.restored_chunks() {
             Condition::Loading(Progress::of(chunks))
         } else if raft.leader().is_none() {
             if own.is_none() { Condition::Joining { store: None } } else { Condition::NoLeader }
@@ -129,7 +156,7 @@ impl Watch {
         } else if self.is_current && own.is_some() {
             Condition::Ready
         } else {
-            Condition::CatchingUp(Progress::of((applied_index(replica).0, self.commit.0)))
+            Condition::CatchingUp(Progress::of((replica.applied().0, self.commit.0)))
         }
     }
 
@@ -149,7 +176,7 @@ impl Watch {
         let is_promoted = matches!(status, Status::Promoting { .. } | Status::Joining);
         let usual_lag = if is_promoted { 0 } else { raft.config().max_append_entries as u64 };
         let waits_for = leader.zip(peer).and_then(|(leader, peer)| match (&peer.mode, lag) {
-            _ if !is_live && (has_other_store(leader, slot) || self.strangers.contains(&node)) => {
+            _ if !is_live && (leader.other_stores.contains(slot) || self.strangers.contains(&node)) => {
                 Some(Obstacle::OtherStore)
             }
             _ if !is_live => Some(Obstacle::Contact),

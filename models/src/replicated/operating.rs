@@ -1,0 +1,139 @@
+//! What an operator may do in any state: back up a replica, recover from its disk, and ask for its health.
+//!
+//! None of these changes the world, so they add no states.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use quorate::durable::Recover;
+use quorate::id::{ClusterId, NodeId};
+use quorate::internal::replicated::{Condition, Watch};
+use quorate::machine::{Effect, Input, Machine, Recorder};
+use quorate::raft::{self, EntryPayload, Index, StoreId};
+use quorate::replicated::backup::{BackupStep, BackupWriter, NewCluster, Restoration, RestorationStep};
+use quorate::replicated::{ARCHIVE, Config, Member, Timer};
+use quorate::time::Time;
+
+use super::counter::page;
+use super::{Counter, Node, ReplicatedSpec};
+use quorate_check::node::ImageOf;
+use quorate_check::simulate::to_usize;
+use quorate_check::spec::{Observation, ensure};
+
+pub(super) const RESTORED: &str = "a backup restores the state and the pages of its replica";
+pub(super) const RECOVERED: &str = "a recovery has each write on its disk once, with its pages";
+pub(super) const FRESH: &str = "a new cluster repeats no index and no session";
+pub(super) const READY: &str = "a ready node has all writes before its start";
+
+const ME: NodeId = NodeId(0);
+/// This clock was never set, so indices jump by a fixed amount.
+const UNIX_TIME: Duration = Duration::ZERO;
+
+type Disk = ImageOf<ReplicatedSpec>;
+type Checked = Result<(), &'static str>;
+
+/// With at most two voters, each applied entry is on each disk.
+pub(super) fn check_backups(seen: &Observation<'_, ReplicatedSpec>) -> Checked {
+    let old = seen.after;
+    if old.applied() == Index(0) {
+        return Ok(());
+    }
+    if old.applied() != seen.before.applied() {
+        let file = back_up(old).ok_or(RESTORED)?;
+        let restoration = Restoration::from_backup(new_cluster().ok_or(RESTORED)?, Counter::default(), None);
+        let new = found(restoration, &file).ok_or(RESTORED)?;
+        ensure(new.state() == old.state(), RESTORED)?;
+        check_fresh(&new, old)?;
+    }
+    let restoration = Restoration::from_survivor(
+        new_cluster().ok_or(RECOVERED)?,
+        Counter::default(),
+        seen.node_after.disk(),
+    );
+    let new = restoration.ok().and_then(|restoration| found(restoration, &[])).ok_or(RECOVERED)?;
+    let increments = &new.state().0;
+    let is_unique = increments.iter().enumerate().all(|(at, it)| !increments[..at].contains(it));
+    ensure(increments.starts_with(&old.state().0) && is_unique, RECOVERED)?;
+    check_fresh(&new, old)
+}
+
+/// `started` is the value of the counter when the node started.
+pub(super) fn check_health(node: &Node, now: Time, started: usize) -> Checked {
+    let mut health = Watch::first_vitals(node, now);
+    let mut watch = Watch::default();
+    // The first step sets the index that the node must reach.
+    (0..2).for_each(|_| watch.publish(node, now, &mut health));
+    ensure(health.condition != Condition::Ready || node.state().0.len() >= started, READY)
+}
+
+/// The old cluster may have gone on for long.
+fn check_fresh(new: &Node, old: &Node) -> Checked {
+    ensure(new.applied().0 > old.applied().0 + (1 << 30) && new.sessions().next().is_none(), FRESH)
+}
+
+fn back_up(replica: &Node) -> Option<Vec<u8>> {
+    let mut writer = BackupWriter::new(replica, UNIX_TIME).ok()?;
+    let mut file = Vec::new();
+    loop {
+        match writer.next_step(&replica.status()).ok()? {
+            BackupStep::Write(bytes) => file.extend(bytes),
+            BackupStep::ReadPage(number) => {
+                writer.add_page(page(*replica.state().1.sealed.get(to_usize(number))?).into())
+            }
+            BackupStep::Done(_) => return Some(file),
+        }
+    }
+}
+
+fn founder() -> Member {
+    Member { me: ME, config: Config::new(raft::Config::new(ClusterId(2), [ME])).into() }
+}
+
+fn new_cluster() -> Option<NewCluster> {
+    NewCluster::new(founder(), &Disk::default(), StoreId(9), UNIX_TIME).ok()
+}
+
+/// Writes the new store, and runs its node. `None` after an error, or if the archive is not that of the state.
+fn found(mut restoration: Restoration<'_, Counter>, file: &[u8]) -> Option<Node> {
+    let mut disk = Disk::default();
+    let mut pieces = file.chunks(64);
+    loop {
+        match restoration.next_step().ok()? {
+            RestorationStep::Read => restoration.feed(pieces.next().unwrap_or_default()),
+            RestorationStep::Write(records) => {
+                records.into_iter().try_for_each(|record| disk.apply(record)).ok()?
+            }
+            RestorationStep::Report(..) => {}
+            RestorationStep::Done(_) => break,
+        }
+    }
+    let node = run_alone(&mut disk)?;
+    let stored = disk.log(ARCHIVE).map(|(_, entry)| match &entry.payload {
+        EntryPayload::Chunk(chunk) => chunk.data.to_vec(),
+        _ => Vec::new(),
+    });
+    let has_pages = stored.eq(node.state().1.sealed.iter().copied().map(page));
+    (has_pages && node.leadership().is_some()).then_some(node)
+}
+
+/// Starts and elects a node whose disk is never late.
+fn run_alone(disk: &mut Disk) -> Option<Node> {
+    let mut node = Node::recover(founder(), &*disk, 0).ok()?;
+    let mut inputs = VecDeque::from([Input::Start, Input::Timer(Timer::Raft(raft::Timer::Election))]);
+    while let Some(input) = inputs.pop_front() {
+        let mut cx = Recorder::new(Time::ZERO, &[]);
+        node.step(input, &mut cx);
+        for effect in cx.effects {
+            match effect {
+                Effect::Persist(record) => disk.apply(record).ok()?,
+                Effect::Send { message, .. } => inputs.push_back(Input::Message { from: ME, message }),
+                Effect::Load { log, from, upto } => {
+                    let entries = disk.range(log, from..=upto).cloned().collect();
+                    inputs.push_back(Input::Loaded { log, from, entries });
+                }
+                Effect::SetTimer { .. } | Effect::CancelTimer(_) | Effect::Notify { .. } => {}
+            }
+        }
+    }
+    Some(node)
+}

@@ -1,0 +1,235 @@
+//! The health of a node: whether it is ready, or what it waits for.
+
+use alloc::vec::Vec;
+use core::fmt;
+use core::time::Duration;
+
+use super::Status;
+use crate::id::{ClusterId, NodeId};
+use crate::raft::{self, Index, StoreId};
+use crate::time::Time;
+
+/// The health as of a node's latest step. The driver's `Health` describes the public fields.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[allow(missing_docs, reason = "no part of the interface")]
+pub struct Vitals {
+    pub cluster: ClusterId,
+    pub node: NodeId,
+    pub condition: Condition,
+    pub status: Status,
+    pub commit: Index,
+    pub last: Index,
+    pub members: Vec<MemberHealth>,
+    pub room_bytes: Option<u64>,
+    pub full_disk: Option<NodeId>,
+    pub cluster_identity: Option<u64>,
+    /// The time of that step, by the clock of the readers.
+    pub at: Time,
+    pub is_stopped: bool,
+    /// Even an idle node takes a step in each interval of its clock.
+    pub(super) stalled_after: Duration,
+}
+
+impl Vitals {
+    /// The health for a reader at `now`, who does not wait for a step. `joining` is the store of a node that waits to be added.
+    #[must_use]
+    pub fn read(&self, now: Time, is_stopping: bool, joining: Option<StoreId>) -> Self {
+        let mut health = self.clone();
+        let age = now.since(self.at);
+        if self.is_stopped {
+            health.condition = Condition::Stopped;
+            health.status.leader = None;
+        } else if age > self.stalled_after {
+            health.condition = Condition::Stalled(age);
+        } else if is_stopping {
+            health.condition = Condition::Stopping;
+        } else if let Condition::Joining { store } = &mut health.condition {
+            *store = joining;
+        }
+        for member in &mut health.members {
+            member.last_contact = member.last_contact.map(|silence| silence.saturating_add(age));
+            member.is_live = member.is_live.filter(|_| !self.is_stopped && age <= self.stalled_after);
+        }
+        health
+    }
+}
+
+/// Whether a node is ready, or what it waits for.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Condition {
+    /// It has a leader, and has applied what was committed a moment ago.
+    Ready,
+    /// The first start of a cluster needs all of its nodes.
+    #[non_exhaustive]
+    Registering {
+        /// The voters that have not recorded this node's store, or that it has not recorded.
+        missing: Vec<NodeId>,
+        /// One of them that has refused this node, and why. Waiting does not help then.
+        rejection: Option<(NodeId, raft::Rejection)>,
+    },
+    /// It waits to be added to a cluster.
+    #[non_exhaustive]
+    Joining {
+        /// The store to add, once it is durable.
+        store: Option<StoreId>,
+    },
+    /// It restores its state from a snapshot on its disk, in chunks.
+    Loading(Progress),
+    /// It receives the leader's snapshot, in chunks.
+    Receiving(Progress),
+    /// It applies or receives committed entries, by index.
+    CatchingUp(Progress),
+    /// It knows no leader.
+    NoLeader,
+    /// It was removed from the cluster.
+    Removed,
+    /// It has taken no step for this long. All other fields are as old.
+    Stalled(Duration),
+    /// It stops gracefully.
+    Stopping,
+    /// It has stopped. `join` returns the reason.
+    Stopped,
+    /// It receives the pages of the [archive](crate::replicated#the-archive) that the leader's snapshot covers.
+    Fetching(Progress),
+}
+
+/// The progress of a long operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct Progress {
+    /// The finished part.
+    pub done: u64,
+    /// The whole, if it is known.
+    pub total: Option<u64>,
+}
+
+/// What a node knows about a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct MemberHealth {
+    /// Its id.
+    pub node: NodeId,
+    /// Whether it votes. Never [`raft::Status::Removed`].
+    pub status: raft::Status,
+    /// At the leader: the entries that are not on its disk yet. `None` until it has acknowledged one to this leader.
+    pub lag: Option<u64>,
+    /// The time since its last message. A leader knows it for members that have replied, and a follower for its leader.
+    pub last_contact: Option<Duration>,
+    /// Whether it has sent a message within four election timeouts. `None` if this node expects none.
+    pub is_live: Option<bool>,
+    /// At the leader: why it is not up to date, or not promoted yet.
+    pub waits_for: Option<Obstacle>,
+}
+
+/// What a leader waits for until a member is up to date, or promoted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Obstacle {
+    /// A reply.
+    Contact,
+    /// An operator: the node replies from another store than the one that was added.
+    OtherStore,
+    /// An operator: the learner's disk lacks room, so writes would fail once it votes. A promotion does not wait for this.
+    DiskFull,
+    /// The transfer of a snapshot, in chunks.
+    Snapshot(Progress),
+    /// This many entries.
+    Entries(u64),
+    /// The commit of the entries that make it a voter.
+    Promotion,
+}
+
+impl Condition {
+    /// One word for programs, for example `ready` or `no_leader`.
+    #[must_use]
+    pub const fn name(&self) -> &'static str {
+        match self {
+            Self::Ready => "ready",
+            Self::Registering { .. } => "registering",
+            Self::Joining { .. } => "joining",
+            Self::Loading(_) => "loading",
+            Self::Fetching(_) => "fetching",
+            Self::Receiving(_) => "receiving",
+            Self::CatchingUp(_) => "catching_up",
+            Self::NoLeader => "no_leader",
+            Self::Removed => "removed",
+            Self::Stalled(_) => "stalled",
+            Self::Stopping => "stopping",
+            Self::Stopped => "stopped",
+        }
+    }
+}
+
+impl Progress {
+    pub(super) const fn of((done, total): (u64, u64)) -> Self {
+        Self { done, total: Some(total) }
+    }
+}
+
+impl fmt::Display for Condition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Registering { rejection: Some((peer, reason)), .. } => write!(
+                f,
+                "rejected by {peer}: {reason}. Replace an emptied node by one with a new id, or correct the list of voters"
+            ),
+            Self::Registering { missing, .. } => {
+                f.write_str("registering: the first start needs all nodes; waiting for")?;
+                missing.iter().try_for_each(|node| write!(f, " {node}"))
+            }
+            Self::Joining { store: Some(store) } => write!(f, "joining: waiting to be added with {store}"),
+            Self::Loading(chunks) => write!(f, "loading a snapshot: {chunks} chunks"),
+            Self::Fetching(pages) => write!(f, "fetching the archive: {pages} pages"),
+            Self::Receiving(chunks) => write!(f, "receiving a snapshot: {chunks} chunks"),
+            Self::CatchingUp(entries) => write!(f, "catching up: at index {entries}"),
+            Self::NoLeader => f.write_str("no leader: waiting for a majority of the voters"),
+            Self::Removed => f.write_str("removed from the cluster: stop this node"),
+            Self::Stalled(age) => write!(f, "stalled for {age:.1?}: the state machine or the host is slow"),
+            Self::Ready | Self::Joining { .. } | Self::Stopping | Self::Stopped => f.write_str(self.name()),
+        }
+    }
+}
+
+impl fmt::Display for Progress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.done)?;
+        self.total.map_or(Ok(()), |total| write!(f, " of {total}"))
+    }
+}
+
+impl fmt::Display for MemberHealth {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let role = match self.status {
+            raft::Status::Voter => "voter",
+            raft::Status::Learner => "learner",
+            raft::Status::Promoting { .. } | raft::Status::Joining => "becoming a voter",
+            raft::Status::Demoting => "becoming a learner",
+            raft::Status::Leaving | raft::Status::Removed => "leaving",
+        };
+        write!(f, "{}: {role}", self.node)?;
+        self.is_live.map_or(Ok(()), |is_live| f.write_str(if is_live { ", live" } else { ", silent" }))?;
+        self.lag.map_or(Ok(()), |lag| write!(f, ", lag {lag}"))?;
+        self.last_contact.map_or(Ok(()), |silence| write!(f, ", last contact {silence:.0?} ago"))?;
+        self.waits_for.map_or(Ok(()), |obstacle| write!(f, "; {obstacle}"))
+    }
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Contact => {
+                f.write_str("waiting for a reply: check that it runs, its address and its cluster id, and its disk if it has stopped")
+            }
+            Self::OtherStore => {
+                f.write_str("it replies from another store: remove it, and add it under a new id")
+            }
+            Self::DiskFull => {
+                f.write_str("its disk is too small, so writes would fail once it votes: enlarge it, or delete data")
+            }
+            Self::Snapshot(chunks) => write!(f, "sending a snapshot: {chunks} chunks"),
+            Self::Entries(lag) => write!(f, "sending {lag} entries"),
+            Self::Promotion => f.write_str("waiting for the old and the new voters to commit its promotion"),
+        }
+    }
+}

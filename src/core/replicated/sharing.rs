@@ -1,0 +1,145 @@
+//! The groups of one host (multi-Raft) share its time, its cache and its disk.
+
+use alloc::collections::BTreeSet;
+use core::mem::take;
+use core::time::Duration;
+
+use crate::id::GroupId;
+use crate::time::Time;
+
+/// The snapshots of all groups together take one part in this many of the event loop's time.
+const PARTS: u32 = 4;
+/// The most time that counts for one chunk. A longer time means that the process was suspended.
+const CHUNK_TIME_MAX: Duration = Duration::from_millis(250);
+/// All groups learn the free space when it has changed by this fraction. A group that writes always learns it.
+const FREE_STEPS: u64 = 64;
+/// Groups are paced if at least this many have written in an interval, with this many batches in all.
+const PACED_GROUPS: usize = 4;
+const PACED_BATCHES: usize = 256;
+
+/// Paces the snapshots of a host. Unpaced, a few large ones take most of the event loop, and the writes of all groups wait.
+///
+/// The measure is elapsed time, so snapshots also slow down while other processes need the CPU.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct SnapshotTurns {
+    /// The end of the last turn that any group has reserved.
+    reserved_until: Time,
+}
+
+impl SnapshotTurns {
+    /// Reserves the turn of a group whose last chunk took `chunk_time`, and returns the time until it begins. Turns are in
+    /// order, so no group starves.
+    pub fn reserve(&mut self, chunk_time: Duration, now: Time) -> Duration {
+        let begins = now.max(self.reserved_until);
+        self.reserved_until = begins.after(chunk_time.min(CHUNK_TIME_MAX) * PARTS);
+        begins.since(now)
+    }
+}
+
+/// Counts the groups that write, to divide the cache among them. Divisors are powers of two, so that limits seldom change.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Census {
+    /// The groups that have written since the last survey, their batches, and the divisor of the busy groups at that survey.
+    busy: BTreeSet<GroupId>,
+    batches: usize,
+    sharers: usize,
+    /// The free space that all groups know.
+    announced: Option<u64>,
+}
+
+/// What the groups of a host get until the next survey.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Survey {
+    /// Whether each group has only one batch of proposals under way.
+    pub is_paced: bool,
+    /// Whether all groups must learn the free space.
+    pub is_space_news: bool,
+    busy: BTreeSet<GroupId>,
+    running: usize,
+}
+
+impl Census {
+    /// The groups begin with this `free` space.
+    #[must_use]
+    pub const fn new(free: Option<u64>) -> Self {
+        Self { busy: BTreeSet::new(), batches: 0, sharers: 1, announced: free }
+    }
+
+    /// A group writes a batch. For its first one since the survey, returns the new divisor of its cache.
+    pub fn on_batch(&mut self, group: GroupId) -> Option<usize> {
+        self.batches = self.batches.saturating_add(1);
+        self.busy.insert(group).then(|| self.sharers.max(self.busy.len().next_power_of_two()))
+    }
+
+    /// Ends an interval, with this many `running` groups and this `free` space.
+    pub fn survey(&mut self, running: usize, free: Option<u64>) -> Survey {
+        let busy = take(&mut self.busy);
+        self.sharers = busy.len().next_power_of_two();
+        let is_space_news =
+            free.zip(self.announced).is_none_or(|(now, then)| now.abs_diff(then) > then / FREE_STEPS);
+        if is_space_news {
+            self.announced = free;
+        }
+        let is_paced = take(&mut self.batches) >= PACED_BATCHES && busy.len() >= PACED_GROUPS;
+        Survey { is_paced, is_space_news, busy, running }
+    }
+}
+
+impl Survey {
+    /// The divisor of a group's cache. The busy groups share one whole cache, and the others a second one.
+    #[must_use]
+    pub fn sharers(&self, group: GroupId) -> usize {
+        if self.busy.contains(&group) { self.busy.len() } else { self.running }.next_power_of_two()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn groups_take_turns_and_an_idle_host_has_no_wait() {
+        let ms = Duration::from_millis;
+        let mut turns = SnapshotTurns::default();
+        let waits = [1, 60_000, 1].map(|chunk_time| turns.reserve(ms(chunk_time), Time::ZERO));
+        assert_eq!(waits, [0, 4, 1004].map(ms));
+        assert_eq!(turns.reserve(ms(1), Time::ZERO.after(ms(1008))), Duration::ZERO);
+    }
+
+    #[test]
+    fn only_many_busy_groups_are_paced() {
+        for (groups, batches, is_paced) in [(4, 256, true), (3, 999, false), (99, 255, false)] {
+            let mut census = Census::new(None);
+            (0..batches).for_each(|batch| _ = census.on_batch(GroupId(batch % groups)));
+            assert_eq!(census.survey(100, None).is_paced, is_paced, "{groups} groups, {batches} batches");
+            assert!(!census.survey(100, None).is_paced);
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn all_groups_together_get_at_most_two_caches(writers in prop::collection::vec(0..40_u64, 0..99)) {
+            let mut census = Census::new(None);
+            writers.into_iter().for_each(|group| _ = census.on_batch(GroupId(group)));
+            let survey = census.survey(40, None);
+            let shares: usize = (0..40).map(|group| 1024 / survey.sharers(GroupId(group))).sum();
+            prop_assert!((512..=2048).contains(&shares), "{shares}");
+        }
+
+        #[test]
+        fn small_losses_of_space_add_up_to_news(losses in prop::collection::vec(0..2000_u64, 0..99)) {
+            let mut free = 200_000;
+            let mut known = free;
+            let mut census = Census::new(Some(free));
+            for loss in losses {
+                free -= loss;
+                if census.survey(1, Some(free)).is_space_news {
+                    known = free;
+                }
+                prop_assert!(known - free <= known / 64);
+            }
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! Backups, restores and recoveries without the driver.
+
+use std::time::Duration;
+
+use proptest::prelude::*;
+use quorate::durable::{Image, Recover};
+use quorate::id::{ClusterId, NodeId};
+use quorate::raft::{self, Cell, Entry, Index, StoreId};
+use quorate::replicated::backup::{
+    BackupFault, BackupStep, BackupVerifier, BackupWriter, NewCluster, Restoration, RestorationStep, Restored,
+};
+use quorate::replicated::{ARCHIVE, Config, Halt, Member, Notice, Operation, Replica, Request};
+use quorate::testing::{Cluster, Node};
+
+use crate::bench::{Bench, ID, Item, List, item};
+
+type Disk = Image<Cell, Entry<Operation>>;
+
+const ME: NodeId = NodeId(1);
+const NOW: Duration = Duration::from_secs(1_800_000_000);
+
+fn founder(cluster: u64, voters: &[NodeId]) -> Member {
+    Member {
+        me: ME,
+        config: Config::new(raft::Config::new(ClusterId(cluster), voters.iter().copied())).into(),
+    }
+}
+
+fn new_cluster() -> NewCluster {
+    NewCluster::new(founder(2, &[ME]), &Disk::default(), StoreId(99), NOW).unwrap()
+}
+
+/// A cluster that has applied `items`, with snapshots after this many bytes.
+fn filled(items: &[Item], compact_after_bytes: u64) -> Bench {
+    let mut bench = Bench::new(|config| config.compact_after_bytes = compact_after_bytes);
+    for item in items {
+        bench.write(bench.leader, item.clone()).unwrap();
+    }
+    bench.read(bench.follower).unwrap();
+    bench
+}
+
+fn read_page(cluster: &mut Cluster<Replica<List>>, node: NodeId, page: u64) -> Option<Vec<u8>> {
+    cluster.request(node, Request::ReadPage { id: ID, page });
+    cluster.deliver_all();
+    match cluster.expect_notice(node, |notice| notice.request().is_some()) {
+        Notice::Page { data, .. } => Some(data.to_vec()),
+        _ => None,
+    }
+}
+
+/// Backs up the follower. `between` runs before each step, and `spoil` changes each page.
+fn back_up(
+    bench: &mut Bench,
+    between: fn(&mut Bench),
+    spoil: fn(&mut Vec<u8>),
+) -> Result<Vec<u8>, BackupFault> {
+    let node = bench.follower;
+    let mut writer = BackupWriter::new(bench.cluster.machine(node), NOW)?;
+    let mut file = Vec::new();
+    loop {
+        between(bench);
+        match writer.next_step(&bench.cluster.machine(node).status())? {
+            BackupStep::Write(bytes) => file.extend(bytes),
+            BackupStep::ReadPage(page) => {
+                let mut page = read_page(&mut bench.cluster, node, page).unwrap();
+                spoil(&mut page);
+                writer.add_page(page.into());
+            }
+            BackupStep::Done(summary) => {
+                assert_eq!(verify(&file), Ok(summary.checksum));
+                return Ok(file);
+            }
+        }
+    }
+}
+
+fn verify(file: &[u8]) -> Result<u64, BackupFault> {
+    let mut verifier = BackupVerifier::default();
+    file.chunks(7).try_for_each(|bytes| verifier.feed(bytes))?;
+    verifier.finish().map(|summary| summary.checksum)
+}
+
+/// Feeds `file` in pieces. Checks after each record that no replica starts from the unfinished store.
+fn run(
+    mut restoration: Restoration<'_, List>,
+    file: &[u8],
+    piece: usize,
+) -> Result<(Restored, Disk), BackupFault> {
+    let mut pieces = file.chunks(piece);
+    let mut disk = Disk::default();
+    loop {
+        let step = restoration
+            .next_step()
+            .inspect_err(|fault| assert_eq!(restoration.next_step().as_ref(), Err(fault)));
+        match step? {
+            RestorationStep::Read => restoration.feed(pieces.next().unwrap_or_default()),
+            RestorationStep::Write(records) => {
+                for record in records {
+                    assert!(
+                        disk.is_empty() || Replica::<List>::recover(founder(2, &[ME]), &disk, 0).is_err()
+                    );
+                    disk.apply(record).unwrap();
+                }
+            }
+            RestorationStep::Report(..) => {}
+            RestorationStep::Done(restored) => return Ok((restored, disk)),
+        }
+    }
+}
+
+fn restore(file: &[u8], piece: usize) -> Result<(Restored, Disk), BackupFault> {
+    run(Restoration::from_backup(new_cluster(), List::default(), None), file, piece)
+}
+
+fn recover(survivor: &Disk) -> Result<(Restored, Disk), BackupFault> {
+    run(Restoration::from_survivor(new_cluster(), List::default(), survivor)?, &[], 1)
+}
+
+/// Starts the new cluster, and checks that it has exactly `items`.
+fn assert_founds((restored, disk): (Restored, Disk), items: &[Item]) {
+    let mut cluster = Cluster::<Replica<List>>::new(1);
+    cluster.add_node(Node::with_disk(ME, founder(2, &[ME]), disk, 0).with_check(Replica::check));
+    cluster.advance(Duration::from_secs(1));
+    let mut pages = Vec::new();
+    let mut rest = Vec::new();
+    for item in items {
+        match item {
+            Item::Page(byte, length) => pages.push(vec![*byte; *length]),
+            other => rest.push(other.clone()),
+        }
+    }
+    assert!((0..).map_while(|page| read_page(&mut cluster, ME, page)).eq(pages));
+    let replica = cluster.machine(ME);
+    assert_eq!(replica.state().items, rest);
+    assert_eq!(replica.sessions().count(), 0);
+    assert_eq!(restored.index, Index(1_800_000_000_000_000));
+    assert!(replica.applied() > restored.index);
+}
+
+fn items() -> impl Strategy<Value = Vec<Item>> {
+    let page = (any::<u8>(), 0..50_usize).prop_map(|(byte, length)| Item::Page(byte, length));
+    prop::collection::vec(prop_oneof!["[a-z]{0,9}".prop_map(Item::Text), page], 0..12)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(24))]
+
+    #[test]
+    fn a_backup_and_a_survivor_found_the_same_state(items in items(), log_bytes in 60..600_u64, piece in 1..99_usize) {
+        let mut bench = filled(&items, log_bytes);
+        assert_founds(recover(bench.cluster.disk(bench.follower)).unwrap(), &items);
+        let write = |bench: &mut Bench| _ = bench.write(bench.follower, Item::Page(1, 1)).unwrap();
+        let file = back_up(&mut bench, write, |_| {}).unwrap();
+        assert_founds(restore(&file, piece).unwrap(), &items);
+    }
+}
+
+#[test]
+fn a_recovery_runs_a_retried_command_once() {
+    let mut bench = filled(&[], u64::MAX);
+    let session = bench.open(bench.leader);
+    (0..2).for_each(|_| assert_eq!(bench.numbered(bench.leader, session, 0, 0), Ok(1)));
+    assert_founds(recover(bench.cluster.disk(bench.leader)).unwrap(), &[item()]);
+}
+
+#[test]
+fn a_recovery_seals_the_pages_after_its_snapshot_again() {
+    let items = [600_000, 600_001, 600_002, 3].map(|length| Item::Page(5, length));
+    let mut bench = filled(&items, u64::MAX);
+    assert!(bench.cluster.disk(bench.leader).last_index(ARCHIVE).is_some());
+    assert_founds(recover(bench.cluster.disk(bench.leader)).unwrap(), &items);
+    assert_founds(restore(&back_up(&mut bench, |_| {}, |_| {}).unwrap(), 1 << 16).unwrap(), &items);
+}
+
+#[test]
+fn every_cut_flip_and_extension_is_refused() {
+    for items in [&[item()][..], &[item(), Item::Page(1, 3), Item::Page(2, 0)]] {
+        let file = back_up(&mut filled(items, u64::MAX), |_| {}, |_| {}).unwrap();
+        for at in 0..file.len() {
+            assert_eq!(verify(&file[..at]), Err(BackupFault::Truncated));
+            assert_eq!(restore(&file[..at], 5).err(), Some(BackupFault::Truncated));
+            let mut flipped = file.clone();
+            flipped[at] ^= 1 << (at % 8);
+            assert!(verify(&flipped).is_err() && restore(&flipped, 5).is_err(), "{at}");
+        }
+        let extended = [&file[..], &[0]].concat();
+        assert_eq!(restore(&extended, 1).err(), Some(BackupFault::Damaged(file.len() as u64)));
+    }
+}
+
+#[test]
+fn a_wrong_page_fails_the_backup() {
+    let result = back_up(&mut filled(&[Item::Page(1, 3)], u64::MAX), |_| {}, |page| page[0] = 2);
+    assert_eq!(result, Err(BackupFault::Incompatible(Halt::ArchiveMismatch(1))));
+}
+
+#[test]
+fn a_divergence_leaves_the_backup_unfinished() {
+    let bench = filled(&[item()], u64::MAX);
+    let replica = bench.cluster.machine(bench.leader);
+    let mut writer = BackupWriter::new(replica, NOW).unwrap();
+    let mut status = replica.status();
+    let Ok(BackupStep::Write(file)) = writer.next_step(&status) else { panic!("the state comes first") };
+    status.diverged = Some(Index(3));
+    assert_eq!(writer.next_step(&status), Err(BackupFault::Diverged(Index(3))));
+    assert_eq!(writer.next_step(&replica.status()), Err(BackupFault::Diverged(Index(3))));
+    assert_eq!(verify(&file), Err(BackupFault::Truncated));
+}
+
+#[test]
+fn a_replica_that_has_just_started_writes_no_backup() {
+    let bench = filled(&[item()], u64::MAX);
+    let config = bench.cluster.machine(ME).config().clone().into();
+    let replica = Replica::<List>::recover(Member { me: ME, config }, bench.cluster.disk(ME), 0).unwrap();
+    assert_eq!(BackupWriter::new(&replica, NOW).err(), Some(BackupFault::NothingApplied));
+}
+
+#[test]
+fn only_one_empty_node_of_another_cluster_is_founded() {
+    let bench = filled(&[item()], u64::MAX);
+    let old = bench.cluster.disk(ME);
+    let empty = Disk::default();
+    let cases = [
+        (founder(1, &[ME]), &empty, "cluster"),
+        (founder(2, &[ME, NodeId(2)]), &empty, "nodes"),
+        (founder(2, &[ME]), old, "store"),
+    ];
+    for (founder, store, field) in cases {
+        let cluster = NewCluster::new(founder, store, StoreId(99), NOW);
+        let result = cluster.and_then(|cluster| Restoration::from_survivor(cluster, List::default(), old));
+        assert!(matches!(result, Err(BackupFault::Setup(error)) if error.field == field), "{field}");
+    }
+    assert_eq!(recover(&empty).err(), Some(BackupFault::Empty));
+}
