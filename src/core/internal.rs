@@ -55,20 +55,25 @@ pub mod wire {
     }
 }
 
-#[cfg(all(feature = "saga", feature = "cbor"))]
+#[cfg(feature = "saga")]
 pub mod saga {
+    pub use crate::saga::workflow::calls::{CallTable, Sequel};
+
+    #[cfg(feature = "cbor")]
     pub const fn set_adaptive_values(config: &mut crate::saga::workflow::Config) {
         config.has_adaptive_values = true;
     }
 }
 
+#[cfg(all(feature = "commit", feature = "wire"))]
+pub mod commit {
+    pub use crate::commit::hosted::*;
+}
+
 #[cfg(feature = "raft")]
 pub mod raft {
-    use crate::Payload;
-    use crate::raft::Raft;
-
     #[cfg(feature = "std")]
-    pub fn is_quiet_leader<C: Payload>(raft: &Raft<C>) -> bool {
+    pub fn is_quiet_leader<C: crate::Payload>(raft: &crate::raft::Raft<C>) -> bool {
         raft.is_quiet_leader()
     }
 }
@@ -103,20 +108,7 @@ pub mod sharding {
 
 #[cfg(feature = "events")]
 pub mod events {
-    use crate::events::broker::{BrokerCommand, BrokerError, TopicMessage};
-    use crate::events::{Append, EventError};
-
-    pub fn validate_append(append: &Append) -> Result<(), EventError> {
-        append.validate()
-    }
-
-    pub fn validate_command(command: &BrokerCommand) -> Result<(), BrokerError> {
-        command.validate()
-    }
-
-    pub fn validate_message(message: &TopicMessage) -> Result<(), BrokerError> {
-        message.validate()
-    }
+    pub use crate::events::client::*;
 }
 
 #[cfg(all(feature = "resilience", feature = "std"))]
