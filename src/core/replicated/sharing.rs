@@ -120,7 +120,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn all_groups_together_get_at_most_two_caches(writers in prop::collection::vec(0..40_u64, 0..99)) {
+        fn all_groups_together_get_at_most_two_caches(writers in prop::collection::vec(0..40_u32, 0..99)) {
             let mut census = Census::new(None);
             writers.into_iter().for_each(|group| _ = census.on_batch(GroupId(group)));
             let survey = census.survey(40, None);
