@@ -7,6 +7,7 @@
 
 #[cfg(feature = "coordination")]
 pub mod coordination;
+pub mod node;
 #[cfg(all(feature = "raft", feature = "wire"))]
 pub mod replicated;
 
@@ -76,6 +77,10 @@ pub mod raft {
     pub fn is_quiet_leader<C: crate::Payload>(raft: &crate::raft::Raft<C>) -> bool {
         raft.is_quiet_leader()
     }
+
+    pub fn message_bytes(config: &crate::raft::Config) -> usize {
+        config.message_bytes()
+    }
 }
 
 #[cfg(all(feature = "crdt", feature = "std"))]
@@ -101,9 +106,9 @@ pub mod crdt {
 
 #[cfg(feature = "sharding")]
 pub mod sharding {
-    #[cfg(feature = "std")]
-    pub use crate::sharding::arrival::{GIVE_UP, convert_step, converts_imports, imported_version};
+    pub use crate::sharding::arrival::{Conversion, needs_conversion};
     pub use crate::sharding::gate::{Affiliation, Gate, Standing};
+    pub use crate::sharding::node::*;
 }
 
 #[cfg(feature = "events")]
