@@ -355,3 +355,25 @@ fn a_node_runs_on_one_thread_of_tokio() {
         assert!(watch.next().await.unwrap().events[0].is_delete());
     });
 }
+
+#[cfg(feature = "tokio")]
+#[test]
+fn leases_end_and_are_renewed_in_virtual_time() {
+    let directory = tempfile::tempdir().unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
+    runtime.unwrap().block_on(async {
+        let setup = Setup::new(ClusterId(1), NodeId(1), [(NodeId(1), "127.0.0.1:1")]).on_tokio();
+        let setup = setup.listen_on("127.0.0.1:0".parse().unwrap());
+        setup.create(&directory).unwrap();
+        let node = KeyspaceNode::start(setup, &directory).unwrap();
+        let ttl = Duration::from_secs(10);
+        let abandoned = node.grant(ttl).await.unwrap();
+        node.execute(Put::new("abandoned", "").lease(abandoned)).await.unwrap();
+        let guard = node.lock("held").ttl(ttl).await.unwrap();
+
+        tokio::time::sleep(ttl * 6).await;
+        assert_eq!(node.get("abandoned").await, Ok(None));
+        assert!(guard.is_valid());
+        assert!(node.get(guard.key()).await.unwrap().is_some());
+    });
+}
