@@ -6,6 +6,7 @@
 //! | `spec.rs` | replicas in a world, and the script of their clients |
 //! | `caller.rs` | the shipped client, and its properties |
 //! | `properties.rs` | ghost state, linearizability and the other properties |
+//! | `operating.rs` | backups, recoveries and the health of a replica |
 //! | `worlds.rs` | all worlds, and the bounds of each |
 //! | `simulation.rs` | long runs with injected faults |
 //! | `fuzz.rs` | fuzz targets |
@@ -13,6 +14,7 @@
 mod caller;
 mod counter;
 pub mod fuzz;
+mod operating;
 mod properties;
 mod simulation;
 mod spec;

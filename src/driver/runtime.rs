@@ -11,6 +11,7 @@
 mod callers;
 mod clock;
 mod executor;
+pub(crate) mod files;
 mod futures;
 #[cfg(feature = "driver-tokio")]
 pub(crate) mod on_tokio;
