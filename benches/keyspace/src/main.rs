@@ -17,10 +17,11 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 type Latencies = Result<Vec<Duration>>;
 
 const USAGE: &str =
-    "usage: keyspace-load put|lock|watch ADDRESS CLIENTS SECONDS, or fill ADDRESS CLIENTS KEYS";
+    "usage: keyspace-load put|idle|lock|watch ADDRESS CLIENTS SECONDS, or fill ADDRESS CLIENTS KEYS";
 const KEYS: usize = 10_000;
 const VALUE: [u8; 256] = [b'v'; 256];
 const PUTS_PER_TRANSACTION: usize = 100;
+const IDLE_WATCHES: usize = 10_000;
 const WATCHERS_PER_CONNECTION: usize = 10;
 
 fn main() -> Result<()> {
@@ -45,6 +46,7 @@ async fn run(work: &str, address: &str, clients: usize, amount: f64) -> Result<(
     for _ in 0..if work == "watch" { clients.div_ceil(WATCHERS_PER_CONNECTION) + 1 } else { clients } {
         connections.push(Client::connect(address).await?);
     }
+    let _idle = if work == "idle" { Some(watch_in_vain(&connections[0]).await?) } else { None };
     let start = Instant::now();
     let (end, is_held, mut tasks) =
         (start + Duration::try_from_secs_f64(amount)?, Rc::default(), JoinSet::new());
@@ -54,7 +56,7 @@ async fn run(work: &str, address: &str, clients: usize, amount: f64) -> Result<(
     for (first, client) in connections.iter().cloned().enumerate() {
         let numbers = (first..).step_by(clients);
         match work {
-            "put" => tasks.spawn_local(put(client, numbers, end)),
+            "put" | "idle" => tasks.spawn_local(put(client, numbers, end)),
             "fill" => tasks.spawn_local(fill(client, numbers, amount as usize)),
             "lock" => tasks.spawn_local(lock(client, Rc::clone(&is_held), end)),
             _ => return Err(USAGE.into()),
@@ -85,6 +87,21 @@ async fn put(client: Client, numbers: impl Iterator<Item = usize>, end: Instant)
         latencies.push(sent.elapsed());
     }
     Ok(latencies)
+}
+
+/// Watches keys and prefixes that no put concerns, until the result is dropped.
+async fn watch_in_vain(client: &Client) -> Result<impl Sized + use<>> {
+    let mut stream = client.stream(&[]).await?;
+    for number in 0..IDLE_WATCHES {
+        let key = format!("idle-{number}/").into();
+        let range_end = if number % 2 == 0 { Vec::new() } else { format!("idle-{number}0").into() };
+        let create_request = Some(WatchCreate { key, range_end, ..Default::default() });
+        stream.send(&WatchRequest { create_request, ..Default::default() })?;
+        if stream.next().await?.canceled {
+            return Err("a watch was refused".into());
+        }
+    }
+    Ok(stream)
 }
 
 /// Writes each key once.

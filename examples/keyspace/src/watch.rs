@@ -1,10 +1,12 @@
 //! The service Watch: many watches on one stream.
 //!
-//! One task reads all watches of a stream, and sends their events and progress. So progress never overtakes an event.
+//! One task reads all watches of a stream, and sends their events and progress. So progress never overtakes an event. It
+//! polls only the watches that were woken, so idle ones cost nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
-use std::task::{Context, Poll};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use etcd_protocol as etcd;
@@ -30,6 +32,7 @@ const PROGRESS_RETRY: Duration = Duration::from_millis(20);
 
 struct Watcher {
     watch: Watch,
+    waker: Waker,
     options: etcd::WatchCreate,
     /// Whether it has had no event in this [`PROGRESS_INTERVAL`].
     is_quiet: bool,
@@ -39,11 +42,38 @@ struct Watchers<'a> {
     api: &'a Api,
     outbox: &'a Outbox,
     by_id: BTreeMap<i64, Watcher>,
+    woken: Arc<Mutex<Woken>>,
     /// Watches that compaction has ended. Their ids stay in use until the client cancels them.
     compacted: BTreeSet<i64>,
     next_id: i64,
     /// The replica's revision at an unanswered request for progress.
     owed_progress: Option<Revision>,
+}
+
+/// The watches that may have a page, and the task of their stream.
+#[derive(Default)]
+struct Woken {
+    ids: BTreeSet<i64>,
+    task: Option<Waker>,
+}
+
+struct WatchWaker {
+    id: i64,
+    woken: Arc<Mutex<Woken>>,
+}
+
+impl Wake for WatchWaker {
+    fn wake(self: Arc<Self>) {
+        let mut woken = lock(&self.woken);
+        woken.ids.insert(self.id);
+        let task = woken.task.take();
+        drop(woken);
+        task.into_iter().for_each(Waker::wake);
+    }
+}
+
+fn lock(woken: &Mutex<Woken>) -> MutexGuard<'_, Woken> {
+    woken.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 type Pages = Vec<(i64, Result<EventPage, CoordinationError>)>;
@@ -59,6 +89,7 @@ impl Api {
             api: self,
             outbox,
             by_id: BTreeMap::new(),
+            woken: Arc::default(),
             compacted: BTreeSet::new(),
             next_id: 0,
             owed_progress: None,
@@ -129,8 +160,11 @@ impl Watchers<'_> {
             Revision(options.start_revision.cast_unsigned())
         };
         let keys = KeyRange::new(std::mem::take(&mut options.key), std::mem::take(&mut options.range_end));
-        self.by_id
-            .insert(id, Watcher { watch: self.api.node.watch_from(keys, start), options, is_quiet: true });
+        let watch = self.api.node.watch_from(keys, start);
+        let waker = Waker::from(Arc::new(WatchWaker { id, woken: Arc::clone(&self.woken) }));
+        // A watch learns its waker at its first poll.
+        waker.wake_by_ref();
+        self.by_id.insert(id, Watcher { watch, waker, options, is_quiet: true });
         self.outbox.send(WatchResponse { created: true, ..self.response(id, revision) }).await
     }
 
@@ -164,10 +198,18 @@ impl Watchers<'_> {
 
     /// At most one page of each watch, so that a busy watch starves no other.
     fn poll_pages(&mut self, context: &mut Context<'_>) -> Poll<Pages> {
+        let mut woken = lock(&self.woken);
+        woken.task = Some(context.waker().clone());
+        let ids = std::mem::take(&mut woken.ids);
+        drop(woken);
+
         let mut pages = Vec::new();
-        for (id, watcher) in &mut self.by_id {
-            if let Poll::Ready(page) = watcher.watch.poll_next(context) {
-                pages.push((*id, page));
+        for id in ids {
+            let Some(watcher) = self.by_id.get_mut(&id) else { continue };
+            if let Poll::Ready(page) = watcher.watch.poll_next(&mut Context::from_waker(&watcher.waker)) {
+                pages.push((id, page));
+                // It may have another page, and has not stored its waker.
+                watcher.waker.wake_by_ref();
             }
         }
         if pages.is_empty() { Poll::Pending } else { Poll::Ready(pages) }
