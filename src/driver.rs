@@ -61,7 +61,6 @@ pub mod coordination;
 #[cfg(feature = "crdt")]
 pub mod crdt;
 mod dialer;
-mod directory;
 mod disk;
 mod drain;
 mod endpoint;
@@ -80,7 +79,6 @@ mod link_error;
 mod listener;
 mod memory_store;
 mod metrics;
-mod monitor;
 mod network;
 mod node;
 mod options;
@@ -123,6 +121,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use self::runtime::{directory, monitor};
 use crate::machine::Machine;
 
 pub use dialer::Resolver;

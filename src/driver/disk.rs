@@ -41,7 +41,7 @@ pub(super) fn work<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>>(
         loop {
             match block_for(patience, jobs.pop()) {
                 Some(Some((job, _hold))) => {
-                    carry_out(&mut store, job, inbox, counters, load_bytes, &mut gauge)?
+                    carry_out(&mut store, job, inbox, counters, load_bytes, &mut gauge)?;
                 }
                 None => gauge.iter_mut().for_each(|gauge| gauge.measure(&store)),
                 Some(None) => return Ok(()),

@@ -1,11 +1,12 @@
 //! An in-memory store with fault injection, for tests.
 
 use core::ops::RangeInclusive;
-use std::sync::{Arc, Condvar, Mutex};
+use std::sync::{Arc, Mutex};
 
 use serde::Serialize;
 
 use super::lock;
+use super::monitor::{Monitor, block_on};
 use super::store::{Store, StoreError};
 use crate::durable::{DurableState, Image, Record, RecoverError};
 use crate::id::{CellId, LogId};
@@ -25,7 +26,8 @@ pub struct MemoryStore<V, E> {
 #[derive(Debug)]
 struct Disk<V, E> {
     state: Mutex<State<V, E>>,
-    resumed: Condvar,
+    /// Changes after `state`, and without its lock.
+    resumed: Monitor<()>,
 }
 
 #[derive(Debug)]
@@ -49,7 +51,7 @@ impl<V, E> Default for MemoryStore<V, E> {
     fn default() -> Self {
         let state =
             State { image: Image::default(), life: 0, writes: 0, fault: None, failed: false, paused: false };
-        Self { disk: Arc::new(Disk { state: Mutex::new(state), resumed: Condvar::new() }), life: 0 }
+        Self { disk: Arc::new(Disk { state: Mutex::new(state), resumed: Monitor::default() }), life: 0 }
     }
 }
 
@@ -81,7 +83,7 @@ impl<V, E> MemoryStore<V, E> {
     /// Continues blocked writes.
     pub fn resume_writes(&self) {
         lock(&self.disk.state).paused = false;
-        self.disk.resumed.notify_all();
+        self.disk.resumed.change(|()| {});
     }
 
     /// The number of writes since the last reopening, including unfinished and failed ones.
@@ -97,8 +99,10 @@ impl<V, E> MemoryStore<V, E> {
         let mut state = lock(&self.disk.state);
         state.life = state.life.wrapping_add(1);
         (state.writes, state.fault, state.failed, state.paused) = (0, None, false, false);
-        self.disk.resumed.notify_all();
-        Self { disk: Arc::clone(&self.disk), life: state.life }
+        let life = state.life;
+        drop(state);
+        self.disk.resumed.change(|()| {});
+        Self { disk: Arc::clone(&self.disk), life }
     }
 }
 
@@ -139,8 +143,11 @@ where
         let mut state = lock(&self.disk.state);
         state.writes = state.writes.saturating_add(1);
         let write = state.writes;
-        while state.paused && state.life == self.life {
-            state = self.disk.resumed.wait(state).unwrap_or_else(std::sync::PoisonError::into_inner);
+        let must_wait = |state: &State<V, E>| state.paused && state.life == self.life;
+        while must_wait(&state) {
+            drop(state);
+            block_on(self.disk.resumed.until(|()| (!must_wait(&lock(&self.disk.state))).then_some(())));
+            state = lock(&self.disk.state);
         }
         if state.failed || state.life != self.life {
             return Err(StoreError::PreviousWriteFailed);

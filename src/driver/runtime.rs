@@ -10,14 +10,18 @@
 
 mod callers;
 mod clock;
+pub(super) mod directory;
 mod executor;
 pub(crate) mod files;
 mod futures;
+pub(super) mod monitor;
 #[cfg(feature = "driver-tokio")]
 pub(crate) mod on_tokio;
 mod pool;
 mod random;
 pub(super) mod socket;
+#[cfg(test)]
+mod tests;
 mod throttle;
 
 use core::time::Duration;
@@ -25,7 +29,7 @@ use std::io;
 use std::sync::Arc;
 use std::thread;
 
-use super::monitor::{Monitor, block_for, block_on};
+use self::monitor::{Monitor, block_for, block_on};
 
 pub(crate) use self::callers::{Callers, NoRoom};
 pub(crate) use self::clock::{ClockHold, Moment, Stopwatch, wall_clock};

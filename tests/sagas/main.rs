@@ -12,6 +12,8 @@ mod keys;
 #[cfg(feature = "tokio")]
 mod kills;
 mod operators;
+#[cfg(feature = "tokio")]
+mod paused;
 #[cfg(feature = "raft")]
 mod replicated;
 mod types;

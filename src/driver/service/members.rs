@@ -176,7 +176,7 @@ impl View {
             match change {
                 PeerChange::Remove(node) => peers.remove(node),
                 PeerChange::Assign { node, configured, logged } => {
-                    peers.assign(node, configured.as_ref(), logged.as_ref())?
+                    peers.assign(node, configured.as_ref(), logged.as_ref())?;
                 }
             }
         }

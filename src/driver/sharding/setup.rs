@@ -83,7 +83,7 @@ impl Setup {
     /// Whether `directory` belongs to a node of a sharded service.
     #[must_use]
     pub fn exists(directory: impl AsRef<Path>) -> bool {
-        LayoutFile::path(directory.as_ref()).exists()
+        crate::driver::runtime::files::exists(&LayoutFile::path(directory.as_ref()))
     }
 
     /// Creates the store in `directory`, once in the life of a node. A node that has lost its store must join under a new id.

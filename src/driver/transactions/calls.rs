@@ -141,7 +141,7 @@ impl<W: Work, M: Role<W>> Application<Host<W, M>> for Router<W> {
                 tasks: Arc::clone(&node.tasks),
                 task_name: format!("{}-call", node.peers.me()),
                 submit: Box::new(move |slot, request| {
-                    drop(inbox.request(Request::Participant(slot, request)))
+                    drop(inbox.request(Request::Participant(slot, request)));
                 }),
                 linger: Box::new(move || drain.iter().for_each(|drain| drain.linger(LINGER))),
             }

@@ -25,7 +25,7 @@ fn restore_purely(file: &[u8]) -> Cluster<Replica<Shelf>> {
         match restoration.next_step().unwrap() {
             RestorationStep::Read => restoration.feed(&[]),
             RestorationStep::Write(records) => {
-                records.into_iter().for_each(|record| disk.apply(record).unwrap())
+                records.into_iter().for_each(|record| disk.apply(record).unwrap());
             }
             RestorationStep::Report(..) => {}
             RestorationStep::Done(_) => break,

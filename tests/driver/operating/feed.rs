@@ -11,7 +11,7 @@ use super::{Host, OLD, Shelf, TIMER_KEY, put, stop, three};
 use crate::tally::eventually;
 
 fn wait<T>(reply: Reply<T>) -> Result<T, Error> {
-    reply.wait_timeout(Duration::from_secs(60)).ok().expect("no wake-up")
+    reply.wait_timeout(Duration::from_secs(60)).unwrap_or_else(|_| panic!("no wake-up"))
 }
 
 #[test]

@@ -102,7 +102,9 @@ impl Keeper {
         let failure =
             served.map_or(Some(NodeError::Panicked("disk")), |served| served.err().map(NodeError::Store));
         let agenda = &core.network.agenda;
-        failure.clone().into_iter().for_each(|error| agenda.stop(Stop::Failed(error)));
+        if let Some(error) = failure {
+            agenda.stop(Stop::Failed(error));
+        }
         drop(self);
         core.is_store_closed.change(|is_closed| *is_closed = true);
         // After a failure, orders are dropped until the lanes have ended.

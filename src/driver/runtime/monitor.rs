@@ -11,11 +11,11 @@ use std::time::Instant;
 
 use smallvec::SmallVec;
 
-use super::lock;
+use crate::driver::lock;
 
 /// A shared value, and the tasks that wait for a change of it.
 #[derive(Debug, Default)]
-pub(super) struct Monitor<T>(Mutex<State<T>>);
+pub(in crate::driver) struct Monitor<T>(Mutex<State<T>>);
 
 #[derive(Debug, Default)]
 struct State<T> {
@@ -33,16 +33,16 @@ impl<T> State<T> {
 }
 
 impl<T> Monitor<T> {
-    pub(super) fn new(value: T) -> Self {
+    pub(in crate::driver) fn new(value: T) -> Self {
         Self(Mutex::new(State { value, waiters: SmallVec::new(), last_waiter: 0 }))
     }
 
-    pub(super) fn read<R>(&self, read: impl FnOnce(&T) -> R) -> R {
+    pub(in crate::driver) fn read<R>(&self, read: impl FnOnce(&T) -> R) -> R {
         read(&lock(&self.0).value)
     }
 
     /// Changes the value, and wakes all waiters.
-    pub(super) fn change<R>(&self, change: impl FnOnce(&mut T) -> R) -> R {
+    pub(in crate::driver) fn change<R>(&self, change: impl FnOnce(&mut T) -> R) -> R {
         let mut state = lock(&self.0);
         let result = change(&mut state.value);
         unlock_and_wake(state);
@@ -50,7 +50,7 @@ impl<T> Monitor<T> {
     }
 
     /// Calls `attempt` now and after each change, until it returns a result. That last call counts as a change.
-    pub(super) fn until<R, F: FnMut(&mut T) -> Option<R>>(&self, attempt: F) -> Until<'_, T, F> {
+    pub(in crate::driver) fn until<R, F: FnMut(&mut T) -> Option<R>>(&self, attempt: F) -> Until<'_, T, F> {
         Until { monitor: self, attempt, waiter: None }
     }
 }
@@ -62,7 +62,7 @@ fn unlock_and_wake<T>(mut state: MutexGuard<'_, State<T>>) {
 }
 
 /// The future of [`Monitor::until`].
-pub(super) struct Until<'a, T, F> {
+pub(in crate::driver) struct Until<'a, T, F> {
     monitor: &'a Monitor<T>,
     attempt: F,
     waiter: Option<u64>,
@@ -97,15 +97,15 @@ impl<T, F> Drop for Until<'_, T, F> {
 }
 
 /// A queue to the application, and whether it is closed.
-pub(super) struct Channel<T>(Monitor<(VecDeque<T>, bool)>);
+pub(in crate::driver) struct Channel<T>(Monitor<(VecDeque<T>, bool)>);
 
 impl<T> Channel<T> {
-    pub(super) fn new() -> Self {
+    pub(in crate::driver) fn new() -> Self {
         Self(Monitor::default())
     }
 
     /// Adds an item. If there are `max` already, it replaces the oldest.
-    pub(super) fn push(&self, item: T, max: usize) {
+    pub(in crate::driver) fn push(&self, item: T, max: usize) {
         self.0.change(|(items, _)| {
             if items.len() >= max {
                 items.pop_front();
@@ -114,18 +114,18 @@ impl<T> Channel<T> {
         });
     }
 
-    pub(super) fn close(&self) {
+    pub(in crate::driver) fn close(&self) {
         self.0.change(|(_, is_closed)| *is_closed = true);
     }
 
     /// Waits for the oldest item. `None` once the channel is closed and empty.
-    pub(super) async fn pop(&self) -> Option<T> {
+    pub(in crate::driver) async fn pop(&self) -> Option<T> {
         self.0.until(|(items, is_closed)| (*is_closed || !items.is_empty()).then(|| items.pop_front())).await
     }
 }
 
 /// Blocks this thread until `future` is ready.
-pub(super) fn block_on<F: Future>(future: F) -> F::Output {
+pub(in crate::driver) fn block_on<F: Future>(future: F) -> F::Output {
     let mut future = pin!(future);
     loop {
         if let Some(output) = block_for(Duration::MAX, &mut future) {
@@ -135,7 +135,7 @@ pub(super) fn block_on<F: Future>(future: F) -> F::Output {
 }
 
 /// Blocks this thread until `future` is ready, at most for `timeout`.
-pub(super) fn block_for<F: Future>(timeout: Duration, future: F) -> Option<F::Output> {
+pub(in crate::driver) fn block_for<F: Future>(timeout: Duration, future: F) -> Option<F::Output> {
     thread_local!(static WAKER: Waker = Unpark::waker());
     let waker = WAKER.try_with(Waker::clone).unwrap_or_else(|_| Unpark::waker());
     let mut future = pin!(future);

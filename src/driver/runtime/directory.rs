@@ -16,23 +16,23 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use self::system::{Descriptor, Inode};
-use super::store::StoreError;
+use crate::driver::store::StoreError;
 
-pub(super) use self::system::Permissions;
+pub(in crate::driver) use self::system::Permissions;
 
 /// The head of the write-ahead log.
-pub(super) const HEAD: &str = "quorate.wal";
+pub(in crate::driver) const HEAD: &str = "quorate.wal";
 /// The database of the formats 1 and 2. Later formats keep a short text under this name.
-pub(super) const DATABASE: &str = "quorate.redb";
+pub(in crate::driver) const DATABASE: &str = "quorate.redb";
 /// The name of a database until its creation is complete. A directory with this file has no store yet.
-pub(super) const UNFINISHED_DATABASE: &str = "quorate.redb.new";
+pub(in crate::driver) const UNFINISHED_DATABASE: &str = "quorate.redb.new";
 /// The file beside a database of format 2 that has the number of its last batch.
-pub(super) const LAST_BATCH: &str = "last-batch";
+pub(in crate::driver) const LAST_BATCH: &str = "last-batch";
 /// The root of a new volume has this directory.
-pub(super) const LOST_AND_FOUND: &str = "lost+found";
+pub(in crate::driver) const LOST_AND_FOUND: &str = "lost+found";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Access {
+pub(in crate::driver) enum Access {
     Read,
     Write,
     /// As `Write`, and creates the file if it is missing.
@@ -41,7 +41,7 @@ pub(super) enum Access {
 
 /// An open directory.
 #[derive(Clone, Debug)]
-pub(super) struct DirectoryHandle {
+pub(in crate::driver) struct DirectoryHandle {
     descriptor: Arc<Descriptor>,
     /// For messages, as the user has named it. Absolute, because the process may change its working directory.
     path: PathBuf,
@@ -51,7 +51,7 @@ pub(super) struct DirectoryHandle {
 
 /// The identity of a file that a store holds open, and the place where the next start will look for it.
 #[derive(Debug)]
-pub(super) struct Claim {
+pub(in crate::driver) struct Claim {
     path: PathBuf,
     inode: Inode,
 }
@@ -61,7 +61,7 @@ impl DirectoryHandle {
     ///
     /// New files get the owner and the mode of that store, so an operator's `chmod` lasts, and so does the owner when root
     /// migrates it.
-    pub(super) fn open(path: &Path, expected: &str) -> Result<Self, StoreError> {
+    pub(in crate::driver) fn open(path: &Path, expected: &str) -> Result<Self, StoreError> {
         match Descriptor::open(path).and_then(|descriptor| Self::new(descriptor, path, None)) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 Err(StoreError::Missing { path: path.join(expected) })
@@ -73,7 +73,7 @@ impl DirectoryHandle {
     /// Opens the directory for a new store, and creates it durably if it is missing. An existing directory keeps its mode.
     ///
     /// Without the permissions `inherited` from its source, the store is private to the owner of the directory.
-    pub(super) fn create(path: &Path, inherited: Option<Permissions>) -> Result<Self, StoreError> {
+    pub(in crate::driver) fn create(path: &Path, inherited: Option<Permissions>) -> Result<Self, StoreError> {
         let failed = failed("creating the store");
         if let Some(parent) = path.parent() {
             fs::create_dir_all(parent).map_err(&failed)?;
@@ -99,18 +99,18 @@ impl DirectoryHandle {
         Ok(Self { descriptor: Arc::new(descriptor), path: std::path::absolute(path)?, permissions })
     }
 
-    pub(super) fn path(&self) -> &Path {
+    pub(in crate::driver) fn path(&self) -> &Path {
         &self.path
     }
 
     #[cfg(feature = "raft")]
-    pub(super) const fn permissions(&self) -> Permissions {
+    pub(in crate::driver) const fn permissions(&self) -> Permissions {
         self.permissions
     }
 
     /// Claims the file `name`. The caller keeps it open, so that no other file can get its inode. `None` where files have no
     /// identity.
-    pub(super) fn claim(&self, name: &str) -> Option<Claim> {
+    pub(in crate::driver) fn claim(&self, name: &str) -> Option<Claim> {
         let file = self.open_file(name, Access::Read).ok()?;
         let inode = Inode::of(&file.metadata().ok()?)?;
         // A link or the working directory may vanish while the store stays where it is.
@@ -119,29 +119,29 @@ impl DirectoryHandle {
     }
 
     /// The names in the directory, with the length of each file.
-    pub(super) fn list(&self) -> io::Result<BTreeMap<String, u64>> {
+    pub(in crate::driver) fn list(&self) -> io::Result<BTreeMap<String, u64>> {
         self.descriptor.list()
     }
 
-    pub(super) fn open_file(&self, name: &str, access: Access) -> io::Result<File> {
+    pub(in crate::driver) fn open_file(&self, name: &str, access: Access) -> io::Result<File> {
         self.descriptor.open_file(name, access, &self.permissions)
     }
 
-    pub(super) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+    pub(in crate::driver) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.descriptor.rename(from, to)
     }
 
-    pub(super) fn remove(&self, name: &str) -> io::Result<()> {
+    pub(in crate::driver) fn remove(&self, name: &str) -> io::Result<()> {
         self.descriptor.remove(name)
     }
 
     /// Makes the names in the directory durable.
-    pub(super) fn sync(&self) -> io::Result<()> {
+    pub(in crate::driver) fn sync(&self) -> io::Result<()> {
         self.descriptor.sync()
     }
 
     /// The bytes that a process without privileges can still write to the volume.
-    pub(super) fn free_bytes(&self) -> Option<u64> {
+    pub(in crate::driver) fn free_bytes(&self) -> Option<u64> {
         self.descriptor.free_bytes()
     }
 }
@@ -149,7 +149,7 @@ impl DirectoryHandle {
 impl Claim {
     /// Refuses if the path leads to another file, or to none. Called before each write: the files may have been moved out of
     /// the directory, and the handle then reaches those of another store.
-    pub(super) fn check(&self) -> Result<(), StoreError> {
+    pub(in crate::driver) fn check(&self) -> Result<(), StoreError> {
         let is_lost = match fs::metadata(&self.path) {
             Ok(found) => Inode::of(&found) != Some(self.inode),
             // Other errors say nothing about the file. A process that has given up its privileges may be denied the path.
@@ -172,6 +172,6 @@ fn sync_ancestors(path: &Path) {
 }
 
 /// Converts an I/O error of the operation `doing`.
-pub(super) fn failed(doing: &'static str) -> impl Fn(io::Error) -> StoreError {
+pub(in crate::driver) fn failed(doing: &'static str) -> impl Fn(io::Error) -> StoreError {
     move |error| StoreError::Io { doing, cause: Arc::new(error) }
 }
