@@ -78,7 +78,7 @@ fn back_up(replica: &Node) -> Option<Vec<u8>> {
         match writer.next_step(&replica.status()).ok()? {
             BackupStep::Write(bytes) => file.extend(bytes),
             BackupStep::ReadPage(number) => {
-                writer.add_page(page(*replica.state().1.sealed.get(to_usize(number))?).into())
+                writer.add_page(page(*replica.state().1.sealed.get(to_usize(number))?).into());
             }
             BackupStep::Done(_) => return Some(file),
         }
@@ -101,7 +101,7 @@ fn found(mut restoration: Restoration<'_, Counter>, file: &[u8]) -> Option<Node>
         match restoration.next_step().ok()? {
             RestorationStep::Read => restoration.feed(pieces.next().unwrap_or_default()),
             RestorationStep::Write(records) => {
-                records.into_iter().try_for_each(|record| disk.apply(record)).ok()?
+                records.into_iter().try_for_each(|record| disk.apply(record)).ok()?;
             }
             RestorationStep::Report(..) => {}
             RestorationStep::Done(_) => break,

@@ -171,7 +171,7 @@ impl Model for Store {
             Action::Adopt(at) => self.adopt(at),
             Action::Chore => self.chores.pop().into_iter().for_each(|chore| self.perform(&chore, cx)),
             Action::Restart => {
-                *self = Self::start(self.saved.clone(), self.stored.clone(), self.removed.clone())
+                *self = Self::start(self.saved.clone(), self.stored.clone(), self.removed.clone());
             }
             Action::LoseDisk => {
                 *self = Self::start(Saved::new(DISK + 1, Vec::new()), BTreeSet::new(), BTreeSet::new());

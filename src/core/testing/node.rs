@@ -219,7 +219,7 @@ impl<M: Testable> Node<M> {
             match departure {
                 None => self.check_invariants(&self.machine),
                 Some(Departure::Load(log, from, upto)) if self.loads_wait => {
-                    self.loads.push((log, from, upto))
+                    self.loads.push((log, from, upto));
                 }
                 Some(Departure::Load(log, from, upto)) => self.load(log, from, upto, usize::MAX),
                 Some(Departure::Send(to, _, message)) => {

@@ -194,8 +194,8 @@ impl Backlogs {
                 }
             }
             Entry::Restored { from, to } => {
-                let lost = self.stored.extract_if(.., |_, (id, _)| id.index > from);
-                self.lost.extend(lost.map(|(_, (id, _))| id));
+                self.lost.extend(self.stored.values().map(|(id, _)| *id).filter(|id| id.index > from));
+                self.stored.retain(|_, (id, _)| id.index <= from);
                 self.counted.retain(|number| self.stored.contains_key(number));
                 self.groups.clear();
                 self.restored = Some((to, BTreeMap::new()));

@@ -217,7 +217,7 @@ impl<W: Work> Dispatcher<W> {
             // The end of the call for the operator's decision confirms the damage too.
             AfterReport::ConfirmDamage(..) if worker.knows(tx) => {}
             AfterReport::ConfirmDamage(..) => {
-                out.push(Action::Submit(slot, participant::Request::Done { tx }))
+                out.push(Action::Submit(slot, participant::Request::Done { tx }));
             }
         }
         self.begin_calls(slot, out);

@@ -57,7 +57,7 @@ impl Driver for Broken {
                     self.0.deliver_to(node, node, *message);
                 }
                 (IgnoresAdmission, Effect::Send { to, message: REFUSED, .. }) => {
-                    self.0.deliver_to(*to, node, REFUSED)
+                    self.0.deliver_to(*to, node, REFUSED);
                 }
                 (SkipsAdaptation, Effect::Send { to, message: UNADAPTED, .. }) => {
                     self.0.step(*to, Input::Message { from: node, message: UNADAPTED });
