@@ -27,7 +27,7 @@ pub(super) const SLOTS_MAX: u8 = 60;
 /// The variant number of [`Stored::Adapter`]. The enums of the main machines stay far below it.
 const ADAPTER_VARIANT: u32 = 127;
 
-/// The place of a machine in the store. Local resources have the slots from 1 to [`SLOTS_MAX`].
+/// The place of a machine in the store. Local resources have the slots from 1 to `SLOTS_MAX`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Slot(pub u8);
 

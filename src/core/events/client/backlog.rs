@@ -55,7 +55,7 @@ pub trait Sender {
     /// Takes the next items, once all earlier ones have their results.
     fn load(&mut self, items: VecDeque<Self::Item>);
 
-    /// Sends one batch. See the [module](super).
+    /// Sends one batch. It is a step as that of every client.
     fn step(&mut self, outcome: Outcome) -> Next<Results<Self>>;
 }
 
