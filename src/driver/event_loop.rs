@@ -11,13 +11,14 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use super::error::NodeError;
 use super::inbox::Stop;
+use super::lock;
 use super::monitor::Monitor;
-use super::runtime::{Runtime, Stopwatch};
+use super::runtime::{ClockHold, Runtime, Stopwatch};
 use crate::internal::nanos;
 use crate::time::Time;
 
@@ -64,6 +65,8 @@ pub(super) struct Agenda {
     lanes: AtomicU64,
     runtime: Runtime,
     origin: Time,
+    /// From the end of the loop until the outcome is published, only threads work. That takes no virtual time.
+    stop_hold: Mutex<ClockHold>,
 }
 
 #[derive(Default)]
@@ -87,12 +90,18 @@ impl Agenda {
             lanes: AtomicU64::new(0),
             runtime: runtime.clone(),
             origin: runtime.now(),
+            stop_hold: Mutex::default(),
         })
     }
 
     /// The time of all lanes. It begins at zero, and applications may compute the deadlines in their requests from that.
     pub(super) fn now(&self) -> Time {
         Time::ZERO.after(self.runtime.since(self.origin))
+    }
+
+    /// The outcome of the node is published, so a paused clock may go on.
+    pub(super) fn finish(&self) {
+        *lock(&self.stop_hold) = ClockHold::default();
     }
 
     pub(super) fn next_id(&self) -> LaneId {
@@ -277,6 +286,7 @@ fn round_up(due: Time, grid: Duration) -> Time {
 /// However the loop ends, its lanes stop.
 impl Drop for EventLoop {
     fn drop(&mut self) {
+        *lock(&self.agenda.stop_hold) = self.agenda.runtime.hold_clock();
         let cause =
             if std::thread::panicking() { NodeError::Panicked("machine") } else { NodeError::RuntimeStopped };
         let (stop, arrivals) = self.agenda.news.change(|news| {

@@ -104,6 +104,7 @@ pub(super) fn launch_gauged<Mc: Driven>(
             while block_on(jobs.pop()).is_some() {}
             network.close();
             node.finish();
+            network.agenda.finish();
         }
     })?;
     let outlet =

@@ -377,3 +377,30 @@ fn leases_end_and_are_renewed_in_virtual_time() {
         assert!(node.get(guard.key()).await.unwrap().is_some());
     });
 }
+
+struct Panicking(AtomicUsize);
+
+impl Wake for Panicking {
+    fn wake(self: Arc<Self>) {
+        self.0.fetch_add(1, SeqCst);
+        panic!("a planned panic");
+    }
+}
+
+#[test]
+fn a_panic_in_the_waker_of_an_id_spares_the_node() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = KeyspaceNode::open(&directory).unwrap();
+    let waker = Arc::new(Panicking(AtomicUsize::new(0)));
+    // The first id waits for a reservation, unless this thread is held up.
+    let _waiting = eventually("an id waits", || {
+        let ids = node.ids("orders", Default::default()).unwrap();
+        let mut id = ids.generate();
+        let polled = Pin::new(&mut id).poll(&mut Context::from_waker(&Arc::clone(&waker).into()));
+        polled.is_pending().then_some((ids, id))
+    });
+    eventually("the waker runs", || (waker.0.load(SeqCst) > 0).then_some(()));
+    for _ in 0..3 {
+        node.lock("a").wait().unwrap().release().wait().unwrap();
+    }
+}

@@ -299,3 +299,19 @@ fn only_a_subscriber_ignores_an_added_field() {
     assert_eq!(Root::<Profile>::new("1").fold(&events), Err(lossy));
     node.close().unwrap();
 }
+
+/// This must compile: it names no bound on commands or events.
+fn read_as_task<A: Aggregate<Rejection: Send> + Send + 'static>(
+    repository: &Repository<A>,
+) -> impl Future<Output = Option<StreamVersion>> + Send {
+    let read = repository.read("ada", |root| root.version());
+    async { read.await.ok() }
+}
+
+#[test]
+fn a_read_is_send_whatever_the_commands_are() {
+    let repository = Repository::<Account>::in_memory();
+    let mut read = std::pin::pin!(read_as_task(&repository));
+    let polled = read.as_mut().poll(&mut std::task::Context::from_waker(std::task::Waker::noop()));
+    assert_eq!(polled, std::task::Poll::Ready(Some(StreamVersion::EMPTY)));
+}

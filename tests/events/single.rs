@@ -162,3 +162,23 @@ fn a_subscription_is_a_stream_for_tasks() {
         assert_eq!([vec![first], rest].concat(), node.read_all(START, 9).await.unwrap());
     });
 }
+
+#[cfg(feature = "tokio")]
+#[test]
+fn a_dropped_handle_leaves_no_task() {
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    runtime.block_on(async {
+        let setup = EventNode::single(ClusterId(1)).on_tokio();
+        setup.create(&directory).unwrap();
+        let node = EventNode::start(setup, &directory).unwrap();
+        node.last_position().await.unwrap();
+        let before = runtime.metrics().num_alive_tasks();
+        for _ in 0..20 {
+            EventNode::from(node.service().clone()).last_position().await.unwrap();
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(runtime.metrics().num_alive_tasks(), before);
+    });
+}

@@ -36,7 +36,7 @@ pub use consumer::{Fetched, Fetching, Prefetch, Readiness, Turn};
 pub use cursor::{Follower, PositionCheck, RangeRead};
 pub use interests::{Changes, ChangesQuery, Interest, Interests, SubscriberId};
 pub use publisher::Publisher;
-pub use repository::{Generations, Operation, run_in_memory};
+pub use repository::{Generations, Operation, RootRead, run_in_memory};
 pub use round::Round;
 pub use runner::{Runner, ViewProgress};
 pub use settler::Settler;

@@ -12,7 +12,7 @@ use super::node::wall_time;
 use crate::coordination::ids::{IdConfig, IdError, IdRange, Minter, Snowflake};
 use crate::driver::monitor::{Monitor, block_on};
 use crate::driver::reply::{Promise, Reply};
-use crate::driver::runtime::{Executor, OnDrop, random, spawn_thread};
+use crate::driver::runtime::{Executor, OnDrop, catching, random, spawn_thread};
 use crate::driver::{Runtime, lock};
 use crate::internal::coordination::{Dispenser, STOPPED, WorkerMark, granted_range, key_of_ids};
 use local::LocalMark;
@@ -116,7 +116,8 @@ impl IdGenerator {
         let closed = Arc::clone(&shared);
         let closer = OnDrop(move || closed.close());
         shared.executor.spawn(async move {
-            reserver.reserve_ranges().await;
+            // A panic in a waker of the application ends this generator, and not the other work of the node.
+            drop(catching(reserver.reserve_ranges()).await);
             drop(closer);
         });
         Self(Arc::new(Owner { shared, _node: node }))

@@ -8,7 +8,7 @@ use crate::driver::lock;
 use crate::driver::monitor::Monitor;
 use crate::events::aggregate::{Aggregate, AggregateError, Execution, Root};
 use crate::events::{Appended, EventId, EventLog};
-use crate::internal::events::{Generations, Operation, run_in_memory};
+use crate::internal::events::{self, Generations, Operation, RootRead, Stepped, run_in_memory};
 
 type Outcome<T, A> = Result<T, AggregateError<<A as Aggregate>::Rejection>>;
 
@@ -88,7 +88,8 @@ impl<A: Aggregate> Repository<A> {
         Deferred::new(async move {
             let mut turn = self.turn(id).await;
             let root = turn.root(id);
-            self.run(Operation::read(), root, None).await?;
+            let mut read = RootRead::default();
+            self.run(|outcome, report| read.step(root, outcome, report)).await?;
             Ok(inspect(root))
         })
     }
@@ -107,18 +108,17 @@ impl<A: Aggregate> Repository<A> {
     ) -> Outcome<Appended, A> {
         let mut turn = self.turn(id).await;
         let root = turn.root(id);
-        self.run(Operation::command(begin(root), EventId::random()), root, Some(command)).await
+        let mut operation = Operation::command(begin(root), EventId::random());
+        self.run(move |outcome, report| operation.step(root, Some(&command), outcome, report)).await
     }
 
     async fn run(
         &self,
-        mut operation: Operation<Execution<A>>,
-        root: &mut Root<A>,
-        command: Option<A::Command>,
+        mut step: impl FnMut(events::Outcome, Report<'_>) -> Stepped<Appended, AggregateError<A::Rejection>>,
     ) -> Outcome<Appended, A> {
         let snapshot_error = &self.0.snapshot_error;
         let mut report = |error| *lock(snapshot_error) = Some(error);
-        let step = move |outcome| operation.step(root, command.as_ref(), outcome, &mut report);
+        let step = move |outcome| step(outcome, &mut report);
         match &self.0.streams {
             Streams::Node(node) => node.run(None, step).await,
             Streams::Memory(log) => run_in_memory(|| lock(log), step),
@@ -144,6 +144,9 @@ impl<A: Aggregate> fmt::Debug for Repository<A> {
         f.debug_tuple("Repository").field(&A::NAME).finish()
     }
 }
+
+/// Receives a failure to store or to decode a snapshot.
+type Report<'a> = &'a mut dyn FnMut(AggregateError<core::convert::Infallible>);
 
 struct Place<A> {
     is_taken: bool,

@@ -67,6 +67,13 @@ impl Background {
     }
 }
 
+/// Each job that has work holds the background. So without a handle and without work, its task ends before the node does.
+impl Drop for Background {
+    fn drop(&mut self) {
+        self.executor.close();
+    }
+}
+
 impl fmt::Debug for Background {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Background").field("dropped_writes", &self.dropped_writes).finish_non_exhaustive()

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use super::Served;
 use crate::driver::lock;
 use crate::driver::monitor::{Monitor, block_on};
-use crate::driver::runtime::spawn_thread;
+use crate::driver::runtime::{Runtime, spawn_thread};
 use crate::internal::replicated::{Application, Constants, Hooks, PartSource, PreparedCommand, Retainable};
 use crate::raft::Index;
 use crate::replicated::{ActiveLevel, Data, Encoded};
@@ -119,13 +119,14 @@ pub(super) struct Erased {
     state: Arc<Mutex<Box<dyn AnyState>>>,
     /// A copy, because that thread holds the lock.
     constants: Constants,
+    runtime: Runtime,
     /// The entry inside `apply` or `advance`. It stays after a panic.
     pub(super) applying: Option<Index>,
 }
 
 impl Erased {
-    pub(super) fn new(state: Box<dyn AnyState>) -> Self {
-        Self { constants: (*state).constants(), state: Arc::new(Mutex::new(state)), applying: None }
+    pub(super) fn new(state: Box<dyn AnyState>, runtime: Runtime) -> Self {
+        Self { constants: (*state).constants(), runtime, state: Arc::new(Mutex::new(state)), applying: None }
     }
 }
 
@@ -158,7 +159,9 @@ impl Application for Erased {
         let copying = Arc::new(Monitor::<Copying>::default());
         let state = Arc::clone(&self.state);
         let progress = Arc::clone(&copying);
+        let hold = self.runtime.hold_clock();
         let spawned = spawn_thread("snapshot".to_owned(), move || {
+            let _hold = hold;
             let locked = lock(&state);
             progress.change(|copying| copying.has_lock = true);
             let parts = catch_unwind(AssertUnwindSafe(|| locked.snapshot()));
@@ -176,7 +179,7 @@ impl Application for Erased {
     }
 
     fn empty(&self) -> Self {
-        Self::new(lock(&self.state).empty())
+        Self::new(lock(&self.state).empty(), self.runtime.clone())
     }
 
     fn decode_response(&self, response: &Encoded) -> Option<Response> {

@@ -85,7 +85,7 @@ impl Site {
         // `Hosted` reads the clock after each call.
         config.max_calls_per_step = 1;
         let member = Member { me: self.me, config: Arc::new(config) };
-        let replica = Replica::recover_with(member, stored, &Erased::new(prototype))?;
+        let replica = Replica::recover_with(member, stored, &Erased::new(prototype, self.runtime.clone()))?;
         let book = AddressBook::new(
             self.me,
             self.nodes.clone(),

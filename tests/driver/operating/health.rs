@@ -24,7 +24,9 @@ fn of_leader(nodes: &[Node], what: &str, wanted: impl Fn(&Health) -> bool) -> He
 #[test]
 fn a_leader_shows_the_lag_and_the_silence_of_a_dead_member() {
     let (_hosts, nodes) = three();
-    put(&nodes[0], 0, 1);
+    // A write at a follower would open a session. The leader would then append the time so often that a slow disk always lags.
+    let first = of_leader(&nodes, "one leads", Health::is_ready).node;
+    put(&nodes[usize::try_from(first.0).unwrap() - 1], 0, 1);
     let all =
         |it: &Health| it.members.iter().all(|member| member.is_live == Some(true) && member.lag == Some(0));
     let leader = of_leader(&nodes, "all are up to date", all).node;

@@ -147,6 +147,31 @@ impl<A: Aggregate> Operation<Execution<A>> {
     }
 }
 
+/// [`Operation::read`] without the types of commands and events, so it can move between threads whatever those are.
+#[derive(Clone, Debug)]
+pub struct RootRead(Phase);
+
+impl Default for RootRead {
+    fn default() -> Self {
+        Self(Phase::Starting)
+    }
+}
+
+impl RootRead {
+    /// As [`Operation::step`].
+    pub fn step<A: Aggregate>(
+        &mut self,
+        root: &mut Root<A>,
+        outcome: Outcome,
+        report: Report<'_>,
+    ) -> Progress<A> {
+        let mut operation = Operation { phase: take(self).0, ..Operation::read() };
+        let progress = operation.step(root, None, outcome, report);
+        self.0 = operation.phase;
+        progress
+    }
+}
+
 /// Steps an [`Operation`] on a log that has no node, and so retains all its pages. `log` lends it for one call.
 pub fn run_in_memory<T, E, L: DerefMut<Target = EventLog>>(
     log: impl Fn() -> L,

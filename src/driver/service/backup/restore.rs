@@ -136,7 +136,8 @@ impl Setup {
         self.validate().map_err(BackupError::Setup)?;
         let founder = Member { me: self.options.identity.node, config: self.config.clone().into() };
         let cluster = NewCluster::new(founder, store, StoreId(random()), self.options.runtime.wall_time())?;
-        Ok((cluster, Erased::new(empty(self).map_err(BackupError::Setup)?)))
+        let state = empty(self).map_err(BackupError::Setup)?;
+        Ok((cluster, Erased::new(state, self.options.runtime.clone())))
     }
 
     /// Writes to a store in `directory`. The first records create it.

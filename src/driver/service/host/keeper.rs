@@ -123,6 +123,7 @@ impl Keeper {
         core.outcome.change(|outcome| {
             *outcome = Some(if let Stop::Failed(error) = stop { Err(error) } else { Ok(()) });
         });
+        agenda.finish();
     }
 
     /// Carries out orders until [`Order::End`], which stays in `queue`. After an error the store is never used again.
