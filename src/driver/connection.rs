@@ -10,6 +10,8 @@
 //! each time with the same messages. Messages travel in one direction only, so nothing delays the keep-alives in the
 //! other one.
 
+use core::future::poll_fn;
+use core::task::Poll;
 use core::time::Duration;
 use std::io;
 
@@ -100,6 +102,23 @@ impl<'a> Connection<'a> {
         }
         let is_silent = now.since(self.received) >= self.keep_alive.saturating_mul(SILENT_INTERVALS);
         if is_silent { Err(io::ErrorKind::TimedOut.into()) } else { Ok(()) }
+    }
+
+    /// Lets a link finish its sends and deliver keep-alives, while there is nothing to write. Ends only if the connection breaks.
+    pub(super) async fn attend(&mut self) -> io::Error {
+        poll_fn(|cx| {
+            for _ in 0..CHECK_READS_MAX {
+                match self.stream.discard_idle(cx) {
+                    Ok(0) => return Poll::Ready(io::ErrorKind::UnexpectedEof.into()),
+                    Ok(_) => self.received = self.runtime.now(),
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Poll::Pending,
+                    Err(error) => return Poll::Ready(error),
+                }
+            }
+            cx.waker().wake_by_ref();
+            Poll::Pending
+        })
+        .await
     }
 
     /// Writes all of `bytes`, however long it takes, as long as the peer is not silent.

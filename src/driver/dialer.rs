@@ -103,6 +103,8 @@ pub(super) struct Dialing {
     timeout: Duration,
     resolver: Resolver,
     on_error: OnLinkError,
+    /// Whether the link is the application's.
+    has_link: bool,
 }
 
 impl Dialing {
@@ -112,6 +114,7 @@ impl Dialing {
             timeout: options.limits.connect_timeout,
             resolver: options.resolver.clone(),
             on_error: options.on_link_error.clone(),
+            has_link: options.link.is_some(),
         }
     }
 
@@ -151,7 +154,35 @@ impl Dialer {
         // The lookup and the connection each have the timeout.
         let timeout = self.dialing.timeout.saturating_mul(2);
         let opened = self.dialing.runtime.timeout(timeout, either(link.connect(&to), cancelled)).await;
-        opened.unwrap_or_else(|| Err(io::ErrorKind::TimedOut.into()))
+        opened
+            .unwrap_or_else(|| Err(io::ErrorKind::TimedOut.into()))
+            .inspect_err(|error| self.report_refusal(error))
+    }
+
+    /// Reports an error of the application's link, such as a wrong key. A peer that is merely down is no mistake.
+    fn report_refusal(&self, error: &io::Error) {
+        use io::ErrorKind::{
+            ConnectionAborted, ConnectionRefused, ConnectionReset, HostUnreachable, Interrupted,
+            NetworkUnreachable, TimedOut,
+        };
+
+        let is_down = matches!(
+            error.kind(),
+            ConnectionAborted
+                | ConnectionRefused
+                | ConnectionReset
+                | HostUnreachable
+                | Interrupted
+                | NetworkUnreachable
+                | TimedOut
+        );
+        if self.dialing.has_link && !is_down {
+            let Self { peer, endpoint, .. } = self;
+            let text = format!(
+                "the link cannot connect to {peer} at {endpoint} ({error}): check its address and credentials"
+            );
+            self.dialing.on_error.report(LinkError::new(LinkErrorKind::Connect, Some(*peer), text));
+        }
     }
 
     /// Starts a lookup unless one is running, waits for it for a limited time, and returns the latest addresses.

@@ -47,6 +47,8 @@ pub enum LinkErrorKind {
     OtherCluster,
     /// A frame or a certificate names another sender than the [link](super::link) has verified.
     WrongSender,
+    /// The application's [link](super::link) cannot connect, for another reason than a peer that is down.
+    Connect,
 }
 
 impl LinkError {

@@ -335,10 +335,11 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Listener<M> {
                     return false;
                 }
             }
-            if incoming
+            let is_due = incoming
                 .last_answer
-                .is_none_or(|last| self.tasks.runtime.since(last) >= self.answer_interval())
-            {
+                .is_none_or(|last| self.tasks.runtime.since(last) >= self.answer_interval());
+            // A keep-alive that a slow link is still sending serves as the next one too.
+            if is_due && stream.is_sending().ok() != Some(true) {
                 let address = Address { cluster, sender: me, receiver: peer };
                 let answer = frame::announcement(address, self.peers.dialect.capabilities);
                 // The buffer of the socket is full only if the peer has not read thousands of keep-alives.

@@ -22,7 +22,7 @@ use super::link_error::{LinkError, LinkErrorKind, OnLinkError};
 use super::metrics::Counters;
 use super::monitor::Monitor;
 use super::options::Limits;
-use super::runtime::Tasks;
+use super::runtime::{Tasks, either};
 use super::stream::Closer;
 use super::undeliverable::{OnUndeliverable, Undeliverable};
 use crate::machine::{Capabilities, Origin};
@@ -263,7 +263,9 @@ impl<M: Serialize + Send + 'static> Writer<M> {
             if !written? {
                 connection.write_all(&frame::keep_alive(self.address)).await?;
             }
-            if self.tasks.runtime.timeout(self.limits.keep_alive, self.outbox.wait()).await == Some(false) {
+            let goes_on =
+                either(async { Ok(self.outbox.wait().await) }, async { Err(connection.attend().await) });
+            if self.tasks.runtime.timeout(self.limits.keep_alive, goes_on).await.transpose()? == Some(false) {
                 return Ok(());
             }
         }

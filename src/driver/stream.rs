@@ -27,6 +27,16 @@ pub(super) trait Wire: Send {
     /// Writes the start of `bytes`. Until that has succeeded, each call must have the same bytes.
     fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>>;
 
+    /// Reads while the task waits for something else. A socket needs no task to make progress, and is only checked afterwards.
+    fn poll_idle(&mut self, _cx: &mut Context<'_>, _buffer: &mut [u8]) -> Poll<io::Result<usize>> {
+        Poll::Pending
+    }
+
+    /// Whether the link has not finished an earlier write. A further one would wait for that.
+    fn is_sending(&mut self) -> io::Result<bool> {
+        Ok(false)
+    }
+
     /// Reads bytes that have arrived already, or fails with [`io::ErrorKind::WouldBlock`].
     fn try_read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         at_once(|cx| self.poll_read(cx, buffer))
@@ -39,7 +49,11 @@ pub(super) trait Wire: Send {
 }
 
 fn at_once(poll: impl FnOnce(&mut Context<'_>) -> Poll<io::Result<usize>>) -> io::Result<usize> {
-    match poll(&mut Context::from_waker(Waker::noop())) {
+    or_would_block(poll(&mut Context::from_waker(Waker::noop())))
+}
+
+fn or_would_block(polled: Poll<io::Result<usize>>) -> io::Result<usize> {
+    match polled {
         Poll::Ready(result) => result,
         Poll::Pending => Err(io::ErrorKind::WouldBlock.into()),
     }
@@ -94,8 +108,25 @@ impl<'a> Stream<'a> {
 
     /// Discards some bytes that have arrived already and returns their number, or fails with [`io::ErrorKind::WouldBlock`].
     pub(super) fn try_discard(&mut self) -> io::Result<usize> {
+        self.discard(|wire, buffer| wire.try_read(buffer))
+    }
+
+    /// As [`try_discard`](Self::try_discard), but wakes the task when a link has more. See [`Wire::poll_idle`].
+    pub(super) fn discard_idle(&mut self, cx: &mut Context<'_>) -> io::Result<usize> {
+        self.discard(|wire, buffer| or_would_block(wire.poll_idle(cx, buffer)))
+    }
+
+    /// See [`Wire::is_sending`].
+    pub(super) fn is_sending(&mut self) -> io::Result<bool> {
+        self.wire.wire.is_sending()
+    }
+
+    fn discard(
+        &mut self,
+        read: impl FnOnce(&mut dyn Wire, &mut [u8]) -> io::Result<usize>,
+    ) -> io::Result<usize> {
         let mut buffer = [0; 1024];
-        let read = self.wire.wire.try_read(&mut buffer)?;
+        let read = read(&mut *self.wire.wire, &mut buffer)?;
         #[cfg(feature = "driver-tls")]
         {
             self.decrypt(buffer.get(..read).unwrap_or_default())?;

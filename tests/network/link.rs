@@ -237,3 +237,97 @@ fn a_link_excludes_a_socket() {
         assert!(refusal.contains(field) && refusal.contains("remove one"), "{refusal}");
     }
 }
+
+/// A link whose sends wait for an acknowledgement, and whose receives need several wake-ups.
+struct Leisurely {
+    signals: MemoryLink,
+    own: Backlog,
+    other: Backlog,
+}
+
+struct Acknowledged(PipeSender);
+
+struct Relayed(PipeReceiver);
+
+/// Waits until another thread has slept.
+async fn pause(duration: Duration) {
+    let (sender, mut ended) = pipe();
+    std::thread::spawn(move || {
+        std::thread::sleep(duration);
+        drop(sender);
+    });
+    let _ = ended.receive().await;
+}
+
+impl SendFrames for Acknowledged {
+    async fn send(&mut self, bytes: Vec<u8>) -> io::Result<()> {
+        self.0.send(bytes).await?;
+        pause(Duration::from_millis(1200)).await;
+        Ok(())
+    }
+}
+
+impl ReceiveFrames for Relayed {
+    async fn receive(&mut self) -> io::Result<Option<Vec<u8>>> {
+        for _ in 0..8 {
+            pause(Duration::from_millis(1)).await;
+        }
+        self.0.receive().await
+    }
+}
+
+impl Link for Leisurely {
+    async fn connect(&self, to: &Destination) -> io::Result<Duplex> {
+        let (our_sender, their_receiver) = pipe();
+        let (their_sender, our_receiver) = pipe();
+        self.other.lock().unwrap().push(Duplex::new(Acknowledged(their_sender), Relayed(their_receiver)));
+        self.signals.connect(to).await?;
+        Ok(Duplex::new(Acknowledged(our_sender), Relayed(our_receiver)))
+    }
+
+    async fn accept(&self) -> io::Result<(PeerIdentity, Duplex)> {
+        self.signals.accept().await?;
+        Ok((PeerIdentity::Unverified, self.own.lock().unwrap().remove(0)))
+    }
+}
+
+#[test]
+fn a_link_that_takes_its_time_keeps_its_connections() {
+    let network = MemoryNetwork::new();
+    let backlogs = [Backlog::default(), Backlog::default()];
+    let hosts = [1, 2].map(Host::new);
+    let links = [0, 1].map(|at| Leisurely {
+        signals: network.link(hosts[at].id),
+        own: Arc::clone(&backlogs[at]),
+        other: Arc::clone(&backlogs[1 - at]),
+    });
+    let start = |(host, link): (&Host, Leisurely)| {
+        let mut setup = setup(host, &[1, 2], link);
+        // A send takes longer than the pause between two keep-alives, which is half of this.
+        setup.options.limits.keep_alive = Duration::from_secs(2);
+        host.start(setup)
+    };
+    let nodes: Vec<Node> = hosts.iter().zip(links).map(start).collect();
+    eventually("frames arrive for a while", || nodes.iter().all(|node| node.metrics().frames_received >= 8));
+    assert_eq!(nodes.iter().map(|node| node.metrics().reconnects).sum::<u64>(), 0);
+}
+
+/// A link that finds another key at its peer.
+struct Distrustful;
+
+impl Link for Distrustful {
+    async fn connect(&self, _: &Destination) -> io::Result<Duplex> {
+        Err(io::Error::new(io::ErrorKind::PermissionDenied, "the key is wrong"))
+    }
+
+    async fn accept(&self) -> io::Result<(PeerIdentity, Duplex)> {
+        std::future::pending().await
+    }
+}
+
+#[test]
+fn a_refusal_of_the_link_is_reported() {
+    let host = Host::new(1);
+    let _node = host.start(setup(&host, &[1, 2], Distrustful));
+    host.expect_report(LinkErrorKind::Connect, "the key is wrong");
+}

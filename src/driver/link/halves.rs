@@ -1,9 +1,9 @@
 //! Turns the two halves of a user's connection into a [`Wire`].
 //!
 //! The node interrupts its reads and writes for keep-alives. A user's future need not be safe to cancel, so it owns its half, and
-//! is stored here until it has ended.
+//! is stored here until it has ended. A send may wait for its peer, so it continues while the node reads, as a socket's buffer does.
 
-use core::task::{Context, Poll, Waker, ready};
+use core::task::{Context, Poll, Waker};
 use std::io::{self, Cursor, Read};
 use std::sync::{Arc, Mutex};
 
@@ -31,8 +31,8 @@ pub(super) fn join(sender: impl SendFrames, receiver: impl ReceiveFrames) -> (Bo
 struct Halves<S, R> {
     /// `None` while it sends, and after an error.
     sender: Option<S>,
-    /// Returns the sender, and the number of bytes that it has sent.
-    sending: Option<Boxed<io::Result<(S, usize)>>>,
+    /// Returns the sender.
+    sending: Option<Boxed<io::Result<S>>>,
     /// `None` after the end of the connection.
     receiving: Option<Receiving<R>>,
     /// The rest of the last piece.
@@ -62,46 +62,86 @@ impl<S, R> Halves<S, R> {
     }
 }
 
-impl<S: SendFrames, R: ReceiveFrames> Wire for Halves<S, R> {
-    fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
+impl<S: SendFrames, R: ReceiveFrames> Halves<S, R> {
+    /// Continues both directions, whichever the node waits for.
+    fn advance(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         self.check_open(cx)?;
-        if let read @ 1.. = self.received.read(buffer)? {
-            return Poll::Ready(Ok(read));
-        }
-        let Some(receiving) = &mut self.receiving else { return Poll::Ready(Ok(0)) };
-        let outcome = ready!(receiving.as_mut().poll(cx));
-        self.receiving = None;
-        let Some((receiver, piece)) = outcome.map_err(broken)? else { return Poll::Ready(Ok(0)) };
-        self.receiving = Some(receive(receiver));
-        if piece.is_empty() {
-            // A read of no bytes would mean the end of the connection.
-            cx.waker().wake_by_ref();
-            return Poll::Pending;
-        }
-        self.received = Cursor::new(piece);
-        Poll::Ready(self.received.read(buffer))
+        self.advance_sending(cx)?;
+        self.advance_receiving(cx)
     }
 
-    fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.check_open(cx)?;
-        if let Some(sender) = self.sender.take() {
-            self.sending = Some(send(sender, bytes.get(..MAX_PIECE_BYTES).unwrap_or(bytes).to_vec()));
+    fn advance_sending(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        if let Some(Poll::Ready(outcome)) = self.sending.as_mut().map(|sending| sending.as_mut().poll(cx)) {
+            self.sending = None;
+            self.sender = Some(outcome.map_err(broken)?);
         }
-        let sending = self.sending.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
-        let outcome = ready!(sending.as_mut().poll(cx));
-        self.sending = None;
-        let (sender, sent) = outcome.map_err(broken)?;
-        self.sender = Some(sender);
-        Poll::Ready(Ok(sent))
+        Ok(())
+    }
+
+    /// Takes the next piece, once the last one is read.
+    fn advance_receiving(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        if self.has_unread() {
+            return Ok(());
+        }
+        let Some(Poll::Ready(outcome)) = self.receiving.as_mut().map(|receiving| receiving.as_mut().poll(cx))
+        else {
+            return Ok(());
+        };
+        self.receiving = None;
+        if let Some((receiver, piece)) = outcome.map_err(broken)? {
+            self.receiving = Some(receive(receiver));
+            if piece.is_empty() {
+                // The next `receive` has not been polled, so it would wake nobody.
+                cx.waker().wake_by_ref();
+            }
+            self.received = Cursor::new(piece);
+        }
+        Ok(())
+    }
+
+    fn has_unread(&self) -> bool {
+        self.received.position() < self.received.get_ref().len() as u64
     }
 }
 
-fn send<S: SendFrames>(mut sender: S, piece: Vec<u8>) -> Boxed<io::Result<(S, usize)>> {
-    Box::pin(async move {
-        let length = piece.len();
-        sender.send(piece).await?;
-        Ok((sender, length))
-    })
+impl<S: SendFrames, R: ReceiveFrames> Wire for Halves<S, R> {
+    fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
+        // What has arrived is delivered, even if the other direction has broken since.
+        self.check_open(cx)?;
+        if !self.has_unread() {
+            self.advance(cx)?;
+        }
+        if self.has_unread() || self.receiving.is_none() {
+            Poll::Ready(self.received.read(buffer))
+        } else {
+            Poll::Pending
+        }
+    }
+
+    fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.advance(cx)?;
+        if self.sending.is_some() {
+            return Poll::Pending;
+        }
+        let sender = self.sender.take().ok_or(io::ErrorKind::BrokenPipe)?;
+        let piece = bytes.get(..MAX_PIECE_BYTES).unwrap_or(bytes);
+        self.sending = Some(send(sender, piece.to_vec()));
+        self.advance_sending(cx)?;
+        Poll::Ready(Ok(piece.len()))
+    }
+
+    fn poll_idle(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
+        self.poll_read(cx, buffer)
+    }
+
+    fn is_sending(&mut self) -> io::Result<bool> {
+        self.advance_sending(&mut Context::from_waker(Waker::noop()))?;
+        Ok(self.sending.is_some())
+    }
+}
+
+fn send<S: SendFrames>(mut sender: S, piece: Vec<u8>) -> Boxed<io::Result<S>> {
+    Box::pin(async move { sender.send(piece).await.map(|()| sender) })
 }
 
 fn receive<R: ReceiveFrames>(mut receiver: R) -> Receiving<R> {
