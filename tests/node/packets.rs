@@ -155,6 +155,7 @@ fn incomplete_packets_and_peers_are_bounded() {
     };
     let mut few_peers = options(TWO);
     few_peers.max_peers = 1;
+    few_peers.max_incomplete = 16;
     let mut two = courier(few_peers);
     let packets: Vec<_> = (0..17).map(|seed| fragments(ONE, seed)).collect();
     received(&mut two, packets.iter().map(|packet| &packet[0]));
@@ -253,5 +254,33 @@ proptest! {
         let packets = packets_of(sized(ONE), &message);
         prop_assert!(packets.iter().all(|packet| packet.len() <= mtu));
         prop_assert_eq!(received(&mut courier(sized(TWO)), &packets), [message]);
+    }
+}
+
+#[test]
+fn a_burst_whose_fragments_interleave_arrives() {
+    let fragments = |seed| {
+        let mut options = options(ONE);
+        options.seed = seed;
+        packets_of(options, &[1; 2000])
+    };
+    let packets: Vec<_> = (0..100).map(fragments).collect();
+    let interleaved = [0, 1].into_iter().flat_map(|at| packets.iter().map(move |packet| &packet[at]));
+    assert_eq!(received(&mut courier(options(TWO)), interleaved).len(), 100);
+}
+
+#[test]
+fn a_stream_gets_keep_alives_during_a_long_message() {
+    let on_stream = |node| {
+        let mut options = options(node);
+        options.max_packet_bytes = 1 << 20;
+        options
+    };
+    let packet = packets_of(on_stream(ONE), &[1; 100_000]).concat();
+    let mut two = courier::<true>(on_stream(TWO));
+    let mut stream = two.accept(None);
+    for (second, piece) in (0..).zip(packet.chunks(20_000).take(4)) {
+        let reply = two.receive_stream(&mut stream, piece, Time(second * 1_000_000_000)).unwrap();
+        assert!(reply.is_some(), "silent in second {second}");
     }
 }

@@ -6,6 +6,7 @@ use quorate::durable::Image;
 use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::node::{WireNode, WireStartError};
 use quorate::raft::{self, Index};
+use quorate::replicated::backup::{BackupStep, BackupWriter, NewCluster, Restoration, RestorationStep};
 use quorate::replicated::{Cause, Config, Error, Member, Notice, Replica, Request, StateMachine};
 
 use crate::fixture::{Carrier, Net, ONE, options};
@@ -139,4 +140,43 @@ fn the_quota_follows_the_disk_without_a_request() {
         net.until(Duration::from_secs(2), |_| None::<()>);
         assert_eq!(write(&mut net, leader, 1000), outcome);
     }
+}
+
+#[test]
+fn messages_without_room_for_a_command_are_refused() {
+    let mut unfragmented = options(ONE);
+    unfragmented.max_fragmented_bytes = 0;
+    let refused =
+        WireNode::<Replica<Lines>>::recover(unfragmented, member(ONE, |_| {}), &Image::default(), 0);
+    assert!(matches!(refused, Err(WireStartError::Limits(_))), "{refused:?}");
+}
+
+#[test]
+fn the_chunks_of_a_restored_snapshot_fit_into_messages() {
+    let (mut net, leader) = group(Carrier::Datagrams, |_| {});
+    (0..30).for_each(|_| write(&mut net, leader, 1000).unwrap());
+    let replica = net.host(leader).node.machine();
+    let mut backup = BackupWriter::new(replica, MINUTE).unwrap();
+    let founder = Member { me: ONE, config: Config::new(raft::Config::new(ClusterId(2), [ONE])).into() };
+    let limit = options(ONE).max_message_bytes();
+    let cluster = NewCluster::new(founder, &Image::default(), raft::StoreId(9), MINUTE, limit).unwrap();
+    let mut restoration = Restoration::from_backup(cluster, Lines::default(), None);
+    while let BackupStep::Write(bytes) = backup.next_step(&replica.status()).unwrap() {
+        restoration.feed(&bytes);
+    }
+    restoration.feed(&[]);
+
+    let mut bytes = 0;
+    loop {
+        match restoration.next_step().unwrap() {
+            RestorationStep::Write(records) => {
+                let length = quorate::wire::Encoding::Postcard.encode(&records).unwrap().len();
+                assert!(length <= limit, "a chunk has {length} bytes");
+                bytes += length;
+            }
+            RestorationStep::Done(_) => break,
+            _ => {}
+        }
+    }
+    assert!(bytes > 30_000);
 }

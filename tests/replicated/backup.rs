@@ -27,7 +27,7 @@ fn founder(cluster: u64, voters: &[NodeId]) -> Member {
 }
 
 fn new_cluster() -> NewCluster {
-    NewCluster::new(founder(2, &[ME]), &Disk::default(), StoreId(99), NOW).unwrap()
+    NewCluster::new(founder(2, &[ME]), &Disk::default(), StoreId(99), NOW, usize::MAX).unwrap()
 }
 
 /// A cluster that has applied `items`, with snapshots after this many bytes.
@@ -227,7 +227,7 @@ fn only_one_empty_node_of_another_cluster_is_founded() {
         (founder(2, &[ME]), old, "store"),
     ];
     for (founder, store, field) in cases {
-        let cluster = NewCluster::new(founder, store, StoreId(99), NOW);
+        let cluster = NewCluster::new(founder, store, StoreId(99), NOW, usize::MAX);
         let result = cluster.and_then(|cluster| Restoration::from_survivor(cluster, List::default(), old));
         assert!(matches!(result, Err(BackupFault::Setup(error)) if error.field == field), "{field}");
     }

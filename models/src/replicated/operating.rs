@@ -90,7 +90,7 @@ fn founder() -> Member {
 }
 
 fn new_cluster() -> Option<NewCluster> {
-    NewCluster::new(founder(), &Disk::default(), StoreId(9), UNIX_TIME).ok()
+    NewCluster::new(founder(), &Disk::default(), StoreId(9), UNIX_TIME, usize::MAX).ok()
 }
 
 /// Writes the new store, and runs its node. `None` after an error, or if the archive is not that of the state.

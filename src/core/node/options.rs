@@ -21,15 +21,25 @@ pub struct WireOptions {
     /// raise this only for larger commands. The default is 8 KiB.
     pub max_fragmented_bytes: usize,
     /// The most peers whose capabilities and fragments are retained. A further one replaces the peer that has been silent longest.
-    /// Each holds up to 16 incomplete messages. The default is 256.
+    /// The default is 256.
     pub max_peers: usize,
+    /// The most messages of one peer that wait for fragments. A further one replaces the oldest, so this must cover a burst whose
+    /// datagrams are reordered. The default is 256.
+    pub max_incomplete: usize,
 }
 
 impl WireOptions {
     /// The options with their defaults.
     #[must_use]
     pub const fn new(identity: Identity, max_packet_bytes: usize, seed: u64) -> Self {
-        Self { identity, max_packet_bytes, seed, max_fragmented_bytes: 8 << 10, max_peers: 256 }
+        Self {
+            identity,
+            max_packet_bytes,
+            seed,
+            max_fragmented_bytes: 8 << 10,
+            max_peers: 256,
+            max_incomplete: 256,
+        }
     }
 
     /// The longest encoded message.
@@ -60,6 +70,7 @@ impl WireOptions {
             "is {fragmented}, but 255 packets of {packet} bytes carry only {most}: lower it, or raise max_packet_bytes"
         );
         require!(self.max_peers > 0, "max_peers", "is 0, but must be at least 1");
+        require!(self.max_incomplete > 0, "max_incomplete", "is 0, but must be at least 1");
         Ok(())
     }
 }

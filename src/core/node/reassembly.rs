@@ -6,9 +6,6 @@ use alloc::vec::Vec;
 use super::PacketError;
 use crate::wire::frame::packet::Fragment;
 
-/// The most incomplete packets of a sender. A further one replaces the oldest, which has probably lost a fragment.
-const INCOMPLETE_MAX: usize = 16;
-
 /// The incomplete packets, oldest first.
 #[derive(Default)]
 pub(super) struct Reassembly(VecDeque<Incomplete>);
@@ -21,10 +18,13 @@ struct Incomplete {
 
 impl Reassembly {
     /// Adds a fragment, and returns the packet that it completes. No packet may exceed `max_bytes`.
+    ///
+    /// Beyond `max_incomplete` packets, a new one replaces the oldest, which has probably lost a fragment.
     pub(super) fn add(
         &mut self,
         fragment: Fragment<'_>,
         max_bytes: usize,
+        max_incomplete: usize,
     ) -> Result<Option<Vec<u8>>, PacketError> {
         let Fragment { packet, index, count, piece } = fragment;
         if index >= count {
@@ -43,7 +43,7 @@ impl Reassembly {
         if incomplete.pieces.len() == usize::from(count) {
             return Ok(Some(incomplete.pieces.into_values().collect::<Vec<_>>().concat()));
         }
-        if self.0.len() == INCOMPLETE_MAX {
+        if self.0.len() >= max_incomplete {
             self.0.pop_front();
         }
         self.0.push_back(incomplete);

@@ -134,6 +134,8 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
             wants_reply |= !frame.is_keep_alive() || frame.body().is_empty();
             self.receive_frame(provenance, &frame, now)?;
         }
+        // On a slow link a long frame takes seconds, and the driver closes a connection that is silent meanwhile.
+        wants_reply |= decoder.pending() > self.options.max_fragmented_bytes;
         let is_due = wants_reply && replied_at.is_none_or(|at| now.since(at) >= REPLY_INTERVAL);
         let Some(peer) = provenance.sender().filter(|_| is_due) else { return Ok(None) };
         *replied_at = Some(now);
@@ -170,10 +172,11 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
         provenance.observe(frame);
         let from = frame.address().sender;
         let max_bytes = self.options.max_fragmented_bytes.saturating_add(PACKET_OVERHEAD);
+        let max_incomplete = self.options.max_incomplete;
         let peer = self.hear(from, now);
         if frame.is_fragment() {
             let fragment = frame.fragment().ok_or(PacketError::Fragment)?;
-            if let Some(packet) = peer.reassembly.add(fragment, max_bytes)? {
+            if let Some(packet) = peer.reassembly.add(fragment, max_bytes, max_incomplete)? {
                 let is_reassembled = true;
                 self.receive_packet(Provenance::new(Some(from)), &packet, is_reassembled, now)?;
             }

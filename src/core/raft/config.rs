@@ -12,6 +12,8 @@ use crate::time::Delay;
 /// An upper bound for the encoding of an entry without its command, and for that of a message without its entries.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 const MESSAGE_OVERHEAD_BYTES: usize = 1024;
+/// The least room that a message must leave for a command or a chunk.
+const ROOM_MIN_BYTES: usize = 256;
 
 /// A node and its configuration.
 pub type Member = crate::config::Member<Config>;
@@ -224,10 +226,11 @@ impl Config {
         }
         let entries = self.max_append_entries;
         let overhead = self.overhead_bytes();
+        let needed = overhead.saturating_add(ROOM_MIN_BYTES);
         require!(
-            overhead < max_bytes,
+            needed <= max_bytes,
             "max_append_entries",
-            "is {entries}, which needs messages of more than {overhead} bytes, but they have {max_bytes}: lower it, or allow longer messages"
+            "is {entries}, which needs messages of {needed} bytes, but they have {max_bytes}: lower it, or allow longer messages"
         );
         // Commands and chunks get the rest.
         let room = max_bytes - overhead;

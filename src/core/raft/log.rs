@@ -89,6 +89,17 @@ impl<C: Payload> Entry<C> {
     pub(super) fn size_bytes(&self) -> usize {
         self.command().map_or(0, Payload::size_bytes)
     }
+
+    /// What the members with addresses add to a message. It counts for no limit but that of one append.
+    fn address_bytes(&self) -> usize {
+        /// An upper bound for the encoding of a member without the bytes of its address.
+        const MEMBER_BYTES: usize = 24;
+
+        let EntryPayload::Members(members) = &self.payload else { return 0 };
+        let addresses =
+            members.members().iter().map(|member| member.address.len()).filter(|bytes| *bytes > 0);
+        addresses.map(|bytes| bytes + MEMBER_BYTES).sum()
+    }
 }
 
 /// The log. It keeps entries in the runs in which they were appended, so that appending and sending share memory.
@@ -320,6 +331,7 @@ impl<C: Payload> Log<C> {
             && offset == 0
             && run.entries.len() == wanted.min(config.max_append_entries)
             && run.bytes <= config.max_append_bytes
+            && run.entries.iter().all(|entry| entry.address_bytes() == 0)
         {
             return Batch { entries: run.entries.clone(), bytes: run.bytes };
         }
@@ -552,9 +564,12 @@ fn fitting<'a, C: Payload + 'a>(
     config: &Config,
 ) -> (usize, usize) {
     let (mut length, mut bytes) = (0, 0_usize);
+    let mut address_bytes = 0_usize;
     for entry in entries {
         let grown = bytes.saturating_add(entry.size_bytes());
-        if length > 0 && (length >= config.max_append_entries || grown > config.max_append_bytes) {
+        address_bytes = address_bytes.saturating_add(entry.address_bytes());
+        let is_too_long = grown.saturating_add(address_bytes) > config.max_append_bytes;
+        if length > 0 && (length >= config.max_append_entries || is_too_long) {
             break;
         }
         (length, bytes) = (length + 1, grown);

@@ -18,7 +18,7 @@ const NOW: Duration = Duration::from_secs(1_800_000_000);
 fn restore_purely(file: &[u8]) -> Cluster<Replica<Shelf>> {
     let member = Member { me: ME, config: Config::new(raft::Config::new(NEW, [ME])).into() };
     let mut disk = Image::default();
-    let new = NewCluster::new(member.clone(), &disk, StoreId(99), NOW).unwrap();
+    let new = NewCluster::new(member.clone(), &disk, StoreId(99), NOW, usize::MAX).unwrap();
     let mut restoration = Restoration::from_backup(new, Shelf::default(), None);
     restoration.feed(file);
     loop {

@@ -43,14 +43,22 @@ impl NewCluster {
     ///
     /// `store_id` must be random: it also becomes the identity of the cluster. `unix_time` is the wall clock.
     ///
+    /// `max_message_bytes` is the longest message of the new cluster's transport, as `WireOptions::max_message_bytes` returns it.
+    /// The snapshot is stored in chunks, and each must fit into a message when a member joins.
+    ///
     /// # Errors
     /// [`BackupFault::Setup`]: the configuration is invalid or names other voters, or `store` has records.
     pub fn new(
-        founder: Member,
+        mut founder: Member,
         store: &(impl DurableState<Cell, Entry<Operation>> + ?Sized),
         store_id: StoreId,
         unix_time: Duration,
+        max_message_bytes: usize,
     ) -> Result<Self, BackupFault> {
+        Arc::make_mut(&mut founder.config)
+            .raft
+            .fit_to_messages(max_message_bytes)
+            .map_err(BackupFault::Setup)?;
         let is_empty = matches!(store.cell(IDENTITY), Ok(None));
         let cluster = Self { member: founder, store_id, unix_time };
         cluster.check(is_empty).map(|()| cluster).map_err(BackupFault::Setup)

@@ -19,7 +19,8 @@ use crate::replicated::detached::Detached;
 /// backup or from a surviving store `D`. It holds the state in memory, but not the archive.
 ///
 /// No record is returned before the whole state is read and verified. Pages of an archive are verified while they are written.
-/// A replica refuses to recover from an unfinished store: after an error or a crash, begin again with an empty one.
+/// A replica refuses to recover from an unfinished store: after an error or a crash, begin again with an empty one. An error
+/// before the first record leaves the store empty, so start a replica only after [`Done`](RestorationStep::Done).
 pub struct Restoration<'a, S: Application, D: ?Sized = Image<Cell, Entry<Operation>>> {
     cluster: NewCluster,
     source: Source<'a, D>,

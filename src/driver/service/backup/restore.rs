@@ -135,7 +135,10 @@ impl Setup {
     ) -> Result<(NewCluster, Erased), BackupError> {
         self.validate().map_err(BackupError::Setup)?;
         let founder = Member { me: self.options.identity.node, config: self.config.clone().into() };
-        let cluster = NewCluster::new(founder, store, StoreId(random()), self.options.runtime.wall_time())?;
+        // The limits stay as they are: a start of the driver refuses those that exceed its messages.
+        let max_message_bytes = usize::MAX;
+        let unix_time = self.options.runtime.wall_time();
+        let cluster = NewCluster::new(founder, store, StoreId(random()), unix_time, max_message_bytes)?;
         let state = empty(self).map_err(BackupError::Setup)?;
         Ok((cluster, Erased::new(state, self.options.runtime.clone())))
     }
