@@ -9,6 +9,8 @@ mod node;
 #[cfg(feature = "wire")]
 mod pinned;
 mod random;
+#[cfg(all(test, feature = "raft", feature = "wire"))]
+mod stopping;
 #[cfg(test)]
 mod tests;
 

@@ -247,7 +247,7 @@ impl History {
         if spec.checks_backups {
             operating::check_backups(seen)?;
         }
-        if let Some(started) = self.started.get(&seen.node) {
+        if let Some(started) = self.started.get(&seen.node).filter(|_| spec.checks_health) {
             operating::check_health(seen.after, seen.node_after.now, *started)?;
         }
         self.on_clock(spec, seen)

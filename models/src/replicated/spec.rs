@@ -49,6 +49,10 @@ pub struct ReplicatedSpec {
     /// Whether each step is followed by a backup and a recovery. It needs at most two voters.
     #[serde(default)]
     pub(super) checks_backups: bool,
+    /// Whether readiness is checked. It assumes that no message of the leader is delayed beyond a restart: a node takes the commit
+    /// index in such a message for the present one.
+    #[serde(default)]
+    pub(super) checks_health: bool,
     pub(super) max_term: u64,
     pub(super) max_entries: u64,
     pub(super) goals: Vec<Goal>,
@@ -96,6 +100,7 @@ impl ReplicatedSpec {
             is_new_cluster: false,
             lagging: None,
             checks_backups: false,
+            checks_health: false,
             max_term: u64::MAX,
             max_entries: u64::MAX,
             goals: Vec::new(),

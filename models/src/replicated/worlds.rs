@@ -167,6 +167,8 @@ fn founding_mixed(level: Level) -> Bounded {
 
 fn caught_up(level: Level) -> Bounded {
     let spec = scripted(2, &[(0, Write)], &[(1, Call::ReadCaughtUp)], Goal::Read);
+    // The larger bounds repeat a message, which can then arrive after the restart.
+    let spec = ReplicatedSpec { checks_health: level == Level::Quick, ..spec };
     (spec.bounded(1, 2, &[(0, Raft(Heartbeat))]), limits(level, 1, by_level(level, 0, 1, 1)))
 }
 

@@ -81,8 +81,8 @@ impl Chores {
                 shared.host.remove_group(group)?;
             }
             Chore::Create(group, voters) => match shared.host.create_group(group, voters) {
-                // A later layout has retired it.
-                Err(GroupError::Removed(_)) => {}
+                // A later layout has retired it. No layout retires the map, so a node without it must not run.
+                Err(GroupError::Removed(_)) if group != MAP => {}
                 created => created.and_then(|()| self.launch(group))?,
             },
             Chore::JoinMap => shared.host.join_group(MAP).and_then(|()| self.launch(MAP))?,

@@ -181,7 +181,7 @@ proptest! {
 #[cfg(feature = "serde")]
 #[test]
 fn the_addresses_of_members_count_against_an_append() {
-    let mut members = serde_json::to_value(crate::raft::Membership::of_voters(&[NodeId(0)])).unwrap();
+    let mut members = serde_json::to_value(Membership::of_voters(&[NodeId(0)])).unwrap();
     members[0]["address"] = serde_json::json!(vec![b'a'; 200]);
     let members = EntryPayload::Members(serde_json::from_value(members).unwrap());
     let entries = vec![Entry::<Vec<u8>> { term: Term(1), payload: members }; 5];
