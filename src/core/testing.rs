@@ -9,8 +9,6 @@ mod node;
 #[cfg(feature = "wire")]
 mod pinned;
 mod random;
-#[cfg(all(test, feature = "raft", feature = "wire"))]
-mod stopping;
 #[cfg(test)]
 mod tests;
 

@@ -1,5 +1,8 @@
 //! What services, their backups and their hosts need of a replica.
 
+#[cfg(all(test, feature = "testing"))]
+mod tests;
+
 pub use crate::replicated::addresses::{AddressBook, PeerChange, Place};
 pub use crate::replicated::application::{Application, Constants, Hooks, PreparedCommand, Retainable};
 pub use crate::replicated::budget::TIME_SLICE;

@@ -1,12 +1,12 @@
-//! A graceful stop in a cluster. The test is here because no protocol may name this module.
+//! A graceful stop in a cluster. The test is here because only this layer may name both a protocol and `testing`.
 
 use core::time::Duration;
 
-use super::Cluster;
+use super::{StopReport, Stopping};
 use crate::id::{ClusterId, NodeId, RequestId};
 use crate::raft::{self, Raft};
-use crate::replicated::stopping::{StopReport, Stopping};
 use crate::replicated::{Config, Operation};
+use crate::testing::Cluster;
 use crate::time::Time;
 
 #[test]
