@@ -42,13 +42,15 @@
 #![allow(clippy::disallowed_types, reason = "the driver shares state between tasks")]
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests use real files, sockets and threads"))]
 
-/// Emits a `tracing` event of this level, if that feature is enabled.
+/// Emits a `tracing` event of this level, if that feature is enabled. A simulation has the warnings and errors in its timeline.
 macro_rules! event {
     ($level:ident, $($message:tt)+) => {{
         #[cfg(feature = "driver-tracing")]
         tracing::$level!($($message)+);
         #[cfg(not(feature = "driver-tracing"))]
         let _ = || format!($($message)+);
+        #[cfg(feature = "testing")]
+        $crate::driver::runtime::log_event(stringify!($level), &|| format!($($message)+));
     }};
 }
 
@@ -105,6 +107,8 @@ pub mod sagas;
 pub mod service;
 #[cfg(feature = "sharding")]
 pub mod sharding;
+#[cfg(feature = "testing")]
+pub(crate) mod simulation;
 mod slots;
 mod stepper;
 mod store;
@@ -116,7 +120,7 @@ pub mod transactions;
 mod undeliverable;
 mod wal_store;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -197,5 +201,8 @@ fn unknown_variant() -> ! {
 
 /// Locks a mutex and ignores poisoning: a panic is handled by stopping the node, not here.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    #[cfg(feature = "testing")]
+    return runtime::simulated::lock_in_turns(mutex);
+    #[cfg(not(feature = "testing"))]
+    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }

@@ -1,6 +1,8 @@
 //! A cluster in memory, for tests of your own application: nodes with disks, a network with message loss and
 //! partitions, crashes and recovery, and virtual time.
 //!
+//! To test an application on the driver, with its adapters, sockets and files, use the module `simulation`.
+//!
 //! A [`Cluster`] runs any machine that [recovers](crate::durable::Recover), behind the shipped
 //! [ledger](crate::ledger). It is deterministic: there is no thread, socket or clock, and random numbers come from a
 //! [seed or a script](Random).
@@ -56,9 +58,13 @@
 //! model checker: the package `quorate-check`.
 
 #[cfg(feature = "driver")]
+pub mod simulation;
+#[cfg(feature = "driver")]
 mod store;
 
 #[doc(inline)]
 pub use quorate_core::testing::*;
+#[cfg(feature = "driver")]
+pub use simulation::simulate;
 #[cfg(feature = "driver")]
 pub use store::check_store;

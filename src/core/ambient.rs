@@ -17,7 +17,29 @@ use crate::coordination::UnixMillis;
 #[cfg(feature = "events")]
 use crate::events::{EventId, NewEvent};
 
+/// What a simulation provides in place of the operating system.
+#[cfg(feature = "testing")]
+#[derive(Clone, Copy)]
+struct Replacement {
+    wall_clock: fn() -> SystemTime,
+    #[allow(dead_code, reason = "not every family draws numbers")]
+    entropy: fn() -> u64,
+}
+
+#[cfg(feature = "testing")]
+std::thread_local!(static REPLACEMENT: core::cell::Cell<Option<Replacement>> = const { core::cell::Cell::new(None) });
+
+/// Replaces the clock and the random numbers on this thread.
+#[cfg(feature = "testing")]
+pub fn replace_ambient(wall_clock: fn() -> SystemTime, entropy: fn() -> u64) {
+    REPLACEMENT.set(Some(Replacement { wall_clock, entropy }));
+}
+
 fn wall_clock() -> SystemTime {
+    #[cfg(feature = "testing")]
+    if let Some(replacement) = REPLACEMENT.get() {
+        return (replacement.wall_clock)();
+    }
     SystemTime::now()
 }
 
@@ -26,6 +48,10 @@ fn wall_clock() -> SystemTime {
 fn entropy() -> u64 {
     use std::hash::{BuildHasher, RandomState};
 
+    #[cfg(feature = "testing")]
+    if let Some(replacement) = REPLACEMENT.get() {
+        return (replacement.entropy)();
+    }
     // A forked process and a resumed image of a machine inherit the seed.
     RandomState::new().hash_one((std::process::id(), wall_clock()))
 }
@@ -49,6 +75,11 @@ impl EventId {
 
         static BASE: LazyLock<u128> = LazyLock::new(|| u128::from(entropy()) << 64 | u128::from(entropy()));
         static DRAWN: AtomicU64 = AtomicU64::new(0);
+        // A run must not depend on the runs before it.
+        #[cfg(feature = "testing")]
+        if REPLACEMENT.get().is_some() {
+            return Self(u128::from(entropy()) << 64 | u128::from(entropy()));
+        }
         Self(BASE.wrapping_add(DRAWN.fetch_add(1, Ordering::Relaxed).into()))
     }
 }

@@ -12,6 +12,12 @@ pub mod node;
 pub mod replicated;
 
 pub use crate::__require as require;
+#[cfg(all(
+    feature = "std",
+    feature = "testing",
+    any(feature = "coordination", feature = "crdt", feature = "events")
+))]
+pub use crate::ambient::replace_ambient;
 pub use crate::machine::inner::InnerContext;
 
 #[inline]

@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 
 use super::endpoint::Endpoint;
 use super::options::Options;
-use super::runtime::socket::bound_address;
 use crate::internal::wire::name_announcement;
 use crate::wire::frame::{self, Address};
 
@@ -22,7 +21,7 @@ impl Introduction {
         let own = options.own_endpoint()?;
         Some(match own.socket() {
             Some(socket) => Self { name: None, socket: Some(socket) },
-            None => Self { name: Some(own), socket: options.listener.as_ref().and_then(bound_address) },
+            None => Self { name: Some(own), socket: options.bound_address() },
         })
     }
 

@@ -74,7 +74,7 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Network<M> {
         if let Some(tls) = options.tls.take() {
             tls.watch(options.on_link_error.clone(), Arc::clone(&self.is_closed))?;
         }
-        let (link, accept_remedy) = match (options.link.take(), options.listener.take()) {
+        let (link, accept_remedy) = match (options.link.take(), options.take_socket()) {
             (Some(link), _) => (link, "check the link"),
             (None, Some(listener)) => {
                 let (acceptor, interrupt) = Acceptor::new(&options.runtime, listener)?;

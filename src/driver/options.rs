@@ -55,6 +55,8 @@ pub struct Options {
     pub tls: Option<super::Tls>,
     /// The transport, if it is not TCP.
     pub(super) link: Option<AnyLink>,
+    /// The socket that a setup has bound, because there was no `listener`.
+    pub(super) bound: Option<socket::Bound>,
     /// The peers with host names. An entry in `peers` overrides one here.
     peer_names: BTreeMap<NodeId, Endpoint>,
     /// This node's host name. `introduction` overrides it.
@@ -79,6 +81,7 @@ impl Options {
             #[cfg(feature = "driver-tls")]
             tls: None,
             link: None,
+            bound: None,
             peer_names: BTreeMap::new(),
             own_name: None,
         }
@@ -133,6 +136,15 @@ impl Options {
         let mut all = self.peer_names.clone();
         all.extend(self.peers.iter().map(|(peer, socket)| (*peer, Endpoint::from(*socket))));
         all
+    }
+
+    /// The address of the socket on which the node listens.
+    pub(super) fn bound_address(&self) -> Option<SocketAddr> {
+        self.listener.as_ref().and_then(socket::bound_address).or_else(|| self.bound.as_ref()?.address())
+    }
+
+    pub(super) fn take_socket(&mut self) -> Option<socket::Bound> {
+        self.listener.take().map(socket::Bound::Real).or_else(|| self.bound.take())
     }
 
     pub(super) fn own_endpoint(&self) -> Option<Endpoint> {

@@ -52,9 +52,9 @@ impl OwnAddress {
             let problem = format!("is {socket}, but a node with a link binds no socket: remove one of them");
             return Err(StartError::Options(ConfigError { field: "listen_on", problem }));
         }
-        if let (None, None, Some(own)) = (&options.link, &options.listener, self.socket_endpoint()) {
+        if let (None, None, Some(own)) = (&options.link, options.bound_address(), self.socket_endpoint()) {
             let bound = options.resolver.resolve(&own).and_then(socket::bind);
-            options.listener = Some(bound.map_err(|error| explain(&own, &error))?);
+            options.bound = Some(bound.map_err(|error| explain(&own, &error))?);
         }
         Ok(())
     }

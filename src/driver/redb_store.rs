@@ -335,7 +335,7 @@ where
     }
 
     fn used_bytes(&self) -> Option<u64> {
-        let file = self.directory.open_file(FILE, Access::Read).ok()?;
+        let file = self.directory.open_real_file(FILE, Access::Read).ok()?;
         file.metadata().ok().map(|file| file.len())
     }
 

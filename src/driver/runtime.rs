@@ -4,9 +4,34 @@
 //! The rest of the driver is written once, as `async` functions. On threads each task has a thread of its own, and the
 //! functions of this module and of [`socket`] block that thread.
 //!
-//! The runtime is a value and not a type parameter, so there is one type of handle.
+//! The runtime is a value and not a type parameter, so there is one type of handle. Inside a simulation, that value is ignored, and
+//! the module `simulated` takes the place of the operating system.
 #![allow(clippy::disallowed_methods, reason = "this module is the way to the operating system")]
 #![allow(dead_code, unused_imports, reason = "each adapter uses a part, and each is a feature")]
+
+/// Returns the value of the expression, if this thread runs a simulated process. Without the feature `testing` it is no code.
+macro_rules! if_simulated {
+    (|$process:pat_param| $value:expr) => {
+        #[cfg(feature = "testing")]
+        if let Some($process) = $crate::driver::runtime::simulated::current() {
+            return $value;
+        }
+    };
+}
+
+/// Evaluates the first expression for the variant `Real`, and the last one for `Simulated`.
+macro_rules! dispatch {
+    ($self:ident, $inner:ident => $both:expr) => {
+        dispatch!($self, $inner => $both, $both)
+    };
+    ($self:ident, $inner:ident => $real:expr, $simulated:expr) => {
+        match $self {
+            Self::Real($inner) => $real,
+            #[cfg(feature = "testing")]
+            Self::Simulated($inner) => $simulated,
+        }
+    };
+}
 
 mod callers;
 mod clock;
@@ -19,6 +44,8 @@ pub(super) mod monitor;
 pub(crate) mod on_tokio;
 mod pool;
 mod random;
+#[cfg(feature = "testing")]
+pub(super) mod simulated;
 pub(super) mod socket;
 #[cfg(test)]
 mod tests;
@@ -34,7 +61,7 @@ use self::monitor::{Monitor, block_for, block_on};
 pub(crate) use self::callers::{Callers, NoRoom};
 pub(crate) use self::clock::{ClockHold, Moment, Stopwatch, wall_clock};
 pub(crate) use self::executor::{Executor, Sleep};
-pub(crate) use self::futures::{Boxed, OnDrop, catching, either};
+pub(crate) use self::futures::{Boxed, OnDrop, as_each_ends, catching, either};
 pub(crate) use self::pool::Pool;
 pub(crate) use self::random::{Rng, random, secret_hash};
 pub(crate) use self::throttle::{Throttle, print_problem};
@@ -60,11 +87,13 @@ impl Runtime {
     /// Outside of a tokio runtime.
     #[cfg(feature = "driver-tokio")]
     pub(super) fn current_tokio() -> Self {
+        if_simulated!(|_| Self::Threads);
         Self::Tokio(tokio::runtime::Handle::current())
     }
 
     /// Waits for `future`, at most for `timeout`. On threads, a future that uses a socket blocks for that socket's timeout.
     pub(super) async fn timeout<F: Future>(&self, timeout: Duration, future: F) -> Option<F::Output> {
+        if_simulated!(|process| process.timeout(timeout, future).await);
         match self {
             // A paused clock would jump to the end of the longest timeout.
             #[cfg(feature = "driver-tokio")]
@@ -78,6 +107,9 @@ impl Runtime {
 
     /// Lets other tasks of this thread run if `is_busy` returns true: a task that always has work would starve them.
     pub(super) async fn yield_if(&self, is_busy: impl FnOnce() -> bool) {
+        if_simulated!(|_| if is_busy() {
+            simulated::yield_now().await;
+        });
         if !matches!(self, Self::Threads) && is_busy() {
             #[cfg(feature = "driver-tokio")]
             tokio::task::yield_now().await;
@@ -85,13 +117,24 @@ impl Runtime {
     }
 }
 
-/// A task of tokio that can be dropped from outside.
-pub(crate) struct Abort(#[cfg(feature = "driver-tokio")] Option<tokio::task::AbortHandle>);
+/// A task that can be dropped from outside.
+pub(in crate::driver) enum Abort {
+    Dropped,
+    #[cfg(feature = "driver-tokio")]
+    Tokio(tokio::task::AbortHandle),
+    #[cfg(feature = "testing")]
+    Simulated(simulated::TaskHandle),
+}
 
 impl Abort {
     pub(super) fn abort(self) {
-        #[cfg(feature = "driver-tokio")]
-        self.0.iter().for_each(tokio::task::AbortHandle::abort);
+        match self {
+            Self::Dropped => {}
+            #[cfg(feature = "driver-tokio")]
+            Self::Tokio(task) => task.abort(),
+            #[cfg(feature = "testing")]
+            Self::Simulated(task) => task.abort(),
+        }
     }
 }
 
@@ -102,16 +145,25 @@ pub(super) fn spawn_thread(name: String, work: impl FnOnce() + Send + 'static) -
 
 /// As [`spawn_thread`], for an owner that waits for the end of the thread.
 pub(super) fn spawn_joinable(name: String, work: Box<dyn FnOnce() + Send>) -> io::Result<Joinable> {
-    thread::Builder::new().name(name).spawn(work).map(Joinable)
+    if_simulated!(|process| {
+        let ended = process.spawn_with_output(name, Box::pin(async { work() }));
+        Ok(Joinable::Simulated(ended.into()))
+    });
+    thread::Builder::new().name(name).spawn(work).map(Joinable::Real)
 }
 
 /// A running thread.
-pub(super) struct Joinable(thread::JoinHandle<()>);
+pub(super) enum Joinable {
+    Real(thread::JoinHandle<()>),
+    /// The mutex makes it `Sync`, as a real handle is.
+    #[cfg(feature = "testing")]
+    Simulated(std::sync::Mutex<Boxed<Option<()>>>),
+}
 
 impl Joinable {
     /// Blocks until the thread has ended, also by a panic.
     pub(super) fn join(self) {
-        drop(self.0.join());
+        dispatch!(self, thread => drop(thread.join()), drop(thread.into_inner().map(block_on)));
     }
 }
 
@@ -123,6 +175,27 @@ pub(super) fn read_file(path: &std::path::Path) -> io::Result<Vec<u8>> {
 /// Blocks this thread for `duration`.
 pub(super) fn block_thread(duration: Duration) {
     block_for(duration, core::future::pending::<()>());
+}
+
+/// Counts a rare path in the report of a simulation, so that a test can demand it.
+#[inline]
+pub(super) fn reached(_path: &'static str) {
+    if_simulated!(|process| process.world.journal.count(_path));
+}
+
+/// Adds an event of the level `warn` or `error` to the timeline of a simulation.
+#[cfg(feature = "testing")]
+pub(super) fn log_event(level: &str, message: &dyn Fn() -> String) {
+    if matches!(level, "warn" | "error") {
+        if_simulated!(|process| process.log(simulated::Topic::Activity, message()));
+    }
+}
+
+/// A size that users cannot set: `default`, or one of `_small` in some seeds of a simulation.
+#[inline]
+pub(super) fn size<T: Clone + core::fmt::Debug>(_name: &str, default: T, _small: &[T]) -> T {
+    if_simulated!(|process| process.world.vary(_name, default, _small));
+    default
 }
 
 /// The running tasks of one node.
@@ -160,6 +233,10 @@ impl Tasks {
             work.await;
             drop(running);
         };
+        if_simulated!(|process| {
+            process.spawn(name, Box::pin(task));
+            Ok(())
+        });
         match &self.runtime {
             Runtime::Threads => spawn_thread(name, || block_on(task))?,
             #[cfg(feature = "driver-tokio")]

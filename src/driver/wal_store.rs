@@ -185,6 +185,17 @@ struct Sizes {
 
 impl Sizes {
     const DEFAULT: Self = Self { file_bytes: 4 << 20, extent_bytes: 256 << 10, reserve_bytes: 128 << 10 };
+
+    /// In a simulation, some seeds have small files, so that a short run begins and deletes many.
+    fn current() -> Self {
+        let divisor = super::runtime::size("divisor of the sizes of files", 1, &[128, 1024]);
+        let Self { file_bytes, extent_bytes, reserve_bytes } = Self::DEFAULT;
+        Self {
+            file_bytes: file_bytes / divisor,
+            extent_bytes: extent_bytes / divisor,
+            reserve_bytes: reserve_bytes / divisor,
+        }
+    }
 }
 
 impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> WalStore<V, E> {
@@ -209,7 +220,7 @@ impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> WalStore<
         identity: Identity,
         records: &[Record<V, E>],
     ) -> Result<(), StoreError> {
-        installation::create(Directory::boxed(directory), Sizes::DEFAULT, identity, records)
+        installation::create(Directory::boxed(directory), Sizes::current(), identity, records)
     }
 
     /// Opens the store of the node `identity` in `directory`. Never creates a store. With the feature `redb` it migrates
@@ -231,14 +242,14 @@ impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> WalStore<
 
 impl<V, E> WalStore<V, E> {
     pub(super) fn open_migrated(directory: &Path, identity: Identity) -> Result<Self, StoreError> {
-        Self::recover(Directory::existing(directory)?, Sizes::DEFAULT, Mode::Write(identity))
+        Self::recover(Directory::existing(directory)?, Sizes::current(), Mode::Write(identity))
     }
 
     /// Opens a migrated store for a replica of Raft, whose values are types of this crate and always read back. The caller
     /// must read all of log 0 before it writes: only that read checks the older segments. The archive is checked only when it is read.
     #[cfg(feature = "raft")]
     pub(super) fn open_for_service(directory: &Path, identity: Identity) -> Result<Self, StoreError> {
-        let store = Self::recover(Directory::existing(directory)?, Sizes::DEFAULT, Mode::Replay(identity))?;
+        let store = Self::recover(Directory::existing(directory)?, Sizes::current(), Mode::Replay(identity))?;
         Ok(Self { checks_values: false, ..store })
     }
 

@@ -2,7 +2,6 @@
 
 use core::time::Duration;
 use std::io;
-use std::sync::Arc;
 
 use super::{Destination, Duplex, Link, PeerIdentity};
 use crate::driver::options::Options;
@@ -34,7 +33,7 @@ impl Link for Tcp {
                 break;
             }
             match Socket::connect(&self.runtime, address, left).await {
-                Ok(socket) => return Ok(duplex(socket)),
+                Ok(duplex) => return Ok(duplex),
                 Err(error) => failure = error,
             }
         }
@@ -43,15 +42,6 @@ impl Link for Tcp {
 
     async fn accept(&self) -> io::Result<(PeerIdentity, Duplex)> {
         let Some(acceptor) = &self.acceptor else { return core::future::pending().await };
-        Ok((PeerIdentity::Unverified, duplex(acceptor.accept().await?)))
-    }
-}
-
-fn duplex(socket: Socket) -> Duplex {
-    Duplex {
-        closer: Arc::new(socket.closer()),
-        local: socket.local_address(),
-        remote: socket.remote_address(),
-        wire: Box::new(socket),
+        Ok((PeerIdentity::Unverified, acceptor.accept().await?))
     }
 }

@@ -31,7 +31,7 @@ impl<V: Serialize, E: Serialize> RedbStore<V, E> {
     pub fn create(directory: &Path, identity: Identity, records: &[Record<V, E>]) -> Result<(), StoreError> {
         let directory = &DirectoryHandle::create(directory, None)?;
         refuse_existing(directory)?;
-        let file = directory.open_file(UNFINISHED, Access::Create).map_err(|error| io(DOING, error))?;
+        let file = directory.open_real_file(UNFINISHED, Access::Create).map_err(|error| io(DOING, error))?;
         // Make this file durable before creating any other: it distinguishes an interrupted creation from a damaged
         // store.
         directory.sync().map_err(|error| io(DOING, error))?;
@@ -50,7 +50,7 @@ impl<V: Serialize, E: Serialize> RedbStore<V, E> {
         store.transact(records, wire::encode_with_checksum, wire::encode_with_checksum)?;
         drop(store);
         // Windows syncs only a file that is open for writing.
-        let written = directory.open_file(UNFINISHED, Access::Write);
+        let written = directory.open_real_file(UNFINISHED, Access::Write);
         written.and_then(|file| file.sync_all()).map_err(|error| io(DOING, error))?;
         directory.rename(UNFINISHED, FILE).map_err(|error| io(DOING, error))?;
         drop(lock);

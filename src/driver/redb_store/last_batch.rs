@@ -37,7 +37,7 @@ impl LastBatch {
     /// Locks the file, and creates it if it is missing, so that only one creation runs at a time. The lock lasts
     /// until the file is closed.
     pub(super) fn lock(directory: &DirectoryHandle) -> io::Result<File> {
-        let file = directory.open_file(FILE, Access::Create)?;
+        let file = directory.open_real_file(FILE, Access::Create)?;
         file.try_lock()?;
         Ok(file)
     }
@@ -56,7 +56,7 @@ impl LastBatch {
     /// Opens the file. A missing or shorter file is an error, because no power cut can cause it.
     pub(super) fn open(directory: &DirectoryHandle) -> Result<Self, StoreError> {
         let path = directory.path().join(FILE);
-        let opened = directory.open_file(FILE, Access::Write);
+        let opened = directory.open_real_file(FILE, Access::Write);
         let incomplete = |path: PathBuf| StoreError::Incomplete { path };
         let file = match opened {
             Ok(file) => file,

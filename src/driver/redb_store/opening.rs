@@ -101,7 +101,7 @@ impl Opening {
 
     fn backend(&self) -> Result<FileBackend, StoreError> {
         let path = self.path.clone();
-        let file = match self.directory.open_file(FILE, Access::Write) {
+        let file = match self.directory.open_real_file(FILE, Access::Write) {
             Ok(file) => file,
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 return Err(StoreError::Missing { path });

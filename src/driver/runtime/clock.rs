@@ -19,6 +19,7 @@ const HOLD_MAX: Duration = Duration::from_secs(10);
 impl Runtime {
     /// The monotonic time. On tokio it is the time of that runtime, on every thread, so a test can pause it.
     pub(crate) fn now(&self) -> Time {
+        if_simulated!(|_| time_of(instant()));
         time_of(self.tokio_instant().unwrap_or_else(Instant::now))
     }
 
@@ -29,6 +30,7 @@ impl Runtime {
 
     /// The wall time since the Unix epoch. Under a paused clock it advances with the virtual time.
     pub(crate) fn wall_time(&self) -> Duration {
+        if_simulated!(|process| process.wall_time());
         let wall = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         match self.virtual_instant() {
             Some(instant) => {
@@ -65,6 +67,7 @@ impl Runtime {
 
     /// Only a runtime of tokio with one thread can pause its clock.
     fn can_be_paused(&self) -> bool {
+        if_simulated!(|_| false);
         match self {
             Self::Threads => false,
             #[cfg(feature = "driver-tokio")]
@@ -92,7 +95,15 @@ impl Runtime {
 
 /// The wall clock, for code that belongs to no node.
 pub(crate) fn wall_clock() -> SystemTime {
+    if_simulated!(|process| SystemTime::UNIX_EPOCH + process.wall_time());
     SystemTime::now()
+}
+
+/// The monotonic clock of the operating system.
+#[inline]
+fn instant() -> Instant {
+    if_simulated!(|process| *ORIGIN + process.uptime());
+    Instant::now()
 }
 
 /// A point in time for code that belongs to no node, such as a circuit breaker. Inside a tokio runtime it is that runtime's.
@@ -106,13 +117,15 @@ type AmbientInstant = Instant;
 
 impl Moment {
     #[inline]
+    #[allow(clippy::useless_conversion, reason = "the type depends on a feature")]
     pub(crate) fn now() -> Self {
+        if_simulated!(|_| Self(instant().into()));
         Self(AmbientInstant::now())
     }
 
     #[inline]
     pub(crate) fn elapsed(self) -> Duration {
-        self.0.elapsed()
+        Self::now().0.saturating_duration_since(self.0)
     }
 }
 
@@ -137,10 +150,12 @@ pub(crate) struct Stopwatch(Instant);
 
 impl Stopwatch {
     pub(crate) fn start() -> Self {
-        Self(Instant::now())
+        Self(instant())
     }
 
     pub(crate) fn elapsed(self) -> Duration {
-        self.0.elapsed()
+        #[cfg(feature = "testing")]
+        super::simulated::current().inspect(|process| process.work());
+        instant().saturating_duration_since(self.0)
     }
 }

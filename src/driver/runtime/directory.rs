@@ -5,6 +5,7 @@
 //! is relative to that handle. It also holds a [`Claim`], and stops once its path leads elsewhere: the next start would
 //! not find what it went on to acknowledge.
 
+mod handle;
 #[cfg_attr(unix, path = "directory/unix.rs")]
 #[cfg_attr(not(unix), path = "directory/by_path.rs")]
 mod system;
@@ -18,6 +19,7 @@ use std::sync::Arc;
 use self::system::{Descriptor, Inode};
 use crate::driver::store::StoreError;
 
+pub(in crate::driver) use self::handle::DirectoryHandle;
 pub(in crate::driver) use self::system::Permissions;
 
 /// The head of the write-ahead log.
@@ -39,9 +41,9 @@ pub(in crate::driver) enum Access {
     Create,
 }
 
-/// An open directory.
+/// An open directory of the operating system.
 #[derive(Clone, Debug)]
-pub(in crate::driver) struct DirectoryHandle {
+pub(in crate::driver) struct RealDirectory {
     descriptor: Arc<Descriptor>,
     /// For messages, as the user has named it. Absolute, because the process may change its working directory.
     path: PathBuf,
@@ -56,18 +58,14 @@ pub(in crate::driver) struct Claim {
     inode: Inode,
 }
 
-impl DirectoryHandle {
+impl RealDirectory {
     /// Opens the directory of an existing store. If it is missing, the error names the file `expected` in it.
     ///
     /// New files get the owner and the mode of that store, so an operator's `chmod` lasts, and so does the owner when root
     /// migrates it.
     pub(in crate::driver) fn open(path: &Path, expected: &str) -> Result<Self, StoreError> {
-        match Descriptor::open(path).and_then(|descriptor| Self::new(descriptor, path, None)) {
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                Err(StoreError::Missing { path: path.join(expected) })
-            }
-            opened => opened.map_err(failed("opening the store")),
-        }
+        let opened = Descriptor::open(path).and_then(|descriptor| Self::new(descriptor, path, None));
+        opened.map_err(|error| not_opened(error, path, expected))
     }
 
     /// Opens the directory for a new store, and creates it durably if it is missing. An existing directory keeps its mode.
@@ -97,15 +95,6 @@ impl DirectoryHandle {
             (None, None) => private,
         };
         Ok(Self { descriptor: Arc::new(descriptor), path: std::path::absolute(path)?, permissions })
-    }
-
-    pub(in crate::driver) fn path(&self) -> &Path {
-        &self.path
-    }
-
-    #[cfg(feature = "raft")]
-    pub(in crate::driver) const fn permissions(&self) -> Permissions {
-        self.permissions
     }
 
     /// Claims the file `name`. The caller keeps it open, so that no other file can get its inode. `None` where files have no
@@ -168,6 +157,13 @@ fn sync_ancestors(path: &Path) {
         for ancestor in path.ancestors().skip(1) {
             let _ = File::open(ancestor).and_then(|directory| directory.sync_all());
         }
+    }
+}
+
+fn not_opened(error: io::Error, path: &Path, expected: &str) -> StoreError {
+    match error.kind() {
+        ErrorKind::NotFound => StoreError::Missing { path: path.join(expected) },
+        _ => failed("opening the store")(error),
     }
 }
 

@@ -1,23 +1,106 @@
-//! Files outside of the directory of a store, such as backups.
+//! Open files, and files outside of the directory of a store, such as backups.
 
-use std::fs::{self, File};
-use std::io;
+use std::fs::{self, TryLockError};
+use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use super::Rng;
+use super::directory::{Access, Permissions};
+#[cfg(feature = "testing")]
+use super::simulated;
+
+/// An open file.
+pub(in crate::driver) enum File {
+    Real(fs::File),
+    #[cfg(feature = "testing")]
+    Simulated(simulated::File),
+}
+
+impl File {
+    pub(in crate::driver) fn set_len(&self, length: u64) -> io::Result<()> {
+        dispatch!(self, file => file.set_len(length))
+    }
+
+    pub(in crate::driver) fn sync_data(&self) -> io::Result<()> {
+        dispatch!(self, file => file.sync_data(), file.sync())
+    }
+
+    pub(in crate::driver) fn sync_all(&self) -> io::Result<()> {
+        dispatch!(self, file => file.sync_all(), file.sync())
+    }
+
+    /// Locks a file that was opened with `access`. Readers share their lock. Returns false if the file is locked already.
+    pub(in crate::driver) fn try_lock(&mut self, access: Access) -> io::Result<bool> {
+        dispatch!(self, file => try_lock(file, access), Ok(file.try_lock()))
+    }
+
+    pub(in crate::driver) fn unlock(&mut self) -> io::Result<()> {
+        dispatch!(self, file => file.unlock(), {
+            file.unlock();
+            Ok(())
+        })
+    }
+
+    /// `None` for a pipe or a device.
+    pub(in crate::driver) fn length(&self) -> io::Result<Option<u64>> {
+        Ok(dispatch!(self, file => regular(file)?.map(|found| found.len()), Some(file.length())))
+    }
+
+    /// Access for the owner of this file alone. `None` for a pipe or a device, which says nothing about the owner of the data.
+    pub(in crate::driver) fn private_permissions(&self) -> io::Result<Option<Permissions>> {
+        Ok(dispatch!(self, _file => regular(_file)?.as_ref().map(Permissions::private_to), None))
+    }
+}
+
+impl Read for File {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        dispatch!(self, file => file.read(buffer))
+    }
+}
+
+impl Write for File {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        dispatch!(self, file => file.write(bytes))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        dispatch!(self, file => file.flush())
+    }
+}
+
+impl Seek for File {
+    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
+        dispatch!(self, file => file.seek(to))
+    }
+}
+
+fn try_lock(file: &fs::File, access: Access) -> io::Result<bool> {
+    let locked = if access == Access::Read { file.try_lock_shared() } else { file.try_lock() };
+    match locked {
+        Ok(()) => Ok(true),
+        Err(TryLockError::WouldBlock) => Ok(false),
+        Err(TryLockError::Error(error)) => Err(error),
+    }
+}
+
+fn regular(file: &fs::File) -> io::Result<Option<fs::Metadata>> {
+    Ok(Some(file.metadata()?).filter(fs::Metadata::is_file))
+}
 
 /// Whether `path` names anything, even a dangling link.
 pub(crate) fn exists(path: &Path) -> bool {
+    if_simulated!(|_| open(path).is_ok());
     path.symlink_metadata().is_ok()
 }
 
-pub(crate) fn open(path: &Path) -> io::Result<File> {
-    File::open(path)
+pub(in crate::driver) fn open(path: &Path) -> io::Result<File> {
+    if_simulated!(|process| simulated::File::open(process, path, Access::Read).map(File::Simulated));
+    fs::File::open(path).map(File::Real)
 }
 
 /// A new file under a temporary name, which only its owner may read. It is removed unless it is published.
-pub(crate) struct Draft {
-    pub(crate) file: File,
+pub(in crate::driver) struct Draft {
+    pub(in crate::driver) file: File,
     /// `None` once the file has its final name.
     temporary: Option<PathBuf>,
 }
@@ -26,27 +109,54 @@ impl Draft {
     pub(crate) fn beside(path: &Path) -> io::Result<Self> {
         let mut temporary = path.as_os_str().to_owned();
         temporary.push(format!(".{:08x}.partial", Rng::new().next_u32()));
-        let mut options = File::options();
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        let file = options.write(true).create_new(true).open(&temporary)?;
+        let file = create_private(temporary.as_ref())?;
         Ok(Self { file, temporary: Some(temporary.into()) })
     }
 
     /// Gives the file the name `path`, durably. Sync its content first.
     pub(crate) fn publish(mut self, path: &Path) -> io::Result<()> {
-        self.temporary.iter().try_for_each(|temporary| fs::rename(temporary, path))?;
+        self.temporary.iter().try_for_each(|temporary| rename(temporary, path))?;
         self.temporary = None;
-        match std::path::absolute(path)?.parent() {
-            Some(parent) if cfg!(unix) => File::open(parent)?.sync_all(),
-            _ => Ok(()),
-        }
+        sync_parent(path)
     }
 }
 
 impl Drop for Draft {
     fn drop(&mut self) {
         // The error that has ended the work is the one to report.
-        let _ = self.temporary.as_ref().map(fs::remove_file);
+        let _ = self.temporary.as_deref().map(remove);
+    }
+}
+
+fn create_private(path: &Path) -> io::Result<File> {
+    if_simulated!(|process| simulated::File::open(process, path, Access::Create).map(File::Simulated));
+    let mut options = fs::File::options();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    options.write(true).create_new(true).open(path).map(File::Real)
+}
+
+/// Both paths are in one directory.
+fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    if_simulated!(|process| {
+        let (directory, from) = simulated::Directory::of(process, from, Access::Write)?;
+        directory.rename(from, &to.file_name().unwrap_or_default().to_string_lossy())
+    });
+    fs::rename(from, to)
+}
+
+fn remove(path: &Path) -> io::Result<()> {
+    if_simulated!(|process| {
+        let (directory, name) = simulated::Directory::of(process, path, Access::Write)?;
+        directory.remove(name)
+    });
+    fs::remove_file(path)
+}
+
+fn sync_parent(path: &Path) -> io::Result<()> {
+    if_simulated!(|process| simulated::Directory::of(process, path, Access::Write)?.0.sync());
+    match std::path::absolute(path)?.parent() {
+        Some(parent) if cfg!(unix) => fs::File::open(parent)?.sync_all(),
+        _ => Ok(()),
     }
 }

@@ -20,6 +20,18 @@ pub(crate) async fn either<T>(first: impl Future<Output = T>, second: impl Futur
     .await
 }
 
+/// Polls all of `futures` in this task, and passes the index and the output of each to `on_end`.
+pub(crate) async fn as_each_ends<F: Future>(futures: Vec<F>, mut on_end: impl FnMut(usize, F::Output)) {
+    let mut running: Vec<_> = futures.into_iter().map(Box::pin).enumerate().collect();
+    poll_fn(|cx| {
+        running.retain_mut(|(index, future)| {
+            future.as_mut().poll(cx).map(|output| on_end(*index, output)).is_pending()
+        });
+        if running.is_empty() { Poll::Ready(()) } else { Poll::Pending }
+    })
+    .await;
+}
+
 /// Turns a panic of `future` into an error.
 pub(crate) async fn catching<T>(future: impl Future<Output = T>) -> Result<T, Box<dyn Any + Send>> {
     let mut future = pin!(future);

@@ -136,6 +136,7 @@ pub(in crate::driver) fn block_on<F: Future>(future: F) -> F::Output {
 
 /// Blocks this thread until `future` is ready, at most for `timeout`.
 pub(in crate::driver) fn block_for<F: Future>(timeout: Duration, future: F) -> Option<F::Output> {
+    if_simulated!(|process| super::simulated::block_for(&process, timeout, future));
     thread_local!(static WAKER: Waker = Unpark::waker());
     let waker = WAKER.try_with(Waker::clone).unwrap_or_else(|_| Unpark::waker());
     let mut future = pin!(future);

@@ -2,11 +2,12 @@
 
 use core::time::Duration;
 
-use super::{Boxed, Runtime};
+use super::{Abort, Boxed, Runtime};
 
 impl Runtime {
     /// This runtime if it is tokio, otherwise that of the caller, if there is one.
     pub(crate) fn or_current_tokio(&self) -> Option<Self> {
+        if_simulated!(|_| Some(self.clone()));
         match self {
             Self::Tokio(_) => Some(self.clone()),
             Self::Threads => tokio::runtime::Handle::try_current().ok().map(Self::Tokio),
@@ -14,40 +15,50 @@ impl Runtime {
     }
 
     /// Starts a task on this runtime of tokio. On threads, or after the runtime's end, `task` is dropped.
-    pub(crate) fn spawn_abortable(&self, task: Boxed<()>) -> super::Abort {
+    pub(in crate::driver) fn spawn_abortable(&self, task: Boxed<()>) -> Abort {
+        if_simulated!(|process| Abort::Simulated(process.spawn("step".to_owned(), task)));
         match self {
-            Self::Tokio(handle) => super::Abort(Some(handle.spawn(task).abort_handle())),
-            Self::Threads => super::Abort(None),
+            Self::Tokio(handle) => Abort::Tokio(handle.spawn(task).abort_handle()),
+            Self::Threads => Abort::Dropped,
         }
     }
 }
 
 /// Waits for `future` on the caller's tokio runtime, at most for `timeout`.
 pub(crate) async fn timeout<F: Future>(timeout: Duration, future: F) -> Option<F::Output> {
+    if_simulated!(|process| process.timeout(timeout, future).await);
     tokio::time::timeout(timeout, future).await.ok()
 }
 
 /// Sleeps on the caller's tokio runtime.
 pub(crate) async fn sleep(duration: Duration) {
+    if_simulated!(|process| process.sleep(duration).await);
     tokio::time::sleep(duration).await;
 }
 
 /// Starts `work` at once in a task of the caller's tokio runtime. Dropping the result does not interrupt it, and awaiting the
 /// result passes its panic on.
-pub(crate) fn detach<T, F>(work: F) -> impl Future<Output = T> + Send + use<T, F>
+pub(crate) fn detach<T, F>(work: F) -> Boxed<T>
 where
     T: Send + 'static,
     F: Future<Output = T> + Send + 'static,
 {
+    if_simulated!(|process| {
+        let task = process.spawn_with_output("detached".to_owned(), Box::pin(super::catching(work)));
+        Box::pin(async {
+            let Some(ended) = task.await else { return core::future::pending().await };
+            ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        })
+    });
     let task = tokio::spawn(work);
-    async {
+    Box::pin(async {
         match task.await.map_err(tokio::task::JoinError::try_into_panic) {
             Ok(result) => result,
             Err(Ok(panic)) => std::panic::resume_unwind(panic),
             // The runtime is shutting down, and drops the waiting task too.
             Err(Err(_)) => core::future::pending().await,
         }
-    }
+    })
 }
 
 /// Runs each of `works` in a task of the caller's tokio runtime, and passes its result to `on_end` as soon as there is one.
@@ -56,6 +67,7 @@ pub(crate) async fn each<T: Send + 'static>(
     works: Vec<impl Future<Output = T> + Send + 'static>,
     mut on_end: impl FnMut(T),
 ) {
+    if_simulated!(|_| super::as_each_ends(works, |_, result| on_end(result)).await);
     let mut tasks: tokio::task::JoinSet<T> = works.into_iter().collect();
     while let Some(ended) = tasks.join_next().await {
         ended.into_iter().for_each(&mut on_end);

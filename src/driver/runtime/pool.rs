@@ -6,8 +6,9 @@ use core::panic::AssertUnwindSafe;
 use core::time::Duration;
 use std::collections::VecDeque;
 use std::panic::catch_unwind;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
+use super::monitor::{Channel, block_for};
 use super::{ClockHold, Runtime, spawn_thread};
 use crate::driver::lock;
 
@@ -22,8 +23,6 @@ pub(crate) struct Pool {
     name: String,
     max_threads: usize,
     queue: Mutex<Queue>,
-    /// A `Monitor` would wake all idle threads for each job.
-    has_job: Condvar,
 }
 
 #[derive(Default)]
@@ -32,6 +31,8 @@ struct Queue {
     threads: usize,
     /// The threads that are starting or waiting.
     idle: usize,
+    /// Closing one of these wakes one waiting thread. A shared `Monitor` would wake all of them for each job.
+    sleepers: Vec<Arc<Channel<()>>>,
     is_stopped: bool,
 }
 
@@ -43,7 +44,6 @@ impl Pool {
             name: name.to_owned(),
             max_threads,
             queue: Mutex::default(),
-            has_job: Condvar::new(),
         })
     }
 
@@ -61,8 +61,9 @@ impl Pool {
 
     /// Lets each thread end once the queue is empty.
     pub(crate) fn stop(&self) {
-        lock(&self.queue).is_stopped = true;
-        self.has_job.notify_all();
+        let mut queue = lock(&self.queue);
+        queue.is_stopped = true;
+        queue.sleepers.drain(..).for_each(|sleeper| sleeper.close());
     }
 
     /// Provides a thread for the first job. That thread does the same for the next one, so no job waits for another to finish, and
@@ -72,8 +73,9 @@ impl Pool {
             return;
         }
         if queue.idle > 0 {
+            let sleeper = queue.sleepers.pop();
             drop(queue);
-            return self.has_job.notify_one();
+            return sleeper.iter().for_each(|sleeper| sleeper.close());
         }
         if queue.threads >= self.max_threads {
             return;
@@ -93,14 +95,26 @@ impl Pool {
         }
     }
 
+    /// Waits until there is a job, the pool stops, or this thread has been idle for too long.
+    fn wait_for_job<'a>(&'a self, mut queue: MutexGuard<'a, Queue>) -> MutexGuard<'a, Queue> {
+        while queue.jobs.is_empty() && !queue.is_stopped {
+            let sleeper = Arc::new(Channel::new());
+            queue.sleepers.push(Arc::clone(&sleeper));
+            drop(queue);
+            let was_woken = block_for(IDLE_MAX, sleeper.pop()).is_some();
+            queue = lock(&self.queue);
+            if !was_woken {
+                queue.sleepers.retain(|other| !Arc::ptr_eq(other, &sleeper));
+                break;
+            }
+        }
+        queue
+    }
+
     fn work(self: Arc<Self>) {
         let mut queue = lock(&self.queue);
         loop {
-            let is_idle = |queue: &mut Queue| queue.jobs.is_empty() && !queue.is_stopped;
-            (queue, _) = self
-                .has_job
-                .wait_timeout_while(queue, IDLE_MAX, is_idle)
-                .unwrap_or_else(PoisonError::into_inner);
+            queue = self.wait_for_job(queue);
             queue.idle -= 1;
             let Some((job, hold)) = queue.jobs.pop_front() else {
                 queue.threads -= 1;
@@ -110,6 +124,8 @@ impl Pool {
             // A job that panics has replied while it unwound.
             let _ = catch_unwind(AssertUnwindSafe(job));
             drop(hold);
+            #[cfg(feature = "testing")]
+            super::simulated::unwind_if_killed();
             queue = lock(&self.queue);
             queue.idle += 1;
         }

@@ -1,17 +1,21 @@
 //! Random numbers for jitter and choices. They need not be unpredictable. But two stores must never draw the same id,
-//! so callers cannot set the seed.
+//! so only a simulation sets the seed.
 
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::sync::LazyLock;
 
 /// A number from the operating system, taken from the keys of a standard hasher.
 pub(crate) fn random() -> u64 {
+    if_simulated!(|process| process.host.entropy.any());
     RandomState::new().hash_one(0u8)
 }
 
 /// A hash under a key that only this process knows.
 pub(crate) fn secret_hash(value: impl Hash) -> u64 {
     static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+    if_simulated!(|process| xxhash_rust::xxh3::Xxh3Builder::new()
+        .with_seed(process.world.settings.seed)
+        .hash_one(value));
     KEY.hash_one(value)
 }
 

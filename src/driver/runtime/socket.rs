@@ -14,23 +14,44 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::Runtime;
+use crate::driver::link::Duplex;
 use crate::driver::stream::{Closer, Wire};
 
 /// Asks the resolver of the operating system, which blocks.
 pub(crate) fn look_up(host: &str, port: u16) -> io::Result<std::vec::IntoIter<SocketAddr>> {
+    if_simulated!(|process| process.look_up(host, port).map(Vec::into_iter));
     (host, port).to_socket_addrs()
 }
 
 /// Binds the first of `addresses` that belongs to this machine. If that one is in use, another process runs under the same name.
-pub(crate) fn bind(addresses: Vec<SocketAddr>) -> io::Result<TcpListener> {
+pub(in crate::driver) fn bind(addresses: Vec<SocketAddr>) -> io::Result<Bound> {
     let mut failure = io::ErrorKind::AddrNotAvailable.into();
     for address in addresses {
-        match TcpListener::bind(address) {
+        match Bound::new(address) {
             Err(error) if error.kind() != io::ErrorKind::AddrInUse => failure = error,
             result => return result,
         }
     }
     Err(failure)
+}
+
+/// A bound socket that no task serves yet.
+#[derive(Debug)]
+pub(in crate::driver) enum Bound {
+    Real(TcpListener),
+    #[cfg(feature = "testing")]
+    Simulated(super::simulated::Listener),
+}
+
+impl Bound {
+    fn new(address: SocketAddr) -> io::Result<Self> {
+        if_simulated!(|process| process.bind(address).map(Self::Simulated));
+        TcpListener::bind(address).map(Self::Real)
+    }
+
+    pub(in crate::driver) fn address(&self) -> Option<SocketAddr> {
+        dispatch!(self, listener => bound_address(listener), Some(listener.address()))
+    }
 }
 
 pub(crate) fn bound_address(listener: &TcpListener) -> Option<SocketAddr> {
@@ -39,6 +60,7 @@ pub(crate) fn bound_address(listener: &TcpListener) -> Option<SocketAddr> {
 
 /// The most files that this process may have open. `None` if there is no limit.
 pub(crate) fn open_files_limit() -> Option<u64> {
+    if_simulated!(|_| None);
     #[cfg(unix)]
     return rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     #[cfg(not(unix))]
@@ -50,11 +72,24 @@ pub(in crate::driver) enum Acceptor {
     Threads(TcpListener, Doorbell),
     #[cfg(feature = "driver-tokio")]
     Tokio(tokio::net::TcpListener),
+    #[cfg(feature = "testing")]
+    Simulated(super::simulated::Listener),
 }
 
 impl Acceptor {
     /// The closer interrupts an [`accept`](Self::accept) that blocks its thread.
-    pub(in crate::driver) fn new(runtime: &Runtime, listener: TcpListener) -> io::Result<(Self, Closer)> {
+    pub(in crate::driver) fn new(runtime: &Runtime, bound: Bound) -> io::Result<(Self, Closer)> {
+        match bound {
+            Bound::Real(listener) => Self::real(runtime, listener),
+            #[cfg(feature = "testing")]
+            Bound::Simulated(listener) => Ok((Self::Simulated(listener), Arc::new(|| ()))),
+        }
+    }
+
+    fn real(runtime: &Runtime, listener: TcpListener) -> io::Result<(Self, Closer)> {
+        if_simulated!(|_| Err(io::Error::other(
+            "`listener` is a real socket in a simulation: use `listen_on`"
+        )));
         listener.set_nonblocking(true)?;
         match runtime {
             Runtime::Threads => {
@@ -70,8 +105,10 @@ impl Acceptor {
     }
 
     /// Waits for a connection. It may fail with [`io::ErrorKind::Interrupted`] at any time.
-    pub(in crate::driver) async fn accept(&self) -> io::Result<Socket> {
+    pub(in crate::driver) async fn accept(&self) -> io::Result<Duplex> {
         match self {
+            #[cfg(feature = "testing")]
+            Self::Simulated(listener) => listener.accept().await,
             Self::Threads(listener, doorbell) => {
                 doorbell.wait(listener)?;
                 let (stream, _) = listener.accept().map_err(|error| match error.kind() {
@@ -80,11 +117,12 @@ impl Acceptor {
                 })?;
                 // On some systems, a connection inherits the mode of its listener.
                 stream.set_nonblocking(false)?;
-                Ok(Socket::new(&Runtime::Threads, stream))
+                Ok(Socket::new(&Runtime::Threads, stream).into_duplex())
             }
             #[cfg(feature = "driver-tokio")]
             Self::Tokio(listener) => {
-                Ok(Socket::new(&Runtime::current_tokio(), listener.accept().await?.0.into_std()?))
+                Ok(Socket::new(&Runtime::current_tokio(), listener.accept().await?.0.into_std()?)
+                    .into_duplex())
             }
         }
     }
@@ -136,7 +174,11 @@ impl Socket {
         runtime: &Runtime,
         to: SocketAddr,
         timeout: Duration,
-    ) -> io::Result<Self> {
+    ) -> io::Result<Duplex> {
+        if_simulated!(|process| process
+            .timeout(timeout, process.connect(to))
+            .await
+            .ok_or(io::ErrorKind::TimedOut)?);
         let stream = match runtime {
             Runtime::Threads => TcpStream::connect_timeout(&to, timeout)?,
             #[cfg(feature = "driver-tokio")]
@@ -144,7 +186,7 @@ impl Socket {
                 tokio::time::timeout(timeout, tokio::net::TcpStream::connect(to)).await??.into_std()?
             }
         };
-        Ok(Self::new(runtime, stream))
+        Ok(Self::new(runtime, stream).into_duplex())
     }
 
     pub(in crate::driver) fn new(runtime: &Runtime, stream: TcpStream) -> Self {
@@ -156,19 +198,15 @@ impl Socket {
         }
     }
 
-    pub(in crate::driver) fn closer(&self) -> impl Fn() + use<> {
+    fn into_duplex(self) -> Duplex {
         let stream = Arc::clone(&self.stream);
-        // An error means that the connection is already closed.
-        move || _ = stream.shutdown(Shutdown::Both)
-    }
-
-    pub(in crate::driver) fn local_address(&self) -> Option<SocketAddr> {
-        self.stream.local_addr().ok()
-    }
-
-    /// `None` if the connection was reset.
-    pub(in crate::driver) fn remote_address(&self) -> Option<SocketAddr> {
-        self.stream.peer_addr().ok()
+        Duplex {
+            // An error means that the connection is already closed.
+            closer: Arc::new(move || _ = stream.shutdown(Shutdown::Both)),
+            local: self.stream.local_addr().ok(),
+            remote: self.stream.peer_addr().ok(),
+            wire: Box::new(self),
+        }
     }
 }
 

@@ -30,5 +30,6 @@ impl<K: Ord> Throttle<K> {
 
 /// Prints a line to standard error. A closed standard error must not stop the node, so a failure is ignored.
 pub(crate) fn print_problem(problem: &dyn fmt::Display) {
+    if_simulated!(|process| process.log(super::simulated::Topic::Activity, problem.to_string()));
     let _ = writeln!(std::io::stderr(), "quorate: {problem}");
 }

@@ -143,7 +143,7 @@ impl GroupStore {
         first: &[GroupBatch],
     ) -> Result<(), StoreError> {
         let directory = DirectoryHandle::create(directory, None)?;
-        Self::create_on(Directory::boxed(directory), Sizes::DEFAULT, identity, first)
+        Self::create_on(Directory::boxed(directory), Sizes::current(), identity, first)
     }
 
     pub(super) fn create_on(
@@ -167,7 +167,7 @@ impl GroupStore {
     /// Opens the store, and checks all live values except those of archives. A refused directory is unchanged.
     pub(in crate::driver) fn open(directory: &Path, identity: Identity) -> Result<Self, StoreError> {
         let directory = DirectoryHandle::open(directory, HEAD)?;
-        Self::open_on(Directory::boxed(directory), Sizes::DEFAULT, identity)
+        Self::open_on(Directory::boxed(directory), Sizes::current(), identity)
     }
 
     pub(super) fn open_on(

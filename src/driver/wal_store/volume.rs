@@ -1,13 +1,13 @@
 //! All I/O of the store. Tests replace it, to tear, reorder and fail each call.
 
 use std::collections::BTreeMap;
-use std::fs::{File, TryLockError};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 use std::sync::Arc;
 
 use crate::driver::directory::{Claim, DATABASE, DirectoryHandle};
 use crate::driver::monitor::{Channel, block_on};
+use crate::driver::runtime::files::File;
 use crate::driver::runtime::{Joinable, spawn_joinable};
 use crate::driver::store::StoreError;
 
@@ -157,12 +157,7 @@ impl VolumeFile for File {
     }
 
     fn try_lock(&mut self, access: Access) -> io::Result<bool> {
-        let locked = if access == Access::Read { self.try_lock_shared() } else { Self::try_lock(self) };
-        match locked {
-            Ok(()) => Ok(true),
-            Err(TryLockError::WouldBlock) => Ok(false),
-            Err(TryLockError::Error(error)) => Err(error),
-        }
+        Self::try_lock(self, access)
     }
 
     fn unlock(&mut self) -> io::Result<()> {

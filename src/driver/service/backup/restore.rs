@@ -83,15 +83,14 @@ impl Setup {
     ) -> Result<Restored, BackupError> {
         let restored = files::open(path).map_err(BackupError::from).and_then(|mut file| {
             let (cluster, empty) = self.new_cluster(&Image::default(), empty)?;
-            // A pipe or a device can be read only once, and says nothing about the owner of the data.
-            let found = Some(file.metadata()?).filter(|found| found.is_file());
-            if found.is_some() {
+            // A pipe or a device can be read only once.
+            let length = file.length()?;
+            if length.is_some() {
                 BackupInfo::verify_all(&mut file)?;
                 file.rewind()?;
             }
-            let restoration =
-                Restoration::from_backup(cluster, empty, found.as_ref().map(|found| found.len()));
-            let mut write = self.new_store(directory, found.as_ref().map(Permissions::private_to));
+            let restoration = Restoration::from_backup(cluster, empty, length);
+            let mut write = self.new_store(directory, file.private_permissions()?);
             carry_out(restoration, &mut file, &mut write, progress)
         });
         restored.map_err(|error| error.at(path))
@@ -124,7 +123,7 @@ impl Setup {
         let (cluster, empty) = self.new_cluster(&Image::default(), empty)?;
         let restoration = Restoration::from_survivor(cluster, empty, &store)?;
         let old = DirectoryHandle::open(survivor, HEAD).map_err(BackupError::Store)?;
-        let mut write = self.new_store(directory, Some(old.permissions()));
+        let mut write = self.new_store(directory, old.permissions());
         carry_out(restoration, &mut std::io::empty(), &mut write, progress)
     }
 

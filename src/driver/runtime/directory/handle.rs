@@ -1,0 +1,88 @@
+//! An open directory, real or simulated.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+#[cfg(feature = "testing")]
+use std::sync::Arc;
+
+use super::{Access, Claim, Permissions, RealDirectory};
+use crate::driver::runtime::files::File;
+#[cfg(feature = "testing")]
+use crate::driver::runtime::simulated;
+use crate::driver::store::StoreError;
+
+/// An open directory. [`RealDirectory`] documents the methods. Simulated files have no owner, and nobody moves them.
+#[derive(Clone, Debug)]
+pub(in crate::driver) enum DirectoryHandle {
+    Real(RealDirectory),
+    #[cfg(feature = "testing")]
+    Simulated(Arc<simulated::Directory>),
+}
+
+impl DirectoryHandle {
+    pub(in crate::driver) fn open(path: &Path, expected: &str) -> Result<Self, StoreError> {
+        if_simulated!(|process| {
+            let opened = simulated::Directory::open(process, path, Access::Write);
+            Ok(Self::Simulated(Arc::new(opened.map_err(|error| super::not_opened(error, path, expected))?)))
+        });
+        RealDirectory::open(path, expected).map(Self::Real)
+    }
+
+    pub(in crate::driver) fn create(path: &Path, inherited: Option<Permissions>) -> Result<Self, StoreError> {
+        if_simulated!(|process| {
+            let created = simulated::Directory::open(process, path, Access::Create);
+            Ok(Self::Simulated(Arc::new(created.map_err(super::failed("creating the store"))?)))
+        });
+        RealDirectory::create(path, inherited).map(Self::Real)
+    }
+
+    pub(in crate::driver) fn path(&self) -> &Path {
+        dispatch!(self, directory => &directory.path)
+    }
+
+    pub(in crate::driver) const fn permissions(&self) -> Option<Permissions> {
+        dispatch!(self, _directory => Some(_directory.permissions), None)
+    }
+
+    pub(in crate::driver) fn claim(&self, name: &str) -> Option<Claim> {
+        dispatch!(self, _directory => _directory.claim(name), None)
+    }
+
+    pub(in crate::driver) fn list(&self) -> io::Result<BTreeMap<String, u64>> {
+        dispatch!(self, directory => directory.list())
+    }
+
+    pub(in crate::driver) fn open_file(&self, name: &str, access: Access) -> io::Result<File> {
+        dispatch!(
+            self, directory =>
+            directory.open_file(name, access).map(File::Real),
+            directory.open_file(name, access).map(File::Simulated)
+        )
+    }
+
+    /// Opens a file for redb, which makes its own system calls.
+    pub(in crate::driver) fn open_real_file(&self, name: &str, access: Access) -> io::Result<std::fs::File> {
+        match self.open_file(name, access)? {
+            File::Real(file) => Ok(file),
+            #[cfg(feature = "testing")]
+            File::Simulated(_) => Err(io::Error::other("redb does not run in a simulation: use `WalStore`")),
+        }
+    }
+
+    pub(in crate::driver) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        dispatch!(self, directory => directory.rename(from, to))
+    }
+
+    pub(in crate::driver) fn remove(&self, name: &str) -> io::Result<()> {
+        dispatch!(self, directory => directory.remove(name))
+    }
+
+    pub(in crate::driver) fn sync(&self) -> io::Result<()> {
+        dispatch!(self, directory => directory.sync())
+    }
+
+    pub(in crate::driver) fn free_bytes(&self) -> Option<u64> {
+        dispatch!(self, directory => directory.free_bytes())
+    }
+}

@@ -1,0 +1,38 @@
+//! The simulated operating system: a scheduler, clocks, random numbers, TCP and disks, all drawn from one seed.
+//!
+//! Each function of the runtime first asks whether its thread belongs to a simulation ([`current`]). So the rest of the driver, and
+//! the code of users, run unchanged. `driver/simulation.rs` is the public interface.
+//!
+//! A [`World`] has [`Host`]s. A host has a clock and a disk, and runs one [`Process`] at a time. A process has tasks and sockets.
+
+mod dice;
+mod disk;
+mod fault;
+mod host;
+mod journal;
+pub(in crate::driver) mod media;
+mod network;
+mod process;
+mod scheduler;
+mod stream;
+mod thread;
+mod timer;
+mod world;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+pub(in crate::driver) use self::dice::Dice;
+pub(in crate::driver) use self::disk::{Directory, File};
+pub use self::fault::{Fault, HostId};
+pub(in crate::driver) use self::host::{Crash, Host};
+pub(in crate::driver) use self::journal::{Cause, Entry, Record, Topic};
+pub(in crate::driver) use self::network::Listener;
+pub(in crate::driver) use self::process::{Process, wait_until};
+pub(in crate::driver) use self::scheduler::TaskHandle;
+pub(in crate::driver) use self::thread::{block_for, current, lock_in_turns, unwind_if_killed, yield_now};
+pub(in crate::driver) use self::world::{Settings, World};
+
+/// Locks a part of the simulation. No such lock is held across a wait.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

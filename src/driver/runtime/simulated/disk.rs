@@ -1,0 +1,346 @@
+//! The simulated disk of a host, and the open directories and files of its process. A new directory is durable at once.
+
+use core::future::pending;
+use core::ops::RangeInclusive;
+use core::time::Duration;
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, Weak};
+
+use super::media::{Content, Edit, Names};
+use super::{Crash, Dice, Fault, Process, Topic, block_for, lock, unwind_if_killed};
+use crate::driver::directory::Access;
+
+const CAPACITY_BYTES: u64 = 64 << 30;
+const SYNC_TIME: RangeInclusive<Duration> = Duration::from_micros(200)..=Duration::from_millis(3);
+/// The first is smaller than a real sector, so that small frames tear too.
+const SECTOR_BYTES: [usize; 2] = [32, 512];
+
+pub(in crate::driver) struct Disk {
+    dice: Dice,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    directories: BTreeMap<PathBuf, Names<Arc<Mutex<Inode>>>>,
+    /// A crash that follows this number of changes and syncs.
+    crash_after: Option<(u32, Crash)>,
+    errors: u64,
+    is_rotten: bool,
+}
+
+#[derive(Default)]
+struct Inode {
+    content: Content,
+    locks: Vec<Weak<FileLock>>,
+}
+
+struct FileLock {
+    process: Arc<Process>,
+    is_shared: bool,
+}
+
+impl Disk {
+    pub(super) fn new(dice: Dice) -> Self {
+        Self { dice, state: Mutex::default() }
+    }
+
+    /// How many calls have failed because of a fault.
+    pub(in crate::driver) fn errors(&self) -> u64 {
+        lock(&self.state).errors
+    }
+
+    pub(in crate::driver) fn is_rotten(&self) -> bool {
+        lock(&self.state).is_rotten
+    }
+
+    pub(super) fn crash_after(&self, crash: Option<(u32, Crash)>) {
+        lock(&self.state).crash_after = crash;
+    }
+
+    /// Returns whether a file had unsynced data.
+    pub(super) fn cut_power(&self) -> bool {
+        let surviving_quarters = self.dice.pick(&[0, 0, 1, 2, 3, 4]);
+        let sector_bytes = self.dice.pick(&SECTOR_BYTES);
+        let mut survives = || self.dice.below(4) < surviving_quarters;
+        let mut was_unsynced = false;
+        for names in lock(&self.state).directories.values_mut() {
+            let mut files = names.after_power_cut(&mut survives);
+            for file in files.values_mut() {
+                was_unsynced |= !lock(file).content.is_synced();
+                let bytes = lock(file).content.after_power_cut(sector_bytes, &mut survives);
+                *file = Arc::new(Mutex::new(Inode { content: Content::synced(bytes), locks: Vec::new() }));
+            }
+            *names = Names::synced(files);
+        }
+        was_unsynced
+    }
+
+    /// Flips one bit, and describes it. Zeros are spared, because most of them are reserved space.
+    pub(super) fn rot(&self) -> String {
+        let mut state = lock(&self.state);
+        let files = state.directories.values().flat_map(|names| names.files().clone());
+        let files: Vec<_> =
+            files.filter(|(_, file)| lock(file).content.bytes().iter().any(|byte| *byte != 0)).collect();
+        if files.is_empty() {
+            return "has no file that could rot".to_owned();
+        }
+        let (name, file) = self.dice.pick(&files);
+        let content = &mut lock(&file).content;
+        let used: Vec<_> = (0..content.bytes().len()).filter(|at| content.bytes()[*at] != 0).collect();
+        let offset = self.dice.pick(&used);
+        content.flip(offset, 1 << self.dice.below(8));
+        state.is_rotten = true;
+        format!("a bit flips in {name}, at byte {offset}")
+    }
+
+    fn error(&self, error: io::Error) -> io::Error {
+        lock(&self.state).errors += 1;
+        error
+    }
+
+    /// Counts one change or sync, and returns the crash that precedes it.
+    fn due_crash(&self) -> Option<Crash> {
+        let mut state = lock(&self.state);
+        let (calls, crash) = state.crash_after.take()?;
+        state.crash_after = calls.checked_sub(1).map(|calls| (calls, crash));
+        state.crash_after.is_none().then_some(crash)
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Call {
+    Lookup,
+    Read,
+    Change,
+    Sync,
+}
+
+/// The part of a system call that precedes its effect: it takes time, and meets the faults of the disk.
+fn begin(process: &Arc<Process>, call: Call) -> io::Result<()> {
+    let Process { world, host, .. } = &**process;
+    if !process.is_dead() {
+        let slowness = world.faults().into_iter().filter_map(|fault| match fault {
+            Fault::SlowDisk(id, delay) if id == host.id => Some(delay),
+            _ => None,
+        });
+        let slowness = slowness.max().unwrap_or_default();
+        let duration = match call {
+            Call::Sync => host.disk.dice.spread(SYNC_TIME).saturating_add(slowness),
+            Call::Read => slowness,
+            Call::Lookup | Call::Change => Duration::ZERO,
+        };
+        block_for(process, duration, pending::<()>());
+        block_for(process, Duration::MAX, world.wait_for_healing(|fault| fault == Fault::HungDisk(host.id)));
+        if matches!(call, Call::Change | Call::Sync)
+            && let Some(crash) = host.disk.due_crash()
+        {
+            process.log(Topic::Fault, format!("crashes between two calls of its disk: {crash:?}"));
+            world.crash(host, crash);
+        }
+    }
+    if process.is_dead() {
+        unwind_if_killed();
+        return Err(io::Error::other("the simulated process has ended"));
+    }
+    if call == Call::Sync && world.has_fault(|fault| fault == Fault::FailingDisk(host.id)) {
+        return Err(host.disk.error(io::Error::other("the simulated disk has failed")));
+    }
+    Ok(())
+}
+
+fn is_full(process: &Process) -> bool {
+    process.world.has_fault(|fault| fault == Fault::FullDisk(process.host.id))
+}
+
+/// An open directory.
+pub(in crate::driver) struct Directory {
+    /// Public types that hold a directory are unwind safe, also with the feature `testing`.
+    process: core::panic::AssertUnwindSafe<Arc<Process>>,
+    pub(in crate::driver) path: PathBuf,
+}
+
+impl Directory {
+    /// The working directory of a simulated process is the root.
+    pub(in crate::driver) fn open(process: Arc<Process>, path: &Path, access: Access) -> io::Result<Self> {
+        begin(&process, Call::Lookup)?;
+        let path: PathBuf = Path::new("/").join(path).components().collect();
+        let mut state = lock(&process.host.disk.state);
+        if access != Access::Create && !state.directories.contains_key(&path) {
+            return Err(ErrorKind::NotFound.into());
+        }
+        state.directories.entry(path.clone()).or_default();
+        drop(state);
+        Ok(Self { process: core::panic::AssertUnwindSafe(process), path })
+    }
+
+    /// The directory of the file `path`, and its name there.
+    pub(in crate::driver) fn of(
+        process: Arc<Process>,
+        path: &Path,
+        access: Access,
+    ) -> io::Result<(Self, &str)> {
+        let name = path.file_name().and_then(|name| name.to_str()).ok_or(ErrorKind::InvalidFilename)?;
+        Ok((Self::open(process, path.parent().unwrap_or(path), access)?, name))
+    }
+
+    fn call<R>(
+        &self,
+        call: Call,
+        act: impl FnOnce(&mut Names<Arc<Mutex<Inode>>>) -> Option<R>,
+    ) -> io::Result<R> {
+        begin(&self.process, call)?;
+        let mut state = lock(&self.process.host.disk.state);
+        Ok(state.directories.get_mut(&self.path).and_then(act).ok_or(ErrorKind::NotFound)?)
+    }
+
+    pub(in crate::driver) fn list(&self) -> io::Result<BTreeMap<String, u64>> {
+        let length = |file: &Mutex<Inode>| lock(file).content.bytes().len() as u64;
+        self.call(Call::Lookup, |names| {
+            Some(names.files().iter().map(|(name, file)| (name.clone(), length(file))).collect())
+        })
+    }
+
+    pub(in crate::driver) fn open_file(&self, name: &str, access: Access) -> io::Result<File> {
+        let may_create = access == Access::Create;
+        let inode = self.call(if may_create { Call::Change } else { Call::Lookup }, |names| {
+            if may_create && !names.files().contains_key(name) {
+                names.change(None, Some((name, Arc::default())));
+            }
+            names.files().get(name).cloned()
+        })?;
+        Ok(File { process: Arc::clone(&self.process), inode, access, position: 0, lock: None })
+    }
+
+    pub(in crate::driver) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.call(Call::Change, |names| {
+            let file = names.files().get(from).cloned()?;
+            names.change(Some(from), Some((to, file)));
+            Some(())
+        })
+    }
+
+    pub(in crate::driver) fn remove(&self, name: &str) -> io::Result<()> {
+        self.call(Call::Change, |names| {
+            names.files().contains_key(name).then(|| names.change(Some(name), None))
+        })
+    }
+
+    pub(in crate::driver) fn sync(&self) -> io::Result<()> {
+        self.call(Call::Sync, |names| {
+            names.sync();
+            Some(())
+        })
+    }
+
+    pub(in crate::driver) fn free_bytes(&self) -> Option<u64> {
+        let used: u64 = self.list().ok()?.values().sum();
+        Some(if is_full(&self.process) { 0 } else { CAPACITY_BYTES.saturating_sub(used) })
+    }
+}
+
+impl core::fmt::Debug for Directory {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        self.path.fmt(f)
+    }
+}
+
+/// An open file.
+pub(in crate::driver) struct File {
+    process: Arc<Process>,
+    inode: Arc<Mutex<Inode>>,
+    access: Access,
+    position: usize,
+    lock: Option<Arc<FileLock>>,
+}
+
+impl File {
+    pub(in crate::driver) fn open(process: Arc<Process>, path: &Path, access: Access) -> io::Result<Self> {
+        let (directory, name) = Directory::of(process, path, access)?;
+        directory.open_file(name, access)
+    }
+
+    pub(in crate::driver) fn length(&self) -> u64 {
+        lock(&self.inode).content.bytes().len() as u64
+    }
+
+    fn edit(&self, edit: Edit) -> io::Result<()> {
+        begin(&self.process, Call::Change)?;
+        if self.access == Access::Read {
+            return Err(ErrorKind::PermissionDenied.into());
+        }
+        if edit.end() as u64 > self.length() && is_full(&self.process) {
+            return Err(self.process.host.disk.error(ErrorKind::StorageFull.into()));
+        }
+        lock(&self.inode).content.edit(edit);
+        Ok(())
+    }
+
+    pub(in crate::driver) fn set_len(&self, length: u64) -> io::Result<()> {
+        self.edit(Edit::Resize(usize::try_from(length).map_err(io::Error::other)?))
+    }
+
+    pub(in crate::driver) fn sync(&self) -> io::Result<()> {
+        begin(&self.process, Call::Sync).inspect_err(|_| {
+            if !self.process.is_dead() {
+                lock(&self.inode).content.fail_sync();
+            }
+        })?;
+        lock(&self.inode).content.sync();
+        Ok(())
+    }
+
+    /// Readers share their lock. The locks of a killed process end at once.
+    pub(in crate::driver) fn try_lock(&mut self) -> bool {
+        self.unlock();
+        let is_shared = self.access == Access::Read;
+        let locks = &mut lock(&self.inode).locks;
+        locks.retain(|held| held.upgrade().is_some_and(|held| !held.process.is_dead()));
+        if locks.iter().filter_map(Weak::upgrade).all(|held| held.is_shared && is_shared) {
+            let held = Arc::new(FileLock { process: Arc::clone(&self.process), is_shared });
+            locks.push(Arc::downgrade(&held));
+            self.lock = Some(held);
+        }
+        self.lock.is_some()
+    }
+
+    pub(in crate::driver) fn unlock(&mut self) {
+        self.lock = None;
+    }
+}
+
+impl Read for File {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        begin(&self.process, Call::Read)?;
+        let read = lock(&self.inode).content.bytes().get(self.position..).unwrap_or_default().read(buffer)?;
+        self.position += read;
+        Ok(read)
+    }
+}
+
+impl Write for File {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.edit(Edit::Write(self.position, bytes.to_vec()))?;
+        self.process.world.journal.hash(bytes);
+        self.position += bytes.len();
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Seek for File {
+    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
+        let position = match to {
+            SeekFrom::Start(offset) => Some(offset),
+            SeekFrom::End(offset) => self.length().checked_add_signed(offset),
+            SeekFrom::Current(offset) => (self.position as u64).checked_add_signed(offset),
+        };
+        self.position = position.and_then(|at| at.try_into().ok()).ok_or(ErrorKind::InvalidInput)?;
+        Ok(self.position as u64)
+    }
+}

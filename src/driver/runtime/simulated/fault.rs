@@ -1,0 +1,159 @@
+//! The faults of a simulation, and the names of the hosts that they affect.
+
+use core::fmt;
+use core::time::Duration;
+use std::sync::atomic::Ordering;
+
+use super::Host;
+use crate::id::NodeId;
+
+/// A simulated computer, with an address, a clock and a disk. It prints as its host name, such as `n2`.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct HostId {
+    /// A twin of a cluster has the same names and addresses, in another realm.
+    pub(in crate::driver) realm: usize,
+    pub(in crate::driver) node: NodeId,
+}
+
+impl HostId {
+    /// The host of the test itself. No fault is drawn for it.
+    pub(in crate::driver) const TEST: Self = Self { realm: 0, node: NodeId(0) };
+}
+
+/// The host of the node with this id, and not that of its twin.
+impl From<NodeId> for HostId {
+    fn from(node: NodeId) -> Self {
+        Self { realm: 0, node }
+    }
+}
+
+impl fmt::Display for HostId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if *self == Self::TEST {
+            return f.pad("test");
+        }
+        f.pad(&format!("n{}{}", self.node.0, "'".repeat(self.realm)))
+    }
+}
+
+impl fmt::Debug for HostId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+/// A fault. It lasts from its injection until it is healed. A node that a fault has ended then starts again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Fault {
+    /// The process ends at once, as by `kill -9`. Its connections close. Its unsynced writes remain in the cache.
+    Kill(HostId),
+    /// The host loses power. Its connections fall silent, and any part of its unsynced sectors and file names is lost.
+    PowerCut(HostId),
+    /// All hosts lose power at once.
+    Blackout,
+    /// The process is killed after this many further changes or syncs of its disk, and restarts by itself.
+    KillInWrite(HostId, u32),
+    /// As [`KillInWrite`](Self::KillInWrite), with a power cut.
+    PowerCutInWrite(HostId, u32),
+    /// The node stops gracefully, as in a deployment.
+    Stop(HostId),
+    /// The process does not run, as under `SIGSTOP`. Its clock advances.
+    Pause(HostId),
+
+    /// No packet leaves or reaches the host. As with TCP, the bytes of a connection that outlasts a partition arrive late.
+    Isolate(HostId),
+    /// No packet passes between the two hosts.
+    Cut(HostId, HostId),
+    /// No packet passes from the first host to the second.
+    CutOneWay(HostId, HostId),
+    /// No packet reaches the host.
+    DropIncoming(HostId),
+    /// No packet leaves the host.
+    DropOutgoing(HostId),
+    /// The host is isolated for this time, connected for as long, and so on.
+    Flap(HostId, Duration),
+    /// Each packet from or to the host takes this much longer.
+    SlowNetwork(HostId, Duration),
+    /// The open connections of the host are reset, once. The bytes in them are lost.
+    Reset(HostId),
+    /// Connections to the address of each host reach the other one.
+    SwapAddresses(HostId, HostId),
+
+    /// Each read and each sync takes this much longer.
+    SlowDisk(HostId, Duration),
+    /// No call of the disk returns.
+    HungDisk(HostId),
+    /// No file can grow.
+    FullDisk(HostId),
+    /// Each sync fails. As on Linux, the bytes remain in the cache, and no later sync writes them.
+    FailingDisk(HostId),
+    /// One bit of a file flips. Healing does not restore it.
+    Rot(HostId),
+
+    /// Both clocks of the host gain this many millionths, or lose them if the number is negative.
+    ClockDrift(HostId, i32),
+    /// The wall clock steps ahead. Healing steps it back.
+    ClockAhead(HostId, Duration),
+    /// The wall clock steps back. Healing steps it ahead.
+    ClockBehind(HostId, Duration),
+}
+
+impl Fault {
+    /// The hosts that the fault names.
+    pub(super) fn hosts(self) -> Vec<HostId> {
+        match self {
+            Self::Blackout => Vec::new(),
+            Self::Cut(one, other) | Self::CutOneWay(one, other) | Self::SwapAddresses(one, other) => {
+                vec![one, other]
+            }
+            Self::Kill(host)
+            | Self::PowerCut(host)
+            | Self::KillInWrite(host, _)
+            | Self::PowerCutInWrite(host, _)
+            | Self::Stop(host)
+            | Self::Pause(host)
+            | Self::Isolate(host)
+            | Self::DropIncoming(host)
+            | Self::DropOutgoing(host)
+            | Self::Flap(host, _)
+            | Self::SlowNetwork(host, _)
+            | Self::Reset(host)
+            | Self::SlowDisk(host, _)
+            | Self::HungDisk(host)
+            | Self::FullDisk(host)
+            | Self::FailingDisk(host)
+            | Self::Rot(host)
+            | Self::ClockDrift(host, _)
+            | Self::ClockAhead(host, _)
+            | Self::ClockBehind(host, _) => vec![host],
+        }
+    }
+
+    /// A blackout spares a host whose node is still being set up.
+    pub(in crate::driver) fn affects(self, host: &Host) -> bool {
+        self.hosts().contains(&host.id)
+            || (self == Self::Blackout && host.is_in_service.load(Ordering::Relaxed))
+    }
+
+    /// Whether no process starts on `host` during this fault.
+    pub(in crate::driver) fn prevents_start(self, host: &Host) -> bool {
+        matches!(self, Self::Kill(_) | Self::PowerCut(_) | Self::Blackout | Self::Stop(_) | Self::Pause(_))
+            && self.affects(host)
+    }
+
+    pub(super) fn drops_packets(self, from: HostId, to: HostId) -> bool {
+        let partitions = [
+            Self::Isolate(from),
+            Self::Isolate(to),
+            Self::Cut(from, to),
+            Self::Cut(to, from),
+            Self::CutOneWay(from, to),
+            Self::DropOutgoing(from),
+            Self::DropIncoming(to),
+            Self::PowerCut(to),
+            Self::Blackout,
+        ];
+        from != to && partitions.contains(&self)
+    }
+}

@@ -1,0 +1,69 @@
+//! A simulated computer: its clocks, its disk and its current process.
+
+use core::time::Duration;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, Weak};
+
+use super::disk::Disk;
+use super::{Dice, HostId, Process, lock};
+
+const MILLION: u32 = 1_000_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::driver) enum Crash {
+    Kill,
+    PowerCut,
+}
+
+pub(in crate::driver) struct Host {
+    pub(in crate::driver) id: HostId,
+    /// Whether faults are drawn for it: from the first start of its node until that is destroyed.
+    pub(in crate::driver) is_in_service: AtomicBool,
+    /// The random numbers of its programs.
+    pub(in crate::driver) entropy: Dice,
+    pub(in crate::driver) disk: Disk,
+    pub(super) clock: Mutex<Clock>,
+    pub(super) process: Mutex<Weak<Process>>,
+}
+
+impl Host {
+    pub(super) fn new(seed: u64, id: HostId) -> Self {
+        Self {
+            id,
+            is_in_service: AtomicBool::new(false),
+            entropy: Dice::new(seed, &format!("entropy of {id}")),
+            disk: Disk::new(Dice::new(seed, &format!("disk of {id}"))),
+            clock: Mutex::new(Clock { set_at: Duration::ZERO, set_to: Duration::ZERO, rate_ppm: MILLION }),
+            process: Mutex::default(),
+        }
+    }
+
+    pub(in crate::driver) fn process(&self) -> Option<Arc<Process>> {
+        lock(&self.process).upgrade().filter(|process| !process.is_dead())
+    }
+}
+
+/// A monotonic clock whose rate may differ from that of the true time.
+pub(super) struct Clock {
+    set_at: Duration,
+    set_to: Duration,
+    rate_ppm: u32,
+}
+
+impl Clock {
+    pub(super) fn read(&self, now: Duration) -> Duration {
+        self.set_to + (now - self.set_at) * self.rate_ppm / MILLION
+    }
+
+    /// The true time in which this clock advances by at least `duration`.
+    pub(super) fn true_duration(&self, duration: Duration) -> Duration {
+        duration.saturating_mul(MILLION).saturating_add(Duration::from_nanos(u64::from(self.rate_ppm) - 1))
+            / self.rate_ppm
+    }
+
+    pub(super) fn set_drift(&mut self, now: Duration, ppm: i32) {
+        self.set_to = self.read(now);
+        self.set_at = now;
+        self.rate_ppm = MILLION.saturating_add_signed(ppm).max(1);
+    }
+}

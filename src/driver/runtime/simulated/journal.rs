@@ -1,0 +1,103 @@
+//! What a run leaves behind: its timeline, its counters, its first failure, and a hash of all that it did.
+
+use core::fmt;
+use core::time::Duration;
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::{HostId, lock};
+
+/// At this length a timeline forgets its older half, except for the faults.
+const ENTRIES_MAX: usize = 200_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::driver) enum Topic {
+    /// Faults, and the starts and ends of processes.
+    Fault,
+    /// Calls, the notes of the test, and the warnings of nodes.
+    Activity,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::driver) struct Entry {
+    pub(in crate::driver) topic: Topic,
+    at: Duration,
+    host: HostId,
+    text: String,
+    /// The hash of the run so far. It locates a divergence.
+    pub(in crate::driver) digest: u64,
+}
+
+impl fmt::Display for Entry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mark = if self.topic == Topic::Fault { '!' } else { ' ' };
+        write!(f, "{:>10.4} s {mark} {:<4} {}", self.at.as_secs_f64(), self.host, self.text)
+    }
+}
+
+/// Why a run has failed.
+#[derive(Clone, Debug)]
+pub(in crate::driver) struct Cause {
+    /// Two runs with the same kind have failed for the same reason. For a panic it is the place in the source.
+    pub(in crate::driver) kind: String,
+    pub(in crate::driver) text: String,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(in crate::driver) struct Record {
+    pub(in crate::driver) timeline: Vec<Entry>,
+    pub(in crate::driver) counters: BTreeMap<&'static str, u64>,
+    /// The settings for which the seed has drawn another value than the default.
+    pub(in crate::driver) choices: BTreeMap<String, String>,
+    /// The numbers of the drawn faults that were injected.
+    pub(in crate::driver) injected: Vec<usize>,
+    /// How many faults were planned. `None` if the test has asked for none.
+    pub(in crate::driver) planned: Option<usize>,
+    pub(in crate::driver) failure: Option<Cause>,
+    /// A task has blocked its thread in real time, and still does.
+    pub(in crate::driver) is_stuck: bool,
+    /// The hash of the schedule, and of each byte that was sent or written.
+    pub(in crate::driver) digest: u64,
+    /// The virtual time at the end. From then on the record does not change.
+    pub(in crate::driver) ended: Option<Duration>,
+}
+
+#[derive(Default)]
+pub(in crate::driver) struct Journal(Mutex<Record>);
+
+impl Journal {
+    /// Changes the record, unless the run has ended.
+    pub(in crate::driver) fn edit<R>(&self, edit: impl FnOnce(&mut Record) -> R) -> Option<R> {
+        let mut record = lock(&self.0);
+        record.ended.is_none().then(|| edit(&mut record))
+    }
+
+    pub(in crate::driver) fn hash(&self, bytes: &[u8]) {
+        self.edit(|record| record.digest = xxh3_64_with_seed(bytes, record.digest));
+    }
+
+    pub(in crate::driver) fn count(&self, name: &'static str) {
+        self.edit(|record| *record.counters.entry(name).or_default() += 1);
+    }
+
+    pub(super) fn log(&self, topic: Topic, at: Duration, host: HostId, text: String) {
+        self.edit(|record| {
+            if record.timeline.len() >= ENTRIES_MAX {
+                let newer = record.timeline.split_off(ENTRIES_MAX / 2);
+                record.timeline.retain(|entry| entry.topic == Topic::Fault);
+                record.timeline.extend(newer);
+            }
+            record.timeline.push(Entry { topic, at, host, text, digest: record.digest });
+        });
+    }
+
+    pub(super) fn ended(&self) -> Option<Duration> {
+        lock(&self.0).ended
+    }
+
+    pub(super) fn record(&self) -> Record {
+        lock(&self.0).clone()
+    }
+}

@@ -1,0 +1,169 @@
+//! A simulated process: the owner of tasks, sockets and open files, which a fault can pause or kill.
+//!
+//! Safe Rust cannot end a thread from outside. So a killed process first loses its sockets and files. Then its futures are dropped, and
+//! its blocked threads unwind. Destructors run, but reach neither the network nor the disk.
+
+use core::future::poll_fn;
+use core::pin::Pin;
+use core::task::Poll;
+use core::time::Duration;
+use std::sync::Arc;
+
+use super::thread::enter;
+use super::timer::Sleep;
+use super::{Fault, Host, TaskHandle, Topic, World, lock};
+use crate::driver::monitor::{Channel, Monitor};
+use crate::driver::runtime::{Boxed, OnDrop, either};
+
+/// The wall time at the start of each run: 2030-01-01T00:00:00Z.
+const START_OF_RUN: Duration = Duration::from_secs(1_893_456_000);
+/// In a run with slow work, one in this many measurements finds that the work took [`SLOW_WORK`].
+const SLOW_WORK_RARITY: u64 = 200;
+/// Longer than a slice of the event loop.
+const SLOW_WORK: Duration = Duration::from_millis(2);
+
+pub(in crate::driver) struct Process {
+    pub(in crate::driver) world: Arc<World>,
+    pub(in crate::driver) host: Arc<Host>,
+    pub(in crate::driver) status: Monitor<Status>,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(in crate::driver) struct Status {
+    /// Its node has started, and has not ended.
+    pub(in crate::driver) is_serving: bool,
+    pub(in crate::driver) is_asked_to_stop: bool,
+    pub(super) is_paused: bool,
+    pub(super) is_dead: bool,
+}
+
+impl Process {
+    pub(in crate::driver) fn start(world: &Arc<World>, host: &Arc<Host>) -> Arc<Self> {
+        let process = Self::unlisted(world, host);
+        *lock(&host.process) = Arc::downgrade(&process);
+        process
+    }
+
+    /// A process beside that of the node, which no fault ends: an operator's shell.
+    pub(in crate::driver) fn unlisted(world: &Arc<World>, host: &Arc<Host>) -> Arc<Self> {
+        Arc::new(Self { world: Arc::clone(world), host: Arc::clone(host), status: Monitor::default() })
+    }
+
+    pub(in crate::driver) fn is_dead(&self) -> bool {
+        self.status.read(|status| status.is_dead)
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        self.status.read(|status| status.is_paused)
+    }
+
+    /// The monotonic clock of its host.
+    pub(in crate::driver) fn uptime(&self) -> Duration {
+        lock(&self.host.clock).read(self.world.now())
+    }
+
+    /// The wall clock of its host, since the Unix epoch.
+    pub(in crate::driver) fn wall_time(&self) -> Duration {
+        self.world.faults().into_iter().fold(START_OF_RUN + self.uptime(), |time, fault| match fault {
+            Fault::ClockAhead(host, step) if host == self.host.id => time.saturating_add(step),
+            Fault::ClockBehind(host, step) if host == self.host.id => time.saturating_sub(step),
+            _ => time,
+        })
+    }
+
+    /// Lets work that is being measured take some time, so that time slices end.
+    pub(in crate::driver) fn work(&self) {
+        if self.world.slow_work.as_ref().is_some_and(|dice| dice.one_in(SLOW_WORK_RARITY)) {
+            self.world.timers.advance(SLOW_WORK);
+        }
+    }
+
+    pub(in crate::driver) fn sleep(self: &Arc<Self>, duration: Duration) -> Sleep {
+        Sleep::new(self, duration)
+    }
+
+    pub(in crate::driver) async fn timeout<F: Future>(
+        self: &Arc<Self>,
+        timeout: Duration,
+        future: F,
+    ) -> Option<F::Output> {
+        let mut future = core::pin::pin!(future);
+        let mut sleep = self.sleep(timeout);
+        poll_fn(|cx| match future.as_mut().poll(cx) {
+            Poll::Ready(output) => Poll::Ready(Some(output)),
+            Poll::Pending => Pin::new(&mut sleep).poll(cx).map(|()| None),
+        })
+        .await
+    }
+
+    /// Starts a task, which may also block.
+    pub(in crate::driver) fn spawn(self: &Arc<Self>, name: String, task: Boxed<()>) -> TaskHandle {
+        self.world.scheduler.spawn(self, name, task)
+    }
+
+    /// Starts a task, and returns a future for its output. That is `None` if the task has panicked, or was killed.
+    pub(in crate::driver) fn spawn_with_output<T: Send + 'static>(
+        self: &Arc<Self>,
+        name: String,
+        task: Boxed<T>,
+    ) -> Boxed<Option<T>> {
+        let output = Arc::new(Channel::new());
+        let sender = Arc::clone(&output);
+        let closed = Arc::clone(&output);
+        let closer = OnDrop(move || closed.close());
+        let task = async move {
+            let _closer = closer;
+            sender.push(task.await, usize::MAX);
+        };
+        self.spawn(name, Box::pin(task));
+        Box::pin(async move { output.pop().await })
+    }
+
+    pub(in crate::driver) fn log(&self, topic: Topic, text: String) {
+        if !self.is_dead() {
+            self.world.log(topic, self.host.id, text);
+        }
+    }
+
+    /// Runs `future` as a part of this process, in the task of the caller. Returns `None` if the process ends first.
+    pub(in crate::driver) async fn run<F: Future>(self: &Arc<Self>, future: F) -> Option<F::Output> {
+        let mut guest = Guest { process: self, future: Some(Box::pin(future)) };
+        while !self.is_dead() {
+            let interrupted = async {
+                wait_until(&self.status, |status| status.is_paused || status.is_dead).await;
+                None
+            };
+            let polled = poll_fn(|cx| {
+                let polled =
+                    guest.future.as_mut().and_then(|future| enter(self, || future.as_mut().poll(cx)));
+                polled.map_or(Poll::Ready(None), |polled| polled.map(Some))
+            });
+            // The driver may catch the unwinding of a kill, and return an error that no real caller would live to see.
+            if let Some(output) = either(interrupted, polled).await.filter(|_| !self.is_dead()) {
+                return Some(output);
+            }
+            wait_until(&self.status, |status| !status.is_paused).await;
+        }
+        None
+    }
+}
+
+/// A future whose destructors run in its process, too.
+struct Guest<'a, F> {
+    process: &'a Arc<Process>,
+    future: Option<Pin<Box<F>>>,
+}
+
+impl<F> Drop for Guest<'_, F> {
+    fn drop(&mut self) {
+        let future = self.future.take();
+        enter(self.process, || drop(future));
+    }
+}
+
+/// Waits for a condition. If it holds already, no other waiter is woken.
+pub(in crate::driver) async fn wait_until<T>(monitor: &Monitor<T>, holds: impl Fn(&T) -> bool) {
+    if !monitor.read(&holds) {
+        monitor.until(|value| holds(value).then_some(())).await;
+    }
+}

@@ -1,0 +1,242 @@
+//! Decides which task runs next. One task runs at a time, until it waits; the seed picks the next among those that are ready. When none
+//! is ready, the time jumps to the next timer.
+
+use core::task::Waker;
+use core::time::Duration;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, Weak};
+use std::task::Wake;
+
+use super::thread::{Seat, belongs_to};
+use super::{Dice, Process, World, lock};
+use crate::driver::runtime::Boxed;
+
+/// The virtual time of one turn. With it, a task that polls a clock in a loop makes progress.
+const TURN: Duration = Duration::from_micros(1);
+/// After this many turns without an idle moment, some task is in a busy loop.
+const BUSY_TURNS_MAX: u64 = 2_000_000;
+/// Without a limit of the test, a run hangs once it has exceeded both of these. So an idle node may sleep for days.
+const DEFAULT_TIME_LIMIT: Duration = Duration::from_secs(15 * 60);
+const DEFAULT_TURN_LIMIT: u64 = 1_000_000;
+/// How long destructors may wait after the end of a run.
+const TEARDOWN: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct TaskId(u64);
+
+pub(super) struct Scheduler {
+    state: Mutex<State>,
+    dice: Dice,
+}
+
+#[derive(Default)]
+struct State {
+    tasks: BTreeMap<TaskId, Task>,
+    ready: Vec<TaskId>,
+    /// The tasks that were ready while their process was paused.
+    held: Vec<TaskId>,
+    newest: TaskId,
+    running: TaskId,
+    turns: u64,
+    turns_at_last_idle: u64,
+}
+
+struct Task {
+    name: String,
+    /// Its owner, and the processes that it had entered when it blocked.
+    processes: Vec<Arc<Process>>,
+    /// `None` while it runs.
+    wait: Option<Wait>,
+    is_woken: bool,
+    is_aborted: bool,
+    waker: Waker,
+}
+
+pub(super) enum Wait {
+    /// The future is pending. Any thread can poll it.
+    Suspended(Boxed<()>),
+    /// The task has blocked this thread.
+    Blocked(Arc<Seat>),
+}
+
+/// The right of a task to run.
+pub(super) struct Turn {
+    pub(super) id: TaskId,
+    pub(super) wait: Wait,
+    pub(super) owner: Arc<Process>,
+    pub(super) waker: Waker,
+    pub(super) is_aborted: bool,
+}
+
+impl State {
+    fn wake(&mut self, id: TaskId) {
+        if let Some(task) = self.tasks.get_mut(&id).filter(|task| !task.is_woken) {
+            task.is_woken = true;
+            self.ready.push(id);
+        }
+    }
+}
+
+impl Scheduler {
+    pub(super) fn new(seed: u64) -> Self {
+        Self { state: Mutex::default(), dice: Dice::new(seed, "schedule") }
+    }
+
+    pub(super) fn spawn(&self, owner: &Arc<Process>, name: String, future: Boxed<()>) -> TaskHandle {
+        let mut state = lock(&self.state);
+        state.newest.0 += 1;
+        let handle = TaskHandle { world: Arc::downgrade(&owner.world), id: state.newest };
+        let task = Task {
+            name,
+            processes: vec![Arc::clone(owner)],
+            wait: Some(Wait::Suspended(future)),
+            is_woken: false,
+            is_aborted: false,
+            waker: Arc::new(handle.clone()).into(),
+        };
+        state.tasks.insert(handle.id, task);
+        state.wake(handle.id);
+        handle
+    }
+
+    /// Ends the turn of a task that waits.
+    pub(super) fn suspend(&self, id: TaskId, wait: Wait, processes: &[Arc<Process>]) {
+        if let Some(task) = lock(&self.state).tasks.get_mut(&id) {
+            task.wait = Some(wait);
+            processes.clone_into(&mut task.processes);
+        }
+    }
+
+    pub(super) fn remove(&self, id: TaskId) {
+        lock(&self.state).tasks.remove(&id);
+    }
+
+    /// A process was killed or resumed. Its tasks need a turn.
+    pub(super) fn review(&self) {
+        let mut state = lock(&self.state);
+        let held = core::mem::take(&mut state.held);
+        state.ready.extend(held);
+        let dead = state.tasks.iter().filter(|(_, task)| task.processes.iter().any(|it| it.is_dead()));
+        for id in dead.map(|(id, _)| *id).collect::<Vec<_>>() {
+            state.wake(id);
+        }
+    }
+
+    pub(super) fn turns(&self) -> u64 {
+        lock(&self.state).turns
+    }
+
+    /// Names the task that has run last.
+    pub(super) fn running(&self) -> String {
+        let state = lock(&self.state);
+        let describe = |task: &Task| format!("the task `{}` of {}", task.name, task.processes[0].host.id);
+        state.tasks.get(&state.running).map_or_else(|| "a task".to_owned(), describe)
+    }
+
+    /// The next turn. `None` once the run has ended, and its tasks are gone.
+    pub(super) fn next(&self, world: &World) -> Option<Turn> {
+        loop {
+            self.check_limits(world);
+            let ended = world.journal.ended();
+            if ended.is_some() {
+                world.kill_all();
+            }
+            while let Some(waker) = world.timers.pop_due() {
+                waker.wake();
+            }
+            if let Some(turn) = self.pick() {
+                world.timers.advance(TURN);
+                let step = world.now().as_nanos() << u64::BITS | u128::from(turn.id.0);
+                world.journal.hash(&step.to_le_bytes());
+                return Some(turn);
+            }
+            let has_timer = world.timers.skip();
+            match ended {
+                Some(at) if !has_timer || world.now() > at + TEARDOWN => return None,
+                None if !has_timer => world.fail(
+                    "deadlock",
+                    "every task waits, and no timer is set. Either that is a deadlock, or the test waits for something outside \
+                     of the simulation, such as a thread or a socket: use `Sim::spawn`, and a mock in memory"
+                        .to_owned(),
+                ),
+                _ => {}
+            }
+        }
+    }
+
+    fn pick(&self) -> Option<Turn> {
+        let state = &mut *lock(&self.state);
+        while !state.ready.is_empty() {
+            let id = state.ready.swap_remove(self.dice.index(state.ready.len()));
+            let Some(task) = state.tasks.get_mut(&id) else { continue };
+            if task.processes.iter().any(|process| process.is_paused()) {
+                state.held.push(id);
+                continue;
+            }
+            task.is_woken = false;
+            let Some(wait) = task.wait.take() else { continue };
+            state.running = id;
+            state.turns += 1;
+            let owner = Arc::clone(&task.processes[0]);
+            return Some(Turn { id, wait, owner, waker: task.waker.clone(), is_aborted: task.is_aborted });
+        }
+        state.turns_at_last_idle = state.turns;
+        None
+    }
+
+    fn check_limits(&self, world: &World) {
+        let state = lock(&self.state);
+        let turns = state.turns;
+        let busy_turns = turns - state.turns_at_last_idle;
+        drop(state);
+        if busy_turns > BUSY_TURNS_MAX {
+            let task = self.running();
+            world.fail(
+                "busy loop",
+                format!("{task} is in a busy loop: {BUSY_TURNS_MAX} turns passed without a pause"),
+            );
+        }
+        let now = world.now();
+        let is_overdue = match world.settings.time_limit {
+            Some(limit) => now > limit,
+            None => now > DEFAULT_TIME_LIMIT && turns > DEFAULT_TURN_LIMIT,
+        };
+        if is_overdue {
+            let text = format!(
+                "the test has not ended after {now:.0?} of virtual time. It hangs, or waits for something outside of the \
+                 simulation. If it needs longer, set `Simulation::time_limit`"
+            );
+            world.fail("time limit", text);
+        }
+    }
+}
+
+/// Wakes or aborts a task.
+#[derive(Clone)]
+pub(in crate::driver) struct TaskHandle {
+    world: Weak<World>,
+    id: TaskId,
+}
+
+impl TaskHandle {
+    /// Drops the future of the task, once that is pending.
+    pub(in crate::driver) fn abort(&self) {
+        let Some(world) = self.world.upgrade() else { return };
+        let mut state = lock(&world.scheduler.state);
+        state.tasks.entry(self.id).and_modify(|task| task.is_aborted = true);
+        state.wake(self.id);
+    }
+}
+
+impl Wake for TaskHandle {
+    fn wake(self: Arc<Self>) {
+        let Some(world) = self.world.upgrade() else { return };
+        if belongs_to(&world) {
+            lock(&world.scheduler.state).wake(self.id);
+        } else {
+            let text = "a thread outside of the simulation has woken a task, so no seed reproduces this run: use `Sim::spawn` \
+                        and `Sim::sleep` in place of threads and runtimes";
+            world.fail("foreign thread", text.to_owned());
+        }
+    }
+}

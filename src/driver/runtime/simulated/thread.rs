@@ -1,0 +1,276 @@
+//! The real threads under the simulated tasks. Exactly one of them runs, and hands over to the next.
+//!
+//! A thread polls one future after another, which needs no context switch. A task that blocks, such as that of a disk, retains its
+//! thread, and another thread takes over. So blocking and asynchronous code both run unchanged.
+
+use core::any::Any;
+use core::cell::RefCell;
+use core::future::poll_fn;
+use core::panic::AssertUnwindSafe;
+use core::pin::{Pin, pin};
+use core::task::{Context, Poll, Waker};
+use core::time::Duration;
+use std::panic::{self, catch_unwind, resume_unwind};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, Once, PoisonError, TryLockError};
+use std::thread;
+
+use super::scheduler::{TaskId, Turn, Wait};
+use super::{Process, Topic, World, lock};
+
+/// As much as the main thread of a process has: the futures of unoptimised tests are large.
+const STACK_BYTES: usize = 8 << 20;
+/// The pause between two attempts to take a lock whose holder waits.
+const LOCK_PAUSE: Duration = Duration::from_millis(1);
+
+thread_local!(static WORKER: RefCell<Option<Worker>> = const { RefCell::new(None) });
+
+/// A thread of a simulation, and the task that it runs or has run last.
+struct Worker {
+    seat: Arc<Seat>,
+    task: TaskId,
+    waker: Waker,
+    /// The owner of the task, and the processes that it has entered.
+    processes: Vec<Arc<Process>>,
+    /// How often the task has blocked this thread.
+    parks: u64,
+}
+
+fn with_worker<R>(act: impl FnOnce(&mut Worker) -> R) -> Option<R> {
+    WORKER.try_with(|worker| worker.try_borrow_mut().ok()?.as_mut().map(act)).ok().flatten()
+}
+
+/// The simulated process that runs on this thread, if there is one.
+pub(in crate::driver) fn current() -> Option<Arc<Process>> {
+    with_worker(|worker| worker.processes.last().cloned()).flatten()
+}
+
+pub(super) fn belongs_to(world: &Arc<World>) -> bool {
+    with_worker(|worker| Arc::ptr_eq(&worker.processes[0].world, world)).unwrap_or(false)
+}
+
+/// The payload with which a thread of a killed process unwinds.
+struct Killed;
+
+/// Ends the work of a killed process. A destructor that runs during an unwinding cannot begin another one, and continues.
+pub(in crate::driver) fn unwind_if_killed() {
+    let is_dead = with_worker(|worker| worker.processes.iter().any(|process| process.is_dead()));
+    if is_dead == Some(true) && !thread::panicking() {
+        resume_unwind(Box::new(Killed));
+    }
+}
+
+/// Runs `work` as a part of `process`. Returns `None` if a kill of that process has interrupted it.
+pub(super) fn enter<R>(process: &Arc<Process>, work: impl FnOnce() -> R) -> Option<R> {
+    with_worker(|worker| worker.processes.push(Arc::clone(process)));
+    let result = catch_unwind(AssertUnwindSafe(work));
+    with_worker(|worker| worker.processes.pop());
+    match result {
+        Ok(result) => Some(result),
+        Err(payload) if payload.is::<Killed>() => {
+            unwind_if_killed();
+            None
+        }
+        Err(payload) => resume_unwind(payload),
+    }
+}
+
+/// The place at which a thread waits for its turn.
+#[derive(Default)]
+pub(super) struct Seat {
+    order: Mutex<Option<Order>>,
+    has_order: Condvar,
+}
+
+enum Order {
+    Poll(Turn),
+    /// A blocked thread continues its task. An idle one ends.
+    Return,
+}
+
+impl Seat {
+    fn give(&self, order: Order) {
+        *lock(&self.order) = Some(order);
+        self.has_order.notify_one();
+    }
+
+    fn wait(&self) -> Order {
+        let mut order = lock(&self.order);
+        loop {
+            match order.take() {
+                Some(order) => return order,
+                None => order = self.has_order.wait(order).unwrap_or_else(PoisonError::into_inner),
+            }
+        }
+    }
+}
+
+/// Passes `turn` to a thread that can take it. Without a turn, the run is over.
+pub(super) fn hand_over(world: &Arc<World>, turn: Option<Turn>) {
+    let Some(turn) = turn else {
+        lock(&world.idle_threads).drain(..).for_each(|seat| seat.give(Order::Return));
+        return world.finish();
+    };
+    if let Wait::Blocked(seat) = &turn.wait {
+        return seat.give(Order::Return);
+    }
+    let idle = lock(&world.idle_threads).pop();
+    if let Some(seat) = idle {
+        return seat.give(Order::Poll(turn));
+    }
+    let seat = Arc::new(Seat::default());
+    seat.give(Order::Poll(turn));
+    let builder = thread::Builder::new().name("simulation".to_owned()).stack_size(STACK_BYTES);
+    if let Err(error) = builder.spawn(move || work(&seat)) {
+        world.fail("no thread", format!("cannot start a thread for a task that blocks: {error}"));
+        hand_over(world, None);
+    }
+}
+
+fn work(seat: &Arc<Seat>) {
+    #[cfg(any(feature = "coordination", feature = "crdt", feature = "events"))]
+    crate::internal::replace_ambient(crate::driver::runtime::wall_clock, crate::driver::runtime::random);
+    while let Order::Poll(first) = seat.wait() {
+        let world = Arc::clone(&first.owner.world);
+        let mut next = Some(first);
+        while let Some(turn) = next.take_if(|turn| matches!(turn.wait, Wait::Suspended(_))) {
+            poll(&world, seat, turn);
+            next = world.scheduler.next(&world);
+        }
+        lock(&world.idle_threads).push(Arc::clone(seat));
+        hand_over(&world, next);
+    }
+    WORKER.take();
+}
+
+fn poll(world: &World, seat: &Arc<Seat>, turn: Turn) {
+    let Turn { id, wait: Wait::Suspended(mut future), owner, waker, is_aborted } = turn else { return };
+    let processes = vec![Arc::clone(&owner)];
+    WORKER.replace(Some(Worker {
+        seat: Arc::clone(seat),
+        task: id,
+        waker: waker.clone(),
+        processes,
+        parks: 0,
+    }));
+    // The future is dropped inside, because its destructors may block or panic too.
+    let polled = catch_unwind(AssertUnwindSafe(|| {
+        let is_live = !is_aborted && !owner.is_dead();
+        let is_pending = is_live && poll_with(&waker, &mut |cx| future.as_mut().poll(cx)).is_pending();
+        (is_pending && !owner.is_dead()).then_some(future)
+    }));
+    match polled {
+        Ok(Some(future)) => return world.scheduler.suspend(id, Wait::Suspended(future), &[owner]),
+        Err(payload) if !payload.is::<Killed>() && !owner.is_dead() => {
+            world.fail("panic", format!("{} panicked: {}", world.scheduler.running(), message(&*payload)));
+        }
+        Ok(None) | Err(_) => {}
+    }
+    world.scheduler.remove(id);
+}
+
+/// Blocks this task until `future` is ready, at most for `timeout`.
+pub(in crate::driver) fn block_for<F: Future>(
+    process: &Arc<Process>,
+    timeout: Duration,
+    future: F,
+) -> Option<F::Output> {
+    let mut future = pin!(future);
+    let mut output = None;
+    block(process, timeout, &mut |cx| future.as_mut().poll(cx).map(|ready| output = Some(ready)));
+    output
+}
+
+fn block(process: &Arc<Process>, timeout: Duration, poll: &mut dyn FnMut(&mut Context<'_>) -> Poll<()>) {
+    let Some(waker) = with_worker(|worker| worker.waker.clone()) else { return };
+    let mut sleep = process.sleep(timeout);
+    while poll_with(&waker, poll).is_pending()
+        && Pin::new(&mut sleep).poll(&mut Context::from_waker(&waker)).is_pending()
+    {
+        unwind_if_killed();
+        park(&process.world);
+        unwind_if_killed();
+    }
+}
+
+/// Polls once. A poll that has blocked may have consumed a wake-up for another part of its future, so it is repeated.
+fn poll_with(waker: &Waker, poll: &mut dyn FnMut(&mut Context<'_>) -> Poll<()>) -> Poll<()> {
+    let parks = || with_worker(|worker| worker.parks);
+    let before = parks();
+    let polled = poll(&mut Context::from_waker(waker));
+    if polled.is_pending() && parks() != before {
+        waker.wake_by_ref();
+    }
+    polled
+}
+
+/// Blocks this thread until its task is woken, and has its turn.
+fn park(world: &Arc<World>) {
+    let suspend = |worker: &mut Worker| {
+        world.scheduler.suspend(worker.task, Wait::Blocked(Arc::clone(&worker.seat)), &worker.processes);
+        worker.parks += 1;
+        (worker.task, Arc::clone(&worker.seat))
+    };
+    let Some((task, seat)) = with_worker(suspend) else { return };
+    let next = world.scheduler.next(world);
+    if next.as_ref().is_none_or(|turn| turn.id != task) {
+        hand_over(world, next);
+        seat.wait();
+    }
+}
+
+pub(in crate::driver) async fn yield_now() {
+    let mut has_yielded = false;
+    poll_fn(|cx| {
+        if core::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
+/// Locks a mutex of the driver. If its holder waits in a simulation, a real wait would never end.
+pub(in crate::driver) fn lock_in_turns<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    loop {
+        match mutex.try_lock() {
+            Ok(guard) => return guard,
+            Err(TryLockError::Poisoned(poisoned)) => return poisoned.into_inner(),
+            Err(TryLockError::WouldBlock) => match current() {
+                Some(process) => block(&process, LOCK_PAUSE, &mut |_| Poll::Pending),
+                None => return lock(mutex),
+            },
+        }
+    }
+}
+
+/// Lets each panic in a simulation fail its run. The driver catches the panics of steps and handlers, so an assertion in one of them
+/// would otherwise go unnoticed. Other threads retain the previous hook.
+pub(super) fn observe_panics() {
+    static INSTALLED: Once = Once::new();
+    INSTALLED.call_once(|| {
+        let previous = panic::take_hook();
+        panic::set_hook(Box::new(move |info| {
+            let Some(process) = current() else { return previous(info) };
+            let place = info.location().map_or_else(String::new, ToString::to_string);
+            let text = format!("panicked at {place}:\n{}", message(info.payload()));
+            if process.world.tolerates_panics.load(Ordering::Relaxed) {
+                process.log(Topic::Activity, text);
+            } else if !process.is_dead() {
+                process.world.fail(&place, format!("{} {text}", process.host.id));
+            }
+        }));
+    });
+}
+
+fn message(payload: &dyn Any) -> String {
+    let owned = payload.downcast_ref::<String>().map(String::as_str);
+    let text = owned.or_else(|| payload.downcast_ref::<&str>().copied()).unwrap_or("without a message");
+    if text.contains("Tokio 1.x") {
+        return format!(
+            "{text}\nA simulation has no tokio runtime: use `Sim::sleep`, `Sim::timeout` and `Sim::spawn`."
+        );
+    }
+    text.to_owned()
+}

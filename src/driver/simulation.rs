@@ -1,0 +1,18 @@
+//! The interface of a simulation, which `testing::simulation` exports. `runtime/simulated.rs` is the operating system under it.
+
+mod adapters;
+mod boot;
+mod campaign;
+mod diagnosis;
+mod mix;
+mod node;
+mod nodes;
+mod sim;
+
+pub use self::boot::Boot;
+pub use self::campaign::{Simulation, Summary, simulate};
+pub use self::mix::{FaultKind, FaultMix};
+pub use self::node::{Daemon, Down, SimNode};
+pub use self::nodes::SimNodes;
+pub use self::sim::{Sim, SimTask};
+pub use super::runtime::simulated::{Fault, HostId};

@@ -1,0 +1,105 @@
+//! The adapters in a simulation: how each stops, and its cluster in one call.
+
+use super::Daemon;
+use crate::driver::{self, NodeError};
+
+/// Implements [`Daemon`] for a handle with these type parameters and this method for a graceful stop.
+macro_rules! daemon {
+    ([$($parameters:tt)*] $handle:ty, $stop:ident) => {
+        impl<$($parameters)*> Daemon for $handle {
+            fn stop(&self) {
+                self.$stop();
+            }
+
+            async fn ended(&self) -> Result<(), NodeError> {
+                self.join_async().await
+            }
+        }
+    };
+}
+
+daemon!([M: driver::Driven] driver::Handle<M>, shutdown);
+#[cfg(feature = "raft")]
+daemon!([S: driver::service::Served] driver::service::Service<S>, shutdown_gracefully);
+#[cfg(feature = "raft")]
+daemon!([] driver::service::Host, shutdown);
+#[cfg(feature = "coordination")]
+daemon!([] driver::coordination::KeyspaceNode, shutdown);
+#[cfg(feature = "events")]
+daemon!([] driver::events::EventNode, shutdown);
+#[cfg(feature = "sharding")]
+daemon!([S: driver::sharding::Sharded] driver::sharding::Node<S>, shutdown_gracefully);
+#[cfg(feature = "saga")]
+daemon!([] driver::sagas::Sagas, shutdown);
+#[cfg(feature = "commit")]
+daemon!([W: driver::transactions::Work] driver::transactions::Transactions<W>, shutdown);
+#[cfg(feature = "commit")]
+daemon!([W: driver::transactions::Work] driver::transactions::ResourceServer<W>, shutdown);
+#[cfg(feature = "crdt")]
+daemon!([S: driver::crdt::Syncable] driver::crdt::SyncedCrdt<S>, shutdown);
+#[cfg(feature = "leaderless")]
+daemon!([K: 'static, V: 'static] driver::leaderless::Leaderless<K, V>, shutdown);
+#[cfg(feature = "rpc")]
+daemon!([] driver::rpc::Rpc, shutdown);
+
+/// Clusters with the limits that the seed draws. For other settings or adapters, write the program with [`nodes`](Self::nodes).
+#[cfg(feature = "raft")]
+impl super::Sim {
+    /// A replicated service with the state machine `S`.
+    #[must_use]
+    pub fn service<S: driver::service::Served>(
+        self,
+        count: usize,
+    ) -> super::SimNodes<driver::service::Service<S>> {
+        self.nodes(count, |boot| Ok(created(boot)?.start(boot.directory())?))
+    }
+
+    /// A keyspace, with its locks and other recipes.
+    #[cfg(feature = "coordination")]
+    #[must_use]
+    pub fn keyspace(self, count: usize) -> super::SimNodes<driver::coordination::KeyspaceNode> {
+        self.nodes(count, |boot| {
+            Ok(driver::coordination::KeyspaceNode::start(created(boot)?, boot.directory())?)
+        })
+    }
+
+    /// An event store, with its topics and queues.
+    #[cfg(feature = "events")]
+    #[must_use]
+    pub fn events(self, count: usize) -> super::SimNodes<driver::events::EventNode> {
+        self.nodes(count, |boot| Ok(driver::events::EventNode::start(created(boot)?, boot.directory())?))
+    }
+
+    /// A store of sagas with one definition. One node has one directory; more nodes replicate it.
+    #[cfg(feature = "saga")]
+    #[must_use]
+    pub fn sagas<I: 'static>(
+        self,
+        count: usize,
+        saga: &driver::sagas::Saga<I>,
+    ) -> super::SimNodes<driver::sagas::Sagas> {
+        let saga = saga.clone();
+        self.nodes(count, move |boot| {
+            let mut setup = driver::sagas::Setup::new().with(&saga);
+            if count > 1 {
+                setup = setup.replicated(boot.cluster(), boot.me(), boot.members());
+            }
+            boot.vary_limits(&mut setup.options.limits);
+            setup.raft.iter_mut().for_each(|raft| boot.vary_raft(raft));
+            if boot.is_first() {
+                setup.create(boot.directory())?;
+            }
+            Ok(setup.open(boot.directory())?)
+        })
+    }
+}
+
+/// The setup of a replica whose store exists.
+#[cfg(feature = "raft")]
+fn created(boot: &super::Boot) -> Result<driver::service::Setup, driver::StartError> {
+    let setup = boot.service_setup();
+    if boot.is_first() {
+        setup.create(boot.directory())?;
+    }
+    Ok(setup)
+}

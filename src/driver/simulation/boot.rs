@@ -1,0 +1,144 @@
+//! What the program of a simulated node knows at its start, and the limits that a seed draws for it.
+
+use core::time::Duration;
+use std::io::{self, Write};
+use std::path::Path;
+
+use super::{HostId, Sim};
+use crate::driver::Limits;
+use crate::driver::runtime::files::Draft;
+use crate::id::{ClusterId, NodeId};
+
+const PORT: u16 = 7100;
+
+pub(super) fn address(node: NodeId) -> String {
+    format!("n{}:{PORT}", node.0)
+}
+
+/// Lets the seed replace each of these fields by one of the listed values.
+macro_rules! vary {
+    ($boot:ident, $($settings:ident.$field:ident: $others:expr,)+) => {$(
+        let name = concat!(stringify!($settings), ".", stringify!($field));
+        $settings.$field = $boot.sim.vary(name, $settings.$field, &$others);
+    )+};
+}
+
+/// The arguments of one start of a [program](Sim::nodes).
+#[derive(Debug)]
+pub struct Boot {
+    sim: Sim,
+    host: HostId,
+    known: Vec<NodeId>,
+    is_joining: bool,
+    pub(super) is_first: bool,
+}
+
+impl Boot {
+    pub(super) const fn new(sim: Sim, host: HostId, known: Vec<NodeId>, is_joining: bool) -> Self {
+        Self { sim, host, known, is_joining, is_first: true }
+    }
+
+    /// The simulation. A task that the program [spawns](Sim::spawn) ends with its process.
+    #[must_use]
+    pub const fn sim(&self) -> Sim {
+        self.sim
+    }
+
+    pub(super) const fn host(&self) -> HostId {
+        self.host
+    }
+
+    /// The id of the cluster. All nodes of a run get the same.
+    #[must_use]
+    pub const fn cluster(&self) -> ClusterId {
+        ClusterId(1)
+    }
+
+    /// The id of this node.
+    #[must_use]
+    pub const fn me(&self) -> NodeId {
+        self.host.node
+    }
+
+    /// The founders with their addresses, such as `n1:7100`. A joining node gets the nodes at the time of its creation, and itself.
+    #[must_use]
+    pub fn members(&self) -> Vec<(NodeId, String)> {
+        self.known.iter().map(|node| (*node, address(*node))).collect()
+    }
+
+    /// A directory for the store. Each host has its own disk, so any other path will do as well.
+    #[must_use]
+    pub fn directory(&self) -> &'static Path {
+        Path::new("/data")
+    }
+
+    /// Whether the store has to be created. No random fault interrupts a first start.
+    #[must_use]
+    pub const fn is_first(&self) -> bool {
+        self.is_first
+    }
+
+    /// Whether the node was [added](super::SimNodes::add) to a running cluster.
+    #[must_use]
+    pub const fn is_joining(&self) -> bool {
+        self.is_joining
+    }
+
+    /// Writes a file durably to the disk of this host, such as a backup to restore.
+    ///
+    /// # Errors
+    /// The disk is full, or has failed.
+    pub fn write_file(&self, path: impl AsRef<Path>, bytes: &[u8]) -> io::Result<()> {
+        let mut draft = Draft::beside(path.as_ref())?;
+        draft.file.write_all(bytes)?;
+        draft.file.sync_all()?;
+        draft.publish(path.as_ref())
+    }
+
+    /// Lets the seed [shorten](Sim::vary) the queues, batches and timeouts of the driver.
+    pub fn vary_limits(&self, limits: &mut Limits) {
+        vary!(
+            self,
+            limits.messages_in: [2, 16],
+            limits.messages_out: [8, 64],
+            limits.requests: [4, 64],
+            limits.batch_records: [1, 3],
+            limits.load_bytes: [1, 256],
+            limits.write_bytes: [64, 1024],
+            limits.keep_alive: [Duration::from_millis(200)],
+            limits.stop_timeout: [Duration::from_millis(100), Duration::from_secs(1)],
+        );
+    }
+
+    /// Lets the seed shrink the messages, windows, caches and chunks of Raft.
+    #[cfg(feature = "raft")]
+    pub fn vary_raft(&self, raft: &mut crate::raft::Config) {
+        vary!(
+            self,
+            raft.max_append_entries: [1, 3],
+            raft.max_inflight_messages: [1, 2],
+            raft.max_uncommitted_entries: [8, 64],
+            raft.max_cached_entries: [1, 8],
+            raft.max_chunk_bytes: [256, 2048],
+            raft.trailing_entries: [0, 5],
+            raft.max_pending_reads: [2],
+        );
+    }
+
+    /// The setup of a replica on this host, with the limits of this seed. At the first start, it still has to create its store.
+    #[cfg(feature = "raft")]
+    #[must_use]
+    pub fn service_setup(&self) -> crate::driver::service::Setup {
+        let mut setup = crate::driver::service::Setup::new(self.cluster(), self.me(), self.members());
+        self.vary_limits(&mut setup.options.limits);
+        let config = &mut setup.config;
+        self.vary_raft(&mut config.raft);
+        vary!(
+            self,
+            config.request_timeout: [Duration::from_millis(500), Duration::from_secs(1)],
+            config.max_pending_requests: [4, 64],
+            config.compact_after_bytes: [512, 4096],
+        );
+        if self.is_joining { setup.joining() } else { setup }
+    }
+}

@@ -1,0 +1,145 @@
+//! Explains a run that has failed: repeats it, removes the faults that the failure does not need, and prints its timeline.
+#![allow(clippy::disallowed_methods, reason = "the command names the test, outside of any run")]
+
+use core::time::Duration;
+use std::sync::Arc;
+
+use super::campaign::{FAULTS, SEEDS, TIMELINE};
+use crate::driver::runtime::Stopwatch;
+use crate::driver::runtime::simulated::{Entry, Record, Settings, Topic, World};
+
+/// No further attempt to remove faults begins after this real time.
+const SHRINKING_TIME: Duration = Duration::from_secs(20);
+/// A report has this many lines of faults, and of other activity, from the end of the timeline.
+const FAULT_LINES_MAX: usize = 100;
+const ACTIVITY_LINES_MAX: usize = 40;
+
+pub(super) struct Test(pub(super) Arc<dyn Fn() + Send + Sync>);
+
+impl Test {
+    pub(super) fn run(&self, settings: &Settings) -> Record {
+        let test = Arc::clone(&self.0);
+        World::run(settings.clone(), Box::new(move || test()))
+    }
+}
+
+/// Fails if two runs of `seed` differ.
+pub(super) fn compare(seed: u64, first: &Record, second: &Record) -> Result<(), String> {
+    if first.digest == second.digest && kind(first) == kind(second) {
+        return Ok(());
+    }
+    let pairs = first.timeline.iter().zip(&second.timeline);
+    let equal = pairs.take_while(|(one, other)| one.digest == other.digest).count();
+    let next = |record: &Record| match (record.timeline.get(equal), &record.failure) {
+        (Some(entry), _) => entry.to_string(),
+        (None, Some(cause)) => cause.text.clone(),
+        (None, None) => "the end".to_owned(),
+    };
+    Err(format!(
+        "two runs of seed {seed} diverge. Some code depends on more than the seed: on the order of a `HashMap`, a real clock, a random \
+         number, a thread, or state that outlives a run. They differ by\n{}\nand\n{}",
+        next(first),
+        next(second)
+    ))
+}
+
+fn kind(record: &Record) -> Option<&str> {
+    record.failure.as_ref().map(|cause| cause.kind.as_str())
+}
+
+/// The message for a run that has failed.
+pub(super) fn explain(test: &Test, mut settings: Settings, mut record: Record, may_shrink: bool) -> String {
+    let mut lines = Vec::new();
+    // A stuck thread may hold locks, and each further run would leave another one.
+    if may_shrink && !record.is_stuck {
+        let injected = record.injected.len();
+        match compare(settings.seed, &record, &test.run(&settings)) {
+            Err(divergence) => {
+                lines.push(format!("The command below may not repeat this failure: {divergence}"));
+            }
+            Ok(()) if injected > 0 => {
+                let is_complete = shrink(test, &mut settings, &mut record);
+                let remark = if is_complete { "" } else { " (the search for fewer is incomplete)" };
+                lines.push(format!(
+                    "It fails with {} of its {injected} faults{remark}.",
+                    record.injected.len()
+                ));
+            }
+            Ok(()) => {}
+        }
+    }
+    if !record.choices.is_empty() {
+        let choices: Vec<_> =
+            record.choices.iter().map(|(name, value)| format!("{name} = {value}")).collect();
+        lines.push(format!("Drawn settings: {}", choices.join(", ")));
+    }
+    lines.extend(excerpt(&record.timeline));
+    let cause = record.failure.map(|cause| cause.text).unwrap_or_default();
+    format!(
+        "seed {} fails: {cause}\n\n{}\n\nRepeat it with the command below. Add {TIMELINE}=all for the whole timeline.\n    {}",
+        settings.seed,
+        lines.join("\n"),
+        command(&settings)
+    )
+}
+
+/// Removes ever smaller runs of faults while the test fails for the same reason (delta debugging). Returns false if time ran out.
+fn shrink(test: &Test, settings: &mut Settings, record: &mut Record) -> bool {
+    let stopwatch = Stopwatch::start();
+    let mut length = record.injected.len();
+    while length > 0 {
+        let before = record.injected.len();
+        // From the end, because removing a late fault leaves the run before it as it was.
+        let mut end = before;
+        while end > 0 {
+            if stopwatch.elapsed() >= SHRINKING_TIME {
+                return false;
+            }
+            let start = end.saturating_sub(length);
+            let mut faults = record.injected.clone();
+            faults.drain(start..end);
+            let fewer = Settings { faults: Some(faults.into_iter().collect()), ..settings.clone() };
+            let attempt = test.run(&fewer);
+            if kind(&attempt) == kind(record) {
+                *settings = fewer;
+                *record = attempt;
+            }
+            end = start.min(record.injected.len());
+        }
+        // One removal can make another one possible.
+        if length > 1 || record.injected.len() == before {
+            length /= 2;
+        }
+    }
+    true
+}
+
+fn excerpt(timeline: &[Entry]) -> Vec<String> {
+    let mut fault_lines = 0..FAULT_LINES_MAX;
+    let mut activity_lines = 0..ACTIVITY_LINES_MAX;
+    let shown = timeline.iter().rev().filter(|entry| match entry.topic {
+        Topic::Fault => fault_lines.next().is_some(),
+        Topic::Activity => activity_lines.next().is_some(),
+    });
+    let mut lines: Vec<_> = shown.map(Entry::to_string).collect();
+    lines.push(format!("Timeline, {} of {} lines:", lines.len(), timeline.len()));
+    lines.reverse();
+    lines
+}
+
+fn command(settings: &Settings) -> String {
+    let faults = match &settings.faults {
+        None => "all".to_owned(),
+        Some(faults) if faults.is_empty() => "none".to_owned(),
+        Some(faults) => faults.iter().map(usize::to_string).collect::<Vec<_>>().join(","),
+    };
+    let mut command = format!("{SEEDS}={} {FAULTS}={faults} cargo test", settings.seed);
+    if let Ok(package) = std::env::var("CARGO_PKG_NAME") {
+        command += &format!(" -p {package}");
+    }
+    // The test harness names each thread after its test.
+    if let Some(test) = std::thread::current().name().filter(|name| *name != "main") {
+        command += &format!(" -- --exact {test}");
+    }
+    command
+}

@@ -1,0 +1,285 @@
+//! Random faults: which kinds a seed draws, when, and for which hosts.
+//!
+//! Each seed omits some kinds (swarm testing): with all kinds at once, one would always hide another. The times of all faults are planned
+//! in advance, and each fault has a number. So a run can be repeated with some of them left out.
+
+use core::ops::RangeInclusive;
+use core::time::Duration;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::{Fault, HostId, Sim};
+use crate::driver::monitor::Channel;
+use crate::driver::runtime::simulated::{Dice, Host, Topic, World};
+use crate::driver::runtime::{OnDrop, either};
+
+const MAX_OVERLAPPING: u64 = 3;
+const PAUSE: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(5);
+const LENGTH: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(8);
+const SLOWNESS: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(1);
+const MAX_CALLS_BEFORE_CRASH: usize = 24;
+/// After the faults, all nodes must run again within this time.
+const RECOVERY: Duration = Duration::from_secs(120);
+const RECOVERY_CHECK: Duration = Duration::from_millis(20);
+
+/// A group of [`Fault`]s that a [`FaultMix`] draws or omits together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum FaultKind {
+    /// Kills, also between two calls of the disk.
+    Kill,
+    /// Power cuts of one host and of all, also between two calls of the disk.
+    PowerCut,
+    /// Graceful stops.
+    Stop,
+    /// Paused processes.
+    Pause,
+    /// Partitions of a host or of one link, also in one direction, and flapping.
+    Partition,
+    /// Late packets.
+    SlowNetwork,
+    /// Reset connections.
+    Reset,
+    /// A node and its [twin](super::SimNodes::twin) swap their addresses. It needs a twin.
+    ReusedAddress,
+    /// Slow disks.
+    SlowDisk,
+    /// Hung disks.
+    HungDisk,
+    /// Full disks.
+    FullDisk,
+    /// Failed syncs.
+    FailingDisk,
+    /// Flipped bits. It is no part of the default, because a damaged node needs an operator.
+    Rot,
+    /// Clocks that run fast or slow.
+    ClockDrift,
+    /// Wall clocks that step.
+    ClockStep,
+}
+
+/// The faults of [`Sim::with_fault_mix`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct FaultMix {
+    /// By default all but [`Rot`](FaultKind::Rot).
+    pub kinds: BTreeSet<FaultKind>,
+    /// After this time all faults end, so that the work can finish: 30 s by default.
+    pub duration: Duration,
+    /// The largest drift of a clock, in millionths: 10,000 by default, which is 1 %.
+    pub max_drift_ppm: u16,
+    /// The largest step of a wall clock: 10 s by default.
+    pub max_clock_step: Duration,
+}
+
+impl Default for FaultMix {
+    fn default() -> Self {
+        use FaultKind as K;
+
+        let processes = [K::Kill, K::PowerCut, K::Stop, K::Pause];
+        let network = [K::Partition, K::SlowNetwork, K::Reset, K::ReusedAddress];
+        let disks = [K::SlowDisk, K::HungDisk, K::FullDisk, K::FailingDisk];
+        Self::only([processes, network, disks].concat()).with(K::ClockDrift).with(K::ClockStep)
+    }
+}
+
+impl FaultMix {
+    /// Only these kinds.
+    #[must_use]
+    pub fn only(kinds: impl IntoIterator<Item = FaultKind>) -> Self {
+        Self {
+            kinds: kinds.into_iter().collect(),
+            duration: Duration::from_secs(30),
+            max_drift_ppm: 10_000,
+            max_clock_step: Duration::from_secs(10),
+        }
+    }
+
+    /// Adds a kind.
+    #[must_use]
+    pub fn with(mut self, kind: FaultKind) -> Self {
+        self.kinds.insert(kind);
+        self
+    }
+
+    /// Removes a kind.
+    #[must_use]
+    pub fn without(mut self, kind: FaultKind) -> Self {
+        self.kinds.remove(&kind);
+        self
+    }
+
+    /// Sets the [`duration`](Self::duration).
+    #[must_use]
+    pub fn lasting(self, duration: Duration) -> Self {
+        Self { duration, ..self }
+    }
+
+    /// The faults of one period, by their start.
+    fn plan(&self, dice: &Dice) -> Vec<Planned> {
+        let mut kinds: Vec<_> = self.kinds.iter().copied().filter(|_| !dice.one_in(3)).collect();
+        if kinds.is_empty() {
+            kinds.extend(&self.kinds);
+        }
+        // These have the most variants.
+        let common = [FaultKind::Kill, FaultKind::PowerCut, FaultKind::Partition, FaultKind::Partition];
+        kinds.extend(common.into_iter().filter(|kind| kinds.contains(kind)).collect::<Vec<_>>());
+
+        let mut plan = Vec::new();
+        for _ in 0..=dice.below(MAX_OVERLAPPING) {
+            let mut start = dice.spread(PAUSE);
+            while start < self.duration && !kinds.is_empty() {
+                let length = dice.spread(LENGTH);
+                plan.push(Planned { start, length, kind: dice.pick(&kinds), seed: dice.any() });
+                start += length + dice.spread(PAUSE);
+            }
+        }
+        plan.sort_by_key(|planned| planned.start);
+        plan
+    }
+
+    /// A fault for the hosts that are in service now. `None` if it needs a host that does not exist.
+    fn draw(&self, planned: &Planned, hosts: &[HostId]) -> Option<Fault> {
+        let dice = Dice::new(planned.seed, "fault");
+        let host = *hosts.get(dice.index(hosts.len()))?;
+        let peers: Vec<_> = hosts.iter().filter(|peer| peer.realm == host.realm && **peer != host).collect();
+        let peer = peers.get(dice.index(peers.len())).copied();
+        let calls = u32::try_from(dice.index(MAX_CALLS_BEFORE_CRASH)).ok()?;
+        let slowness = dice.spread(SLOWNESS);
+        let step = dice.spread(self.max_clock_step / 100..=self.max_clock_step);
+        let drift = i32::from(self.max_drift_ppm);
+        Some(match planned.kind {
+            FaultKind::Kill => dice.pick(&[Fault::Kill(host), Fault::KillInWrite(host, calls)]),
+            FaultKind::PowerCut => {
+                dice.pick(&[Fault::PowerCut(host), Fault::PowerCutInWrite(host, calls), Fault::Blackout])
+            }
+            FaultKind::Stop => Fault::Stop(host),
+            FaultKind::Pause => Fault::Pause(host),
+            FaultKind::Partition => dice.pick(&[
+                Fault::Isolate(host),
+                Fault::Cut(host, *peer?),
+                Fault::CutOneWay(host, *peer?),
+                Fault::DropIncoming(host),
+                Fault::DropOutgoing(host),
+                Fault::Flap(host, slowness),
+            ]),
+            FaultKind::SlowNetwork => Fault::SlowNetwork(host, slowness),
+            FaultKind::Reset => Fault::Reset(host),
+            FaultKind::ReusedAddress => Fault::SwapAddresses(
+                host,
+                *hosts.iter().find(|twin| twin.node == host.node && **twin != host)?,
+            ),
+            FaultKind::SlowDisk => Fault::SlowDisk(host, slowness),
+            FaultKind::HungDisk => Fault::HungDisk(host),
+            FaultKind::FullDisk => Fault::FullDisk(host),
+            FaultKind::FailingDisk => Fault::FailingDisk(host),
+            FaultKind::Rot => Fault::Rot(host),
+            FaultKind::ClockDrift => Fault::ClockDrift(host, dice.pick(&[drift, -drift])),
+            FaultKind::ClockStep => {
+                dice.pick(&[Fault::ClockAhead(host, step), Fault::ClockBehind(host, step)])
+            }
+        })
+    }
+}
+
+struct Planned {
+    start: Duration,
+    length: Duration,
+    kind: FaultKind,
+    seed: u64,
+}
+
+/// Random faults.
+impl Sim {
+    /// Runs `work` under the [default faults](FaultMix). They end with the work, or after 30 s. Returns once all nodes run again.
+    ///
+    /// Short work meets few faults. To use the whole period, repeat it while [`faults_continue`](Self::faults_continue).
+    pub async fn with_faults<T>(self, work: impl Future<Output = T>) -> T {
+        self.with_fault_mix(FaultMix::default(), work).await
+    }
+
+    /// As [`with_faults`](Self::with_faults), with the faults of `mix`.
+    ///
+    /// # Panics
+    /// Another such call is in progress.
+    pub async fn with_fault_mix<T>(self, mix: FaultMix, work: impl Future<Output = T>) -> T {
+        let was_drawing = self.world().is_drawing_faults.swap(true, Ordering::Relaxed);
+        assert!(!was_drawing, "`with_faults` is in progress already: run all work inside of one call");
+        let ended = Arc::new(Channel::new());
+        let injector = self.spawn(self.inject_planned(mix, Arc::clone(&ended)));
+        let ends_faults = OnDrop(|| ended.close());
+        let result = work.await;
+        drop(ends_faults);
+        if injector.await.is_ok() {
+            self.wait_for_nodes().await;
+        }
+        result
+    }
+
+    /// Whether the period of [`with_faults`](Self::with_faults) still lasts.
+    #[must_use]
+    pub fn faults_continue(self) -> bool {
+        self.world().is_drawing_faults.load(Ordering::Relaxed)
+    }
+
+    async fn inject_planned(self, mix: FaultMix, ended: Arc<Channel<()>>) {
+        let world = self.world();
+        let _ends_period = OnDrop(|| world.is_drawing_faults.store(false, Ordering::Relaxed));
+        let first = world.journal.edit(|record| record.planned).flatten().unwrap_or(0);
+        let plan = mix.plan(&Dice::new(world.settings.seed, &format!("faults from {first}")));
+        world.journal.edit(|record| record.planned = Some(first + plan.len()));
+
+        let faults = (first..).zip(plan).map(|(number, planned)| self.carry_out(&mix, number, planned));
+        let faults = faults.collect();
+        let injected = async {
+            crate::driver::runtime::as_each_ends(faults, |_, ()| {}).await;
+            core::future::pending().await
+        };
+        self.timeout(mix.duration, either(ended.pop(), injected)).await;
+    }
+
+    /// Injects one fault, and heals it at its end or when this future is dropped. A fault that is left out waits just the same, so the
+    /// schedule changes as little as possible.
+    async fn carry_out(self, mix: &FaultMix, number: usize, planned: Planned) {
+        let world = self.world();
+        self.sleep(planned.start).await;
+        let hosts: Vec<_> = hosts_in_service(&world).map(|host| host.id).collect();
+        let is_selected = world.settings.faults.as_ref().is_none_or(|selected| selected.contains(&number));
+        let fault = mix.draw(&planned, &hosts).filter(|_| is_selected);
+        if let Some(fault) = fault {
+            world.journal.edit(|record| record.injected.push(number));
+            world.log(Topic::Fault, HostId::TEST, format!("fault {number}: {fault:?}"));
+            world.inject(fault);
+        }
+        let _heals = OnDrop(|| _ = fault.map(|fault| world.heal(fault)));
+        self.sleep(planned.length).await;
+    }
+
+    /// Waits for each node that has no reason to be down.
+    async fn wait_for_nodes(self) {
+        let world = self.world();
+        let is_missing = |host: &Arc<Host>| {
+            let runs =
+                host.process().is_some_and(|it| it.status.read(|it| it.is_serving && !it.is_asked_to_stop));
+            !runs && !host.disk.is_rotten() && !world.has_fault(|fault| fault.affects(host))
+        };
+        let deadline = self.now() + RECOVERY;
+        while let Some(host) = hosts_in_service(&world).find(is_missing) {
+            if self.now() >= deadline {
+                let is_tolerated = world.tolerates_node_errors.load(Ordering::Relaxed);
+                assert!(
+                    is_tolerated,
+                    "{} hangs in its stop or start, {RECOVERY:?} after the last fault",
+                    host.id
+                );
+                return;
+            }
+            self.sleep(RECOVERY_CHECK).await;
+        }
+    }
+}
+
+fn hosts_in_service(world: &World) -> impl Iterator<Item = Arc<Host>> + use<> {
+    world.hosts().into_iter().filter(|host| host.is_in_service.load(Ordering::Relaxed))
+}

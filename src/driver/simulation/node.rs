@@ -1,0 +1,296 @@
+//! One node of a simulation: the supervisor that restarts its process, and the calls of clients.
+
+use core::fmt::{self, Debug, Write};
+use core::panic::Location;
+use core::time::Duration;
+use std::io::{self, Read};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::{Boot, HostId, Sim};
+use crate::driver::NodeError;
+use crate::driver::directory::Access;
+use crate::driver::monitor::{Monitor, block_on};
+use crate::driver::runtime::simulated::{Crash, File, Host, Process, Topic, wait_until};
+use crate::driver::runtime::{OnDrop, either};
+use crate::id::NodeId;
+
+/// The longest way of a client's request to its node.
+const CALL_DELAY: Duration = Duration::from_millis(1);
+/// The time in which a client finds that a node is down.
+const REFUSAL_DELAY: Duration = Duration::from_millis(10);
+const RESTART_DELAY: Duration = Duration::from_millis(200);
+/// A process outlives its node by this time, so its callers read their replies.
+const EXIT_DELAY: Duration = Duration::from_millis(100);
+/// The most bytes of a result in the timeline.
+const RESULT_BYTES_MAX: usize = 120;
+
+/// The handle of a running program, as its supervisor uses it. The handle of each adapter implements it. For a type of your own, forward
+/// both methods to the handles in it.
+pub trait Daemon: Send + Sync + 'static {
+    /// Begins a graceful stop, as on `SIGTERM`.
+    fn stop(&self);
+
+    /// Waits until the program has ended, after a stop or by itself.
+    fn ended(&self) -> impl Future<Output = Result<(), NodeError>> + Send;
+}
+
+/// Why a call has no result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Down {
+    /// The node was not running, so the call has not begun.
+    NotRunning,
+    /// The process has ended during the call. Its outcome is unknown.
+    Killed,
+}
+
+impl fmt::Display for Down {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::NotRunning => "the node is not running: call another one",
+            Self::Killed => "the process has ended during the call, so the outcome is unknown",
+        })
+    }
+}
+
+impl core::error::Error for Down {}
+
+pub(super) type Program<H> = Arc<dyn Fn(&Boot) -> Result<H, Box<dyn core::error::Error>> + Send + Sync>;
+
+/// A host whose program returns the handle `H`. Whenever the program has ended, it starts again. Clones refer to the same node.
+pub struct SimNode<H>(Arc<Shared<H>>);
+
+struct Shared<H> {
+    sim: Sim,
+    host: Arc<Host>,
+    state: Monitor<State<H>>,
+}
+
+struct State<H> {
+    running: Option<(Arc<Process>, Arc<H>)>,
+    starts: u64,
+    last_error: Option<String>,
+    is_destroyed: bool,
+}
+
+impl<H: Daemon> SimNode<H> {
+    /// Its id in its cluster.
+    #[must_use]
+    pub fn id(&self) -> NodeId {
+        self.host().node
+    }
+
+    /// Its host, which a [`Fault`](super::Fault) names.
+    #[must_use]
+    pub fn host(&self) -> HostId {
+        self.0.host.id
+    }
+
+    /// Its address, such as `n2:7100`.
+    #[must_use]
+    pub fn address(&self) -> String {
+        super::boot::address(self.id())
+    }
+
+    /// Runs `call` in the node's process, with its current handle. The timeline has the call and its result.
+    ///
+    /// The call is paused and killed with the node, as a request handler would be. So use the handle, its guards and its watches only
+    /// inside of calls. No partition lies between the test and a node.
+    ///
+    /// # Errors
+    /// [`Down`].
+    #[track_caller]
+    pub fn call<T: Debug>(&self, call: impl AsyncFnOnce(&H) -> T) -> impl Future<Output = Result<T, Down>> {
+        self.call_from(Location::caller(), call)
+    }
+
+    pub(super) async fn call_from<T: Debug>(
+        &self,
+        place: &Location<'_>,
+        call: impl AsyncFnOnce(&H) -> T,
+    ) -> Result<T, Down> {
+        let sim = self.0.sim;
+        sim.delay(CALL_DELAY).await;
+        let Some((process, handle)) = self.0.state.read(State::live) else {
+            sim.sleep(REFUSAL_DELAY).await;
+            return Err(Down::NotRunning);
+        };
+        let began = sim.now();
+        process.log(Topic::Activity, format!("call at {}:{}", place.file(), place.line()));
+        let result = process.run(async move { call(&handle).await }).await;
+        log_result(&process, began, result.as_ref().map_or(&Down::Killed, |result| result));
+        result.ok_or(Down::Killed)
+    }
+
+    /// Whether its program has started, and has not ended.
+    #[must_use]
+    pub fn is_running(&self) -> bool {
+        self.0.state.read(|state| state.live().is_some())
+    }
+
+    /// Waits until the node runs, and is not stopping.
+    pub async fn started(&self) {
+        let is_stopping = |process: &Process| process.status.read(|status| status.is_asked_to_stop);
+        wait_until(&self.0.state, |state| state.live().is_some_and(|(process, _)| !is_stopping(&process)))
+            .await;
+    }
+
+    /// Waits until the node does not run.
+    pub async fn stopped(&self) {
+        wait_until(&self.0.state, |state| state.live().is_none()).await;
+    }
+
+    /// How often its program has started.
+    #[must_use]
+    pub fn starts(&self) -> u64 {
+        self.0.state.read(|state| state.starts)
+    }
+
+    /// The last error with which its program has ended, or failed to start.
+    #[must_use]
+    pub fn last_error(&self) -> Option<String> {
+        self.0.state.read(|state| state.last_error.clone())
+    }
+
+    /// Ends the node for good, as if its machine were lost.
+    pub fn destroy(&self) {
+        let Shared { sim, host, state } = &*self.0;
+        sim.world().log(Topic::Fault, host.id, "is destroyed".to_owned());
+        state.change(|state| state.is_destroyed = true);
+        host.is_in_service.store(false, Ordering::Relaxed);
+        sim.world().crash(host, Crash::PowerCut);
+    }
+
+    pub(super) fn is_destroyed(&self) -> bool {
+        self.0.state.read(|state| state.is_destroyed)
+    }
+
+    /// Reads a file of its disk, such as a backup, also while the node is down. [`Boot::write_file`] gives it to another node.
+    ///
+    /// # Errors
+    /// There is no such file.
+    pub fn read_file(&self, path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
+        let reader = Process::unlisted(&self.0.sim.world(), &self.0.host);
+        let mut bytes = Vec::new();
+        File::open(reader, path.as_ref(), Access::Read)?.read_to_end(&mut bytes)?;
+        Ok(bytes)
+    }
+}
+
+impl<H> State<H> {
+    fn live(&self) -> Option<(Arc<Process>, Arc<H>)> {
+        self.running.clone().filter(|(process, _)| !process.is_dead())
+    }
+}
+
+/// The supervisor.
+impl<H: Daemon> SimNode<H> {
+    pub(super) fn launch(boot: Boot, program: Program<H>) -> Self {
+        let sim = boot.sim();
+        let world = sim.world();
+        let state = State { running: None, starts: 0, last_error: None, is_destroyed: false };
+        let node =
+            Self(Arc::new(Shared { sim, host: world.add_host(boot.host()), state: Monitor::new(state) }));
+        // The supervisor belongs to the test, also if a call at another node has added this one.
+        if let Some(test) = world.host(HostId::TEST).and_then(|host| host.process()) {
+            test.spawn(format!("start of {}", node.host()), Box::pin(node.clone().supervise(boot, program)));
+        }
+        node
+    }
+
+    pub(super) fn wait_for_first_start(&self) {
+        block_on(wait_until(&self.0.state, |state| state.starts > 0 || state.last_error.is_some()));
+    }
+
+    async fn supervise(self, mut boot: Boot, program: Program<H>) {
+        let Shared { sim, host, state } = &*self.0;
+        let world = sim.world();
+        while !self.is_destroyed() {
+            let errors_before = host.disk.errors();
+            let process = Process::start(&world, host);
+            if let Some(outcome) = process.run(self.serve(&process, &boot, &program)).await {
+                if let Err(error) = outcome {
+                    process.log(Topic::Fault, error.clone());
+                    let has_excuse = host.disk.errors() > errors_before || host.disk.is_rotten();
+                    if !has_excuse && !world.tolerates_node_errors.load(Ordering::Relaxed) {
+                        world.fail("node error", format!("{} {error}", host.id));
+                    }
+                    state.change(|state| state.last_error = Some(error));
+                }
+                sim.sleep(EXIT_DELAY).await;
+                world.crash(host, Crash::Kill);
+            }
+            boot.is_first = self.starts() == 0;
+            sim.delay(RESTART_DELAY).await;
+            world.wait_for_healing(|fault| fault.prevents_start(host)).await;
+        }
+    }
+
+    /// The life of one process.
+    async fn serve(&self, process: &Arc<Process>, boot: &Boot, program: &Program<H>) -> Result<(), String> {
+        let Shared { host, state, .. } = &*self.0;
+        let handle = Arc::new(program(boot).map_err(|error| format!("does not start: {error}"))?);
+        process.log(Topic::Fault, "has started".to_owned());
+        host.is_in_service.store(true, Ordering::Relaxed);
+        process.status.change(|status| status.is_serving = true);
+        state.change(|state| {
+            state.running = Some((Arc::clone(process), Arc::clone(&handle)));
+            state.starts += 1;
+        });
+        let _withdraws = OnDrop(|| {
+            process.status.change(|status| status.is_serving = false);
+            state.change(|state| state.running = None);
+        });
+        let obeys = async {
+            wait_until(&process.status, |status| status.is_asked_to_stop).await;
+            handle.stop();
+            core::future::pending().await
+        };
+        match either(handle.ended(), obeys).await {
+            Ok(()) => process.log(Topic::Fault, "has stopped".to_owned()),
+            // This reports on the requests of a clean stop, and is no failure of the node.
+            Err(error @ NodeError::Unfinished { .. }) => {
+                process.log(Topic::Fault, format!("has stopped: {error}"));
+                state.change(|state| state.last_error = Some(error.to_string()));
+            }
+            Err(error) => return Err(format!("has failed: {error}")),
+        }
+        Ok(())
+    }
+}
+
+impl<H> Clone for SimNode<H> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<H> Debug for SimNode<H> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.host.id.fmt(f)
+    }
+}
+
+fn log_result(process: &Process, began: Duration, result: &dyn Debug) {
+    let mut excerpt = Excerpt(String::new());
+    let ellipsis = if write!(excerpt, "{result:?}").is_err() { "..." } else { "" };
+    let text = format!("call of {:.4} s -> {}{ellipsis}", began.as_secs_f64(), excerpt.0);
+    process.world.log(Topic::Activity, process.host.id, text);
+}
+
+/// Takes the start of a text, and then fails, so a large result costs no time.
+struct Excerpt(String);
+
+impl Write for Excerpt {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        for character in text.chars() {
+            if self.0.len() >= RESULT_BYTES_MAX {
+                return Err(fmt::Error);
+            }
+            self.0.push(character);
+        }
+        Ok(())
+    }
+}
