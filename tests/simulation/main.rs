@@ -1,0 +1,22 @@
+//! The shipped driver in deterministic simulation. Each adapter has a test named `workload`, which draws random faults and judges what its
+//! callers were told, and scenarios with scripted faults. `cargo simulate` runs the workloads alone.
+#![allow(unreachable_pub, reason = "a test binary has no public")]
+
+#[cfg(feature = "rpc")]
+mod calls;
+#[cfg(feature = "coordination")]
+mod coordination;
+#[cfg(feature = "crdt")]
+mod crdt;
+#[cfg(feature = "events")]
+mod events;
+mod harness;
+#[cfg(feature = "leaderless")]
+mod registers;
+#[cfg(all(feature = "saga", feature = "tokio"))]
+mod sagas;
+mod service;
+#[cfg(feature = "sharding")]
+mod sharding;
+#[cfg(feature = "commit")]
+mod transactions;
