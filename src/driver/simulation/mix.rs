@@ -16,7 +16,7 @@ use crate::driver::runtime::{OnDrop, either};
 
 const MAX_OVERLAPPING: u64 = 3;
 const PAUSE: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(5);
-const LENGTH: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(8);
+const SHORTEST_FAULT: Duration = Duration::from_millis(10);
 const SLOWNESS: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(1);
 const MAX_CALLS_BEFORE_CRASH: usize = 24;
 /// After the faults, all nodes must run again within this time.
@@ -67,6 +67,8 @@ pub struct FaultMix {
     pub kinds: BTreeSet<FaultKind>,
     /// After this time all faults end, so that the work can finish: 30 s by default.
     pub duration: Duration,
+    /// The longest that one fault lasts: 20 s by default, which outlasts the default lease of a lock. Short ones are more frequent.
+    pub longest_fault: Duration,
     /// The largest drift of a clock, in millionths: 10,000 by default, which is 1 %.
     pub max_drift_ppm: u16,
     /// The largest step of a wall clock: 10 s by default.
@@ -91,6 +93,7 @@ impl FaultMix {
         Self {
             kinds: kinds.into_iter().collect(),
             duration: Duration::from_secs(30),
+            longest_fault: Duration::from_secs(20),
             max_drift_ppm: 10_000,
             max_clock_step: Duration::from_secs(10),
         }
@@ -130,7 +133,7 @@ impl FaultMix {
         for _ in 0..=dice.below(MAX_OVERLAPPING) {
             let mut start = dice.spread(PAUSE);
             while start < self.duration && !kinds.is_empty() {
-                let length = dice.spread(LENGTH);
+                let length = dice.spread(SHORTEST_FAULT..=self.longest_fault);
                 plan.push(Planned { start, length, kind: dice.pick(&kinds), seed: dice.any() });
                 start += length + dice.spread(PAUSE);
             }
