@@ -7,6 +7,8 @@ mod directory;
 mod recovery;
 #[cfg(feature = "raft")]
 mod service;
+#[cfg(all(target_os = "linux", feature = "sharding"))]
+mod system_calls;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
