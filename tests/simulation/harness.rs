@@ -1,28 +1,35 @@
-//! The simulation itself.
-use quorate::testing::simulate;
+//! The simulation itself: each fault has its stated effect, a seed reproduces its run, and a failure explains itself.
+
+#[cfg(feature = "rpc")]
+mod network;
+mod processes;
+mod reports;
+#[cfg(feature = "coordination")]
+mod speed;
+
 use std::time::Duration;
-#[cfg(feature = "coordination")]
-#[test]
-fn idle() {
-    simulate(0..3, async |sim| {
-        let _n = sim.keyspace(3);
-        sim.sleep(Duration::from_secs(60)).await;
-    });
+
+use quorate::driver::NodeError;
+use quorate::testing::simulation::{Daemon, Sim, SimNode, Simulation};
+
+const MILLISECOND: Duration = Duration::from_millis(1);
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A program that does nothing, and ignores a stop.
+struct Idle;
+
+impl Daemon for Idle {
+    fn stop(&self) {}
+
+    async fn ended(&self) -> Result<(), NodeError> {
+        std::future::pending().await
+    }
 }
-#[cfg(feature = "coordination")]
-#[test]
-fn loaded() {
-    simulate(0..20, async |sim| {
-        let n = sim.keyspace(3);
-        sim.with_faults(sim.concurrently(3, async |_| {
-            let mut last = None;
-            while sim.faults_continue() {
-                let r = Some(n.retry(async |k| k.put("a", "b").await).await);
-                assert!(r > last);
-                last = r;
-                sim.delay(Duration::from_millis(300)).await;
-            }
-        }))
-        .await;
-    });
+
+fn idle_node(sim: Sim) -> SimNode<Idle> {
+    sim.nodes(1, |_| Ok(Idle)).any()
+}
+
+fn scripted() -> Simulation {
+    Simulation::new(0..3).default_limits()
 }

@@ -1,0 +1,77 @@
+//! Faults of the network, as calls between nodes meet them.
+
+use quorate::driver::rpc::{Method, Rpc, Setup};
+use quorate::id::NodeId;
+use quorate::testing::simulation::{Fault, HostId, Sim, SimNodes};
+
+use super::{MILLISECOND, SECOND, scripted};
+
+const NAME: Method<(), String> = Method::new("name");
+const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+
+/// Three connected nodes, which answer with the name of their host.
+async fn connected(sim: Sim) -> SimNodes<Rpc> {
+    let nodes = sim.nodes(NODES.len(), move |boot| {
+        let setup = Setup::among(boot.cluster(), boot.me(), boot.members());
+        Ok(setup.serve(NAME, move |(), _| async move { sim.host().to_string() }).start()?)
+    });
+    sim.sleep(SECOND).await;
+    nodes
+}
+
+/// A call of the first node.
+async fn ask(nodes: &SimNodes<Rpc>, callee: NodeId) -> Option<String> {
+    nodes.get(NODES[0]).call(async |rpc| rpc.call(callee, NAME, &(), 3 * SECOND).await).await.unwrap().ok()
+}
+
+#[test]
+fn a_partition_cuts_only_its_links() {
+    scripted().run(async |sim| {
+        let nodes = connected(sim).await;
+        let [one, two, _] = NODES.map(HostId::from);
+        let faults = [
+            Fault::Isolate(two),
+            Fault::Cut(two, one),
+            Fault::CutOneWay(one, two),
+            Fault::CutOneWay(two, one),
+            Fault::DropIncoming(two),
+            Fault::DropOutgoing(two),
+            Fault::Flap(two, 5 * SECOND),
+        ];
+        for fault in faults {
+            sim.inject(fault);
+            assert_eq!(ask(&nodes, NODES[1]).await, None, "{fault:?}");
+            assert_eq!(ask(&nodes, NODES[2]).await.unwrap(), "n3");
+            sim.heal(fault);
+            sim.sleep(3 * SECOND).await;
+            assert_eq!(ask(&nodes, NODES[1]).await.unwrap(), "n2");
+        }
+    });
+}
+
+#[test]
+fn a_slow_network_delays_both_directions() {
+    scripted().run(async |sim| {
+        let nodes = connected(sim).await;
+        ask(&nodes, NODES[1]).await.unwrap();
+        sim.inject(Fault::SlowNetwork(NODES[1].into(), 100 * MILLISECOND));
+        let began = sim.now();
+        ask(&nodes, NODES[1]).await.unwrap();
+        assert!((200..205).contains(&(sim.now() - began).as_millis()));
+    });
+}
+
+#[test]
+fn a_swapped_address_leads_to_the_twin() {
+    scripted().run(async |sim| {
+        let nodes = connected(sim).await;
+        let twins = nodes.twin();
+        assert_eq!(ask(&twins, NODES[1]).await.unwrap(), "n2'");
+        // With both addresses swapped, the reply finds its way back.
+        for node in &NODES[..2] {
+            sim.inject(Fault::SwapAddresses(nodes.get(*node).host(), twins.get(*node).host()));
+        }
+        sim.sleep(SECOND).await;
+        assert_eq!(ask(&nodes, NODES[1]).await.unwrap(), "n2'");
+    });
+}

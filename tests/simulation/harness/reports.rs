@@ -1,0 +1,146 @@
+//! What a test is told when it fails, hangs, diverges or checks nothing.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::process::Command;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::task::Poll;
+use std::{env, future, thread};
+
+use quorate::testing::simulation::{FaultKind, FaultMix, Sim, Simulation, simulate};
+
+use super::{Idle, MILLISECOND, SECOND, idle_node, scripted};
+
+/// Marks a copy of this test binary that a test has started.
+const IS_CHILD: &str = "QUORATE_TEST_CHILD";
+
+#[track_caller]
+fn assert_fails(
+    simulation: Simulation,
+    expected: &str,
+    test: impl AsyncFn(Sim) + Send + Sync + 'static,
+) -> String {
+    let report =
+        *catch_unwind(AssertUnwindSafe(|| simulation.run(test))).unwrap_err().downcast::<String>().unwrap();
+    assert!(report.contains(expected), "{report}");
+    report
+}
+
+/// Fails once its node has restarted.
+async fn fragile(sim: Sim) {
+    let node = idle_node(sim);
+    sim.with_fault_mix(FaultMix::default().without(FaultKind::Stop), sim.sleep(30 * SECOND)).await;
+    assert_eq!(node.starts(), 1);
+}
+
+#[test]
+fn the_printed_command_repeats_the_shortest_run() {
+    if env::var_os(IS_CHILD).is_some() {
+        simulate(0..1, fragile);
+        return;
+    }
+    let report = assert_fails(Simulation::new(5..20), "It fails with 1 of its", fragile);
+    let (variables, command) = report.lines().last().unwrap().trim().split_once(" cargo test ").unwrap();
+    let mut child = Command::new(env::current_exe().unwrap());
+    child.args(command.split_once("-- ").unwrap().1.split(' ')).env(IS_CHILD, "yes");
+    child.envs(variables.split(' ').map(|variable| variable.split_once('=').unwrap()));
+    let output = |child: &mut Command| {
+        let output = child.output().unwrap();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    let repeated = output(&mut child);
+    assert!(repeated.contains(report.split_once("Timeline").unwrap().1), "{report}\n{repeated}");
+
+    assert!(output(child.env("QUORATE_FAULTS", "none")).contains("1 passed"));
+    assert!(output(child.env("QUORATE_SEEDS", "1-5")).contains("QUORATE_SEEDS is \"1-5\": write it as"));
+}
+
+#[cfg(feature = "events")]
+#[test]
+fn equal_seeds_give_equal_bytes() {
+    use quorate::events::{NewEvent, StreamVersion};
+
+    let digest = |seed, data: &'static str| {
+        let test = async move |sim: Sim| {
+            let nodes = sim.events(3);
+            let event = NewEvent::new("kind", data);
+            nodes
+                .retry(async |node| node.append("stream", StreamVersion::EMPTY, [event.clone()]).await)
+                .await;
+        };
+        simulate(seed..seed + 1, test).digest
+    };
+    assert_eq!(digest(1, "a"), digest(1, "a"));
+    assert_ne!(digest(1, "a"), digest(2, "a"));
+    assert_ne!(digest(1, "a"), digest(1, "b"));
+}
+
+#[test]
+fn state_that_outlives_a_run_is_a_divergence() {
+    let runs = AtomicU32::new(1);
+    assert_fails(scripted(), "two runs of seed 0 diverge", async move |sim| {
+        sim.sleep(runs.fetch_add(1, Ordering::Relaxed) * SECOND).await;
+    });
+}
+
+#[test]
+fn a_caught_panic_fails_unless_it_is_tolerated() {
+    let caught = || assert!(catch_unwind(|| panic!("inside a step")).is_err());
+    assert_fails(scripted(), "inside a step", async move |_| caught());
+    assert_fails(scripted(), "in the test", async move |sim| {
+        sim.tolerate_panics();
+        caught();
+        panic!("in the test");
+    });
+}
+
+#[test]
+fn a_node_that_does_not_start_or_stop_fails() {
+    assert_fails(scripted(), "n1 does not start: no licence", async |sim| {
+        sim.nodes::<Idle>(1, |_| Err("no licence".into()));
+    });
+    assert_fails(scripted(), "n1 hangs in its stop or start", async |sim| {
+        idle_node(sim);
+        sim.with_fault_mix(FaultMix::only([FaultKind::Stop]), sim.sleep(10 * SECOND)).await;
+    });
+}
+
+#[test]
+fn a_run_that_hangs_says_why() {
+    assert_fails(scripted(), "deadlock", async |_| future::pending().await);
+    assert_fails(scripted().time_limit(SECOND), "has not ended", async |sim| sim.sleep(2 * SECOND).await);
+    assert_fails(scripted(), "without a fault: {n1: \"17\"}", async |sim| {
+        sim.nodes(1, |_| Ok(Idle)).retry(async |_| Err::<(), _>(17)).await;
+    });
+    assert_fails(scripted().real_time_limit(100 * MILLISECOND), "blocks on a real sleep", async |_| {
+        loop {
+            thread::park();
+        }
+    });
+}
+
+#[test]
+fn a_busy_loop_is_named() {
+    assert_fails(scripted(), "the task `main` of test is in a busy loop", async |_| {
+        let spin = future::poll_fn(|cx| {
+            cx.waker().wake_by_ref();
+            Poll::<()>::Pending
+        });
+        spin.await;
+    });
+}
+
+#[test]
+fn foreign_threads_and_timers_are_named() {
+    assert_fails(scripted(), "a thread outside of the simulation", async |_| {
+        let waker = future::poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+        thread::spawn(|| waker.wake()).join().unwrap();
+    });
+    assert_fails(scripted(), "use `Sim::sleep`", async |_| tokio::time::sleep(SECOND).await);
+}
+
+#[test]
+fn a_test_that_reaches_nothing_fails() {
+    assert_fails(Simulation::new(3..3), "nothing would run", async |_| {});
+    assert_fails(scripted(), "has injected no fault", async |sim| sim.with_faults(async {}).await);
+    assert_fails(scripted().must_reach(["a", "b"]), "no run has reached [\"b\"]", async |sim| sim.count("a"));
+}
