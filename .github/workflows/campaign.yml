@@ -73,6 +73,25 @@ jobs:
           path: traces
           if-no-files-found: warn
 
+  # The whole driver, with the workloads of all adapters. No machine and no night repeats the seeds of another.
+  driver:
+    strategy:
+      fail-fast: false
+      matrix:
+        share: [0, 1, 2, 3]
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    env:
+      SEEDS_EACH: "500"
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install stable --profile minimal && rustup default stable
+      - run: |
+          from=$(((GITHUB_RUN_NUMBER * ${{ strategy.job-total }} + ${{ matrix.share }}) * SEEDS_EACH))
+          QUORATE_SEEDS=$from..$((from + SEEDS_EACH)) cargo simulate
+
   targets:
     runs-on: ubuntu-latest
     timeout-minutes: 10
