@@ -44,6 +44,7 @@
 //! | a ready-made event loop on threads or tokio, with TCP and an embedded store | `driver` (feature `std` or `tokio`) |
 //! | a replicated service with `write(command).await` and `read(query).await` | `driver::service` |
 //! | a cluster in memory, for tests of your application | `testing` (feature `testing`) |
+//! | your application on the driver, under kills and partitions, from one seed | `testing::simulation` (features `testing` and `std`) |
 //! | model checking, deterministic simulation, fault injection | the package `quorate-check` |
 //!
 //! # Promises
@@ -180,7 +181,8 @@
 //! - `cbor`: the self-describing encoding, for types of an application that change. Enables `wire`.
 //! - `serde`: `Serialize` and `Deserialize` for public inputs, messages, records and states.
 //! - `arbitrary`: `Arbitrary` for the same types, for fuzzing. Needs the standard library.
-//! - `testing`: a cluster in memory, for your dev-dependencies. Brings no dependency. Needs the standard library.
+//! - `testing`: a cluster in memory and, with the driver, its deterministic simulation. For your dev-dependencies. Brings no
+//!   dependency. Needs the standard library.
 //! - `check`: `id::Permute`, the renaming of nodes for symmetry reduction. Only for the package `quorate-check` and for
 //!   tests.
 #![cfg_attr(not(any(test, feature = "driver")), no_std)]
@@ -244,6 +246,10 @@ mod manual {
     #[cfg(all(feature = "raft", feature = "saga", feature = "driver-tokio"))]
     #[doc = include_str!("../docs/sagas.md")]
     mod sagas {}
+
+    #[cfg(all(feature = "coordination", feature = "saga", feature = "driver-tokio", feature = "testing"))]
+    #[doc = include_str!("../docs/simulation.md")]
+    mod simulation {}
 
     #[cfg(all(feature = "coordination", feature = "driver"))]
     #[doc = include_str!("../docs/coordination.md")]

@@ -10,9 +10,10 @@ use crate::driver::runtime::simulated::{Entry, Record, Settings, Topic, World};
 
 /// No further attempt to remove faults begins after this real time.
 const SHRINKING_TIME: Duration = Duration::from_secs(20);
-/// A report has this many lines of faults, and of other activity, from the end of the timeline.
-const FAULT_LINES_MAX: usize = 100;
-const ACTIVITY_LINES_MAX: usize = 40;
+/// A report has the last lines of faults, some activity before each, and the activity at the end.
+const FAULT_LINES: usize = 60;
+const LINES_BEFORE_FAULT: usize = 2;
+const LAST_LINES: usize = 25;
 
 pub(super) struct Test(pub(super) Arc<dyn Fn() + Send + Sync>);
 
@@ -115,14 +116,23 @@ fn shrink(test: &Test, settings: &mut Settings, record: &mut Record) -> bool {
 }
 
 fn excerpt(timeline: &[Entry]) -> Vec<String> {
-    let mut fault_lines = 0..FAULT_LINES_MAX;
-    let mut activity_lines = 0..ACTIVITY_LINES_MAX;
-    let shown = timeline.iter().rev().filter(|entry| match entry.topic {
-        Topic::Fault => fault_lines.next().is_some(),
-        Topic::Activity => activity_lines.next().is_some(),
-    });
-    let mut lines: Vec<_> = shown.map(Entry::to_string).collect();
-    lines.push(format!("Timeline, {} of {} lines:", lines.len(), timeline.len()));
+    let mut lines = Vec::new();
+    let mut faults_left = FAULT_LINES;
+    let mut activity_left = LAST_LINES;
+    let gap = format!("{:>12}", "...");
+    for entry in timeline.iter().rev() {
+        if entry.topic == Topic::Fault && faults_left > 0 {
+            faults_left -= 1;
+            activity_left = activity_left.max(LINES_BEFORE_FAULT);
+            lines.push(entry.to_string());
+        } else if activity_left > 0 {
+            activity_left -= 1;
+            lines.push(entry.to_string());
+        } else if lines.last() != Some(&gap) {
+            lines.push(gap.clone());
+        }
+    }
+    lines.push("Timeline:".to_owned());
     lines.reverse();
     lines
 }

@@ -276,7 +276,7 @@ impl<H> Debug for SimNode<H> {
 fn log_result(process: &Process, began: Duration, result: &dyn Debug) {
     let mut excerpt = Excerpt(String::new());
     let ellipsis = if write!(excerpt, "{result:?}").is_err() { "..." } else { "" };
-    let text = format!("call of {:.4} s -> {}{ellipsis}", began.as_secs_f64(), excerpt.0);
+    let text = format!("call begun at {:.4} s -> {}{ellipsis}", began.as_secs_f64(), excerpt.0);
     process.world.log(Topic::Activity, process.host.id, text);
 }
 
