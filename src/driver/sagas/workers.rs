@@ -88,32 +88,24 @@ impl Workers {
 
     /// Starts the function of a call that has its step's lock.
     fn run(self: &Arc<Self>, call: Call) {
-        let mut turn =
-            Turn { workers: Arc::clone(self), call: call.clone(), outcome: None, unreadable: Arc::default() };
+        let mut turn = Turn { workers: Arc::clone(self), call: call.clone(), result: None };
         let step = self.catalog.definition_of(&call.saga).and_then(|defined| defined.step(call.step));
         let function = step
             .and_then(|step| if call.action == Action::Undo { &step.undo } else { &step.forward }.clone());
-        let invocation = Invocation {
-            call: call.clone(),
-            catalog: Arc::clone(&self.catalog),
-            unreadable: Arc::clone(&turn.unreadable),
-        };
         match function {
             None => {}
             Some(Function::Blocking(function)) => self.pool.run(move || {
-                if turn.is_open() {
-                    turn.end(
-                        catch_unwind(AssertUnwindSafe(|| function(invocation))).unwrap_or_else(panicked),
-                    );
-                }
+                let Some(invocation) = turn.begin() else { return };
+                let unreadable = Arc::clone(&invocation.unreadable);
+                let outcome = catch_unwind(AssertUnwindSafe(|| function(invocation)));
+                turn.end(outcome.unwrap_or_else(panicked), unreadable.get());
             }),
             #[cfg(feature = "driver-tokio")]
             Some(Function::Async(function)) => self.spawn(&call, async move {
-                if turn.is_open() {
-                    turn.end(
-                        crate::driver::runtime::catching(function(invocation)).await.unwrap_or_else(panicked),
-                    );
-                }
+                let Some(invocation) = turn.begin() else { return };
+                let unreadable = Arc::clone(&invocation.unreadable);
+                let outcome = crate::driver::runtime::catching(function(invocation)).await;
+                turn.end(outcome.unwrap_or_else(panicked), unreadable.get());
             }),
         }
     }
@@ -197,25 +189,31 @@ impl Workers {
 struct Turn {
     workers: Arc<Workers>,
     call: Call,
-    outcome: Option<Outcome>,
-    unreadable: Arc<OnceLock<Returned>>,
+    result: Option<Returned>,
 }
 
 impl Turn {
-    fn is_open(&self) -> bool {
-        lock(&self.workers.state).table.is_open(&self.call)
+    /// The argument of the function, if the call is still open. The function's thread allocates it, because that thread frees it:
+    /// memory that crosses threads makes them contend for the allocator.
+    fn begin(&self) -> Option<Invocation> {
+        let is_open = lock(&self.workers.state).table.is_open(&self.call);
+        is_open.then(|| Invocation {
+            call: self.call.clone(),
+            catalog: Arc::clone(&self.workers.catalog),
+            unreadable: Arc::default(),
+        })
     }
 
-    fn end(&mut self, outcome: Outcome) {
-        self.outcome = Some(outcome);
+    fn end(&mut self, outcome: Outcome, unreadable: Option<&Returned>) {
+        let returned =
+            |failure: super::Failure| unreadable.cloned().unwrap_or_else(|| failure.into_returned());
+        self.result = Some(outcome.unwrap_or_else(returned));
     }
 }
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        let unreadable = self.unreadable.get().cloned();
-        let returned = |failure: super::Failure| unreadable.unwrap_or_else(|| failure.into_returned());
-        let result = self.outcome.take().map(|outcome| outcome.unwrap_or_else(returned));
+        let result = self.result.take();
         let mut state = lock(&self.workers.state);
         let sequel = state.table.end(&self.call, result);
         state.tasks.remove(&(self.call.saga.id, self.call.step));
