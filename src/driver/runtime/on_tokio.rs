@@ -15,8 +15,11 @@ impl Runtime {
     }
 
     /// Starts a task on this runtime of tokio. On threads, or after the runtime's end, `task` is dropped.
-    pub(in crate::driver) fn spawn_abortable(&self, task: Boxed<()>) -> Abort {
-        if_simulated!(|process| Abort::Simulated(process.spawn("step".to_owned(), task)));
+    pub(in crate::driver) fn spawn_abortable(
+        &self,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) -> Abort {
+        if_simulated!(|process| Abort::Simulated(process.spawn("step".to_owned(), Box::pin(task))));
         match self {
             Self::Tokio(handle) => Abort::Tokio(handle.spawn(task).abort_handle()),
             Self::Threads => Abort::Dropped,

@@ -112,7 +112,7 @@ impl Workers {
 
     #[cfg(feature = "driver-tokio")]
     fn spawn(&self, call: &Call, task: impl Future<Output = ()> + Send + 'static) {
-        let Some(task) = self.tokio.as_ref().map(|tokio| tokio.spawn_abortable(Box::pin(task))) else {
+        let Some(task) = self.tokio.as_ref().map(|tokio| tokio.spawn_abortable(task)) else {
             return;
         };
         let mut state = lock(&self.state);
