@@ -1,5 +1,6 @@
 //! The simulation itself: each fault has its stated effect, a seed reproduces its run, and a failure explains itself.
 
+mod kills;
 #[cfg(feature = "rpc")]
 mod network;
 mod processes;
@@ -10,7 +11,7 @@ mod speed;
 use std::time::Duration;
 
 use quorate::driver::NodeError;
-use quorate::testing::simulation::{Daemon, Sim, SimNode, Simulation};
+use quorate::testing::simulation::{Daemon, Fault, Sim, SimNode, Simulation};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -28,6 +29,24 @@ impl Daemon for Idle {
 
 fn idle_node(sim: Sim) -> SimNode<Idle> {
     sim.nodes(1, |_| Ok(Idle)).any()
+}
+
+/// Injects `fault` after half a second, for ten seconds.
+fn inject_soon(sim: Sim, fault: Fault) {
+    sim.spawn(async move {
+        sim.sleep(SECOND / 2).await;
+        sim.inject(fault);
+        sim.sleep(10 * SECOND).await;
+        sim.heal(fault);
+    });
+}
+
+struct OnDrop<F: FnMut()>(F);
+
+impl<F: FnMut()> Drop for OnDrop<F> {
+    fn drop(&mut self) {
+        (self.0)();
+    }
 }
 
 fn scripted() -> Simulation {

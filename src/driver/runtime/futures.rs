@@ -37,7 +37,11 @@ pub(crate) async fn catching<T>(future: impl Future<Output = T>) -> Result<T, Bo
     let mut future = pin!(future);
     poll_fn(|cx| match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(cx))) {
         Ok(polled) => polled.map(Ok),
-        Err(panic) => Poll::Ready(Err(panic)),
+        Err(panic) => {
+            #[cfg(feature = "testing")]
+            super::simulated::unwind_if_killed();
+            Poll::Ready(Err(panic))
+        }
     })
     .await
 }

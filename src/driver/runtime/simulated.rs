@@ -17,6 +17,7 @@ mod scheduler;
 mod stream;
 mod thread;
 mod timer;
+mod unwinding;
 mod world;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -29,7 +30,8 @@ pub(in crate::driver) use self::journal::{Cause, Entry, Record, Topic};
 pub(in crate::driver) use self::network::Listener;
 pub(in crate::driver) use self::process::{Process, wait_until};
 pub(in crate::driver) use self::scheduler::TaskHandle;
-pub(in crate::driver) use self::thread::{block_for, current, lock_in_turns, unwind_if_killed, yield_now};
+pub(in crate::driver) use self::thread::{block_for, current, lock_in_turns, yield_now};
+pub(in crate::driver) use self::unwinding::{abandon_if_killed, unwind_if_killed};
 pub(in crate::driver) use self::world::{Settings, World};
 
 /// Locks a part of the simulation. No such lock is held across a wait.

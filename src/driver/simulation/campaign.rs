@@ -13,6 +13,8 @@ use crate::driver::monitor::block_on;
 use crate::driver::runtime::Stopwatch;
 use crate::driver::runtime::simulated::{Record, Settings};
 
+/// At least one in this many runs must meet a fault, if the test asks for them.
+const FAULTY_RUNS_RARITY: u64 = 4;
 pub(super) const SEEDS: &str = "QUORATE_SEEDS";
 pub(super) const FAULTS: &str = "QUORATE_FAULTS";
 pub(super) const TIMELINE: &str = "QUORATE_TIMELINE";
@@ -112,13 +114,11 @@ impl Simulation {
         let prints_timeline = variable(TIMELINE, "all", |text| (text == "all").then_some(()))?.is_some();
 
         let mut summary = Summary::default();
-        let mut asks_for_faults = false;
         for seed in seeds {
             let settings = Settings { seed, ..self.settings.clone() };
             let stopwatch = Stopwatch::start();
             let record = test.run(&settings);
             summary.add(&record, stopwatch.elapsed());
-            asks_for_faults |= record.planned.is_some();
             if prints_timeline {
                 record.timeline.iter().for_each(|entry| println!("{entry}"));
             }
@@ -131,17 +131,17 @@ impl Simulation {
         }
         println!("{summary}");
         if summary.runs >= self.seeds.end.saturating_sub(self.seeds.start) && self.settings.faults.is_none() {
-            self.check_coverage(&summary, asks_for_faults)?;
+            self.check_coverage(&summary)?;
         }
         Ok(summary)
     }
 
-    fn check_coverage(&self, summary: &Summary, asks_for_faults: bool) -> Result<(), String> {
-        if asks_for_faults && summary.faults == 0 {
-            return Err(
-                "`with_faults` has injected no fault: start a node, and work while `faults_continue`"
-                    .to_owned(),
-            );
+    fn check_coverage(&self, summary: &Summary) -> Result<(), String> {
+        let Summary { runs, calm_runs, .. } = *summary;
+        if (runs - calm_runs) * FAULTY_RUNS_RARITY < runs {
+            return Err(format!(
+                "`with_faults` has injected no fault in {calm_runs} of {runs} runs: start a node, and work while `faults_continue`"
+            ));
         }
         let missed: Vec<_> = self.required.iter().filter(|name| summary.count(name) == 0).collect();
         if missed.is_empty() {
@@ -195,6 +195,8 @@ pub struct Summary {
     pub real_time: Duration,
     /// A hash of the schedules, and of all bytes that were sent and written. One build gives the same for the same seeds.
     pub digest: u64,
+    /// The runs that have asked for random faults, and met none.
+    calm_runs: u64,
     counters: BTreeMap<&'static str, u64>,
 }
 
@@ -207,6 +209,7 @@ impl Summary {
 
     fn add(&mut self, record: &Record, real_time: Duration) {
         self.runs += 1;
+        self.calm_runs += u64::from(record.planned.is_some() && record.injected.is_empty());
         self.faults += record.injected.len();
         self.virtual_time += record.ended.unwrap_or_default();
         self.real_time += real_time;

@@ -31,10 +31,12 @@ pub(super) fn compare(seed: u64, first: &Record, second: &Record) -> Result<(), 
     }
     let pairs = first.timeline.iter().zip(&second.timeline);
     let equal = pairs.take_while(|(one, other)| one.digest == other.digest).count();
-    let next = |record: &Record| match (record.timeline.get(equal), &record.failure) {
-        (Some(entry), _) => entry.to_string(),
-        (None, Some(cause)) => cause.text.clone(),
-        (None, None) => "the end".to_owned(),
+    let next = |record: &Record| {
+        let line = record.timeline.get(equal).map_or_else(|| "the end".to_owned(), Entry::to_string);
+        line + &record
+            .failure
+            .as_ref()
+            .map_or_else(String::new, |cause| format!("\n(that run fails: {})", cause.text))
     };
     Err(format!(
         "two runs of seed {seed} diverge. Some code depends on more than the seed: on the order of a `HashMap`, a real clock, a random \

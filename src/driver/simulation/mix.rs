@@ -14,6 +14,8 @@ use crate::driver::monitor::Channel;
 use crate::driver::runtime::simulated::{Dice, Host, Topic, World};
 use crate::driver::runtime::{OnDrop, either};
 
+/// Bounds the plan. A longer test has several periods.
+const LONGEST_PERIOD: Duration = Duration::from_secs(3600);
 const MAX_OVERLAPPING: u64 = 3;
 const PAUSE: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(5);
 const SHORTEST_FAULT: Duration = Duration::from_millis(10);
@@ -205,8 +207,20 @@ impl Sim {
     /// As [`with_faults`](Self::with_faults), with the faults of `mix`.
     ///
     /// # Panics
-    /// Another such call is in progress.
+    /// Another such call is in progress, or the period is longer than an hour.
     pub async fn with_fault_mix<T>(self, mix: FaultMix, work: impl Future<Output = T>) -> T {
+        let FaultMix { duration, longest_fault, max_clock_step, .. } = mix;
+        for (field, time, limit) in [
+            ("duration", duration, LONGEST_PERIOD),
+            ("longest_fault", longest_fault, LONGEST_PERIOD),
+            ("max_clock_step", max_clock_step, Fault::LONGEST),
+        ] {
+            assert!(time <= limit, "{field} is {time:?}: lower it to {limit:?}");
+        }
+        // A call that was cancelled heals its faults in its next turn.
+        if self.faults_continue() {
+            self.sleep(RECOVERY_CHECK).await;
+        }
         let was_drawing = self.world().is_drawing_faults.swap(true, Ordering::Relaxed);
         assert!(!was_drawing, "`with_faults` is in progress already: run all work inside of one call");
         let ended = Arc::new(Channel::new());

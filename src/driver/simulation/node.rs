@@ -137,7 +137,7 @@ impl<H: Daemon> SimNode<H> {
             .await;
     }
 
-    /// Waits until the node does not run.
+    /// Waits until the node does not run. After a graceful stop, its process has another 100 ms to finish its calls.
     pub async fn stopped(&self) {
         wait_until(&self.0.state, |state| state.live().is_none()).await;
     }
@@ -161,6 +161,7 @@ impl<H: Daemon> SimNode<H> {
         state.change(|state| state.is_destroyed = true);
         host.is_in_service.store(false, Ordering::Relaxed);
         sim.world().crash(host, Crash::PowerCut);
+        sim.process().obey_faults();
     }
 
     pub(super) fn is_destroyed(&self) -> bool {
@@ -168,6 +169,7 @@ impl<H: Daemon> SimNode<H> {
     }
 
     /// Reads a file of its disk, such as a backup, also while the node is down. [`Boot::write_file`] gives it to another node.
+    /// It blocks while the disk hangs.
     ///
     /// # Errors
     /// There is no such file.

@@ -8,9 +8,12 @@ use std::sync::{Arc, Mutex};
 use super::node::Program;
 use super::{Boot, Daemon, HostId, Sim, SimNode};
 use crate::driver::lock;
+use crate::driver::runtime::either;
 use crate::id::NodeId;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// A retry leaves a node that has a fault, and has not answered for this long. Random faults are shorter, so their calls continue.
+const ATTEMPT_PATIENCE: Duration = Duration::from_secs(60);
 /// A retry gives up once its attempts have failed for this long without a fault.
 const RETRY_PATIENCE: Duration = Duration::from_secs(120);
 
@@ -101,7 +104,9 @@ impl<H: Daemon> SimNodes<H> {
     }
 
     /// [Calls](SimNode::call) random nodes until one returns `Ok`. An attempt that has failed may have had its effect, so `call` must be
-    /// safe to repeat.
+    /// safe to repeat. An attempt is dropped if its node has a fault, and has not answered for a minute.
+    ///
+    /// Inside of [`Sim::spawn`], write `async move |handle|`: Rust cannot prove that a borrowing closure is `Send`.
     ///
     /// # Panics
     /// The attempts have failed for two minutes without a fault. The message has the last error of each node.
@@ -117,10 +122,12 @@ impl<H: Daemon> SimNodes<H> {
             let mut errors = std::collections::BTreeMap::new();
             while sim.now() < last_fault + RETRY_PATIENCE {
                 let node = self.any();
-                let error = match node.call_from(place, &call).await {
-                    Ok(Ok(result)) => return result,
-                    Ok(Err(error)) => format!("{error:?}"),
-                    Err(down) => format!("{down:?}"),
+                let attempt = async { Some(node.call_from(place, &call).await) };
+                let error = match either(attempt, sim.lasting_fault(node.host())).await {
+                    Some(Ok(Ok(result))) => return result,
+                    Some(Ok(Err(error))) => format!("{error:?}"),
+                    Some(Err(down)) => format!("{down:?}"),
+                    None => "no answer".to_owned(),
                 };
                 errors.insert(node.host(), error);
                 last_fault = last_fault.max(sim.world().last_fault());
@@ -146,6 +153,20 @@ impl<H: Daemon> SimNodes<H> {
         let Shared { sim, founders, program, .. } = &*self.0;
         let realm = sim.world().hosts().iter().map(|host| host.id.realm).max().unwrap_or(0) + 1;
         Self::found(*sim, realm, founders.clone(), Arc::clone(program))
+    }
+}
+
+impl Sim {
+    /// Returns `None` once an attempt at `host` has waited too long.
+    async fn lasting_fault<T>(self, host: HostId) -> Option<T> {
+        let world = self.world();
+        let host = world.host(host)?;
+        loop {
+            self.sleep(ATTEMPT_PATIENCE).await;
+            if world.has_fault(|fault| fault.affects(&host)) {
+                return None;
+            }
+        }
     }
 }
 

@@ -11,7 +11,7 @@ use std::time::SystemTime;
 
 use super::{Down, Fault, HostId};
 use crate::driver::monitor::block_on;
-use crate::driver::runtime::simulated::{Process, Topic, World, current};
+use crate::driver::runtime::simulated::{Process, Topic, World, abandon_if_killed, current};
 use crate::driver::runtime::{Boxed, as_each_ends};
 
 /// The running simulation. Copy it into your mocks, steps and tasks.
@@ -67,13 +67,14 @@ impl Sim {
         self.sleep(self.world().delays.spread(longest / 100..=longest)).await;
     }
 
-    /// Waits for `future`, at most for `timeout`.
+    /// Waits for `future`, at most for `timeout`. As on any executor, it cannot interrupt code that blocks.
     pub async fn timeout<F: IntoFuture>(self, timeout: Duration, future: F) -> Option<F::Output> {
         self.process().timeout(timeout, future.into_future()).await
     }
 
     /// Waits for `future` in blocking code, for example `sim.block_on(sim.sleep(pause))` in a blocking step.
     pub fn block_on<F: IntoFuture>(self, future: F) -> F::Output {
+        abandon_if_killed();
         block_on(future.into_future())
     }
 
@@ -85,7 +86,11 @@ impl Sim {
     /// Runs `count` clients at once, and returns their results in order. Each receives its number.
     ///
     /// They can borrow from the test, because they share its task. So one that blocks holds up the others.
+    ///
+    /// # Panics
+    /// `count` is 0.
     pub async fn concurrently<T>(self, count: usize, client: impl AsyncFn(usize) -> T) -> Vec<T> {
+        assert!(count > 0, "count is 0, so nothing would be tested: run at least one client");
         let mut results: Vec<_> = (0..count).map(|_| None).collect();
         let clients = (0..count).map(|number| client(number)).collect();
         as_each_ends(clients, |number, result| results[number] = Some(result)).await;
@@ -147,17 +152,16 @@ impl Sim {
     /// Begins a fault, which lasts until it is healed.
     ///
     /// # Panics
-    /// It names a host without a node.
+    /// It names a host without a node, one host twice, or a time of more than 10 years.
     #[track_caller]
     pub fn inject(self, fault: Fault) {
         let world = self.world();
-        if let Some(host) = world.unknown_host(fault) {
-            panic!("{fault:?} names {host}, which has no node: use `SimNode::host`");
+        if let Some(objection) = world.objection(fault) {
+            panic!("{fault:?} {objection}");
         }
         world.log(Topic::Fault, HostId::TEST, format!("fault: {fault:?}"));
         world.inject(fault);
-        // A step may kill its own node.
-        crate::driver::runtime::simulated::unwind_if_killed();
+        self.process().obey_faults();
     }
 
     /// Ends a fault.

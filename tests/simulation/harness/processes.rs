@@ -9,23 +9,13 @@ use quorate::durable::{DurableState, Identity, Record};
 use quorate::id::{CellId, ClusterId, NodeId};
 use quorate::testing::simulation::{Down, Fault, Sim, SimNode, Simulation};
 
-use super::{Idle, MILLISECOND, SECOND, idle_node, scripted};
+use super::{Idle, MILLISECOND, OnDrop, SECOND, idle_node, inject_soon, scripted};
 
 const IDENTITY: Identity = Identity { cluster: ClusterId(1), node: NodeId(1) };
 const CELL: CellId = CellId(0);
 const DIRECTORY: &str = "/simulated/store";
 
 type Wal = WalStore<String, ()>;
-
-/// Injects `fault` after half a second, for ten seconds.
-fn inject_soon(sim: Sim, fault: Fault) {
-    sim.spawn(async move {
-        sim.sleep(SECOND / 2).await;
-        sim.inject(fault);
-        sim.sleep(10 * SECOND).await;
-        sim.heal(fault);
-    });
-}
 
 fn node_with_store(sim: Sim) -> SimNode<Idle> {
     let nodes = sim.nodes(1, |boot| {
@@ -179,5 +169,51 @@ fn a_simulated_store_opens_only_once() {
     scripted().run(async |sim| {
         let opened = node_with_store(sim).call(async |_| [open(), open()].map(|store| store.is_ok())).await;
         assert_eq!(opened, Ok([true, false]));
+    });
+}
+
+#[test]
+fn a_killed_process_writes_nothing() {
+    scripted().run(async |sim| {
+        let node = node_with_store(sim);
+        inject_soon(sim, Fault::Kill(node.host()));
+        let call = node.call(async |_| {
+            let mut store = open().unwrap();
+            let _writes = OnDrop(|| _ = store.write(&[Record::Put { cell: CELL, value: String::new() }]));
+            sim.block_on(sim.sleep(SECOND));
+        });
+        assert_eq!(call.await, Err(Down::Killed));
+        assert!(!has_value(&node).await);
+    });
+}
+
+#[test]
+fn a_sleep_follows_a_change_of_the_drift() {
+    scripted().run(async |sim| {
+        let node = idle_node(sim);
+        inject_soon(sim, Fault::ClockDrift(node.host(), 1_000_000));
+        node.call(async |_| sim.sleep(100 * SECOND).await).await.unwrap();
+        assert_eq!(sim.now().as_secs(), 90);
+    });
+}
+
+#[test]
+fn a_retry_leaves_a_node_that_stays_paused() {
+    Simulation::new(0..10).run(async |sim| {
+        let nodes = sim.nodes(2, |_| Ok(Idle));
+        sim.inject(Fault::Pause(NodeId(1).into()));
+        assert_eq!(nodes.retry(async |_| Ok::<_, ()>(sim.host())).await, NodeId(2).into());
+    });
+}
+
+#[test]
+fn a_blocking_wait_loses_no_other_wake_up() {
+    scripted().run(async |sim| {
+        let client = async |number| match number {
+            0 => sim.sleep(SECOND).await,
+            _ => sim.block_on(sim.sleep(2 * SECOND)),
+        };
+        sim.concurrently(2, client).await;
+        assert_eq!(sim.now().as_secs(), 2);
     });
 }

@@ -4,17 +4,19 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::task::Poll;
+use std::time::Duration;
 use std::{env, future, thread};
 
-use quorate::testing::simulation::{FaultKind, FaultMix, Sim, Simulation, simulate};
+use quorate::driver::NodeError;
+use quorate::testing::simulation::{Daemon, Fault, FaultKind, FaultMix, Sim, Simulation, simulate};
 
-use super::{Idle, MILLISECOND, SECOND, idle_node, scripted};
+use super::{Idle, MILLISECOND, OnDrop, SECOND, idle_node, scripted};
 
 /// Marks a copy of this test binary that a test has started.
 const IS_CHILD: &str = "QUORATE_TEST_CHILD";
 
 #[track_caller]
-fn assert_fails(
+pub(super) fn assert_fails(
     simulation: Simulation,
     expected: &str,
     test: impl AsyncFn(Sim) + Send + Sync + 'static,
@@ -143,4 +145,59 @@ fn a_test_that_reaches_nothing_fails() {
     assert_fails(Simulation::new(3..3), "nothing would run", async |_| {});
     assert_fails(scripted(), "has injected no fault", async |sim| sim.with_faults(async {}).await);
     assert_fails(scripted().must_reach(["a", "b"]), "no run has reached [\"b\"]", async |sim| sim.count("a"));
+}
+
+#[test]
+fn too_short_work_and_absurd_faults_are_refused() {
+    assert_fails(Simulation::new(0..100), "has injected no fault in", async |sim| {
+        idle_node(sim);
+        sim.with_faults(sim.sleep(12 * MILLISECOND)).await;
+    });
+    assert_fails(scripted(), "use 10 years at most", async |sim| {
+        sim.inject(Fault::SlowNetwork(idle_node(sim).host(), Duration::MAX));
+    });
+    assert_fails(scripted(), "lower it to 3600s", async |sim| {
+        sim.with_fault_mix(FaultMix::default().lasting(Duration::MAX), async {}).await;
+    });
+}
+
+#[test]
+fn a_second_panic_does_not_hide_the_first() {
+    assert_fails(scripted(), "the first", async |_| {
+        let _mock = OnDrop(|| panic!("the second"));
+        panic!("the first");
+    });
+}
+
+#[test]
+fn fewer_faults_fail_at_the_same_assertion() {
+    assert_fails(scripted(), "the real bug", async |sim| {
+        sim.tolerate_panics();
+        let node = idle_node(sim);
+        sim.with_fault_mix(FaultMix::only([FaultKind::Kill]), sim.sleep(30 * SECOND)).await;
+        assert!(node.starts() > 1, "too few faults");
+        panic!("the real bug");
+    });
+}
+
+#[test]
+fn a_node_that_stops_with_an_error_fails() {
+    struct Failing;
+
+    impl Daemon for Failing {
+        fn stop(&self) {}
+
+        async fn ended(&self) -> Result<(), NodeError> {
+            Err(NodeError::RuntimeStopped)
+        }
+    }
+
+    assert_fails(scripted(), "n1 has failed", async |sim| _ = sim.nodes(1, |_| Ok(Failing)));
+}
+
+#[test]
+fn seeds_vary_settings_unless_that_is_turned_off() {
+    let test = async |sim: Sim| sim.count(sim.vary("size", "default", &["small", "tiny"]));
+    Simulation::new(0..30).must_reach(["default", "small", "tiny"]).run(test);
+    assert_eq!(Simulation::new(0..30).default_limits().run(test).count("default"), 30);
 }

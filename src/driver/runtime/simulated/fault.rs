@@ -100,6 +100,25 @@ pub enum Fault {
 }
 
 impl Fault {
+    /// The longest duration in a fault. With it, no clock overflows.
+    pub(in crate::driver) const LONGEST: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+
+    pub(super) fn objection(self) -> Option<&'static str> {
+        match self {
+            Self::Flap(_, time)
+            | Self::SlowNetwork(_, time)
+            | Self::SlowDisk(_, time)
+            | Self::ClockAhead(_, time)
+            | Self::ClockBehind(_, time) => {
+                (time > Self::LONGEST).then_some("has too long a time: use 10 years at most")
+            }
+            Self::Cut(one, other) | Self::CutOneWay(one, other) | Self::SwapAddresses(one, other) => {
+                (one == other).then_some("would have no effect: name two hosts")
+            }
+            _ => None,
+        }
+    }
+
     /// The hosts that the fault names.
     pub(super) fn hosts(self) -> Vec<HostId> {
         match self {

@@ -61,9 +61,11 @@ impl Clock {
             / self.rate_ppm
     }
 
-    pub(super) fn set_drift(&mut self, now: Duration, ppm: i32) {
+    /// Returns whether the rate has changed.
+    pub(super) fn set_drift(&mut self, now: Duration, ppm: i32) -> bool {
         self.set_to = self.read(now);
         self.set_at = now;
-        self.rate_ppm = MILLION.saturating_add_signed(ppm).max(1);
+        let rate_ppm = MILLION.saturating_add_signed(ppm).max(1);
+        core::mem::replace(&mut self.rate_ppm, rate_ppm) != rate_ppm
     }
 }

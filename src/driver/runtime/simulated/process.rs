@@ -9,8 +9,8 @@ use core::task::Poll;
 use core::time::Duration;
 use std::sync::Arc;
 
-use super::thread::enter;
 use super::timer::Sleep;
+use super::unwinding::enter;
 use super::{Fault, Host, TaskHandle, Topic, World, lock};
 use crate::driver::monitor::{Channel, Monitor};
 use crate::driver::runtime::{Boxed, OnDrop, either};
@@ -55,6 +55,12 @@ impl Process {
 
     pub(super) fn is_paused(&self) -> bool {
         self.status.read(|status| status.is_paused)
+    }
+
+    /// Lets a fault take effect at once that the caller has inflicted on its own process.
+    pub(in crate::driver) fn obey_faults(self: &Arc<Self>) {
+        super::block_for(self, Duration::MAX, wait_until(&self.status, |status| !status.is_paused));
+        super::unwind_if_killed();
     }
 
     /// The monotonic clock of its host.

@@ -3,7 +3,7 @@
 
 use core::task::Waker;
 use core::time::Duration;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
 use std::task::Wake;
 
@@ -32,7 +32,8 @@ pub(super) struct Scheduler {
 #[derive(Default)]
 struct State {
     tasks: BTreeMap<TaskId, Task>,
-    ready: Vec<TaskId>,
+    /// Ordered, because some channels wake their receivers in a random order.
+    ready: BTreeSet<TaskId>,
     /// The tasks that were ready while their process was paused.
     held: Vec<TaskId>,
     newest: TaskId,
@@ -72,7 +73,7 @@ impl State {
     fn wake(&mut self, id: TaskId) {
         if let Some(task) = self.tasks.get_mut(&id).filter(|task| !task.is_woken) {
             task.is_woken = true;
-            self.ready.push(id);
+            self.ready.insert(id);
         }
     }
 }
@@ -138,7 +139,10 @@ impl Scheduler {
         loop {
             self.check_limits(world);
             let ended = world.journal.ended();
-            if ended.is_some() {
+            if let Some(at) = ended {
+                if world.now() > at + TEARDOWN || self.is_spinning() {
+                    return None;
+                }
                 world.kill_all();
             }
             while let Some(waker) = world.timers.pop_due() {
@@ -152,7 +156,7 @@ impl Scheduler {
             }
             let has_timer = world.timers.skip();
             match ended {
-                Some(at) if !has_timer || world.now() > at + TEARDOWN => return None,
+                Some(_) if !has_timer => return None,
                 None if !has_timer => world.fail(
                     "deadlock",
                     "every task waits, and no timer is set. Either that is a deadlock, or the test waits for something outside \
@@ -167,7 +171,8 @@ impl Scheduler {
     fn pick(&self) -> Option<Turn> {
         let state = &mut *lock(&self.state);
         while !state.ready.is_empty() {
-            let id = state.ready.swap_remove(self.dice.index(state.ready.len()));
+            let id = *state.ready.iter().nth(self.dice.index(state.ready.len()))?;
+            state.ready.remove(&id);
             let Some(task) = state.tasks.get_mut(&id) else { continue };
             if task.processes.iter().any(|process| process.is_paused()) {
                 state.held.push(id);
@@ -184,12 +189,13 @@ impl Scheduler {
         None
     }
 
-    fn check_limits(&self, world: &World) {
+    fn is_spinning(&self) -> bool {
         let state = lock(&self.state);
-        let turns = state.turns;
-        let busy_turns = turns - state.turns_at_last_idle;
-        drop(state);
-        if busy_turns > BUSY_TURNS_MAX {
+        state.turns - state.turns_at_last_idle > BUSY_TURNS_MAX
+    }
+
+    fn check_limits(&self, world: &World) {
+        if self.is_spinning() {
             let task = self.running();
             world.fail(
                 "busy loop",
@@ -199,7 +205,7 @@ impl Scheduler {
         let now = world.now();
         let is_overdue = match world.settings.time_limit {
             Some(limit) => now > limit,
-            None => now > DEFAULT_TIME_LIMIT && turns > DEFAULT_TURN_LIMIT,
+            None => now > DEFAULT_TIME_LIMIT && self.turns() > DEFAULT_TURN_LIMIT,
         };
         if is_overdue {
             let text = format!(

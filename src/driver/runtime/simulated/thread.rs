@@ -3,20 +3,19 @@
 //! A thread polls one future after another, which needs no context switch. A task that blocks, such as that of a disk, retains its
 //! thread, and another thread takes over. So blocking and asynchronous code both run unchanged.
 
-use core::any::Any;
 use core::cell::RefCell;
 use core::future::poll_fn;
 use core::panic::AssertUnwindSafe;
 use core::pin::{Pin, pin};
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
-use std::panic::{self, catch_unwind, resume_unwind};
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, Once, PoisonError, TryLockError};
+use std::panic::catch_unwind;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, TryLockError};
 use std::thread;
 
 use super::scheduler::{TaskId, Turn, Wait};
-use super::{Process, Topic, World, lock};
+use super::unwinding::{Unwinding, report_uncaught, unwind_if_killed};
+use super::{Process, World, lock};
 
 /// As much as the main thread of a process has: the futures of unoptimised tests are large.
 const STACK_BYTES: usize = 8 << 20;
@@ -26,17 +25,18 @@ const LOCK_PAUSE: Duration = Duration::from_millis(1);
 thread_local!(static WORKER: RefCell<Option<Worker>> = const { RefCell::new(None) });
 
 /// A thread of a simulation, and the task that it runs or has run last.
-struct Worker {
+pub(super) struct Worker {
     seat: Arc<Seat>,
-    task: TaskId,
+    pub(super) task: TaskId,
     waker: Waker,
     /// The owner of the task, and the processes that it has entered.
-    processes: Vec<Arc<Process>>,
+    pub(super) processes: Vec<Arc<Process>>,
     /// How often the task has blocked this thread.
     parks: u64,
+    pub(super) unwinding: Unwinding,
 }
 
-fn with_worker<R>(act: impl FnOnce(&mut Worker) -> R) -> Option<R> {
+pub(super) fn with_worker<R>(act: impl FnOnce(&mut Worker) -> R) -> Option<R> {
     WORKER.try_with(|worker| worker.try_borrow_mut().ok()?.as_mut().map(act)).ok().flatten()
 }
 
@@ -47,32 +47,6 @@ pub(in crate::driver) fn current() -> Option<Arc<Process>> {
 
 pub(super) fn belongs_to(world: &Arc<World>) -> bool {
     with_worker(|worker| Arc::ptr_eq(&worker.processes[0].world, world)).unwrap_or(false)
-}
-
-/// The payload with which a thread of a killed process unwinds.
-struct Killed;
-
-/// Ends the work of a killed process. A destructor that runs during an unwinding cannot begin another one, and continues.
-pub(in crate::driver) fn unwind_if_killed() {
-    let is_dead = with_worker(|worker| worker.processes.iter().any(|process| process.is_dead()));
-    if is_dead == Some(true) && !thread::panicking() {
-        resume_unwind(Box::new(Killed));
-    }
-}
-
-/// Runs `work` as a part of `process`. Returns `None` if a kill of that process has interrupted it.
-pub(super) fn enter<R>(process: &Arc<Process>, work: impl FnOnce() -> R) -> Option<R> {
-    with_worker(|worker| worker.processes.push(Arc::clone(process)));
-    let result = catch_unwind(AssertUnwindSafe(work));
-    with_worker(|worker| worker.processes.pop());
-    match result {
-        Ok(result) => Some(result),
-        Err(payload) if payload.is::<Killed>() => {
-            unwind_if_killed();
-            None
-        }
-        Err(payload) => resume_unwind(payload),
-    }
 }
 
 /// The place at which a thread waits for its turn.
@@ -152,6 +126,7 @@ fn poll(world: &World, seat: &Arc<Seat>, turn: Turn) {
         waker: waker.clone(),
         processes,
         parks: 0,
+        unwinding: Unwinding::default(),
     }));
     // The future is dropped inside, because its destructors may block or panic too.
     let polled = catch_unwind(AssertUnwindSafe(|| {
@@ -161,10 +136,8 @@ fn poll(world: &World, seat: &Arc<Seat>, turn: Turn) {
     }));
     match polled {
         Ok(Some(future)) => return world.scheduler.suspend(id, Wait::Suspended(future), &[owner]),
-        Err(payload) if !payload.is::<Killed>() && !owner.is_dead() => {
-            world.fail("panic", format!("{} panicked: {}", world.scheduler.running(), message(&*payload)));
-        }
-        Ok(None) | Err(_) => {}
+        Ok(None) => {}
+        Err(payload) => report_uncaught(&owner, &*payload),
     }
     world.scheduler.remove(id);
 }
@@ -243,34 +216,4 @@ pub(in crate::driver) fn lock_in_turns<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T>
             },
         }
     }
-}
-
-/// Lets each panic in a simulation fail its run. The driver catches the panics of steps and handlers, so an assertion in one of them
-/// would otherwise go unnoticed. Other threads retain the previous hook.
-pub(super) fn observe_panics() {
-    static INSTALLED: Once = Once::new();
-    INSTALLED.call_once(|| {
-        let previous = panic::take_hook();
-        panic::set_hook(Box::new(move |info| {
-            let Some(process) = current() else { return previous(info) };
-            let place = info.location().map_or_else(String::new, ToString::to_string);
-            let text = format!("panicked at {place}:\n{}", message(info.payload()));
-            if process.world.tolerates_panics.load(Ordering::Relaxed) {
-                process.log(Topic::Activity, text);
-            } else if !process.is_dead() {
-                process.world.fail(&place, format!("{} {text}", process.host.id));
-            }
-        }));
-    });
-}
-
-fn message(payload: &dyn Any) -> String {
-    let owned = payload.downcast_ref::<String>().map(String::as_str);
-    let text = owned.or_else(|| payload.downcast_ref::<&str>().copied()).unwrap_or("without a message");
-    if text.contains("Tokio 1.x") {
-        return format!(
-            "{text}\nA simulation has no tokio runtime: use `Sim::sleep`, `Sim::timeout` and `Sim::spawn`."
-        );
-    }
-    text.to_owned()
 }

@@ -54,6 +54,12 @@ impl Timers {
         state.waiting.first_entry().filter(|first| first.key().due <= now).map(|first| first.remove())
     }
 
+    /// Lets each sleep compute its end again.
+    pub(super) fn wake_all(&self) {
+        let waiting = core::mem::take(&mut lock(&self.0).waiting);
+        waiting.into_values().for_each(Waker::wake);
+    }
+
     /// Jumps to the next timer. Returns false if there is none.
     pub(super) fn skip(&self) -> bool {
         let mut state = lock(&self.0);

@@ -9,8 +9,9 @@ use std::sync::{Arc, Mutex, mpsc};
 use super::journal::Journal;
 use super::network::Network;
 use super::scheduler::Scheduler;
-use super::thread::{Seat, hand_over, observe_panics};
+use super::thread::{Seat, hand_over};
 use super::timer::Timers;
+use super::unwinding::observe_panics;
 use super::{Cause, Crash, Dice, Fault, Host, HostId, Process, Record, Topic, lock, wait_until};
 use crate::driver::monitor::Monitor;
 
@@ -171,18 +172,23 @@ impl World {
         self.active.read(|active| active.iter().any(|active| matches(active.fault)))
     }
 
-    /// The latest time at which a fault was active.
+    /// The latest time at which a fault was active. Resets and rot take only a moment.
     pub(in crate::driver) fn last_fault(&self) -> Duration {
-        if self.has_fault(|_| true) { self.now() } else { *lock(&self.last_healing) }
+        if self.has_fault(|fault| !matches!(fault, Fault::Reset(_) | Fault::Rot(_))) {
+            self.now()
+        } else {
+            *lock(&self.last_healing)
+        }
     }
 
     pub(in crate::driver) async fn wait_for_healing(&self, matches: impl Fn(Fault) -> bool) {
         wait_until(&self.active, |active| !active.iter().any(|active| matches(active.fault))).await;
     }
 
-    /// A host that `fault` names, and that has no node.
-    pub(in crate::driver) fn unknown_host(&self, fault: Fault) -> Option<HostId> {
-        fault.hosts().into_iter().find(|id| *id == HostId::TEST || self.host(*id).is_none())
+    /// What is wrong with a fault that the test has written.
+    pub(in crate::driver) fn objection(&self, fault: Fault) -> Option<&'static str> {
+        let is_unknown = fault.hosts().into_iter().any(|id| id == HostId::TEST || self.host(id).is_none());
+        fault.objection().or(is_unknown.then_some("names a host without a node: use `SimNode::host`"))
     }
 
     fn affected_hosts(&self, fault: Fault) -> Vec<Arc<Host>> {
@@ -233,7 +239,10 @@ impl World {
             Fault::ClockDrift(id, ppm) if id == host.id => Some(ppm),
             _ => None,
         });
-        lock(&host.clock).set_drift(self.now(), drift.unwrap_or(0));
+        let has_new_rate = lock(&host.clock).set_drift(self.now(), drift.unwrap_or(0));
+        if has_new_rate {
+            self.timers.wake_all();
+        }
         let is_paused = self.has_fault(|fault| fault == Fault::Pause(host.id));
         if let Some(process) = host.process().filter(|process| process.is_paused() != is_paused) {
             process.status.change(|status| status.is_paused = is_paused);

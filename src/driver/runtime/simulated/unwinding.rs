@@ -1,0 +1,147 @@
+//! Kills and panics on the threads of a simulation.
+//!
+//! A kill unwinds each blocked thread of its process, so that the thread can be used again. If the code on a thread resists that, the
+//! thread is abandoned: it never runs again, as after a real kill.
+
+use core::any::Any;
+use core::panic::AssertUnwindSafe;
+use std::panic::{self, PanicHookInfo, catch_unwind, resume_unwind};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Once, Weak};
+use std::thread;
+
+use super::thread::{hand_over, with_worker};
+use super::{Cause, Process, Topic, current};
+
+/// A task that has caught this many unwindings of a kill does so in a loop.
+const CAUGHT_KILLS_MAX: u32 = 1000;
+
+/// The payload with which a thread of a killed process unwinds.
+struct Killed(Arc<()>);
+
+/// The kills and panics of the task on one thread.
+#[derive(Default)]
+pub(super) struct Unwinding {
+    /// Alive until the kill is caught.
+    kill: Weak<()>,
+    caught_kills: u32,
+    last_panic: Option<Cause>,
+}
+
+/// Ends the work of a killed process. A destructor that runs during an unwinding cannot begin another one, and continues.
+pub(in crate::driver) fn unwind_if_killed() {
+    let is_dead = with_worker(|worker| worker.processes.iter().any(|process| process.is_dead()));
+    if is_dead != Some(true) || thread::panicking() {
+        return;
+    }
+    let killed = Killed(Arc::default());
+    let caught = with_worker(|worker| {
+        worker.unwinding.kill = Arc::downgrade(&killed.0);
+        worker.unwinding.caught_kills += 1;
+        worker.unwinding.caught_kills
+    });
+    if caught > Some(CAUGHT_KILLS_MAX) {
+        abandon("catches each unwinding in a loop");
+    }
+    resume_unwind(Box::new(killed));
+}
+
+/// Precedes a wait of the user's code. A destructor must not wait, and then act, after its process has died.
+pub(in crate::driver) fn abandon_if_killed() {
+    if thread::panicking() && is_unwinding_kill() {
+        abandon("waits in a destructor");
+    }
+}
+
+fn is_unwinding_kill() -> bool {
+    with_worker(|worker| worker.unwinding.kill.strong_count() > 0) == Some(true)
+}
+
+/// Lets the run continue without this thread. That is impossible if the killed code was called by a task that lives on.
+fn abandon(conduct: &str) {
+    let Some((task, owner)) = with_worker(|worker| (worker.task, Arc::clone(&worker.processes[0]))) else {
+        return;
+    };
+    let world = &owner.world;
+    if !owner.is_dead() {
+        let text = format!(
+            "a kill cannot end a blocking call, because it {conduct}\nRun that code in `Sim::spawn`."
+        );
+        world.fail("unkillable", text);
+    }
+    world.scheduler.remove(task);
+    hand_over(world, world.scheduler.next(world));
+    loop {
+        thread::park();
+    }
+}
+
+/// Runs `work` as a part of `process`. Returns `None` if a kill of that process has interrupted it.
+pub(super) fn enter<R>(process: &Arc<Process>, work: impl FnOnce() -> R) -> Option<R> {
+    with_worker(|worker| worker.processes.push(Arc::clone(process)));
+    let result = catch_unwind(AssertUnwindSafe(work));
+    with_worker(|worker| worker.processes.pop());
+    match result {
+        Ok(result) => Some(result),
+        Err(payload) if payload.is::<Killed>() => {
+            unwind_if_killed();
+            with_worker(|worker| worker.unwinding.caught_kills = 0);
+            None
+        }
+        Err(payload) => resume_unwind(payload),
+    }
+}
+
+/// Lets each panic in a simulation fail its run. The driver catches the panics of steps and handlers, so an assertion in one of them
+/// would otherwise go unnoticed. Other threads retain the previous hook.
+pub(super) fn observe_panics() {
+    static INSTALLED: Once = Once::new();
+    INSTALLED.call_once(|| {
+        let previous = panic::take_hook();
+        panic::set_hook(Box::new(move |info| match current() {
+            Some(process) => on_panic(&process, info),
+            None => previous(info),
+        }));
+    });
+}
+
+fn on_panic(process: &Process, info: &PanicHookInfo<'_>) {
+    let world = &process.world;
+    let place = info.location().map_or_else(String::new, ToString::to_string);
+    let text = format!("{} panicked at {place}:\n{}", process.host.id, message(info.payload()));
+    let cause = Cause { kind: place.clone(), text: text.clone() };
+    let earlier = with_worker(|worker| worker.unwinding.last_panic.replace(cause)).flatten();
+    // A panic during an unwinding would abort all tests, without a report.
+    if is_unwinding_kill() || (earlier.is_some() && world.journal.ended().is_some()) {
+        abandon(&format!("panics in a destructor: {text}"));
+    }
+    if world.tolerates_panics.load(Ordering::Relaxed) {
+        process.log(Topic::Activity, text);
+    } else if !process.is_dead() {
+        world.fail(&place, text);
+    }
+}
+
+/// A task of `owner` has ended by unwinding.
+pub(super) fn report_uncaught(owner: &Process, payload: &(dyn Any + Send)) {
+    if payload.is::<Killed>() || owner.is_dead() {
+        return;
+    }
+    let world = &owner.world;
+    match with_worker(|worker| worker.unwinding.last_panic.take()).flatten() {
+        Some(Cause { kind, text }) => world.fail(&kind, text),
+        // The test has replaced the hook.
+        None => world.fail("panic", format!("{} panicked: {}", world.scheduler.running(), message(payload))),
+    }
+}
+
+fn message(payload: &dyn Any) -> String {
+    let owned = payload.downcast_ref::<String>().map(String::as_str);
+    let text = owned.or_else(|| payload.downcast_ref::<&str>().copied()).unwrap_or("without a message");
+    if text.contains("Tokio 1.x") {
+        return format!(
+            "{text}\nA simulation has no tokio runtime: use `Sim::sleep`, `Sim::timeout` and `Sim::spawn`."
+        );
+    }
+    text.to_owned()
+}

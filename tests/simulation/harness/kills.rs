@@ -1,0 +1,71 @@
+//! A process has no effect after its end, whatever its code does.
+
+use std::panic::catch_unwind;
+
+use quorate::testing::simulation::{Down, Fault, Sim};
+
+use super::reports::assert_fails;
+use super::{OnDrop, SECOND, idle_node, inject_soon, scripted};
+
+/// Blocking code that an unwinding does not end.
+const RESISTING: [fn(Sim); 3] = [
+    |sim| {
+        let _panics = OnDrop(|| panic!("commit or roll back"));
+        sim.block_on(sim.sleep(SECOND));
+    },
+    |sim| {
+        let _waits = OnDrop(|| {
+            sim.block_on(sim.sleep(SECOND));
+            sim.count("effect");
+        });
+        sim.block_on(sim.sleep(SECOND));
+    },
+    |sim| while catch_unwind(|| sim.block_on(sim.sleep(SECOND))).is_err() {},
+];
+
+#[test]
+fn a_thread_that_resists_a_kill_never_runs_again() {
+    for code in RESISTING {
+        let summary = scripted().run(async move |sim| {
+            let node = idle_node(sim);
+            inject_soon(sim, Fault::Kill(node.host()));
+            assert!(node.call(async |_| sim.spawn(async move { code(sim) }).await).await.is_err());
+            node.started().await;
+        });
+        assert_eq!(summary.count("effect"), 0);
+    }
+}
+
+#[test]
+fn a_call_that_resists_a_kill_is_reported() {
+    for code in RESISTING {
+        assert_fails(scripted(), "a kill cannot end a blocking call", async move |sim| {
+            let node = idle_node(sim);
+            inject_soon(sim, Fault::Kill(node.host()));
+            _ = node.call(async |_| code(sim)).await;
+        });
+    }
+}
+
+#[test]
+fn a_fault_of_the_own_process_acts_at_once() {
+    let summary = scripted().run(async |sim| {
+        let node = idle_node(sim);
+        inject_soon(sim, Fault::Kill(node.host()));
+        for fault in [Fault::Pause(node.host()), Fault::PowerCut(node.host()), Fault::Blackout] {
+            let call = node.call(async |_| {
+                sim.inject(fault);
+                sim.count("effect");
+            });
+            assert_eq!(call.await, Err(Down::Killed));
+            sim.heal(fault);
+            node.started().await;
+        }
+        let call = node.call(async |_| {
+            node.destroy();
+            sim.count("effect");
+        });
+        assert_eq!(call.await, Err(Down::Killed));
+    });
+    assert_eq!(summary.count("effect"), 0);
+}
