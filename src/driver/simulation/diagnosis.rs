@@ -10,10 +10,11 @@ use crate::driver::runtime::simulated::{Entry, Record, Settings, Topic, World};
 
 /// No further attempt to remove faults begins after this real time.
 const SHRINKING_TIME: Duration = Duration::from_secs(20);
-/// A report has the last lines of faults, some activity before each, and the activity at the end.
+/// A report has the last lines of faults, some activity before each, the last notes, and the activity at the end.
 const FAULT_LINES: usize = 60;
 const LINES_BEFORE_FAULT: usize = 2;
-const LAST_LINES: usize = 25;
+const NOTE_LINES: usize = 20;
+const LAST_LINES: usize = 15;
 
 pub(super) struct Test(pub(super) Arc<dyn Fn() + Send + Sync>);
 
@@ -120,12 +121,16 @@ fn shrink(test: &Test, settings: &mut Settings, record: &mut Record) -> bool {
 fn excerpt(timeline: &[Entry]) -> Vec<String> {
     let mut lines = Vec::new();
     let mut faults_left = FAULT_LINES;
+    let mut notes_left = NOTE_LINES;
     let mut activity_left = LAST_LINES;
     let gap = format!("{:>12}", "...");
     for entry in timeline.iter().rev() {
         if entry.topic == Topic::Fault && faults_left > 0 {
             faults_left -= 1;
             activity_left = activity_left.max(LINES_BEFORE_FAULT);
+            lines.push(entry.to_string());
+        } else if entry.topic == Topic::Note && notes_left > 0 {
+            notes_left -= 1;
             lines.push(entry.to_string());
         } else if activity_left > 0 {
             activity_left -= 1;

@@ -128,7 +128,7 @@ impl Sim {
     pub fn note(self, text: impl Display) {
         let text = text.to_string();
         self.world().journal.hash(text.as_bytes());
-        self.process().log(Topic::Activity, text);
+        self.process().log(Topic::Note, text);
     }
 
     /// Counts an event, such as a rare path that the test [must reach](super::Simulation::must_reach).

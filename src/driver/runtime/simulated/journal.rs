@@ -16,7 +16,9 @@ const ENTRIES_MAX: usize = 200_000;
 pub(in crate::driver) enum Topic {
     /// Faults, and the starts and ends of processes.
     Fault,
-    /// Calls, the notes of the test, and the warnings of nodes.
+    /// A line that the test has written.
+    Note,
+    /// Calls, and the warnings of nodes.
     Activity,
 }
 
