@@ -73,10 +73,8 @@ fn drain(layout: &Layout, node: NodeId, goals: &Goals) -> Result<Change, Objecti
 pub fn operated(answer: Answer, is_in_doubt: bool) -> Result<Epoch, Error> {
     match answer {
         Answer::Operated(Ok(epoch)) => Ok(epoch),
-        // The boundary may be gone because an earlier attempt has merged the shards.
-        Answer::Operated(Err(Objection::Map(MapError::CannotMerge(_)))) if is_in_doubt => {
-            Err(Error::Unknown(Cause::TimedOut))
-        }
+        // A refusal concerns only the last attempt. An earlier one may have merged the shards, or removed a node that has since returned.
+        Answer::Operated(Err(_)) if is_in_doubt => Err(Error::Unknown(Cause::TimedOut)),
         Answer::Operated(Err(objection)) => Err(Error::Refused(objection)),
         _ => Err(Error::AnswerNotSent),
     }
