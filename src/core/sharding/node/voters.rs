@@ -47,18 +47,21 @@ pub(super) fn next_step(
     let is_crowded = |node: &NodeInfo| !node.domain.is_empty() && domains.contains(&&node.domain);
     let candidate = candidates.min_by_key(|(id, node)| (is_crowded(node), !is_member(*id), *id));
     let wanted = goals.replicas.max(VOTERS_MIN);
+    let add = |(node, info): (NodeId, &NodeInfo)| {
+        let store = joining_store(node)?;
+        change(MemberChange::Add { node, store, address: info.address.as_bytes().to_vec().into() })
+    };
     match candidate.filter(|_| fit.len() < wanted) {
         Some((node, _)) if is_member(node) => change(MemberChange::Promote { node, replaces: None }),
-        Some((node, info)) => match joining_store(node) {
-            Some(store) => {
-                change(MemberChange::Add { node, store, address: info.address.as_bytes().to_vec().into() })
-            }
-            None => Some(VoterStep::Invite(node)),
-        },
+        Some((node, info)) => add((node, info)).or(Some(VoterStep::Invite(node))),
         None => {
             let drains = |id| layout.node(id).is_some_and(|node| node.is_draining);
             let may_go = |id: &NodeId| fit.len() >= if drains(*id) { goals.replicas.max(1) } else { wanted };
-            change(MemberChange::Demote { node: unfit.into_iter().find(may_go)? })
+            if let Some(node) = unfit.into_iter().find(may_go) {
+                return change(MemberChange::Demote { node });
+            }
+            // A voter may return after its successor was invited. The new replica becomes a learner, or it would never be ready.
+            layout.nodes().filter(|(id, node)| is_fit(node) && !is_member(*id)).find_map(add)
         }
     }
 }
