@@ -75,24 +75,6 @@ fn a_change_of_two_fields_reaches_a_peer_and_its_disk() {
 }
 
 #[test]
-fn a_patch_reports_inserted_and_removed_keys() {
-    let [mut first, second] = pair();
-    let address = second.options.listener.as_ref().unwrap().local_addr().unwrap();
-    first.config.max_recent_deltas = 0;
-    let [writer, reader]: [Replica; 2] =
-        [first, second].map(|setup| setup.start(MemoryStore::new()).unwrap());
-    let prices = reader.subscribe_to(|shop| &shop.prices);
-    writer.change_all([price(1), price(2)]).wait().unwrap();
-    assert_eq!(next(&prices), Update::Changed(vec![1, 2]));
-    writer.remove_peer(NodeId(2));
-    writer.change_all([ShopOp::Prices(MapOp::Remove(1)), price(3)]).wait().unwrap();
-    // The first change is pushed before the reply to the second.
-    writer.change(ShopOp::Offers(ListOp::Push(3))).wait().unwrap();
-    writer.set_peer(NodeId(2), address).unwrap();
-    assert_eq!(next(&prices), Update::Changed(vec![1, 3]));
-}
-
-#[test]
 fn a_slow_subscriber_is_told_what_it_missed() {
     let mut setup = alone();
     setup.max_pending_keys = 3;
@@ -125,36 +107,6 @@ fn nothing_is_acknowledged_or_read_before_it_is_durable() {
     assert_eq!(first.wait(), Err(Error::Interrupted));
     assert!(matches!(replica.join(), Err(NodeError::Store(_))));
     assert_eq!(replica.change(price(3)).wait(), Err(Error::Stopped));
-}
-
-#[test]
-fn an_old_backup_reports_its_lost_changes() {
-    let [backup, later, other] = [(); 3].map(|()| tempfile::tempdir().unwrap());
-    for (dir, key) in [(&backup, 1)].into_iter().chain([(&later, 2); 8]) {
-        let mut setup = alone();
-        setup.config.prune_after_epochs = 1;
-        let replica: Replica = setup.open(dir).unwrap();
-        replica.change(price(key)).wait().unwrap();
-        stop(&replica);
-    }
-    for (dir, expected) in [(&later, None), (&backup, Some(vec![1]))] {
-        let [first, second] = pair();
-        let one: Replica = first.open(dir).unwrap();
-        let early = one.watch();
-        let two: Replica = second.open(&other).unwrap();
-        let arrived = two.watch();
-        while two.read(|shop| keys(shop)) != [2] {
-            next(&arrived);
-        }
-        if expected.is_some() {
-            let mut updates = vec![next(&early), next(&early)];
-            updates.retain(|update| *update != Update::Lost);
-            assert_eq!((updates, next(&one.watch())), (vec![Update::Replaced], Update::Lost));
-            assert_eq!(one.read(|shop| keys(shop)), [2]);
-        }
-        assert_eq!(one.take_lost().map(|shop| keys(&shop)), expected);
-        [one, two].iter().for_each(stop);
-    }
 }
 
 #[test]

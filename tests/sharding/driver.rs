@@ -1,10 +1,10 @@
-//! Sharded services on sockets and disks, with a state machine as a user would write it.
+//! Sharded services on sockets and disks, with a state machine as a user would write it. Timeouts and most faults are in
+//! `tests/simulation/sharding`.
 
 mod failures;
 mod identity;
 mod operators;
 mod requests;
-mod upgrades;
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -31,27 +31,13 @@ type Node = sharding::Node<Counters>;
 type Name = u8;
 
 #[derive(Default)]
-struct Counters(Table<u64>, Option<Flaw>);
-
-/// What is wrong with the replicas of one node.
-#[derive(Clone, Copy)]
-enum Flaw {
-    Bug,
-    /// Each command takes this long.
-    Slow(Duration),
-}
+struct Counters(Table<u64>);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 enum Command {
     /// Adds 1 to each counter, and returns their sum.
     Count(Vec<Name>),
-    /// Adds 1, and takes this long.
-    CountSlowly(Name, Duration),
-    /// Gives the machine a deadline, which it cannot export.
-    SetAlarm,
 }
-
-const ALARM: Name = u8::MAX;
 
 fn key(name: Name) -> Key {
     Key::ordered([name, 1])
@@ -65,11 +51,6 @@ impl StateMachine for Counters {
     type Snapshot = Table<u64>;
 
     fn apply(&mut self, _: Index, command: Command) -> u64 {
-        assert!(!matches!(self.1, Some(Flaw::Bug)), "this replica has a bug");
-        if let (&Command::CountSlowly(_, duration), _) | (_, Some(Flaw::Slow(duration))) = (&command, self.1)
-        {
-            thread::sleep(duration);
-        }
         let count = |key| {
             let value = self.0.get(&key).map_or(1, |value| value + 1);
             self.0.insert(key, value);
@@ -86,16 +67,8 @@ impl StateMachine for Counters {
         self.0.clone()
     }
 
-    fn empty(&self) -> Self {
-        Self(Table::default(), self.1)
-    }
-
     fn restore(&mut self, (key, value): (Key, u64)) {
         self.import(key, value);
-    }
-
-    fn next_deadline(&self) -> Option<Duration> {
-        self.0.get(&key(ALARM)).map(|_| Duration::from_secs(3600))
     }
 }
 
@@ -103,12 +76,8 @@ impl Keyed for Counters {
     type Value = u64;
     const PARTITIONING: Partitioning = Partitioning::Order;
 
-    fn command_keys(command: &Command) -> Vec<Key> {
-        match command {
-            Command::Count(names) => names.iter().copied().map(key).collect(),
-            Command::CountSlowly(name, _) => vec![key(*name)],
-            Command::SetAlarm => vec![key(ALARM)],
-        }
+    fn command_keys(Command::Count(names): &Command) -> Vec<Key> {
+        names.iter().copied().map(key).collect()
     }
 
     fn query_keys(name: &Name) -> Vec<Key> {
@@ -275,14 +244,14 @@ struct Load {
     clients: Vec<JoinHandle<Tallies>>,
 }
 
-/// The least and the most that each counter can be.
-type Tallies = BTreeMap<Name, (u64, u64)>;
+/// The value of each counter.
+type Tallies = BTreeMap<Name, u64>;
 
 impl Load {
     const CLIENTS: u8 = 3;
 
     fn names() -> impl Iterator<Item = Name> + Clone {
-        (0..ALARM).step_by(4)
+        (0..Name::MAX).step_by(4)
     }
 
     /// Every counter exists before this returns, so the sizes of the shards are final.
@@ -303,24 +272,13 @@ impl Load {
 
     fn client(number: u8, nodes: &Mutex<BTreeMap<u64, Node>>, is_over: &AtomicBool) -> Tallies {
         let names = Self::names().filter(|name| name % Self::CLIENTS == number);
-        let mut tallies: Tallies = names.clone().map(|name| (name, (1, 1))).collect();
+        let mut tallies: Tallies = names.clone().map(|name| (name, 1)).collect();
         for (turn, name) in names.cycle().enumerate().take_while(|_| !is_over.load(Relaxed)) {
             let nodes: Vec<_> = nodes.lock().unwrap().values().cloned().collect();
             let Some(node) = nodes.get(turn % nodes.len().max(1)) else { break };
-            let (least, most) = tallies.get_mut(&name).unwrap();
-            match node.write(count(name)).wait() {
-                Ok(value) => {
-                    assert!(
-                        (*least + 1..=*most + 1).contains(&value),
-                        "{name} is {value} after {least} to {most}"
-                    );
-                    (*least, *most) = (value, *most + 1);
-                }
-                // Only the end of the node that holds the request may leave it in doubt.
-                Err(Error::Unknown(quorate::replicated::Cause::Stopped)) => *most += 1,
-                Err(Error::NotApplied(quorate::replicated::Cause::Stopped)) => {}
-                Err(error) => panic!("counter {name} at {node:?}: {error}"),
-            }
+            let tally = tallies.get_mut(&name).unwrap();
+            *tally += 1;
+            assert_eq!(node.write(count(name)).wait(), Ok(*tally), "counter {name} at {node:?}");
             thread::sleep(Duration::from_millis(40));
         }
         tallies
@@ -329,10 +287,9 @@ impl Load {
     fn verify(mut self, node: &Node) {
         self.is_over.store(true, Relaxed);
         let tallies: Tallies = self.clients.drain(..).flat_map(|client| client.join().unwrap()).collect();
-        assert!(tallies.values().any(|(least, _)| *least > 1), "the clients have written nothing");
-        for (name, (least, most)) in tallies {
-            let value = node.read(name).wait().unwrap();
-            assert!((least..=most).contains(&value), "{name} is {value}, not {least} to {most}");
+        assert!(tallies.values().any(|tally| *tally > 1), "the clients have written nothing");
+        for (name, tally) in tallies {
+            assert_eq!(node.read(name).wait(), Ok(tally), "counter {name}");
         }
     }
 }

@@ -15,3 +15,4 @@ mod moves;
 mod planner;
 mod pure;
 mod retries;
+mod wallet;

@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use crate::driver::link_error::{LinkError, LinkErrorKind, OnLinkError};
 use crate::driver::lock;
-use crate::driver::runtime::Throttle;
+use crate::driver::runtime::{Throttle, reached};
 use crate::driver::service::{Admitted, Guard};
 use crate::id::NodeId;
 use crate::internal::sharding::{Gate, Standing};
@@ -31,6 +31,7 @@ impl Border {
     }
 
     pub(super) fn report(&self, from: NodeId) {
+        reached("sharding: another cluster is rejected");
         if !lock(&self.reported).admits(from) {
             return;
         }

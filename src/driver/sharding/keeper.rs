@@ -10,6 +10,7 @@ use super::saved::LayoutFile;
 use super::shared::{Shared, View};
 use super::{follow, leader, supervisor};
 use crate::driver::monitor::block_for;
+use crate::driver::runtime::reached;
 use crate::driver::service::{GroupError, Host};
 use crate::driver::{NodeError, StartError, StoreError, lock};
 use crate::id::GroupId;
@@ -77,6 +78,7 @@ impl Chores {
             Chore::RemovePeer(node) => shared.host.remove_peer(node),
             Chore::Save => self.file.write(self.keeper.saved()).map_err(Trouble::Store)?,
             Chore::Delete(group) => {
+                reached("sharding: a replica is deleted");
                 let _stopped_after_the_guard = lock(&shared.replicas).remove(&group);
                 shared.host.remove_group(group)?;
             }

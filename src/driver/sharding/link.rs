@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use super::border::Border;
 use crate::driver::lock;
 use crate::driver::reply::{Promise, Reply};
-use crate::driver::runtime::{Callers, Executor, OnDrop, random};
+use crate::driver::runtime::{Callers, Executor, OnDrop, random, reached};
 use crate::driver::service::Notes;
 use crate::id::{NodeId, RequestId};
 use crate::internal::sharding::{Answer, Call, Failure, Note, Outcome, Standing};
@@ -70,7 +70,13 @@ impl Link {
     fn complete(&self, from: NodeId, origin: Option<Origin>, id: RequestId, outcome: Outcome) {
         let mut calls = lock(&self.calls);
         let is_awaited = calls.get(id).is_some_and(|(callee, _)| *callee == from);
-        let Some((_, promise)) = is_awaited.then(|| calls.remove(id)).flatten() else { return };
+        let Some((_, promise)) = is_awaited.then(|| calls.remove(id)).flatten() else {
+            // Nobody waits for the answer to a probe.
+            if id != RequestId(0) {
+                reached("sharding: a late answer");
+            }
+            return;
+        };
         drop(calls);
         let standing = self.border.gate().admit_answer(from, origin);
         promise.complete(Failure::screen(standing, outcome));

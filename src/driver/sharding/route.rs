@@ -9,6 +9,7 @@ use super::shared::{STOPPED, Shared};
 use super::{Error, Sharded};
 use crate::driver::lock;
 use crate::driver::reply::{Promise, Reply};
+use crate::driver::runtime::reached;
 use crate::driver::service::{self, Condition};
 use crate::id::GroupId;
 use crate::internal::sharding::{
@@ -16,7 +17,7 @@ use crate::internal::sharding::{
     Write,
 };
 use crate::replicated::{Cause, CommandNumber};
-use crate::sharding::{Key, MapCommand, MapResponse};
+use crate::sharding::{Key, MapCommand, MapResponse, Refusal};
 
 /// An operation that a replica can run.
 pub(super) trait Submit:
@@ -243,6 +244,9 @@ impl Routed {
     }
 
     fn on_setback(&mut self, setback: Setback) -> Result<(), Error> {
+        if matches!(setback, Setback::Refused(Refusal::Paused | Refusal::Moved(_))) {
+            reached("sharding: an attempt meets a move");
+        }
         self.attempts.on_setback(&mut lock(&self.shared.router), setback)
     }
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::channel;
-use std::time::Duration;
 
 use quorate::driver::{LinkErrorKind, OnLinkError};
 use quorate::id::NodeId;
@@ -19,7 +18,7 @@ pub(super) fn saved(fixture: &Fixture, id: u64) -> Option<(FirstFormat, (Option<
     wire::decode_with_checksum(&bytes, b"quorate sharding node 2").ok()
 }
 
-pub(super) fn sealed_identity(fixture: &Fixture, id: u64) -> u64 {
+fn sealed_identity(fixture: &Fixture, id: u64) -> u64 {
     eventually("the seal is saved", || saved(fixture, id).is_some_and(|(_, (_, is_sealed))| is_sealed));
     saved(fixture, id).unwrap().1.0.unwrap()
 }
@@ -70,22 +69,4 @@ fn nodes_with_old_layout_files_acquire_the_identity() {
     assert!([1, 2, 4].iter().all(|id| saved(&fixture, *id).is_none()));
     fixture.start(3);
     assert_eq!([1, 2, 3, 4].map(|id| sealed_identity(&fixture, id)), [identity; 4]);
-}
-
-#[test]
-fn a_founder_that_saved_no_layout_returns_without_its_vote() {
-    let fixture = Fixture::new(3, |setup| setup.timing.down_after = Duration::from_secs(2));
-    let spare = fixture.join(4, 1);
-    let identity = sealed_identity(&fixture, 3);
-    fixture.kill(3);
-    eventually("its vote is replaced", || spare.layout().voters() == [1, 2, 4].map(NodeId));
-
-    // The file as it is after a crash between the registration and the first save.
-    let ((disk, founders, outdated, _), _) = saved(&fixture, 3).unwrap();
-    let blank = ((disk, founders, outdated, Layout::default()), (None::<u64>, false));
-    let mut bytes = Vec::new();
-    wire::encode_with_checksum(&blank, b"quorate sharding node 2", usize::MAX, &mut bytes).unwrap();
-    std::fs::write(fixture.directory(3).join("layout"), bytes).unwrap();
-    wait(fixture.start(3).ready()).unwrap();
-    assert_eq!(sealed_identity(&fixture, 3), identity);
 }

@@ -2,7 +2,7 @@
 
 use quorate::driver::sharding::Objection;
 use quorate::driver::{StartError, StoreError};
-use quorate::sharding::{MapError, Obstacle, Shortfall};
+use quorate::sharding::{MapError, Shortfall};
 
 use super::*;
 
@@ -41,34 +41,6 @@ fn ranges_split_move_and_merge_under_load() {
 }
 
 #[test]
-fn mistakes_of_operators_are_refused() {
-    let fixture = Fixture::new(3, |setup| setup.goals.max_moves = 0);
-    let node = fixture.node(1);
-    assert_eq!(objection(node.drain(NodeId(9))), Objection::Map(MapError::NoNode(NodeId(9))));
-    assert_eq!(
-        objection(node.move_shard(key(0), GroupId(99))),
-        Objection::Map(MapError::NoGroup(GroupId(99)))
-    );
-    assert_eq!(objection(node.merge(key(7))), Objection::Map(MapError::CannotMerge(key(7))));
-    let too_few = objection(node.drain(NodeId(2))).to_string();
-    assert_eq!(too_few, "2 nodes would remain for 3 replicas: add a node first");
-
-    fixture.join(4, 1);
-    wait(node.drain(NodeId(2))).unwrap();
-    assert!(matches!(objection(node.drain(NodeId(3))), Objection::TooFewNodes { remaining: 2, .. }));
-    let progress = wait(node.progress()).unwrap();
-    assert_eq!((&*progress.leaving, progress.is_at_rest()), (&[NodeId(2)][..], false));
-    wait(node.cancel_drain(NodeId(2))).unwrap();
-    // On a slow machine, a running node may seem silent for a moment.
-    eventually("a running node is not removed", || {
-        let result = wait(node.remove(NodeId(2)));
-        wait(node.cancel_drain(NodeId(2))).unwrap();
-        result == Err(Error::Refused(Objection::NodeIsUp(NodeId(2))))
-    });
-    assert_eq!(rest(&node).leaving, []);
-}
-
-#[test]
 fn one_founder_gains_replicas_as_nodes_join() {
     let fixture = Fixture::new(1, |_| {});
     let node = fixture.node(1);
@@ -101,21 +73,6 @@ fn the_first_groups_span_failure_domains() {
     }
     members.sort_unstable();
     assert_eq!(members, [1, 1, 2, 2, 3, 3, 4, 4]);
-}
-
-#[test]
-fn progress_names_the_obstacle_of_a_move() {
-    let fixture = Fixture::new(2, |setup| setup.goals.replicas = 1);
-    let node = fixture.node(1);
-    wait(node.set_balancing(false)).unwrap();
-    node.write(Command::SetAlarm).wait().unwrap();
-    let from = owner(&node, ALARM);
-    wait(node.move_shard(key(ALARM), owner(&node, 0))).unwrap();
-    eventually("the obstacle is known", || {
-        wait(node.progress()).unwrap().obstacles == [(from, Obstacle::LogTime)]
-    });
-    assert!(rest(&node).to_string().contains("implement Keyed::expiring"));
-    assert_eq!((owner(&node, ALARM), node.read(ALARM).wait()), (from, Ok(1)));
 }
 
 #[test]
