@@ -1,5 +1,6 @@
 //! Replicas of a CRDT.
 
+mod limits;
 mod subscriptions;
 mod workload;
 

@@ -6,8 +6,9 @@ use quorate::driver::NodeError;
 use quorate::driver::sharding::{Error, Setup};
 use quorate::id::{ClusterId, NodeId};
 use quorate::replicated::Cause;
+use quorate::testing::simulation::Fault;
 
-use super::fixture::{Fixture, PATIENCE, eventually, patient, scenario, sleep};
+use super::fixture::{Fixture, PATIENCE, eventually, launch, patient, scenario, setup_of, sleep};
 use super::journals::{Journals, Name, append, append_slowly};
 
 /// With two nodes and one replica, these journals are on node 1 and on node 2.
@@ -24,6 +25,56 @@ fn a_command_whose_attempts_time_out_runs_once() {
         for name in [NEAR, FAR] {
             assert_eq!(node.run(|node| node.write(append_slowly(name, Duration::from_millis(2500)))), Ok(1));
             assert_eq!(node.append(name), Ok(2));
+        }
+    });
+}
+
+#[test]
+fn a_replica_in_a_minority_answers_no_read_of_another_node() {
+    scenario(|sim| {
+        let fixture = Fixture::new(3, |setup| setup.goals.max_moves = 0);
+        // Node 4 has no replica, and reaches only node 1.
+        let reader = fixture.join();
+        for (one, other) in [(1, 2), (1, 3), (4, 2), (4, 3)] {
+            sim.inject(Fault::Cut(NodeId(one).into(), NodeId(other).into()));
+        }
+        assert_eq!(fixture.node(2).append(NEAR), Ok(1));
+        let read = reader.with(|node| node.read(NEAR).wait_timeout(PATIENCE / 20));
+        let read = read.expect_err("a stale replica has answered");
+        sim.heal_all();
+        assert_eq!(read.wait(), Ok(vec![0]));
+    });
+}
+
+#[test]
+fn an_answer_from_before_a_restart_completes_no_call() {
+    const READS: usize = 64;
+    const EMPTY: Name = NEAR + 1;
+    scenario(|sim| {
+        let fixture: Fixture = Fixture::with_program(2, |boot| {
+            let mut setup = setup_of(boot);
+            setup.goals.max_moves = 0;
+            if !boot.is_first() {
+                // The first attempt of each request outlasts the pause of node 2.
+                setup.timing.heartbeat_interval = PATIENCE / 8;
+            }
+            launch(boot, setup)
+        });
+        let reader = fixture.join();
+        reader.sealed_identity();
+        assert_eq!(reader.append(NEAR), Ok(1));
+
+        // Node 1 holds the reads of both runs until its group has a majority again.
+        sim.inject(Fault::Pause(NodeId(2).into()));
+        reader.with(|node| (0..READS).for_each(|_| drop(node.read(EMPTY))));
+        sleep(MOMENT);
+        fixture.kill(3);
+        fixture.start(3);
+        let reads: Vec<_> = reader.with(|node| (0..READS).map(|_| node.read(NEAR)).collect());
+        sleep(PATIENCE / 20);
+        sim.heal_all();
+        for read in reads {
+            assert_eq!(read.wait(), Ok(vec![0]), "a read has got the answer to another one");
         }
     });
 }

@@ -1,0 +1,52 @@
+//! A replica under more changes than its queues hold.
+
+use std::time::Duration;
+
+use quorate::crdt::MapOp;
+use quorate::driver::crdt::{Error, Reply};
+use quorate::testing::simulation::{Fault, Simulation};
+
+use super::{Stock, counts, setup_of};
+
+const INBOX: usize = 4;
+const UNWRITTEN: usize = 8;
+const CHANGES: usize = 16;
+const PAUSE: Duration = Duration::from_millis(50);
+
+#[test]
+fn refused_changes_take_no_room_from_later_ones() {
+    Simulation::new(0..2).default_limits().run(async |sim| {
+        let nodes = sim.nodes(1, |boot| {
+            let mut setup = setup_of(boot);
+            setup.options.limits.requests = INBOX;
+            setup.config.max_unwritten = UNWRITTEN;
+            Ok(setup.open::<Stock>(boot.directory())?)
+        });
+        let node = nodes.any();
+        let script = node.call(async |replica| {
+            let add = || replica.change(MapOp::Update(0, 1));
+            assert_accepted(INBOX, (0..CHANGES).map(|_| add()).collect()).await;
+            sim.sleep(PAUSE).await;
+
+            // Single changes pass the inbox, and wait for the disk.
+            sim.inject(Fault::HungDisk(node.host()));
+            let mut replies = Vec::new();
+            for _ in 0..CHANGES {
+                replies.push(add());
+                sim.sleep(PAUSE).await;
+            }
+            sim.heal_all();
+            assert_accepted(UNWRITTEN, replies).await;
+            assert_eq!(counts(replica)[&0], (INBOX + UNWRITTEN) as i128);
+        });
+        script.await.unwrap();
+    });
+}
+
+/// Checks that the first `count` changes succeed, and that the replica is too busy for the others.
+async fn assert_accepted(count: usize, replies: Vec<Reply>) {
+    for (place, reply) in replies.into_iter().enumerate() {
+        let expected = if place < count { Ok(()) } else { Err(Error::Busy) };
+        assert_eq!(reply.await, expected, "change {place}, with room for {count}");
+    }
+}
