@@ -261,6 +261,8 @@ fn a_replica_that_replays_its_log_holds_up_no_write() {
         node.fill((1..80).cycle().take(WRITES));
         fixture.kill(1);
         assert_eq!(fixture.node(2).append(0), Ok(1));
+        // The others close their silent connections meanwhile. An answer on one would be lost, and cost a whole attempt.
+        sleep(Duration::from_secs(20));
 
         fixture.start(1);
         let health = |id| fixture.node(id).with(Node::health).into_iter().find(|it| it.0 == group).unwrap().1;
