@@ -88,24 +88,6 @@ fn many_calls_at_once_get_their_own_answers() {
 }
 
 #[test]
-fn calls_run_once_although_queues_drop_messages() {
-    on_each_runtime(|runtime| {
-        let (mut server, mut client) = pair(runtime);
-        (server.options.limits.messages_out, client.options.limits.messages_out) = (8, 8);
-        let (record, ran) = channel();
-        const RECORD: Method<u64, ()> = Method::new("record");
-        let _server =
-            server.serve_blocking(RECORD, move |number, _| record.send(number).unwrap()).start().unwrap();
-        let client = client.start().unwrap();
-        let calls = Vec::from_iter((0..200).map(|number| client.call(SERVER, RECORD, &number, PATIENCE)));
-        calls.into_iter().for_each(|call| call.wait().unwrap());
-        let mut ran = Vec::from_iter(ran.try_iter());
-        ran.sort_unstable();
-        assert_eq!(ran, Vec::from_iter(0..200));
-    });
-}
-
-#[test]
 fn blocking_handlers_do_not_wait_for_each_other() {
     on_each_runtime(|runtime| {
         let ((server, client), barrier) = (pair(runtime), Barrier::new(16));
@@ -127,51 +109,6 @@ fn dropping_a_call_drops_its_handler() {
         assert_eq!(events.recv_timeout(PATIENCE), Ok("started"));
         drop(call);
         assert_eq!(events.recv_timeout(PATIENCE), Ok("dropped"));
-    });
-}
-
-#[test]
-fn a_blocking_handler_sees_the_cancellation() {
-    on_each_runtime(|runtime| {
-        let ((server, client), (events, received)) = (pair(runtime), channel());
-        let server = server.serve_blocking(HANG, move |(), call| {
-            events.send(call.is_abandoned()).unwrap();
-            while !call.is_abandoned() {
-                std::thread::sleep(Duration::from_millis(2));
-            }
-            events.send(true).unwrap();
-        });
-        let (_server, client) = (server.start().unwrap(), client.start().unwrap());
-        let mut call = client.call(SERVER, HANG, &(), Duration::MAX);
-        assert_eq!(received.recv_timeout(PATIENCE), Ok(false));
-        call.cancel();
-        assert_eq!(call.wait(), Err(MayHaveRun(Cause::Cancelled)));
-        assert_eq!(received.recv_timeout(PATIENCE), Ok(true));
-    });
-}
-
-#[test]
-fn a_call_that_reaches_no_callee_has_not_run() {
-    on_each_runtime(|runtime| {
-        let client = node(CLIENT, runtime).0.start().unwrap();
-        for timeout in [Duration::ZERO, Duration::from_millis(30)] {
-            assert_eq!(client.call(SERVER, DOUBLE, &1, timeout).wait(), Err(NotRun(Cause::TimedOut)));
-        }
-    });
-}
-
-#[test]
-fn a_nested_call_inherits_the_deadline() {
-    const OUTER: Method<(), Duration> = Method::new("outer");
-    const LEFT: Method<(), Duration> = Method::new("left");
-    on_each_runtime(|runtime| {
-        let (server, client) = pair(runtime);
-        let server =
-            server.serve(OUTER, |(), call| async move { call.call(call.caller(), LEFT, &()).await.unwrap() });
-        let client = client.serve_blocking(LEFT, |(), call| call.time_left());
-        let (_server, client) = (server.start().unwrap(), client.start().unwrap());
-        let left = client.call(SERVER, OUTER, &(), 10 * PATIENCE).wait().unwrap();
-        assert!(9 * PATIENCE < left && left < 11 * PATIENCE, "{left:?}");
     });
 }
 
@@ -213,27 +150,6 @@ fn each_failure_says_whether_the_call_may_have_run() {
 }
 
 #[test]
-fn a_restarted_callee_does_not_run_a_call_again() {
-    on_each_runtime(|runtime| {
-        let (server, client) = pair(runtime);
-        let peers = server.options.peers.clone();
-        let ((server, events), client) = (hanging(server), client.start().unwrap());
-        let call = client.call(SERVER, HANG, &(), PATIENCE);
-        assert_eq!(events.recv_timeout(PATIENCE), Ok("started"));
-        drop(server);
-        assert_eq!(events.recv_timeout(PATIENCE), Ok("dropped"));
-
-        let (mut server, address) = node(SERVER, runtime);
-        server.options.peers = peers;
-        let (_server, events) = hanging(server);
-        client.set_peer(SERVER, address).unwrap();
-        assert_eq!(call.wait(), Err(MayHaveRun(Cause::SessionLost)));
-        assert_eq!(client.call(SERVER, DOUBLE, &1, PATIENCE).wait(), Ok(2));
-        assert_eq!(events.try_recv().ok(), None);
-    });
-}
-
-#[test]
 fn a_restarted_caller_gets_its_own_answers() {
     on_each_runtime(|runtime| {
         let (server, at_server) = node(SERVER, runtime);
@@ -245,22 +161,6 @@ fn a_restarted_caller_gets_its_own_answers() {
             let client = client.start().unwrap();
             assert_eq!(client.call(SERVER, DOUBLE, &number, PATIENCE).wait(), Ok(2 * number));
         }
-    });
-}
-
-#[test]
-fn a_full_or_stopped_node_ends_its_calls() {
-    on_each_runtime(|runtime| {
-        let (mut client, _) = node(CLIENT, runtime);
-        client.options.limits.requests = 1;
-        let client = client.start().unwrap();
-        let call = || client.call(SERVER, DOUBLE, &1, PATIENCE);
-        let open = call();
-        assert_eq!(call().wait(), Err(NotRun(Cause::CallerBusy)));
-        client.shutdown();
-        client.join().unwrap();
-        assert_eq!(open.wait(), Err(MayHaveRun(Cause::Stopped)));
-        assert_eq!(call().wait(), Err(NotRun(Cause::Stopped)));
     });
 }
 

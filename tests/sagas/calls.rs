@@ -1,10 +1,7 @@
-//! Results, failures, timeouts and mistakes of the user's functions.
+//! Results, failures and mistakes of the user's functions.
 
-use std::time::Duration;
-
-use quorate::driver::sagas::{Error, Failure, Filter, Saga, Setup, Status, Step};
+use quorate::driver::sagas::{Error, Failure, Saga, Setup, Status, Step};
 use quorate::saga::{Cause, StepId};
-use quorate::time::Delay;
 use tempfile::tempdir;
 
 use crate::{Log, done, gate, needs_operator, ok, outcome, refused, stop, twice, undone};
@@ -102,29 +99,6 @@ fn a_cancellation_awaits_the_step_and_passes_its_result_on() {
 }
 
 #[test]
-fn a_hung_step_keeps_its_compensation_out_and_is_stuck() {
-    let (log, (open, wait)) = (Log::default(), gate());
-    let logged = log.clone();
-    let hangs = move |_: Step<()>| {
-        logged.add("begun");
-        wait();
-        logged.add("returned");
-        Ok(())
-    };
-    let saga = Saga::new("s").blocking_step("a", hangs, log.undo()).policy(twice);
-    let saga = saga.policy(|policy| policy.timeout = Delay::exactly(Duration::from_millis(400)));
-    let directory = tempdir().unwrap();
-    let sagas = Setup::new().with(&saga).open(&directory).unwrap();
-    let report = needs_operator(sagas.run(&saga, "a", &()));
-    assert!(report.error("a").unwrap().contains("an earlier call is still running"), "{report}");
-    assert_eq!(log.lines(), ["begun"]);
-    ok(sagas.resolve("a", "a", quorate::saga::Resolution::Retry));
-    drop(open);
-    log.await_lines(3);
-    assert_eq!(log.lines()[..3], ["begun", "returned", "undo None"]);
-}
-
-#[test]
 fn no_more_than_max_calls_run_at_once() {
     let (open, wait) = gate();
     let saga = Saga::new("s").blocking_pivot("a", move |_: Step<()>| {
@@ -163,61 +137,9 @@ fn mistakes_in_a_definition_are_named() {
 
 #[cfg(feature = "tokio")]
 #[test]
-fn a_timeout_drops_an_async_step_before_its_compensation() {
-    struct Guard(Log);
-    impl Drop for Guard {
-        fn drop(&mut self) {
-            self.0.add("dropped");
-        }
-    }
-
-    let log = Log::default();
-    let (logged, undo) = (log.clone(), log.undo());
-    let hangs = move |_: Step<()>| {
-        let guard = Guard(logged.clone());
-        async move {
-            let _guard = guard;
-            std::future::pending::<Result<u8, Failure>>().await
-        }
-    };
-    let saga = Saga::new("s").step("a", hangs, move |step, result| std::future::ready(undo(step, result)));
-    let saga = saga.policy(|policy| {
-        (policy.timeout, policy.max_attempts) = (Delay::exactly(Duration::from_millis(400)), 1);
-    });
+fn an_async_step_needs_tokio() {
+    let saga = Saga::<()>::new("s").pivot("a", |_| async { Ok(()) });
     let directory = tempdir().unwrap();
     let error = Setup::new().with(&saga).open(&directory).unwrap_err().to_string();
     assert!(error.contains("runtime is not tokio"), "{error}");
-    tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
-        let sagas = Setup::new().with(&saga).open(&directory).unwrap();
-        assert_eq!(sagas.run(&saga, "a", &()).await.unwrap().status(), Status::Compensated);
-    });
-    assert_eq!(log.lines()[..2], ["dropped", "undo None"]);
-}
-
-#[test]
-fn interrupted_steps_run_alone_only_near_the_limit_of_restarts() {
-    let directory = tempdir().unwrap();
-    for expected in [40, 40, 40, 32, 1, 1] {
-        let (open, wait) = gate();
-        let saga = Saga::new("s").blocking_pivot("a", move |_: Step<()>| {
-            wait();
-            Ok(())
-        });
-        let mut setup = Setup::new().with(&saga);
-        setup.options.limits.stop_timeout = Duration::from_millis(10);
-        let sagas = setup.open(&directory).unwrap();
-        let starts: Vec<_> = (0..40).map(|key| sagas.start(&saga, &key.to_string(), &())).collect();
-        starts.into_iter().for_each(|reply| drop(ok(reply)));
-        let waiting = sagas.wait("0");
-        let all = ok(sagas.list(Filter::All, None, 40));
-        assert_eq!(all.iter().filter(|saga| saga.state().steps[0].running.is_some()).count(), expected);
-        sagas.shutdown();
-        // The steps return only when the node can no longer record that.
-        assert!(matches!(outcome(waiting), Err(Error::Unknown)));
-        drop(open);
-        stop(sagas);
-    }
-    let sagas = Setup::new().with(&Saga::<()>::new("s").blocking_pivot("a", done)).open(&directory).unwrap();
-    assert_eq!(needs_operator(sagas.wait("0")).stuck(), ["a"]);
-    assert!((1..40).all(|key| ok(sagas.wait(&key.to_string())).status() == Status::Completed));
 }

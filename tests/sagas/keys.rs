@@ -1,13 +1,12 @@
-//! Keys, their retention, limits, and versions of a definition.
+//! Keys, limits, and versions of a definition.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use quorate::driver::sagas::{Error, Failure, Filter, Refusal, Report, Saga, Setup, Status, Step};
 use tempfile::tempdir;
 
-use crate::{HOUR, done, eventually, needs_operator, ok, outcome, refusal, stop};
+use crate::{HOUR, done, needs_operator, ok, outcome, refusal, stop};
 
 #[test]
 fn a_key_names_one_saga_with_an_equal_input() {
@@ -25,24 +24,6 @@ fn a_key_names_one_saga_with_an_equal_input() {
     assert_eq!(refusal(sagas.start(&wrong.version(2), "11", &1)), Refusal::UnknownPlan);
     assert_eq!(refusal(sagas.start(&saga, "", &cart(0))), Refusal::InvalidKey { bytes: 0 });
     assert_eq!(refusal(sagas.cancel("9")), Refusal::PastPivot);
-}
-
-#[test]
-fn idempotency_keys_never_repeat() {
-    let saga = Saga::new("s").blocking_pivot("a", |step: Step<()>| Ok(step.idempotency_key()));
-    let (directories, mut keys) = ([tempdir().unwrap(), tempdir().unwrap()], BTreeSet::new());
-    for directory in directories.iter().chain(&directories) {
-        let mut setup = Setup::new().with(&saga);
-        setup.config.retention = Duration::from_millis(1);
-        let sagas = setup.open(directory).unwrap();
-        for _ in 0..2 {
-            assert!(keys.insert(ok(sagas.run(&saga, "same", &())).result::<String>("a").unwrap()));
-            eventually(|| {
-                matches!(outcome(sagas.get("same")), Err(Error::Refused(Refusal::UnknownKey))).then_some(())
-            });
-        }
-        stop(sagas);
-    }
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Sagas under the paused clock of tokio.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use quorate::driver::sagas::{Saga, Setup, Status};

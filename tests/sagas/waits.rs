@@ -1,35 +1,12 @@
-//! Sleeps, signals and deadlines.
+//! Signals.
 
 use std::collections::HashMap;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use quorate::driver::sagas::{Error, Refusal, Saga, Setup, Status, Step};
-use quorate::saga::{Cause, Resolution};
 use tempfile::tempdir;
 
-use crate::{HOUR, Log, done, needs_operator, ok, outcome, refusal, stop};
-
-const MOMENT: Duration = Duration::from_millis(20);
-
-#[test]
-fn a_sleep_keeps_its_time_and_counts_no_restarts() {
-    let nap = Duration::from_millis(300);
-    let saga = |nap| Saga::<()>::new("s").sleep("nap", nap).sleep("night", HOUR);
-    let (directory, begun) = (tempdir().unwrap(), SystemTime::now());
-    let sagas = Setup::new().with(&saga(nap)).open(&directory).unwrap();
-    ok(sagas.start(&saga(nap), "a", &()));
-    stop(sagas);
-    for _ in 0..3 {
-        // A sleep that began again would take an hour.
-        let mut setup = Setup::new().with(&saga(HOUR));
-        setup.config.max_restarts = 1;
-        let sagas = setup.open(&directory).unwrap();
-        let night = crate::eventually(|| ok(sagas.get("a")).state().steps[1].wakes_at);
-        assert!(SystemTime::UNIX_EPOCH + Duration::from_nanos(night.0) >= begun + nap + HOUR);
-        assert_eq!(ok(sagas.get("a")).status(), Status::Running);
-        stop(sagas);
-    }
-}
+use crate::{HOUR, done, needs_operator, ok, outcome, refusal};
 
 #[test]
 fn the_first_signal_wins_even_before_its_wait() {
@@ -47,30 +24,6 @@ fn the_first_signal_wins_even_before_its_wait() {
     assert_eq!(refusal(approve("bob")), Refusal::AlreadySignalled);
     ok(sagas.signal("a", "go", &()));
     assert_eq!(ok(sagas.wait("a")).result::<String>("a").unwrap(), "ann");
-}
-
-#[test]
-fn deadlines_compensate_continue_or_need_an_operator() {
-    let log = Log::default();
-    let first = |name| Saga::<()>::new(name).blocking_step("a", |_| Ok(1), log.undo());
-    let required = first("required").signal::<u8>("go", MOMENT);
-    let whole = first("whole").sleep("night", HOUR).deadline(MOMENT);
-    let optional = first("optional").optional_signal::<u8>("go", MOMENT);
-    let optional = optional.blocking_pivot("b", |step| Ok(step.optional_result::<u8>("go")?));
-    let behind = first("behind").blocking_pivot("b", done).signal::<u8>("go", MOMENT);
-    let directory = tempdir().unwrap();
-    let sagas =
-        Setup::new().with(&required).with(&whole).with(&optional).with(&behind).open(&directory).unwrap();
-    for (saga, key) in [(&required, "required"), (&whole, "whole")] {
-        assert_eq!(ok(sagas.run(saga, key, &())).cause(), Some(Cause::DeadlineExceeded));
-    }
-    assert_eq!(ok(sagas.run(&optional, "optional", &())).result::<Option<u8>>("b").unwrap(), None);
-    assert_eq!(needs_operator(sagas.run(&behind, "behind", &())).stuck(), ["go"]);
-    assert_eq!(log.lines(), ["undo Some(1)"; 2]);
-    for key in ["required", "optional", "behind"] {
-        assert_eq!(refusal(sagas.signal(key, "go", &1_u8)), Refusal::SignalTooLate);
-    }
-    assert_eq!(ok(sagas.resolve("behind", "go", Resolution::Retry)).status(), Status::Running);
 }
 
 #[test]

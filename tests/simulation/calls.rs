@@ -1,1 +1,4 @@
-//! calls
+//! Remote procedure calls.
+
+mod scenarios;
+mod workload;

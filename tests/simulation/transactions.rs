@@ -1,1 +1,26 @@
-//! transactions
+//! Two-phase commit, with local and remote resources.
+
+mod databases;
+#[path = "../transactions/fixture.rs"]
+mod fixture;
+mod local;
+mod order;
+mod remote;
+mod workload;
+
+use quorate::testing::simulation::{Sim, Simulation};
+
+const DIRECTORY: &str = "/data";
+
+/// Runs blocking code with the simulated clock, disk and sockets of the test's own host.
+fn scripted(test: fn(Sim)) {
+    Simulation::new(0..2).default_limits().run(async move |sim| test(sim));
+}
+
+impl fixture::Account {
+    /// Waits for at least one whole scan.
+    fn await_scan(&self) {
+        let before = self.state().scans;
+        fixture::wait("a scan", || self.state().scans >= before + 5);
+    }
+}

@@ -1,13 +1,15 @@
-//! A resource in memory that fails or waits on demand, and setups whose timeouts do not expire by accident.
+//! A resource in memory that fails or waits on demand, and setups whose timeouts do not expire by accident. The simulation uses them too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate::driver::transactions::{BranchId, Reply, Resource, ResourceError, Setup, Vote};
+use quorate::testing::simulation::Sim;
 use quorate::time::Delay;
 
 pub const TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(3);
 
 #[derive(Clone, Default)]
 pub struct Account(Arc<Mutex<State>>);
@@ -49,12 +51,6 @@ impl Account {
     pub fn settled(&self) -> i64 {
         wait("nothing to be prepared", || self.state().prepared.is_empty());
         self.state().balance
-    }
-
-    /// Waits for at least one whole scan.
-    pub fn await_scan(&self) {
-        let before = self.state().scans;
-        wait("a scan", || self.state().scans >= before + 5);
     }
 
     fn pass(&self, method: &'static str) -> Result<(), ResourceError> {
@@ -111,11 +107,16 @@ pub fn patient(mut setup: Setup<i64>) -> Setup<i64> {
     setup.on_event(|_| {})
 }
 
+/// Polls a condition: in virtual time inside a simulation, and otherwise in real time.
 pub fn wait(what: &str, mut happens: impl FnMut() -> bool) {
-    let begun = Instant::now();
+    let mut waited = Duration::ZERO;
     while !happens() {
-        assert!(begun.elapsed() < TIMEOUT, "timeout while waiting for {what}");
-        std::thread::sleep(Duration::from_millis(3));
+        assert!(waited < TIMEOUT, "timeout while waiting for {what}");
+        match Sim::current() {
+            Some(sim) => sim.block_on(sim.sleep(POLL_INTERVAL)),
+            None => std::thread::sleep(POLL_INTERVAL),
+        }
+        waited += POLL_INTERVAL;
     }
 }
 

@@ -8,7 +8,6 @@
 
 mod fixture;
 mod local;
-mod order;
 mod remote;
 mod stopping;
 mod stores;

@@ -1,14 +1,11 @@
 //! A clean stop, and a change of the work's type after it.
 
-use std::sync::mpsc::channel;
-use std::time::Duration;
-
 use quorate::commit::participant::{Cell, Entry};
 use quorate::commit::{JOURNAL, Outcome, TxId};
 use quorate::driver::transactions::{
-    BranchId, Error, Event, Resource, ResourceError, Setup, Vote, discard_finished_work,
+    BranchId, Error, Resource, ResourceError, Setup, Vote, discard_finished_work,
 };
-use quorate::driver::{NodeError, Store, WalStore};
+use quorate::driver::{Store, WalStore};
 use quorate::durable::{DurableState, Identity, Record};
 use quorate::id::{ClusterId, NodeId};
 
@@ -27,23 +24,6 @@ fn a_clean_stop_finishes_accepted_transactions() {
     assert!(matches!(answer(transactions.run([("a", 1)])), Err(Error::Stopped)));
     transactions.join().unwrap();
     assert_eq!((a.state().balance, b.state().balance), (-50, 50));
-}
-
-#[test]
-fn a_clean_stop_reports_what_outlasts_its_deadline() {
-    let dir = tempfile::tempdir().unwrap();
-    let a = Account::default();
-    let (report, events) = channel();
-    let mut setup =
-        patient(Setup::new()).resource("a", a.clone()).on_event(move |event| drop(report.send(event)));
-    setup.options.limits.stop_timeout = Duration::from_secs(2);
-    let transactions = setup.open(dir.path()).unwrap();
-    a.state().hanging.insert("prepare");
-    drop(transactions.run([("a", 1)]));
-    transactions.shutdown();
-    assert!(matches!(events.recv_timeout(TIMEOUT), Ok(Event::Unfinished { count: 1, .. })));
-    a.state().hanging.clear();
-    assert!(matches!(transactions.join(), Err(NodeError::Unfinished { count: 1, .. })));
 }
 
 /// Accepts work of a type that no `i64` decodes as.

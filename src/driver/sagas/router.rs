@@ -263,6 +263,7 @@ impl Application<EngineOnRaft> for Router {
             }
             on_raft::Notice::LeadershipGained { .. } => self.leaderships += 1,
             on_raft::Notice::LeadershipLost { .. } => {
+                crate::driver::runtime::reached("sagas: a leadership ends");
                 self.leaderships -= 1;
                 self.abandon_all();
                 self.requests.end_drain();

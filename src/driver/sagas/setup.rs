@@ -244,6 +244,11 @@ impl Setup {
         member.max_pending_steps =
             member.max_pending_steps.saturating_add(max_requests).saturating_add(config.max_calls);
         member.max_level = self.max_level;
+        member.compact_after_bytes = crate::driver::runtime::size(
+            "sagas.compact_after_bytes",
+            member.compact_after_bytes,
+            &[512, 4096],
+        );
         member.validate()?;
         Ok(Some(member))
     }

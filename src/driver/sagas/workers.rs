@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use super::definition::{Catalog, Function, Outcome};
 use super::step::Invocation;
 use crate::driver::monitor::Monitor;
-use crate::driver::runtime::{Abort, Pool, Tasks};
+use crate::driver::runtime::{Abort, Pool, Tasks, reached};
 use crate::driver::{Runtime, StartError, lock};
 use crate::internal::saga::{CallTable, Sequel};
 use crate::saga::workflow::{Call, Command, Returned};
@@ -83,6 +83,8 @@ impl Workers {
         }
         if starts {
             self.run(call);
+        } else {
+            reached("sagas: a call waits for an earlier one");
         }
     }
 

@@ -1,0 +1,162 @@
+//! Deadlines, retries, cancellations and stops. The nodes share the test's host, and its simulated sockets.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::sync::mpsc::channel;
+use std::time::Duration;
+
+use quorate::driver::Endpoint;
+use quorate::driver::rpc::CallError::{MayHaveRun, NotRun};
+use quorate::driver::rpc::{Cause, Method, Setup};
+use quorate::id::{ClusterId, NodeId};
+use quorate::testing::simulation::{Sim, Simulation};
+
+const SERVER: NodeId = NodeId(1);
+const CLIENT: NodeId = NodeId(2);
+const AT_CLIENT: (NodeId, &str) = (CLIENT, "localhost:7102");
+const PATIENCE: Duration = Duration::from_secs(60);
+/// Longer than two nodes need to connect.
+const SECOND: Duration = Duration::from_secs(1);
+/// Longer than a few round trips.
+const MOMENT: Duration = Duration::from_millis(10);
+
+const DOUBLE: Method<u64, u64> = Method::new("double");
+const HANG: Method<(), ()> = Method::new("hang");
+
+fn scripted(test: impl AsyncFn(Sim) + Send + Sync + 'static) {
+    Simulation::new(0..2).default_limits().run(test);
+}
+
+fn node(me: NodeId) -> Setup {
+    node_with_server_at(me, "localhost:7101")
+}
+
+fn node_with_server_at(me: NodeId, address: &str) -> Setup {
+    Setup::among(ClusterId(1), me, [(SERVER, address), AT_CLIENT])
+        .serve(DOUBLE, |number, _| async move { 2 * number })
+}
+
+#[test]
+fn calls_run_once_although_queues_drop_messages() {
+    const RECORD: Method<u64, ()> = Method::new("record");
+    scripted(async |_| {
+        let [mut server, mut client] = [SERVER, CLIENT].map(node);
+        server.options.limits.messages_out = 8;
+        client.options.limits.messages_out = 8;
+        let (record, ran) = channel();
+        let _server =
+            server.serve_blocking(RECORD, move |number, _| record.send(number).unwrap()).start().unwrap();
+        let client = client.start().unwrap();
+        let calls = Vec::from_iter((0..200).map(|number| client.call(SERVER, RECORD, &number, PATIENCE)));
+        calls.into_iter().for_each(|call| call.wait().unwrap());
+        let mut ran = Vec::from_iter(ran.try_iter());
+        ran.sort_unstable();
+        assert_eq!(ran, Vec::from_iter(0..200));
+    });
+}
+
+#[test]
+fn a_blocking_handler_sees_the_cancellation() {
+    scripted(async |sim| {
+        let (events, received) = channel();
+        let server = node(SERVER).serve_blocking(HANG, move |(), call| {
+            events.send("started").unwrap();
+            while !call.is_abandoned() {
+                sim.block_on(sim.sleep(MOMENT));
+            }
+            events.send("abandoned").unwrap();
+        });
+        let _server = server.start().unwrap();
+        let client = node(CLIENT).start().unwrap();
+        let mut call = client.call(SERVER, HANG, &(), Duration::MAX);
+        sim.sleep(SECOND).await;
+        assert_eq!(Vec::from_iter(received.try_iter()), ["started"]);
+        call.cancel();
+        assert_eq!(call.await, Err(MayHaveRun(Cause::Cancelled)));
+        sim.sleep(2 * MOMENT).await;
+        assert_eq!(received.try_recv(), Ok("abandoned"));
+    });
+}
+
+#[test]
+fn a_call_that_reaches_no_callee_has_not_run() {
+    scripted(async |sim| {
+        let client = node(CLIENT).start().unwrap();
+        for timeout in [Duration::ZERO, SECOND] {
+            let deadline = sim.now() + timeout;
+            assert_eq!(client.call(SERVER, DOUBLE, &1, timeout).await, Err(NotRun(Cause::TimedOut)));
+            assert!((deadline..deadline + MOMENT).contains(&sim.now()));
+        }
+    });
+}
+
+#[test]
+fn a_nested_call_inherits_the_deadline() {
+    const OUTER: Method<(), Duration> = Method::new("outer");
+    const DEADLINE: Method<(), Duration> = Method::new("deadline");
+    scripted(async |sim| {
+        let server = node(SERVER).serve(OUTER, move |(), call| async move {
+            sim.sleep(SECOND).await;
+            call.call(call.caller(), DEADLINE, &()).await.unwrap()
+        });
+        let _server = server.start().unwrap();
+        let client = node(CLIENT).serve_blocking(DEADLINE, move |(), call| sim.now() + call.time_left());
+        let client = client.start().unwrap();
+        let deadline = sim.now() + PATIENCE;
+        let inherited = client.call(SERVER, OUTER, &(), PATIENCE).await.unwrap();
+        assert!(inherited.abs_diff(deadline) < MOMENT, "{inherited:?}");
+    });
+}
+
+#[test]
+fn a_restarted_callee_does_not_run_a_call_again() {
+    const NEW_ADDRESS: &str = "localhost:7103";
+    scripted(async |sim| {
+        // Each handler sends a reference to a value that lives as long as its future.
+        let (started, handlers) = channel();
+        let hang = move |(), _| {
+            let alive = Arc::new(());
+            started.send(Arc::downgrade(&alive)).unwrap();
+            async move {
+                pending::<()>().await;
+                drop(alive);
+            }
+        };
+        let server = node(SERVER).serve(HANG, hang.clone());
+        let stop_timeout = server.options.limits.stop_timeout;
+        let server = server.start().unwrap();
+        let client = node(CLIENT).start().unwrap();
+        let call = client.call(SERVER, HANG, &(), PATIENCE);
+        sim.sleep(SECOND).await;
+        let handler = handlers.try_recv().unwrap();
+        drop(server);
+        sim.sleep(stop_timeout - MOMENT).await;
+        assert_eq!(handler.strong_count(), 1, "the stop waits for the handler");
+        sim.sleep(2 * MOMENT).await;
+        assert_eq!(handler.strong_count(), 0, "the stop drops the handler");
+
+        let _server = node_with_server_at(SERVER, NEW_ADDRESS).serve(HANG, hang).start().unwrap();
+        client.set_peer(SERVER, NEW_ADDRESS.parse::<Endpoint>().unwrap()).unwrap();
+        assert_eq!(call.await, Err(MayHaveRun(Cause::SessionLost)));
+        assert_eq!(client.call(SERVER, DOUBLE, &1, PATIENCE).await, Ok(2));
+        assert!(handlers.try_recv().is_err(), "the call has run again");
+    });
+}
+
+#[test]
+fn a_full_or_stopped_node_ends_its_calls() {
+    scripted(async |sim| {
+        let mut client = node(CLIENT);
+        client.options.limits.requests = 1;
+        let stop_timeout = client.options.limits.stop_timeout;
+        let client = client.start().unwrap();
+        let call = || client.call(SERVER, DOUBLE, &1, PATIENCE);
+        let open = call();
+        assert_eq!(call().await, Err(NotRun(Cause::CallerBusy)));
+        client.shutdown();
+        assert_eq!(open.await, Err(MayHaveRun(Cause::Stopped)));
+        assert!((stop_timeout..stop_timeout + MOMENT).contains(&sim.now()));
+        client.join().unwrap();
+        assert_eq!(call().await, Err(NotRun(Cause::Stopped)));
+    });
+}
