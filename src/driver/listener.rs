@@ -343,8 +343,13 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Listener<M> {
                 let address = Address { cluster, sender: me, receiver: peer };
                 let answer = frame::announcement(address, self.peers.dialect.capabilities);
                 // The buffer of the socket is full only if the peer has not read thousands of keep-alives.
-                if stream.write(&mut &answer[..]).await.ok() != Some(true) {
-                    return false;
+                let mut unsent = &answer[..];
+                loop {
+                    match stream.write(&mut unsent).await {
+                        Ok(true) => break,
+                        Ok(false) => {}
+                        Err(_) => return false,
+                    }
                 }
                 incoming.last_answer = Some(self.tasks.runtime.now());
             }
