@@ -39,8 +39,8 @@ pub enum Error {
         /// The error of that resource; `None` if it voted no.
         cause: Option<Arc<dyn core::error::Error + Send + Sync>>,
     },
-    /// The node stopped before the answer, or the only resource is remote and did not answer. A transaction still
-    /// commits everywhere or nowhere. To repeat it safely, put a key of your own into its work.
+    /// The node stopped or stalled before the answer, or the only resource is remote and did not answer. A transaction
+    /// still commits everywhere or nowhere. To repeat it safely, put a key of your own into its work.
     #[non_exhaustive]
     Unknown {
         /// The transaction, if its id is known.
@@ -144,7 +144,8 @@ pub enum Event {
     /// An operator's decision at `participant` contradicts the outcome.
     #[non_exhaustive]
     HeuristicDamage { tx: TxId, participant: NodeId, heuristic_outcome: Outcome },
-    /// A message was dropped that no correct peer sends.
+    /// A message was dropped that no correct peer sends. The exception is [`Rejection::TooLate`]: more than `max_tombstones` later
+    /// transactions have overtaken a prepare, for example after a lost message.
     #[non_exhaustive]
     Rejected { from: NodeId, reason: Rejection },
     /// The scan aborts a prepared branch that belongs to no open transaction. That is harmless if its prepare finished
