@@ -160,3 +160,13 @@ fn a_full_or_stopped_node_ends_its_calls() {
         assert_eq!(call().await, Err(NotRun(Cause::Stopped)));
     });
 }
+
+/// A simulated socket sometimes accepts only a part of a keep-alive.
+#[test]
+fn short_writes_close_no_connection() {
+    scripted(async |sim| {
+        let nodes = [SERVER, CLIENT].map(|me| node(me).start().unwrap());
+        sim.sleep(PATIENCE).await;
+        assert_eq!(nodes.map(|node| node.metrics().reconnects), [0, 0]);
+    });
+}

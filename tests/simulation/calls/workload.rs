@@ -17,6 +17,8 @@ use serde::{Deserialize, Serialize};
 const NODES: usize = 3;
 const CLIENTS: usize = 4;
 const MAX_BURST: u64 = 6;
+/// Random faults seldom stop a node with open calls, so the clients do that too.
+const CALLS_PER_STOP: u64 = 200;
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_WORK: Duration = Duration::from_millis(500);
 const TIMEOUTS: [Duration; 3] =
@@ -95,6 +97,9 @@ async fn call(ledger: &Ledger, rpc: &Rpc) -> Option<Result<usize, CallError>> {
     let job = ledger.add(task, any_node(sim), pick(sim, &TIMEOUTS));
     let began = sim.now();
     let mut call = rpc.call(job.callee, method, &job, job.timeout);
+    if sim.random(0..CALLS_PER_STOP) == 0 {
+        rpc.shutdown();
+    }
     match sim.random(0..10) {
         0 => {
             sim.delay(LONGEST_WORK).await;

@@ -10,13 +10,15 @@ use quorate::driver::StartError;
 use quorate::driver::sagas::{Error, Filter, Refusal, Reply, Report, Saga, Sagas, Setup, Status};
 use quorate::id::NodeId;
 use quorate::saga::{Cause, Resolution};
-use quorate::testing::simulation::{Boot, Down, Sim, SimNodes, Simulation};
+use quorate::testing::simulation::{Boot, Down, Fault, Sim, SimNodes, Simulation};
 
 use super::shop::{APPROVAL, LONGEST_LATENCY, Shop, Token};
 
 const CUSTOMERS: usize = 5;
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// Longer than a leader needs to notice that it has no quorum.
+const DEPOSITION: Duration = Duration::from_secs(4);
 const PATIENCE: Duration = Duration::from_secs(120);
 
 const PATHS: [&str; 10] = [
@@ -57,7 +59,10 @@ async fn place_orders(sim: Sim, replicas: usize) {
         tokens: Cell::default(),
         ended: RefCell::default(),
     };
-    sim.with_faults(sim.concurrently(CUSTOMERS, async |_| {
+    sim.with_faults(sim.concurrently(CUSTOMERS + 1, async |number| {
+        if number == CUSTOMERS {
+            return customers.depose_leaders().await;
+        }
         while sim.faults_continue() {
             let wish = match sim.random(0..8) {
                 0 => Wish { approves: false, cancels: false },
@@ -231,6 +236,21 @@ impl Customers {
             }
             self.leader.set(hint);
             self.sim.delay(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Random faults seldom depose a leader that stays alive. This one still sends its entries, so they commit without its knowledge.
+    async fn depose_leaders(&self) {
+        let sim = self.sim;
+        sim.sleep(DEPOSITION).await;
+        while sim.faults_continue() {
+            if let Some(leader) = self.leader.get() {
+                let fault = Fault::DropIncoming(leader.into());
+                sim.inject(fault);
+                sim.sleep(DEPOSITION).await;
+                sim.heal(fault);
+            }
+            sim.sleep(DEPOSITION).await;
         }
     }
 

@@ -78,11 +78,11 @@ fn a_late_prepare_is_aborted_in_every_mode_and_others_are_left() {
             let b = Account::default();
             let mut first = setup(&a, &b);
             first.mode = mode;
-            let transactions = first.open("/first").unwrap();
+            let transactions = first.open(format!("/{mode:?}-first")).unwrap();
             b.state().failing.insert("prepare");
             answer(transactions.run(TRANSFER)).unwrap_err();
             // The second store uses the same numbers.
-            let second = setup(&a, &b).open("/second").unwrap();
+            let second = setup(&a, &b).open(format!("/{mode:?}-second")).unwrap();
             answer(second.run(TRANSFER)).unwrap_err();
             stop!(second);
 

@@ -5,7 +5,7 @@
 use std::cell::RefCell;
 use std::time::Duration;
 
-use quorate::commit::Mode;
+use quorate::commit::{Mode, Rejection};
 use quorate::driver::transactions::{
     Error, Event, Outcome, ResourceServer, Setup, Status, Transactions, TxId, Vote,
 };
@@ -101,6 +101,7 @@ fn setup(boot: &Boot, nodes: &[NodeId]) -> Result<Setup<Transfer>, StartError> {
     }
     Ok(setup.on_event(move |event| match event {
         Event::OrphanAborted { .. } => sim.count("orphan aborted"),
+        Event::Rejected { reason: Rejection::TooLate, .. } => sim.count("prepare overtaken"),
         Event::InDoubt { .. } => sim.count("in doubt"),
         Event::Failed { .. }
         | Event::NotPrepared { .. }
