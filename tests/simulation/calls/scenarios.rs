@@ -170,3 +170,17 @@ fn short_writes_close_no_connection() {
         assert_eq!(nodes.map(|node| node.metrics().reconnects), [0, 0]);
     });
 }
+
+#[test]
+fn the_limit_of_requests_drops_no_answer() {
+    scripted(async |_| {
+        let mut server = node(SERVER);
+        server.options.limits.requests = 1;
+        let _server = server.start().unwrap();
+        let client = node(CLIENT).start().unwrap();
+        let calls = Vec::from_iter((0..20).map(|number| client.call(SERVER, DOUBLE, &number, SECOND)));
+        for (number, call) in (0..).zip(calls) {
+            assert_eq!(call.await, Ok(2 * number), "an answer is lost");
+        }
+    });
+}

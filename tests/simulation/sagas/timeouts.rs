@@ -107,3 +107,33 @@ fn interrupted_steps_run_alone_only_near_the_limit_of_restarts() {
         assert!((1..40).all(|key| ok(sagas.wait(&key.to_string())).status() == Status::Completed));
     });
 }
+
+#[test]
+fn a_call_that_expires_without_a_thread_never_runs() {
+    scripted(|_| {
+        let log = Log::default();
+        let (open, wait) = gate();
+        let logged = log.clone();
+        let hangs = move |step: Step<()>| {
+            logged.add(step.key());
+            wait();
+            Ok(())
+        };
+        let saga = Saga::new("s").blocking_pivot("charge", hangs).policy(|policy| {
+            policy.timeout = Delay::exactly(TIMEOUT);
+            policy.max_attempts = 1;
+        });
+        let mut setup = Setup::new().with(&saga);
+        // The pool has two threads for each call.
+        setup.config.max_calls = 1;
+        let sagas = setup.open(DIRECTORY).unwrap();
+        for key in ["a", "b", "c"] {
+            needs_operator(sagas.run(&saga, key, &()));
+        }
+        let settled = ok(sagas.resolve("c", "charge", Resolution::WithoutEffect));
+        assert_eq!(settled.status(), Status::Compensated);
+        drop(open);
+        stop(sagas);
+        assert_eq!(log.lines(), ["a", "b"], "a compensated order is charged");
+    });
+}

@@ -187,3 +187,20 @@ fn a_clean_stop_reports_what_outlasts_its_deadline() {
         assert!(matches!(transactions.join(), Err(NodeError::Unfinished { count: 1, .. })));
     });
 }
+
+#[test]
+fn the_limit_of_requests_drops_no_result() {
+    scripted(|_| {
+        let a = Account::default();
+        let b = Account::default();
+        let mut setup = setup(&a, &b);
+        setup.parallel_prepares = true;
+        setup.options.limits.requests = 1;
+        let transactions = setup.open(DIRECTORY).unwrap();
+        for _ in 0..20 {
+            answer(transactions.run(TRANSFER)).unwrap();
+            a.await_scan();
+        }
+        assert_eq!((a.settled(), b.settled()), (-100, 100));
+    });
+}

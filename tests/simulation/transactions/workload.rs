@@ -24,6 +24,8 @@ const REMOTE: [(&str, NodeId); 2] = [("b", NodeId(3)), ("d", NodeId(4))];
 
 const CLIENTS: usize = 4;
 const MAX_BURST: u64 = 3;
+/// Random faults seldom stop a coordinator whose callers survive, so the clients do that too.
+const BURSTS_PER_STOP: u64 = 25;
 const FEWEST_TRANSACTIONS: usize = 3;
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 const SHORT_INTERVAL: Duration = Duration::from_millis(300);
@@ -45,6 +47,8 @@ fn a_transfer_commits_everywhere_or_nowhere() {
             }
         }))
         .await;
+        // The last stop waits for its calls.
+        sim.sleep(2 * LONGEST_LATENCY).await;
         bank.settle().await;
         for coordinator in coordinators.all() {
             coordinator.call(async |transactions| bank.check_recovery(transactions).await).await.unwrap();
@@ -141,6 +145,13 @@ impl Bank {
                 let names = (0..ALL.len()).filter(|at| subset & (1 << at) != 0).map(|at| ALL[at]);
                 self.transfer(transactions, &Vec::from_iter(names)).await
             };
+            if sim.random(0..BURSTS_PER_STOP) == 0 {
+                let transactions = transactions.clone();
+                sim.spawn(async move {
+                    sim.delay(SHORT_INTERVAL).await;
+                    transactions.shutdown_now();
+                });
+            }
             sim.concurrently(size, transfer).await
         };
         _ = sim.timeout(PATIENCE, coordinator.call(burst)).await.expect("a transaction has no reply");
