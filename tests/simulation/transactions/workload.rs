@@ -14,7 +14,7 @@ use quorate::id::NodeId;
 use quorate::testing::simulation::{Boot, Sim, SimNode, Simulation};
 use quorate::time::Delay;
 
-use super::databases::{Databases, LONGEST_LATENCY, State, Transfer};
+use super::databases::{Branch, Databases, LONGEST_LATENCY, State, Transfer};
 
 const COORDINATORS: [NodeId; 2] = [NodeId(1), NodeId(2)];
 /// Resources prepare in the order of their names, so local and remote ones alternate.
@@ -25,7 +25,9 @@ const REMOTE: [(&str, NodeId); 2] = [("b", NodeId(3)), ("d", NodeId(4))];
 const CLIENTS: usize = 4;
 const MAX_BURST: u64 = 3;
 /// Random faults seldom stop a coordinator whose callers survive, so the clients do that too.
-const BURSTS_PER_STOP: u64 = 25;
+const TRANSFERS_PER_STOP: u64 = 50;
+/// About the time in which a vote and a decision become durable.
+const DECISION_TIME: Duration = Duration::from_millis(3);
 const FEWEST_TRANSACTIONS: usize = 3;
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 const SHORT_INTERVAL: Duration = Duration::from_millis(300);
@@ -33,7 +35,15 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 #[test]
 fn a_transfer_commits_everywhere_or_nowhere() {
-    let paths = ["committed", "aborted", "unknown", "busy", "commit repeated", "orphan aborted", "in doubt"];
+    let paths = [
+        "committed",
+        "aborted",
+        "unknown, but committed",
+        "busy",
+        "commit repeated",
+        "orphan aborted",
+        "in doubt",
+    ];
     Simulation::new(0..20).must_reach(paths).run(async |sim| {
         let bank = Bank { sim, databases: Databases::new(sim), transfers: RefCell::default() };
         let databases = bank.databases.clone();
@@ -145,13 +155,6 @@ impl Bank {
                 let names = (0..ALL.len()).filter(|at| subset & (1 << at) != 0).map(|at| ALL[at]);
                 self.transfer(transactions, &Vec::from_iter(names)).await
             };
-            if sim.random(0..BURSTS_PER_STOP) == 0 {
-                let transactions = transactions.clone();
-                sim.spawn(async move {
-                    sim.delay(SHORT_INTERVAL).await;
-                    transactions.shutdown_now();
-                });
-            }
             sim.concurrently(size, transfer).await
         };
         _ = sim.timeout(PATIENCE, coordinator.call(burst)).await.expect("a transaction has no reply");
@@ -161,6 +164,9 @@ impl Bank {
         let number = self.transfers.borrow().len();
         let transfer = number as Transfer;
         self.transfers.borrow_mut().push(Told { branches: names.len(), tx: None, outcomes: Vec::new() });
+        if self.sim.faults_continue() && self.sim.random(0..TRANSFERS_PER_STOP) == 0 {
+            self.stop_at_decision(transactions.clone(), transfer, names.len());
+        }
         let began = self.sim.now();
         let result = transactions.run(names.iter().map(|name| (name, transfer))).await;
         let (path, tx, outcome) = match &result {
@@ -189,6 +195,21 @@ impl Bank {
             self.transfers.borrow_mut()[number].outcomes.push(outcome);
         }
         result
+    }
+
+    /// Stops the coordinator just after the last vote of `transfer`, or a while from now if the votes stay incomplete.
+    fn stop_at_decision(&self, transactions: Transactions<Transfer>, transfer: Transfer, branches: usize) {
+        let sim = self.sim;
+        let databases = self.databases.clone();
+        let deadline = sim.now() + SHORT_INTERVAL;
+        sim.spawn(async move {
+            let has_voted = |branch: &&Branch| matches!(branch.state, State::Voted(_));
+            let votes = || databases.branches_of(transfer).iter().filter(has_voted).count();
+            while votes() < branches && sim.now() < deadline {
+                sim.sleep(DECISION_TIME).await;
+            }
+            transactions.shutdown_now();
+        });
     }
 
     /// Waits until all branches have finished, and the last replies have arrived.
@@ -228,6 +249,9 @@ impl Bank {
             for outcome in &told.outcomes {
                 let is_true = if *outcome == Outcome::Commit { is_everywhere } else { is_nowhere };
                 assert!(is_true, "a verdict is false: {told:?}, {branches:?}");
+            }
+            if told.tx.is_some() && told.outcomes.is_empty() && !is_nowhere {
+                self.sim.count("unknown, but committed");
             }
             let is_its_id = |tx| branches.iter().all(|branch| branch.tx == tx);
             assert!(told.tx.is_none_or(is_its_id), "an id is false: {told:?}, {branches:?}");
