@@ -7,6 +7,8 @@ mod diagnosis;
 mod mix;
 mod node;
 mod nodes;
+#[cfg(feature = "raft")]
+mod operator;
 mod sim;
 
 pub use self::boot::Boot;
@@ -14,5 +16,7 @@ pub use self::campaign::{Simulation, Summary, simulate};
 pub use self::mix::{FaultKind, FaultMix};
 pub use self::node::{Daemon, Down, SimNode};
 pub use self::nodes::SimNodes;
+#[cfg(feature = "raft")]
+pub use self::operator::ServiceDaemon;
 pub use self::sim::{Sim, SimTask};
 pub use super::runtime::simulated::{Fault, HostId};

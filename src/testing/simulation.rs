@@ -17,6 +17,9 @@
 //! });
 //! ```
 
+#[cfg(feature = "raft")]
+#[doc(inline)]
+pub use crate::driver::simulation::ServiceDaemon;
 #[doc(inline)]
 pub use crate::driver::simulation::{
     Boot, Daemon, Down, Fault, FaultKind, FaultMix, HostId, Sim, SimNode, SimNodes, SimTask, Simulation,

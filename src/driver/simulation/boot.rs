@@ -28,6 +28,7 @@ macro_rules! vary {
 pub struct Boot {
     sim: Sim,
     host: HostId,
+    cluster: ClusterId,
     known: Vec<NodeId>,
     is_joining: bool,
     pub(super) is_first: bool,
@@ -35,7 +36,13 @@ pub struct Boot {
 
 impl Boot {
     pub(super) const fn new(sim: Sim, host: HostId, known: Vec<NodeId>, is_joining: bool) -> Self {
-        Self { sim, host, known, is_joining, is_first: true }
+        Self { sim, host, cluster: ClusterId(1), known, is_joining, is_first: true }
+    }
+
+    /// The same start in a restored cluster. The latest of several restores has the greatest id, and prevails.
+    #[cfg(feature = "raft")]
+    pub(super) fn restored_as(&self, cluster: ClusterId) -> Self {
+        Self { cluster: self.cluster.max(cluster), known: self.known.clone(), ..*self }
     }
 
     /// The simulation. A task that the program [spawns](Sim::spawn) ends with its process.
@@ -48,10 +55,10 @@ impl Boot {
         self.host
     }
 
-    /// The id of the cluster. All nodes of a run get the same.
+    /// The id of the cluster. All nodes of a run get the same, except those of a restored cluster.
     #[must_use]
     pub const fn cluster(&self) -> ClusterId {
-        ClusterId(1)
+        self.cluster
     }
 
     /// The id of this node.

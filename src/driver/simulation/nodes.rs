@@ -45,7 +45,7 @@ impl Sim {
         SimNodes::found(self, HostId::TEST.realm, founders, Arc::new(program))
     }
 
-    fn unused_id(self) -> NodeId {
+    pub(super) fn unused_id(self) -> NodeId {
         NodeId(self.world().hosts().iter().map(|host| host.id.node.0).max().unwrap_or(0) + 1)
     }
 }
@@ -68,6 +68,11 @@ impl<H: Daemon> SimNodes<H> {
         let launched = SimNode::launch(boot, Arc::clone(program));
         lock(nodes).push(launched.clone());
         launched
+    }
+
+    #[cfg(feature = "raft")]
+    pub(super) fn program(&self) -> Program<H> {
+        Arc::clone(&self.0.program)
     }
 
     /// The nodes that are not destroyed, by ascending id.
