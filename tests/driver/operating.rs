@@ -10,7 +10,6 @@ mod health;
 use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::path::PathBuf;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use quorate::driver::service::{Address, Service, Setup};
@@ -24,15 +23,10 @@ use crate::tally::{eventually, listener, runtime};
 
 const OLD: ClusterId = ClusterId(1);
 const NEW: ClusterId = ClusterId(2);
-/// Restoring the part with this key waits for [`GATE`].
-const SLOW_KEY: u64 = u64::MAX;
 /// The value with this key leaves the state as a page.
 const PAGE_KEY: u64 = u64::MAX - 1;
 /// The value with this key becomes a page when the indices jump.
 const TAIL_KEY: u64 = u64::MAX - 2;
-/// The value with this key loses a byte in each millisecond of log time, and then its key.
-const TIMER_KEY: u64 = u64::MAX - 3;
-static GATE: Mutex<()> = Mutex::new(());
 
 /// Values by key, with a revision that each command raises.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -78,7 +72,6 @@ impl StateMachine for Shelf {
             Part::Revision(revision) => self.revision = revision,
             Part::Value(key, value) => {
                 assert!(key != TAIL_KEY || self.label > 0, "the argument is lost");
-                drop((key == SLOW_KEY).then(|| GATE.lock()));
                 self.values.insert(key, value);
             }
         }
@@ -100,14 +93,6 @@ impl StateMachine for Shelf {
     }
     fn take_page(&mut self) -> Option<Vec<u8>> {
         self.values.remove(&PAGE_KEY).map(String::into_bytes)
-    }
-    fn advance(&mut self, _: Index, elapsed: Duration) {
-        let Some(mut value) = self.values.remove(&TIMER_KEY) else { return };
-        value.truncate(value.len().saturating_sub(elapsed.as_millis().try_into().unwrap()));
-        self.values.extend((!value.is_empty()).then_some((TIMER_KEY, value)));
-    }
-    fn next_deadline(&self) -> Option<Duration> {
-        self.values.get(&TIMER_KEY).map(|value| Duration::from_millis(value.len() as u64))
     }
 }
 

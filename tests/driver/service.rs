@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use quorate::driver::service::{Address, Event, Service, Setup};
+use quorate::driver::service::{Address, Service, Setup};
 use quorate::driver::{MemoryStore, NodeError, StartError, StoreError};
 use quorate::id::NodeId;
 use quorate::raft::{Cell, Entry, Index, MemberChange, Status};
@@ -13,8 +13,6 @@ use quorate::replicated::{Cause, Error, Halt, Operation, StateMachine};
 
 use crate::tally::{CLUSTER, eventually, listener, runtime};
 
-/// To add this amount takes 20 ms.
-pub(crate) const SLOW: u64 = 1 << 40;
 /// The snapshot of this sum panics.
 pub(crate) const PANICS_IN_SNAPSHOT: u64 = 1 << 60;
 
@@ -30,9 +28,6 @@ impl StateMachine for Counter {
     const VERSION: u32 = 1;
 
     fn apply(&mut self, _: Index, amount: u64) -> u64 {
-        if amount == SLOW {
-            std::thread::sleep(Duration::from_millis(20));
-        }
         self.0 = self.0.checked_add(amount).expect("as the test asked");
         self.0
     }
@@ -94,24 +89,6 @@ fn stop(node: &Node) {
 }
 
 #[test]
-fn pipelined_writes_through_all_nodes_run_once() {
-    let nodes = three();
-    let replies: Vec<_> = nodes.iter().cycle().take(300).map(|node| node.write(1)).collect();
-    // On a busy machine the leader may change.
-    let results = replies.into_iter().map(|reply| reply.wait());
-    let mut sums: Vec<_> = results
-        .filter(|result| *result != Err(Error::NotApplied(Cause::Replaced)))
-        .map(Result::unwrap)
-        .collect();
-    sums.sort_unstable();
-    let count = sums.len() as u64;
-    assert_eq!(sums, (1..=count).collect::<Vec<_>>());
-    for node in &nodes {
-        assert_eq!((node.read(()).wait(), node.read_local(()).wait()), (Ok(count), Ok(count)));
-    }
-}
-
-#[test]
 fn a_retry_at_another_node_runs_once() {
     let nodes = three();
     let leader = NodeId(1);
@@ -129,18 +106,6 @@ fn a_retry_at_another_node_runs_once() {
     session.finish(first);
     assert_eq!(nodes[2].write_once(session.renew(second), 1).wait(), Ok(6));
     assert_eq!(nodes[1].write_once(first, 5).wait(), Err(Error::Unknown(Cause::Acknowledged)));
-}
-
-#[test]
-fn pending_requests_end_when_the_node_stops() {
-    let host = Host::new(2);
-    let node = host.start(host.setup(&[Host::new(9)]));
-    assert_eq!(node.next_event(), Some(Event::Registering));
-    let (write, read) = (node.write(1), node.read(()));
-    let write = write.wait_timeout(Duration::from_millis(1)).unwrap_err();
-    drop(node);
-    assert_eq!(write.wait(), Err(Error::Unknown(Cause::Stopped)));
-    assert_eq!(read.wait(), Err(Error::NotApplied(Cause::Stopped)));
 }
 
 #[test]

@@ -85,12 +85,7 @@ fn a_death_causes_no_pause(runtime: Runtime) {
     (0..40).map(entry).for_each(|(key, user)| assert_eq!(done(third.get(&key)), Ok(Some(user))));
     assert_eq!(done(third.delete(&entry(0).0)), Ok(()));
     assert_eq!(done(second.get(&entry(0).0)), Ok(None));
-
-    stop(&third);
-    let (write, read) = (write(0), second.get(&entry(0).0));
-    stop(&second);
-    assert_eq!((done(write), done(read)), (Err(Error::InDoubt), Err(Error::Stopped)));
-    assert_eq!(done(second.delete(&entry(0).0)), Err(Error::Stopped));
+    [second, third].iter().for_each(stop);
 }
 
 #[test]
@@ -155,22 +150,4 @@ fn mistakes_get_typed_errors() {
     texts.join().unwrap();
     let flags = alone().start::<u8, bool>(root.path()).unwrap();
     assert_eq!(done(flags.get(&1)), Err(Error::Unreadable));
-}
-
-#[test]
-fn a_clean_stop_finishes_open_writes_or_reports_them() {
-    let machines = Machines::new(Runtime::Threads);
-    let [first, second, third] = [0, 1, 2].map(|node| machines.create(node));
-    let (key, user) = entry(0);
-    for node in [&first, &second, &third] {
-        assert_eq!(done(node.put(&key, &user)), Ok(()));
-    }
-    let writes = Vec::from_iter((1..10).map(entry).map(|(key, user)| first.put(&key, &user)));
-    stop(&first);
-    writes.into_iter().for_each(|write| assert_eq!(done(write), Ok(())));
-
-    stop(&second);
-    drop(third.put(&key, &user));
-    third.shutdown();
-    assert!(matches!(third.join(), Err(quorate::driver::NodeError::Unfinished { count: 1, .. })));
 }

@@ -11,10 +11,13 @@ mod crdt;
 #[cfg(feature = "events")]
 mod events;
 mod harness;
-#[cfg(feature = "leaderless")]
+#[cfg(all(feature = "histories", any(feature = "leaderless", feature = "raft")))]
+mod history;
+#[cfg(all(feature = "histories", feature = "leaderless"))]
 mod registers;
 #[cfg(all(feature = "saga", feature = "tokio"))]
 mod sagas;
+#[cfg(all(feature = "histories", feature = "raft"))]
 mod service;
 #[cfg(feature = "sharding")]
 mod sharding;

@@ -1,1 +1,200 @@
-//! service
+//! Replicated services and hosts of several groups, with the event loop, the network and the log store under them.
+//!
+//! The workloads have two limits. They draw no rot, because a node does not repair its files. They judge health only after the faults,
+//! because a node whose disk hangs still reports that it is ready.
+
+mod clients;
+mod disks;
+mod fixture;
+mod groups;
+mod health;
+mod journal;
+mod network;
+mod requests;
+
+use std::error::Error;
+use std::time::Duration;
+
+use quorate::driver::NodeError;
+use quorate::driver::service::{Host, Service, Setup};
+use quorate::id::GroupId;
+use quorate::testing::simulation::{Boot, Daemon, FaultKind, FaultMix, Sim, Simulation};
+
+use clients::{Clients, Replicas};
+use journal::Journal;
+
+const CLIENTS: usize = 3;
+const GROUPS: usize = 3;
+const FAULT_PERIOD: Duration = Duration::from_secs(12);
+/// A run that takes longer has a request that never ends.
+const TIME_LIMIT: Duration = Duration::from_secs(200);
+
+#[test]
+fn workload_of_three_nodes() {
+    let paths = [
+        "service: write not applied",
+        "service: write of unknown outcome applied",
+        "service: command repeated after an unknown outcome",
+        "service: queue full",
+        "service: wake-up after a large step",
+        "service: page read",
+        "service: snapshot restored",
+    ];
+    Simulation::new(0..40).time_limit(TIME_LIMIT).must_reach(paths).run(async |sim| {
+        let clients = Clients::new(sim, &sim.nodes(3, start_service), 0);
+        sim.with_fault_mix(all_faults(), clients.run(CLIENTS)).await;
+        clients.judge().await;
+    });
+}
+
+/// No peer can make up for a loss of the log store.
+#[test]
+fn workload_of_one_disk() {
+    let paths = ["log store: new segment", "log store: last frame written again"];
+    Simulation::new(0..48).time_limit(TIME_LIMIT).must_reach(paths).run(async |sim| {
+        use FaultKind::{FailingDisk, FullDisk, Kill, PowerCut, SlowDisk, Stop};
+
+        let clients = Clients::new(sim, &sim.nodes(1, start_service), 0);
+        let faults = FaultMix::only([Kill, PowerCut, Stop, SlowDisk, FullDisk, FailingDisk]);
+        sim.with_fault_mix(faults.lasting(FAULT_PERIOD), clients.run(2 * CLIENTS)).await;
+        clients.judge().await;
+    });
+}
+
+#[test]
+fn workload_of_hosts() {
+    let paths = ["service: command repeated after an unknown outcome", "service: snapshot restored"];
+    Simulation::new(0..16).time_limit(TIME_LIMIT).must_reach(paths).run(async |sim| {
+        let hosts = sim.nodes(sim.vary("hosts", 3, &[1, 3]), start_host);
+        let groups: Vec<_> = (0..GROUPS).map(|group| Clients::new(sim, &hosts, group)).collect();
+        sim.with_fault_mix(all_faults(), sim.concurrently(GROUPS, async |at| groups[at].run(1).await)).await;
+        sim.concurrently(GROUPS, async |at| groups[at].judge().await).await;
+    });
+}
+
+#[test]
+fn workload_with_lost_nodes() {
+    Simulation::new(0..12).time_limit(TIME_LIMIT).must_reach(["service: node replaced"]).run(async |sim| {
+        let nodes = sim.nodes(3, start_service);
+        let clients = Clients::new(sim, &nodes, 0);
+        clients.wait_until_ready().await;
+        let operator = async || {
+            while sim.faults_continue() {
+                sim.delay(FAULT_PERIOD).await;
+                nodes.replace(nodes.any().id()).await;
+                sim.count("service: node replaced");
+            }
+        };
+        sim.with_fault_mix(all_faults(), both(sim, operator, async || clients.run(2).await)).await;
+        clients.judge().await;
+    });
+}
+
+#[test]
+fn workload_with_backup_and_restore() {
+    Simulation::new(0..12).time_limit(TIME_LIMIT).run(async |sim| {
+        let nodes = sim.nodes(3, start_service);
+        let clients = Clients::new(sim, &nodes, 0);
+        let backups = std::cell::RefCell::new(Vec::new());
+        let operator = async || {
+            while sim.faults_continue() {
+                sim.delay(FAULT_PERIOD / 8).await;
+                let backup = clients.back_up().await;
+                backups.borrow_mut().push(backup);
+            }
+        };
+        let faults = all_faults().lasting(FAULT_PERIOD / 2);
+        sim.with_fault_mix(faults.clone(), both(sim, operator, async || clients.run(2).await)).await;
+        let mut entries = clients.judge().await;
+
+        let (backup, last) = backups.take().pop().unwrap();
+        entries.retain(|entry| entry.index <= last);
+        let successors = sim.with_fault_mix(faults, async {
+            let successors = Clients::new(sim, &nodes.restore(&backup, 3).await, 0);
+            successors.inherit(&entries);
+            successors.run(2).await;
+            successors
+        });
+        successors.await.judge().await;
+    });
+}
+
+#[test]
+fn workload_with_a_twin_cluster() {
+    Simulation::new(0..12).time_limit(TIME_LIMIT).run(async |sim| {
+        use FaultKind::{Reset, ReusedAddress, Stop};
+
+        let nodes = sim.nodes(3, start_service);
+        let clusters = [Clients::new(sim, &nodes, 0), Clients::new(sim, &nodes.twin(), 0)];
+        sim.concurrently(2, async |at| clusters[at].wait_until_ready().await).await;
+        let faults = FaultMix::only([ReusedAddress, Reset, Stop]).lasting(FAULT_PERIOD / 2);
+        sim.with_fault_mix(faults, sim.concurrently(2, async |at| clusters[at].run(1).await)).await;
+        sim.concurrently(2, async |at| clusters[at].judge().await).await;
+    });
+}
+
+fn all_faults() -> FaultMix {
+    FaultMix::default().lasting(FAULT_PERIOD)
+}
+
+async fn both(sim: Sim, first: impl AsyncFn(), second: impl AsyncFn()) {
+    sim.concurrently(2, async |at| if at == 0 { first().await } else { second().await }).await;
+}
+
+fn setup(boot: &Boot) -> Setup {
+    let mut setup = boot.service_setup();
+    if boot.sim().vary("frequent snapshots", false, &[true]) {
+        setup.config.compact_after_bytes = 256;
+        setup.config.raft.trailing_entries = 0;
+    }
+    let sessions = &mut setup.config.sessions;
+    sessions.max_responses = boot.sim().vary("sessions.max_responses", sessions.max_responses, &[2, 8]);
+    sessions.timeout_ms = clients::session_timeout_ms(boot.sim());
+    setup
+}
+
+fn start_service(boot: &Boot) -> Result<Service<Journal>, Box<dyn Error>> {
+    let setup = setup(boot);
+    if boot.is_first() {
+        setup.create(boot.directory())?;
+    }
+    Ok(setup.start(boot.directory())?)
+}
+
+/// A host with its running groups.
+struct Journals {
+    host: Host,
+    groups: Vec<Service<Journal>>,
+}
+
+fn start_host(boot: &Boot) -> Result<Journals, Box<dyn Error>> {
+    let setup = setup(boot);
+    if boot.is_first() {
+        setup.create_host(boot.directory())?;
+    }
+    let host = setup.start_host(boot.directory())?;
+    let mut groups = Vec::new();
+    for group in (0..).map(GroupId).take(GROUPS) {
+        if boot.is_first() {
+            host.create_group(group, boot.members().into_iter().map(|(node, _)| node))?;
+        }
+        groups.push(host.start(group)?);
+    }
+    Ok(Journals { host, groups })
+}
+
+impl Daemon for Journals {
+    fn stop(&self) {
+        self.host.stop();
+    }
+
+    async fn ended(&self) -> Result<(), NodeError> {
+        self.host.ended().await
+    }
+}
+
+impl Replicas for Journals {
+    fn replica(&self, group: usize) -> &Service<Journal> {
+        &self.groups[group]
+    }
+}

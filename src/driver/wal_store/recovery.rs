@@ -13,6 +13,7 @@ use super::volume::{Access, Volume, is_full};
 use super::writing::{NEXT_SEGMENT, write_zeros};
 use super::{ARCHIVE, Format, PLAIN, Segment, Sizes, Wal, failed, installation};
 use crate::driver::directory::{LAST_BATCH, UNFINISHED_DATABASE};
+use crate::driver::runtime::reached;
 use crate::driver::store::StoreError;
 use crate::durable::Identity;
 use crate::id::LogId;
@@ -157,6 +158,7 @@ impl Wal {
         let Segment { id, file, end, .. } = &mut self.segment;
         let is_recorded = self.head.last_batch == self.batch;
         if !is_recorded {
+            reached("log store: last frame written again");
             // The frame may be only in the page cache. If its sync failed, another sync alone would not write it.
             file.write(last_frame as u64, &self.cache.recovered[last_frame..])?;
         }

@@ -12,6 +12,7 @@ use super::head::Head;
 use super::index::{Change, Extent, FileId, Span};
 use super::volume::{Access, Volume, VolumeFile, is_full};
 use super::{ARCHIVE, ARCHIVE_FILE_FACTOR, Format, PLAIN, SNAPSHOT_LOGS, Segment, Sizes, Wal, failed};
+use crate::driver::runtime::reached;
 use crate::driver::store::StoreError;
 use crate::durable::Record;
 use crate::id::{CellId, GroupId, LogId};
@@ -342,6 +343,7 @@ impl Wal {
         previous.file.set_len(previous.end).map_err(&failed)?;
         self.files.extend([(previous.id, previous.end), (id, length)]);
         (self.index, self.batch, self.cache.recovered) = (checkpoint.index, batch, Vec::new());
+        reached("log store: new segment");
         self.mirror(&checkpoint.frame);
         self.reclaim();
         Ok(true)

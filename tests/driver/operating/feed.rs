@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use quorate::driver::service::Reply;
 use quorate::driver::{MemoryStore, StartError};
-use quorate::raft::Index;
 use quorate::replicated::{Cause, Error};
 
-use super::{Host, OLD, Shelf, TIMER_KEY, put, stop, three};
+use super::{Host, OLD, Shelf, put, three};
 use crate::tally::eventually;
 
 fn wait<T>(reply: Reply<T>) -> Result<T, Error> {
@@ -31,28 +30,6 @@ fn a_consumer_at_any_node_misses_no_change() {
         }
         (0..50).for_each(|key| assert!(put(&nodes[0], key, 1) <= nodes[0].applied()));
     });
-}
-
-#[test]
-fn a_deadline_wakes_consumers_and_a_stop_ends_all_waits() {
-    let host = Host::new(OLD, 1);
-    let mut setup = host.setup(&[]);
-    setup.config.clock_interval = Duration::from_secs(3600);
-    let node = host.create(setup);
-    let leadership = wait(node.leadership()).unwrap();
-    let (never, ended) = (node.applied_after(Index(u64::MAX)), leadership.ended());
-    // These waiters give up, which must not remove the others.
-    (0..100).for_each(|_| drop(node.applied_after(Index(u64::MAX))));
-    let mut seen = put(&node, TIMER_KEY, 500);
-    while !node.read_local(()).wait().unwrap().values.is_empty() {
-        seen = wait(node.applied_after(seen)).unwrap();
-    }
-    let ended = ended.wait_timeout(Duration::ZERO).unwrap_err();
-    stop(&node);
-    let stopped = Error::NotApplied(Cause::Stopped);
-    assert_eq!((wait(never), wait(node.applied_after(node.applied()))), (Err(stopped), Err(stopped)));
-    assert_eq!((wait(ended), wait(node.leadership()).err()), (Ok(()), Some(stopped)));
-    assert!(!leadership.is_current());
 }
 
 #[test]

@@ -1,18 +1,17 @@
 //! Many groups on each of several hosts. Even hosts run on tokio.
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::channel;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate::driver::service::{self, Condition, GroupError, Served, Service, Setup};
 use quorate::driver::{LinkErrorKind, NodeError, OnLinkError, StartError, StoreError};
 use quorate::id::{GroupId, NodeId};
 use quorate::raft::{self, MemberChange};
-use quorate::replicated::{Cause, Error, Halt, StateMachine};
+use quorate::replicated::{Cause, Error, Halt};
 
 use super::{Host, OLD, Shelf, put, read};
-use crate::service::{Counter, PANICS_IN_SNAPSHOT, SLOW};
+use crate::service::{Counter, PANICS_IN_SNAPSHOT};
 use crate::tally::eventually;
 
 const ALL: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
@@ -137,19 +136,6 @@ fn no_acknowledged_write_is_lost_when_hosts_crash() {
 }
 
 #[test]
-fn one_sync_serves_many_groups() {
-    let (_machine, host) = alone();
-    let groups: Vec<[Service<Counter>; 1]> = (0..100).map(|id| found([&host], GroupId(id))).collect();
-    groups.iter().for_each(|[group]| assert_eq!(group.write(1).wait(), Ok(1)));
-    let before = host.metrics().batches;
-    // The writes gather while the loop is inside this command.
-    let slow = groups[0][0].write(SLOW);
-    let replies: Vec<_> = groups[1..].iter().flat_map(|[group]| [group.write(1)]).collect();
-    assert!(slow.wait().is_ok() && replies.into_iter().all(|reply| reply.wait() == Ok(2)));
-    assert!(host.metrics().batches - before < 99);
-}
-
-#[test]
 fn a_group_restarts_while_its_writes_are_under_way() {
     let (_machine, host) = alone();
     let [mut group] = found::<Counter, 1>([&host], A);
@@ -207,62 +193,6 @@ fn a_group_that_halts_or_panics_stops_alone() {
         assert_eq!(healthy.write(3).wait(), Ok(3));
         crash(&host);
     }
-}
-
-#[test]
-fn a_slow_group_does_not_hold_up_the_others() {
-    let (_machine, host) = alone();
-    let [[slow], [quick]] = [A, B].map(|group| found::<Counter, 1>([&host], group));
-    assert_eq!((slow.write(0).wait(), quick.write(0).wait()), (Ok(0), Ok(0)));
-    // Work for more than a minute.
-    let mut replies: Vec<_> = (0..4000).map(|_| slow.write(SLOW)).collect();
-    let last = replies.pop().unwrap();
-    assert!(replies.swap_remove(0).wait().is_ok());
-    (1..=15).for_each(|sum| assert_eq!(quick.write(1).wait(), Ok(sum)));
-    assert!(last.wait_timeout(Duration::ZERO).is_err());
-}
-
-/// A state of [`PARTS`] parts. To copy one takes a millisecond.
-#[derive(Default)]
-struct Bulky;
-
-const PARTS: u32 = 200;
-/// When each part of a [`Bulky`] was copied.
-static COPIED: Mutex<Vec<Instant>> = Mutex::new(Vec::new());
-
-impl StateMachine for Bulky {
-    type Command = String;
-    type Response = ();
-    type Query = ();
-    type Answer = ();
-    type Snapshot = std::iter::Map<std::ops::Range<u32>, fn(u32) -> [u8; 32]>;
-    const VERSION: u32 = 1;
-
-    fn apply(&mut self, _: raft::Index, _: String) {}
-    fn query(&self, (): ()) {}
-    fn snapshot(&self) -> Self::Snapshot {
-        (0..PARTS).map(|_| {
-            std::thread::sleep(Duration::from_millis(1));
-            COPIED.lock().unwrap().push(Instant::now());
-            [0; 32]
-        })
-    }
-    fn restore(&mut self, _: [u8; 32]) {}
-}
-
-#[test]
-fn snapshots_leave_most_of_the_loop_to_writes() {
-    let machine = Host::new(OLD, 1);
-    let mut setup = machine.setup(&[]);
-    setup.config.raft.max_chunk_bytes = 256;
-    let host = machine.create_host(setup);
-    let groups = [A, B].map(|group| found::<Bulky, 1>([&host], group));
-    groups.iter().for_each(|[group]| group.write("x".repeat(5000)).wait().unwrap());
-    let last = 2 * PARTS as usize - 1;
-    eventually("both snapshots are copied", || COPIED.lock().unwrap().len() > last);
-    let copied = COPIED.lock().unwrap();
-    // Only a lower bound, which a slow machine meets too. The first chunks of each group do not wait.
-    assert!(copied[last] - copied[0] > Duration::from_millis(3) * 2 * PARTS);
 }
 
 #[test]
@@ -432,32 +362,6 @@ fn groups_come_and_go_while_another_is_written() {
     assert!(steady.join().is_ok());
 }
 
-#[test]
-fn the_cache_is_divided_among_the_groups() {
-    let machines = [1, 2, 3].map(|id| Host::new(OLD, id));
-    let hosts = machines.each_ref().map(|machine| {
-        let mut setup = machine.setup(&machines);
-        (setup.config.compact_after_bytes, setup.config.raft.max_cached_entries) = (u64::MAX, 64);
-        machine.create_host(setup)
-    });
-    let [first, second, lagging] = found::<Counter, 3>(hosts.each_ref(), A);
-    eventually("it takes part", || lagging.health().is_ready());
-    lagging.shutdown();
-    let _idle: Vec<[Service<Counter>; 2]> =
-        (1..16).map(|id| found([&hosts[0], &hosts[1]], GroupId(id))).collect();
-    // These entries fit the whole cache, but not the share of an idle group. So they must be read from the disk, sooner or later.
-    let loads = || hosts[0].metrics().loads + hosts[1].metrics().loads;
-    for pause in (0..).map(|round| Duration::from_millis(600 << round)) {
-        let sum = (0..10).filter_map(|_| first.write(1).wait().ok()).max().unwrap();
-        std::thread::sleep(pause);
-        let lagging = hosts[2].start::<Counter>(A).unwrap();
-        assert!(lagging.read(()).wait().unwrap() >= sum && second.health().last.0 < 64);
-        if loads() > 0 {
-            break;
-        }
-    }
-}
-
 #[cfg(feature = "tokio")]
 #[test]
 fn groups_stop_with_the_runtime_of_their_host() {
@@ -472,40 +376,4 @@ fn groups_stop_with_the_runtime_of_their_host() {
     drop(runtime);
     assert!(matches!(running.join(), Err(NodeError::RuntimeStopped)) && stopped.join().is_ok());
     assert!(matches!(host.join(), Err(NodeError::RuntimeStopped)));
-}
-
-/// Submits slow writes to two groups, calls `stop`, and checks that all of them succeed and are stored.
-fn finishes_accepted_writes(stop: fn(service::Host, [Service<Counter>; 2])) {
-    let machine = Host::new(OLD, 1);
-    let mut setup = machine.setup(&[]);
-    setup.options.limits.stop_timeout = Duration::from_secs(120);
-    let host = machine.create_host(setup);
-    let groups = [A, B].map(|group| found::<Counter, 1>([&host], group)).map(|[replica]| replica);
-    groups.iter().for_each(|group| _ = add(group, 0));
-    let replies: Vec<_> = groups.iter().flat_map(|group| [SLOW; 5].map(|it| group.write(it))).collect();
-    stop(host, groups);
-    replies.into_iter().for_each(|reply| _ = reply.wait().unwrap());
-
-    let mut restarted = None;
-    eventually("the host releases its store", || {
-        restarted = machine.setup(&[]).start_host(machine.data()).ok();
-        restarted.is_some()
-    });
-    let host = restarted.unwrap();
-    assert_eq!([A, B].map(|group| add(&host.start(group).unwrap(), 0)), [5 * SLOW; 2]);
-    crash(&host);
-}
-
-#[test]
-fn a_clean_stop_of_a_host_finishes_accepted_writes() {
-    finishes_accepted_writes(|host, groups| {
-        host.shutdown();
-        assert_eq!(groups[0].write(1).wait(), Err(Error::NotApplied(Cause::Stopped)));
-        host.join().unwrap();
-    });
-}
-
-#[test]
-fn dropping_a_host_finishes_accepted_writes() {
-    finishes_accepted_writes(|host, groups| drop((host, groups)));
 }

@@ -1,14 +1,11 @@
 //! Health, the graceful stop, and the quota on real stores.
 
-use std::time::Duration;
-
 use quorate::driver::service::{Condition, Event, Health, Obstacle};
 use quorate::id::NodeId;
 use quorate::raft::{MemberChange, Notice, Status, StoreId};
 use quorate::replicated::{Cause, Error};
-use quorate::time::Delay;
 
-use super::{GATE, Host, Node, OLD, SLOW_KEY, put, read, stop, three};
+use super::{Host, Node, OLD, put, read, stop};
 use crate::tally::eventually;
 
 /// The health of the leader, once it meets `wanted`.
@@ -19,45 +16,6 @@ fn of_leader(nodes: &[Node], what: &str, wanted: impl Fn(&Health) -> bool) -> He
         found.is_some()
     });
     found.unwrap()
-}
-
-#[test]
-fn a_leader_shows_the_lag_and_the_silence_of_a_dead_member() {
-    let (_hosts, nodes) = three();
-    // A write at a follower would open a session. The leader would then append the time so often that a slow disk always lags.
-    let first = of_leader(&nodes, "one leads", Health::is_ready).node;
-    put(&nodes[usize::try_from(first.0).unwrap() - 1], 0, 1);
-    let all =
-        |it: &Health| it.members.iter().all(|member| member.is_live == Some(true) && member.lag == Some(0));
-    let leader = of_leader(&nodes, "all are up to date", all).node;
-    let dead = usize::try_from(leader.0).unwrap() % 3;
-    stop(&nodes[dead]);
-    assert_eq!(
-        (nodes[dead].health().condition, nodes[dead].health().status.leader),
-        (Condition::Stopped, None)
-    );
-    (0..5).for_each(|key| _ = put(&nodes[(dead + 1) % 3], key, 1));
-    let is_silent =
-        |it: &Health| it.is_ready() && it.members.iter().filter(|it| it.is_live == Some(true)).count() == 2;
-    let health =
-        of_leader(&nodes, "one is silent", |it| is_silent(it) && it.members[dead].is_live == Some(false));
-    let member = health.members[dead];
-    // A later leader has no figures for it.
-    assert!(member.lag.is_none_or(|lag| lag >= 5) && member.last_contact.is_none_or(|it| it.as_secs() >= 1));
-    assert_eq!(member.waits_for, Some(Obstacle::Contact));
-    assert!(health.to_string().contains(&format!("{}: voter, silent", member.node)), "{health}");
-    let (page, labels) = (health.to_prometheus(), format!("cluster=\"1\",node=\"{}\"", health.node.0));
-    for sample in [
-        format!("quorate_ready{{{labels}}} 1"),
-        format!("quorate_condition{{{labels},condition=\"ready\"}} 1"),
-        format!("quorate_term{{{labels}}} {}", health.status.term.0),
-        format!("quorate_member_live{{{labels},member=\"{}\"}} 0", member.node.0),
-        format!("quorate_batches_total{{{labels}}} {}", health.metrics.batches),
-    ] {
-        assert!(page.lines().any(|line| line == sample), "{sample} in {page}");
-    }
-    stop(&nodes[(dead + 1) % 3]);
-    eventually("no leader", || nodes[(dead + 2) % 3].health().condition == Condition::NoLeader);
 }
 
 #[test]
@@ -100,64 +58,6 @@ fn a_promotion_says_what_it_waits_for_and_a_removal_shows() {
             false
         }
     });
-}
-
-#[test]
-fn health_answers_while_a_snapshot_is_loading() {
-    let host = Host::new(OLD, 1);
-    let setup = || {
-        let mut setup = host.setup(&[]);
-        (setup.config.raft.max_chunk_bytes, setup.config.raft.disk_timeout) = (1000, Duration::from_secs(2));
-        setup
-    };
-    let node = host.create(setup());
-    let index = put(&node, SLOW_KEY, 1);
-    (0..8).for_each(|key| _ = put(&node, key, 3000));
-    eventually("a snapshot", || node.health().status.snapshot > index);
-    stop(&node);
-    let gate = GATE.lock();
-    let node = host.start(setup());
-    let is_halfway =
-        |it| matches!(it, Condition::Loading(chunks) if chunks.done > 0 && Some(chunks.done) < chunks.total);
-    eventually("it shows its progress", || is_halfway(node.health().condition));
-    eventually("it admits that it hangs", || matches!(node.health().condition, Condition::Stalled(_)));
-    drop(gate);
-    eventually("it is ready", || node.health().is_ready());
-    assert_eq!(node.read_local(()).wait().unwrap().values.len(), 9);
-}
-
-#[test]
-fn a_leader_that_stops_hands_over_and_answers_its_clients() {
-    let hosts = [1, 2, 3].map(|id| Host::new(OLD, id));
-    let nodes = hosts.each_ref().map(|host| {
-        let mut setup = host.setup(&hosts);
-        // Only the first node ever campaigns by itself, and the others would return the leadership to it.
-        let timeout = Duration::from_secs(if host.id.0 == 1 { 1 } else { 1000 });
-        setup.config.raft.election_timeout = Delay::between(timeout, timeout * 2);
-        (setup.config.raft.disk_timeout, setup.config.raft.priority) =
-            (timeout * 10, (host.id.0 == 1).into());
-        host.create(setup)
-    });
-    of_leader(&nodes, "all reply", |it| it.members.iter().all(|member| member.lag == Some(0)));
-    let replies: Vec<_> = (0..50).map(|key| nodes[0].write((key, Some(String::new())))).collect();
-    nodes[0].shutdown_gracefully();
-    assert_eq!(nodes[0].read(()).wait(), Err(Error::NotApplied(Cause::Stopped)));
-    nodes[0].join().unwrap();
-    replies.into_iter().for_each(|reply| _ = reply.wait().unwrap());
-    assert_eq!(read(&nodes[1]).revision, 50);
-}
-
-#[test]
-fn a_node_without_a_leader_stops_gracefully_too() {
-    let [host, absent] = [1, 2].map(|id| Host::new(OLD, id));
-    let mut setup = host.setup(&[absent]);
-    setup.config.request_timeout = Duration::from_millis(300);
-    let node = host.create(setup);
-    let reply = node.read(());
-    node.shutdown_gracefully();
-    assert!(matches!(node.health().condition, Condition::Stopping | Condition::Stopped));
-    node.join().unwrap();
-    assert!(matches!(reply.wait(), Err(Error::NotApplied(_))));
 }
 
 #[test]
