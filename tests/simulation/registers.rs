@@ -82,6 +82,7 @@ fn workload_with_lost_disks() {
     });
 }
 
+/// Registers have no random identity of their cluster. So both clusters register their stores before they meet.
 #[test]
 fn workload_with_a_twin_cluster() {
     Simulation::new(0..4).time_limit(TIME_LIMIT).run(async |sim| {

@@ -18,7 +18,7 @@ use std::time::Duration;
 use quorate::driver::NodeError;
 use quorate::driver::service::{Host, Service, Setup};
 use quorate::id::GroupId;
-use quorate::testing::simulation::{Boot, Daemon, FaultKind, FaultMix, Sim, Simulation};
+use quorate::testing::simulation::{Boot, Daemon, FaultKind, FaultMix, Sim, SimNodes, Simulation};
 
 use clients::{Clients, Replicas};
 use journal::Journal;
@@ -52,11 +52,8 @@ fn workload_of_three_nodes() {
 fn workload_of_one_disk() {
     let paths = ["log store: new segment", "log store: last frame written again"];
     Simulation::new(0..48).time_limit(TIME_LIMIT).must_reach(paths).run(async |sim| {
-        use FaultKind::{FailingDisk, FullDisk, Kill, PowerCut, SlowDisk, Stop};
-
         let clients = Clients::new(sim, &sim.nodes(1, start_service), 0);
-        let faults = FaultMix::only([Kill, PowerCut, Stop, SlowDisk, FullDisk, FailingDisk]);
-        sim.with_fault_mix(faults.lasting(FAULT_PERIOD), clients.run(2 * CLIENTS)).await;
+        sim.with_fault_mix(disk_faults(), clients.run(2 * CLIENTS)).await;
         clients.judge().await;
     });
 }
@@ -64,12 +61,20 @@ fn workload_of_one_disk() {
 #[test]
 fn workload_of_hosts() {
     let paths = ["service: command repeated after an unknown outcome", "service: snapshot restored"];
-    Simulation::new(0..16).time_limit(TIME_LIMIT).must_reach(paths).run(async |sim| {
-        let hosts = sim.nodes(sim.vary("hosts", 3, &[1, 3]), start_host);
-        let groups: Vec<_> = (0..GROUPS).map(|group| Clients::new(sim, &hosts, group)).collect();
-        sim.with_fault_mix(all_faults(), sim.concurrently(GROUPS, async |at| groups[at].run(1).await)).await;
-        sim.concurrently(GROUPS, async |at| groups[at].judge().await).await;
-    });
+    let simulation = Simulation::new(0..16).time_limit(TIME_LIMIT).must_reach(paths);
+    simulation.run(async |sim| run_groups(sim, &sim.nodes(3, start_host), all_faults()).await);
+}
+
+#[test]
+fn workload_of_groups_on_one_disk() {
+    let simulation = Simulation::new(0..48).time_limit(TIME_LIMIT).must_reach(["log store: new segment"]);
+    simulation.run(async |sim| run_groups(sim, &sim.nodes(1, start_host), disk_faults()).await);
+}
+
+async fn run_groups(sim: Sim, hosts: &SimNodes<Journals>, faults: FaultMix) {
+    let groups: Vec<_> = (0..GROUPS).map(|group| Clients::new(sim, hosts, group)).collect();
+    sim.with_fault_mix(faults, sim.concurrently(GROUPS, async |at| groups[at].run(2).await)).await;
+    sim.concurrently(GROUPS, async |at| groups[at].judge().await).await;
 }
 
 #[test]
@@ -137,6 +142,12 @@ fn all_faults() -> FaultMix {
     FaultMix::default().lasting(FAULT_PERIOD)
 }
 
+fn disk_faults() -> FaultMix {
+    use FaultKind::{FailingDisk, FullDisk, Kill, PowerCut, SlowDisk, Stop};
+
+    FaultMix::only([Kill, PowerCut, Stop, SlowDisk, FullDisk, FailingDisk]).lasting(FAULT_PERIOD)
+}
+
 async fn both(sim: Sim, first: impl AsyncFn(), second: impl AsyncFn()) {
     sim.concurrently(2, async |at| if at == 0 { first().await } else { second().await }).await;
 }
@@ -196,5 +207,9 @@ impl Daemon for Journals {
 impl Replicas for Journals {
     fn replica(&self, group: usize) -> &Service<Journal> {
         &self.groups[group]
+    }
+
+    fn stop_now(&self) {
+        self.host.shutdown_now();
     }
 }

@@ -19,6 +19,8 @@ const THINKING: Duration = Duration::from_secs(1);
 const PIPELINED_WRITES: usize = 6;
 /// More than the smallest session retains.
 const PIPELINED_COMMANDS: usize = 3;
+/// A write without faults takes about this time.
+const COMMIT: Duration = Duration::from_millis(5);
 const LONG_SESSION_MS: u32 = 60_000;
 /// After the faults, each node is ready within this time. No fault lasts as long.
 const RECOVERY: Duration = Duration::from_secs(20);
@@ -29,11 +31,18 @@ const POLL: Duration = Duration::from_millis(100);
 /// A program with a replica of each group.
 pub trait Replicas: Daemon {
     fn replica(&self, group: usize) -> &Service<Journal>;
+
+    /// Stops the program without waiting for its requests.
+    fn stop_now(&self);
 }
 
 impl Replicas for Service<Journal> {
     fn replica(&self, _: usize) -> &Self {
         self
+    }
+
+    fn stop_now(&self) {
+        self.shutdown_now();
     }
 }
 
@@ -82,14 +91,11 @@ impl<H: Replicas> Clients<H> {
         let client = async |_| {
             let mut session = None;
             while self.sim.faults_continue() {
-                if self.sim.random(0..5) == 0 {
-                    session = self.use_session(session).await;
-                } else {
-                    _ = self
-                        .nodes
-                        .any()
-                        .call(async |node| self.request(node.replica(self.group)).await)
-                        .await;
+                let node = self.nodes.any();
+                match self.sim.random(0..200) {
+                    0 => _ = node.call(async |node| self.write_and_stop(node).await).await,
+                    1..40 => session = self.use_session(session).await,
+                    _ => _ = node.call(async |node| self.request(node.replica(self.group)).await).await,
                 }
                 self.sim.delay(THINKING).await;
             }
@@ -136,6 +142,15 @@ impl<H: Replicas> Clients<H> {
             Err(_) => {}
         }
         result.map(drop)
+    }
+
+    async fn write_and_stop(&self, node: &H) {
+        let write = async || _ = self.write(|value| node.replica(self.group).write(value)).await;
+        let stop = async || {
+            self.sim.delay(COMMIT).await;
+            node.stop_now();
+        };
+        super::both(self.sim, write, stop).await;
     }
 
     fn begin_write(&self) -> (u64, OpenCall) {
@@ -269,7 +284,7 @@ impl<H: Replicas> Clients<H> {
         }
     }
 
-    /// Checks that each node works again, and that no client was told a falsehood. Returns the final entries.
+    /// Checks that each node works again, and that no client was told a falsehood. Stops the replicas, and returns the final entries.
     pub async fn judge(&self) -> Vec<Entry> {
         self.sim.sleep(SETTLING).await;
         self.wait_until_ready().await;
@@ -295,7 +310,24 @@ impl<H: Replicas> Clients<H> {
         let entries = self.longest.take();
         self.judge_writes(&entries);
         self.history.assert_linearizable();
+        self.judge_stop().await;
         entries
+    }
+
+    /// All requests have ended, so none may hold up a clean stop.
+    async fn judge_stop(&self) {
+        for node in self.nodes.all() {
+            let stop = node.call(async |node| {
+                let service = node.replica(self.group);
+                service.shutdown();
+                self.sim.timeout(SETTLING, service.join_async()).await
+            });
+            let outcome = stop.await;
+            assert!(
+                matches!(outcome, Ok(Some(Ok(())))),
+                "the idle {node:?} does not stop cleanly: {outcome:?}"
+            );
+        }
     }
 
     fn judge_writes(&self, entries: &[Entry]) {

@@ -6,6 +6,7 @@ use quorate::driver::link::MemoryNetwork;
 use quorate::driver::service::{Host, Served, Service, Setup};
 use quorate::id::{GroupId, NodeId};
 use quorate::replicated::{Cause, Error};
+use quorate::time::Delay;
 
 use super::fixture::{
     Bulky, Counter, ELECTION, MILLISECOND, PARTS, SECOND, SLOW, SLOW_TIME, linked, only_one_of, scripted,
@@ -49,6 +50,9 @@ fn snapshots_leave_most_of_the_loop_to_writes() {
     scripted(async |sim| {
         let mut setup = only_one_of(1);
         Bulky::configure(&mut setup);
+        // Heartbeats are rare, so the timer of each chunk must wake the event loop by itself.
+        setup.config.raft.heartbeat_interval = 400 * MILLISECOND;
+        setup.config.raft.election_timeout = Delay::between(1200 * MILLISECOND, 1800 * MILLISECOND);
         let host = create_host(setup);
         let groups = [A, B].map(|group| found::<Bulky, 1>([&host], group));
         sim.sleep(ELECTION).await;

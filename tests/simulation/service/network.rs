@@ -10,7 +10,9 @@ use quorate::driver::link::{
 use quorate::id::NodeId;
 use quorate::testing::simulation::{Fault, Sim};
 
-use super::fixture::{Counter, ELECTION, MILLISECOND, SECOND, create, elected, health, linked, scripted};
+use super::fixture::{
+    Counter, ELECTION, MILLISECOND, SECOND, cluster, create, elected, health, linked, scripted,
+};
 
 /// A simulated socket sometimes accepts only a part of a write.
 #[test]
@@ -43,6 +45,28 @@ fn a_node_rejects_the_leader_of_a_twin_cluster() {
         sim.sleep(5 * SECOND).await;
         assert_eq!(node.call(async |service| service.read(()).await).await, Ok(Ok(0)));
         assert_eq!(follower.call(async |service| service.read(()).await).await, Ok(Ok(7)));
+    });
+}
+
+#[test]
+fn a_leader_rejects_the_requests_of_a_twin_cluster() {
+    scripted(async |sim| {
+        let nodes = cluster::<Counter>(sim, 3, |setup| {
+            setup.config.raft.priority = (setup.options.identity.node == NodeId(1)).into();
+        });
+        let twins = nodes.twin();
+        sim.sleep(ELECTION).await;
+        let [leader, follower, _] = elected(sim, &nodes).await;
+        let [twin, ..] = elected(sim, &twins).await;
+        assert_eq!(leader.id(), twin.id());
+        let before = health(&twin).await.last;
+
+        // The follower still receives the heartbeats of its leader, but forwards its write to the twin.
+        sim.inject(Fault::SwapAddresses(leader.host(), twin.host()));
+        sim.inject(Fault::Reset(follower.host()));
+        let written = follower.call(async |service| service.write(7).await).await;
+        assert_eq!(health(&twin).await.last, before, "the twin has appended an entry");
+        assert_eq!(written, Ok(Ok(7)), "the next leader applies the write");
     });
 }
 
