@@ -20,6 +20,8 @@ const SHARED_KEYS: u64 = 2;
 /// More than the smallest `max_operations`.
 const PIPELINED: usize = 4;
 const THINKING: Duration = Duration::from_millis(600);
+/// Each disk finishes a write or a repair within this time. Without such a pause, operations can fill the smallest backlog.
+const SYNC: Duration = Duration::from_millis(10);
 const FAULT_PERIOD: Duration = Duration::from_secs(15);
 /// Without faults, all members are connected and count after this time.
 const RECOVERY: Duration = Duration::from_secs(10);
@@ -200,6 +202,7 @@ impl Clients {
         for key in 0..self.keys.get() {
             let read = self.nodes.any().call(async |node| self.read(node, key).await).await;
             assert_eq!(read, Ok(Ok(())), "a read fails after the faults");
+            self.sim.sleep(SYNC).await;
         }
         for node in self.nodes.all() {
             let write = node.call(async |node| {
@@ -210,6 +213,7 @@ impl Clients {
                 self.write(node, 0, None).await
             });
             assert_eq!(write.await, Ok(Ok(())), "a write fails after the faults");
+            self.sim.sleep(SYNC).await;
         }
         self.history.assert_linearizable();
     }
