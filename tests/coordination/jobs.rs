@@ -1,16 +1,12 @@
-//! Scheduled jobs: the pure rules, the stored record, and runners on real nodes.
+//! Scheduled jobs: the pure rules, and the stored record.
 
-use std::sync::mpsc;
 use std::time::Duration;
 
+use quorate::coordination::UnixMillis;
 use quorate::coordination::jobs::{Job, JobError, JobState, Occurrence, Schedule};
 use quorate::coordination::keyspace::{Compare, Keyspace, Outcome, Put, Revision, Txn};
-use quorate::coordination::{LeaseTerms, UnixMillis};
-use quorate::driver::coordination::{JobRun, JobRunner};
 use quorate::raft::Index;
 use quorate::replicated::StateMachine;
-
-use crate::fixture::{Fixture, PATIENCE};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -161,71 +157,4 @@ fn the_stored_record_is_pinned() {
         calendar.declare(&Job::new("j", Schedule::cron("@daily").unwrap()).unwrap(), minute(2));
         assert_eq!(stored + &line(&calendar), golden);
     }
-}
-
-fn next_run(runner: &JobRunner) -> Option<JobRun> {
-    runner.next_run().wait_timeout(PATIENCE).unwrap().unwrap()
-}
-
-#[test]
-fn three_runners_finish_each_occurrence_once() {
-    let (cluster, (sender, receiver)) = (Fixture::new(3), mpsc::channel());
-    let mut job = every(Duration::from_millis(100));
-    job.catch_up = MINUTE * 10;
-    std::thread::scope(|scope| {
-        for node in &cluster.nodes {
-            let (runner, sender) = (node.job(job.clone()).wait().unwrap(), sender.clone());
-            scope.spawn(move || {
-                while let Some(run) = next_run(&runner) {
-                    assert!(run.occurrence().due <= UnixMillis::now());
-                    sender
-                        .send((run.occurrence().due, run.occurrence().attempt, run.guard().token()))
-                        .unwrap();
-                    let _superseded_by_the_removal = run.finish().wait();
-                }
-            });
-        }
-        let runs: Vec<_> = (0..6).map_while(|_| receiver.recv_timeout(PATIENCE).ok()).collect();
-        assert_eq!(cluster.nodes[0].remove_job("j").wait(), Ok(true));
-        // On a loaded machine a lock may expire. The occurrence then has another attempt.
-        let follows = |(due, attempt, token), next| match next {
-            (next_due, 1, next_token) => {
-                next_due == UnixMillis::after(due, Duration::from_millis(100)) && next_token > token
-            }
-            (next_due, next_attempt, next_token) => {
-                next_token > token && (next_due > due || next_attempt > attempt)
-            }
-        };
-        assert!(runs.len() == 6 && runs.windows(2).all(|pair| follows(pair[0], pair[1])), "{runs:?}");
-    });
-}
-
-#[test]
-fn a_deposed_runner_cannot_finish() {
-    let cluster = Fixture::new(1);
-    let runner = cluster.nodes[0].job(Job::new("j", Schedule::once(minute(1))).unwrap()).wait().unwrap();
-    let first = next_run(&runner).unwrap();
-    let token = first.guard().token();
-    cluster.nodes[0].delete(first.guard().key()).wait().unwrap();
-    assert_eq!(first.finish().wait(), Err(JobError::Superseded));
-
-    let second = next_run(&runner).unwrap();
-    assert!(second.occurrence().attempt > 1 && second.guard().token() > token);
-    second.finish().wait().unwrap();
-    assert!(next_run(&runner).is_none());
-}
-
-#[test]
-fn another_node_repeats_the_run_of_a_stopped_one() {
-    let (cluster, job) = (Fixture::new(3), Job::new("j", Schedule::once(minute(1))).unwrap());
-    let (dying, runner) =
-        (cluster.leader(), |at: usize| cluster.nodes[at % 3].job(job.clone()).wait().unwrap());
-    let (first, other) =
-        (runner(dying).with_terms(LeaseTerms::new(Duration::from_secs(2))), runner(dying + 1));
-    let abandoned = next_run(&first).unwrap();
-    cluster.stop(dying);
-    assert!(matches!(first.next_run().wait(), Err(JobError::Keyspace(_))));
-    let repeated = next_run(&other).unwrap();
-    assert!(repeated.occurrence().due == minute(1) && repeated.guard().token() > abandoned.guard().token());
-    repeated.finish().wait().unwrap();
 }

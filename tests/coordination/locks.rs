@@ -108,42 +108,6 @@ fn a_holder_whose_key_is_deleted_is_told_and_fenced() {
 }
 
 #[test]
-fn a_dead_leader_is_succeeded_and_observers_follow() {
-    let fixture = Fixture::new(3);
-    let first = fixture.leader();
-    let other = &fixture.nodes[(first + 1) % 3];
-    let mut observer = other.observe("a");
-    let mut next = || observer.wait_timeout(PATIENCE).unwrap().unwrap().map(|leader| leader.value().to_vec());
-    assert_eq!(next(), None);
-    let old = fixture.nodes[first].campaign("a", "one").ttl(Duration::from_secs(5)).wait().unwrap();
-    assert_eq!(next().unwrap(), b"one");
-    let candidate = begin(other.campaign("a", "three"));
-    old.proclaim("two").wait().unwrap();
-    assert_eq!(next().unwrap(), b"two");
-    fixture.stop(first);
-    assert!(matches!(finish(old.lost()), Err(RecipeError::Unavailable(_))) && !old.is_valid());
-    let new = finish(candidate).unwrap();
-    assert!(new.token() > old.token());
-    assert_eq!(next().unwrap(), b"three");
-}
-
-#[test]
-fn a_holder_renews_and_is_told_when_the_majority_is_gone() {
-    let fixture = Fixture::new(3);
-    fixture.leader();
-    let ttl = Duration::from_secs(2);
-    // A loaded machine may lose so short a lease.
-    let guard = eventually("a renewed lock", || {
-        let guard = fixture.nodes[0].lock("a").ttl(ttl).wait().unwrap();
-        guard.lost().wait_timeout(ttl).is_err().then_some(guard)
-    });
-    fixture.stop(1);
-    fixture.stop(2);
-    assert_eq!(finish(guard.lost()), Err(RecipeError::LeaseLost));
-    assert!(!guard.is_valid());
-}
-
-#[test]
 fn a_lock_shares_its_queue_with_etcds_recipe() {
     let fixture = Fixture::new(1);
     let node = &fixture.nodes[0];
@@ -195,19 +159,6 @@ fn repeat_call(nodes: [&KeyspaceNode; 2], name: &str) -> [KeyspaceCall<KeyValue,
         eventually("the call's write", || nodes[0].get(key.as_str()).wait().unwrap().filter(is_written));
         call
     })
-}
-
-#[test]
-fn a_key_is_deleted_after_the_node_of_its_latest_call_died() {
-    let fixture = Fixture::new(3);
-    let [first, second, third] = [0, 1, 2].map(|at| &fixture.nodes[at]);
-    let _guard = third.lock("a").ttl(10 * PATIENCE).wait().unwrap();
-    // A member that was slow at the founding delays the level.
-    eventually("level 2", || (first.service().health().status.level == 2).then_some(()));
-    let calls = repeat_call([first, second], "a");
-    fixture.stop(1);
-    drop(calls);
-    await_keys(third, "a/", 1);
 }
 
 #[test]

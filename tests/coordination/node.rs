@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::task::{Context, Wake, Waker};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate::coordination::Instance;
 use quorate::coordination::keyspace::{
@@ -246,27 +246,6 @@ fn a_watch_pages_through_a_long_history() {
     let events = next_events(&mut node.watch_from(&[7], Revision(1)), 80);
     assert!(events.iter().map(|event| event.entry.version()).eq(1..=80));
     assert_eq!(next_events(&mut node.watch_from("last", Revision(1)), 1).len(), 1);
-}
-
-#[test]
-fn a_lease_ends_after_its_time_unless_it_is_kept() {
-    let cluster = Fixture::new(1);
-    let (node, ttl) = (&cluster.nodes[0], Duration::from_secs(3));
-    let mut watch = node.watch(KeyRange::all()).wait().unwrap();
-    let kept = node.keep_alive(ttl).wait().unwrap();
-    node.execute(Put::new("kept", "").lease(kept.id())).wait().unwrap();
-    let (sent, lease) = (Instant::now(), node.grant(ttl).wait().unwrap());
-    node.execute(Put::new("left", "").lease(lease)).wait().unwrap();
-
-    assert_eq!(next_events(&mut watch, 3)[2].entry.key(), b"left");
-    assert!(sent.elapsed() >= ttl);
-    assert_eq!(node.renew(lease).wait(), Err(KeyspaceError::LeaseNotFound(lease).into()));
-    assert!(node.get("kept").wait().unwrap().is_some());
-    node.revoke(kept.id()).wait().unwrap();
-    assert!(kept.ended().wait_timeout(PATIENCE).is_ok());
-
-    drop(node.keep_alive(HOUR).wait().unwrap());
-    eventually("the revocation", || (node.status().wait().unwrap().leases == 0).then_some(()));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate::coordination::keyspace::{Command, LeaseId, Outcome, Put};
-use quorate::driver::coordination::{CoordinationError, KeyspaceNode};
+use quorate::driver::coordination::KeyspaceNode;
 
 use crate::fixture::Fixture;
 
@@ -61,18 +61,6 @@ fn lease_ids_jump_ahead_in_a_restored_cluster() {
     // The difference is exact only if the offset has survived.
     assert_eq!(grant(&node).0 - lost.0, restored.index.0.max(restored.jump() + 1) - 1);
     node.close().unwrap();
-}
-
-#[test]
-fn a_restarted_node_shows_no_empty_view() {
-    let mut fixture = Fixture::new(3);
-    fixture.nodes[0].execute(Put::new("leader", "db1")).wait().unwrap();
-    (1..3).for_each(|at| fixture.stop(at));
-    fixture.restart(0);
-    let impatient = fixture.nodes[0].clone().with_retry_timeout(Duration::from_millis(100));
-    assert!(matches!(impatient.view_local().wait(), Err(CoordinationError::Unavailable(_))));
-    fixture.restart(1);
-    assert!(fixture.nodes[0].view_local().wait().unwrap().get(b"leader").is_some());
 }
 
 #[test]

@@ -1,12 +1,10 @@
 //! The event store on three nodes: failovers, compactions, new members and backups.
 
 use std::thread;
-use std::time::Duration;
 
 use quorate::driver::events::EventNode;
 use quorate::events::{EventError, EventPosition, ExpectedVersion, StoredEvent, StreamVersion};
 use quorate::id::ClusterId;
-use quorate::replicated::Error;
 
 use crate::fixture::{Cluster, Host, PATIENCE, event, eventually, small_limits, take};
 
@@ -82,33 +80,6 @@ fn a_failover_loses_and_repeats_nothing() {
     acknowledged.sort_unstable();
     assert_eq!(seen.iter().map(|it| (it.position, it.id)).collect::<Vec<_>>(), acknowledged);
     assert_eq!(others[1].stream_version("a").wait(), Ok(StreamVersion(80)));
-}
-
-#[test]
-fn an_append_that_times_out_is_repeated_and_stored_once() {
-    let mut cluster = Cluster::new();
-    cluster.nodes.iter().for_each(|node| _ = fill(node, 1));
-    cluster.nodes.iter().for_each(|node| node.close().unwrap());
-    // Node 0 leads, with a short timeout. Without its follower, it logs attempts that it cannot commit.
-    let mut setup = cluster.hosts[0].setup(&cluster.hosts);
-    (setup.config.request_timeout, setup.config.raft.check_quorum) = (setup.config.retry_interval, false);
-    setup.config.raft.priority = 1;
-    cluster.nodes[0] = cluster.hosts[0].start(setup);
-    cluster.restart(1);
-    eventually("node 0 leads", || cluster.leader() == 0);
-    cluster.nodes[1].close().unwrap();
-    let events = [event(1)];
-    let append = |node: &EventNode| node.append("once", ExpectedVersion::Any, events.clone());
-    let pending = append(&cluster.nodes[0]).wait_timeout(Duration::from_secs(1)).unwrap_err();
-    cluster.restart(1);
-    // The handle gives up if the restart is very slow.
-    let result = pending.wait().map(|appended| appended.version);
-    assert!(
-        matches!(result, Ok(StreamVersion(1)) | Err(EventError::Request(Error::Unknown(_)))),
-        "{result:?}"
-    );
-    assert!(append(&cluster.nodes[1]).wait().unwrap().is_repeat || result.is_err());
-    assert_eq!(cluster.nodes[1].stream_version("once").wait(), Ok(StreamVersion(1)));
 }
 
 #[test]

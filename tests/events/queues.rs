@@ -1,7 +1,7 @@
 //! Producers and consumers on one real node, and on three.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate::driver::events::{Delivery, EventNode, Subscription};
 use quorate::events::broker::{BrokerError, BrokerLimits, GroupConfig, MessageId};
@@ -12,9 +12,6 @@ use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
 use crate::fixture::{Cluster, PATIENCE, eventually, take};
-
-/// Long enough for a wrong delivery to show, on an idle machine.
-const MOMENT: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "kind")]
@@ -80,48 +77,6 @@ fn publishes_deliveries_and_acks_share_entries() {
     (0..3000).map(ack).collect::<Vec<_>>().into_iter().for_each(|reply| reply.wait().unwrap());
     assert_eq!(node.group_status("g").wait().unwrap().backlog, 0);
     assert!(node.service().applied().0 < 3000, "{:?} for 9,000 operations", node.service().applied());
-    node.close().unwrap();
-}
-
-#[test]
-fn an_idle_consumer_writes_nothing() {
-    let (node, _directory) = node_with(0, |_| {});
-    let before = node.service().applied().0;
-    let began = Instant::now();
-    assert!(node.consume::<u32>("g", 1).recv_timeout(3 * MOMENT).is_err());
-    // The session of the node has a clock, with an entry each second.
-    assert!(node.service().applied().0 - before <= 3 + 2 * began.elapsed().as_secs());
-    node.close().unwrap();
-}
-
-#[test]
-fn credit_bounds_a_consumer_and_a_drop_returns_its_prefetch() {
-    let (node, _directory) = node_with(5, |_| {});
-    let mut consumer = node.consume::<u32>("g", 2);
-    let mut held = take(&mut consumer, 2);
-    assert!(consumer.recv_timeout(MOMENT).is_err());
-    held.remove(0).ack().wait().unwrap();
-    held.extend(take(&mut consumer, 1));
-    assert_eq!(node.group_status("g").wait().unwrap().in_flight, 2);
-    held.into_iter().for_each(|delivery| delivery.ack().wait().unwrap());
-
-    drop((take(&mut consumer, 1), consumer));
-    eventually("both are ready", || node.group_status("g").wait().unwrap().ready == 2);
-    let again = take(&mut node.consume::<u32>("g", 2), 2);
-    assert_eq!(again.iter().map(|it| (it.value, it.attempt())).collect::<Vec<_>>(), [(3, 2), (4, 1)]);
-    node.close().unwrap();
-}
-
-#[test]
-fn a_silent_consumer_loses_its_delivery() {
-    let (node, _directory) = node_with(1, |config| config.ack_timeout = Duration::from_secs(1));
-    let mut consumer = node.consume::<u32>("g", 2);
-    let (first, second) = (next(&mut consumer).unwrap(), next(&mut consumer).unwrap());
-    assert_eq!((first.id, second.attempt()), (second.id, 2));
-    assert_eq!(first.extend().wait(), Err(BrokerError::StaleReceipt));
-    assert_eq!(first.ack().wait(), Err(BrokerError::StaleReceipt));
-    eventually("the second one times out", || node.group_status("g").wait().unwrap().ready == 1);
-    second.ack().wait().unwrap();
     node.close().unwrap();
 }
 
@@ -323,55 +278,6 @@ fn three_nodes_keep_order_by_key_through_restarts() {
 }
 
 #[test]
-fn a_busy_consumer_returns_its_prefetch_in_time() {
-    let (node, _directory) = node_with(0, |config| {
-        config.ack_timeout = Duration::from_secs(4);
-        config.max_attempts = 1;
-    });
-    let producer = node.producer();
-    for (key, number) in [("report", 0), ("ada", 1), ("ada", 2)] {
-        producer.publish_keyed("a", key, &number).wait().unwrap();
-    }
-    let mut busy = node.consume::<u32>("g", 16);
-    let long = next(&mut busy).unwrap();
-    let mut other = node.consume::<u32>("g", 16);
-    let mut handled = Vec::new();
-    while handled.last().is_none_or(|(number, _)| *number != 2) {
-        long.extend().wait().unwrap();
-        if let Ok(delivery) = other.recv_timeout(MOMENT) {
-            let delivery = delivery.unwrap().unwrap();
-            handled.push((delivery.value, delivery.attempt()));
-            delivery.ack().wait().unwrap();
-        }
-    }
-    long.ack().wait().unwrap();
-    assert_eq!(handled, [(1, 1), (2, 1)]);
-    assert!(busy.recv_timeout(MOMENT).is_err());
-    node.close().unwrap();
-}
-
-#[test]
-fn a_fetch_that_nobody_polls_costs_no_attempt() {
-    let (node, _directory) = node_with(1, |config| {
-        config.ack_timeout = Duration::from_secs(4);
-        config.max_attempts = 1;
-    });
-    let mut consumer = node.consume::<u32>("g", 1);
-    let status = || node.group_status("g").wait().unwrap();
-    while status().in_flight == 0 {
-        // On a fast disk one poll may complete the fetch. That delivery is finished, and another message replaces it.
-        if let Ok(delivery) = consumer.recv_timeout(Duration::ZERO) {
-            delivery.unwrap().unwrap().ack().wait().unwrap();
-            node.producer().publish("a", &0).wait().unwrap();
-        }
-    }
-    eventually("the delivery ends", || status().in_flight == 0);
-    assert_eq!(status().dead, 0);
-    assert_eq!(next(&mut consumer).unwrap().attempt(), 1);
-    node.close().unwrap();
-}
-
-#[test]
 fn readers_ignore_fields_that_a_producer_has_added() {
     let (node, _directory) = node_with(0, |_| {});
     let newer = serde_json::json!({"kind": "Placed", "number": 7, "coupon": {"codes": ["SPRING"]}});
@@ -402,20 +308,6 @@ fn an_added_field_may_have_the_name_of_another_one() {
     node.producer().publish("a", &newer).wait().unwrap();
     let lines = next(&mut node.consume::<Vec<Line>>("g", 1)).unwrap();
     assert_eq!(lines.value, [Line::Item { cents: 5 }, Line::Gift { text: "hat".into() }]);
-    node.close().unwrap();
-}
-
-#[test]
-fn a_message_that_has_waited_gets_a_whole_timeout() {
-    const ACK_TIMEOUT: Duration = Duration::from_secs(8);
-    let (node, _directory) = node_with(2, |config| config.ack_timeout = ACK_TIMEOUT);
-    let mut consumer = node.consume::<u32>("g", 2);
-    next(&mut consumer).unwrap().ack().wait().unwrap();
-    std::thread::sleep(ACK_TIMEOUT / 4);
-    let asked = Instant::now();
-    let _held = next(&mut consumer).unwrap();
-    eventually("it times out", || node.group_status("g").wait().unwrap().in_flight == 0);
-    assert!(asked.elapsed() >= ACK_TIMEOUT - MOMENT, "{:?}", asked.elapsed());
     node.close().unwrap();
 }
 

@@ -1,12 +1,9 @@
 //! The event store in one directory.
 
-use std::time::Duration;
-
 use quorate::driver::events::EventNode;
 use quorate::driver::{StartError, StoreError};
 use quorate::events::{Append, EventError, EventPosition, ExpectedVersion, NewEvent, StreamVersion};
 use quorate::id::ClusterId;
-use quorate::replicated::{Cause, Error};
 
 use crate::fixture::{Host, PATIENCE, event, small_limits, take};
 
@@ -68,20 +65,6 @@ fn reads_and_subscriptions_begin_at_any_cursor() {
         let version = StreamVersion(40 - of_b.len() as u64);
         assert_eq!(node.read_stream("b", version, usize::MAX).wait().unwrap(), of_b);
     }
-}
-
-#[test]
-fn a_subscription_waits_for_events_and_ends_with_its_node() {
-    let directory = tempfile::tempdir().unwrap();
-    let node = EventNode::open(&directory).unwrap();
-    let mut subscription = node.subscribe_stream("b", START);
-    node.append("a", ANY, [event(1)]).wait().unwrap();
-    assert!(subscription.recv_timeout(Duration::from_millis(20)).is_err());
-    let appended = node.append("b", ANY, [event(2)]).wait().unwrap();
-    assert_eq!(take(&mut subscription, 1)[0].position, appended.position);
-    node.close().unwrap();
-    let stopped = EventError::Request(Error::NotApplied(Cause::Stopped));
-    assert_eq!(subscription.into_iter().collect::<Vec<_>>(), [Err(stopped)]);
 }
 
 #[test]
@@ -178,7 +161,7 @@ fn a_dropped_handle_leaves_no_task() {
         for _ in 0..20 {
             EventNode::from(node.service().clone()).last_position().await.unwrap();
         }
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
         assert_eq!(runtime.metrics().num_alive_tasks(), before);
     });
 }

@@ -1,1 +1,9 @@
-//! coordination
+//! The keyspace, and the recipes on it.
+
+mod fixture;
+mod ids;
+mod jobs;
+mod keys;
+mod locks;
+mod registry;
+mod scenarios;

@@ -1,1 +1,8 @@
-//! events
+//! The event store, with its aggregates, projections, topics and queues.
+
+mod aggregates;
+mod consumers;
+mod fixture;
+mod queues;
+mod stops;
+mod store;

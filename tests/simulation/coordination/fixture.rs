@@ -1,0 +1,76 @@
+//! A keyspace with tiny limits, and waits with a deadline.
+
+use std::time::Duration;
+
+use quorate::driver::coordination::KeyspaceNode;
+use quorate::testing::simulation::{Sim, SimNode, SimNodes, Simulation};
+
+pub type Cluster = SimNodes<KeyspaceNode>;
+pub type Node = SimNode<KeyspaceNode>;
+
+pub const NODES: usize = 3;
+pub const SECOND: Duration = Duration::from_secs(1);
+/// Enough for a few round trips without faults.
+pub const MOMENT: Duration = Duration::from_millis(200);
+/// The deadline of each wait. It covers the period of the faults.
+pub const PATIENCE: Duration = Duration::from_secs(150);
+
+/// Three nodes. In some seeds their sessions are short and narrow, and their history has only a few events.
+pub async fn cluster(sim: Sim) -> Cluster {
+    let nodes = sim.nodes(NODES, move |boot| {
+        let mut setup = boot.service_setup();
+        let sessions = &mut setup.config.sessions;
+        sessions.max_responses = sim.vary("max_responses", sessions.max_responses, &[2, 4]);
+        let shortest_ms = u32::try_from(setup.config.request_timeout.as_millis())? * 4 + 2000;
+        sessions.timeout_ms = sim.vary("session timeout", sessions.timeout_ms, &[shortest_ms]);
+        if boot.is_first() {
+            setup.create(boot.directory())?;
+        }
+        Ok(KeyspaceNode::start(setup, boot.directory())?)
+    });
+    let mut limits = nodes.retry(async |node| node.status().await).await.limits;
+    limits.max_history_bytes = sim.vary("max_history_bytes", limits.max_history_bytes, &[1024, 4096]);
+    nodes.retry(async |node| node.set_limits(limits).await).await;
+    nodes
+}
+
+pub fn one_in(sim: Sim, count: u64) -> bool {
+    sim.random(0..count) == 0
+}
+
+pub async fn in_time<T>(sim: Sim, what: &str, work: impl Future<Output = T>) -> T {
+    sim.timeout(PATIENCE, work).await.unwrap_or_else(|| panic!("waited in vain until {what}"))
+}
+
+pub async fn eventually(sim: Sim, what: &str, holds: impl AsyncFn() -> bool) {
+    let polls = async {
+        while !holds().await {
+            sim.sleep(MOMENT).await;
+        }
+    };
+    in_time(sim, what, polls).await;
+}
+
+pub async fn assert_recovered(sim: Sim, nodes: &Cluster) {
+    for node in nodes.all() {
+        let works =
+            async |node: &KeyspaceNode| node.put("probe", "").await.is_ok() && node.health().is_ready();
+        eventually(sim, "each node writes and is ready", async || node.call(works).await == Ok(true)).await;
+    }
+}
+
+/// The leader, and then its followers.
+pub async fn by_role(sim: Sim, nodes: &Cluster) -> [Node; NODES] {
+    assert_recovered(sim, nodes).await;
+    let leader = nodes.retry(async |node| node.health().status.leader.ok_or("no leader")).await;
+    let mut all = nodes.all();
+    all.sort_by_key(|node| node.id() != leader);
+    all.try_into().unwrap()
+}
+
+/// Runs a script in the process of a single node with the default limits.
+pub fn on_one_node(script: impl AsyncFn(Sim, &KeyspaceNode) + Send + Sync + 'static) {
+    Simulation::new(0..2).default_limits().time_limit(PATIENCE).run(async move |sim| {
+        sim.keyspace(1).any().call(async |node| script(sim, node).await).await.unwrap();
+    });
+}

@@ -1,0 +1,167 @@
+//! Each occurrence of a job runs until it is finished, and never afterwards.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime};
+
+use quorate::coordination::jobs::{Job, JobError, Schedule};
+use quorate::coordination::{FencingToken, LeaseTerms, RecipeError, UnixMillis};
+use quorate::driver::coordination::KeyspaceNode;
+use quorate::replicated::Error;
+use quorate::testing::simulation::{Sim, Simulation};
+
+use super::fixture::{
+    MOMENT, NODES, PATIENCE, SECOND, assert_recovered, by_role, cluster, in_time, on_one_node, one_in,
+};
+
+const INTERVAL: Duration = Duration::from_secs(2);
+const TTL: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, Debug)]
+struct Attempt {
+    due: UnixMillis,
+    number: u32,
+    /// `None` if the outcome is unknown.
+    is_finished: Option<bool>,
+}
+
+fn periodic() -> Job {
+    let mut job = Job::new("report", Schedule::every(INTERVAL).unwrap()).unwrap();
+    job.catch_up = 10 * PATIENCE;
+    job
+}
+
+fn overdue() -> Job {
+    Job::new("report", Schedule::once(UnixMillis(1))).unwrap()
+}
+
+#[test]
+fn workload_of_jobs() {
+    Simulation::new(0..16).must_reach(["job: repeated", "job: superseded"]).run(async |sim| {
+        let nodes = cluster(sim).await;
+        let attempts = RefCell::default();
+        let client = async |at: usize| {
+            while nodes.all()[at].call(async |node| run_job(sim, node, &attempts).await).await != Ok(Ok(())) {
+                sim.delay(SECOND).await;
+            }
+        };
+        in_time(sim, "each runner works again", sim.with_faults(sim.concurrently(NODES, client))).await;
+        assert_recovered(sim, &nodes).await;
+
+        let attempts: Vec<_> = attempts.take().into_values().collect();
+        for (earlier, later) in attempts.iter().zip(&attempts[1..]) {
+            if later.due == earlier.due {
+                sim.count("job: repeated");
+                assert!(earlier.is_finished != Some(true), "a finished occurrence runs again: {later:?}");
+                assert!(later.number > earlier.number, "{later:?} follows {earlier:?}");
+            } else {
+                assert!(earlier.is_finished != Some(false), "an occurrence is abandoned: {earlier:?}");
+                assert_eq!(later.due, earlier.due.after(INTERVAL), "an occurrence is skipped");
+            }
+        }
+    });
+}
+
+/// Runs occurrences until it has finished one after the faults.
+async fn run_job(
+    sim: Sim,
+    node: &KeyspaceNode,
+    attempts: &RefCell<BTreeMap<FencingToken, Attempt>>,
+) -> Result<(), JobError> {
+    let runner = node.job(periodic()).await?.with_terms(LeaseTerms::new(TTL));
+    loop {
+        let run = runner.next_run().await?.expect("the job has no end");
+        let token = run.guard().token();
+        let attempt =
+            Attempt { due: run.occurrence().due, number: run.occurrence().attempt, is_finished: None };
+        let record = |is_finished| attempts.borrow_mut().insert(token, Attempt { is_finished, ..attempt });
+        assert!(record(Some(false)).is_none(), "two runs have {token:?}");
+        if sim.faults_continue() {
+            sim.sleep(TTL).await;
+            if one_in(sim, 10) {
+                continue;
+            }
+        }
+        record(None);
+        let result = run.finish().await;
+        record(match &result {
+            Ok(()) => Some(true),
+            Err(JobError::Keyspace(RecipeError::Unavailable(Error::Unknown(_)))) => None,
+            Err(_) => Some(false),
+        });
+        match result {
+            Ok(()) if !sim.faults_continue() => return Ok(()),
+            Err(JobError::Superseded) => sim.count("job: superseded"),
+            _ => {}
+        }
+    }
+}
+
+#[test]
+fn three_runners_finish_each_occurrence_once() {
+    const RUNS: usize = 6;
+    Simulation::new(0..2).default_limits().run(async |sim| {
+        let nodes = by_role(sim, &sim.keyspace(NODES)).await;
+        let runs = RefCell::new(Vec::new());
+        let work = async |node: &KeyspaceNode| {
+            let runner = node.job(periodic()).await.unwrap();
+            while let Some(run) = runner.next_run().await.unwrap() {
+                let due = run.occurrence().due;
+                let now =
+                    UnixMillis(0).after(sim.wall_clock().duration_since(SystemTime::UNIX_EPOCH).unwrap());
+                assert!((due..due.after(MOMENT)).contains(&now), "{due:?} runs at {now:?}");
+                assert_eq!(run.occurrence().attempt, 1);
+                runs.borrow_mut().push((due, run.guard().token()));
+                run.finish().await.unwrap();
+                if runs.borrow().len() == RUNS {
+                    assert_eq!(node.remove_job("report").await, Ok(true));
+                }
+            }
+        };
+        sim.concurrently(NODES, async |at| nodes[at].call(&work).await.unwrap()).await;
+        let runs = runs.take();
+        assert_eq!(runs.len(), RUNS);
+        assert!(runs.is_sorted_by(|run, next| next.0 == run.0.after(INTERVAL) && next.1 > run.1), "{runs:?}");
+    });
+}
+
+#[test]
+fn a_deposed_runner_cannot_finish() {
+    on_one_node(async |_, node| {
+        let runner = node.job(overdue()).await.unwrap();
+        let first = runner.next_run().await.unwrap().unwrap();
+        let token = first.guard().token();
+        node.delete(first.guard().key()).await.unwrap();
+        assert_eq!(first.finish().await, Err(JobError::Superseded));
+
+        let second = runner.next_run().await.unwrap().unwrap();
+        assert_eq!(second.occurrence().attempt, 2);
+        assert!(second.guard().token() > token);
+        second.finish().await.unwrap();
+        assert!(runner.next_run().await.unwrap().is_none());
+    });
+}
+
+#[test]
+fn another_node_repeats_the_run_of_a_stopped_one() {
+    Simulation::new(0..2).default_limits().run(async |sim| {
+        let [leader, follower, _] = by_role(sim, &sim.keyspace(NODES)).await;
+        let abandon = async |node: &KeyspaceNode| {
+            let runner = node.job(overdue()).await.unwrap().with_terms(LeaseTerms::new(TTL));
+            let run = runner.next_run().await.unwrap().unwrap();
+            node.service().shutdown_now();
+            node.join_async().await.unwrap();
+            assert!(matches!(runner.next_run().await, Err(JobError::Keyspace(_))));
+            run.guard().token()
+        };
+        let token = leader.call(abandon).await.unwrap();
+        leader.destroy();
+        let repeat = async |node: &KeyspaceNode| {
+            let run = node.job(overdue()).await.unwrap().next_run().await.unwrap().unwrap();
+            assert_eq!((run.occurrence().due, run.occurrence().attempt), (UnixMillis(1), 2));
+            assert!(run.guard().token() > token);
+            run.finish().await.unwrap();
+        };
+        follower.call(repeat).await.unwrap();
+    });
+}

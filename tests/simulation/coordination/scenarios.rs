@@ -1,0 +1,145 @@
+//! Leases, locks and local views under scripted faults.
+
+use std::time::Duration;
+
+use quorate::coordination::keyspace::{Get, KeyRange, KeyspaceError, Put};
+use quorate::coordination::{LeaseTerms, RecipeError};
+use quorate::driver::coordination::{CoordinationError, KeyspaceNode};
+use quorate::testing::simulation::{Fault, Sim, Simulation};
+
+use super::fixture::{MOMENT, NODES, Node, PATIENCE, SECOND, by_role, eventually, on_one_node};
+
+const TTL: Duration = Duration::from_secs(5);
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// Runs a script in the process of a follower. It also gets that follower, the leader, and the other follower.
+fn at_a_follower(script: impl AsyncFn(Sim, &KeyspaceNode, [Node; NODES]) + Send + Sync + 'static) {
+    Simulation::new(0..2).default_limits().time_limit(PATIENCE).run(async move |sim| {
+        let [leader, own, other] = by_role(sim, &sim.keyspace(NODES)).await;
+        own.call(async |node| script(sim, node, [own.clone(), leader, other]).await).await.unwrap();
+    });
+}
+
+#[test]
+fn a_lease_ends_after_its_time_unless_it_is_kept() {
+    on_one_node(async |sim, node| {
+        let kept = node.keep_alive(TTL).await.unwrap();
+        node.execute(Put::new("kept", "").lease(kept.id())).await.unwrap();
+        let sent = sim.now();
+        let lease = node.grant(TTL).await.unwrap();
+        node.execute(Put::new("left", "").lease(lease)).await.unwrap();
+
+        let mut watch = node.watch(KeyRange::all()).await.unwrap();
+        assert_eq!(watch.next().await.unwrap().events[0].entry.key(), b"left");
+        let life = sim.now() - sent;
+        assert!((TTL..TTL + TTL / 10).contains(&life), "{life:?}");
+        assert_eq!(node.renew(lease).await, Err(KeyspaceError::LeaseNotFound(lease).into()));
+        assert!(node.get("kept").await.unwrap().is_some());
+        node.revoke(kept.id()).await.unwrap();
+        assert_eq!(sim.timeout(TTL / 3 + MOMENT, kept.ended()).await, Some(Ok(())));
+
+        drop(node.keep_alive(HOUR).await.unwrap());
+        sim.sleep(MOMENT).await;
+        assert_eq!(node.status().await.unwrap().leases, 0);
+    });
+}
+
+#[test]
+fn a_dead_leader_is_succeeded_and_observers_follow() {
+    at_a_follower(async |sim, node, [_, leader, _]| {
+        let mut observer = node.observe("a");
+        assert_eq!(observer.next().await, Ok(None));
+        let lead = async |node: &KeyspaceNode| {
+            let guard = node.campaign("a", "one").ttl(TTL).await.unwrap();
+            sim.sleep(SECOND).await;
+            guard.proclaim("two").await.unwrap();
+            sim.sleep(SECOND).await;
+            node.service().shutdown_now();
+            assert!(matches!(guard.lost().await, Err(RecipeError::Unavailable(_))));
+            assert!(!guard.is_valid());
+            guard.token()
+        };
+        let campaign = node.campaign("a", "three");
+        let successor = sim.spawn(async move {
+            assert_eq!(observer.next().await.unwrap().unwrap().value(), b"one");
+            let candidate = sim.spawn(campaign.into_future());
+            assert_eq!(observer.next().await.unwrap().unwrap().value(), b"two");
+            let guard = candidate.await.unwrap().unwrap();
+            assert_eq!(observer.next().await.unwrap().unwrap().value(), b"three");
+            guard.token()
+        });
+        let old = leader.call(lead).await.unwrap();
+        leader.destroy();
+        assert!(successor.await.unwrap() > old);
+    });
+}
+
+#[test]
+fn a_holder_renews_and_is_told_when_the_majority_is_gone() {
+    at_a_follower(async |sim, node, [_, leader, other]| {
+        let guard = node.lock("a").ttl(TTL).await.unwrap();
+        assert_eq!(sim.timeout(TTL * 3 / 2, guard.lost()).await, None);
+        leader.destroy();
+        other.destroy();
+        let deadline = sim.now() + guard.remaining();
+        assert_eq!(guard.lost().await, Err(RecipeError::LeaseLost));
+        assert!(!guard.is_valid());
+        let notice = deadline - sim.now();
+        assert!((TTL / 11..TTL / 10).contains(&notice), "{notice:?}");
+    });
+}
+
+#[test]
+fn a_late_reply_does_not_prolong_a_guard() {
+    const DELAY: Duration = Duration::from_millis(100);
+    at_a_follower(async |sim, node, [own, ..]| {
+        sim.inject(Fault::SlowNetwork(own.host(), DELAY));
+        let terms = LeaseTerms::new(TTL);
+        let guard = node.lock("a").terms(terms).await.unwrap();
+        let longest = TTL - 2 * terms.max_clock_error - 2 * DELAY;
+        let end = sim.now() + TTL;
+        while sim.now() < end {
+            assert!(guard.is_valid());
+            assert!(guard.remaining() <= longest, "the round trip is not deducted from the guard");
+            sim.sleep(DELAY / 2).await;
+        }
+    });
+}
+
+#[test]
+fn a_key_is_deleted_after_the_node_of_its_latest_call_died() {
+    at_a_follower(async |sim, node, [.., other]| {
+        let _guard = node.lock("a").ttl(HOUR).await.unwrap();
+        eventually(sim, "the level is 2", async || node.health().status.level >= 2).await;
+        let lease = node.grant(HOUR).await.unwrap();
+        let mut first = node.enqueue("a", lease, "");
+        assert_eq!(sim.timeout(MOMENT, &mut first).await, None);
+        other.call(async |node| drop(sim.spawn(node.enqueue("a", lease, "")))).await.unwrap();
+        sim.sleep(MOMENT).await;
+        assert!(node.get(format!("a/{:x}", lease.0)).await.unwrap().unwrap().version() > 1);
+
+        other.destroy();
+        drop(first);
+        sim.sleep(SECOND).await;
+        assert_eq!(node.range(Get::prefix("a/")).await.unwrap().count, 1, "the waiting key remains");
+    });
+}
+
+#[test]
+fn a_restarted_node_shows_no_empty_view() {
+    Simulation::new(0..2).default_limits().run(async |sim| {
+        let nodes = by_role(sim, &sim.keyspace(NODES)).await;
+        nodes[0].call(async |node| node.put("leader", "db1").await).await.unwrap().unwrap();
+        let kills = nodes.each_ref().map(|node| Fault::Kill(node.host()));
+        kills.into_iter().for_each(|kill| sim.inject(kill));
+        sim.heal(kills[0]);
+        nodes[0].started().await;
+
+        let has_key =
+            async |node: &KeyspaceNode| node.view_local().await.map(|it| it.get(b"leader").is_some());
+        let alone = nodes[0].call(has_key).await.unwrap();
+        assert!(matches!(alone, Err(CoordinationError::Unavailable(_))), "{alone:?}");
+        sim.heal(kills[1]);
+        assert_eq!(nodes[0].call(has_key).await, Ok(Ok(true)));
+    });
+}
