@@ -3,6 +3,7 @@
 mod aggregates;
 mod consumers;
 mod fixture;
+mod lost_replies;
 mod queues;
 mod stops;
 mod store;

@@ -81,6 +81,10 @@ async fn run_job(
             if one_in(sim, 10) {
                 continue;
             }
+            // An operator deposes the runner.
+            if one_in(sim, 10) {
+                _ = node.delete(run.guard().key()).await;
+            }
         }
         record(None);
         let result = run.finish().await;

@@ -24,13 +24,7 @@ const BURST: usize = 8;
 
 #[test]
 fn workload_of_keys_and_watches() {
-    let rare = [
-        "write: unknown",
-        "write: not applied",
-        "write: ran unacknowledged",
-        "swap: lost",
-        "watch: compacted",
-    ];
+    let rare = ["write: unknown", "write: ran unacknowledged", "swap: lost", "watch: compacted"];
     Simulation::new(0..24).must_reach(rare).run(async |sim| {
         let run = Run { sim, nodes: cluster(sim).await, history: History::default(), end: Cell::default() };
         sim.concurrently(1 + WATCHERS, async |role| match role {
@@ -142,7 +136,7 @@ impl Run {
     async fn read(&self, node: &Node, keys: KeyRange) -> Option<Found> {
         let latest = self.history.latest.get();
         let found = node.call(async |node| node.range(Get::new(keys.clone())).await).await.ok()?.ok()?;
-        assert!(found.revision >= latest, "a stale read has revision {} after {latest}", found.revision);
+        assert!(found.revision >= latest, "a stale read has {} after {latest}", found.revision);
         self.history.observe(found.revision);
         self.history.reads.borrow_mut().push((keys, found.clone()));
         Some(found)

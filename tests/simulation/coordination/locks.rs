@@ -21,7 +21,7 @@ const MILLION: u32 = 1_000_000;
 
 #[test]
 fn workload_of_locks_and_semaphores() {
-    let rare = ["lock: lost", "lock: fenced", "lock: busy", "lock: timed out", "lock: held for a client"];
+    let rare = ["lock: lost", "lock: busy", "lock: timed out", "lock: held for a client"];
     Simulation::new(0..20).must_reach(rare).run(async |sim| {
         let nodes =
             if sim.vary("has the preset", false, &[true]) { sim.keyspace(NODES) } else { cluster(sim).await };

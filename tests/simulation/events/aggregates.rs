@@ -12,7 +12,8 @@ use quorate::testing::simulation::{Sim, Simulation};
 use serde::{Deserialize, Serialize};
 
 use super::fixture::{
-    MOMENT, NODES, SECOND, Verdict, assert_recovered, beside, cluster, eventually, in_time, one_in, pick,
+    MOMENT, NODES, SECOND, Verdict, assert_recovered, beside, cluster, eventually, in_time, late_at_times,
+    one_in, pick,
 };
 
 const ACCOUNTS: [&str; 3] = ["ada", "bob", "eve"];
@@ -157,7 +158,7 @@ impl Bank {
         let result = if has_key {
             accounts.execute_once(account, number.to_string(), (number, amount)).await
         } else {
-            accounts.execute(account, (number, amount)).await
+            late_at_times(sim, accounts.execute(account, (number, amount))).await
         };
         let payment = &mut self.payments.borrow_mut()[number];
         let verdict = match result {

@@ -9,7 +9,7 @@ use quorate::driver::events::{EventNode, Subscription};
 use quorate::driver::service::Setup;
 use quorate::events::EventLimits;
 use quorate::replicated::Error;
-use quorate::testing::simulation::{Sim, SimNodes, Simulation};
+use quorate::testing::simulation::{Fault, Sim, SimNodes, Simulation};
 
 pub type Cluster = SimNodes<EventNode>;
 
@@ -130,6 +130,31 @@ pub async fn beside<T>(
         work.as_mut().poll(cx)
     })
     .await
+}
+
+/// Awaits the reply to a write of the caller's node. Now and then that node receives nothing meanwhile, so the write runs and times out.
+/// Random faults alone seldom begin between a request and its reply.
+pub async fn late_at_times<T>(sim: Sim, reply: impl Future<Output = T>) -> T {
+    /// Heals also if the node is killed.
+    struct Outage(Sim, Fault);
+
+    impl Drop for Outage {
+        fn drop(&mut self) {
+            self.0.heal(self.1);
+        }
+    }
+
+    let mut reply = Box::pin(reply);
+    if sim.faults_continue() && sim.active_faults().is_empty() && one_in(sim, 20) {
+        let fault = Fault::DropIncoming(sim.host());
+        sim.inject(fault);
+        let _outage = Outage(sim, fault);
+        // These outlast a short attempt, a default attempt, and all retries.
+        if let Some(result) = sim.timeout(SECOND * pick(sim, &[2, 6, 12]), &mut reply).await {
+            return result;
+        }
+    }
+    reply.await
 }
 
 /// Its write concerns no subscriber, so it hides no lost wake-up.

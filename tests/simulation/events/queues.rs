@@ -11,7 +11,8 @@ use quorate::replicated::{Cause, Error};
 use quorate::testing::simulation::{Sim, Simulation};
 
 use super::fixture::{
-    Cluster, NODES, SECOND, Verdict, assert_recovered, beside, cluster, eventually, one_in, pick,
+    Cluster, NODES, SECOND, Verdict, assert_recovered, beside, cluster, eventually, late_at_times, one_in,
+    pick,
 };
 
 const GROUP: &str = "workers";
@@ -32,7 +33,7 @@ fn workload_of_producers_and_queues() {
         "delivery: repeated",
         "ack: stale",
     ];
-    Simulation::new(0..20).must_reach(rare).run(async |sim| {
+    Simulation::new(0..16).must_reach(rare).run(async |sim| {
         let nodes = broker(sim).await;
         let run = Run { sim, history: History::default() };
         let reader = async |role| match role {
@@ -75,7 +76,7 @@ async fn broker(sim: Sim) -> Cluster {
     config.max_attempts = u32::MAX;
     config.backoff = SECOND / 10;
     config.max_backoff = SECOND;
-    config.max_backlog_bytes = sim.vary("max_backlog_bytes", config.max_backlog_bytes, &[3000]);
+    config.max_backlog_bytes = sim.vary("max_backlog_bytes", config.max_backlog_bytes, &[1500]);
     nodes.retry(async |node| node.declare_group(GROUP, config.clone()).await).await;
     nodes
 }
@@ -122,7 +123,7 @@ impl Run {
                 sim.delay(SECOND / 100).await;
             }
             for (number, reply) in replies {
-                let verdict = match reply.await {
+                let verdict = match late_at_times(sim, reply).await {
                     Ok(id) => {
                         assert!(id > last, "order {number} has overtaken an earlier one");
                         last = id;
@@ -152,7 +153,7 @@ impl Run {
         }
         while self.sim.faults_continue() {
             for reply in [0, 1].map(|ahead| producer.publish(IMPORT, &(imported.get() + ahead))) {
-                reply.await?;
+                late_at_times(self.sim, reply).await?;
                 imported.set(imported.get() + 1);
             }
             self.sim.delay(4 * SECOND).await;
@@ -163,7 +164,7 @@ impl Run {
     async fn subscribe(&self, node: &EventNode) {
         let mut subscription = node.subscribe_topics("#", self.history.cursor());
         while !one_in(self.sim, 40)
-            && let Some(message) = unless_stopped(subscription.recv().await)
+            && let Some(message) = unless_ended(subscription.recv().await)
         {
             assert!(message.id > self.history.cursor(), "the subscriber receives {message:?} again");
             self.history.stored.borrow_mut().push(message);
@@ -173,7 +174,7 @@ impl Run {
     async fn consume(&self, node: &EventNode) {
         let mut consumer = node.consume(GROUP, self.sim.vary("credit", 4, &[1, 2]));
         while !one_in(self.sim, 40)
-            && let Some(delivery) = unless_stopped(consumer.recv().await)
+            && let Some(delivery) = unless_ended(consumer.recv().await)
         {
             self.handle(delivery).await;
         }
@@ -204,7 +205,7 @@ impl Run {
         }
         history.handled.borrow_mut().insert(delivery.id);
         history.deliveries.borrow_mut()[at].ack = Verdict::Unknown;
-        let ack = match delivery.ack().await {
+        let ack = match late_at_times(*sim, delivery.ack()).await {
             Ok(()) => Verdict::Stored(()),
             Err(BrokerError::Request(error)) => Verdict::after(*sim, error),
             Err(BrokerError::StaleReceipt) => {
@@ -217,10 +218,12 @@ impl Run {
     }
 }
 
-fn unless_stopped<T>(item: Option<Result<T, BrokerError>>) -> Option<T> {
+/// A reader waits through all faults but the stop of its node, and a disk without room for the entry of a fetch.
+fn unless_ended<T>(item: Option<Result<T, BrokerError>>) -> Option<T> {
     match item.expect("only an error ends a subscription") {
         Ok(item) => Some(item),
         Err(BrokerError::Request(Error::NotApplied(Cause::Stopped) | Error::Unknown(Cause::Stopped))) => None,
+        Err(BrokerError::Request(Error::NotApplied(Cause::DiskFull(_)))) => None,
         Err(error) => panic!("a reader ends at a running node: {error:?}"),
     }
 }

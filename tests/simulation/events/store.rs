@@ -11,7 +11,7 @@ use quorate::testing::simulation::{Fault, Sim, SimNode, Simulation};
 
 use super::fixture::{
     Cluster, MOMENT, NODES, SECOND, Verdict, assert_recovered, beside, cluster, cluster_with, eventually,
-    limits, one_in, pick, scripted,
+    late_at_times, limits, one_in, pick, scripted,
 };
 
 const STREAMS: [&str; 3] = ["a", "b", "c"];
@@ -143,7 +143,7 @@ impl Run {
         let call = async |node: &EventNode| {
             let reply = node.append(append.stream, append.expected, append.events.clone());
             // Without its reply, the append continues in the background.
-            if one_in(sim, 10) { None } else { Some(reply.await) }
+            if one_in(sim, 10) { None } else { Some(late_at_times(sim, reply).await) }
         };
         match node.call(call).await.ok().flatten() {
             Some(Ok(appended)) => {
