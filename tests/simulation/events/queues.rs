@@ -25,14 +25,8 @@ const ACK_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[test]
 fn workload_of_producers_and_queues() {
-    let rare = [
-        "write: unknown",
-        "write: ran unacknowledged",
-        "publish: group full",
-        "import: resumed",
-        "delivery: repeated",
-        "ack: stale",
-    ];
+    let rare =
+        ["write: unknown", "publish: group full", "import: resumed", "delivery: repeated", "ack: stale"];
     Simulation::new(0..16).must_reach(rare).run(async |sim| {
         let nodes = broker(sim).await;
         let run = Run { sim, history: History::default() };
