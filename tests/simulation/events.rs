@@ -1,1 +1,9 @@
-//! events
+//! The event store, with its aggregates, projections, topics and queues.
+
+mod aggregates;
+mod consumers;
+mod fixture;
+mod lost_replies;
+mod queues;
+mod stops;
+mod store;
