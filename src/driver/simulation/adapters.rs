@@ -85,12 +85,7 @@ impl super::Sim {
                 setup = setup.replicated(boot.cluster(), boot.me(), boot.members());
             }
             boot.vary_limits(&mut setup.options.limits);
-            if let Some(raft) = &mut setup.raft {
-                // The engine needs room for all of its pending steps.
-                let entries = raft.max_uncommitted_entries;
-                boot.vary_raft(raft);
-                raft.max_uncommitted_entries = entries;
-            }
+            setup.raft.iter_mut().for_each(|raft| boot.vary_raft(raft));
             if boot.is_first() {
                 setup.create(boot.directory())?;
             }

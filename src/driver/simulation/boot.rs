@@ -124,7 +124,6 @@ impl Boot {
             self,
             raft.max_append_entries: [1, 3],
             raft.max_inflight_messages: [1, 2],
-            raft.max_uncommitted_entries: [8, 64],
             raft.max_cached_entries: [1, 8],
             raft.max_chunk_bytes: [256, 2048],
             raft.trailing_entries: [0, 5],
@@ -139,9 +138,11 @@ impl Boot {
         let mut setup = crate::driver::service::Setup::new(self.cluster(), self.me(), self.members());
         self.vary_limits(&mut setup.options.limits);
         let config = &mut setup.config;
-        self.vary_raft(&mut config.raft);
+        let raft = &mut config.raft;
+        self.vary_raft(raft);
         vary!(
             self,
+            raft.max_uncommitted_entries: [8, 64],
             config.request_timeout: [Duration::from_millis(500), Duration::from_secs(1)],
             config.max_pending_requests: [4, 64],
             config.compact_after_bytes: [512, 4096],
