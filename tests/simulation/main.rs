@@ -1,4 +1,4 @@
-//! The shipped driver in deterministic simulation. Each adapter has a test named `workload`, which draws random faults and judges what its
+//! The shipped driver in deterministic simulation. Each adapter has tests named `workload`, which draw random faults and judge what its
 //! callers were told, and scenarios with scripted faults. `cargo simulate` runs the workloads alone.
 #![allow(unreachable_pub, reason = "a test binary has no public")]
 

@@ -140,7 +140,7 @@ impl Clients {
     /// Runs one client while the faults continue.
     async fn run(&self) {
         while self.sim.faults_continue() {
-            let count = if self.sim.random(0..4) == 0 { PIPELINED } else { 1 };
+            let count = if self.sim.one_in(4) { PIPELINED } else { 1 };
             let work =
                 async |node: &Node| self.sim.concurrently(count, async |_| self.operate(node).await).await;
             _ = self.nodes.any().call(work).await;

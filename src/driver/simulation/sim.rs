@@ -117,6 +117,27 @@ impl Sim {
         range.start + self.world().dice.below(range.end - range.start)
     }
 
+    /// True in one of `count` calls, on average.
+    ///
+    /// # Panics
+    /// `count` is 0.
+    #[must_use]
+    #[track_caller]
+    pub fn one_in(self, count: u64) -> bool {
+        self.random(0..count) == 0
+    }
+
+    /// A random one of `choices`.
+    ///
+    /// # Panics
+    /// There is none.
+    #[must_use]
+    #[track_caller]
+    pub fn pick<T: Clone>(self, choices: &[T]) -> T {
+        assert!(!choices.is_empty(), "choices is empty: give at least one");
+        self.world().dice.pick(choices)
+    }
+
     /// A value for the setting `name`: `default` in half of the seeds, and otherwise one of `others`. All calls with one name agree
     /// within a run, so all nodes get the same. A failure lists the values.
     #[must_use]

@@ -89,15 +89,15 @@ async fn call(ledger: &Ledger, rpc: &Rpc) -> Option<Result<usize, CallError>> {
     let sim = ledger.sim;
     let (method, task) = match sim.random(0..12) {
         0 => (ASYNCHRONOUS, Task::Hang),
-        1 => (pick(sim, &[ASYNCHRONOUS, BLOCKING]), Task::Panic),
-        2 | 3 => (pick(sim, &[ASYNCHRONOUS, BLOCKING]), Task::Forward),
+        1 => (sim.pick(&[ASYNCHRONOUS, BLOCKING]), Task::Panic),
+        2 | 3 => (sim.pick(&[ASYNCHRONOUS, BLOCKING]), Task::Forward),
         4 | 5 => (BLOCKING, Task::Work),
         _ => (ASYNCHRONOUS, Task::Work),
     };
-    let job = ledger.add(task, any_node(sim), pick(sim, &TIMEOUTS));
+    let job = ledger.add(task, any_node(sim), sim.pick(&TIMEOUTS));
     let began = sim.now();
     let mut call = rpc.call(job.callee, method, &job, job.timeout);
-    if sim.random(0..CALLS_PER_STOP) == 0 {
+    if sim.one_in(CALLS_PER_STOP) {
         rpc.shutdown();
     }
     match sim.random(0..10) {
@@ -168,10 +168,6 @@ async fn check_recovery(ledger: &Ledger, nodes: &SimNodes<Rpc>) {
 
 fn any_node(sim: Sim) -> NodeId {
     NodeId(1 + sim.random(0..NODES as u64))
-}
-
-fn pick<T: Copy>(sim: Sim, items: &[T]) -> T {
-    items[usize::try_from(sim.random(0..items.len() as u64)).unwrap()]
 }
 
 /// The request of one call.

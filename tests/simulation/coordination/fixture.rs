@@ -34,10 +34,6 @@ pub async fn cluster(sim: Sim) -> Cluster {
     nodes
 }
 
-pub fn one_in(sim: Sim, count: u64) -> bool {
-    sim.random(0..count) == 0
-}
-
 pub async fn in_time<T>(sim: Sim, what: &str, work: impl Future<Output = T>) -> T {
     sim.timeout(PATIENCE, work).await.unwrap_or_else(|| panic!("waited in vain until {what}"))
 }

@@ -7,7 +7,7 @@ use quorate::coordination::ids::{IdConfig, IdError, Snowflake};
 use quorate::driver::coordination::KeyspaceNode;
 use quorate::testing::simulation::{Sim, Simulation};
 
-use super::fixture::{NODES, SECOND, assert_recovered, cluster, eventually, one_in};
+use super::fixture::{NODES, SECOND, assert_recovered, cluster, eventually};
 
 const RANGE_MS: u32 = 200;
 
@@ -54,7 +54,7 @@ async fn generate(sim: Sim, node: &KeyspaceNode, issued: &RefCell<BTreeSet<Snowf
                 Err(error) => panic!("a valid generator fails: {error}"),
             }
         }
-        if one_in(sim, 20) {
+        if sim.one_in(20) {
             return;
         }
         sim.delay(3 * SECOND).await;

@@ -11,7 +11,7 @@ use quorate::replicated::Error;
 use quorate::testing::simulation::{Sim, Simulation};
 
 use super::fixture::{
-    MOMENT, NODES, PATIENCE, SECOND, assert_recovered, by_role, cluster, in_time, on_one_node, one_in,
+    MOMENT, NODES, PATIENCE, SECOND, assert_recovered, by_role, cluster, in_time, on_one_node,
 };
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -78,11 +78,11 @@ async fn run_job(
         assert!(record(Some(false)).is_none(), "two runs have {token:?}");
         if sim.faults_continue() {
             sim.sleep(TTL).await;
-            if one_in(sim, 10) {
+            if sim.one_in(10) {
                 continue;
             }
             // An operator deposes the runner.
-            if one_in(sim, 10) {
+            if sim.one_in(10) {
                 _ = node.delete(run.guard().key()).await;
             }
         }

@@ -14,7 +14,7 @@ use quorate::driver::coordination::{CoordinationError, KeyspaceNode};
 use quorate::replicated::Error;
 use quorate::testing::simulation::{Down, Sim, Simulation};
 
-use super::fixture::{Cluster, MOMENT, Node, PATIENCE, SECOND, assert_recovered, cluster, in_time, one_in};
+use super::fixture::{Cluster, MOMENT, Node, PATIENCE, SECOND, assert_recovered, cluster, in_time};
 
 const KEYS: [&str; 3] = ["key/a", "key/b", "key/c"];
 const CLIENTS: usize = 4;
@@ -109,7 +109,7 @@ impl Run {
         let client = async |_| {
             while sim.faults_continue() {
                 let node = self.nodes.any();
-                let requests = if one_in(sim, 12) { BURST } else { 1 };
+                let requests = if sim.one_in(12) { BURST } else { 1 };
                 sim.concurrently(requests, async |_| self.request(&node).await).await;
                 sim.delay(2 * SECOND).await;
             }
@@ -157,7 +157,7 @@ impl Run {
             Kind::Swap(revision) => txn.when(Compare::modified_at(key, revision)).then(put),
         };
         // Some callers cancel their write.
-        let timeout = if one_in(*sim, 10) { MOMENT / 100 } else { PATIENCE };
+        let timeout = if sim.one_in(10) { MOMENT / 100 } else { PATIENCE };
         let verdict = match node.call(async |node| sim.timeout(timeout, node.txn(txn)).await).await {
             Ok(Some(Ok(outcome))) => {
                 history.observe(outcome.revision);
@@ -202,7 +202,7 @@ impl Run {
         cursor: &mut Revision,
     ) -> Result<(), CoordinationError> {
         let mut watch = node.watch_from(keys.clone(), *cursor);
-        while self.continues_at(*cursor) && !one_in(self.sim, 30) {
+        while self.continues_at(*cursor) && !self.sim.one_in(30) {
             let record = |next, changes| {
                 let page = Page { keys: keys.clone(), revisions: *cursor..next, changes };
                 self.history.pages.borrow_mut().push(page);
@@ -213,7 +213,7 @@ impl Run {
             let page = watch.next().await?;
             record(page.next, page.events.iter().map(|event| Change::of(&event.entry)).collect());
             *cursor = page.next;
-            if one_in(self.sim, 10) {
+            if self.sim.one_in(10) {
                 self.sim.delay(2 * SECOND).await;
             }
         }

@@ -12,7 +12,7 @@ use quorate::coordination::{LeaseTerms, RecipeError};
 use quorate::driver::coordination::{KeyspaceNode, LockGuard};
 use quorate::testing::simulation::{FaultMix, Sim, Simulation};
 
-use super::fixture::{NODES, SECOND, assert_recovered, cluster, eventually, one_in};
+use super::fixture::{NODES, SECOND, assert_recovered, cluster, eventually};
 
 const LOCK: &str = "door";
 const CONTENDERS: usize = 4;
@@ -110,7 +110,7 @@ impl Door {
             Err(_) => {}
         }
         self.promises.borrow_mut().remove(&token);
-        if one_in(self.sim, 2) { guard.release().await } else { Ok(()) }
+        if self.sim.one_in(2) { guard.release().await } else { Ok(()) }
     }
 
     async fn hold(&self, guard: &LockGuard) {

@@ -7,7 +7,7 @@ use quorate::coordination::{Instance, LeaseTerms, RecipeError, Roster};
 use quorate::driver::coordination::KeyspaceNode;
 use quorate::testing::simulation::{Sim, Simulation};
 
-use super::fixture::{NODES, SECOND, assert_recovered, cluster, eventually, in_time, one_in};
+use super::fixture::{NODES, SECOND, assert_recovered, cluster, eventually, in_time};
 
 const SERVICE: &str = "shop";
 /// The weight of an instance counts its updates. It gets this one after the faults.
@@ -56,7 +56,7 @@ impl Shop {
                 Ok(()) => confirm(weight),
                 Err(_) => sim.count("instance: lost"),
             }
-            if one_in(sim, 20) {
+            if sim.one_in(20) {
                 registration.deregister().await?;
                 sim.count("instance: deregistered");
                 confirm(DEREGISTERED);
@@ -77,7 +77,7 @@ impl Shop {
             // The first roster is linearizable.
             let mut known = self.confirmed.borrow().clone();
             let mut observer = node.discover(SERVICE);
-            while !one_in(self.sim, 20) {
+            while !self.sim.one_in(20) {
                 let before = observer.revision();
                 let Roster { revision, instances, .. } = observer.next().await?;
                 assert!(revision > before, "the roster of {revision} follows that of {before}");

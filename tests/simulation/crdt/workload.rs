@@ -83,7 +83,7 @@ impl Workload {
     async fn run_client(&self) {
         while self.sim.faults_continue() {
             let node = self.nodes.any();
-            let count = if self.sim.random(0..BURST) == 0 { BURST } else { 1 };
+            let count = if self.sim.one_in(BURST) { BURST } else { 1 };
             _ = node.call(async |replica| self.change(node.id(), replica, count).await).await;
             self.sim.delay(CLIENT_PAUSE).await;
         }

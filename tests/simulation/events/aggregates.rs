@@ -13,7 +13,6 @@ use serde::{Deserialize, Serialize};
 
 use super::fixture::{
     MOMENT, NODES, SECOND, Verdict, assert_recovered, beside, cluster, eventually, in_time, late_at_times,
-    one_in, pick,
 };
 
 const ACCOUNTS: [&str; 3] = ["ada", "bob", "eve"];
@@ -129,7 +128,7 @@ impl Bank {
     fn choose_payment(&self) -> usize {
         let sim = self.sim;
         let mut payments = self.payments.borrow_mut();
-        let repeats_any = one_in(sim, 8);
+        let repeats_any = sim.one_in(8);
         let is_repeated =
             |it: &Payment| it.has_key && it.calls == 1 && (repeats_any || it.verdict == Verdict::Unknown);
         if let Some(number) = payments.iter().rposition(is_repeated) {
@@ -139,12 +138,12 @@ impl Bank {
             }
             return number;
         }
-        let account = pick(sim, &ACCOUNTS);
-        let amount = pick(sim, &[1, 2, -3]);
+        let account = sim.pick(&ACCOUNTS);
+        let amount = sim.pick(&[1, 2, -3]);
         payments.push(Payment {
             account,
             amount,
-            has_key: one_in(sim, 2),
+            has_key: sim.one_in(2),
             calls: 1,
             verdict: Verdict::Unknown,
         });
@@ -246,6 +245,6 @@ impl View for Database {
             }
         }
         tables.checkpoint = checkpoint;
-        if one_in(self.sim, 30) { Err("the connection is lost") } else { Ok(checkpoint) }
+        if self.sim.one_in(30) { Err("the connection is lost") } else { Ok(checkpoint) }
     }
 }

@@ -90,14 +90,6 @@ pub async fn next<T, E: Debug>(subscription: &mut Subscription<T, E>) -> T {
     subscription.recv().await.unwrap().unwrap()
 }
 
-pub fn one_in(sim: Sim, count: u64) -> bool {
-    sim.random(0..count) == 0
-}
-
-pub fn pick<T: Copy>(sim: Sim, choices: &[T]) -> T {
-    choices[usize::try_from(sim.random(0..choices.len() as u64)).unwrap()]
-}
-
 pub async fn in_time<T>(sim: Sim, what: &str, work: impl Future<Output = T>) -> T {
     sim.timeout(PATIENCE, work).await.unwrap_or_else(|| panic!("waited in vain until {what}"))
 }
@@ -145,12 +137,12 @@ pub async fn late_at_times<T>(sim: Sim, reply: impl Future<Output = T>) -> T {
     }
 
     let mut reply = Box::pin(reply);
-    if sim.faults_continue() && sim.active_faults().is_empty() && one_in(sim, 20) {
+    if sim.faults_continue() && sim.active_faults().is_empty() && sim.one_in(20) {
         let fault = Fault::DropIncoming(sim.host());
         sim.inject(fault);
         let _outage = Outage(sim, fault);
         // These outlast a short attempt, a default attempt, and all retries.
-        if let Some(result) = sim.timeout(SECOND * pick(sim, &[2, 6, 12]), &mut reply).await {
+        if let Some(result) = sim.timeout(SECOND * sim.pick(&[2, 6, 12]), &mut reply).await {
             return result;
         }
     }

@@ -11,8 +11,7 @@ use quorate::replicated::{Cause, Error};
 use quorate::testing::simulation::{Sim, Simulation};
 
 use super::fixture::{
-    Cluster, NODES, SECOND, Verdict, assert_recovered, beside, cluster, eventually, late_at_times, one_in,
-    pick,
+    Cluster, NODES, SECOND, Verdict, assert_recovered, beside, cluster, eventually, late_at_times,
 };
 
 const GROUP: &str = "workers";
@@ -108,12 +107,12 @@ impl Run {
         let orders = &self.history.orders;
         let producer = node.producer();
         let mut last = MessageId::START;
-        while sim.faults_continue() && !one_in(sim, 20) {
+        while sim.faults_continue() && !sim.one_in(20) {
             let mut replies = Vec::new();
             for _ in 0..sim.random(1..4) {
                 let number = orders.borrow().len();
                 orders.borrow_mut().push(Verdict::Unknown);
-                replies.push((number, producer.publish_keyed(ORDERS, pick(sim, &KEYS), &number)));
+                replies.push((number, producer.publish_keyed(ORDERS, sim.pick(&KEYS), &number)));
                 sim.delay(SECOND / 100).await;
             }
             for (number, reply) in replies {
@@ -157,7 +156,7 @@ impl Run {
 
     async fn subscribe(&self, node: &EventNode) {
         let mut subscription = node.subscribe_topics("#", self.history.cursor());
-        while !one_in(self.sim, 40)
+        while !self.sim.one_in(40)
             && let Some(message) = unless_ended(subscription.recv().await)
         {
             assert!(message.id > self.history.cursor(), "the subscriber receives {message:?} again");
@@ -167,7 +166,7 @@ impl Run {
 
     async fn consume(&self, node: &EventNode) {
         let mut consumer = node.consume(GROUP, self.sim.vary("credit", 4, &[1, 2]));
-        while !one_in(self.sim, 40)
+        while !self.sim.one_in(40)
             && let Some(delivery) = unless_ended(consumer.recv().await)
         {
             self.handle(delivery).await;

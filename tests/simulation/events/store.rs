@@ -11,7 +11,7 @@ use quorate::testing::simulation::{Fault, Sim, SimNode, Simulation};
 
 use super::fixture::{
     Cluster, MOMENT, NODES, SECOND, Verdict, assert_recovered, beside, cluster, cluster_with, eventually,
-    late_at_times, limits, one_in, pick, scripted,
+    late_at_times, limits, scripted,
 };
 
 const STREAMS: [&str; 3] = ["a", "b", "c"];
@@ -37,7 +37,7 @@ fn workload_of_appends_and_subscriptions() {
         let client = async |_| {
             while sim.faults_continue() {
                 let node = run.nodes.any();
-                let requests = if one_in(sim, 12) { BURST } else { 1 };
+                let requests = if sim.one_in(12) { BURST } else { 1 };
                 sim.concurrently(requests, async |_| run.request(&node).await).await;
                 sim.delay(3 * SECOND).await;
             }
@@ -89,8 +89,8 @@ struct Read {
 
 impl Run {
     async fn request(&self, node: &SimNode<EventNode>) {
-        let stream = pick(self.sim, &STREAMS);
-        if one_in(self.sim, 2) {
+        let stream = self.sim.pick(&STREAMS);
+        if self.sim.one_in(2) {
             self.append(node, stream, ExpectedVersion::Any).await;
         } else if let Ok(Ok(version)) = node.call(async |node| self.read(node, stream).await).await {
             self.append(node, stream, version.into()).await;
@@ -143,7 +143,7 @@ impl Run {
         let call = async |node: &EventNode| {
             let reply = node.append(append.stream, append.expected, append.events.clone());
             // Without its reply, the append continues in the background.
-            if one_in(sim, 10) { None } else { Some(late_at_times(sim, reply).await) }
+            if sim.one_in(10) { None } else { Some(late_at_times(sim, reply).await) }
         };
         match node.call(call).await.ok().flatten() {
             Some(Ok(appended)) => {
@@ -171,7 +171,7 @@ impl Run {
             Some(stream) => node.subscribe_stream(stream, cursor),
             None => node.subscribe(cursor),
         };
-        while !one_in(self.sim, 50) {
+        while !self.sim.one_in(50) {
             match subscription.recv().await.expect("only an error ends a subscription") {
                 Ok(event) => received.borrow_mut().push(event),
                 Err(EventError::Request(

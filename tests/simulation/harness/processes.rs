@@ -63,9 +63,9 @@ fn a_kill_ends_tasks_threads_and_calls() {
                 sim.spawn(async move {
                     let sleep = sim.sleep(SECOND);
                     if blocks {
-                        sim.block_on(sleep)
+                        sim.block_on(sleep);
                     } else {
-                        sleep.await
+                        sleep.await;
                     }
                     woken.fetch_add(1, Ordering::Relaxed)
                 });

@@ -207,7 +207,7 @@ impl Shop {
     }
 
     fn misbehaves(&self) -> bool {
-        self.sim.faults_continue() && self.sim.random(0..RARITY) == 0
+        self.sim.faults_continue() && self.sim.one_in(RARITY)
     }
 
     fn edit<T>(&self, order: &str, name: &'static str, edit: impl FnOnce(&mut Booking) -> T) -> T {

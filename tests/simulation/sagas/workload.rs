@@ -85,10 +85,7 @@ fn open(boot: &Boot, saga: &Saga<Token>) -> Result<Sagas, StartError> {
     }
     boot.vary_limits(&mut setup.options.limits);
     if let Some(raft) = &mut setup.raft {
-        // The engine needs room for all of its pending steps.
-        let entries = raft.max_uncommitted_entries;
         boot.vary_raft(raft);
-        raft.max_uncommitted_entries = entries;
         raft.max_uncommitted_bytes = sim.vary("max_uncommitted_bytes", raft.max_uncommitted_bytes, &[256]);
     }
     let config = &mut setup.config;

@@ -214,7 +214,7 @@ impl<H: Replicas> Clients<H> {
             };
         let index = self.nodes.retry(&attempt).await?;
         self.acknowledge(value, index, call);
-        if self.sim.random(0..4) == 0 {
+        if self.sim.one_in(4) {
             assert_eq!(self.nodes.retry(&attempt).await?, index, "a repetition has another response");
         }
         Some(())

@@ -127,14 +127,17 @@ impl Workload {
     async fn run_client(&self) {
         while self.sim.faults_continue() {
             let node = self.nodes.any();
-            let request = async |_| match self.history.call(&node, self.pick(METHODS), self.pick(NAMES)).await
+            let request = async |_| match self
+                .history
+                .call(&node, self.sim.pick(&METHODS), self.sim.pick(&NAMES))
+                .await
             {
                 Ok(Ok(())) => self.sim.count("answered"),
                 Ok(Err(Error::NotApplied(Cause::Full))) => self.sim.count("too many requests"),
                 Ok(Err(Error::Moved(_))) => self.sim.count("redirected"),
                 _ => {}
             };
-            self.sim.concurrently(self.pick(BURSTS), request).await;
+            self.sim.concurrently(self.sim.pick(&BURSTS), request).await;
             self.sim.delay(CLIENT_PAUSE).await;
         }
     }
@@ -150,16 +153,22 @@ impl Workload {
     async fn arrange(&self, node: &Node, turn: u32) -> Result<(), Error> {
         let layout = node.layout();
         self.check_boundaries(&layout);
-        let name = self.pick(NAMES);
+        let name = self.sim.pick(&NAMES);
         let Some(shard) = layout.shard(&key(name)) else { return Ok(()) };
-        let act = self.pick(["split", "merge", "move", "move"]);
+        let act = self.sim.pick(&["split", "merge", "move", "move"]);
         match act {
             // Neither the planner nor another turn splits at this key.
             "split" => {
-                self.split(node, Key::ordered([&[name + 1][..], &turn.to_be_bytes()].concat())).await?
+                self.split(node, Key::ordered([&[name + 1][..], &turn.to_be_bytes()].concat())).await?;
             }
             "merge" => node.merge(shard.range.start.clone()).await?,
-            _ => node.move_shard(key(name), self.pick(layout.groups().map(|(group, _)| group))).await?,
+            _ => {
+                node.move_shard(
+                    key(name),
+                    self.sim.pick(&Vec::from_iter(layout.groups().map(|(group, _)| group))),
+                )
+                .await?
+            }
         }
         self.sim.count(act);
         Ok(())
@@ -188,11 +197,6 @@ impl Workload {
             self.sim.count("a node is lost");
             self.nodes.retry(async |node| node.remove(founder.id()).await).await;
         }
-    }
-
-    fn pick<T: Copy>(&self, choices: impl IntoIterator<Item = T>) -> T {
-        let choices = Vec::from_iter(choices);
-        choices[usize::try_from(self.sim.random(0..choices.len() as u64)).unwrap()]
     }
 }
 

@@ -68,7 +68,7 @@ impl Databases {
     }
 
     fn misbehaves(&self) -> bool {
-        self.sim.faults_continue() && self.sim.random(0..RARITY) == 0
+        self.sim.faults_continue() && self.sim.one_in(RARITY)
     }
 
     /// The way of a request to a database, or that of its reply.

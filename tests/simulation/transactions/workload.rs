@@ -164,7 +164,7 @@ impl Bank {
         let number = self.transfers.borrow().len();
         let transfer = number as Transfer;
         self.transfers.borrow_mut().push(Told { branches: names.len(), tx: None, outcomes: Vec::new() });
-        if self.sim.faults_continue() && self.sim.random(0..TRANSFERS_PER_STOP) == 0 {
+        if self.sim.faults_continue() && self.sim.one_in(TRANSFERS_PER_STOP) {
             self.stop_at_decision(transactions.clone(), transfer, names.len());
         }
         let began = self.sim.now();
