@@ -8,11 +8,7 @@ use super::reports::assert_fails;
 use super::{OnDrop, SECOND, idle_node, inject_soon, scripted};
 
 /// Blocking code that an unwinding does not end.
-const RESISTING: [fn(Sim); 3] = [
-    |sim| {
-        let _panics = OnDrop(|| panic!("commit or roll back"));
-        sim.block_on(sim.sleep(SECOND));
-    },
+const RESISTING: [fn(Sim); 2] = [
     |sim| {
         let _waits = OnDrop(|| {
             sim.block_on(sim.sleep(SECOND));

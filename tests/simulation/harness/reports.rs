@@ -162,11 +162,26 @@ fn too_short_work_and_absurd_faults_are_refused() {
 }
 
 #[test]
-fn a_second_panic_does_not_hide_the_first() {
-    assert_fails(scripted(), "the first", async |_| {
-        let _mock = OnDrop(|| panic!("the second"));
-        panic!("the first");
-    });
+fn a_panic_in_a_destructor_is_reported_at_once() {
+    if env::var_os(IS_CHILD).is_some() {
+        scripted().run(async |sim| {
+            // Without the catch, the child would abort after its first report.
+            let mock = || OnDrop(|| drop(catch_unwind(|| panic!("the destructor"))));
+            let node = idle_node(sim);
+            let killed = node.call(async |_| {
+                let _mock = mock();
+                sim.inject(Fault::Kill(node.host()));
+            });
+            _ = killed.await;
+            let _mock = mock();
+            panic!("the assertion");
+        });
+    }
+    let mut child = Command::new(env::current_exe().unwrap());
+    child.arg("a_panic_in_a_destructor_is_reported_at_once").env(IS_CHILD, "yes");
+    let report = String::from_utf8(child.output().unwrap().stderr).unwrap();
+    assert!(report.contains("a kill unwinds its thread\nThen n1 panicked"), "{report}");
+    assert!(report.contains("the assertion\nThen test panicked"), "{report}");
 }
 
 #[test]

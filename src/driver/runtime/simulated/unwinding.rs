@@ -5,6 +5,7 @@
 
 use core::any::Any;
 use core::panic::AssertUnwindSafe;
+use std::io::{self, Write};
 use std::panic::{self, PanicHookInfo, catch_unwind, resume_unwind};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Once, Weak};
@@ -64,9 +65,8 @@ fn abandon(conduct: &str) {
     };
     let world = &owner.world;
     if !owner.is_dead() {
-        let text = format!(
-            "a kill cannot end a blocking call, because it {conduct}\nRun that code in `Sim::spawn`."
-        );
+        let text =
+            format!("a kill cannot end a blocking call, because it {conduct}: run that code in `Sim::spawn`");
         world.fail("unkillable", text);
     }
     world.scheduler.remove(task);
@@ -111,9 +111,19 @@ fn on_panic(process: &Process, info: &PanicHookInfo<'_>) {
     let text = format!("{} panicked at {place}:\n{}", process.host.id, message(info.payload()));
     let cause = Cause { kind: place.clone(), text: text.clone() };
     let earlier = with_worker(|worker| worker.unwinding.last_panic.replace(cause)).flatten();
-    // A panic during an unwinding would abort all tests, without a report.
-    if is_unwinding_kill() || (earlier.is_some() && world.journal.ended().is_some()) {
-        abandon(&format!("panics in a destructor: {text}"));
+    // A panic during an unwinding aborts all tests, and their captured output is lost. The thread cannot be abandoned here: it holds
+    // the lock of the hook, which the test harness needs for its exit.
+    let interrupted = match earlier {
+        _ if is_unwinding_kill() => Some("a kill unwinds its thread".to_owned()),
+        Some(earlier) if world.journal.ended().is_some() => Some(earlier.text),
+        _ => None,
+    };
+    if let Some(interrupted) = interrupted {
+        let seed = world.settings.seed;
+        let _ = writeln!(
+            io::stderr(),
+            "seed {seed}: {interrupted}\nThen {text}\nIn a destructor, that aborts the program: check `thread::panicking()` there."
+        );
     }
     if world.tolerates_panics.load(Ordering::Relaxed) {
         process.log(Topic::Activity, text);
