@@ -5,5 +5,6 @@ mod ids;
 mod jobs;
 mod keys;
 mod locks;
+mod operators;
 mod registry;
 mod scenarios;

@@ -4,6 +4,8 @@ mod aggregates;
 mod consumers;
 mod fixture;
 mod lost_replies;
+mod operators;
 mod queues;
 mod stops;
 mod store;
+mod wakeups;

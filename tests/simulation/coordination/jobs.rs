@@ -8,7 +8,7 @@ use quorate::coordination::jobs::{Job, JobError, Schedule};
 use quorate::coordination::{FencingToken, LeaseTerms, RecipeError, UnixMillis};
 use quorate::driver::coordination::KeyspaceNode;
 use quorate::replicated::Error;
-use quorate::testing::simulation::{Sim, Simulation};
+use quorate::testing::simulation::{Fault, Sim, Simulation};
 
 use super::fixture::{
     MOMENT, NODES, PATIENCE, SECOND, assert_recovered, by_role, cluster, in_time, on_one_node,
@@ -167,5 +167,33 @@ fn another_node_repeats_the_run_of_a_stopped_one() {
             run.finish().await.unwrap();
         };
         follower.call(repeat).await.unwrap();
+    });
+}
+
+#[test]
+fn a_claim_confirmed_after_its_lease_starts_no_run() {
+    Simulation::new(0..2).default_limits().run(async |sim| {
+        let [leader, follower, _] = by_role(sim, &sim.keyspace(NODES)).await;
+        let host = follower.host();
+        // The runner is paused between the commit of its claim and the reply.
+        let pause_at_claim = leader.call(async |node| {
+            node.job(overdue()).await.unwrap();
+            let mut claims = node.watch(overdue().key()).await.unwrap();
+            drop(sim.spawn(async move {
+                claims.next().await.unwrap();
+                sim.inject(Fault::Pause(host));
+                sim.sleep(2 * TTL).await;
+                sim.heal_all();
+            }));
+        });
+        pause_at_claim.await.unwrap();
+        sim.inject(Fault::SlowNetwork(host, MOMENT / 10));
+        let script = follower.call(async |node| {
+            let runner = node.job(overdue()).await.unwrap().with_terms(LeaseTerms::new(TTL));
+            let run = runner.next_run().await.unwrap().unwrap();
+            assert!(run.guard().is_valid(), "a run begins without its lock");
+            assert_eq!(run.occurrence().attempt, 2);
+        });
+        script.await.unwrap();
     });
 }

@@ -7,7 +7,7 @@ use quorate::coordination::{LeaseTerms, RecipeError};
 use quorate::driver::coordination::{CoordinationError, KeyspaceNode};
 use quorate::testing::simulation::{Fault, Sim, Simulation};
 
-use super::fixture::{MOMENT, NODES, Node, PATIENCE, SECOND, by_role, eventually, on_one_node};
+use super::fixture::{MOMENT, NODES, Node, PATIENCE, SECOND, by_role, eventually, in_time, on_one_node};
 
 const TTL: Duration = Duration::from_secs(5);
 const HOUR: Duration = Duration::from_secs(3600);
@@ -141,5 +141,45 @@ fn a_restarted_node_shows_no_empty_view() {
         assert!(matches!(alone, Err(CoordinationError::Unavailable(_))), "{alone:?}");
         sim.heal(kills[1]);
         assert_eq!(nodes[0].call(has_key).await, Ok(Ok(true)));
+    });
+}
+
+#[test]
+fn a_watch_outlasts_a_start_without_a_majority() {
+    Simulation::new(0..2).default_limits().run(async |sim| {
+        let nodes = by_role(sim, &sim.keyspace(NODES)).await;
+        let revision = nodes[0].call(async |node| node.put("a", "one").await).await.unwrap().unwrap();
+        nodes.iter().for_each(|node| sim.inject(Fault::Kill(node.host())));
+        sim.heal(Fault::Kill(nodes[0].host()));
+        nodes[0].started().await;
+
+        let script = nodes[0].call(async |node| {
+            let mut watch = node.watch_from("a", revision);
+            // The node's own read of its history times out together with this read.
+            assert!(node.view_local().await.is_err());
+            sim.sleep(SECOND).await;
+            sim.heal_all();
+            let page = in_time(sim, "the watch has an event", watch.next()).await.unwrap();
+            assert_eq!(page.events[0].entry.value(), b"one");
+        });
+        script.await.unwrap();
+    });
+}
+
+#[test]
+fn an_observer_watches_again_after_a_compaction() {
+    at_a_follower(async |sim, node, [own, ..]| {
+        let setting = node.setting::<u32>("a");
+        let mut observer = setting.watch();
+        assert_eq!(observer.next().await, Ok(None));
+        setting.set(&1).await.unwrap();
+        node.compact(setting.set(&2).await.unwrap()).await.unwrap();
+        assert_eq!(observer.next().await, Ok(Some(2)));
+
+        // A watch is local, while another listing would need the leader.
+        setting.set(&3).await.unwrap();
+        sim.sleep(MOMENT).await;
+        sim.inject(Fault::Isolate(own.host()));
+        assert_eq!(sim.timeout(MOMENT, observer.next()).await, Some(Ok(Some(3))));
     });
 }

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use quorate::driver::NodeError;
-use quorate::driver::leaderless::Error;
+use quorate::driver::leaderless::{Error, Setup};
+use quorate::id::{ClusterId, NodeId};
 use quorate::testing::simulation::{Fault, Sim, SimNode, Simulation};
 
 use super::{Node, RECOVERY, setup};
@@ -52,6 +53,21 @@ fn a_stop_without_a_quorum_leaves_writes_in_doubt() {
             assert_eq!(node.delete(&1).await, Err(Error::Stopped));
         });
         stop.await.unwrap();
+    });
+}
+
+#[test]
+fn a_stop_fails_an_unfinished_rebuild() {
+    Simulation::new(0..2).default_limits().run(async |sim| {
+        // The other members never start, so nothing can be copied.
+        let members = [1, 2, 3].map(|id| (NodeId(id), format!("localhost:710{id}")));
+        let setup = Setup::new(ClusterId(1), NodeId(1), members);
+        setup.create("/data").unwrap();
+        let node: Node = setup.start("/data").unwrap();
+        let mut rebuild = node.rebuild();
+        assert_eq!(sim.timeout(RECOVERY, &mut rebuild).await, None);
+        node.shutdown();
+        assert_eq!(rebuild.await, Err(Error::Stopped));
     });
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate::driver::sagas::{Error, Saga, Sagas, Setup, Status, Step};
 use quorate::id::{ClusterId, NodeId};
-use quorate::testing::simulate;
+use quorate::testing::simulation::{Fault, simulate};
 
 use super::fixture::{HOUR, Log, done, eventually, outcome, stop, undone};
 use super::scripted;
@@ -119,5 +119,29 @@ fn a_replica_that_was_created_again_says_so() {
         assert!(matches!(error, Error::NotRegistered { .. }), "{error}");
         assert!(error.to_string().contains("cannot be replaced"), "{error}");
         nodes.into_iter().chain([again]).for_each(stop);
+    });
+}
+
+#[test]
+fn a_deposed_leader_drops_its_async_step() {
+    const STEP_TIME: Duration = Duration::from_secs(5);
+    scripted(|sim| {
+        let log = Log::default();
+        let logged = log.clone();
+        let saga = Saga::new("s").pivot("a", move |step: Step<()>| {
+            let log = logged.clone();
+            async move {
+                log.add("begun");
+                if log.lines().len() == 1 {
+                    sim.inject(Fault::Isolate(sim.host()));
+                }
+                sim.sleep(STEP_TIME).await;
+                log.add("ended");
+                done(step)
+            }
+        });
+        let nodes = sim.sagas(3, &saga);
+        sim.block_on(nodes.retry(async |sagas| sagas.run(&saga, "a", &()).await));
+        assert_eq!(log.lines(), ["begun", "begun", "ended"]);
     });
 }

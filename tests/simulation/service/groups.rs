@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use quorate::driver::link::MemoryNetwork;
-use quorate::driver::service::{Host, Served, Service, Setup};
+use quorate::driver::service::{GroupError, Host, Served, Service, Setup};
 use quorate::id::{GroupId, NodeId};
 use quorate::replicated::{Cause, Error};
+use quorate::testing::simulation::Fault;
 use quorate::time::Delay;
 
 use super::fixture::{
@@ -106,6 +107,28 @@ fn a_clean_stop_of_a_host_finishes_accepted_writes() {
 #[test]
 fn dropping_a_host_finishes_accepted_writes() {
     finishes_accepted_writes(|host, groups| drop((host, groups)));
+}
+
+#[test]
+fn a_refusal_in_a_shared_frame_reaches_its_own_caller() {
+    scripted(async |sim| {
+        let nodes = sim.nodes(1, |_| Ok(create_host(only_one_of(1))));
+        let node = nodes.any();
+        let script = node.call(async |host| {
+            // The first creation occupies the disk, so the other two share the next frame.
+            sim.inject(Fault::HungDisk(sim.host()));
+            let mut creations = Vec::new();
+            for group in [A, B, A] {
+                let host = host.clone();
+                creations.push(sim.spawn(async move { host.create_group(group, [host.id()]) }));
+                sim.sleep(10 * MILLISECOND).await;
+            }
+            sim.heal_all();
+            let results: Vec<_> = creations.into_iter().map(|it| sim.block_on(it).unwrap()).collect();
+            assert!(matches!(results[..], [Ok(()), Ok(()), Err(GroupError::Exists(A))]), "{results:?}");
+        });
+        script.await.unwrap();
+    });
 }
 
 /// Submits slow writes to two groups, calls `stop`, and checks that all of them succeed and are stored.

@@ -17,6 +17,7 @@ const FAR: Name = 200;
 const STOPPED: Error = Error::NotApplied(Cause::Stopped);
 /// Long enough for a request between healthy nodes, and shorter than any timeout.
 const MOMENT: Duration = Duration::from_millis(200);
+const SHORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[test]
 fn a_command_whose_attempts_time_out_runs_once() {
@@ -199,5 +200,46 @@ fn a_local_read_waits_until_its_replica_has_caught_up() {
         assert_eq!(node.run(|_| early), Ok(vec![0]));
         fixture.kill(2);
         assert_eq!(node.run(|node| node.read_caught_up(NEAR)), Ok(vec![0]));
+    });
+}
+
+#[test]
+fn a_write_here_with_a_lost_reply_is_not_repeated() {
+    scenario(|sim| {
+        let node = Fixture::new(3, |setup| setup.service.config.request_timeout = SHORT_TIMEOUT).node(1);
+        assert_eq!(node.run(|node| node.write_here(append(NEAR))), Ok(1));
+        sleep(MOMENT);
+        sim.inject(Fault::DropIncoming(node.0.host()));
+        let result = node.run(|node| node.write_here(append(NEAR)));
+        assert!(matches!(result, Err(Error::Unknown(_))), "{result:?}");
+        sim.heal_all();
+        assert_eq!(node.length(NEAR), Ok(2));
+    });
+}
+
+#[test]
+fn a_write_that_waits_for_the_local_disk_is_unknown() {
+    scenario(|sim| {
+        let node = Fixture::new(1, |setup| setup.timing.request_timeout = SHORT_TIMEOUT).node(1);
+        assert_eq!(node.append(NEAR), Ok(1));
+        sim.inject(Fault::HungDisk(node.0.host()));
+        assert_eq!(node.append(NEAR), Err(Error::Unknown(Cause::TimedOut)));
+        sim.heal_all();
+        sleep(MOMENT);
+        assert_eq!(node.length(NEAR), Ok(2));
+    });
+}
+
+#[test]
+fn a_session_is_opened_once_the_map_returns() {
+    scenario(|_| {
+        let fixture = Fixture::new(2, |setup| setup.timing.request_timeout = SHORT_TIMEOUT);
+        let node = fixture.node(1);
+        (1..=2).for_each(|id| fixture.kill(id));
+        fixture.start(1);
+        assert_eq!(node.append(NEAR), Err(Error::NotApplied(Cause::TimedOut)));
+        sleep(SHORT_TIMEOUT);
+        fixture.start(2);
+        eventually("a write succeeds", || node.append(NEAR).is_ok());
     });
 }

@@ -204,3 +204,21 @@ fn the_limit_of_requests_drops_no_result() {
         assert_eq!((a.settled(), b.settled()), (-100, 100));
     });
 }
+
+#[test]
+fn an_operator_is_served_while_callers_fill_the_node() {
+    scripted(|_| {
+        let a = Account::default();
+        let b = Account::default();
+        let mut setup = setup(&a, &b);
+        setup.config.max_transactions = 2;
+        let transactions = setup.open(DIRECTORY).unwrap();
+        b.state().hanging.insert("prepare");
+        let waiting = [1, 2].map(|amount| transactions.run([("b", amount)]));
+        wait("both prepares", || b.count("prepare") == 2);
+        assert!(matches!(answer(transactions.run([("a", 1)])), Err(Error::Busy)));
+
+        answer(transactions.write_off("b")).unwrap();
+        assert!(waiting.into_iter().all(|reply| answer(reply).is_err()));
+    });
+}
