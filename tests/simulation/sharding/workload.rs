@@ -167,7 +167,7 @@ impl Workload {
                     key(name),
                     self.sim.pick(&Vec::from_iter(layout.groups().map(|(group, _)| group))),
                 )
-                .await?
+                .await?;
             }
         }
         self.sim.count(act);
