@@ -75,7 +75,10 @@ impl Pool {
         if queue.idle > 0 {
             let sleeper = queue.sleepers.pop();
             drop(queue);
-            return sleeper.iter().for_each(|sleeper| sleeper.close());
+            if let Some(sleeper) = sleeper {
+                sleeper.close();
+            }
+            return;
         }
         if queue.threads >= self.max_threads {
             return;

@@ -63,11 +63,13 @@ impl<H: Daemon> SimNodes<H> {
 
     fn launch(&self, node: NodeId) -> SimNode<H> {
         let Shared { sim, realm, founders, program, nodes } = &*self.0;
-        let mut known = founders.clone();
-        if !founders.contains(&node) {
-            known = self.all().iter().map(SimNode::id).chain([node]).collect();
-        }
-        let boot = Boot::new(*sim, HostId { realm: *realm, node }, known, !founders.contains(&node));
+        let is_joining = !founders.contains(&node);
+        let known = if is_joining {
+            self.all().iter().map(SimNode::id).chain([node]).collect()
+        } else {
+            founders.clone()
+        };
+        let boot = Boot::new(*sim, HostId { realm: *realm, node }, known, is_joining);
         let launched = SimNode::launch(boot, Arc::clone(program));
         lock(nodes).push(launched.clone());
         launched

@@ -64,7 +64,9 @@ impl World {
             test();
             ending.end(None);
         };
-        Process::start(&world, &world.add_host(HostId::TEST)).spawn("main".to_owned(), Box::pin(main));
+        let host = world.add_host(HostId::TEST);
+        let process = Process::start(&world, &host);
+        process.spawn("main".to_owned(), Box::pin(main));
         hand_over(&world, world.scheduler.next(&world));
 
         let patience = world.settings.patience;
