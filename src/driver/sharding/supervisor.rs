@@ -121,9 +121,9 @@ impl Office {
             Err(objection) => return Ok(Err(objection)),
         };
         let mut result = Ok(layout.epoch());
-        for change in changes {
+        for (applied, change) in changes.into_iter().enumerate() {
             if result.is_ok() {
-                result = self.change(change).await?;
+                result = self.change(change).await.map_err(|failure| failure.after_changes(applied))?;
             }
         }
         Ok(result.map_err(Objection::Map))

@@ -111,6 +111,13 @@ impl Failure {
         }
     }
 
+    /// The failure of a request with several changes, of which `applied` have taken effect. With any, the caller may not conclude
+    /// that nothing has happened.
+    #[must_use]
+    pub fn after_changes(self, applied: usize) -> Self {
+        if applied == 0 { self } else { Self::SILENCE }
+    }
+
     /// The refusal of a node that does not lead the map.
     pub fn not_leader(leader: Option<NodeId>, layout: &Layout) -> Self {
         Self::NotLeader(leader.and_then(|id| Some((id, Arc::clone(&layout.node(id)?.address)))))

@@ -130,6 +130,18 @@ fn a_full_disk_does_not_end_the_doubt_of_a_map_call() {
 }
 
 #[test]
+fn a_request_that_fails_halfway_has_an_unknown_outcome() {
+    let verdict = |applied| {
+        let call = MapCall::Operate(Request::Remove(NodeId(3)));
+        let mut attempts = MapAttempts::new(&call, &Timing::default(), at(0));
+        attempts.on_failure(&Failure::NotLeader(None).after_changes(applied)).unwrap();
+        attempts.give_up(Cause::TimedOut)
+    };
+    assert_eq!(verdict(0), Error::NotApplied(Cause::TimedOut));
+    assert_eq!(verdict(1), Error::Unknown(Cause::TimedOut));
+}
+
+#[test]
 fn a_founder_stops_if_its_cluster_was_founded_without_it() {
     let react = |profile: &Profile, saved: &Saved| {
         let news = News { update: founded().into(), silent: Vec::new(), is_invited: false };
