@@ -57,6 +57,13 @@ pub trait Machine: Sized {
         Some(message)
     }
 
+    /// The node that `config` is meant for, if it names one. A node refuses to run the machine under another id.
+    #[must_use]
+    fn configured_node(config: &Self::Config) -> Option<NodeId> {
+        let _ = config;
+        None
+    }
+
     /// Adapts the limits in `config` to a transport whose encoded messages have at most `max_bytes`. By default, nothing changes.
     ///
     /// # Errors

@@ -367,6 +367,10 @@ impl<C: Payload> Machine for Raft<C> {
         )
     }
 
+    fn configured_node(member: &Self::Config) -> Option<NodeId> {
+        Some(member.me)
+    }
+
     fn fit_to_messages(member: &mut Self::Config, max_bytes: usize) -> Result<(), ConfigError> {
         Arc::make_mut(&mut member.config).fit_to_messages(max_bytes)
     }

@@ -143,6 +143,16 @@ fn the_quota_follows_the_disk_without_a_request() {
 }
 
 #[test]
+fn options_for_another_node_than_the_member_are_refused() {
+    let refused =
+        WireNode::<Replica<Lines>>::recover(options(NodeId(7)), member(ONE, |_| {}), &Image::default(), 0);
+    assert!(
+        matches!(&refused, Err(WireStartError::Limits(error)) if error.field == "identity"),
+        "{refused:?}"
+    );
+}
+
+#[test]
 fn messages_without_room_for_a_command_are_refused() {
     let mut unfragmented = options(ONE);
     unfragmented.max_fragmented_bytes = 0;

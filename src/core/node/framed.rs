@@ -112,6 +112,7 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
         recover: impl FnOnce(Mc::Config) -> Result<Mc, RecoverError>,
     ) -> Result<Self, WireStartError> {
         options.validate().map_err(WireStartError::Limits)?;
+        options.check_node(Mc::configured_node(&config)).map_err(WireStartError::Limits)?;
         let max_bytes = options.max_message_bytes();
         Mc::fit_to_messages(&mut config, max_bytes).map_err(WireStartError::Limits)?;
         let machine = recover(config).map_err(WireStartError::Recover)?;

@@ -4,6 +4,7 @@ use core::fmt;
 
 use crate::config::{ConfigError, require};
 use crate::durable::{Identity, RecoverError};
+use crate::id::NodeId;
 use crate::wire::frame::packet::{FRAGMENT_OVERHEAD, PACKET_OVERHEAD};
 
 /// The options of a [`WireNode`](super::WireNode). Use the same sizes on all nodes.
@@ -53,6 +54,18 @@ impl WireOptions {
     /// The bytes of a packet that one fragment carries.
     pub(super) const fn piece_bytes(&self) -> usize {
         self.max_packet_bytes.saturating_sub(FRAGMENT_OVERHEAD)
+    }
+
+    /// A machine must not send its messages under the id of another node.
+    pub(super) fn check_node(&self, configured: Option<NodeId>) -> Result<(), ConfigError> {
+        let own = self.identity.node;
+        let configured = configured.unwrap_or(own);
+        require!(
+            configured == own,
+            "identity",
+            "names {own}, but the machine is configured as {configured}: give both the same id"
+        );
+        Ok(())
     }
 
     pub(super) fn validate(&self) -> Result<(), ConfigError> {

@@ -47,6 +47,10 @@ impl<M: Replicated> Machine for OnRaft<M> {
         }
     }
 
+    fn configured_node(member: &Self::Config) -> Option<NodeId> {
+        Some(member.raft.me)
+    }
+
     fn fit_to_messages(member: &mut Self::Config, max_bytes: usize) -> Result<(), ConfigError> {
         Raft::<ChangeOf<M>>::fit_to_messages(&mut member.raft, max_bytes)?;
         M::fit_to_messages(&mut member.machine, max_bytes)

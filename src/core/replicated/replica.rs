@@ -64,6 +64,10 @@ impl<S: Application> Machine for Replica<S> {
         level::for_peer(message, peer)
     }
 
+    fn configured_node(member: &Self::Config) -> Option<NodeId> {
+        Some(member.me)
+    }
+
     fn fit_to_messages(
         member: &mut Self::Config,
         max_bytes: usize,
