@@ -8,6 +8,7 @@ use core::panic::AssertUnwindSafe;
 use core::time::Duration;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::{io, panic};
 
 use super::endpoint::Endpoint;
@@ -15,7 +16,7 @@ use super::link::{AnyLink, Duplex};
 use super::link_error::{LinkError, LinkErrorKind, OnLinkError};
 use super::monitor::Monitor;
 use super::options::Options;
-use super::runtime::{Runtime, either, socket, spawn_thread};
+use super::runtime::{OnDrop, Runtime, either, socket, spawn_thread};
 use crate::id::NodeId;
 
 type Resolve = dyn Fn(&str, u16) -> io::Result<Vec<SocketAddr>> + Send + Sync;
@@ -119,9 +120,18 @@ impl Dialing {
     }
 
     pub(super) fn to(&self, peer: NodeId, endpoint: Endpoint) -> Arc<Dialer> {
-        Arc::new(Dialer { dialing: self.clone(), peer, endpoint, lookups: Monitor::default() })
+        Arc::new(Dialer {
+            dialing: self.clone(),
+            peer,
+            endpoint,
+            lookups: Monitor::default(),
+            has_long_attempt: AtomicBool::new(false),
+        })
     }
 }
+
+/// How many times the `connect_timeout` one attempt of the application's link may take. A relay or a hole punch needs seconds.
+const LONG_ATTEMPT: u32 = 30;
 
 /// Connects to one endpoint of a peer.
 pub(super) struct Dialer {
@@ -129,6 +139,7 @@ pub(super) struct Dialer {
     peer: NodeId,
     endpoint: Endpoint,
     lookups: Monitor<Lookups>,
+    has_long_attempt: AtomicBool,
 }
 
 #[derive(Default)]
@@ -151,8 +162,11 @@ impl Dialer {
             cancelled.await;
             Err(io::ErrorKind::Interrupted.into())
         };
-        // The lookup and the connection each have the timeout.
-        let timeout = self.dialing.timeout.saturating_mul(2);
+        // Only one attempt at a time is long, which bounds the tasks for a peer that is down.
+        let is_long = self.dialing.has_link && !self.has_long_attempt.swap(true, Ordering::Relaxed);
+        let _ends_long = is_long.then(|| OnDrop(|| self.has_long_attempt.store(false, Ordering::Relaxed)));
+        // Otherwise, the lookup and the connection each have the timeout.
+        let timeout = self.dialing.timeout.saturating_mul(if is_long { LONG_ATTEMPT } else { 2 });
         let opened = self.dialing.runtime.timeout(timeout, either(link.connect(&to), cancelled)).await;
         opened
             .unwrap_or_else(|| Err(io::ErrorKind::TimedOut.into()))
@@ -198,7 +212,7 @@ impl Dialer {
     }
 
     fn resolve(&self) {
-        let Self { dialing, peer, endpoint, lookups } = self;
+        let Self { dialing, peer, endpoint, lookups, .. } = self;
         let result = dialing.resolver.resolve(endpoint);
         lookups.change(|lookups| {
             lookups.is_running = false;

@@ -20,7 +20,10 @@ use super::{Driven, lock};
 use crate::time::Time;
 
 /// How long a stopping node runs after its last message, so that the message can leave.
-pub(super) const LINGER: Duration = Duration::from_millis(250);
+const LINGER: Duration = Duration::from_millis(250);
+/// No reply confirms a last message, and the kernel may discard the unsent bytes of a closed socket. So a stop also waits as long as a
+/// slow link needs for them: one of 1 MB a second.
+const TIME_FOR_A_BYTE: Duration = Duration::from_micros(1);
 
 /// The accepted work of one node.
 pub(super) struct Drain {
@@ -41,8 +44,8 @@ struct State {
     /// The unwatched work that has failed during the stop.
     failed: usize,
     deadline: Option<Time>,
-    /// An idle node runs until this time.
-    linger: Option<Time>,
+    /// When a slow link has carried the last messages. An idle node runs for [`LINGER`] longer.
+    sent_at: Option<Time>,
     has_ended: bool,
     hooks: Vec<Box<dyn FnOnce() + Send>>,
 }
@@ -51,7 +54,8 @@ impl State {
     /// When the node stops, unless its work changes.
     fn end(&self) -> Option<Time> {
         let deadline = self.deadline?;
-        Some(if self.open == 0 { deadline.min(self.linger.unwrap_or(Time::ZERO)) } else { deadline })
+        let idle_end = self.sent_at.map_or(Time::ZERO, |sent_at| sent_at.after(LINGER));
+        Some(if self.open == 0 { deadline.min(idle_end) } else { deadline })
     }
 }
 
@@ -102,10 +106,14 @@ impl Drain {
         lock(&self.state).hooks.push(Box::new(hook));
     }
 
-    /// Delays a clean stop until `duration` from now, for example so that a last message can leave.
-    pub(super) fn linger(&self, duration: Duration) {
-        let until = self.agenda.now().after(duration);
-        lock(&self.state).linger = Some(until);
+    /// Delays a clean stop, so that a message with a payload of `bytes` can leave.
+    pub(super) fn linger(&self, bytes: usize) {
+        let now = self.agenda.now();
+        let transfer = TIME_FOR_A_BYTE.saturating_mul(u32::try_from(bytes).unwrap_or(u32::MAX));
+        let mut state = lock(&self.state);
+        let begins = state.sent_at.map_or(now, |sent_at| sent_at.max(now));
+        // On a faster link, the estimate would run ever further ahead.
+        state.sent_at = Some(begins.after(transfer).min(now.after(self.timeout)));
     }
 
     /// Refuses new work. The node runs until [`begin`](Self::begin) is called as well.

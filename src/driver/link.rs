@@ -62,7 +62,8 @@ pub trait Link: Send + Sync + 'static {
     /// Opens a connection to another node. The members may change, so `to` may be a node that was unknown at the start.
     ///
     /// The node repeats an attempt that fails, and attempts may overlap. It drops one after twice the
-    /// [`connect_timeout`](super::Limits::connect_timeout). It [reports](super::LinkErrorKind::Connect) an error, unless its kind
+    /// [`connect_timeout`](super::Limits::connect_timeout). One attempt at a time may take 30 times that timeout, for a relay or a hole punch.
+    /// The node [reports](super::LinkErrorKind::Connect) an error, unless its kind
     /// means that the peer is down: a timeout, or a connection that is refused, reset or unreachable.
     fn connect(&self, to: &Destination) -> impl Future<Output = io::Result<Duplex>> + Send;
 

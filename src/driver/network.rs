@@ -19,8 +19,8 @@ use super::monitor::Monitor;
 use super::options::Options;
 use super::peer::Dialect;
 use super::peers::{Directory, Peers};
-use super::runtime::Tasks;
 use super::runtime::socket::Acceptor;
+use super::runtime::{Tasks, note_own_link};
 use super::slots::Slots;
 use super::stream::Closer;
 use crate::config::ConfigError;
@@ -75,7 +75,10 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Network<M> {
             tls.watch(options.on_link_error.clone(), Arc::clone(&self.is_closed))?;
         }
         let (link, accept_remedy) = match (options.link.take(), options.take_socket()) {
-            (Some(link), _) => (link, "check the link"),
+            (Some(link), _) => {
+                note_own_link();
+                (link, "check the link")
+            }
             (None, Some(listener)) => {
                 let (acceptor, interrupt) = Acceptor::new(&options.runtime, listener)?;
                 *lock(&self.interrupt) = Some(interrupt);

@@ -183,6 +183,11 @@ pub(super) fn reached(_path: &'static str) {
     if_simulated!(|process| process.world.journal.count(_path));
 }
 
+/// Tells a simulation that this node bypasses its network.
+pub(super) fn note_own_link() {
+    if_simulated!(|process| process.host.has_own_link.store(true, core::sync::atomic::Ordering::Relaxed));
+}
+
 /// Adds an event of the level `warn` or `error` to the timeline of a simulation.
 #[cfg(feature = "testing")]
 pub(super) fn log_event(level: &str, message: &dyn Fn() -> String) {

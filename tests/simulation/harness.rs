@@ -1,10 +1,13 @@
 //! The simulation itself: each fault has its stated effect, a seed reproduces its run, and a failure explains itself.
 
 mod kills;
+#[cfg(all(feature = "coordination", feature = "tokio"))]
+mod manual;
+mod mixes;
 #[cfg(feature = "rpc")]
 mod network;
 mod processes;
-mod reports;
+pub mod reports;
 #[cfg(feature = "coordination")]
 mod speed;
 

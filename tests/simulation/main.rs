@@ -23,3 +23,5 @@ mod service;
 mod sharding;
 #[cfg(feature = "commit")]
 mod transactions;
+#[cfg(all(feature = "histories", any(feature = "leaderless", feature = "raft")))]
+mod twins;

@@ -13,6 +13,7 @@ use quorate::id::NodeId;
 use quorate::testing::simulation::{Boot, Fault, FaultKind, FaultMix, Sim, SimNodes, Simulation};
 
 use crate::history::History;
+use crate::twins::{TWINS_MEET, count_meetings};
 
 const CLIENTS: usize = 3;
 /// Clients contend for the keys below this one. Each other key is written once, so no later write hides a wrong outcome.
@@ -87,14 +88,18 @@ fn workload_with_lost_disks() {
 /// Registers have no random identity of their cluster. So both clusters register their stores before they meet.
 #[test]
 fn workload_with_a_twin_cluster() {
-    Simulation::new(0..4).time_limit(TIME_LIMIT).run(async |sim| {
+    Simulation::new(0..4).time_limit(TIME_LIMIT).must_reach([TWINS_MEET]).run(async |sim| {
         use FaultKind::{Reset, ReusedAddress, Stop};
 
         let nodes = sim.nodes(3, start);
         let clusters = [Clients::new(sim, nodes.twin()), Clients::new(sim, nodes)];
         sim.sleep(RECOVERY).await;
         let faults = FaultMix::only([ReusedAddress, Reset, Stop]).lasting(FAULT_PERIOD);
-        sim.with_fault_mix(faults, sim.concurrently(2, async |at| clusters[at].run().await)).await;
+        let work = async |at: usize| match clusters.get(at) {
+            Some(clients) => clients.run().await,
+            None => count_meetings(sim).await,
+        };
+        sim.with_fault_mix(faults, sim.concurrently(clusters.len() + 1, work)).await;
         sim.concurrently(2, async |at| clusters[at].judge().await).await;
     });
 }

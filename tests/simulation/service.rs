@@ -9,8 +9,10 @@ mod fixture;
 mod groups;
 mod health;
 mod journal;
+mod links;
 mod network;
 mod requests;
+mod restores;
 
 use std::error::Error;
 use std::time::Duration;
@@ -22,6 +24,8 @@ use quorate::testing::simulation::{Boot, Daemon, FaultKind, FaultMix, Sim, SimNo
 
 use clients::{Clients, Replicas};
 use journal::Journal;
+
+use crate::twins::{TWINS_MEET, count_meetings};
 
 const CLIENTS: usize = 3;
 const GROUPS: usize = 3;
@@ -35,6 +39,7 @@ fn workload_of_three_nodes() {
         "service: write not applied",
         "service: write of unknown outcome applied",
         "service: command repeated after an unknown outcome",
+        "service: write of a deposed leader",
         "service: queue full",
         "service: wake-up after a large step",
         "service: page read",
@@ -126,14 +131,15 @@ fn workload_with_backup_and_restore() {
 
 #[test]
 fn workload_with_a_twin_cluster() {
-    Simulation::new(0..12).time_limit(TIME_LIMIT).run(async |sim| {
+    Simulation::new(0..12).time_limit(TIME_LIMIT).must_reach([TWINS_MEET]).run(async |sim| {
         use FaultKind::{Reset, ReusedAddress, Stop};
 
         let nodes = sim.nodes(3, start_service);
         let clusters = [Clients::new(sim, &nodes, 0), Clients::new(sim, &nodes.twin(), 0)];
         sim.concurrently(2, async |at| clusters[at].wait_until_ready().await).await;
         let faults = FaultMix::only([ReusedAddress, Reset, Stop]).lasting(FAULT_PERIOD / 2);
-        sim.with_fault_mix(faults, sim.concurrently(2, async |at| clusters[at].run(1).await)).await;
+        let work = async || _ = sim.concurrently(2, async |at| clusters[at].run(1).await).await;
+        sim.with_fault_mix(faults, both(sim, work, async || count_meetings(sim).await)).await;
         sim.concurrently(2, async |at| clusters[at].judge().await).await;
     });
 }

@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{Bytes, Call, CallError, Cause, Method, NAME_END, Node};
-use crate::driver::drain::{LINGER, Ticket};
+use crate::driver::drain::Ticket;
 use crate::driver::monitor::{Monitor, block_on};
 use crate::driver::node::Shared;
 use crate::driver::runtime::{Pool, catching, either};
@@ -126,7 +126,7 @@ impl Drop for Responder {
     fn drop(&mut self) {
         let running = lock(&self.running).remove(&self.key);
         if running.is_some() {
-            self.node.handle().drain().linger(LINGER);
+            self.node.handle().drain().linger(self.result.as_ref().map_or(0, |bytes| bytes.len()));
         }
         let (to, call) = self.key;
         // An error means that the node has stopped.

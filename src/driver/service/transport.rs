@@ -17,7 +17,14 @@ pub(in crate::driver) fn parse_nodes(
     let (mut locations, mut invalid) = (BTreeMap::new(), None);
     for (node, address) in nodes {
         match address.try_into() {
-            Ok(location) => drop(locations.insert(node, location)),
+            Ok(location) => {
+                if let Some(other) = locations.insert(node, location.clone()).filter(|it| *it != location) {
+                    let (first, second) = (other.endpoint, location.endpoint);
+                    let problem =
+                        format!("has {node} twice, at {first} and {second}: give each node its own id");
+                    invalid.get_or_insert(ConfigError { field: "nodes", problem });
+                }
+            }
             Err(error) => {
                 let problem = format!("has an invalid address for {node}: {error}");
                 invalid.get_or_insert(ConfigError { field: "nodes", problem });

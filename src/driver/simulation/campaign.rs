@@ -140,7 +140,8 @@ impl Simulation {
         let Summary { runs, calm_runs, .. } = *summary;
         if (runs - calm_runs) * FAULTY_RUNS_RARITY < runs {
             return Err(format!(
-                "`with_faults` has injected no fault in {calm_runs} of {runs} runs: start a node, and work while `faults_continue`"
+                "`with_faults` has injected no fault in {calm_runs} of {runs} runs: start a node, and give `with_faults` work that \
+                 repeats while `faults_continue`"
             ));
         }
         let missed: Vec<_> = self.required.iter().filter(|name| summary.count(name) == 0).collect();

@@ -235,9 +235,16 @@ impl Sim {
     }
 
     /// Whether the period of [`with_faults`](Self::with_faults) still lasts.
+    ///
+    /// Outside of that call, a loop on this would never run. So a test fails if it asks, and never calls `with_faults`. Code in a node,
+    /// such as a mock, may always ask.
     #[must_use]
     pub fn faults_continue(self) -> bool {
-        self.world().is_drawing_faults.load(Ordering::Relaxed)
+        let world = self.world();
+        if self.host() == HostId::TEST {
+            world.journal.edit(|record| _ = record.planned.get_or_insert(0));
+        }
+        world.is_drawing_faults.load(Ordering::Relaxed)
     }
 
     async fn inject_planned(self, mix: FaultMix, ended: Arc<Channel<()>>) {

@@ -1,19 +1,22 @@
 //! The acts of an operator on a replicated service: replacement of a node, backup and restore.
 
 use core::error::Error;
+use core::time::Duration;
 
-use super::{Daemon, Sim, SimNode, SimNodes};
-use crate::driver::service::{Location, Served, Service};
+use super::{Boot, Daemon, Sim, SimNode, SimNodes};
+use crate::driver::service::{Location, Served, Service, Setup};
 use crate::id::{ClusterId, NodeId};
 use crate::raft::{MemberChange, Status};
 
 /// Where the founder of a restored cluster stores the backup.
 const BACKUP_FILE: &str = "/restore/backup";
+const FOUNDING: Duration = Duration::from_secs(10);
+const FOUNDING_CHECK: Duration = Duration::from_millis(500);
 
 /// A program with one replicated [`Service`]. Its nodes can be [replaced](SimNodes::replace), [backed up](SimNodes::back_up) and
 /// [restored](SimNodes::restore).
 ///
-/// The program must start from [`Boot::service_setup`](super::Boot::service_setup), in [`Boot::directory`](super::Boot::directory).
+/// The program must start from [`Boot::service_setup`], in [`Boot::directory`].
 pub trait ServiceDaemon: Daemon {
     /// The state machine.
     type State: Served;
@@ -29,9 +32,17 @@ pub trait ServiceDaemon: Daemon {
 impl<H: ServiceDaemon> SimNodes<H> {
     /// [Destroys](SimNode::destroy) the member `lost`, and gives its vote to a new node. Returns that node once the change is committed.
     ///
-    /// A new cluster needs all of its founders once. So wait until each has been ready, before you replace one.
+    /// A new cluster needs all of its founders once. So `lost` first gets up to 10 s to found the cluster, unless it has done so.
     pub async fn replace(&self, lost: NodeId) -> SimNode<H> {
-        self.get(lost).destroy();
+        let (sim, node) = (Sim(()), self.get(lost));
+        let is_founding = async |handle: &H| handle.service().health().cluster_identity.is_none();
+        let founded = async {
+            while node.call(&is_founding).await == Ok(true) {
+                sim.sleep(FOUNDING_CHECK).await;
+            }
+        };
+        sim.timeout(FOUNDING, founded).await;
+        node.destroy();
         self.enrol(Some(lost)).await
     }
 
@@ -54,14 +65,28 @@ impl<H: ServiceDaemon> SimNodes<H> {
         .await
     }
 
-    /// Destroys all nodes, and [restores](crate::driver::service::Setup::restore) `backup` into a new cluster of `count` voters. They run the same
+    /// Destroys all nodes, and [restores](Setup::restore) `backup` into a new cluster of `count` voters. They run the same
     /// program, with new ids for the nodes and for the cluster. The first node finds its store created already.
     ///
-    /// The backup is read into the default state of the state machine. An invalid backup fails the run.
+    /// An invalid backup fails the run. If the program changes its setup, use [`restore_with`](Self::restore_with).
     ///
     /// # Panics
     /// `count` is 0.
     pub async fn restore(&self, backup: &[u8], count: usize) -> Self {
+        self.restore_with(backup, count, Boot::service_setup).await
+    }
+
+    /// As [`restore`](Self::restore), with the `setup` of the program. For example, a state machine with arguments needs
+    /// [`Setup::with_state`] to read its backup.
+    ///
+    /// # Panics
+    /// `count` is 0.
+    pub async fn restore_with(
+        &self,
+        backup: &[u8],
+        count: usize,
+        setup: impl Fn(&Boot) -> Setup + Send + Sync + 'static,
+    ) -> Self {
         assert!(count > 0, "count is 0, but a cluster needs at least one node");
         self.all().iter().for_each(SimNode::destroy);
         let sim = Sim(());
@@ -72,7 +97,7 @@ impl<H: ServiceDaemon> SimNodes<H> {
             let mut boot = boot.restored_as(cluster);
             if boot.is_first() && !boot.is_joining() {
                 boot.write_file(BACKUP_FILE, &backup)?;
-                _ = boot.service_setup().restore::<H::State>(BACKUP_FILE, boot.directory(), |_, _| {})?;
+                _ = setup(&boot).restore::<H::State>(BACKUP_FILE, boot.directory(), |_, _| {})?;
                 boot.is_first = false;
             }
             program(&boot)
@@ -89,7 +114,9 @@ impl<H: ServiceDaemon> SimNodes<H> {
         let address = Location::try_from(joiner.address()).expect("a simulated address is valid").to_bytes();
         let store_of_joiner = async |handle: &H| {
             let store = handle.service().joining_store();
-            store.filter(|_| Sim(()).host() == joiner.host()).ok_or("it does not wait to join")
+            store
+                .filter(|_| Sim(()).host() == joiner.host())
+                .ok_or("it does not wait to join: start from `Boot::service_setup`")
         };
         let store = self.retry(store_of_joiner).await;
 

@@ -7,7 +7,6 @@ use super::resource::DynResource;
 use super::waiters::Waiters;
 use super::{OnEvent, ResourceError, Role, TxId, Vote, Work};
 use crate::commit::participant;
-use crate::driver::drain::LINGER;
 use crate::driver::node::Shared;
 use crate::driver::runtime::{Tasks, catching};
 use crate::driver::stepper::Application;
@@ -143,7 +142,7 @@ impl<W: Work, M: Role<W>> Application<Host<W, M>> for Router<W> {
                 submit: Box::new(move |slot, request| {
                     drop(inbox.request(Request::Participant(slot, request)));
                 }),
-                linger: Box::new(move || drain.iter().for_each(|drain| drain.linger(LINGER))),
+                linger: Box::new(move || drain.iter().for_each(|drain| drain.linger(0))),
             }
         });
         let now = self.calls.runtime.now();

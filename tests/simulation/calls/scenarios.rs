@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use quorate::driver::Endpoint;
 use quorate::driver::rpc::CallError::{MayHaveRun, NotRun};
-use quorate::driver::rpc::{Cause, Method, Setup};
+use quorate::driver::rpc::{Cause, Method, Rpc, Setup};
 use quorate::id::{ClusterId, NodeId};
-use quorate::testing::simulation::{Sim, Simulation};
+use quorate::testing::simulation::{Fault, Sim, Simulation};
 
 const SERVER: NodeId = NodeId(1);
 const CLIENT: NodeId = NodeId(2);
@@ -52,6 +52,7 @@ fn calls_run_once_although_queues_drop_messages() {
         let mut ran = Vec::from_iter(ran.try_iter());
         ran.sort_unstable();
         assert_eq!(ran, Vec::from_iter(0..200));
+        assert!(client.metrics().messages_dropped > 0);
     });
 }
 
@@ -161,13 +162,36 @@ fn a_full_or_stopped_node_ends_its_calls() {
     });
 }
 
+/// A partition holds the answer back for as long as a slow link would need for it.
+#[test]
+fn a_clean_stop_waits_for_a_long_answer_to_leave() {
+    const TEXT: Method<usize, String> = Method::new("text");
+    const BYTES: usize = 900_000;
+    scripted(async |sim| {
+        let nodes = sim.nodes(2, move |boot| {
+            let text = move |bytes, _| async move {
+                sim.inject(Fault::DropOutgoing(SERVER.into()));
+                sim.inject(Fault::Stop(SERVER.into()));
+                sim.spawn(async move {
+                    sim.sleep(SECOND / 2).await;
+                    sim.heal(Fault::DropOutgoing(SERVER.into()));
+                });
+                "x".repeat(bytes)
+            };
+            Ok(Setup::among(boot.cluster(), boot.me(), boot.members()).serve(TEXT, text).start()?)
+        });
+        let call = async |rpc: &Rpc| rpc.call(SERVER, TEXT, &BYTES, PATIENCE).await.map(|text| text.len());
+        assert_eq!(nodes.get(CLIENT).call(call).await, Ok(Ok(BYTES)));
+    });
+}
+
 /// A simulated socket sometimes accepts only a part of a keep-alive.
 #[test]
 fn short_writes_close_no_connection() {
     scripted(async |sim| {
         let nodes = [SERVER, CLIENT].map(|me| node(me).start().unwrap());
         sim.sleep(PATIENCE).await;
-        assert_eq!(nodes.map(|node| node.metrics().reconnects), [0, 0]);
+        assert_eq!(nodes.map(|node| (node.metrics().connects, node.metrics().reconnects)), [(1, 0); 2]);
     });
 }
 

@@ -29,9 +29,18 @@ pub async fn cluster(sim: Sim) -> Cluster {
         Ok(KeyspaceNode::start(setup, boot.directory())?)
     });
     let mut limits = nodes.retry(async |node| node.status().await).await.limits;
-    limits.max_history_bytes = sim.vary("max_history_bytes", limits.max_history_bytes, &[1024, 4096]);
+    limits.max_history_bytes = history_bytes(sim).unwrap_or(limits.max_history_bytes);
     nodes.retry(async |node| node.set_limits(limits).await).await;
     nodes
+}
+
+/// `None` stands for the default, which no run fills.
+fn history_bytes(sim: Sim) -> Option<u64> {
+    sim.vary("max_history_bytes", None, &[Some(1024), Some(4096)])
+}
+
+pub fn has_short_history(sim: Sim) -> bool {
+    history_bytes(sim).is_some()
 }
 
 pub async fn in_time<T>(sim: Sim, what: &str, work: impl Future<Output = T>) -> T {

@@ -13,7 +13,7 @@ const RANGE_MS: u32 = 200;
 
 #[test]
 fn workload_of_ids() {
-    Simulation::new(0..16).must_reach(["id: unavailable"]).run(async |sim| {
+    Simulation::new(0..16).must_reach(["id: issued", "id: unavailable"]).run(async |sim| {
         let nodes = cluster(sim).await;
         let issued = RefCell::default();
         let client = async |at: usize| {
@@ -46,6 +46,7 @@ async fn generate(sim: Sim, node: &KeyspaceNode, issued: &RefCell<BTreeSet<Snowf
         for reply in replies {
             match reply.await {
                 Ok(id) => {
+                    sim.count("id: issued");
                     assert!(issued.borrow_mut().insert(id), "{id:?} is issued twice");
                     assert!(last.replace(id) < Some(id), "{id:?} is below its predecessor");
                 }

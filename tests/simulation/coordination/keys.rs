@@ -14,7 +14,9 @@ use quorate::driver::coordination::{CoordinationError, KeyspaceNode};
 use quorate::replicated::Error;
 use quorate::testing::simulation::{Down, Sim, Simulation};
 
-use super::fixture::{Cluster, MOMENT, Node, PATIENCE, SECOND, assert_recovered, cluster, in_time};
+use super::fixture::{
+    Cluster, MOMENT, Node, PATIENCE, SECOND, assert_recovered, cluster, has_short_history, in_time,
+};
 
 const KEYS: [&str; 3] = ["key/a", "key/b", "key/c"];
 const CLIENTS: usize = 4;
@@ -24,7 +26,14 @@ const BURST: usize = 8;
 
 #[test]
 fn workload_of_keys_and_watches() {
-    let rare = ["write: unknown", "write: ran unacknowledged", "swap: lost", "watch: compacted"];
+    let rare = [
+        "write: unknown",
+        "write: not applied",
+        "write: ran unacknowledged",
+        "swap: lost",
+        "watch: page",
+        "watch: compacted",
+    ];
     Simulation::new(0..24).must_reach(rare).run(async |sim| {
         let run = Run { sim, nodes: cluster(sim).await, history: History::default(), end: Cell::default() };
         sim.concurrently(1 + WATCHERS, async |role| match role {
@@ -186,6 +195,10 @@ impl Run {
             let node = self.nodes.any();
             match node.call(async |node| self.follow(node, &keys, &mut cursor).await).await {
                 Ok(Err(CoordinationError::Refused(KeyspaceError::Compacted { .. }))) => {
+                    assert!(
+                        has_short_history(self.sim),
+                        "a watch skips changes that the history has room for"
+                    );
                     self.sim.count("watch: compacted");
                     cursor = self.read(&node, keys.clone()).await.map_or(cursor, |it| it.revision.next());
                 }
@@ -211,6 +224,7 @@ impl Run {
                 record(progress.next(), Vec::new());
             }
             let page = watch.next().await?;
+            self.sim.count("watch: page");
             record(page.next, page.events.iter().map(|event| Change::of(&event.entry)).collect());
             *cursor = page.next;
             if self.sim.one_in(10) {

@@ -21,7 +21,15 @@ const MILLION: u32 = 1_000_000;
 
 #[test]
 fn workload_of_locks_and_semaphores() {
-    let rare = ["lock: lost", "lock: busy", "lock: timed out", "lock: held for a client"];
+    let rare = [
+        "lock: valid",
+        "lock: written",
+        "lock: lost",
+        "lock: fenced",
+        "lock: busy",
+        "lock: timed out",
+        "lock: held for a client",
+    ];
     Simulation::new(0..20).must_reach(rare).run(async |sim| {
         let nodes =
             if sim.vary("has the preset", false, &[true]) { sim.keyspace(NODES) } else { cluster(sim).await };
@@ -44,7 +52,12 @@ fn workload_of_locks_and_semaphores() {
         let leases = async || nodes.retry(async |node| node.status().await).await.leases;
         eventually(sim, "all leases have ended", async || leases().await == 0).await;
         for node in nodes.all() {
-            let passed = node.call(async |node| node.lock(LOCK).await?.release().await).await;
+            let pass = async |node: &KeyspaceNode| {
+                let guard = node.lock(LOCK).await?;
+                assert!(guard.is_valid(), "a new guard is not valid, although the faults have ended");
+                guard.release().await
+            };
+            let passed = node.call(pass).await;
             assert_eq!(passed, Ok(Ok(())));
         }
     });
@@ -103,9 +116,15 @@ impl Door {
         self.hold(&guard).await;
 
         // The holder writes even after a loss, as a paused one would.
+        if !guard.is_valid() {
+            self.sim.sleep(2 * self.ttl).await;
+        }
         let token = guard.token().0;
         match node.txn(Txn::new().when(guard.held()).then(Put::new("room", ""))).await {
-            Ok(outcome) if outcome.succeeded => _ = self.writes.borrow_mut().insert(outcome.revision, token),
+            Ok(outcome) if outcome.succeeded => {
+                self.sim.count("lock: written");
+                self.writes.borrow_mut().insert(outcome.revision, token);
+            }
             Ok(_) => self.sim.count("lock: fenced"),
             Err(_) => {}
         }
@@ -118,7 +137,11 @@ impl Door {
         for _ in 0..=self.sim.random(0..u64::from(2 * CHECKS_PER_TTL)) {
             if guard.is_valid() {
                 assert!(!is_lost, "a lost guard is valid again");
-                self.enter(guard.token().0, self.sim.now() + on_slowest_clock(guard.remaining()));
+                let remaining = guard.remaining();
+                if !remaining.is_zero() {
+                    self.sim.count("lock: valid");
+                }
+                self.enter(guard.token().0, self.sim.now() + on_slowest_clock(remaining));
             } else if !is_lost {
                 is_lost = true;
                 self.sim.count("lock: lost");

@@ -24,8 +24,12 @@ fn workload_of_aggregates_and_projections() {
         ["command: repeat", "command: rejected", "view: failed", "view: rebuilt", "view: has the own write"];
     Simulation::new(0..20).must_reach(rare).run(async |sim| {
         let nodes = cluster(sim).await;
-        let bank =
-            Bank { sim, payments: RefCell::default(), database: Database { sim, tables: Arc::default() } };
+        let bank = Bank {
+            sim,
+            payments: RefCell::default(),
+            rejections: RefCell::default(),
+            database: Database { sim, tables: Arc::default() },
+        };
         let server = async |at: usize| {
             while sim.faults_continue() {
                 _ = nodes.all()[at].call(async |node| bank.serve(node).await).await;
@@ -35,6 +39,7 @@ fn workload_of_aggregates_and_projections() {
         in_time(sim, "all calls have ended", sim.with_faults(sim.concurrently(NODES, server))).await;
         assert_recovered(sim, &nodes).await;
         let log = nodes.retry(async |node| node.read_all(EventPosition::START, usize::MAX).await).await;
+        bank.check_rejections(&log);
         bank.check(&log);
 
         let project = async |node: &EventNode| bank.project(&Projector::new(node, 2)).await;
@@ -90,6 +95,8 @@ struct Payment {
 struct Bank {
     sim: Sim,
     payments: RefCell<Vec<Payment>>,
+    /// The number of each rejected payment, and the last event that was acknowledged before its call.
+    rejections: RefCell<Vec<(usize, Option<EventPosition>)>>,
     database: Database,
 }
 
@@ -154,6 +161,7 @@ impl Bank {
         let sim = self.sim;
         let number = self.choose_payment();
         let Payment { account, amount, has_key, verdict: earlier, .. } = self.payments.borrow()[number];
+        let acknowledged = self.last_acknowledged();
         let result = if has_key {
             accounts.execute_once(account, number.to_string(), (number, amount)).await
         } else {
@@ -176,6 +184,7 @@ impl Bank {
             Err(AggregateError::Rejected(())) => {
                 assert!(earlier == Verdict::Unknown, "the repetition of {payment:?} is rejected");
                 sim.count("command: rejected");
+                self.rejections.borrow_mut().push((number, acknowledged));
                 Verdict::NotStored
             }
             Err(AggregateError::Store(EventError::Request(error))) => Verdict::after(sim, error),
@@ -186,6 +195,32 @@ impl Bank {
             payment.verdict = verdict;
         }
         None
+    }
+
+    fn last_acknowledged(&self) -> Option<EventPosition> {
+        let position = |payment: &Payment| match payment.verdict {
+            Verdict::Stored(position) => Some(position),
+            Verdict::NotStored | Verdict::Unknown => None,
+        };
+        self.payments.borrow().iter().filter_map(position).max()
+    }
+
+    /// A rejection needs too low a balance at some time since its call began.
+    fn check_rejections(&self, log: &[StoredEvent]) {
+        let payments = self.payments.borrow();
+        let paid =
+            |event: &StoredEvent| Some((event.position, aggregate::decode::<Account>(event).unwrap()?.1));
+        let events: Vec<_> = log.iter().filter_map(paid).collect();
+        for (number, acknowledged) in self.rejections.take() {
+            let Payment { account, amount, .. } = payments[number];
+            let mut lowest = 0;
+            for (position, paid) in events.iter().filter(|(_, paid)| payments[paid.number].account == account)
+            {
+                lowest =
+                    if Some(*position) <= acknowledged { paid.balance } else { lowest.min(paid.balance) };
+            }
+            assert!(lowest + amount < 0, "payment {number} was rejected on a stale state");
+        }
     }
 
     fn check(&self, log: &[StoredEvent]) {

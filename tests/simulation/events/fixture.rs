@@ -94,6 +94,11 @@ pub async fn in_time<T>(sim: Sim, what: &str, work: impl Future<Output = T>) -> 
     sim.timeout(PATIENCE, work).await.unwrap_or_else(|| panic!("waited in vain until {what}"))
 }
 
+/// A caller was told that its node has stopped.
+pub async fn assert_stops(sim: Sim, node: &EventNode) {
+    _ = in_time(sim, "the node that has reported its stop ends", node.join_async()).await;
+}
+
 pub async fn eventually(sim: Sim, what: &str, holds: impl AsyncFn() -> bool) {
     let polls = async {
         while !holds().await {

@@ -2,7 +2,7 @@
 //! until it is acknowledged.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate::driver::events::{Delivery, EventNode, Received};
@@ -11,7 +11,8 @@ use quorate::replicated::{Cause, Error};
 use quorate::testing::simulation::{Sim, Simulation};
 
 use super::fixture::{
-    Cluster, NODES, SECOND, Verdict, assert_recovered, beside, cluster, eventually, late_at_times,
+    Cluster, NODES, SECOND, Verdict, assert_recovered, assert_stops, beside, cluster, eventually,
+    late_at_times,
 };
 
 const GROUP: &str = "workers";
@@ -54,6 +55,7 @@ fn workload_of_producers_and_queues() {
         };
         beside(sim, NODES + 1, reader, work).await;
         run.history.check_producers(sim);
+        run.history.check_order();
         run.history.check_deliveries();
     });
 }
@@ -88,8 +90,8 @@ struct History {
     stored: RefCell<Vec<Received<usize>>>,
     /// The deliveries, in the order in which the handlers got them.
     deliveries: RefCell<Vec<Handling>>,
-    /// The messages for which a handler has called `ack`.
-    handled: RefCell<BTreeSet<MessageId>>,
+    /// The messages for which a handler has called `ack`, with the number of deliveries before the first such call.
+    handled: RefCell<BTreeMap<MessageId, usize>>,
 }
 
 #[derive(Debug)]
@@ -157,7 +159,7 @@ impl Run {
     async fn subscribe(&self, node: &EventNode) {
         let mut subscription = node.subscribe_topics("#", self.history.cursor());
         while !self.sim.one_in(40)
-            && let Some(message) = unless_ended(subscription.recv().await)
+            && let Some(message) = unless_ended(self.sim, node, subscription.recv().await).await
         {
             assert!(message.id > self.history.cursor(), "the subscriber receives {message:?} again");
             self.history.stored.borrow_mut().push(message);
@@ -167,7 +169,7 @@ impl Run {
     async fn consume(&self, node: &EventNode) {
         let mut consumer = node.consume(GROUP, self.sim.vary("credit", 4, &[1, 2]));
         while !self.sim.one_in(40)
-            && let Some(delivery) = unless_ended(consumer.recv().await)
+            && let Some(delivery) = unless_ended(self.sim, node, consumer.recv().await).await
         {
             self.handle(delivery).await;
         }
@@ -186,17 +188,13 @@ impl Run {
         if attempt > 1 {
             sim.count("delivery: repeated");
         }
-        for earlier in history.stored.borrow().iter().filter(|it| it.id < delivery.id && it.key.is_some()) {
-            let is_in_order = earlier.key != delivery.key || history.handled.borrow().contains(&earlier.id);
-            assert!(is_in_order, "{delivery:?} has overtaken {earlier:?}");
-        }
         match sim.random(0..40) {
             0 | 1 => return drop(delivery),
             2 => return drop(delivery.retry()),
             3 if sim.faults_continue() => sim.sleep(ACK_TIMEOUT + SECOND).await,
             _ => {}
         }
-        history.handled.borrow_mut().insert(delivery.id);
+        history.handled.borrow_mut().entry(delivery.id).or_insert(history.deliveries.borrow().len());
         history.deliveries.borrow_mut()[at].ack = Verdict::Unknown;
         let ack = match late_at_times(*sim, delivery.ack()).await {
             Ok(()) => Verdict::Stored(()),
@@ -212,10 +210,13 @@ impl Run {
 }
 
 /// A reader waits through all faults but the stop of its node, and a disk without room for the entry of a fetch.
-fn unless_ended<T>(item: Option<Result<T, BrokerError>>) -> Option<T> {
+async fn unless_ended<T>(sim: Sim, node: &EventNode, item: Option<Result<T, BrokerError>>) -> Option<T> {
     match item.expect("only an error ends a subscription") {
         Ok(item) => Some(item),
-        Err(BrokerError::Request(Error::NotApplied(Cause::Stopped) | Error::Unknown(Cause::Stopped))) => None,
+        Err(BrokerError::Request(Error::NotApplied(Cause::Stopped) | Error::Unknown(Cause::Stopped))) => {
+            assert_stops(sim, node).await;
+            None
+        }
         Err(BrokerError::Request(Error::NotApplied(Cause::DiskFull(_)))) => None,
         Err(error) => panic!("a reader ends at a running node: {error:?}"),
     }
@@ -235,6 +236,20 @@ impl History {
         for (number, verdict) in self.orders.take().into_iter().enumerate() {
             let places: Vec<_> = orders.iter().filter(|it| it.value == number).map(|it| it.id).collect();
             verdict.check(sim, number, &places);
+        }
+    }
+
+    /// A message is delivered only after the acknowledgement of its predecessor with the same key.
+    fn check_order(&self) {
+        let (deliveries, handled) = (self.deliveries.borrow(), self.handled.borrow());
+        let stored = self.stored.borrow();
+        let mut latest = BTreeMap::new();
+        for message in stored.iter().filter(|message| message.key.is_some()) {
+            if let Some(earlier) = latest.insert(&message.key, message) {
+                let first = deliveries.iter().position(|it| it.id == message.id);
+                let is_in_order = handled.get(&earlier.id).is_some_and(|at| Some(*at) <= first);
+                assert!(is_in_order, "{message:?} has overtaken {earlier:?}");
+            }
         }
     }
 

@@ -33,8 +33,11 @@ fn a_subscription_waits_for_events_and_ends_with_its_node() {
         assert_eq!(sim.timeout(SECOND, subscription.recv()).await, None);
         let appended = node.append("b", ExpectedVersion::Any, events()).await.unwrap();
         assert_eq!(next(&mut subscription).await.position, appended.position);
+        let waiting = sim.spawn(async move { subscription.into_iter().collect::<Vec<_>>() });
+        sim.sleep(SECOND).await;
         node.close().unwrap();
-        assert_eq!(subscription.into_iter().collect::<Vec<_>>(), [Err(EventError::Request(STOPPED))]);
+        let received = sim.timeout(MOMENT, waiting).await.expect("the stop wakes the subscriber");
+        assert_eq!(received.unwrap(), [Err(EventError::Request(STOPPED))]);
     });
 }
 

@@ -10,8 +10,8 @@ use quorate::replicated::{Cause, Error};
 use quorate::testing::simulation::{Fault, Sim, SimNode, Simulation};
 
 use super::fixture::{
-    Cluster, MOMENT, NODES, SECOND, Verdict, assert_recovered, beside, cluster, cluster_with, eventually,
-    late_at_times, limits, scripted,
+    Cluster, MOMENT, NODES, SECOND, Verdict, assert_recovered, assert_stops, beside, cluster, cluster_with,
+    eventually, late_at_times, limits, scripted,
 };
 
 const STREAMS: [&str; 3] = ["a", "b", "c"];
@@ -176,7 +176,7 @@ impl Run {
                 Ok(event) => received.borrow_mut().push(event),
                 Err(EventError::Request(
                     Error::NotApplied(Cause::Stopped) | Error::Unknown(Cause::Stopped),
-                )) => return,
+                )) => return assert_stops(self.sim, node).await,
                 Err(error) => panic!("a subscription ends at a running node: {error:?}"),
             }
         }

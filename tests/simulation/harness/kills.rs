@@ -16,7 +16,10 @@ const RESISTING: [fn(Sim); 2] = [
         });
         sim.block_on(sim.sleep(SECOND));
     },
-    |sim| while catch_unwind(|| sim.block_on(sim.sleep(SECOND))).is_err() {},
+    |sim| {
+        while catch_unwind(|| sim.block_on(sim.sleep(SECOND))).is_err() {}
+        sim.count("effect");
+    },
 ];
 
 #[test]

@@ -50,6 +50,49 @@ fn a_partition_cuts_only_its_links() {
 }
 
 #[test]
+fn a_cut_of_one_direction_leaves_the_other() {
+    scripted().run(async |sim| {
+        let nodes = connected(sim).await;
+        let [one, two, _] = NODES.map(HostId::from);
+        let received = async || {
+            let frames = async |rpc: &Rpc| rpc.metrics().frames_received;
+            nodes.get(NODES[1]).call(frames).await.unwrap()
+        };
+        let faults = [
+            (Fault::CutOneWay(one, two), false),
+            (Fault::CutOneWay(two, one), true),
+            (Fault::DropIncoming(two), false),
+            (Fault::DropOutgoing(two), true),
+        ];
+        for (fault, arrives) in faults {
+            ask(&nodes, NODES[1]).await.unwrap();
+            sim.sleep(3 * SECOND).await;
+            let before = received().await;
+            sim.inject(fault);
+            assert_eq!(ask(&nodes, NODES[1]).await, None, "{fault:?}");
+            assert_eq!(received().await > before, arrives, "{fault:?}");
+            sim.heal(fault);
+            sim.sleep(3 * SECOND).await;
+        }
+    });
+}
+
+#[test]
+fn a_flapping_host_returns_and_a_reset_one_dials_again() {
+    scripted().run(async |sim| {
+        let nodes = connected(sim).await;
+        sim.inject(Fault::Reset(NODES[0].into()));
+        sim.sleep(3 * SECOND).await;
+        assert_eq!(nodes.get(NODES[0]).call(async |rpc| rpc.metrics().reconnects).await, Ok(2));
+
+        sim.inject(Fault::Flap(NODES[1].into(), SECOND));
+        let began = sim.now();
+        ask(&nodes, NODES[1]).await.unwrap();
+        assert_eq!((sim.now() - began).as_secs(), 1);
+    });
+}
+
+#[test]
 fn a_slow_network_delays_both_directions() {
     scripted().run(async |sim| {
         let nodes = connected(sim).await;

@@ -114,6 +114,12 @@ fn only_the_named_clock_drifts_and_steps() {
         let ours = sim.wall_clock();
         let theirs = node.call(async |_| sim.wall_clock()).await.unwrap();
         assert_eq!(theirs.duration_since(ours).unwrap().as_secs(), 25);
+
+        sim.heal_all();
+        let before = node.call(async |_| sim.wall_clock()).await.unwrap();
+        sim.inject(Fault::ClockBehind(node.host(), 5 * SECOND + SECOND / 2));
+        let after = node.call(async |_| sim.wall_clock()).await.unwrap();
+        assert_eq!(before.duration_since(after).unwrap().as_secs(), 5);
     });
 }
 
@@ -133,6 +139,19 @@ fn a_power_cut_before_the_sync_may_lose_the_write() {
         let node = node_with_store(sim);
         assert!(write_under(sim, &node, Fault::PowerCutInWrite(node.host(), 1), 2000).await.is_err());
         sim.count(if has_value(&node).await { "retained" } else { "lost" });
+    });
+}
+
+#[test]
+fn healing_one_crash_in_a_write_leaves_another() {
+    scripted().run(async |sim| {
+        let node = node_with_store(sim);
+        let healed = Fault::PowerCutInWrite(node.host(), 1000);
+        sim.inject(Fault::KillInWrite(node.host(), 0));
+        sim.inject(healed);
+        sim.heal(healed);
+        let write = async |_: &Idle| open()?.write(&[Record::Put { cell: CELL, value: String::new() }]);
+        assert!(matches!(node.call(write).await, Err(Down::Killed)));
     });
 }
 

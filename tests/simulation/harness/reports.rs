@@ -16,7 +16,7 @@ use super::{Idle, MILLISECOND, OnDrop, SECOND, idle_node, scripted};
 const IS_CHILD: &str = "QUORATE_TEST_CHILD";
 
 #[track_caller]
-pub(super) fn assert_fails(
+pub fn assert_fails(
     simulation: Simulation,
     expected: &str,
     test: impl AsyncFn(Sim) + Send + Sync + 'static,
@@ -144,6 +144,12 @@ fn foreign_threads_and_timers_are_named() {
 fn a_test_that_reaches_nothing_fails() {
     assert_fails(Simulation::new(3..3), "nothing would run", async |_| {});
     assert_fails(scripted(), "has injected no fault", async |sim| sim.with_faults(async {}).await);
+    assert_fails(scripted(), "has injected no fault", async |sim| {
+        idle_node(sim);
+        while sim.faults_continue() {
+            sim.sleep(SECOND).await;
+        }
+    });
     assert_fails(scripted().must_reach(["a", "b"]), "no run has reached [\"b\"]", async |sim| sim.count("a"));
 }
 

@@ -10,6 +10,7 @@ fn an_idle_cluster_never_restarts() {
         let nodes = sim.keyspace(3);
         sim.sleep(60 * SECOND).await;
         assert!(nodes.all().iter().all(|node| node.starts() == 1));
+        assert_eq!(nodes.any().call(async |node| node.health().is_ready()).await, Ok(true));
     });
 }
 

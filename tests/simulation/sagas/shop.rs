@@ -38,6 +38,16 @@ pub struct Shop {
     sim: Sim,
     /// By the key of the saga.
     orders: Arc<Mutex<BTreeMap<String, Order>>>,
+    /// The call key of each effect.
+    call_keys: Arc<Mutex<BTreeMap<Effect, String>>>,
+}
+
+/// What one call key stands for.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Effect {
+    order: String,
+    step: &'static str,
+    is_undo: bool,
 }
 
 type Order = BTreeMap<&'static str, Booking>;
@@ -72,7 +82,7 @@ impl Booking {
 
 impl Shop {
     pub fn new(sim: Sim) -> Self {
-        Self { sim, orders: Arc::default() }
+        Self { sim, orders: Arc::default(), call_keys: Arc::default() }
     }
 
     pub fn saga(&self) -> Saga<Token> {
@@ -181,6 +191,7 @@ impl Shop {
     fn begin(&self, name: &'static str, step: &Step<Token>) -> Call<'_> {
         let host = self.sim.host();
         let key = step.idempotency_key();
+        self.check_call_key(name, step);
         self.sim.note(format_args!("call {} of {name} for {}", step.call_number(), step.key()));
         self.edit(step.key(), name, |booking| {
             let first_key = booking.key.get_or_insert_with(|| key.clone());
@@ -189,6 +200,22 @@ impl Shop {
             assert!(booking.calls.insert(step.call_number()), "a call number repeats: {step:?}");
         });
         Call { shop: self, order: step.key().to_owned(), name, host }
+    }
+
+    /// A real service deduplicates by the call key alone. So each effect needs one of its own, which never changes.
+    fn check_call_key(&self, name: &'static str, step: &Step<Token>) {
+        let key = step.call_key();
+        let effect =
+            Effect { order: step.key().to_owned(), step: name, is_undo: key != step.idempotency_key() };
+        let mut call_keys = self.call_keys.lock().unwrap_or_else(PoisonError::into_inner);
+        for (other, its_key) in call_keys.iter() {
+            assert_eq!(
+                *other == effect,
+                *its_key == key,
+                "{effect:?} has {key}, and {other:?} has {its_key}"
+            );
+        }
+        call_keys.insert(effect, key);
     }
 
     /// The way of a request to a service, or that of its reply.

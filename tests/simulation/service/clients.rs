@@ -118,8 +118,17 @@ impl<H: Replicas> Clients<H> {
                 let Some(Ok(leadership)) = self.sim.timeout(POLL, service.leadership()).await else {
                     return Ok(());
                 };
+                if self.sim.one_in(4) {
+                    _ = service.transfer_leadership(self.nodes.any().id()).await;
+                }
                 self.sim.delay(THINKING).await;
-                self.write(|value| service.write_as_leader(&leadership, value)).await
+                let has_ended = !leadership.is_current();
+                let result = self.write(|value| service.write_as_leader(&leadership, value)).await;
+                if has_ended {
+                    self.sim.count("service: write of a deposed leader");
+                    assert!(result.is_err(), "a write has run after its leadership");
+                }
+                result
             }
             _ => service.transfer_leadership(self.nodes.any().id()).await,
         }

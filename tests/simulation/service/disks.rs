@@ -36,7 +36,11 @@ fn rot_is_detected_and_never_served_as_data() {
             sim.sleep(SECOND).await;
         }
         sim.sleep(SECOND).await;
-        assert!(node.last_error().is_some(), "the node does not report its damage");
+        let error = node.last_error();
+        assert!(
+            error.as_ref().is_some_and(|it| it.contains("damaged")),
+            "no report of the damage: {error:?}"
+        );
         nodes.restore(&backup, 1).await.retry(&read_all).await;
     });
 }

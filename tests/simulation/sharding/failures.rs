@@ -1,12 +1,13 @@
 //! Nodes join, leave, restart and die.
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use quorate::driver::service::Condition;
 use quorate::driver::sharding::{Error, Node};
 use quorate::id::NodeId;
-use quorate::sharding::{Layout, MAP, MovePhase};
+use quorate::sharding::{GroupInfo, Layout, MAP, MovePhase};
 use quorate::testing::simulation::Fault;
 use quorate::time::Delay;
 use quorate::wire;
@@ -64,6 +65,44 @@ fn three_nodes_grow_to_five_and_shrink_under_load() {
                     .groups()
                     .all(|(id, group)| last.with(|node| node.leader_of(id)) == Some(group.leader))
         });
+        for id in 3..=5 {
+            assert_eq!(fixture.node(id).0.last_error(), None);
+        }
+    });
+}
+
+#[test]
+fn a_replica_that_moves_away_leaves_the_disk() {
+    scenario(|_| {
+        let is_inspecting = Arc::new(AtomicBool::new(false));
+        let stored = Arc::new(OnceLock::new());
+        let fixture = Fixture::<Journals>::with_program(3, {
+            let (is_inspecting, stored) = (Arc::clone(&is_inspecting), Arc::clone(&stored));
+            move |boot| {
+                if is_inspecting.load(Relaxed) {
+                    let host = boot.service_setup().start_host(boot.directory())?;
+                    _ = stored.set(host.groups());
+                    host.shutdown();
+                    host.join()?;
+                }
+                launch(boot, setup_of(boot))
+            }
+        });
+        fixture.node(1).fill(Load::names());
+        fixture.node(1).rest();
+        let joined = fixture.join();
+        joined.rest();
+        sleep(DOWN_AFTER);
+        let layout = joined.layout();
+        let is_member = |id, group: &GroupInfo| group.members.contains(&NodeId(id));
+        let has_lost = |id: &u64| layout.groups().any(|(_, group)| !is_member(*id, group));
+        let giver = (1..=3).find(has_lost).expect("a replica has moved");
+
+        is_inspecting.store(true, Relaxed);
+        fixture.kill(giver);
+        fixture.start(giver);
+        let own = layout.groups().filter(|(_, group)| is_member(giver, group)).map(|(id, _)| id);
+        assert_eq!(stored.get(), Some(&Vec::from_iter([MAP].into_iter().chain(own))));
     });
 }
 

@@ -107,6 +107,7 @@ impl History {
             Ok(Ok(Output::Length(told))) => {
                 assert_eq!(length, Some(*told), "an acknowledged write is lost or misplaced: {call:?}");
             }
+            Err(Down::Killed) if !matches!(call.method, Method::Write | Method::WriteHere) => {}
             Ok(Err(Error::Unknown(_))) | Err(Down::Killed) => {
                 self.sim.count(if length.is_some() {
                     "unknown, and applied"

@@ -36,6 +36,7 @@ fn each_key_is_linearizable() {
         "too many requests",
         "redirected",
         "split",
+        "merge",
         "move",
         "a node joins",
         "a node is lost",

@@ -25,10 +25,17 @@ pub(in crate::driver) struct Disk {
 #[derive(Default)]
 struct State {
     directories: BTreeMap<PathBuf, Names<Arc<Mutex<Inode>>>>,
-    /// A crash that follows this number of changes and syncs.
-    crash_after: Option<(u32, Crash)>,
+    armed: Vec<ArmedCrash>,
     errors: u64,
     is_rotten: bool,
+}
+
+/// A crash that waits for calls of the disk.
+struct ArmedCrash {
+    cause: Fault,
+    crash: Crash,
+    /// The changes and syncs that still succeed.
+    calls_left: u32,
 }
 
 #[derive(Default)]
@@ -56,8 +63,16 @@ impl Disk {
         lock(&self.state).is_rotten
     }
 
-    pub(super) fn crash_after(&self, crash: Option<(u32, Crash)>) {
-        lock(&self.state).crash_after = crash;
+    pub(super) fn arm(&self, cause: Fault, crash: Crash, calls_left: u32) {
+        lock(&self.state).armed.push(ArmedCrash { cause, crash, calls_left });
+    }
+
+    /// Withdraws the crash of one fault, unless it has happened. The crashes of other faults remain.
+    pub(super) fn disarm(&self, cause: Fault) {
+        let armed = &mut lock(&self.state).armed;
+        if let Some(index) = armed.iter().position(|armed| armed.cause == cause) {
+            armed.remove(index);
+        }
     }
 
     /// Returns whether a file had unsynced data.
@@ -103,10 +118,12 @@ impl Disk {
 
     /// Counts one change or sync, and returns the crash that precedes it.
     fn due_crash(&self) -> Option<Crash> {
-        let mut state = lock(&self.state);
-        let (calls, crash) = state.crash_after.take()?;
-        state.crash_after = calls.checked_sub(1).map(|calls| (calls, crash));
-        state.crash_after.is_none().then_some(crash)
+        let armed = &mut lock(&self.state).armed;
+        if let Some(index) = armed.iter().position(|armed| armed.calls_left == 0) {
+            return Some(armed.remove(index).crash);
+        }
+        armed.iter_mut().for_each(|armed| armed.calls_left -= 1);
+        None
     }
 }
 

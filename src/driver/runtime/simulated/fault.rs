@@ -149,6 +149,21 @@ impl Fault {
         }
     }
 
+    pub(super) const fn is_of_network(self) -> bool {
+        matches!(
+            self,
+            Self::Isolate(_)
+                | Self::Cut(..)
+                | Self::CutOneWay(..)
+                | Self::DropIncoming(_)
+                | Self::DropOutgoing(_)
+                | Self::Flap(..)
+                | Self::SlowNetwork(..)
+                | Self::Reset(_)
+                | Self::SwapAddresses(..)
+        )
+    }
+
     /// A blackout spares a host whose node is still being set up.
     pub(in crate::driver) fn affects(self, host: &Host) -> bool {
         self.hosts().contains(&host.id)

@@ -19,6 +19,8 @@ pub(in crate::driver) struct Host {
     pub(in crate::driver) id: HostId,
     /// Whether faults are drawn for it: from the first start of its node until that is destroyed.
     pub(in crate::driver) is_in_service: AtomicBool,
+    /// Whether one of its nodes has a link of the application, which no fault of the network reaches.
+    pub(in crate::driver) has_own_link: AtomicBool,
     /// The random numbers of its programs.
     pub(in crate::driver) entropy: Dice,
     pub(in crate::driver) disk: Disk,
@@ -31,6 +33,7 @@ impl Host {
         Self {
             id,
             is_in_service: AtomicBool::new(false),
+            has_own_link: AtomicBool::new(false),
             entropy: Dice::new(seed, &format!("entropy of {id}")),
             disk: Disk::new(Dice::new(seed, &format!("disk of {id}"))),
             clock: Mutex::new(Clock { set_at: Duration::ZERO, set_to: Duration::ZERO, rate_ppm: MILLION }),

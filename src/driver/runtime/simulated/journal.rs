@@ -55,7 +55,7 @@ pub(in crate::driver) struct Record {
     pub(in crate::driver) choices: BTreeMap<String, String>,
     /// The numbers of the drawn faults that were injected.
     pub(in crate::driver) injected: Vec<usize>,
-    /// How many faults were planned. `None` if the test has asked for none.
+    /// How many faults were planned. `None` if the test expects none.
     pub(in crate::driver) planned: Option<usize>,
     pub(in crate::driver) failure: Option<Cause>,
     /// A task has blocked its thread in real time, and still does.

@@ -3,7 +3,7 @@
 use core::fmt::Debug;
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 
 use super::journal::Journal;
@@ -203,11 +203,18 @@ impl World {
         let since = self.now();
         self.active.change(|active| active.push(ActiveFault { fault, since }));
         for host in self.affected_hosts(fault) {
+            if fault.is_of_network() && host.has_own_link.load(Ordering::Relaxed) {
+                let remedy = "omit `with_link` in the simulation, or draw no faults of the network";
+                self.fail(
+                    "own link",
+                    format!("{fault:?} would have no effect, since {} has a link: {remedy}", host.id),
+                );
+            }
             match fault {
                 Fault::Kill(_) => self.crash(&host, Crash::Kill),
                 Fault::PowerCut(_) | Fault::Blackout => self.crash(&host, Crash::PowerCut),
-                Fault::KillInWrite(_, calls) => host.disk.crash_after(Some((calls, Crash::Kill))),
-                Fault::PowerCutInWrite(_, calls) => host.disk.crash_after(Some((calls, Crash::PowerCut))),
+                Fault::KillInWrite(_, calls) => host.disk.arm(fault, Crash::Kill, calls),
+                Fault::PowerCutInWrite(_, calls) => host.disk.arm(fault, Crash::PowerCut, calls),
                 Fault::Stop(_) => {
                     host.process().inspect(|it| it.status.change(|status| status.is_asked_to_stop = true));
                 }
@@ -226,7 +233,7 @@ impl World {
         self.log(Topic::Fault, HostId::TEST, format!("healed: {fault:?}"));
         for host in self.affected_hosts(fault) {
             match fault {
-                Fault::KillInWrite(..) | Fault::PowerCutInWrite(..) => host.disk.crash_after(None),
+                Fault::KillInWrite(..) | Fault::PowerCutInWrite(..) => host.disk.disarm(fault),
                 Fault::SwapAddresses(..) => self.network.reset(host.id),
                 _ => self.update(&host),
             }
