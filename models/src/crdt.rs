@@ -7,12 +7,14 @@
 //! | `properties.rs` | the past, and the safety and liveness properties |
 //! | `types.rs` | the types themselves: all histories of some changes |
 //! | `lists.rs`, `records.rs` | the same for lists, and for records in two releases |
+//! | `check.rs` | the same for a user's type, in a test |
 //! | `worlds.rs` | the list of worlds and their bounds |
 //! | `fuzz.rs` | fuzzing of histories, of a group of replicas, and of decoders |
 //! | `simulation.rs` | deterministic simulation of long runs by a seed |
 //!
 //! The type combines registers, a set with tombstones, and counters (`store.rs`).
 
+mod check;
 pub mod fuzz;
 mod lists;
 pub mod properties;
@@ -23,6 +25,7 @@ mod store;
 pub mod types;
 mod worlds;
 
+pub use check::CrdtCheck;
 pub use properties::History;
 pub use spec::CrdtSpec;
 pub use store::{Op, Store};

@@ -3,6 +3,8 @@
 //!
 //! `cargo verify` runs the checks. The model checker itself is [`quorate_check`].
 //!
+//! Three calls check your use of a protocol in a `#[test]`: [`raft::ConfigCheck`], [`saga::PlanCheck`] and [`crdt::CrdtCheck`].
+//!
 //! | module | protocol |
 //! |---|---|
 //! | [`raft`] | Raft |
@@ -66,6 +68,8 @@ pub mod targets;
 pub mod tcc;
 #[cfg(feature = "three-phase")]
 pub mod three_phase;
+#[cfg(any(feature = "raft", feature = "saga"))]
+mod user_search;
 
 use quorate_check::cli::Registry;
 

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `spec.rs` | Raft in a world: configuration, bounds, initial states |
 //! | `application.rs` | an application that is replicated with Raft, and its own properties |
+//! | `check.rs` | a user's configuration, in a test |
 //! | `history.rs` | ghost state: the past events that properties need |
 //! | `properties.rs` | the safety properties |
 //! | `answers.rs` | the answers to proposals are true |
@@ -31,6 +32,7 @@
 pub mod answers;
 mod application;
 pub mod availability;
+mod check;
 mod coverage;
 mod features;
 mod foreign;
@@ -56,6 +58,7 @@ mod walks;
 mod worlds;
 
 pub use application::{Application, NoApplication};
+pub use check::ConfigCheck;
 pub use history::{CommittedEntry, History, NodeSet};
 pub use read_worlds::Call;
 #[cfg(any(feature = "commit-on-raft", feature = "replicated"))]

@@ -37,6 +37,7 @@ pub use crate::plan::{Plan, PlanStep};
 pub use application::AllowedRequests;
 pub use history::{History, SagaHistory};
 pub use spec::{Expect, SagaSpec};
+pub use workflow::check::{PlanCheck, SagaView};
 pub use worlds::protocol;
 
 /// The node of the orchestrator. The services are the nodes after it. The application carries out steps of the

@@ -6,32 +6,72 @@ use std::io::Write as _;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::check::{Report, Violation};
+use crate::check::{Check, Level, Progress, Report, RunOptions, Violation};
 use crate::cli::verdict::Verdict;
+use crate::draw::Drawing;
 use crate::trace::Replayer;
+
+const NO_STEP: &str = "VACUOUS: no step leads out of the initial state. Offer a request or set a timer, and raise the limits that are 0";
+
+impl dyn Check + '_ {
+    /// Runs this check at its quick bounds, and fails a test unless its report [holds](Report::holds).
+    ///
+    /// # Panics
+    /// As [`assert_holds`](crate::assert_holds), and if the search stops at a limit of `options`. The message names the world.
+    #[track_caller]
+    pub fn assert_holds(&self, options: &RunOptions) -> Report {
+        let report = self.run(Level::Quick, options, &Progress::default());
+        let rules = self.replayer(Level::Quick, &options.limits);
+        if let Some(failure) = failure(&report, rules.as_deref()) {
+            panic!("in the world `{}` ({}):\n{failure}", self.name(), self.varies());
+        }
+        report
+    }
+}
 
 /// Panics unless the report holds. With the `rules` of its world, it also draws the violation.
 #[track_caller]
 pub(crate) fn assert_holds(report: &Report, rules: Option<&dyn Replayer>) {
-    assert!(report.holds(), "{}", failure(report, rules));
+    if let Some(failure) = failure(report, rules) {
+        panic!("{failure}");
+    }
 }
 
-fn failure(report: &Report, rules: Option<&dyn Replayer>) -> String {
-    let mut text = match Verdict::of(report) {
+/// The message with which a test fails, if it must.
+fn failure(report: &Report, rules: Option<&dyn Replayer>) -> Option<String> {
+    if report.holds() {
+        return has_no_step(report).then(|| NO_STEP.to_owned());
+    }
+    let verdict = match Verdict::of(report) {
         Verdict::Incomplete => format!(
-            "INCOMPLETE: the search stopped after {} states. Raise its limits, or make the world smaller",
+            "INCOMPLETE: the search stopped after {} states. Unless a panic stopped it, raise its limits, or make the world smaller",
             report.unique
         ),
         verdict => verdict.text(),
     };
-    let Some(violation) = &report.violation else { return text };
+    let Some(violation) = &report.violation else { return Some(verdict) };
+    Some(verdict + &trace_text(violation, rules.map(|rules| replayed(violation, rules))))
+}
+
+/// Whether the search of a world found nothing but initial states. A search of histories counts no states by depth.
+fn has_no_step(report: &Report) -> bool {
+    report.violation.is_none() && (report.unique == 0 || report.by_depth.len() == 1)
+}
+
+fn replayed(violation: &Violation, rules: &dyn Replayer) -> Result<Drawing, String> {
+    let trace = violation.file.as_ref().ok_or("the trace could not be written")?;
+    rules.drawing(trace).map_err(|error| error.to_string())
+}
+
+/// The lines after a verdict: the trace, the state at its end, and the file into which this function writes the `drawing`.
+pub(crate) fn trace_text(violation: &Violation, drawing: Option<Result<Drawing, String>>) -> String {
+    let mut text = format!("\n{}:", if violation.shortest { "a shortest trace" } else { "a trace" });
     // Writing to a string cannot fail.
-    let _ = write!(text, "\n{}:", if violation.shortest { "a shortest trace" } else { "a trace" });
     for (number, step) in (1..).zip(&violation.steps) {
         let _ = write!(text, "\n{number:>4}. {step}");
     }
     let _ = write!(text, "\nthe state at its end:\n{}", violation.state);
-    let _ = match rules.map(|rules| draw(violation, rules)) {
+    let _ = match drawing.map(|drawing| save(&drawing?).map_err(|error| error.to_string())) {
         Some(Ok(file)) => write!(text, "\nits drawing: {}", file.display()),
         Some(Err(error)) => write!(text, "\nit could not be drawn: {error}"),
         None => Ok(()),
@@ -40,10 +80,9 @@ fn failure(report: &Report, rules: Option<&dyn Replayer>) -> String {
 }
 
 /// Writes the drawing to a new file in the temporary directory.
-fn draw(violation: &Violation, rules: &dyn Replayer) -> Result<PathBuf, Box<dyn std::error::Error>> {
+fn save(drawing: &Drawing) -> std::io::Result<PathBuf> {
     static DRAWINGS: AtomicU64 = AtomicU64::new(0);
-    let trace = violation.file.as_ref().ok_or("the trace could not be written")?;
-    let svg = rules.drawing(trace).map_err(|error| error.to_string())?.svg();
+    let svg = drawing.svg();
     loop {
         let number = DRAWINGS.fetch_add(1, Ordering::Relaxed);
         let path = std::env::temp_dir().join(format!("quorate-check-{}-{number}.svg", std::process::id()));

@@ -1,6 +1,7 @@
 //! Checks replicated data types (CRDTs) of any crate: do replicas converge, and do readers see what they should?
 //!
-//! Implement [`Replicated`] for your type, and pass it to [`exhaustive`], [`random`], [`from_bytes`] in a fuzz target, or as a [`HistoryCheck`] to
+//! Implement [`Replicated`] for your type. Pass it to [`assert_holds`] in a test, to [`exhaustive`] or [`random`], to [`from_bytes`] in
+//! a fuzz target, or as a [`HistoryCheck`] to
 //! [`Protocol::check`](crate::check::Protocol::check). All **histories** up to a number of changes are explored: each change is
 //! made by some replica that has received some of the earlier ones. For every set of changes that a replica can have, these rules
 //! must hold:
@@ -13,7 +14,9 @@
 //! | [`MERGE`] | two complete states merge to the state of all their changes |
 //! | [`VIEW`] | readers see what follows from the operations, and from who had seen which; also [while deltas are missing](Replicated::allows_early) |
 //!
-//! Together they imply strong eventual consistency (Shapiro et al., "Conflict-free replicated data types", 2011). No interleaving of
+//! A type can add [invariants](Replicated::violated) of its own. A search in which no operation has an effect fails with [`EFFECT`].
+//!
+//! Together the rules imply strong eventual consistency (Shapiro et al., "Conflict-free replicated data types", 2011). No interleaving of
 //! deliveries is explored, since the rules are about sets of changes.
 //!
 //! Four changes on three replicas and two keys are the least that make sense: the nested map of a popular crate
@@ -56,12 +59,14 @@
 //! ```
 
 mod check;
+mod failure;
 mod history;
 mod search;
 
 use std::fmt::Debug;
 
 pub use check::HistoryCheck;
+pub use failure::{assert_holds, assert_holds_with_stateright};
 pub use history::{Change, Visible};
 pub use search::{Bounds, Explored, Violation, exhaustive, from_bytes, random};
 
@@ -75,6 +80,8 @@ pub const DUPLICATES: &str = "a repeated delta changes nothing";
 pub const MERGE: &str = "states merge to that of all their changes";
 /// Readers see what follows from the operations, and from who had seen which.
 pub const VIEW: &str = "readers see what the operations imply";
+/// The search is not vacuous: at least one change was made.
+pub const EFFECT: &str = "an operation has an effect";
 
 /// Who makes a change, and when.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -135,6 +142,13 @@ pub trait Replicated: Send + Sync + 'static {
     ) -> bool {
         let _ = (view, arrived, known);
         true
+    }
+
+    /// The name of an invariant that `state` violates; none by default. It is asked of each replica that has all changes which its
+    /// changes had seen.
+    fn violated(&self, state: &Self::State) -> Option<&'static str> {
+        let _ = state;
+        None
     }
 
     /// Whether changes must arrive after those that their replica had seen, and once: types that replicate operations.

@@ -46,7 +46,7 @@ use std::sync::atomic::Ordering;
 
 use quorate::replicated::StateMachine;
 
-use crate::check::{Kind, Level, Progress, PropertyReport, Protocol, Report, RunOptions};
+use crate::check::{Check as _, Kind, Level, Progress, PropertyReport, Protocol, Report, RunOptions};
 use crate::counterexample::Counterexample;
 use crate::explore::{self, WorldCheck};
 use crate::fuzz::Outcome;
@@ -81,13 +81,14 @@ const SERVED: &str = "a call reaches the service";
 /// If the model has more than 32 `always` and `sometimes` properties, or [`Scope::goals`] names none of them.
 #[must_use]
 pub fn check<M: Model>(model: M, scope: Scope) -> Report {
-    explore_all(define(model, scope))
+    explore_all(&ModelSpec::world(define(model, scope)), builtin_search)
 }
 
 /// Checks a state machine without a model of its clients: determinism, snapshots, and the encodings of commands and responses.
 ///
 /// It applies each prefix of `commands` to `empty`, followed by any two commands of the list. A snapshot may be restored between any
-/// two of them, and a second of log time may pass. Queries are not checked: they need a [`Model`].
+/// two of them, and a second of log time may pass. Queries are not checked: they need a [`Model`]. In a test, call
+/// [`assert_commands_hold`], which also draws a violation.
 #[must_use]
 pub fn check_commands<S>(empty: S, commands: impl IntoIterator<Item = S::Command>) -> Report
 where
@@ -96,10 +97,52 @@ where
     check(Commands::new(empty, commands.into_iter().collect()), commands::scope())
 }
 
-fn explore_all(definition: Definition) -> Report {
+/// Fails a test unless [`check_commands`] holds.
+///
+/// # Panics
+/// If a property is violated, or the list is empty. For a violation, the message has a shortest trace in words, the state at its
+/// end, and the path of a drawing in the temporary directory.
+#[track_caller]
+pub fn assert_commands_hold<S>(empty: S, commands: impl IntoIterator<Item = S::Command>)
+where
+    S: StateMachine<Command: Value, Response: Value, Query: Value, Answer: Value> + Value,
+{
+    let model = Commands::new(empty, commands.into_iter().collect());
+    assert_model(define(model, commands::scope()), builtin_search);
+}
+
+/// As [`assert_commands_hold`], with [`stateright`] as the engine.
+///
+/// # Panics
+/// As [`assert_commands_hold`].
+#[track_caller]
+pub fn assert_commands_hold_with_stateright<S>(empty: S, commands: impl IntoIterator<Item = S::Command>)
+where
+    S: StateMachine<Command: Value, Response: Value, Query: Value, Answer: Value> + Value,
+{
+    let model = Commands::new(empty, commands.into_iter().collect());
+    assert_model(define(model, commands::scope()), stateright_search);
+}
+
+#[track_caller]
+fn assert_model(definition: Definition, engine: fn(ModelSpec) -> Report) {
     let spec = ModelSpec::world(definition);
-    let search =
-        || explore::run(Rules::new(spec.clone(), LIMITS), &RunOptions::default(), &Progress::default());
+    let report = explore_all(&spec, engine);
+    crate::assertion::assert_holds(&report, Some(&Rules::new(spec, LIMITS)));
+}
+
+fn builtin_search(spec: ModelSpec) -> Report {
+    explore::run(Rules::new(spec, LIMITS), &RunOptions::default(), &Progress::default())
+}
+
+fn stateright_search(spec: ModelSpec) -> Report {
+    let world = WorldCheck::new("", "", "", move |_| (spec.clone(), LIMITS));
+    let Some(world) = world.on_stateright() else { unreachable!("stateright explores every safety world") };
+    world.run(Level::Quick, &RunOptions::default(), &Progress::default())
+}
+
+fn explore_all(spec: &ModelSpec, engine: fn(ModelSpec) -> Report) -> Report {
+    let search = || engine(spec.clone());
     let Definition { determinism, code, has_served, .. } = &*spec.definition;
     determinism.retain();
     let mut report = search();

@@ -5,10 +5,13 @@
 //! | `properties.rs` | the ghost state and the safety properties |
 //! | `functions.rs` | the application's side: functions that outlive their timeouts |
 //! | `worlds.rs` | the worlds and their scripts |
+//! | `check.rs`, `plan_spec.rs` | a user's plan: the call in a test, and its world |
 //! | `fuzz.rs` | fuzz targets: one engine with arbitrary inputs or disks, and a whole world |
 
+pub(super) mod check;
 mod functions;
 pub mod fuzz;
+mod plan_spec;
 mod properties;
 mod worlds;
 
@@ -80,6 +83,25 @@ impl WorkflowSpec {
         })
     }
 
+    /// The commands of the script that were not sent yet, and each answer to each call.
+    fn commands(&self, history: &History) -> Vec<Command> {
+        let unsent = self.script.iter().filter(|command| !history.has_sent(command));
+        let mut commands: Vec<Command> = unsent.cloned().collect();
+        for call in &history.open {
+            commands.push(call.answer(Returned::Done([call.number.to_le_bytes()[0]].into())));
+            commands.extend(self.failures.then(|| call.answer(Returned::Failed("".into()))));
+            commands.extend(self.refusals.then(|| call.answer(Returned::Refused("".into()))));
+            if self.bad_values {
+                let unreadable = |has_begun| Returned::Unreadable { reason: "".into(), has_begun };
+                let answers = [unreadable(false), unreadable(true), Returned::Unstorable("".into())];
+                commands.extend(answers.map(|returned| call.answer(returned)));
+            }
+        }
+        let stale = history.stale.iter().filter(|call| call.action == Action::Do);
+        commands.extend(stale.map(|call| call.answer(Returned::Done([STALE].into()))));
+        commands
+    }
+
     fn member(&self, steps: &[PlanStep]) -> Result<Member, RecoverError> {
         let (name, version) = self.started_plan().unwrap_or((NAME, Version(1)));
         let plan = Plan::new(name, version, self.deadline, steps.to_vec()).map_err(RecoverError::config)?;
@@ -110,20 +132,7 @@ impl Spec for WorkflowSpec {
 
     fn requests(&self, world: &World<Self>, _: NodeId, requests: &mut Vec<Request>) {
         let history = world.history();
-        let unsent = self.script.iter().filter(|command| !history.has_sent(command));
-        let mut commands: Vec<Command> = unsent.cloned().collect();
-        for call in &history.open {
-            commands.push(call.answer(Returned::Done([call.number.to_le_bytes()[0]].into())));
-            commands.extend(self.failures.then(|| call.answer(Returned::Failed("".into()))));
-            commands.extend(self.refusals.then(|| call.answer(Returned::Refused("".into()))));
-            if self.bad_values {
-                let unreadable = |has_begun| Returned::Unreadable { reason: "".into(), has_begun };
-                let answers = [unreadable(false), unreadable(true), Returned::Unstorable("".into())];
-                commands.extend(answers.map(|returned| call.answer(returned)));
-            }
-        }
-        let stale = history.stale.iter().filter(|call| call.action == Action::Do);
-        commands.extend(stale.map(|call| call.answer(Returned::Done([STALE].into()))));
+        let mut commands = self.commands(history);
         // Any command may be the first to bring a later time.
         if history.clock < self.max_time {
             let later = commands.iter().cloned().chain([Command::Tick]);
@@ -139,6 +148,13 @@ impl Spec for WorkflowSpec {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
+        self.engine_properties()
+    }
+}
+
+impl WorkflowSpec {
+    /// The properties of the engine, in any spec whose observer calls that of [`History`].
+    fn engine_properties<S: Spec<Machine = Engine>>(&self) -> Vec<Property<S>> {
         let ends = [
             Property::sometimes("a workflow is completed", |world| has_end(world, Status::Completed)),
             Property::sometimes("a workflow is compensated", |world| has_end(world, Status::Compensated)),
@@ -146,16 +162,16 @@ impl Spec for WorkflowSpec {
         ];
         let ends =
             ends.into_iter().zip(self.expect).filter_map(|(end, is_expected)| is_expected.then_some(end));
-        let valid = Property::always("an engine is consistent", |world: &World<Self>| {
+        let valid = Property::always("an engine is consistent", |world: &World<S>| {
             world.machines().all(|engine| engine.check().is_ok())
         });
-        let starts = Property::sometimes("a workflow starts", |world: &World<Self>| {
+        let starts = Property::sometimes("a workflow starts", |world: &World<S>| {
             world.machines().any(|engine| engine.sagas().next().is_some())
         });
         properties::ALL.into_iter().map(Property::observed).chain([valid, starts]).chain(ends).collect()
     }
 }
 
-fn has_end(world: &World<WorkflowSpec>, status: Status) -> bool {
+fn has_end<S: Spec<Machine = Engine>>(world: &World<S>, status: Status) -> bool {
     world.machines().flat_map(Engine::sagas).any(|saga| saga.status(true) == status)
 }

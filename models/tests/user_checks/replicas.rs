@@ -8,9 +8,12 @@ use quorate::raft::Index;
 use quorate::replicated::StateMachine;
 use quorate_check::check::Report;
 use quorate_check::state_machine::{
-    DETERMINISTIC, SNAPSHOTS_PRESERVE_BEHAVIOUR, VALUES_READ_BACK, check_commands,
+    DETERMINISTIC, SNAPSHOTS_PRESERVE_BEHAVIOUR, VALUES_READ_BACK, assert_commands_hold,
+    assert_commands_hold_with_stateright, check_commands,
 };
 use serde::{Deserialize, Serialize};
+
+use super::assert_explained;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 enum Bug {
@@ -83,13 +86,16 @@ impl StateMachine for Raffle {
     }
 }
 
+const COMMANDS: [Command; 3] = [Command::Enter(1), Command::Enter(2), Command::Draw];
+
 fn checked(bug: Bug) -> Report {
-    check_commands(Raffle { bug, ..Raffle::default() }, [Command::Enter(1), Command::Enter(2), Command::Draw])
+    check_commands(Raffle { bug, ..Raffle::default() }, COMMANDS)
 }
 
 #[test]
 fn a_correct_state_machine_holds() {
-    checked(Bug::None).assert_holds();
+    assert_commands_hold(Raffle::default(), COMMANDS);
+    assert_commands_hold_with_stateright(Raffle::default(), COMMANDS);
 }
 
 #[test]
@@ -103,8 +109,17 @@ fn each_source_of_nondeterminism_is_found_with_a_trace() {
 }
 
 #[test]
+fn stateright_finds_nondeterminism_too() {
+    let raffle = Raffle { bug: Bug::GlobalInAdvance, ..Raffle::default() };
+    assert_explained(|| assert_commands_hold_with_stateright(raffle, COMMANDS), &[DETERMINISTIC]);
+}
+
+#[test]
 fn a_short_snapshot_is_found() {
-    assert_eq!(checked(Bug::ShortSnapshot).violation.unwrap().property, SNAPSHOTS_PRESERVE_BEHAVIOUR);
+    let raffle = || Raffle { bug: Bug::ShortSnapshot, ..Raffle::default() };
+    let words = [SNAPSHOTS_PRESERVE_BEHAVIOUR, "Draw", "is_drawn: true", "is_drawn: false"];
+    assert_explained(|| assert_commands_hold(raffle(), COMMANDS), &words);
+    assert_explained(|| assert_commands_hold_with_stateright(raffle(), COMMANDS), &words);
 }
 
 #[test]

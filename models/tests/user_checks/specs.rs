@@ -1,7 +1,5 @@
 //! Specs that a user checks in a test: an own machine, a configuration of Raft, a plan of a saga.
 
-use std::panic::catch_unwind;
-
 use quorate::id::{NodeId, RequestId};
 use quorate::saga::workflow::{Command, PlanStep, Work};
 use quorate::saga::{Kind, Version};
@@ -14,6 +12,7 @@ use quorate_check::{assert_holds, assert_holds_with_stateright};
 use quorate_models::raft::RaftSpec;
 use quorate_models::saga::workflow::WorkflowSpec;
 
+use super::assert_explained;
 use crate::claim::{Bug, Claims, ONE_WINNER};
 
 fn limits() -> Limits {
@@ -39,18 +38,23 @@ fn a_search_that_stopped_early_does_not_hold() {
 }
 
 #[test]
+#[should_panic(expected = "VACUOUS: no step leads out of the initial state")]
+fn a_world_in_which_nothing_happens_fails() {
+    let nothing = Limits { requests: Some(0), ..Limits::faults(0, 0, 0) };
+    let mut report =
+        explore::run(Rules::new(workflow(Vec::new()), nothing), &RunOptions::default(), &Progress::default());
+    // As in a spec without a `sometimes` property.
+    report.properties.retain(|property| property.holds);
+    report.assert_holds();
+}
+
+#[test]
 fn a_failure_has_a_trace_the_machines_and_a_drawing() {
     let engines: [fn(Claims, Limits); 2] = [assert_holds, assert_holds_with_stateright];
     for engine in engines {
         engine(claims(Bug::None), limits());
-        let panic = catch_unwind(|| engine(claims(Bug::VoteBeforePersist), limits())).unwrap_err();
-        let text: &String = panic.downcast_ref().unwrap();
-        for words in [ONE_WINNER, "a shortest trace:\n   1. n", ": crash, ", "the state at its end:\nn0: "] {
-            assert!(text.contains(words), "{words:?} is missing in\n{text}");
-        }
-        let (_, drawing) = text.split_once("its drawing: ").expect(text);
-        assert!(std::fs::read_to_string(drawing).unwrap().contains("<svg"));
-        std::fs::remove_file(drawing).unwrap();
+        let words = [ONE_WINNER, "   1. n", ": crash, ", "the state at its end:\nn0: "];
+        assert_explained(|| engine(claims(Bug::VoteBeforePersist), limits()), &words);
     }
 }
 

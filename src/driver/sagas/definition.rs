@@ -199,6 +199,17 @@ impl<I: Value> Saga<I> {
         self.change_last("policy", |step| change(&mut step.policy))
     }
 
+    /// The name, the version, the deadline and the steps, without their functions: the arguments of [`Plan::new`]. The model checker
+    /// takes them, in `quorate_models::saga::PlanCheck`.
+    ///
+    /// # Errors
+    /// The mistake in the definition that [`Setup::open`](super::Setup::open) would report.
+    pub fn plan_parts(&self) -> Result<(&str, Version, Option<Duration>, Vec<PlanStep>), ConfigError> {
+        let Defined { name, version, deadline, steps, .. } = &self.defined;
+        self.defined.plan()?;
+        Ok((name, *version, *deadline, steps.iter().map(|step| step.plan.clone()).collect()))
+    }
+
     fn change_last(mut self, method: &str, change: impl FnOnce(&mut PlanStep)) -> Self {
         let Some(step) = self.defined.steps.last_mut() else {
             return self.with_mistake(format!("begin with `{method}`: add the step first"));

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use super::search::{Bounds, explore};
-use super::{DUPLICATES, LOCAL, MERGE, ORDER, Replicated, VIEW, Violation};
+use super::{DUPLICATES, EFFECT, LOCAL, MERGE, ORDER, Replicated, VIEW, Violation};
 use crate::check::{self, Check, Kind, Level, Progress, PropertyReport, Report, RunOptions};
 use crate::coverage::Coverage;
 use crate::usage::Usage;
@@ -87,6 +87,10 @@ impl<R: Replicated> Check for HistoryCheck<R> {
             holds: violated != Some(name),
             premise_met: None,
         };
+        let mut properties = Vec::from([LOCAL, ORDER, DUPLICATES, MERGE, VIEW].map(property));
+        if found.is_ok() && explored.states == 0 {
+            properties.push(PropertyReport { kind: Kind::Sometimes, holds: false, ..property(EFFECT) });
+        }
         Report {
             protocol: self.protocol,
             name: self.name,
@@ -101,9 +105,9 @@ impl<R: Replicated> Check for HistoryCheck<R> {
             seconds: began.elapsed().as_secs_f64(),
             cpu_seconds,
             memory_bytes,
-            properties: [LOCAL, ORDER, DUPLICATES, MERGE, VIEW].map(property).into(),
+            properties,
             coverage: Coverage::default(),
-            violation: found.err().map(|Violation { rule, history, difference }| check::Violation {
+            violation: found.err().map(|Violation { rule, history, difference, .. }| check::Violation {
                 property: rule,
                 steps: history,
                 shortest: false,

@@ -1,11 +1,14 @@
 //! The search through histories.
 
+pub(super) mod model;
+
 use std::fmt;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use super::failure::{Scene, SceneChange};
 use super::history::{Set, Visible};
-use super::{DUPLICATES, LOCAL, MERGE, ORDER, Origin, Replicated, VIEW};
+use super::{DUPLICATES, EFFECT, LOCAL, MERGE, ORDER, Origin, Replicated, VIEW};
 use crate::simulate::Rng;
 
 /// The size of histories.
@@ -19,7 +22,7 @@ pub struct Bounds {
 }
 
 /// The most changes that [`Bounds::changes`] allows.
-const CHANGES_MAX: usize = 16;
+pub(super) const CHANGES_MAX: usize = 16;
 
 /// What a search has explored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,12 +38,13 @@ pub struct Explored {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Violation {
-    /// The rule: one of the constants of the [module](super).
+    /// The rule: one of the constants of the [module](super), or an [invariant](Replicated::violated) of the type.
     pub rule: &'static str,
     /// One line for each change.
     pub history: Vec<String>,
     /// The two results that should be equal.
     pub difference: String,
+    pub(super) scene: Box<Scene>,
 }
 
 impl fmt::Display for Violation {
@@ -56,20 +60,30 @@ impl std::error::Error for Violation {}
 /// Explores all histories within `bounds`, shorter ones first.
 ///
 /// # Errors
-/// The first [`Violation`].
+/// The first [`Violation`]; that of [`EFFECT`] if no change was made.
 pub fn exhaustive<R: Replicated>(subject: &R, bounds: Bounds) -> Result<Explored, Violation> {
     let changes = bounds.changes.min(CHANGES_MAX);
     let mut explored = Explored::default();
     for changes in 1..=changes {
         explored = explore(subject, Bounds { changes, ..bounds }, 1, &|| false)?;
     }
-    Ok(explored)
+    unless_vacuous(explored)
+}
+
+fn unless_vacuous(explored: Explored) -> Result<Explored, Violation> {
+    if explored.states > 0 {
+        return Ok(explored);
+    }
+    let difference =
+        "no change was made: list an operation that changes the empty state, and set no bound to 0"
+            .to_owned();
+    Err(Violation { rule: EFFECT, history: Vec::new(), difference, scene: Box::default() })
 }
 
 /// Explores `histories` random histories of `bounds.changes` changes.
 ///
 /// # Errors
-/// The first [`Violation`].
+/// The first [`Violation`]; that of [`EFFECT`] if no change was made.
 pub fn random<R: Replicated>(
     subject: &R,
     bounds: Bounds,
@@ -95,7 +109,7 @@ pub fn random<R: Replicated>(
         explored.histories += 1;
         explored.states += history.compared;
     }
-    Ok(explored)
+    unless_vacuous(explored)
 }
 
 /// The most changes and replicas in a history from bytes.
@@ -216,7 +230,7 @@ impl<'a, R: Replicated> History<'a, R> {
         choices
     }
 
-    /// Collects the histories of two changes, or of fewer if the bounds allow no more.
+    /// Collects the histories of two changes, or of fewer if the bounds or the type allow no more.
     fn beginnings(
         &mut self,
         ops: &[R::Op],
@@ -228,6 +242,7 @@ impl<'a, R: Replicated> History<'a, R> {
             found.push(choices.clone());
             return Ok(());
         }
+        let before = found.len();
         for choice @ (replica, past, op) in self.choices(ops, bounds) {
             let Some(op) = ops.get(op) else { continue };
             if self.push(replica, past, op)? {
@@ -236,6 +251,9 @@ impl<'a, R: Replicated> History<'a, R> {
                 choices.pop();
                 self.pop();
             }
+        }
+        if found.len() == before {
+            found.push(choices.clone());
         }
         Ok(())
     }
@@ -247,15 +265,20 @@ impl<'a, R: Replicated> History<'a, R> {
         bounds: Bounds,
         stop: &Stop<'_>,
     ) -> Result<Explored, Violation> {
-        for (replica, past, op) in beginning {
-            if let Some(op) = ops.get(*op) {
-                self.push(*replica, *past, op)?;
-            }
-        }
+        self.replay(beginning, ops)?;
         let mut explored = Explored { histories: 1, states: 0 };
         self.continue_all(ops, bounds, stop, &mut explored)?;
         explored.states = self.compared;
         Ok(explored)
+    }
+
+    fn replay(&mut self, choices: &[Choice], ops: &[R::Op]) -> Result<(), Violation> {
+        for (replica, past, op) in choices {
+            if let Some(op) = ops.get(*op) {
+                self.push(*replica, *past, op)?;
+            }
+        }
+        Ok(())
     }
 
     fn continue_all(
@@ -339,6 +362,7 @@ impl<'a, R: Replicated> History<'a, R> {
         }
         let is_closed = self.closure(set) == set;
         if is_closed {
+            self.check_invariants(set)?;
             self.check_view(set)?;
             self.check_merges(set)?;
         } else if let Some(view) = self.state(set).map(|state| self.subject.view(state))
@@ -372,6 +396,29 @@ impl<'a, R: Replicated> History<'a, R> {
             self.require(MERGE, set | other, &reversed)?;
         }
         Ok(())
+    }
+
+    fn check_invariants(&self, set: Set) -> Result<(), Violation> {
+        let Some(invariant) = self.state(set).and_then(|state| self.subject.violated(state)) else {
+            return Ok(());
+        };
+        Err(self.violation(invariant, set, format!("readers see {}", self.view_text(set))))
+    }
+
+    fn view_text(&self, set: Set) -> String {
+        self.state(set).map(|state| format!("{:?}", self.subject.view(state))).unwrap_or_default()
+    }
+
+    /// The history as it is printed and drawn, with a last replica that has `set`.
+    fn scene(&self, set: Set) -> Scene {
+        let numbers = |set: Set| self.within(set).map(|(at, _)| at).collect();
+        let changes = self.within(Set::MAX).map(|(at, change)| SceneChange {
+            replica: change.replica,
+            past: numbers(change.past),
+            op: format!("{:?}", change.op),
+            view: self.view_text(change.past | 1 << at),
+        });
+        Scene { changes: changes.collect(), arrived: numbers(set), view: self.view_text(set) }
     }
 
     fn check_view(&self, set: Set) -> Result<(), Violation> {
@@ -417,6 +464,7 @@ impl<'a, R: Replicated> History<'a, R> {
             rule,
             history,
             difference: format!("at a replica that has {}:\n{difference}", names(set)),
+            scene: Box::new(self.scene(set)),
         }
     }
 }

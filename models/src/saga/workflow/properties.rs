@@ -12,7 +12,7 @@ use quorate::saga::workflow::{
 use quorate::saga::{Action, Cause, Kind, SagaId, StepId};
 
 use super::{STALE, WorkflowSpec};
-use quorate_check::spec::{Event, Observation, ensure};
+use quorate_check::spec::{Event, Observation, Spec, ensure};
 
 const RESULT_STAYS: &str = "a reported result or signal never changes or disappears";
 const RESULT_REACHES: &str = "a result reaches later steps and its compensation";
@@ -124,7 +124,11 @@ impl History {
         }
     }
 
-    pub(super) fn observe(&mut self, spec: &WorkflowSpec, seen: &Observation<'_, WorkflowSpec>) -> Verdict {
+    pub(super) fn observe<S: Spec<Machine = Engine>>(
+        &mut self,
+        spec: &WorkflowSpec,
+        seen: &Observation<'_, S>,
+    ) -> Verdict {
         if let Event::Requested(request) = seen.event {
             self.on_request(spec, request, seen.before);
             check_waits(spec, request.now, seen.before, seen.after)?;
@@ -298,11 +302,8 @@ impl History {
                 _ => true,
             };
             ensure(is_true, TRUE_END)?;
-            let is_required = matches!(work(spec, StepId(at)), Some(Work::Signal(_)));
-            let has_expired = spec.deadline.is_none() && saga.progress.cause == Some(Cause::DeadlineExceeded);
-            ensure(!(is_required && has_expired && state.result.is_some()), ONE_WINNER)?;
         }
-        Ok(())
+        check_expiry(spec, saga)
     }
 
     /// Everything that was reported survives a crash.
@@ -319,6 +320,15 @@ impl History {
         }
         Ok(())
     }
+}
+
+/// Without a deadline of its own, a saga expires only because a required signal is missing. Another one may have arrived.
+fn check_expiry(spec: &WorkflowSpec, saga: &Workflow) -> Verdict {
+    let has_expired = spec.deadline.is_none() && saga.progress.cause == Some(Cause::DeadlineExceeded);
+    let misses_signal = |(step, state): (&PlanStep, &StepState)| {
+        step.kind == Kind::Compensatable && matches!(step.work, Work::Signal(_)) && state.result.is_none()
+    };
+    ensure(!has_expired || spec.steps.iter().zip(&saga.steps).any(misses_signal), ONE_WINNER)
 }
 
 /// An accepted command shows in the saga of its reply.
@@ -351,7 +361,8 @@ fn check_waits(spec: &WorkflowSpec, now: WallTime, before: &Engine, after: &Engi
             let has_ended =
                 |saga: &Workflow| saga.progress.done.contains(id) || saga.progress.stuck.contains(id);
             let expires = !has_ended(old) && has_ended(new) || is.error.is_some() && was.error.is_none();
-            ensure(!expires || is.result.is_some() || has_passed, ON_TIME)?;
+            // A wait of no length ends in the step in which it begins.
+            ensure(!expires || is.result.is_some() || has_passed || wait.is_zero(), ON_TIME)?;
             if is.wakes_at.is_some() && is.wakes_at != was.wakes_at {
                 ensure(
                     (was.wakes_at.is_none() || was_stuck) && is.wakes_at == Some(now.after(wait)),

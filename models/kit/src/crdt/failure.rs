@@ -1,0 +1,144 @@
+//! Turns a history that violates a rule into the failure of a test: a trace in words, and a drawing.
+
+use super::search::{CHANGES_MAX, model};
+use super::{Bounds, EFFECT, Replicated, Violation, exhaustive};
+use crate::assertion::trace_text;
+use crate::check;
+use crate::draw::{Delivery, Drawing, Lane, LocalKind, Row, RowKind};
+
+/// Explores all histories within `bounds`, and fails a test unless all rules hold.
+///
+/// # Panics
+/// If a rule is violated, no operation has an effect, or `bounds` has more than 16 changes. For a violation, the message has a
+/// shortest history, what each replica sees, and the path of a drawing in the temporary directory.
+#[track_caller]
+pub fn assert_holds<R: Replicated>(subject: R, bounds: Bounds) {
+    assert_search(bounds, || exhaustive(&subject, bounds).err());
+}
+
+/// As [`assert_holds`], with [`stateright`] as the engine. Each history is one of its states.
+///
+/// # Panics
+/// As [`assert_holds`].
+#[track_caller]
+pub fn assert_holds_with_stateright<R: Replicated>(subject: R, bounds: Bounds) {
+    assert_search(bounds, || model::explore(subject, bounds).err());
+}
+
+#[track_caller]
+fn assert_search(Bounds { changes, .. }: Bounds, search: impl FnOnce() -> Option<Violation>) {
+    assert!(
+        changes <= CHANGES_MAX,
+        "changes is {changes}, but a search holds at most {CHANGES_MAX}: lower it"
+    );
+    if let Some(violation) = search() {
+        panic!("{}", failure(violation));
+    }
+}
+
+fn failure(Violation { rule, difference, scene, .. }: Violation) -> String {
+    if rule == EFFECT {
+        return format!("NEVER REACHED: {rule}\n{difference}");
+    }
+    let steps = scene.changes.iter().map(SceneChange::text).collect();
+    let trace = check::Violation { property: rule, steps, shortest: true, state: difference, file: None };
+    format!("VIOLATED: {rule}{}", trace_text(&trace, Some(Ok(scene.drawing(rule)))))
+}
+
+/// A history in words, and a further replica that receives some of its changes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Scene {
+    pub(super) changes: Vec<SceneChange>,
+    /// The numbers of the changes that the further replica has.
+    pub(super) arrived: Vec<usize>,
+    /// What its readers see.
+    pub(super) view: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct SceneChange {
+    pub(super) replica: u64,
+    /// The numbers of the changes that the replica had, from 0.
+    pub(super) past: Vec<usize>,
+    pub(super) op: String,
+    /// What readers of the replica see afterwards.
+    pub(super) view: String,
+}
+
+impl SceneChange {
+    fn text(&self) -> String {
+        let past: Vec<String> = self.past.iter().map(|number| (number + 1).to_string()).collect();
+        let past = if past.is_empty() { "nothing".to_owned() } else { past.join(", ") };
+        format!("replica {}, which has {past}: {}  [{}]", self.replica, self.op, self.view)
+    }
+
+    fn lane(&self) -> usize {
+        usize::try_from(self.replica).unwrap_or(0)
+    }
+}
+
+impl Scene {
+    /// Each replica has a lane. A delta arrives just before the first change that has seen it.
+    fn drawing(&self, rule: &str) -> Drawing {
+        let replicas = self.changes.iter().map(|change| change.lane() + 1).max().unwrap_or(0);
+        let lane = |number| Lane { name: format!("replica {number}"), state: Vec::new() };
+        let mut lanes: Vec<Lane> = (0..replicas).map(lane).collect();
+        let mut rows = Rows { scene: self, rows: Vec::new(), sent: Vec::new(), arrived: Vec::new() };
+        for change in &self.changes {
+            rows.deliver(&change.past, change.lane());
+            rows.make(change);
+            lanes[change.lane()].state = vec![change.view.clone()];
+        }
+        rows.deliver(&self.arrived, replicas);
+        lanes.push(Lane { name: "any replica".to_owned(), state: vec![self.view.clone()] });
+        Drawing {
+            title: "a history of changes".to_owned(),
+            violated: Some(rule.to_owned()),
+            lanes,
+            rows: rows.rows,
+            phases: Vec::new(),
+            undelivered: Vec::new(),
+            cycle: None,
+        }
+    }
+}
+
+/// The rows of a drawing so far.
+struct Rows<'a> {
+    scene: &'a Scene,
+    rows: Vec<Row>,
+    /// For each change, the number of rows before its delta was sent.
+    sent: Vec<usize>,
+    /// The deltas that have arrived: the change, and the lane.
+    arrived: Vec<(usize, usize)>,
+}
+
+impl Rows<'_> {
+    /// Delivers those of these changes that the lane `to` lacks.
+    fn deliver(&mut self, changes: &[usize], to: usize) {
+        for &number in changes {
+            let from = self.scene.changes[number].lane();
+            if from == to || self.arrived.contains(&(number, to)) {
+                continue;
+            }
+            self.arrived.push((number, to));
+            let label = format!("delta of {}", number + 1);
+            let sent = self.sent[number];
+            self.push(
+                label.clone(),
+                RowKind::Message { from, to, sent, label, delivery: Delivery::Delivered },
+            );
+        }
+    }
+
+    fn make(&mut self, change: &SceneChange) {
+        let label = vec![change.op.clone()];
+        self.push(change.text(), RowKind::Local { lane: change.lane(), kind: LocalKind::Request, label });
+        self.sent.push(self.rows.len());
+    }
+
+    /// A row has the number of the change that it belongs to, as in the trace.
+    fn push(&mut self, text: String, kind: RowKind) {
+        self.rows.push(Row { step: self.sent.len() + 1, text, at_ns: None, kind });
+    }
+}

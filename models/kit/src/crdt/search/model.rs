@@ -1,0 +1,70 @@
+//! The histories of a type as a stateright model: a state is a history, and an action adds one change.
+
+use stateright::{Checker, Model, Property};
+
+use super::{Bounds, Choice, Explored, History, Replicated, Violation, unless_vacuous};
+
+const RULES: &str = "the rules of a replicated type";
+
+/// Explores all histories within `bounds` by stateright's breadth-first search, so that a violating one is a shortest one.
+pub(in crate::crdt) fn explore<R: Replicated>(subject: R, bounds: Bounds) -> Result<Explored, Violation> {
+    let ops = subject.ops();
+    let checker = Histories { subject, ops, bounds }.checker().spawn_bfs().join();
+    if let Some(path) = checker.discovery(RULES) {
+        let Histories { subject, ops, .. } = checker.model();
+        let replayed = History::new(subject).replay(&path.last_state().choices, ops);
+        return Err(replayed.expect_err("a history violated a rule only once: the type is not deterministic"));
+    }
+    // The empty history does not count.
+    let histories = checker.unique_state_count() as u64 - 1;
+    unless_vacuous(Explored { histories, states: histories })
+}
+
+struct Histories<R: Replicated> {
+    subject: R,
+    ops: Vec<R::Op>,
+    bounds: Bounds,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct Checked {
+    choices: Vec<Choice>,
+    violates: bool,
+}
+
+impl<R: Replicated> Model for Histories<R> {
+    type State = Checked;
+    /// The longer history. All continuations are checked together, because they share the states of the shorter one.
+    type Action = Checked;
+
+    fn init_states(&self) -> Vec<Checked> {
+        vec![Checked::default()]
+    }
+
+    fn actions(&self, state: &Checked, actions: &mut Vec<Checked>) {
+        if state.violates || state.choices.len() >= self.bounds.changes {
+            return;
+        }
+        let mut history = History::new(&self.subject);
+        if history.replay(&state.choices, &self.ops).is_err() {
+            return actions.push(Checked { violates: true, ..state.clone() });
+        }
+        for choice @ (replica, past, op) in history.choices(&self.ops, self.bounds) {
+            let pushed = history.push(replica, past, &self.ops[op]);
+            if pushed == Ok(false) {
+                continue;
+            }
+            history.pop();
+            let choices = [&state.choices[..], &[choice]].concat();
+            actions.push(Checked { choices, violates: pushed.is_err() });
+        }
+    }
+
+    fn next_state(&self, _: &Checked, longer: Checked) -> Option<Checked> {
+        Some(longer)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        vec![Property::always(RULES, |_, state: &Checked| !state.violates)]
+    }
+}

@@ -1,0 +1,149 @@
+//! Checks a user's configuration of Raft in a test.
+
+use quorate::id::NodeId;
+use quorate::raft::Config;
+use quorate_check::explore::WorldCheck;
+use quorate_check::world::Limits;
+
+use super::{Application, NoApplication, RaftSpec};
+use crate::user_search::UserSearch;
+
+/// A test of a configuration of Raft: it must be valid, elect leaders, commit a command, and satisfy all safety properties.
+///
+/// Pre-vote and the quorum check multiply the states: three voters have more than 400,000 in two terms, without a crash. So the
+/// configuration is explored in three small worlds. In each, messages are lost and reordered.
+///
+/// | world | voters | settings | what happens |
+/// |---|---|---|---|
+/// | `failover` | at most 2 | all | a command, a crash, and a second term |
+/// | `election` | at most 3 | all | the first election |
+/// | `replication` | all | all but pre-vote and the quorum check | a command; with up to 3 voters, also a crash and a second term |
+///
+/// A timer may expire at any time, so the check does not judge the lengths of timeouts. It explores no heartbeats, reads, leases,
+/// snapshots or changes of members. Traces name the voters `n0`, `n1` and so on, in the order of their ids.
+///
+/// `docs/checking.md` has an example.
+#[derive(Clone, Debug)]
+#[must_use = "call `assert_holds`"]
+pub struct ConfigCheck<A = NoApplication> {
+    config: Config,
+    application: A,
+    search: UserSearch,
+}
+
+impl ConfigCheck {
+    /// Checks `config` with commands of one byte.
+    pub const fn new(config: Config) -> Self {
+        Self::with_application(config, NoApplication)
+    }
+}
+
+impl<A: Application> ConfigCheck<A> {
+    /// Checks `config` with the commands of `application`, and checks the application's properties too.
+    pub const fn with_application(config: Config, application: A) -> Self {
+        Self { config, application, search: UserSearch::DEFAULT }
+    }
+
+    /// Sets the number of states at which the search of a world stops, and the test fails: 2 million by default.
+    pub const fn max_states(mut self, states: u64) -> Self {
+        self.search.max_states = states;
+        self
+    }
+
+    /// Uses stateright as the engine.
+    pub const fn with_stateright(mut self) -> Self {
+        self.search.uses_stateright = true;
+        self
+    }
+
+    /// Explores every state of the three worlds.
+    ///
+    /// # Panics
+    /// If a property is violated: with a shortest trace, the nodes at its end, and the path of a drawing. Also if the configuration is
+    /// invalid or has no voters, if no leader is elected or no command commits, or if a search stops early.
+    #[track_caller]
+    pub fn assert_holds(self) {
+        let Some(first) = self.config.voters.first() else {
+            panic!("INVALID: voters is empty: list the voters with which the cluster is created")
+        };
+        if let Err(error) = self.config.validate(*first) {
+            panic!("INVALID: {error}");
+        }
+        for world in [self.failover(), self.election(), self.replication()] {
+            self.search.assert_holds(&world);
+        }
+    }
+
+    fn failover(&self) -> WorldCheck<RaftSpec<A>> {
+        let spec = with_second_term(with_command(self.spec(2)));
+        let limits = Limits { crashes: Some(1), ..limits(&spec) };
+        world("failover", "two voters, a command, a crash and a second term", spec, limits)
+    }
+
+    fn election(&self) -> WorldCheck<RaftSpec<A>> {
+        let spec = self.spec(3);
+        let limits = Limits { requests: Some(0), ..limits(&spec) };
+        world("election", "the first election among three voters", spec, limits)
+    }
+
+    fn replication(&self) -> WorldCheck<RaftSpec<A>> {
+        let mut spec = with_command(self.spec(usize::MAX)).configured(|config| {
+            config.pre_vote = false;
+            config.check_quorum = false;
+        });
+        let mut limits = limits(&spec);
+        if spec.config.voters.len() <= 3 {
+            spec = with_second_term(spec);
+            limits.crashes = Some(1);
+        }
+        world("replication", "all voters, without pre-vote and the quorum check", spec, limits)
+    }
+
+    /// The configuration with at most `max_voters`, in its first term.
+    fn spec(&self, max_voters: usize) -> RaftSpec<A> {
+        let max_term = 1;
+        let spec =
+            RaftSpec::with_application(self.config.voters.len() as u64, max_term, self.application.clone());
+        let spec = RaftSpec { has_probes: false, ..spec.without_heartbeats() };
+        spec.configured(|config| {
+            config.clone_from(&self.config);
+            config.voters.truncate(max_voters);
+        })
+    }
+}
+
+/// The first voter leads, and has just received a command.
+fn with_command<A: Application>(mut spec: RaftSpec<A>) -> RaftSpec<A> {
+    spec.starts_with_leader = true;
+    spec.expect.commits = true;
+    spec
+}
+
+/// The last voter may campaign in the second term.
+fn with_second_term<A: Application>(mut spec: RaftSpec<A>) -> RaftSpec<A> {
+    spec.max_term = 2;
+    spec.expect.reelects = true;
+    let NodeId(last) = spec.config.voters.last().copied().unwrap_or(NodeId(0));
+    spec.with_candidates(&[(2, last)])
+}
+
+/// One request, no crash, and room for one broadcast.
+fn limits<A>(spec: &RaftSpec<A>) -> Limits {
+    let peers = spec.config.voters.len() as u64 - 1;
+    Limits {
+        in_flight: Some(peers.max(2)),
+        requests: Some(1),
+        crashes: Some(0),
+        duplicates: Some(0),
+        ..Limits::default()
+    }
+}
+
+fn world<A: Application>(
+    name: &'static str,
+    varies: &'static str,
+    spec: RaftSpec<A>,
+    limits: Limits,
+) -> WorldCheck<RaftSpec<A>> {
+    WorldCheck::new("raft", name, varies, move |_| (spec.clone(), limits))
+}

@@ -1,0 +1,166 @@
+//! Checks a user's plan of a saga in a test.
+
+use std::time::Duration;
+
+use quorate::id::ClusterId;
+use quorate::id::RequestId;
+use quorate::saga::workflow::{Command, Config, Plan, PlanStep, Status, Work, Workflow};
+use quorate::saga::{StepId, Version};
+use quorate_check::explore::WorldCheck;
+use quorate_check::world::Limits;
+
+use super::WorkflowSpec;
+use super::plan_spec::{Invariant, PlanSpec};
+use crate::user_search::UserSearch;
+
+/// A test of the plan of a saga, on the engine that `driver::sagas` runs.
+///
+/// One saga starts. Each call succeeds, fails with an unknown outcome, or is refused. Signals and a cancellation arrive at any time or
+/// never, waits and the deadline expire, and the process crashes between any two records. The engine's promises and your invariants must hold
+/// throughout, and the saga must be able to complete.
+///
+/// Your functions are not called. A retry has no backoff, and no operator resolves a stuck step. `docs/checking.md` has an example.
+#[derive(Clone, Debug)]
+#[must_use = "call `assert_holds`"]
+pub struct PlanCheck {
+    spec: PlanSpec,
+    max_attempts: u16,
+    max_crashes: u64,
+    search: UserSearch,
+}
+
+impl PlanCheck {
+    /// Takes the result of `driver::sagas::Saga::plan_parts`, or the arguments of [`Plan::new`].
+    ///
+    /// # Panics
+    /// If they form no valid plan.
+    #[track_caller]
+    pub fn new((name, version, deadline, steps): (&str, Version, Option<Duration>, Vec<PlanStep>)) -> Self {
+        if let Err(error) = Plan::new(name, version, deadline, steps.clone()) {
+            panic!("INVALID: {error}");
+        }
+        let Config { max_restarts, max_calls, .. } = Config::new(ClusterId(1), Vec::new(), 0);
+        let workflow = WorkflowSpec {
+            script: script(name, version, &steps),
+            steps,
+            deadline,
+            max_restarts,
+            max_calls,
+            failures: true,
+            refusals: true,
+            // Not every plan can be compensated, and nobody gives up.
+            expect: [true, false, false],
+            ..WorkflowSpec::default()
+        };
+        let spec = PlanSpec { workflow, invariants: Vec::new() };
+        Self { spec, max_attempts: 1, max_crashes: 1, search: UserSearch::DEFAULT }
+    }
+
+    /// Adds an invariant. It must hold after each step of the engine, and after each recovery.
+    pub fn always(mut self, name: &'static str, holds: fn(&SagaView<'_>) -> bool) -> Self {
+        self.spec.invariants.push(Invariant { name, holds });
+        self
+    }
+
+    /// Lowers the attempts of each step and each compensation to this number: 1 by default. A crash repeats a call all the same.
+    pub const fn max_attempts(mut self, attempts: u16) -> Self {
+        self.max_attempts = attempts;
+        self
+    }
+
+    /// Sets the most crashes in a run: 1 by default.
+    pub const fn max_crashes(mut self, crashes: u64) -> Self {
+        self.max_crashes = crashes;
+        self
+    }
+
+    /// Sets the number of states at which the search stops, and the test fails: 2 million by default.
+    pub const fn max_states(mut self, states: u64) -> Self {
+        self.search.max_states = states;
+        self
+    }
+
+    /// Uses stateright as the engine.
+    pub const fn with_stateright(mut self) -> Self {
+        self.search.uses_stateright = true;
+        self
+    }
+
+    /// Explores every run.
+    ///
+    /// # Panics
+    /// If a property is violated: with a shortest trace, the saga at its end, and the path of a drawing. Also if the saga never
+    /// completes, if the search stops early, or if `max_attempts` is 0.
+    #[track_caller]
+    #[inline] // Only a crate that calls this function compiles the checker for its spec.
+    pub fn assert_holds(self) {
+        let Self { mut spec, max_attempts, max_crashes, search } = self;
+        assert!(max_attempts > 0, "max_attempts is 0, but must be at least 1");
+        for PlanStep { policy, .. } in &mut spec.workflow.steps {
+            policy.max_attempts = policy.max_attempts.min(max_attempts);
+            policy.max_undo_attempts = policy.max_undo_attempts.min(max_attempts);
+            policy.backoff = Duration::ZERO;
+        }
+        let limits = Limits { crashes: Some(max_crashes), ..Limits::default() };
+        let varies = "results of calls, signals, a cancellation, time and crashes";
+        search.assert_holds(&WorldCheck::new("saga", "plan", varies, move |_| (spec.clone(), limits)));
+    }
+}
+
+/// The start, the cancellation, and one signal for each step that waits for one.
+fn script(name: &str, version: Version, steps: &[PlanStep]) -> Vec<Command> {
+    const KEY: &str = "a";
+    let start =
+        Command::Start { id: RequestId(0), key: KEY.into(), name: name.into(), version, input: [].into() };
+    let cancel = Command::Cancel { id: RequestId(1), key: KEY.into() };
+    let waiting = steps.iter().filter(|step| matches!(step.work, Work::Signal(_) | Work::OptionalSignal(_)));
+    let signals = (2..).zip(waiting).map(|(id, step)| Command::Signal {
+        id: RequestId(id),
+        key: KEY.into(),
+        step: step.name.clone(),
+        value: [].into(),
+        unfit: Vec::new(),
+    });
+    [start, cancel].into_iter().chain(signals).collect()
+}
+
+/// A saga as an invariant of a [`PlanCheck`] sees it.
+#[derive(Clone, Copy, Debug)]
+pub struct SagaView<'a>(pub(super) &'a Workflow);
+
+impl SagaView<'_> {
+    /// How far the saga is.
+    #[must_use]
+    pub fn status(&self) -> Status {
+        let has_plan = true;
+        self.0.status(has_plan)
+    }
+
+    /// Whether the step has succeeded while the saga ran forward. A later compensation does not change that.
+    ///
+    /// # Panics
+    /// If the plan has no such step.
+    #[must_use]
+    #[track_caller]
+    pub fn is_done(&self, step: &str) -> bool {
+        self.0.progress.done.contains(self.id(step))
+    }
+
+    /// Whether a call of the step runs, has succeeded or has an unknown outcome, and no compensation has succeeded.
+    ///
+    /// # Panics
+    /// If the plan has no such step.
+    #[must_use]
+    #[track_caller]
+    pub fn may_have_effect(&self, step: &str) -> bool {
+        self.0.effects().contains(self.id(step))
+    }
+
+    #[track_caller]
+    fn id(&self, step: &str) -> StepId {
+        let Some(id) = self.0.step_named(step) else {
+            panic!("the plan has no step {step:?}: name one of {:?}", self.0.outline.steps)
+        };
+        id
+    }
+}

@@ -1,0 +1,185 @@
+//! The world of a user's plan: the engine's properties with the user's invariants, real durations, and traces that name the steps.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use quorate::durable::{Record, RecoverError};
+use quorate::id::NodeId;
+use quorate::saga::workflow::{
+    Command, Engine, Entry, Event, Notice, Request, Returned, StepState, WallTime, Workflow,
+};
+use quorate::saga::{Action, StepId};
+use quorate_check::node::ImageOf;
+use quorate_check::spec::{Environment, Extensions, Observation, Property, Rendering, Shown, Spec, ensure};
+use quorate_check::world::World;
+
+use super::check::SagaView;
+use super::{History, WorkflowSpec};
+
+#[derive(Clone, Debug)]
+pub(super) struct PlanSpec {
+    pub(super) workflow: WorkflowSpec,
+    pub(super) invariants: Vec<Invariant>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Invariant {
+    pub(super) name: &'static str,
+    pub(super) holds: fn(&SagaView<'_>) -> bool,
+}
+
+impl Spec for PlanSpec {
+    type Machine = Engine;
+    type History = History;
+
+    fn nodes(&self) -> usize {
+        1
+    }
+
+    fn recover(&self, node: NodeId, disk: &ImageOf<Self>, applied: u64) -> Result<Engine, RecoverError> {
+        self.workflow.recover(node, disk, applied)
+    }
+
+    fn check_durable_state(&self, engine: &Engine, disk: &ImageOf<Self>) -> Result<(), &'static str> {
+        self.workflow.check_durable_state(engine, disk)
+    }
+
+    fn requests(&self, world: &World<Self>, _: NodeId, requests: &mut Vec<Request>) {
+        let history = world.history();
+        let mut commands = self.workflow.commands(history);
+        // The engine refuses any other command before the start.
+        let sagas = || world.machines().flat_map(Engine::sagas);
+        if sagas().next().is_none() {
+            commands.retain(|command| matches!(command, Command::Start { .. }));
+        }
+        // Time leaps to an alarm, because nothing is due in between. The last instant stands for "never".
+        let alarms: BTreeSet<WallTime> = sagas().flat_map(|saga| self.alarms(saga)).collect();
+        for now in alarms.into_iter().filter(|at| history.clock < at.0 && at.0 < u64::MAX) {
+            let later = commands.iter().cloned().chain([Command::Tick]);
+            requests.extend(later.map(|command| Request { now, command }));
+        }
+        commands.extend(history.needs_tick.then_some(Command::Tick));
+        let now = WallTime(history.clock);
+        requests.extend(commands.into_iter().map(|command| Request { now, command }));
+    }
+
+    fn observe(&self, seen: &Observation<'_, Self>, history: &mut History) -> Result<(), &'static str> {
+        history.observe(&self.workflow, seen)?;
+        for saga in seen.after.sagas() {
+            for Invariant { name, holds } in &self.invariants {
+                ensure(holds(&SagaView(saga)), name)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        let mut all = self.workflow.engine_properties();
+        all.extend(self.invariants.iter().map(|invariant| Property::observed(invariant.name)));
+        all
+    }
+
+    fn extensions(&self) -> Extensions<'_, Self> {
+        Extensions { environment: self, rendering: self, ..Extensions::default() }
+    }
+}
+
+impl Environment<Self> for PlanSpec {
+    /// The timer only asks for the time, and any request may bring that.
+    fn can_expire(&self, _: NodeId, (): &()) -> bool {
+        false
+    }
+}
+
+impl Rendering<Self> for PlanSpec {
+    fn summary(&self, engine: &Engine) -> String {
+        engine.sagas().next().map_or_else(|| "no saga".to_owned(), saga_text)
+    }
+
+    fn show(&self, shown: &Shown<'_, Self>) -> String {
+        match shown {
+            Shown::Request(Request { now: WallTime(0), command }) => self.command_text(command),
+            Shown::Request(Request { now, command }) => {
+                format!("{}, at {:?}", self.command_text(command), Duration::from_nanos(now.0))
+            }
+            Shown::Notice(Notice::Call(call)) => format!("{:?} {}", call.action, self.name(call.step)),
+            Shown::Notice(Notice::Accepted { .. }) => "accepted".to_owned(),
+            Shown::Notice(Notice::Settled(saga)) => format!("{:?}", SagaView(saga).status()),
+            Shown::Record(Record::Append { entries, .. }) => {
+                entries.iter().map(|entry| self.entry_text(entry)).collect::<Vec<_>>().join(" and ")
+            }
+            other => other.debug(),
+        }
+    }
+}
+
+impl PlanSpec {
+    /// The deadline of a saga that has not ended, and the end of each of its waits.
+    fn alarms(&self, saga: &Workflow) -> Vec<WallTime> {
+        if saga.ended_at.is_some() {
+            return Vec::new();
+        }
+        let deadline = self.workflow.deadline.map(|deadline| saga.started_at.after(deadline));
+        let waiting = (0..).map(StepId).zip(&saga.steps).filter(|(id, _)| !saga.progress.done.contains(*id));
+        waiting.filter_map(|(_, step)| step.wakes_at).chain(deadline).collect()
+    }
+
+    fn name(&self, step: StepId) -> &str {
+        self.workflow.steps.get(usize::from(step.0)).map_or("an unknown step", |step| &step.name)
+    }
+
+    fn entry_text(&self, entry: &Entry) -> String {
+        match entry {
+            Entry::Saga(_) => "the whole saga".to_owned(),
+            Entry::Event(_, Event::Called(step)) => format!("{} is called", self.name(*step)),
+            Entry::Event(_, Event::Done(step, _)) => format!("{} is done", self.name(*step)),
+            Entry::Event(_, Event::Refused(step, _)) => format!("{} is refused", self.name(*step)),
+            Entry::Event(_, Event::Failed(step, ..)) => format!("{} has failed", self.name(*step)),
+            Entry::Event(_, Event::Signalled(step, _)) => format!("{} is signalled", self.name(*step)),
+            Entry::Event(_, event) => format!("{event:?}"),
+            other => format!("{other:?}"),
+        }
+    }
+
+    fn command_text(&self, command: &Command) -> String {
+        match command {
+            Command::Start { name, version, .. } => format!("start {name} {version}"),
+            Command::Cancel { .. } => "cancel".to_owned(),
+            Command::Signal { step, .. } => format!("signal {step}"),
+            Command::Tick => "read the clock".to_owned(),
+            Command::Answer { step, returned, .. } => {
+                let outcome = match returned {
+                    Returned::Done(_) => "success",
+                    Returned::Refused(_) => "refusal",
+                    _ => "failure",
+                };
+                format!("record the {outcome} of {}", self.name(*step))
+            }
+            other => format!("{other:?}"),
+        }
+    }
+}
+
+/// The status, and then each step. A trace shows the parts that change.
+fn saga_text(saga: &Workflow) -> String {
+    let steps = (0..).map(StepId).zip(saga.outline.steps.iter().zip(&saga.steps));
+    let steps = steps.map(|(id, (name, state))| format!("{name} {}", step_text(saga, id, state)));
+    let status = format!("{:?}", SagaView(saga).status());
+    [status].into_iter().chain(steps).collect::<Vec<_>>().join(", ")
+}
+
+fn step_text(saga: &Workflow, id: StepId, state: &StepState) -> &'static str {
+    match state.running {
+        Some(Action::Do) => "called",
+        Some(_) => "undoing",
+        None if saga.stuck().contains(id) => "stuck",
+        None if saga.progress.undone.contains(id) => "undone",
+        None if saga.progress.done.contains(id) => "done",
+        None if state.may_have_effect && state.result.is_some() => "done late",
+        None if state.may_have_effect => "in doubt",
+        None if state.is_refused => "refused",
+        None if state.result.is_some() => "signalled",
+        None if state.wakes_at.is_some() => "waiting",
+        None => "idle",
+    }
+}

@@ -1,0 +1,72 @@
+//! Configurations of Raft that a user checks in one call.
+
+use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::raft::{Config, Notice, Request};
+use quorate_check::spec::{Property, ensure};
+use quorate_check::world::World;
+use quorate_models::raft::{Application, ConfigCheck, RaftSpec};
+
+use super::assert_explained;
+
+fn config(voters: u64) -> Config {
+    Config::new(ClusterId(7), (1..=voters).map(NodeId))
+}
+
+#[test]
+fn a_configuration_holds_on_both_engines() {
+    // The guide checks three voters.
+    ConfigCheck::new(config(2)).assert_holds();
+    ConfigCheck::new(config(1)).with_stateright().assert_holds();
+}
+
+#[test]
+#[should_panic(expected = "INVALID: max_append_entries is 0")]
+fn an_invalid_configuration_names_its_field() {
+    let mut config = config(3);
+    config.max_append_entries = 0;
+    ConfigCheck::new(config).assert_holds();
+}
+
+#[test]
+#[should_panic(expected = "INVALID: voters is empty")]
+fn a_configuration_without_voters_fails() {
+    ConfigCheck::new(config(0)).assert_holds();
+}
+
+#[test]
+#[should_panic(expected = "INCOMPLETE: the search stopped")]
+fn a_configuration_with_too_many_states_fails() {
+    ConfigCheck::new(config(3)).max_states(0).assert_holds();
+}
+
+const ONLY_COMMANDS: &str = "each entry is a command";
+
+/// It overlooks that a new leader commits an entry without a command.
+#[derive(Clone, Debug)]
+struct Naive;
+
+impl Application for Naive {
+    type Command = u8;
+    type Replica = ();
+
+    fn requests(&self, _: &World<RaftSpec<Self>>, _: NodeId, requests: &mut Vec<Request<u8>>) {
+        requests.push(Request::Propose { id: RequestId(0), commands: [7].into_iter().collect() });
+    }
+
+    fn on_notice(&self, (): &mut (), notice: &Notice<u8>) -> Result<(), &'static str> {
+        let Notice::Committed { first, entries } = notice else { return Ok(()) };
+        ensure(first.0 == 1 || entries.iter().all(|entry| entry.command().is_some()), ONLY_COMMANDS)
+    }
+
+    fn properties(&self) -> Vec<Property<RaftSpec<Self>>> {
+        vec![Property::observed(ONLY_COMMANDS)]
+    }
+}
+
+#[test]
+fn a_violation_in_a_configuration_is_explained() {
+    let check = ConfigCheck::with_application(config(3), Naive);
+    let words = ["in the world `failover`", ONLY_COMMANDS, "timer election", "\nn1: leader"];
+    assert_explained(|| check.clone().assert_holds(), &words);
+    assert_explained(|| check.with_stateright().assert_holds(), &words);
+}

@@ -1,0 +1,80 @@
+//! Sagas of the driver that a user checks in one call.
+
+use std::time::Duration;
+
+use quorate_driver::driver::sagas::{Failure, Saga, Status, Step};
+use quorate_models::saga::PlanCheck;
+
+use super::assert_explained;
+
+const HOUR: Duration = Duration::from_secs(3600);
+const PAID: &str = "only paid goods are shipped";
+
+fn run(_: Step<u32>) -> Result<(), Failure> {
+    panic!("the check calls no function")
+}
+
+fn undo(step: Step<u32>, _: Option<()>) -> Result<(), Failure> {
+    run(step)
+}
+
+fn check(saga: &Saga<u32>) -> PlanCheck {
+    PlanCheck::new(saga.plan_parts().unwrap())
+}
+
+fn order() -> Saga<u32> {
+    Saga::new("order").version(3).blocking_step("charge", run, undo).blocking_step("ship", run, undo)
+}
+
+fn check_payment(saga: &Saga<u32>) -> PlanCheck {
+    check(saga).always(PAID, |saga| !saga.may_have_effect("ship") || saga.is_done("charge"))
+}
+
+#[test]
+fn a_plan_holds_on_both_engines() {
+    check_payment(&order()).max_attempts(2).max_crashes(0).assert_holds();
+    check_payment(&order()).max_crashes(0).with_stateright().assert_holds();
+}
+
+#[test]
+fn a_missing_dependency_is_explained() {
+    let check = check_payment(&order().after(&[]));
+    let words = [PAID, "start order v", "n0: Running, charge called, ship called"];
+    assert_explained(|| check.clone().assert_holds(), &words);
+    assert_explained(|| check.with_stateright().assert_holds(), &words);
+}
+
+#[test]
+fn a_signal_that_never_arrives_is_explained() {
+    let saga = Saga::new("order").blocking_pivot("charge", run).signal::<()>("receipt", HOUR);
+    let check = check(&saga).always("no wait needs an operator", |saga| {
+        saga.status() != Status::Stuck || !saga.is_done("charge")
+    });
+    assert_explained(|| check.assert_holds(), &["success of charge", "at 3600s", "receipt stuck"]);
+}
+
+#[test]
+fn waits_of_each_kind_and_length_hold() {
+    let waits = Saga::new("waits").signal::<()>("first", HOUR).signal::<()>("second", HOUR);
+    check(&waits).max_crashes(0).assert_holds();
+    let waits = Saga::new("waits").sleep("none", Duration::ZERO).optional_signal::<()>("ever", Duration::MAX);
+    check(&waits).max_crashes(0).assert_holds();
+}
+
+#[test]
+#[should_panic(expected = "NEVER REACHED: a workflow is completed")]
+fn a_saga_that_sleeps_past_its_deadline_fails() {
+    check(&Saga::new("late").deadline(HOUR).sleep("nap", 2 * HOUR)).assert_holds();
+}
+
+#[test]
+#[should_panic(expected = "INCOMPLETE: the search stopped")]
+fn an_invariant_about_an_unknown_step_fails() {
+    check(&order()).always("a typing error", |saga| !saga.is_done("shop")).assert_holds();
+}
+
+#[test]
+fn a_mistake_in_the_definition_yields_no_plan() {
+    let error = order().after(&["pack"]).plan_parts().unwrap_err();
+    assert!(error.to_string().contains("\"pack\", which is no earlier step"), "{error}");
+}
