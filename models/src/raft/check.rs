@@ -17,7 +17,7 @@ use crate::user_search::UserSearch;
 /// |---|---|---|---|
 /// | `failover` | at most 2 | all | a command, a crash, and a second term |
 /// | `election` | at most 3 | all | the first election |
-/// | `replication` | all | all but pre-vote and the quorum check | a command; with up to 3 voters, also a crash and a second term |
+/// | `replication` | all | all but pre-vote and the quorum check | a command and a crash; with up to 3 voters, also a second term |
 ///
 /// A timer may expire at any time, so the check does not judge the lengths of timeouts. It explores no heartbeats, reads, leases,
 /// snapshots or changes of members. Traces name the voters `n0`, `n1` and so on, in the order of their ids.
@@ -76,13 +76,13 @@ impl<A: Application> ConfigCheck<A> {
 
     fn failover(&self) -> WorldCheck<RaftSpec<A>> {
         let spec = with_second_term(with_command(self.spec(2)));
-        let limits = Limits { crashes: Some(1), ..limits(&spec) };
+        let limits = limits(&spec);
         world("failover", "two voters, a command, a crash and a second term", spec, limits)
     }
 
     fn election(&self) -> WorldCheck<RaftSpec<A>> {
         let spec = self.spec(3);
-        let limits = Limits { requests: Some(0), ..limits(&spec) };
+        let limits = Limits { requests: Some(0), crashes: Some(0), ..limits(&spec) };
         world("election", "the first election among three voters", spec, limits)
     }
 
@@ -91,11 +91,10 @@ impl<A: Application> ConfigCheck<A> {
             config.pre_vote = false;
             config.check_quorum = false;
         });
-        let mut limits = limits(&spec);
         if spec.config.voters.len() <= 3 {
             spec = with_second_term(spec);
-            limits.crashes = Some(1);
         }
+        let limits = limits(&spec);
         world("replication", "all voters, without pre-vote and the quorum check", spec, limits)
     }
 
@@ -127,13 +126,13 @@ fn with_second_term<A: Application>(mut spec: RaftSpec<A>) -> RaftSpec<A> {
     spec.with_candidates(&[(2, last)])
 }
 
-/// One request, no crash, and room for one broadcast.
+/// One request, one crash, and room for one broadcast.
 fn limits<A>(spec: &RaftSpec<A>) -> Limits {
     let peers = spec.config.voters.len() as u64 - 1;
     Limits {
         in_flight: Some(peers.max(2)),
         requests: Some(1),
-        crashes: Some(0),
+        crashes: Some(1),
         duplicates: Some(0),
         ..Limits::default()
     }

@@ -14,8 +14,7 @@ fn config(voters: u64) -> Config {
 
 #[test]
 fn a_configuration_holds_on_both_engines() {
-    // The guide checks three voters.
-    ConfigCheck::new(config(2)).assert_holds();
+    ConfigCheck::new(config(3)).assert_holds();
     ConfigCheck::new(config(1)).with_stateright().assert_holds();
 }
 

@@ -46,6 +46,8 @@ pub(super) struct DefinedStep {
     pub(super) undo: Option<Function>,
 }
 
+type PlanParts<'a> = (&'a str, Version, Option<Duration>, Vec<PlanStep>);
+
 pub(super) type Outcome = Result<Returned, Failure>;
 #[cfg(feature = "driver-tokio")]
 type Task = core::pin::Pin<Box<dyn Future<Output = Outcome> + Send>>;
@@ -204,7 +206,7 @@ impl<I: Value> Saga<I> {
     ///
     /// # Errors
     /// The mistake in the definition that [`Setup::open`](super::Setup::open) would report.
-    pub fn plan_parts(&self) -> Result<(&str, Version, Option<Duration>, Vec<PlanStep>), ConfigError> {
+    pub fn plan_parts(&self) -> Result<PlanParts<'_>, ConfigError> {
         let Defined { name, version, deadline, steps, .. } = &self.defined;
         self.defined.plan()?;
         Ok((name, *version, *deadline, steps.iter().map(|step| step.plan.clone()).collect()))
