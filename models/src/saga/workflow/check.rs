@@ -19,7 +19,8 @@ use crate::user_search::UserSearch;
 /// never, waits and the deadline expire, and the process crashes between any two records. The engine's promises and your invariants must hold
 /// throughout, and the saga must be able to complete.
 ///
-/// Your functions are not called. A retry has no backoff, and no operator resolves a stuck step. `docs/checking.md` has an example.
+/// Your functions are not called. A retry has no backoff, no operator resolves a stuck step, and each request waits until earlier
+/// records are durable. `docs/checking.md` has an example.
 #[derive(Clone, Debug)]
 #[must_use = "call `assert_holds`"]
 pub struct PlanCheck {

@@ -45,17 +45,21 @@ impl Spec for PlanSpec {
     }
 
     fn requests(&self, world: &World<Self>, _: NodeId, requests: &mut Vec<Request>) {
+        // Requests that overtake the disk multiply the states, whatever the plan. The engine's own worlds explore them.
+        if world.nodes().iter().any(|node| node.ledger.has_pending()) {
+            return;
+        }
         let history = world.history();
         let mut commands = self.workflow.commands(history);
-        // The engine refuses any other command before the start.
-        let sagas = || world.machines().flat_map(Engine::sagas);
-        if sagas().next().is_none() {
-            commands.retain(|command| matches!(command, Command::Start { .. }));
+        let saga = world.machines().flat_map(Engine::sagas).next();
+        // A signal or a cancellation changes nothing before the start, or after the end.
+        if saga.is_none_or(|saga| saga.ended_at.is_some()) {
+            commands.retain(|command| !matches!(command, Command::Signal { .. } | Command::Cancel { .. }));
         }
         // Time leaps to an alarm, because nothing is due in between. The last instant stands for "never".
-        let alarms: BTreeSet<WallTime> = sagas().flat_map(|saga| self.alarms(saga)).collect();
+        let alarms: BTreeSet<WallTime> = saga.into_iter().flat_map(|saga| self.alarms(saga)).collect();
         for now in alarms.into_iter().filter(|at| history.clock < at.0 && at.0 < u64::MAX) {
-            let later = commands.iter().cloned().chain([Command::Tick]);
+            let later = [Command::Tick].into_iter().chain(commands.iter().cloned());
             requests.extend(later.map(|command| Request { now, command }));
         }
         commands.extend(history.needs_tick.then_some(Command::Tick));
