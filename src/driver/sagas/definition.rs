@@ -46,6 +46,8 @@ pub(super) struct DefinedStep {
     pub(super) undo: Option<Function>,
 }
 
+type PlanParts<'a> = (&'a str, Version, Option<Duration>, Vec<PlanStep>);
+
 pub(super) type Outcome = Result<Returned, Failure>;
 #[cfg(feature = "driver-tokio")]
 type Task = core::pin::Pin<Box<dyn Future<Output = Outcome> + Send>>;
@@ -197,6 +199,17 @@ impl<I: Value> Saga<I> {
     #[must_use]
     pub fn policy(self, change: impl FnOnce(&mut Policy)) -> Self {
         self.change_last("policy", |step| change(&mut step.policy))
+    }
+
+    /// The name, the version, the deadline and the steps, without their functions: the arguments of [`Plan::new`]. The model checker
+    /// takes them, in `quorate_models::saga::PlanCheck`.
+    ///
+    /// # Errors
+    /// The mistake in the definition that [`Setup::open`](super::Setup::open) would report.
+    pub fn plan_parts(&self) -> Result<PlanParts<'_>, ConfigError> {
+        let Defined { name, version, deadline, steps, .. } = &self.defined;
+        self.defined.plan()?;
+        Ok((name, *version, *deadline, steps.iter().map(|step| step.plan.clone()).collect()))
     }
 
     fn change_last(mut self, method: &str, change: impl FnOnce(&mut PlanStep)) -> Self {
