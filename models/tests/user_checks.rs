@@ -2,7 +2,6 @@
 
 mod configurations;
 mod fuzzing;
-mod plans;
 mod records;
 mod replicas;
 mod specs;

@@ -1,11 +1,12 @@
-//! Sagas of the driver that a user checks in one call.
+//! The plans of sagas, each checked in one call. These tests need both the driver and the models, which do not depend on each other.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use quorate_driver::driver::sagas::{Failure, Saga, Status, Step};
+use quorate::driver::sagas::{Failure, Saga, Status, Step};
 use quorate_models::saga::PlanCheck;
 
-use super::assert_explained;
+use {run as charge, run as reserve, run as ship, undo as release};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const PAID: &str = "only paid goods are shipped";
@@ -18,6 +19,18 @@ fn undo(step: Step<u32>, _: Option<()>) -> Result<(), Failure> {
     run(step)
 }
 
+/// The check must fail with a shortest trace, a drawing, and each of `words`.
+#[track_caller]
+fn assert_explained(check: impl FnOnce(), words: &[&str]) {
+    let panic = catch_unwind(AssertUnwindSafe(check)).expect_err("the check fails");
+    let text: &String = panic.downcast_ref().unwrap();
+    for words in ["a shortest trace:\n   1. "].iter().chain(words) {
+        assert!(text.contains(words), "{words:?} is missing in\n{text}");
+    }
+    let (_, drawing) = text.split_once("its drawing: ").expect(text);
+    std::fs::remove_file(drawing).unwrap();
+}
+
 fn check(saga: &Saga<u32>) -> PlanCheck {
     PlanCheck::new(saga.plan_parts().unwrap())
 }
@@ -28,6 +41,24 @@ fn order() -> Saga<u32> {
 
 fn check_payment(saga: &Saga<u32>) -> PlanCheck {
     check(saga).always(PAID, |saga| !saga.may_have_effect("ship") || saga.is_done("charge"))
+}
+
+#[test]
+fn only_paid_goods_are_shipped() {
+    let order = Saga::new("order")
+        .blocking_step("reserve", reserve, release)
+        .blocking_pivot("charge", charge)
+        .blocking_retriable("ship", ship);
+    PlanCheck::new(order.plan_parts().unwrap())
+        .always("only paid goods are shipped", |saga| !saga.may_have_effect("ship") || saga.is_done("charge"))
+        .assert_holds();
+}
+
+#[test]
+fn the_manual_has_the_same_test() {
+    let (_, rest) = include_str!("plans.rs").split_once("#[test]").unwrap();
+    let (first_test, _) = rest.split_once("\n\n").unwrap();
+    assert!(include_str!("../../../docs/checking.md").contains(first_test), "{first_test}");
 }
 
 #[test]
