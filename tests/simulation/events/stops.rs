@@ -87,6 +87,8 @@ fn an_abrupt_stop_neither_waits_nor_reports() {
     let wait = |setup: &mut Setup| setup.options.limits.stop_timeout = PATIENCE;
     without_quorum(wait, async |sim, node| {
         drop(node.producer().publish("a", &0));
+        drop(node.append("s", ExpectedVersion::Any, events()));
+        sim.sleep(MOMENT).await;
         let began = sim.now();
         node.service().shutdown_now();
         node.close().unwrap();
