@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use crate::cli::verdict::Verdict;
 use crate::counterexample::Counterexample;
 use crate::coverage::Coverage;
 use crate::cross_checked::CrossChecked;
@@ -18,6 +17,7 @@ use crate::liveness::LivenessCheck;
 use crate::simulate::{Rng, Seeds, Simulated, Simulation};
 use crate::spec::Spec;
 use crate::trace::Replayer;
+use crate::verdict::Verdict;
 use crate::world::Limits;
 
 /// How large the bounds of a check are.

@@ -14,12 +14,14 @@
 //! }
 //! ```
 //!
+//! It needs the default feature `cli`. Without it, this module has only [`Registry`] and [`MutantConfig`].
+//!
 //! # Exit status
 //! - 0: every property holds, and every state within the bounds was expanded;
 //! - 1: a property was violated, a `sometimes` property was never reached, a mutant survived, or a history violates a
 //!   guarantee;
 //! - 2: the command was invalid or could not run, a check stopped early without finding a violation, or a large
-//!   simulation never reached a `sometimes` property.
+//!   simulation never reached a `sometimes` property or a [required state](crate::simulate::Simulated::must_reach).
 //!
 //! `replay` exits with 0 if no property is violated, with 1 if one is, and with 2 if the file cannot be read or its
 //! actions are not possible.
@@ -31,8 +33,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 
-use crate::check::{Level, Protocol};
-use crate::spec::Spec;
+use crate::check::Level;
 use crate::world;
 
 mod coverage;
@@ -58,6 +59,7 @@ mod trace;
 pub(crate) mod verdict;
 mod violation_files;
 
+pub use crate::registry::{MutantConfig, Registry};
 use engines::Engine;
 pub use screen::Screen;
 
@@ -67,102 +69,6 @@ pub const HOLDS: u8 = 0;
 pub const VIOLATED: u8 = 1;
 /// Exit status: invalid command, failed to run, or not explored to the end.
 pub const UNDECIDED: u8 = 2;
-
-/// The protocols of a command line, and how it is called.
-#[allow(missing_debug_implementations, reason = "checks are closures at heart")]
-#[allow(clippy::exhaustive_structs, reason = "written out by those who register protocols")]
-pub struct Registry {
-    /// How users call the command, for help texts and hints: `cargo verify`.
-    pub command: &'static str,
-    /// The protocols, in the order in which they are checked.
-    pub protocols: Vec<Protocol>,
-    /// Where the mutants are, and how they are applied.
-    pub mutants: MutantConfig,
-    /// The path by which a generated test reaches a protocol, with `{}` for its name: `crate::{}::protocol()`.
-    pub test_path: &'static str,
-}
-
-impl Registry {
-    /// A registry of `protocols` in a workspace with the same layout as this one.
-    #[must_use]
-    pub fn new(command: &'static str, protocols: Vec<Protocol>) -> Self {
-        Self { command, protocols, mutants: MutantConfig::default(), test_path: "crate::{}::protocol()" }
-    }
-
-    /// A registry of one protocol with one world, which has the same limits at every [`Level`]. In hints, the command
-    /// is the path of this program.
-    #[must_use]
-    pub fn of_world<S: Spec>(protocol: &'static str, spec: S, limits: world::Limits) -> Self {
-        let setup = move |_| (spec.clone(), limits);
-        let protocol =
-            Protocol::new(protocol, "this program").world("world", "everything within the limits", setup);
-        // Leaked once per process: `command` must be `&'static str`, and this path is only known at run time.
-        let program = std::env::args().next().unwrap_or_default();
-        Self::new(program.leak(), vec![protocol])
-    }
-
-    /// Simulates a protocol on one thread, up to the first failing one of `seeds`. The report has the
-    /// [failure](crate::simulate::Report::failures) and a [short trace](crate::simulate::Report::explained). `None` if
-    /// the protocol does not exist or has no simulation.
-    #[must_use]
-    pub fn simulate(
-        &self,
-        protocol: &str,
-        seeds: Range<u64>,
-        events: u64,
-    ) -> Option<crate::simulate::Report> {
-        let simulation = self.protocols.iter().find(|known| known.name == protocol)?.simulation.as_ref()?;
-        let options = crate::simulate::Options { events, ..Default::default() };
-        let plan = crate::simulate::Campaign {
-            seeds,
-            options,
-            threads: 1,
-            fail_fast: true,
-            explained_max: 1,
-            ..Default::default()
-        };
-        let stop = std::sync::atomic::AtomicBool::new(false);
-        Some(crate::simulate::campaign(&**simulation, &plan, &std::sync::atomic::AtomicU64::new(0), &stop))
-    }
-}
-
-/// Where the mutants of a workspace are, and how they are applied. The default is the layout of this workspace.
-#[derive(Clone, Debug)]
-#[allow(clippy::exhaustive_structs, reason = "built by callers, with a default for the rest")]
-pub struct MutantConfig {
-    /// The workspace's root; `None` asks cargo.
-    pub root: Option<PathBuf>,
-    /// The folder of the mutants, `PROTOCOL/NAME.toml`, relative to the root.
-    pub folder: PathBuf,
-    /// The package whose only binary is this command line.
-    pub package: String,
-    /// Whether that package has one feature for each protocol, named like the protocol, and builds with any subset of
-    /// them. If so, only the protocols of the selected mutants are built.
-    pub by_features: bool,
-    /// The `lib.rs` of the crate that gets the flag for reached lines, relative to the root.
-    pub marker_file: PathBuf,
-    /// The name of that crate in the code of other crates.
-    pub marker_crate: String,
-    /// The file that defines [`reached`](crate::planted::reached), relative to the root; overwritten in the copy.
-    pub reached_file: PathBuf,
-    /// The function that this file defines.
-    pub reached: fn() -> Option<bool>,
-}
-
-impl Default for MutantConfig {
-    fn default() -> Self {
-        Self {
-            root: None,
-            folder: "models/mutants".into(),
-            package: "quorate-models".to_owned(),
-            by_features: true,
-            marker_file: "src/lib.rs".into(),
-            marker_crate: "quorate".to_owned(),
-            reached_file: "models/kit/src/planted.rs".into(),
-            reached: crate::planted::reached,
-        }
-    }
-}
 
 /// Checks protocols exhaustively within stated bounds. Without a command: checks everything at quick bounds.
 #[derive(Debug, Parser)]

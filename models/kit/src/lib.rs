@@ -20,11 +20,21 @@
 //! | `state_machine` | a replicated state machine with its clients; needs the feature `state-machine` |
 //! | [`crdt`] | replicated data types (CRDTs) of any crate: all histories of a few changes |
 //! | [`counterexample`] | a check that must violate its property |
-//! | [`cli`] | the command line for your protocols |
+//! | [`cli`] | the command line for your protocols; needs the default feature `cli` |
+//!
+//! A check in a `#[test]` needs no command line, also to print and draw its trace. `default-features = false` halves the
+//! dependencies of such a test.
 mod assertion;
 mod cache;
 pub mod check;
+#[cfg(feature = "cli")]
 pub mod cli;
+/// What remains of the command line without the feature `cli`.
+#[cfg(not(feature = "cli"))]
+pub mod cli {
+    pub use crate::registry::{MutantConfig, Registry};
+    pub(crate) use crate::verdict;
+}
 pub mod counterexample;
 pub mod coverage;
 pub mod crdt;
@@ -42,6 +52,7 @@ mod panics;
 mod per_thread;
 pub mod planted;
 pub mod prelude;
+mod registry;
 pub mod simulate;
 pub mod spec;
 #[cfg(feature = "state-machine")]
@@ -49,6 +60,7 @@ pub mod state_machine;
 pub mod symmetry;
 pub mod trace;
 mod usage;
+mod verdict;
 pub mod walk;
 pub mod world;
 

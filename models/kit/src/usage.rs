@@ -49,6 +49,16 @@ fn cpu_seconds() -> Option<f64> {
 }
 
 /// The resident memory of this process, if the operating system reports it.
+#[cfg(target_os = "linux")]
+pub(crate) fn resident_bytes() -> Option<u64> {
+    let status = fs::read_to_string("/proc/self/status").ok()?;
+    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+    let kibibytes: u64 = line.split_whitespace().next()?.parse().ok()?;
+    Some(kibibytes * 1024)
+}
+
+/// The resident memory of this process, if the operating system reports it.
+#[cfg(not(target_os = "linux"))]
 pub(crate) fn resident_bytes() -> Option<u64> {
     memory_stats::memory_stats().map(|memory| memory.physical_mem as u64)
 }

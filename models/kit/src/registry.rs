@@ -1,0 +1,104 @@
+//! The protocols of a command line. They can be named and simulated without the feature `cli`.
+
+use std::ops::Range;
+use std::path::PathBuf;
+
+use crate::check::Protocol;
+use crate::spec::Spec;
+use crate::world;
+
+/// The protocols of a command line, and how it is called.
+#[allow(missing_debug_implementations, reason = "checks are closures at heart")]
+#[allow(clippy::exhaustive_structs, reason = "written out by those who register protocols")]
+pub struct Registry {
+    /// How users call the command, for help texts and hints: `cargo verify`.
+    pub command: &'static str,
+    /// The protocols, in the order in which they are checked.
+    pub protocols: Vec<Protocol>,
+    /// Where the mutants are, and how they are applied.
+    pub mutants: MutantConfig,
+    /// The path by which a generated test reaches a protocol, with `{}` for its name: `crate::{}::protocol()`.
+    pub test_path: &'static str,
+}
+
+impl Registry {
+    /// A registry of `protocols` in a workspace with the same layout as this one.
+    #[must_use]
+    pub fn new(command: &'static str, protocols: Vec<Protocol>) -> Self {
+        Self { command, protocols, mutants: MutantConfig::default(), test_path: "crate::{}::protocol()" }
+    }
+
+    /// A registry of one protocol with one world, which has the same limits at every [`Level`](crate::check::Level). In hints, the command
+    /// is the path of this program.
+    #[must_use]
+    pub fn of_world<S: Spec>(protocol: &'static str, spec: S, limits: world::Limits) -> Self {
+        let setup = move |_| (spec.clone(), limits);
+        let protocol =
+            Protocol::new(protocol, "this program").world("world", "everything within the limits", setup);
+        // Leaked once per process: `command` must be `&'static str`, and this path is only known at run time.
+        let program = std::env::args().next().unwrap_or_default();
+        Self::new(program.leak(), vec![protocol])
+    }
+
+    /// Simulates a protocol on one thread, up to the first failing one of `seeds`. The report has the
+    /// [failure](crate::simulate::Report::failures) and a [short trace](crate::simulate::Report::explained). `None` if
+    /// the protocol does not exist or has no simulation.
+    #[must_use]
+    pub fn simulate(
+        &self,
+        protocol: &str,
+        seeds: Range<u64>,
+        events: u64,
+    ) -> Option<crate::simulate::Report> {
+        let simulation = self.protocols.iter().find(|known| known.name == protocol)?.simulation.as_ref()?;
+        let options = crate::simulate::Options { events, ..Default::default() };
+        let plan = crate::simulate::Campaign {
+            seeds,
+            options,
+            threads: 1,
+            fail_fast: true,
+            explained_max: 1,
+            ..Default::default()
+        };
+        let stop = std::sync::atomic::AtomicBool::new(false);
+        Some(crate::simulate::campaign(&**simulation, &plan, &std::sync::atomic::AtomicU64::new(0), &stop))
+    }
+}
+
+/// Where the mutants of a workspace are, and how they are applied. The default is the layout of this workspace.
+#[derive(Clone, Debug)]
+#[allow(clippy::exhaustive_structs, reason = "built by callers, with a default for the rest")]
+pub struct MutantConfig {
+    /// The workspace's root; `None` asks cargo.
+    pub root: Option<PathBuf>,
+    /// The folder of the mutants, `PROTOCOL/NAME.toml`, relative to the root.
+    pub folder: PathBuf,
+    /// The package whose only binary is this command line.
+    pub package: String,
+    /// Whether that package has one feature for each protocol, named like the protocol, and builds with any subset of
+    /// them. If so, only the protocols of the selected mutants are built.
+    pub by_features: bool,
+    /// The `lib.rs` of the crate that gets the flag for reached lines, relative to the root.
+    pub marker_file: PathBuf,
+    /// The name of that crate in the code of other crates.
+    pub marker_crate: String,
+    /// The file that defines [`reached`](crate::planted::reached), relative to the root; overwritten in the copy.
+    pub reached_file: PathBuf,
+    /// The function that this file defines.
+    pub reached: fn() -> Option<bool>,
+}
+
+impl Default for MutantConfig {
+    fn default() -> Self {
+        Self {
+            root: None,
+            folder: "models/mutants".into(),
+            package: "quorate-models".to_owned(),
+            by_features: true,
+            marker_file: "src/lib.rs".into(),
+            marker_crate: "quorate".to_owned(),
+            reached_file: "models/kit/src/planted.rs".into(),
+            reached: crate::planted::reached,
+        }
+    }
+}
