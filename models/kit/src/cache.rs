@@ -1,9 +1,21 @@
 //! A bounded cache for the results of pure functions. Evicts entries that were not used recently.
 
+use std::any::Any;
 use std::collections::HashMap;
 use std::hash::Hash;
+use std::sync::Arc;
 
 use foldhash::fast::FixedState;
+
+use crate::erased::wrong_type;
+
+/// A cached value of any type. With it, the hash tables of a cache are compiled once for all protocols.
+pub(crate) type Shared = Arc<dyn Any + Send + Sync>;
+
+/// A value under the type with which it was cached.
+pub(crate) fn typed<T: Any + Send + Sync>(value: Shared) -> Arc<T> {
+    value.downcast().unwrap_or_else(|_| wrong_type())
+}
 
 /// Two generations of entries. Used entries move to the young generation; when that is full, the old one is
 /// dropped.
@@ -22,10 +34,26 @@ impl<K, V> Default for Cache<K, V> {
 impl<K: Eq + Hash, V: Clone> Cache<K, V> {
     /// Returns the cached value for `key`, or stores the result of `make`. Holds at most `2 * most` entries.
     pub(crate) fn get_or_insert_with(&mut self, key: K, most: usize, make: impl FnOnce() -> V) -> V {
-        if let Some(value) = self.young.get(&key) {
-            return value.clone();
+        if let Some(value) = self.get_young(&key) {
+            return value;
         }
-        let value = self.old.remove(&key).unwrap_or_else(make);
+        let value = self.remove_old(&key).unwrap_or_else(make);
+        self.insert(key, most, value)
+    }
+
+    // These three are not inlined, so that all callers with the same types of key and value share them.
+    #[inline(never)]
+    fn get_young(&self, key: &K) -> Option<V> {
+        self.young.get(key).cloned()
+    }
+
+    #[inline(never)]
+    fn remove_old(&mut self, key: &K) -> Option<V> {
+        self.old.remove(key)
+    }
+
+    #[inline(never)]
+    fn insert(&mut self, key: K, most: usize, value: V) -> V {
         if self.young.len() >= most {
             self.old = std::mem::take(&mut self.young);
         }

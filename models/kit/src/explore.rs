@@ -48,6 +48,7 @@ use stateright::Model as _;
 
 use crate::check::{Bounds, Check, Kind, Level, Progress, PropertyReport, Report, RunOptions};
 use crate::coverage::Coverage;
+use crate::erased::AnyRules;
 use crate::spec::Spec;
 use crate::trace::{Header, Replayer, WorldRef};
 use crate::usage::Usage;
@@ -165,7 +166,7 @@ impl<S: Spec> Check for WorldCheck<S> {
         let world = WorldRef::check(self.name, level, options.limits);
         let header =
             Header { explorer: Some(self.explorer.name().to_owned()), ..Header::new(self.protocol, world) };
-        let report = run_search(rules, self.explorer, &header, options, progress);
+        let report = run_search(Arc::new(rules), self.explorer, &header, options, progress);
         Report { protocol: self.protocol, name: self.name, ..report }
     }
 
@@ -204,7 +205,7 @@ pub(crate) fn bounds<S: Spec>(spec: &S, limits: &Limits) -> Bounds {
 /// are empty.
 pub fn run<S: Spec>(rules: Rules<S>, options: &RunOptions, progress: &Progress) -> Report {
     let header = Header::new("", WorldRef::check("", Level::default(), options.limits));
-    run_search(rules, Explorer::Builtin, &header, options, progress)
+    run_search(Arc::new(rules), Explorer::Builtin, &header, options, progress)
 }
 
 /// Explores every state of `spec` within `limits`, and fails a test unless all its properties hold.
@@ -230,32 +231,31 @@ pub fn assert_holds_with_stateright<S: Spec>(spec: S, limits: Limits) {
 fn assert_search<S: Spec>(spec: S, limits: Limits, explorer: Explorer) {
     let header = Header::new("", WorldRef::check("", Level::default(), Limits::default()));
     let rules = Rules::new(spec.clone(), limits);
-    let report = run_search(rules, explorer, &header, &RunOptions::default(), &Progress::default());
+    let report = run_search(Arc::new(rules), explorer, &header, &RunOptions::default(), &Progress::default());
     crate::assertion::assert_holds(&report, Some(&Rules::new(spec, limits)));
 }
 
 /// Explores everything within the rules, depth first. `header` becomes the header of a trace.
-fn run_search<S: Spec>(
-    rules: Rules<S>,
+fn run_search(
+    rules: Arc<dyn AnyRules>,
     explorer: Explorer,
     header: &Header,
     options: &RunOptions,
     progress: &Progress,
 ) -> Report {
     let (began, usage) = (Instant::now(), Usage::now());
-    let bounds = bounds(rules.spec(), rules.limits());
-    let rules = Arc::new(rules);
+    let bounds = rules.bounds();
     let Explored { counts, stopped, coverage, reached, violating_path, usage: used } = match explorer {
-        Explorer::Builtin => explore(&rules, options, progress),
+        Explorer::Builtin => explore(&*rules, options, progress),
         Explorer::Stateright => engine::explore(rules.clone(), options, progress),
     };
     let (cpu_seconds, memory_bytes) = usage.until(used);
-    let (depth, met) = (counts.depth(), premises_met(&rules));
+    let (depth, met) = (counts.depth(), premises_met(&*rules));
     let violation =
         violating_path.and_then(|path| shortest_violation(&rules, &path, header, options, progress));
     let complete = !stopped && violation.is_none();
     let properties =
-        property_reports(&rules, &reached, &met, violation.as_ref().map(|violation| violation.property));
+        property_reports(&*rules, &reached, &met, violation.as_ref().map(|violation| violation.property));
     Report {
         protocol: "",
         name: "",
@@ -278,7 +278,7 @@ fn run_search<S: Spec>(
 }
 
 /// Explores everything within the rules by the built-in search.
-fn explore<S: Spec>(rules: &Rules<S>, options: &RunOptions, progress: &Progress) -> Explored {
+fn explore(rules: &dyn AnyRules, options: &RunOptions, progress: &Progress) -> Explored {
     let (began, search) = (Instant::now(), Search::new(rules));
     let panicked = run_workers(options.threads, &|| search.work(), &|| {
         search.report_progress(progress);
@@ -289,7 +289,7 @@ fn explore<S: Spec>(rules: &Rules<S>, options: &RunOptions, progress: &Progress)
     search.report_progress(progress);
     let (usage, counts, stopped) = (Usage::now(), search.counts.total(), search.is_stopped() || panicked);
     let (violating_path, noted) = (search.path_to_violation(), search.into_reached());
-    let reached = (0..rules.properties().len()).map(|index| noted.is_reached(index)).collect();
+    let reached = (0..rules.properties().count()).map(|index| noted.is_reached(index)).collect();
     Explored { counts, stopped, coverage: rules.coverage(), reached, violating_path, usage }
 }
 
@@ -316,27 +316,27 @@ fn poll(is_done: &mut dyn FnMut() -> bool) {
 }
 
 /// For each property, in order: whether its premise was met.
-pub(crate) fn premises_met<S: Spec>(rules: &Rules<S>) -> Vec<Option<bool>> {
-    (0..rules.properties().len()).map(|place| rules.is_premise_met(place)).collect()
+pub(crate) fn premises_met(rules: &dyn AnyRules) -> Vec<Option<bool>> {
+    (0..rules.properties().count()).map(|place| rules.is_premise_met(place)).collect()
 }
 
 /// Reports each property, with whether its premise was `met`. `fallen` is the violated property.
-fn property_reports<S: Spec>(
-    rules: &Rules<S>,
+fn property_reports(
+    rules: &dyn AnyRules,
     reached: &[bool],
     met: &[Option<bool>],
     fallen: Option<&'static str>,
 ) -> Vec<PropertyReport> {
-    let report = |(at, property): (usize, &crate::spec::Property<S>)| PropertyReport {
-        name: property.name,
-        kind: property.kind,
-        holds: match property.kind {
-            Kind::Always | Kind::Eventually => fallen != Some(property.name),
+    let report = |(at, (name, kind)): (usize, (&'static str, Kind))| PropertyReport {
+        name,
+        kind,
+        holds: match kind {
+            Kind::Always | Kind::Eventually => fallen != Some(name),
             Kind::Sometimes => reached[at],
         },
         premise_met: met.get(at).copied().flatten(),
     };
-    let mut reports: Vec<_> = rules.properties().iter().enumerate().map(report).collect();
+    let mut reports: Vec<_> = rules.properties().enumerate().map(report).collect();
     // An observer may report a property that the spec does not list. It is violated all the same.
     if let Some(name) = fallen.filter(|name| reports.iter().all(|report| report.name != *name)) {
         reports.push(PropertyReport { name, kind: Kind::Always, holds: false, premise_met: None });

@@ -40,6 +40,7 @@ pub mod coverage;
 pub mod crdt;
 mod cross_checked;
 pub mod draw;
+mod erased;
 pub mod explore;
 pub mod fuzz;
 mod ghost_state;

@@ -40,6 +40,7 @@ use std::time::{Duration, Instant};
 
 use crate::check::{Bounds, Check, Kind, Level, Progress, PropertyReport, Report, RunOptions, Violation};
 use crate::draw::cycle_label;
+use crate::erased::{AnyClaim, AnyRules};
 use crate::explore::{Setup, StaterightModel, bounds, premises_met, serve};
 use crate::spec::Spec;
 use crate::trace::{Header, RecordedTrace, Replayer, WorldRef};
@@ -49,6 +50,7 @@ use crate::world::{Action, ActionOf, Limits, Rules, World};
 pub use verify::LassoError;
 
 use graph::Graph;
+pub(crate) use graph::fairness_class;
 
 /// The name of this search in reports and traces.
 const EXPLORER: &str = "lasso";
@@ -156,7 +158,7 @@ impl<S: Spec> Check for LivenessCheck<S> {
         let rules = Rules::new(spec, limits.overridden_by(&options.limits));
         let world = WorldRef::check(self.name, level, options.limits);
         let header = Header { explorer: Some(EXPLORER.to_owned()), ..Header::new(self.protocol, world) };
-        let report = check_claims(without_reductions(rules), &header, options, progress);
+        let report = check_claims(&without_reductions(rules), &header, options, progress);
         Report { protocol: self.protocol, name: self.name, ..report }
     }
 
@@ -181,7 +183,7 @@ impl<S: Spec> Check for LivenessCheck<S> {
 #[must_use]
 pub fn run<S: Spec>(rules: Rules<S>, options: &RunOptions, progress: &Progress) -> Report {
     let header = Header::new("", WorldRef::check("", Level::default(), options.limits));
-    check_claims(without_reductions(rules), &header, options, progress)
+    check_claims(&without_reductions(rules), &header, options, progress)
 }
 
 /// The same rules without symmetry and late losses, because fairness distinguishes nodes and losses.
@@ -190,21 +192,16 @@ fn without_reductions<S: Spec>(rules: Rules<S>) -> Rules<S> {
 }
 
 /// Checks every claim. `header` becomes the header of the trace to an unsafe state.
-fn check_claims<S: Spec>(
-    rules: Rules<S>,
-    header: &Header,
-    options: &RunOptions,
-    progress: &Progress,
-) -> Report {
+fn check_claims(rules: &dyn AnyRules, header: &Header, options: &RunOptions, progress: &Progress) -> Report {
     let (began, usage) = (Instant::now(), Usage::now());
-    let claims = rules.spec().extensions().liveness.leads_to();
-    let graph = Graph::build(&rules, &claims, options, progress);
-    let (coverage, met) = (rules.coverage(), premises_met(&rules));
-    let mut violation = graph.violating_state.and_then(|at| safety_violation(&rules, &graph, at, header));
+    let claims = rules.claims();
+    let graph = Graph::build(rules, &claims, options, progress);
+    let (coverage, met) = (rules.coverage(), premises_met(rules));
+    let mut violation = graph.violating_state.and_then(|at| safety_violation(rules, &graph, at, header));
     if graph.complete && violation.is_none() {
         violation = claims.iter().enumerate().find_map(|(claim, leads_to)| {
             let lasso = lasso::find(&graph, claim)?;
-            Some(lasso_violation(&rules, &graph, leads_to, &lasso, header))
+            Some(lasso_violation(rules, &graph, leads_to.as_ref(), &lasso, header))
         });
     }
     let (cpu_seconds, memory_bytes) = usage.since();
@@ -212,7 +209,7 @@ fn check_claims<S: Spec>(
         protocol: "",
         name: "",
         explorer: EXPLORER,
-        bounds: bounds(rules.spec(), rules.limits()),
+        bounds: rules.bounds(),
         withheld: graph.withheld.clone(),
         complete: graph.complete && violation.is_none() && !claims.is_empty(),
         states: graph.generated,
@@ -222,7 +219,7 @@ fn check_claims<S: Spec>(
         seconds: seconds(began.elapsed()),
         cpu_seconds,
         memory_bytes,
-        properties: property_reports(&rules, &met, &graph, &claims, violation.as_ref()),
+        properties: property_reports(rules, &met, &graph, &claims, violation.as_ref()),
         coverage,
         violation,
         expected_violation: None,
@@ -234,35 +231,35 @@ fn seconds(elapsed: Duration) -> f64 {
 }
 
 /// Reports each claim. A claim whose premise never occurred does not hold, because it would be vacuous.
-fn property_reports<S: Spec>(
-    rules: &Rules<S>,
+fn property_reports(
+    rules: &dyn AnyRules,
     met: &[Option<bool>],
     graph: &Graph,
-    claims: &[LeadsTo<S>],
+    claims: &[Box<dyn AnyClaim>],
     violation: Option<&Violation>,
 ) -> Vec<PropertyReport> {
     let fell = violation.map(|violation| violation.property);
     let claimed = claims.iter().enumerate().map(|(claim, leads_to)| PropertyReport {
-        name: leads_to.name,
+        name: leads_to.name(),
         kind: Kind::Eventually,
-        holds: fell != Some(leads_to.name) && (!graph.complete || graph.is_premise_met(claim)),
+        holds: fell != Some(leads_to.name()) && (!graph.complete || graph.is_premise_met(claim)),
         premise_met: Some(graph.is_premise_met(claim)),
     });
-    let all = rules.properties().iter().zip(met);
-    let safe = all.filter(|(property, _)| property.kind == Kind::Always);
-    let safe = safe.map(|(property, met)| PropertyReport {
-        name: property.name,
-        kind: property.kind,
-        holds: fell != Some(property.name),
+    let all = rules.properties().zip(met);
+    let safe = all.filter(|((_, kind), _)| *kind == Kind::Always);
+    let safe = safe.map(|((name, kind), met)| PropertyReport {
+        name,
+        kind,
+        holds: fell != Some(name),
         premise_met: *met,
     });
     claimed.chain(safe).collect()
 }
 
 /// The trace to a state that violates a safety property.
-fn safety_violation<S: Spec>(rules: &Rules<S>, graph: &Graph, at: u32, header: &Header) -> Option<Violation> {
+fn safety_violation(rules: &dyn AnyRules, graph: &Graph, at: u32, header: &Header) -> Option<Violation> {
     let trace = graph.trace(rules, &graph.path_to(at), |_, _| true);
-    let world = rules.replay(&trace, |_, _, _| ()).ok()?;
+    let world = rules.last_world(&trace)?;
     let property = rules.violated(&world)?;
     let (steps, state) = (rules.render(&trace), rules.describe_world(&world));
     let header = Header { property: Some(property.to_owned()), ..header.clone() };
@@ -271,22 +268,21 @@ fn safety_violation<S: Spec>(rules: &Rules<S>, graph: &Graph, at: u32, header: &
 }
 
 /// Renders a lasso and writes it as a trace file: the path to the cycle, and the cycle.
-fn lasso_violation<S: Spec>(
-    rules: &Rules<S>,
+fn lasso_violation(
+    rules: &dyn AnyRules,
     graph: &Graph,
-    claim: &LeadsTo<S>,
+    claim: &dyn AnyClaim,
     lasso: &lasso::Lasso,
     header: &Header,
 ) -> Violation {
     let whole: Vec<u32> = lasso.stem.iter().chain(lasso.cycle.iter().skip(1)).copied().collect();
     let turn = lasso.stem.len().saturating_sub(1);
-    let trace = graph.trace(rules, &whole, |place, action| place < turn || (claim.allowed_forever)(action));
+    let trace = graph.trace(rules, &whole, |place, action| place < turn || claim.allows_forever(action));
     let mut steps = rules.render(&trace);
     let turn = turn.min(steps.len());
     steps.insert(turn, format!("and {}", cycle_label(trace.actions.len() > turn)));
-    let state =
-        rules.replay(&trace, |_, _, _| ()).map(|world| rules.describe_world(&world)).unwrap_or_default();
-    let property = claim.name;
+    let state = rules.last_world(&trace).map(|world| rules.describe_world(&world)).unwrap_or_default();
+    let property = claim.name();
     let header = Header { property: Some(property.to_owned()), cycle_from: Some(turn), ..header.clone() };
     let file = rules.write(&RecordedTrace::new(header, trace)).ok();
     Violation { property, steps, shortest: false, state, file }

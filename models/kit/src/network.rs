@@ -27,6 +27,12 @@ pub struct Envelope<M> {
     pub message: M,
 }
 
+impl<M> Envelope<M> {
+    pub(crate) const fn by_ref(&self) -> Envelope<&M> {
+        Envelope { from: self.from, to: self.to, message: &self.message }
+    }
+}
+
 /// An envelope in flight, with values that are costly to compute and shared by all worlds that contain it.
 #[derive(Debug, PartialEq, Eq)]
 pub struct InFlight<M> {

@@ -110,8 +110,18 @@ impl<S: Spec> Node<S> {
         &mut self,
         records: impl IntoIterator<Item = RecordOf<S::Machine>>,
     ) -> Result<(), ApplyError> {
+        self.persist_each(&mut records.into_iter())
+    }
+
+    /// Compiled once for all kinds of iterators.
+    fn persist_each(
+        &mut self,
+        records: &mut dyn Iterator<Item = RecordOf<S::Machine>>,
+    ) -> Result<(), ApplyError> {
         let mut image = self.disk.image.clone();
-        records.into_iter().try_for_each(|record| image.apply(record))?;
+        for record in records {
+            image.apply(record)?;
+        }
         self.disk = Arc::new(Disk::new(image));
         Ok(())
     }

@@ -13,6 +13,14 @@ thread_local! {
 ///
 /// After a panic, the caller must drop everything that `task` was changing: it may be inconsistent.
 pub(crate) fn catch_panic<T>(task: impl FnOnce() -> T) -> Option<T> {
+    let was = silence();
+    let outcome = catch_unwind(AssertUnwindSafe(task)).ok();
+    QUIET.set(was);
+    outcome
+}
+
+/// Suppresses the messages of this thread's panics. Returns whether they were suppressed before.
+fn silence() -> bool {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let before = std::panic::take_hook();
@@ -22,8 +30,5 @@ pub(crate) fn catch_panic<T>(task: impl FnOnce() -> T) -> Option<T> {
             }
         }));
     });
-    let was = QUIET.replace(true);
-    let outcome = catch_unwind(AssertUnwindSafe(task)).ok();
-    QUIET.set(was);
-    outcome
+    QUIET.replace(true)
 }

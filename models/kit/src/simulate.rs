@@ -20,6 +20,7 @@
 //! | `run.rs` | one seed: a phase with faults, one without |
 //! | `shrink.rs` | shortens the trace of a failing run |
 //! | `campaign.rs` | many seeds on many threads |
+//! | `erased.rs` | the calls of the protocol; the other files do not know its types, and are compiled once |
 //!
 //! # A run
 //! The seed determines the protocol's own parameters ([`Seeds::new`]) and the faults. The protocol then runs
@@ -45,6 +46,7 @@
 
 mod campaign;
 mod digest;
+mod erased;
 mod faults;
 mod features;
 mod host;

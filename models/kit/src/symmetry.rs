@@ -11,12 +11,10 @@ use std::sync::Arc;
 use quorate::id::{Permutation, Permute};
 use smallvec::SmallVec;
 
-use crate::cache::Cache;
+use crate::cache::{Cache, Shared, typed};
 use crate::ghost_state::GhostState;
 use crate::hash::{fingerprint, mix};
-use crate::network::InFlight;
-use crate::node::Frozen;
-use crate::spec::{MessageOf, Spec};
+use crate::spec::Spec;
 use crate::world::{Rules, World, node_index};
 
 /// A renaming: node `i` becomes node `to[i]`.
@@ -29,16 +27,11 @@ type Summaries = SmallVec<[(u8, u64); 8]>;
 const CACHE_CAPACITY: usize = 1 << 14;
 
 /// Cached results of renaming, by fingerprint and renaming. There are far fewer nodes and messages than worlds.
-pub(crate) struct RenameCache<S: Spec> {
-    nodes: Cache<(u64, u64), Arc<Frozen<S>>>,
-    messages: Cache<(u64, u64), Arc<InFlight<MessageOf<S>>>>,
-    ghost_states: Cache<(u64, u64), Arc<GhostState<S::History>>>,
-}
-
-impl<S: Spec> Default for RenameCache<S> {
-    fn default() -> Self {
-        Self { nodes: Cache::default(), messages: Cache::default(), ghost_states: Cache::default() }
-    }
+#[derive(Default)]
+pub(crate) struct RenameCache {
+    nodes: Cache<(u64, u64), Shared>,
+    messages: Cache<(u64, u64), Shared>,
+    ghost_states: Cache<(u64, u64), Shared>,
 }
 
 /// The nodes in the order of their summaries. Outside of generic code, the sort is compiled once for all protocols.
@@ -168,18 +161,19 @@ pub fn renamed<S: Spec>(world: &World<S>, renaming: &Renaming) -> World<S> {
     rename(world, renaming, &mut RenameCache::default())
 }
 
-fn rename<S: Spec>(world: &World<S>, renaming: &Renaming, memory: &mut RenameCache<S>) -> World<S> {
+fn rename<S: Spec>(world: &World<S>, renaming: &Renaming, memory: &mut RenameCache) -> World<S> {
     let (by, word) = (Permutation::new(renaming), pack(renaming));
     let mut nodes = world.nodes.clone();
     for (node, to) in world.nodes.iter().zip(renaming) {
         if let Some(place) = nodes.get_mut(usize::from(*to)) {
             let key = (node.fingerprint(), word);
-            *place = memory.nodes.get_or_insert_with(key, CACHE_CAPACITY, || Arc::new(node.renamed(&by)));
+            *place =
+                typed(memory.nodes.get_or_insert_with(key, CACHE_CAPACITY, || Arc::new(node.renamed(&by))));
         }
     }
     let network = world.network.map(|flying| {
         let key = (flying.fingerprint(), word);
-        memory.messages.get_or_insert_with(key, CACHE_CAPACITY, || Arc::new(flying.renamed(&by)))
+        typed(memory.messages.get_or_insert_with(key, CACHE_CAPACITY, || Arc::new(flying.renamed(&by))))
     });
     let ghost_state = memory.ghost_states.get_or_insert_with(
         (world.ghost_state.fingerprint(), word),
@@ -198,7 +192,7 @@ fn rename<S: Spec>(world: &World<S>, renaming: &Renaming, memory: &mut RenameCac
         nodes,
         network,
         spent: world.spent,
-        ghost_state,
+        ghost_state: typed(ghost_state),
         violated_property: world.violated_property,
         silent_node,
     }
@@ -246,7 +240,7 @@ fn for_each_order(
     order: &mut SmallVec<[u8; 8]>,
     summaries: &[(u8, u64)],
     from: usize,
-    visit: &mut impl FnMut(&[u8]),
+    visit: &mut dyn FnMut(&[u8]),
 ) {
     if from + 1 >= order.len() {
         return visit(order);

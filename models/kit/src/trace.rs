@@ -20,7 +20,7 @@ mod minimise;
 mod render;
 mod replay;
 
-use quorate::id::{Permutation, Permute};
+use quorate::id::Permutation;
 
 pub(crate) use event_grouping::{count_events, is_same_event, merge_position, move_item};
 pub(crate) use render::crash_effects;
@@ -32,6 +32,7 @@ pub use file::{
 };
 pub use replay::{Cycle, Minimised, PropertyViolation, Replayed, Replayer, check_regression, load_rules};
 
+use crate::erased::{AnyRules, AnyTrace, AnyWorld, Move};
 use crate::spec::Spec;
 use crate::symmetry::{Renaming, compose, inverse};
 use crate::world::{Action, ActionOf, Refused, Rules, Successor, World};
@@ -49,9 +50,6 @@ pub struct Trace<A> {
 /// The traces of a protocol.
 pub type TraceOf<S> = Trace<ActionOf<S>>;
 
-/// Receives the world before an action, the action, and the world after it.
-type Visitor<'a, S> = dyn FnMut(&World<S>, &ActionOf<S>, &World<S>) + 'a;
-
 impl<S: Spec> Rules<S> {
     /// Converts a path of an exhaustive search into a trace. The worlds of the path are representatives under symmetry,
     /// and each move uses the node names of the world before it. In the trace, nodes keep the names of the first world.
@@ -59,26 +57,8 @@ impl<S: Spec> Rules<S> {
     /// # Errors
     /// [`Refused`], if an action of the path is not possible.
     pub fn path_to_trace(&self, origin: usize, path: &[Successor<S>]) -> Result<TraceOf<S>, Refused> {
-        let mut world = self.initial_worlds().into_iter().nth(origin).ok_or(Refused::Impossible)?;
-        // `names[i]` is the name in `world` of the node that is called `i` in the first world.
-        let mut names: Renaming = (0..=u8::MAX).take(world.nodes().len()).collect();
-        let mut actions = Vec::with_capacity(path.len());
-        for Successor { lost, action, times, .. } in path {
-            let back = inverse(&names);
-            let repeated = std::iter::repeat_n(action, *times).cloned();
-            for action in lost.iter().cloned().map(Action::Drop).chain(repeated) {
-                world = self.apply_keeping_names(&world, &action)?;
-                let mut original = action;
-                original.permute(&Permutation::new(&back));
-                actions.push(original);
-            }
-            let (next, renaming) = self.canonicalize_with_renaming(world);
-            if let Some(renaming) = renaming {
-                names = compose(&names, &renaming);
-            }
-            world = next;
-        }
-        Ok(Trace { origin, actions })
+        let path: Vec<_> = path.iter().map(Move::of).collect();
+        Ok(self.erased().path_to_trace(origin, &path)?.typed::<S>())
     }
 
     /// Replays a trace. Calls `visit` with the world before each action, the action, and the world after it. Returns
@@ -90,15 +70,6 @@ impl<S: Spec> Rules<S> {
         &self,
         trace: &TraceOf<S>,
         mut visit: impl FnMut(&World<S>, &ActionOf<S>, &World<S>),
-    ) -> Result<World<S>, (usize, Refused)> {
-        self.replay_dyn(trace, &mut visit)
-    }
-
-    /// [`replay`](Self::replay), compiled once for all visitors.
-    fn replay_dyn(
-        &self,
-        trace: &TraceOf<S>,
-        visit: &mut Visitor<'_, S>,
     ) -> Result<World<S>, (usize, Refused)> {
         let origin = self.initial_worlds().into_iter().nth(trace.origin);
         let mut world = origin.ok_or((0, Refused::Impossible))?;
@@ -118,5 +89,35 @@ impl<S: Spec> Rules<S> {
                 .properties()
                 .iter()
                 .any(|property| property.name == name && self.violates(property, world))
+    }
+}
+
+impl dyn AnyRules {
+    /// See [`Rules::path_to_trace`].
+    pub(crate) fn path_to_trace(&self, origin: usize, path: &[Move]) -> Result<AnyTrace, Refused> {
+        let mut world = self.initial_world(origin).ok_or(Refused::Impossible)?;
+        // `names[i]` is the name in `world` of the node that is called `i` in the first world.
+        let mut names: Renaming = (0..=u8::MAX).take(world.node_count()).collect();
+        let mut actions = Vec::with_capacity(path.len());
+        for Move { lost, action, times } in path {
+            let back = inverse(&names);
+            let repeated = std::iter::repeat_n(action, *times).cloned();
+            for action in lost.iter().cloned().map(Action::Drop).chain(repeated) {
+                world = self.apply_keeping_names(&world, &action)?;
+                actions.push(self.renamed_action(&action, &Permutation::new(&back)));
+            }
+            let (next, renaming) = self.canonicalize_with_renaming(&world);
+            if let Some(renaming) = renaming {
+                names = compose(&names, &renaming);
+            }
+            world = next;
+        }
+        Ok(Trace { origin, actions })
+    }
+
+    /// The world at the end of a trace; `None` if an action is refused.
+    pub(crate) fn last_world(&self, trace: &AnyTrace) -> Option<AnyWorld> {
+        let origin = self.initial_world(trace.origin)?;
+        trace.actions.iter().try_fold(origin, |world, action| self.apply_keeping_names(&world, action).ok())
     }
 }

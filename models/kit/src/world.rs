@@ -25,11 +25,12 @@ use crate::spec::{Claim, Event, MessageOf, Premise, Property, RequestOf, Spec, T
 use crate::symmetry::RenameCache;
 
 pub use enabled::Withheld;
+pub(crate) use enabled::count_withheld;
 pub use limits::{Limits, Spent};
 pub use mistake::{FoundState, Mistake, disk_of};
 pub use successors::{Lost, Successor};
 use transition::StepCache;
-pub(crate) use transition::{Sent, Transition};
+pub(crate) use transition::Transition;
 
 /// How many nodes are stored without allocation.
 const INLINE_NODES: usize = 5;
@@ -103,6 +104,20 @@ impl<M, T, R> Action<M, T, R> {
             | Self::WrongStart(node, ..)
             | Self::Tick(node, _) => Some(*node),
             Self::Drop(_) => None,
+        }
+    }
+
+    /// The choices that the step of this action makes.
+    pub(crate) fn choices(&self) -> &[u32] {
+        match self {
+            Self::Deliver(_, script)
+            | Self::Duplicate(_, script)
+            | Self::Fire(_, _, script)
+            | Self::Request(_, _, script)
+            | Self::Inbox(_, script)
+            | Self::Crash(_, _, script)
+            | Self::WrongStart(_, _, script) => script,
+            Self::Drop(_) | Self::Flush(_) | Self::Tick(..) => &[],
         }
     }
 
@@ -296,8 +311,8 @@ pub struct Rules<S: Spec> {
     atomic_flushes: bool,
     layers: bool,
     is_simulation: bool,
-    pub(crate) rename_cache: PerThread<RenameCache<S>>,
-    step_cache: PerThread<StepCache<S>>,
+    pub(crate) rename_cache: PerThread<RenameCache>,
+    step_cache: PerThread<StepCache>,
 }
 
 impl<S: Spec> Rules<S> {

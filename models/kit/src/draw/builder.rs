@@ -3,15 +3,14 @@
 use quorate::id::NodeId;
 
 use super::{Delivery, Drawing, Lane, LocalKind, PhaseSpan, ROWS_MAX, Row, RowKind, UndeliveredMessage};
-use crate::network::Envelope;
-use crate::spec::{MessageOf, Shown, Spec};
-use crate::trace::{RecordedTraceOf, TraceError, TraceErrorKind, crash_effects, is_same_event};
-use crate::world::{Action, ActionOf, Rules, World};
+use crate::erased::{AnyAction, AnyEnvelope, AnyRules, AnyWorld};
+use crate::trace::{RecordedTrace, TraceError, TraceErrorKind, is_same_event};
+use crate::world::{Action, Script};
 
 /// Replays a trace and builds its drawing.
-pub(crate) fn drawing<S: Spec>(
-    rules: &Rules<S>,
-    recorded: &RecordedTraceOf<S>,
+pub(crate) fn drawing(
+    rules: &dyn AnyRules,
+    recorded: &RecordedTrace<AnyAction>,
 ) -> Result<Drawing, TraceError> {
     let rows = recorded.trace.actions.len();
     if rows > ROWS_MAX {
@@ -65,21 +64,21 @@ pub(crate) fn drawing<S: Spec>(
 }
 
 /// The drawing so far.
-struct DrawingBuilder<'a, S: Spec> {
-    rules: &'a Rules<S>,
+struct DrawingBuilder<'a> {
+    rules: &'a dyn AnyRules,
     rows: Vec<Row>,
     phases: Vec<PhaseSpan>,
     /// The messages in flight, with the number of rows before each was sent.
-    in_flight: Vec<(Envelope<MessageOf<S>>, usize)>,
+    in_flight: Vec<(AnyEnvelope, usize)>,
     /// The messages that were removed as being without effect, without having arrived or been lost.
-    without_effect: Vec<(Envelope<MessageOf<S>>, usize)>,
+    without_effect: Vec<(AnyEnvelope, usize)>,
     /// The number of rows before the cycle.
     cycle: Option<usize>,
 }
 
-impl<'a, S: Spec> DrawingBuilder<'a, S> {
-    fn new(rules: &'a Rules<S>, world: &World<S>) -> Self {
-        let in_flight = world.network().iter().map(|envelope| (envelope.clone(), 0)).collect();
+impl<'a> DrawingBuilder<'a> {
+    fn new(rules: &'a dyn AnyRules, world: &AnyWorld) -> Self {
+        let in_flight = world.messages().into_iter().map(|envelope| (envelope, 0)).collect();
         let (rows, phases, without_effect) = (Vec::new(), Vec::new(), Vec::new());
         let mut scene = Self { rules, rows, phases, in_flight, without_effect, cycle: None };
         scene.update_phases(world);
@@ -87,24 +86,22 @@ impl<'a, S: Spec> DrawingBuilder<'a, S> {
     }
 
     /// What is drawn for an action, in the world before it.
-    fn row_kind(&self, world: &World<S>, action: &ActionOf<S>) -> RowKind {
-        let spec = self.rules.spec();
+    fn row_kind(&self, world: &AnyWorld, action: &AnyAction) -> RowKind {
         let (node, kind, label) = match action {
             Action::Deliver(envelope, _) => return self.message(envelope, Delivery::Delivered),
             Action::Duplicate(envelope, _) => return self.message(envelope, Delivery::Duplicated),
             Action::Drop(envelope) => return self.message(envelope, Delivery::Lost),
-            Action::Fire(node, timer, _) => (
-                *node,
-                LocalKind::Timer,
-                vec![format!("timer {}", spec.extensions().rendering.show(&Shown::Timer(*timer)))],
-            ),
+            Action::Fire(node, timer, _) => {
+                // The label omits the choices of the step.
+                let plain = Action::Fire(*node, timer.clone(), Script::new());
+                (*node, LocalKind::Timer, vec![self.action_text(world, &plain)])
+            }
             Action::Request(node, ..) => (*node, LocalKind::Request, vec![self.action_text(world, action)]),
             Action::Flush(node) => (*node, LocalKind::Disk, vec![self.action_text(world, action)]),
             Action::Inbox(node, _) => (*node, LocalKind::Inbox, vec![self.action_text(world, action)]),
             Action::Tick(node, _) => (*node, LocalKind::Clock, vec![self.action_text(world, action)]),
             Action::Crash(node, kept, _) => {
-                let parts =
-                    world.node(*node).map(|node| crash_effects(spec, node, *kept)).unwrap_or_default();
+                let parts = self.rules.crash_effects(world, *node, *kept);
                 (*node, LocalKind::Crash, [vec!["crash and restart".to_owned()], parts].concat())
             }
             Action::WrongStart(node, ..) => (*node, LocalKind::Crash, vec![self.action_text(world, action)]),
@@ -127,14 +124,14 @@ impl<'a, S: Spec> DrawingBuilder<'a, S> {
     }
 
     /// An action in words, without the name of its node.
-    fn action_text(&self, world: &World<S>, action: &ActionOf<S>) -> String {
+    fn action_text(&self, world: &AnyWorld, action: &AnyAction) -> String {
         let name = self.rules.action_text(world, action);
         name.split_once(": ").map(|(_, rest)| rest.to_owned()).unwrap_or(name)
     }
 
-    fn message(&self, envelope: &Envelope<MessageOf<S>>, delivery: Delivery) -> RowKind {
+    fn message(&self, envelope: &AnyEnvelope, delivery: Delivery) -> RowKind {
         let sent = self.in_flight.iter().find(|(flying, _)| flying == envelope).map_or(0, |(_, sent)| *sent);
-        let label = self.rules.spec().extensions().rendering.show(&Shown::Message(&envelope.message));
+        let label = self.rules.message_text(&envelope.message);
         RowKind::Message {
             from: lane_index(envelope.from),
             to: lane_index(envelope.to),
@@ -145,29 +142,27 @@ impl<'a, S: Spec> DrawingBuilder<'a, S> {
     }
 
     /// Records the messages that the last row sent, and those that it removed.
-    fn update_messages(&mut self, before: &World<S>, action: &ActionOf<S>, after: &World<S>) {
+    fn update_messages(&mut self, before: &AnyWorld, action: &AnyAction, after: &AnyWorld) {
         let row = self.rows.len();
         let taken = match action {
             Action::Deliver(envelope, _) | Action::Drop(envelope) => Some(envelope),
             _ => None,
         };
-        let gone = |(envelope, _): &(Envelope<_>, usize)| {
-            !after.network().contains(envelope) || Some(envelope) == taken
-        };
+        let before = before.messages();
+        let after = after.messages();
+        let gone =
+            |(envelope, _): &(AnyEnvelope, usize)| !after.contains(envelope) || Some(envelope) == taken;
         let went: Vec<_> = self.in_flight.extract_if(.., |flying| gone(flying)).collect();
         self.without_effect.extend(went.into_iter().filter(|(envelope, _)| Some(envelope) != taken));
-        let new = after
-            .network()
-            .iter()
-            .filter(|envelope| !before.network().contains(envelope) || Some(*envelope) == taken);
+        let new = after.iter().filter(|envelope| !before.contains(envelope) || Some(*envelope) == taken);
         self.in_flight.extend(new.map(|envelope| (envelope.clone(), row)));
     }
 
     /// Records the phases of the nodes after the last row.
-    fn update_phases(&mut self, world: &World<S>) {
+    fn update_phases(&mut self, world: &AnyWorld) {
         let row = self.rows.len();
-        for (lane, machine) in world.machines().enumerate() {
-            let Some(band) = self.rules.spec().extensions().rendering.phase_label(machine) else { continue };
+        for (lane, id) in world.ids().enumerate() {
+            let Some(band) = self.rules.phase_label(world, id) else { continue };
             let last = self.phases.iter_mut().rev().find(|stretch| stretch.lane == lane);
             if let Some(last) = last.filter(|last| last.upto + 1 >= row) {
                 last.upto = row;
@@ -185,39 +180,35 @@ impl<'a, S: Spec> DrawingBuilder<'a, S> {
     }
 
     fn undelivered(&self) -> Vec<UndeliveredMessage> {
-        let spec = self.rules.spec();
-        let stub = |(envelope, sent): &(Envelope<MessageOf<S>>, usize), fate: &str| {
-            let Envelope { from, to, message } = envelope;
-            let text = format!(
-                "{from} -> {to}: {} ({fate})",
-                spec.extensions().rendering.show(&Shown::Message(message))
-            );
-            UndeliveredMessage { from: lane_index(*from), to: lane_index(*to), sent: *sent, text }
+        let stub = |(envelope, sent): &(AnyEnvelope, usize), fate: &str| {
+            let text = format!("{} ({fate})", self.rules.envelope_text(envelope));
+            UndeliveredMessage {
+                from: lane_index(envelope.from),
+                to: lane_index(envelope.to),
+                sent: *sent,
+                text,
+            }
         };
         let flying = self.in_flight.iter().map(|flying| stub(flying, "still in flight at the end"));
         let idle = self.without_effect.iter().map(|idle| stub(idle, "without effect, so never delivered"));
-        in_order_sent(flying.chain(idle).collect())
+        let mut stubs: Vec<_> = flying.chain(idle).collect();
+        stubs.sort_by_key(|stub| (stub.sent, stub.from, stub.to));
+        stubs
     }
 
-    fn lanes(&self, world: &World<S>) -> Vec<Lane> {
-        let lane = |(id, node): (NodeId, &std::sync::Arc<crate::node::Frozen<S>>)| {
-            let summary = self.rules.machine_text(&node.machine);
+    fn lanes(&self, world: &AnyWorld) -> Vec<Lane> {
+        let lane = |id: NodeId| {
+            let summary = self.rules.machine_text(world, id);
             let mut state: Vec<String> = summary_parts(&summary);
-            match node.pending_records().count() {
+            match world.node(id).map_or(0, |node| node.pending_record_count()) {
                 0 => {}
                 1 => state.push("1 record not durable".to_owned()),
                 many => state.push(format!("{many} records not durable")),
             }
             Lane { name: id.to_string(), state }
         };
-        world.ids().zip(world.nodes()).map(lane).collect()
+        world.ids().map(lane).collect()
     }
-}
-
-/// Outside of generic code, this sort is compiled once for all protocols.
-fn in_order_sent(mut stubs: Vec<UndeliveredMessage>) -> Vec<UndeliveredMessage> {
-    stubs.sort_by_key(|stub| (stub.sent, stub.from, stub.to));
-    stubs
 }
 
 /// Splits a summary at its commas, except for those inside brackets.

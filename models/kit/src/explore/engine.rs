@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 use stateright::{Checker, HasDiscoveries, Model};
 
 use super::counts::Count;
-use super::model::{AnyRules, AnySuccessor, AnyWorld, SAFE, StaterightModel, Watch};
+use super::model::{AnySuccessor, FoundWorld, SAFE, StaterightModel, Watch};
 use super::{Explored, poll};
 use crate::check::{Progress, RunOptions};
+use crate::erased::AnyRules;
 
 /// The breadth-first search stops at this number of states. Then the trace found first is minimised instead.
 const SHORTEST_STATES: u64 = 20_000_000;
@@ -43,7 +44,7 @@ pub(super) fn explore(rules: Arc<dyn AnyRules>, options: &RunOptions, progress: 
         counts: Count { expanded: unique, states: checker.state_count() as u64, ..counted },
         stopped,
         coverage,
-        reached: rules.properties().iter().map(|(name, _)| discoveries.contains_key(name)).collect(),
+        reached: rules.properties().map(|(name, _)| discoveries.contains_key(name)).collect(),
         violating_path: failure.and_then(|path| indices(&*rules, &path.into_vec())),
         usage: crate::usage::Usage::now(),
     }
@@ -76,9 +77,10 @@ fn join(workers: Vec<JoinHandle<()>>, watch: &Watch, must_stop: &mut dyn FnMut()
 }
 
 /// A path as the index of its initial world, followed by the index of each successor.
-fn indices(rules: &dyn AnyRules, path: &[(AnyWorld, Option<AnySuccessor>)]) -> Option<Vec<u32>> {
+fn indices(rules: &dyn AnyRules, path: &[(FoundWorld, Option<AnySuccessor>)]) -> Option<Vec<u32>> {
     let (first, _) = path.first()?;
-    let (origin, _) = (0..).zip(rules.initial_worlds()).find(|(_, world)| world == first)?;
+    let (origin, _) =
+        (0..).zip(rules.initial_worlds()).find(|(_, world)| world.fingerprint() == first.fingerprint)?;
     let successors = path.iter().filter_map(|(_, next)| Some(next.as_ref()?.index));
     Some([origin].into_iter().chain(successors).collect())
 }

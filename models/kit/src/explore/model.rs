@@ -3,7 +3,6 @@
 //! To compile stateright only once for all protocols, the model accesses worlds of any protocol through
 //! [`AnyRules`].
 
-use std::any::Any;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -13,50 +12,41 @@ use stateright::{Model, Property};
 
 use super::counts::Counts;
 use crate::check::Kind;
-use crate::coverage::Coverage;
-use crate::spec::{Claim, Spec};
-use crate::world::{Rules, Successor, Withheld, World};
+use crate::erased::{AnyRules, AnyWorld, Move};
+use crate::spec::Spec;
+use crate::world::{Rules, Withheld};
 
 /// The property that stands for all safety properties that stateright does not know by name.
 pub(super) const SAFE: &str = "safe";
 
 /// A world of any protocol. Worlds with equal fingerprints count as equal.
 #[derive(Clone)]
-pub struct AnyWorld {
-    fingerprint: u64,
+pub struct FoundWorld {
+    pub(super) fingerprint: u64,
     /// The length of the path by which the world was found.
     depth: u32,
-    world: Arc<dyn AnyState>,
+    world: Arc<AnyWorld>,
 }
 
-/// The type-erased content of an [`AnyWorld`].
-trait AnyState: Any + fmt::Debug + Send + Sync {}
-impl<S: Spec> AnyState for World<S> {}
-
-impl AnyWorld {
-    fn new<S: Spec>(world: World<S>, depth: u32) -> Self {
+impl FoundWorld {
+    fn new(world: AnyWorld, depth: u32) -> Self {
         Self { fingerprint: world.fingerprint(), depth, world: Arc::new(world) }
     }
-
-    fn downcast<S: Spec>(&self) -> Option<&World<S>> {
-        let world: &dyn Any = &*self.world;
-        world.downcast_ref()
-    }
 }
 
-impl PartialEq for AnyWorld {
+impl PartialEq for FoundWorld {
     fn eq(&self, other: &Self) -> bool {
         self.fingerprint == other.fingerprint
     }
 }
 
-impl Hash for AnyWorld {
+impl Hash for FoundWorld {
     fn hash<H: Hasher>(&self, state: &mut H) {
         state.write_u64(self.fingerprint);
     }
 }
 
-impl fmt::Debug for AnyWorld {
+impl fmt::Debug for FoundWorld {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.world.fmt(f)
     }
@@ -68,8 +58,8 @@ pub struct AnySuccessor {
     /// Its index among the successors.
     pub(super) index: u32,
     /// The rules and the world before, from which the action is described on demand.
-    origin: Arc<(Arc<dyn AnyRules>, AnyWorld)>,
-    next: AnyWorld,
+    origin: Arc<(Arc<dyn AnyRules>, FoundWorld)>,
+    next: FoundWorld,
 }
 
 impl PartialEq for AnySuccessor {
@@ -78,31 +68,13 @@ impl PartialEq for AnySuccessor {
     }
 }
 
+/// As traces describe it. Stateright prints the actions of a path by `Debug`.
 impl fmt::Debug for AnySuccessor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (rules, before) = &*self.origin;
-        let (mut index, mut written) = (0, Ok(()));
-        rules.successors(before, &mut Withheld::new(), &mut |action| {
-            if index == self.index {
-                written = action.fmt(f);
-            }
-            index += 1;
-        });
-        written
-    }
-}
-
-/// A successor as traces describe it. Stateright prints the actions of a path by `Debug`.
-struct InWords<'a, S: Spec> {
-    rules: &'a Rules<S>,
-    before: &'a World<S>,
-    successor: &'a Successor<S>,
-}
-
-impl<S: Spec> fmt::Debug for InWords<'_, S> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Successor { lost, action, times, .. } = self.successor;
-        f.write_str(&self.rules.action_text(self.before, action))?;
+        let moves = rules.moves(&before.world);
+        let Some(Move { lost, action, times }) = moves.get(self.index as usize) else { return Ok(()) };
+        f.write_str(&rules.action_text(&before.world, action))?;
         if *times > 1 {
             write!(f, ", {times} times")?;
         }
@@ -110,80 +82,6 @@ impl<S: Spec> fmt::Debug for InWords<'_, S> {
             write!(f, ", after the loss of {lost:?}")?;
         }
         Ok(())
-    }
-}
-
-/// Rules of any protocol.
-pub(super) trait AnyRules: Send + Sync {
-    fn initial_worlds(&self) -> Vec<AnyWorld>;
-    /// The successors of `world`. Calls `visit` with the action of each.
-    fn successors(
-        &self,
-        world: &AnyWorld,
-        withheld: &mut Withheld,
-        visit: &mut dyn FnMut(&dyn fmt::Debug),
-    ) -> Vec<AnyWorld>;
-    fn properties(&self) -> Vec<(&'static str, Kind)>;
-    /// Whether the property at this index holds in `world`.
-    fn holds(&self, index: usize, world: &AnyWorld) -> bool;
-    /// Whether `world` violates the named property.
-    fn violates(&self, property: &str, world: &AnyWorld) -> bool;
-    /// Whether `world` violates a property other than the first `named` ones.
-    fn violates_other(&self, named: usize, world: &AnyWorld) -> bool;
-    fn coverage(&self) -> Coverage;
-}
-
-impl<S: Spec> AnyRules for Rules<S> {
-    fn initial_worlds(&self) -> Vec<AnyWorld> {
-        Self::initial_worlds(self).into_iter().map(|world| AnyWorld::new(world, 0)).collect()
-    }
-
-    fn successors(
-        &self,
-        world: &AnyWorld,
-        withheld: &mut Withheld,
-        visit: &mut dyn FnMut(&dyn fmt::Debug),
-    ) -> Vec<AnyWorld> {
-        let mut moves = Vec::new();
-        let Some(before) = world.downcast() else { return Vec::new() };
-        Self::successors(self, before, &mut moves, withheld);
-        let mut worlds = Vec::with_capacity(moves.len());
-        for successor in moves {
-            visit(&InWords { rules: self, before, successor: &successor });
-            worlds.push(AnyWorld::new(successor.next, world.depth.saturating_add(1)));
-        }
-        worlds
-    }
-
-    fn properties(&self) -> Vec<(&'static str, Kind)> {
-        Self::properties(self).iter().map(|property| (property.name, property.kind)).collect()
-    }
-
-    fn holds(&self, index: usize, world: &AnyWorld) -> bool {
-        let property = &Self::properties(self)[index];
-        world.downcast().is_some_and(|world| match (property.kind, &property.claim) {
-            (Kind::Sometimes, Claim::State(holds)) => holds(world),
-            (Kind::Sometimes, Claim::Observed) => false,
-            _ => !Self::violates(self, property, world),
-        })
-    }
-
-    fn violates(&self, property: &str, world: &AnyWorld) -> bool {
-        world.downcast().is_some_and(|world| self.violates_named(property, world))
-    }
-
-    fn violates_other(&self, named: usize, world: &AnyWorld) -> bool {
-        let (named, others) = Self::properties(self).split_at(named);
-        // An observer may report a property that the spec does not list.
-        let is_other = |name| !named.iter().any(|it| it.name == name && it.kind == Kind::Always);
-        world.downcast().is_some_and(|world| {
-            world.violated_property().is_some_and(is_other)
-                || others.iter().any(|property| Self::violates(self, property, world))
-        })
-    }
-
-    fn coverage(&self) -> Coverage {
-        Self::coverage(self)
     }
 }
 
@@ -248,7 +146,7 @@ impl Clone for Shortest {
 }
 
 /// The condition of a property. Stateright takes no closures, so each index has a function of its own.
-type Condition = fn(&StaterightModel, &AnyWorld) -> bool;
+type Condition = fn(&StaterightModel, &FoundWorld) -> bool;
 
 macro_rules! conditions {
     ($($row:literal)*) => { [$(conditions!($row: 0 1 2 3 4 5 6 7)),*] };
@@ -257,7 +155,7 @@ macro_rules! conditions {
 
 const CONDITIONS: [[Condition; 8]; 16] = conditions!(0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15);
 
-fn condition<const ROW: usize, const COLUMN: usize>(model: &StaterightModel, world: &AnyWorld) -> bool {
+fn condition<const ROW: usize, const COLUMN: usize>(model: &StaterightModel, world: &FoundWorld) -> bool {
     model.holds(ROW * 8 + COLUMN, world)
 }
 
@@ -276,8 +174,7 @@ impl StaterightModel {
     /// checker is set to `finish_when(HasDiscoveries::AnyFailures)`.
     #[must_use]
     pub fn with_named_properties(self) -> Self {
-        let mut named = self.rules.properties();
-        named.truncate(CONDITIONS.as_flattened().len());
+        let named: Vec<_> = self.rules.properties().take(CONDITIONS.as_flattened().len()).collect();
         Self { shortest: vec![Shortest::none(); named.len() + 1], named, ..self }
     }
 
@@ -294,22 +191,32 @@ impl StaterightModel {
     }
 
     #[inline(never)]
-    fn holds(&self, index: usize, world: &AnyWorld) -> bool {
-        let is_safety = self.named[index].1 != Kind::Sometimes;
-        self.rules.holds(index, world)
-            || (is_safety && !self.note_violation(&self.shortest[index + 1], world))
+    fn holds(&self, index: usize, world: &FoundWorld) -> bool {
+        if self.named[index].1 == Kind::Sometimes {
+            return self.rules.predicate(index, &world.world) == Some(true);
+        }
+        !(self.rules.violates(index, &world.world) && self.note_violation(&self.shortest[index + 1], world))
     }
 
-    fn is_safe(&self, world: &AnyWorld) -> bool {
+    /// Whether `world` violates a property that stateright does not know by name.
+    fn violates_unnamed(&self, world: &AnyWorld) -> bool {
+        // An observer may report a property that the spec does not list.
+        let is_unnamed = |name| !self.named.contains(&(name, Kind::Always));
+        let mut others = (self.named.len()..).take_while(|index| self.rules.property(*index).is_some());
+        world.violated_property().is_some_and(is_unnamed)
+            || others.any(|index| self.rules.violates(index, world))
+    }
+
+    fn is_safe(&self, world: &FoundWorld) -> bool {
         let violated = match self.target {
-            Some(property) => self.rules.violates(property, world),
-            None => self.rules.violates_other(self.named.len(), world),
+            Some(property) => self.rules.violates_named(property, &world.world),
+            None => self.violates_unnamed(&world.world),
         };
         !(violated && self.note_violation(&self.shortest[0], world))
     }
 
     /// Stops a watched run. Returns whether to report the violation to stateright.
-    fn note_violation(&self, shortest: &Shortest, world: &AnyWorld) -> bool {
+    fn note_violation(&self, shortest: &Shortest, world: &FoundWorld) -> bool {
         let Some(watch) = &self.watch else { return shortest.admits(world.depth) };
         watch.stop.store(true, Ordering::Relaxed);
         !watch.violation_found.swap(true, Ordering::Relaxed)
@@ -317,10 +224,10 @@ impl StaterightModel {
 }
 
 impl Model for StaterightModel {
-    type State = AnyWorld;
+    type State = FoundWorld;
     type Action = AnySuccessor;
 
-    fn init_states(&self) -> Vec<AnyWorld> {
+    fn init_states(&self) -> Vec<FoundWorld> {
         // Each run begins here, and so does each path that stateright verifies.
         for shortest in &self.shortest {
             shortest.0.store(u32::MAX, Ordering::Relaxed);
@@ -328,6 +235,7 @@ impl Model for StaterightModel {
         // Initial states that differ only by the names of nodes must count as one.
         let mut worlds = Vec::new();
         for world in self.rules.initial_worlds() {
+            let world = FoundWorld::new(world, 0);
             if !worlds.contains(&world) {
                 worlds.push(world);
             }
@@ -335,23 +243,27 @@ impl Model for StaterightModel {
         worlds
     }
 
-    fn actions(&self, world: &AnyWorld, moves: &mut Vec<AnySuccessor>) {
-        let successors = match &self.watch {
+    fn actions(&self, world: &FoundWorld, moves: &mut Vec<AnySuccessor>) {
+        let mut successors = Vec::new();
+        match &self.watch {
             Some(watch) if watch.stop.load(Ordering::Relaxed) => return,
             Some(watch) => {
                 let mut count = watch.counts.local();
                 count.count_expanded(world.depth);
-                self.rules.successors(world, &mut count.withheld, &mut |_| ())
+                self.rules.successors(&world.world, &mut successors, &mut count.withheld);
             }
-            None if !self.named.is_empty() && self.rules.violates_other(0, world) => return,
-            None => self.rules.successors(world, &mut Withheld::new(), &mut |_| ()),
-        };
+            None if !self.named.is_empty() && self.rules.violated(&world.world).is_some() => return,
+            None => self.rules.successors(&world.world, &mut successors, &mut Withheld::new()),
+        }
         let origin = Arc::new((Arc::clone(&self.rules), world.clone()));
-        let successor = |(index, next)| AnySuccessor { index, origin: Arc::clone(&origin), next };
+        let successor = |(index, next)| {
+            let next = FoundWorld::new(next, world.depth.saturating_add(1));
+            AnySuccessor { index, origin: Arc::clone(&origin), next }
+        };
         moves.extend((0..).zip(successors).map(successor));
     }
 
-    fn next_state(&self, _world: &AnyWorld, action: AnySuccessor) -> Option<AnyWorld> {
+    fn next_state(&self, _world: &FoundWorld, action: AnySuccessor) -> Option<FoundWorld> {
         Some(action.next)
     }
 

@@ -17,8 +17,8 @@ use super::counts::Counts;
 use super::reached::ReachedProperties;
 use super::visited::{BudgetCombinations, Visit, Visited};
 use crate::check::Progress;
-use crate::spec::Spec;
-use crate::world::{Rules, Spent, Successor, World};
+use crate::erased::{AnyRules, AnyWorld, Move};
+use crate::world::{Spent, Withheld};
 
 /// The largest number of worlds that a worker takes from the shared queue at once.
 const BATCH: usize = 64;
@@ -45,17 +45,17 @@ impl Drop for PathLink {
 }
 
 /// A world that is still to be expanded.
-struct PendingWorld<S: Spec> {
-    world: World<S>,
+struct PendingWorld {
+    world: AnyWorld,
     fingerprint: u64,
     path: Arc<PathLink>,
     depth: u32,
 }
 
 /// Stops the search when a worker panics: the others would wait for ever for the worlds that it took.
-struct StopOnPanic<'a, S: Spec>(&'a Search<'a, S>);
+struct StopOnPanic<'a>(&'a Search<'a>);
 
-impl<S: Spec> Drop for StopOnPanic<'_, S> {
+impl Drop for StopOnPanic<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.0.stop();
@@ -64,30 +64,30 @@ impl<S: Spec> Drop for StopOnPanic<'_, S> {
 }
 
 /// The pending worlds by layer, and the number of busy workers.
-struct Layers<S: Spec> {
-    pending: Vec<Vec<PendingWorld<S>>>,
+struct Layers {
+    pending: Vec<Vec<PendingWorld>>,
     /// The layer that is being explored.
     current: usize,
     busy_workers: usize,
 }
 
-pub(super) struct Search<'a, S: Spec> {
-    rules: &'a Rules<S>,
+pub(super) struct Search<'a> {
+    rules: &'a dyn AnyRules,
     visited: Visited,
     /// Whether fingerprints include the spent budgets. If so, there is only one layer.
     fingerprints_budgets: bool,
-    layers: Mutex<Layers<S>>,
+    layers: Mutex<Layers>,
     changed: Condvar,
     idle: AtomicUsize,
     pub(super) counts: Counts,
-    reached: ReachedProperties<S>,
+    reached: ReachedProperties,
     stop: AtomicBool,
     violating_path: Mutex<Option<Vec<u32>>>,
 }
 
-impl<'a, S: Spec> Search<'a, S> {
+impl<'a> Search<'a> {
     /// Prepares a search of everything within `rules`.
-    pub(super) fn new(rules: &'a Rules<S>) -> Self {
+    pub(super) fn new(rules: &'a dyn AnyRules) -> Self {
         let ways = if rules.uses_layers() { BudgetCombinations::within_limits(rules.limits()) } else { None };
         let search = Self {
             rules,
@@ -116,7 +116,7 @@ impl<'a, S: Spec> Search<'a, S> {
     pub(super) fn work(&self) {
         let _others = StopOnPanic(self);
         let mut here = Vec::new();
-        let mut elsewhere: Vec<(usize, PendingWorld<S>)> = Vec::new();
+        let mut elsewhere: Vec<(usize, PendingWorld)> = Vec::new();
         let mut moves = Vec::new();
         while let Some(layer) = self.take_batch(&mut here) {
             let mut since = 0;
@@ -136,7 +136,7 @@ impl<'a, S: Spec> Search<'a, S> {
     }
 
     /// The `sometimes` properties that were reached, after the search.
-    pub(super) fn into_reached(self) -> ReachedProperties<S> {
+    pub(super) fn into_reached(self) -> ReachedProperties {
         self.reached
     }
 
@@ -168,11 +168,11 @@ impl<'a, S: Spec> Search<'a, S> {
     /// Marks a world as visited. Returns it for expansion unless it was covered before.
     fn visit(
         &self,
-        world: World<S>,
+        world: AnyWorld,
         before: Option<&Arc<PathLink>>,
         index: u32,
         depth: u32,
-    ) -> Option<PendingWorld<S>> {
+    ) -> Option<PendingWorld> {
         let fingerprint =
             if self.fingerprints_budgets { world.fingerprint() } else { world.fingerprint_without_faults() };
         let known = self.visited.insert(fingerprint, world.spent()) == Visit::Known;
@@ -181,7 +181,7 @@ impl<'a, S: Spec> Search<'a, S> {
     }
 
     /// The layer of a world: the number of faults spent.
-    fn layer(&self, world: &World<S>) -> usize {
+    fn layer(&self, world: &AnyWorld) -> usize {
         let Spent { duplicates, crashes, ticks, wrong_starts, requests: _ } = world.spent();
         let spent = duplicates + crashes + ticks + wrong_starts;
         if self.fingerprints_budgets { 0 } else { usize::try_from(spent).unwrap_or(usize::MAX) }
@@ -190,11 +190,11 @@ impl<'a, S: Spec> Search<'a, S> {
     /// Checks one world and generates its successors.
     fn expand(
         &self,
-        waiting: &PendingWorld<S>,
+        waiting: &PendingWorld,
         layer: usize,
-        moves: &mut Vec<Successor<S>>,
-        here: &mut Vec<PendingWorld<S>>,
-        elsewhere: &mut Vec<(usize, PendingWorld<S>)>,
+        moves: &mut Vec<AnyWorld>,
+        here: &mut Vec<PendingWorld>,
+        elsewhere: &mut Vec<(usize, PendingWorld)>,
     ) {
         let PendingWorld { world, fingerprint, path, depth } = waiting;
         // Another worker may have reached this world with less spent in the meantime.
@@ -204,14 +204,14 @@ impl<'a, S: Spec> Search<'a, S> {
         if self.rules.violated(world).is_some() {
             return self.record_violation(path);
         }
-        self.reached.note(world);
+        self.reached.note(self.rules, world);
         let mut count = self.counts.local();
         count.count_expanded(*depth);
         self.rules.successors(world, moves, &mut count.withheld);
         count.states += moves.len() as u64;
         drop(count);
         for (number, next) in (0..).zip(moves.drain(..)) {
-            let Some(next) = self.visit(next.next, Some(path), number, depth.saturating_add(1)) else {
+            let Some(next) = self.visit(next, Some(path), number, depth.saturating_add(1)) else {
                 continue;
             };
             match self.layer(&next.world) {
@@ -236,7 +236,7 @@ impl<'a, S: Spec> Search<'a, S> {
 
     /// Takes a batch of pending worlds from the lowest layer. `None` if nothing is pending or the search is
     /// stopped.
-    fn take_batch(&self, here: &mut Vec<PendingWorld<S>>) -> Option<usize> {
+    fn take_batch(&self, here: &mut Vec<PendingWorld>) -> Option<usize> {
         let mut layers = self.layers();
         loop {
             if self.is_stopped() {
@@ -266,7 +266,7 @@ impl<'a, S: Spec> Search<'a, S> {
     }
 
     /// Moves half of this worker's worlds to the shared queue, if other workers are idle.
-    fn share(&self, layer: usize, here: &mut Vec<PendingWorld<S>>) {
+    fn share(&self, layer: usize, here: &mut Vec<PendingWorld>) {
         if here.len() >= SHARE_MIN && self.idle.load(Ordering::Relaxed) > 0 {
             let half = here.len() / 2;
             let mut layers = self.layers();
@@ -276,39 +276,45 @@ impl<'a, S: Spec> Search<'a, S> {
     }
 
     /// Ends a batch: moves the worlds that belong to other layers to the shared queue.
-    fn finish_batch(&self, elsewhere: &mut Vec<(usize, PendingWorld<S>)>) {
+    fn finish_batch(&self, elsewhere: &mut Vec<(usize, PendingWorld)>) {
         let mut layers = self.layers();
         elsewhere.drain(..).for_each(|(layer, waiting)| layers.push(layer, waiting));
         layers.busy_workers -= 1;
         self.changed.notify_all();
     }
 
-    fn layers(&self) -> MutexGuard<'_, Layers<S>> {
+    fn layers(&self) -> MutexGuard<'_, Layers> {
         self.layers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The initial world's index and the successors on a path of indices.
-pub(super) fn successors_by_index<S: Spec>(
-    rules: &Rules<S>,
-    path: &[u32],
-) -> Option<(usize, Vec<Successor<S>>)> {
-    let (origin, numbers) = path.split_first()?;
-    let origin = usize::try_from(*origin).ok()?;
-    let mut world = rules.initial_worlds().into_iter().nth(origin)?;
-    let mut way = Vec::with_capacity(numbers.len());
-    for number in numbers {
-        let mut moves = Vec::new();
-        rules.successors(&world, &mut moves, &mut Default::default());
-        let next = moves.into_iter().nth(usize::try_from(*number).ok()?)?;
-        world = next.next.clone();
-        way.push(next);
-    }
-    Some((origin, way))
+/// A path of indices, followed from its initial world.
+pub(super) struct FollowedPath {
+    /// The index of the initial world.
+    pub(super) origin: usize,
+    pub(super) moves: Vec<Move>,
+    /// The world at its end.
+    pub(super) last: AnyWorld,
 }
 
-impl<S: Spec> Layers<S> {
-    fn push(&mut self, layer: usize, waiting: PendingWorld<S>) {
+/// Follows the index of an initial world, and the index of each successor.
+pub(super) fn follow(rules: &dyn AnyRules, path: &[u32]) -> Option<FollowedPath> {
+    let (origin, numbers) = path.split_first()?;
+    let origin = usize::try_from(*origin).ok()?;
+    let mut last = rules.initial_world(origin)?;
+    let mut moves = Vec::with_capacity(numbers.len());
+    for number in numbers {
+        let number = usize::try_from(*number).ok()?;
+        moves.push(rules.moves(&last).into_iter().nth(number)?);
+        let mut successors = Vec::new();
+        rules.successors(&last, &mut successors, &mut Withheld::new());
+        last = successors.into_iter().nth(number)?;
+    }
+    Some(FollowedPath { origin, moves, last })
+}
+
+impl Layers {
+    fn push(&mut self, layer: usize, waiting: PendingWorld) {
         if self.pending.len() <= layer {
             self.pending.resize_with(layer + 1, Vec::new);
         }

@@ -1,17 +1,18 @@
 //! Builds the complete state graph of a small world.
 
 use std::collections::HashMap;
+use std::hash::Hash;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use foldhash::fast::FixedState;
 
-use super::{Fairness, LeadsTo};
+use super::Fairness;
 use crate::check::{Progress, RunOptions};
+use crate::erased::{AnyAction, AnyClaim, AnyRules, AnyTrace, AnyWorld, Step};
 use crate::hash::fingerprint;
-use crate::spec::Spec;
-use crate::trace::{Trace, TraceOf};
-use crate::world::{Action, ActionOf, Refused, Rules, Script, Withheld, World};
+use crate::trace::Trace;
+use crate::world::{Action, Script, Withheld};
 
 /// Stands for "no state" or "no class".
 pub(super) const NONE: u32 = u32::MAX;
@@ -62,9 +63,9 @@ pub(super) struct Graph {
 
 impl Graph {
     /// Explores everything within the rules, breadth first.
-    pub(super) fn build<S: Spec>(
-        rules: &Rules<S>,
-        claims: &[LeadsTo<S>],
+    pub(super) fn build(
+        rules: &dyn AnyRules,
+        claims: &[Box<dyn AnyClaim>],
         options: &RunOptions,
         progress: &Progress,
     ) -> Self {
@@ -148,25 +149,22 @@ impl Graph {
 
     /// The actions along `way`, which begins with an initial state. If several actions lead from one state to
     /// the next, the first is taken that `may` accepts, given its index in the trace.
-    pub(super) fn trace<S: Spec>(
+    pub(super) fn trace(
         &self,
-        rules: &Rules<S>,
+        rules: &dyn AnyRules,
         way: &[u32],
-        may: impl Fn(usize, &ActionOf<S>) -> bool,
-    ) -> TraceOf<S> {
+        may: impl Fn(usize, &AnyAction) -> bool,
+    ) -> AnyTrace {
         let origin = way.first().and_then(|first| self.origins.get(*first as usize)).copied().unwrap_or(0);
         let mut trace = Trace { origin: origin as usize, actions: Vec::new() };
-        let Some(mut world) = rules.initial_worlds().into_iter().nth(trace.origin) else { return trace };
+        let Some(mut world) = rules.initial_world(trace.origin) else { return trace };
         for state in way.iter().skip(1) {
             let wanted = self.fingerprints.get(*state as usize).copied();
-            let mut actions = Vec::new();
-            rules.actions(&world, &mut actions, &mut Withheld::new());
             let place = trace.actions.len();
-            let found = actions.into_iter().filter(|action| may(place, action)).find_map(|action| {
-                let next = rules.apply_keeping_names(&world, &action).ok()?;
-                (Some(next.fingerprint()) == wanted).then_some((action, next))
-            });
-            let Some((action, next)) = found else { return trace };
+            let mut steps = rules.steps(&world, &mut Withheld::new()).into_iter();
+            let found =
+                steps.find(|step| may(place, &step.action) && Some(step.next.fingerprint()) == wanted);
+            let Some(Step { action, next, .. }) = found else { return trace };
             trace.actions.push(action);
             world = next;
         }
@@ -178,9 +176,9 @@ pub(super) const fn bit(claim: usize) -> u8 {
     if claim < super::CLAIMS_MAX { 1 << claim } else { 0 }
 }
 
-struct Builder<'a, S: Spec> {
-    rules: &'a Rules<S>,
-    claims: &'a [LeadsTo<S>],
+struct Builder<'a> {
+    rules: &'a dyn AnyRules,
+    claims: &'a [Box<dyn AnyClaim>],
     graph: Graph,
     /// States by fingerprint.
     states: HashMap<u64, u32, FixedState>,
@@ -188,9 +186,9 @@ struct Builder<'a, S: Spec> {
     classes: HashMap<u64, u32, FixedState>,
 }
 
-impl<S: Spec> Builder<'_, S> {
+impl Builder<'_> {
     /// Adds a world and returns its number. `None` if it is known already.
-    fn add_state(&mut self, world: &World<S>, parent: u32) -> Option<u32> {
+    fn add_state(&mut self, world: &AnyWorld, parent: u32) -> Option<u32> {
         let (print, graph) = (world.fingerprint(), &mut self.graph);
         let number = u32::try_from(graph.fingerprints.len()).unwrap_or(NONE);
         if number == NONE || self.states.contains_key(&print) {
@@ -202,8 +200,8 @@ impl<S: Spec> Builder<'_, S> {
         graph.origins.push(0);
         let claims = || self.claims.iter().enumerate();
         let bits = |bits: u8, (at, holds): (usize, bool)| if holds { bits | bit(at) } else { bits };
-        graph.from.push(claims().map(|(at, claim)| (at, (claim.from)(world))).fold(0, bits));
-        graph.to.push(claims().map(|(at, claim)| (at, (claim.to)(world))).fold(0, bits));
+        graph.from.push(claims().map(|(at, claim)| (at, claim.premise_holds(world))).fold(0, bits));
+        graph.to.push(claims().map(|(at, claim)| (at, claim.conclusion_holds(world))).fold(0, bits));
         if graph.violating_state.is_none() && self.rules.violated(world).is_some() {
             graph.violating_state = Some(number);
         }
@@ -211,44 +209,33 @@ impl<S: Spec> Builder<'_, S> {
     }
 
     /// Adds all edges from `world`, which is state number `at`.
-    fn expand(&mut self, world: &World<S>, at: usize, new: &mut Vec<World<S>>) {
+    fn expand(&mut self, world: &AnyWorld, at: usize, new: &mut Vec<AnyWorld>) {
         let at = u32::try_from(at).unwrap_or(NONE);
         self.graph.first_edge.resize(at as usize + 1, u32::try_from(self.graph.edges.len()).unwrap_or(NONE));
-        let mut actions = Vec::new();
-        self.rules.actions(world, &mut actions, &mut self.graph.withheld);
-        for action in actions {
-            let next = match self.rules.apply_keeping_names(world, &action) {
-                Ok(next) => next,
-                Err(Refused::Bound(bound)) => {
-                    *self.graph.withheld.entry(bound).or_default() += 1;
-                    continue;
-                }
-                Err(Refused::Impossible) => continue,
-            };
+        for Step { action, next, fairness, class } in self.rules.steps(world, &mut self.graph.withheld) {
             self.graph.generated += 1;
             let number = self.add_state(&next, at);
             let to = number.or_else(|| self.states.get(&next.fingerprint()).copied()).unwrap_or(NONE);
             if number.is_some() {
                 new.push(next);
             }
-            let allowing =
-                self.claims.iter().enumerate().filter(|(_, claim)| (claim.allowed_forever)(&action));
+            let allowing = self.claims.iter().enumerate().filter(|(_, claim)| claim.allows_forever(&action));
             let allowed_by = allowing.fold(0, |bits, (claim, _)| bits | bit(claim));
-            let class = self.class(&action);
+            let class = self.class(class, fairness);
             self.graph.edges.push(Edge { to, class, allowed_by });
         }
         self.graph.first_edge.push(u32::try_from(self.graph.edges.len()).unwrap_or(NONE));
     }
 
-    /// The fairness class of an action; a new one if needed.
-    fn class(&mut self, action: &ActionOf<S>) -> u32 {
-        let strong = match self.rules.spec().extensions().liveness.fairness(action) {
+    /// The number of the fairness class with this fingerprint; a new one if needed.
+    fn class(&mut self, print: u64, fairness: Fairness) -> u32 {
+        let strong = match fairness {
             Fairness::Unfair => return NONE,
             Fairness::Weak => false,
             Fairness::Strong => true,
         };
         let classes = &mut self.graph.classes;
-        *self.classes.entry(fingerprint(&class_representative::<S>(action))).or_insert_with(|| {
+        *self.classes.entry(print).or_insert_with(|| {
             classes.push(Class { strong });
             u32::try_from(classes.len() - 1).unwrap_or(NONE)
         })
@@ -262,20 +249,22 @@ impl<S: Spec> Builder<'_, S> {
     }
 }
 
-/// The representative of an action's class. Fairness ignores the choices of a step, whether a message is a
+/// The fingerprint of an action's class. Fairness ignores the choices of a step, whether a message is a
 /// duplicate, and the distance by which a clock moves.
-pub(super) fn class_representative<S: Spec>(action: &ActionOf<S>) -> ActionOf<S> {
+pub(crate) fn fairness_class<M: Hash, T: Hash, R: Hash>(action: &Action<M, T, R>) -> u64 {
     let any = Script::new();
-    match action.clone() {
-        Action::Deliver(envelope, _) | Action::Duplicate(envelope, _) => Action::Deliver(envelope, any),
-        Action::Fire(node, timer, _) => Action::Fire(node, timer, any),
-        Action::Request(node, request, _) => Action::Request(node, request, any),
-        Action::Inbox(node, _) => Action::Inbox(node, any),
-        Action::Crash(node, ..) => Action::Crash(node, 0, any),
-        Action::WrongStart(node, mistake, _) => Action::WrongStart(node, mistake, any),
-        Action::Tick(node, _) => Action::Tick(node, 0),
-        other @ (Action::Drop(_) | Action::Flush(_)) => other,
-    }
+    let representative = match action {
+        Action::Deliver(sent, _) | Action::Duplicate(sent, _) => Action::Deliver(sent.by_ref(), any),
+        Action::Drop(sent) => Action::Drop(sent.by_ref()),
+        Action::Fire(node, timer, _) => Action::Fire(*node, timer, any),
+        Action::Request(node, request, _) => Action::Request(*node, request, any),
+        Action::Flush(node) => Action::Flush(*node),
+        Action::Inbox(node, _) => Action::Inbox(*node, any),
+        Action::Crash(node, ..) => Action::Crash(*node, 0, any),
+        Action::WrongStart(node, mistake, _) => Action::WrongStart(*node, *mistake, any),
+        Action::Tick(node, _) => Action::Tick(*node, 0),
+    };
+    fingerprint(&representative)
 }
 
 #[cfg(test)]

@@ -4,12 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::graph::class_representative;
-use super::{Fairness, LeadsTo};
-use crate::hash::fingerprint;
+use super::Fairness;
+use crate::erased::{AnyClaim, AnyRules, AnyTrace, AnyWorld, Step};
 use crate::spec::Spec;
 use crate::trace::TraceOf;
-use crate::world::{ActionOf, Rules, Withheld, World};
+use crate::world::{Rules, Withheld};
 
 /// Why a trace is not a fair run that violates its claim.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,14 +76,22 @@ impl<S: Spec> Rules<S> {
     /// # Errors
     /// Why the trace is not such a run.
     pub fn verify_lasso(&self, trace: &TraceOf<S>, from: usize, name: &str) -> Result<(), LassoError> {
-        let claims = self.spec().extensions().liveness.leads_to();
+        self.erased().verify_lasso(&AnyTrace::of::<S>(trace), from, name)
+    }
+}
+
+impl dyn AnyRules {
+    /// See [`Rules::verify_lasso`].
+    pub(crate) fn verify_lasso(&self, trace: &AnyTrace, from: usize, name: &str) -> Result<(), LassoError> {
+        let claims = self.claims();
         let claim = claims
             .iter()
-            .find(|claim| claim.name == name)
+            .map(Box::as_ref)
+            .find(|claim| claim.name() == name)
             .ok_or_else(|| LassoError::UnknownClaim(name.to_owned()))?;
         let cycle = self.cycle(trace, from, claim)?;
         let actions = trace.actions.get(from..).unwrap_or(&[]);
-        if let Some(at) = actions.iter().position(|action| !(claim.allowed_forever)(action)) {
+        if let Some(at) = actions.iter().position(|action| !claim.allows_forever(action)) {
             return Err(LassoError::NotAllowedForever(from + at));
         }
         if cycle.first() != cycle.last() {
@@ -97,19 +104,19 @@ impl<S: Spec> Rules<S> {
     /// conclusion has not.
     fn cycle(
         &self,
-        trace: &TraceOf<S>,
+        trace: &AnyTrace,
         from: usize,
-        claim: &LeadsTo<S>,
-    ) -> Result<Vec<World<S>>, LassoError> {
+        claim: &dyn AnyClaim,
+    ) -> Result<Vec<AnyWorld>, LassoError> {
         let actions = trace.actions.len();
         if from > actions {
             return Err(LassoError::CycleOutOfRange { from, actions });
         }
-        let mut world = self.initial_worlds().into_iter().nth(trace.origin).ok_or(LassoError::Refused(0))?;
+        let mut world = self.initial_world(trace.origin).ok_or(LassoError::Refused(0))?;
         let (mut cycle, mut waits) = (Vec::new(), false);
         for at in 0..=actions {
-            let kept = (claim.to)(&world);
-            waits = !kept && (waits || (claim.from)(&world));
+            let kept = claim.conclusion_holds(&world);
+            waits = !kept && (waits || claim.premise_holds(&world));
             if at >= from && kept {
                 return Err(LassoError::ClaimFulfilled(at));
             }
@@ -124,21 +131,21 @@ impl<S: Spec> Rules<S> {
     }
 
     /// Whether repeating these worlds for ever is fair to every action that is possible in them.
-    fn check_fairness(&self, cycle: &[World<S>], claim: &LeadsTo<S>) -> Result<(), LassoError> {
+    fn check_fairness(&self, cycle: &[AnyWorld], claim: &dyn AnyClaim) -> Result<(), LassoError> {
         // If the cycle has no actions, it is a single world.
         let states = cycle.len().saturating_sub(1).max(1);
         let mut classes: BTreeMap<u64, Class> = BTreeMap::new();
         for (at, world) in cycle.iter().take(states).enumerate() {
             let mut here = BTreeSet::new();
-            for (action, next) in
-                self.enabled_steps(world).into_iter().filter(|(action, _)| (claim.allowed_forever)(action))
+            let steps = self.steps(world, &mut Withheld::new()).into_iter();
+            for Step { action, next, fairness, class: print } in
+                steps.filter(|step| claim.allows_forever(&step.action))
             {
-                let strong = match self.spec().extensions().liveness.fairness(&action) {
+                let strong = match fairness {
                     Fairness::Unfair => continue,
                     Fairness::Weak => false,
                     Fairness::Strong => true,
                 };
-                let print = fingerprint(&class_representative::<S>(&action));
                 let class = classes.entry(print).or_insert_with(|| Class {
                     strong,
                     possible: 0,
@@ -154,17 +161,6 @@ impl<S: Spec> Rules<S> {
             Some(Class { name: action, strong, .. }) => Err(LassoError::Unfair { action, strong }),
             None => Ok(()),
         }
-    }
-
-    /// The possible actions in `world`, each with the world that it leads to.
-    fn enabled_steps(&self, world: &World<S>) -> Vec<(ActionOf<S>, World<S>)> {
-        let mut actions = Vec::new();
-        self.actions(world, &mut actions, &mut Withheld::new());
-        let led = |action: ActionOf<S>| {
-            let next = self.apply_keeping_names(world, &action).ok()?;
-            Some((action, next))
-        };
-        actions.into_iter().filter_map(led).collect()
     }
 }
 

@@ -11,11 +11,10 @@ use std::hash::Hasher as _;
 use std::iter::Sum;
 
 use quorate::id::NodeId;
-use serde::Serialize;
 use siphasher::sip128::{Hasher128, SipHasher13};
 
-use super::Simulated;
-use crate::world::{Action, ActionOf};
+use crate::erased::{AnyAction, AnyValue};
+use crate::world::Action;
 
 /// The trace hash of one or more seeds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -55,7 +54,7 @@ impl Digest {
     }
 
     /// Adds an event at virtual time `at`.
-    pub(super) fn note<S: Simulated>(&mut self, at: u64, action: &ActionOf<S>) {
+    pub(super) fn note(&mut self, at: u64, action: &AnyAction) {
         self.bytes.clear();
         self.word(at);
         match action {
@@ -90,7 +89,7 @@ impl Digest {
             }
             Action::WrongStart(node, mistake, script) => {
                 self.place(9, *node, script);
-                self.value(mistake);
+                self.value(&AnyValue::new(*mistake));
             }
             Action::Tick(node, by) => {
                 self.place(8, *node, &[]);
@@ -118,10 +117,10 @@ impl Digest {
         self.bytes.extend(word.to_le_bytes());
     }
 
-    fn value(&mut self, value: &impl Serialize) {
+    fn value(&mut self, value: &AnyValue) {
         let bytes = std::mem::take(&mut self.bytes);
         // Postcard cannot write some types (sequences of unknown length). They add no bytes; the rest of the event
         // still counts.
-        self.bytes = postcard::to_extend(value, bytes).unwrap_or_default();
+        self.bytes = value.append_postcard(bytes).unwrap_or_default();
     }
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::spec::Spec;
 use crate::world::World;
 
 /// The name of a feature, and whether it is in use in a world.
@@ -17,13 +16,7 @@ pub(super) struct FeaturePairs {
 
 impl FeaturePairs {
     /// Records one moment. Every call names the same features and faults; only the first 64 count.
-    pub(super) fn note<S: Spec>(
-        &mut self,
-        features: &[Feature<S>],
-        world: &World<S>,
-        faults: impl Iterator<Item = (&'static str, bool)>,
-    ) {
-        let all = features.iter().map(|(name, is_used)| (*name, is_used(world))).chain(faults);
+    pub(super) fn note(&mut self, all: impl Iterator<Item = (&'static str, bool)>) {
         let mut used = 0;
         for (at, (name, is_used)) in all.enumerate().take(64) {
             if at == self.met.len() {

@@ -43,7 +43,7 @@ pub(super) struct Host<T> {
     last_expiry: u64,
 }
 
-impl<T: Copy + PartialEq> Host<T> {
+impl<T: PartialEq> Host<T> {
     /// A running host whose clock reads `read` at `now`.
     pub(super) fn new(read: Time, now: u64, clocks: &Clocks, dice: &mut Rng) -> Self {
         let off = dice.below(clocks.drift_ppm.saturating_mul(2).saturating_add(1));
@@ -115,8 +115,8 @@ impl<T: Copy + PartialEq> Host<T> {
     }
 
     /// Whether `expiry` was not replaced by a later setting of the timer.
-    pub(super) fn is_current_expiry(&self, timer: T, expiry: u64) -> bool {
-        self.timers.contains(&(timer, expiry))
+    pub(super) fn is_current_expiry(&self, timer: &T, expiry: u64) -> bool {
+        self.timers.iter().any(|(set, current)| *current == expiry && set == timer)
     }
 }
 
@@ -170,8 +170,8 @@ mod tests {
         let mut host: Host<char> = Host::new(Time(0), 0, &Clocks::default(), &mut Rng::new(0, "test"));
         let first = host.set_timer('a');
         let second = host.set_timer('a');
-        assert!(!host.is_current_expiry('a', first) && host.is_current_expiry('a', second));
+        assert!(!host.is_current_expiry(&'a', first) && host.is_current_expiry(&'a', second));
         host.crash(10);
-        assert!(!host.is_current_expiry('a', second) && host.is_down(9) && !host.is_down(10));
+        assert!(!host.is_current_expiry(&'a', second) && host.is_down(9) && !host.is_down(10));
     }
 }

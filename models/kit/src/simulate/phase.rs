@@ -5,9 +5,9 @@ mod nodes;
 mod targeted;
 
 use quorate::id::NodeId;
-use quorate::ledger::Output;
 use quorate::time::Delay;
 
+use super::erased::{AnySimulated, Effects, Sent};
 use super::faults::{FaultModel, Faults};
 use super::host::Host;
 use super::partition::Cut;
@@ -15,19 +15,18 @@ use super::queue::Queue;
 use super::record::RunRecord;
 use super::rng::Rng;
 use super::targeted::TargetTracker;
-use super::{NOTHING_WITHHELD, Simulated, nanos};
-use crate::node::PendingInput;
-use crate::spec::{RequestOf, TimerOf};
-use crate::world::{Action, ActionOf, Rules, Script, Sent, Transition, World, node_index};
+use super::{NOTHING_WITHHELD, nanos};
+use crate::erased::{AnyAction, AnyValue, AnyWorld};
+use crate::world::{Action, Script, node_index};
 
 use network::{ActivePartition, Link};
 
 /// A scheduled event.
-enum Scheduled<S: Simulated> {
+enum Scheduled {
     /// A copy of a message arrives.
-    Message(Sent<S>),
+    Message(Sent),
     /// A timer expires; the number identifies its setting.
-    Timer(NodeId, TimerOf<S>, u64),
+    Timer(NodeId, AnyValue, u64),
     /// The next record of the current write becomes durable, in this incarnation of the node.
     Flush(NodeId, u64),
     /// The node reads its inbox, in this incarnation.
@@ -35,7 +34,7 @@ enum Scheduled<S: Simulated> {
     /// The next request is drawn.
     NextRequest,
     /// A request reaches a node.
-    Request(NodeId, RequestOf<S>),
+    Request(NodeId, AnyValue),
     Crash,
     /// This node crashes, in this incarnation.
     CrashDuringWrite(NodeId, u64),
@@ -51,8 +50,8 @@ enum Scheduled<S: Simulated> {
 }
 
 /// A world under faults, with its scheduled events.
-pub(super) struct Phase<'a, S: Simulated> {
-    rules: &'a Rules<S>,
+pub(super) struct Phase<'a> {
+    rules: &'a dyn AnySimulated,
     faults: &'a Faults,
     /// Whether the faults have ended, so that requests are probes.
     healing: bool,
@@ -60,10 +59,10 @@ pub(super) struct Phase<'a, S: Simulated> {
     rng: Rng,
     /// Virtual time, in nanoseconds.
     pub(super) now: u64,
-    queue: Queue<Scheduled<S>>,
-    hosts: Vec<Host<TimerOf<S>>>,
+    queue: Queue<Scheduled>,
+    hosts: Vec<Host<AnyValue>>,
     /// The number of copies of each message that are in flight.
-    copies: Vec<(Sent<S>, u32)>,
+    copies: Vec<(Sent, u32)>,
     /// Two for each pair of nodes, since urgent messages have a connection of their own.
     links: Vec<Link>,
     /// The links that are cut now.
@@ -72,28 +71,28 @@ pub(super) struct Phase<'a, S: Simulated> {
     target_tracker: TargetTracker,
     /// Whether the next node that starts a write crashes during it.
     crash_on_next_write: bool,
-    pub(super) world: World<S>,
-    pub(super) record: RunRecord<S>,
+    pub(super) world: AnyWorld,
+    pub(super) record: RunRecord,
 }
 
-impl<'a, S: Simulated> Phase<'a, S> {
+impl<'a> Phase<'a> {
     /// Continues `world` from `now` under `faults`. Schedules its messages in flight, pending effects and timers.
     pub(super) fn new(
-        rules: &'a Rules<S>,
+        rules: &'a dyn AnySimulated,
         faults: &'a Faults,
         healing: bool,
-        world: World<S>,
+        world: AnyWorld,
         now: u64,
         rng: Rng,
-        record: RunRecord<S>,
+        record: RunRecord,
     ) -> Self {
-        let nodes = world.nodes().len();
-        let target_tracker = TargetTracker::new(faults.targeted.as_ref(), rules.spec().fault_target(&world));
+        let nodes = world.node_count();
+        let target_tracker = TargetTracker::new(faults.targeted.as_ref(), rules.fault_target(&world));
         let mut phase = Self {
             rules,
             faults,
             healing,
-            fault_model: rules.spec().fault_model(),
+            fault_model: rules.fault_model(),
             rng,
             now,
             queue: Queue::new(),
@@ -112,10 +111,10 @@ impl<'a, S: Simulated> Phase<'a, S> {
     }
 
     fn begin(&mut self) {
-        for node in self.world.nodes() {
-            self.hosts.push(Host::new(node.now, self.now, &self.faults.clocks, &mut self.rng));
+        for node in self.world.ids().filter_map(|id| self.world.node(id)) {
+            self.hosts.push(Host::new(node.now(), self.now, &self.faults.clocks, &mut self.rng));
         }
-        for flying in self.world.network().messages().to_vec() {
+        for flying in self.rules.in_flight(&self.world) {
             self.schedule_delivery(flying, self.now);
         }
         for id in self.world.ids() {
@@ -143,10 +142,8 @@ impl<'a, S: Simulated> Phase<'a, S> {
 
     /// Schedules the timers that are set at a node, and its pending work.
     fn begin_node(&mut self, id: NodeId) {
-        let set: Vec<_> =
-            self.world.node(id).into_iter().flat_map(|node| node.ledger.timers().iter()).collect();
-        for (timer, _) in set {
-            let delay = self.rules.spec().timer_delay(timer);
+        for timer in self.world.node(id).map(|node| node.timers()).unwrap_or_default() {
+            let delay = self.rules.timer_delay(&timer);
             self.schedule_timer(id, timer, delay);
         }
         self.schedule_own_work(id);
@@ -195,9 +192,9 @@ impl<'a, S: Simulated> Phase<'a, S> {
 
     /// Records the features that are in use now, and those faults that the protocol tolerates.
     fn note_features(&mut self) {
-        let (spec, model, now, hosts) =
-            (self.rules.spec(), &self.fault_model, self.now, || self.hosts.iter());
-        if spec.features().is_empty() {
+        let (spec, model, now, hosts) = (self.rules, &self.fault_model, self.now, || self.hosts.iter());
+        let mut features = (0..).map_while(|index| spec.feature(index, &self.world)).peekable();
+        if features.peek().is_none() {
             return;
         }
         let is_cut = self.cut.iter().any(|cut| *cut != 0)
@@ -210,14 +207,14 @@ impl<'a, S: Simulated> Phase<'a, S> {
             (model.lost_max > 0).then(|| ("lost node", hosts().any(Host::is_lost))),
             spec.slowest_read().map(|_| ("slow read", hosts().any(|host| now < host.reading_until))),
         ];
-        self.record.feature_pairs.note(spec.features(), &self.world, faults.into_iter().flatten());
+        self.record.feature_pairs.note(features.chain(faults.into_iter().flatten()));
     }
 
     /// Makes a request of `id` now.
     ///
     /// # Errors
     /// The name of the violated property.
-    pub(super) fn make_request(&mut self, id: NodeId, request: RequestOf<S>) -> Result<(), &'static str> {
+    pub(super) fn make_request(&mut self, id: NodeId, request: AnyValue) -> Result<(), &'static str> {
         let Some(host) = self.hosts.get(node_index(id)) else { return Ok(()) };
         match host.stopped_until(self.now) {
             // Requests to a node that is down are lost.
@@ -226,13 +223,13 @@ impl<'a, S: Simulated> Phase<'a, S> {
                 self.queue.push(until, Scheduled::Request(id, request));
                 Ok(())
             }
-            None if !self.rules.spec().is_still_valid(&self.world, id, &request) => Ok(()),
+            None if !self.rules.is_still_valid(&self.world, id, &request) => Ok(()),
             None => self.apply_to_node(id, Action::Request(id, request, Script::new())),
         }
     }
 
     fn draw_request(&mut self) -> Result<(), &'static str> {
-        let (spec, serial) = (self.rules.spec(), self.record.requests_drawn);
+        let (spec, serial) = (self.rules, self.record.requests_drawn);
         if !self.healing && serial >= spec.requests_max() {
             return Ok(());
         }
@@ -260,10 +257,10 @@ impl<'a, S: Simulated> Phase<'a, S> {
 
     /// Moves a node's clock to its current reading, if the protocol reads clocks.
     fn set_clock(&mut self, id: NodeId) -> Result<(), &'static str> {
-        if !self.rules.spec().extensions().environment.ticks().is_empty()
+        if self.rules.reads_clocks()
             && let (Some(host), Some(node)) = (self.hosts.get(node_index(id)), self.world.node(id))
         {
-            let (is, was) = (i128::from(host.clock.read(self.now)), i128::from(node.now.0));
+            let (is, was) = (i128::from(host.clock.read(self.now)), i128::from(node.now().0));
             let by = i64::try_from(is - was).unwrap_or(0);
             if by != 0 {
                 self.apply(Action::Tick(id, by))?;
@@ -273,48 +270,49 @@ impl<'a, S: Simulated> Phase<'a, S> {
     }
 
     /// Applies `action` to a node, after setting its clock and drawing the choices that the action needs.
-    fn apply_to_node(&mut self, id: NodeId, mut action: ActionOf<S>) -> Result<(), &'static str> {
+    fn apply_to_node(&mut self, id: NodeId, mut action: AnyAction) -> Result<(), &'static str> {
         self.set_clock(id)?;
         let dice = &mut self.rng;
-        self.rules.fill_in_choices(&self.world, &mut action, |upto| {
+        self.rules.fill_in_choices(&self.world, &mut action, &mut |upto| {
             u32::try_from(dice.below(u64::from(upto))).unwrap_or(0)
         });
         self.apply(action)
     }
 
     /// Applies `action`, records it and schedules its effects.
-    fn apply(&mut self, action: ActionOf<S>) -> Result<(), &'static str> {
-        let Ok(passage) = self.rules.apply_in_place(&mut self.world, &action) else {
+    fn apply(&mut self, action: AnyAction) -> Result<(), &'static str> {
+        self.record.timeline.now = self.now;
+        let Some(effects) = self.rules.apply(&mut self.world, &action, Some(&mut self.record.timeline))
+        else {
             self.record.note_withheld(self.now, action);
             return Err(NOTHING_WITHHELD);
         };
-        self.record.note(self.rules, self.now, &action, passage.as_deref(), &self.world)?;
+        self.record.note(self.rules, self.now, &action, &effects, &self.world)?;
         self.note_features();
-        match (passage, action.node()) {
-            (Some(passage), Some(id)) => self.schedule_effects(id, &passage),
-            _ => Ok(()),
+        match effects.node {
+            Some(id) => self.schedule_effects(id, effects),
+            None => Ok(()),
         }
     }
 
     /// Schedules the effects of a node's transition: timers, writes, messages.
-    fn schedule_effects(&mut self, id: NodeId, passage: &Transition<S>) -> Result<(), &'static str> {
-        let told = passage.outputs().any(|output| matches!(output, Output::Notify(_)));
-        self.target_tracker.note_step(id, told);
-        for (timer, delay) in passage.timers_set() {
-            self.schedule_timer(id, *timer, *delay);
+    fn schedule_effects(&mut self, id: NodeId, effects: Effects) -> Result<(), &'static str> {
+        self.target_tracker.note_step(id, effects.notified);
+        for (timer, delay) in effects.timers_set {
+            self.schedule_timer(id, timer, delay);
         }
         self.schedule_own_work(id);
         let at = self.hosts.get(node_index(id)).map_or(self.now, |host| host.next_running_time(self.now));
-        self.send(passage.sends(), at)
+        self.send(&effects.sends, at)
     }
 
     /// Schedules the expiry of a timer, by the node's own clock.
-    fn schedule_timer(&mut self, id: NodeId, timer: TimerOf<S>, delay: Delay) {
+    fn schedule_timer(&mut self, id: NodeId, timer: AnyValue, delay: Delay) {
         let Some(host) = self.hosts.get_mut(node_index(id)) else { return };
         let drawn = u32::try_from(self.rng.below(1 << 32)).unwrap_or(u32::MAX);
         let wait = host.clock.real_duration(nanos(delay.at(drawn)));
         let due = host.next_running_time(self.now).saturating_add(wait);
-        let expiry = host.set_timer(timer);
+        let expiry = host.set_timer(timer.clone());
         self.queue.push(due, Scheduled::Timer(id, timer, expiry));
     }
 
@@ -324,8 +322,8 @@ impl<'a, S: Simulated> Phase<'a, S> {
             return;
         };
         let at = host.next_running_time(self.now);
-        if node.ledger.has_pending() && host.writing == 0 {
-            host.writing = node.pending_records().take(self.faults.batch_max).count();
+        if node.has_pending() && host.writing == 0 {
+            host.writing = node.pending_record_count().min(self.faults.batch_max);
             let disk = self.faults.disks.get(node_index(id));
             let latency = disk.map_or(1, |disk| disk.draw(&mut self.rng));
             let slow = self.faults.targeted.as_ref().map_or(0, |aim| aim.slow_per_mille);
@@ -339,10 +337,11 @@ impl<'a, S: Simulated> Phase<'a, S> {
                 self.queue.push(at.saturating_add(sooner), Scheduled::CrashDuringWrite(id, host.incarnation));
             }
         }
-        if !node.inbox.is_empty() && !host.inbox_scheduled {
+        if node.has_input() && !host.inbox_scheduled {
             host.inbox_scheduled = true;
             let mut soon = self.rng.below(self.faults.inbox_delay_max + 1);
-            if let (Some(reads), Some(PendingInput::Loaded { .. })) = (&self.faults.reads, node.inbox.front())
+            if let Some(reads) = &self.faults.reads
+                && node.is_reading()
             {
                 soon = reads.draw(&mut self.rng);
                 host.reading_until = at.saturating_add(soon);

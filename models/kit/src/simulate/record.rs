@@ -3,17 +3,16 @@
 use std::ops::AddAssign;
 
 use quorate::id::NodeId;
-use quorate::ledger::Output;
 use serde::Serialize;
-use smallvec::SmallVec;
 
 use super::digest::Digest;
+use super::erased::{AnySimulated, Effects};
 use super::features::FeaturePairs;
 use super::timeline::Timeline;
-use super::{ANSWERED_ONCE, CANARY, Simulated};
+use super::{ANSWERED_ONCE, CANARY};
 use crate::check::Kind;
-use crate::spec::Claim;
-use crate::world::{Action, ActionOf, Rules, Transition, World};
+use crate::erased::{AnyAction, AnyWorld};
+use crate::world::Action;
 
 /// Counts of events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
@@ -103,31 +102,31 @@ impl AddAssign for Tally {
 }
 
 /// An action and its virtual time.
-pub(super) type Timed<S> = (u64, ActionOf<S>);
+pub(super) type Timed = (u64, AnyAction);
 
 /// The record of a run so far.
-pub(super) struct RunRecord<S: Simulated> {
+pub(super) struct RunRecord {
     pub(super) tally: Tally,
     pub(super) digest: Digest,
     pub(super) open_requests: OpenRequests,
     pub(super) feature_pairs: FeaturePairs,
-    timeline: Timeline,
+    pub(super) timeline: Timeline,
     /// The number of requests drawn.
     pub(super) requests_drawn: u64,
     /// The `sometimes` properties that were not reached yet, by index.
     unreached: Vec<usize>,
-    /// The states of [`Simulated::must_reach`] that were not reached yet, by index.
+    /// The states of [`must_reach`](super::Simulated::must_reach) that were not reached yet, by index.
     missed: Vec<usize>,
     /// The event at which the canary property is violated.
     pub(super) canary: Option<u64>,
     /// All actions so far, if they are to be recorded.
-    pub(super) actions: Option<Vec<Timed<S>>>,
+    pub(super) actions: Option<Vec<Timed>>,
 }
 
-impl<S: Simulated> RunRecord<S> {
-    pub(super) fn new(rules: &Rules<S>) -> Self {
-        let properties = rules.properties().iter().enumerate();
-        let sometimes = properties.filter(|(_, property)| property.kind == Kind::Sometimes);
+impl RunRecord {
+    pub(super) fn new(rules: &dyn AnySimulated) -> Self {
+        let properties = rules.rules().properties().enumerate();
+        let sometimes = properties.filter(|(_, (_, kind))| *kind == Kind::Sometimes);
         Self {
             tally: Tally::default(),
             digest: Digest::new(),
@@ -136,7 +135,7 @@ impl<S: Simulated> RunRecord<S> {
             timeline: Timeline::default(),
             requests_drawn: 0,
             unreached: sometimes.map(|(at, _)| at).collect(),
-            missed: (0..rules.spec().must_reach().len()).collect(),
+            missed: (0..required_states(rules).count()).collect(),
             canary: None,
             actions: None,
         }
@@ -147,57 +146,54 @@ impl<S: Simulated> RunRecord<S> {
         Self { open_requests, ..self }
     }
 
-    /// Records an action at `now`, with its node's transition and the world after it.
+    /// Records an action at `now`, with its effects and the world after it.
     ///
     /// # Errors
     /// The name of the violated property.
     pub(super) fn note(
         &mut self,
-        rules: &Rules<S>,
+        rules: &dyn AnySimulated,
         now: u64,
-        action: &ActionOf<S>,
-        passage: Option<&Transition<S>>,
-        after: &World<S>,
+        action: &AnyAction,
+        effects: &Effects,
+        after: &AnyWorld,
     ) -> Result<(), &'static str> {
         self.count(action);
-        self.tally.refused_starts += u64::from(passage.is_some_and(Transition::is_refused_start));
-        self.digest.note::<S>(now, action);
+        self.tally.refused_starts += u64::from(effects.refused_start);
+        self.digest.note(now, action);
         if let Some(actions) = &mut self.actions {
             actions.push((now, action.clone()));
         }
-        let answered = self.open_requests.note(rules.spec(), action, passage);
+        let answered = self.open_requests.note(action, effects);
         if let Some(property) = rules.violated(after) {
             return Err(property);
         }
         self.tally.answered += answered?;
-        self.timeline.now = now;
-        observe_time(rules.spec(), &mut self.timeline, action, passage, after)?;
-        self.unreached.retain(|at| match rules.properties().get(*at).map(|property| &property.claim) {
-            Some(Claim::State(holds)) => !holds(after),
-            _ => false,
-        });
-        let required = rules.spec().must_reach();
-        self.missed.retain(|at| required.get(*at).is_some_and(|(_, holds)| !holds(after)));
+        if let Some(property) = effects.violated_in_time {
+            return Err(property);
+        }
+        self.unreached.retain(|at| rules.predicate(*at, after) == Some(false));
+        self.missed.retain(|at| !rules.is_in_required_state(*at, after));
         if self.canary == Some(self.tally.events) { Err(CANARY) } else { Ok(()) }
     }
 
     /// Records an action that was refused, so that the trace shows it.
-    pub(super) fn note_withheld(&mut self, now: u64, action: ActionOf<S>) {
+    pub(super) fn note_withheld(&mut self, now: u64, action: AnyAction) {
         if let Some(actions) = &mut self.actions {
             actions.push((now, action));
         }
     }
 
     /// The `sometimes` properties and the required states, and whether each was reached.
-    pub(super) fn reached(&self, rules: &Rules<S>) -> Vec<(&'static str, bool)> {
-        let properties = rules.properties().iter().enumerate();
-        let sometimes = properties.filter(|(_, property)| property.kind == Kind::Sometimes);
-        let sometimes = sometimes.map(|(at, property)| (property.name, !self.unreached.contains(&at)));
-        let required = rules.spec().must_reach().iter().enumerate();
-        sometimes.chain(required.map(|(at, (name, _))| (*name, !self.missed.contains(&at)))).collect()
+    pub(super) fn reached(&self, rules: &dyn AnySimulated) -> Vec<(&'static str, bool)> {
+        let properties = rules.rules().properties().enumerate();
+        let sometimes = properties.filter(|(_, (_, kind))| *kind == Kind::Sometimes);
+        let sometimes = sometimes.map(|(at, (name, _))| (name, !self.unreached.contains(&at)));
+        let required = required_states(rules).enumerate();
+        sometimes.chain(required.map(|(at, name)| (name, !self.missed.contains(&at)))).collect()
     }
 
-    fn count(&mut self, action: &ActionOf<S>) {
+    fn count(&mut self, action: &AnyAction) {
         let tally = &mut self.tally;
         tally.events += 1;
         match action {
@@ -214,16 +210,9 @@ impl<S: Simulated> RunRecord<S> {
     }
 }
 
-/// Calls [`Simulated::observe_time`] for an action.
-pub(super) fn observe_time<S: Simulated>(
-    spec: &S,
-    timeline: &mut Timeline,
-    action: &ActionOf<S>,
-    passage: Option<&Transition<S>>,
-    after: &World<S>,
-) -> Result<(), &'static str> {
-    let outputs: SmallVec<[_; 4]> = passage.into_iter().flat_map(Transition::outputs).collect();
-    spec.observe_time(timeline, action, &outputs, after)
+/// The names of the states that a campaign must reach.
+fn required_states(rules: &dyn AnySimulated) -> impl Iterator<Item = &'static str> {
+    (0..).map_while(|index| rules.required_state(index))
 }
 
 /// The requests without an answer, and the node that each was made of.
@@ -242,31 +231,15 @@ impl OpenRequests {
     ///
     /// # Errors
     /// [`ANSWERED_ONCE`], if an answer matches no open request.
-    pub(super) fn note<S: Simulated>(
-        &mut self,
-        spec: &S,
-        action: &ActionOf<S>,
-        passage: Option<&Transition<S>>,
-    ) -> Result<u64, &'static str> {
-        if let Action::Request(node, request, _) = action
-            && let Some(number) = spec.request_number(request)
-        {
-            self.open.push((*node, number));
-        }
-        let outputs = passage.into_iter().flat_map(Transition::outputs);
-        let answers = outputs.filter_map(|output| match output {
-            Output::Notify(notice) => spec.answered_number(notice),
-            _ => None,
-        });
-        let mut answered = 0;
-        for number in answers {
-            let place = self.open.iter().position(|(_, open)| *open == number).ok_or(ANSWERED_ONCE)?;
+    pub(super) fn note(&mut self, action: &AnyAction, effects: &Effects) -> Result<u64, &'static str> {
+        self.open.extend(effects.asked);
+        for number in &effects.answered {
+            let place = self.open.iter().position(|(_, open)| open == number).ok_or(ANSWERED_ONCE)?;
             self.open.swap_remove(place);
-            answered += 1;
         }
         if let Action::Crash(node, ..) | Action::WrongStart(node, ..) = action {
             self.open.retain(|(asked, _)| asked != node);
         }
-        Ok(answered)
+        Ok(effects.answered.len() as u64)
     }
 }

@@ -7,6 +7,7 @@ use quorate::time::Time;
 use serde::Serialize;
 
 use super::digest::TraceHash;
+use super::erased::AnySimulated;
 use super::faults::{self, Faults, LostNodes, SlowDisks};
 use super::phase::Phase;
 use super::record::{OpenRequests, RunRecord, Tally, Timed};
@@ -15,8 +16,9 @@ use super::shrink::{Shrinking, busiest_first};
 use super::targeted::TargetedFaults;
 use super::{ANSWERED_ONCE, CANARY, HEALS, NOTHING_WITHHELD, Simulated, nanos, rules};
 use crate::coverage::Coverage;
-use crate::trace::{Header, RecordedTrace, Replayer, SeenBy, SimulatedViolation, Trace, TraceOf, WorldRef};
-use crate::world::{Rules, World};
+use crate::erased::{AnyTrace, AnyWorld};
+use crate::trace::{Header, RecordedTrace, Replayer, SeenBy, SimulatedViolation, Trace, WorldRef};
+use crate::world::Rules;
 
 /// A run checks whether it should stop each time that this many events have passed.
 const STOP_CHECK_INTERVAL: u64 = 1024;
@@ -142,49 +144,11 @@ impl<S: Simulated> Seeds<S> {
 
 impl<S: Simulated> Simulation for Seeds<S> {
     fn run(&self, seed: u64, options: &Options, stop: &AtomicBool) -> Option<SeedReport> {
-        let rules = self.rules(seed);
-        let run = Run::new(&rules, seed, options);
-        let ended = run.run(&rules, false, stop)?;
-        let reached = ended.record.reached(&rules);
-        let property = ended.failure.as_ref().map(|fall| fall.property);
-        let mut coverage = rules.coverage();
-        coverage.feature_pairs = ended.record.feature_pairs.counts();
-        let RunRecord { tally, digest, .. } = ended.record;
-        Some(SeedReport {
-            tally,
-            reached,
-            coverage,
-            failure: ended.failure,
-            hash: digest.finish(seed, property),
-        })
+        run_seed(&self.rules(seed), seed, options, stop)
     }
 
     fn explain(&self, seed: u64, options: &Options) -> Option<ExplainedFailure> {
-        let rules = self.rules(seed);
-        let run = Run::new(&rules, seed, options);
-        let ended = run.run(&rules, true, &AtomicBool::new(false))?;
-        let (failure, mut actions) = (ended.failure?, ended.record.actions.unwrap_or_default());
-        // Drop the actions after the faults had ended: healing is simulated anew.
-        actions.truncate(usize::try_from(ended.faulty_events).unwrap_or(usize::MAX));
-        let (rules, actions) = shorten(rules, &run, &failure, actions);
-        let (times, actions): (Vec<_>, Vec<_>) =
-            actions.into_iter().map(|(at, action)| (Some(Time(at)), action)).unzip();
-        let trace = Trace { origin: 0, actions };
-        let events = trace.event_count();
-        let (steps, state) = (rules.render(&trace), final_state(&rules, &run, &trace, failure.healing));
-        let name = if failure.healing { "healing" } else { "faults" }.to_owned();
-        // If the spec cannot be serialised, the header holds the reason, and a replay reports it.
-        let parameters = serde_json::to_value(rules.spec()).unwrap_or_else(|error| error.to_string().into());
-        let world = WorldRef::Simulation { name, seed, parameters };
-        let simulated = simulated_failure(&rules, &failure, options.events);
-        let header = Header {
-            property: simulated.is_none().then(|| failure.property.to_owned()),
-            simulated,
-            explorer: Some("simulation".to_owned()),
-            ..Header::new(self.protocol, world)
-        };
-        let file = rules.write(&RecordedTrace { times, ..RecordedTrace::new(header, trace) }).ok();
-        Some(ExplainedFailure { failure, steps, events, state, file })
+        explain_seed(self.protocol, Box::new(self.rules(seed)), seed, options)
     }
 
     fn must_reach(&self, seed: u64) -> Vec<&'static str> {
@@ -196,13 +160,56 @@ impl<S: Simulated> Simulation for Seeds<S> {
     }
 }
 
+fn run_seed(rules: &dyn AnySimulated, seed: u64, options: &Options, stop: &AtomicBool) -> Option<SeedReport> {
+    let run = Run::new(rules, seed, options);
+    let ended = run.run(rules, false, stop)?;
+    let reached = ended.record.reached(rules);
+    let property = ended.failure.as_ref().map(|fall| fall.property);
+    let mut coverage = rules.coverage();
+    coverage.feature_pairs = ended.record.feature_pairs.counts();
+    let RunRecord { tally, digest, .. } = ended.record;
+    Some(SeedReport { tally, reached, coverage, failure: ended.failure, hash: digest.finish(seed, property) })
+}
+
+fn explain_seed(
+    protocol: &str,
+    rules: Box<dyn AnySimulated>,
+    seed: u64,
+    options: &Options,
+) -> Option<ExplainedFailure> {
+    let run = Run::new(&*rules, seed, options);
+    let ended = run.run(&*rules, true, &AtomicBool::new(false))?;
+    let (failure, mut actions) = (ended.failure?, ended.record.actions.unwrap_or_default());
+    // Drop the actions after the faults had ended: healing is simulated anew.
+    actions.truncate(usize::try_from(ended.faulty_events).unwrap_or(usize::MAX));
+    let (rules, actions) = shorten(rules, &run, &failure, actions);
+    let (times, actions): (Vec<_>, Vec<_>) =
+        actions.into_iter().map(|(at, action)| (Some(Time(at)), action)).unzip();
+    let trace = Trace { origin: 0, actions };
+    let events = trace.event_count();
+    let (steps, state) = (rules.rules().render(&trace), final_state(&*rules, &run, &trace, failure.healing));
+    let name = if failure.healing { "healing" } else { "faults" }.to_owned();
+    // If the spec cannot be serialised, the header holds the reason, and a replay reports it.
+    let parameters = rules.parameters().unwrap_or_else(|error| error.to_string().into());
+    let world = WorldRef::Simulation { name, seed, parameters };
+    let simulated = simulated_failure(&*rules, &failure, options.events);
+    let header = Header {
+        property: simulated.is_none().then(|| failure.property.to_owned()),
+        simulated,
+        explorer: Some("simulation".to_owned()),
+        ..Header::new(protocol, world)
+    };
+    let file = rules.rules().write(&RecordedTrace { times, ..RecordedTrace::new(header, trace) }).ok();
+    Some(ExplainedFailure { failure, steps, events, state, file })
+}
+
 /// The violation, if only the simulator can see it: a replay evaluates the properties of worlds, but not healing.
-fn simulated_failure<S: Simulated>(
-    rules: &Rules<S>,
+fn simulated_failure(
+    rules: &dyn AnySimulated,
     fall: &SeedFailure,
     events: u64,
 ) -> Option<SimulatedViolation> {
-    let known = || rules.properties().iter().any(|property| property.name == fall.property);
+    let known = || rules.rules().properties().any(|(name, _)| name == fall.property);
     let seen_by = match fall.property {
         _ if fall.healing => SeenBy::Healing,
         _ if known() => return None,
@@ -216,15 +223,15 @@ fn simulated_failure<S: Simulated>(
 
 /// Shortens a trace that shows `fall`. Returns it with its rules, which are simpler ones if the failure also occurs
 /// under them.
-fn shorten<S: Simulated>(
-    mut rules: Rules<S>,
+fn shorten(
+    mut rules: Box<dyn AnySimulated>,
     run: &Run,
     fall: &SeedFailure,
-    actions: Vec<Timed<S>>,
-) -> (Rules<S>, Vec<Timed<S>>) {
+    actions: Vec<Timed>,
+) -> (Box<dyn AnySimulated>, Vec<Timed>) {
     let short =
-        |rules: &Rules<S>, tried: &[Timed<S>]| Shrinking::new(rules, run, fall, tried).shortest(tried);
-    let mut best = match short(&rules, &actions) {
+        |rules: &dyn AnySimulated, tried: &[Timed]| Shrinking::new(rules, run, fall, tried).shortest(tried);
+    let mut best = match short(&*rules, &actions) {
         Some(best) => best,
         None => return (rules, actions),
     };
@@ -233,10 +240,9 @@ fn shorten<S: Simulated>(
         return (rules, best);
     }
     loop {
-        let simpler = rules.spec().simpler().into_iter().find_map(|spec| {
-            let simple = super::rules(spec);
-            let renamed = busiest_first::<S>(rules.spec().nodes(), &best);
-            let shorter = [&best, &renamed].into_iter().find_map(|tried| short(&simple, tried))?;
+        let simpler = rules.simpler().into_iter().find_map(|simple| {
+            let renamed = busiest_first(&*rules, &best);
+            let shorter = [&best, &renamed].into_iter().find_map(|tried| short(&*simple, tried))?;
             (shorter.len() <= best.len()).then_some((simple, shorter))
         });
         match simpler {
@@ -247,14 +253,12 @@ fn shorten<S: Simulated>(
 }
 
 /// Describes the last world of a trace; if `healing`, the world after the healing phase.
-fn final_state<S: Simulated>(rules: &Rules<S>, run: &Run, trace: &TraceOf<S>, healing: bool) -> String {
+fn final_state(rules: &dyn AnySimulated, run: &Run, trace: &AnyTrace, healing: bool) -> String {
     let mut awaiting = OpenRequests::default();
-    let Some(mut world) = rules.initial_worlds().into_iter().nth(trace.origin) else { return String::new() };
+    let Some(mut world) = rules.rules().initial_world(trace.origin) else { return String::new() };
     for action in &trace.actions {
-        match rules.apply_in_place(&mut world, action) {
-            Ok(passage) => _ = awaiting.note(rules.spec(), action, passage.as_deref()),
-            Err(_) => break,
-        }
+        let Some(effects) = rules.apply(&mut world, action, None) else { break };
+        _ = awaiting.note(action, &effects);
     }
     if !healing {
         return rules.describe_world(&world);
@@ -262,7 +266,7 @@ fn final_state<S: Simulated>(rules: &Rules<S>, run: &Run, trace: &TraceOf<S>, he
     let healed = run.heal(rules, world, 0, RunRecord::new(rules).with_open_requests(awaiting));
     let open: Vec<_> =
         healed.record.open_requests.open().iter().map(|(id, at)| format!("{at} of {id}")).collect();
-    let within = Duration::from_nanos(run.heals_within(rules.spec()));
+    let within = Duration::from_nanos(run.heals_within(rules));
     format!(
         "after {within:?} without faults, unanswered requests: [{}]\n{}",
         open.join(", "),
@@ -285,28 +289,28 @@ pub(super) struct Run {
 }
 
 /// How a run ended.
-pub(super) struct RunOutcome<S: Simulated> {
-    pub(super) record: RunRecord<S>,
+pub(super) struct RunOutcome {
+    pub(super) record: RunRecord,
     pub(super) failure: Option<SeedFailure>,
-    pub(super) world: World<S>,
+    pub(super) world: AnyWorld,
     /// The number of events before the faults ended; `u64::MAX` if they had not.
     faulty_events: u64,
 }
 
 impl Run {
-    fn new<S: Simulated>(rules: &Rules<S>, seed: u64, options: &Options) -> Self {
-        let (spec, mut dice) = (rules.spec(), Rng::new(seed, "faults"));
-        let (nodes, pace) = (spec.nodes(), nanos(spec.detection_time()).max(1));
+    fn new(rules: &dyn AnySimulated, seed: u64, options: &Options) -> Self {
+        let mut dice = Rng::new(seed, "faults");
+        let (nodes, pace) = (rules.nodes(), nanos(rules.detection_time()).max(1));
         let mut chance = Rng::new(seed, "canary");
         let canary = options.canary && chance.below(100) == 0;
-        let atlas = spec.fault_model();
+        let atlas = rules.fault_model();
         let faults = Faults::sampled(&mut dice, nodes, &atlas, pace);
         let targeted = TargetedFaults::sampled(seed, nodes, &atlas, pace);
         let wrong_starts = faults::wrong_starts(seed, &atlas, pace);
-        let reads = spec.slowest_read().and_then(|slowest| faults::slow_reads(seed, slowest));
+        let reads = rules.slowest_read().and_then(|slowest| faults::slow_reads(seed, slowest));
         let mut faults = Faults { targeted, wrong_starts, reads, ..faults };
-        faults.request_every = faults.request_every.min(nanos(spec.longest_request_interval()));
-        if spec.has_exact_clocks() {
+        faults.request_every = faults.request_every.min(nanos(rules.longest_request_interval()));
+        if rules.has_exact_clocks() {
             faults.clocks.drift_ppm = 0;
         }
         let mut no_faults = Faults::none(nodes, pace);
@@ -342,7 +346,7 @@ impl Run {
     }
 
     /// Runs from the first event to the end; `None` if stopped before. `keep` records all actions.
-    fn run<S: Simulated>(&self, rules: &Rules<S>, keep: bool, stop: &AtomicBool) -> Option<RunOutcome<S>> {
+    fn run(&self, rules: &dyn AnySimulated, keep: bool, stop: &AtomicBool) -> Option<RunOutcome> {
         let world = rules.initial_worlds().into_iter().next()?;
         let mut record = RunRecord::new(rules);
         record.canary = self.canary;
@@ -373,7 +377,7 @@ impl Run {
             }
         }
         // Healing continues from the last reading of each clock. An old reading would be a step back of any size.
-        if rules.spec().fault_model().largest_clock_step.is_some()
+        if rules.fault_model().largest_clock_step.is_some()
             && let Err(property) = phase.set_clocks()
         {
             return Some(self.outcome(phase, Some(property), None));
@@ -383,23 +387,22 @@ impl Run {
     }
 
     /// Runs `world` without faults until the protocol has healed, its time is over or a property is violated.
-    pub(super) fn heal<S: Simulated>(
+    pub(super) fn heal(
         &self,
-        rules: &Rules<S>,
-        world: World<S>,
+        rules: &dyn AnySimulated,
+        world: AnyWorld,
         now: u64,
-        mut record: RunRecord<S>,
-    ) -> RunOutcome<S> {
-        let spec = rules.spec();
+        mut record: RunRecord,
+    ) -> RunOutcome {
         record.requests_drawn = record.requests_drawn.max(FIRST_PROBE);
-        let (faulty, deadline) = (record.tally.events, now.saturating_add(self.heals_within(spec)));
+        let (faulty, deadline) = (record.tally.events, now.saturating_add(self.heals_within(rules)));
         let mut phase =
             Phase::new(rules, &self.no_faults, true, world, now, Rng::new(self.seed, "healing"), record);
         phase.lose(&self.lost.down);
         let lost = self.lost.all();
         let fell = loop {
             let is_answered = phase.record.open_requests.open().iter().all(|(node, _)| lost.contains(node));
-            if is_answered && spec.is_settled_without(&phase.world, &lost) {
+            if is_answered && rules.is_settled_without(&phase.world, &lost) {
                 break None;
             }
             if phase.now > deadline || phase.record.tally.events - faulty > HEALING_EVENTS {
@@ -417,20 +420,15 @@ impl Run {
 
     /// The virtual time that healing may take. Slow disks and links extend it: each detection time may take a write, a round
     /// trip and the transmission of some bytes longer.
-    fn heals_within<S: Simulated>(&self, spec: &S) -> u64 {
+    fn heals_within(&self, rules: &dyn AnySimulated) -> u64 {
         let (within, pace) =
-            (u128::from(nanos(spec.heals_within())), u128::from(nanos(spec.detection_time()).max(1)));
+            (u128::from(nanos(rules.heals_within())), u128::from(nanos(rules.detection_time()).max(1)));
         let bytes = u128::from(self.faults.byte_time) * HEALING_BYTES;
         let slower = within * (u128::from(self.slowest_write) + 2 * u128::from(self.latency) + bytes) / pace;
         u64::try_from(within + slower).unwrap_or(u64::MAX)
     }
 
-    fn outcome<S: Simulated>(
-        &self,
-        phase: Phase<'_, S>,
-        property: Option<&'static str>,
-        faulty: Option<u64>,
-    ) -> RunOutcome<S> {
+    fn outcome(&self, phase: Phase<'_>, property: Option<&'static str>, faulty: Option<u64>) -> RunOutcome {
         let Phase { world, now, mut record, .. } = phase;
         record.tally.simulated_ns = u128::from(now);
         let event = record.tally.events;

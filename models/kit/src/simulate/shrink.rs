@@ -7,16 +7,16 @@
 use std::cmp::Reverse;
 use std::mem::discriminant;
 
-use quorate::id::{Permutation, Permute};
+use quorate::id::Permutation;
 
-use super::record::{OpenRequests, RunRecord, Timed, observe_time};
+use super::erased::AnySimulated;
+use super::record::{OpenRequests, RunRecord, Timed};
 use super::run::{Run, SeedFailure};
 use super::timeline::Timeline;
-use super::{ANSWERED_ONCE, CANARY, NOTHING_WITHHELD, Simulated};
-use crate::network::Envelope;
-use crate::spec::MessageOf;
+use super::{ANSWERED_ONCE, CANARY, NOTHING_WITHHELD};
+use crate::erased::{AnyAction, AnyEnvelope, AnyWorld};
 use crate::trace::{count_events, merge_position, move_item};
-use crate::world::{Action, ActionOf, Rules, World, node_index};
+use crate::world::{Action, node_index};
 
 /// The most actions that may be tried in total.
 const BUDGET: u64 = 3_000_000;
@@ -24,7 +24,7 @@ const BUDGET: u64 = 3_000_000;
 const PAIRED_MAX: usize = 60;
 
 /// The failure that a shorter trace must still show.
-enum Goal<S: Simulated> {
+enum Goal {
     /// The property is violated in the final world.
     Violates(&'static str),
     /// A request gets more than one answer.
@@ -32,38 +32,33 @@ enum Goal<S: Simulated> {
     /// The property is violated some time after the faults have ended.
     ViolatesAfterFaults(&'static str),
     /// A similar action happens.
-    Happens(ActionOf<S>),
+    Happens(AnyAction),
 }
 
 /// The search for a shorter trace.
-pub(super) struct Shrinking<'a, S: Simulated> {
-    rules: &'a Rules<S>,
+pub(super) struct Shrinking<'a> {
+    rules: &'a dyn AnySimulated,
     run: &'a Run,
-    goal: Goal<S>,
+    goal: Goal,
     budget: u64,
 }
 
 /// The state of a replay after some of the actions.
-struct ReplayPoint<S: Simulated> {
-    world: World<S>,
+#[derive(Clone)]
+struct ReplayPoint {
+    world: AnyWorld,
     awaiting: OpenRequests,
     timeline: Timeline,
-    taken: Vec<Timed<S>>,
+    taken: Vec<Timed>,
 }
 
-impl<S: Simulated> Clone for ReplayPoint<S> {
-    fn clone(&self) -> Self {
-        Self {
-            world: self.world.clone(),
-            awaiting: self.awaiting.clone(),
-            timeline: self.timeline.clone(),
-            taken: self.taken.clone(),
-        }
-    }
-}
-
-impl<'a, S: Simulated> Shrinking<'a, S> {
-    pub(super) fn new(rules: &'a Rules<S>, run: &'a Run, fall: &SeedFailure, actions: &[Timed<S>]) -> Self {
+impl<'a> Shrinking<'a> {
+    pub(super) fn new(
+        rules: &'a dyn AnySimulated,
+        run: &'a Run,
+        fall: &SeedFailure,
+        actions: &[Timed],
+    ) -> Self {
         let goal = match (fall.property, actions.last()) {
             (CANARY, Some((_, last))) => Goal::Happens(last.clone()),
             (property, _) if fall.healing => Goal::ViolatesAfterFaults(property),
@@ -75,7 +70,7 @@ impl<'a, S: Simulated> Shrinking<'a, S> {
 
     /// A shorter trace of actions from `actions`, or similar ones, each at its time. `None` if the trace misses the
     /// goal, and still does after any one or two actions are removed.
-    pub(super) fn shortest(mut self, actions: &[Timed<S>]) -> Option<Vec<Timed<S>>> {
+    pub(super) fn shortest(mut self, actions: &[Timed]) -> Option<Vec<Timed>> {
         let world = self.rules.initial_worlds().into_iter().next()?;
         let (awaiting, timeline) = (OpenRequests::default(), Timeline::default());
         let origin = ReplayPoint { world, awaiting, timeline, taken: Vec::new() };
@@ -94,8 +89,8 @@ impl<'a, S: Simulated> Shrinking<'a, S> {
 
     /// Moves a node's own flushes and inbox reads next to the action that caused them, where the goal is still reached:
     /// together they are one event.
-    fn group_events(&mut self, origin: &ReplayPoint<S>, mut best: Vec<Timed<S>>) -> Vec<Timed<S>> {
-        let count = |timed: &[Timed<S>]| {
+    fn group_events(&mut self, origin: &ReplayPoint, mut best: Vec<Timed>) -> Vec<Timed> {
+        let count = |timed: &[Timed]| {
             let actions: Vec<_> = timed.iter().map(|(_, action)| action.clone()).collect();
             count_events(&actions)
         };
@@ -117,7 +112,7 @@ impl<'a, S: Simulated> Shrinking<'a, S> {
     }
 
     /// Removes chunks of consecutive actions: large chunks first, and at last single actions.
-    fn without_chunks(&mut self, origin: &ReplayPoint<S>, mut best: Vec<Timed<S>>) -> Vec<Timed<S>> {
+    fn without_chunks(&mut self, origin: &ReplayPoint, mut best: Vec<Timed>) -> Vec<Timed> {
         let mut chunk = best.len().div_ceil(2).max(1);
         loop {
             let length = best.len();
@@ -140,8 +135,7 @@ impl<'a, S: Simulated> Shrinking<'a, S> {
                     return best;
                 }
             }
-            if let Some(shorter) =
-                merge_ticks::<S>(&best).and_then(|merged| self.attempt(origin.clone(), &merged))
+            if let Some(shorter) = merge_ticks(&best).and_then(|merged| self.attempt(origin.clone(), &merged))
             {
                 best = shorter;
             }
@@ -153,7 +147,7 @@ impl<'a, S: Simulated> Shrinking<'a, S> {
     }
 
     /// The trace without any one action that it does not need; `None` if it needs all.
-    fn without_one(&mut self, origin: &ReplayPoint<S>, actions: &[Timed<S>]) -> Option<Vec<Timed<S>>> {
+    fn without_one(&mut self, origin: &ReplayPoint, actions: &[Timed]) -> Option<Vec<Timed>> {
         let mut here = origin.clone();
         for (at, action) in actions.iter().enumerate() {
             if let Some(rest) = self.attempt(here.clone(), actions.get(at + 1..).unwrap_or(&[])) {
@@ -166,14 +160,14 @@ impl<'a, S: Simulated> Shrinking<'a, S> {
 
     /// The trace without two actions that can only be removed together, such as an election and the leadership that it
     /// starts. `None` if there are no such actions, or too many to try.
-    fn without_a_pair(&mut self, origin: &ReplayPoint<S>, best: &[Timed<S>]) -> Option<Vec<Timed<S>>> {
+    fn without_a_pair(&mut self, origin: &ReplayPoint, best: &[Timed]) -> Option<Vec<Timed>> {
         if best.len() > PAIRED_MAX {
             return None;
         }
         let mut here = origin.clone();
         for one in 0..best.len() {
             for other in one + 1..best.len() {
-                let rest: Vec<Timed<S>> = best
+                let rest: Vec<Timed> = best
                     .iter()
                     .enumerate()
                     .skip(one)
@@ -193,7 +187,7 @@ impl<'a, S: Simulated> Shrinking<'a, S> {
 
     /// The actions from `place` on that are possible, up to the goal, with those before; `None` if the goal is not
     /// reached.
-    fn attempt(&mut self, mut place: ReplayPoint<S>, actions: &[Timed<S>]) -> Option<Vec<Timed<S>>> {
+    fn attempt(&mut self, mut place: ReplayPoint, actions: &[Timed]) -> Option<Vec<Timed>> {
         for action in actions {
             self.budget = self.budget.checked_sub(1)?;
             if self.take(&mut place, action) {
@@ -208,23 +202,22 @@ impl<'a, S: Simulated> Shrinking<'a, S> {
     }
 
     /// Applies `action` or a similar one, if one is possible. Returns whether this reached the goal.
-    fn take(&self, place: &mut ReplayPoint<S>, (at, action): &Timed<S>) -> bool {
-        let Some(action) = similar_action(self.rules.spec(), &place.world, action) else { return false };
+    fn take(&self, place: &mut ReplayPoint, (at, action): &Timed) -> bool {
+        let Some(action) = similar_action(self.rules, &place.world, action) else { return false };
         let mut world = place.world.clone();
-        let Ok(passage) = self.rules.apply_in_place(&mut world, &action) else {
+        place.timeline.now = *at;
+        let Some(effects) = self.rules.apply(&mut world, &action, Some(&mut place.timeline)) else {
             let withheld = matches!(self.goal, Goal::Violates(NOTHING_WITHHELD));
             place.taken.extend(withheld.then_some((*at, action)));
             return withheld;
         };
         place.world = world;
-        let twice = place.awaiting.note(self.rules.spec(), &action, passage.as_deref()).is_err();
-        place.timeline.now = *at;
-        let timed =
-            observe_time(self.rules.spec(), &mut place.timeline, &action, passage.as_deref(), &place.world);
+        let twice = place.awaiting.note(&action, &effects).is_err();
         place.taken.push((*at, action));
         match &self.goal {
             Goal::Violates(property) => {
-                timed == Err(*property) || self.rules.violates_named(property, &place.world)
+                effects.violated_in_time == Some(*property)
+                    || self.rules.violates_named(property, &place.world)
             }
             Goal::AnsweredTwice => twice,
             Goal::Happens(wanted) => place.taken.last().is_some_and(|(_, last)| is_similar(last, wanted)),
@@ -234,34 +227,25 @@ impl<'a, S: Simulated> Shrinking<'a, S> {
 }
 
 /// The same trace with the nodes renamed, the busiest first: a simpler protocol may have fewer nodes.
-pub(super) fn busiest_first<S: Simulated>(nodes: usize, actions: &[Timed<S>]) -> Vec<Timed<S>> {
-    let order = by_activity(nodes, &|node| {
-        actions.iter().filter(|(_, action)| action.node().map(node_index) == Some(node)).count()
-    });
+pub(super) fn busiest_first(rules: &dyn AnySimulated, actions: &[Timed]) -> Vec<Timed> {
+    let nodes = rules.nodes();
+    let actions_of =
+        |node| actions.iter().filter(|(_, action)| action.node().map(node_index) == Some(node)).count();
+    let mut order: Vec<usize> = (0..nodes).collect();
+    order.sort_by_cached_key(|node| Reverse(actions_of(*node)));
     let mut names: Vec<u8> = vec![0; nodes];
     for (new, old) in (0..=u8::MAX).zip(&order) {
         if let Some(name) = names.get_mut(*old) {
             *name = new;
         }
     }
-    let renamed = |(at, action): &Timed<S>| {
-        let mut action = action.clone();
-        action.permute(&Permutation::new(&names));
-        (*at, action)
-    };
+    let renamed = |(at, action): &Timed| (*at, rules.renamed_action(action, &Permutation::new(&names)));
     actions.iter().map(renamed).collect()
 }
 
-/// The nodes, the busiest first. Not generic, so that the sort is compiled once.
-fn by_activity(nodes: usize, actions_of: &dyn Fn(usize) -> usize) -> Vec<usize> {
-    let mut order: Vec<usize> = (0..nodes).collect();
-    order.sort_by_cached_key(|node| Reverse(actions_of(*node)));
-    order
-}
-
 /// The same trace with consecutive ticks of one clock merged, at the time of the last; `None` if there are none.
-fn merge_ticks<S: Simulated>(actions: &[Timed<S>]) -> Option<Vec<Timed<S>>> {
-    let mut merged: Vec<Timed<S>> = Vec::with_capacity(actions.len());
+fn merge_ticks(actions: &[Timed]) -> Option<Vec<Timed>> {
+    let mut merged: Vec<Timed> = Vec::with_capacity(actions.len());
     for (at, action) in actions {
         match (merged.last_mut(), action) {
             (Some((last, Action::Tick(one, sum))), Action::Tick(other, by)) if one == other => {
@@ -275,23 +259,21 @@ fn merge_ticks<S: Simulated>(actions: &[Timed<S>]) -> Option<Vec<Timed<S>>> {
 }
 
 /// `action` if it is possible in `world`, or else a similar one that is.
-fn similar_action<S: Simulated>(spec: &S, world: &World<S>, action: &ActionOf<S>) -> Option<ActionOf<S>> {
+fn similar_action(spec: &dyn AnySimulated, world: &AnyWorld, action: &AnyAction) -> Option<AnyAction> {
     let node = |id| world.node(id);
     match action {
         Action::Deliver(envelope, script) => {
-            Some(Action::Deliver(similar_envelope(world, envelope)?.clone(), script.clone()))
+            Some(Action::Deliver(spec.similar_envelope(world, envelope)?, script.clone()))
         }
         Action::Duplicate(envelope, script) => {
-            Some(Action::Duplicate(similar_envelope(world, envelope)?.clone(), script.clone()))
+            Some(Action::Duplicate(spec.similar_envelope(world, envelope)?, script.clone()))
         }
-        Action::Drop(envelope) => Some(Action::Drop(similar_envelope(world, envelope)?.clone())),
-        Action::Fire(id, timer, _) => {
-            node(*id)?.ledger.timers().iter().any(|(set, _)| set == *timer).then(|| action.clone())
-        }
-        Action::Flush(id) => node(*id)?.ledger.has_pending().then(|| action.clone()),
-        Action::Inbox(id, _) => node(*id)?.inbox.front().map(|_| action.clone()),
+        Action::Drop(envelope) => Some(Action::Drop(spec.similar_envelope(world, envelope)?)),
+        Action::Fire(id, timer, _) => node(*id)?.is_set(timer).then(|| action.clone()),
+        Action::Flush(id) => node(*id)?.has_pending().then(|| action.clone()),
+        Action::Inbox(id, _) => node(*id)?.has_input().then(|| action.clone()),
         Action::Crash(id, kept, script) => {
-            Some(Action::Crash(*id, (*kept).min(node(*id)?.ledger.pending_changes()), script.clone()))
+            Some(Action::Crash(*id, (*kept).min(node(*id)?.pending_changes()), script.clone()))
         }
         Action::Request(id, request, script) => {
             let request = spec.request_like(world, request);
@@ -303,10 +285,9 @@ fn similar_action<S: Simulated>(spec: &S, world: &World<S>, action: &ActionOf<S>
 }
 
 /// Whether both actions are of the same kind, on the same node.
-fn is_similar<M, T: PartialEq, R>(one: &Action<M, T, R>, other: &Action<M, T, R>) -> bool {
-    let alike = |one: &Envelope<M>, other: &Envelope<M>| {
-        (one.from, one.to) == (other.from, other.to)
-            && discriminant(&one.message) == discriminant(&other.message)
+fn is_similar(one: &AnyAction, other: &AnyAction) -> bool {
+    let alike = |one: &AnyEnvelope, other: &AnyEnvelope| {
+        (one.from, one.to) == (other.from, other.to) && one.message.is_same_variant(&other.message)
     };
     discriminant(one) == discriminant(other)
         && one.node() == other.node()
@@ -320,22 +301,4 @@ fn is_similar<M, T: PartialEq, R>(one: &Action<M, T, R>, other: &Action<M, T, R>
             }
             _ => true,
         }
-}
-
-/// The envelope if it is in flight, or else the last one of the same kind on the same link.
-fn similar_envelope<'w, S: Simulated>(
-    world: &'w World<S>,
-    wanted: &Envelope<MessageOf<S>>,
-) -> Option<&'w Envelope<MessageOf<S>>> {
-    let link = world.network().iter().filter(|other| other.from == wanted.from && other.to == wanted.to);
-    let mut best = None;
-    for other in link {
-        if other == wanted {
-            return Some(other);
-        }
-        if discriminant(&other.message) == discriminant(&wanted.message) {
-            best = best.max(Some(other));
-        }
-    }
-    best
 }

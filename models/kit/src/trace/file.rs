@@ -24,10 +24,11 @@ use quorate::id::NodeId;
 use quorate::time::Time;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 
-use super::render::choices_of;
 use super::{Trace, TraceError, TraceErrorKind};
 use crate::check::Level;
+use crate::erased::{AnyAction, AnyRules, AnyValue};
 use crate::network::Envelope;
 use crate::spec::Spec;
 use crate::world::{Action, ActionOf, Limits, Mistake, Rules, Script};
@@ -218,6 +219,22 @@ where
     T: DeserializeOwned,
     R: DeserializeOwned,
 {
+    read_with(text, &|line, action| {
+        action.try_map(
+            |json| parse_value(line, json, &serde_json::from_str),
+            |json| parse_value(line, json, &serde_json::from_str),
+            |json| parse_value(line, json, &serde_json::from_str),
+        )
+    })
+}
+
+/// An action whose message, timer or request is still JSON. So lines are parsed by the same code for all protocols.
+type RawAction<'a> = Action<&'a RawValue, &'a RawValue, &'a RawValue>;
+
+/// Receives a line and its action, and parses what is still JSON.
+type Convert<'f, 'a, A> = &'f dyn Fn(&'a str, RawAction<'a>) -> Result<A, TraceErrorKind>;
+
+fn read_with<'a, A>(text: &'a str, convert: Convert<'_, 'a, A>) -> Result<RecordedTrace<A>, TraceError> {
     let header = Header::read(text)?;
     let trace = Trace { origin: header.origin, actions: Vec::new() };
     let mut recorded = RecordedTrace { header, trace, times: Vec::new() };
@@ -226,6 +243,7 @@ where
             return Err(TraceErrorKind::TooManyLines.at_line(number));
         }
         let (action, at) = parse_action(line).map_err(|fault| fault.at_line(number))?;
+        let action = convert(line, action).map_err(|fault| fault.at_line(number))?;
         recorded.trace.actions.push(action);
         recorded.times.push(at);
     }
@@ -238,6 +256,25 @@ impl<S: Spec> Rules<S> {
     /// # Errors
     /// A message, a timer or a request cannot be written as JSON, such as a map whose keys are not strings.
     pub fn write(&self, recorded: &RecordedTraceOf<S>) -> Result<String, serde_json::Error> {
+        self.erased().write(&RecordedTrace::of::<S>(recorded))
+    }
+}
+
+impl dyn AnyRules {
+    /// See [`read`].
+    pub(super) fn read(&self, text: &str) -> Result<RecordedTrace<AnyAction>, TraceError> {
+        read_with(text, &|line, action| {
+            action.try_map(
+                |json| parse_value(line, json, &|json| self.parse_message(json)),
+                |json| parse_value(line, json, &|json| self.parse_timer(json)),
+                |json| parse_value(line, json, &|json| self.parse_request(json)),
+            )
+        })
+    }
+
+    /// See [`Rules::write`].
+    pub(crate) fn write(&self, recorded: &RecordedTrace<AnyAction>) -> Result<String, serde_json::Error> {
+        let to_json = |value: &AnyValue| value.to_json();
         let RecordedTrace { header, trace, times } = recorded;
         let header =
             Header { quorate_trace: header.version(&trace.actions), origin: trace.origin, ..header.clone() };
@@ -245,7 +282,7 @@ impl<S: Spec> Rules<S> {
         text.push('\n');
         let mut says = self.render(trace).into_iter();
         for (at, action) in trace.actions.iter().enumerate() {
-            let mut line = Line::from(action);
+            let mut line = Line::of(&action.try_map(to_json, to_json, to_json)?);
             line.at_ns = times.get(at).copied().flatten().map(|time| time.0);
             line.says = says.next();
             text.push_str(&serde_json::to_string(&line)?);
@@ -282,41 +319,50 @@ fn is_object(line: &str) -> bool {
     line.trim_start().starts_with('{')
 }
 
-/// An action, and its virtual time.
-type Timed<M, T, R> = (Action<M, T, R>, Option<Time>);
+/// Parses a message, a timer or a request that is a part of `line`. The column of an error counts from the start of the line.
+fn parse_value<'a, T>(
+    line: &str,
+    json: &'a RawValue,
+    parse: &dyn Fn(&'a str) -> serde_json::Result<T>,
+) -> Result<T, TraceErrorKind> {
+    parse(json.get()).map_err(|error| {
+        let mut fault = TraceErrorKind::from(error);
+        if let TraceErrorKind::Json { column, .. } = &mut fault {
+            let offset = json.get().as_ptr().addr() - line.as_ptr().addr();
+            // An error without a position, such as that of a failed validation, points at the end of the value.
+            *column = offset + if *column == 0 { json.get().len() } else { *column };
+        }
+        fault
+    })
+}
 
 /// Parses a line with an action, and its virtual time.
-fn parse_action<M, T, R>(line: &str) -> Result<Timed<M, T, R>, TraceErrorKind>
-where
-    M: DeserializeOwned,
-    T: DeserializeOwned,
-    R: DeserializeOwned,
-{
+fn parse_action(line: &str) -> Result<(RawAction<'_>, Option<Time>), TraceErrorKind> {
     check_length(line)?;
     if !is_object(line) {
         return Err(TraceErrorKind::NotAnObject);
     }
-    let line: Line<M, T, R> = serde_json::from_str(line)?;
+    let line: Line<&RawValue> = serde_json::from_str(line)?;
     let (at, chooses) = (line.at_ns.map(Time), line.choices.is_some());
     let action = line.action()?;
     let makes_none = matches!(action, Action::Drop(_) | Action::Flush(_) | Action::Tick(..));
     if chooses && makes_none { Err(TraceErrorKind::UnexpectedChoices) } else { Ok((action, at)) }
 }
 
-/// One line after the header: exactly one of the actions, and the fields that belong to it.
+/// One line after the header: exactly one of the actions, and the fields that belong to it. `V` is a value in JSON.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Line<M, T, R> {
+struct Line<V> {
     #[serde(skip_serializing_if = "Option::is_none")]
-    deliver: Option<MessageLine<M>>,
+    deliver: Option<MessageLine<V>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    duplicate: Option<MessageLine<M>>,
+    duplicate: Option<MessageLine<V>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    drop: Option<MessageLine<M>>,
+    drop: Option<MessageLine<V>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    fire: Option<TimerLine<T>>,
+    fire: Option<TimerLine<V>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    request: Option<RequestLine<R>>,
+    request: Option<RequestLine<V>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     flush: Option<NodeLine>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -392,7 +438,7 @@ impl<M> MessageLine<M> {
     }
 }
 
-impl<M, T, R> Line<M, T, R> {
+impl<V: Clone> Line<V> {
     fn empty() -> Self {
         Self {
             deliver: None,
@@ -412,9 +458,9 @@ impl<M, T, R> Line<M, T, R> {
     }
 
     /// The action; an error unless there is exactly one.
-    fn action(self) -> Result<Action<M, T, R>, TraceErrorKind> {
+    fn action(self) -> Result<Action<V, V, V>, TraceErrorKind> {
         let choices = Script::from_vec(self.choices.unwrap_or_default());
-        let mut actions: Vec<Action<M, T, R>> = Vec::new();
+        let mut actions: Vec<Action<V, V, V>> = Vec::new();
         actions.extend(self.deliver.map(|sent| Action::Deliver(sent.envelope(), choices.clone())));
         actions.extend(self.duplicate.map(|sent| Action::Duplicate(sent.envelope(), choices.clone())));
         actions.extend(self.drop.map(|sent| Action::Drop(sent.envelope())));
@@ -432,19 +478,17 @@ impl<M, T, R> Line<M, T, R> {
             _ => Err(TraceErrorKind::NotOneAction(count)),
         }
     }
-}
 
-impl<M: Clone, T: Copy, R: Clone> From<&Action<M, T, R>> for Line<M, T, R> {
-    fn from(action: &Action<M, T, R>) -> Self {
+    fn of(action: &Action<V, V, V>) -> Self {
         let mut line = Self::empty();
-        let passed = |Envelope { from, to, message }: &Envelope<M>| {
+        let passed = |Envelope { from, to, message }: &Envelope<V>| {
             Some(MessageLine { from: *from, to: *to, message: message.clone() })
         };
         match action {
             Action::Deliver(envelope, _) => line.deliver = passed(envelope),
             Action::Duplicate(envelope, _) => line.duplicate = passed(envelope),
             Action::Drop(envelope) => line.drop = passed(envelope),
-            Action::Fire(node, timer, _) => line.fire = Some(TimerLine { node: *node, timer: *timer }),
+            Action::Fire(node, timer, _) => line.fire = Some(TimerLine { node: *node, timer: timer.clone() }),
             Action::Request(node, request, _) => {
                 line.request = Some(RequestLine { node: *node, request: request.clone() });
             }
@@ -456,7 +500,7 @@ impl<M: Clone, T: Copy, R: Clone> From<&Action<M, T, R>> for Line<M, T, R> {
             }
             Action::Tick(node, by_ns) => line.tick = Some(ClockLine { node: *node, by_ns: *by_ns }),
         }
-        let choices = choices_of(action);
+        let choices = action.choices();
         line.choices = (!choices.is_empty()).then(|| choices.to_vec());
         line
     }

@@ -6,11 +6,12 @@ use quorate::time::Time;
 
 use super::event_grouping::{self, merge_position, move_item};
 use super::{RecordedTrace, RecordedTraceOf, Trace, TraceOf};
+use crate::erased::{AnyAction, AnyRules, AnyTrace};
 use crate::spec::Spec;
-use crate::world::{ActionOf, Rules};
+use crate::world::Rules;
 
 /// An action, and its virtual time, where known.
-type Timed<S> = (Option<Time>, ActionOf<S>);
+type Timed = (Option<Time>, AnyAction);
 
 /// The most actions that minimisation tries in total. After that, it returns the best trace so far.
 const TRIED_ACTIONS_MAX: usize = 20_000_000;
@@ -25,16 +26,48 @@ impl<S: Spec> Rules<S> {
     /// is returned unchanged.
     #[must_use]
     pub fn minimise(&self, trace: &TraceOf<S>, name: &str) -> TraceOf<S> {
-        let timed = trace.actions.iter().map(|action| (None, action.clone())).collect();
-        let actions =
-            self.minimise_timed(trace.origin, timed, name).into_iter().map(|(_, action)| action).collect();
-        Trace { origin: trace.origin, actions }
+        self.erased().minimise(&AnyTrace::of::<S>(trace), name).typed::<S>()
     }
 
     /// Like [`minimise`](Self::minimise), but keeps the times of the remaining actions. A flush or inbox read that is
     /// moved gets the time of the action that it now follows.
     #[must_use]
     pub fn minimise_recorded(&self, recorded: &RecordedTraceOf<S>, name: &str) -> RecordedTraceOf<S> {
+        self.erased().minimise_recorded(&RecordedTrace::of::<S>(recorded), name).into_typed::<S>()
+    }
+
+    /// Removes actions from an endless run, whose cycle begins at the action `from`, as long as it still violates its
+    /// liveness property ([`verify_lasso`](Self::verify_lasso)). The remaining actions keep their times. Also returns
+    /// whether each of them was tried on its own. A run that violates no property is returned unchanged.
+    #[must_use]
+    pub fn minimise_lasso(&self, recorded: &RecordedTraceOf<S>, from: usize) -> (RecordedTraceOf<S>, bool) {
+        let (short, is_minimal) = self.erased().minimise_lasso(&RecordedTrace::of::<S>(recorded), from);
+        (short.into_typed::<S>(), is_minimal)
+    }
+
+    /// Whether the trace violates the property with this name at its end, but no longer does if any single action is
+    /// removed.
+    #[must_use]
+    pub fn is_minimal(&self, trace: &TraceOf<S>, name: &str) -> bool {
+        self.erased().is_minimal(&AnyTrace::of::<S>(trace), name)
+    }
+}
+
+impl dyn AnyRules {
+    /// See [`Rules::minimise`].
+    pub(crate) fn minimise(&self, trace: &AnyTrace, name: &str) -> AnyTrace {
+        let timed = trace.actions.iter().map(|action| (None, action.clone())).collect();
+        let actions =
+            self.minimise_timed(trace.origin, timed, name).into_iter().map(|(_, action)| action).collect();
+        Trace { origin: trace.origin, actions }
+    }
+
+    /// See [`Rules::minimise_recorded`].
+    pub(crate) fn minimise_recorded(
+        &self,
+        recorded: &RecordedTrace<AnyAction>,
+        name: &str,
+    ) -> RecordedTrace<AnyAction> {
         let RecordedTrace { header, trace, times } = recorded;
         let timed = trace.actions.iter().enumerate();
         let timed = timed.map(|(at, action)| (times.get(at).copied().flatten(), action.clone())).collect();
@@ -45,12 +78,12 @@ impl<S: Spec> Rules<S> {
     }
 
     /// A shorter trace that still violates the property, with few events.
-    fn minimise_timed(&self, origin: usize, timed: Vec<Timed<S>>, name: &str) -> Vec<Timed<S>> {
-        let trace = |timed: &[Timed<S>]| {
+    fn minimise_timed(&self, origin: usize, timed: Vec<Timed>, name: &str) -> Vec<Timed> {
+        let trace = |timed: &[Timed]| {
             let actions = timed.iter().map(|(_, action)| action.clone()).collect();
             Trace { origin, actions }
         };
-        let fewer = |timed: Vec<Timed<S>>| -> Vec<Timed<S>> {
+        let fewer = |timed: Vec<Timed>| -> Vec<Timed> {
             let kept = self.needed_actions(&trace(&timed), name);
             kept.into_iter().filter_map(|at| timed.get(at).cloned()).collect()
         };
@@ -62,9 +95,8 @@ impl<S: Spec> Rules<S> {
             if let (Some((time, _)), Some(before)) = (gathered.get_mut(to), before) {
                 *time = before;
             }
-            let falls = self
-                .replay(&trace(&gathered), |_, _, _| {})
-                .is_ok_and(|world| self.violates_named(name, &world));
+            let falls =
+                self.last_world(&trace(&gathered)).is_some_and(|world| self.violates_named(name, &world));
             if falls
                 && event_grouping::count_events(&trace(&gathered).actions)
                     < event_grouping::count_events(&trace(&best).actions)
@@ -76,11 +108,12 @@ impl<S: Spec> Rules<S> {
         fewer(best)
     }
 
-    /// Removes actions from an endless run, whose cycle begins at the action `from`, as long as it still violates its
-    /// liveness property ([`verify_lasso`](Self::verify_lasso)). The remaining actions keep their times. Also returns
-    /// whether each of them was tried on its own. A run that violates no property is returned unchanged.
-    #[must_use]
-    pub fn minimise_lasso(&self, recorded: &RecordedTraceOf<S>, from: usize) -> (RecordedTraceOf<S>, bool) {
+    /// See [`Rules::minimise_lasso`].
+    pub(crate) fn minimise_lasso(
+        &self,
+        recorded: &RecordedTrace<AnyAction>,
+        from: usize,
+    ) -> (RecordedTrace<AnyAction>, bool) {
         let mut best = RecordedTrace { header: recorded.header.clone(), ..recorded.clone() };
         best.header.cycle_from = Some(from);
         let mut budget = LASSO_TRIALS_MAX;
@@ -105,21 +138,19 @@ impl<S: Spec> Rules<S> {
         }
     }
 
-    /// Whether the trace violates the property with this name at its end, but no longer does if any single action is
-    /// removed.
-    #[must_use]
-    pub fn is_minimal(&self, trace: &TraceOf<S>, name: &str) -> bool {
+    /// See [`Rules::is_minimal`].
+    pub(crate) fn is_minimal(&self, trace: &AnyTrace, name: &str) -> bool {
         let falls = |left_out: Option<usize>| {
             let kept = (0..trace.actions.len()).filter(|at| Some(*at) != left_out);
             let actions = kept.filter_map(|at| trace.actions.get(at).cloned()).collect();
-            self.replay(&Trace { origin: trace.origin, actions }, |_, _, _| {})
-                .is_ok_and(|world| self.violates_named(name, &world))
+            self.last_world(&Trace { origin: trace.origin, actions })
+                .is_some_and(|world| self.violates_named(name, &world))
         };
         falls(None) && (0..trace.actions.len()).all(|at| !falls(Some(at)))
     }
 
     /// The indices of the actions that the violation needs; all of them if the property is not violated.
-    fn needed_actions(&self, trace: &TraceOf<S>, name: &str) -> Vec<usize> {
+    fn needed_actions(&self, trace: &AnyTrace, name: &str) -> Vec<usize> {
         let mut budget = TRIED_ACTIONS_MAX;
         let all: Vec<usize> = (0..trace.actions.len()).collect();
         let Some(mut best) = self.replay_subset(trace, &all, 0..0, name, &mut budget) else { return all };
@@ -144,13 +175,13 @@ impl<S: Spec> Rules<S> {
     /// Returns the indices of the applied actions; `None` if the property is not violated.
     fn replay_subset(
         &self,
-        trace: &TraceOf<S>,
+        trace: &AnyTrace,
         places: &[usize],
         left_out: Range<usize>,
         name: &str,
         budget: &mut usize,
     ) -> Option<Vec<usize>> {
-        let mut world = self.initial_worlds().into_iter().nth(trace.origin)?;
+        let mut world = self.initial_world(trace.origin)?;
         let mut taken = Vec::with_capacity(places.len());
         for (at, place) in places.iter().enumerate() {
             if self.violates_named(name, &world) {

@@ -6,6 +6,7 @@ use quorate::id::NodeId;
 use quorate::ledger::{Output, OutputOf, PendingEffect};
 
 use super::TraceOf;
+use crate::erased::{AnyAction, AnyEnvelope, AnyRules, AnyTrace, AnyWorld};
 use crate::network::Envelope;
 use crate::node::{Node, PendingInput, PendingInputOf};
 use crate::panics::catch_panic;
@@ -16,14 +17,7 @@ impl<S: Spec> Rules<S> {
     /// A trace, one readable line for each action.
     #[must_use]
     pub fn render(&self, trace: &TraceOf<S>) -> Vec<String> {
-        let mut lines = Vec::with_capacity(trace.actions.len());
-        let replayed = self.replay(trace, |before, action, after| {
-            lines.push(self.describe(before, action, after));
-        });
-        if let Err((at, refused)) = replayed {
-            lines.push(format!("(action {at} does not apply: {refused:?})"));
-        }
-        lines
+        self.erased().render(&AnyTrace::of::<S>(trace))
     }
 
     /// A world in a few lines: one for each node, and one each for messages in flight, used limits and history.
@@ -53,25 +47,11 @@ impl<S: Spec> Rules<S> {
     /// One action, readable, with what it changed of the node's summary.
     #[must_use]
     pub fn describe(&self, before: &World<S>, action: &ActionOf<S>, after: &World<S>) -> String {
-        let mut line = describe_action(self.spec(), before, action);
-        for (id, (was, is)) in before.ids().zip(before.machines().zip(after.machines())) {
-            let (was, is) = (
-                self.spec().extensions().rendering.summary(was),
-                self.spec().extensions().rendering.summary(is),
-            );
-            if was != is {
-                // Writing to a string cannot fail.
-                let _ = write!(line, "  [{id}: {}]", summary_diff(&was, &is));
-            }
-        }
-        if let Some(property) = after.violated_property() {
-            let _ = write!(line, "  (violates \"{property}\")");
-        }
-        line
+        let before = AnyWorld::new(before.clone());
+        let after = AnyWorld::new(after.clone());
+        self.erased().describe(&before, &AnyAction::of::<S>(action), &after)
     }
-}
 
-impl<S: Spec> Rules<S> {
     /// The summary of a machine, or its `Debug` output if the spec has no summary.
     pub(crate) fn machine_text(&self, machine: &S::Machine) -> String {
         let summary = self.spec().extensions().rendering.summary(machine);
@@ -82,10 +62,56 @@ impl<S: Spec> Rules<S> {
     pub(crate) fn action_text(&self, world: &World<S>, action: &ActionOf<S>) -> String {
         describe_action(self.spec(), world, action)
     }
+}
+
+impl dyn AnyRules {
+    /// See [`Rules::render`].
+    pub(crate) fn render(&self, trace: &AnyTrace) -> Vec<String> {
+        let refusal = |at: usize, refused: Refused| format!("(action {at} does not apply: {refused:?})");
+        let Some(mut world) = self.initial_world(trace.origin) else {
+            return vec![refusal(0, Refused::Impossible)];
+        };
+        let mut lines = Vec::with_capacity(trace.actions.len());
+        for (at, action) in trace.actions.iter().enumerate() {
+            match self.apply_keeping_names(&world, action) {
+                Ok(next) => {
+                    lines.push(self.describe(&world, action, &next));
+                    world = next;
+                }
+                Err(refused) => {
+                    lines.push(refusal(at, refused));
+                    break;
+                }
+            }
+        }
+        lines
+    }
+
+    /// See [`Rules::describe`].
+    pub(crate) fn describe(&self, before: &AnyWorld, action: &AnyAction, after: &AnyWorld) -> String {
+        let mut line = self.action_text(before, action);
+        for id in before.ids() {
+            let was = self.summary(before, id);
+            let is = self.summary(after, id);
+            if was != is {
+                // Writing to a string cannot fail.
+                let _ = write!(line, "  [{id}: {}]", summary_diff(&was, &is));
+            }
+        }
+        if let Some(property) = after.violated_property() {
+            let _ = write!(line, "  (violates \"{property}\")");
+        }
+        line
+    }
+
+    /// A message with its sender and its receiver.
+    pub(crate) fn envelope_text(&self, envelope: &AnyEnvelope) -> String {
+        format!("{} -> {}: {}", envelope.from, envelope.to, self.message_text(&envelope.message))
+    }
 
     /// Explains why an action is refused.
-    pub(crate) fn explain_refusal(&self, world: &World<S>, action: &ActionOf<S>, refused: Refused) -> String {
-        let nodes = world.nodes().len();
+    pub(crate) fn explain_refusal(&self, world: &AnyWorld, action: &AnyAction, refused: Refused) -> String {
+        let nodes = world.node_count();
         let is_there = |id: &NodeId| world.node(*id).is_some();
         match (refused, action) {
             (Refused::Bound(bound), _) => format!("the bound on `{bound}` of this world withholds it"),
@@ -93,8 +119,8 @@ impl<S: Spec> Rules<S> {
                 "a property was violated before, and the run ends there".to_owned()
             }
             (_, Action::Deliver(envelope, _) | Action::Duplicate(envelope, _) | Action::Drop(envelope)) => {
-                let flying = world.network().iter().filter(|flying| flying.to == envelope.to);
-                let flying: Vec<String> = flying.map(|flying| envelope_text(self.spec(), flying)).collect();
+                let flying = world.messages().into_iter().filter(|flying| flying.to == envelope.to);
+                let flying: Vec<String> = flying.map(|flying| self.envelope_text(&flying)).collect();
                 format!(
                     "that message is not in flight; to {} there are: [{}]",
                     envelope.to,
@@ -118,7 +144,7 @@ impl<S: Spec> Rules<S> {
             (_, Action::Flush(_)) => "nothing waits to become durable".to_owned(),
             (_, Action::Inbox(..)) => "the inbox of the node is empty".to_owned(),
             (_, Action::Crash(id, ..)) => {
-                let held = world.node(*id).map_or(0, |node| node.ledger.pending_changes());
+                let held = world.node(*id).map_or(0, |node| node.pending_changes());
                 format!("only {held} effects are pending, so `kept` cannot be larger")
             }
             (_, Action::WrongStart(_, mistake, _)) => {
@@ -178,7 +204,7 @@ fn describe_action<S: Spec>(spec: &S, world: &World<S>, action: &ActionOf<S>) ->
         },
         Action::Tick(id, by) => format!("{id}: clock moves by {by} ns"),
     };
-    match choices_of(action) {
+    match action.choices() {
         [] => line,
         choices => format!("{line}  (choices {choices:?})"),
     }
@@ -186,7 +212,7 @@ fn describe_action<S: Spec>(spec: &S, world: &World<S>, action: &ActionOf<S>) ->
 
 /// A start with an operator's mistake, and the result of recovery.
 fn wrong_start<S: Spec>(spec: &S, id: NodeId, node: &Node<S>, mistake: Mistake) -> String {
-    let lost: String = crash_effects(spec, node, 0).into_iter().map(|lost| format!(", {lost}")).collect();
+    let lost = crash_effects(spec, node, 0).pop().map(|lost| format!(", {lost}")).unwrap_or_default();
     let found =
         catch_panic(|| spec.extensions().environment.wrong_start(id, mistake, node.disk(), node.applied))
             .flatten();
@@ -226,8 +252,14 @@ fn inbox_text<S: Spec>(spec: &S, owed: &PendingInputOf<S>) -> String {
 
 /// The pending effects that still happened before a crash, and those that were lost.
 pub(crate) fn crash_effects<S: Spec>(spec: &S, node: &Node<S>, kept: usize) -> Vec<String> {
-    let held: Vec<String> =
-        node.ledger.kept_by_crash(usize::MAX).map(|held| held_text(spec, &held)).collect();
+    let mut held = Vec::new();
+    for effect in node.ledger.kept_by_crash(usize::MAX) {
+        held.push(held_text(spec, &effect));
+    }
+    kept_and_lost(&held, kept)
+}
+
+fn kept_and_lost(held: &[String], kept: usize) -> Vec<String> {
     let (done, lost) = held.split_at(kept.min(held.len()));
     let parts = [("after", done), ("losing", lost)].into_iter().filter(|(_, effects)| !effects.is_empty());
     parts.map(|(fate, effects)| format!("{fate} {}", effects.join("; "))).collect()
@@ -258,19 +290,5 @@ fn output_text<S: Spec>(spec: &S, output: &OutputOf<S::Machine>) -> String {
             format!("tells {}", spec.extensions().rendering.show(&Shown::Notice(notice)))
         }
         Output::Load { log, from, upto } => format!("reads {log}, {from} to {upto}"),
-    }
-}
-
-/// The choices that an action's step makes.
-pub(super) fn choices_of<M, T, R>(action: &Action<M, T, R>) -> &[u32] {
-    match action {
-        Action::Deliver(_, script)
-        | Action::Duplicate(_, script)
-        | Action::Fire(_, _, script)
-        | Action::Request(_, _, script)
-        | Action::Inbox(_, script)
-        | Action::Crash(_, _, script)
-        | Action::WrongStart(_, _, script) => script,
-        Action::Drop(_) | Action::Flush(_) | Action::Tick(..) => &[],
     }
 }

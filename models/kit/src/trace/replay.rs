@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 
 use quorate::time::Time;
 
-use super::{Header, RecordedTraceOf, SeenBy, TraceError, TraceErrorKind, WorldRef, read};
+use super::{Header, RecordedTrace, SeenBy, TraceError, TraceErrorKind, WorldRef};
 use crate::check::{Kind, Protocol};
 use crate::draw::{Drawing, builder};
+use crate::erased::{AnyAction, AnyRules, AnyWorld};
 use crate::liveness::LassoError;
 use crate::simulate::NOTHING_WITHHELD;
 use crate::spec::Spec;
-use crate::world::{Refused, Rules, World};
+use crate::world::{Refused, Rules};
 
 /// A property that is violated in a replay.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,6 +96,20 @@ pub trait Replayer: Send + Sync {
 }
 
 impl<S: Spec> Replayer for Rules<S> {
+    fn replay_file(&self, text: &str) -> Result<Replayed, TraceError> {
+        self.erased().replay_file(text)
+    }
+
+    fn minimise_file(&self, text: &str) -> Result<Minimised, TraceError> {
+        self.erased().minimise_file(text)
+    }
+
+    fn drawing(&self, text: &str) -> Result<Drawing, TraceError> {
+        self.erased().drawing(text)
+    }
+}
+
+impl dyn AnyRules {
     fn replay_file(&self, text: &str) -> Result<Replayed, TraceError> {
         let recorded = self.parse_trace(text)?;
         let mut world = self.origin_world(&recorded)?;
@@ -185,18 +200,16 @@ impl<S: Spec> Replayer for Rules<S> {
         self.origin_world(&recorded)?;
         builder::drawing(self, &recorded)
     }
-}
 
-impl<S: Spec> Rules<S> {
     /// Parses a trace file, and checks that the property in its header exists.
-    fn parse_trace(&self, text: &str) -> Result<RecordedTraceOf<S>, TraceError> {
-        let recorded: RecordedTraceOf<S> = read(text)?;
+    fn parse_trace(&self, text: &str) -> Result<RecordedTrace<AnyAction>, TraceError> {
+        let recorded = self.read(text)?;
         let known: Vec<&str> = match recorded.header.cycle_from {
             // An endless run can only violate liveness properties.
-            Some(_) => self.spec().extensions().liveness.leads_to().iter().map(|claim| claim.name).collect(),
+            Some(_) => self.claims().iter().map(|claim| claim.name()).collect(),
             None => {
-                let always = self.properties().iter().filter(|property| property.kind == Kind::Always);
-                always.map(|property| property.name).collect()
+                let always = self.properties().filter(|(_, kind)| *kind == Kind::Always);
+                always.map(|(name, _)| name).collect()
             }
         };
         match &recorded.header.property {
@@ -209,13 +222,17 @@ impl<S: Spec> Rules<S> {
     }
 
     /// Checks that repeating the actions from `from` on for ever violates the property in the header.
-    pub(crate) fn check_lasso(&self, recorded: &RecordedTraceOf<S>, from: usize) -> Result<(), LassoError> {
+    pub(crate) fn check_lasso(
+        &self,
+        recorded: &RecordedTrace<AnyAction>,
+        from: usize,
+    ) -> Result<(), LassoError> {
         let name = recorded.header.property.as_deref().unwrap_or_default();
         self.verify_lasso(&recorded.trace, from, name)
     }
 
     /// The initial world of a trace.
-    fn origin_world(&self, recorded: &RecordedTraceOf<S>) -> Result<World<S>, TraceError> {
+    fn origin_world(&self, recorded: &RecordedTrace<AnyAction>) -> Result<AnyWorld, TraceError> {
         let (origin, worlds) = (recorded.trace.origin, self.initial_worlds());
         let origins = worlds.len();
         worlds
@@ -227,8 +244,8 @@ impl<S: Spec> Rules<S> {
     /// The error for the action at index `at`, which was refused in `world`.
     pub(crate) fn refusal(
         &self,
-        world: &World<S>,
-        recorded: &RecordedTraceOf<S>,
+        world: &AnyWorld,
+        recorded: &RecordedTrace<AnyAction>,
         at: usize,
         why: Refused,
     ) -> TraceError {
@@ -251,10 +268,10 @@ struct FirstViolations {
 }
 
 impl FirstViolations {
-    fn record<S: Spec>(&mut self, rules: &Rules<S>, world: &World<S>, after: usize) {
-        let falling = rules.properties().iter().filter(|property| rules.violates(property, world));
+    fn record(&mut self, rules: &dyn AnyRules, world: &AnyWorld, after: usize) {
+        let falling = rules.properties().enumerate().filter(|(index, _)| rules.violates(*index, world));
         // An observer may name a property that is not listed.
-        for name in falling.map(|property| property.name).chain(world.violated_property()) {
+        for name in falling.map(|(_, (name, _))| name).chain(world.violated_property()) {
             if self.known.insert(name) {
                 self.found.push(PropertyViolation { property: name.to_owned(), after });
             }

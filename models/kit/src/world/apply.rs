@@ -43,8 +43,15 @@ impl<S: Spec> Rules<S> {
     /// prologue is done.
     #[must_use]
     pub fn initial_worlds(&self) -> Vec<World<S>> {
-        let origins = self.spec.extensions().environment.initial_states();
-        origins.into_iter().map(|origin| self.canonicalize(self.initial_world(origin))).collect()
+        let mut worlds = Vec::new();
+        self.for_each_initial_world(&mut |world| worlds.push(world));
+        worlds
+    }
+
+    pub(crate) fn for_each_initial_world(&self, visit: &mut dyn FnMut(World<S>)) {
+        for origin in self.spec.extensions().environment.initial_states() {
+            visit(self.canonicalize(self.initial_world(origin)));
+        }
     }
 
     fn initial_world(&self, origin: InitialState<S>) -> World<S> {

@@ -196,6 +196,16 @@ impl<S: Spec> Rules<S> {
         if !self.spec.extensions().environment.makes_choices() {
             return each(Script::new());
         }
+        self.enumerate_scripts(node, &input, &mut each);
+    }
+
+    /// Takes no generic closures, so that it is compiled once for all kinds of actions.
+    fn enumerate_scripts(
+        &self,
+        node: &Node<S>,
+        input: &dyn Fn() -> Option<InputOf<S::Machine>>,
+        each: &mut dyn FnMut(Script),
+    ) {
         let mut script = Script::new();
         loop {
             let Some(input) = input() else { return };
@@ -215,7 +225,7 @@ impl<S: Spec> Rules<S> {
         &self,
         world: &World<S>,
         action: &mut ActionOf<S>,
-        mut draw: impl FnMut(u32) -> u32,
+        draw: &mut dyn FnMut(u32) -> u32,
     ) {
         if !self.spec.extensions().environment.makes_choices() {
             return;
@@ -260,7 +270,7 @@ impl<S: Spec> Rules<S> {
     }
 }
 
-fn count_withheld(withheld: &mut Withheld, bound: &'static str) {
+pub(crate) fn count_withheld(withheld: &mut Withheld, bound: &'static str) {
     *withheld.entry(bound).or_default() += 1;
 }
 

@@ -59,7 +59,7 @@ use smallvec::SmallVec;
 
 use super::apply::AppliedAction;
 use super::transition::Sent;
-use super::{Action, ActionOf, Refused, Rules, Spent, Withheld, World};
+use super::{Action, ActionOf, Refused, Rules, Spent, Withheld, World, count_withheld};
 use crate::network::{Envelope, Network};
 use crate::spec::{MessageOf, Spec};
 
@@ -82,6 +82,15 @@ impl<S: Spec> Rules<S> {
     /// Adds the successors of `world` that an exploration must visit, in a fixed order. Counts the actions that
     /// a bound withholds, even if a loss makes room for them.
     pub fn successors(&self, world: &World<S>, successors: &mut Vec<Successor<S>>, withheld: &mut Withheld) {
+        self.for_each_successor(world, withheld, &mut |successor| successors.push(successor));
+    }
+
+    pub(crate) fn for_each_successor(
+        &self,
+        world: &World<S>,
+        withheld: &mut Withheld,
+        visit: &mut dyn FnMut(Successor<S>),
+    ) {
         let covers = self.late_losses;
         let mut actions = Vec::new();
         self.add_actions(world, &mut actions, withheld, !covers);
@@ -94,13 +103,15 @@ impl<S: Spec> Rules<S> {
         }
         for action in actions {
             if let (Action::Flush(id), Some(_)) = (&action, world.silent_node) {
-                successors.extend(self.flush_silent(world, *id));
+                if let Some(flushed) = self.flush_silent(world, *id) {
+                    visit(flushed);
+                }
                 continue;
             }
             let mut acted = match self.apply_unbounded(world, &action) {
                 Ok(acted) => acted,
                 Err(Refused::Bound(bound)) => {
-                    *withheld.entry(bound).or_default() += 1;
+                    count_withheld(withheld, bound);
                     continue;
                 }
                 Err(Refused::Impossible) => continue,
@@ -119,10 +130,10 @@ impl<S: Spec> Rules<S> {
                 0 if covers && world.covers(&acted.world) => {}
                 0 => {
                     let next = self.canonicalize(acted.world);
-                    successors.push(Successor { lost: Lost::new(), action, times: 1, next });
+                    visit(Successor { lost: Lost::new(), action, times: 1, next });
                 }
                 over => {
-                    *withheld.entry("in_flight").or_default() += 1;
+                    count_withheld(withheld, "in_flight");
                     if covers {
                         let losable = droppable_messages::<S>(world, &action, &acted.world, acted.sends());
                         for_each_combination(&losable, over, &mut SmallVec::new(), &mut |lost| {
@@ -132,7 +143,7 @@ impl<S: Spec> Rules<S> {
                             }
                             let next = self.canonicalize(next);
                             let lost = lost.iter().map(|flying| flying.envelope().clone()).collect();
-                            successors.push(Successor { lost, action: action.clone(), times: 1, next });
+                            visit(Successor { lost, action: action.clone(), times: 1, next });
                         });
                     }
                 }

@@ -21,7 +21,7 @@ use super::{
     CHOICES_DECLARED, Mistake, RECORDS_APPLY, RECOVERY_RESTORES_STATE, Refused, Rules, STEPS_NEVER_PANIC,
     Script, node_index,
 };
-use crate::cache::Cache;
+use crate::cache::{Cache, Shared, typed};
 use crate::coverage::{CounterIds, CoverageCounter};
 use crate::ghost_state::GhostState;
 use crate::hash::{fingerprint, mix};
@@ -42,30 +42,21 @@ type Sends<S> = SmallVec<[Sent<S>; 2]>;
 type Outcome<T> = Result<Arc<T>, Refused>;
 
 /// The caches and counters of a worker.
-pub(crate) struct StepCache<S: Spec> {
-    /// By the fingerprints of the node, of the cause, and of the history.
-    transitions: Cache<(u64, u64, u64), Outcome<Transition<S>>>,
-    /// By the fingerprints of the node and of the cause.
-    steps: Cache<(u64, u64), Outcome<CachedStep<S>>>,
-    interner: Interner<S>,
+#[derive(Default)]
+pub(crate) struct StepCache {
+    /// Each [`Transition`], by the fingerprints of the node, of the cause, and of the history.
+    transitions: Cache<(u64, u64, u64), Result<Shared, Refused>>,
+    /// Each [`CachedStep`], by the fingerprints of the node and of the cause.
+    steps: Cache<(u64, u64), Result<Shared, Refused>>,
+    interner: Interner,
     pub(super) tally: CoverageCounter,
 }
 
 /// Shares equal nodes and messages by their fingerprints: many transitions lead to the same node.
-struct Interner<S: Spec> {
-    nodes: Cache<u64, Arc<Frozen<S>>>,
-    messages: Cache<u64, Sent<S>>,
-}
-
-impl<S: Spec> Default for StepCache<S> {
-    fn default() -> Self {
-        Self {
-            transitions: Cache::default(),
-            steps: Cache::default(),
-            interner: Interner { nodes: Cache::default(), messages: Cache::default() },
-            tally: CoverageCounter::default(),
-        }
-    }
+#[derive(Default)]
+struct Interner {
+    nodes: Cache<u64, Shared>,
+    messages: Cache<u64, Shared>,
 }
 
 /// The cause of a node's transition.
@@ -209,12 +200,14 @@ impl<S: Spec> Rules<S> {
             course.map(|course| Arc::new(self.observe_step(id, before, past, cause, course, tally)))
         } else {
             let (node, cause_print) = (before.fingerprint(), cause.fingerprint(script));
-            transitions.get_or_insert_with((node, cause_print, past.fingerprint()), CACHE_CAPACITY, || {
+            let key = (node, cause_print, past.fingerprint());
+            let cached = transitions.get_or_insert_with(key, CACHE_CAPACITY, || {
                 let course = steps.get_or_insert_with((node, cause_print), CACHE_CAPACITY, || {
-                    self.compute_step(id, before, cause, script, Some(interner), tally)
+                    Ok(self.compute_step(id, before, cause, script, Some(interner), tally)?)
                 })?;
-                Ok(Arc::new(self.observe_step(id, before, past, cause, course, tally)))
-            })
+                Ok(Arc::new(self.observe_step(id, before, past, cause, typed(course), tally)))
+            });
+            cached.map(typed)
         };
         if let Ok(passage) = &passed {
             tally.count(&passage.step.counter_ids);
@@ -229,7 +222,7 @@ impl<S: Spec> Rules<S> {
         before: &Arc<Frozen<S>>,
         cause: &Cause<'_, S>,
         script: &Script,
-        interner: Option<&mut Interner<S>>,
+        interner: Option<&mut Interner>,
         tally: &mut CoverageCounter,
     ) -> Outcome<CachedStep<S>> {
         let (phases, sends, counter_ids) = (SmallVec::new(), SmallVec::new(), CounterIds::new());
@@ -326,7 +319,7 @@ struct StepRunner<'a, S: Spec> {
     node: Arc<Frozen<S>>,
     step: CachedStep<S>,
     /// The worker's cache of nodes and messages; `None` in simulations.
-    interner: Option<&'a mut Interner<S>>,
+    interner: Option<&'a mut Interner>,
 }
 
 impl<S: Spec> StepRunner<'_, S> {
@@ -458,7 +451,9 @@ impl<S: Spec> StepRunner<'_, S> {
     ) {
         let after = Arc::new(Frozen::new(node));
         self.node = match &mut self.interner {
-            Some(parts) => parts.nodes.get_or_insert_with(after.fingerprint(), CACHE_CAPACITY, || after),
+            Some(parts) => {
+                typed(parts.nodes.get_or_insert_with(after.fingerprint(), CACHE_CAPACITY, || after))
+            }
             None => after,
         };
         let (after, timers_set) = (Arc::clone(&self.node), SmallVec::new());
@@ -483,7 +478,7 @@ impl<S: Spec> StepRunner<'_, S> {
                 let sent = Arc::new(InFlight::new(envelope, signature));
                 self.step.sends.push(match &mut self.interner {
                     Some(parts) => {
-                        parts.messages.get_or_insert_with(sent.fingerprint(), CACHE_CAPACITY, || sent)
+                        typed(parts.messages.get_or_insert_with(sent.fingerprint(), CACHE_CAPACITY, || sent))
                     }
                     None => sent,
                 });

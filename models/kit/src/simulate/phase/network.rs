@@ -1,12 +1,10 @@
 //! Message delivery and network partitions.
 
-use quorate::machine::Machine as _;
-
-use super::super::Simulated;
+use super::super::erased::Sent;
 use super::super::partition::{Cut, bit};
 use super::{Phase, Scheduled};
 use crate::network::Envelope;
-use crate::world::{Action, Script, Sent, node_index};
+use crate::world::{Action, Script, node_index};
 
 /// A connection from one node to another.
 #[derive(Clone, Copy)]
@@ -25,9 +23,9 @@ pub(super) struct ActivePartition {
     flap_interval: Option<u64>,
 }
 
-impl<S: Simulated> Phase<'_, S> {
+impl Phase<'_> {
     /// Sends messages at `at`. Each may be lost, delayed or duplicated.
-    pub(super) fn send(&mut self, sends: &[Sent<S>], at: u64) -> Result<(), &'static str> {
+    pub(super) fn send(&mut self, sends: &[Sent], at: u64) -> Result<(), &'static str> {
         for flying in sends {
             if !self.rng.per_mille(self.faults.loss_per_mille) {
                 self.schedule_delivery(flying.clone(), at);
@@ -37,24 +35,23 @@ impl<S: Simulated> Phase<'_, S> {
             }
         }
         for flying in sends {
-            let under_way = self.copies.iter().any(|(other, _)| is_same_message::<S>(other, flying));
-            if !under_way && self.world.network().contains_message(flying) {
-                self.apply(Action::Drop(flying.envelope().clone()))?;
+            let under_way = self.copies.iter().any(|(other, _)| other == flying);
+            if !under_way && self.world.is_in_flight(&flying.envelope) {
+                self.apply(Action::Drop(flying.envelope.clone()))?;
             }
         }
         Ok(())
     }
 
     /// Schedules the delivery of one copy of a message that is sent at `at`.
-    pub(super) fn schedule_delivery(&mut self, flying: Sent<S>, at: u64) {
+    pub(super) fn schedule_delivery(&mut self, flying: Sent, at: u64) {
         let latency = self.faults.delay.draw(&mut self.rng);
-        let Envelope { from, to, message } = flying.envelope();
+        let Envelope { from, to, message } = &flying.envelope;
         let pair = node_index(*from) * self.hosts.len() + node_index(*to);
-        let is_urgent = S::Machine::is_urgent(message);
         let mut due = at.saturating_add(latency);
-        if let Some(link) = self.links.get_mut(pair * 2 + usize::from(is_urgent)) {
+        if let Some(link) = self.links.get_mut(pair * 2 + usize::from(flying.is_urgent)) {
             if self.faults.byte_time > 0 {
-                let takes = self.faults.byte_time.saturating_mul(self.rules.spec().message_bytes(message));
+                let takes = self.faults.byte_time.saturating_mul(self.rules.message_bytes(message));
                 link.busy_until = link.busy_until.max(at).saturating_add(takes);
                 due = link.busy_until.saturating_add(latency);
             }
@@ -63,15 +60,15 @@ impl<S: Simulated> Phase<'_, S> {
                 link.last_arrival = due;
             }
         }
-        match self.copies.iter_mut().find(|(other, _)| is_same_message::<S>(other, &flying)) {
+        match self.copies.iter_mut().find(|(other, _)| *other == flying) {
             Some((_, count)) => *count += 1,
             None => self.copies.push((flying.clone(), 1)),
         }
         self.queue.push(due, Scheduled::Message(flying));
     }
 
-    pub(super) fn deliver(&mut self, flying: Sent<S>) -> Result<(), &'static str> {
-        let envelope = flying.envelope();
+    pub(super) fn deliver(&mut self, flying: Sent) -> Result<(), &'static str> {
+        let envelope = &flying.envelope;
         let (from, to) = (node_index(envelope.from), node_index(envelope.to));
         let Some(host) = self.hosts.get(to) else { return Ok(()) };
         let down = host.is_down(self.now);
@@ -88,7 +85,7 @@ impl<S: Simulated> Phase<'_, S> {
             self.queue.push(until.max(self.now.saturating_add(1)), Scheduled::Message(flying));
             return Ok(());
         }
-        let Some(at) = self.copies.iter().position(|(other, _)| is_same_message::<S>(other, &flying)) else {
+        let Some(at) = self.copies.iter().position(|(other, _)| *other == flying) else {
             return Ok(());
         };
         let (envelope, to) = (envelope.clone(), envelope.to);
@@ -151,8 +148,4 @@ impl<S: Simulated> Phase<'_, S> {
             self.queue.push(self.now.saturating_add(next), Scheduled::StartPartition);
         }
     }
-}
-
-fn is_same_message<S: Simulated>(one: &Sent<S>, other: &Sent<S>) -> bool {
-    one.fingerprint() == other.fingerprint() && one.envelope() == other.envelope()
 }

@@ -6,18 +6,16 @@ use quorate::id::NodeId;
 use smallvec::SmallVec;
 
 use super::super::host::{Host, State};
-use super::super::{Simulated, nanos};
+use super::super::nanos;
 use super::{Phase, Scheduled};
-use crate::spec::TimerOf;
+use crate::erased::AnyValue;
 use crate::world::{Action, Script, node_index};
 
-impl<S: Simulated> Phase<'_, S> {
-    pub(super) fn expire(&mut self, id: NodeId, timer: TimerOf<S>, expiry: u64) -> Result<(), &'static str> {
+impl Phase<'_> {
+    pub(super) fn expire(&mut self, id: NodeId, timer: AnyValue, expiry: u64) -> Result<(), &'static str> {
         let Some(host) = self.hosts.get(node_index(id)) else { return Ok(()) };
-        let set = || {
-            self.world.node(id).is_some_and(|node| node.ledger.timers().iter().any(|(set, _)| set == timer))
-        };
-        if !host.is_current_expiry(timer, expiry) || !set() {
+        let set = || self.world.node(id).is_some_and(|node| node.is_set(&timer));
+        if !host.is_current_expiry(&timer, expiry) || !set() {
             return Ok(());
         }
         if let Some(until) = host.stopped_until(self.now) {
@@ -88,7 +86,7 @@ impl<S: Simulated> Phase<'_, S> {
     pub(super) fn crash(&mut self, id: NodeId, lasts: u64, tears: bool) -> Result<(), &'static str> {
         let now = self.now;
         let down = self.hosts.iter().filter(|host| host.is_down(now)).count();
-        if down >= self.fault_model.down_max || !self.rules.spec().can_crash(id) {
+        if down >= self.fault_model.down_max || !self.rules.can_crash(id) {
             return Ok(());
         }
         let kept = self.kept_effects(id, tears);
@@ -123,12 +121,12 @@ impl<S: Simulated> Phase<'_, S> {
     /// How many pending changes still happen before a crash.
     pub(super) fn kept_effects(&mut self, id: NodeId, tears: bool) -> usize {
         let Some(node) = self.world.node(id) else { return 0 };
-        let all = node.ledger.pending_changes();
+        let all = node.pending_changes();
         let kept = match self.rng.below(4) {
             _ if !tears => all,
             0 => 0,
             1 => all,
-            _ => self.rng.pick(&node.crash_points().collect::<Vec<_>>()).copied().unwrap_or(all),
+            _ => self.rng.pick(&node.crash_points()).copied().unwrap_or(all),
         };
         self.record.tally.lossy_crashes += u64::from(kept < all);
         kept
@@ -163,7 +161,7 @@ impl<S: Simulated> Phase<'_, S> {
     pub(super) fn step_clock(&mut self) {
         let Some(steps) = &self.faults.clocks.steps else { return };
         let largest = self.fault_model.largest_clock_step.map(nanos);
-        let apart = largest.map_or(0, |_| nanos(self.rules.spec().detection_time()).saturating_mul(2));
+        let apart = largest.map_or(0, |_| nanos(self.rules.detection_time()).saturating_mul(2));
         let next = steps.draw_interval(&mut self.rng).max(apart);
         self.queue.push(self.now.saturating_add(next), Scheduled::ClockStep);
         let Some(id) = self.pick_node(|_| true) else { return };
@@ -177,7 +175,7 @@ impl<S: Simulated> Phase<'_, S> {
     }
 
     /// Picks a node for which `may` holds: the current fault target, if this fault is targeted, or else any.
-    pub(super) fn pick_node(&mut self, may: impl Fn(&Host<TimerOf<S>>) -> bool) -> Option<NodeId> {
+    pub(super) fn pick_node(&mut self, may: impl Fn(&Host<AnyValue>) -> bool) -> Option<NodeId> {
         let sought = self.target_by_chance();
         if sought.is_some_and(|id| self.hosts.get(node_index(id)).is_some_and(&may)) {
             return sought;

@@ -2,15 +2,14 @@
 
 use quorate::id::NodeId;
 
-use super::super::Simulated;
 use super::super::targeted::Fault;
 use super::Phase;
 use crate::world::{Action, node_index};
 
-impl<S: Simulated> Phase<'_, S> {
+impl Phase<'_> {
     /// Updates the fault target, and injects a targeted fault if one is due.
     pub(super) fn inject_targeted_fault(&mut self) -> Result<(), &'static str> {
-        let (faults, prominent) = (self.faults, self.rules.spec().fault_target(&self.world));
+        let (faults, prominent) = (self.faults, self.rules.fault_target(&self.world));
         if self.target_tracker.update_target(faults.targeted.as_ref(), prominent) {
             self.record.tally.target_changes += 1;
         }
@@ -75,7 +74,7 @@ impl<S: Simulated> Phase<'_, S> {
 
     /// Drops all messages in flight that a node sent.
     fn lose_sent_messages(&mut self, id: NodeId) -> Result<(), &'static str> {
-        let lost: Vec<_> = self.copies.extract_if(.., |(flying, _)| flying.envelope().from == id).collect();
-        lost.into_iter().try_for_each(|(flying, _)| self.apply(Action::Drop(flying.envelope().clone())))
+        let lost: Vec<_> = self.copies.extract_if(.., |(flying, _)| flying.envelope.from == id).collect();
+        lost.into_iter().try_for_each(|(flying, _)| self.apply(Action::Drop(flying.envelope)))
     }
 }

@@ -1,0 +1,281 @@
+//! The rules of any protocol.
+
+use quorate::id::{NodeId, Permutation, Permute as _};
+
+use super::{AnyAction, AnyEnvelope, AnyValue, AnyWorld};
+use crate::check::{Bounds, Kind};
+use crate::coverage::Coverage;
+use crate::explore::bounds;
+use crate::liveness::{Fairness, LeadsTo, fairness_class};
+use crate::spec::{Claim, MessageOf, PhaseLabel, RequestOf, Shown, Spec, TimerOf};
+use crate::symmetry::Renaming;
+use crate::trace::crash_effects;
+use crate::world::{Limits, Refused, Rules, Successor, Withheld, count_withheld};
+
+/// The rules of any protocol. A method without a comment is that of [`Rules`]. Properties are named by their index.
+pub(crate) trait AnyRules: Send + Sync + 'static {
+    fn limits(&self) -> &Limits;
+    /// The limits, with the protocol's own bounds.
+    fn bounds(&self) -> Bounds;
+    fn uses_layers(&self) -> bool;
+    fn coverage(&self) -> Coverage;
+
+    fn initial_worlds(&self) -> Vec<AnyWorld>;
+    fn apply_keeping_names(&self, world: &AnyWorld, action: &AnyAction) -> Result<AnyWorld, Refused>;
+    /// Adds the worlds of [`Rules::successors`].
+    fn successors(&self, world: &AnyWorld, successors: &mut Vec<AnyWorld>, withheld: &mut Withheld);
+    /// The same successors, each with the actions that lead to it.
+    fn moves(&self, world: &AnyWorld) -> Vec<Move>;
+    /// All actions that are possible, without reductions.
+    fn steps(&self, world: &AnyWorld, withheld: &mut Withheld) -> Vec<Step>;
+    fn canonicalize_with_renaming(&self, world: &AnyWorld) -> (AnyWorld, Option<Renaming>);
+    /// The same action with its nodes renamed.
+    fn renamed_action(&self, action: &AnyAction, by: &Permutation<'_>) -> AnyAction;
+
+    /// The name and the kind of a property; `None` after the last one.
+    fn property(&self, index: usize) -> Option<(&'static str, Kind)>;
+    /// The value of a property's predicate; `None` if an observer checks the property.
+    fn predicate(&self, index: usize, world: &AnyWorld) -> Option<bool>;
+    fn violates(&self, index: usize, world: &AnyWorld) -> bool;
+    fn violated(&self, world: &AnyWorld) -> Option<&'static str>;
+    fn violates_named(&self, name: &str, world: &AnyWorld) -> bool;
+    fn is_premise_met(&self, index: usize) -> Option<bool>;
+    /// The liveness claims.
+    fn claims(&self) -> Vec<Box<dyn AnyClaim>>;
+
+    fn parse_message(&self, json: &str) -> serde_json::Result<AnyValue>;
+    fn parse_timer(&self, json: &str) -> serde_json::Result<AnyValue>;
+    fn parse_request(&self, json: &str) -> serde_json::Result<AnyValue>;
+
+    fn message_text(&self, message: &AnyValue) -> String;
+    fn action_text(&self, world: &AnyWorld, action: &AnyAction) -> String;
+    fn describe_world(&self, world: &AnyWorld) -> String;
+    /// The spec's summary of a node's machine, which may be empty.
+    fn summary(&self, world: &AnyWorld, id: NodeId) -> String;
+    fn machine_text(&self, world: &AnyWorld, id: NodeId) -> String;
+    fn phase_label(&self, world: &AnyWorld, id: NodeId) -> Option<PhaseLabel>;
+    /// The pending effects that still happen before a crash, and those that are lost.
+    fn crash_effects(&self, world: &AnyWorld, id: NodeId, kept: usize) -> Vec<String>;
+}
+
+/// A liveness claim of any protocol: see [`LeadsTo`].
+pub(crate) trait AnyClaim {
+    fn name(&self) -> &'static str;
+    fn premise_holds(&self, world: &AnyWorld) -> bool;
+    fn conclusion_holds(&self, world: &AnyWorld) -> bool;
+    fn allows_forever(&self, action: &AnyAction) -> bool;
+}
+
+/// The actions of a [`Successor`].
+pub(crate) struct Move {
+    pub(crate) lost: Vec<AnyEnvelope>,
+    pub(crate) action: AnyAction,
+    pub(crate) times: usize,
+}
+
+impl Move {
+    pub(crate) fn of<S: Spec>(successor: &Successor<S>) -> Self {
+        let mut lost = Vec::new();
+        for envelope in &successor.lost {
+            lost.push(AnyEnvelope::of(envelope));
+        }
+        Self { lost, action: AnyAction::of::<S>(&successor.action), times: successor.times }
+    }
+}
+
+/// A possible action, as the check of liveness needs it.
+pub(crate) struct Step {
+    pub(crate) action: AnyAction,
+    /// The world after the action. All nodes keep their names.
+    pub(crate) next: AnyWorld,
+    pub(crate) fairness: Fairness,
+    /// Equal for actions that fairness treats as one.
+    pub(crate) class: u64,
+}
+
+impl dyn AnyRules {
+    /// The name and the kind of each property, in order.
+    pub(crate) fn properties(&self) -> impl Iterator<Item = (&'static str, Kind)> {
+        (0..).map_while(|index| self.property(index))
+    }
+
+    /// The initial world with this index.
+    pub(crate) fn initial_world(&self, origin: usize) -> Option<AnyWorld> {
+        self.initial_worlds().into_iter().nth(origin)
+    }
+}
+
+impl<S: Spec> Rules<S> {
+    pub(crate) fn erased(&self) -> &dyn AnyRules {
+        self
+    }
+}
+
+impl<S: Spec> AnyRules for Rules<S> {
+    fn limits(&self) -> &Limits {
+        self.limits()
+    }
+
+    fn bounds(&self) -> Bounds {
+        bounds(self.spec(), self.limits())
+    }
+
+    fn uses_layers(&self) -> bool {
+        self.uses_layers()
+    }
+
+    fn coverage(&self) -> Coverage {
+        self.coverage()
+    }
+
+    fn initial_worlds(&self) -> Vec<AnyWorld> {
+        let mut worlds = Vec::new();
+        self.for_each_initial_world(&mut |world| worlds.push(AnyWorld::new(world)));
+        worlds
+    }
+
+    fn apply_keeping_names(&self, world: &AnyWorld, action: &AnyAction) -> Result<AnyWorld, Refused> {
+        self.apply_keeping_names(world.typed(), &action.typed::<S>()).map(AnyWorld::new)
+    }
+
+    fn successors(&self, world: &AnyWorld, successors: &mut Vec<AnyWorld>, withheld: &mut Withheld) {
+        self.for_each_successor(world.typed(), withheld, &mut |found| {
+            successors.push(AnyWorld::new(found.next));
+        });
+    }
+
+    fn moves(&self, world: &AnyWorld) -> Vec<Move> {
+        let mut moves = Vec::new();
+        self.for_each_successor(world.typed(), &mut Withheld::new(), &mut |found| {
+            moves.push(Move::of(&found));
+        });
+        moves
+    }
+
+    fn steps(&self, world: &AnyWorld, withheld: &mut Withheld) -> Vec<Step> {
+        let world = world.typed();
+        let mut actions = Vec::new();
+        self.actions(world, &mut actions, withheld);
+        let mut steps = Vec::with_capacity(actions.len());
+        for action in &actions {
+            match self.apply_keeping_names(world, action) {
+                Ok(next) => steps.push(Step {
+                    next: AnyWorld::new(next),
+                    action: AnyAction::of::<S>(action),
+                    fairness: self.spec().extensions().liveness.fairness(action),
+                    class: fairness_class(action),
+                }),
+                Err(Refused::Bound(bound)) => count_withheld(withheld, bound),
+                Err(Refused::Impossible) => {}
+            }
+        }
+        steps
+    }
+
+    fn canonicalize_with_renaming(&self, world: &AnyWorld) -> (AnyWorld, Option<Renaming>) {
+        let (world, renaming) = self.canonicalize_with_renaming(world.typed::<S>().clone());
+        (AnyWorld::new(world), renaming)
+    }
+
+    fn renamed_action(&self, action: &AnyAction, by: &Permutation<'_>) -> AnyAction {
+        let mut action = action.typed::<S>();
+        action.permute(by);
+        AnyAction::of::<S>(&action)
+    }
+
+    fn property(&self, index: usize) -> Option<(&'static str, Kind)> {
+        self.properties().get(index).map(|property| (property.name, property.kind))
+    }
+
+    fn predicate(&self, index: usize, world: &AnyWorld) -> Option<bool> {
+        match self.properties().get(index)?.claim {
+            Claim::State(holds) => Some(holds(world.typed())),
+            Claim::Observed => None,
+        }
+    }
+
+    fn violates(&self, index: usize, world: &AnyWorld) -> bool {
+        self.properties().get(index).is_some_and(|property| self.violates(property, world.typed()))
+    }
+
+    fn violated(&self, world: &AnyWorld) -> Option<&'static str> {
+        self.violated(world.typed())
+    }
+
+    fn violates_named(&self, name: &str, world: &AnyWorld) -> bool {
+        self.violates_named(name, world.typed())
+    }
+
+    fn is_premise_met(&self, index: usize) -> Option<bool> {
+        self.is_premise_met(index)
+    }
+
+    fn claims(&self) -> Vec<Box<dyn AnyClaim>> {
+        let mut claims: Vec<Box<dyn AnyClaim>> = Vec::new();
+        for claim in self.spec().extensions().liveness.leads_to() {
+            claims.push(Box::new(claim));
+        }
+        claims
+    }
+
+    fn parse_message(&self, json: &str) -> serde_json::Result<AnyValue> {
+        serde_json::from_str::<MessageOf<S>>(json).map(AnyValue::new)
+    }
+
+    fn parse_timer(&self, json: &str) -> serde_json::Result<AnyValue> {
+        serde_json::from_str::<TimerOf<S>>(json).map(AnyValue::new)
+    }
+
+    fn parse_request(&self, json: &str) -> serde_json::Result<AnyValue> {
+        serde_json::from_str::<RequestOf<S>>(json).map(AnyValue::new)
+    }
+
+    fn message_text(&self, message: &AnyValue) -> String {
+        self.spec().extensions().rendering.show(&Shown::Message(message.typed()))
+    }
+
+    fn action_text(&self, world: &AnyWorld, action: &AnyAction) -> String {
+        self.action_text(world.typed(), &action.typed::<S>())
+    }
+
+    fn describe_world(&self, world: &AnyWorld) -> String {
+        self.describe_world(world.typed())
+    }
+
+    fn summary(&self, world: &AnyWorld, id: NodeId) -> String {
+        let Some(node) = world.typed::<S>().node(id) else { return String::new() };
+        self.spec().extensions().rendering.summary(&node.machine)
+    }
+
+    fn machine_text(&self, world: &AnyWorld, id: NodeId) -> String {
+        let Some(node) = world.typed::<S>().node(id) else { return String::new() };
+        self.machine_text(&node.machine)
+    }
+
+    fn phase_label(&self, world: &AnyWorld, id: NodeId) -> Option<PhaseLabel> {
+        self.spec().extensions().rendering.phase_label(&world.typed::<S>().node(id)?.machine)
+    }
+
+    fn crash_effects(&self, world: &AnyWorld, id: NodeId, kept: usize) -> Vec<String> {
+        let Some(node) = world.typed::<S>().node(id) else { return Vec::new() };
+        crash_effects(self.spec(), node, kept)
+    }
+}
+
+impl<S: Spec> AnyClaim for LeadsTo<S> {
+    fn name(&self) -> &'static str {
+        self.name
+    }
+
+    fn premise_holds(&self, world: &AnyWorld) -> bool {
+        (self.from)(world.typed())
+    }
+
+    fn conclusion_holds(&self, world: &AnyWorld) -> bool {
+        (self.to)(world.typed())
+    }
+
+    fn allows_forever(&self, action: &AnyAction) -> bool {
+        (self.allowed_forever)(&action.typed::<S>())
+    }
+}
