@@ -6,6 +6,7 @@ mod choices;
 mod claim;
 mod cli;
 mod corpus;
+mod dependencies;
 mod engines;
 mod examples;
 mod history;

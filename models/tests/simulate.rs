@@ -24,7 +24,7 @@ use quorate_models::saga::{self, SagaSpec};
 use quorate_models::tcc::{self, TccSpec};
 
 mod tasks;
-use tasks::{BOUNDED, CORRECT, IDLE, NEVER_RETRIES, NOTIFIES_TWICE, TaskSpec};
+use tasks::{AIMS_TOO_HIGH, BOUNDED, CORRECT, IDLE, NEVER_RETRIES, NOTIFIES_TWICE, TaskSpec};
 
 fn simulation(protocol: Protocol) -> Box<dyn Simulation> {
     protocol.simulation.expect("a simulation")
@@ -298,6 +298,27 @@ fn missing_coverage_fails_only_large_runs() {
     let out = String::from_utf8(out).unwrap();
     assert_eq!(status, UNDECIDED, "{out}");
     assert!(out.contains("NEVER REACHED") && out.contains("a task is pending"), "{out}");
+}
+
+#[test]
+fn a_campaign_that_misses_a_required_state_fails() {
+    let registry = Registry::new("cargo verify", vec![tasks_protocol::<AIMS_TOO_HIGH>()]);
+    let simulate = |seeds, events| {
+        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let args = ["verify", "simulate", "--seeds", seeds, "--events", events].map(OsString::from);
+        let status = cli::run(&registry, args, &mut Screen::plain(&mut out, &mut err));
+        (status, String::from_utf8(out).unwrap())
+    };
+    let (status, out) = simulate("0..100", "5000");
+    assert_eq!(status, UNDECIDED, "{out}");
+    assert!(out.contains("NEVER REACHED, so nothing was tested about it: a task is open twice\n"), "{out}");
+    assert!(out.contains("must reach \"both nodes wait\""), "{out}");
+    // In few or short runs, a miss may be chance. They only count.
+    for (seeds, events, count) in [("0..2", "5000", "0 of 2"), ("0..100", "50", "0 of 100")] {
+        let (status, out) = simulate(seeds, events);
+        assert_eq!(status, HOLDS, "{out}");
+        assert!(out.contains(&format!("must reach \"a task is open twice\": {count} seeds did")), "{out}");
+    }
 }
 
 /// Writes the spec of a seed and reads it: the text must stay the same.

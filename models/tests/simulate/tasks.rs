@@ -7,7 +7,7 @@ use quorate::durable::{Image, RecoverError};
 use quorate::id::{NodeId, Permute};
 use quorate::machine::{Context, Input, InputOf, Machine, Never};
 use quorate::time::Delay;
-use quorate_check::simulate::{FaultModel, Rng, Simulated};
+use quorate_check::simulate::{FaultModel, Feature, Rng, Simulated};
 use quorate_check::spec::{Environment, Extensions, Property, RequestOf, Spec};
 use quorate_check::world::World;
 use serde::{Deserialize, Serialize};
@@ -22,6 +22,8 @@ pub(crate) const NOTIFIES_TWICE: u8 = 2;
 pub(crate) const BOUNDED: u8 = 3;
 /// Correct, and never receives a request.
 pub(crate) const IDLE: u8 = 4;
+/// Correct, and required to reach one state that is common and one that is impossible.
+pub(crate) const AIMS_TOO_HIGH: u8 = 5;
 
 const RETRY: Delay = Delay::exactly(Duration::from_millis(10));
 
@@ -123,6 +125,16 @@ impl Simulated for TaskSpec {
 
     fn fault_model(&self) -> FaultModel {
         FaultModel { down_max: 1, paused_max: 1, network: true, clock_back: true, ..FaultModel::default() }
+    }
+
+    fn must_reach(&self) -> &[Feature<Self>] {
+        if self.bug != AIMS_TOO_HIGH {
+            return &[];
+        }
+        &[
+            ("both nodes wait", |world| world.machines().all(|runner| !runner.open.is_empty())),
+            ("a task is open twice", |world| world.machines().all(|runner| runner.open.contains(&0))),
+        ]
     }
 
     fn next_request(&self, _: &World<Self>, serial: u64, rng: &mut Rng) -> Option<(NodeId, u64)> {
