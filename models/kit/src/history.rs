@@ -68,6 +68,7 @@ mod shrink;
 mod verdict;
 mod zones;
 
+#[cfg(feature = "cli")]
 pub(crate) use call::Builder;
 pub use call::{Answer, Call, Client, Event, EventError, EventErrorKind, EventKind, History, Key};
 pub use causal::{Causality, causal};

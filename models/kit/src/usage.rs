@@ -19,6 +19,7 @@ impl Usage {
     }
 
     /// Resident memory, in bytes.
+    #[cfg(feature = "cli")]
     pub(crate) const fn resident_bytes(self) -> u64 {
         self.resident_bytes
     }
