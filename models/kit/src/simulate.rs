@@ -20,6 +20,7 @@
 //! | `run.rs` | one seed: a phase with faults, one without |
 //! | `shrink.rs` | shortens the trace of a failing run |
 //! | `campaign.rs` | many seeds on many threads |
+//! | `erased.rs` | the calls of the protocol; the other files do not know its types, and are compiled once |
 //!
 //! # A run
 //! The seed determines the protocol's own parameters ([`Seeds::new`]) and the faults. The protocol then runs
@@ -45,6 +46,7 @@
 
 mod campaign;
 mod digest;
+mod erased;
 mod faults;
 mod features;
 mod host;
@@ -128,6 +130,16 @@ pub trait Simulated: Spec + Data {
     /// The features of the protocol, in the same order for all parameters. A run reports which pairs of them and of its
     /// faults were in use at the same moment: see [`Coverage::feature_pairs`](crate::coverage::Coverage::feature_pairs).
     fn features(&self) -> &[Feature<Self>] {
+        &[]
+    }
+
+    /// States that a campaign must reach, such as three features at once. Their names differ from those of the
+    /// properties. Parameters that rule a state out may omit it.
+    ///
+    /// [`Report::reached`] counts the seeds that reached each. A campaign of at least 100 seeds with at least 5,000
+    /// events each does not pass if none did ([`Report::missed`]). A smaller one, such as the replay of one seed, only
+    /// counts. So aim at a state until several seeds of a hundred reach it.
+    fn must_reach(&self) -> &[Feature<Self>] {
         &[]
     }
 
