@@ -131,6 +131,16 @@ pub trait Simulated: Spec + Data {
         &[]
     }
 
+    /// States that a campaign must reach, such as three features at once. Their names differ from those of the
+    /// properties. Parameters that rule a state out may omit it.
+    ///
+    /// [`Report::reached`] counts the seeds that reached each. A campaign of at least 100 seeds with at least 5,000
+    /// events each does not pass if none did ([`Report::missed`]). A smaller one, such as the replay of one seed, only
+    /// counts. So aim at a state until several seeds of a hundred reach it.
+    fn must_reach(&self) -> &[Feature<Self>] {
+        &[]
+    }
+
     /// The node that targeted faults hit, usually the current leader, and the number of its leadership, such as its
     /// term: the number changes when a node is elected anew. `None` if there is no leader, or all nodes are alike.
     fn fault_target(&self, world: &World<Self>) -> Option<(NodeId, u64)> {

@@ -112,8 +112,7 @@ pub(super) fn simulate(
         if let Some(more) = unexplained_violations(&report, command) {
             screen.print(more);
         }
-        let unreached = report.unreached(args.events);
-        ran.push(ProtocolRun { protocol: protocol.name, seeds_planned: plan.len(), report, unreached });
+        ran.push(ProtocolRun::new(protocol.name, simulation, &plan, report));
     }
     if args.verbose {
         screen.print(format_args!("\n{}\n", details(&ran, screen.width)));
@@ -135,8 +134,21 @@ struct ProtocolRun {
     /// The number of seeds to run.
     seeds_planned: u64,
     report: Report,
-    /// The `sometimes` properties that a large number of seeds never reached.
+    /// How many seeds reached each required state.
+    required: BTreeMap<&'static str, Reached>,
+    /// The `sometimes` properties and required states that enough seeds never reached.
     unreached: Vec<&'static str>,
+}
+
+impl ProtocolRun {
+    fn new(protocol: &'static str, simulation: &dyn Simulation, plan: &Campaign, report: Report) -> Self {
+        let required = report.required(simulation, plan);
+        let mut unreached = report.unreached(plan.options.events);
+        unreached.extend(report.missed(simulation, plan));
+        unreached.sort_unstable();
+        unreached.dedup();
+        Self { protocol, seeds_planned: plan.len(), report, required, unreached }
+    }
 }
 
 fn plan(args: &SimulateArgs) -> Campaign {
@@ -265,7 +277,10 @@ fn overview(ran: &[ProtocolRun], width: u16) -> String {
             count(report.failures.len() as u64),
             verdict.to_owned(),
         ];
-        Row { cells, notes: pair_summary(report).into_iter().chain(warnings(ran)).collect() }
+        let required = ran.required.iter().map(|(name, reached)| {
+            format!("must reach \"{name}\": {} of {} seeds did", count(reached.seeds), count(reached.of))
+        });
+        Row { cells, notes: pair_summary(report).into_iter().chain(required).chain(warnings(ran)).collect() }
     };
     table(width, &columns, &ran.iter().map(row).collect::<Vec<_>>())
 }

@@ -20,6 +20,11 @@ pub const UNREACHED_SEEDS_MIN: u64 = 1_000;
 /// The minimum number of events of each of these [`UNREACHED_SEEDS_MIN`] seeds.
 pub const UNREACHED_EVENTS_MIN: u64 = 1_000;
 
+/// The number of seeds from which a campaign must reach every required state. With fewer, a miss may be chance.
+const REQUIRED_SEEDS_MIN: u64 = 100;
+/// The minimum number of events of each of these seeds.
+const REQUIRED_EVENTS_MIN: u64 = 5_000;
+
 /// The seeds of a campaign, and how they are run.
 #[derive(Clone, Debug)]
 pub struct Campaign {
@@ -90,7 +95,7 @@ pub struct Report {
     pub tally: Tally,
     /// The longest time that healing took, in virtual nanoseconds.
     pub healing_max_ns: u128,
-    /// How many seeds reached each `sometimes` property, by name.
+    /// How many seeds reached each `sometimes` property and each required state, by name.
     pub reached: BTreeMap<&'static str, Reached>,
     /// The coverage of the protocol's phases and transitions.
     pub coverage: Coverage,
@@ -113,6 +118,29 @@ impl Report {
             events >= UNREACHED_EVENTS_MIN && reached.of >= UNREACHED_SEEDS_MIN && reached.seeds == 0
         });
         missing.map(|(name, _)| *name).collect()
+    }
+
+    /// The states of [`Simulated::must_reach`](super::Simulated::must_reach) that no seed of `campaign` reached. Empty if
+    /// fewer than 100 seeds were completed, or if they had fewer than 5,000 events each.
+    #[must_use]
+    pub fn missed(&self, simulation: &dyn Simulation, campaign: &Campaign) -> Vec<&'static str> {
+        if self.seeds < REQUIRED_SEEDS_MIN || campaign.options.events < REQUIRED_EVENTS_MIN {
+            return Vec::new();
+        }
+        let required = self.required(simulation, campaign).into_iter();
+        required.filter(|(_, reached)| reached.seeds == 0).map(|(name, _)| name).collect()
+    }
+
+    /// The part of [`Self::reached`] that counts required states.
+    pub(crate) fn required(
+        &self,
+        simulation: &dyn Simulation,
+        campaign: &Campaign,
+    ) -> BTreeMap<&'static str, Reached> {
+        let names = (0..self.seeds).flat_map(|at| simulation.must_reach(campaign.seed(at)));
+        let mut required = BTreeMap::new();
+        required.extend(names.filter_map(|name| Some((name, *self.reached.get(name)?))));
+        required
     }
 
     fn add(&mut self, seed: SeedReport) {

@@ -116,6 +116,8 @@ pub(super) struct RunRecord<S: Simulated> {
     pub(super) requests_drawn: u64,
     /// The `sometimes` properties that were not reached yet, by index.
     unreached: Vec<usize>,
+    /// The states of [`Simulated::must_reach`] that were not reached yet, by index.
+    missed: Vec<usize>,
     /// The event at which the canary property is violated.
     pub(super) canary: Option<u64>,
     /// All actions so far, if they are to be recorded.
@@ -134,6 +136,7 @@ impl<S: Simulated> RunRecord<S> {
             timeline: Timeline::default(),
             requests_drawn: 0,
             unreached: sometimes.map(|(at, _)| at).collect(),
+            missed: (0..rules.spec().must_reach().len()).collect(),
             canary: None,
             actions: None,
         }
@@ -173,6 +176,8 @@ impl<S: Simulated> RunRecord<S> {
             Some(Claim::State(holds)) => !holds(after),
             _ => false,
         });
+        let required = rules.spec().must_reach();
+        self.missed.retain(|at| required.get(*at).is_some_and(|(_, holds)| !holds(after)));
         if self.canary == Some(self.tally.events) { Err(CANARY) } else { Ok(()) }
     }
 
@@ -183,11 +188,13 @@ impl<S: Simulated> RunRecord<S> {
         }
     }
 
-    /// The `sometimes` properties, and whether each was reached.
+    /// The `sometimes` properties and the required states, and whether each was reached.
     pub(super) fn reached(&self, rules: &Rules<S>) -> Vec<(&'static str, bool)> {
         let properties = rules.properties().iter().enumerate();
         let sometimes = properties.filter(|(_, property)| property.kind == Kind::Sometimes);
-        sometimes.map(|(at, property)| (property.name, !self.unreached.contains(&at))).collect()
+        let sometimes = sometimes.map(|(at, property)| (property.name, !self.unreached.contains(&at)));
+        let required = rules.spec().must_reach().iter().enumerate();
+        sometimes.chain(required.map(|(at, (name, _))| (*name, !self.missed.contains(&at)))).collect()
     }
 
     fn count(&mut self, action: &ActionOf<S>) {

@@ -67,7 +67,7 @@ pub struct SeedFailure {
 pub struct SeedReport {
     /// Counts of events.
     pub tally: Tally,
-    /// The `sometimes` properties, and whether each was reached.
+    /// The `sometimes` properties and the states of [`Simulated::must_reach`], and whether each was reached.
     pub reached: Vec<(&'static str, bool)>,
     /// The coverage of the protocol's phases and transitions.
     pub coverage: Coverage,
@@ -103,6 +103,12 @@ pub trait Simulation: Send + Sync {
     /// Runs a failing seed again, and shortens its trace; `None` if the seed does not fail.
     fn explain(&self, seed: u64, options: &Options) -> Option<ExplainedFailure>;
 
+    /// The names of the states of [`Simulated::must_reach`], under the parameters of this seed.
+    fn must_reach(&self, seed: u64) -> Vec<&'static str> {
+        let _ = seed;
+        Vec::new()
+    }
+
     /// The rules under which the trace files of a run are replayed. `parameters` is the spec in the file's header.
     ///
     /// # Errors
@@ -125,8 +131,12 @@ impl<S: Simulated> Seeds<S> {
         Self { protocol, sample }
     }
 
+    fn spec(&self, seed: u64) -> S {
+        (self.sample)(&mut Rng::new(seed, "protocol"))
+    }
+
     fn rules(&self, seed: u64) -> Rules<S> {
-        rules((self.sample)(&mut Rng::new(seed, "protocol")))
+        rules(self.spec(seed))
     }
 }
 
@@ -175,6 +185,10 @@ impl<S: Simulated> Simulation for Seeds<S> {
         };
         let file = rules.write(&RecordedTrace { times, ..RecordedTrace::new(header, trace) }).ok();
         Some(ExplainedFailure { failure, steps, events, state, file })
+    }
+
+    fn must_reach(&self, seed: u64) -> Vec<&'static str> {
+        self.spec(seed).must_reach().iter().map(|(name, _)| *name).collect()
     }
 
     fn replayer(&self, parameters: serde_json::Value) -> Result<Box<dyn Replayer>, serde_json::Error> {
