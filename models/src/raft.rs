@@ -19,6 +19,7 @@
 //! | `foreign.rs` | messages of another cluster with the same ids |
 //! | `trial.rs` | inputs that a property tries on a copy of a node |
 //! | `pair_worlds.rs`, `features.rs` | two features at once: small worlds, and what simulations report |
+//! | `triples.rs` | three features at once: the states that simulations aim at, and must reach |
 //! | `mistakes.rs` | operator errors when a node is started |
 //! | `liveness.rs` | liveness: what eventually happens once faults have ended |
 //! | `render.rs` | short forms of messages and records, for traces |
@@ -52,6 +53,7 @@ mod snapshots;
 mod spec;
 mod successors;
 mod trial;
+mod triples;
 mod walks;
 mod worlds;
 

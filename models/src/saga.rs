@@ -7,6 +7,7 @@
 //! | `application.rs` | requests of applications and operators |
 //! | `history.rs` | ghost state: durable events and reported outcomes of each saga |
 //! | `properties.rs` | the safety properties |
+//! | `deadlines.rs` | the deadline of a saga, in an orchestrator and in a workflow |
 //! | `coverage.rs` | phases, inputs and outcomes that coverage counts |
 //! | `fuzz.rs`, `fuzz/` | fuzz targets: single machines, a whole world, decoders |
 //! | `liveness.rs` | the liveness properties |
@@ -19,6 +20,7 @@
 mod application;
 mod canonicalize;
 mod coverage;
+mod deadlines;
 pub mod fuzz;
 mod history;
 pub mod liveness;

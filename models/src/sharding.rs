@@ -50,6 +50,10 @@ pub fn protocol() -> Protocol {
             let model = Actors::new(&[AWAY]).writer(&["a"], 3);
             model.scope(|scope| scope.failures(by_level(level, 1, 2, 3)).goals(&[RETRIED]))
         })
+        .model_world("chunked-retry", "a retry after a move whose chunks hold one item each", |level| {
+            let model = Actors::new(&[AWAY]).chunks(1).writer(&["a"], 3);
+            model.scope(|scope| scope.failures(by_level(level, 1, 2, 3)).goals(&[RETRIED]))
+        })
         .model_world(
             "acknowledged",
             "a late attempt meets its shard again after its number is acknowledged",

@@ -128,7 +128,7 @@
 //! | `catch_up.rs` | local reads, and the first catching up after a start |
 //! | `archive.rs`, `fetch.rs` | pages of history on disk, and their transfer to a follower |
 //! | `quota.rs` | growth is refused before a disk is full |
-//! | `backup.rs`, `detached.rs` | backups and recovery; the state outside of a replica |
+//! | `backup.rs`, `detached.rs`, `table.rs` | backups and recovery; the state outside of a replica |
 //! | `health.rs`, `watch.rs` | whether a node is ready, or what it waits for |
 //! | `addresses.rs` | the addresses of the members |
 //! | `stopping.rs` | a leader hands over before it stops |
@@ -169,6 +169,8 @@ mod sessions;
 pub(crate) mod sharing;
 mod state_machine;
 pub(crate) mod stopping;
+#[cfg(feature = "check")]
+pub(crate) mod table;
 pub(crate) mod verdict;
 pub(crate) mod watch;
 

@@ -2,14 +2,15 @@
 
 use quorate::durable::Record;
 use quorate::ledger::Output;
-use quorate::saga::choreography::{Call, Entry, Event as Fact, GlobalSagaId, Notice, Request};
+use quorate::saga::choreography::{Call, Entry, Event as Fact, GlobalSagaId, Notice, Request, Timer};
 use quorate::saga::{Action, Definition, End, Kind, Resolution, StepId, StepSet};
+use quorate::time::Delay;
 
 use super::application::is_compensating;
 use super::durable_state::{self, DurableSaga, durable_saga, is_durable};
 use super::history::{SagaHistory, node_bit};
 use super::properties::{
-    ACCEPTED, ALL_EFFECTS, ATTEMPT_LIMIT, DUE, DURABLE_FACTS, EXPOSED, FORGOTTEN, FORGOTTEN_LAST,
+    ACCEPTED, ALL_EFFECTS, ATTEMPT_LIMIT, DEADLINE, DUE, DURABLE_FACTS, EXPOSED, FORGOTTEN, FORGOTTEN_LAST,
     NEVER_REJECTED, NO_EFFECTS, NO_STEP_WHILE_COMPENSATING, NOT_RETRIED, ONE_OUTCOME, Observed, PIVOT,
     REPORTED_OUTCOMES, REVERSE_ORDER,
 };
@@ -28,6 +29,7 @@ pub(super) fn observe(
     if let Event::Requested(request) = seen.event {
         observe_request(spec, seen, request, history)?;
     }
+    check_deadlines(spec, seen)?;
     // Outputs of a crash may have left before the records that became durable with it.
     let prior = matches!(seen.event, Event::Crashed).then(|| history.clone());
     for record in seen.durable {
@@ -41,6 +43,29 @@ pub(super) fn observe(
             let mine = spec.definition(past.saga.saga).map(|plan| steps_of(plan, seen.node));
             past.drop_calls(mine.unwrap_or_default());
         }
+    }
+    Ok(())
+}
+
+/// The timer of a deadline is set only once in each run. So after its expiry only a cancellation satisfies this check.
+fn check_deadlines(spec: &ChoreographySpec, seen: &Observed<'_>) -> Result<(), &'static str> {
+    if matches!(seen.event, Event::Crashed | Event::Recovered) {
+        return Ok(());
+    }
+    for (saga, state) in seen.after.sagas().filter(|(saga, _)| saga.initiator == seen.node) {
+        let Some(plan) = spec.definition(saga.saga) else { continue };
+        let Some(deadline) = plan.deadline() else { continue };
+        let timer = Timer::Deadline { saga };
+        for (_, delay) in seen.timers_set.iter().filter(|(set, _)| *set == timer) {
+            let begins =
+                matches!(seen.event, Event::Started) || seen.before.sagas().all(|(old, _)| old != saga);
+            ensure(begins && *delay == Delay::exactly(deadline), DEADLINE)?;
+        }
+        let facts = &state.facts;
+        let is_past_pivot = plan.pivot().is_some_and(|pivot| facts.done.contains(pivot));
+        let turns_back = facts.cancel_requested.is_some() || facts.cause.is_some();
+        let is_open = !is_past_pivot && !turns_back && facts.done != plan.all_steps();
+        ensure(!is_open || seen.node_after.ledger.timers().iter().any(|(set, _)| set == timer), DEADLINE)?;
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Safety properties of choreographed sagas, and the events to which each applies. `observe.rs` checks them.
 
 use quorate::ledger::Output;
-use quorate::saga::choreography::{Event as Fact, Message, Notice, Publication, Request};
+use quorate::saga::choreography::{Event as Fact, Message, Notice, Publication, Request, Timer};
 use quorate::saga::{Action, End, Kind};
 
 use super::application::is_compensating;
@@ -44,6 +44,8 @@ pub const DURABLE_FACTS: &str = "a participant reports only durable facts";
 pub const FORGOTTEN_LAST: &str = "a saga is forgotten only after all its participants know its end";
 /// No late event may begin it again.
 pub const FORGOTTEN: &str = "a forgotten saga calls no step and never begins again";
+/// The timer starts with the saga or with the node, lasts for the deadline, and runs until a cancellation is pointless.
+pub(super) const DEADLINE: &str = "an initiator requests a cancellation when the deadline passes";
 /// Late, repeated and reordered messages of correct nodes are valid.
 pub const NEVER_REJECTED: &str = "valid messages are never rejected";
 
@@ -83,6 +85,12 @@ pub(super) fn all(spec: &ChoreographySpec) -> Vec<Property<ChoreographySpec>> {
         Property::observed(NEVER_REJECTED)
             .with_premise(|seen, _| matches!(seen.event, Event::Received { .. })),
     ];
+    if spec.definitions.iter().any(|plan| plan.deadline().is_some()) {
+        let deadline = Property::<ChoreographySpec>::observed(DEADLINE);
+        all.push(
+            deadline.with_premise(|seen, _| matches!(seen.event, Event::Expired(Timer::Deadline { .. }))),
+        );
+    }
     all.extend(spec.expect.iter().map(expected));
     all
 }

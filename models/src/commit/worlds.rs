@@ -77,6 +77,7 @@ pub fn protocol() -> Protocol {
         .liveness("settles-one-phase", "the same, with the participant deciding alone", |level| {
             settles(level, PresumedAbort)
         })
+        .cross_checked("one-phase")
         .simulated(CommitSpec::sampled);
     super::resources::add_worlds(protocol)
 }

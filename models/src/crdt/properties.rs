@@ -18,6 +18,8 @@ use quorate_check::world::{Action, ActionOf, World};
 pub const STATE_OF_EVENTS: &str = "a state is what its events produce";
 /// No dot is used twice, across crashes, lost disks and backups.
 pub const DOTS_UNIQUE: &str = "no two changes have the same dot";
+/// Checked where nothing is pruned, so that each replica still names all of its events.
+const CAUSAL_ORDER: &str = "a replica has a change only with those that its author had";
 /// An application that joins what it is told has the state of its node, once all is durable.
 pub const APPLICATION_INFORMED: &str = "an application can follow the state";
 /// Replicas converge, and then send nothing.
@@ -39,6 +41,8 @@ pub const REPORTS_TRUE: &str = "a silent replica has no change that a member lac
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct History {
     changes: Vec<Delta<Store>>,
+    /// For the events of each change, those that its author had before.
+    causes: BTreeMap<CausalContext, CausalContext>,
     copies: BTreeMap<NodeId, Crdt<Store>>,
     /// The events of its own that a node had at each pruning.
     pruned: BTreeMap<(NodeId, Generation), CausalContext>,
@@ -54,6 +58,7 @@ impl Permute for History {
     fn permute(&mut self, by: &Permutation<'_>) {
         self.changes.permute(by);
         self.changes.sort_unstable();
+        self.causes.permute(by);
         self.copies.permute(by);
         self.pruned.permute(by);
         self.patched.permute(by);
@@ -165,7 +170,9 @@ pub(super) fn all(spec: &CrdtSpec) -> Vec<Property<CrdtSpec>> {
             Property::sometimes("every replica has fewer entries than its twin", all_have_collected),
         ]);
     } else {
+        let has_causes = |_: &Observation<'_, CrdtSpec>, history: &History| !history.causes.is_empty();
         all.push(Property::observed(STATE_OF_EVENTS));
+        all.push(Property::observed(CAUSAL_ORDER).with_premise(has_causes));
     }
     all.extend((spec.config.resend_after_intervals > 0).then(|| Property::observed(SENT_ONCE)));
     if spec.relays() && !spec.retires && spec.config.prune_after_epochs == usize::MAX {
@@ -213,11 +220,16 @@ pub(super) fn observe(
         // These were lost with the record of their epoch. Nobody has received them, since that record comes first.
         Event::Recovered if actor.epoch > last_epoch(seen.node_after.disk()) => {
             history.changes.retain(|change| change.events().last(actor) == 0);
+            history.causes.retain(|events, _| events.last(actor) == 0);
         }
         Event::WrongStart { .. } => history.was_restored = spec.collects() || spec.relays(),
         Event::Requested(Request::Retire { .. }) => history.was_retired = true,
         Event::Requested(Request::Change { op, .. }) if has_changed => {
-            let _ = history.change(&history.events(&seen.before.digest()), actor, *op)?;
+            let known = history.events(&seen.before.digest());
+            let change = history.change(&known, actor, *op)?;
+            if !spec.collects() && !known.is_empty() {
+                history.causes.insert(change.events().clone(), known);
+            }
         }
         Event::Crashed | Event::Recovered => {}
         _ if spec.collects() && seen.before.digest().generations != seen.after.digest().generations => {
@@ -239,7 +251,9 @@ pub(super) fn observe(
     } else if spec.collects() {
         ensure(history.equals_twin(spec, seen.after), TWIN)
     } else {
-        ensure(history.state_of(state.seen()) == *state, STATE_OF_EVENTS)
+        ensure(history.state_of(state.seen()) == *state, STATE_OF_EVENTS)?;
+        let mut received = history.causes.iter().filter(|(events, _)| state.seen().is_superset(events));
+        ensure(received.all(|(_, causes)| state.seen().is_superset(causes)), CAUSAL_ORDER)
     }
 }
 

@@ -13,6 +13,8 @@ pub fn protocol() -> Protocol {
     let source = "Almeida et al., Delta state replicated data types, 2018";
     types::add_to(Protocol::new("crdt", source))
         .world("two-replicas", "writes and removals with crashes", two_replicas)
+        .world("all-faults", "one change; a crash, and messages lost, repeated and reordered", all_faults)
+        .cross_checked("all-faults")
         .world("three-replicas", "changes that arrive through different nodes", three_replicas)
         .world("patches", "replicas that retain no deltas, and compact their logs", patches)
         .world("lost-disks", "emptied disks and backups", lost_disks)
@@ -38,6 +40,10 @@ fn limits(in_flight: u64, crashes: u64, duplicates: u64, requests: u64) -> Limit
 fn two_replicas(level: Level) -> (CrdtSpec, Limits) {
     let spec = CrdtSpec::new(2).with_ops(&[Op::Write(0, 0), Op::Delete(0)]);
     (spec, limits(2, 1, by_level(level, 0, 1, 1), by_level(level, 2, 2, 3)))
+}
+
+fn all_faults(level: Level) -> (CrdtSpec, Limits) {
+    (two_replicas(level).0, limits(2, by_level(level, 1, 2, 2), by_level(level, 1, 1, 2), 1))
 }
 
 fn three_replicas(level: Level) -> (CrdtSpec, Limits) {

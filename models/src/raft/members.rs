@@ -120,7 +120,7 @@ pub(super) fn logged<A: Application>(node: &Node<RaftSpec<A>>) -> Vec<(Index, &M
     all
 }
 
-fn members_in<C>((index, entry): (u64, &Entry<C>)) -> Option<(Index, &Membership)> {
+pub(super) fn members_in<C>((index, entry): (u64, &Entry<C>)) -> Option<(Index, &Membership)> {
     match &entry.payload {
         EntryPayload::Members(members) => Some((Index(index), members)),
         _ => None,

@@ -11,7 +11,7 @@ use quorate::time::Delay;
 use super::answers::{command_of, probe_id};
 use super::snapshots::{self, is_about_snapshot};
 use super::spec::Expect;
-use super::{Command, Raft, RaftSpec, availability, features, members, outages, reads};
+use super::{Command, Raft, RaftSpec, availability, features, members, outages, reads, triples};
 use quorate_check::simulate::{FaultModel, Feature, Rng, Simulated, Timeline, to_u32, to_usize};
 use quorate_check::spec::{Spec as _, ensure};
 use quorate_check::world::{Action, ActionOf, World};
@@ -145,6 +145,10 @@ impl Simulated for RaftSpec {
         features::ALL
     }
 
+    fn must_reach(&self) -> &[Feature<Self>] {
+        if self.joiners > 0 { triples::ALL } else { &[] }
+    }
+
     fn fault_target(&self, world: &World<Self>) -> Option<(NodeId, u64)> {
         leader(world).map(|raft| (raft.id(), raft.term().0))
     }
@@ -169,6 +173,11 @@ impl Simulated for RaftSpec {
         serial: u64,
         dice: &mut Rng,
     ) -> Option<(NodeId, Request<Command>)> {
+        if self.joiners > 0
+            && let Some(aimed) = triples::aimed_request(world, serial)
+        {
+            return Some(aimed);
+        }
         let leaders: Vec<NodeId> = world
             .ids()
             .zip(world.machines())
@@ -301,7 +310,7 @@ impl Simulated for RaftSpec {
 }
 
 /// The leader of the latest term.
-fn leader(world: &World<RaftSpec>) -> Option<&Raft> {
+pub(super) fn leader(world: &World<RaftSpec>) -> Option<&Raft> {
     world.machines().filter(|raft| raft.is_leader()).max_by_key(|raft| raft.term())
 }
 

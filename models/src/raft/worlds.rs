@@ -38,6 +38,8 @@ pub fn protocol() -> Protocol {
             divergent_cache,
         )
         .world("one-term", "votes in a single term, across crashes", one_term)
+        .world("all-faults", "one command; a crash, and messages lost, repeated and reordered", all_faults)
+        .cross_checked("all-faults")
         .world("late-votes", "votes that arrive after their term", late_votes)
         .world("late-acks", "acknowledgements that arrive after their term", late_acks)
         .world("late-pre-votes", "pre-vote replies that arrive after the campaign has begun", late_pre_votes)
@@ -221,6 +223,12 @@ fn small_cache(level: Level) -> (RaftSpec, Limits) {
 
 fn one_term(level: Level) -> (RaftSpec, Limits) {
     (RaftSpec::new(3, 1), limits(2, by_level(level, 1, 2, 3), by_level(level, 0, 1, 1), 0))
+}
+
+/// Each kind of fault in a world that is small enough for both engines.
+fn all_faults(level: Level) -> (RaftSpec, Limits) {
+    let spec = RaftSpec { expect: COMMITS, ..RaftSpec::new(2, 1) };
+    (without_heartbeats(spec, level), limits(2, by_level(level, 1, 2, 2), 1, 1))
 }
 
 /// Keeps the messages that `is_without_effect` removes in other worlds: the replies that a correct node ignores.

@@ -147,37 +147,41 @@ pub(super) fn all(spec: &ReplicatedSpec) -> Vec<Property<ReplicatedSpec>> {
         DoubtRemains => "a client is refused after an unknown outcome",
         RetrySucceeds => "a client succeeds after an unknown outcome",
     });
-    let observed = [
-        SAME_ORDER,
-        ONCE,
-        WRITES,
-        READS,
-        NOT_APPLIED,
-        RETAINED,
-        UNIQUE,
-        ANSWERED,
-        LOG_TIME,
-        NOT_EARLY,
-        IN_TERM,
-        COVERED,
-        PAGES,
-        NO_HALT,
-        LEVEL,
-        ID_OFFSET,
-        CAUGHT_UP,
-        BUDGET,
-        NO_ALARM,
-        RESTORED,
-        RECOVERED,
-        FRESH,
-        READY,
-        INVARIANTS,
-        CLIENT_ONCE,
-        CLIENT_VERDICT,
-        CLIENT_NUMBERS,
-    ];
     let agree = Property::always("replicas at one index have the same sessions and version", replicas_agree);
-    observed.map(Property::observed).into_iter().chain([agree]).chain(goals).collect()
+    let observed = observed(spec).into_iter().filter_map(|(can_fail, name)| can_fail.then_some(name));
+    observed.map(Property::observed).chain([agree]).chain(goals).collect()
+}
+
+/// The observed properties, each with whether the requests and the checks of `spec` can violate it.
+fn observed(spec: &ReplicatedSpec) -> Vec<(bool, &'static str)> {
+    use super::spec::Call::{InFirstTerm, Numbered, Read, ReadCaughtUp, Seal};
+    // A simulation has no script, and draws its requests.
+    let is_drawn = spec.script.is_empty();
+    let has = |is_it: fn(&super::spec::Call) -> bool| spec.script.iter().any(|(_, call)| is_it(call));
+    let seals = is_drawn || has(|call| matches!(call, Seal));
+    let has_client = !spec.commands.is_empty();
+    let always =
+        [SAME_ORDER, ONCE, WRITES, NOT_APPLIED, UNIQUE, ANSWERED, LOG_TIME, NOT_EARLY, NO_HALT, BUDGET];
+    let others = [
+        (true, NO_ALARM),
+        (true, INVARIANTS),
+        (is_drawn || has(|call| matches!(call, Read)), READS),
+        (is_drawn || has_client || has(|call| matches!(call, Numbered { .. })), RETAINED),
+        (is_drawn || has(|call| matches!(call, InFirstTerm)), IN_TERM),
+        (seals, COVERED),
+        (seals, PAGES),
+        (spec.outdated.is_some(), LEVEL),
+        (spec.is_new_cluster && spec.outdated.is_none(), ID_OFFSET),
+        (has(|call| matches!(call, ReadCaughtUp)), CAUGHT_UP),
+        (spec.checks_backups, RESTORED),
+        (spec.checks_backups, RECOVERED),
+        (spec.checks_backups, FRESH),
+        (spec.checks_health, READY),
+        (has_client, CLIENT_ONCE),
+        (has_client, CLIENT_VERDICT),
+        (has_client, CLIENT_NUMBERS),
+    ];
+    always.map(|name| (true, name)).into_iter().chain(others).collect()
 }
 
 fn replicas_agree(world: &World<ReplicatedSpec>) -> bool {

@@ -11,7 +11,7 @@ use quorate::saga::{
 };
 
 use super::history::SagaHistory;
-use super::{Expect, History, Input, Nodes, ORCHESTRATOR, SagaSpec, coverage};
+use super::{Expect, History, Input, Nodes, ORCHESTRATOR, SagaSpec, coverage, deadlines};
 use crate::request_id::{RequestKind, parse_request_id};
 use quorate_check::spec::{Event, Observation, Property, ensure};
 use quorate_check::world::World;
@@ -110,6 +110,7 @@ pub(super) fn all(spec: &SagaSpec) -> Vec<Property<SagaSpec>> {
         }),
         Property::observed(FENCED).with_premise(is_outdated_call),
     ];
+    all.extend(deadlines::property(spec));
     all.extend(spec.expect.iter().map(expected));
     all
 }
@@ -251,6 +252,7 @@ pub(super) fn observe(
     if is_outdated_call(seen, history) {
         ensure(seen.after == seen.before, FENCED)?;
     }
+    deadlines::observe(spec, seen)?;
     match seen.event {
         Event::Requested(Either::Left(request)) => observe_request(spec, request, seen.before, history),
         Event::Requested(Either::Right(request)) => observe_report(*request, history),

@@ -5,7 +5,7 @@ use quorate::saga::Kind::{Compensatable, Pivot, Retriable};
 use super::Expect::{
     Compensated, Completed, DefinitionRestored, Forgotten, LaterEpoch, PivotRefused, Stuck, Tombstone,
 };
-use super::{AllowedRequests, Expect, Plan, SagaSpec};
+use super::{AllowedRequests, Expect, Plan, SagaSpec, deadlines};
 use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::world::Limits;
 
@@ -30,6 +30,9 @@ pub fn protocol() -> Protocol {
         .world("forgotten", "forgotten sagas, and late calls for them", forgotten)
         .liveness("settles", "a saga that ends, or is reported as stuck without any answers", settles)
         .liveness("settles-services", "the same, with a service on a node of its own", settles_services)
+        .world("deadline", "a deadline that starts again after a crash", deadline)
+        .world("workflow-deadline", "a workflow whose deadline passes at any moment", deadlines::world)
+        .cross_checked("executors")
         .simulated(SagaSpec::sampled);
     super::workflow::add_worlds(protocol)
 }
@@ -88,6 +91,11 @@ fn cancels(level: Level) -> (SagaSpec, Limits) {
     let mut spec = saga(plan, &[Completed, Compensated]);
     spec.allowed_requests.cancels = true;
     (spec, single_node_limits(by_level(level, 0, 0, 2)))
+}
+
+fn deadline(level: Level) -> (SagaSpec, Limits) {
+    let plan = Plan::chain(&[Compensatable, Pivot]).with_deadline().with_attempts(1, 1);
+    (saga(plan, &[Completed]), single_node_limits(by_level(level, 1, 2, 3)))
 }
 
 fn operator(level: Level) -> (SagaSpec, Limits) {

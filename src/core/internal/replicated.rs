@@ -12,6 +12,8 @@ pub use crate::replicated::level::CAPABILITIES;
 pub use crate::replicated::parcel::{Content, Letter, Parcel, Parcels};
 pub use crate::replicated::sharing::{Census, SnapshotTurns, Survey};
 pub use crate::replicated::stopping::{StopReport, Stopping};
+#[cfg(feature = "check")]
+pub use crate::replicated::table::{SessionTable, TableReply};
 pub use crate::replicated::verdict::Asked;
 pub use crate::replicated::watch::Watch;
 #[cfg(feature = "std")]

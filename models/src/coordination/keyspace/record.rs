@@ -1,16 +1,20 @@
-//! Ghost state: the keys of every revision, and the age of every lease.
+//! Ghost state: the expected keys of every revision, the age of every lease, and the writes that have run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate::coordination::keyspace::{
-    Command, Get, KeyRange, KeyValue, Keyspace, KeyspaceError, LeaseId, Operand, Outcome, Relation, Revision,
-    Txn, TxnOp, TxnOutcome,
+    Command, Get, KeyRange, KeyValue, Keyspace, LeaseId, Outcome, Revision, Txn, TxnOp, TxnOutcome,
 };
+use quorate::internal::replicated::TableReply;
+use quorate::raft::Index;
 use quorate::replicated::StateMachine;
+use quorate_check::spec::ensure;
 use quorate_check::state_machine::Entry;
 
-use super::{BOUNDED, NEW_LEASES, NOT_LATE, READS, REVISIONS, TRANSACTIONS};
+use super::reference::{Change, Keys};
+use super::service::{Request, Response, Service, WriteId};
+use super::{BOUNDED, COMPACTIONS, KEYS, NEW_LEASES, NOT_LATE, ONCE, READS, REVISIONS, TRANSACTIONS};
 
 type Verdict = Result<(), &'static str>;
 
@@ -18,20 +22,22 @@ type Verdict = Result<(), &'static str>;
 #[derive(Clone, Debug, Default, Hash)]
 pub struct Record {
     /// The keys after each revision, also after those that a restore has lost.
-    contents: BTreeMap<Revision, Vec<KeyValue>>,
+    contents: BTreeMap<Revision, Keys>,
+    /// The revision after each entry that has raised it. A backup has the keys of one of them.
+    revisions: BTreeMap<Index, Revision>,
     /// The highest revision that was compacted.
     pub(super) compacted: Revision,
+    /// Whether a command has set limits. Then the keyspace chooses how far it compacts to stay within them.
+    has_limits: bool,
     issued: BTreeSet<LeaseId>,
     /// The log time since the first advance after the last grant or renewal.
     ages: BTreeMap<LeaseId, Duration>,
     /// Whether a lease may have ended early for a reason: a revocation or a restore.
     pub(super) is_disturbed: bool,
-    /// The revision of the last restore.
-    pub(super) restored: Option<Revision>,
-}
-
-fn require(holds: bool, property: &'static str) -> Verdict {
-    if holds { Ok(()) } else { Err(property) }
+    /// The response of each numbered write that has run.
+    pub(super) runs: BTreeMap<WriteId, Response>,
+    /// Whether a second attempt of a write has got the response of the first.
+    pub(super) has_repeated: bool,
 }
 
 fn all() -> Get {
@@ -43,34 +49,76 @@ fn contents(keyspace: &Keyspace) -> Vec<KeyValue> {
 }
 
 impl Record {
-    pub(super) fn at(&self, revision: Revision) -> &[KeyValue] {
-        self.contents.range(..=revision).next_back().map_or(&[], |(_, entries)| entries)
+    pub(super) fn at(&self, revision: Revision) -> Keys {
+        self.contents.range(..=revision).next_back().map(|(_, keys)| keys.clone()).unwrap_or_default()
     }
 
     pub(super) fn observe(
         &mut self,
         before: &Keyspace,
-        entry: Entry<'_, Keyspace>,
+        entry: &Entry<'_, Service>,
         after: &Keyspace,
     ) -> Verdict {
-        match entry {
-            Entry::Command { command, response, .. } => {
+        let index = match *entry {
+            Entry::Command { index, command, response } => {
+                self.observe_request(before, command, response, after)?;
+                index
+            }
+            Entry::Advance { index, elapsed } => {
+                self.observe_advance(before, elapsed, after)?;
+                index
+            }
+            Entry::Restored { from, to } => {
+                self.observe_restore(from, after)?;
+                to
+            }
+            _ => return Ok(()),
+        };
+        if after.revision() != before.revision() {
+            self.revisions.insert(index, after.revision());
+        }
+        Ok(())
+    }
+
+    fn observe_request(
+        &mut self,
+        before: &Keyspace,
+        request: &Request,
+        reply: &TableReply<Response>,
+        after: &Keyspace,
+    ) -> Verdict {
+        match (request, reply) {
+            (Request::Numbered(id, command, _), TableReply::Written(response)) => {
+                let Some(first) = self.runs.insert(*id, response.clone()) else {
+                    return self.observe_command(before, command, response, after);
+                };
+                self.has_repeated = true;
+                ensure(first == *response && before == after, ONCE)
+            }
+            (Request::Plain(command), TableReply::Written(response)) => {
                 self.observe_command(before, command, response, after)
             }
-            Entry::Advance { elapsed, .. } => self.observe_advance(before, elapsed, after),
-            _ => {
-                require(self.contents.keys().all(|old| *old < after.revision()), REVISIONS)?;
-                (self.is_disturbed, self.restored) = (true, Some(after.revision()));
-                self.ages.clear();
-                self.add(after)
-            }
+            _ => ensure(before == after, REVISIONS),
         }
     }
 
-    fn add(&mut self, after: &Keyspace) -> Verdict {
-        self.contents.insert(after.revision(), contents(after));
+    fn observe_restore(&mut self, backup: Index, after: &Keyspace) -> Verdict {
+        ensure(self.contents.keys().all(|old| *old < after.revision()), REVISIONS)?;
+        let revision = self.revisions.range(..=backup).next_back().map(|(_, revision)| *revision);
+        self.is_disturbed = true;
+        self.compacted = after.revision();
+        self.ages.clear();
+        self.add(self.at(revision.unwrap_or_default()), after)
+    }
+
+    /// Compares the keyspace with the `expected` keys of its revision, and records them.
+    fn add(&mut self, expected: Keys, after: &Keyspace) -> Verdict {
+        ensure(expected.are(&contents(after)), KEYS)?;
+        self.contents.insert(after.revision(), expected);
         self.ages.retain(|id, _| after.lease(*id, false).is_ok());
-        self.compacted = self.compacted.max(after.status().compacted.unwrap_or_default());
+        let compacted = after.status().compacted.unwrap_or_default();
+        ensure(compacted == self.compacted || (self.has_limits && compacted > self.compacted), COMPACTIONS)?;
+        self.compacted = compacted;
         self.check_state(after)
     }
 
@@ -78,37 +126,45 @@ impl Record {
         &mut self,
         before: &Keyspace,
         command: &Command,
-        response: &Result<Outcome, KeyspaceError>,
+        response: &Response,
         after: &Keyspace,
     ) -> Verdict {
-        let Ok(outcome) = response else { return require(before == after, REVISIONS) };
-        let (old, new) = (contents(before), contents(after));
-        let is_raised = after.revision() == before.revision().next();
-        // A transaction may put a new key, and delete it again.
-        let is_exact = is_raised == (old != new) || (is_raised && matches!(command, Command::Txn(_)));
-        require(is_exact && (is_raised || after.revision() == before.revision()), REVISIONS)?;
-        require(outcome.revision() == after.revision(), REVISIONS)?;
-        require(new.iter().all(|it| old.contains(it) || it.mod_revision() == after.revision()), REVISIONS)?;
-        let (was, is) = (before.status(), after.status());
-        require(is.bytes <= was.bytes.max(is.limits.max_bytes), BOUNDED)?;
+        let Ok(outcome) = response else { return ensure(before == after, REVISIONS) };
+        let old = self.at(before.revision());
+        let mut change = Change::new(&old, before.revision().next());
         let mut granted = None;
         match (command, outcome) {
-            (Command::Txn(txn), Outcome::Txn(outcome)) => check_txn(before, txn, outcome, &new)?,
+            (Command::Put(put), _) => change.put(put),
+            (Command::Delete(delete), _) => change.delete(&delete.keys),
+            (Command::Txn(txn), Outcome::Txn(outcome)) => {
+                change.transact(txn);
+                check_txn(&old, txn, outcome, &contents(after))?;
+            }
             (Command::Grant { id, .. }, Outcome::Granted(grant)) => {
-                require(*id == Some(grant.id) || self.issued.insert(grant.id), NEW_LEASES)?;
+                ensure(*id == Some(grant.id) || self.issued.insert(grant.id), NEW_LEASES)?;
                 granted = Some(grant.id);
             }
             (Command::Renew(ids), Outcome::Renewed(renewed)) => {
                 for (id, _) in ids.iter().zip(&renewed.ttls).filter(|(_, ttl)| ttl.is_some()) {
-                    require(before.lease(*id, false).is_ok(), NEW_LEASES)?;
+                    ensure(before.lease(*id, false).is_ok(), NEW_LEASES)?;
                     self.ages.remove(id);
                 }
             }
-            (Command::Revoke(_), _) => self.is_disturbed = true,
-            _ => {}
+            (Command::Revoke(lease), _) => {
+                change.revoke(*lease);
+                self.is_disturbed = true;
+            }
+            (Command::Compact(revision), _) => self.compacted = *revision,
+            (Command::SetLimits(_), _) => self.has_limits = true,
+            // The outcome belongs to another kind of command.
+            _ => return Err(KEYS),
         }
-        require(after.leases().all(|id| granted == Some(id) || before.lease(id, false).is_ok()), NEW_LEASES)?;
-        self.add(after)
+        let revision = if change.has_written { before.revision().next() } else { before.revision() };
+        ensure(after.revision() == revision && outcome.revision() == revision, REVISIONS)?;
+        let (was, is) = (before.status(), after.status());
+        ensure(is.bytes <= was.bytes.max(is.limits.max_bytes), BOUNDED)?;
+        ensure(after.leases().all(|id| granted == Some(id) || before.lease(id, false).is_ok()), NEW_LEASES)?;
+        self.add(change.new, after)
     }
 
     pub(super) fn observe_advance(
@@ -117,48 +173,45 @@ impl Record {
         elapsed: Duration,
         after: &Keyspace,
     ) -> Verdict {
-        let ended = before.leases().filter(|id| after.lease(*id, false).is_err());
-        let with_keys = ended.filter(|id| before.lease(*id, true).is_ok_and(|lease| !lease.keys.is_empty()));
-        require(after.revision().0 == before.revision().0 + with_keys.count() as u64, REVISIONS)?;
-        for revision in (before.revision().next().0..after.revision().0).map(Revision) {
-            self.contents.extend(after.range(&all().at(revision)).map(|found| (revision, found.entries)));
+        let old = self.at(before.revision());
+        let with_keys: BTreeSet<_> = old.leases().collect();
+        let ended: Vec<_> = with_keys.into_iter().filter(|id| after.lease(*id, false).is_err()).collect();
+        ensure(after.revision().0 == before.revision().0 + ended.len() as u64, REVISIONS)?;
+        // The keyspace chooses the order in which the leases end. Each revision lacks the keys of one more.
+        for (count, revision) in (1..).zip(before.revision().next().0..after.revision().0) {
+            let Ok(found) = after.range(&all().at(Revision(revision))) else { continue };
+            let mut gone = ended.clone();
+            gone.retain(|id| found.entries.iter().all(|entry| entry.lease() != Some(*id)));
+            ensure(gone.len() == count, KEYS)?;
+            self.contents.insert(Revision(revision), old.without(&gone));
         }
         for lease in after.leases().flat_map(|id| after.lease(id, false)) {
             let age = self.ages.entry(lease.id).and_modify(|age| *age += elapsed).or_default();
             // The keyspace adds a millisecond for the rounding of log time.
-            require(age.saturating_sub(lease.ttl) < Duration::from_millis(1), NOT_LATE)?;
+            ensure(age.saturating_sub(lease.ttl) < Duration::from_millis(1), NOT_LATE)?;
         }
-        self.add(after)
+        self.add(old.without(&ended), after)
     }
 
     fn check_state(&self, keyspace: &Keyspace) -> Verdict {
         let status = keyspace.status();
-        for (revision, entries) in self.contents.range(status.compacted.unwrap_or_default()..) {
+        for (revision, keys) in self.contents.range(self.compacted..) {
             let whole = keyspace.range(&all().at(*revision)).map_err(|_| READS)?;
             let page = keyspace.range(&all().at(*revision).limit(1)).map_err(|_| READS)?;
-            require(whole.entries == *entries, READS)?;
-            require(page.count == entries.len() as u64 && page.more == (entries.len() > 1), READS)?;
+            ensure(keys.are(&whole.entries), READS)?;
+            ensure(page.count == keys.len() as u64 && page.more == (keys.len() > 1), READS)?;
         }
         let is_minimal = status.compacted == Some(status.revision);
-        require(status.history_bytes <= status.limits.max_history_bytes || is_minimal, BOUNDED)?;
-        require(status.leases == 0 || keyspace.next_deadline().is_some(), NOT_LATE)?;
-        let mut leases = self.at(status.revision).iter().filter_map(KeyValue::lease);
-        require(leases.all(|id| keyspace.lease(id, false).is_ok()), NOT_LATE)
+        ensure(status.history_bytes <= status.limits.max_history_bytes || is_minimal, BOUNDED)?;
+        ensure(status.leases == 0 || keyspace.next_deadline().is_some(), NOT_LATE)?;
+        ensure(self.at(status.revision).leases().all(|id| keyspace.lease(id, false).is_ok()), NOT_LATE)
     }
 }
 
-/// Checks a single condition on a modification revision, and a last operation that reads all keys.
-fn check_txn(before: &Keyspace, txn: &Txn, outcome: &TxnOutcome, after: &[KeyValue]) -> Verdict {
-    if let [compare] = &txn.compares[..]
-        && let (Relation::Equal, Operand::Mod(expected)) = (compare.relation, &compare.operand)
-    {
-        let mut found = contents(before);
-        found.retain(|entry| compare.keys.contains(entry.key()));
-        let holds =
-            found.iter().all(|it| it.mod_revision() == *expected) && (!found.is_empty() || expected.0 == 0);
-        require(outcome.succeeded == holds, TRANSACTIONS)?;
-    }
+/// Checks the conditions, and a last operation that reads all keys.
+fn check_txn(old: &Keys, txn: &Txn, outcome: &TxnOutcome, after: &[KeyValue]) -> Verdict {
+    ensure(outcome.succeeded == old.satisfy(txn), TRANSACTIONS)?;
     let ops = if outcome.succeeded { &txn.success } else { &txn.failure };
     let reads_all = ops.last() == Some(&TxnOp::Get(all()));
-    require(!reads_all || outcome.found(ops.len() - 1).is_some_and(|it| it.entries == after), TRANSACTIONS)
+    ensure(!reads_all || outcome.found(ops.len() - 1).is_some_and(|it| it.entries == after), TRANSACTIONS)
 }

@@ -50,7 +50,7 @@ pub(super) struct Recipes {
     pub parties: Vec<Option<Party>>,
     /// The weight that each instance has last set.
     pub weights: Vec<u16>,
-    budget: Budget,
+    pub budget: Budget,
     /// A client begins only after the one before it has read the queue.
     begins_in_turn: bool,
     /// No event reaches a contender. Watches multiply the states, and add nothing to some worlds.
@@ -433,7 +433,7 @@ impl Model for Recipes {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        properties::all()
+        properties::all(self)
     }
 
     fn sampled(rng: &mut Rng) -> (Self, Scope) {

@@ -18,6 +18,9 @@ pub(super) const STOPS_RENEWING: &str = "a released lease is never renewed";
 pub(super) const STAYS_LOST: &str = "a guard that was invalid is never valid again";
 pub(super) const NEVER_BACK: &str = "a view never goes back";
 pub(super) const NEWS: &str = "an observer returns its first value, and then exactly the changes";
+const EXCLUSIVE: &str = "no more clients believe to hold than there are permits";
+const ABANDONED: &str = "calls that are cancelled while they wait leave no key";
+const LATEST: &str = "the registry shows the latest confirmed state of an instance";
 pub(super) const HANDED_OVER: &str = "a waiter acquires";
 pub(super) const SHARED: &str = "two hold permits at once";
 pub(super) const RENEWED: &str = "a holder outlasts its first deadline";
@@ -28,47 +31,40 @@ pub(super) const RELISTED: &str = "a view is listed again after a compaction";
 
 type Moment<'a> = View<'a, Recipes>;
 
-pub(super) fn all() -> Vec<Property<Recipes>> {
-    let observed =
-        [IN_ORDER, UNIQUE, FAIR, STOPS_RENEWING, STAYS_LOST, NEVER_BACK, NEWS].map(Property::observed);
-    let others = [
-        Property::always("no more clients believe to hold than there are permits", is_exclusive),
-        Property::always("a holder's key remains until its deadline", |view: &Moment<'_>| {
-            !view.model.keeps_keys || working(view).all(|(_, party)| own_key(view.state, party).is_some())
-        }),
-        Property::always("a contender misses no change of its standing", misses_nothing),
-        Property::always("a finished release leaves no key", |view: &Moment<'_>| {
-            let is_cleaned =
-                |entry: &KeyValue| entry.lease().is_some_and(|lease| view.model.cleaned.contains(&lease));
-            view.model.cleaned.is_empty() || !all_keys(view.state).iter().any(is_cleaned)
-        }),
-        Property::always("a cancelled call leaves the key of a successful one", |view: &Moment<'_>| {
-            view.model.returned.as_ref().is_none_or(|entry| view.state.get(entry.key()).is_some())
-        }),
-        Property::always("calls that are cancelled while they wait leave no key", |view: &Moment<'_>| {
-            let is_done = |party: &Option<Party>| party.as_ref().is_some_and(|party| party.is_done());
-            !view.model.is_taken
-                || !view.model.parties.iter().all(is_done)
-                || all_keys(view.state).iter().all(|entry| entry.lease() != Some(CALLERS_LEASE))
-        }),
-        Property::always("no call overtakes the holder", |view: &Moment<'_>| {
-            !view.model.is_taken || view.model.tokens.is_empty()
-        }),
-        Property::always("a registered instance never gives up", |view: &Moment<'_>| {
-            let persists = |(_, party, now): (_, &Party, _)| {
-                party.held.is_none()
-                    || party.is_released
-                    || !matches!(party.standing(now), Standing::Ended(_))
-            };
-            !view.model.is_registry() || parties(view).all(persists)
-        }),
-        Property::always("the registry shows the latest confirmed state of an instance", shows_latest),
-        Property::always("a view equals the keyspace at its revision", |view: &Moment<'_>| {
-            view.model.mirror().is_none_or(|mirror| {
-                let then = view.ghost.iter().rfind(|(revision, _)| *revision <= mirror.revision());
-                mirror.entries().eq(then.into_iter().flat_map(|(_, entries)| entries.iter()))
-            })
-        }),
+/// The properties that `model` can violate, and the goals.
+pub(super) fn all(model: &Recipes) -> Vec<Property<Recipes>> {
+    let claims = claims(model).into_iter().filter_map(|(can_fail, claim)| can_fail.then_some(claim));
+    claims.chain(goals()).collect()
+}
+
+fn claims(model: &Recipes) -> Vec<(bool, Property<Recipes>)> {
+    let owns_lease = !model.shares_lease();
+    let is_guarded = owns_lease && model.keeps_keys;
+    let competes = model.parties.len() > 1 && !model.is_registry();
+    let is_watched = model.mirror().is_some();
+    vec![
+        (model.budget.writes > 0, Property::observed(IN_ORDER)),
+        (owns_lease, Property::observed(UNIQUE)),
+        (is_guarded && competes, Property::observed(FAIR)),
+        (owns_lease && model.budget.releases > 0, Property::observed(STOPS_RENEWING)),
+        (true, Property::observed(STAYS_LOST)),
+        (is_watched, Property::observed(NEVER_BACK)),
+        (is_watched, Property::observed(NEWS)),
+        (is_watched, Property::always("a view equals the keyspace at its revision", is_true_view)),
+        (is_guarded && competes, Property::always(EXCLUSIVE, is_exclusive)),
+        (is_guarded, Property::always("a holder's key remains until its deadline", keeps_its_key)),
+        (true, Property::always("a contender misses no change of its standing", misses_nothing)),
+        (owns_lease, Property::always("a finished release leaves no key", leaves_no_key)),
+        (!owns_lease, Property::always("a cancelled call leaves the key of a successful one", spares_key)),
+        (model.is_taken, Property::always(ABANDONED, abandons_no_key)),
+        (model.is_taken, Property::always("no call overtakes the holder", overtakes_nobody)),
+        (model.is_registry(), Property::always("a registered instance never gives up", persists)),
+        (model.is_registry(), Property::always(LATEST, shows_latest)),
+    ]
+}
+
+fn goals() -> Vec<Property<Recipes>> {
+    vec![
         Property::sometimes(HANDED_OVER, |view: &Moment<'_>| {
             working(view).any(|(_, party)| party.has_waited)
                 && view.model.tokens.len() > view.model.permits[0]
@@ -88,8 +84,45 @@ pub(super) fn all() -> Vec<Property<Recipes>> {
         Property::sometimes(RELISTED, |view: &Moment<'_>| {
             view.model.was_compacted && view.model.mirror().is_some_and(|mirror| mirror.cursor().is_some())
         }),
-    ];
-    observed.into_iter().chain(others).collect()
+    ]
+}
+
+fn keeps_its_key(view: &Moment<'_>) -> bool {
+    working(view).all(|(_, party)| own_key(view.state, party).is_some())
+}
+
+fn leaves_no_key(view: &Moment<'_>) -> bool {
+    let is_cleaned =
+        |entry: &KeyValue| entry.lease().is_some_and(|lease| view.model.cleaned.contains(&lease));
+    view.model.cleaned.is_empty() || !all_keys(view.state).iter().any(is_cleaned)
+}
+
+fn spares_key(view: &Moment<'_>) -> bool {
+    view.model.returned.as_ref().is_none_or(|entry| view.state.get(entry.key()).is_some())
+}
+
+fn abandons_no_key(view: &Moment<'_>) -> bool {
+    let is_done = |party: &Option<Party>| party.as_ref().is_some_and(|party| party.is_done());
+    !view.model.is_taken
+        || !view.model.parties.iter().all(is_done)
+        || all_keys(view.state).iter().all(|entry| entry.lease() != Some(CALLERS_LEASE))
+}
+
+fn overtakes_nobody(view: &Moment<'_>) -> bool {
+    !view.model.is_taken || view.model.tokens.is_empty()
+}
+
+fn persists(view: &Moment<'_>) -> bool {
+    parties(view).all(|(_, party, now)| {
+        party.held.is_none() || party.is_released || !matches!(party.standing(now), Standing::Ended(_))
+    })
+}
+
+fn is_true_view(view: &Moment<'_>) -> bool {
+    view.model.mirror().is_none_or(|mirror| {
+        let then = view.ghost.iter().rfind(|(revision, _)| *revision <= mirror.revision());
+        mirror.entries().eq(then.into_iter().flat_map(|(_, entries)| entries.iter()))
+    })
 }
 
 fn parties<'a>(view: &'a Moment<'_>) -> impl Iterator<Item = (usize, &'a Party, Time)> {
@@ -118,7 +151,7 @@ fn own_key(state: &Keyspace, party: &Party) -> Option<KeyValue> {
 
 fn is_exclusive(view: &Moment<'_>) -> bool {
     let count = working(view).count();
-    !view.model.keeps_keys || working(view).all(|(client, _)| count <= view.model.permits[client])
+    working(view).all(|(client, _)| count <= view.model.permits[client])
 }
 
 /// Liveness as an invariant: if no watched key has an event, a contender has its key, and a waiter has a reason to wait.
@@ -154,7 +187,7 @@ fn shows_latest(view: &Moment<'_>) -> bool {
         let is_confirmed = is_published && own_key(view.state, party).is_some();
         !is_confirmed || roster(view.state).instances.contains(&instance(client, view.model.weights[client]))
     };
-    !view.model.is_registry() || parties(view).all(is_shown)
+    parties(view).all(is_shown)
 }
 
 /// The keys of the dead have expired, every lock has been released, and the watcher lists exactly the running instances.

@@ -73,41 +73,55 @@ struct Owed {
     is_waiting: bool,
 }
 
-pub(super) fn properties() -> Vec<Property<Clients>> {
-    let observed = [ONCE, FENCED, OWED, RETAINED, BOUNDED, ATTEMPTS, RECEIPTS, ORDER, PATIENT, MOVING];
-    let of_clients = [COUNT, CREDIT, TIMELY, RETURNED, CONTINUES, NEWS, WOKEN];
+/// The properties that `clients` can violate, and the goals.
+pub(super) fn properties(clients: &Clients) -> Vec<Property<Clients>> {
+    let produces = clients.producers().next().is_some();
+    let is_named = clients.producers().any(|producer| producer.file.is_some());
+    let consumes = clients.roles.iter().any(|role| matches!(role, Role::Consumer(_)));
+    let subscribes = clients.roles.iter().any(|role| matches!(role, Role::Subscriber(_)));
+    let always = [ONCE, OWED, RETAINED, BOUNDED, MOVING, WOKEN].map(|name| (true, Property::observed(name)));
+    let of_consumers = [ATTEMPTS, RECEIPTS, ORDER, PATIENT, CREDIT, TIMELY, RETURNED, CONTINUES]
+        .map(|name| (consumes, Property::observed(name)));
     let others = [
-        Property::always(OUTCOME, |view| {
-            let Backlogs { stored, lost, .. } = view.ghost;
-            let is_lost = |id: &Option<MessageId>| id.is_some_and(|id| lost.contains(&id));
-            outcomes(view).all(|(number, id)| stored.get(number).map(|(id, _)| *id) == *id || is_lost(id))
+        (consumes, Property::always(STALE_ACK, has_no_stale_effect)),
+        (produces, Property::always(OUTCOME, has_true_outcomes)),
+        (is_named, Property::observed(FENCED)),
+        (is_named, Property::observed(COUNT)),
+        (is_named, Property::always(GAPLESS, has_no_gap)),
+        (subscribes, Property::observed(NEWS)),
+        (subscribes, Property::always(SUBSCRIBED, explains_subscribers)),
+    ];
+    let goals = [
+        Property::<Clients>::sometimes(DEAD, |view| {
+            view.ghost.groups.keys().any(|it| !dead(view.state, it).is_empty())
         }),
-        Property::<Clients>::always(GAPLESS, |view| {
-            let file = view.model.producers().flat_map(|it| it.file.iter().flatten().flatten());
-            file.zip(&view.ghost.counted).all(|(message, number)| message.data[0] == *number)
-        }),
-        Property::<Clients>::always(STALE_ACK, |view| {
-            let had_effect = |it: &Receipt| view.ghost.acknowledged.contains(&(it.message, it.delivery));
-            !view
-                .model
-                .roles
-                .iter()
-                .any(|role| matches!(role, Role::Consumer(it) if it.stale.iter().any(had_effect)))
-        }),
-        Property::<Clients>::always(SUBSCRIBED, |view| {
-            !view
-                .model
-                .roles
-                .iter()
-                .any(|role| matches!(role, Role::Subscriber(it) if !view.ghost.explains(it)))
-        }),
-        Property::sometimes(DEAD, |view| view.ghost.groups.keys().any(|it| !dead(view.state, it).is_empty())),
         Property::sometimes(DRAINED, is_drained),
         Property::sometimes(REFUSED, |view| outcomes(view).any(|(_, id)| id.is_none())),
         Property::sometimes(REPEATED, |view| view.ghost.has_repeated),
         Property::sometimes(STALE, |view| view.ghost.has_stale),
     ];
-    observed.into_iter().chain(of_clients).map(Property::observed).chain(others).collect()
+    let claims = always.into_iter().chain(of_consumers).chain(others);
+    claims.filter_map(|(can_fail, claim)| can_fail.then_some(claim)).chain(goals).collect()
+}
+
+fn has_true_outcomes(view: &View<'_, Clients>) -> bool {
+    let Backlogs { stored, lost, .. } = view.ghost;
+    let is_lost = |id: &Option<MessageId>| id.is_some_and(|id| lost.contains(&id));
+    outcomes(view).all(|(number, id)| stored.get(number).map(|(id, _)| *id) == *id || is_lost(id))
+}
+
+fn has_no_gap(view: &View<'_, Clients>) -> bool {
+    let file = view.model.producers().flat_map(|it| it.file.iter().flatten().flatten());
+    file.zip(&view.ghost.counted).all(|(message, number)| message.data[0] == *number)
+}
+
+fn has_no_stale_effect(view: &View<'_, Clients>) -> bool {
+    let had_effect = |it: &Receipt| view.ghost.acknowledged.contains(&(it.message, it.delivery));
+    !view.model.roles.iter().any(|role| matches!(role, Role::Consumer(it) if it.stale.iter().any(had_effect)))
+}
+
+fn explains_subscribers(view: &View<'_, Clients>) -> bool {
+    !view.model.roles.iter().any(|role| matches!(role, Role::Subscriber(it) if !view.ghost.explains(it)))
 }
 
 fn outcomes<'a>(view: &View<'a, Clients>) -> impl Iterator<Item = &'a (u8, Option<MessageId>)> {

@@ -244,7 +244,7 @@ impl Model for Clients {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        backlogs::properties()
+        backlogs::properties(self)
     }
 
     fn sampled(rng: &mut Rng) -> (Self, Scope) {

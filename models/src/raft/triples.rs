@@ -1,0 +1,79 @@
+//! States in which three features meet, such as a snapshot, a change of members and a change of the leader.
+//!
+//! Random requests seldom reach them: a leader must accept a change just when it has lost its followers, and its successor must
+//! compact its log before the old leader returns. So the simulation sends these two requests whenever their moment has come.
+
+use quorate::Run;
+use quorate::durable::Record;
+use quorate::id::NodeId;
+use quorate::raft::{Index, LOG, MemberChange, Request, Role};
+
+use super::simulation::leader;
+use super::{Command, RaftSpec, members, snapshots};
+use quorate_check::node::Node;
+use quorate_check::simulate::{Feature, to_usize};
+use quorate_check::world::World;
+
+/// Each state lasts from a step of a follower until the records of that step are durable.
+pub(super) const ALL: &[Feature<RaftSpec>] = &[
+    ("a snapshot replaces an uncommitted change of members", |world| {
+        world.nodes().iter().any(|node| is_installing(node) && doomed_change(world, node).is_some())
+    }),
+    ("entries replace an uncommitted change of members", |world| {
+        let mut truncating = world.nodes().iter().filter(|node| truncates(node, 1..=u64::MAX));
+        truncating.any(|node| doomed_change(world, node).is_some_and(|index| truncates(node, 1..=index.0)))
+    }),
+    ("a snapshot brings a joint list of members", |world| {
+        world.nodes().iter().any(|node| is_installing(node) && node.machine.membership().is_joint())
+    }),
+];
+
+/// Only the installation of a snapshot truncates a log from index 0.
+fn is_installing(node: &Node<RaftSpec>) -> bool {
+    truncates(node, 0..=0)
+}
+
+fn truncates(node: &Node<RaftSpec>, within: std::ops::RangeInclusive<u64>) -> bool {
+    let mut records = node.pending_records();
+    records.any(|record| matches!(record, Record::Truncate { log: LOG, from } if within.contains(from)))
+}
+
+/// The index of a change of members on the disk of `node` that can never commit, because a later term has committed without it.
+fn doomed_change(world: &World<RaftSpec>, node: &Node<RaftSpec>) -> Option<Index> {
+    let committed = &world.history().committed;
+    node.disk().log(LOG).find_map(|(index, entry)| {
+        members::members_in((index, entry))?;
+        let is_doomed = match committed.get(to_usize(index - 1)) {
+            Some(chosen) => chosen.entry.term != entry.term,
+            None => committed.last()?.entry.term > entry.term,
+        };
+        is_doomed.then_some(Index(index))
+    })
+}
+
+/// The request that leads towards the states of [`ALL`] from `world`, if there is one.
+pub(super) fn aimed_request(world: &World<RaftSpec>, serial: u64) -> Option<(NodeId, Request<Command>)> {
+    compact_behind_change(world).or_else(|| change_at_doubted_leader(world, serial))
+}
+
+/// The leader saves a snapshot while another node holds a change that cannot commit.
+fn compact_behind_change(world: &World<RaftSpec>) -> Option<(NodeId, Request<Command>)> {
+    let leader = leader(world)?;
+    let applied = world.node(leader.id())?.applied;
+    let saved = leader.snapshot().map_or(0, |snapshot| snapshot.last.index.0);
+    let is_due = applied > saved && world.nodes().iter().any(|node| doomed_change(world, node).is_some());
+    is_due.then(|| (leader.id(), snapshots::save(applied)))
+}
+
+/// A leader gets a change while another node campaigns or leads. A new address needs no reply of any member, so it is accepted.
+fn change_at_doubted_leader(world: &World<RaftSpec>, serial: u64) -> Option<(NodeId, Request<Command>)> {
+    let oldest = world.machines().filter(|raft| raft.is_leader()).min_by_key(|raft| raft.term())?;
+    let mut rivals = world.machines().filter(|raft| raft.id() != oldest.id());
+    let is_doubted =
+        rivals.any(|raft| raft.term() > oldest.term() || matches!(raft.role(), Role::PreCandidate { .. }));
+    if !is_doubted || oldest.is_changing_members() {
+        return None;
+    }
+    let change = MemberChange::Move { node: oldest.id(), address: Run::one(serial.to_le_bytes()[0]) };
+    Some((oldest.id(), Request::ChangeMembers { id: members::REQUEST, changes: vec![change] }))
+}

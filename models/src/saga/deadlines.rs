@@ -1,0 +1,164 @@
+//! The deadline of a saga. An orchestrator has a timer for it, and a workflow engine compares the times of its requests.
+
+use std::time::Duration;
+
+use quorate::durable::RecoverError;
+use quorate::either::Either;
+use quorate::id::{NodeId, Permutation, Permute, RequestId};
+use quorate::saga::workflow::{Command, Engine, PlanStep, Request, Returned, Status, WallTime, Work};
+use quorate::saga::{Cause, Kind, StepId, Timer, Version};
+use quorate::time::Delay;
+use serde::{Deserialize, Serialize};
+
+use super::SagaSpec;
+use super::workflow::WorkflowSpec;
+use quorate_check::check::{Level, by_level};
+use quorate_check::node::ImageOf;
+use quorate_check::spec::{Event, Observation, Property, Spec, ensure};
+use quorate_check::world::{Limits, World};
+
+const DEADLINE: &str = "a saga is compensated exactly if its deadline passes before its pivot begins";
+
+/// The deadline of the workflow, and the latest time of its world.
+const DEADLINE_NS: u64 = 2;
+const MAX_TIME_NS: u64 = 3;
+
+/// The property of an orchestrator, if one of its sagas has a deadline.
+pub(super) fn property(spec: &SagaSpec) -> Option<Property<SagaSpec>> {
+    let property = Property::<SagaSpec>::observed(DEADLINE)
+        .with_premise(|seen, _| matches!(seen.event, Event::Expired(Either::Left(Timer::Deadline { .. }))));
+    spec.definitions.iter().any(|plan| plan.deadline().is_some()).then_some(property)
+}
+
+/// The timer of a deadline is set only once in each run, and runs while the saga can be compensated. So after its expiry only a
+/// compensation satisfies this check.
+pub(super) fn observe(spec: &SagaSpec, seen: &Observation<'_, SagaSpec>) -> Result<(), &'static str> {
+    let (Either::Left(before), Either::Left(after)) = (seen.before, seen.after) else { return Ok(()) };
+    if matches!(seen.event, Event::Crashed | Event::Recovered) || after.superseded().is_some() {
+        return Ok(());
+    }
+    for (saga, state) in after.sagas() {
+        // A saga is paused while its definition is not deployed.
+        let deployed = spec.definition(saga).filter(|plan| after.config().definitions.contains(plan));
+        let Some(plan) = deployed else { continue };
+        let Some(deadline) = plan.deadline() else { continue };
+        let timer = Either::Left(Timer::Deadline { saga });
+        let old = before.sagas().find(|(id, _)| *id == saga).map(|(_, old)| old);
+        for (_, delay) in seen.timers_set.iter().filter(|(set, _)| *set == timer) {
+            let begins = old.is_none() || matches!(seen.event, Event::Started);
+            ensure(begins && *delay == Delay::exactly(deadline), DEADLINE)?;
+        }
+        let needed = plan.pivot().map_or(plan.all_steps(), |pivot| plan.dependencies(pivot));
+        let is_decided = state.done.is_superset(needed);
+        let is_running = seen.node_after.ledger.timers().iter().any(|(set, _)| set == timer);
+        ensure(is_running || is_decided || state.cause.is_some(), DEADLINE)?;
+        if state.cause == Some(Cause::DeadlineExceeded) && old.is_some_and(|old| old.cause.is_none()) {
+            ensure(matches!(seen.event, Event::Expired(expired) if expired == timer), DEADLINE)?;
+        }
+    }
+    Ok(())
+}
+
+/// A workflow of one step before its pivot. Its calls succeed, at any time.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct DeadlineSpec(WorkflowSpec);
+
+/// The times as the application has sent them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Clock {
+    now: u64,
+    started: u64,
+}
+
+impl Permute for Clock {
+    fn permute(&mut self, _: &Permutation<'_>) {}
+}
+
+pub(super) fn world(level: Level) -> (DeadlineSpec, Limits) {
+    let start = Command::Start {
+        id: RequestId(0),
+        key: "a".into(),
+        name: "plan".into(),
+        version: Version(1),
+        input: [0].into(),
+    };
+    let spec = WorkflowSpec {
+        steps: vec![
+            PlanStep::new("first", Kind::Compensatable, Work::Call, Vec::new()),
+            PlanStep::new("pivot", Kind::Pivot, Work::Call, vec![StepId(0)]),
+        ],
+        script: vec![start],
+        deadline: Some(Duration::from_nanos(DEADLINE_NS)),
+        max_restarts: 4,
+        max_calls: 2,
+        ..WorkflowSpec::default()
+    };
+    (DeadlineSpec(spec), Limits::faults(0, by_level(level, 1, 2, 3), 0))
+}
+
+impl Spec for DeadlineSpec {
+    type Machine = Engine;
+    type History = Clock;
+
+    fn nodes(&self) -> usize {
+        1
+    }
+
+    fn recover(&self, node: NodeId, disk: &ImageOf<Self>, applied: u64) -> Result<Engine, RecoverError> {
+        self.0.recover(node, disk, applied)
+    }
+
+    fn check_durable_state(&self, engine: &Engine, disk: &ImageOf<Self>) -> Result<(), &'static str> {
+        self.0.check_durable_state(engine, disk)
+    }
+
+    fn requests(&self, world: &World<Self>, _: NodeId, requests: &mut Vec<Request>) {
+        let now = world.history().now;
+        let saga = world.machines().flat_map(Engine::sagas).next();
+        let mut commands = if saga.is_none() { self.0.script.clone() } else { Vec::new() };
+        if let Some(saga) = saga {
+            let steps = (0..).map(StepId).zip(&saga.steps);
+            commands.extend(steps.filter(|(_, state)| state.running.is_some()).map(|(step, state)| {
+                Command::Answer {
+                    saga: saga.id,
+                    step,
+                    number: state.calls,
+                    returned: Returned::Done([].into()),
+                }
+            }));
+        }
+        for command in commands {
+            let times = now..=MAX_TIME_NS.min(now + 1);
+            requests.extend(times.map(|at| Request { now: WallTime(at), command: command.clone() }));
+        }
+        requests.extend(
+            (now < MAX_TIME_NS).then_some(Request { now: WallTime(now + 1), command: Command::Tick }),
+        );
+    }
+
+    fn observe(&self, seen: &Observation<'_, Self>, clock: &mut Clock) -> Result<(), &'static str> {
+        let Event::Requested(request) = seen.event else { return Ok(()) };
+        clock.now = request.now.0;
+        let (Some(old), Some(new)) = (seen.before.sagas().next(), seen.after.sagas().next()) else {
+            clock.started = clock.now;
+            return Ok(());
+        };
+        if old.progress.cause.is_some() {
+            return Ok(());
+        }
+        let is_late = clock.now >= clock.started + DEADLINE_NS && !old.progress.done.contains(StepId(0));
+        ensure(new.progress.cause == is_late.then_some(Cause::DeadlineExceeded), DEADLINE)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        vec![
+            Property::observed(DEADLINE),
+            Property::sometimes("a workflow is compensated", |world| has_status(world, Status::Compensated)),
+            Property::sometimes("a workflow is completed", |world| has_status(world, Status::Completed)),
+        ]
+    }
+}
+
+fn has_status(world: &World<DeadlineSpec>, status: Status) -> bool {
+    world.machines().flat_map(Engine::sagas).any(|saga| saga.status(true) == status)
+}
