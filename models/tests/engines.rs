@@ -164,3 +164,29 @@ fn stateright_has_a_world_with_faults_of_each_protocol() {
         assert!(has_faults && world.min_level() == Level::Quick, "{}: {bounds:?}", protocol.name);
     }
 }
+
+#[test]
+fn stateright_has_all_faults_of_the_main_protocols_in_one_world() {
+    // Messages are lost and reordered wherever two can be in flight. A breaker has no disk, and its clock may go back.
+    let networked = [("crashes", 1), ("duplicates", 1), ("in_flight", 2), ("nodes", 2)].as_slice();
+    let local = [("ticks", 1), ("callers", 2)].as_slice();
+    let protocols = quorate_models::registry().protocols;
+    let required = [
+        ("raft", networked),
+        ("commit", networked),
+        ("saga", networked),
+        ("crdt", networked),
+        ("breaker", local),
+    ];
+    for (name, faults) in required {
+        let protocol = protocols.iter().find(|protocol| protocol.name == name).expect(name);
+        let marked =
+            protocol.checks.iter().filter(|it| it.is_cross_checked() && it.min_level() == Level::Quick);
+        let has_faults = |bounds: Bounds| {
+            faults.iter().all(|(fault, least)| {
+                bounds.get(fault).is_some_and(|most| most.is_none_or(|it| it >= *least))
+            })
+        };
+        assert!(marked.map(|world| world.bounds(Level::Quick)).any(has_faults), "{name} needs {faults:?}");
+    }
+}

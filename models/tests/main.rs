@@ -12,6 +12,7 @@ mod history;
 mod liveness;
 mod mutant_files;
 mod operators;
+mod promises;
 mod raft;
 mod raft_starts;
 mod reductions;

@@ -89,7 +89,7 @@ fn mutants_of(protocol: &Protocol) -> Vec<Mutant> {
     files.map(|file| toml::from_str(&fs::read_to_string(file).unwrap()).unwrap()).collect()
 }
 
-fn properties_of(check: &dyn Check) -> BTreeSet<String> {
+pub(crate) fn properties_of(check: &dyn Check) -> BTreeSet<String> {
     let options = RunOptions { threads: 1, max_states: Some(1), ..RunOptions::default() };
     let report = check.run(Level::Quick, &options, &Progress::default());
     report.properties.iter().map(|property| property.name.to_string()).collect()

@@ -8,10 +8,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use quorate_check::check::{Level, Progress, Protocol, RunOptions};
 use quorate_check::fuzz;
 use quorate_check::simulate::{Campaign, Options, campaign};
-use quorate_models::{
-    balancer, breaker, choreography, commit, commit_on_raft, crdt, flights, health, paxos_commit, policy,
-    raft, replicated, rpc, saga, tcc,
-};
 
 /// The maximum number of distinct states of a world; some worlds are smaller.
 const STATES_MAX: u64 = 8_000;
@@ -28,23 +24,10 @@ const INPUTS: u64 = 300;
 const BYTES: usize = 600;
 
 fn protocols() -> Vec<Protocol> {
-    vec![
-        raft::protocol(),
-        replicated::protocol(),
-        breaker::protocol(),
-        policy::protocol(),
-        commit::protocol(),
-        commit_on_raft::protocol(),
-        paxos_commit::protocol(),
-        tcc::protocol(),
-        saga::protocol(),
-        choreography::protocol(),
-        crdt::protocol(),
-        rpc::protocol(),
-        balancer::protocol(),
-        health::protocol(),
-        flights::protocol(),
-    ]
+    let mut protocols = quorate_models::registry().protocols;
+    // Three-phase commit is wrong as it is.
+    protocols.retain(|protocol| protocol.name != "three-phase");
+    protocols
 }
 
 #[test]
@@ -66,7 +49,9 @@ fn search_briefly(is_selected: fn(Level) -> bool) -> Vec<&'static str> {
     let checks = protocols().into_iter().flat_map(|protocol| protocol.checks);
     for check in checks.filter(|check| is_selected(check.min_level())) {
         let report = check.run(Level::Quick, &options, &Progress::default());
-        assert!(report.violation.is_none(), "{}: {:?}", check.name(), report.violation);
+        let violated = report.violation.as_ref().map(|violation| violation.property);
+        let is_expected = violated.is_none() || violated == report.expected_violation;
+        assert!(is_expected, "{}/{}: {:?}", check.protocol(), check.name(), report.violation);
         if report.complete {
             assert!(report.holds(), "{}: {:?}", check.name(), report.properties);
             ended.push(check.name());
