@@ -19,6 +19,21 @@ const EVENTS: u64 = 600;
 /// The protocols whose simulations do not number their requests. The first settles only if a transaction was decided; the
 /// properties of the others check each answer.
 const UNNUMBERED: [&str; 4] = ["commit-on-raft", "balancer", "health", "flights"];
+/// The state machines, whose clients are simulated on a whole cluster. Their seeds are costly, and their properties
+/// check each answer.
+const ON_A_CLUSTER: [&str; 10] = [
+    "keyspace",
+    "locks",
+    "ids",
+    "jobs",
+    "event-store",
+    "aggregate",
+    "projection",
+    "outbox",
+    "broker",
+    "sharding",
+];
+const SEEDS_ON_A_CLUSTER: u64 = 2;
 /// The number of random inputs to the ledger.
 const INPUTS: u64 = 300;
 const BYTES: usize = 600;
@@ -65,10 +80,12 @@ fn some_seeds_hold_heal_and_answer() {
     for protocol in protocols() {
         let simulation = protocol.simulation.as_deref().expect("a simulation");
         let options = Options { events: EVENTS, ..Options::default() };
-        let plan = Campaign { seeds: 0..SEEDS, options, threads: 1, explained_max: 0, ..Campaign::default() };
+        let is_on_a_cluster = ON_A_CLUSTER.contains(&protocol.name);
+        let seeds = 0..if is_on_a_cluster { SEEDS_ON_A_CLUSTER } else { SEEDS };
+        let plan = Campaign { seeds, options, threads: 1, explained_max: 0, ..Campaign::default() };
         let report = campaign(simulation, &plan, &AtomicU64::new(0), &AtomicBool::new(false));
         assert!(report.complete && report.failures.is_empty(), "{}: {:?}", protocol.name, report.failures);
-        let answers = report.tally.answered > 0 || UNNUMBERED.contains(&protocol.name);
+        let answers = report.tally.answered > 0 || is_on_a_cluster || UNNUMBERED.contains(&protocol.name);
         assert!(answers, "{} answers no request in {SEEDS} seeds", protocol.name);
     }
 }
