@@ -36,6 +36,7 @@ impl RaftSpec {
         // Drawn from a copy, so that changes of members leave the other parameters of a seed as they are.
         let mut apart = dice.clone();
         let for_reads = Rng::new(dice.clone().below(u64::MAX), "reads");
+        let mut aim = Rng::new(dice.clone().below(u64::MAX), "triples");
         let mut of = |all: &[u64]| dice.pick(all).copied().unwrap_or(1);
         let nodes = of(&[3, 3, 3, 3, 3, 3, 5, 5, 5, 5, 4, 4, 2, 1]);
         let heartbeat = Duration::from_millis(of(&[10, 50, 50, 250, 1000]));
@@ -49,6 +50,8 @@ impl RaftSpec {
         let joiners = if is_first_start { 0 } else { apart(&[0, 0, 0, 1, 2]) };
         // In a small cluster, each change matters more.
         let nodes = if joiners > 0 { apart(&[1, 2, 2, 3, 3, 3]) } else { nodes };
+        let is_aimed = nodes > 3 && !is_first_start && aim.per_mille(triples::AIMED_PER_MILLE);
+        let (nodes, joiners, trailing) = if is_aimed { (3, 1, 0) } else { (nodes, joiners, trailing) };
         let spec = Self {
             joiners,
             has_new_stores: is_first_start,
@@ -146,7 +149,7 @@ impl Simulated for RaftSpec {
     }
 
     fn must_reach(&self) -> &[Feature<Self>] {
-        if self.joiners > 0 { triples::ALL } else { &[] }
+        if triples::is_aimed(self) { triples::ALL } else { &[] }
     }
 
     fn fault_target(&self, world: &World<Self>) -> Option<(NodeId, u64)> {
@@ -154,11 +157,17 @@ impl Simulated for RaftSpec {
     }
 
     fn requests_max(&self) -> u64 {
+        if triples::is_aimed(self) {
+            return triples::REQUESTS;
+        }
         // Reads and transfers add nothing to the logs.
         if self.checks_reads { 3 * REQUESTS } else { REQUESTS }
     }
 
     fn longest_request_interval(&self) -> Duration {
+        if triples::is_aimed(self) {
+            return self.config.heartbeat_interval / triples::DRAWS_PER_HEARTBEAT;
+        }
         match (self.checks_reads, self.joiners > 0) {
             (true, true) => self.config.heartbeat_interval,
             (false, false) => Duration::MAX,
@@ -173,10 +182,11 @@ impl Simulated for RaftSpec {
         serial: u64,
         dice: &mut Rng,
     ) -> Option<(NodeId, Request<Command>)> {
-        if self.joiners > 0
-            && let Some(aimed) = triples::aimed_request(world, serial)
-        {
-            return Some(aimed);
+        if triples::is_aimed(self) {
+            let aimed = triples::aimed_request(world, serial);
+            if aimed.is_some() || !dice.per_mille(triples::ORDINARY_PER_MILLE) {
+                return aimed;
+            }
         }
         let leaders: Vec<NodeId> = world
             .ids()

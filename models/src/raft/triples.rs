@@ -1,7 +1,8 @@
 //! States in which three features meet, such as a snapshot, a change of members and a change of the leader.
 //!
 //! Random requests seldom reach them: a leader must accept a change just when it has lost its followers, and its successor must
-//! compact its log before the old leader returns. So the simulation sends these two requests whenever their moment has come.
+//! compact its log before the old leader returns. So some runs are *aimed*: they draw requests often, send these two
+//! whenever their moment has come, and omit most others.
 
 use quorate::Run;
 use quorate::durable::Record;
@@ -13,6 +14,14 @@ use super::{Command, RaftSpec, members, snapshots};
 use quorate_check::node::Node;
 use quorate_check::simulate::{Feature, to_usize};
 use quorate_check::world::World;
+
+/// How many of a thousand runs with four or five fixed voters are aimed instead.
+pub(super) const AIMED_PER_MILLE: u32 = 500;
+/// How many of a thousand draws of an aimed run yield an ordinary request, and the most requests of such a run.
+pub(super) const ORDINARY_PER_MILLE: u32 = 100;
+pub(super) const REQUESTS: u64 = 180;
+/// The least number of draws in each interval between two heartbeats.
+pub(super) const DRAWS_PER_HEARTBEAT: u32 = 2;
 
 /// Each state lasts from a step of a follower until the records of that step are durable.
 pub(super) const ALL: &[Feature<RaftSpec>] = &[
@@ -26,7 +35,16 @@ pub(super) const ALL: &[Feature<RaftSpec>] = &[
     ("a snapshot brings a joint list of members", |world| {
         world.nodes().iter().any(|node| is_installing(node) && node.machine.membership().is_joint())
     }),
+    ("a snapshot is installed while the leader changes the members", |world| {
+        leader(world).is_some_and(|raft| raft.is_changing_members())
+            && world.nodes().iter().any(is_installing)
+    }),
 ];
+
+/// Whether a run is aimed. A majority of its voters can go on without the leader, and retains no entries behind a snapshot.
+pub(super) fn is_aimed(spec: &RaftSpec) -> bool {
+    spec.joiners > 0 && spec.config.voters.len() >= 3 && spec.config.trailing_entries == 0
+}
 
 /// Only the installation of a snapshot truncates a log from index 0.
 fn is_installing(node: &Node<RaftSpec>) -> bool {
@@ -56,22 +74,30 @@ pub(super) fn aimed_request(world: &World<RaftSpec>, serial: u64) -> Option<(Nod
     compact_behind_change(world).or_else(|| change_at_doubted_leader(world, serial))
 }
 
-/// The leader saves a snapshot while another node holds a change that cannot commit.
+/// The leader saves a snapshot while another node holds a change that cannot commit, or while its applied members are joint.
 fn compact_behind_change(world: &World<RaftSpec>) -> Option<(NodeId, Request<Command>)> {
     let leader = leader(world)?;
     let applied = world.node(leader.id())?.applied;
     let saved = leader.snapshot().map_or(0, |snapshot| snapshot.last.index.0);
-    let is_due = applied > saved && world.nodes().iter().any(|node| doomed_change(world, node).is_some());
-    is_due.then(|| (leader.id(), snapshots::save(applied)))
+    let is_joint =
+        members::committed_up_to(world.history(), Index(applied)).is_some_and(|(_, it)| it.is_joint());
+    let mut doomed = world.nodes().iter().filter_map(|node| Some((node, doomed_change(world, node)?)));
+    // One snapshot of the new term suffices.
+    let is_needed = doomed.any(|(node, index)| {
+        leader.snapshot().is_none_or(|it| Some(it.last.term) <= node.machine.term_at(index))
+    });
+    (applied > saved && (is_joint || is_needed)).then(|| (leader.id(), snapshots::save(applied)))
 }
 
-/// A leader gets a change while another node campaigns or leads. A new address needs no reply of any member, so it is accepted.
+/// A leader gets a change while its entries wait, or while another node campaigns or leads. A new address needs no reply
+/// of any member, so it is accepted.
 fn change_at_doubted_leader(world: &World<RaftSpec>, serial: u64) -> Option<(NodeId, Request<Command>)> {
     let oldest = world.machines().filter(|raft| raft.is_leader()).min_by_key(|raft| raft.term())?;
     let mut rivals = world.machines().filter(|raft| raft.id() != oldest.id());
     let is_doubted =
         rivals.any(|raft| raft.term() > oldest.term() || matches!(raft.role(), Role::PreCandidate { .. }));
-    if !is_doubted || oldest.is_changing_members() {
+    let is_waiting = oldest.commit() < oldest.last().index;
+    if !(is_doubted || is_waiting) || oldest.is_changing_members() {
         return None;
     }
     let change = MemberChange::Move { node: oldest.id(), address: Run::one(serial.to_le_bytes()[0]) };
