@@ -8,10 +8,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use quorate_check::check::{Level, Progress, Protocol, RunOptions};
 use quorate_check::fuzz;
 use quorate_check::simulate::{Campaign, Options, campaign};
-use quorate_models::{
-    balancer, breaker, choreography, commit, commit_on_raft, crdt, flights, health, paxos_commit, policy,
-    raft, replicated, rpc, saga, tcc,
-};
 
 /// The maximum number of distinct states of a world; some worlds are smaller.
 const STATES_MAX: u64 = 8_000;
@@ -23,28 +19,30 @@ const EVENTS: u64 = 600;
 /// The protocols whose simulations do not number their requests. The first settles only if a transaction was decided; the
 /// properties of the others check each answer.
 const UNNUMBERED: [&str; 4] = ["commit-on-raft", "balancer", "health", "flights"];
+/// The state machines, whose clients are simulated on a whole cluster. Their seeds are costly, and their properties
+/// check each answer.
+const ON_A_CLUSTER: [&str; 10] = [
+    "keyspace",
+    "locks",
+    "ids",
+    "jobs",
+    "event-store",
+    "aggregate",
+    "projection",
+    "outbox",
+    "broker",
+    "sharding",
+];
+const SEEDS_ON_A_CLUSTER: u64 = 2;
 /// The number of random inputs to the ledger.
 const INPUTS: u64 = 300;
 const BYTES: usize = 600;
 
 fn protocols() -> Vec<Protocol> {
-    vec![
-        raft::protocol(),
-        replicated::protocol(),
-        breaker::protocol(),
-        policy::protocol(),
-        commit::protocol(),
-        commit_on_raft::protocol(),
-        paxos_commit::protocol(),
-        tcc::protocol(),
-        saga::protocol(),
-        choreography::protocol(),
-        crdt::protocol(),
-        rpc::protocol(),
-        balancer::protocol(),
-        health::protocol(),
-        flights::protocol(),
-    ]
+    let mut protocols = quorate_models::registry().protocols;
+    // Three-phase commit is wrong as it is.
+    protocols.retain(|protocol| protocol.name != "three-phase");
+    protocols
 }
 
 #[test]
@@ -66,7 +64,9 @@ fn search_briefly(is_selected: fn(Level) -> bool) -> Vec<&'static str> {
     let checks = protocols().into_iter().flat_map(|protocol| protocol.checks);
     for check in checks.filter(|check| is_selected(check.min_level())) {
         let report = check.run(Level::Quick, &options, &Progress::default());
-        assert!(report.violation.is_none(), "{}: {:?}", check.name(), report.violation);
+        let violated = report.violation.as_ref().map(|violation| violation.property);
+        let is_expected = violated.is_none() || violated == report.expected_violation;
+        assert!(is_expected, "{}/{}: {:?}", check.protocol(), check.name(), report.violation);
         if report.complete {
             assert!(report.holds(), "{}: {:?}", check.name(), report.properties);
             ended.push(check.name());
@@ -80,10 +80,12 @@ fn some_seeds_hold_heal_and_answer() {
     for protocol in protocols() {
         let simulation = protocol.simulation.as_deref().expect("a simulation");
         let options = Options { events: EVENTS, ..Options::default() };
-        let plan = Campaign { seeds: 0..SEEDS, options, threads: 1, explained_max: 0, ..Campaign::default() };
+        let is_on_a_cluster = ON_A_CLUSTER.contains(&protocol.name);
+        let seeds = 0..if is_on_a_cluster { SEEDS_ON_A_CLUSTER } else { SEEDS };
+        let plan = Campaign { seeds, options, threads: 1, explained_max: 0, ..Campaign::default() };
         let report = campaign(simulation, &plan, &AtomicU64::new(0), &AtomicBool::new(false));
         assert!(report.complete && report.failures.is_empty(), "{}: {:?}", protocol.name, report.failures);
-        let answers = report.tally.answered > 0 || UNNUMBERED.contains(&protocol.name);
+        let answers = report.tally.answered > 0 || is_on_a_cluster || UNNUMBERED.contains(&protocol.name);
         assert!(answers, "{} answers no request in {SEEDS} seeds", protocol.name);
     }
 }
