@@ -9,11 +9,13 @@
 //! | `levels.rs` | a rolling upgrade of a machine on Raft, with properties of its own |
 //! | `simulation.rs` | long runs with injected faults, reproducible from a seed |
 //! | `worlds.rs` | all worlds, and the bounds of each |
+//! | `fuzz.rs` | fuzz targets |
 //!
 //! Raft and two-phase commit are checked alone elsewhere. Here their combination is checked: a deposed leader sends
 //! nothing, a successor continues where the committed log ends, no transaction id is assigned twice, and the loss of a
 //! minority blocks no transaction.
 
+pub mod fuzz;
 mod history;
 mod levels;
 pub mod properties;

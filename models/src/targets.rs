@@ -4,7 +4,21 @@
 //! `cargo verify`. The other way round, `#[cfg_attr(fuzzing, inline)]` keeps the searches and simulations of all protocols out
 //! of a build for fuzzing.
 
+#[cfg(any(feature = "crdt", feature = "replicated", all(feature = "commit-on-raft", feature = "saga")))]
+pub(crate) mod cluster;
+mod errors;
+#[cfg(all(feature = "commit", feature = "paxos-commit", feature = "raft"))]
+mod symmetry;
+#[cfg(feature = "events")]
+mod values;
+
 use quorate_check::fuzz::{Target, frames, image, ledger, ledger_state};
+
+pub use errors::errors;
+#[cfg(all(feature = "commit", feature = "paxos-commit", feature = "raft"))]
+pub use symmetry::symmetry;
+#[cfg(feature = "events")]
+pub use values::values;
 
 /// All fuzz targets of this crate. (The decoders of the example are fuzzed under `examples/kv/tests`.)
 #[must_use]
@@ -12,6 +26,11 @@ use quorate_check::fuzz::{Target, frames, image, ledger, ledger_state};
 pub fn targets() -> Vec<Target> {
     let groups: [&[Target]; _] = [
         &[("frames", frames), ("image", image), ("ledger", ledger), ("ledger_state", ledger_state)],
+        &[("errors", errors)],
+        #[cfg(all(feature = "commit", feature = "paxos-commit", feature = "raft"))]
+        &[("symmetry", symmetry)],
+        #[cfg(feature = "events")]
+        &[("values", values)],
         #[cfg(feature = "breaker")]
         crate::breaker::fuzz::targets(),
         #[cfg(feature = "choreography")]
@@ -20,6 +39,8 @@ pub fn targets() -> Vec<Target> {
         crate::commit::fuzz::targets(),
         #[cfg(feature = "commit")]
         crate::commit::fuzz::paxos::targets(),
+        #[cfg(feature = "commit-on-raft")]
+        crate::commit_on_raft::fuzz::targets(),
         #[cfg(feature = "coordination")]
         crate::coordination::keyspace::fuzz::targets(),
         #[cfg(feature = "crdt")]

@@ -21,6 +21,7 @@ use quorate_check::fuzz::pick;
 use quorate_check::fuzz::subject::at_most;
 use quorate_check::fuzz_targets;
 
+pub use super::resources::fuzz::world as resources;
 pub use coordinator::OneCoordinator;
 pub use participant::OneParticipant;
 pub use world::world;
@@ -35,7 +36,7 @@ const ENTRIES_PER_NEEDED: usize = 5;
 /// The most journal entries that one step adds.
 const ENTRIES_PER_STEP: usize = 8;
 
-fuzz_targets!("commit": OneCoordinator, OneParticipant; step, recovery, state, data, world);
+fuzz_targets!("commit": OneCoordinator, OneParticipant; step, recovery, state, data, world, resources);
 
 /// A few members, with small limits.
 pub(crate) fn arbitrary_config(u: &mut Unstructured<'_>) -> Drawn<Config> {

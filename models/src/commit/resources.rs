@@ -4,6 +4,8 @@
 //! A call may fail. A prepare whose caller has given up or crashed may still take effect. A list of prepared branches is read
 //! at one moment, and returns at a later one.
 
+pub(super) mod fuzz;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;

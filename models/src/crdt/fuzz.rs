@@ -1,5 +1,8 @@
 //! Fuzzing replicated types: random histories, a group of replicas, and the decoders of messages and records.
 
+mod board;
+mod replicas;
+
 use arbitrary::{Result as Drawn, Unstructured};
 use quorate::clock::Epoch;
 use quorate::crdt::sync::{Cell, Changes, Message, Request};
@@ -15,13 +18,18 @@ use quorate_check::fuzz::{
 };
 use quorate_check::world::Limits;
 
+pub use board::edits;
+pub use replicas::cluster;
+
 /// The fuzz targets of this module.
 #[must_use]
 #[inline]
 pub fn targets() -> &'static [Target] {
     &[
+        ("crdt_cluster", cluster),
         ("crdt_data", data),
         ("crdt_documents", documents),
+        ("crdt_edits", edits),
         ("crdt_histories", histories),
         ("crdt_world", world),
     ]

@@ -1,5 +1,7 @@
 //! Fuzzing of admission control: a policy with arbitrary requests, walks through the worlds, and the rate limiter.
 
+mod parts;
+
 use std::time::Duration;
 
 use arbitrary::{Result as Drawn, Unstructured};
@@ -13,7 +15,9 @@ use quorate_check::{answers_by_id, fuzz_targets};
 
 use super::{CallSpec, PolicySpec, TICK, uncrashed};
 
-fuzz_targets!("policy": OnePolicy; step, state, world, call, limiter);
+pub use parts::parts;
+
+fuzz_targets!("policy": OnePolicy; step, state, world, call, limiter, parts);
 
 /// A policy with small limits, so that they are reached often.
 #[derive(Clone, Copy, Debug)]

@@ -2,6 +2,10 @@
 //!
 //! There is no target for the state in memory, which has no decoder. Arbitrary snapshots arrive in messages and on disks.
 
+mod backup;
+mod monitor;
+mod service;
+
 use std::sync::Arc;
 
 use arbitrary::{Result as Drawn, Unstructured};
@@ -16,11 +20,16 @@ use super::{Increment, Node, Notice, ReplicatedSpec, Request};
 use quorate_check::fuzz::{self, Outcome, Subject, Target, world_from_bytes};
 use quorate_check::world::Limits;
 
+pub use backup::backup;
+pub use service::cluster;
+
 /// The fuzz targets of this module.
 #[must_use]
 #[inline]
 pub fn targets() -> &'static [Target] {
     &[
+        ("node_cluster", cluster),
+        ("replicated_backup", backup),
         ("replicated_data", fuzz::data::<OneReplica>),
         ("replicated_recovery", |bytes| fuzz::recovery::<OneReplica>(bytes).map(u64::from)),
         ("replicated_step", |bytes| fuzz::steps::<OneReplica>(bytes).map(u64::from)),

@@ -1,4 +1,7 @@
-//! The fuzz targets: the world, any changes of the map, and any steps of a group.
+//! The fuzz targets: the worlds, any changes of the map, any steps of a group, moves, and the planner.
+
+mod moves;
+mod planner;
 
 use arbitrary::{Result, Unstructured};
 use quorate::id::{GroupId, NodeId};
@@ -9,19 +12,30 @@ use quorate::sharding::{
     MapCommand, MapResponse, Measure, MoveId, Mover, MoverCall, Router,
 };
 use quorate::wire::Encoding;
-use quorate_check::fuzz::{Outcome, Target};
+use quorate_check::fuzz::{Outcome, Target, one_of};
 use quorate_check::spec::ensure;
 use quorate_check::state_machine::{self, SNAPSHOTS_PRESERVE_BEHAVIOUR};
 
 use super::actors::Actors;
 use super::cluster::{Cluster, GROUPS, Op, key};
 use super::properties::{TILES, is_tiled};
+use super::{arrivals, identity, keeper, operator, steward};
+
+pub use moves::moves;
+pub use planner::planner;
 
 /// The fuzz targets.
 #[must_use]
 #[inline]
 pub fn targets() -> &'static [Target] {
-    &[("sharding_group", group), ("sharding_map", map), ("sharding_world", world)]
+    &[
+        ("sharding_group", group),
+        ("sharding_map", map),
+        ("sharding_moves", moves),
+        ("sharding_node", node),
+        ("sharding_planner", planner),
+        ("sharding_world", world),
+    ]
 }
 
 /// Fuzzes the world.
@@ -30,6 +44,22 @@ pub fn targets() -> &'static [Target] {
 /// The violated property.
 pub fn world(bytes: &[u8]) -> Outcome {
     state_machine::fuzz::<Actors>(bytes)
+}
+
+/// Walks through a world of the decisions of a node. The first byte selects the model.
+///
+/// # Errors
+/// The violated property.
+#[inline]
+pub fn node(bytes: &[u8]) -> Outcome {
+    let models = [
+        state_machine::fuzz::<arrivals::Arrivals>,
+        state_machine::fuzz::<identity::Border>,
+        state_machine::fuzz::<keeper::Store>,
+        state_machine::fuzz::<operator::Operator>,
+        state_machine::fuzz::<steward::Office>,
+    ];
+    one_of(bytes, &models)
 }
 
 /// `state` after a round trip through the bytes of its snapshot.

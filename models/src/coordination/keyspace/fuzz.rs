@@ -1,5 +1,7 @@
 //! Fuzz targets of the keyspace.
 
+mod bulk;
+
 use std::time::Duration;
 
 use arbitrary::Unstructured;
@@ -8,13 +10,22 @@ use quorate::raft::Index;
 use quorate::replicated::StateMachine;
 use quorate_check::fuzz::{Outcome, Target};
 
+use super::watches::NodeWatches;
 use super::{KeyspaceClients, Record};
+
+pub use bulk::bulk;
 
 /// The targets by name.
 #[must_use]
 #[inline]
 pub fn targets() -> &'static [Target] {
-    &[("keyspace_step", step), ("keyspace_state", state), ("keyspace_world", world)]
+    &[
+        ("keyspace_bulk", bulk),
+        ("keyspace_step", step),
+        ("keyspace_state", state),
+        ("keyspace_watches", watches),
+        ("keyspace_world", world),
+    ]
 }
 
 /// Runs the clients of the worlds, as the bytes choose.
@@ -24,6 +35,15 @@ pub fn targets() -> &'static [Target] {
 #[inline]
 pub fn world(bytes: &[u8]) -> Outcome {
     quorate_check::state_machine::fuzz::<KeyspaceClients>(bytes)
+}
+
+/// Runs the watches of one node, which begin and read at any time.
+///
+/// # Errors
+/// A violated property.
+#[inline]
+pub fn watches(bytes: &[u8]) -> Outcome {
+    quorate_check::state_machine::fuzz::<NodeWatches>(bytes)
 }
 
 /// Applies arbitrary commands, queries and advances. Each must satisfy the properties of the log.

@@ -9,6 +9,7 @@ use quorate::saga::Kind::{Compensatable, Pivot, Retriable};
 use quorate::saga::StepId;
 use quorate::saga::workflow::{Command, Engine, Member, Notice, Remedy, Request, WallTime, Work};
 
+use super::functions::FunctionsSpec;
 use super::worlds::{Line, chain, command};
 use super::{TICK, WorkflowSpec};
 use quorate_check::fuzz::subject::at_most;
@@ -20,6 +21,7 @@ use quorate_check::world::Limits;
 #[inline]
 pub fn targets() -> &'static [Target] {
     &[
+        ("workflow_functions", functions),
         ("workflow_step", |bytes| steps::<OneEngine>(bytes).map(u64::from)),
         ("workflow_recovery", |bytes| recovery::<OneEngine>(bytes).map(u64::from)),
         ("workflow_world", world),
@@ -33,6 +35,22 @@ pub fn targets() -> &'static [Target] {
 #[inline]
 pub fn world(bytes: &[u8]) -> Outcome {
     world_from_bytes(bytes, Limits::faults(0, 8, 0), arbitrary_spec)
+}
+
+/// Walks through the functions of one step, which overlap their timeouts. The first bytes select the numbers of attempts.
+///
+/// # Errors
+/// The violated property.
+#[inline]
+pub fn functions(bytes: &[u8]) -> Outcome {
+    world_from_bytes(bytes, Limits::faults(0, 4, 0), |u| {
+        let mut spec = chain(&[(Compensatable, Work::Call)], &[Line::Start("a", 0)]);
+        for step in &mut spec.steps {
+            step.policy.max_attempts = u.int_in_range(1..=4)?;
+            step.policy.max_undo_attempts = u.int_in_range(1..=4)?;
+        }
+        Ok(FunctionsSpec(spec))
+    })
 }
 
 fn arbitrary_spec(u: &mut Unstructured<'_>) -> Drawn<WorkflowSpec> {

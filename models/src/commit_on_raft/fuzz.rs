@@ -1,0 +1,53 @@
+//! Fuzzing of machines on a Raft group: a coordinator with its participants, a rolling upgrade, and a workflow engine.
+
+#[cfg(feature = "saga")]
+mod sagas;
+
+use quorate_check::check::Level;
+use quorate_check::fuzz::{Outcome, Target, one_of, world_from_bytes};
+use quorate_check::world::Limits;
+
+use super::{CommitOnRaftSpec, levels};
+
+#[cfg(feature = "saga")]
+pub use sagas::sagas;
+
+/// The fuzz targets of this module.
+#[must_use]
+#[inline]
+pub fn targets() -> &'static [Target] {
+    &[
+        #[cfg(feature = "saga")]
+        ("on_raft_sagas", sagas),
+        ("on_raft_world", world),
+    ]
+}
+
+/// Walks through a world of transactions, or of a rolling upgrade. The first byte selects it.
+///
+/// # Errors
+/// The violated property, with a short trace.
+#[inline]
+pub fn world(bytes: &[u8]) -> Outcome {
+    one_of(bytes, &[transactions, upgrade])
+}
+
+/// The first bytes configure replicas and participants; the others select actions.
+#[inline]
+fn transactions(bytes: &[u8]) -> Outcome {
+    let unbounded = (u64::MAX, u64::MAX);
+    world_from_bytes(bytes, Limits::faults(24, 4, 4), |u| {
+        let replicas = u.int_in_range(1..=3)?;
+        let participants = u.int_in_range(1..=2)?;
+        let mut spec = CommitOnRaftSpec::new(replicas, participants, unbounded, u.arbitrary()?);
+        spec.transactions = 3;
+        spec.in_order = u.arbitrary()?;
+        Ok(spec)
+    })
+}
+
+#[inline]
+fn upgrade(bytes: &[u8]) -> Outcome {
+    let (spec, _) = levels::world(Level::Deep);
+    world_from_bytes(bytes, Limits::faults(8, 2, 2), |_| Ok(spec))
+}

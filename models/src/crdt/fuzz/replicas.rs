@@ -1,0 +1,114 @@
+//! The workload of CRDT replicas on a transport with short messages, so that changes and states travel in chunks.
+
+use std::mem::take;
+use std::time::Duration;
+
+use arbitrary::{Result as Drawn, Unstructured};
+use quorate::clock::Epoch;
+use quorate::config::Member;
+use quorate::crdt::Document;
+use quorate::crdt::sync::{AntiEntropy, Config, Incarnation, Notice, Request};
+use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::time::{Delay, Time};
+use quorate_check::fuzz::Outcome;
+use quorate_check::simulate::to_usize;
+use quorate_check::spec::ensure;
+
+use super::board::{Board, BoardOp, State, arbitrary_change, value};
+use crate::targets::cluster::{Checked, Cluster, DiskOf, Requests, Workload};
+
+const NOT_TWICE: &str = "no increment counts twice";
+
+type Node = AntiEntropy<Document<Board>>;
+
+struct Replicas {
+    config: Config,
+    starts: u64,
+    /// The state that each application has built from its notices.
+    copies: Vec<State>,
+    /// The changes that were requested, and those that were acknowledged. Each has one increment.
+    requested: u128,
+    acknowledged: u128,
+    outbox: Requests<Node>,
+}
+
+/// Runs replicas under faults. Afterwards all must have the same state, with every acknowledged change.
+///
+/// # Errors
+/// The violated property.
+#[inline]
+pub fn cluster(bytes: &[u8]) -> Outcome {
+    let mut u = Unstructured::new(bytes);
+    let Ok(&[transport, switches]) = u.bytes(2) else { return Ok(0) };
+    let either = |bit: u8, usual: usize, small: usize| if switches >> bit & 1 == 1 { small } else { usual };
+    let nodes = either(0, 3, 4);
+    let mut config = Config::new(ClusterId(1), (0..nodes as u64).map(NodeId));
+    config.sync_interval = Delay::between(Duration::from_millis(50), Duration::from_millis(100));
+    config.max_message_delay = Some(Duration::from_secs(1));
+    config.max_recent_deltas = either(1, 64, 1);
+    config.max_unwritten = either(2, 64, 2);
+    config.max_log_entries = either(3, 64, 3) as u64;
+    config.collect_after_events = either(4, 4096, 2) as u64;
+    config.prune_after_epochs = either(5, 32, 1);
+    config.fan_out = either(6, 8, 1);
+    let copies = vec![State::default(); nodes];
+    let workload = Replicas { config, starts: 0, copies, requested: 0, acknowledged: 0, outbox: Vec::new() };
+    Cluster::start(workload, vec![DiskOf::<Node>::default(); nodes], transport)?.run(&mut u)
+}
+
+impl Workload for Replicas {
+    type Machine = Node;
+
+    const MESSAGE_BYTES: usize = 512;
+
+    fn cluster(&self) -> ClusterId {
+        self.config.cluster
+    }
+
+    fn start(&mut self, me: NodeId, _: Time) -> Result<Incarnation, String> {
+        self.starts += 1;
+        self.copies[to_usize(me.0)] = State::default();
+        Ok(Incarnation {
+            member: Member { me, config: self.config.clone().into() },
+            epoch: Epoch(self.starts),
+        })
+    }
+
+    fn act(&mut self, node: NodeId, replica: &Node, u: &mut Unstructured<'_>, _: Time) -> Drawn<()> {
+        let mut ops = arbitrary_change(replica.state(), u)?;
+        ops.push(BoardOp::Changes(1));
+        self.requested += 1;
+        self.outbox.push((node, Request::ChangeAll { id: RequestId(0), wall_ms: 0, ops }));
+        Ok(())
+    }
+
+    fn take_requests(&mut self, _: Time) -> Result<Requests<Node>, String> {
+        Ok(take(&mut self.outbox))
+    }
+
+    fn on_notice(&mut self, me: NodeId, _: &Node, notice: Notice<Document<Board>>, _: Time) -> Checked {
+        let copy = &mut self.copies[to_usize(me.0)];
+        match notice {
+            Notice::Restored { state } => *copy = state,
+            Notice::Joined { changes } => _ = changes.join_into(copy),
+            Notice::Changed { .. } => self.acknowledged += 1,
+            Notice::Refused { .. } => self.requested -= 1,
+            Notice::Members { .. } => {}
+            notice => return Err(format!("{me} reports {notice:?} in a cluster without defects")),
+        }
+        Ok(())
+    }
+
+    fn check(&mut self, _: NodeId, replica: &Node, _: Time) -> Checked {
+        Ok(ensure(replica.state().changes.value() <= self.requested, NOT_TWICE)?)
+    }
+
+    fn is_settled(&mut self, replicas: &[&Node], _: Time) -> bool {
+        if !replicas.iter().all(|replica| replica.is_in_sync()) {
+            return false;
+        }
+        let first = value(replicas[0].state());
+        let mut states = replicas.iter().map(|replica| replica.state()).chain(&self.copies);
+        replicas[0].state().changes.value() >= self.acknowledged && states.all(|state| value(state) == first)
+    }
+}

@@ -1,0 +1,122 @@
+//! Fuzzing of a move as the leaders of two groups run it: calls and replies are lost, leaders change, and the move is undone.
+
+use std::time::Duration;
+
+use quorate::id::GroupId;
+use quorate::internal::sharding::{MoveQueue, MoveRun, Timing};
+use quorate::raft::Index;
+use quorate::replicated::StateMachine;
+use quorate::sharding::{
+    Change, GroupAnswer, GroupCommand, GroupLimits, GroupQuery, GroupResponse, Key, KeyRange, Layout,
+    MoverCall,
+};
+use quorate::time::Time;
+use quorate_check::fuzz::Outcome;
+use quorate_check::spec::ensure;
+
+use crate::sharding::cluster::{Cluster, GROUPS, Op, key};
+use crate::sharding::properties::{TILES, is_tiled};
+
+const ENDS: &str = "a move ends once its calls succeed";
+const SERVED: &str = "after a move, exactly the owner of a key accepts writes";
+
+const HEALING_CALLS: usize = 200;
+const MAX_COMMAND_BYTES: usize = 64;
+
+struct Fixture {
+    cluster: Cluster,
+    layout: Layout,
+    timing: Timing,
+    leaders: [(MoveQueue, Option<MoveRun>); 2],
+    now: Time,
+}
+
+/// What happens to a call.
+#[derive(Clone, Copy, PartialEq)]
+enum Fate {
+    Succeeds,
+    LosesCall,
+    LosesReply,
+}
+
+/// Each byte is an event at one of the two groups.
+///
+/// # Errors
+/// The violated property.
+pub fn moves(bytes: &[u8]) -> Outcome {
+    let cluster = Cluster::founded(GroupLimits::default(), 0).0;
+    let mut layout = cluster.map.layout().clone();
+    let range = KeyRange { start: Key::default(), end: Some(key(b'c')) };
+    layout
+        .apply(&Change::Move { range, from: GROUPS[0], to: GROUPS[1] })
+        .map_err(|error| error.to_string())?;
+    let mut timing = Timing::default();
+    timing.chunk_bytes = 20;
+    let leaders = [0, 1].map(|at| (MoveQueue::new(GROUPS[at]), None));
+    let mut fixture = Fixture { cluster, layout, timing, leaders, now: Time::ZERO };
+    for byte in bytes {
+        let at = usize::from(byte % 2);
+        match byte / 2 % 16 {
+            0 => fixture.leaders[at] = (MoveQueue::new(GROUPS[at]), None),
+            1 => fixture.now = fixture.now.after(fixture.timing.stuck_after / 2),
+            2..=4 => _ = fixture.write(at, b'a' + byte / 128),
+            5 | 6 => fixture.lead(at, Fate::LosesCall),
+            7 | 8 => fixture.lead(at, Fate::LosesReply),
+            _ => fixture.lead(at, Fate::Succeeds),
+        }
+        ensure(is_tiled(&fixture.layout), TILES)?;
+    }
+    for call in 0..HEALING_CALLS {
+        fixture.lead(call % 2, Fate::Succeeds);
+    }
+    ensure(fixture.layout.moves().count() == 0, ENDS)?;
+    let owner = fixture.layout.shard(&key(b'a')).map(|shard| shard.group);
+    ensure([0, 1].into_iter().all(|at| fixture.write(at, b'a') == (owner == Some(GROUPS[at]))), SERVED)?;
+    Ok(bytes.len() as u64)
+}
+
+impl Fixture {
+    /// Returns whether the group has accepted the write.
+    fn write(&mut self, at: usize, name: u8) -> bool {
+        let command = Op { id: 1, keys: vec![name], is_deletion: false };
+        let response = self.cluster.groups[at].apply(Index(1), GroupCommand::Write { command, number: None });
+        !matches!(response, GroupResponse::Refused(_))
+    }
+
+    /// The leader of a group makes the next call of its move.
+    fn lead(&mut self, at: usize, fate: Fate) {
+        let Self { cluster, layout, timing, leaders, now } = self;
+        let (queue, running) = &mut leaders[at];
+        let Some(task) = queue.next(layout).cloned() else { return };
+        let run = running.get_or_insert_with(|| MoveRun::new(&task, timing, MAX_COMMAND_BYTES, *now));
+        let arrives = fate != Fate::LosesCall;
+        let returns = fate == Fate::Succeeds;
+        let slot = |group: GroupId| usize::from(group != GROUPS[0]);
+        match run.call() {
+            Some(MoverCall::Map(change)) => {
+                let response = arrives.then(|| layout.apply(&change));
+                run.on_map(response.filter(|_| returns), layout);
+            }
+            Some(MoverCall::Write(group, step)) => {
+                let response =
+                    arrives.then(|| cluster.groups[slot(group)].apply(Index(1), GroupCommand::Step(step)));
+                let reply = if let Some(GroupResponse::Step(reply)) = response { Some(reply) } else { None };
+                run.on_group(reply.filter(|_| returns), layout);
+            }
+            Some(MoverCall::Read(group, export)) => {
+                let answer = cluster.groups[slot(group)].query(GroupQuery::Export(export));
+                let reply = if let GroupAnswer::Step(reply) = answer { Some(reply) } else { None };
+                run.on_group(reply.filter(|_| returns), layout);
+            }
+            None => {}
+        }
+        let pace = run.pace(layout, timing, *now);
+        *now = now.after(pace.pause.max(Duration::from_millis(1)));
+        // The map refuses to undo a move that was decided meanwhile.
+        _ = pace.undo.map(|undo| layout.apply(&undo));
+        if run.call().is_none() || queue.is_overtaken(&task, layout) {
+            queue.end(run, layout);
+            *running = None;
+        }
+    }
+}
