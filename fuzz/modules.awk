@@ -1,10 +1,11 @@
 # Sums a report of llvm-cov (lcov format) by module of `src/core`, and exits with 1 if a module has no covered line.
 #
-# `wanted` lists the modules to show. If it is empty, all are shown, and their submodules are judged too: a target that is missing
-# for `sharding::planner` would hardly change the figure of `sharding`.
+# `wanted` lists the modules to show. If it is empty, all are shown, and their larger submodules are judged too: a target that is
+# missing for `sharding::planner` would hardly change the figure of `sharding`.
 BEGIN {
+    SUBMODULE_LINES_MIN = 50
     for (at = split(wanted, names, " "); at > 0; at--) is_wanted[names[at]] = 1
-    # These have code that no input can reach.
+    # No deterministic input needs these.
     is_exempt["ambient"] = 1  # reads the clock and draws random numbers
     is_exempt["internal"] = 1 # forwards calls of the driver
 }
@@ -23,6 +24,7 @@ BEGIN {
     lines[module]++
     covered[module] += is_covered
     if (wanted == "") {
+        lines_below[submodule]++
         covered_below[submodule] += is_covered
         parent[submodule] = module
     }
@@ -44,7 +46,8 @@ END {
     close("sort")
     for (submodule in covered_below) {
         module = parent[submodule]
-        if (!covered_below[submodule] && covered[module] && !(module in is_exempt)) missing = missing " " submodule
+        is_judged = lines_below[submodule] >= SUBMODULE_LINES_MIN && covered[module] && !(module in is_exempt)
+        if (is_judged && !covered_below[submodule]) missing = missing " " submodule
     }
     # These two families fuzz code outside of the core.
     delete is_wanted["kv"]

@@ -12,23 +12,25 @@ require_number() {
     [[ $2 =~ ^[1-9][0-9]*$ ]] || refuse "$1 is '$2', but must be a number above 0"
 }
 
-# Prints each target with its family. A test compares the manifest with the registry in `models/src/targets.rs`.
+# Prints each target with its families. A test compares the manifest with the registry in `models/src/targets.rs`.
 all_targets() {
-    awk -F '"' '/^name = / { name = $2 } /^required-features = / { print name, $2 }' "$FUZZ/Cargo.toml" | LC_ALL=C sort
+    awk -F '"' '/^name = / { name = $2 } /^required-features = / { gsub(/.*\[|[]",]/, ""); print name, $0 }' "$FUZZ/Cargo.toml" | LC_ALL=C sort
 }
 
-# select_targets [TARGET..]: sets the arrays `targets` and `families`. No name means all targets.
+# select_targets [TARGET..]: sets the arrays `targets`, `families` to build, and `modules` to judge. No name means all targets.
 select_targets() {
-    local known target family found=()
+    local known target own found=()
+    modules=()
     known=$(all_targets)
     targets=("$@")
     if (($# == 0)); then
         targets=($(cut -d ' ' -f 1 <<<"$known"))
     fi
     for target in "${targets[@]}"; do
-        family=$(awk -v target="$target" '$1 == target { print $2 }' <<<"$known")
-        [[ -n $family ]] || refuse "there is no target '$target'; fuzz/fuzz_targets has them all"
-        found+=("$family")
+        own=($(awk -v target="$target" '$1 == target { $1 = ""; print }' <<<"$known"))
+        ((${#own[@]} > 0)) || refuse "there is no target '$target'; fuzz/fuzz_targets has them all"
+        found+=("${own[@]}")
+        modules+=("${own[0]}")
     done
     families=($(printf '%s\n' "${found[@]}" | sort -u))
 }

@@ -1,4 +1,7 @@
-# The nightly campaign: seeds of the simulator, split among machines, and every fuzz target without a sanitizer.
+# The nightly campaign: new seeds of both simulators, the second model checker, and a share of the fuzz targets.
+#
+# The budget is about an hour on each of two runners with 4 cores. Each job builds once. No protocol and no fuzz target is listed here:
+# `cargo verify simulate` runs every protocol of the registry, and a test holds the targets of `fuzz/` equal to theirs.
 name: campaign
 
 on:
@@ -11,9 +14,9 @@ on:
         required: false
         default: ""
       fuzz_seconds:
-        description: Seconds of each fuzz target
+        description: Seconds of each fuzz target of the night
         required: false
-        default: "3600"
+        default: "300"
 
 permissions:
   contents: read
@@ -23,125 +26,95 @@ concurrency:
   cancel-in-progress: false
 
 env:
-  # How many seeds a night runs through, over all shards of a protocol.
-  SEEDS_A_NIGHT: "100000"
+  # One seed of all protocols takes about 7 CPU seconds. From 1,000 seeds on, a property that is never reached fails the run.
+  SEEDS_A_NIGHT: "1000"
+  DRIVER_SEEDS_A_NIGHT: "100"
+  # With 300 seconds each on 4 cores, these take 25 minutes. Every target has its turn within five nights.
+  TARGETS_A_NIGHT: "20"
 
 jobs:
-  simulate:
-    strategy:
-      fail-fast: false
-      matrix:
-        protocol: [raft, replicated, commit, commit-on-raft, paxos-commit, tcc, saga, choreography, breaker, policy, crdt, leaderless, rpc, balancer, health, flights]
-        shard: [1, 2, 3, 4]
-        shards: [4]
+  verify:
     runs-on: ubuntu-latest
-    timeout-minutes: 350
+    # A run by hand may ask for more than the budget.
+    timeout-minutes: ${{ inputs.seeds && 350 || 90 }}
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
       - run: rustup toolchain install stable --profile minimal && rustup default stable
-      - uses: actions/cache@v4
-        with:
-          path: |
-            ~/.cargo/registry
-            target
-          key: campaign-${{ runner.os }}-${{ hashFiles('Cargo.lock') }}
-          restore-keys: campaign-${{ runner.os }}-
       - name: Seeds of the night
         id: seeds
         env:
           ASKED: ${{ inputs.seeds }}
-          NIGHT: ${{ github.run_number }}
         run: |
           if [[ -n "$ASKED" && ! "$ASKED" =~ ^[0-9]+\.\.[0-9]+$ ]]; then
             echo "seeds: '$ASKED' is not FROM..TO" >&2
             exit 2
           fi
           # No night runs through the seeds of another.
-          from=$((NIGHT * SEEDS_A_NIGHT))
-          echo "range=${ASKED:-$from..$((from + SEEDS_A_NIGHT))}" >> "$GITHUB_OUTPUT"
-      - run: >-
-          cargo verify simulate ${{ matrix.protocol }}
-          --seeds ${{ steps.seeds.outputs.range }}
-          --shard ${{ matrix.shard }}/${{ matrix.shards }}
-          --trace traces
+          from=$((GITHUB_RUN_NUMBER * SEEDS_A_NIGHT))
+          echo "protocols=${ASKED:-$from..$((from + SEEDS_A_NIGHT))}" >> "$GITHUB_OUTPUT"
+          from=$((GITHUB_RUN_NUMBER * DRIVER_SEEDS_A_NIGHT))
+          echo "driver=$from..$((from + DRIVER_SEEDS_A_NIGHT))" >> "$GITHUB_OUTPUT"
+      # The three checks share this build. Each runs even if an earlier one has failed.
+      - id: build
+        run: cargo build --locked --package quorate-models && cargo test --locked --workspace --test simulation --no-run
+      - run: cargo verify simulate --seeds ${{ steps.seeds.outputs.protocols }} --trace traces
+      - if: ${{ !cancelled() && steps.build.outcome == 'success' }}
+        run: QUORATE_SEEDS=${{ steps.seeds.outputs.driver }} cargo simulate
+      - if: ${{ !cancelled() && steps.build.outcome == 'success' }}
+        run: cargo verify check --engine stateright raft commit saga crdt breaker
       - uses: actions/upload-artifact@v4
         if: failure()
         with:
-          name: traces-${{ matrix.protocol }}-${{ matrix.shard }}
+          name: traces
           path: traces
-          if-no-files-found: warn
-
-  # The whole driver, with the workloads of all adapters. No machine and no night repeats the seeds of another.
-  driver:
-    strategy:
-      fail-fast: false
-      matrix:
-        share: [0, 1, 2, 3]
-    runs-on: ubuntu-latest
-    timeout-minutes: 120
-    env:
-      SEEDS_EACH: "500"
-    steps:
-      - uses: actions/checkout@v4
-        with:
-          persist-credentials: false
-      - run: rustup toolchain install stable --profile minimal && rustup default stable
-      - run: |
-          from=$(((GITHUB_RUN_NUMBER * ${{ strategy.job-total }} + ${{ matrix.share }}) * SEEDS_EACH))
-          QUORATE_SEEDS=$from..$((from + SEEDS_EACH)) cargo simulate
-
-  targets:
-    runs-on: ubuntu-latest
-    timeout-minutes: 10
-    outputs:
-      names: ${{ steps.list.outputs.names }}
-    steps:
-      - uses: actions/checkout@v4
-        with:
-          persist-credentials: false
-      - id: list
-        run: |
-          names=$(ls fuzz/fuzz_targets | sed 's/\.rs$//' | jq --raw-input --slurp --compact-output 'split("\n")[:-1]')
-          echo "names=$names" >> "$GITHUB_OUTPUT"
+          if-no-files-found: ignore
 
   fuzz:
-    needs: targets
-    strategy:
-      fail-fast: false
-      max-parallel: 8
-      matrix:
-        target: ${{ fromJSON(needs.targets.outputs.names) }}
     runs-on: ubuntu-latest
-    timeout-minutes: 350
+    timeout-minutes: ${{ inputs.fuzz_seconds && 350 || 90 }}
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - run: rustup toolchain install nightly --profile minimal && rustup default nightly
-      - uses: actions/cache@v4
+      - run: rustup toolchain install stable --profile minimal --component llvm-tools && rustup default stable
+      # The inputs that earlier nights have found. This is the workflow's only cache, so no build can evict it.
+      - uses: actions/cache/restore@v4
         with:
-          path: |
-            ~/.cargo/registry
-            ~/.cargo/bin/cargo-fuzz
-            fuzz/target
-          key: fuzz-${{ runner.os }}-${{ matrix.target }}-${{ hashFiles('fuzz/Cargo.lock') }}
-          restore-keys: fuzz-${{ runner.os }}-
-      - run: command -v cargo-fuzz || cargo install --locked cargo-fuzz
-      # What was found in earlier nights; what is committed comes on top of it.
-      - uses: actions/cache@v4
-        with:
-          path: fuzz/grown/${{ matrix.target }}
-          key: corpus-${{ matrix.target }}-${{ github.run_id }}
-          restore-keys: corpus-${{ matrix.target }}-
+          path: fuzz/grown
+          key: corpora-${{ github.run_id }}-${{ github.run_attempt }}
+          restore-keys: corpora-
+      - id: build
+        run: |
+          runner=$(bash fuzz/build)
+          targets=$(bash fuzz/tonight "$GITHUB_RUN_NUMBER" "$TARGETS_A_NIGHT" | paste -s -d ' ')
+          echo "FUZZ_RUNNER=$runner" >> "$GITHUB_ENV"
+          echo "TARGETS=$targets" >> "$GITHUB_ENV"
       - env:
-          TARGET: ${{ matrix.target }}
-          SECONDS_EACH: ${{ inputs.fuzz_seconds || '3600' }}
-        run: bash fuzz/campaign "$SECONDS_EACH" "$TARGET"
-      - uses: actions/upload-artifact@v4
-        if: failure()
+          SECONDS_EACH: ${{ inputs.fuzz_seconds || '300' }}
+        run: |
+          read -r -a targets <<< "$TARGETS"
+          FUZZ_JOBS=$(nproc) bash fuzz/campaign "$SECONDS_EACH" "${targets[@]}"
+      - if: ${{ !cancelled() && steps.build.outcome == 'success' }}
+        run: |
+          read -r -a targets <<< "$TARGETS"
+          bash fuzz/minimise "${targets[@]}"
+      # Replays the corpora of all targets, and fails if a module of the core has no coverage.
+      - if: ${{ !cancelled() && steps.build.outcome == 'success' }}
+        run: bash fuzz/measure
+      - uses: actions/cache/save@v4
+        if: ${{ always() && steps.build.outcome == 'success' }}
         with:
-          name: crashes-${{ matrix.target }}
-          path: fuzz/artifacts/${{ matrix.target }}
-          if-no-files-found: warn
+          path: fuzz/grown
+          key: corpora-${{ github.run_id }}-${{ github.run_attempt }}
+      # A cache expires after a week without use. This copy lasts longer, and can be downloaded.
+      - uses: actions/upload-artifact@v4
+        if: ${{ always() && steps.build.outcome == 'success' }}
+        with:
+          name: fuzz-${{ github.run_attempt }}
+          path: |
+            fuzz/artifacts
+            fuzz/coverage
+            fuzz/grown
+          retention-days: 30

@@ -1,9 +1,10 @@
-# An hour of fuzzing a night under the address sanitizer, over a corpus that grows from night to night, and its pruning.
+# An hour of fuzzing a week under the address sanitizer, and the pruning of its corpus. The core has no unsafe code, so the sanitizer
+# guards only the dependencies. The nightly campaign, which is much faster without it, is `campaign.yml`.
 name: ClusterFuzzLite batch fuzzing
 
 on:
   schedule:
-    - cron: "41 1 * * *"
+    - cron: "41 1 * * 0"
   workflow_dispatch:
 
 permissions: read-all

@@ -1,4 +1,5 @@
-# A few minutes of fuzzing for what a pull request changes. Longer runs: cflite_batch.yml and campaign.yml.
+# Ten minutes of fuzzing for a pull request, divided among all targets: a few seconds each, which finds only shallow faults.
+# Longer runs: cflite_batch.yml and campaign.yml.
 name: ClusterFuzzLite PR fuzzing
 
 on:
