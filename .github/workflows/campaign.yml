@@ -29,7 +29,7 @@ env:
   # One seed of all protocols takes about 7 CPU seconds. From 1,000 seeds on, a property that is never reached fails the run.
   SEEDS_A_NIGHT: "1000"
   DRIVER_SEEDS_A_NIGHT: "100"
-  # With 300 seconds each on 4 cores, these take 25 minutes. Every target has its turn within five nights.
+  # With 300 seconds each on 4 cores, these take 25 minutes. Every target has its turn within six nights.
   TARGETS_A_NIGHT: "20"
 
 jobs:

@@ -11,6 +11,24 @@ use quorate_models::{breaker, commit, raft, saga, tcc};
 /// Targets outside this package, with the test that replays their corpus.
 const EXTERNAL_TARGETS: [(&str, &str); 2] =
     [("kv_requests", "examples/kv/tests/kills/parsing.rs"), ("wal_recovery", "tests/store/main.rs")];
+/// The step and recovery corpora that the tests of their tallies replay, and that are not replayed a second time.
+const TALLIED_STEPS: [(&str, Step); 7] = [
+    ("raft_step", raft::fuzz::step),
+    ("breaker_step", breaker::fuzz::step),
+    ("commit_step", commit::fuzz::step),
+    ("paxos_step", commit::fuzz::paxos::step),
+    ("tcc_step", tcc::fuzz::step),
+    ("saga_step", saga::fuzz::step),
+    ("choreography_step", saga::fuzz::choreography::step),
+];
+const TALLIED_RECOVERIES: [(&str, Step); 6] = [
+    ("raft_recovery", raft::fuzz::recovery),
+    ("commit_recovery", commit::fuzz::recovery),
+    ("tcc_recovery", tcc::fuzz::recovery),
+    ("paxos_recovery", commit::fuzz::paxos::recovery),
+    ("saga_recovery", saga::fuzz::recovery),
+    ("choreography_recovery", saga::fuzz::choreography::recovery),
+];
 /// The minimum number of inputs in a corpus.
 const INPUTS_MIN: usize = 5;
 /// The minimum that the inputs of a corpus reach together: steps, or decoded values. A few inputs may be invalid.
@@ -51,6 +69,7 @@ fn run_corpus(target: &str, run: Step) -> Tally {
     for (name, bytes) in corpus(target) {
         sum.add(&run(&bytes).unwrap_or_else(|broken| panic!("{target}/{name}: {broken}")));
     }
+    assert!(sum.steps >= REACHED_MIN, "{target} reaches only {} steps", sum.steps);
     sum
 }
 
@@ -73,6 +92,10 @@ fn fuzz_targets_binaries_and_corpora_match() {
     let manifest = std::fs::read_to_string(root().join("fuzz/Cargo.toml")).expect("readable");
     let manifest: toml::Table = manifest.parse().expect("valid TOML");
     let bins = manifest.get("bin").and_then(toml::Value::as_array).expect("a list of binaries");
+    for bin in bins {
+        // The scripts find a target by its families, and would skip it silently.
+        assert!(bin.get("required-features").is_some(), "{bin:?} names no family in required-features");
+    }
     let bins = bins.iter().filter_map(|bin| bin.get("name")?.as_str()).map(str::to_owned);
     assert_eq!(bins.collect::<BTreeSet<_>>(), ours, "the binaries");
     for (name, test) in EXTERNAL_TARGETS {
@@ -87,8 +110,11 @@ fn no_input_of_any_corpus_violates_a_property() {
     for (target, run) in targets() {
         let mut reached = 0;
         let inputs = corpus(target);
+        bytes_in_all += inputs.values().map(Vec::len).sum::<usize>();
+        if TALLIED_STEPS.iter().chain(&TALLIED_RECOVERIES).any(|(tallied, _)| *tallied == target) {
+            continue;
+        }
         for (name, bytes) in &inputs {
-            bytes_in_all += bytes.len();
             reached += run(bytes).unwrap_or_else(|broken| panic!("{target}/{name}: {broken}"));
         }
         println!("{target}: {} inputs reach {reached}", inputs.len());
@@ -106,17 +132,16 @@ fn the_raft_cluster_corpus_commits_entries() {
 
 #[test]
 fn every_step_corpus_reaches_all_notices_and_roles() {
-    let raft = run_corpus("raft_step", raft::fuzz::step);
+    let [raft, breaker, commit, paxos, tcc, saga, choreography] =
+        TALLIED_STEPS.map(|(target, run)| run_corpus(target, run));
     assert_reached(&raft.notices, "Raft", "Accepted, Refused .., Committed, LeaderChanged .., Rejected ..");
     assert_reached(&raft.roles, "Raft", "registering, follower, pre-candidate, candidate, leader");
     assert!(raft.loads > 0, "{raft:?}");
 
-    let breaker = run_corpus("breaker_step", breaker::fuzz::step);
     let notices = "Admitted, Refused .., Finished .., FinishRefused .., LeaseExpired, Changed ..";
     assert_reached(&breaker.notices, "Breaker", notices);
     assert_reached(&breaker.roles, "Breaker", "Closed, Open, HalfOpen");
 
-    let commit = run_corpus("commit_step", commit::fuzz::step);
     let notices =
         "Begun, Refused .., Accepted, Decided .., OutcomeUnknown, Forgotten, Overdue, HeuristicDamage ..";
     assert_reached(&commit.notices, "Coordinator", notices);
@@ -129,7 +154,6 @@ fn every_step_corpus_reaches_all_notices_and_roles() {
     assert_reached(&commit.notices, "Participant", "Refused .., Rejected .., Rejected Contradiction");
     assert_reached(&commit.roles, "Participant", "Preparing, InDoubt, InDoubt heuristic, Decided ..");
 
-    let paxos = run_corpus("paxos_step", commit::fuzz::paxos::step);
     let notices =
         "Begun, Refused .., Accepted, Decided .., OutcomeUnknown, Forgotten, TookOver, GaveUp, Overdue";
     assert_reached(&paxos.notices, "Leader", notices);
@@ -141,7 +165,6 @@ fn every_step_corpus_reaches_all_notices_and_roles() {
     let contradicted = |label: &String| label.ends_with("Rejected Contradiction");
     assert!(paxos.notices.keys().any(contradicted), "{paxos:?}");
 
-    let tcc = run_corpus("tcc_step", tcc::fuzz::step);
     let notices = "Begun, Refused .., Accepted, Decided .., Forgotten, Stuck, HeuristicDamage ..";
     assert_reached(&tcc.notices, "Coordinator", notices);
     assert_reached(&tcc.roles, "Coordinator", "Collecting, Decided ..");
@@ -149,7 +172,6 @@ fn every_step_corpus_reaches_all_notices_and_roles() {
     assert_reached(&tcc.notices, "Service", "HeuristicDamage .., Refused .., Rejected ..");
     assert_reached(&tcc.roles, "Service", "InDoubt, InDoubt heuristic, Decided .., Stuck");
 
-    let saga = run_corpus("saga_step", saga::fuzz::step);
     let notices = "Accepted, Refused .., Call, CompensationStarted .., Stuck .., Ended .., Rejected ..";
     assert_reached(&saga.notices, "Orchestrator", notices);
     assert_reached(&saga.notices, "Orchestrator", "DefinitionMissing, Superseded");
@@ -157,7 +179,6 @@ fn every_step_corpus_reaches_all_notices_and_roles() {
     assert_reached(&saga.notices, "Service", "Do, Undo, Accepted, Refused .., Rejected ..");
     assert_reached(&saga.roles, "Service", "Doing, Done, Refused, Undoing, Undone");
 
-    let choreography = run_corpus("choreography_step", saga::fuzz::choreography::step);
     assert_reached(&choreography.notices, "Participant", notices);
     assert_reached(&choreography.notices, "Participant", "Forgotten");
     assert_reached(&choreography.roles, "Participant", "going forward, going back, ended");
@@ -169,15 +190,7 @@ fn every_step_corpus_reaches_all_notices_and_roles() {
 
 #[test]
 fn every_recovery_corpus_has_disks_that_recover() {
-    let runs: [(&str, Step); _] = [
-        ("raft_recovery", raft::fuzz::recovery),
-        ("commit_recovery", commit::fuzz::recovery),
-        ("tcc_recovery", tcc::fuzz::recovery),
-        ("paxos_recovery", commit::fuzz::paxos::recovery),
-        ("saga_recovery", saga::fuzz::recovery),
-        ("choreography_recovery", saga::fuzz::choreography::recovery),
-    ];
-    for (target, run) in runs {
+    for (target, run) in TALLIED_RECOVERIES {
         let tally = run_corpus(target, run);
         assert!(tally.steps > 10 && tally.durable > 0, "{target}: {tally:?}");
     }

@@ -43,6 +43,8 @@ pub(crate) trait Workload {
 
     /// The longest message of the transport.
     const MESSAGE_BYTES: usize;
+    /// Whether the machine may emit a longer one. It is then lost, and the cluster must settle all the same.
+    const MAY_EXCEED_MESSAGES: bool = false;
 
     fn cluster(&self) -> ClusterId;
 
@@ -293,6 +295,7 @@ impl<W: Workload> Cluster<W> {
                     self.notices += 1;
                     self.workload.on_notice(me, host.node.machine(), notice, now)?;
                 }
+                WireAction::Unsendable { .. } if W::MAY_EXCEED_MESSAGES => {}
                 WireAction::Unsendable { to, error } => {
                     return Err(format!("{me} cannot send to {to}: {error}"));
                 }

@@ -35,7 +35,7 @@ fn commit(bytes: &[u8]) -> Outcome {
 
 #[inline]
 fn paxos(bytes: &[u8]) -> Outcome {
-    check(PaxosCommitSpec { forgets: true, ..PaxosCommitSpec::new(1, 2, 2) }, bytes)
+    check(PaxosCommitSpec { forgets: true, ..PaxosCommitSpec::new(1, 3, 2) }, bytes)
 }
 
 /// Every renaming of the last world must have the same actions and successors.

@@ -60,6 +60,8 @@ impl Workload for Replicas {
     type Machine = Node;
 
     const MESSAGE_BYTES: usize = 512;
+    /// Until the first packet of a peer arrives, a node assumes that the peer cannot fetch chunks, and sends a change whole.
+    const MAY_EXCEED_MESSAGES: bool = true;
 
     fn cluster(&self) -> ClusterId {
         self.config.cluster

@@ -20,7 +20,9 @@ use crate::sharding::properties::{TILES, is_tiled};
 const ENDS: &str = "a move ends once its calls succeed";
 const SERVED: &str = "after a move, exactly the owner of a key accepts writes";
 
+/// The turns of both leaders in which a move must end. Each write during the move can add a chunk, which takes three calls.
 const HEALING_CALLS: usize = 200;
+const CALLS_A_WRITE: usize = 6;
 const MAX_COMMAND_BYTES: usize = 64;
 
 struct Fixture {
@@ -66,7 +68,7 @@ pub fn moves(bytes: &[u8]) -> Outcome {
         }
         ensure(is_tiled(&fixture.layout), TILES)?;
     }
-    for call in 0..HEALING_CALLS {
+    for call in 0..HEALING_CALLS + CALLS_A_WRITE * bytes.len() {
         fixture.lead(call % 2, Fate::Succeeds);
     }
     ensure(fixture.layout.moves().count() == 0, ENDS)?;
