@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::check::{Check, Level, Progress, Report, RunOptions, Violation};
-use crate::cli::verdict::Verdict;
 use crate::draw::Drawing;
 use crate::trace::Replayer;
+use crate::verdict::Verdict;
 
 const NO_STEP: &str = "VACUOUS: no step leads out of the initial state. Offer a request or set a timer, and raise the limits that are 0";
 
@@ -40,22 +40,18 @@ pub(crate) fn assert_holds(report: &Report, rules: Option<&dyn Replayer>) {
 /// The message with which a test fails, if it must.
 fn failure(report: &Report, rules: Option<&dyn Replayer>) -> Option<String> {
     if report.holds() {
-        return has_no_step(report).then(|| NO_STEP.to_owned());
+        return None;
     }
     let verdict = match Verdict::of(report) {
         Verdict::Incomplete => format!(
             "INCOMPLETE: the search stopped after {} states. Unless a panic stopped it, raise its limits, or make the world smaller",
             report.unique
         ),
+        Verdict::Vacuous if !report.properties.is_empty() => NO_STEP.to_owned(),
         verdict => verdict.text(),
     };
     let Some(violation) = &report.violation else { return Some(verdict) };
     Some(verdict + &trace_text(violation, rules.map(|rules| replayed(violation, rules))))
-}
-
-/// Whether the search of a world found nothing but initial states. A search of histories counts no states by depth.
-fn has_no_step(report: &Report) -> bool {
-    report.violation.is_none() && (report.unique == 0 || report.by_depth.len() == 1)
 }
 
 fn replayed(violation: &Violation, rules: &dyn Replayer) -> Result<Drawing, String> {

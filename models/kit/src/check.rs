@@ -136,7 +136,7 @@ pub struct Report {
 
 impl Report {
     /// Whether the search was complete, no property was violated, and every `sometimes` property was reached. A search that
-    /// stopped early does not hold, and neither does a check without properties. For a
+    /// stopped early does not hold, and neither does a check without properties or without steps. For a
     /// [counterexample](crate::counterexample): whether exactly the expected property was violated.
     #[must_use]
     pub fn holds(&self) -> bool {

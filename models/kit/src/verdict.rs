@@ -13,7 +13,7 @@ pub(crate) enum Verdict {
     NeverReached(&'static str),
     /// No violation, but not every state was expanded.
     Incomplete,
-    /// The check has no properties.
+    /// The check has no properties, or no step leads out of its initial state.
     Vacuous,
     /// A counterexample violated this property after this many steps, as it must.
     ExpectedViolation(&'static str, usize),
@@ -43,6 +43,8 @@ impl Verdict {
             _ if report.properties.is_empty() => Self::Vacuous,
             _ if !report.complete => Self::Incomplete,
             Some(property) => Self::NeverReached(property.name),
+            // A search of histories counts no states by depth.
+            None if report.unique == 0 || report.by_depth.len() == 1 => Self::Vacuous,
             None => Self::Holds,
         }
     }
@@ -54,7 +56,7 @@ impl Verdict {
             Self::Violated(property) => format!("VIOLATED: {property}"),
             Self::NeverReached(property) => format!("NEVER REACHED: {property}"),
             Self::Incomplete => "holds so far".to_owned(),
-            Self::Vacuous => "VACUOUS: it has no properties".to_owned(),
+            Self::Vacuous => "VACUOUS: it has no properties, or no steps".to_owned(),
             Self::ExpectedViolation(property, steps) => {
                 let unit = if steps == 1 { "step" } else { "steps" };
                 format!("violated, as expected: {property}, in {steps} {unit}")

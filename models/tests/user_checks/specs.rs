@@ -45,6 +45,7 @@ fn a_world_in_which_nothing_happens_fails() {
         explore::run(Rules::new(workflow(Vec::new()), nothing), &RunOptions::default(), &Progress::default());
     // As in a spec without a `sometimes` property.
     report.properties.retain(|property| property.holds);
+    assert!(!report.holds());
     report.assert_holds();
 }
 

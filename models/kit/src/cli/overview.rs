@@ -322,7 +322,10 @@ fn failures(report: &Report) -> Vec<String> {
         Verdict::NotViolated(property) => {
             vec![format!("NOT VIOLATED: {world}: this counterexample must violate \"{property}\"")]
         }
-        Verdict::Vacuous => vec![format!("VACUOUS: {world} has no properties")],
+        Verdict::Vacuous if report.properties.is_empty() => {
+            vec![format!("VACUOUS: {world} has no properties")]
+        }
+        Verdict::Vacuous => vec![format!("VACUOUS: no step leads out of the initial state of {world}")],
         Verdict::NeverReached(_) => {
             let unreached = report
                 .properties

@@ -155,10 +155,6 @@ impl<S: Simulated> Simulation for Seeds<S> {
         self.spec(seed).must_reach().iter().map(|(name, _)| *name).collect()
     }
 
-    fn must_reach(&self, seed: u64) -> Vec<&'static str> {
-        self.spec(seed).must_reach().iter().map(|(name, _)| *name).collect()
-    }
-
     fn replayer(&self, parameters: serde_json::Value) -> Result<Box<dyn Replayer>, serde_json::Error> {
         Ok(Box::new(rules(serde_json::from_value::<S>(parameters)?)))
     }
