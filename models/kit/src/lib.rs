@@ -33,7 +33,6 @@ pub mod cli;
 #[cfg(not(feature = "cli"))]
 pub mod cli {
     pub use crate::registry::{MutantConfig, Registry};
-    pub(crate) use crate::verdict;
 }
 pub mod counterexample;
 pub mod coverage;
