@@ -37,7 +37,7 @@ pub(super) const ALL: &[Feature<RaftSpec>] = &[
     }),
     ("a snapshot is installed while the leader changes the members", |world| {
         leader(world).is_some_and(|raft| raft.is_changing_members())
-            && world.nodes().iter().any(is_installing)
+            && world.nodes().iter().any(|node| is_installing(node))
     }),
 ];
 
