@@ -15,13 +15,13 @@ use quorate_check::node::Node;
 use quorate_check::simulate::{Feature, to_usize};
 use quorate_check::world::World;
 
-/// How many of a thousand runs with four or five fixed voters are aimed instead.
+/// How many of a thousand runs with four or five voters are aimed instead.
 pub(super) const AIMED_PER_MILLE: u32 = 500;
 /// How many of a thousand draws of an aimed run yield an ordinary request, and the most requests of such a run.
-pub(super) const ORDINARY_PER_MILLE: u32 = 100;
+pub(super) const ORDINARY_PER_MILLE: u32 = 25;
 pub(super) const REQUESTS: u64 = 180;
 /// The least number of draws in each interval between two heartbeats.
-pub(super) const DRAWS_PER_HEARTBEAT: u32 = 2;
+pub(super) const DRAWS_PER_HEARTBEAT: u32 = 4;
 
 /// Each state lasts from a step of a follower until the records of that step are durable.
 pub(super) const ALL: &[Feature<RaftSpec>] = &[

@@ -154,7 +154,7 @@ pub(super) fn all(spec: &ReplicatedSpec) -> Vec<Property<ReplicatedSpec>> {
 
 /// The observed properties, each with whether the requests and the checks of `spec` can violate it.
 fn observed(spec: &ReplicatedSpec) -> Vec<(bool, &'static str)> {
-    use super::spec::Call::{InFirstTerm, Numbered, Read, ReadCaughtUp, Seal};
+    use super::spec::Call::{InFirstTerm, Read, ReadCaughtUp, Seal};
     // A simulation has no script, and draws its requests.
     let is_drawn = spec.script.is_empty();
     let has = |is_it: fn(&super::spec::Call) -> bool| spec.script.iter().any(|(_, call)| is_it(call));
@@ -166,7 +166,7 @@ fn observed(spec: &ReplicatedSpec) -> Vec<(bool, &'static str)> {
         (true, NO_ALARM),
         (true, INVARIANTS),
         (is_drawn || has(|call| matches!(call, Read)), READS),
-        (is_drawn || has_client || has(|call| matches!(call, Numbered { .. })), RETAINED),
+        (true, RETAINED),
         (is_drawn || has(|call| matches!(call, InFirstTerm)), IN_TERM),
         (seals, COVERED),
         (seals, PAGES),
