@@ -106,10 +106,10 @@ impl Reference {
             BoardOp::Steps(ListOp::Push(value)) => self.steps.push(value),
             BoardOp::Steps(ListOp::Insert(at, value)) => self.steps.insert(at, value),
             BoardOp::Steps(ListOp::InsertBefore(item, value)) => {
-                self.steps.insert(list.index_of(item)?, value)
+                self.steps.insert(list.index_of(item)?, value);
             }
             BoardOp::Steps(ListOp::InsertAfter(item, value)) => {
-                self.steps.insert(list.index_of(item)? + 1, value)
+                self.steps.insert(list.index_of(item)? + 1, value);
             }
             BoardOp::Steps(ListOp::Remove(at)) => _ = self.steps.remove(at),
             BoardOp::Steps(ListOp::RemoveItem(item)) => _ = self.steps.remove(list.index_of(item)?),

@@ -103,7 +103,7 @@ fn back_up(replica: &Node, plan: Plan) -> Result<(Vec<u8>, BackupSummary), Backu
         match writer.next_step(&replica.status())? {
             BackupStep::Write(bytes) => file.extend(bytes),
             BackupStep::ReadPage(number) => {
-                writer.add_page(page(replica.state().1.sealed[to_usize(number)]).into())
+                writer.add_page(page(replica.state().1.sealed[to_usize(number)]).into());
             }
             BackupStep::Done(summary) => return Ok((file, summary)),
         }

@@ -224,7 +224,7 @@ impl Service {
     fn on_success(&mut self, purpose: Purpose, notice: Notice, now: Time) -> Checked {
         match (purpose, notice) {
             (Purpose::Session, Notice::SessionOpened { session, .. }) => {
-                self.client.on_opened(Ok(session), now)
+                self.client.on_opened(Ok(session), now);
             }
             (Purpose::Page(index), Notice::Page { data, .. }) => ensure(*data == *page(index), PAGE)?,
             (
