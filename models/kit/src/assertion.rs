@@ -8,8 +8,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::check::{Check, Level, Progress, Report, RunOptions, Violation};
 use crate::draw::Drawing;
+use crate::panics::take_suppressed;
 use crate::trace::Replayer;
 use crate::verdict::Verdict;
+use crate::world::STEPS_NEVER_PANIC;
 
 const NO_STEP: &str = "VACUOUS: no step leads out of the initial state. Offer a request or set a timer, and raise the limits that are 0";
 
@@ -51,7 +53,11 @@ fn failure(report: &Report, rules: Option<&dyn Replayer>) -> Option<String> {
         verdict => verdict.text(),
     };
     let Some(violation) = &report.violation else { return Some(verdict) };
-    Some(verdict + &trace_text(violation, rules.map(|rules| replayed(violation, rules))))
+    let drawing = rules.map(|rules| replayed(violation, rules));
+    // The trace was replayed on this thread, so its step has panicked here last.
+    let panic = take_suppressed().filter(|_| violation.property == STEPS_NEVER_PANIC);
+    let cause = panic.map(|panic| format!("\nthe last step {panic}")).unwrap_or_default();
+    Some(verdict + &cause + &trace_text(violation, drawing))
 }
 
 fn replayed(violation: &Violation, rules: &dyn Replayer) -> Result<Drawing, String> {

@@ -208,10 +208,12 @@ pub fn run<S: Spec>(rules: Rules<S>, options: &RunOptions, progress: &Progress) 
     run_search(Arc::new(rules), Explorer::Builtin, &header, options, progress)
 }
 
-/// Explores every state of `spec` within `limits`, and fails a test unless all its properties hold.
+/// Explores every state of `spec` within `limits`, and fails a test unless all of [`Spec::properties`] hold.
+///
+/// It does not check liveness: call `assert_holds` of a [`LivenessCheck`](crate::liveness::LivenessCheck) as a `dyn Check`.
 ///
 /// # Panics
-/// If a property is violated, a `sometimes` property is never reached, or the spec has no properties. For a violation, the
+/// If a property is violated, a `sometimes` property is never reached, or no step is possible. For a violation, the
 /// message has a shortest trace in words, the machines at its end, and the path of a drawing in the temporary directory.
 #[track_caller]
 pub fn assert_holds<S: Spec>(spec: S, limits: Limits) {

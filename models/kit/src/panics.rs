@@ -7,6 +7,12 @@ use std::sync::Once;
 
 thread_local! {
     static QUIET: Cell<bool> = const { Cell::new(false) };
+    static SUPPRESSED: Cell<Option<String>> = const { Cell::new(None) };
+}
+
+/// Takes the place and the message of this thread's last suppressed panic.
+pub(crate) fn take_suppressed() -> Option<String> {
+    SUPPRESSED.take()
 }
 
 /// Returns the result of `task`, or `None` if it panics.
@@ -25,7 +31,9 @@ fn silence() -> bool {
     HOOK.call_once(|| {
         let before = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |info| {
-            if !QUIET.get() {
+            if QUIET.get() {
+                SUPPRESSED.set(Some(info.to_string()));
+            } else {
                 before(info);
             }
         }));

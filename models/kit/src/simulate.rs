@@ -136,9 +136,9 @@ pub trait Simulated: Spec + Data {
     /// States that a campaign must reach, such as three features at once. Their names differ from those of the
     /// properties. Parameters that rule a state out may omit it.
     ///
-    /// [`Report::reached`] counts the seeds that reached each. A campaign of at least 100 seeds with at least 5,000
-    /// events each does not pass if none did ([`Report::missed`]). A smaller one, such as the replay of one seed, only
-    /// counts. So aim at a state until several seeds of a hundred reach it.
+    /// [`Report::reached`] counts the seeds that reached each. If at least 100 seeds of at least 5,000 events list a
+    /// state and none reaches it, the campaign does not pass ([`Report::missed`]). A smaller one, such as the replay of one
+    /// seed, only counts. So aim at a state until several of a hundred such seeds reach it.
     fn must_reach(&self) -> &[Feature<Self>] {
         &[]
     }

@@ -1,6 +1,7 @@
 //! State machines that a user checks from a list of commands.
 
 use std::collections::{BTreeSet, HashSet};
+use std::hash::{Hash, Hasher};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -132,4 +133,61 @@ fn a_command_that_reads_back_differently_is_found() {
 #[should_panic(expected = "NEVER REACHED: a call reaches the service")]
 fn a_check_without_commands_fails() {
     check_commands(Raffle::default(), []).assert_holds();
+}
+
+/// `apply` returns nothing unless it draws, so only a query would miss a guest.
+#[derive(Clone, Debug, Default)]
+struct Guests<const HAS_SNAPSHOT: bool>(HashSet<u64>);
+
+impl<const HAS_SNAPSHOT: bool> Hash for Guests<HAS_SNAPSHOT> {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.0.iter().collect::<BTreeSet<_>>().hash(hasher);
+    }
+}
+
+impl<const HAS_SNAPSHOT: bool> StateMachine for Guests<HAS_SNAPSHOT> {
+    type Command = Command;
+    type Response = Option<u64>;
+    type Query = u64;
+    type Answer = bool;
+    type Snapshot = BTreeSet<u64>;
+
+    fn apply(&mut self, _: Index, command: Command) -> Option<u64> {
+        match command {
+            Command::Enter(who) => _ = self.0.insert(who),
+            Command::Draw => return self.0.iter().next().copied(),
+            Command::Whisper(_) => panic!("a guest whispers"),
+        }
+        None
+    }
+
+    fn query(&self, who: u64) -> bool {
+        self.0.contains(&who)
+    }
+
+    fn snapshot(&self) -> BTreeSet<u64> {
+        self.0.iter().copied().filter(|_| HAS_SNAPSHOT).collect()
+    }
+
+    fn restore(&mut self, who: u64) {
+        self.0.insert(who);
+    }
+}
+
+#[test]
+fn a_snapshot_that_only_queries_would_miss_is_found() {
+    let check = || assert_commands_hold(Guests::<false>::default(), [Command::Enter(1)]);
+    assert_explained(check, &[SNAPSHOTS_PRESERVE_BEHAVIOUR, "restored: Guests({})"]);
+}
+
+#[test]
+fn the_order_of_a_hashed_set_in_the_state_is_found() {
+    let report = check_commands(Guests::<true>::default(), COMMANDS);
+    assert_eq!(report.violation.unwrap().property, DETERMINISTIC);
+}
+
+#[test]
+#[should_panic(expected = "a guest whispers")]
+fn a_panic_is_reported_with_its_message() {
+    assert_commands_hold(Guests::<true>::default(), [Command::Whisper(0)]);
 }

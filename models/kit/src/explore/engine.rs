@@ -40,11 +40,16 @@ pub(super) fn explore(rules: Arc<dyn AnyRules>, options: &RunOptions, progress: 
     let failure = checker.model().properties().into_iter().find_map(|property| {
         property.expectation.discovery_is_failure().then(|| discoveries.remove(property.name)).flatten()
     });
+    // Stateright has one discovery for all properties of a name.
+    let is_reached = |(index, (name, _))| {
+        let found = discoveries.get(name).map(|path| &path.last_state().world);
+        found.is_some_and(|world| rules.predicate(index, world) == Some(true))
+    };
     Explored {
         counts: Count { expanded: unique, states: checker.state_count() as u64, ..counted },
         stopped,
         coverage,
-        reached: rules.properties().map(|(name, _)| discoveries.contains_key(name)).collect(),
+        reached: rules.properties().enumerate().map(is_reached).collect(),
         violating_path: failure.and_then(|path| indices(&*rules, &path.into_vec())),
         usage: crate::usage::Usage::now(),
     }

@@ -25,7 +25,7 @@ pub struct FoundWorld {
     pub(super) fingerprint: u64,
     /// The length of the path by which the world was found.
     depth: u32,
-    world: Arc<AnyWorld>,
+    pub(super) world: Arc<AnyWorld>,
 }
 
 impl FoundWorld {

@@ -20,7 +20,7 @@ pub const UNREACHED_SEEDS_MIN: u64 = 1_000;
 /// The minimum number of events of each of these [`UNREACHED_SEEDS_MIN`] seeds.
 pub const UNREACHED_EVENTS_MIN: u64 = 1_000;
 
-/// The number of seeds from which a campaign must reach every required state. With fewer, a miss may be chance.
+/// A campaign must reach a required state once this many of its seeds list it. With fewer, a miss may be chance.
 const REQUIRED_SEEDS_MIN: u64 = 100;
 /// The minimum number of events of each of these seeds.
 const REQUIRED_EVENTS_MIN: u64 = 5_000;
@@ -120,15 +120,16 @@ impl Report {
         missing.map(|(name, _)| *name).collect()
     }
 
-    /// The states of [`Simulated::must_reach`](super::Simulated::must_reach) that no seed of `campaign` reached. Empty if
-    /// fewer than 100 seeds were completed, or if they had fewer than 5,000 events each.
+    /// The states of [`Simulated::must_reach`](super::Simulated::must_reach) that no seed of `campaign` reached, although
+    /// at least 100 completed seeds list them. Empty if the seeds had fewer than 5,000 events each.
     #[must_use]
     pub fn missed(&self, simulation: &dyn Simulation, campaign: &Campaign) -> Vec<&'static str> {
-        if self.seeds < REQUIRED_SEEDS_MIN || campaign.options.events < REQUIRED_EVENTS_MIN {
+        if campaign.options.events < REQUIRED_EVENTS_MIN {
             return Vec::new();
         }
         let required = self.required(simulation, campaign).into_iter();
-        required.filter(|(_, reached)| reached.seeds == 0).map(|(name, _)| name).collect()
+        let missed = required.filter(|(_, reached)| reached.of >= REQUIRED_SEEDS_MIN && reached.seeds == 0);
+        missed.map(|(name, _)| name).collect()
     }
 
     /// The part of [`Self::reached`] that counts required states.

@@ -6,7 +6,8 @@ use quorate::wire::Encoding;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Client, Entry, Model, Property, Reply, Scope, VALUES_READ_BACK, Value};
+use super::determinism::REPETITIONS;
+use super::{Client, DETERMINISTIC, Entry, Model, Property, Reply, Scope, VALUES_READ_BACK, Value};
 use crate::hash::fingerprint;
 use crate::simulate::Rng;
 use crate::spec::ensure;
@@ -34,7 +35,7 @@ impl<S: StateMachine> Commands<S> {
 
 /// One client, and one step of the log's time.
 pub(super) fn scope() -> Scope {
-    Scope::new(1).ticks(1)
+    Scope { restores_exactly: true, ..Scope::new(1).ticks(1) }
 }
 
 impl<S> Model for Commands<S>
@@ -69,9 +70,16 @@ where
         self.empty.clone()
     }
 
-    fn observe((): &mut (), _before: &S, entry: Entry<'_, S>, _after: &S) -> Result<(), &'static str> {
-        let Entry::Command { command, response, .. } = entry else { return Ok(()) };
-        ensure(reads_back(S::ENCODING, command) && reads_back(S::ENCODING, response), VALUES_READ_BACK)
+    fn observe((): &mut (), before: &S, entry: Entry<'_, S>, after: &S) -> Result<(), &'static str> {
+        let Entry::Command { index, command, response } = entry else { return Ok(()) };
+        ensure(reads_back(S::ENCODING, command) && reads_back(S::ENCODING, response), VALUES_READ_BACK)?;
+        let expected = fingerprint(&(response, after));
+        for mut replica in (0..REPETITIONS).map_while(|_| rebuilt(before)) {
+            let response = replica.apply(index, command.clone());
+            while replica.take_page().is_some() {}
+            ensure(fingerprint(&(&response, &replica)) == expected, DETERMINISTIC)?;
+        }
+        Ok(())
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
@@ -81,6 +89,17 @@ where
     fn sampled(_rng: &mut Rng) -> (Self, Scope) {
         (Self::new(S::default(), Vec::new()), scope())
     }
+}
+
+/// An equal state as another replica builds it. A clone would not do: it retains the order of a `HashMap`.
+fn rebuilt<S: StateMachine + Value>(state: &S) -> Option<S> {
+    let mut replica = state.empty();
+    replica.set_version(S::VERSION);
+    for part in state.snapshot() {
+        let bytes = S::ENCODING.encode(&part).ok()?;
+        replica.restore(Encoding::decode(&bytes).ok()?);
+    }
+    (fingerprint(&replica) == fingerprint(state)).then_some(replica)
 }
 
 fn reads_back<T: Value + Serialize + DeserializeOwned>(encoding: Encoding, value: &T) -> bool {

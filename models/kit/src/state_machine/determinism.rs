@@ -19,7 +19,7 @@ use crate::panics::catch_panic;
 /// The most transitions that are retained for the later repetition.
 const RETAINED_MAX: usize = 1 << 14;
 /// A choice between two results survives this many repetitions with a probability of 1 in 65,536.
-const REPETITIONS: usize = 16;
+pub(super) const REPETITIONS: usize = 16;
 /// After this time, a clock that counts whole seconds has moved.
 const CLOCK_STEP: Duration = Duration::from_millis(1001);
 

@@ -103,6 +103,7 @@ impl Log {
 
     fn compare_twin(&mut self, model: &Definition) -> Checked {
         self.twin.take_if(|twin| *twin == self.state);
+        ensure(self.twin.is_none() || !model.scope.restores_exactly, SNAPSHOTS_PRESERVE_BEHAVIOUR)?;
         let agrees = |twin| model.code.surface(twin) == model.code.surface(&self.state);
         ensure(self.twin.as_ref().is_none_or(agrees), SNAPSHOTS_PRESERVE_BEHAVIOUR)
     }

@@ -20,6 +20,8 @@ pub struct Scope {
     pub(super) in_flight: u32,
     pub(super) faults: Faults,
     pub(super) goals: Option<Vec<&'static str>>,
+    /// Whether a restored snapshot must have the hash of the original. Without queries, a missing field may show nowhere else.
+    pub(super) restores_exactly: bool,
 }
 
 /// How many faults of each kind may still happen.
@@ -35,7 +37,8 @@ impl Scope {
     /// A scope with clients numbered from 0, in which no time passes and nothing fails.
     pub fn new(clients: usize) -> Self {
         let (tick, faults) = (Duration::from_secs(1), Faults::default());
-        Self { clients, tick, ticks: 0, drift: 0, lag: 0, in_flight: 4, faults, goals: None }
+        let (goals, restores_exactly) = (None, false);
+        Self { clients, tick, ticks: 0, drift: 0, lag: 0, in_flight: 4, faults, goals, restores_exactly }
     }
 
     /// The step of a clock; 1 s by default. In a simulation, a leader election takes about as long.
