@@ -1,4 +1,5 @@
 //! State machines that a user checks from a list of commands.
+#![allow(clippy::disallowed_methods, reason = "the order of a hashed set is the planted mistake")]
 
 use std::collections::{BTreeSet, HashSet};
 use std::hash::{Hash, Hasher};
