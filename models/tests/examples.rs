@@ -30,6 +30,7 @@ use token_ring_extended::{COMES_ROUND, ONE_WORKS};
 const BANK: &str = include_str!("../examples/bank.rs");
 const TOKEN_RING: &str = include_str!("../examples/token_ring.rs");
 const TOKEN_RING_EXTENDED: &str = include_str!("../examples/token_ring_extended.rs");
+const PLANS: &str = include_str!("../../examples/order_saga/tests/plans.rs");
 const GUIDE: &str = include_str!("../../docs/checking.md");
 
 /// Runs a command line. Returns the exit status and the output.
@@ -169,7 +170,7 @@ fn code_quoted_in_the_guide_is_in_the_examples() {
     for block in GUIDE.split("```rust,ignore\n").skip(1) {
         let (code, _) = block.split_once("```").expect("the code block is closed");
         assert!(
-            [TOKEN_RING, TOKEN_RING_EXTENDED, BANK]
+            [TOKEN_RING, TOKEN_RING_EXTENDED, BANK, PLANS]
                 .iter()
                 .any(|example| unindented(example).contains(unindented(code).trim())),
             "no example contains this code:\n{code}"

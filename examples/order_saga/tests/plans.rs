@@ -55,13 +55,6 @@ fn only_paid_goods_are_shipped() {
 }
 
 #[test]
-fn the_manual_has_the_same_test() {
-    let (_, rest) = include_str!("plans.rs").split_once("#[test]").unwrap();
-    let (first_test, _) = rest.split_once("\n\n").unwrap();
-    assert!(include_str!("../../../docs/checking.md").contains(first_test), "{first_test}");
-}
-
-#[test]
 fn a_plan_holds_on_both_engines() {
     check_payment(&order()).max_attempts(2).max_crashes(0).assert_holds();
     check_payment(&order()).max_crashes(0).with_stateright().assert_holds();
