@@ -114,10 +114,20 @@ fn submit(layout: &mut Layout, goals: &Goals, most: usize) -> Result<usize, Stri
             let destination = members(layout, *to);
             let is_large_enough = destination.len() >= members(layout, *from).len();
             ensure(is_large_enough && destination.iter().all(|node| is_up(layout, *node)), DESTINATION)?;
-            ensure(layout.moves().count() <= goals.max_moves, MOVES)?;
+            ensure(active_moves(layout) <= goals.max_moves, MOVES)?;
         }
     }
     Ok(changes.len())
+}
+
+/// A move that waits for a group without a majority does not count: it would otherwise block every repair.
+fn active_moves(layout: &Layout) -> usize {
+    let has_majority = |group: GroupId| {
+        let members = members(layout, group);
+        let running = members.iter().filter(|id| layout.node(**id).is_some_and(|node| !node.is_down));
+        2 * running.count() > members.len()
+    };
+    layout.moves().filter(|it| it.from.into_iter().chain([it.to]).all(has_majority)).count()
 }
 
 fn finish(layout: &mut Layout, shard_move: &ShardMove, completes: bool) -> Checked {
