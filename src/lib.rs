@@ -7,7 +7,9 @@
 //! clock (*sans-I/O*). A [`node`] runs it in your event loop, on any runtime, and decides when each effect may leave.
 //!
 //! [`Machine::stepped`](machine::Machine::stepped) is the pure form, `let (next, effects) = machine.stepped(..)`.
-//! [`Machine::step`](machine::Machine::step) does the same in place. The manual is in the folder `docs/` of the source.
+//! [`Machine::step`](machine::Machine::step) does the same in place.
+#![cfg_attr(feature = "manual", doc = "Begin with the [tutorial](manual::tutorial), or look a task up in the [manual].")]
+#![cfg_attr(not(feature = "manual"), doc = "The feature `manual` adds the tutorial and the guides to these pages.")]
 //!
 //! # Find a module
 //! | for | see |
@@ -185,6 +187,7 @@
 //!   dependency. Needs the standard library.
 //! - `check`: `id::Permute`, the renaming of nodes for symmetry reduction. Only for the package `quorate-check` and for
 //!   tests.
+//! - `manual`: the manual, as a module of this documentation. It adds no code to a program.
 #![cfg_attr(not(any(test, feature = "driver")), no_std)]
 #![cfg_attr(
     not(all(
@@ -198,6 +201,8 @@
     )),
     allow(rustdoc::broken_intra_doc_links, reason = "the documentation links to all families of protocols")
 )]
+// Labels each item with the features that it needs.
+#![cfg_attr(docsrs, feature(doc_cfg))]
 #![forbid(unsafe_code)]
 
 #[cfg(feature = "driver")]
@@ -205,6 +210,9 @@ extern crate alloc;
 
 #[cfg(feature = "driver")]
 pub mod driver;
+#[cfg(all(doc, not(doctest), feature = "manual"))]
+pub mod manual;
+pub mod prelude;
 #[cfg(feature = "testing")]
 pub mod testing;
 

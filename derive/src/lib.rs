@@ -4,6 +4,8 @@
 //! feature `derive`, and `quorate::id::Permute` with its feature `check`.
 
 mod fields;
+#[cfg(feature = "manual")]
+mod manual;
 
 use proc_macro2::{Ident, TokenStream, TokenTree};
 use quote::{ToTokens as _, format_ident, quote};
@@ -31,6 +33,16 @@ pub fn derive_fields(input: proc_macro::TokenStream) -> proc_macro::TokenStream 
 pub fn derive_permute(input: proc_macro::TokenStream) -> proc_macro::TokenStream {
     let input = parse_macro_input!(input as DeriveInput);
     implement(input).unwrap_or_else(|error| error.to_compile_error()).into()
+}
+
+/// Defines a module for each page in the folder `docs` of the calling package. Only for the documentation of `quorate`.
+#[cfg(feature = "manual")]
+#[doc(hidden)]
+#[proc_macro]
+pub fn manual(_input: proc_macro::TokenStream) -> proc_macro::TokenStream {
+    let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default();
+    let folder = std::path::Path::new(&package).join("docs");
+    manual::modules(&folder).unwrap_or_else(|error| quote!(::core::compile_error!(#error);)).into()
 }
 
 fn implement(input: DeriveInput) -> Result<TokenStream> {

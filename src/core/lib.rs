@@ -15,6 +15,8 @@
     )),
     allow(rustdoc::broken_intra_doc_links, reason = "the documentation links to all families of protocols")
 )]
+// Labels each item with the features that it needs.
+#![cfg_attr(docsrs, feature(doc_cfg))]
 #![forbid(unsafe_code)]
 
 extern crate alloc;

@@ -10,7 +10,7 @@
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "`wait_for` polls real nodes")]
 
 // Part: state machine
-use quorate::{raft::Index, replicated::StateMachine, wire::Encoding};
+use quorate::prelude::*;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Default, Hash, Serialize, Deserialize)]
@@ -67,9 +67,6 @@ impl StateMachine for Shop {
 }
 
 // Part: lab
-use quorate::driver::service::{Service, Setup};
-use quorate::id::{ClusterId, NodeId};
-use quorate::time::Delay;
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -139,8 +136,7 @@ pub fn wait_for<T>(mut check: impl FnMut() -> Option<T>) -> T {
 // Part: second release
 pub mod release2 {
     use super::{Lab, Response, Result};
-    use quorate::driver::service::{Service, Setup};
-    use quorate::{raft::Index, replicated::StateMachine, wire::Encoding};
+    use quorate::prelude::*;
     use serde::{Deserialize, Serialize};
 
     #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -1,0 +1,16 @@
+//! The manual: a tutorial, a guide for each family of protocols, and runbooks for operators.
+//!
+//! | to | read |
+//! |---|---|
+//! | build a first service | [`tutorial`], then [`service`] |
+//! | learn the model and its terms | [`concepts`], [`glossary`] |
+//! | understand the protocols | [`raft`], [`how_it_works`] |
+//! | run a machine on your own runtime | [`event_loop`], [`backups`] |
+//! | test your application | [`simulation`], [`checking`], [`fuzzing`] |
+//! | run a cluster | [`operating`], [`commands`], [`network`], [`upgrading`] |
+//! | find the cause of a symptom | [`faq`] |
+//! | judge the evidence | [`verification`], [`promises`], [`benchmarks`] |
+//!
+//! The same pages are in the folder `docs/` of the repository.
+
+quorate_derive::manual!();
