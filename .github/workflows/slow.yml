@@ -21,7 +21,7 @@ jobs:
           - python3 .ci/reverts
           - cargo chaos
           - bash tests/loom/run
-          - cargo install --locked --debug cargo-hack && bash .ci/run combinations
+          - bash .ci/run combinations
           - cargo test --manifest-path examples/Cargo.toml -p harness -p quorate-peers -p quorate-crdt-benches
           - cargo test --workspace --bench steps
           - cargo run --manifest-path examples/http_client/Cargo.toml -- chart.svg
