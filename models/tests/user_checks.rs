@@ -1,6 +1,7 @@
 //! A check that explored nothing, or not everything, never reads as a pass; and a failure can be read.
 
 mod configurations;
+mod expiries;
 mod fuzzing;
 mod records;
 mod replicas;

@@ -87,7 +87,8 @@ pub fn check<M: Model>(model: M, scope: Scope) -> Report {
 /// Checks a state machine without a model of its clients: determinism, snapshots, and the encodings of commands and responses.
 ///
 /// It applies each prefix of `commands` to `empty`, followed by any two commands of the list. A snapshot may be restored between any
-/// two of them, and a second of log time may pass. The restored state must have the hash of the original, so leave caches out of
+/// two of them, and a second of log time may pass. After each command, copies of the state also advance to their next three
+/// deadlines. The restored state must have the hash of the original, so leave caches out of
 /// `Hash`. Queries are not checked: they need a [`Model`]. In a test, call [`assert_commands_hold`], which also draws a violation.
 #[must_use]
 pub fn check_commands<S>(empty: S, commands: impl IntoIterator<Item = S::Command>) -> Report

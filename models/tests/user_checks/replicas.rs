@@ -86,6 +86,10 @@ impl StateMachine for Raffle {
     fn restore(&mut self, part: (BTreeSet<u64>, bool)) {
         (self.entrants, self.is_drawn) = part;
     }
+
+    fn empty(&self) -> Self {
+        Self { bug: self.bug, ..Self::default() }
+    }
 }
 
 const COMMANDS: [Command; 3] = [Command::Enter(1), Command::Enter(2), Command::Draw];

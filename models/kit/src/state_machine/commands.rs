@@ -1,5 +1,6 @@
 //! The model of a state machine for which a user supplies only a list of commands.
 
+use quorate::raft::Index;
 use quorate::replicated::StateMachine;
 use quorate::time::Time;
 use quorate::wire::Encoding;
@@ -14,6 +15,10 @@ use crate::spec::ensure;
 
 /// How many commands of any choice follow a prefix of the list.
 const FREE_COMMANDS: u8 = 2;
+/// How many deadlines pass after each entry. A state with a periodic deadline has no last one.
+const FOLLOWED_DEADLINES: u64 = 3;
+/// A property. Its trace ends before the deadline.
+const DEADLINES_ARE_DETERMINISTIC: &str = "advance is deterministic at the next deadlines";
 
 /// One client sends a prefix of the list, and then a few of its commands in any order.
 #[derive(Clone, Debug, Hash)]
@@ -70,25 +75,58 @@ where
         self.empty.clone()
     }
 
-    fn observe((): &mut (), before: &S, entry: Entry<'_, S>, after: &S) -> Result<(), &'static str> {
-        let Entry::Command { index, command, response } = entry else { return Ok(()) };
-        ensure(reads_back(S::ENCODING, command) && reads_back(S::ENCODING, response), VALUES_READ_BACK)?;
-        let expected = fingerprint(&(response, after));
+    fn observe((): &mut (), before: &S, entry: Entry<'_, S>, _after: &S) -> Result<(), &'static str> {
+        let index = match entry {
+            Entry::Command { index, command, response } => {
+                let is_read_back = reads_back(S::ENCODING, command) && reads_back(S::ENCODING, response);
+                ensure(is_read_back, VALUES_READ_BACK)?;
+                index
+            }
+            Entry::Advance { index, .. } => index,
+            Entry::Restored { .. } => return Ok(()),
+        };
+        let mut original = before.clone();
+        let outcome = applied(&mut original, &entry);
+        let expiries = expired(original, index);
+        // A state that cannot be rebuilt is reported when the world restores its snapshot.
         for mut replica in (0..REPETITIONS).map_while(|_| rebuilt(before)) {
-            let response = replica.apply(index, command.clone());
-            while replica.take_page().is_some() {}
-            ensure(fingerprint(&(&response, &replica)) == expected, DETERMINISTIC)?;
+            ensure(applied(&mut replica, &entry) == outcome, DETERMINISTIC)?;
+            ensure(expired(replica, index) == expiries, DEADLINES_ARE_DETERMINISTIC)?;
         }
         Ok(())
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        vec![Property::observed(VALUES_READ_BACK)]
+        vec![Property::observed(VALUES_READ_BACK), Property::observed(DEADLINES_ARE_DETERMINISTIC)]
     }
 
     fn sampled(_rng: &mut Rng) -> (Self, Scope) {
         (Self::new(S::default(), Vec::new()), scope())
     }
+}
+
+/// Applies `entry`, and returns a hash of everything on which replicas must agree.
+fn applied<S: StateMachine<Command: Value, Response: Value> + Value>(
+    state: &mut S,
+    entry: &Entry<'_, S>,
+) -> u64 {
+    let mut response = None;
+    match *entry {
+        Entry::Command { index, command, .. } => response = Some(state.apply(index, command.clone())),
+        Entry::Advance { index, elapsed } => state.advance(index, elapsed),
+        Entry::Restored { from, to } => state.index_jumped(from, to),
+    }
+    let pages: Vec<_> = std::iter::from_fn(|| state.take_page()).collect();
+    fingerprint(&(response, pages, state.digest(), state.next_deadline(), &*state))
+}
+
+/// The hashes of the advances to the next deadlines. The time of the world does not reach those that are far away.
+fn expired<S: StateMachine<Command: Value, Response: Value> + Value>(mut state: S, last: Index) -> Vec<u64> {
+    let advances = (1..=FOLLOWED_DEADLINES).map_while(|number| {
+        let entry = Entry::Advance { index: Index(last.0 + number), elapsed: state.next_deadline()? };
+        Some(applied(&mut state, &entry))
+    });
+    advances.collect()
 }
 
 /// An equal state as another replica builds it. A clone would not do: it retains the order of a `HashMap`.

@@ -123,6 +123,6 @@ impl Log {
 
 /// `state` after a round trip through the bytes of its snapshot.
 fn copy(model: &Definition, state: &Erased) -> Checked<Erased> {
-    let copy = || model.code.restore(&model.empty, &model.code.snapshot(state)?);
+    let copy = || model.code.restore(&model.blank, &model.code.snapshot(state)?);
     model.cached(("copy", state), copy).ok_or(SNAPSHOTS_PRESERVE_BEHAVIOUR)
 }

@@ -30,6 +30,8 @@ pub(super) struct Definition {
     pub(super) scope: Scope,
     pub(super) model: Erased,
     pub(super) empty: Erased,
+    /// The state into which a snapshot is restored.
+    pub(super) blank: Erased,
     pub(super) ghost: Erased,
     pub(super) prepared: Vec<Erased>,
     pub(super) observed: Vec<&'static str>,
@@ -166,10 +168,17 @@ pub(super) fn define<M: Model>(model: M, scope: Scope) -> Definition {
     }
     let mut empty = model.empty();
     empty.set_version(M::State::VERSION);
+    let mut blank = empty.clone();
+    if scope.restores_exactly {
+        // As a replica does. The default of `StateMachine::empty` loses the arguments of a constructor.
+        blank = empty.empty();
+        blank.set_version(M::State::VERSION);
+    }
     Definition {
         code: &Typed::<M>(PhantomData),
         scope,
         empty: Erased::new(WithPages { value: empty, pages: Vec::new() }),
+        blank: Erased::new(WithPages { value: blank, pages: Vec::new() }),
         ghost: Erased::new(M::Ghost::default()),
         prepared: model.prepared().into_iter().map(Erased::new).collect(),
         model: Erased::new(model),
