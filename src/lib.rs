@@ -8,8 +8,14 @@
 //!
 //! [`Machine::stepped`](machine::Machine::stepped) is the pure form, `let (next, effects) = machine.stepped(..)`.
 //! [`Machine::step`](machine::Machine::step) does the same in place.
-#![cfg_attr(feature = "manual", doc = "Begin with the [tutorial](manual::tutorial), or look a task up in the [manual].")]
-#![cfg_attr(not(feature = "manual"), doc = "The feature `manual` adds the tutorial and the guides to these pages.")]
+#![cfg_attr(
+    feature = "manual",
+    doc = "Begin with the [tutorial](manual::tutorial), or look a task up in the [manual]."
+)]
+#![cfg_attr(
+    not(feature = "manual"),
+    doc = "The feature `manual` adds the tutorial and the guides to these pages."
+)]
 //!
 //! # Find a module
 //! | for | see |

@@ -20,7 +20,8 @@
 //!   and a restart can change both. If a link does not notice a dead peer, the node does after three
 //!   [keep-alive intervals](super::Limits::keep_alive), and connects again.
 //! - **Size.** A node sends pieces of at most [`MAX_PIECE_BYTES`], however long a message is. A link may split and join pieces,
-//!   but must not hold one back until the next arrives.
+//!   but must not hold one back until the next arrives. A piece must arrive within three keep-alive intervals: raise the interval
+//!   for a link that delivers whole pieces at less than 16 kB a second.
 //! - **Backpressure.** [`send`](SendFrames::send) waits while the link's buffers are full, and those must be bounded. A node with a
 //!   full inbox stops receiving. That must delay neither other connections nor the opposite direction: a node has two connections to
 //!   a peer, so that heartbeats overtake long messages.

@@ -12,6 +12,9 @@ use crate::driver::lock;
 use crate::driver::runtime::Boxed;
 use crate::driver::stream::{Closer, Wire};
 
+/// A link may deliver whole pieces only, and the receiver takes 1.5 s without a byte for a dead peer. So short pieces suit slow links.
+const PIECE_BYTES: usize = MAX_PIECE_BYTES / 4;
+
 pub(super) fn join(sender: impl SendFrames, receiver: impl ReceiveFrames) -> (Box<dyn Wire>, Closer) {
     let closing = Arc::new(Mutex::new(Closing::default()));
     let halves = Halves {
@@ -124,7 +127,7 @@ impl<S: SendFrames, R: ReceiveFrames> Wire for Halves<S, R> {
             return Poll::Pending;
         }
         let sender = self.sender.take().ok_or(io::ErrorKind::BrokenPipe)?;
-        let piece = bytes.get(..MAX_PIECE_BYTES).unwrap_or(bytes);
+        let piece = bytes.get(..PIECE_BYTES).unwrap_or(bytes);
         self.sending = Some(send(sender, piece.to_vec()));
         self.advance_sending(cx)?;
         Poll::Ready(Ok(piece.len()))
