@@ -4,8 +4,7 @@ use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
-use quorate::driver::service::Health;
-
+use crate::Operated;
 use crate::acceptor::Acceptor;
 
 /// The time for a whole request, so that a slow client cannot keep a connection.
@@ -30,10 +29,7 @@ fn address(text: &str) -> Result<SocketAddr, &'static str> {
         .map_err(|_| "it is neither a port nor IP:PORT, such as 0.0.0.0:9100")
 }
 
-pub(crate) fn listen(
-    address: SocketAddr,
-    health: impl Fn() -> Health + Send + Sync + 'static,
-) -> io::Result<Acceptor> {
+pub(crate) fn listen(address: SocketAddr, node: impl Operated) -> io::Result<Acceptor> {
     let listener = TcpListener::bind(address)?;
     let mut own = listener.local_addr()?;
     if own.ip().is_unspecified() {
@@ -43,17 +39,17 @@ pub(crate) fn listen(
         "metrics",
         move || listener.accept(),
         move || TcpStream::connect_timeout(&own, REQUEST_TIMEOUT).is_ok(),
-        move |(stream, _)| serve(stream, &health),
+        move |(stream, _)| serve(stream, &node),
     )
 }
 
-fn serve(mut stream: TcpStream, health: &impl Fn() -> Health) -> io::Result<()> {
+fn serve(mut stream: TcpStream, node: &impl Operated) -> io::Result<()> {
     let request = read_request(&mut stream)?;
     let request = request.as_ref().map(|(method, path)| (method.as_str(), path.as_str()));
     let (status, body) = match request {
-        Some(("GET" | "HEAD", "/metrics")) => ("200 OK", health().to_prometheus()),
+        Some(("GET" | "HEAD", "/metrics")) => ("200 OK", node.prometheus()),
         Some(("GET" | "HEAD", "/ready")) => {
-            let health = health();
+            let health = node.health();
             let status = if health.is_ready() { "200 OK" } else { "503 Service Unavailable" };
             (status, format!("{}\n", health.condition))
         }

@@ -4,7 +4,7 @@
 //!
 //! Each command is also a type of its own, so a program can mount some of them. Commands that need the description of a node
 //! take [`NodeArgs`], or the program's own [`NodeOptions`]. A program that starts its service itself calls [`Server::mount`] and
-//! [`stop_on_signals`].
+//! [`stop_on_signals`]. Any other kind of node implements [`Operated`], and is [`Mounted`].
 //!
 //! All commands block. They print results to standard output, and progress to standard error.
 //!
@@ -26,6 +26,7 @@ mod error;
 mod http;
 mod members;
 mod node;
+mod operated;
 mod output;
 mod protocol;
 mod report;
@@ -44,8 +45,9 @@ pub use error::Error;
 pub use http::Monitoring;
 pub use members::Members;
 pub use node::{Init, NodeArgs, NodeOptions, Run};
+pub use operated::{Operated, ask_node};
 pub use restore::{Recover, Restore};
-pub use server::Server;
+pub use server::{Mounted, Server};
 pub use signals::{on_stop_signal, stop_on_signals};
 pub use status::Status;
 

@@ -24,6 +24,8 @@ pub(crate) enum Request {
     Status,
     Change(Vec<MemberChange>),
     Backup,
+    /// An [`Operated::Request`](crate::Operated::Request).
+    Own(serde_json::Value),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -39,6 +41,8 @@ pub(crate) enum Response {
     /// The request had no effect, and may succeed later at this node.
     Busy(String),
     Failed(String),
+    /// An [`Operated::Answer`](crate::Operated::Answer).
+    Own(serde_json::Value),
 }
 
 pub(crate) fn send(mut stream: &Stream, message: &impl Serialize) -> io::Result<()> {

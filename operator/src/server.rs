@@ -14,17 +14,14 @@ use crate::output::log;
 use crate::protocol::{Request, Response, SILENCE_TIMEOUT, receive, send};
 use crate::report::Report;
 use crate::socket::{self, Stream};
-use crate::{Error, Monitoring, http};
+use crate::{Error, Monitoring, Operated, http};
 
 /// A backup is sent in pieces of at least this size.
 const PIECE_BYTES: usize = 64 << 10;
 
 /// Answers operators and monitors for a running service, on threads of its own. It uses at most 20 descriptors.
 #[must_use = "dropping it closes its sockets"]
-pub struct Server<S: Served> {
-    service: Service<S>,
-    _acceptors: [Option<Acceptor>; 2],
-}
+pub struct Server<S: Served>(Mounted<Service<S>>);
 
 impl<S: Served> Server<S> {
     /// Opens the [socket for commands](crate#access) in the node's `directory`, and the HTTP endpoint if one is asked for.
@@ -36,20 +33,13 @@ impl<S: Served> Server<S> {
         directory: impl AsRef<Path>,
         monitoring: &Monitoring,
     ) -> Result<Self, Error> {
-        let (directory, operated, monitored) = (directory.as_ref(), service.clone(), service.clone());
-        let commands = socket::listen(directory, move |stream| serve(&operated, &stream))
-            .map_err(cannot(format_args!("listen for operators in {}", directory.display())))?;
-        let monitors = monitoring.metrics.map(|address| {
-            http::listen(address, move || monitored.health())
-                .map_err(cannot(format_args!("listen on --metrics {address}")))
-        });
-        Ok(Self { service: service.clone(), _acceptors: [commands, monitors.transpose()?] })
+        Mounted::new(service, directory, monitoring).map(Self)
     }
 
     /// The service, for the program's clients.
     #[must_use]
     pub const fn service(&self) -> &Service<S> {
-        &self.service
+        self.0.node()
     }
 
     /// Blocks until the node has stopped. Meanwhile it takes the node's events, and prints them to standard error.
@@ -57,8 +47,53 @@ impl<S: Served> Server<S> {
     /// # Errors
     /// The node has stopped because of a failure.
     pub fn join(self) -> Result<(), Error> {
-        let (me, mut last) = (self.service.health().node.0, String::new());
-        while let Some(event) = self.service.next_event() {
+        self.0.join()
+    }
+}
+
+impl<S: Served> fmt::Debug for Server<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Server").field(self.service()).finish()
+    }
+}
+
+/// As [`Server`], for [any kind of node](Operated).
+#[must_use = "dropping it closes its sockets"]
+pub struct Mounted<N> {
+    node: N,
+    _acceptors: [Option<Acceptor>; 2],
+}
+
+impl<N: Operated> Mounted<N> {
+    /// As [`Server::mount`]. To stop the node at a signal, call [`on_stop_signal`](crate::on_stop_signal).
+    ///
+    /// # Errors
+    /// A socket cannot be opened, for example because another process uses it.
+    pub fn new(node: &N, directory: impl AsRef<Path>, monitoring: &Monitoring) -> Result<Self, Error> {
+        let directory = directory.as_ref();
+        let operated = node.clone();
+        let commands = socket::listen(directory, move |stream| serve(&operated, &stream))
+            .map_err(cannot(format_args!("listen for operators in {}", directory.display())))?;
+        let monitors = monitoring.metrics.map(|address| {
+            http::listen(address, node.clone()).map_err(cannot(format_args!("listen on --metrics {address}")))
+        });
+        Ok(Self { node: node.clone(), _acceptors: [commands, monitors.transpose()?] })
+    }
+
+    /// The node, for the program's clients.
+    #[must_use]
+    pub const fn node(&self) -> &N {
+        &self.node
+    }
+
+    /// As [`Server::join`].
+    ///
+    /// # Errors
+    /// The node has stopped because of a failure.
+    pub fn join(self) -> Result<(), Error> {
+        let me = self.node.health().node.0;
+        let mut last = String::new();
+        while let Some(event) = self.node.next_event() {
             // A rejected peer repeats its messages.
             let line = describe(&event);
             if line != last {
@@ -66,15 +101,15 @@ impl<S: Served> Server<S> {
                 last = line;
             }
         }
-        self.service.join().map_err(Error::Node)?;
+        self.node.join().map_err(Error::Node)?;
         log(format_args!("node {me}: stopped"));
         Ok(())
     }
 }
 
-impl<S: Served> fmt::Debug for Server<S> {
+impl<N: fmt::Debug> fmt::Debug for Mounted<N> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Server").field(&self.service).finish()
+        f.debug_tuple("Mounted").field(&self.node).finish()
     }
 }
 
@@ -103,16 +138,16 @@ fn describe(event: &Event) -> String {
     }
 }
 
-fn serve<S: Served>(service: &Service<S>, stream: &Stream) -> io::Result<()> {
+fn serve(node: &impl Operated, stream: &Stream) -> io::Result<()> {
     stream.set_read_timeout(Some(SILENCE_TIMEOUT))?;
     stream.set_write_timeout(Some(SILENCE_TIMEOUT))?;
     let response = match receive(&mut BufReader::new(stream)) {
         Ok(Request::Status) => {
-            let health = service.health();
-            let report = Report::new(&health, &service.members(), service.joining_store());
+            let health = node.health();
+            let report = Report::new(&health, &node.members(), node.joining_store());
             Response::Status { text: health.to_string(), report: report.into() }
         }
-        Ok(Request::Change(changes)) => match service.change_members(changes).wait() {
+        Ok(Request::Change(changes)) => match node.change_members(changes) {
             Ok(()) => Response::Done,
             Err(error @ replicated::Error::NotApplied(cause))
                 if error.is_transient() && cause != Cause::Stopped =>
@@ -123,10 +158,17 @@ fn serve<S: Served>(service: &Service<S>, stream: &Stream) -> io::Result<()> {
         },
         Ok(Request::Backup) => {
             let mut pieces = BufWriter::with_capacity(PIECE_BYTES, Pieces(stream));
-            let result = service.backup_to(&mut pieces, |_, _| {});
+            let result = node.backup(&mut pieces);
             pieces.flush()?;
-            result.map_or_else(|error| Response::Failed(error.to_string()), |_| Response::Done)
+            result.map_or_else(|error| Response::Failed(error.to_string()), |()| Response::Done)
         }
+        Ok(Request::Own(request)) => match serde_json::from_value(request).map(|it| node.answer(it)) {
+            Ok(Ok(answer)) => Response::Own(serde_json::to_value(answer)?),
+            Ok(Err(error)) => Response::Failed(error.to_string()),
+            Err(_) => {
+                Response::Failed("the node lacks this command: use the program that it runs".to_owned())
+            }
+        },
         Err(error) => Response::Failed(format!("the node cannot read the request: {error}")),
     };
     send(stream, &response)
