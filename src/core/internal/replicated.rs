@@ -53,6 +53,11 @@ mod functions {
         replica.applier.raft.set_share(entries, bytes, is_paced);
     }
 
+    /// Limits the room and the trailing entries of a group to its share of the host's disk.
+    pub const fn set_allowance<S: Application>(replica: &mut Replica<S>, room: u64, trailing_bytes: u64) {
+        replica.set_allowance(room, trailing_bytes);
+    }
+
     /// Stops announcing this node's priority, so that no leader hands the leadership to it.
     pub const fn hide_priority<S: Application>(replica: &mut Replica<S>) {
         replica.applier.hides_priority = true;

@@ -17,7 +17,7 @@ use crate::wire::Encoding;
 
 /// A state with its sessions, to which a snapshot and then entries are applied.
 pub(super) struct Detached<S: Application> {
-    state: Sessions<S, S::Response>,
+    pub(super) state: Sessions<S, S::Response>,
     /// The last entry in the state.
     pub(super) last: Position,
     /// The pages that its snapshot covers.

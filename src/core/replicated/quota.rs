@@ -35,6 +35,9 @@ pub(super) struct Quota {
     disk: Option<Disk>,
     /// The room of peers that have little, and the intervals for which each report still counts.
     peers: BTreeMap<NodeId, (u64, u8)>,
+    /// The most room, and the most bytes of trailing entries, that a host grants to this group.
+    allowed_room: u64,
+    allowed_trailing_bytes: u64,
 }
 
 /// This node's disk. Sizes are in bytes.
@@ -83,7 +86,12 @@ impl Disk {
 
 impl Quota {
     pub(super) fn new(max_disk_bytes: u64) -> Self {
-        Self { disk: (max_disk_bytes < u64::MAX).then(|| Disk::new(max_disk_bytes)), peers: BTreeMap::new() }
+        Self {
+            disk: (max_disk_bytes < u64::MAX).then(|| Disk::new(max_disk_bytes)),
+            peers: BTreeMap::new(),
+            allowed_room: u64::MAX,
+            allowed_trailing_bytes: u64::MAX,
+        }
     }
 
     pub(super) const fn on_state_changed(&mut self) {
@@ -114,7 +122,14 @@ impl<S: Application> Replica<S> {
         let chunks = self.raft().snapshot().map_or(0, |snapshot| snapshot.chunks);
         let snapshot = chunks.saturating_mul(self.config.raft.max_chunk_bytes as u64);
         let log = [applier.unsaved_bytes, applier.log_bytes, applier.backlog.bytes];
-        Some(disk.room(log.into_iter().fold(snapshot, u64::saturating_add), applier.state.sealed.bytes))
+        let room = disk.room(log.into_iter().fold(snapshot, u64::saturating_add), applier.state.sealed.bytes);
+        Some(room.min(self.quota.allowed_room))
+    }
+
+    #[cfg(feature = "std")]
+    pub(crate) const fn set_allowance(&mut self, room: u64, trailing_bytes: u64) {
+        self.quota.allowed_room = room;
+        self.quota.allowed_trailing_bytes = trailing_bytes;
     }
 
     /// Admits a write, or refuses it before it is in any log or message.
@@ -189,7 +204,8 @@ impl<S: Application> Replica<S> {
             self.other_members().for_each(|node| cx.send_immediate(node, Message::Room(shown)));
         }
         // A power of two, so that the configuration seldom changes.
-        let trailing = (disk.reserve() / 8).next_power_of_two().try_into().unwrap_or(usize::MAX);
+        let trailing = (disk.reserve() / 8).next_power_of_two().min(self.quota.allowed_trailing_bytes);
+        let trailing = trailing.try_into().unwrap_or(usize::MAX);
         self.applier.raft.set_trailing_bytes(self.config.raft.trailing_bytes.min(trailing));
         let is_unsaved = self.applier.unsaved_bytes > 0;
         if !is_unsaved {

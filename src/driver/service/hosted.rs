@@ -16,7 +16,7 @@ use crate::internal::InnerContext;
 use crate::internal::raft::is_quiet_leader;
 use crate::internal::replicated::{
     Hooks, PreparedCommand, SnapshotTurns, StopReport, Stopping, TIME_SLICE, Watch, halt, has_work,
-    hide_priority, set_share,
+    hide_priority, set_allowance, set_share,
 };
 use crate::machine::{Capabilities, Context, Effect, EffectOf, Input, InputOf, Machine, Origin};
 use crate::raft::{Cell, Entry};
@@ -49,6 +49,8 @@ pub(super) struct Share {
     pub(super) sharers: AtomicUsize,
     /// Whether the group has only one batch of proposals under way.
     pub(super) is_paced: AtomicBool,
+    /// The room for commands and the bytes of trailing entries, until the replica takes them.
+    pub(super) allowance: Mutex<Option<(u64, u64)>>,
     /// Those of the whole host.
     pub(super) turns: Arc<Mutex<SnapshotTurns>>,
 }
@@ -165,6 +167,10 @@ impl Hosted {
     }
 
     fn report_space(&mut self, start: Stopwatch, cx: &mut impl Context<Self>) {
+        let allowance = self.share.as_ref().and_then(|share| lock(&share.allowance).take());
+        if let Some((room, trailing_bytes)) = allowance {
+            set_allowance(&mut self.replica, room, trailing_bytes);
+        }
         let reading = lock(&self.space).take();
         if let Some((used_bytes, free_bytes)) = reading {
             self.step_replica(Input::Request(Request::DiskSpace { used_bytes, free_bytes }), start, cx);

@@ -79,7 +79,7 @@ pub enum BackupError {
 
 impl BackupError {
     /// Names the file in an error of the operating system.
-    pub(super) fn at(self, path: &Path) -> Self {
+    pub(in crate::driver) fn at(self, path: &Path) -> Self {
         match self {
             Self::Io(error) => io::Error::new(error.kind(), format!("{}: {error}", path.display())).into(),
             other => other,
