@@ -459,6 +459,12 @@ impl<V, E> Image<V, E> {
         Some(Image { cells, logs })
     }
 
+    /// Takes the entries of each log, with the index of the first one. Appending them there restores the image.
+    #[cfg(all(feature = "raft", feature = "wire"))]
+    pub(crate) fn take_entries(&mut self) -> alloc::vec::Vec<(LogId, u64, VecDeque<E>)> {
+        self.logs.iter_mut().map(|(name, log)| (name, log.first, core::mem::take(&mut log.entries))).collect()
+    }
+
     /// Whether the image has no cells, and no log was ever written.
     #[must_use]
     pub fn is_empty(&self) -> bool {

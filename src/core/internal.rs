@@ -25,6 +25,12 @@ pub fn nanos(duration: core::time::Duration) -> u64 {
     crate::time::nanos(duration)
 }
 
+#[cfg(all(feature = "raft", feature = "wire"))]
+pub mod on_raft {
+    pub use crate::on_raft::forwarding::{Attempt, Errand, Expiry, Forwarder, Porter, Target};
+    pub use crate::on_raft::health::PULSE;
+}
+
 #[cfg(feature = "std")]
 pub mod wire {
     use alloc::vec::Vec;

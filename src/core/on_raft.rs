@@ -10,13 +10,16 @@
 //! |---|---|
 //! | `api.rs` | messages, timers, notices to the application |
 //! | `change.rs` | records of one step, as a command of the log |
-//! | `disk.rs` | the committed records, as a replicated state machine |
+//! | `disk.rs` | the committed records, and their snapshots |
 //! | `config.rs` | configuration of a replica, and every limit |
 //! | `replica.rs` | Raft and the machine above it, one step at a time |
 //! | `leadership.rs` | the machine while this replica leads, and outputs that wait for commits |
 //! | `level.rs` | rolling upgrades: new records start once all members can read them |
 //! | `group_client.rs` | a machine outside of the group that communicates with the machine on it |
 //! | `managed.rs` | requests of operators: a group replaces its members |
+//! | `retirement.rs` | a graceful stop: the transfer of the leadership |
+//! | `forwarding.rs` | for adapters: requests reach the leader through any replica |
+//! | `health.rs` | for adapters: the health of a replica |
 //! | `permute.rs` | a replica with its nodes renamed: for checks |
 //!
 //! # Which effects wait for a commit
@@ -30,8 +33,8 @@
 //! The records of one step form one command, or several if they exceed Raft's `max_command_bytes`. As on a disk, a crash
 //! may keep only the first of them. No single record may exceed that limit. Every replica applies committed commands to
 //! an [`Image`] in memory. A new leader recovers the machine from it once an entry of its own term is committed and
-//! everything before that entry is applied. The image is a [`StateMachine`](crate::replicated::StateMachine), so
-//! snapshots of it replace the log.
+//! everything before that entry is applied. Snapshots of the image replace the log. For a large image, set
+//! [`Replicated::PARTS_LEVEL`].
 //!
 //! # Backpressure
 //! A step cannot be undone, so its records must not be refused. A replica therefore decides before the step. At
@@ -68,13 +71,16 @@ mod api;
 mod change;
 mod config;
 mod disk;
+pub(crate) mod forwarding;
 mod group_client;
+pub(crate) mod health;
 mod leadership;
 mod level;
 mod managed;
 #[cfg(feature = "check")]
 mod permute;
 mod replica;
+mod retirement;
 
 use crate::durable::{Image, Recover};
 use crate::machine::{Machine, RecordOf};
@@ -132,6 +138,12 @@ pub trait Replicated:
     fn set_level(&mut self, level: u8) {
         let _ = level;
     }
+
+    /// The [level](Self::LEVEL) from which snapshots are encoded in parts of a few entries. Otherwise one step encodes the whole
+    /// image, which for a large one outlasts an election timeout.
+    ///
+    /// Earlier releases of this crate cannot read such a snapshot. So name a new level, or 0 for a machine that has never run.
+    const PARTS_LEVEL: Option<u8> = None;
 }
 
 /// A replica of machine `M`.
@@ -150,7 +162,7 @@ pub type ChangeOf<M> = Change<<M as Machine>::Cell, <M as Machine>::Entry>;
 /// The messages between replicas of machine `M` and the nodes that communicate with it.
 pub type MessageOf<M> = Message<ChangeOf<M>, <M as Machine>::Message>;
 
-type DiskApplier<V, E> = Applier<Disk<V, E>, Change<V, E>, Encoder<core::array::IntoIter<Disk<V, E>, 1>>>;
+type DiskApplier<V, E> = Applier<Disk<V, E>, Change<V, E>, Encoder<disk::DiskParts<V, E>>>;
 
 /// A replica: a Raft node, the committed state and, while the replica leads, the machine. See [`OnRaft`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -166,6 +178,7 @@ pub struct Replica<M, F, V, E, X, N> {
     leadership: Option<Leadership<M, X, N>>,
     order: Option<managed::Order>,
     levels: level::Levels,
+    retirement: retirement::Retirement,
 }
 
 /// Read-only views of a replica, for checks, metrics and tests.
@@ -188,6 +201,12 @@ impl<M: Replicated> OnRaft<M> {
     #[must_use]
     pub fn machine(&self) -> Option<&M> {
         self.leadership.as_ref().map(|life| &life.machine)
+    }
+
+    /// Whether this replica has applied an entry of the current term, and so all that earlier leaders have committed.
+    #[cfg(feature = "saga")]
+    pub(crate) fn is_current(&self) -> bool {
+        self.applier.applied.term == self.raft().term()
     }
 
     /// The number of steps of the machine that wait for their commits.

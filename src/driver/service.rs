@@ -23,6 +23,7 @@
 #[cfg(any(feature = "coordination", feature = "events"))]
 pub(super) mod alone;
 mod backup;
+pub(super) mod cluster;
 mod erased;
 mod feed;
 mod health;
@@ -60,6 +61,7 @@ use reply::Untyped;
 pub use crate::internal::replicated::{Condition, MemberHealth, Obstacle};
 pub use crate::replicated::backup::{Progress, Restored, Stage};
 pub use backup::{BackupError, BackupInfo};
+pub use cluster::Cluster;
 pub use feed::Leadership;
 pub use health::Health;
 #[allow(unused_imports, reason = "only sharding sends notes")]

@@ -39,6 +39,11 @@ impl<E> Logs<E> {
         self.0.iter_mut().map(|(_, log)| log)
     }
 
+    #[cfg(all(feature = "raft", feature = "wire"))]
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (LogId, &mut ImageLog<E>)> {
+        self.0.iter_mut().map(|(name, log)| (*name, log))
+    }
+
     /// Converts every log with `each`. `None` if one of the results is `None`.
     pub(super) fn filter_map<D>(
         &self,

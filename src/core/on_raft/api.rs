@@ -138,4 +138,6 @@ pub enum Notice<R, N> {
         /// The level.
         level: u8,
     },
+    /// After [`Request::Retire`](super::Request::Retire): another replica leads, or none could take over. Stop the node.
+    Retired,
 }

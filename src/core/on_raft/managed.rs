@@ -51,6 +51,9 @@ pub enum Request<R> {
         /// The next leader.
         to: NodeId,
     },
+    /// Prepares a graceful stop, at any replica. Until its restart, it refuses requests with [`Notice::NotLeader`]. A leader first
+    /// commits and answers its earlier steps, and then transfers the leadership. [`Notice::Retired`] follows, once.
+    Retire,
 }
 
 /// A request to a [`Managed`] client.
@@ -83,6 +86,14 @@ impl<N> Managed<N> {
     /// The replica or the client.
     pub const fn node(&self) -> &N {
         &self.0
+    }
+}
+
+impl<M: Replicated> Managed<OnRaft<M>> {
+    /// As [`Machine::admit_message`], for a message of an outer layer that only the replicas of this group may send.
+    #[allow(dead_code, reason = "each outer layer is a feature")]
+    pub(crate) fn admit_replica(&mut self, from: NodeId, origin: Option<Origin>) -> bool {
+        self.0.applier.raft.admit_sender(from, origin, None)
     }
 }
 
@@ -139,6 +150,7 @@ impl<M: Replicated> Machine for Managed<OnRaft<M>> {
             Err(Request::TransferLeadership { id, to }) => {
                 self.0.begin_order(id, raft::Request::TransferLeadership { id: ORDER, to }, cx);
             }
+            Err(Request::Retire) => self.0.retire(cx),
         }
     }
 }

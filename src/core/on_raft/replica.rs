@@ -9,6 +9,7 @@ use super::config::{Member, ReplicaConfig, SPARE};
 use super::leadership::{Leadership, MachineContext, Wait};
 use super::level::{LEVELS, Levels, needs_levels, reported_level};
 use super::managed::{ORDER, Order};
+use super::retirement::Retirement;
 use super::{ChangeOf, ConfigError, OnRaft, Replicated};
 use crate::durable::{DurableState, Image, Recover, RecoverError};
 use crate::id::NodeId;
@@ -23,7 +24,7 @@ use crate::wire::Encoding;
 /// The ids of this layer's requests to Raft.
 const PROPOSAL: RequestId = RequestId(0);
 const READ: RequestId = RequestId(1);
-const HANDOVER: RequestId = RequestId(2);
+pub(super) const HANDOVER: RequestId = RequestId(2);
 
 impl<M: Replicated> Machine for OnRaft<M> {
     type Config = Member<M::Config>;
@@ -80,8 +81,9 @@ impl<M: Replicated> Machine for OnRaft<M> {
             Input::Start => self.applier.step(Input::Start, cx),
             Input::Message { from, message } => match message {
                 // Otherwise two such replicas would pass the leadership back and forth.
-                Message::Raft(raft::Message::TimeoutNow { .. }) if self.corrupt => {}
+                Message::Raft(raft::Message::TimeoutNow { .. }) if self.corrupt || self.is_retiring() => {}
                 Message::Raft(message) => self.on_raft_message(from, message, cx),
+                Message::Inner(_) if self.is_retiring() => {}
                 Message::Inner(message) if !self.is_busy() && self.has_room_for_messages() => {
                     self.step_machine(Input::Message { from, message }, cx);
                 }
@@ -94,6 +96,7 @@ impl<M: Replicated> Machine for OnRaft<M> {
                     self.hand_over(cx);
                 }
             }
+            Input::Timer(Timer::Inner(_)) if self.is_retiring() => {}
             // Never refuse a timer, even when busy: it would not expire again.
             Input::Timer(Timer::Inner(timer)) => self.step_machine(Input::Timer(timer), cx),
             Input::Loaded { log, from, entries } => {
@@ -134,6 +137,7 @@ impl<M: Replicated> OnRaft<M> {
             leadership: None,
             order: None,
             levels: Levels::default(),
+            retirement: Retirement::NotRequested,
         }
     }
 
@@ -156,7 +160,7 @@ impl<M: Replicated> OnRaft<M> {
     }
 
     fn on_request(&mut self, request: M::Request, cx: &mut impl Context<Self>) {
-        if self.leadership.is_none() {
+        if self.leadership.is_none() || self.is_retiring() {
             let leader = self.raft().leader().filter(|leader| *leader != self.raft().id());
             cx.notify_immediate(Notice::NotLeader { request, leader });
         } else if self.is_busy()
@@ -221,9 +225,7 @@ impl<M: Replicated> OnRaft<M> {
                 self.end_leadership(cx);
             }
             self.raise_level(cx);
-            while let Some(event) = self.applier.next_event(true, cx) {
-                self.on_event(event, cx);
-            }
+            self.take_events(cx);
             self.notify_level(cx);
             self.release_outputs(&mut inputs, cx);
             if may_begin && self.can_begin_leadership() {
@@ -236,8 +238,17 @@ impl<M: Replicated> OnRaft<M> {
                 self.is_reading = true;
                 self.applier.request(raft::Request::Read { id: READ }, cx);
             } else {
+                self.continue_retirement(cx);
                 return self.continue_order(cx);
             }
+        }
+    }
+
+    pub(super) fn take_events(&mut self, cx: &mut impl Context<Self>) {
+        while let Some(event) = self.applier.next_event(true, cx) {
+            // An entry or a snapshot may have raised the level.
+            self.applier.state.has_parts = M::PARTS_LEVEL.is_some_and(|level| self.level() >= level);
+            self.on_event(event, cx);
         }
     }
 
@@ -328,6 +339,10 @@ impl<M: Replicated> OnRaft<M> {
     /// Whether this replica leads and has applied all that was proposed. Then an entry of its own term is committed, and no
     /// earlier proposal can still be committed later.
     fn can_begin_leadership(&self) -> bool {
+        // During a transfer, Raft would refuse the first records.
+        if self.is_retiring() || self.raft().transfer_target().is_some() {
+            return false;
+        }
         let is_applied = self.applier.applied.index.0.saturating_add(1) == self.raft().next_proposed().0;
         !self.corrupt && self.is_leader_in(self.raft().last().term) && is_applied
     }
@@ -376,7 +391,7 @@ impl<M: Replicated> OnRaft<M> {
         self.applier.request(raft::Request::TransferLeadership { id: HANDOVER, to }, cx);
     }
 
-    fn end_leadership(&mut self, cx: &mut impl Context<Self>) {
+    pub(super) fn end_leadership(&mut self, cx: &mut impl Context<Self>) {
         if let Some(leadership) = self.leadership.take() {
             cx.notify_immediate(Notice::LeadershipLost { term: leadership.term });
         }

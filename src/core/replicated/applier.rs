@@ -91,8 +91,8 @@ pub(crate) struct Applier<T, C, E> {
     /// The last entry in `state`.
     pub(crate) applied: Position,
     /// The numbers of snapshots since the start.
-    pub(super) saved: u64,
-    pub(super) restored: u64,
+    pub(crate) saved: u64,
+    pub(crate) restored: u64,
     work: Work<T, E>,
     compact_after_bytes: u64,
     /// The growth of the log since the last snapshot, and the size of that snapshot.
@@ -324,7 +324,7 @@ where
     }
 
     /// The chunks that are restored, and all chunks, while the state waits for a snapshot.
-    pub(super) fn restored_chunks(&self) -> Option<(u64, u64)> {
+    pub(crate) fn restored_chunks(&self) -> Option<(u64, u64)> {
         match (&self.work, self.raft.snapshot()) {
             (Work::Restore { snapshot, chunk, .. }, _) => Some((*chunk, snapshot.chunks)),
             (_, Some(snapshot)) if self.raft.applying() < self.raft.log_start().index => {

@@ -27,7 +27,7 @@ pub struct Vitals {
     pub at: Time,
     pub is_stopped: bool,
     /// Even an idle node takes a step in each interval of its clock.
-    pub(super) stalled_after: Duration,
+    pub(crate) stalled_after: Duration,
 }
 
 impl Vitals {

@@ -7,6 +7,7 @@ use core::time::Duration;
 use super::application::Application;
 use super::health::{Condition, MemberHealth, Obstacle, Progress, Vitals};
 use super::{Message, Operation, Replica};
+use crate::Payload;
 use crate::id::NodeId;
 use crate::raft::{self, Index, MemberInfo, Mode, Raft, Role, Status};
 use crate::time::Time;
@@ -28,6 +29,15 @@ pub struct Watch {
     strangers: BTreeSet<NodeId>,
     /// The voters that have refused to record this node's store.
     rejections: BTreeMap<NodeId, raft::Rejection>,
+}
+
+/// What a state waits for: the finished part, and the whole.
+#[derive(Clone, Copy)]
+pub(crate) struct Loads {
+    /// The chunks of a snapshot on its disk.
+    pub(crate) chunks: Option<(u64, u64)>,
+    /// The pages of the leader's archive.
+    pub(crate) pages: Option<(u64, u64)>,
 }
 
 impl Watch {
@@ -69,7 +79,20 @@ impl Watch {
         is_admitted: bool,
         raft: &Raft<Operation>,
     ) {
-        if let Message::Raft(raft::Message::HeartbeatReply { .. }) = message {
+        if let Message::Raft(message) = message {
+            self.on_raft_admission(from, message, is_admitted, raft);
+        }
+    }
+
+    /// As [`on_admission`](Self::on_admission), for any machine on Raft.
+    pub fn on_raft_admission<C: Payload>(
+        &mut self,
+        from: NodeId,
+        message: &raft::Message<C>,
+        is_admitted: bool,
+        raft: &Raft<C>,
+    ) {
+        if let raft::Message::HeartbeatReply { .. } = message {
             self.strangers.retain(|node| *node != from && raft.membership().get(*node).is_some());
             self.strangers.extend((!is_admitted).then_some(from));
         }
@@ -77,11 +100,22 @@ impl Watch {
 
     /// The replica is about to receive `message`.
     pub fn on_message(&mut self, from: NodeId, message: &Message, raft: &Raft<Operation>, now: Time) {
+        self.on_raft_message(from, message.of_raft(), raft, now);
+    }
+
+    /// As [`on_message`](Self::on_message), for any machine on Raft. `None` is a message of another layer.
+    pub fn on_raft_message<C: Payload>(
+        &mut self,
+        from: NodeId,
+        message: Option<&raft::Message<C>>,
+        raft: &Raft<C>,
+        now: Time,
+    ) {
         // The leader of another cluster may have the same id. Raft rejects its messages only in the step.
-        let is_foreign = message.of_raft().is_some_and(|it| raft.is_for_other_store(it));
+        let is_foreign = message.is_some_and(|it| raft.is_for_other_store(it));
         if raft.leader() == Some(from) && !is_foreign {
             self.contact = Some((from, now));
-            if let Message::Raft(raft::Message::AppendEntries { commit, .. }) = message {
+            if let Some(raft::Message::AppendEntries { commit, .. }) = message {
                 self.commit = self.commit.max(*commit);
             }
         }
@@ -91,20 +125,12 @@ impl Watch {
     pub fn publish<S: Application>(&mut self, replica: &Replica<S>, now: Time, health: &mut Vitals) {
         let raft = replica.raft();
         let room = replica.room();
-        self.commit = self.commit.max(raft.commit());
         health.status = replica.status();
-        health.commit = self.commit;
-        health.last = raft.last().index;
-        self.follow_goal(raft, health.status.applied, now);
-        health.condition = self.condition(replica);
-        health.cluster_identity = raft.cluster_identity();
+        let loads = Loads { chunks: replica.applier.restored_chunks(), pages: replica.fetched_pages() };
+        self.publish_raft(raft, loads, now, health);
         health.room_bytes = room.map(|(_, bytes)| bytes);
         let largest = raft.config().max_command_bytes as u64;
         health.full_disk = room.filter(|(_, bytes)| *bytes < largest).map(|(node, _)| node);
-        let members = raft.membership().members().iter().enumerate();
-        let present = members.filter(|(_, member)| member.status != Status::Removed);
-        health.members.clear();
-        health.members.extend(present.map(|(slot, member)| self.member(raft, slot, member, now)));
         // If a voter is full already, a learner makes nothing worse, and may have to replace a lost node.
         if raft.is_leader() && replica.config().enforce_quota && health.full_disk.is_none() {
             for member in &mut health.members {
@@ -116,7 +142,27 @@ impl Watch {
         }
     }
 
-    fn follow_goal(&mut self, raft: &Raft<Operation>, applied: raft::Position, now: Time) {
+    /// Updates the part of `health` that follows from Raft. Its status must be current.
+    pub(crate) fn publish_raft<C: Payload>(
+        &mut self,
+        raft: &Raft<C>,
+        loads: Loads,
+        now: Time,
+        health: &mut Vitals,
+    ) {
+        self.commit = self.commit.max(raft.commit());
+        health.commit = self.commit;
+        health.last = raft.last().index;
+        self.follow_goal(raft, health.status.applied, now);
+        health.condition = self.condition(raft, loads, health.status.applied.index);
+        health.cluster_identity = raft.cluster_identity();
+        let members = raft.membership().members().iter().enumerate();
+        let present = members.filter(|(_, member)| member.status != Status::Removed);
+        health.members.clear();
+        health.members.extend(present.map(|(slot, member)| self.member(raft, slot, member, now)));
+    }
+
+    fn follow_goal<C: Payload>(&mut self, raft: &Raft<C>, applied: raft::Position, now: Time) {
         let Some((goal, since)) = self.goal else {
             return self.goal = raft.leader().map(|_| (self.commit, now));
         };
@@ -130,8 +176,7 @@ impl Watch {
         }
     }
 
-    fn condition<S: Application>(&self, replica: &Replica<S>) -> Condition {
-        let raft = replica.raft();
+    fn condition<C: Payload>(&self, raft: &Raft<C>, loads: Loads, applied: Index) -> Condition {
         if let Role::Registering { recorded_by, .. } = raft.role() {
             let is_known = |node| raft.stores().is_some_and(|stores| stores.ids.contains_key(node));
             let others = raft.config().voters.iter().enumerate().filter(|(_, node)| **node != raft.id());
@@ -145,22 +190,28 @@ impl Watch {
         // A leader must still commit its own removal.
         if is_removed && !raft.is_leader() {
             Condition::Removed
-        } else if let Some(chunks) = replica.applier.restored_chunks() {
+        } else if let Some(chunks) = loads.chunks {
             Condition::Loading(Progress::of(chunks))
         } else if raft.leader().is_none() {
             if own.is_none() { Condition::Joining { store: None } } else { Condition::NoLeader }
-        } else if let Some(pages) = replica.fetched_pages() {
+        } else if let Some(pages) = loads.pages {
             Condition::Fetching(Progress::of(pages))
         } else if let Some(chunks) = raft.received_chunks() {
             Condition::Receiving(Progress::of(chunks))
         } else if self.is_current && own.is_some() {
             Condition::Ready
         } else {
-            Condition::CatchingUp(Progress::of((replica.applied().0, self.commit.0)))
+            Condition::CatchingUp(Progress::of((applied.0, self.commit.0)))
         }
     }
 
-    fn member(&self, raft: &Raft<Operation>, slot: usize, member: &MemberInfo, now: Time) -> MemberHealth {
+    fn member<C: Payload>(
+        &self,
+        raft: &Raft<C>,
+        slot: usize,
+        member: &MemberInfo,
+        now: Time,
+    ) -> MemberHealth {
         let MemberInfo { node, status, .. } = *member;
         let leader = if let Role::Leader(leader) = raft.role() { Some(leader) } else { None };
         let peer = leader.and_then(|leader| leader.progress.get(slot));
@@ -196,6 +247,6 @@ impl Watch {
     }
 }
 
-fn patience(raft: &Raft<Operation>) -> Duration {
+fn patience<C: Payload>(raft: &Raft<C>) -> Duration {
     raft.config().election_timeout.max.saturating_mul(PATIENCE)
 }

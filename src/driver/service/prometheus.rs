@@ -11,8 +11,7 @@ impl Health {
     /// [counters](Self::metrics) follow as `quorate_<name>_total`.
     #[must_use]
     pub fn to_prometheus(&self) -> String {
-        let labels = format!("cluster=\"{}\",node=\"{}\"", self.cluster.0, self.node.0);
-        let mut page = Page { text: String::new(), labels };
+        let mut page = self.empty_page();
         let status = &self.status;
         let progress = match self.condition {
             Condition::Loading(it)
@@ -66,6 +65,22 @@ impl Health {
             );
         }
         page.text
+    }
+
+    /// An adapter's own samples, with the same labels: the name, help and value of each. A counter's name ends with `_total`.
+    #[allow(dead_code, reason = "each adapter is a feature")]
+    pub(in crate::driver) fn samples(&self, samples: &[(&str, &str, Option<u64>)]) -> String {
+        let mut page = self.empty_page();
+        for (name, help, value) in samples {
+            let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+            page.family(name, kind, help, value.map(|value| (String::new(), value)));
+        }
+        page.text
+    }
+
+    fn empty_page(&self) -> Page {
+        let labels = format!("cluster=\"{}\",node=\"{}\"", self.cluster.0, self.node.0);
+        Page { text: String::new(), labels }
     }
 
     fn of_members<T>(&self, value: fn(&MemberHealth) -> Option<T>) -> impl Iterator<Item = (String, T)> {

@@ -54,6 +54,29 @@ pub enum Event {
         /// The level that it needs.
         level: u32,
     },
+    /// Work cannot continue without an operator: for example, a saga has become stuck or paused. Only the leader reports it.
+    NeedsOperator {
+        /// The key of the work.
+        key: String,
+        /// A line for people, with the last errors.
+        description: String,
+    },
+}
+
+impl Event {
+    pub(super) fn log(&self) {
+        use raft::Notice::{LostEntries, NotRegistered, Rejected};
+        match self {
+            Self::SnapshotFailed
+            | Self::Diverged { .. }
+            | Self::Outdated { .. }
+            | Self::NeedsOperator { .. }
+            | Self::Raft(LostEntries { .. } | NotRegistered { .. } | Rejected { .. }) => {
+                event!(warn, "{self:?}");
+            }
+            _ => event!(info, "{self:?}"),
+        }
+    }
 }
 
 /// The state that the router shares with the handles.
@@ -103,16 +126,7 @@ impl Router {
     }
 
     pub(super) fn report(&self, event: Event) {
-        use raft::Notice::{LostEntries, NotRegistered, Rejected};
-        match &event {
-            Event::SnapshotFailed
-            | Event::Diverged { .. }
-            | Event::Outdated { .. }
-            | Event::Raft(LostEntries { .. } | NotRegistered { .. } | Rejected { .. }) => {
-                event!(warn, "{event:?}");
-            }
-            _ => event!(info, "{event:?}"),
-        }
+        event.log();
         self.state.events.push(event, EVENTS_MAX);
     }
 

@@ -1,0 +1,362 @@
+//! The members, health and events of a node that runs a machine [on Raft](crate::on_raft), such as sagas.
+//!
+//! An adapter wraps its machine in [`Watched`], passes the replica's notices to the [`Desk`], and gives operators the [`Cluster`].
+#![allow(dead_code, reason = "each adapter uses a part, and each is a feature")]
+
+use core::convert::identity;
+use core::fmt;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use super::members::View;
+use super::reply::{Promise, Untyped, Value};
+use super::{Event, Health, Location, Member, Reply};
+use crate::driver::inbox::Stop;
+use crate::driver::monitor::{Channel, block_on};
+use crate::driver::node::Shared;
+use crate::driver::runtime::Callers;
+use crate::driver::{Driven, Handle, Metrics, NodeError, Options, RequestError, Runtime, lock};
+use crate::id::{NodeId, RequestId};
+use crate::internal::InnerContext;
+use crate::internal::on_raft::PULSE;
+use crate::internal::replicated::{AddressBook, Vitals, Watch};
+use crate::machine::{Capabilities, Context, Effect, EffectOf, Input, InputOf, Machine, Origin};
+use crate::on_raft::{ChangeOf, Notice, OnRaft, Replicated};
+use crate::raft::{self, MemberChange, Refusal, Role, StoreId};
+use crate::replicated::{Cause, Error};
+use crate::time::{Delay, Time};
+
+/// The most events that wait for the application.
+const EVENTS_MAX: usize = 1024;
+/// The most changes of the members that wait for a reply. The replica refuses all but one of them.
+const CHANGES_MAX: usize = 16;
+
+/// One node's view of its cluster, for operators: members, health and events. Clones refer to the same node.
+///
+/// The methods equal those of a [`Service`](super::Service). A node that is not replicated is ready while it runs, and has no members.
+#[derive(Clone)]
+pub struct Cluster {
+    state: Arc<State>,
+    node: Arc<dyn Fn() -> Activity + Send + Sync>,
+    change: Arc<Change>,
+}
+
+type Change = dyn Fn(RequestId, Vec<MemberChange>) -> Result<(), Cause> + Send + Sync;
+
+/// What the driver knows about a node.
+struct Activity {
+    is_stopping: bool,
+    metrics: Metrics,
+}
+
+/// The state that the event loop shares with the handles.
+struct State {
+    health: Mutex<(Watch, Vitals)>,
+    /// `None` if the node is not replicated.
+    view: Option<Mutex<View>>,
+    changes: Mutex<Callers<Promise>>,
+    events: Channel<Event>,
+    runtime: Runtime,
+    #[cfg(feature = "driver-tls")]
+    tls: Option<crate::driver::Tls>,
+}
+
+impl Cluster {
+    /// Whether this node is ready or what it waits for, and what it knows about each member. It never waits for the node.
+    #[must_use]
+    pub fn health(&self) -> Health {
+        let Activity { is_stopping, metrics } = (self.node)();
+        let joining = self.joining_store();
+        let vitals = lock(&self.state.health).1.read(self.state.runtime.now(), is_stopping, joining);
+        #[cfg(feature = "driver-tls")]
+        let certificate_expiry = self.state.tls.as_ref().and_then(crate::driver::Tls::expiry);
+        #[cfg(not(feature = "driver-tls"))]
+        let certificate_expiry = None;
+        Health::new(vitals, metrics, certificate_expiry)
+    }
+
+    /// The members, as far as this node knows. Empty while it waits to join.
+    #[must_use]
+    pub fn members(&self) -> Vec<Member> {
+        self.state.view.as_ref().map(|view| lock(view).members()).unwrap_or_default()
+    }
+
+    /// The store to name in [`MemberChange::Add`], while this node waits to join. It is known shortly after the start.
+    #[must_use]
+    pub fn joining_store(&self) -> Option<StoreId> {
+        lock(self.state.view.as_ref()?).book.joining
+    }
+
+    /// Changes the members, at the leader. Write each address with [`Location::to_bytes`]. The reply arrives once the first entry is
+    /// committed; [`members`](Self::members) shows the progress of a promotion.
+    pub fn change_members(&self, changes: impl IntoIterator<Item = MemberChange>) -> Reply<()> {
+        let submitted = self.submit(changes.into_iter().collect());
+        submitted.unwrap_or_else(|cause| Untyped::ready(Err(Error::NotApplied(cause)))).typed()
+    }
+
+    fn submit(&self, mut changes: Vec<MemberChange>) -> Result<Untyped, Cause> {
+        if let Some(view) = &self.state.view {
+            changes = lock(view).with_addresses(changes).map_err(Cause::Refused)?;
+        }
+        let (promise, reply) = Untyped::new(None, true);
+        let inserted = lock(&self.state.changes).insert(promise);
+        let id = inserted.map_err(|(_, reason)| reason.pick(Cause::Full, Cause::Stopped))?;
+        if let Err(cause) = (self.change)(id, changes) {
+            self.state.reply(id, Err(Error::NotApplied(cause)));
+        }
+        Ok(reply)
+    }
+
+    /// Blocks until the next event, and takes it. `None` once the node has stopped and all events were taken. The application
+    /// may ignore events: only the latest 1,024 are retained.
+    #[must_use]
+    pub fn next_event(&self) -> Option<Event> {
+        block_on(self.next_event_async())
+    }
+
+    /// As [`next_event`](Self::next_event), for asynchronous code.
+    pub async fn next_event_async(&self) -> Option<Event> {
+        self.state.events.pop().await
+    }
+}
+
+impl fmt::Debug for Cluster {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Cluster").finish_non_exhaustive()
+    }
+}
+
+impl State {
+    fn reply(&self, id: RequestId, result: Result<(), Error>) {
+        let promise = lock(&self.changes).remove(id);
+        if let Some(promise) = promise {
+            promise.complete(result.map(Value::new));
+        }
+    }
+
+    fn publish<M: Replicated>(&self, replica: &OnRaft<M>, now: Time) {
+        let (watch, vitals) = &mut *lock(&self.health);
+        watch.publish_on_raft(replica, now, vitals);
+        vitals.at = self.runtime.now();
+    }
+}
+
+/// The side of a [`Cluster`] inside the event loop. Drop it when the node stops.
+pub(in crate::driver) struct Desk(Arc<State>);
+
+impl Desk {
+    /// For a node that is not replicated.
+    pub(in crate::driver) fn alone(options: &Options) -> Self {
+        Self::new(options, None)
+    }
+
+    fn new(options: &Options, view: Option<View>) -> Self {
+        Self(Arc::new(State {
+            health: Mutex::new((Watch::default(), Vitals::alone(options.identity, options.runtime.now()))),
+            view: view.map(Mutex::new),
+            changes: Mutex::new(Callers::new(CHANGES_MAX)),
+            events: Channel::new(),
+            runtime: options.runtime.clone(),
+            #[cfg(feature = "driver-tls")]
+            tls: options.tls.clone(),
+        }))
+    }
+
+    pub(in crate::driver) fn handle(&self) -> Unattached {
+        Unattached(Arc::clone(&self.0))
+    }
+
+    pub(in crate::driver) fn report(&self, event: Event) {
+        event.log();
+        self.0.events.push(event, EVENTS_MAX);
+    }
+
+    /// Handles the notices that concern operators, and ignores the others.
+    pub(in crate::driver) fn on_notice<R, N, Mc: Driven>(&self, notice: &Notice<R, N>, node: &Shared<Mc>) {
+        let state = &self.0;
+        let Some(view) = &state.view else { return };
+        let of_raft = match *notice {
+            Notice::MembersChanged { ref members } => {
+                if let Err(error) = lock(view).follow(Arc::clone(members), &node.peers) {
+                    node.inbox.stop(Stop::Failed(NodeError::Halted(Arc::new(error))));
+                }
+                raft::Notice::MembersChanged { members: Arc::clone(members) }
+            }
+            Notice::Joining { store } => {
+                lock(view).book.joining = Some(store);
+                raft::Notice::Joining { store }
+            }
+            Notice::LeaderChanged { term, leader } => raft::Notice::LeaderChanged { term, leader },
+            Notice::Rejected { from, reason } => raft::Notice::Rejected { from, reason },
+            Notice::NotRegistered { peer, reason } => raft::Notice::NotRegistered { peer, reason },
+            Notice::LostEntries { peer, acknowledged, intact } => {
+                raft::Notice::LostEntries { peer, acknowledged, intact }
+            }
+            Notice::SnapshotFailed => return self.report(Event::SnapshotFailed),
+            Notice::RecoveryFailed(ref cause) => {
+                return node.inbox.stop(Stop::Failed(NodeError::Halted(Arc::new(cause.clone()))));
+            }
+            Notice::Done { id } => return state.reply(id, Ok(())),
+            Notice::Refused { id, reason } => {
+                return state.reply(id, Err(Error::NotApplied(Cause::Refused(reason))));
+            }
+            Notice::Interrupted { id } => {
+                return state.reply(id, Err(Error::Unknown(Cause::LeadershipEnded)));
+            }
+            _ => return,
+        };
+        lock(&state.health).0.on_notice(&of_raft);
+        self.report(Event::Raft(of_raft));
+    }
+}
+
+impl Drop for Desk {
+    fn drop(&mut self) {
+        lock(&self.0.health).1.is_stopped = true;
+        let changes = lock(&self.0.changes).close();
+        changes.for_each(|promise| promise.complete(Err(Error::Unknown(Cause::Stopped))));
+        self.0.events.close();
+    }
+}
+
+/// A [`Cluster`] whose node has not started yet.
+pub(in crate::driver) struct Unattached(Arc<State>);
+
+impl Unattached {
+    pub(in crate::driver) fn attach<N: Clustered>(self, handle: &Handle<Watched<N>>) -> Cluster {
+        let node = handle.clone();
+        let change = move |id, changes| {
+            node.request(N::change_members(id, changes)).map_err(|error| match error {
+                RequestError::Full(_) => Cause::Full,
+                RequestError::Stopped(_) => Cause::Stopped,
+            })
+        };
+        Cluster { change: Arc::new(change), ..self.attach_alone(handle) }
+    }
+
+    pub(in crate::driver) fn attach_alone<Mc: Driven>(self, handle: &Handle<Mc>) -> Cluster {
+        let node = handle.clone();
+        Cluster {
+            state: self.0,
+            node: Arc::new(move || Activity {
+                is_stopping: node.drain().is_stopping(),
+                metrics: node.metrics(),
+            }),
+            change: Arc::new(|_, _| Err(Cause::Refused(Refusal::NotAVoter))),
+        }
+    }
+}
+
+/// A machine around a replica.
+pub(in crate::driver) trait Clustered: Driven {
+    /// The machine on the group.
+    type Inner: Replicated;
+
+    fn replica(&self) -> &OnRaft<Self::Inner>;
+
+    fn raft_message(message: &Self::Message) -> Option<&raft::Message<ChangeOf<Self::Inner>>>;
+
+    fn change_members(id: RequestId, changes: Vec<MemberChange>) -> Self::Request;
+}
+
+/// Runs `N` unchanged, and publishes its health.
+pub(in crate::driver) struct Watched<N> {
+    pub(in crate::driver) machine: N,
+    state: Arc<State>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::driver) enum WatchedTimer<T> {
+    Inner(T),
+    Pulse,
+}
+
+impl<N: Clustered> Watched<N> {
+    /// `nodes` are the addresses in the setup, including that of this node.
+    pub(in crate::driver) fn new(
+        machine: N,
+        nodes: BTreeMap<NodeId, Location>,
+        options: &Options,
+    ) -> (Self, Desk) {
+        let raft = machine.replica().raft();
+        let is_hosted = false;
+        let book = AddressBook::new(raft.id(), nodes, Arc::clone(raft.membership()), is_hosted);
+        let desk = Desk::new(options, Some(View::new(book)));
+        desk.0.publish(machine.replica(), Time::ZERO);
+        if matches!(raft.role(), Role::Registering { .. }) {
+            desk.report(Event::Registering);
+        }
+        (Self { machine, state: Arc::clone(&desk.0) }, desk)
+    }
+
+    fn lift(effect: EffectOf<N>) -> EffectOf<Self> {
+        match effect {
+            Effect::Persist(record) => Effect::Persist(record),
+            Effect::Send { to, message, release } => Effect::Send { to, message, release },
+            Effect::SetTimer { timer, after } => {
+                Effect::SetTimer { timer: WatchedTimer::Inner(timer), after }
+            }
+            Effect::CancelTimer(timer) => Effect::CancelTimer(WatchedTimer::Inner(timer)),
+            Effect::Notify { notice, release } => Effect::Notify { notice, release },
+            Effect::Load { log, from, upto } => Effect::Load { log, from, upto },
+        }
+    }
+}
+
+impl<N: Clustered> Machine for Watched<N> {
+    type Config = ();
+    type Message = N::Message;
+    type Timer = WatchedTimer<N::Timer>;
+    type Request = N::Request;
+    type Cell = N::Cell;
+    type Entry = N::Entry;
+    type Notice = N::Notice;
+
+    const CAPABILITIES: Capabilities = N::CAPABILITIES;
+
+    fn for_peer(message: N::Message, peer: Capabilities) -> Option<N::Message> {
+        N::for_peer(message, peer)
+    }
+
+    fn origin(&self) -> Option<Origin> {
+        self.machine.origin()
+    }
+
+    fn admit_message(&mut self, from: NodeId, origin: Option<Origin>, message: &N::Message) -> bool {
+        let is_admitted = self.machine.admit_message(from, origin, message);
+        if let Some(message) = N::raft_message(message) {
+            let raft = self.machine.replica().raft();
+            lock(&self.state.health).0.on_raft_admission(from, message, is_admitted, raft);
+        }
+        is_admitted
+    }
+
+    fn is_urgent(message: &N::Message) -> bool {
+        N::is_urgent(message)
+    }
+
+    fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
+        if matches!(input, Input::Start | Input::Timer(WatchedTimer::Pulse)) {
+            cx.set_timer(WatchedTimer::Pulse, Delay::exactly(PULSE));
+        }
+        let input = match input {
+            Input::Start => Input::Start,
+            Input::Message { from, message } => {
+                let raft = self.machine.replica().raft();
+                lock(&self.state.health).0.on_raft_message(from, N::raft_message(&message), raft, cx.now());
+                Input::Message { from, message }
+            }
+            Input::Timer(WatchedTimer::Inner(timer)) => Input::Timer(timer),
+            Input::Timer(WatchedTimer::Pulse) => return self.state.publish(self.machine.replica(), cx.now()),
+            Input::Request(request) => Input::Request(request),
+            Input::Loaded { log, from, entries } => Input::Loaded { log, from, entries },
+        };
+        // Requests are the most frequent input, and messages or timers follow them soon.
+        let is_request = matches!(input, Input::Request(_));
+        let inner = InnerContext::new(cx, |effect: EffectOf<N>, cx| cx.emit(Self::lift(effect)));
+        self.machine.step(input, &mut inner.with_encoding(identity));
+        if !is_request {
+            self.state.publish(self.machine.replica(), cx.now());
+        }
+    }
+}
