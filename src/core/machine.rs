@@ -80,6 +80,14 @@ pub trait Machine: Sized {
         None
     }
 
+    /// The request that reports an entry which the store cannot read. A load then returns the entries before it. `None` if the
+    /// machine cannot go on without an entry, so that a failed load stops its node.
+    #[must_use]
+    fn damage_request(log: LogId, index: u64) -> Option<Self::Request> {
+        let _ = (log, index);
+        None
+    }
+
     /// Whether `message` may overtake others on its way, and must not wait behind megabytes of them: a heartbeat, for example.
     /// A driver sends urgent messages over a connection of their own, and passes them to the receiving machine first.
     #[must_use]

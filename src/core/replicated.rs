@@ -98,12 +98,19 @@
 //!
 //! # The quota
 //! A node whose disk runs full stops. So a write that [may grow](StateMachine::may_grow) the state fails with
-//! [`Cause::DiskFull`] once its node or a running voter would have no room for its next snapshot. Reads and deletions go
+//! [`Cause::DiskFull`] unless its node, the leader and a quorum have room for their next snapshots. Reads and deletions go
 //! on. A node with little room compacts its log early, so deleting makes writes possible again. The archive counts as
 //! well, and only a larger disk makes room for it.
 //!
 //! The node that receives a request decides before it proposes the command. A committed command runs on every replica,
 //! whatever its disk. The size of a disk comes from [`Request::DiskSpace`] and [`Config::max_disk_bytes`].
+//!
+//! A full node beside a quorum with room hands over its leadership, and falls behind until it has room again.
+//!
+//! # Damage
+//! After [`Request::Damaged`], a replica saves a snapshot from its memory, which replaces the damaged chunks or entries. It
+//! [halts](Halt::Damaged) if its memory lacks them, so it never votes with a log that has lost an entry. Pages of the archive are
+//! not in memory. A read of a damaged one [fails](Cause::DamagedPage), and a leader that cannot send it hands over.
 //!
 //! # Backups
 //! The module [`backup`] saves the state of a replica, and founds a new cluster from that file or from one surviving disk.
@@ -128,6 +135,7 @@
 //! | `catch_up.rs` | local reads, and the first catching up after a start |
 //! | `archive.rs`, `fetch.rs` | pages of history on disk, and their transfer to a follower |
 //! | `quota.rs` | growth is refused before a disk is full |
+//! | `repair.rs` | a snapshot replaces damage; a leader with a bad disk hands over |
 //! | `backup.rs`, `detached.rs`, `table.rs` | backups and recovery; the state outside of a replica |
 //! | `health.rs`, `watch.rs` | whether a node is ready, or what it waits for |
 //! | `addresses.rs` | the addresses of the members |
@@ -163,6 +171,7 @@ pub(crate) mod parcel;
 mod parts;
 mod pending;
 mod quota;
+mod repair;
 pub(crate) mod replica;
 mod session;
 mod sessions;

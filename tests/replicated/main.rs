@@ -7,6 +7,7 @@ mod bench;
 mod budget;
 mod catch_up;
 mod client;
+mod damage;
 mod ids;
 mod leadership;
 mod levels;

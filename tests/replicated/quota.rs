@@ -169,17 +169,48 @@ fn a_small_state_is_overwritten_without_end() {
 }
 
 #[test]
-fn the_smallest_running_disk_counts_at_every_node() {
+fn a_small_disk_that_the_quorum_needs_counts_at_every_node() {
     let mut fixture = Fixture::new([1 << 40, 1 << 40, DISK_BYTES], |_| {});
+    fixture.cluster.crash(NODES[1], 0);
+    fixture.wait(5);
     let full = Error::NotApplied(Cause::DiskFull(NODES[2]));
     assert_eq!(fixture.fill(NODES[0]).1, full);
     fixture.wait(10);
-    let (blobs, error) = fixture.fill(NODES[1]);
+    let (blobs, error) = fixture.fill(NODES[2]);
     assert_eq!(error, full);
-    assert!(NODES.iter().all(|node| fixture.cluster.machine(*node).state().0.len() == blobs));
+    assert_eq!(fixture.cluster.machine(NODES[0]).state().0.len(), blobs);
+    fixture.cluster.restart(NODES[1]);
     fixture.cluster.crash(NODES[2], 0);
     fixture.wait(5);
     assert_eq!(fixture.write(NODES[0], push(), None), Ok(blobs + 1));
+}
+
+/// One of the small nodes leads at first. The fixture checks that no disk overflows.
+#[test]
+fn a_majority_with_room_outgrows_a_small_disk() {
+    const BLOBS: usize = 300;
+    for small in 0..3 {
+        let mut disks = [1 << 40; 3];
+        disks[small] = DISK_BYTES;
+        let mut fixture = Fixture::new(disks, |config| {
+            config.compact_after_bytes = DISK_BYTES;
+            config.raft.trailing_entries = 0;
+        });
+        let large = NODES[(small + 1) % 3];
+        let blobs_at = |fixture: &Fixture, node| fixture.cluster.machine(node).state().0.len();
+        for count in 0..BLOBS {
+            if fixture.write(large, push(), None).is_err() || count % 50 == 0 {
+                fixture.wait(4);
+            }
+        }
+        let blobs = blobs_at(&fixture, large);
+        assert!(blobs > BLOBS - 5, "{blobs} blobs");
+        assert!(fixture.cluster.machine(large).status().term.0 <= 2, "the leadership has moved twice");
+
+        fixture.disks[small] = 1 << 40;
+        fixture.wait(5);
+        assert_eq!(blobs_at(&fixture, NODES[small]), blobs);
+    }
 }
 
 #[test]

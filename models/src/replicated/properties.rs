@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate::id::{NodeId, Permute, RequestId};
 use quorate::internal::replicated::Asked;
 use quorate::ledger::Output;
-use quorate::raft::{Cell, Index, Refusal, SNAPSHOT};
+use quorate::raft::{Cell, Index, LOG, Refusal, SNAPSHOT};
 use quorate::replicated::{ARCHIVE, Cause, Error, Operation, SessionId};
 use quorate::time::Time;
 use serde::{Deserialize, Serialize};
@@ -41,6 +41,7 @@ const LEVEL: &str = "no entry needs a level that a member lacks";
 const ID_OFFSET: &str = "a new cluster issues no id before it has its id offset";
 const CAUGHT_UP: &str = "a caught-up read sees all writes before the node's start";
 const BUDGET: &str = "a step runs at most max_calls_per_step commands";
+const REPAIRED: &str = "a snapshot that covers a damaged entry removes it";
 const NO_ALARM: &str = "equal replicas report no divergence";
 
 type Seen<'a> = Observation<'a, ReplicatedSpec>;
@@ -64,6 +65,8 @@ pub struct History {
     leaders: BTreeMap<NodeId, LeaderClock>,
     /// The value of the counter at each node's latest start, in worlds with caught-up reads.
     started: BTreeMap<NodeId, usize>,
+    /// The entry that each node knows to be damaged.
+    damaged: BTreeMap<NodeId, Index>,
     /// Those of the world's goals that were reached.
     reached: BTreeSet<Goal>,
     /// The shipped client, in the worlds that have commands for it. They use no symmetry.
@@ -118,6 +121,7 @@ pub(super) enum Goal {
     TimedOut,
     DoubtRemains,
     RetrySucceeds,
+    SavedAnew,
 }
 
 pub(super) fn all(spec: &ReplicatedSpec) -> Vec<Property<ReplicatedSpec>> {
@@ -145,6 +149,7 @@ pub(super) fn all(spec: &ReplicatedSpec) -> Vec<Property<ReplicatedSpec>> {
         Fetched => "a follower installs a snapshot after a fetch",
         TimedOut => "a timeout of the state ends",
         DoubtRemains => "a client is refused after an unknown outcome",
+        SavedAnew => "a snapshot replaces one with the same index",
         RetrySucceeds => "a client succeeds after an unknown outcome",
     });
     let agree = Property::always("replicas at one index have the same sessions and version", replicas_agree);
@@ -154,7 +159,7 @@ pub(super) fn all(spec: &ReplicatedSpec) -> Vec<Property<ReplicatedSpec>> {
 
 /// The observed properties, each with whether the requests and the checks of `spec` can violate it.
 fn observed(spec: &ReplicatedSpec) -> Vec<(bool, &'static str)> {
-    use super::spec::Call::{InFirstTerm, Read, ReadCaughtUp, Seal};
+    use super::spec::Call::{DamagedEntry, InFirstTerm, Read, ReadCaughtUp, Seal};
     // A simulation has no script, and draws its requests.
     let is_drawn = spec.script.is_empty();
     let has = |is_it: fn(&super::spec::Call) -> bool| spec.script.iter().any(|(_, call)| is_it(call));
@@ -170,6 +175,7 @@ fn observed(spec: &ReplicatedSpec) -> Vec<(bool, &'static str)> {
         (is_drawn || has(|call| matches!(call, InFirstTerm)), IN_TERM),
         (seals, COVERED),
         (seals, PAGES),
+        (has(|call| matches!(call, DamagedEntry)), REPAIRED),
         (spec.outdated.is_some(), LEVEL),
         (spec.is_new_cluster && spec.outdated.is_none(), ID_OFFSET),
         (has(|call| matches!(call, ReadCaughtUp)), CAUGHT_UP),
@@ -233,6 +239,7 @@ impl History {
         }
         self.on_state(&seen.after.state().0)?;
         self.on_archive(seen)?;
+        self.on_damage(seen)?;
         self.drive_caller(spec, seen)?;
         check_level(spec, seen.after)?;
         check_id_offset(spec, seen.after)?;
@@ -324,6 +331,18 @@ impl History {
         ensure(disk.last_index(ARCHIVE).unwrap_or(0) >= covered as u64, COVERED)
     }
 
+    fn on_damage(&mut self, seen: &Seen<'_>) -> Checked {
+        match seen.event {
+            Event::Requested(Request::Damaged { log: LOG, index }) => {
+                _ = self.damaged.insert(seen.node, Index(*index))
+            }
+            Event::Recovered => _ = self.damaged.remove(&seen.node),
+            _ => {}
+        }
+        let covered = self.damaged.get(&seen.node).filter(|index| **index <= seen.after.status().snapshot);
+        ensure(covered.is_none_or(|index| *index <= seen.after.raft().log_start().index), REPAIRED)
+    }
+
     fn on_state(&mut self, applied: &[Increment]) -> Checked {
         ensure(applied.iter().zip(&self.order).all(|(here, first)| here == first), SAME_ORDER)?;
         for increment in applied.iter().skip(self.order.len()) {
@@ -351,7 +370,12 @@ impl History {
                 ensure((least..=self.order.len()).contains(answer), CAUGHT_UP)
             }
             (Call::Page(index), Notice::Page { data, .. }) => ensure(**data == page(index), PAGES),
-            (Call::Page(_), Notice::Failed { error: Error::NotApplied(Cause::NoSuchPage(_)), .. })
+            (
+                Call::Page(_),
+                Notice::Failed {
+                    error: Error::NotApplied(Cause::NoSuchPage(_) | Cause::DamagedPage(_)), ..
+                },
+            )
             | (_, Notice::Page { .. }) => Err(PAGES),
             (_, Notice::SessionOpened { session, .. }) => {
                 ensure(self.sessions.insert(*session, Client::default()).is_none(), UNIQUE)
@@ -432,6 +456,10 @@ impl Goal {
             Self::Fetched => {
                 before.fetched_pages().is_some() && after.raft().snapshot() > before.raft().snapshot()
             }
+            Self::SavedAnew => {
+                let has_saved = after.status().snapshots_saved > before.status().snapshots_saved;
+                has_saved && after.status().snapshot == before.status().snapshot
+            }
             Self::TimedOut => after.state().1.timeout == Some((true, 0)),
             _ => false,
         }
@@ -450,7 +478,9 @@ impl Goal {
             Self::Restored => is_applied && node.status().snapshots_restored > 0,
             Self::LeadershipEnded => fails(Error::NotApplied(Cause::LeadershipEnded)),
             Self::PageRead => matches!(notice, Notice::Page { .. }) && node.status().snapshots_restored > 0,
-            Self::Fetched | Self::TimedOut | Self::DoubtRemains | Self::RetrySucceeds => false,
+            Self::Fetched | Self::TimedOut | Self::DoubtRemains | Self::RetrySucceeds | Self::SavedAnew => {
+                false
+            }
             Self::Upgraded => node.status().version > 0,
             Self::TransferTimedOut => fails(Error::Unknown(Cause::Refused(Refusal::TimedOut))),
         }

@@ -77,6 +77,10 @@ pub(super) enum Call {
     /// A write that starts a timeout of 1 ms.
     Time,
     ReadCaughtUp,
+    /// A report of damage in the current snapshot, while the state in memory has it.
+    DamagedSnapshot,
+    /// The same for the last entry.
+    DamagedEntry,
 }
 
 impl ReplicatedSpec {
@@ -157,6 +161,7 @@ impl Spec for ReplicatedSpec {
             Call::InFirstTerm => Some(write_in_term(id, raft::Term(1))),
             Call::Seal => Some(write_plain(id, Increment::Sealing(id))),
             Call::ReadPage(page) => Some(Request::ReadPage { id, page: page.into() }),
+            Call::DamagedSnapshot | Call::DamagedEntry => damage(world, node, *call),
             Call::Time => Some(write_plain(id, Increment::Timing(id, 1))),
             Call::Transfer(to) => Some(Request::TransferLeadership { id, to: NodeId(to.into()) }),
         });
@@ -173,6 +178,16 @@ impl Spec for ReplicatedSpec {
     fn extensions(&self) -> Extensions<'_, Self> {
         Extensions { environment: self, reductions: self, rendering: self, ..Extensions::default() }
     }
+}
+
+/// The disk of a world remains readable. So a load may also return a chunk that was read just before the damage.
+fn damage(world: &World<ReplicatedSpec>, node: NodeId, call: Call) -> Option<Request> {
+    let machine = world.machines().find(|machine| machine.raft().id() == node)?;
+    if matches!(call, Call::DamagedEntry) {
+        return Some(Request::Damaged { log: raft::LOG, index: machine.raft().last().index.0 });
+    }
+    let Cell::Snapshot { chunks, .. } = world.node(node)?.disk().get(raft::SNAPSHOT)? else { return None };
+    (machine.applied() >= machine.status().snapshot).then_some(Request::Damaged { log: *chunks, index: 1 })
 }
 
 const ELECTION: Timer = Timer::Raft(raft::Timer::Election);

@@ -45,6 +45,8 @@ pub fn protocol() -> Protocol {
         .world("leadership", "a write for one term during a transfer of the leadership", leadership)
         .world("archive", "pages and the snapshots that cover them, across crashes", archive)
         .world("archive-fetch", "a follower that needs a snapshot and its pages", archive_fetch)
+        .world("repair", "a snapshot that replaces a damaged entry, across crashes", repair)
+        .world("repair-transfer", "a damaged snapshot that is saved anew while it is sent", repair_transfer)
         .simulated(ReplicatedSpec::sampled)
 }
 
@@ -223,5 +225,22 @@ fn archive_fetch(level: Level) -> Bounded {
                 (64, 6, 6);
         });
     let spec = ReplicatedSpec { lagging: Some(2), ..spec.bounded(1, 4, &[(0, Raft(Probe)), (2, Fetch)]) };
+    (spec, Limits { in_flight: Some(by_level(level, 2, 2, 3)), ..limits(level, 1, by_level(level, 0, 1, 0)) })
+}
+
+fn repair(level: Level) -> Bounded {
+    let calls = [(0, Write), (0, Call::DamagedEntry), (0, Write), (0, Read)];
+    let spec = scripted(by_level(level, 1, 2, 2), &[], &calls, Goal::Restored)
+        .configured(|config| config.raft.trailing_entries = 8);
+    (spec.bounded(2, 4, &[]), limits(level, 1, 0))
+}
+
+fn repair_transfer(level: Level) -> Bounded {
+    let calls = [(0, Call::DamagedSnapshot)];
+    let spec = scripted(3, &[(0, Write)], &calls, Goal::SavedAnew).configured(|config| {
+        config.compact_after_bytes = 64;
+        config.raft.max_chunk_bytes = 8;
+    });
+    let spec = ReplicatedSpec { lagging: Some(2), ..spec.bounded(1, 2, &[(0, Raft(Probe))]) };
     (spec, Limits { in_flight: Some(by_level(level, 2, 2, 3)), ..limits(level, 1, by_level(level, 0, 1, 0)) })
 }

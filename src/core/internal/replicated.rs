@@ -7,7 +7,7 @@ pub use crate::replicated::addresses::{AddressBook, PeerChange, Place};
 pub use crate::replicated::application::{Application, Constants, Hooks, PreparedCommand, Retainable};
 pub use crate::replicated::budget::TIME_SLICE;
 pub use crate::replicated::codec::PartSource;
-pub use crate::replicated::health::{Condition, MemberHealth, Obstacle, Vitals};
+pub use crate::replicated::health::{Condition, MemberHealth, Obstacle, Vitals, with_disk};
 pub use crate::replicated::level::CAPABILITIES;
 pub use crate::replicated::parcel::{Content, Letter, Parcel, Parcels};
 pub use crate::replicated::sharing::{Census, SnapshotTurns, Survey};

@@ -45,6 +45,7 @@ impl Vitals {
             cluster_identity: None,
             at: now,
             is_stopped: false,
+            disk_timeout: crate::raft::Config::new(cluster, []).disk_timeout,
             stalled_after: Duration::MAX,
         }
     }

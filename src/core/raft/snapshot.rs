@@ -10,6 +10,7 @@
 //! | `snapshot/send.rs` | a leader sends its snapshot to a follower that needs entries from before the start of its log |
 //! | `snapshot/receive.rs` | a follower receives and installs a snapshot |
 //! | `snapshot/restore.rs` | the application reads a snapshot that was installed |
+//! | `snapshot/damage.rs` | a new snapshot replaces damaged chunks and entries |
 //! | `snapshot/founding.rs` | a new cluster begins with a snapshot |
 //! | `snapshot/bytes.rs` | chunks are serialised as a whole |
 //! | `snapshot/recovery.rs` | recovery, also after a crash in the middle of the above |
@@ -21,6 +22,7 @@
 
 #[cfg(feature = "serde")]
 mod bytes;
+mod damage;
 #[cfg(feature = "wire")]
 pub(crate) mod founding;
 mod receive;
@@ -37,6 +39,7 @@ use crate::durable::Record;
 use crate::id::{CellId, LogId};
 use crate::machine::Context;
 
+use damage::Damage;
 pub use receive::SentChunk;
 pub(super) use recovery::LogRepair;
 use restore::{ChunkLoad, ChunkRead};
@@ -97,6 +100,9 @@ pub(super) struct Snapshots {
     /// The chunk that the disk is reading.
     #[cfg_attr(feature = "serde", serde(default))]
     load: Option<ChunkLoad>,
+    /// A driver repeats its report for as long as the damage lasts.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    damage: Damage,
 }
 
 /// A snapshot that is not complete yet.
@@ -177,6 +183,7 @@ impl<C: Payload> Raft<C> {
         log_start: Position,
         cx: &mut impl Context<Self>,
     ) -> Option<LogId> {
+        self.end_damage(snapshot.last.index, log_start.index);
         let chunks = self.spare_log();
         // One cell, so that the snapshot and the start of the log cannot disagree after a crash.
         let value = Cell::Snapshot { snapshot, chunks, log_start, members };

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Operation;
 use crate::Run;
-use crate::id::{NodeId, RequestId, id, no_nodes_inside};
+use crate::id::{LogId, NodeId, RequestId, id, no_nodes_inside};
 use crate::raft::{self, Index, MemberChange, Position, Term};
 
 id!(
@@ -133,6 +133,16 @@ pub enum Request<C, Q> {
     /// Catches up as soon as possible, rather than at the first [`ReadCaughtUp`](Self::ReadCaughtUp), when the majority may be
     /// gone. Send it after each start. There is no answer.
     CatchUp,
+    /// Reports an entry of this node's store that no longer reads back, for its [repair](super#damage). Repeat it about once a
+    /// minute while that lasts. If a load has found the damage, send this first, and then answer the load with the entries before
+    /// the damaged one. There is no answer.
+    Damaged {
+        /// The log in the store.
+        #[cfg_attr(feature = "check", permute(skip))]
+        log: LogId,
+        /// The index in that log.
+        index: u64,
+    },
 }
 
 /// A notice to the application, with responses `R` and answers `A`.
@@ -186,7 +196,7 @@ pub enum Notice<R, A> {
     /// A part of a snapshot, or at level 0 a retained response, does not read back as written: see [`Data`](super::Data).
     /// Nothing is lost, but the log grows until the type is corrected.
     SnapshotFailed,
-    /// This replica cannot follow the log, and has stopped as if it had crashed. Its disk is intact.
+    /// This replica cannot follow the log, and has stopped as if it had crashed. It leaves its disk as it is.
     Halted(Halt),
     /// The [digests](super::StateMachine::digest) of two replicas differ: `apply` is not deterministic, or a snapshot is
     /// incomplete. Both continue, since either may be right. Correct the state machine, and replace the wrong replicas.
@@ -321,6 +331,8 @@ pub enum Cause {
     LeadershipEnded,
     /// This node's state has not sealed the page with this number.
     NoSuchPage(u64),
+    /// This node's disk cannot read the page with this number. Every other member has a copy.
+    DamagedPage(u64),
 }
 
 /// Why a replica has stopped.
@@ -341,6 +353,8 @@ pub enum Halt {
     /// The [archive](super#the-archive) has this many pages. They differ from those of the state or of the leader, or the snapshot
     /// covers more.
     ArchiveMismatch(u64),
+    /// The disk cannot read the entry at this index, or the snapshot up to it, and the state in memory lacks it.
+    Damaged(Index),
 }
 
 /// The timers of a replica.
@@ -393,6 +407,7 @@ impl Error {
             | Cause::DiskFull(_)
             | Cause::LeadershipEnded
             | Cause::NoSuchPage(_)
+            | Cause::DamagedPage(_)
             | Cause::QueryPanicked => false,
         }
     }
@@ -441,6 +456,9 @@ impl fmt::Display for Cause {
             Self::NoSuchPage(page) => {
                 return write!(f, "this node has no page {page}: read only pages that a query at this node has named");
             }
+            Self::DamagedPage(page) => {
+                return write!(f, "page {page} of the archive is damaged at this node: use another node, and replace this one");
+            }
             Self::QueryPanicked => "the query has panicked: correct the state machine",
             Self::NeedsLevel(level) => {
                 return write!(f, "ENCODING needs level {level}: upgrade and start all members first");
@@ -468,6 +486,12 @@ impl fmt::Display for Halt {
                 f,
                 "the archive of {pages} pages is incomplete or differs: make take_page deterministic, and replace this node"
             ),
+            Self::Damaged(index) => {
+                write!(
+                    f,
+                    "the store is damaged at {index}, which this node has not applied: replace the node"
+                )
+            }
             Self::UnreadableCommand(index) => {
                 write!(f, "the command at {index} cannot be decoded: start the release that wrote it")
             }

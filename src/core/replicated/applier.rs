@@ -112,6 +112,8 @@ pub(crate) struct Applier<T, C, E> {
     pub(super) level: u32,
     /// Whether leaders must not prefer this node.
     pub(crate) hides_priority: bool,
+    /// The same, for as long as its disk is full or lacks a page.
+    pub(super) is_impaired: bool,
 }
 
 /// The snapshot that is being saved or restored. `chunk` is the number of its next chunk.
@@ -162,13 +164,14 @@ where
             encoding: None,
             level: 0,
             hides_priority: false,
+            is_impaired: false,
         }
     }
 
     /// Steps Raft. Before its own step ends, the host calls [`next_event`](Self::next_event) until there is none.
     pub(crate) fn step<H: Host<C>>(&mut self, input: InputOf<Raft<C>>, cx: &mut impl Context<H>) {
         let (is_leveled, (known, pages)) = (self.encoding.is_some(), self.archive.covered);
-        let hides_priority = self.hides_priority;
+        let hides_priority = self.hides_priority || self.is_impaired;
         let level = self.level;
         let notices = &mut self.notices;
         let mut cx = InnerContext::new(cx, |effect: EffectOf<Raft<C>>, cx| {
@@ -308,7 +311,8 @@ where
     /// Begins a snapshot before it is due, unless there is nothing to save or another one is in progress. Returns whether it did.
     pub(super) fn compact(&mut self) -> bool {
         let is_newer = self.applied.index > self.raft.snapshot().map_or(Index(0), |it| it.last.index);
-        let begins = is_newer && matches!(self.work, Work::None) && self.may_save();
+        let is_useful = is_newer || self.raft.is_repaired_by(self.applied.index);
+        let begins = is_useful && matches!(self.work, Work::None) && self.may_save();
         if begins {
             self.begin_save();
         }

@@ -166,7 +166,7 @@ impl<S: Application> Replica<S> {
         while let Some((_, key)) = self.pending.first(Wait::Page(page), Wait::Page(page)) {
             match found {
                 Some(found) => self.answer(key, |id| Notice::Page { id, data: found.data.clone() }, cx),
-                None => self.fail(key, Cause::NoSuchPage(page), cx),
+                None => self.fail(key, Cause::DamagedPage(page), cx),
             }
         }
     }

@@ -86,7 +86,8 @@ impl<S: Application> Replica<S> {
         self.set_clock_timer(cx);
         self.acknowledge_own_session(cx);
         self.continue_catching_up(cx);
-        self.on_quota_interval();
+        self.on_quota_interval(cx);
+        self.on_repair_interval(cx);
         if self.raft().is_leader() {
             self.advance_log_time(cx);
             self.raise_version(cx);

@@ -47,6 +47,7 @@ impl<S: Application> Replica<S> {
             Request::DiskSpace { used_bytes, free_bytes } => {
                 return self.on_disk_space(used_bytes, free_bytes);
             }
+            Request::Damaged { log, index } => return self.on_damaged(log, index, cx),
             Request::Read { id, query } => (id, Task::Read(query)),
             Request::ReadPage { id, page } => return self.read_page(id, page, cx),
             Request::OpenSession { id } => (id, Task::Open),

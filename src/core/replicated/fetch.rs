@@ -172,6 +172,8 @@ impl<S: Application> Replica<S> {
     ) {
         let Some(page) = index.checked_sub(1) else { return };
         self.on_page_loaded(page, entries.first().and_then(page_in), cx);
+        let is_wanted = self.transfers.requests.values().any(|start| start.page == page);
+        self.repair.owes_page |= is_wanted && entries.is_empty();
         let max_bytes = self.config.raft.max_append_bytes;
         self.transfers.requests.retain(|to, start| {
             if start.page == page

@@ -9,6 +9,9 @@ use crate::id::{ClusterId, NodeId};
 use crate::raft::{self, Index, StoreId};
 use crate::time::Time;
 
+/// A node is no longer alive once it has stood still for this long.
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// The health as of a node's latest step. The driver's `Health` describes the public fields.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[allow(missing_docs, reason = "no part of the interface")]
@@ -26,6 +29,7 @@ pub struct Vitals {
     /// The time of that step, by the clock of the readers.
     pub at: Time,
     pub is_stopped: bool,
+    pub disk_timeout: Duration,
     /// Even an idle node takes a step in each interval of its clock.
     pub(crate) stalled_after: Duration,
 }
@@ -51,6 +55,16 @@ impl Vitals {
             member.is_live = member.is_live.filter(|_| !self.is_stopped && age <= self.stalled_after);
         }
         health
+    }
+}
+
+/// The condition of a node whose disk has been in one call for `busy_for`. A hung disk is the cause of whatever else it waits for.
+#[must_use]
+pub fn with_disk(condition: Condition, busy_for: Duration, disk_timeout: Duration) -> Condition {
+    match condition {
+        Condition::Stopped | Condition::Stalled(_) | Condition::Removed => condition,
+        _ if busy_for > disk_timeout => Condition::DiskHangs(busy_for),
+        _ => condition,
     }
 }
 
@@ -92,6 +106,10 @@ pub enum Condition {
     Stopped,
     /// It receives the pages of the [archive](crate::replicated#the-archive) that the leader's snapshot covers.
     Fetching(Progress),
+    /// A call of its disk has lasted this long, which is more than [`disk_timeout`](raft::Config::disk_timeout).
+    DiskHangs(Duration),
+    /// Its disk lacks the room to follow the other nodes. It refuses writes, and catches up once it has room.
+    DiskFull,
 }
 
 /// The progress of a long operation.
@@ -130,7 +148,7 @@ pub enum Obstacle {
     Contact,
     /// An operator: the node replies from another store than the one that was added.
     OtherStore,
-    /// An operator: the learner's disk lacks room, so writes would fail once it votes. A promotion does not wait for this.
+    /// An operator: the member's disk lacks room, so it falls behind. A promotion does not wait for this.
     DiskFull,
     /// The transfer of a snapshot, in chunks.
     Snapshot(Progress),
@@ -138,9 +156,23 @@ pub enum Obstacle {
     Entries(u64),
     /// The commit of the entries that make it a voter.
     Promotion,
+    /// An operator: the member replies, but has stored none of the entries that it lacks for longer than
+    /// [`disk_timeout`](raft::Config::disk_timeout).
+    Stuck,
 }
 
 impl Condition {
+    /// Whether the node works, or waits for something that no restart would bring: the answer for a liveness probe. False once it
+    /// has stopped, and once its state machine or its disk has hung for a minute.
+    #[must_use]
+    pub fn is_live(&self) -> bool {
+        match self {
+            Self::Stopped => false,
+            Self::Stalled(time) | Self::DiskHangs(time) => *time < LIVENESS_TIMEOUT,
+            _ => true,
+        }
+    }
+
     /// One word for programs, for example `ready` or `no_leader`.
     #[must_use]
     pub const fn name(&self) -> &'static str {
@@ -157,6 +189,8 @@ impl Condition {
             Self::Stalled(_) => "stalled",
             Self::Stopping => "stopping",
             Self::Stopped => "stopped",
+            Self::DiskHangs(_) => "disk_hangs",
+            Self::DiskFull => "disk_full",
         }
     }
 }
@@ -186,6 +220,12 @@ impl fmt::Display for Condition {
             Self::NoLeader => f.write_str("no leader: waiting for a majority of the voters"),
             Self::Removed => f.write_str("removed from the cluster: stop this node"),
             Self::Stalled(age) => write!(f, "stalled for {age:.1?}: the state machine or the host is slow"),
+            Self::DiskHangs(time) => {
+                write!(f, "the disk has hung for {time:.1?}: check the device, or replace this node")
+            }
+            Self::DiskFull => {
+                f.write_str("the disk is too full to follow the other nodes: free space, or enlarge it")
+            }
             Self::Ready | Self::Joining { .. } | Self::Stopping | Self::Stopped => f.write_str(self.name()),
         }
     }
@@ -225,8 +265,9 @@ impl fmt::Display for Obstacle {
                 f.write_str("it replies from another store: remove it, and add it under a new id")
             }
             Self::DiskFull => {
-                f.write_str("its disk is too small, so writes would fail once it votes: enlarge it, or delete data")
+                f.write_str("its disk is too small, so it cannot follow: enlarge it, or delete data")
             }
+            Self::Stuck => f.write_str("it replies, but stores no entries: check its disk and its network"),
             Self::Snapshot(chunks) => write!(f, "sending a snapshot: {chunks} chunks"),
             Self::Entries(lag) => write!(f, "sending {lag} entries"),
             Self::Promotion => f.write_str("waiting for the old and the new voters to commit its promotion"),

@@ -32,8 +32,8 @@ pub enum Message {
     Snapshot(raft::Message<Operation>),
     /// From a node to itself: entries or reads have exceeded the budget of a step.
     Continue,
-    /// The bytes of commands for which the sender's disk has room: see the [quota](super#the-quota). Only a node with little
-    /// room sends it.
+    /// The bytes of commands for which the sender's disk has room: see the [quota](super#the-quota). Nodes send it only while one of
+    /// them has little room.
     Room(u64),
     /// A message of Raft with a snapshot that covers pages of the [archive](super#the-archive).
     CoveringSnapshot {

@@ -5,9 +5,12 @@
 //! grows by more than its commands defeats this estimate. Its snapshot is abandoned before it fills the disk, and counts from
 //! then on. The archive is never copied, so it counts once.
 
+mod minority;
+
 use alloc::collections::BTreeMap;
 use core::mem::take;
 
+use self::minority::Minority;
 use super::application::Application;
 use super::{Cause, CommandNumber, Encoded, Message, Replica};
 use crate::Payload;
@@ -33,7 +36,9 @@ pub(super) struct Quota {
     /// `None` while the size of the disk is unknown.
     #[cfg_attr(feature = "check", permute(skip))]
     disk: Option<Disk>,
-    /// The room of peers that have little, and the intervals for which each report still counts.
+    #[cfg_attr(feature = "check", permute(skip))]
+    minority: Minority,
+    /// The room that peers have reported, and the intervals for which each report still counts.
     peers: BTreeMap<NodeId, (u64, u8)>,
     /// The most room, and the most bytes of trailing entries, that a host grants to this group.
     allowed_room: u64,
@@ -76,10 +81,14 @@ impl Disk {
         (self.capacity / 4).min(MAX_RESERVE_BYTES)
     }
 
+    /// The bytes for `stored`, the next snapshot and the reserve.
+    fn needed(&self, stored: u64) -> u64 {
+        stored.saturating_add(stored.max(self.abandoned)).saturating_add(self.reserve())
+    }
+
     /// The bytes by which `stored` may grow.
     fn room(&self, stored: u64, archived: u64) -> u64 {
-        let needed = stored.saturating_add(stored.max(self.abandoned)).saturating_add(self.reserve());
-        (self.capacity.saturating_sub(archived).saturating_sub(needed) / 2)
+        (self.capacity.saturating_sub(archived).saturating_sub(self.needed(stored)) / 2)
             .min(self.free.saturating_sub(self.reserve() / 4))
     }
 }
@@ -88,6 +97,7 @@ impl Quota {
     pub(super) fn new(max_disk_bytes: u64) -> Self {
         Self {
             disk: (max_disk_bytes < u64::MAX).then(|| Disk::new(max_disk_bytes)),
+            minority: Minority::default(),
             peers: BTreeMap::new(),
             allowed_room: u64::MAX,
             allowed_trailing_bytes: u64::MAX,
@@ -107,23 +117,27 @@ impl<S: Application> Replica<S> {
     pub fn room(&self) -> Option<(NodeId, u64)> {
         let members = self.raft().membership();
         let votes = |node| members.slot_of(node).is_some_and(|slot| members.voters().contains(slot));
-        let peers = self.quota.peers.iter().map(|(node, (room, _))| (*node, *room));
+        let peers = self.quota.peers.keys().filter_map(|node| Some((*node, self.reported_room(*node)?)));
         let own = self.own_room().map(|room| (self.raft().id(), room));
         own.into_iter().chain(peers.filter(|(node, _)| votes(*node))).min_by_key(|(_, room)| *room)
     }
 
     /// The room that a member has reported, unless it is ample.
     pub(super) fn reported_room(&self, node: NodeId) -> Option<u64> {
-        self.quota.peers.get(&node).map(|(room, _)| *room)
+        self.quota.peers.get(&node).map(|(room, _)| *room).filter(|room| *room < AMPLE_BYTES)
     }
 
     fn own_room(&self) -> Option<u64> {
-        let (disk, applier) = (self.quota.disk.as_ref()?, &self.applier);
+        let room = self.quota.disk?.room(self.stored_bytes(), self.applier.state.sealed.bytes);
+        Some(room.min(self.quota.allowed_room))
+    }
+
+    fn stored_bytes(&self) -> u64 {
+        let applier = &self.applier;
         let chunks = self.raft().snapshot().map_or(0, |snapshot| snapshot.chunks);
         let snapshot = chunks.saturating_mul(self.config.raft.max_chunk_bytes as u64);
         let log = [applier.unsaved_bytes, applier.log_bytes, applier.backlog.bytes];
-        let room = disk.room(log.into_iter().fold(snapshot, u64::saturating_add), applier.state.sealed.bytes);
-        Some(room.min(self.quota.allowed_room))
+        log.into_iter().fold(snapshot, u64::saturating_add)
     }
 
     #[cfg(feature = "std")]
@@ -139,7 +153,13 @@ impl<S: Application> Replica<S> {
         may_grow: bool,
         number: Option<CommandNumber>,
     ) -> Result<(), Cause> {
-        let Some((node, room)) = self.room().filter(|_| self.config.enforce_quota) else { return Ok(()) };
+        let Some((node, room)) = self.admitted_room().filter(|_| self.config.enforce_quota) else {
+            return Ok(());
+        };
+        if self.quota.minority.is_declining() {
+            // This node would not receive the entry, and so could not answer.
+            return Err(Cause::DiskFull(self.raft().id()));
+        }
         let (bytes, pending) = (command.size_bytes() as u64, self.pending.bytes() as u64);
         let has_run = |it: CommandNumber| {
             self.applier
@@ -178,14 +198,13 @@ impl<S: Application> Replica<S> {
     }
 
     pub(super) fn on_room(&mut self, from: NodeId, bytes: u64) {
-        if bytes >= AMPLE_BYTES {
-            self.quota.peers.remove(&from);
-        } else if self.other_members().any(|member| member == from) {
+        if self.other_members().any(|member| member == from) {
             self.quota.peers.insert(from, (bytes, REPORT_INTERVALS));
         }
     }
 
-    pub(super) fn on_quota_interval(&mut self) {
+    pub(super) fn on_quota_interval(&mut self, cx: &mut impl Context<Self>) {
+        self.on_minority_interval(cx);
         self.quota.peers.retain(|_, (_, left)| left.checked_sub(1).map(|less| *left = less).is_some());
         if let Some(disk) = &mut self.quota.disk {
             disk.is_report_due = disk.reported < AMPLE_BYTES;

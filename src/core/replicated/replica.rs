@@ -13,10 +13,11 @@ use super::level;
 use super::parts::Parts;
 use super::pending::{FENCE, Table, Wait};
 use super::quota::Quota;
+use super::repair::Repair;
 use super::sessions::Sessions;
 use super::{Cause, Config, Halt, Member, Message, Notice, Operation, Request, SessionId, Status, Timer};
 use crate::durable::{DurableState, Image, Recover, RecoverError};
-use crate::id::NodeId;
+use crate::id::{LogId, NodeId};
 use crate::machine::{Capabilities, Context, Effect, Input, InputOf, Machine, Origin, Release};
 use crate::raft::{self, Index, Raft, Term};
 use crate::shared::Shared;
@@ -43,6 +44,7 @@ pub struct Replica<S: Application, E = EncoderOf<S>> {
     pub(super) budget: Budget,
     pub(super) digests: Digests,
     pub(super) quota: Quota,
+    pub(super) repair: Repair,
     pub(super) transfers: Transfers,
     /// Whether requests that waited for an attempt may succeed now. False between steps.
     pub(super) is_unblocked: bool,
@@ -77,6 +79,10 @@ impl<S: Application> Machine for Replica<S> {
 
     fn space_request(used_bytes: u64, free_bytes: u64) -> Option<Self::Request> {
         Some(Request::DiskSpace { used_bytes, free_bytes })
+    }
+
+    fn damage_request(log: LogId, index: u64) -> Option<Self::Request> {
+        Some(Request::Damaged { log, index })
     }
 
     fn origin(&self) -> Option<Origin> {
@@ -120,6 +126,7 @@ impl<S: Application> Machine for Replica<S> {
             self.answer_reads(cx);
         }
         self.process_events(cx);
+        self.continue_repair();
         self.watch_quota(cx);
         self.close_budget(cx);
     }
@@ -127,6 +134,9 @@ impl<S: Application> Machine for Replica<S> {
 
 impl<S: Application> Replica<S> {
     fn on_message(&mut self, from: NodeId, message: Message, cx: &mut impl Context<Self>) {
+        if message.of_raft().is_some_and(|message| self.declines(message)) {
+            return;
+        }
         match message {
             Message::Raft(message)
             | Message::Snapshot(message)
@@ -353,6 +363,7 @@ impl<S: Application> Replica<S> {
             applier,
             transfers: Transfers::default(),
             quota: Quota::new(config.max_disk_bytes),
+            repair: Repair::default(),
             config: Shared(config),
             pending: Table::EMPTY,
             fence: Fence::Unknown,

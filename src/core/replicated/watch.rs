@@ -29,6 +29,8 @@ pub struct Watch {
     strangers: BTreeSet<NodeId>,
     /// The voters that have refused to record this node's store.
     rejections: BTreeMap<NodeId, raft::Rejection>,
+    /// At a leader: the live members that lack entries, each with its last index, and since when that has not changed.
+    behind: BTreeMap<NodeId, (Index, Time)>,
 }
 
 /// What a state waits for: the finished part, and the whole.
@@ -58,6 +60,7 @@ impl Watch {
             cluster_identity: None,
             at: now,
             is_stopped: false,
+            disk_timeout: raft.config().disk_timeout,
             stalled_after: replica.config().clock_interval.saturating_add(raft.config().disk_timeout),
         };
         Self::default().publish(replica, now, &mut health);
@@ -128,11 +131,15 @@ impl Watch {
         health.status = replica.status();
         let loads = Loads { chunks: replica.applier.restored_chunks(), pages: replica.fetched_pages() };
         self.publish_raft(raft, loads, now, health);
-        health.room_bytes = room.map(|(_, bytes)| bytes);
+        if replica.is_outgrown() && health.condition != Condition::Removed {
+            health.condition = Condition::DiskFull;
+        }
+        health.room_bytes = replica.admitted_room().map(|(_, bytes)| bytes);
         let largest = raft.config().max_command_bytes as u64;
         health.full_disk = room.filter(|(_, bytes)| *bytes < largest).map(|(node, _)| node);
-        // If a voter is full already, a learner makes nothing worse, and may have to replace a lost node.
-        if raft.is_leader() && replica.config().enforce_quota && health.full_disk.is_none() {
+        // If the cluster is full already, a learner makes nothing worse, and may have to replace a lost node.
+        let has_room = health.room_bytes.is_none_or(|bytes| bytes >= largest);
+        if raft.is_leader() && replica.config().enforce_quota && has_room {
             for member in &mut health.members {
                 let is_full = replica.reported_room(member.node).is_some_and(|bytes| bytes < largest);
                 if is_full && member.is_live == Some(true) {
@@ -160,6 +167,29 @@ impl Watch {
         let present = members.filter(|(_, member)| member.status != Status::Removed);
         health.members.clear();
         health.members.extend(present.map(|(slot, member)| self.member(raft, slot, member, now)));
+        health.disk_timeout = raft.config().disk_timeout;
+        self.mark_stuck(now, health);
+    }
+
+    /// Replies to heartbeats do not wait for the disk. So only its log shows a leader that the disk of a member hangs.
+    fn mark_stuck(&mut self, now: Time, health: &mut Vitals) {
+        let is_behind = |member: &MemberHealth| {
+            let gets_snapshot = matches!(member.waits_for, Some(Obstacle::Snapshot(_)));
+            member.is_live == Some(true) && member.lag != Some(0) && !gets_snapshot
+        };
+        let leads = health.status.leader == Some(health.node);
+        self.behind
+            .retain(|node, _| leads && health.members.iter().any(|it| it.node == *node && is_behind(it)));
+        for member in health.members.iter_mut().filter(|member| leads && is_behind(member)) {
+            let matched = Index(member.lag.map_or(0, |lag| health.last.0.saturating_sub(lag)));
+            let (known, since) = self.behind.entry(member.node).or_insert((matched, now));
+            if *known != matched {
+                *known = matched;
+                *since = now;
+            } else if now.since(*since) > health.disk_timeout {
+                member.waits_for = Some(Obstacle::Stuck);
+            }
+        }
     }
 
     fn follow_goal<C: Payload>(&mut self, raft: &Raft<C>, applied: raft::Position, now: Time) {

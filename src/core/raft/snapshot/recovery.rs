@@ -6,6 +6,8 @@
 //! | the cell [`SNAPSHOT`] | the new snapshot, and entries that it replaces | ignores and then removes these entries |
 //! | the truncation of the log | the new snapshot, and an empty log with its earlier next index | sets the next index |
 //! | all records | an application without the new state | [`Notice::Restore`](crate::raft::Notice::Restore) |
+//!
+//! Entries that trail a snapshot only spare a follower its transfer. If one of them is unreadable, recovery drops them all.
 
 use core::cmp::Ordering;
 
@@ -24,6 +26,9 @@ pub(in crate::raft) struct LogRepair {
     is_obsolete: bool,
     /// The cell [`RECEIVING`] names the current snapshot or an earlier one.
     is_received: bool,
+    /// The cell [`SNAPSHOT`] names an earlier start of the log, because recovery has dropped the trailing entries.
+    #[cfg_attr(feature = "serde", serde(default))]
+    is_shortened: bool,
 }
 
 impl<C: Payload> Raft<C> {
@@ -58,7 +63,7 @@ impl<C: Payload> Raft<C> {
             }
         }
         let start = self.log.start();
-        replay(stored, LOG, |index, entry| match index.cmp(&start.index.0) {
+        let replayed = replay(stored, LOG, |index, entry| match index.cmp(&start.index.0) {
             _ if index == 0 => Err(RecoverError::Gap { log: LOG, expected: 1, found: 0 }),
             _ if repair.is_obsolete => Ok(()),
             Ordering::Less => Ok(()),
@@ -68,7 +73,15 @@ impl<C: Payload> Raft<C> {
                 Ok(())
             }
             Ordering::Greater => self.restore_entry(index, entry),
-        })?;
+        });
+        match (replayed, self.snapshot().map(|snapshot| snapshot.last)) {
+            // Only a snapshot that this node has saved has trailing entries. So the log after it is not obsolete.
+            (Err(RecoverError::Unreadable), Some(last)) if start.index < last.index => {
+                self.restore_entries_after(last, stored)?;
+                repair.is_shortened = true;
+            }
+            (replayed, _) => replayed?,
+        }
         if self.snapshot().is_some_and(|snapshot| !self.log.matches(snapshot.last)) {
             return Err(RecoverError::Inconsistent(
                 "the log lacks the last entry of the snapshot, or has another one",
@@ -76,6 +89,27 @@ impl<C: Payload> Raft<C> {
         }
         self.log_repair = has_snapshot.then_some(repair);
         Ok(())
+    }
+
+    /// Restores the log anew, without the entries of the snapshot that ends at `last`. All later entries must be readable.
+    fn restore_entries_after(
+        &mut self,
+        last: Position,
+        stored: &(impl DurableState<Cell, Entry<C>> + ?Sized),
+    ) -> Result<(), RecoverError> {
+        self.log = Log::of_snapshot(last, self.log.memberships().in_snapshot(), last);
+        let mut outcome = Ok(());
+        stored.entries(LOG, last.index.0.saturating_add(1), &mut |index, entry| {
+            outcome = self.restore_entry(index, entry);
+            outcome.is_ok()
+        })?;
+        outcome
+    }
+
+    fn snapshot_cell(&self) -> Option<Cell> {
+        let (snapshot, chunks) = self.snapshots.current?;
+        let members = self.log.memberships().in_snapshot();
+        Some(Cell::Snapshot { snapshot, chunks, log_start: self.log.start(), members })
     }
 
     /// Restores a snapshot that a leader was sending. Its next chunk is known from the last one, without reading the others.
@@ -100,6 +134,10 @@ impl<C: Payload> Raft<C> {
         if repair.is_obsolete {
             cx.persist(Record::Truncate { log: LOG, from: 0 });
         }
+        if let Some(value) = self.snapshot_cell().filter(|_| repair.is_shortened) {
+            // Before the entries are discarded, so that no crash leaves a gap.
+            cx.persist(Record::Put { cell: SNAPSHOT, value });
+        }
         if self.log.start().index.0 > 0 {
             // Needed even for an empty log, which keeps its earlier next index.
             cx.persist(discard(self.log.start()));
@@ -117,14 +155,10 @@ impl<C: Payload> Raft<C> {
         &self,
         image: &Image<Cell, Entry<C>>,
     ) -> Result<(), &'static str> {
-        let current = self.snapshots.current.map(|(snapshot, chunks)| {
-            let (log_start, members) = (self.log.start(), self.log.memberships().in_snapshot());
-            Cell::Snapshot { snapshot, chunks, log_start, members }
-        });
-        if image.get(SNAPSHOT) != current.as_ref() {
+        let repair = self.log_repair.unwrap_or_default();
+        if image.get(SNAPSHOT) != self.snapshot_cell().as_ref() && !repair.is_shortened {
             return Err("the durable snapshot differs");
         }
-        let repair = self.log_repair.unwrap_or_default();
         let receiving = match self.snapshots.incoming {
             Some(Incoming { source: Source::Leader { snapshot, .. }, chunks, .. }) => {
                 if image.last_index(self.spare_log()).unwrap_or(0) != chunks {

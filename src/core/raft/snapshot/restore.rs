@@ -35,6 +35,11 @@ impl ChunkRead {
 }
 
 impl ChunkLoad {
+    /// Makes the chunk count for no snapshot: none ends at index 0.
+    pub(super) const fn disown(&mut self) {
+        self.snapshot = Index(0);
+    }
+
     /// The index of the chunk in its log.
     const fn index(self) -> u64 {
         self.chunk.saturating_add(1)

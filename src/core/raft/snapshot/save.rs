@@ -45,7 +45,8 @@ impl<C: Payload> Raft<C> {
         }
         let index = saved.index;
         let is_newer = index > self.snapshot().map_or(Index(0), |snapshot| snapshot.last.index);
-        let term = self.log.term_at(index).filter(|_| is_newer && index <= self.applying);
+        let is_useful = is_newer || self.is_repaired_by(index);
+        let term = self.log.term_at(index).filter(|_| is_useful && index <= self.applying);
         let last = Position { term: term.ok_or(Refusal::SnapshotIndex)?, index };
         let follows = matches!(self.snapshots.incoming, Some(Incoming { source: Source::Application(begun), chunks, .. })
             if (begun, chunks) == (last, saved.chunk));
@@ -90,6 +91,9 @@ impl<C: Payload> Raft<C> {
     /// A transfer that has advanced since the last call is protected. Otherwise snapshots that are saved faster than they
     /// are sent would keep the peer out for ever. A transfer that hangs costs the application one attempt.
     fn interrupts_transfer(&mut self) -> bool {
+        if self.snapshots.damage.in_snapshot {
+            return false;
+        }
         let Role::Leader(leader) = &mut self.role else { return false };
         let mut interrupts = false;
         for progress in &mut leader.progress {
@@ -116,6 +120,8 @@ impl<C: Payload> Raft<C> {
     fn complete_saved_snapshot(&mut self, last: Position, cx: &mut impl Context<Self>) {
         let Some(Incoming { chunks, hash, .. }) = self.snapshots.incoming else { return };
         let kept = Index(last.index.0.saturating_sub(self.trailing_entries(last.index)));
+        // Damage often spans several entries, and only the first one is reported.
+        let kept = if self.damaged_entry().is_some() { last.index } else { kept };
         // A leader still counts the bytes of entries that its own disk lacks.
         let kept = kept.min(self.finished());
         let log_start = match self.log.term_at(kept) {

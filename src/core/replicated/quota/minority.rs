@@ -1,0 +1,133 @@
+//! A minority of full disks does not stop a majority that has room.
+//!
+//! Only a report proves that a voter runs and has room. So a node that hears of a short disk reports its own room, even if that is
+//! ample. Beside a dead voter, or one of a release without these reports, the smallest disk counts.
+//!
+//! The full node protects itself: it *declines* entries and snapshots. To Raft these are lost messages, so safety is not affected.
+//! The node still answers heartbeats, and votes.
+
+use super::{AMPLE_BYTES, Disk};
+use crate::Payload;
+use crate::id::NodeId;
+use crate::machine::Context;
+use crate::quorum::SlotSet;
+use crate::raft::{self, Entry, SentChunk};
+use crate::replicated::application::Application;
+use crate::replicated::{Message, Operation, Replica};
+
+/// A node that has declined a message counts as full for this many intervals of the clock. In the last one, it tries again.
+const DECLINE_INTERVALS: u8 = 3;
+/// A node counts as full once it alone has lacked room for this many intervals. A compaction often ends a shorter lack.
+const SHORT_INTERVALS: u8 = 2;
+/// A store has a reserve for a batch of this size, such as the first entry of a leader.
+const SMALL_BYTES: u64 = 4096;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Minority {
+    /// Counts down from [`DECLINE_INTERVALS`].
+    declining: u8,
+    /// Counts up to [`SHORT_INTERVALS`].
+    short: u8,
+}
+
+impl Minority {
+    pub(super) const fn is_declining(self) -> bool {
+        self.declining > 0
+    }
+}
+
+impl<S: Application> Replica<S> {
+    /// The bytes of commands that this node admits, and the node that limits them. A command must fit here, at the leader, and at a
+    /// quorum.
+    pub(in crate::replicated) fn admitted_room(&self) -> Option<(NodeId, u64)> {
+        let least = self.room()?;
+        let me = self.raft().id();
+        if least.0 == me {
+            return Some(least);
+        }
+        let own = (me, self.own_room().unwrap_or(u64::MAX));
+        let of_leader = self.raft().leader().and_then(|leader| Some((leader, self.reported_room(leader)?)));
+        let reports = self.quota.peers.iter().map(|(node, (room, _))| (*node, *room));
+        let fits = |(_, room): &(NodeId, u64)| {
+            *room <= own.1
+                && of_leader.is_none_or(|(_, limit)| *room <= limit)
+                && self.is_quorum(self.peers_with_room(*room).chain([me]))
+        };
+        reports.chain([own]).filter(fits).chain([least]).max_by_key(|(_, room)| *room)
+    }
+
+    /// Whether the cluster needs more room than this node has, so that clients should use another one.
+    pub(in crate::replicated) const fn is_outgrown(&self) -> bool {
+        self.quota.minority.is_declining() || self.quota.minority.short >= SHORT_INTERVALS
+    }
+
+    pub(in crate::replicated) fn largest_command(&self) -> u64 {
+        self.config.raft.max_command_bytes as u64
+    }
+
+    pub(super) fn on_minority_interval(&mut self, cx: &mut impl Context<Self>) {
+        let room = self.own_room().unwrap_or(u64::MAX);
+        if room >= AMPLE_BYTES && self.quota.peers.values().any(|(room, _)| *room < AMPLE_BYTES) {
+            self.other_members().for_each(|node| cx.send_immediate(node, Message::Room(AMPLE_BYTES)));
+        }
+        // With a margin, since equal disks do not run full at the same entry.
+        let is_short = self.config.enforce_quota
+            && room < self.largest_command()
+            && self.is_quorum(self.peers_with_room(self.largest_command().saturating_mul(2)));
+        let minority = &mut self.quota.minority;
+        minority.short = if is_short { SHORT_INTERVALS.min(minority.short + 1) } else { 0 };
+        minority.declining = minority.declining.saturating_sub(1);
+    }
+
+    /// Whether this node drops `message` for lack of room.
+    pub(in crate::replicated) fn declines(&mut self, message: &raft::Message<Operation>) -> bool {
+        let Some(disk) = self.quota.disk.filter(|_| self.config.enforce_quota) else { return false };
+        let (bytes, is_too_much) = match message {
+            _ if self.raft().is_leader() => return false,
+            raft::Message::AppendEntries { entries, .. } => {
+                let sizes = entries.iter().filter_map(Entry::command).map(|it| it.size_bytes() as u64);
+                (sizes.fold(0, u64::saturating_add), !entries.is_empty() && self.is_overdrawn(&disk))
+            }
+            raft::Message::InstallSnapshot { chunk, .. } => {
+                let bytes = chunk.data.as_ref().map_or(0, |data| data.len() as u64);
+                (bytes, bytes > 0 && !fits_snapshot(&disk, chunk, bytes))
+            }
+            _ => return false,
+        };
+        // Probes are dropped too. After each reply, the leader would send its megabytes again.
+        if self.quota.minority.declining > 1 {
+            return true;
+        }
+        // A node that the cluster needs uses up its reserve: the next entry may be a deletion.
+        let declines = bytes > disk.free.max(SMALL_BYTES)
+            || (is_too_much && self.is_quorum(self.peers_with_room(self.largest_command())));
+        if declines {
+            self.quota.minority.declining = DECLINE_INTERVALS;
+        }
+        declines
+    }
+
+    /// Whether half of the reserve is used. A node on a disk like those of the others never gets so far.
+    fn is_overdrawn(&self, disk: &Disk) -> bool {
+        let needed = disk.needed(self.stored_bytes()).saturating_add(self.applier.state.sealed.bytes);
+        needed.saturating_sub(disk.reserve() / 2) > disk.capacity || disk.free <= disk.reserve() / 8
+    }
+
+    fn peers_with_room(&self, bytes: u64) -> impl Iterator<Item = NodeId> {
+        self.quota.peers.iter().filter(move |(_, (room, _))| *room >= bytes).map(|(node, _)| *node)
+    }
+
+    fn is_quorum(&self, nodes: impl Iterator<Item = NodeId>) -> bool {
+        let members = self.raft().membership();
+        let mut slots = SlotSet::EMPTY;
+        nodes.filter_map(|node| members.slot_of(node)).for_each(|slot| slots.insert(slot));
+        members.is_quorum(slots)
+    }
+}
+
+/// Whether the rest of a snapshot fits, and later its successor beside it. No later chunk has more than `chunk_bytes`.
+fn fits_snapshot(disk: &Disk, chunk: &SentChunk, chunk_bytes: u64) -> bool {
+    let whole = chunk.snapshot.chunks.saturating_mul(chunk_bytes);
+    let rest = whole.saturating_sub(chunk.number.saturating_mul(chunk_bytes));
+    whole <= disk.capacity / 2 && rest.saturating_add(disk.reserve() / 8) <= disk.free
+}
