@@ -129,6 +129,7 @@ use self::runtime::{directory, monitor};
 use crate::machine::Machine;
 
 pub use dialer::Resolver;
+pub use disk::StoreDamage;
 pub use endpoint::{Endpoint, InvalidEndpoint};
 pub use error::{NodeError, RequestError, StartError};
 pub use health::{NodeCondition, NodeHealth, PeerHealth};
@@ -150,7 +151,7 @@ pub use redb_store::RedbStore;
 ))]
 pub use reply::Reply;
 pub use runtime::Runtime;
-pub use store::{Store, StoreError};
+pub use store::{ScrubStep, Store, StoreError};
 #[cfg(feature = "driver-tls")]
 pub use tls::{Tls, TlsError, TlsMode};
 pub use undeliverable::{OnUndeliverable, Undeliverable};

@@ -85,6 +85,7 @@ impl Destination {
             Some(socket) => vec![socket],
             None => self.dialer.look_up().await?,
         };
+        self.dialer.report_loopback(&sockets);
         let first = self.attempt.checked_rem(sockets.len());
         sockets.rotate_left(first.ok_or_else(|| io::Error::other("the name is not resolved"))?);
         Ok(sockets)
@@ -106,11 +107,16 @@ pub(super) struct Dialing {
     on_error: OnLinkError,
     /// Whether the link is the application's.
     has_link: bool,
+    /// The node's own name and the address on which it listens, if that is a loopback address. The first report takes them.
+    loopback: Arc<Monitor<Option<(Endpoint, SocketAddr)>>>,
 }
 
 impl Dialing {
     pub(super) fn new(options: &Options) -> Self {
+        let name = options.own_endpoint().filter(|own| own.socket().is_none());
+        let loopback = options.bound_address().filter(|bound| bound.ip().is_loopback());
         Self {
+            loopback: Arc::new(Monitor::new(name.zip(loopback))),
             runtime: options.runtime.clone(),
             timeout: options.limits.connect_timeout,
             resolver: options.resolver.clone(),
@@ -171,6 +177,20 @@ impl Dialer {
         opened
             .unwrap_or_else(|| Err(io::ErrorKind::TimedOut.into()))
             .inspect_err(|error| self.report_refusal(error))
+    }
+
+    /// Debian maps a host's own name to 127.0.1.1. That is only reported, because a proxy may forward to this address.
+    fn report_loopback(&self, of_peer: &[SocketAddr]) {
+        let is_remote = !of_peer.is_empty() && of_peer.iter().all(|socket| !socket.ip().is_loopback());
+        if is_remote && let Some((name, bound)) = self.dialing.loopback.change(Option::take) {
+            let text = format!(
+                "this node, {name}, listens on the loopback address {bound}, which {} cannot reach: correct its name in \
+                 /etc/hosts, or listen on 0.0.0.0:{}",
+                self.endpoint,
+                bound.port()
+            );
+            self.dialing.on_error.report(LinkError::new(LinkErrorKind::Loopback, None, text));
+        }
     }
 
     /// Reports an error of the application's link, such as a wrong key. A peer that is merely down is no mistake.

@@ -1,4 +1,7 @@
-//! The disk thread: writes batches and reads log ranges, while the machine continues to run.
+//! The disk thread: writes batches, reads log ranges and scrubs the store, while the machine continues to run.
+
+mod scrubber;
+mod state;
 
 use core::time::Duration;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -9,11 +12,16 @@ use super::gauge::{self, Gauge};
 use super::inbox::{Calls, Inbox, Loaded, Stop};
 use super::metrics::Counters;
 use super::monitor::{Channel, block_for};
+use super::options::Limits;
 use super::runtime::{ClockHold, Stopwatch};
-use super::store::{Store, StoreError};
+use super::store::{ScrubStep, Store, StoreError};
 use crate::durable::Record;
-use crate::id::LogId;
+use crate::id::{GroupId, LogId};
 use crate::machine::Machine;
+
+pub(super) use scrubber::{Scrubbed, Scrubber};
+pub use state::StoreDamage;
+pub(super) use state::{DiskState, EntryName};
 
 /// A job for the disk thread. Jobs run in order.
 pub(super) enum Job<V, E> {
@@ -29,25 +37,15 @@ pub(super) type Jobs<V, E> = Channel<(Job<V, E>, ClockHold)>;
 /// Runs jobs until the event loop closes the channel. If the store fails, stops the node and never uses the store
 /// again.
 pub(super) fn work<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>>(
-    mut store: S,
+    store: S,
     jobs: &Jobs<Mc::Cell, Mc::Entry>,
     inbox: &Arc<Inbox<Mc>>,
-    counters: &Counters,
-    load_bytes: usize,
-    mut gauge: Option<Gauge>,
+    counters: &Arc<Counters>,
+    limits: &Limits,
+    gauge: Option<Gauge>,
 ) {
-    let result = catch_unwind(AssertUnwindSafe(move || {
-        let patience = if gauge.is_some() { gauge::INTERVAL } else { Duration::MAX };
-        loop {
-            match block_for(patience, jobs.pop()) {
-                Some(Some((job, _hold))) => {
-                    carry_out(&mut store, job, inbox, counters, load_bytes, &mut gauge)?;
-                }
-                None => gauge.iter_mut().for_each(|gauge| gauge.measure(&store)),
-                Some(None) => return Ok(()),
-            }
-        }
-    }));
+    let worker = Worker { store, inbox, counters, limits, gauge };
+    let result = catch_unwind(AssertUnwindSafe(move || worker.run(jobs)));
     match result {
         Ok(Ok(())) => {}
         Ok(Err(error)) => inbox.stop(Stop::Failed(NodeError::Store(error))),
@@ -55,36 +53,86 @@ pub(super) fn work<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>>(
     }
 }
 
-fn carry_out<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>>(
-    store: &mut S,
-    job: Job<Mc::Cell, Mc::Entry>,
-    inbox: &Inbox<Mc>,
-    counters: &Counters,
-    load_bytes: usize,
-    gauge: &mut Option<Gauge>,
-) -> Result<(), StoreError> {
-    match job {
-        Job::Write(mut records) => {
-            let started = Stopwatch::start();
-            store.write(&records)?;
-            event!(trace, "{} records written in {:?}", records.len(), started.elapsed());
-            #[cfg(feature = "driver-metrics")]
-            counters.batch_seconds.record(started.elapsed());
-            counters.batches.increment();
-            counters.records.add(records.len());
-            records.clear();
-            // First, so that the machine knows the space before it writes more.
-            gauge.iter_mut().for_each(|gauge| gauge.measure(store));
-            let mut calls = Calls::new();
-            inbox.push_written(records, &mut calls);
-            inbox.agenda.call(&calls);
-        }
-        Job::Load { log, from, upto } => {
-            let mut entries = Vec::new();
-            store.load(log, from..=upto, load_bytes, &mut entries)?;
-            counters.loads.increment();
-            inbox.push_loaded(Loaded { log, from, entries });
+struct Worker<'a, Mc: Machine, S> {
+    store: S,
+    inbox: &'a Inbox<Mc>,
+    counters: &'a Arc<Counters>,
+    limits: &'a Limits,
+    gauge: Option<Gauge>,
+}
+
+impl<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>> Worker<'_, Mc, S> {
+    fn run(mut self, jobs: &Jobs<Mc::Cell, Mc::Entry>) -> Result<(), StoreError> {
+        let counters = self.counters;
+        let mut scrubber = Scrubber::new(Arc::clone(counters), self.limits);
+        let patience = if self.gauge.is_some() { gauge::INTERVAL } else { Duration::MAX };
+        let mut until_scrub = scrubber.run(&mut self)?;
+        loop {
+            let job = block_for(patience.min(until_scrub), jobs.pop());
+            let _busy = counters.disk.busy();
+            match job {
+                Some(Some((job, _hold))) => self.carry_out(job, &mut scrubber)?,
+                None => self.measure(),
+                Some(None) => return Ok(()),
+            }
+            until_scrub = scrubber.run(&mut self)?;
         }
     }
-    Ok(())
+
+    fn carry_out(
+        &mut self,
+        job: Job<Mc::Cell, Mc::Entry>,
+        scrubber: &mut Scrubber,
+    ) -> Result<(), StoreError> {
+        match job {
+            Job::Write(mut records) => {
+                let started = Stopwatch::start();
+                self.store.write(&records)?;
+                let time = started.elapsed();
+                event!(trace, "{} records written in {time:?}", records.len());
+                self.counters.on_batch(time);
+                self.counters.records.add(records.len());
+                records.clear();
+                // First, so that the machine knows the space before it writes more.
+                self.measure();
+                let mut calls = Calls::new();
+                self.inbox.push_written(records, &mut calls);
+                self.inbox.agenda.call(&calls);
+            }
+            Job::Load { log, from, upto } => {
+                let read =
+                    |entries: &mut _| self.store.load(log, from..=upto, self.limits.load_bytes, entries);
+                let entries = scrubber.load(self, EntryName { group: None, log, index: from }, read)?;
+                self.counters.loads.increment();
+                self.inbox.push_loaded(Loaded { log, from, entries });
+            }
+        }
+        Ok(())
+    }
+
+    fn measure(&mut self) {
+        if let Some(gauge) = &mut self.gauge {
+            gauge.measure(&self.store);
+        }
+    }
+}
+
+impl<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>> Scrubbed for Worker<'_, Mc, S> {
+    fn scrub(&mut self) -> Result<Option<(ScrubStep, Option<GroupId>)>, StoreError> {
+        Ok(self.store.scrub()?.map(|step| (step, None)))
+    }
+
+    fn probe(&self, EntryName { log, index, .. }: EntryName) -> Result<(), StoreError> {
+        self.store.load(log, index..=index, self.limits.load_bytes, &mut Vec::new())
+    }
+
+    fn tolerates(&self, entry: EntryName) -> bool {
+        Mc::damage_request(entry.log, entry.index).is_some()
+    }
+
+    fn report(&self, entry: EntryName) {
+        if let Some(request) = Mc::damage_request(entry.log, entry.index) {
+            let _ = self.inbox.request(request);
+        }
+    }
 }

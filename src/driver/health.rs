@@ -1,14 +1,19 @@
 //! The health of any node: whether it runs, and which peers it reaches.
 
 use core::fmt;
+use core::time::Duration;
 
+use super::disk::StoreDamage;
 use super::endpoint::Endpoint;
 use super::error::NodeError;
-use super::metrics::Metrics;
+use super::metrics::{Counters, Metrics};
 use super::node::Handle;
 use super::peers::Directory;
 use crate::id::NodeId;
 use crate::machine::Machine;
+
+/// The text of the health names a call of the disk that lasts longer.
+const SLOW_DISK: Duration = Duration::from_secs(1);
 
 /// Whether a node runs, and which peers it reaches: for probes and operators. `Display` gives lines for people.
 #[derive(Clone, Debug)]
@@ -22,6 +27,10 @@ pub struct NodeHealth {
     pub peers: Vec<PeerHealth>,
     /// The counters of the driver.
     pub metrics: Metrics,
+    /// How long the present call of its disk has lasted. Zero between calls.
+    pub disk_busy_for: Duration,
+    /// The entries that its store cannot read, up to 32.
+    pub damage: Vec<StoreDamage>,
 }
 
 /// Whether a node runs.
@@ -57,7 +66,7 @@ impl NodeHealth {
         peers: &dyn Directory,
         is_stopping: bool,
         outcome: Option<Result<(), NodeError>>,
-        metrics: Metrics,
+        counters: &Counters,
     ) -> Self {
         let condition = match outcome {
             Some(Ok(())) => NodeCondition::Stopped,
@@ -65,7 +74,14 @@ impl NodeHealth {
             None if is_stopping => NodeCondition::Stopping,
             None => NodeCondition::Running,
         };
-        Self { node: peers.me(), condition, peers: peers.health(), metrics }
+        Self {
+            node: peers.me(),
+            condition,
+            peers: peers.health(),
+            metrics: counters.snapshot(),
+            disk_busy_for: counters.disk.busy_for(),
+            damage: counters.disk.damage(),
+        }
     }
 
     /// Whether the node accepts requests: the answer for a liveness probe.
@@ -81,7 +97,7 @@ impl<Mc: Machine> Handle<Mc> {
     pub fn health(&self) -> NodeHealth {
         let shared = &self.shared;
         let is_stopping = shared.drain.is_stopping() || shared.inbox.is_stopping();
-        NodeHealth::new(&*shared.peers, is_stopping, shared.outcome.read(Clone::clone), self.metrics())
+        NodeHealth::new(&*shared.peers, is_stopping, shared.outcome.read(Clone::clone), &shared.counters)
     }
 }
 
@@ -94,6 +110,10 @@ impl fmt::Display for NodeHealth {
             NodeCondition::Stopped => f.write_str("stopped")?,
             NodeCondition::Failed(error) => write!(f, "failed: {error}")?,
         }
+        if self.disk_busy_for > SLOW_DISK {
+            write!(f, "\nthe disk has hung for {:.1?}: check the device", self.disk_busy_for)?;
+        }
+        self.damage.iter().try_for_each(|damage| write!(f, "\n{damage}"))?;
         self.peers.iter().try_for_each(|PeerHealth { node, endpoint, is_connected }| {
             write!(f, "\n{node} at {endpoint}: {}", if *is_connected { "connected" } else { "not connected" })
         })

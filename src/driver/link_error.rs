@@ -49,6 +49,8 @@ pub enum LinkErrorKind {
     WrongSender,
     /// The application's [link](super::link) cannot connect, for another reason than a peer that is down.
     Connect,
+    /// This node's own name resolves to a loopback address, at which its peers on other hosts cannot reach it.
+    Loopback,
 }
 
 impl LinkError {

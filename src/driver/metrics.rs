@@ -1,8 +1,16 @@
 //! Metrics: the counters of one node. Its tasks share them, readers get a snapshot.
 
+use core::time::Duration;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use super::disk::DiskState;
+use super::lock;
 use crate::durable::Identity;
+
+/// The upper bounds of the buckets for the duration of batches, in microseconds.
+pub(super) const BUCKET_MICROS: [u64; 12] =
+    [250, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 1_000_000, 3_000_000, 10_000_000];
 
 macro_rules! counters {
     ($($(#[doc = $doc:literal])* $name:ident),* $(,)?) => {
@@ -15,6 +23,7 @@ macro_rules! counters {
         #[non_exhaustive]
         pub struct Metrics {
             $($(#[doc = $doc])* pub $name: u64,)*
+            pub(super) batch_times: BatchTimes,
         }
 
         impl Metrics {
@@ -28,8 +37,10 @@ macro_rules! counters {
         #[derive(Debug)]
         pub(super) struct Counters {
             $(pub(super) $name: Counter,)*
+            pub(super) disk: DiskState,
+            batch_times: Mutex<BatchTimes>,
             #[cfg(feature = "driver-metrics")]
-            pub(super) batch_seconds: metrics::Histogram,
+            batch_seconds: metrics::Histogram,
         }
 
         impl Counters {
@@ -43,16 +54,39 @@ macro_rules! counters {
                         #[cfg(feature = "driver-metrics")]
                         exported: metrics::counter!(concat!("quorate_", stringify!($name), "_total"), &labels),
                     },)*
+                    disk: DiskState::default(),
+                    batch_times: Mutex::default(),
                     #[cfg(feature = "driver-metrics")]
                     batch_seconds: metrics::histogram!("quorate_batch_seconds", &labels),
                 }
             }
 
             pub(super) fn snapshot(&self) -> Metrics {
-                Metrics { $($name: self.$name.count.load(Ordering::Relaxed),)* }
+                let batch_times = *lock(&self.batch_times);
+                Metrics { $($name: self.$name.count.load(Ordering::Relaxed),)* batch_times }
             }
         }
     };
+}
+
+impl Counters {
+    /// Counts a batch whose write and sync took `time`.
+    pub(super) fn on_batch(&self, time: Duration) {
+        #[cfg(feature = "driver-metrics")]
+        self.batch_seconds.record(time);
+        self.batches.increment();
+        let bucket = BUCKET_MICROS.partition_point(|bound| Duration::from_micros(*bound) < time);
+        let mut times = lock(&self.batch_times);
+        times.counts[bucket] += 1;
+        times.sum = times.sum.saturating_add(time);
+    }
+}
+
+/// A histogram. The last bucket has the batches beyond all of [`BUCKET_MICROS`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct BatchTimes {
+    pub(super) counts: [u64; BUCKET_MICROS.len() + 1],
+    pub(super) sum: Duration,
 }
 
 /// One counter.
@@ -130,4 +164,12 @@ counters! {
     reconnects,
     /// Failed attempts to connect to a peer.
     connects_failed,
+    /// Reads from the store that failed, and were repeated.
+    reads_repeated,
+    /// Scrubs that have read the whole store.
+    scrubs,
+    /// Damaged places that a scrub or a read has found.
+    damage_found,
+    /// Those of them that were written again, or are no longer needed.
+    damage_repaired,
 }

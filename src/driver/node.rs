@@ -94,11 +94,11 @@ pub(super) fn launch_gauged<Mc: Driven>(
         let node = Arc::clone(&shared);
         let network = Arc::clone(&network);
         let store_closed = Arc::clone(&store_closed);
-        let load_bytes = options.limits.load_bytes;
+        let limits = options.limits.clone();
         move || {
             #[cfg(feature = "driver-tracing")]
             let _span = tracing::info_span!("quorate", task = format!("{me}-disk")).entered();
-            disk::work(store, &jobs, &node.inbox, &node.counters, load_bytes, gauge);
+            disk::work(store, &jobs, &node.inbox, &node.counters, &limits, gauge);
             store_closed.close();
             // After a failure of the store, the lane may not have stopped yet.
             while block_on(jobs.pop()).is_some() {}

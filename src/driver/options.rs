@@ -172,6 +172,11 @@ pub struct Limits {
     pub batch_records: usize,
     /// The maximum size of the entries that one load returns, in encoded bytes. A single entry may be longer.
     pub load_bytes: usize,
+    /// The pause between two scrubs, each of which reads the whole store to find damage. The first begins a minute after the start,
+    /// or after this time if it is shorter.
+    pub scrub_interval: Duration,
+    /// How fast a scrub reads. 0 switches scrubs off.
+    pub scrub_bytes_per_second: u64,
     /// The number of bytes to gather for one write to a connection.
     pub write_bytes: usize,
     /// The maximum number of open incoming connections. A peer opens one, and another for urgent messages.
@@ -208,6 +213,8 @@ impl Default for Limits {
             notices: 16_384,
             batch_records: 4096,
             load_bytes: 1 << 20,
+            scrub_interval: Duration::from_secs(3600),
+            scrub_bytes_per_second: 4 << 20,
             write_bytes: 256 << 10,
             connections: 256,
             handshakes: 32,

@@ -57,10 +57,11 @@ use erased::{AnyValue, Exchange};
 use node::{Node, SharedNode};
 use reply::Untyped;
 
+pub use super::wal_store::{DamagedPart, Flaw, Inspection, StoredReplica};
 #[doc(inline)]
 pub use crate::internal::replicated::{Condition, MemberHealth, Obstacle};
 pub use crate::replicated::backup::{Progress, Restored, Stage};
-pub use backup::{BackupError, BackupInfo};
+pub use backup::{BackupError, BackupInfo, Salvaged};
 pub use cluster::Cluster;
 pub use feed::Leadership;
 pub use health::Health;

@@ -45,6 +45,29 @@ pub trait Store<V, E>: DurableState<V, E> + Send {
     fn free_bytes(&self) -> Option<u64> {
         None
     }
+
+    /// Reads the next piece of the store, of about a megabyte at most, to find damage before a load needs those bytes. The driver
+    /// [paces](super::Limits::scrub_bytes_per_second) the calls. `None`, the default, if the store has no such check.
+    ///
+    /// # Errors
+    /// [`StoreError`], if a repair has failed. The driver stops, as after a failed write.
+    fn scrub(&mut self) -> Result<Option<ScrubStep>, StoreError> {
+        Ok(None)
+    }
+}
+
+/// The result of one call of [`Store::scrub`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ScrubStep {
+    /// The bytes that were read.
+    pub bytes: u64,
+    /// The log and the index of an entry that did not read back. The driver loads it again before it believes that.
+    pub unreadable: Option<(LogId, u64)>,
+    /// A damaged file that the store has repaired by itself.
+    pub repaired: Option<PathBuf>,
+    /// Whether the whole store is read. The next call begins anew.
+    pub is_last: bool,
 }
 
 /// Why a store could not be created, opened, read or written.
@@ -195,6 +218,15 @@ impl StoreError {
             self,
             Missing { .. } | Emptied { .. } | Incomplete { .. } | LostBatch { .. } | Damaged { .. }
         )
+    }
+
+    /// The message about damage, without a remedy.
+    pub(super) fn finding(&self) -> String {
+        match self {
+            Self::Damaged { path, found } => format!("{} is damaged ({found})", path.display()),
+            Self::Incomplete { path } => format!("{} is missing or too short", path.display()),
+            other => other.to_string(),
+        }
     }
 
     /// Writes the message. That of a lost store ends with `remedy`.

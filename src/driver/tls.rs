@@ -59,7 +59,7 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(3600);
 /// # Renewal
 /// A running node reads the files every second, and uses new ones for new connections. While the files are invalid, it reports that,
 /// and retains the last valid ones. It also reports a certificate in the last tenth of its lifetime, at most 30 days before its end.
-/// Open connections outlive an expiry.
+/// An intermediate authority that expires earlier sets that end. Open connections outlive an expiry.
 ///
 /// There are no revocation lists. To replace an authority, add the new one to the file on all nodes, renew all certificates, and
 /// remove the old one. When an authority is removed, the node closes its connections, so that all peers are verified again.
@@ -84,8 +84,10 @@ impl Tls {
         certificate: impl AsRef<Path>,
         key: impl AsRef<Path>,
     ) -> Result<Self, TlsError> {
+        // Renewals must go on after the process has changed its directory.
+        let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         let [authorities, certificate, key] =
-            [authorities.as_ref(), certificate.as_ref(), key.as_ref()].map(Path::to_owned);
+            [authorities.as_ref(), certificate.as_ref(), key.as_ref()].map(absolute);
         Self::from_files(Files { authorities, certificate, key })
     }
 
@@ -135,10 +137,10 @@ impl Tls {
         Arc::clone(&lock(&self.current))
     }
 
-    /// The last second of the certificate in use, in Unix time.
+    /// The last second of the chain in use, in Unix time.
     #[cfg(feature = "raft")]
     pub(super) fn expiry(&self) -> Option<u64> {
-        self.credentials().validity.map(|(_, last)| last)
+        self.credentials().validity.map(|validity| validity.chain_end)
     }
 
     pub(super) fn validate(&self, own: Identity) -> Result<(), ConfigError> {

@@ -29,9 +29,12 @@
 //!
 //! A write must not harm the bytes beside it in the same sector. If it does, opening treats that as damage.
 //!
+//! `scrub.rs` finds damage while the store is open, and `inspection.rs` in a closed one.
+//!
 //! # A full disk
 //! The segment is filled with zeros ahead of its end. A sync is then cheaper, because the length of the file stays. The
-//! zeros are also a reserve: on a full disk the store opens, and accepts the small batches of an election.
+//! zeros are also a reserve: on a full disk the store opens, and accepts the small batches of an election. Zeros reserve nothing
+//! under copy-on-write, so segments and the head switch that off where they can, as on btrfs.
 
 mod catalog;
 mod frame;
@@ -39,6 +42,8 @@ mod frame;
 mod groups;
 mod head;
 mod index;
+#[cfg(feature = "raft")]
+mod inspection;
 mod installation;
 #[cfg(feature = "redb")]
 mod migration;
@@ -46,6 +51,7 @@ mod packing;
 mod reader;
 mod reading;
 mod recovery;
+mod scrub;
 mod view;
 mod volume;
 mod writing;
@@ -64,14 +70,19 @@ use self::head::Head;
 use self::index::FileId;
 use self::reading::Cache;
 use self::recovery::Mode;
+use self::scrub::{Rollover, Scrub};
 use self::volume::{Directory, Volume, VolumeFile};
 use super::directory::{Claim, DirectoryHandle, failed};
-use super::store::{Store, StoreError};
+use super::store::{ScrubStep, Store, StoreError};
 use crate::durable::{DurableState, Identity, Record, RecoverError};
 use crate::id::{CellId, GroupId, LogId};
 
 #[cfg(feature = "raft")]
 pub(super) use self::groups::{GroupBatch, GroupState, GroupStore, Refusal};
+#[cfg(feature = "raft")]
+pub(super) use self::inspection::Remains;
+#[cfg(feature = "raft")]
+pub use self::inspection::{DamagedPart, Flaw, Inspection, StoredReplica};
 #[cfg(feature = "redb")]
 pub(super) use self::migration::open_tables;
 pub use self::reader::StoreReader;
@@ -85,7 +96,7 @@ const PLAIN: GroupId = GroupId(0);
 /// The logs that have files of their own. Readers follow the index, so this is no part of the format.
 const SNAPSHOT_LOGS: [LogId; 3] = [LogId(1), LogId(2), ARCHIVE];
 /// The archive of a replicated state machine. It is never truncated, so its files are larger by [`ARCHIVE_FILE_FACTOR`].
-const ARCHIVE: LogId = LogId(255);
+pub(super) const ARCHIVE: LogId = LogId(255);
 const ARCHIVE_FILE_FACTOR: u64 = 16;
 #[cfg(feature = "raft")]
 const _: () = assert!(ARCHIVE.0 == crate::replicated::ARCHIVE.0, "the archive has files of its own");
@@ -143,6 +154,9 @@ struct Wal {
     /// The buffer of the last frame, for reuse.
     buffer: Vec<u8>,
     cache: Cache,
+    scrub: Scrub,
+    /// Set for a replica of Raft.
+    rollover: Option<Rollover>,
     failed: bool,
 }
 
@@ -246,10 +260,12 @@ impl<V, E> WalStore<V, E> {
     }
 
     /// Opens a migrated store for a replica of Raft, whose values are types of this crate and always read back. The caller
-    /// must read all of log 0 before it writes: only that read checks the older segments. The archive is checked only when it is read.
+    /// must read all of log 0 before it writes: only that read checks the older segments. Reads and scrubs check the archive.
     #[cfg(feature = "raft")]
     pub(super) fn open_for_service(directory: &Path, identity: Identity) -> Result<Self, StoreError> {
-        let store = Self::recover(Directory::existing(directory)?, Sizes::current(), Mode::Replay(identity))?;
+        let mut store =
+            Self::recover(Directory::existing(directory)?, Sizes::current(), Mode::Replay(identity))?;
+        store.wal.rollover = Some(Rollover::after(crate::raft::SNAPSHOT));
         Ok(Self { checks_values: false, ..store })
     }
 
@@ -283,7 +299,11 @@ impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> DurableSt
 
 impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> Store<V, E> for WalStore<V, E> {
     fn write(&mut self, records: &[Record<V, E>]) -> Result<(), StoreError> {
-        self.wal.write(records, self.checks_values)
+        self.wal.write(records, self.checks_values)?;
+        if let Some(rollover) = &mut self.wal.rollover {
+            rollover.observe(records);
+        }
+        self.wal.roll_over()
     }
 
     fn load(
@@ -302,6 +322,10 @@ impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> Store<V, 
 
     fn free_bytes(&self) -> Option<u64> {
         self.wal.volume.free_bytes()
+    }
+
+    fn scrub(&mut self) -> Result<Option<ScrubStep>, StoreError> {
+        self.wal.scrub().map(|(step, _)| Some(step))
     }
 }
 

@@ -20,9 +20,18 @@ impl Authority {
     }
 
     pub(crate) fn below(parent: Option<&Self>, name: &str) -> Self {
+        Self::below_with(parent, name, |_| ())
+    }
+
+    pub(crate) fn below_with(
+        parent: Option<&Self>,
+        name: &str,
+        change: impl FnOnce(&mut CertificateParams),
+    ) -> Self {
         let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.distinguished_name.push(DnType::CommonName, name);
+        change(&mut params);
         let certificate = match parent {
             Some(parent) => params.signed_by(&key, &parent.issuer),
             None => params.self_signed(&key),

@@ -108,6 +108,12 @@ fn a_certificate_that_peers_would_refuse_is_refused_at_once() {
     let without_chain = Authority::below(Some(&authority), "intermediate").issue(NodeId(1));
     without_chain.write(AUTHORITIES, &authority.pem);
     refused(without_chain, "append the intermediate");
+    let constrained = Authority::below_with(None, "root", |it| {
+        let permitted_subtrees = vec![rcgen::GeneralSubtree::DnsName("example.com".to_owned())];
+        it.name_constraints =
+            Some(rcgen::NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
+    });
+    refused(constrained.issue(NodeId(1)), "permit quorate.internal");
 }
 
 #[test]

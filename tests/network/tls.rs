@@ -278,6 +278,21 @@ fn a_certificate_near_its_end_is_reported() {
 }
 
 #[test]
+fn the_expiry_is_the_earliest_of_the_chain() {
+    let host = Host::new(1);
+    let end = SystemTime::UNIX_EPOCH.elapsed().unwrap() + Duration::from_secs(60 * 3600);
+    let root = Authority::new("root");
+    let not_after = rcgen::date_time_ymd(1970, 1, 1) + end;
+    let intermediate = Authority::below_with(Some(&root), "intermediate", |it| it.not_after = not_after);
+    let files = intermediate.issue(host.id);
+    files.write(AUTHORITIES, &root.pem);
+    files.write(CERTIFICATE, files.read(CERTIFICATE) + &intermediate.pem);
+    let node = start(&host, &[], Some(files.load().unwrap()));
+    assert_eq!(node.health().certificate_expiry, Some(end.as_secs()));
+    host.expect_report(LinkErrorKind::Expiring, "an intermediate authority that expires in 2 d");
+}
+
+#[test]
 fn hosts_of_many_groups_connect_over_tls() {
     let (authority, machines) = (Authority::new("ours"), [1, 2].map(Host::new));
     let directories = [(); 2].map(|()| tempfile::tempdir().unwrap());

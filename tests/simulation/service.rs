@@ -1,18 +1,18 @@
 //! Replicated services and hosts of several groups, with the event loop, the network and the log store under them.
-//!
-//! The workloads have two limits. They draw no rot, because a node does not repair its files. They judge health only after the faults,
-//! because a node whose disk hangs still reports that it is ready.
 
 mod clients;
+mod damage;
 mod disks;
 mod fixture;
 mod groups;
+mod half_dead;
 mod health;
 mod journal;
 mod links;
 mod network;
 mod requests;
 mod restores;
+mod rot;
 
 use std::error::Error;
 use std::time::Duration;
@@ -164,6 +164,9 @@ fn setup(boot: &Boot) -> Setup {
         setup.config.compact_after_bytes = 256;
         setup.config.raft.trailing_entries = 0;
     }
+    let limits = &mut setup.options.limits;
+    limits.scrub_interval =
+        boot.sim().vary("scrub_interval", limits.scrub_interval, &[Duration::from_secs(2)]);
     let sessions = &mut setup.config.sessions;
     sessions.max_responses = boot.sim().vary("sessions.max_responses", sessions.max_responses, &[2, 8]);
     sessions.timeout_ms = clients::session_timeout_ms(boot.sim());

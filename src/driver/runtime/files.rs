@@ -41,6 +41,16 @@ impl File {
         })
     }
 
+    /// Drops the unchanged pages with these bytes from the page cache, on Linux.
+    pub(in crate::driver) fn evict(&self, offset: u64, length: u64) {
+        dispatch!(self, _file => hints::evict(_file, offset, length), ());
+    }
+
+    /// Lets later writes to this empty file reuse its blocks, on btrfs.
+    pub(in crate::driver) fn forbid_copy_on_write(&self) {
+        dispatch!(self, _file => hints::forbid_copy_on_write(_file), ());
+    }
+
     /// `None` for a pipe or a device.
     pub(in crate::driver) fn length(&self) -> io::Result<Option<u64>> {
         Ok(dispatch!(self, file => regular(file)?.map(|found| found.len()), Some(file.length())))
@@ -159,4 +169,37 @@ fn sync_parent(path: &Path) -> io::Result<()> {
         Some(parent) if cfg!(unix) => fs::File::open(parent)?.sync_all(),
         _ => Ok(()),
     }
+}
+
+/// A file system that lacks one of these refuses it, and then works as before.
+#[cfg(target_os = "linux")]
+mod hints {
+    use core::num::NonZeroU64;
+    use std::fs::File;
+
+    use rustix::fs::{Advice, IFlags, fadvise, ioctl_getflags, ioctl_setflags};
+
+    /// The kernel drops only whole folios, which are at most this large on the usual systems.
+    const FOLIO_BYTES: u64 = 2 << 20;
+
+    pub(super) fn evict(file: &File, offset: u64, length: u64) {
+        let start = offset - offset % FOLIO_BYTES;
+        let end = (offset + length).next_multiple_of(FOLIO_BYTES);
+        let _ = fadvise(file, start, NonZeroU64::new(end - start), Advice::DontNeed);
+        // Without this, the kernel would read ahead what the next call drops again.
+        let _ = fadvise(file, 0, None, Advice::Random);
+    }
+
+    pub(super) fn forbid_copy_on_write(file: &File) {
+        let _ = ioctl_getflags(file).and_then(|flags| ioctl_setflags(file, flags | IFlags::NOCOW));
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+mod hints {
+    use std::fs::File;
+
+    pub(super) const fn evict(_: &File, _offset: u64, _length: u64) {}
+
+    pub(super) const fn forbid_copy_on_write(_: &File) {}
 }

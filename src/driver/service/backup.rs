@@ -24,6 +24,7 @@ use crate::replicated::backup::{BackupFault, BackupStep, BackupSummary, BackupVe
 use crate::replicated::{Cause, Error, Request};
 
 pub use error::BackupError;
+pub use restore::Salvaged;
 
 /// The bytes of one read of a backup.
 const BUFFER_BYTES: usize = 64 << 10;

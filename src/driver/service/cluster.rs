@@ -12,10 +12,11 @@ use super::members::View;
 use super::reply::{Promise, Untyped, Value};
 use super::{Event, Health, Location, Member, Reply};
 use crate::driver::inbox::Stop;
+use crate::driver::metrics::Counters;
 use crate::driver::monitor::{Channel, block_on};
 use crate::driver::node::Shared;
 use crate::driver::runtime::Callers;
-use crate::driver::{Driven, Handle, Metrics, NodeError, Options, RequestError, Runtime, lock};
+use crate::driver::{Driven, Handle, NodeError, Options, RequestError, Runtime, lock};
 use crate::id::{NodeId, RequestId};
 use crate::internal::InnerContext;
 use crate::internal::on_raft::PULSE;
@@ -46,7 +47,7 @@ type Change = dyn Fn(RequestId, Vec<MemberChange>) -> Result<(), Cause> + Send +
 /// What the driver knows about a node.
 struct Activity {
     is_stopping: bool,
-    metrics: Metrics,
+    counters: Arc<Counters>,
 }
 
 /// The state that the event loop shares with the handles.
@@ -65,14 +66,14 @@ impl Cluster {
     /// Whether this node is ready or what it waits for, and what it knows about each member. It never waits for the node.
     #[must_use]
     pub fn health(&self) -> Health {
-        let Activity { is_stopping, metrics } = (self.node)();
+        let Activity { is_stopping, counters } = (self.node)();
         let joining = self.joining_store();
         let vitals = lock(&self.state.health).1.read(self.state.runtime.now(), is_stopping, joining);
         #[cfg(feature = "driver-tls")]
         let certificate_expiry = self.state.tls.as_ref().and_then(crate::driver::Tls::expiry);
         #[cfg(not(feature = "driver-tls"))]
         let certificate_expiry = None;
-        Health::new(vitals, metrics, certificate_expiry)
+        Health::new(vitals, counters.snapshot(), certificate_expiry).with_disk(&counters.disk, None)
     }
 
     /// The members, as far as this node knows. Empty while it waits to join.
@@ -240,7 +241,7 @@ impl Unattached {
             state: self.0,
             node: Arc::new(move || Activity {
                 is_stopping: node.drain().is_stopping(),
-                metrics: node.metrics(),
+                counters: Arc::clone(&node.shared.counters),
             }),
             change: Arc::new(|_, _| Err(Cause::Refused(Refusal::NotAVoter))),
         }

@@ -1,11 +1,13 @@
 //! The health of a node, for operators, readiness probes and monitors.
 
 use core::fmt;
+use core::time::Duration;
 
 use super::{Condition, MemberHealth};
-use crate::driver::Metrics;
-use crate::id::{ClusterId, NodeId};
-use crate::internal::replicated::Vitals;
+use crate::driver::disk::DiskState;
+use crate::driver::{Metrics, StoreDamage};
+use crate::id::{ClusterId, GroupId, NodeId};
+use crate::internal::replicated::{Vitals, with_disk};
 use crate::raft::Index;
 use crate::replicated::Status;
 
@@ -28,16 +30,21 @@ pub struct Health {
     pub last: Index,
     /// The members. Only the leader knows the lag and the last contact of all.
     pub members: Vec<MemberHealth>,
-    /// The bytes of commands that the [quota](crate::replicated#the-quota) still admits. `None` if no limit is known.
+    /// The bytes of commands that the [quota](crate::replicated#the-quota) still admits at this node. `None` if no limit is known.
     pub room_bytes: Option<u64>,
-    /// The node that lacks room for a command of the largest size.
+    /// A node that lacks room for a command of the largest size. Other nodes still write, if a quorum has room.
     pub full_disk: Option<NodeId>,
-    /// The last second of this node's certificate, in Unix time. `None` without TLS.
+    /// The last second in which this node's certificate and its intermediate authorities are all valid, in Unix time. `None` without TLS.
     pub certificate_expiry: Option<u64>,
     /// The counters of the driver.
     pub metrics: Metrics,
     /// The [random identity](crate::raft::Raft::cluster_identity) of the cluster, once this node knows it.
     pub cluster_identity: Option<u64>,
+    /// The group, on a [`Host`](super::Host).
+    pub group: Option<GroupId>,
+    /// The entries, chunks and pages that this node's disk cannot read, up to 32.
+    pub damage: Vec<StoreDamage>,
+    disk_timeout: Duration,
 }
 
 impl Health {
@@ -55,7 +62,26 @@ impl Health {
             certificate_expiry,
             metrics,
             cluster_identity: vitals.cluster_identity,
+            group: None,
+            damage: Vec::new(),
+            disk_timeout: vitals.disk_timeout,
         }
+    }
+
+    /// Adds what only the disk thread knows.
+    pub(in crate::driver) fn with_disk(self, disk: &DiskState, group: Option<GroupId>) -> Self {
+        let condition = with_disk(self.condition, disk.busy_for(), self.disk_timeout);
+        let mut damage = disk.damage();
+        damage.retain(|damage| damage.group == group);
+        // A replica that has diverged saves no snapshot for a repair.
+        damage.iter_mut().for_each(|damage| damage.needs_operator |= self.status.diverged.is_some());
+        Self { condition, group, damage, ..self }
+    }
+
+    /// The answer for a liveness probe: see [`Condition::is_live`]. A node without a leader is live, because no restart brings one.
+    #[must_use]
+    pub fn is_live(&self) -> bool {
+        self.condition.is_live()
     }
 
     /// Whether the node can serve linearizable requests without delay: the answer for a readiness probe.
@@ -84,6 +110,7 @@ impl fmt::Display for Health {
         if let Some(index) = self.status.diverged {
             write!(f, "\nthe state has differed from the leader's since {index}")?;
         }
+        self.damage.iter().try_for_each(|damage| write!(f, "\n{damage}"))?;
         self.members.iter().try_for_each(|member| write!(f, "\n{member}"))
     }
 }

@@ -342,7 +342,7 @@ impl Host {
     pub fn health(&self) -> NodeHealth {
         let Core { network, outcome, is_stopping, .. } = &*self.0.core;
         let is_stopping = is_stopping.load(Ordering::Relaxed) || network.agenda.stopped().is_some();
-        NodeHealth::new(&*network.peers, is_stopping, outcome.read(Clone::clone), self.metrics())
+        NodeHealth::new(&*network.peers, is_stopping, outcome.read(Clone::clone), &network.counters)
     }
 
     /// The counters of all groups together.
@@ -441,6 +441,7 @@ impl Core {
         let running =
             Running::new(Arc::clone(&shared), Share { turns: Arc::clone(&self.turns), ..Share::default() });
         let (hosted, router) = self.site.recover(config, prototype, &stored, Arc::clone(&running.space))?;
+        router.state.group.get_or_init(|| group);
         let hosted = hosted.sharing(Arc::clone(&running.share));
         let state = Arc::clone(&router.state);
         running.measure(store, group, store.free_bytes());

@@ -11,7 +11,7 @@ use super::router::{State, UNANSWERED};
 use crate::driver::gauge::Reading;
 use crate::driver::lock;
 use crate::driver::runtime::Stopwatch;
-use crate::id::{NodeId, RequestId};
+use crate::id::{LogId, NodeId, RequestId};
 use crate::internal::InnerContext;
 use crate::internal::raft::is_quiet_leader;
 use crate::internal::replicated::{
@@ -227,6 +227,10 @@ impl Machine for Hosted {
 
     fn for_peer(message: Message, peer: Capabilities) -> Option<Message> {
         Replica::<Erased>::for_peer(message, peer)
+    }
+
+    fn damage_request(log: LogId, index: u64) -> Option<ErasedRequest> {
+        Replica::<Erased>::damage_request(log, index)
     }
 
     fn origin(&self) -> Option<Origin> {

@@ -110,7 +110,8 @@ impl Node {
         let certificate_expiry = self.state.tls.as_ref().and_then(crate::driver::Tls::expiry);
         #[cfg(not(feature = "driver-tls"))]
         let certificate_expiry = None;
-        Health::new(vitals, self.handle.metrics(), certificate_expiry)
+        let health = Health::new(vitals, self.handle.metrics(), certificate_expiry);
+        health.with_disk(&self.handle.shared.counters.disk, self.state.group.get().copied())
     }
 
     pub(super) fn next_event(&self) -> Option<Event> {

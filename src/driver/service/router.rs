@@ -3,7 +3,7 @@
 
 use core::task::Waker;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use super::Session;
 use super::erased::{Answer, Response};
@@ -19,10 +19,10 @@ use crate::driver::node::Shared;
 use crate::driver::runtime::Callers;
 use crate::driver::stepper::Application;
 use crate::driver::{NodeError, Runtime, lock};
-use crate::id::{NodeId, RequestId};
+use crate::id::{GroupId, NodeId, RequestId};
 use crate::internal::replicated::{Asked, StopReport, Vitals};
 use crate::raft::{self, Index, Membership};
-use crate::replicated::{Cause, Error, Message, Notice, Operation, Timer};
+use crate::replicated::{Cause, Error, Halt, Message, Notice, Operation, Timer};
 
 /// The most events that wait for the application.
 const EVENTS_MAX: usize = 1024;
@@ -94,6 +94,8 @@ pub(super) struct State {
     pub(super) is_stopping: AtomicBool,
     /// Locked during a backup. Each one may hold a copy of the state.
     pub(super) backup: Mutex<()>,
+    /// Set on a host.
+    pub(super) group: OnceLock<GroupId>,
 }
 
 pub(super) struct Router {
@@ -119,6 +121,7 @@ impl Router {
                 feed: Arc::default(),
                 is_stopping: AtomicBool::new(false),
                 backup: Mutex::new(()),
+                group: OnceLock::new(),
             }),
             wakers: Vec::new(),
             is_handed_over: false,
@@ -136,6 +139,17 @@ impl Router {
         }
     }
 
+    /// If damage has caused `halt`, the error of the store is more useful: it names the file.
+    fn explain(&self, halt: Halt, node: &Shared<Hosted>) -> NodeError {
+        let error_in = |logs| node.counters.disk.error_in(self.state.group.get().copied(), logs);
+        let damage = match halt {
+            Halt::Damaged(_) => error_in(&raft::CHUNKS).or_else(|| error_in(&[raft::LOG])),
+            Halt::UnreadableSnapshot(_) => error_in(&raft::CHUNKS),
+            _ => None,
+        };
+        damage.map_or_else(|| NodeError::Halted(Arc::new(halt)), NodeError::Store)
+    }
+
     fn route(&mut self, notice: Notice<Response, Answer>, node: &Shared<Hosted>) {
         match notice {
             Notice::Raft(notice) => {
@@ -149,7 +163,7 @@ impl Router {
             Notice::SnapshotFailed => self.report(Event::SnapshotFailed),
             Notice::Diverged { peer, index } => self.report(Event::Diverged { peer, index }),
             Notice::Outdated { peer, level } => self.report(Event::Outdated { peer, level }),
-            Notice::Halted(halt) => node.inbox.stop(Stop::Failed(NodeError::Halted(Arc::new(halt)))),
+            Notice::Halted(halt) => node.inbox.stop(Stop::Failed(self.explain(halt, node))),
             answer => {
                 let waiter = answer.request().and_then(|id| lock(&self.state.waiters).remove(id));
                 self.wakers.extend(waiter.and_then(|waiter| waiter.answer(answer)));

@@ -24,7 +24,7 @@ use crate::replicated::Config;
 /// |---|---|---|
 /// | `config.raft.election_timeout` | 150 to 300 ms | keep it well above a round trip |
 /// | `config.raft.heartbeat_interval` | 50 ms | |
-/// | `config.raft.disk_timeout` | 3 s | a leader with a hung disk steps down |
+/// | `config.raft.disk_timeout` | 3 s | a node with a hung disk is not ready, and steps down |
 /// | `config.raft.max_command_bytes` | 1 MiB | |
 /// | `config.raft.lease` | off | reads without a round trip; stale if clocks exceed `max_clock_error` |
 /// | `config.request_timeout` | 5 s | |

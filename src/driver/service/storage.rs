@@ -6,7 +6,7 @@ use std::path::Path;
 use super::launch::EmptyState;
 use super::node::SharedNode;
 use super::{Served, Service, Setup};
-use crate::driver::{StartError, Store, StoreError, WalStore};
+use crate::driver::{ScrubStep, StartError, Store, StoreError, WalStore};
 use crate::durable::{DurableState, Identity, Record, RecoverError};
 use crate::id::{CellId, LogId};
 use crate::raft::{Cell, Entry};
@@ -153,5 +153,9 @@ impl Store<Cell, Entry<Operation>> for ReplicaStore {
 
     fn free_bytes(&self) -> Option<u64> {
         self.store.free_bytes()
+    }
+
+    fn scrub(&mut self) -> Result<Option<ScrubStep>, StoreError> {
+        self.store.scrub()
     }
 }

@@ -53,7 +53,7 @@ pub enum FaultKind {
     FullDisk,
     /// Failed syncs.
     FailingDisk,
-    /// Flipped bits. It is no part of the default, because a damaged node needs an operator.
+    /// Flipped bits. It is no part of the default, because some damage needs an operator.
     Rot,
     /// Clocks that run fast or slow.
     ClockDrift,

@@ -4,7 +4,7 @@ use core::fmt::{self, Debug, Write};
 use core::panic::Location;
 use core::time::Duration;
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -12,7 +12,7 @@ use super::{Boot, HostId, Sim};
 use crate::driver::NodeError;
 use crate::driver::directory::Access;
 use crate::driver::monitor::{Monitor, block_on};
-use crate::driver::runtime::simulated::{Crash, File, Host, Process, Topic, wait_until};
+use crate::driver::runtime::simulated::{Crash, Directory, File, Host, Process, Topic, wait_until};
 use crate::driver::runtime::{OnDrop, either};
 use crate::id::NodeId;
 
@@ -178,6 +178,28 @@ impl<H: Daemon> SimNode<H> {
         let mut bytes = Vec::new();
         File::open(reader, path.as_ref(), Access::Read)?.read_to_end(&mut bytes)?;
         Ok(bytes)
+    }
+
+    /// The files in a directory of its disk, by name.
+    ///
+    /// # Errors
+    /// There is no such directory.
+    pub fn files(&self, directory: impl AsRef<Path>) -> io::Result<Vec<PathBuf>> {
+        let reader = Process::unlisted(&self.0.sim.world(), &self.0.host);
+        let directory = Directory::open(reader, directory.as_ref(), Access::Read)?;
+        Ok(directory.list()?.keys().map(|name| directory.path.join(name)).collect())
+    }
+
+    /// As [`Fault::Rot`](super::Fault::Rot), at a chosen place: flips the lowest bit of the byte at `offset`.
+    ///
+    /// # Errors
+    /// There is no such file, or it is too short.
+    pub fn flip_bit(&self, path: impl AsRef<Path>, offset: usize) -> io::Result<()> {
+        let world = self.0.sim.world();
+        let path = path.as_ref();
+        File::open(Process::unlisted(&world, &self.0.host), path, Access::Read)?.flip_bit(offset)?;
+        world.log(Topic::Fault, self.host(), format!("a bit flips in {}, at byte {offset}", path.display()));
+        Ok(())
     }
 }
 

@@ -62,8 +62,17 @@ pub(super) struct Credentials {
     /// Cleared when one of `authorities` is removed, which ends the connections that they admitted.
     pub(super) is_trusted: Arc<AtomicBool>,
     authorities: Vec<CertificateDer<'static>>,
-    /// The first and the last second of the certificate, in Unix time.
-    pub(super) validity: Option<(u64, u64)>,
+    pub(super) validity: Option<Validity>,
+}
+
+/// Seconds in Unix time.
+#[derive(Clone, Copy)]
+pub(super) struct Validity {
+    /// The first and the last second of the node's own certificate.
+    first: u64,
+    last: u64,
+    /// The last second in which its intermediate authorities are valid too.
+    pub(super) chain_end: u64,
 }
 
 impl Credentials {
@@ -89,7 +98,8 @@ impl Credentials {
                     )
                 }
                 _ => format!(
-                    "is not usable ({error}): use P-256, P-384, Ed25519, or RSA with 2048 to 4096 bits"
+                    "is not usable ({error}): use P-256, P-384, Ed25519, or RSA with 2048 to 4096 bits. A curve must be \
+                     named: convert explicit parameters with `openssl ec -param_enc named_curve`"
                 ),
             };
             TlsError::new(&files.key, problem)
@@ -111,12 +121,13 @@ impl Credentials {
 
     /// A sentence without its subject, if the certificate has expired or will soon.
     pub(super) fn expiry_warning(&self) -> Option<String> {
-        let (first, last) = self.validity?;
-        let Some(left) = last.checked_sub(wall_time().as_secs()) else {
-            return Some("has expired, so new connections fail: renew it".to_owned());
+        let Validity { first, last, chain_end } = self.validity?;
+        let which = if chain_end < last { "has an intermediate authority that " } else { "" };
+        let Some(left) = chain_end.checked_sub(wall_time().as_secs()) else {
+            return Some(format!("{which}has expired, so new connections fail: renew it"));
         };
         let is_soon = left <= (last.saturating_sub(first) / 10).min(WARNING_SECONDS_MAX);
-        is_soon.then(|| format!("expires in {}: renew it", roughly(left)))
+        is_soon.then(|| format!("{which}expires in {}: renew it", roughly(left)))
     }
 }
 
@@ -180,7 +191,7 @@ impl Verifiers {
     }
 
     /// The verifier reveals the dates of a certificate only in its errors, so it is asked about the first and the last time.
-    fn validity(&self, chain: &[CertificateDer<'_>]) -> Option<(u64, u64)> {
+    fn validity(&self, chain: &[CertificateDer<'_>]) -> Option<Validity> {
         let (own, intermediates) = chain.split_first()?;
         let bound = |seconds| {
             let time = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
@@ -192,7 +203,10 @@ impl Verifiers {
                 _ => None,
             }
         };
-        Some((bound(0).unwrap_or(0), bound(u64::MAX)?))
+        let last = bound(u64::MAX)?;
+        // At the end of one certificate, the error names another one that has ended before.
+        let ends = core::iter::successors(Some(last), |end| bound(*end).filter(|earlier| earlier < end));
+        Some(Validity { first: bound(0).unwrap_or(0), last, chain_end: ends.last()? })
     }
 
     fn configure(
@@ -240,6 +254,18 @@ pub(super) fn explain(error: &Error) -> String {
         }
         Error::InvalidCertificate(Reason::InvalidPurpose | Reason::InvalidPurposeContext { .. }) => {
             "is not valid for servers and clients: issue it with the extended key usages serverAuth and clientAuth".to_owned()
+        }
+        Error::InvalidCertificate(
+            Reason::UnsupportedSignatureAlgorithmContext { .. }
+            | Reason::UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
+        ) => "is signed with an unsupported algorithm: use an authority with RSA, with Ed25519, or with P-256 or P-384 \
+              and SHA-256 or SHA-384"
+            .to_owned(),
+        Error::InvalidCertificate(Reason::Other(other))
+            if other.0.downcast_ref() == Some(&webpki::Error::NameConstraintViolation) =>
+        {
+            "has a name that its authority must not issue: use an authority whose name constraints permit quorate.internal"
+                .to_owned()
         }
         _ => format!(
             "is not valid for a node ({error}): begin the file with the node's own certificate, of X.509 version 3 and no authority's"

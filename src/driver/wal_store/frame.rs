@@ -10,6 +10,9 @@
 //!
 //! A frame is a [`Kind::Header`] and a body: any number of values, and one [`Kind::Changes`].
 
+use core::ops::RangeInclusive;
+use std::collections::BTreeMap;
+
 use super::PLAIN;
 use super::index::{Change, FileId};
 use crate::id::{CellId, GroupId, LogId};
@@ -132,6 +135,39 @@ pub(super) fn contents(mut bytes: &[u8], group: GroupId, kind: Kind) -> impl Ite
             }
         }
     })
+}
+
+/// The entries with `indices` among damaged `bytes`. A wrong length hides all later records from [`contents`], so this tries each
+/// offset. `is_entry` verifies the checksum of a content for an index.
+pub(super) fn search(
+    bytes: &[u8],
+    group: GroupId,
+    log: LogId,
+    indices: RangeInclusive<u64>,
+    is_entry: impl Fn(u64, &[u8]) -> bool,
+) -> BTreeMap<u64, &[u8]> {
+    let mut found = BTreeMap::new();
+    let mut next = *indices.start();
+    let mut sound_end = 0;
+    let mut offset = 0;
+    while let Some((head, rest)) = bytes[offset..].split_first_chunk::<PREFIX_BYTES>() {
+        let length = u32::from_le_bytes([head[0], head[1], head[2], head[3]]);
+        let content =
+            rest.get(..length as usize).filter(|_| *head == prefix(group, Kind::Entry(log), length));
+        // No more entries than these fit into the bytes that were skipped.
+        let last = next.saturating_add(((offset - sound_end) / PREFIX_BYTES) as u64).min(*indices.end());
+        if let Some(content) = content
+            && let Some(index) = (next..=last).find(|index| is_entry(*index, content))
+        {
+            found.insert(index, content);
+            next = index.saturating_add(1);
+            offset += PREFIX_BYTES + content.len();
+            sound_end = offset;
+        } else {
+            offset += 1;
+        }
+    }
+    found
 }
 
 /// Completes a frame. `frame` has room for the header, and then the values.

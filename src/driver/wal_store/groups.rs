@@ -24,7 +24,7 @@ use super::volume::{Directory, Volume};
 use super::writing::Batch;
 use super::{Format, Sizes, Wal, failed, installation};
 use crate::driver::directory::{DATABASE, DirectoryHandle, HEAD};
-use crate::driver::store::StoreError;
+use crate::driver::store::{ScrubStep, StoreError};
 use crate::durable::{Identity, Record};
 use crate::id::GroupId;
 use crate::wire::{self, EncodeError};
@@ -253,6 +253,11 @@ impl GroupStore {
         self.next_search = self.wal.batch.saturating_add(SEARCH_INTERVAL);
         self.wal.failed = false;
         Ok(())
+    }
+
+    /// As [`Store::scrub`](crate::driver::Store::scrub), with the group of the unreadable entry.
+    pub(in crate::driver) fn scrub(&mut self) -> Result<(ScrubStep, Option<GroupId>), StoreError> {
+        self.wal.scrub()
     }
 
     /// The values of a live group.

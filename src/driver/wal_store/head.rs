@@ -53,8 +53,8 @@ impl Head {
         format: Format,
     ) -> io::Result<Self> {
         let salt = Salt(random());
-        let mut bytes =
-            [MAGIC, &seal(&[format as u64, identity.cluster.0, identity.node.0, salt.0], MAGIC)].concat();
+        let mut bytes = first_bytes(format, identity, salt);
+        file.overwrite_in_place();
         bytes.resize(3 * BLOCK_BYTES, 0);
         file.write(0, &bytes)?;
         Ok(Self { file, format, identity, salt, last_batch: 0, is_synced: false })
@@ -81,15 +81,42 @@ impl Head {
 
     /// Records that `batch` is durable. The record survives a kill, but not a power cut.
     pub(super) fn record(&mut self, batch: u64) -> io::Result<()> {
-        let slot = SLOTS[usize::from(batch % 2 == 1)] as u64;
         (self.last_batch, self.is_synced) = (batch, false);
-        self.file.write(slot, &seal(&[batch], &self.salt.of_slot(slot)))
+        let (slot, bytes) = self.last_slot();
+        self.file.write(slot, &bytes)
+    }
+
+    /// The offset and the bytes of the slot with the last batch.
+    fn last_slot(&self) -> (u64, Vec<u8>) {
+        let slot = SLOTS[usize::from(self.last_batch % 2 == 1)] as u64;
+        (slot, seal(&[self.last_batch], &self.salt.of_slot(slot)))
+    }
+
+    /// The offset and the right bytes of each block that the next start needs, and would not find.
+    pub(super) fn damaged_blocks(&mut self) -> Vec<(u64, Vec<u8>)> {
+        let mut blocks = vec![(0, first_bytes(self.format, self.identity, self.salt)), self.last_slot()];
+        let mut found = [0; BLOCK_BYTES];
+        blocks.retain(|(offset, expected)| {
+            let mut read = || self.file.read_device(*offset, &mut found);
+            read().or_else(|_| read()).is_err() || !found.starts_with(expected)
+        });
+        blocks
+    }
+
+    pub(super) fn rewrite(&mut self, offset: u64, mut block: Vec<u8>) -> io::Result<()> {
+        block.resize(BLOCK_BYTES, 0);
+        self.file.write(offset, &block)?;
+        self.sync()
     }
 
     pub(super) fn sync(&mut self) -> io::Result<()> {
         self.is_synced = true;
         self.file.sync()
     }
+}
+
+fn first_bytes(format: Format, identity: Identity, salt: Salt) -> Vec<u8> {
+    [MAGIC, &seal(&[format as u64, identity.cluster.0, identity.node.0, salt.0], MAGIC)].concat()
 }
 
 impl Drop for Head {

@@ -7,6 +7,7 @@
 //! - Small extents just before the copied ones. So a log that grows slowly does not get an extent for each segment.
 //!
 //! The pack is durable before the checkpoint that refers to it, and the old files are dead only after that checkpoint.
+//! An extent with an unreadable entry stays where it is. The scrub reports it to its group, and the other groups go on.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -14,6 +15,7 @@ use super::Wal;
 use super::catalog::Catalog;
 use super::frame::{self, Kind};
 use super::index::{Extent, FileId, Log, Span};
+use crate::driver::lock;
 use crate::driver::store::StoreError;
 use crate::id::{GroupId, LogId};
 
@@ -68,6 +70,7 @@ impl Wal {
                 *staying.entry(extent.span.file).or_default() += log.live_bytes(extent);
             }
         }
+        staying.retain(|file, _| !lock(&self.cache.unmovable).contains(file));
         let least = |file| (self.length(file) / 2).max(self.sizes.file_bytes / SMALL_FACTOR);
         let mut sparse: Vec<_> = staying.into_iter().filter(|(file, live)| *live < least(*file)).collect();
         sparse.sort_by_key(|(file, live)| live * 1024 / self.length(*file).max(1));
@@ -115,12 +118,15 @@ impl Wal {
                 extents.push_back(*old);
                 continue;
             }
-            let bytes = self.read(old.span)?;
-            for entry in self.entries(group, name, old, &bytes) {
-                let (entry, start) = (entry?, pack.bytes.len() as u64);
-                if entry.index < log.first {
-                    continue;
-                }
+            let bytes = self.read(old.span).unwrap_or_default();
+            let entries: Result<Vec<_>, _> = self.entries(group, name, old, &bytes, log.first).collect();
+            let Ok(entries) = entries else {
+                lock(&self.cache.unmovable).insert(old.span.file);
+                extents.push_back(*old);
+                continue;
+            };
+            for entry in entries {
+                let start = pack.bytes.len() as u64;
                 // Checked, because the new checksum would hide damage.
                 let (value, place) = (entry.check()?, salt.of_entry(pack.id, name, entry.index));
                 frame::push(&mut pack.bytes, group, Kind::Entry(name), |out| {

@@ -1,6 +1,6 @@
 //! Reads values. Each read checks the checksum of the value.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::sync::{Arc, Mutex};
 
@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use super::frame::{self, Kind, Place};
 use super::index::{Extent, FileId, Log, Span};
 use super::volume::{Access, Volume};
-use super::{Format, Wal, failed, head};
+use super::{Wal, failed, head};
 use crate::driver::lock;
 use crate::driver::store::StoreError;
 use crate::id::{CellId, GroupId, LogId};
@@ -23,10 +23,21 @@ const CACHED_BYTES_MAX: usize = 2 << 20;
 /// Bytes that were read already, so that a restart reads none of them more than twice.
 #[derive(Default)]
 pub(super) struct Cache {
-    /// The frames of the newest segment, as recovery has read them. Empty from the next segment on. A host
-    /// retains all frames of its newest segment, because it reads them in many small pieces.
+    /// All frames of the newest segment. They serve reads, and the scrub repairs the file from them.
     pub(super) recovered: Vec<u8>,
     extents: Mutex<BTreeMap<(LogId, Slot), Cached>>,
+    /// The files from which a pack could not copy an entry. Packs spare them until the next scrub.
+    pub(super) unmovable: Mutex<BTreeSet<FileId>>,
+}
+
+impl Cache {
+    pub(super) fn forget_extents(&self) {
+        lock(&self.extents).clear();
+    }
+
+    pub(super) fn forget_unmovable_files(&self) {
+        lock(&self.unmovable).clear();
+    }
 }
 
 type Cached = (Span, Arc<Vec<u8>>);
@@ -81,11 +92,9 @@ impl Wal {
         head::BYTES + self.files.values().sum::<u64>()
     }
 
-    /// Retains the frame that was appended to the newest segment, if this is a host.
+    /// Retains the frame that was appended to the newest segment.
     pub(super) fn mirror(&mut self, frame: &[u8]) {
-        if self.head.format == Format::Host {
-            self.cache.recovered.extend_from_slice(frame);
-        }
+        self.cache.recovered.extend_from_slice(frame);
     }
 
     pub(super) fn log(&self, group: GroupId, log: LogId) -> Option<&Log> {
@@ -124,9 +133,9 @@ impl Wal {
                 _ => Slot::Middle,
             };
             let bytes = self.read_cached((name, slot), extents[at].span)?;
-            for entry in self.entries(group, name, &extents[at], &bytes) {
-                let entry = entry?;
-                if entry.index >= from && !visit(entry)? {
+            for entry in self.entries(group, name, &extents[at], &bytes, from) {
+                // The next read of the device may succeed.
+                if !visit(entry.inspect_err(|_| self.cache.forget_extents())?)? {
                     return Ok(());
                 }
             }
@@ -134,35 +143,41 @@ impl Wal {
         Ok(())
     }
 
-    /// Checks the entries of a log that are outside of the newest segment.
-    pub(super) fn verify(&self, group: GroupId, name: LogId) -> Result<(), StoreError> {
-        let extents = self.log(group, name).into_iter().flat_map(|log| &log.extents);
-        for extent in extents.filter(|extent| extent.span.file != self.segment.id) {
+    /// Checks the entries of a log from index `from` on that are outside of the newest segment.
+    pub(super) fn verify(&self, group: GroupId, name: LogId, from: u64) -> Result<(), StoreError> {
+        let Some(log) = self.log(group, name) else { return Ok(()) };
+        let from = from.max(log.first);
+        for extent in log.extents.iter().filter(|it| it.span.file != self.segment.id && it.last >= from) {
             let bytes = self.read(extent.span)?;
-            self.entries(group, name, extent, &bytes).try_for_each(|entry| entry?.check().map(drop))?;
+            self.entries(group, name, extent, &bytes, from).try_for_each(|entry| entry.map(drop))?;
         }
         Ok(())
     }
 
-    /// The entries of `extent`, whose span contains `bytes`.
+    /// The entries of `extent`, whose span contains `bytes`, from index `from` on. Damage to one entry affects no other.
     pub(super) fn entries<'a>(
         &'a self,
         group: GroupId,
         log: LogId,
         extent: &Extent,
         bytes: &'a [u8],
+        from: u64,
     ) -> impl Iterator<Item = Result<Stored<'a>, StoreError>> {
-        let (file, mut values) = (extent.span.file, frame::contents(bytes, group, Kind::Entry(log)));
-        (extent.first..=extent.last).map(move |index| {
+        let Extent { first, last, span: Span { file, .. }, .. } = *extent;
+        let place = move |index| self.head.salt.of_group(group).of_entry(file, log, index);
+        let is_entry =
+            move |index, value: &[u8]| internal::wire::without_checksum(value, &place(index)).is_ok();
+        let skipped = usize::try_from(from.saturating_sub(first)).unwrap_or(usize::MAX);
+        let mut values = frame::contents(bytes, group, Kind::Entry(log)).skip(skipped);
+        let mut searched = None;
+        (first.max(from)..=last).map(move |index| {
+            let value = values.next().filter(|value| is_entry(index, value)).or_else(|| {
+                let search = || frame::search(bytes, group, log, first..=last, is_entry);
+                searched.get_or_insert_with(search).get(&index).copied()
+            });
             let bytes =
-                values.next().ok_or_else(|| self.damaged(file, format!("entry {index} is missing")))?;
-            Ok(Stored {
-                index,
-                bytes,
-                place: self.head.salt.of_group(group).of_entry(file, log, index),
-                file,
-                wal: self,
-            })
+                value.ok_or_else(|| self.damaged(file, format!("entry {index} has a wrong checksum")))?;
+            Ok(Stored { index, bytes, place: place(index), file, wal: self })
         })
     }
 

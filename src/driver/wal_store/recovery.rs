@@ -8,7 +8,8 @@ use super::catalog::Catalog;
 use super::frame::{self, HEADER_BYTES, Kind};
 use super::head::{self, Head};
 use super::index::{Change, FileId, Span};
-use super::reading::{self, Cache};
+use super::reading;
+use super::scrub::Scrub;
 use super::volume::{Access, Volume, is_full};
 use super::writing::{NEXT_SEGMENT, write_zeros};
 use super::{ARCHIVE, Format, PLAIN, Segment, Sizes, Wal, failed, installation};
@@ -29,7 +30,7 @@ pub(super) enum Mode {
     /// As `Write`, but leaves the check of log 0 and of the archive to the caller's reads.
     #[cfg_attr(not(feature = "raft"), allow(dead_code, reason = "for services"))]
     Replay(Identity),
-    /// As `Write`, for the store of a host. Leaves the check of the archives to the caller's reads.
+    /// As `Write`, for the store of a host. Leaves the check of the archives, and of entries that a snapshot covers, to the caller's reads.
     #[cfg_attr(not(feature = "raft"), allow(dead_code, reason = "for hosts"))]
     Host(Identity),
 }
@@ -65,13 +66,15 @@ impl Mode {
 
 /// The valid frames of a segment.
 #[derive(Default)]
-struct Replayed {
-    index: Catalog,
-    batch: u64,
+pub(super) struct Replayed {
+    pub(super) index: Catalog,
+    pub(super) batch: u64,
     checkpoint_bytes: usize,
-    last_frame: Range<usize>,
+    pub(super) last_frame: Range<usize>,
     /// The end of the bytes that are not zero, if those of a torn frame follow the last valid one.
     torn_end: Option<usize>,
+    /// The last batch behind the first invalid frame. It proves that this frame is damaged, and not torn.
+    pub(super) later_batch: Option<u64>,
 }
 
 impl Wal {
@@ -87,9 +90,13 @@ impl Wal {
         };
         let path = volume.path().join(id.name());
         let mut bytes = reading::read(&*volume, Span { file: id, start: 0, end: length })?;
-        let Replayed { index, batch, checkpoint_bytes, last_frame, torn_end } =
+        let Replayed { index, batch, checkpoint_bytes, last_frame, torn_end, later_batch } =
             replay(&bytes, &head, id, sizes)
                 .map_err(|found| StoreError::Damaged { path: path.clone(), found })?;
+        if let Some(later) = later_batch {
+            let found = format!("the batch at byte {} is invalid, but batch {later} follows", last_frame.end);
+            return Err(StoreError::Damaged { path, found });
+        }
         if batch < head.last_batch {
             return Err(StoreError::LostBatch { path, found: batch, acknowledged: head.last_batch });
         }
@@ -103,10 +110,7 @@ impl Wal {
             Segment { id, file, checkpoint_bytes: checkpoint_bytes as u64, end: last_frame.end as u64 };
         let mut wal = Self { batch, ..Self::new(volume, head, sizes, index, segment, files) };
         wal.cache.recovered = bytes;
-        for (group, index) in &wal.index.groups {
-            let mut logs = index.logs.keys().filter(|log| !mode.unchecked_logs().contains(log));
-            logs.try_for_each(|log| wal.verify(*group, *log))?;
-        }
+        wal.verify_logs(mode)?;
         if access == Access::Write {
             wal.repair(last_frame.start, torn_end).map_err(failed(DOING))?;
             if head_name == head::UNFINISHED {
@@ -119,10 +123,21 @@ impl Wal {
                 wal.volume.remove(&name).map_err(failed("deleting a dead file of the store"))?;
             }
         }
-        if wal.head.format == Format::Plain && wal.segment.end > 2 * sizes.file_bytes {
-            wal.cache = Cache::default();
-        }
         Ok(wal)
+    }
+
+    fn verify_logs(&self, mode: Mode) -> Result<(), StoreError> {
+        for (&group, index) in &self.index.groups {
+            for &log in index.logs.keys().filter(|log| !mode.unchecked_logs().contains(log)) {
+                let from = match mode {
+                    #[cfg(feature = "raft")]
+                    Mode::Host(_) if log == crate::raft::LOG => self.first_uncovered(group),
+                    _ => 0,
+                };
+                self.verify(group, log, from)?;
+            }
+        }
+        Ok(())
     }
 
     /// A store whose last batch is the first one.
@@ -149,6 +164,8 @@ impl Wal {
             batch: 1,
             buffer,
             cache,
+            scrub: Scrub::default(),
+            rollover: None,
             failed: false,
         }
     }
@@ -180,7 +197,7 @@ impl Wal {
 }
 
 /// Applies the frames of a segment up to the first invalid one. The error describes the damage.
-fn replay(segment: &[u8], head: &Head, file: FileId, sizes: Sizes) -> Result<Replayed, String> {
+pub(super) fn replay(segment: &[u8], head: &Head, file: FileId, sizes: Sizes) -> Result<Replayed, String> {
     let (mut state, mut offset, salt) = (Replayed::default(), 0, head.salt);
     while let Some(frame::Frame { batch, body: Some(body) }) = frame::parse(segment, offset, salt, file) {
         let invalid = || format!("batch {batch} contradicts the batches before it");
@@ -202,10 +219,8 @@ fn replay(segment: &[u8], head: &Head, file: FileId, sizes: Sizes) -> Result<Rep
         return Err("its checkpoint is invalid".to_owned());
     }
     state.torn_end = segment[offset..].iter().rposition(|byte| *byte != 0).map(|last| offset + last + 1);
-    match (offset + 1..state.torn_end.unwrap_or(0)).find_map(|at| frame::parse(segment, at, salt, file)) {
-        Some(later) => {
-            Err(format!("the batch at byte {offset} is invalid, but batch {} follows", later.batch))
-        }
-        None => Ok(state),
-    }
+    let later =
+        (offset + 1..state.torn_end.unwrap_or(0)).rev().find_map(|at| frame::parse(segment, at, salt, file));
+    state.later_batch = later.map(|frame| frame.batch);
+    Ok(state)
 }

@@ -40,6 +40,14 @@ pub(super) trait VolumeFile: Send + Sync {
     fn try_lock(&mut self, access: Access) -> io::Result<bool>;
     /// Closing alone may not release the lock: a child process that is being started shares the open file.
     fn unlock(&mut self) -> io::Result<()>;
+
+    /// As [`read`](Self::read), but not from the page cache, where the system allows that.
+    fn read_device(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
+        self.read(offset, bytes)
+    }
+
+    /// Switches copy-on-write off for this empty file, where the system allows that.
+    fn overwrite_in_place(&mut self) {}
 }
 
 /// A directory of the operating system.
@@ -137,7 +145,21 @@ pub(super) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 
+/// Whether `error` says nothing about the file: `ENFILE` and `EMFILE`, which have these numbers on every Unix.
+pub(super) fn is_out_of_descriptors(error: &io::Error) -> bool {
+    cfg!(unix) && matches!(error.raw_os_error(), Some(23 | 24))
+}
+
 impl VolumeFile for File {
+    fn read_device(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
+        self.evict(offset, bytes.len() as u64);
+        VolumeFile::read(self, offset, bytes)
+    }
+
+    fn overwrite_in_place(&mut self) {
+        self.forbid_copy_on_write();
+    }
+
     fn read(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
         self.seek(SeekFrom::Start(offset))?;
         self.read_exact(bytes)

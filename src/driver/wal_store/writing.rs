@@ -26,6 +26,8 @@ const SMALL_FRAME_BYTES: usize = 4096;
 const ELECTION_BYTES: usize = 256;
 /// The memory that the buffer for frames retains between batches.
 const BUFFER_BYTES: usize = 2 << 20;
+/// The same for the copy of the newest segment, between segments.
+const MIRROR_BYTES: usize = 8 << 20;
 /// Zeros are written in small pieces. After a large write, the page cache makes each small one more expensive.
 const ZEROS: &[u8] = &[0; 16 << 10];
 
@@ -72,6 +74,7 @@ impl Checkpoint {
         let (mut file, end) = (volume.open(NEXT_SEGMENT, Access::Create)?, self.frame.len() as u64);
         let mut length = end;
         file.set_len(0)?;
+        file.overwrite_in_place();
         file.write(0, &self.frame)?;
         write_zeros(&mut *file, &mut length, end + 2 * reserve_bytes)?;
         file.sync()?;
@@ -342,7 +345,10 @@ impl Wal {
         let mut previous = core::mem::replace(&mut self.segment, segment);
         previous.file.set_len(previous.end).map_err(&failed)?;
         self.files.extend([(previous.id, previous.end), (id, length)]);
-        (self.index, self.batch, self.cache.recovered) = (checkpoint.index, batch, Vec::new());
+        self.index = checkpoint.index;
+        self.batch = batch;
+        self.cache.recovered.clear();
+        self.cache.recovered.shrink_to(MIRROR_BYTES);
         reached("log store: new segment");
         self.mirror(&checkpoint.frame);
         self.reclaim();

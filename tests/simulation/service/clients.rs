@@ -50,6 +50,8 @@ pub struct Clients<H> {
     sim: Sim,
     nodes: SimNodes<H>,
     group: usize,
+    /// Whether a page of the archive may be damaged now.
+    pub expects_rot: Cell<bool>,
     history: History,
     /// By value. Values are random, so those of another group or cluster are not among them.
     writes: RefCell<BTreeMap<u64, Told>>,
@@ -78,6 +80,7 @@ impl<H: Replicas> Clients<H> {
             sim,
             nodes: nodes.clone(),
             group,
+            expects_rot: Cell::new(false),
             history: History::new(sim),
             writes: RefCell::default(),
             last_acknowledged: Cell::new(Index(0)),
@@ -134,7 +137,7 @@ impl<H: Replicas> Clients<H> {
         }
     }
 
-    async fn write(&self, submit: impl FnOnce(u64) -> Reply<Index>) -> Result<(), Error> {
+    pub async fn write(&self, submit: impl FnOnce(u64) -> Reply<Index>) -> Result<(), Error> {
         let (value, call) = self.begin_write();
         let result = submit(value).await;
         match result {
@@ -251,6 +254,9 @@ impl<H: Replicas> Clients<H> {
     async fn read_pages(&self, service: &Service<Journal>, journal: &Journal) -> Result<(), Error> {
         for page in 0..journal.pages {
             let result = service.read_page(page).await;
+            if self.expects_rot.get() && result == Err(Error::NotApplied(Cause::DamagedPage(page))) {
+                continue;
+            }
             let bytes = result.inspect_err(|error| assert!(error.is_transient(), "page {page}: {error}"))?;
             assert_eq!(Some(bytes.to_vec()), journal.page(page), "page {page} differs");
             self.sim.count("service: page read");

@@ -36,7 +36,9 @@ fn rot_is_detected_and_never_served_as_data() {
             sim.sleep(SECOND).await;
         }
         sim.sleep(SECOND).await;
-        let error = node.last_error();
+        // A node goes on without a page of its archive.
+        let health = node.call(async |service| service.health().to_string()).await;
+        let error = node.last_error().or(health.ok());
         assert!(
             error.as_ref().is_some_and(|it| it.contains("damaged")),
             "no report of the damage: {error:?}"

@@ -1,9 +1,16 @@
 //! The health of a node beside a dead member, and during a slow start.
 
-use quorate::driver::service::{Condition, Obstacle};
+use std::net::SocketAddr;
+use std::sync::mpsc::channel;
+
+use quorate::driver::service::{Condition, Obstacle, Setup};
+use quorate::driver::{LinkErrorKind, OnLinkError, Resolver};
+use quorate::id::{ClusterId, NodeId};
 use quorate::testing::simulation::Fault;
 
-use super::fixture::{Bulky, Counter, ELECTION, HANG, PARTS, SECOND, cluster, elected, health, scripted};
+use super::fixture::{
+    Bulky, Counter, ELECTION, HANG, PARTS, SECOND, cluster, create, elected, health, scripted,
+};
 
 #[test]
 fn a_leader_shows_the_lag_and_the_silence_of_a_dead_member() {
@@ -72,4 +79,25 @@ fn health_answers_while_a_snapshot_is_loading() {
         assert_eq!(health(&node).await.condition, Condition::Ready);
         assert_eq!(node.call(async |service| service.read_local(()).await).await, Ok(Ok(PARTS)));
     });
+}
+
+#[test]
+fn a_name_on_loopback_is_reported_beside_a_remote_peer() {
+    for (peer, reports) in [([10, 0, 0, 2], 1), ([127, 0, 0, 2], 0)] {
+        scripted(async move |sim| {
+            let mut setup =
+                Setup::new(ClusterId(1), NodeId(1), [(NodeId(1), "db1:7100"), (NodeId(2), "db2:7200")]);
+            setup.options.resolver = Resolver::new(move |name, port| {
+                Ok(vec![SocketAddr::from((if name == "db1" { [127, 0, 1, 1] } else { peer }, port))])
+            });
+            let (sender, errors) = channel();
+            setup.options.on_link_error = OnLinkError::new(move |error| _ = sender.send(error));
+            let _node = create::<Counter>(setup);
+            sim.sleep(ELECTION).await;
+            let found: Vec<_> =
+                errors.try_iter().filter(|error| error.kind == LinkErrorKind::Loopback).collect();
+            assert_eq!(found.len(), reports, "{found:?}");
+            assert!(found.iter().all(|error| error.to_string().contains("127.0.1.1:7100")), "{found:?}");
+        });
+    }
 }

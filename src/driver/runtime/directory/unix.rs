@@ -149,6 +149,18 @@ impl Descriptor {
     }
 
     pub(super) fn free_bytes(&self) -> Option<u64> {
-        rustix::fs::fstatvfs(&self.0).ok().map(|volume| volume.f_bavail.saturating_mul(volume.f_frsize))
+        // A volume without a size, such as ramfs and many of FUSE, reports 0 for all numbers.
+        let volume = rustix::fs::fstatvfs(&self.0).ok().filter(|volume| volume.f_blocks > 0)?;
+        Some(volume.f_bavail.saturating_mul(volume.f_frsize))
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_volume_without_a_size_has_unknown_space() {
+        assert_eq!(Descriptor::open(Path::new("/proc")).unwrap().free_bytes(), None);
     }
 }

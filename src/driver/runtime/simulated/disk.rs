@@ -162,6 +162,9 @@ fn begin(process: &Arc<Process>, call: Call) -> io::Result<()> {
         unwind_if_killed();
         return Err(io::Error::other("the simulated process has ended"));
     }
+    if call == Call::Read && world.has_fault(|fault| fault == Fault::FailingReads(host.id)) {
+        return Err(host.disk.error(io::Error::other("the simulated disk cannot read")));
+    }
     if call == Call::Sync && world.has_fault(|fault| fault == Fault::FailingDisk(host.id)) {
         return Err(host.disk.error(io::Error::other("the simulated disk has failed")));
     }
@@ -281,6 +284,15 @@ impl File {
 
     pub(in crate::driver) fn length(&self) -> u64 {
         lock(&self.inode).content.bytes().len() as u64
+    }
+
+    pub(in crate::driver) fn flip_bit(&self, offset: usize) -> io::Result<()> {
+        if offset as u64 >= self.length() {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
+        lock(&self.inode).content.flip(offset, 1);
+        lock(&self.process.host.disk.state).is_rotten = true;
+        Ok(())
     }
 
     fn edit(&self, edit: Edit) -> io::Result<()> {

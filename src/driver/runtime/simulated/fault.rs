@@ -97,6 +97,9 @@ pub enum Fault {
     ClockAhead(HostId, Duration),
     /// The wall clock steps back. Healing steps it ahead.
     ClockBehind(HostId, Duration),
+
+    /// Each read of a file fails. The bytes are unharmed.
+    FailingReads(HostId),
 }
 
 impl Fault {
@@ -143,6 +146,7 @@ impl Fault {
             | Self::FullDisk(host)
             | Self::FailingDisk(host)
             | Self::Rot(host)
+            | Self::FailingReads(host)
             | Self::ClockDrift(host, _)
             | Self::ClockAhead(host, _)
             | Self::ClockBehind(host, _) => vec![host],

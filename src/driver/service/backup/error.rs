@@ -90,6 +90,7 @@ impl BackupError {
 impl fmt::Display for BackupError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let fault = match self.clone() {
+            Self::Request(Error::NotApplied(cause @ Cause::DamagedPage(_))) => return cause.fmt(f),
             Self::Request(Error::NotApplied(cause) | Error::Unknown(cause)) => {
                 return write!(f, "the node cannot confirm that its state is current: {cause}");
             }
@@ -100,7 +101,10 @@ impl fmt::Display for BackupError {
             // There is no cluster left in which a node could be replaced.
             Self::Store(error) => {
                 f.write_str("store: ")?;
-                return error.describe(f, "use the disk of another node, or restore a backup");
+                return error.describe(
+                    f,
+                    "use the disk of another node, or restore a backup. A damaged log can also be salvaged",
+                );
             }
             Self::Io(error) => return error.fmt(f),
             Self::NotEncodable => BackupFault::NotEncodable,

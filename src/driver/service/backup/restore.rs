@@ -1,5 +1,6 @@
 //! New clusters from a file or a directory. The core's [`Restoration`] decides their records.
 
+use core::fmt;
 use std::io::{Read, Seek};
 use std::path::Path;
 
@@ -9,15 +10,54 @@ use crate::driver::runtime::{files, random};
 use crate::driver::service::erased::Erased;
 use crate::driver::service::launch::EmptyState;
 use crate::driver::service::{Progress, Restored, Served, Setup, Stage};
+use crate::driver::wal_store::Remains;
 use crate::driver::{Store, StoreError, StoreReader, WalStore};
 use crate::durable::{DurableState, Image, Record};
 #[cfg(doc)]
 use crate::id::ClusterId;
 use crate::raft::{Cell, Entry, StoreId};
 use crate::replicated::backup::{NewCluster, Restoration, RestorationStep};
-use crate::replicated::{Member, Operation};
+use crate::replicated::{Halt, Member, Operation};
 
 type Stored = Entry<Operation>;
+
+/// The result of [`Setup::salvage`]. `Display` gives the report for the operator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+#[must_use = "it says what is lost"]
+pub struct Salvaged {
+    /// The new cluster. Its [`last`](Restored::last) entry is the one before the damage.
+    pub restored: Restored,
+    /// The entries that are known to have followed.
+    pub lost_entries: u64,
+    /// The unreadable batches after those. Each may have held any number of entries.
+    pub lost_batches: u64,
+}
+
+impl fmt::Display for Salvaged {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let last = self.restored.last.index.0;
+        if self.lost_entries > 0 {
+            let end = last.saturating_add(self.lost_entries);
+            writeln!(f, "The log is damaged: the entries {} to {end} are lost.", last.saturating_add(1))?;
+        }
+        if self.lost_batches > 0 {
+            writeln!(
+                f,
+                "The last {} batches are unreadable: all writes after index {last} are lost.",
+                self.lost_batches
+            )?;
+        }
+        self.restored.fmt(f)
+    }
+}
+
+/// What a recovery does about damage that loses entries.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OnLoss {
+    Refuse,
+    Accept,
+}
 
 /// New clusters from old data. These calls block, and hold the state in memory.
 impl Setup {
@@ -71,7 +111,30 @@ impl Setup {
         directory: impl AsRef<Path>,
         mut progress: impl FnMut(Stage, Progress),
     ) -> Result<Restored, BackupError> {
-        self.recover_from(survivor.as_ref(), directory.as_ref(), Self::erased_state::<S>, &mut progress)
+        let empty = Self::erased_state::<S>;
+        let recovered =
+            self.recover_from(survivor.as_ref(), directory.as_ref(), OnLoss::Refuse, empty, &mut progress);
+        recovered.map(|whole| whole.restored)
+    }
+
+    /// As [`recover`](Self::recover), but accepts a damaged log, and applies it up to the damage. **All later writes are lost**, also
+    /// acknowledged ones. Use it when no sound disk and no newer backup is left.
+    ///
+    /// # Errors
+    /// As for a recovery. Nothing is salvaged without the snapshot, or without a page of the archive that it covers.
+    pub fn salvage<S: Served>(
+        &self,
+        survivor: impl AsRef<Path>,
+        directory: impl AsRef<Path>,
+        mut progress: impl FnMut(Stage, Progress),
+    ) -> Result<Salvaged, BackupError> {
+        self.recover_from(
+            survivor.as_ref(),
+            directory.as_ref(),
+            OnLoss::Accept,
+            Self::erased_state::<S>,
+            &mut progress,
+        )
     }
 
     fn restore_file(
@@ -116,12 +179,50 @@ impl Setup {
         &self,
         survivor: &Path,
         directory: &Path,
+        on_loss: OnLoss,
+        empty: EmptyState,
+        progress: Reporter<'_>,
+    ) -> Result<Salvaged, BackupError> {
+        use StoreError::{Damaged, Incomplete, Io, LostBatch};
+
+        let damage = match StoreReader::open(survivor) {
+            Ok(store) => {
+                let restored = self.found(&store, survivor, directory, empty, progress)?;
+                return Ok(Salvaged { restored, lost_entries: 0, lost_batches: 0 });
+            }
+            Err(damage @ (Damaged { .. } | Incomplete { .. } | LostBatch { .. } | Io { .. })) => damage,
+            Err(error) => return Err(BackupError::Store(error)),
+        };
+        let Ok(mut remains) = Remains::open(survivor) else { return Err(BackupError::Store(damage)) };
+        let damaged_page = remains.damaged_page();
+        let lost_entries = remains.cut().map_err(BackupError::Store)?;
+        let lost_batches = remains.lost_batches;
+        if on_loss == OnLoss::Refuse && (lost_entries > 0 || lost_batches > 0 || damaged_page.is_some()) {
+            return Err(BackupError::Store(damage));
+        }
+        match self.found(&remains.view(), survivor, directory, empty, progress) {
+            Ok(restored) => Ok(Salvaged { restored, lost_entries, lost_batches }),
+            // Only the snapshot shows whether the log seals that page again.
+            Err(error @ BackupError::Incompatible(Halt::ArchiveMismatch(_))) => {
+                Err(damaged_page.map_or(error, BackupError::Store))
+            }
+            // Nothing precedes the damage.
+            Err(BackupError::Empty) => Err(BackupError::Store(damage)),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Founds the new cluster from `store`, which has the values of the directory `survivor`.
+    fn found(
+        &self,
+        store: &dyn DurableState<Cell, Stored>,
+        survivor: &Path,
+        directory: &Path,
         empty: EmptyState,
         progress: Reporter<'_>,
     ) -> Result<Restored, BackupError> {
-        let store = StoreReader::open(survivor).map_err(BackupError::Store)?;
         let (cluster, empty) = self.new_cluster(&Image::default(), empty)?;
-        let restoration = Restoration::from_survivor(cluster, empty, &store)?;
+        let restoration = Restoration::from_survivor(cluster, empty, store)?;
         let old = DirectoryHandle::open(survivor, HEAD).map_err(BackupError::Store)?;
         let mut write = self.new_store(directory, old.permissions());
         carry_out(restoration, &mut std::io::empty(), &mut write, progress)
@@ -165,7 +266,7 @@ impl Setup {
 }
 
 fn carry_out(
-    mut restoration: Restoration<'_, Erased, impl DurableState<Cell, Stored>>,
+    mut restoration: Restoration<'_, Erased, impl DurableState<Cell, Stored> + ?Sized>,
     backup: &mut dyn Read,
     write: &mut impl FnMut(&[Record<Cell, Stored>]) -> Result<(), StoreError>,
     progress: Reporter<'_>,

@@ -2,15 +2,18 @@
 //!
 //! A group has at most one batch here, and orders run in the order of their arrival. So no group can crowd out the others.
 
+mod scrubbing;
+
 use core::time::Duration;
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use self::scrubbing::HostStore;
 use super::groups::Running;
 use super::{Core, GroupError};
-use crate::driver::disk::Job;
+use crate::driver::disk::{EntryName, Job, Scrubber};
 use crate::driver::inbox::{Calls, Loaded, Stop};
 use crate::driver::reply::Promise;
 use crate::driver::runtime::{ClockHold, Stopwatch};
@@ -66,6 +69,7 @@ enum Author {
 
 pub(super) struct Keeper {
     store: GroupStore,
+    scrubber: Scrubber,
     core: Arc<Core>,
     /// The next frame.
     batches: Vec<GroupBatch>,
@@ -84,6 +88,7 @@ impl Keeper {
             used: store.used_bytes(),
             free,
             store,
+            scrubber: Scrubber::new(Arc::clone(&core.network.counters), &core.limits),
             core,
             batches: Vec::new(),
             authors: Vec::new(),
@@ -129,9 +134,15 @@ impl Keeper {
     /// Carries out orders until [`Order::End`], which stays in `queue`. After an error the store is never used again.
     fn serve(&mut self, queue: &mut VecDeque<Order>) -> Result<(), StoreError> {
         let mut patience = Duration::ZERO;
+        let mut until_scrub = Duration::ZERO;
+        let counters = Arc::clone(&self.core.network.counters);
         loop {
-            let wait = if queue.is_empty() { patience } else { Duration::ZERO };
-            if !self.core.post.receive(wait, queue) && queue.is_empty() {
+            let wait = if queue.is_empty() { patience.min(until_scrub) } else { Duration::ZERO };
+            let has_received = self.core.post.receive(wait, queue);
+            let _busy = counters.disk.busy();
+            until_scrub =
+                self.scrubber.run(&mut HostStore { store: &mut self.store, groups: &self.core.groups })?;
+            if !has_received && queue.is_empty() {
                 patience = if self.store.tidy()? { Duration::ZERO } else { gauge::INTERVAL };
             }
             self.next_frame(queue)?;
@@ -164,6 +175,8 @@ impl Keeper {
                 Order::Start(start) => {
                     self.write()?;
                     start(&self.store);
+                    // Ends the round. Hundreds of starts in one would look like a disk that hangs.
+                    break;
                 }
                 Order::Close(group) => {
                     self.write()?;
@@ -193,12 +206,14 @@ impl Keeper {
     }
 
     /// Reads entries for a group, and returns the most bytes that they take.
-    fn load(&self, group: GroupId, log: LogId, from: u64, upto: u64) -> usize {
-        let (running, stored) = (self.core.groups.get(group), self.store.view::<Cell, _>(group));
-        let (Some(running), Some(stored)) = (running, stored) else { return 0 };
-        let (mut entries, max_bytes) = (Vec::new(), self.core.limits.load_bytes);
-        match stored.load(log, from..=upto, max_bytes, &mut entries) {
-            Ok(()) => running.port.inbox.push_loaded(Loaded { log, from, entries }),
+    fn load(&mut self, group: GroupId, log: LogId, from: u64, upto: u64) -> usize {
+        let running = self.core.groups.get(group).filter(|_| self.store.state(group) == GroupState::Live);
+        let Some(running) = running else { return 0 };
+        let max_bytes = self.core.limits.load_bytes;
+        let store = HostStore { store: &mut self.store, groups: &self.core.groups };
+        let first = EntryName { group: Some(group), log, index: from };
+        match self.scrubber.load(&store, first, |entries| store.load(first, upto, max_bytes, entries)) {
+            Ok(entries) => running.port.inbox.push_loaded(Loaded { log, from, entries }),
             Err(error) => fail(&running, error),
         }
         self.core.network.counters.loads.increment();
@@ -213,10 +228,9 @@ impl Keeper {
         let started = Stopwatch::start();
         let Core { network, groups, .. } = &*self.core;
         let mut refusals = self.store.write(&self.batches)?;
-        event!(trace, "{} batches written in {:?}", self.batches.len(), started.elapsed());
-        #[cfg(feature = "driver-metrics")]
-        network.counters.batch_seconds.record(started.elapsed());
-        network.counters.batches.increment();
+        let time = started.elapsed();
+        event!(trace, "{} batches written in {time:?}", self.batches.len());
+        network.counters.on_batch(time);
         if self.store.used_bytes().abs_diff(self.used) >= gauge::STEP_BYTES {
             self.free = self.store.free_bytes();
             self.used = self.store.used_bytes();

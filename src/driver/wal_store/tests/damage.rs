@@ -97,3 +97,39 @@ fn a_file_of_another_store_is_refused() {
         assert!(is_refused(&files.clone().into_iter().chain([(name, bytes)]).collect(), &expected));
     }
 }
+
+/// Runs one whole scrub, and returns the entries that it reports.
+fn scrub(store: &mut Disk) -> Result<Vec<(LogId, u64)>, StoreError> {
+    let mut unreadable = Vec::new();
+    while let Some(step) = store.scrub()?.filter(|step| !step.is_last) {
+        unreadable.extend(step.unreadable);
+    }
+    Ok(unreadable)
+}
+
+fn overwrite(volume: &Simulated, name: &str, at: usize, byte: u8) {
+    let mut file = volume.open(name, volume::Access::Write).unwrap();
+    file.write(at as u64, &[byte]).unwrap();
+    file.sync().unwrap();
+}
+
+#[test]
+fn a_scrub_repairs_or_names_each_bit_that_matters() {
+    let files = written(15);
+    let expected = contents().pop().unwrap();
+    for (name, bytes) in &files {
+        for at in (0..bytes.len()).filter(|at| name != head::NAME || at % 4096 < 64) {
+            let volume = Simulated::of(files.clone());
+            let mut store = open(&volume).unwrap();
+            overwrite(&volume, name, at, bytes[at] ^ (1 << (at % 8)));
+            let reported = scrub(&mut store).unwrap();
+
+            let is_unreadable =
+                |(log, index): &(_, u64)| store.load(*log, *index..=*index, 0, &mut Vec::new()).is_err();
+            let entries = expected.1.iter().map(|(log, index, _)| (LogId(*log), *index));
+            assert_eq!(reported, Vec::from_iter(entries.filter(is_unreadable)), "byte {at} of {name}");
+            let after_cut = volume.after_power_cut(0, &mut Rng::seeded(1)).files();
+            assert_eq!(is_refused(&after_cut, &expected), !reported.is_empty(), "byte {at} of {name}");
+        }
+    }
+}

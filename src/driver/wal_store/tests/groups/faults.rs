@@ -88,7 +88,8 @@ fn relocation_does_not_hide_damage() {
     let (name, bytes) = volume.files().into_iter().find(|(name, _)| name.ends_with(".snap")).unwrap();
     let at = bytes.windows(8).position(|text| text == b"precious").unwrap();
     volume.open(&name, volume::Access::Write).unwrap().write(at as u64, b"s").unwrap();
-    assert!(matches!(store.wal.begin_segment(0), Err(StoreError::Damaged { .. })));
+    assert!(store.wal.begin_segment(0).unwrap(), "the other groups go on");
+    assert!(matches!(open_host(&volume), Err(StoreError::Damaged { .. })));
 }
 
 /// Edits the changes of each frame, and corrects its checksums, so that the edits reach the catalog.

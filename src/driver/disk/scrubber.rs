@@ -1,0 +1,188 @@
+//! Finds damage, and follows it until it is gone: paces the scrub, repeats failed reads, and reports to the machine.
+//!
+//! An entry counts as damaged for as long as a load of it fails. So it does not matter how the damage ends: the machine may have
+//! replaced the entry, or the device may work again.
+
+use core::time::Duration;
+use std::sync::Arc;
+
+use super::state::{EntryName, Finding};
+use crate::driver::metrics::Counters;
+use crate::driver::runtime::{Stopwatch, block_thread, print_problem, reached};
+use crate::driver::wal_store::ARCHIVE;
+use crate::driver::{Limits, ScrubStep, StoreError, lock};
+use crate::id::GroupId;
+
+/// The first scrub begins no later, so that a node which often restarts is scrubbed too.
+const FIRST_SCRUB: Duration = Duration::from_secs(60);
+/// A shorter read counts as this long. It costs the device a seek all the same.
+const STEP_BYTES_MIN: u64 = 64 << 10;
+/// The pauses before the repetitions of a failed read, in milliseconds. Together they stay below the default `disk_timeout`.
+const READ_PAUSES_MS: [u64; 6] = [1, 10, 50, 200, 400, 800];
+/// The pause before damaged entries are read again. It doubles, because a device may take seconds to give up on a sector.
+const FIRST_REVIEW: Duration = Duration::from_millis(250);
+const LONGEST_REVIEW: Duration = Duration::from_secs(60);
+const FINDINGS_MAX: usize = 32;
+
+/// A store, and the machines that run on it.
+pub(in crate::driver) trait Scrubbed {
+    /// As [`Store::scrub`](crate::driver::Store::scrub), with the group of the unreadable entry.
+    fn scrub(&mut self) -> Result<Option<(ScrubStep, Option<GroupId>)>, StoreError>;
+
+    /// Reads one entry, if it exists.
+    fn probe(&self, entry: EntryName) -> Result<(), StoreError>;
+
+    /// Whether its machine goes on without `entry`.
+    fn tolerates(&self, entry: EntryName) -> bool;
+
+    /// Notifies that machine. The report may be lost.
+    fn report(&self, entry: EntryName);
+}
+
+pub(in crate::driver) struct Scrubber {
+    counters: Arc<Counters>,
+    interval: Duration,
+    bytes_per_second: u64,
+    /// The following times count from here. [`Duration::MAX`] is never.
+    started: Stopwatch,
+    next_step: Duration,
+    next_review: Duration,
+    review_pause: Duration,
+}
+
+impl Scrubber {
+    pub(in crate::driver) fn new(counters: Arc<Counters>, limits: &Limits) -> Self {
+        let is_on = limits.scrub_bytes_per_second > 0;
+        Self {
+            counters,
+            interval: limits.scrub_interval,
+            bytes_per_second: limits.scrub_bytes_per_second,
+            started: Stopwatch::start(),
+            next_step: if is_on { limits.scrub_interval.min(FIRST_SCRUB) } else { Duration::MAX },
+            next_review: Duration::MAX,
+            review_pause: FIRST_REVIEW,
+        }
+    }
+
+    /// Does the work that is due. Returns the time until the next call.
+    pub(in crate::driver) fn run(&mut self, store: &mut dyn Scrubbed) -> Result<Duration, StoreError> {
+        let now = self.started.elapsed();
+        if now >= self.next_step {
+            let pause = self.step(store)?;
+            self.next_step = self.started.elapsed().saturating_add(pause);
+        }
+        if now >= self.next_review {
+            self.review(store);
+        }
+        Ok(self.next_step.min(self.next_review).saturating_sub(now).min(LONGEST_REVIEW))
+    }
+
+    /// Loads entries from `first` on with `read`. If their machine tolerates damage, the result ends before a damaged one.
+    pub(in crate::driver) fn load<E>(
+        &mut self,
+        store: &dyn Scrubbed,
+        first: EntryName,
+        read: impl Fn(&mut Vec<E>) -> Result<(), StoreError>,
+    ) -> Result<Vec<E>, StoreError> {
+        let mut entries = Vec::new();
+        let result = self.repeat(first, &mut || {
+            entries.clear();
+            read(&mut entries)
+        });
+        let Err(error) = result else { return Ok(entries) };
+        let unread = EntryName { index: first.index.saturating_add(entries.len() as u64), ..first };
+        if !is_damage(&error) || !store.tolerates(unread) {
+            return Err(error);
+        }
+        reached("disk: a load has found damage");
+        self.record(store, unread, error);
+        Ok(entries)
+    }
+
+    /// Returns the pause before the next step.
+    fn step(&mut self, store: &mut dyn Scrubbed) -> Result<Duration, StoreError> {
+        let Some((step, group)) = store.scrub()? else { return Ok(Duration::MAX) };
+        if let Some(path) = &step.repaired {
+            reached("disk: file written again");
+            self.counters.damage_found.increment();
+            self.counters.damage_repaired.increment();
+            warn(&format!("{} was damaged, and is repaired from memory: check the device", path.display()));
+        }
+        if let Some((log, index)) = step.unreadable {
+            let entry = EntryName { group, log, index };
+            if let Err(error) = self.repeat(entry, &mut || store.probe(entry)) {
+                reached("disk: the scrub has found damage");
+                self.record(store, entry, error);
+            }
+        }
+        let micros = step.bytes.max(STEP_BYTES_MIN).saturating_mul(1_000_000) / self.bytes_per_second;
+        let pause = Duration::from_micros(micros);
+        if !step.is_last {
+            return Ok(pause);
+        }
+        self.counters.scrubs.increment();
+        Ok(pause.max(self.interval))
+    }
+
+    /// Repeats a read that the operating system has refused. Writes wait meanwhile, so a log with known damage gets one attempt.
+    fn repeat(
+        &self,
+        entry: EntryName,
+        read: &mut dyn FnMut() -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        let is_same_log = |known: &EntryName| (known.group, known.log) == (entry.group, entry.log);
+        for pause in READ_PAUSES_MS {
+            match read() {
+                Err(StoreError::Io { .. }) if !lock(&self.counters.disk.findings).keys().any(is_same_log) => {
+                }
+                result => return result,
+            }
+            self.counters.reads_repeated.increment();
+            block_thread(Duration::from_millis(pause));
+        }
+        read()
+    }
+
+    fn record(&mut self, store: &dyn Scrubbed, entry: EntryName, error: StoreError) {
+        let finding = Finding { error, needs_operator: entry.log == ARCHIVE || !store.tolerates(entry) };
+        let damage = finding.at(entry);
+        let mut findings = lock(&self.counters.disk.findings);
+        let is_new = findings.len() < FINDINGS_MAX && findings.insert(entry, finding).is_none();
+        drop(findings);
+        if is_new {
+            self.counters.damage_found.increment();
+            warn(&damage.to_string());
+            self.review_pause = FIRST_REVIEW;
+            self.next_review = self.next_review.min(self.started.elapsed() + FIRST_REVIEW);
+        }
+        store.report(entry);
+    }
+
+    /// Forgets the damage that is gone, and reports the rest again.
+    fn review(&mut self, store: &dyn Scrubbed) {
+        let findings = &self.counters.disk.findings;
+        let entries: Vec<_> = lock(findings).keys().copied().collect();
+        for entry in entries {
+            if store.probe(entry).is_ok() {
+                reached("disk: damage is gone");
+                lock(findings).remove(&entry);
+                self.counters.damage_repaired.increment();
+            } else {
+                store.report(entry);
+            }
+        }
+        self.review_pause = LONGEST_REVIEW.min(self.review_pause * 2);
+        let is_sound = lock(findings).is_empty();
+        self.next_review = if is_sound { Duration::MAX } else { self.started.elapsed() + self.review_pause };
+    }
+}
+
+/// A value with a valid checksum that cannot be decoded is no damage: the program has other types.
+const fn is_damage(error: &StoreError) -> bool {
+    matches!(error, StoreError::Damaged { .. } | StoreError::Incomplete { .. } | StoreError::Io { .. })
+}
+
+fn warn(text: &str) {
+    event!(warn, "{text}");
+    print_problem(&text);
+}

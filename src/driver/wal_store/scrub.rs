@@ -1,0 +1,204 @@
+//! The scrub: reads all bytes that a start or a load could need, one piece at a time, and past the page cache.
+//!
+//! The store has the head and the newest segment in memory. It writes their damaged blocks again, with the same bytes, so a crash
+//! during the repair does no further harm. In other files it checks each live entry. Only the machine can replace one of those.
+
+use core::ops::Range;
+use core::time::Duration;
+use std::io;
+
+use super::index::{Extent, FileId, Span};
+use super::volume::{Access, is_out_of_descriptors};
+use super::{Wal, failed, head};
+use crate::driver::runtime::Stopwatch;
+use crate::driver::store::{ScrubStep, StoreError};
+use crate::durable::Record;
+use crate::id::{CellId, GroupId, LogId};
+
+/// A device can replace a whole block without reading it.
+const BLOCK_BYTES: usize = 4096;
+/// The length of a piece of the newest segment.
+const PIECE_BYTES: usize = 256 << 10;
+/// The least time between two segments that snapshots cause.
+const ROLLOVER_INTERVAL: Duration = Duration::from_secs(10);
+const REPAIRING: &str = "repairing the store";
+
+/// The progress of a scrub.
+#[derive(Default)]
+pub(super) struct Scrub {
+    next: Piece,
+    /// Files with higher numbers wait for the next scrub. Otherwise a fast writer would keep this one from ending.
+    last_number: u64,
+}
+
+#[derive(Clone, Copy, Default)]
+enum Piece {
+    #[default]
+    Head,
+    /// At this offset.
+    Segment(FileId, usize),
+    /// The first extent from this index on.
+    Entries(GroupId, LogId, u64),
+}
+
+/// Ends the segment after a snapshot. Recovery needs each frame of the newest segment, but of older ones only the entries that it
+/// reads. So damage to the entries that the snapshot covers then prevents no start.
+pub(super) struct Rollover {
+    /// The cell that completes a snapshot.
+    cell: CellId,
+    is_due: bool,
+    last: Option<Stopwatch>,
+}
+
+impl Rollover {
+    #[cfg(feature = "raft")]
+    pub(super) const fn after(cell: CellId) -> Self {
+        Self { cell, is_due: false, last: None }
+    }
+
+    pub(super) fn observe<V, E>(&mut self, records: &[Record<V, E>]) {
+        self.is_due |=
+            records.iter().any(|record| matches!(record, Record::Put { cell, .. } if *cell == self.cell));
+    }
+}
+
+impl Wal {
+    /// Checks the next piece. Also returns the group to which it belongs.
+    pub(super) fn scrub(&mut self) -> Result<(ScrubStep, Option<GroupId>), StoreError> {
+        self.refuse_after_failure()?;
+        self.roll_over()?;
+        match self.scrub.next {
+            Piece::Head => {
+                self.scrub =
+                    Scrub { next: Piece::Segment(self.segment.id, 0), last_number: self.last_number };
+                self.cache.forget_unmovable_files();
+                Ok((self.scrub_head()?, None))
+            }
+            Piece::Segment(id, offset) if id == self.segment.id && offset < self.cache.recovered.len() => {
+                self.scrub.next = Piece::Segment(id, offset + PIECE_BYTES);
+                Ok((self.scrub_segment(offset)?, None))
+            }
+            Piece::Segment(..) => Ok(self.scrub_entries(GroupId(0), LogId(0), 0)),
+            Piece::Entries(group, log, from) => Ok(self.scrub_entries(group, log, from)),
+        }
+    }
+
+    pub(super) fn roll_over(&mut self) -> Result<(), StoreError> {
+        let Some(rollover) = self.rollover.as_mut().filter(|rollover| rollover.is_due) else { return Ok(()) };
+        if rollover.last.is_some_and(|last| last.elapsed() < ROLLOVER_INTERVAL) {
+            return Ok(());
+        }
+        rollover.is_due = false;
+        rollover.last = Some(Stopwatch::start());
+        self.change(|wal| wal.begin_segment(0).map(drop))
+    }
+
+    fn scrub_head(&mut self) -> Result<ScrubStep, StoreError> {
+        let mut step = ScrubStep { bytes: head::BYTES, ..ScrubStep::default() };
+        for (offset, block) in self.head.damaged_blocks() {
+            self.change(|wal| wal.head.rewrite(offset, block).map_err(failed(REPAIRING)))?;
+            step.repaired = Some(self.volume.path().join(head::NAME));
+        }
+        Ok(step)
+    }
+
+    fn scrub_segment(&mut self, offset: usize) -> Result<ScrubStep, StoreError> {
+        let end = self.cache.recovered.len().min(offset + PIECE_BYTES);
+        let mut step = ScrubStep { bytes: (end - offset) as u64, ..ScrubStep::default() };
+        if !self.differs(offset..end)? {
+            return Ok(step);
+        }
+        for start in (offset..end).step_by(BLOCK_BYTES) {
+            let range = start..end.min(start + BLOCK_BYTES);
+            if self.differs(range.clone())? {
+                self.change(|wal| wal.rewrite(range).map_err(failed(REPAIRING)))?;
+                step.repaired = Some(self.volume.path().join(self.segment.id.name()));
+            }
+        }
+        Ok(step)
+    }
+
+    /// Whether these bytes of the newest segment are unreadable, or other than in memory.
+    fn differs(&mut self, range: Range<usize>) -> Result<bool, StoreError> {
+        let span = Span { file: self.segment.id, start: range.start as u64, end: range.end as u64 };
+        match self.read_device(span) {
+            Ok(found) => Ok(found != self.cache.recovered[range]),
+            // Further batches would go to a file without a name.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                self.admit_write()?;
+                self.failed = true;
+                Err(StoreError::Incomplete { path: self.volume.path().join(span.file.name()) })
+            }
+            Err(error) => Ok(!is_out_of_descriptors(&error)),
+        }
+    }
+
+    /// Writes one block of the newest segment. Zeros follow the last frame.
+    fn rewrite(&mut self, range: Range<usize>) -> io::Result<()> {
+        let start = range.start as u64;
+        let rest = usize::try_from(self.length(self.segment.id).saturating_sub(start)).unwrap_or(BLOCK_BYTES);
+        let mut block = self.cache.recovered[range].to_vec();
+        block.resize(rest.clamp(block.len(), BLOCK_BYTES), 0);
+        self.segment.file.write(start, &block)?;
+        self.segment.file.sync()
+    }
+
+    fn scrub_entries(&mut self, group: GroupId, log: LogId, from: u64) -> (ScrubStep, Option<GroupId>) {
+        let Some((group, log, extent)) = self.next_extent(group, log, from) else {
+            self.scrub.next = Piece::Head;
+            return (ScrubStep { is_last: true, ..ScrubStep::default() }, None);
+        };
+        self.scrub.next =
+            extent.last.checked_add(1).map_or(Piece::Head, |next| Piece::Entries(group, log, next));
+        let first = self.log(group, log).map_or(0, |log| log.first).max(extent.first);
+        let unreadable = match self.read_device(extent.span) {
+            Ok(bytes) => {
+                let sound = self.entries(group, log, &extent, &bytes, first).position(|entry| entry.is_err());
+                sound.map(|sound| (log, first + sound as u64))
+            }
+            Err(error) => (!is_out_of_descriptors(&error)).then_some((log, first)),
+        };
+        if unreadable.is_some() {
+            // A copy from before the damage would hide it from the next load.
+            self.cache.forget_extents();
+        }
+        (
+            ScrubStep { bytes: extent.span.end - extent.span.start, unreadable, ..ScrubStep::default() },
+            Some(group),
+        )
+    }
+
+    fn next_extent(
+        &self,
+        first_group: GroupId,
+        first_log: LogId,
+        from: u64,
+    ) -> Option<(GroupId, LogId, Extent)> {
+        let is_due = |file: FileId| file != self.segment.id && file.number <= self.scrub.last_number;
+        for (&group, index) in self.index.groups.range(first_group..) {
+            for (&name, log) in &index.logs {
+                let done =
+                    log.extents.partition_point(|it| (group, name, it.last) < (first_group, first_log, from));
+                if let Some(extent) = log.extents.range(done..).find(|extent| is_due(extent.span.file)) {
+                    return Some((group, name, *extent));
+                }
+            }
+        }
+        None
+    }
+
+    fn read_device(&self, Span { file, start, end }: Span) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; usize::try_from(end - start).map_err(io::Error::other)?];
+        self.volume.open(&file.name(), Access::Read)?.read_device(start, &mut bytes)?;
+        Ok(bytes)
+    }
+
+    /// Runs `change` as a write: unless it succeeds, the store refuses all later calls.
+    fn change(&mut self, change: impl FnOnce(&mut Self) -> Result<(), StoreError>) -> Result<(), StoreError> {
+        self.admit_write()?;
+        self.failed = true;
+        change(self)?;
+        self.failed = false;
+        Ok(())
+    }
+}

@@ -1,0 +1,110 @@
+//! Bits flip on one node at a time, among other faults. The operator acts only on what the nodes report.
+//!
+//! There are no power cuts: together with one, damage to the last batch cannot be told from a torn write.
+
+use std::error::Error;
+use std::time::Duration;
+
+use quorate::driver::service::{Inspection, Service};
+use quorate::testing::simulation::{Boot, Fault, FaultKind, FaultMix, Sim, SimNode, Simulation};
+
+use super::clients::Clients;
+use super::journal::Journal;
+use super::{TIME_LIMIT, both, setup};
+
+const PERIOD: Duration = Duration::from_secs(6);
+const SCRUB_INTERVAL: Duration = Duration::from_millis(200);
+const POLL: Duration = Duration::from_millis(100);
+/// Enough for a page of the archive, and a snapshot.
+const FIRST_WRITES: usize = 30;
+
+type Node = SimNode<Service<Journal>>;
+
+#[test]
+fn workload_with_rot() {
+    let paths = [
+        "disk: file written again",
+        "disk: damage is gone",
+        "rot: damaged archive reported",
+        "rot: damaged store refused",
+    ];
+    Simulation::new(0..12).time_limit(TIME_LIMIT).must_reach(paths).run(async |sim| {
+        use FaultKind::{Kill, Partition, Reset, Stop};
+
+        let nodes = sim.nodes(3, start);
+        let clients = Clients::new(sim, &nodes, 0);
+        clients.wait_until_ready().await;
+        for _ in 0..FIRST_WRITES {
+            nodes.retry(async |service| clients.write(|value| service.write(value)).await).await;
+        }
+        let operator = async || {
+            while sim.faults_continue() {
+                let node = nodes.any();
+                sim.inject(Fault::Rot(node.host()));
+                sim.heal(Fault::Rot(node.host()));
+                if sim.one_in(5) {
+                    _ = node.call(async |service| service.shutdown_now()).await;
+                }
+                if !repairs_itself(sim, &node).await {
+                    nodes.replace(node.id()).await;
+                }
+            }
+        };
+        clients.expects_rot.set(true);
+        let faults = FaultMix::only([Kill, Stop, Partition, Reset]).lasting(PERIOD);
+        sim.with_fault_mix(faults, both(sim, operator, async || clients.run(2).await)).await;
+        clients.expects_rot.set(false);
+
+        clients.wait_until_ready().await;
+        for node in nodes.all() {
+            assert_sound(&node).await;
+        }
+        clients.judge().await;
+    });
+}
+
+fn start(boot: &Boot) -> Result<Service<Journal>, Box<dyn Error>> {
+    let mut setup = setup(boot);
+    setup.config.compact_after_bytes = setup.config.compact_after_bytes.min(1024);
+    setup.options.limits.scrub_interval = SCRUB_INTERVAL;
+    if boot.is_first() {
+        setup.create(boot.directory())?;
+    }
+    Ok(setup.start(boot.directory())?)
+}
+
+/// Waits until a whole scrub has left no damage. False if the node asks for its replacement.
+async fn repairs_itself(sim: Sim, node: &Node) -> bool {
+    let mut first_scrubs = None;
+    loop {
+        if let Some(error) = node.last_error().filter(|error| error.starts_with("does not start")) {
+            assert!(error.contains("damaged"), "the refusal does not name the damage: {error}");
+            sim.count("rot: damaged store refused");
+            return false;
+        }
+        if let Ok(health) = node.call(async |service| service.health()).await {
+            if health.damage.iter().any(|damage| damage.needs_operator) {
+                sim.count("rot: damaged archive reported");
+                return false;
+            }
+            // The counter begins anew with each start. The scrub in progress may have passed the bit already.
+            let scrubs = health.metrics.scrubs;
+            let first = *first_scrubs.insert(first_scrubs.map_or(scrubs, |first| scrubs.min(first)));
+            if scrubs >= first + 2 && health.damage.is_empty() {
+                return true;
+            }
+        }
+        sim.sleep(POLL).await;
+    }
+}
+
+/// Stops the node, and reads its files. It then restarts.
+pub async fn assert_sound(node: &Node) {
+    let inspection = node.call(async |service| {
+        service.shutdown_now();
+        service.join_async().await.unwrap();
+        Inspection::of("/data").unwrap()
+    });
+    let inspection = inspection.await.unwrap();
+    assert!(inspection.flaws.is_empty(), "{inspection}");
+}
