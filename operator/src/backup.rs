@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 
-use quorate::driver::service::BackupInfo;
+use quorate::driver::service::{BackupError, BackupInfo, Inspection};
 
 use crate::Error;
 use crate::error::cannot;
@@ -67,10 +67,12 @@ impl Backup {
     }
 }
 
-/// Checks that a backup is complete and undamaged, and shows its origin.
+/// Checks that a backup is complete and undamaged, and shows its origin. Or inspects the store of a stopped node.
+///
+/// For a store it shows the last entry, and each damaged part with its remedy. Nothing is changed.
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
 pub struct Verify {
-    /// The backup.
+    /// The backup, or the directory of the node.
     file: PathBuf,
 }
 
@@ -78,11 +80,20 @@ impl Verify {
     /// Runs the command.
     ///
     /// # Errors
-    /// The file cannot be read, or is not an intact backup.
+    /// The file cannot be read, or is not an intact backup. The store is open or damaged.
     pub fn run(&self) -> Result<(), Error> {
+        if self.file.is_dir() {
+            return inspect(&self.file);
+        }
         print(format_args!("{} is intact: {}", self.file.display(), verify(&self.file)?));
         Ok(())
     }
+}
+
+fn inspect(directory: &Path) -> Result<(), Error> {
+    let inspection = Inspection::of(directory).map_err(BackupError::Store)?;
+    print(&inspection);
+    if inspection.flaws.is_empty() { Ok(()) } else { Err(Error::Damaged(directory.to_owned())) }
 }
 
 fn verify(path: &Path) -> Result<BackupInfo, Error> {

@@ -27,6 +27,8 @@ pub enum Error {
     Backup(BackupError),
     /// The operating system has failed an action, which the text names.
     Io(String, io::Error),
+    /// The inspection has found damage in the store in this directory.
+    Damaged(PathBuf),
 }
 
 impl fmt::Display for Error {
@@ -47,6 +49,7 @@ impl fmt::Display for Error {
                     directory.display()
                 )
             }
+            Self::Damaged(directory) => write!(f, "the store in {} is damaged", directory.display()),
             Self::Start(error) => error.fmt(f),
             Self::Node(error) => write!(f, "the node has stopped: {error}"),
             Self::Backup(error) => error.fmt(f),

@@ -1,4 +1,4 @@
-//! The read-only HTTP endpoint: Prometheus metrics and a readiness probe. It answers one request on each connection.
+//! The read-only HTTP endpoint: Prometheus metrics and the probes of readiness and liveness. It answers one request on each connection.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
@@ -16,8 +16,8 @@ const HEADERS_MAX: usize = 64;
 #[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args)]
 #[non_exhaustive]
 pub struct Monitoring {
-    /// Serves Prometheus metrics at /metrics and readiness at /ready, over HTTP without authentication. A port alone listens
-    /// on 127.0.0.1.
+    /// Serves Prometheus metrics at /metrics, readiness at /ready and liveness at /live, over HTTP without authentication. A
+    /// port alone listens on 127.0.0.1.
     #[arg(long, value_name = "[IP:]PORT", value_parser = address)]
     pub metrics: Option<SocketAddr>,
 }
@@ -48,12 +48,15 @@ fn serve(mut stream: TcpStream, node: &impl Operated) -> io::Result<()> {
     let request = request.as_ref().map(|(method, path)| (method.as_str(), path.as_str()));
     let (status, body) = match request {
         Some(("GET" | "HEAD", "/metrics")) => ("200 OK", node.prometheus()),
-        Some(("GET" | "HEAD", "/ready")) => {
+        Some(("GET" | "HEAD", path @ ("/ready" | "/live"))) => {
             let health = node.health();
-            let status = if health.is_ready() { "200 OK" } else { "503 Service Unavailable" };
+            let passes = if path == "/ready" { health.is_ready() } else { health.is_live() };
+            let status = if passes { "200 OK" } else { "503 Service Unavailable" };
             (status, format!("{}\n", health.condition))
         }
-        Some(("GET" | "HEAD", _)) => ("404 Not Found", "the paths are /metrics and /ready\n".to_owned()),
+        Some(("GET" | "HEAD", _)) => {
+            ("404 Not Found", "the paths are /metrics, /ready and /live\n".to_owned())
+        }
         Some(_) => ("405 Method Not Allowed", "this endpoint is read-only\n".to_owned()),
         None => ("400 Bad Request", "the request is malformed or too long\n".to_owned()),
     };

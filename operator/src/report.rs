@@ -26,6 +26,9 @@ pub(crate) struct Report {
     diverged: Option<u64>,
     room_bytes: Option<u64>,
     full_disk: Option<NodeId>,
+    /// What the disk cannot read, with the remedy.
+    #[serde(default)]
+    damage: Vec<String>,
     pub(crate) members: Vec<MemberReport>,
 }
 
@@ -73,6 +76,7 @@ impl Report {
             diverged: health.status.diverged.map(|index| index.0),
             room_bytes: health.room_bytes,
             full_disk: health.full_disk,
+            damage: health.damage.iter().map(ToString::to_string).collect(),
             members: health.members.iter().filter_map(|member| MemberReport::new(member, members)).collect(),
         }
     }

@@ -1,9 +1,10 @@
 //! Disaster recovery: the commands `restore` and `recover`. Each founds a new cluster of one node.
 
+use std::fmt::Display;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use quorate::driver::service::{Progress, Restored, Served, Setup, Stage};
+use quorate::driver::service::{Progress, Served, Setup, Stage};
 use quorate::durable::Identity;
 
 use crate::backup::sync_directory;
@@ -50,6 +51,9 @@ pub struct Recover<N: NodeOptions = NodeArgs> {
     /// then kept as DIR.old.
     #[arg(long, value_name = "OLD_DIR")]
     from: Option<PathBuf>,
+    /// Accepts a damaged log, and applies it up to the damage. All later writes are lost. `verify OLD_DIR` shows the damage.
+    #[arg(long)]
+    salvage: bool,
     /// The options of the new node.
     #[command(flatten)]
     pub node: N,
@@ -62,17 +66,27 @@ impl<N: NodeOptions> Recover<N> {
     /// The old node runs or its store is damaged, the options name peers, or a directory would be overwritten.
     pub fn run<S: Served>(&self) -> Result<(), Error> {
         let (directory, setup) = (self.node.directory(), self.node.setup()?);
-        let restored = match &self.from {
-            Some(old) => setup.recover::<S>(old, directory, progress())?,
-            None => recover_in_place::<S>(&setup, directory)?,
+        let recover = |old: &Path, new: &Path| {
+            Ok(if self.salvage {
+                setup.salvage::<S>(old, new, progress())?.to_string()
+            } else {
+                setup.recover::<S>(old, new, progress())?.to_string()
+            })
         };
-        conclude(&restored, &setup);
+        let report = match &self.from {
+            Some(old) => recover(old, directory)?,
+            None => recover_in_place(directory, recover)?,
+        };
+        conclude(&report, &setup);
         Ok(())
     }
 }
 
 /// The old directory is renamed only once the new store is complete, so a refusal leaves it in place.
-fn recover_in_place<S: Served>(setup: &Setup, directory: &Path) -> Result<Restored, Error> {
+fn recover_in_place(
+    directory: &Path,
+    recover: impl Fn(&Path, &Path) -> Result<String, Error>,
+) -> Result<String, Error> {
     let missing = format!("read the old store in {} (--from names another one)", directory.display());
     let directory = directory.canonicalize().map_err(cannot(missing))?;
     let [old, new] = [".old", ".new"].map(|suffix| {
@@ -89,7 +103,7 @@ fn recover_in_place<S: Served>(setup: &Setup, directory: &Path) -> Result<Restor
             directory.display()
         )));
     };
-    let restored = setup.recover::<S>(&directory, &new, progress())?;
+    let report = recover(&directory, &new)?;
     let [shown, shown_old, shown_new] = [&directory, &old, &new].map(|path| path.display());
     fs::metadata(&directory)
         .and_then(|found| fs::set_permissions(&new, found.permissions()))
@@ -98,7 +112,7 @@ fn recover_in_place<S: Served>(setup: &Setup, directory: &Path) -> Result<Restor
         .and_then(|()| sync_directory(parent))
         .map_err(cannot(format_args!("move the recovered store from {shown_new} to {shown}")))?;
     print(format_args!("The old store is kept in {shown_old}. Never start a node from it."));
-    Ok(restored)
+    Ok(report)
 }
 
 #[cfg(unix)]
@@ -117,9 +131,9 @@ fn progress() -> impl FnMut(Stage, Progress) {
     move |stage, progress| ticker.show(format_args!("{stage}: {progress}"))
 }
 
-fn conclude(restored: &Restored, setup: &Setup) {
+fn conclude(report: &impl Display, setup: &Setup) {
     let Identity { cluster, node } = setup.options.identity;
-    print(restored);
+    print(report);
     print(format_args!(
         "Next, start node {} without peers. Create each further node with `init --join`, start it, and run `members add`. All of \
          them belong to cluster {}.",

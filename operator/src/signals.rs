@@ -7,6 +7,9 @@ use crate::Error;
 /// Makes SIGTERM and SIGINT [stop the node gracefully](Service::shutdown_gracefully): a leader first transfers its leadership.
 /// A second signal ends the process at once. The program must exit when [`Service::join`] returns.
 ///
+/// SIGHUP no longer ends the process: tools send it after a renewal of certificates, which a node reloads by itself. Nor does
+/// SIGXFSZ, so a write beyond the limit on the size of files stops the node with a reason.
+///
 /// The handlers last as long as the process. On other systems than Unix this function does nothing.
 ///
 /// # Errors
@@ -23,13 +26,14 @@ pub fn stop_on_signals<S: Served>(service: &Service<S>) -> Result<(), Error> {
 pub fn on_stop_signal(stop: impl Fn() + Send + 'static) -> Result<(), Error> {
     #[cfg(unix)]
     {
-        use signal_hook::consts::{SIGINT, SIGTERM};
+        use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGXFSZ};
         use signal_hook::{iterator::Signals, low_level::emulate_default_handler};
 
         let failed = crate::error::cannot("handle signals");
-        let mut signals = Signals::new([SIGTERM, SIGINT]).map_err(&failed)?;
+        let mut signals = Signals::new([SIGTERM, SIGINT, SIGHUP, SIGXFSZ]).map_err(&failed)?;
         let handle = move || {
-            for (earlier, signal) in signals.forever().enumerate() {
+            let stops = signals.forever().filter(|signal| matches!(*signal, SIGTERM | SIGINT));
+            for (earlier, signal) in stops.enumerate() {
                 match earlier {
                     0 => stop(),
                     _ => drop(emulate_default_handler(signal)),

@@ -23,8 +23,24 @@ mod system {
         with_short_path(&node_directory.join(DIRECTORY), |path| Stream::connect(path))
     }
 
-    /// Dropping the result removes the socket.
+    /// Dropping the result removes the socket. On a volume without room for it, the node runs without one: it can still serve reads.
     pub(crate) fn listen(
+        node_directory: &Path,
+        serve: impl Fn(Stream) -> io::Result<()> + Send + Sync + 'static,
+    ) -> io::Result<Option<Acceptor>> {
+        match bind(node_directory, serve) {
+            Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
+                crate::output::log(format_args!(
+                    "cannot listen for operators in {}: {error}. Free space or inodes, and restart the node",
+                    node_directory.display()
+                ));
+                Ok(None)
+            }
+            bound => bound,
+        }
+    }
+
+    fn bind(
         node_directory: &Path,
         serve: impl Fn(Stream) -> io::Result<()> + Send + Sync + 'static,
     ) -> io::Result<Option<Acceptor>> {

@@ -136,6 +136,27 @@ fn a_moved_node_stops_and_leaves_its_successor_alone() {
     assert_eq!(cluster.read(2), [7].into());
 }
 
+#[test]
+fn a_damaged_store_is_inspected_and_salvaged() {
+    let mut cluster = Cluster::of(1);
+    cluster.write(1, 0..20);
+    cluster.fails("verify @1", "open in another process");
+    cluster.processes.kill([1]);
+    assert_contains(&cluster.succeeds("verify @1"), "The store is sound");
+
+    let files = fs::read_dir(cluster.path("1")).unwrap().map(|entry| entry.unwrap().path());
+    let segment = files.filter(|path| path.extension().is_some_and(|it| it == "log")).max().unwrap();
+    let mut bytes = fs::read(&segment).unwrap();
+    *bytes.iter_mut().rfind(|byte| **byte != 0).unwrap() ^= 1;
+    fs::write(segment, bytes).unwrap();
+    cluster.fails("verify @1", "is damaged");
+    cluster.fails(&format!("recover {} --cluster 2", cluster.node(1)), "salvaged");
+
+    assert_contains(&cluster.create("recover --salvage", 1, "--cluster 2"), "all writes after index");
+    cluster.start(1);
+    assert_eq!(cluster.read(1), (0..19).collect());
+}
+
 #[track_caller]
 fn assert_warns(output: &str) {
     ["lost", "stop", "init --join"].iter().for_each(|part| assert_contains(&output.to_lowercase(), part));

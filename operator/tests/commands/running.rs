@@ -31,6 +31,8 @@ fn http_reports_readiness_and_changes_nothing() {
     let port = cluster.metrics_port(2);
     let request = |line: &str| wait("a response", || exchange(port, &format!("{line}\r\n\r\n")));
     assert_contains(&request("GET /ready HTTP/1.1"), "HTTP/1.1 503");
+    cluster.processes.signal(2, "HUP").unwrap();
+    assert_contains(&request("GET /live HTTP/1.1"), "HTTP/1.1 200");
     cluster.fails("status --dir @2 --wait 0", "not ready");
 
     cluster.found(1, |_| String::new());
