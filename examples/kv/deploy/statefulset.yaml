@@ -1,0 +1,156 @@
+# Three nodes of kv. README.md has the first start, and the replacement of a node.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: kv
+data:
+  # The node id of each pod, and how the pod gets a store if it has none: `found`, `join` or `never`.
+  kv-0: 1 found
+  kv-1: 2 found
+  kv-2: 3 found
+  start: |
+    set -eu
+    set -- $(cat "/etc/kv/$POD")
+    id=$1
+    creation=$2
+    domain="kv-nodes.$NAMESPACE.svc"
+    set -- --id "$id" --dir /var/lib/kv/data --listen 0.0.0.0:7000 --client 0.0.0.0:6379 \
+      --advertise "$POD.$domain:7000" --advertise-client "$POD.$domain:6379"
+    # These are the founders. Once the members have changed, the log overrides this list.
+    for ordinal in 0 1 2; do
+      if [ "kv-$ordinal" != "$POD" ]; then
+        set -- "$@" --peer "$((ordinal + 1))=kv-$ordinal.$domain:7000=kv-$ordinal.$domain:6379"
+      fi
+    done
+    if [ ! -e /var/lib/kv/data/quorate.redb ]; then
+      case $creation in
+        found) kv init "$@" ;;
+        join) kv init --join "$@" ;;
+      esac
+    fi
+    exec kv node --metrics 0.0.0.0:9100 "$@"
+---
+# The names of the nodes. They must resolve before a node is ready, because readiness needs a leader.
+apiVersion: v1
+kind: Service
+metadata:
+  name: kv-nodes
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: { app: kv }
+  ports:
+    - { name: nodes, port: 7000 }
+---
+# Clients reach only ready nodes.
+apiVersion: v1
+kind: Service
+metadata:
+  name: kv
+spec:
+  selector: { app: kv }
+  ports:
+    - { name: clients, port: 6379 }
+---
+# Without TLS, any program that reaches the port for nodes can act as one.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: kv
+spec:
+  podSelector:
+    matchLabels: { app: kv }
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels: { app: kv }
+    - ports:
+        - port: 6379
+        - port: 9100
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: kv
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { app: kv }
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: kv
+spec:
+  serviceName: kv-nodes
+  replicas: 3
+  # The first start needs all nodes. In order, the first pod would wait for the others for ever.
+  podManagementPolicy: Parallel
+  minReadySeconds: 10
+  selector:
+    matchLabels: { app: kv }
+  template:
+    metadata:
+      labels: { app: kv }
+    spec:
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: 30
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 1000
+        fsGroup: 1000
+        fsGroupChangePolicy: OnRootMismatch
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: { app: kv }
+      containers:
+        - name: kv
+          image: registry.example/kv:0.1.0
+          command: [sh, /etc/kv/start]
+          env:
+            - name: POD
+              valueFrom:
+                fieldRef: { fieldPath: metadata.name }
+            - name: NAMESPACE
+              valueFrom:
+                fieldRef: { fieldPath: metadata.namespace }
+            - name: KV_PASSWORD
+              valueFrom:
+                secretKeyRef: { name: kv, key: password }
+          ports:
+            - { name: clients, containerPort: 6379 }
+            - { name: nodes, containerPort: 7000 }
+            - { name: metrics, containerPort: 9100 }
+          # The port opens once the store is read and verified.
+          startupProbe:
+            httpGet: { path: /live, port: metrics }
+            periodSeconds: 5
+            failureThreshold: 120
+          livenessProbe:
+            httpGet: { path: /live, port: metrics }
+            periodSeconds: 10
+            timeoutSeconds: 5
+          readinessProbe:
+            httpGet: { path: /ready, port: metrics }
+            periodSeconds: 2
+          resources:
+            requests: { cpu: 500m, memory: 1Gi }
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+          volumeMounts:
+            - { name: store, mountPath: /var/lib/kv }
+            - { name: config, mountPath: /etc/kv }
+      volumes:
+        - name: config
+          configMap: { name: kv }
+  volumeClaimTemplates:
+    - metadata:
+        name: store
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: { storage: 10Gi }
