@@ -45,6 +45,8 @@ struct Queue<M> {
     origin: Option<Origin>,
     /// Whether the peer has answered on the open connection.
     is_answered: bool,
+    /// What the peer has announced on its latest connection, which may have ended.
+    capabilities: Option<Capabilities>,
     /// Closes the open connection. [`Outbox::stop`] calls it, which interrupts a blocked write.
     closer: Option<Closer>,
     /// That connection, until the task takes it.
@@ -58,6 +60,7 @@ impl<M> Outbox<M> {
             stop: false,
             origin: None,
             is_answered: false,
+            capabilities: None,
             closer: None,
             opened: None,
         };
@@ -90,6 +93,11 @@ impl<M> Outbox<M> {
     /// Whether there is a connection on which the expected node has answered.
     pub(super) fn is_answered(&self) -> bool {
         self.queue.read(|queue| queue.is_answered)
+    }
+
+    #[cfg(feature = "sharding")]
+    pub(super) fn announced(&self) -> Option<(Capabilities, bool)> {
+        self.queue.read(|queue| Some((queue.capabilities?, queue.is_answered)))
     }
 
     fn is_stopped(&self) -> bool {
@@ -243,7 +251,10 @@ impl<M: Serialize + Send + 'static> Writer<M> {
         if self.dialect.capabilities != Capabilities::NONE || self.introduction.is_some() {
             peer = connection.read_capabilities(self.address).await?;
             self.check_kind(peer)?;
-            self.outbox.queue.change(|queue| queue.is_answered = true);
+            self.outbox.queue.change(|queue| {
+                queue.is_answered = true;
+                queue.capabilities = Some(peer);
+            });
         }
         let mut announced = None;
         loop {

@@ -224,6 +224,13 @@ impl<M> Peers<M> {
         self.outboxes.read().unwrap_or_else(PoisonError::into_inner).contains_key(&peer)
     }
 
+    /// What `peer` announced on its latest connection, and whether that is still open.
+    #[cfg(feature = "sharding")]
+    pub(super) fn announced(&self, peer: NodeId) -> Option<(crate::machine::Capabilities, bool)> {
+        let outboxes = self.outboxes.read().unwrap_or_else(PoisonError::into_inner);
+        outboxes.get(&peer)?.preferred()?.others.announced()
+    }
+
     /// Queues messages. They are dropped if the peer is unknown. If the queue is full, the oldest ones are dropped.
     pub(super) fn send(
         &self,
