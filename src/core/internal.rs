@@ -112,8 +112,10 @@ pub mod crdt {
 
 #[cfg(feature = "sharding")]
 pub mod sharding {
-    pub use crate::sharding::arrival::{Conversion, needs_conversion};
+    pub use crate::replicated::backup::loading::{Loaded, Loader};
+    pub use crate::sharding::arrival::{Conversion, imported_bytes, needs_conversion};
     pub use crate::sharding::gate::{Affiliation, Gate, Standing};
+    pub use crate::sharding::keyed::colocated;
     pub use crate::sharding::node::*;
 }
 

@@ -138,6 +138,7 @@
 //! | `client.rs` | the client: retries, sessions and command numbers |
 
 pub(crate) mod addresses;
+pub(crate) mod allowance;
 mod answer;
 mod api;
 pub(crate) mod application;

@@ -104,7 +104,8 @@
 //!
 //! # What is not supported
 //! - A command over several shards. [Hash tags](slot_of) keep related keys together.
-//! - Restoring a backup of only the map or only one group: it would own keys that it has given away.
+//! - Restoring a backup of only the map or only one group: it would own keys that it has given away. The driver
+//!   restores shards by moves instead.
 //! - Moving a machine with an archive. For log time, see [`Keyed::expiring`].
 //!
 //! | file | concern |
@@ -127,7 +128,7 @@ mod change;
 pub(crate) mod gate;
 mod group;
 mod key;
-mod keyed;
+pub(crate) mod keyed;
 mod layout;
 mod map;
 mod member;

@@ -64,6 +64,8 @@ pub use feed::Leadership;
 pub use health::Health;
 #[allow(unused_imports, reason = "only sharding sends notes")]
 pub(super) use host::{Admitted, Guard, Notes};
+#[cfg(feature = "sharding")]
+pub(super) use host::{BackupBytes, BudgetRules};
 pub use host::{GroupError, Host};
 pub use members::{Address, Location, Member};
 pub use reply::Reply;

@@ -29,16 +29,24 @@
 //! | `keeper.rs`, `saved.rs` | the groups, peers and saved layout of this node |
 //! | `leader.rs`, `supervisor.rs` | the leader of a data group, and that of the map |
 //! | `link.rs`, `border.rs` | calls between nodes, and the rejection of other clusters |
+//! | `backup.rs`, `backup_file.rs`, `pause.rs` | backups, and the pause of the planner |
+//! | `recovery.rs`, `salvage.rs`, `recovery_error.rs` | lost groups, and a lost map |
 //! | `shared.rs`, `replica.rs` | what the tasks of a node share |
 
+mod backup;
+mod backup_file;
 mod border;
 mod follow;
 mod keeper;
 mod leader;
 mod link;
 mod operator;
+mod pause;
+mod recovery;
+mod recovery_error;
 mod replica;
 mod route;
+mod salvage;
 mod saved;
 mod setup;
 mod shared;
@@ -59,7 +67,11 @@ use crate::sharding::{Epoch, Keyed, Layout};
 use shared::Shared;
 
 #[doc(inline)]
-pub use crate::internal::sharding::{Error, Moved, Objection, Progress, Timing};
+pub use crate::internal::sharding::{
+    Error, Hindrance, Moved, Objection, Progress, Rescued, ShardBackup, Timing,
+};
+pub use backup_file::verify_backup;
+pub use recovery_error::RecoveryError;
 pub use setup::Setup;
 
 /// A keyed state machine whose requests can be repeated, and sent to other nodes. Implemented for every such machine.
@@ -163,6 +175,12 @@ impl<S: Sharded> Node<S> {
     #[must_use]
     pub fn health(&self) -> Vec<(GroupId, Health)> {
         self.shared().health()
+    }
+
+    /// The nodes that this node dials, and whether it reaches them.
+    #[must_use]
+    pub fn peers(&self) -> Vec<super::PeerHealth> {
+        self.shared().host.health().peers
     }
 
     /// The counters of all groups on this node together, since its start.

@@ -1,10 +1,15 @@
 //! Sharded services.
 
+mod backups;
+mod disasters;
 mod failures;
 mod fixture;
+mod half_dead;
 mod history;
 mod journals;
 mod operators;
+mod repairs;
 mod requests;
+mod sizes;
 mod upgrades;
 mod workload;

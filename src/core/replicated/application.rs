@@ -31,6 +31,14 @@ pub struct PreparedCommand {
     pub(super) may_grow: bool,
 }
 
+impl PreparedCommand {
+    /// Lets the command pass the quota as a deletion does. The caller has checked that the reserve holds it.
+    #[must_use]
+    pub fn within_reserve(self) -> Self {
+        Self { may_grow: false, ..self }
+    }
+}
+
 /// The methods of a [`StateMachine`] that name none of its types.
 pub trait Hooks {
     fn constants(&self) -> Constants;

@@ -19,11 +19,14 @@
 //! | `backup/survivor.rs` | the state on the disk of a stopped node |
 //! | `backup/restoration.rs` | a state is rebuilt from either source |
 //! | `backup/founder.rs` | that state founds a new cluster |
+//! | `backup/loading.rs` | a state is rebuilt in memory alone, for a group of shards |
 //! | `backup/fault.rs` | errors |
 
 mod fault;
 mod format;
 mod founder;
+#[cfg(feature = "sharding")]
+pub(crate) mod loading;
 mod restoration;
 mod survivor;
 mod writer;

@@ -71,6 +71,12 @@ impl Census {
         self.busy.insert(group).then(|| self.sharers.max(self.busy.len().next_power_of_two()))
     }
 
+    /// About how many groups write at present.
+    #[must_use]
+    pub fn writers(&self) -> usize {
+        self.sharers.max(self.busy.len())
+    }
+
     /// Ends an interval, with this many `running` groups and this `free` space.
     pub fn survey(&mut self, running: usize, free: Option<u64>) -> Survey {
         let busy = take(&mut self.busy);

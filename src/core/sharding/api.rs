@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Epoch, Export, KeyRange, Measure, Step, StepReply};
+use super::{Epoch, Export, KeyRange, Measure, Obstacle, Step, StepReply};
 use crate::id::GroupId;
 use crate::replicated::CommandNumber;
 
@@ -52,6 +52,8 @@ pub enum GroupQuery<Q> {
     Export(Export),
     /// Measures those of these ranges that the group owns.
     Measure(Vec<KeyRange>),
+    /// Asks why no shard can leave the group.
+    Obstacle,
 }
 
 /// The answer to a [`GroupQuery`].
@@ -66,6 +68,8 @@ pub enum GroupAnswer<A> {
     Step(StepReply),
     /// For [`Change::Report`](super::Change::Report).
     Measured(Vec<(KeyRange, Measure)>),
+    /// Why no shard can leave the group. `None` if they can.
+    Obstacle(Option<Obstacle>),
 }
 
 /// Why a group refused one attempt. It implies nothing about earlier attempts: [`Router::refused`](super::Router::refused)

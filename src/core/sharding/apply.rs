@@ -44,6 +44,8 @@ impl Layout {
             Change::Free(id) => self.free(*id)?,
             Change::SetBalancing(is_on) => self.head.is_manual = !is_on,
             Change::SetVoters(voters) => check_list(voters).map(|()| self.head.voters.clone_from(voters))?,
+            Change::SetRepairDelay(delay) => self.repairs.get_or_insert_default().delay = *delay,
+            Change::SetMaintenance { node, is_on } => self.set_maintenance(*node, *is_on)?,
         }
         self.head.epoch = self.next_epoch();
         Ok(self.epoch())
@@ -78,6 +80,20 @@ impl Layout {
         }
         self.nodes.remove(&id).ok_or(MapError::NoNode(id))?;
         self.removed.insert(id, ());
+        if let Some(repairs) = &mut self.repairs {
+            repairs.maintained.remove(&id);
+        }
+        Ok(())
+    }
+
+    fn set_maintenance(&mut self, id: NodeId, is_on: bool) -> Checked {
+        self.node(id).ok_or(MapError::NoNode(id))?;
+        let maintained = &mut self.repairs.get_or_insert_default().maintained;
+        if is_on {
+            maintained.insert(id);
+        } else {
+            maintained.remove(&id);
+        }
         Ok(())
     }
 

@@ -79,6 +79,12 @@ pub fn needs_conversion(step: &Step, newest_version: u32, level: impl FnOnce() -
     matches!(&step.action, Action::Import(piece) if piece.version < newest_version) && level() < ARRIVAL_LEVEL
 }
 
+/// The bytes that `step` adds to the log of its destination, if it imports any.
+#[must_use]
+pub fn imported_bytes(step: &Step) -> Option<u64> {
+    if let Action::Import(piece) = &step.action { Some(piece.bytes.0.len() as u64) } else { None }
+}
+
 /// The conversion of one step for a destination below `ARRIVAL_LEVEL`, whose replicas convert nothing. The node converts the
 /// chunk before it enters the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

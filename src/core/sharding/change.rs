@@ -2,6 +2,7 @@
 
 use alloc::vec::Vec;
 use core::fmt;
+use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -100,6 +101,15 @@ pub enum Change {
     SetBalancing(bool),
     /// Records the voters of the map's own group, so that other nodes find it.
     SetVoters(Vec<NodeId>),
+    /// Records the [delay before a repair](super::Layout::repair_delay). Every reader of the layout must know this variant.
+    SetRepairDelay(Option<Duration>),
+    /// Records whether a node is [in maintenance](super::Layout::is_in_maintenance). Every reader of the layout must know this variant.
+    SetMaintenance {
+        /// The node.
+        node: NodeId,
+        /// The new value.
+        is_on: bool,
+    },
 }
 
 /// Why a [`Change`] was refused. The layout is unchanged.
@@ -159,7 +169,8 @@ impl fmt::Display for MapError {
             Self::CannotSplit(at) => {
                 write!(
                     f,
-                    "cannot split at {at:?}: choose a key inside a shard; with hash slots, a Key::slot_start"
+                    "cannot split at {at:?}: choose a key inside a shard; with hash slots, a Key::slot_start; with ordered keys, \
+                     none inside a colocated_prefix"
                 )
             }
             Self::CannotMerge(at) => {

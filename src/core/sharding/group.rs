@@ -6,6 +6,7 @@ use core::time::Duration;
 
 use super::arrival::{ARRIVAL_LEVEL, Changes, convert};
 use super::key::{Bytes, Span};
+use super::keyed::measure_shard;
 use super::member::{Member, Role, Values};
 use super::sessions::Record;
 use super::snapshot::{GroupPart, GroupSnapshot};
@@ -22,8 +23,8 @@ use crate::wire::Encoding;
 /// owns nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Group<S> {
-    state: S,
-    member: Member,
+    pub(super) state: S,
+    pub(super) member: Member,
 }
 
 impl<S: Keyed> Group<S> {
@@ -123,8 +124,11 @@ impl<S: Keyed> StateMachine for Group<S> {
             }
             GroupQuery::Measure(ranges) => {
                 let owned = ranges.iter().filter(|range| self.member.owned.covers(range));
-                GroupAnswer::Measured(owned.map(|range| (range.clone(), self.state.measure(range))).collect())
+                GroupAnswer::Measured(
+                    owned.map(|range| (range.clone(), measure_shard(&self.state, range))).collect(),
+                )
             }
+            GroupQuery::Obstacle => GroupAnswer::Obstacle(self.member.head.obstacle),
         }
     }
 

@@ -118,6 +118,20 @@ impl KeyRange {
         Self { end: Some(Key::ordered([key.as_bytes(), &[0]].concat())), start: key }
     }
 
+    /// The keys that begin with `prefix`.
+    pub(super) fn with_prefix(prefix: &[u8]) -> Self {
+        let raised = prefix.iter().rposition(|byte| *byte < u8::MAX);
+        let end = raised.map(|at| Key::ordered([&prefix[..at], &[prefix[at] + 1]].concat()));
+        Self { start: Key::ordered(prefix), end }
+    }
+
+    /// The keys of both ranges, if there are any.
+    pub(super) fn intersection(&self, other: &Self) -> Option<Self> {
+        let start = self.start.clone().max(other.start.clone());
+        let end = self.end.iter().chain(&other.end).min().cloned();
+        Some(Self { start, end }).filter(|both| both.ends_after(&both.start))
+    }
+
     /// Whether `key` is in the range.
     #[must_use]
     pub fn contains(&self, key: &Key) -> bool {

@@ -49,6 +49,16 @@ pub trait Keyed: StateMachine {
     /// The size of `range`, for balancing and splitting. It must not visit every key. An estimate that jumps makes shards move in vain.
     fn measure(&self, range: &KeyRange) -> Measure;
 
+    /// For [ordered](Partitioning::Order) keys: the length of the prefix that `key` shares with the keys that must stay in its
+    /// shard, such as 4 for `ann/cart` and `ann/orders`. No split separates the keys with that prefix, so a command may use them all.
+    ///
+    /// Return the same length for all of these keys, and at least 2: the first shards of a cluster divide the first two bytes.
+    /// Boundaries that exist already remain. By default any key can be a boundary.
+    fn colocated_prefix(key: &Key) -> Option<usize> {
+        let _ = key;
+        None
+    }
+
     /// For a machine with [log time](crate::replicated#log-time): the keys that an [`advance`](StateMachine::advance) by
     /// `elapsed` would change now.
     ///
@@ -64,6 +74,26 @@ pub trait Keyed: StateMachine {
         let _ = elapsed;
         None
     }
+}
+
+/// The keys that must share a shard with `key`, if `S` names any.
+pub fn colocated<S: Keyed>(key: &Key) -> Option<KeyRange> {
+    let length = S::colocated_prefix(key).filter(|_| S::PARTITIONING == Partitioning::Order)?;
+    key.as_bytes().get(..length).map(KeyRange::with_prefix)
+}
+
+/// The size of `range`, with a middle that separates no colocated keys.
+pub(super) fn measure_shard<S: Keyed>(state: &S, range: &KeyRange) -> Measure {
+    let mut measure = state.measure(range);
+    if let Some(together) = measure.middle.as_ref().and_then(colocated::<S>) {
+        let divides = |at: &Key| {
+            let lower = KeyRange { start: range.start.clone(), end: Some(at.clone()) };
+            let upper = KeyRange { start: at.clone(), end: range.end.clone() };
+            range.contains(at) && [lower, upper].iter().all(|half| state.export(half).next().is_some())
+        };
+        measure.middle = [together.start].into_iter().chain(together.end).find(divides);
+    }
+    measure
 }
 
 /// The size of a range of keys.

@@ -1,7 +1,9 @@
 //! The layout: nodes, groups, shards and moves, and how to read them.
 
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -64,6 +66,11 @@ impl NodeInfo {
     #[must_use]
     pub fn label(self, label: impl Into<Arc<str>>) -> Self {
         Self { label: label.into(), ..self }
+    }
+
+    /// Whether it is dead, and an operator has told it to leave.
+    pub(super) const fn is_written_off(&self) -> bool {
+        self.is_down && self.is_draining
     }
 }
 
@@ -156,6 +163,15 @@ pub struct Layout {
     /// An index of `shards`.
     pub(super) by_group: Tree<(GroupId, Key), ()>,
     pub(super) moves: Tree<MoveId, ShardMove>,
+    /// `None` until an operator sets one of its fields. Earlier releases can read the layout that long.
+    pub(super) repairs: Option<Repairs>,
+}
+
+/// What operators have decided about the replacement of nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) struct Repairs {
+    pub(super) delay: Option<Duration>,
+    pub(super) maintained: BTreeSet<NodeId>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -184,6 +200,18 @@ impl Layout {
     #[must_use]
     pub const fn is_balancing(&self) -> bool {
         !self.head.is_manual
+    }
+
+    /// For how long a node may fail before its replicas are replaced. `None` leaves that to the configuration of the nodes.
+    #[must_use]
+    pub fn repair_delay(&self) -> Option<Duration> {
+        self.repairs.as_ref()?.delay
+    }
+
+    /// Whether the node retains its replicas however long it is away, and receives no new ones.
+    #[must_use]
+    pub fn is_in_maintenance(&self, id: NodeId) -> bool {
+        self.repairs.as_ref().is_some_and(|repairs| repairs.maintained.contains(&id))
     }
 
     /// The voters of the map's own group, as last [recorded](super::Change::SetVoters).
@@ -240,6 +268,14 @@ impl Layout {
             .is_some_and(|group| group.members.iter().filter(is_up).count() > group.members.len() / 2)
     }
 
+    /// Whether operators have removed so many dead members of the group that it has no majority without them.
+    #[must_use]
+    pub fn is_lost(&self, id: GroupId) -> bool {
+        let remains = |id: &&NodeId| self.node(**id).is_some_and(|node| !node.is_written_off());
+        self.group(id)
+            .is_some_and(|group| group.members.iter().filter(remains).count() <= group.members.len() / 2)
+    }
+
     /// The shards, in the order of their keys.
     pub fn shards(&self) -> impl Iterator<Item = &Shard> {
         self.shards.iter().map(|(_, shard)| shard)
@@ -282,6 +318,7 @@ impl Layout {
             groups: self.groups.entries(),
             shards: self.shards.entries(),
             moves: self.moves.entries(),
+            repairs: self.repairs.clone(),
         }
     }
 
@@ -296,6 +333,7 @@ impl Layout {
                 self.shards.insert(shard.range.start.clone(), shard);
             }
             LayoutPart::Move(it) => _ = self.moves.insert(it.id, it),
+            LayoutPart::Repairs(repairs) => self.repairs = Some(repairs),
         }
     }
 }
@@ -309,6 +347,7 @@ pub(super) enum LayoutPart {
     Group(GroupId, GroupInfo),
     Shard(Shard),
     Move(ShardMove),
+    Repairs(Repairs),
 }
 
 #[derive(Clone, Debug)]
@@ -319,6 +358,7 @@ pub(super) struct LayoutParts {
     groups: Entries<GroupId, GroupInfo>,
     shards: Entries<Key, Shard>,
     moves: Entries<MoveId, ShardMove>,
+    repairs: Option<Repairs>,
 }
 
 impl Iterator for LayoutParts {
@@ -331,6 +371,7 @@ impl Iterator for LayoutParts {
             .or_else(|| self.groups.next().map(|(id, group)| LayoutPart::Group(id, group)))
             .or_else(|| self.shards.next().map(|(_, shard)| LayoutPart::Shard(shard)))
             .or_else(|| self.moves.next().map(|(_, it)| LayoutPart::Move(it)))
+            .or_else(|| self.repairs.take().map(LayoutPart::Repairs))
     }
 }
 

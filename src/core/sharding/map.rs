@@ -13,6 +13,8 @@ use crate::replicated::{ActiveLevel, SessionId, StateMachine};
 
 /// The map retains this many recent changes for routers. A report counts once more for each of its shards.
 const MAX_RECENT: usize = 16_384;
+/// Changes of this size fit into any message between hosts.
+const FEW_BYTES: usize = 32 << 10;
 
 /// The state machine that decides about the [`Layout`], and issues session ids.
 ///
@@ -70,6 +72,10 @@ fn size_of_change(change: &Change) -> usize {
     if let Change::Report { shards, .. } = change { 1 + shards.len() } else { 1 }
 }
 
+fn encoded_bytes(value: &impl Serialize) -> usize {
+    postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default()).unwrap_or(usize::MAX)
+}
+
 impl ShardMap {
     /// The current layout.
     #[must_use]
@@ -114,7 +120,13 @@ impl StateMachine for ShardMap {
         if known < self.layout.epoch() && self.recent.get(&known).is_none() {
             return self.layout.clone().into();
         }
-        LayoutUpdate(Update::Changes(self.recent.starting_at(&known).cloned().collect()))
+        let changes: Vec<_> = self.recent.starting_at(&known).cloned().collect();
+        // Changes with long keys can exceed a message although the layout is small.
+        let bytes = encoded_bytes(&changes);
+        if bytes > FEW_BYTES && bytes > encoded_bytes(&self.layout) {
+            return self.layout.clone().into();
+        }
+        LayoutUpdate(Update::Changes(changes))
     }
 
     fn snapshot(&self) -> MapSnapshot {

@@ -148,6 +148,14 @@ impl Member {
         if let Role::Destination(destination) = &self.head.role { Some(&destination.range) } else { None }
     }
 
+    /// The range that the group has imported completely, and does not serve yet.
+    pub(super) const fn whole_import(&self) -> Option<&KeyRange> {
+        match &self.head.role {
+            Role::Destination(Destination { range, cursor: None, .. }) => Some(range),
+            _ => None,
+        }
+    }
+
     /// The index for the application's next change.
     pub(super) fn next_index(&mut self, entry: Index) -> Index {
         self.head.index = entry.max(Index(self.head.index.0.saturating_add(1)));

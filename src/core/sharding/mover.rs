@@ -127,6 +127,16 @@ impl Mover {
         self.obstacle
     }
 
+    /// Makes the pieces smaller, since a long key leaves little of a command for them. Returns false if that cannot help.
+    pub(super) const fn halve_pieces(&mut self) -> bool {
+        const PIECE_BYTES_MIN: u32 = 1 << 10;
+        let may_help = matches!(self.stage, Stage::Import { .. }) && self.piece_bytes > PIECE_BYTES_MIN;
+        if may_help {
+            self.piece_bytes /= 2;
+        }
+        may_help
+    }
+
     /// Whether the next call is for a group. Unlike `call`, this copies no chunk.
     pub(super) const fn calls_group(&self) -> bool {
         !matches!(

@@ -11,20 +11,30 @@
 //! | `keeper.rs`, `saved.rs` | the groups, peers and saved layout of the node |
 //! | `leader.rs` | the leader of a data group: the pace of its moves, and reports of sizes |
 //! | `steward.rs`, `voters.rs` | the leader of the map: dead nodes, stuck moves, and the voters of the map |
-//! | `operator.rs` | the requests of operators, and the progress of rebalancing |
+//! | `checkup.rs`, `diagnosis.rs` | half-dead nodes: what each node observes, and what the leader of the map infers |
+//! | `backup.rs`, `backup_file.rs` | which snapshots form a backup, and its bytes |
+//! | `rescue.rs`, `salvage.rs` | the shards of lost groups; the owners of keys without a map |
+//! | `operator.rs`, `hindrance.rs` | the requests of operators, and the progress of rebalancing |
 //! | `calls.rs`, `error.rs`, `timing.rs` | the messages between nodes, the errors, and the settings |
 #![allow(missing_docs, clippy::must_use_candidate, reason = "only the driver and the models use these items")]
 
 mod attempts;
+mod backup;
+mod backup_file;
 mod calls;
+mod checkup;
 mod contacts;
+mod diagnosis;
 mod error;
 mod follower;
+mod hindrance;
 mod keeper;
 mod leader;
 mod map_attempts;
 mod operation;
 mod operator;
+mod rescue;
+mod salvage;
 mod saved;
 mod steward;
 #[cfg(test)]
@@ -33,15 +43,21 @@ mod timing;
 mod voters;
 
 pub use attempts::{PAUSE_MAX, Reach, RouteAttempts, RouteStep, Setback};
-pub use calls::{Answer, Call, Failure, GroupCall, MapCall, News, Note, Outcome};
+pub use backup::{BackupCall, Captures, Cut, Spool};
+pub use backup_file::{BACKUP_MAGIC, BackupHeader, Block, Blocks, ShardBackup};
+pub use calls::{Answer, Call, Failure, GroupCall, MapCall, News, Note, OPERATIONS, Outcome, Paused};
+pub use checkup::{Checkup, NodeReport};
 pub use contacts::{Contacts, Turns};
 pub use error::{Error, Moved, Objection};
 pub use follower::{Follower, Profile, Reaction, may_call};
+pub use hindrance::Hindrance;
 pub use keeper::{Chore, Keeper};
 pub use leader::{MoveQueue, MoveRun, Pace, Reporter, group_limits};
 pub use map_attempts::{MapAttempts, MapStep};
 pub use operation::{Operation, Read, Submission, Write};
-pub use operator::{Progress, Request, operated};
+pub use operator::{Progress, Request, is_basic, operated};
+pub use rescue::{Rescue, RescueStep, Rescued, awaits_restore};
+pub use salvage::Claims;
 pub use saved::Saved;
-pub use steward::{Agenda, Steward};
+pub use steward::{Agenda, PlanBasis, Steward};
 pub use timing::{Timing, validate_timing};

@@ -3,10 +3,12 @@
 //! | file | concern |
 //! |---|---|
 //! | `loads.rs` | the nodes: their loads, their even shares, and failure domains |
+//! | `outlook.rs` | failing nodes and groups, and free space |
 //! | `shapes.rs` | splits and merges |
 //! | `placement.rs` | the groups: moves, new and retired groups, and leaders |
 
 mod loads;
+mod outlook;
 mod placement;
 mod shapes;
 
@@ -17,6 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Change, Layout, Partitioning, Shard};
 use crate::id::{GroupId, NodeId};
+pub(super) use outlook::Outlook;
 use placement::Placement;
 
 /// Sums and differences of weights.
@@ -61,20 +64,39 @@ const SLOT_WEIGHT_MAX: u64 = 1 << 40;
 /// ```
 #[must_use]
 pub fn plan(layout: &Layout, goals: &Goals) -> Plan {
+    plan_with(layout, goals, &Outlook::default()).0
+}
+
+/// As [`plan`]. Also returns the groups whose shards must leave, and fit nowhere.
+pub(super) fn plan_with(layout: &Layout, goals: &Goals, outlook: &Outlook) -> (Plan, Vec<GroupId>) {
     // The first groups are empty until the founding, and must not be retired.
     if layout.shard_count() == 0 {
-        return Plan::default();
+        return Default::default();
     }
     let scale = Scale::new(layout, goals);
-    let mut placement = Placement::new(layout, goals, scale);
+    let mut placement = Placement::new(layout, goals, outlook, scale);
     let (mut changes, settled) = if layout.is_balancing() {
         shapes::reshape(layout, scale, goals.split_above(placement.mean_load()))
     } else {
         (Vec::new(), layout.shards().collect())
     };
     placement.offer(&settled);
-    let shortfalls = placement.run(layout.is_balancing(), &mut changes);
-    Plan { changes, shortfalls }
+    let (shortfalls, unplaced) =
+        placement.run(layout.is_balancing() && outlook.avoided.is_empty(), &mut changes);
+    (Plan { changes, shortfalls }, unplaced)
+}
+
+/// The best members for a new group that receives data from outside. There are fewer than the goal if nodes are lacking.
+pub(super) fn lightest_nodes(layout: &Layout, goals: &Goals, outlook: &Outlook) -> Vec<NodeId> {
+    Placement::new(layout, goals, outlook, Scale::new(layout, goals)).lightest_nodes()
+}
+
+/// The heaviest shard that should be split, but has only one key, slot or colocated prefix.
+pub(super) fn indivisible<'a>(layout: &'a Layout, goals: &Goals) -> Option<&'a Shard> {
+    let scale = Scale::new(layout, goals);
+    let limit = goals.split_above(Placement::new(layout, goals, &Outlook::default(), scale).mean_load());
+    let heavy = layout.shards().filter(|shard| scale.weigh(shard) > limit);
+    heavy.filter(|shard| shapes::middle(shard, scale).is_none()).max_by_key(|shard| shard.weight)
 }
 
 /// What the planner aims for. Weights are bytes. Every value is valid.
@@ -173,7 +195,11 @@ impl fmt::Display for Shortfall {
                 write!(f, "{needed} replicas share {domains} failure domains: add a node in another domain")
             }
             Self::NoMajority { group } => {
-                write!(f, "a majority of group {} is down: restart its nodes", group.0)
+                write!(
+                    f,
+                    "a majority of group {} is down: restart its nodes. If they are lost, remove them, and recover the group",
+                    group.0
+                )
             }
             Self::Uneven { node } => write!(
                 f,

@@ -1,5 +1,7 @@
 //! The keys that a group owns.
 
+use alloc::vec::Vec;
+
 use super::tree::Tree;
 use super::{Key, KeyRange};
 
@@ -23,6 +25,16 @@ impl Ranges {
         range.ends_after(&range.start)
             && self.containing(&range.start).is_none()
             && next.is_none_or(|(start, _)| !range.ends_after(start))
+    }
+
+    /// The parts of `range` that are outside of this set.
+    pub(super) fn gaps_in(&self, range: &KeyRange) -> Vec<KeyRange> {
+        let mut gaps = Self::default();
+        gaps.add(range.clone());
+        for overlap in self.0.iter().filter_map(|(_, it)| it.intersection(range)) {
+            gaps.remove(&overlap);
+        }
+        gaps.0.entries().map(|(_, gap)| gap).collect()
     }
 
     pub(super) fn add(&mut self, mut range: KeyRange) {

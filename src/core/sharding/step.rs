@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::key::Bytes;
 use super::sessions::{Record, Slot};
 use super::{Key, KeyRange, MoveId, Route};
+use crate::id::NodeId;
 use crate::raft::Index;
 use crate::replicated::SessionId;
 
@@ -86,6 +87,24 @@ pub enum Obstacle {
     DestinationDown,
     /// The state of a group contradicts the map.
     Conflict,
+    /// A key does not fit into a command, or a value does not fit into a message.
+    TooLarge,
+    /// The disk of this node has no room for the copy.
+    DiskFull(NodeId),
+    /// The destination has not activated the version of the source.
+    Behind,
+    /// The source or the destination has not answered.
+    NoAnswer,
+}
+
+impl Obstacle {
+    /// Whether every release can decode it.
+    pub(super) const fn is_basic(self) -> bool {
+        matches!(
+            self,
+            Self::LogTime | Self::Archive | Self::Unreadable | Self::DestinationDown | Self::Conflict
+        )
+    }
 }
 
 impl fmt::Display for Obstacle {
@@ -98,6 +117,12 @@ impl fmt::Display for Obstacle {
             }
             Self::DestinationDown => "a majority of the destination is down: start its nodes",
             Self::Conflict => "a group contradicts the shard map: restore both from the same moment",
+            Self::TooLarge => {
+                "a key or a value is too long to move: delete it, or raise max_command_bytes and limits.message_bytes"
+            }
+            Self::DiskFull(node) => return write!(f, "{node} has no room for the shard: enlarge its disk, or add nodes"),
+            Self::Behind => "the destination has an older version than the source: upgrade its nodes",
+            Self::NoAnswer => "the source or the destination does not answer: check their nodes, and the links between them",
         })
     }
 }

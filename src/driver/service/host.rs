@@ -5,12 +5,17 @@
 //! | `post.rs` | what groups send: to peers in parcels, and to the disk thread |
 //! | `groups.rs` | the running groups, and the delivery of parcels to them |
 //! | `keeper.rs` | the disk thread: one frame for the batches of all groups |
+//! | `budget.rs` | the space of the disk, for all groups together |
+//! | `sharded.rs` | what only a sharded node needs |
 //! | `error.rs` | [`GroupError`] |
 
+mod budget;
 mod error;
 mod groups;
 mod keeper;
 mod post;
+#[cfg(feature = "sharding")]
+mod sharded;
 
 use core::any::Any;
 use core::fmt;
@@ -46,13 +51,17 @@ use crate::internal::replicated::{Parcel, SnapshotTurns};
 use crate::internal::require;
 use crate::raft::{self, Cell, Entry};
 use crate::replicated::{Config, Operation};
+use budget::Budget;
 use groups::{Groups, Running};
 use keeper::{Caller, Keeper, Order};
 use post::{GroupOutlet, Guarded, Post, Yard};
 
+pub(in crate::driver) use budget::BudgetRules;
 pub use error::GroupError;
 pub(in crate::driver) use groups::Notes;
 pub(in crate::driver) use post::{Admitted, Guard};
+#[cfg(feature = "sharding")]
+pub(in crate::driver) use sharded::BackupBytes;
 
 /// The steps of the timers' grid in one heartbeat interval, and the longest step.
 const GRID_STEPS: u32 = 5;
@@ -88,7 +97,8 @@ const MAX_GRID: Duration = Duration::from_millis(10);
 /// # What groups share
 /// - **The disk.** One write and one sync make the batches of all groups durable. A failure of the disk stops all groups. Each
 ///   group compacts its own log, so lower [`compact_after_bytes`](Config::compact_after_bytes) if there are many. The
-///   [quota](crate::replicated#the-quota) of each group counts all free space.
+///   [quota](crate::replicated#the-quota) refuses growth in all groups once the free space could not hold a snapshot of each.
+///   [`max_disk_bytes`](Config::max_disk_bytes) limits each group by itself.
 /// - **The event loop.** Busy groups take turns of a millisecond, and heartbeats go in between. One call of a state machine is
 ///   never interrupted, so it must take much less than an election timeout. A group that halts or panics stops alone.
 ///   All groups together save snapshots in about a quarter of the loop's time at most, apart from the first chunk of each.
@@ -123,6 +133,7 @@ struct Owner {
 struct Core {
     site: Site,
     limits: Limits,
+    budget: Budget,
     network: Arc<Network<Parcel>>,
     groups: Arc<Groups>,
     post: Arc<Post>,
@@ -160,19 +171,20 @@ impl Setup {
     }
 
     fn launch_host(self, directory: &Path) -> Result<Host, StartError> {
-        self.start_host_after(directory, || Ok(())).map(|(host, ())| host)
+        self.start_host_after(directory, BudgetRules::default(), || Ok(())).map(|(host, ())| host)
     }
 
     /// Calls `prepare` once the store is locked, and before any task runs.
     pub(in crate::driver) fn start_host_after<T>(
         self,
         directory: &Path,
+        rules: BudgetRules,
         prepare: impl FnOnce() -> Result<T, StartError>,
     ) -> Result<(Host, T), StartError> {
         self.validate_host().map_err(StartError::Options)?;
         let store = GroupStore::open(directory, self.options.identity).map_err(StartError::Store)?;
         let prepared = prepare()?;
-        Ok((Host::launch(self, store)?, prepared))
+        Ok((Host::launch(self, store, rules)?, prepared))
     }
 
     /// A cluster may have more hosts than a group has voters.
@@ -187,7 +199,7 @@ impl Setup {
 }
 
 impl Host {
-    fn launch(mut setup: Setup, store: GroupStore) -> Result<Self, StartError> {
+    fn launch(mut setup: Setup, store: GroupStore, rules: BudgetRules) -> Result<Self, StartError> {
         let prototype = setup.prototype.take();
         let (config, mut options, nodes) = setup.listen()?;
         let me = options.identity.node;
@@ -196,6 +208,7 @@ impl Host {
         let core = Arc::new(Core {
             site: Site::new(&options, nodes, true),
             limits: options.limits.clone(),
+            budget: Budget::new(rules, config.raft.max_command_bytes),
             groups: Arc::new(Groups::new(&network, store.groups(), guarded.clone())),
             post: Arc::new(Post::new(Arc::clone(&network.peers), options.runtime.clone(), guarded)),
             network: Arc::clone(&network),
@@ -444,6 +457,7 @@ impl Core {
         let hosted = hosted.sharing(Arc::clone(&running.share));
         let state = Arc::clone(&router.state);
         running.measure(store, group, store.free_bytes());
+        self.budget.grant(group, &running, 1);
         self.groups.insert(group, running);
         let outlet = Box::new(GroupOutlet::new(group, Arc::clone(&self.post)));
         Stepper::start(hosted, Arc::clone(&shared), Box::new(router), outlet, &self.limits);

@@ -30,6 +30,14 @@ impl Border {
         lock(&self.gate)
     }
 
+    pub(super) fn report_outdated(&self, from: NodeId) {
+        if lock(&self.reported).admits(from) {
+            let text =
+                format!("{from} runs a release that cannot read the layout of this cluster: upgrade it");
+            self.on_link_error.report(LinkError::new(LinkErrorKind::OtherCluster, None, text));
+        }
+    }
+
     pub(super) fn report(&self, from: NodeId) {
         reached("sharding: another cluster is rejected");
         if !lock(&self.reported).admits(from) {

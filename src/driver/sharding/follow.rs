@@ -7,7 +7,7 @@ use super::{Objection, route};
 use crate::driver::lock;
 use crate::driver::service::{Condition, Service};
 use crate::id::GroupId;
-use crate::internal::sharding::{Answer, Failure, Follower, MapCall, Reaction, may_call};
+use crate::internal::sharding::{Answer, Failure, Follower, MapCall, NodeReport, Reaction, may_call};
 use crate::sharding::ShardMap;
 
 pub(super) async fn serve_calls(shared: Arc<Shared>) {
@@ -30,9 +30,14 @@ pub(super) async fn follow(shared: Arc<Shared>) {
     while !executor.is_closed() {
         let halted = follower.halted(timing, executor.now(), || halted_groups(&shared));
         let joining = lock(&shared.map).as_ref().and_then(Service::joining_store);
-        let call =
-            MapCall::Follow { epoch: shared.layout().epoch(), disk: profile.info.disk, joining, halted };
-        let reaction = match shared.call_map(call).await {
+        let disk = lock(&shared.checkup).proven_disk(profile.info.disk, timing, executor.now());
+        let call = MapCall::Follow { epoch: shared.layout().epoch(), disk, joining, halted };
+        let answer = shared.call_map(call).await;
+        let error = answer.as_ref().err().cloned();
+        if shared.view.read(|view| view.map_error != error) {
+            shared.view.change(|view| view.map_error = error);
+        }
+        let reaction = match answer {
             Ok((Answer::News(news), _)) => {
                 Follower::on_news(news, profile, &link.border.gate(), &mut lock(&shared.contacts))
             }
@@ -54,6 +59,32 @@ pub(super) async fn follow(shared: Arc<Shared>) {
             }
             Reaction::Stop(objection) => return shared.reject(objection),
         }
+    }
+}
+
+/// Sends the leader of the map what heartbeats lack: the space, the links and the leaderships of this node.
+pub(super) async fn report(shared: Arc<Shared>) {
+    let Shared { executor, host, profile, timing, .. } = &*shared;
+    while !executor.is_closed() {
+        let next = executor.now().after(timing.report_interval);
+        lock(&shared.captures).expire(executor.now());
+        let layout = shared.layout();
+        let others = layout.nodes().map(|(node, _)| node).filter(|node| *node != profile.id);
+        let unreachable = lock(&shared.checkup).on_links(others.map(|node| (node, host.reaches(node))));
+        let led = shared.health().into_iter().filter(|(_, health)| health.status.leader == Some(profile.id));
+        let report = NodeReport {
+            epoch: layout.epoch(),
+            space: host.space(),
+            is_disk_hung: lock(&shared.checkup).is_disk_hung(timing, executor.now()),
+            unreachable,
+            led: led.map(|(group, _)| group).collect(),
+        };
+        // Heartbeats search for the leader. The next report replaces a lost one.
+        let leader = lock(&shared.contacts).leader();
+        if let Some(leader) = leader {
+            drop(shared.ask_for_map(leader, MapCall::Report(report), timing.report_interval).await);
+        }
+        executor.sleep_until(next).await;
     }
 }
 
@@ -107,8 +138,8 @@ pub(super) async fn register(shared: Arc<Shared>) {
 /// Compares a new node with a layout that has the first shards, if the leader of the map knows any.
 async fn misfit(shared: &Arc<Shared>) -> Option<Objection> {
     let is_founded = loop {
-        match shared.call_map(MapCall::Progress).await {
-            Ok((Answer::Progress(progress), _)) => break progress.shards > 0,
+        match shared.call_map(MapCall::Progress).await.map(|(answer, _)| answer.into_progress()) {
+            Ok(Some(progress)) => break progress.shards > 0,
             _ if shared.executor.is_closed() => return None,
             _ => shared.executor.sleep(shared.timing.heartbeat_interval).await,
         }

@@ -3,6 +3,7 @@
 //! All of this waits for the disk, so it has a thread on either runtime.
 
 use core::time::Duration;
+use std::io::ErrorKind;
 use std::sync::Arc;
 
 use super::replica::Replica;
@@ -62,10 +63,25 @@ impl Chores {
                 Err(Trouble::Group(error)) => return shared.stop(Some(NodeError::Halted(Arc::new(error)))),
                 Err(Trouble::Store(error)) => return shared.stop(Some(NodeError::Store(error))),
             }
+            self.prove_disk();
             let has_news = |view: &mut View| {
                 (view.layout.epoch() > layout.epoch() || view.is_invited || view.is_stopped).then_some(())
             };
             block_for(INTERVAL, shared.view.until(has_news));
+        }
+    }
+
+    /// Blocks for as long as the disk, or the disk thread of the host, hangs.
+    fn prove_disk(&self) {
+        let Shared { checkup, executor, host, .. } = &*self.shared;
+        if !lock(checkup).is_probe_due(executor.now()) {
+            return;
+        }
+        // A full disk has answered. The budget deals with it.
+        let failure = self.file.probe().err().map(|error| error.kind());
+        let has_answered = matches!(failure, None | Some(ErrorKind::StorageFull | ErrorKind::QuotaExceeded));
+        if has_answered && host.with_store(|_| ()).is_ok() {
+            lock(checkup).on_synced(executor.now());
         }
     }
 

@@ -9,7 +9,7 @@ use crate::driver::lock;
 use crate::driver::runtime::either;
 use crate::id::{GroupId, NodeId};
 use crate::internal::sharding::{
-    Answer, Call, GroupCall, MapCall, MoveQueue, MoveRun, Reporter, group_limits,
+    Answer, Call, Failure, GroupCall, MapCall, MoveQueue, MoveRun, Reporter, group_limits,
 };
 use crate::sharding::{Layout, MoverCall};
 
@@ -32,33 +32,42 @@ async fn move_shards(shared: &Arc<Shared>, group: GroupId) {
         let Some(task) = queue.next(&layout) else { continue };
         let mut run = MoveRun::new(task, &shared.timing, max_command_bytes, shared.executor.now());
         let overtaken = async { _ = shared.layout_with(|layout| queue.is_overtaken(task, layout)).await };
-        either(overtaken, drive(shared, &mut run)).await;
-        if let Some(obstacle) = queue.end(&run, &shared.layout()) {
-            drop(shared.call_map(MapCall::Obstructed(group, obstacle)).await);
+        either(overtaken, drive(shared, group, &mut run)).await;
+        if queue.end(&run, &shared.layout()).is_some() && shared.outdated_leader().is_some() {
             shared.executor.sleep(shared.timing.stuck_after).await;
         }
     }
 }
 
 /// Makes the calls of a mover, one after the other.
-async fn drive(shared: &Arc<Shared>, run: &mut MoveRun) {
-    while let Some(call) = run.call() {
-        match call {
-            MoverCall::Map(change) => run.on_map(shared.change(change).await.ok(), &shared.layout()),
-            MoverCall::Write(group, step) => ask(shared, run, group, GroupCall::Step(step)).await,
-            MoverCall::Read(group, export) => ask(shared, run, group, GroupCall::Export(export)).await,
-        }
-        let pace = run.pace(&shared.layout(), &shared.timing, shared.executor.now());
-        shared.copied_bytes.fetch_add(pace.copied_bytes, Relaxed);
-        if let Some(undo) = pace.undo {
-            event!(warn, "a move has made no progress for {:?}: {undo:?}", shared.timing.stuck_after);
-            drop(shared.change(undo).await);
-        }
-        shared.executor.sleep(pace.pause).await;
-        if shared.executor.is_closed() {
-            return;
-        }
+async fn drive(shared: &Arc<Shared>, group: GroupId, run: &mut MoveRun) {
+    while let Some(call) = run.call().filter(|_| !shared.executor.is_closed()) {
+        make_call(shared, run, call).await;
+        keep_pace(shared, group, run).await;
     }
+}
+
+pub(super) async fn make_call(shared: &Arc<Shared>, run: &mut MoveRun, call: MoverCall) {
+    match call {
+        MoverCall::Map(change) => run.on_map(shared.change(change).await.ok(), &shared.layout()),
+        MoverCall::Write(group, step) => ask(shared, run, group, GroupCall::Step(step)).await,
+        MoverCall::Read(group, export) => ask(shared, run, group, GroupCall::Export(export)).await,
+    }
+}
+
+/// Does what is due between two calls of the mover of `group`.
+pub(super) async fn keep_pace(shared: &Arc<Shared>, group: GroupId, run: &mut MoveRun) {
+    let reported = run.obstacle();
+    let pace = run.pace(&shared.layout(), &shared.timing, shared.executor.now());
+    shared.copied_bytes.fetch_add(pace.copied_bytes, Relaxed);
+    if let Some(obstacle) = run.obstacle().filter(|it| Some(*it) != reported) {
+        drop(shared.call_map(MapCall::Obstructed(group, obstacle)).await);
+    }
+    if let Some(undo) = pace.undo {
+        event!(warn, "a move has made no progress for {:?}: {undo:?}", shared.timing.stuck_after);
+        drop(shared.change(undo).await);
+    }
+    shared.executor.sleep(pace.pause).await;
 }
 
 /// One attempt of a mover's call to a group.
@@ -67,11 +76,14 @@ async fn ask(shared: &Arc<Shared>, run: &mut MoveRun, group: GroupId, call: Grou
     let lags = shared.lags(group);
     let member = run.turns.next(&lock(&shared.contacts), &layout, group, lags, &shared.timing);
     let answer = match member {
-        Some((node, timeout)) => shared.call(node, Call::Group(group, call), timeout).await.ok(),
-        None => None,
+        Some((node, timeout)) => shared.call(node, Call::Group(group, call), timeout).await,
+        None => Err(Failure::ABSENT),
     };
-    let reply = if let Some(Answer::Step(reply)) = answer { Some(reply) } else { None };
-    run.on_group(reply, &shared.layout());
+    match answer {
+        Ok(Answer::Step(reply)) => run.on_group(Some(reply), &shared.layout()),
+        Ok(_) => run.on_group(None, &shared.layout()),
+        Err(failure) => run.on_failure(&failure, &shared.layout()),
+    }
 }
 
 async fn tend(shared: &Arc<Shared>, group: GroupId, replica: &dyn Replica) {

@@ -16,7 +16,7 @@ use crate::wire;
 pub(super) struct Link {
     notes: Notes,
     pub(super) border: Arc<Border>,
-    message_bytes: u32,
+    pub(super) message_bytes: u32,
     /// Each with its callee. The requests that make these calls are limited already.
     calls: Mutex<Callers<(NodeId, Promise<Answer, Failure>)>>,
 }
@@ -85,6 +85,11 @@ impl Link {
     /// Requests an answer that nobody waits for. It shows the origin of `to`.
     pub(super) fn probe(&self, to: NodeId) {
         _ = self.send(to, &Note::probe());
+    }
+
+    /// Makes a call whose answer nobody waits for.
+    pub(super) fn notify(&self, to: NodeId, call: Call) {
+        _ = self.send(to, &Note::Call(0, call));
     }
 
     fn send(&self, to: NodeId, note: &Note) -> Result<(), Failure> {

@@ -1,13 +1,15 @@
 //! Requests of operators, and the progress of rebalancing.
 
+use core::future::ready;
+use core::time::Duration;
 use std::sync::Arc;
 
 use super::shared::Shared;
-use super::{Error, Node, Progress, Sharded};
+use super::{Error, Node, Objection, Progress, Sharded};
 use crate::driver::Pending;
 use crate::id::{GroupId, NodeId};
-use crate::internal::sharding::{Answer, MapCall, Request, operated};
-use crate::sharding::{Epoch, Key};
+use crate::internal::sharding::{MapCall, Request, colocated, operated};
+use crate::sharding::{Epoch, Key, MapError};
 
 /// Requests of operators, at any node. Each one begins when you wait for it. It ends when the map has committed it, and this
 /// node's [`layout`](Self::layout) shows it. The work that follows ends with [`rest`](Self::rest).
@@ -31,6 +33,9 @@ impl<S: Sharded> Node<S> {
 
     /// Makes `at` the start of a shard. No data moves. With hash slots, `at` is a [`Key::slot_start`].
     pub fn split(&self, at: Key) -> Pending<(), Error> {
+        if colocated::<S>(&at).is_some_and(|together| together.start != at) {
+            return Pending::lazy(ready(Err(Error::Refused(Objection::Map(MapError::CannotSplit(at))))));
+        }
         operate(self.shared(), Request::Split(at))
     }
 
@@ -48,6 +53,21 @@ impl<S: Sharded> Node<S> {
     /// Replicas still leave nodes that drain or are down.
     pub fn set_balancing(&self, is_on: bool) -> Pending<(), Error> {
         operate(self.shared(), Request::SetBalancing(is_on))
+    }
+
+    /// Sets for how long a node may fail before its replicas are replaced. `None` returns to [`down_after`](super::Timing::down_after).
+    ///
+    /// Refused until all nodes run a release with this request. Afterwards no node can be downgraded.
+    pub fn set_repair_delay(&self, delay: Option<Duration>) -> Pending<(), Error> {
+        operate(self.shared(), Request::SetRepairDelay(delay))
+    }
+
+    /// Begins or ends the maintenance of `node`. Meanwhile it retains its replicas however long it is away, and balancing waits.
+    /// Its groups then survive one failure fewer. A [`drain`](Self::drain) or a [removal](Self::remove) takes precedence.
+    ///
+    /// Refused until all nodes run a release with this request. Afterwards no node can be downgraded.
+    pub fn set_maintenance(&self, node: NodeId, is_on: bool) -> Pending<(), Error> {
+        operate(self.shared(), Request::SetMaintenance(node, is_on))
     }
 
     /// What the cluster has left to do, as the leader of the map sees it.
@@ -76,9 +96,8 @@ async fn catch_up(shared: &Shared, epoch: Epoch) {
 }
 
 async fn progress(shared: Arc<Shared>) -> Result<Progress, Error> {
-    let (Answer::Progress(progress), _) = shared.call_map(MapCall::Progress).await? else {
-        return Err(Error::AnswerNotSent);
-    };
+    let (answer, _) = shared.call_map(MapCall::Progress).await?;
+    let progress = answer.into_progress().ok_or(Error::AnswerNotSent)?;
     catch_up(&shared, progress.epoch).await;
     Ok(progress)
 }

@@ -7,14 +7,16 @@ use std::sync::Mutex;
 use super::Sharded;
 use crate::driver::lock;
 use crate::driver::runtime::Boxed;
-use crate::driver::service::{Health, Leadership, Reply, Service};
+use crate::driver::service::{BackupBytes, Health, Host, Leadership, Reply, Service};
 use crate::id::NodeId;
 use crate::internal::sharding::{
-    Answer, Conversion, Failure, GroupCall, Outcome, Submission, needs_conversion,
+    Answer, Conversion, Failure, GroupCall, Outcome, Submission, imported_bytes, needs_conversion,
 };
 use crate::raft::Index;
+use crate::replicated::Cause;
 use crate::sharding::{
-    Group, GroupAnswer, GroupCommand, GroupLimits, GroupQuery, GroupResponse, KeyRange, Measure, Step,
+    Group, GroupAnswer, GroupCommand, GroupLimits, GroupQuery, GroupResponse, KeyRange, Measure, Obstacle,
+    Step,
 };
 
 pub(super) trait Replica: Any + Send + Sync {
@@ -24,6 +26,8 @@ pub(super) trait Replica: Any + Send + Sync {
     fn set_limits(&self, limits: GroupLimits) -> Boxed<()>;
     /// A linearizable read of nothing, for another replica.
     fn empty_read(&self) -> Option<GroupCall>;
+    /// A snapshot for a backup, or the reason why its shards could never be restored.
+    fn capture(&self) -> Boxed<Result<Result<BackupBytes, Obstacle>, Failure>>;
     fn applied(&self) -> Index;
     fn health(&self) -> Health;
     fn leadership(&self) -> Reply<Leadership>;
@@ -37,6 +41,7 @@ pub(super) trait Replica: Any + Send + Sync {
 /// A replica of `S`.
 pub(super) struct Typed<S: Sharded> {
     pub(super) service: Service<Group<S>>,
+    pub(super) host: Host,
     /// The empty state with the arguments of this node.
     pub(super) prototype: Mutex<S>,
 }
@@ -47,8 +52,7 @@ pub(super) fn typed<S: Sharded>(replica: &dyn Replica) -> Option<&Service<Group<
 
 impl<S: Sharded> Replica for Typed<S> {
     fn serve(&self, call: GroupCall) -> Boxed<Outcome> {
-        let write = |command| -> Boxed<Outcome> {
-            let reply = self.service.write(command);
+        let written = |reply: Reply<GroupResponse<S::Response>>| -> Boxed<Outcome> {
             Box::pin(async { Submission::<S>::written(reply.await?) })
         };
         match Submission::<S>::of(call) {
@@ -56,14 +60,23 @@ impl<S: Sharded> Replica for Typed<S> {
                 let reply = self.service.read(query);
                 Box::pin(async { Submission::<S>::answered(reply.await?) })
             }
-            Ok(Submission::Write(command)) => write(command),
+            Ok(Submission::Write(command)) => written(self.service.write(command)),
             Ok(Submission::Step(step))
                 if needs_conversion(&step, S::VERSION, || self.service.health().status.level) =>
             {
                 let prototype = lock(&self.prototype).empty();
                 Box::pin(import_converted(self.service.clone(), prototype, step))
             }
-            Ok(Submission::Step(step)) => write(GroupCommand::Step(step)),
+            Ok(Submission::Step(step)) => match imported_bytes(&step).zip(self.host.space()) {
+                Some((bytes, space)) if bytes > space.move_room => {
+                    Box::pin(ready(Err(Failure::not_applied(Cause::DiskFull(self.host.id())))))
+                }
+                // Otherwise no shard could leave a full node: its other replicas are often on full nodes too.
+                Some((_, space)) if space.is_full => {
+                    written(self.service.write_within_reserve(GroupCommand::Step(step)))
+                }
+                _ => written(self.service.write(GroupCommand::Step(step))),
+            },
             Err(failure) => Box::pin(ready(Err(failure))),
         }
     }
@@ -82,6 +95,18 @@ impl<S: Sharded> Replica for Typed<S> {
 
     fn empty_read(&self) -> Option<GroupCall> {
         Submission::<S>::empty_read()
+    }
+
+    fn capture(&self) -> Boxed<Result<Result<BackupBytes, Obstacle>, Failure>> {
+        let service = self.service.clone();
+        Box::pin(async move {
+            let snapshot = service.capture().await?;
+            // An obstacle never goes away, so this answer covers the snapshot.
+            match service.read_local(GroupQuery::Obstacle).await? {
+                GroupAnswer::Obstacle(Some(obstacle)) => Ok(Err(obstacle)),
+                _ => Ok(Ok(snapshot)),
+            }
+        })
     }
 
     fn applied(&self) -> Index {

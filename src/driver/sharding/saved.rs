@@ -45,6 +45,14 @@ impl LayoutFile {
         self.replace(&saved.encode()?).map_err(failed("writing the layout"))
     }
 
+    /// Writes and syncs one byte, in the file that the next layout overwrites.
+    pub(super) fn probe(&self) -> io::Result<()> {
+        self.claim.as_ref().map_or(Ok(()), Claim::check).map_err(io::Error::other)?;
+        let mut file = self.directory.open_file(UNFINISHED, Access::Create)?;
+        file.write_all(&[0])?;
+        file.sync_data()
+    }
+
     fn replace(&self, bytes: &[u8]) -> io::Result<()> {
         let mut file = self.directory.open_file(UNFINISHED, Access::Create)?;
         file.set_len(0)?;

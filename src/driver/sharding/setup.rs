@@ -1,5 +1,6 @@
 //! The configuration of a node, and its start.
 
+use core::any::Any;
 use core::fmt;
 use core::marker::PhantomData;
 use core::time::Duration;
@@ -17,15 +18,18 @@ use crate::config::ConfigError;
 use crate::driver::monitor::{Monitor, block_for};
 use crate::driver::own_address::network_methods;
 use crate::driver::runtime::{Executor, OnDrop, Tasks, catching, random};
-use crate::driver::service::{self, Location};
+use crate::driver::service::{self, BudgetRules, Location};
 use crate::driver::{NodeError, Runtime, StartError};
 use crate::id::{ClusterId, NodeId};
 use crate::internal::require;
-use crate::internal::sharding::{Contacts, Keeper, Profile, Saved, validate_timing};
-use crate::sharding::{Goals, Group, NodeInfo, Partitioning};
+use crate::internal::sharding::{Checkup, Contacts, Keeper, Profile, Saved, validate_timing};
+use crate::sharding::{Goals, Group, MAP, NodeInfo, Partitioning};
 
 /// How long a failed start waits for its tasks on tokio.
 const ABANDON_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The least budget. A store frees its space in files of a few mebibytes.
+const NODE_BYTES_MIN: u64 = 16 << 20;
 
 /// Everything that a node of a sharded service needs to start. See the [module](super).
 #[derive(Debug)]
@@ -36,12 +40,23 @@ pub struct Setup {
     pub goals: Goals,
     /// The intervals and timeouts. Use the same on all nodes.
     pub timing: Timing,
+    /// The disk budget of this node, for all of its groups together. By default it is the size of the volume, less what other
+    /// programs use. Data may take somewhat less than half of it.
+    pub max_node_bytes: Option<u64>,
     domain: String,
+    is_restoring: bool,
 }
 
 impl From<service::Setup> for Setup {
     fn from(service: service::Setup) -> Self {
-        Self { service, goals: Goals::default(), timing: Timing::default(), domain: String::new() }
+        Self {
+            service,
+            goals: Goals::default(),
+            timing: Timing::default(),
+            max_node_bytes: None,
+            domain: String::new(),
+            is_restoring: false,
+        }
     }
 }
 
@@ -64,6 +79,13 @@ impl Setup {
     #[must_use]
     pub fn joining(self) -> Self {
         Self { service: self.service.joining(), ..self }
+    }
+
+    /// For each founder of a cluster that will be [restored](Node::restore) from a backup. Its keys are then unavailable until they
+    /// are restored, instead of empty. [`start`](Self::start) needs this until the cluster is founded, and ignores it afterwards.
+    #[must_use]
+    pub fn restoring(self) -> Self {
+        Self { is_restoring: true, ..self }
     }
 
     /// Sets the failure domain of this node, such as its rack. By default each node is a domain of its own.
@@ -108,11 +130,12 @@ impl Setup {
     /// [`StartError`].
     pub fn start<S: Sharded>(self, directory: impl AsRef<Path>) -> Result<Node<S>, StartError> {
         let prototype: S = self.service.empty_state().map_err(StartError::Options)?;
+        let empty = Box::new(prototype.empty());
         let starter: Starter = Box::new(move |host, group| {
             let service = host.start_with(group, host.config().clone(), Group::new(prototype.empty()))?;
-            Ok(Arc::new(Typed { service, prototype: Mutex::new(prototype.empty()) }))
+            Ok(Arc::new(Typed { service, host: host.clone(), prototype: Mutex::new(prototype.empty()) }))
         });
-        Ok(Node(Arc::new(self.launch(directory.as_ref(), S::PARTITIONING, starter)?), PhantomData))
+        Ok(Node(Arc::new(self.launch(directory.as_ref(), S::PARTITIONING, starter, empty)?), PhantomData))
     }
 
     fn launch(
@@ -120,6 +143,7 @@ impl Setup {
         directory: &Path,
         partitioning: Partitioning,
         starter: Starter,
+        prototype: Box<dyn Any + Send>,
     ) -> Result<Running, StartError> {
         self.validate().map_err(StartError::Options)?;
         let (options, nodes) = (&self.service.options, self.service.nodes().clone());
@@ -127,9 +151,11 @@ impl Setup {
             (options.identity.node, options.runtime.clone(), options.limits.message_bytes);
         let stop_timeout = options.limits.stop_timeout;
         let on_link_error = options.on_link_error.clone();
-        let (is_lonely, Self { service, goals, timing, domain }) = (nodes.len() == 1, self);
+        let is_lonely = nodes.len() == 1;
+        let Self { service, goals, timing, max_node_bytes, domain, is_restoring } = self;
+        let rules = BudgetRules { max_bytes: max_node_bytes, exempt: Some(MAP) };
         // A refusal comes before the host runs, so that no task has to end.
-        let (host, (file, saved)) = service.start_host_after(directory, || {
+        let (host, (file, saved)) = service.start_host_after(directory, rules, || {
             let file = LayoutFile::open(directory).map_err(StartError::Store)?;
             let saved = file.read().map_err(StartError::Store)?;
             saved.check(me, partitioning, is_lonely).map_err(StartError::Options)?;
@@ -144,13 +170,18 @@ impl Setup {
         let seeds = nodes.iter().map(|(id, it)| (*id, it.endpoint.to_string().into())).collect();
         let info = NodeInfo::new(address).domain(domain).label(label);
         let border = Arc::new(Border::new(saved.gate(me), on_link_error));
+        let executor = Executor::new(&runtime);
         let shared = Arc::new(Shared {
             profile: Profile::new(me, info, partitioning, seeds, &saved),
             goals,
             timing,
             link: Link::new(host.notes(Arc::clone(&border) as _), border, message_bytes),
             host: host.clone(),
-            executor: Executor::new(&runtime),
+            checkup: Mutex::new(Checkup::new(executor.now())),
+            executor,
+            is_restoring,
+            prototype: Mutex::new(prototype),
+            captures: Mutex::default(),
             router: Mutex::default(),
             view: Monitor::new(View::default()),
             contacts: Mutex::new(Contacts::new(me, nodes.keys().copied())),
@@ -167,11 +198,7 @@ impl Setup {
         let keeper = Keeper::new(&shared.profile, saved);
         let chores = Chores { shared: Arc::clone(&shared), starter, file, keeper };
         chores.start().map_err(fail)?;
-        spawn(&shared, &Runtime::Threads, "keeper", async move { chores.run() }).map_err(fail)?;
-        shared.executor.spawn(follow::serve_calls(Arc::clone(&shared)));
-        shared.executor.spawn(follow::register(Arc::clone(&shared)));
-        shared.executor.spawn(follow::follow(Arc::clone(&shared)));
-        spawn(&shared, &runtime, "sharding", shared.executor.run()).map_err(fail)?;
+        spawn_tasks(&shared, &runtime, chores).map_err(fail)?;
         running.has_started = true;
         Ok(running)
     }
@@ -187,6 +214,10 @@ impl Setup {
                 "has {own} for this node: name an address that the others can reach, and use listen_on"
             );
         }
+        let commands = (self.service.config.raft.max_command_bytes as u64).saturating_mul(8);
+        let least = commands.max(NODE_BYTES_MIN);
+        let budget = self.max_node_bytes.unwrap_or(least);
+        require!(budget >= least, "max_node_bytes", "is {budget}, but must be at least {least}");
         validate_timing(&self.timing)
     }
 }
@@ -197,6 +228,15 @@ fn abandon(host: &service::Host, runtime: &Runtime) {
     // On tokio, the tasks of the host may need this very thread. They then end as soon as the caller yields.
     let patience = if matches!(runtime, Runtime::Threads) { Duration::MAX } else { ABANDON_TIMEOUT };
     block_for(patience, host.join_async());
+}
+
+fn spawn_tasks(shared: &Arc<Shared>, runtime: &Runtime, chores: Chores) -> Result<(), StartError> {
+    spawn(shared, &Runtime::Threads, "keeper", async move { chores.run() })?;
+    shared.executor.spawn(follow::serve_calls(Arc::clone(shared)));
+    shared.executor.spawn(follow::register(Arc::clone(shared)));
+    shared.executor.spawn(follow::follow(Arc::clone(shared)));
+    shared.executor.spawn(follow::report(Arc::clone(shared)));
+    spawn(shared, runtime, "sharding", shared.executor.run())
 }
 
 /// Starts a task that the node cannot do without.

@@ -1,5 +1,6 @@
 //! The state that the tasks of a node share, and its calls to groups and to the map.
 
+use core::any::Any;
 use core::future::ready;
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -9,14 +10,15 @@ use std::sync::{Arc, Mutex};
 
 use super::link::Link;
 use super::replica::Replica;
-use super::{Error, Objection, Timing, supervisor};
+use super::{Error, Objection, Timing, backup, supervisor};
 use crate::driver::monitor::Monitor;
-use crate::driver::runtime::{Boxed, Executor};
-use crate::driver::service::{Condition, Health, Host, Leadership, Service};
+use crate::driver::runtime::{Boxed, Executor, reached};
+use crate::driver::service::{BackupBytes, Condition, Health, Host, Leadership, Service};
 use crate::driver::{NodeError, lock};
 use crate::id::{GroupId, NodeId};
 use crate::internal::sharding::{
-    Answer, Call, Contacts, Failure, MapAttempts, MapCall, MapStep, Outcome, Profile, Steward,
+    Answer, Call, Captures, Checkup, Contacts, Failure, MapAttempts, MapCall, MapStep, Outcome, Profile,
+    Spool, Steward,
 };
 use crate::replicated::Cause;
 use crate::sharding::{
@@ -45,6 +47,11 @@ pub(super) struct Shared {
     pub(super) unfinished: AtomicUsize,
     pub(super) stop_timeout: Duration,
     pub(super) copied_bytes: AtomicU64,
+    pub(super) checkup: Mutex<Checkup>,
+    pub(super) captures: Mutex<Captures<(Spool, BackupBytes)>>,
+    pub(super) is_restoring: bool,
+    /// The empty state of the application.
+    pub(super) prototype: Mutex<Box<dyn Any + Send>>,
 }
 
 /// What tasks wait for.
@@ -53,6 +60,10 @@ pub(super) struct View {
     pub(super) layout: Arc<Layout>,
     pub(super) is_invited: bool,
     pub(super) is_opening_session: bool,
+    /// A backup or a rescue at this node pauses the planner.
+    pub(super) is_pausing: bool,
+    /// Why the last heartbeat has fetched no layout.
+    pub(super) map_error: Option<Error>,
     /// The node takes no new requests.
     pub(super) is_stopping: bool,
     /// The stop is clean or graceful, so it reports unfinished writes.
@@ -83,6 +94,12 @@ impl Shared {
     pub(super) fn map_leader(&self) -> Option<NodeId> {
         let followed = lock(&self.map).as_ref().and_then(|map| map.health().status.leader);
         followed.or_else(|| lock(&self.contacts).leader())
+    }
+
+    /// The leader of the map, if it can decode only basic calls.
+    pub(super) fn outdated_leader(&self) -> Option<NodeId> {
+        let leader = lock(&self.contacts).leader();
+        leader.filter(|leader| self.host.has_operations(*leader) == Some(false))
     }
 
     pub(super) fn adopt(&self, update: LayoutUpdate) {
@@ -210,13 +227,53 @@ impl Shared {
                 None => Box::pin(ready(Err(Failure::ABSENT))),
             },
             Call::Map(call) => Box::pin(supervisor::serve(Arc::clone(self), from, call)),
+            Call::Relayed(caller, call) => Box::pin(supervisor::serve(Arc::clone(self), caller, call)),
+            Call::Relay(leader, call) => Box::pin(Arc::clone(self).relay(from, leader, call)),
+            Call::Backup(id, call) => Box::pin(backup::serve(Arc::clone(self), id, call)),
         }
+    }
+
+    pub(super) fn has_operations(&self, node: NodeId) -> bool {
+        self.host.has_operations(node) == Some(true)
+    }
+
+    async fn relay(self: Arc<Self>, caller: NodeId, leader: NodeId, call: MapCall) -> Outcome {
+        if !self.host.reaches(leader) || !self.has_operations(leader) {
+            return Err(Failure::ABSENT);
+        }
+        reached("sharding: a call is relayed");
+        let call = Call::Relayed(caller, call);
+        self.link
+            .call(&self.executor, leader, call, self.timing.request_timeout)
+            .await
+            .ok_or(Failure::SILENCE)?
+    }
+
+    /// One attempt of a call to the map. It takes a detour around a broken link.
+    pub(super) async fn ask_for_map(
+        self: &Arc<Self>,
+        to: NodeId,
+        call: MapCall,
+        timeout: Duration,
+    ) -> Outcome {
+        let relay = lock(&self.checkup).relay(to, |node| self.has_operations(node));
+        let Some(relay) = relay.filter(|_| !self.host.reaches(to)) else {
+            return self.call(to, Call::Map(call), timeout).await;
+        };
+        let outcome = self.link.call(&self.executor, relay, Call::Relay(to, call), timeout).await;
+        let outcome = outcome.unwrap_or(Err(Failure::SILENCE));
+        if matches!(outcome, Err(Failure::Replica(_))) {
+            lock(&self.checkup).on_relay_failed();
+        }
+        outcome
     }
 
     /// One attempt.
     pub(super) async fn call(self: &Arc<Self>, to: NodeId, call: Call, timeout: Duration) -> Outcome {
         let outcome = if to == self.profile.id {
             self.executor.timeout(timeout, self.serve(to, call)).await
+        } else if !call.is_basic() && !self.has_operations(to) {
+            return Err(Failure::ABSENT);
         } else {
             let outcome = self.link.call(&self.executor, to, call, timeout).await;
             lock(&self.contacts).on_call(to, outcome.is_some());
@@ -229,16 +286,16 @@ impl Shared {
     /// may have run.
     pub(super) async fn call_map(self: &Arc<Self>, call: MapCall) -> Result<(Answer, bool), Error> {
         let mut attempts = MapAttempts::new(&call, &self.timing, self.executor.now());
+        if let Some(leader) = self.outdated_leader().filter(|_| !Call::Map(call.clone()).is_basic()) {
+            return Err(Error::Refused(Objection::Outdated(leader)));
+        }
         while !self.executor.is_closed() {
             let layout = self.layout();
             let step =
                 attempts.next(&mut lock(&self.contacts), &layout, &self.timing, self.executor.now())?;
             match step {
                 MapStep::Pause(pause) => self.executor.sleep(pause).await,
-                MapStep::Ask { node, timeout } => match self
-                    .call(node, Call::Map(call.clone()), timeout)
-                    .await
-                {
+                MapStep::Ask { node, timeout } => match self.ask_for_map(node, call.clone(), timeout).await {
                     Ok(answer) => {
                         lock(&self.contacts).on_leader(node);
                         return Ok((answer, attempts.is_in_doubt()));

@@ -9,7 +9,7 @@ use crate::driver::lock;
 use crate::driver::runtime::either;
 use crate::driver::service::{Leadership, Service};
 use crate::id::NodeId;
-use crate::internal::sharding::{Agenda, Answer, Failure, MapCall, Outcome, Request, Steward};
+use crate::internal::sharding::{Agenda, Answer, Failure, MapCall, Outcome, Request, Steward, is_basic};
 use crate::sharding::{Change, Epoch, Layout, MapCommand, MapError, MapResponse, ShardMap};
 
 /// Runs until the replica stops.
@@ -17,7 +17,7 @@ pub(super) async fn run(shared: Arc<Shared>, map: Service<ShardMap>) {
     while let Ok(leadership) = map.leadership().await {
         refresh(&shared, &map).await;
         let steward = Steward::new(shared.goals.clone(), shared.timing.clone(), shared.profile.partitioning);
-        *lock(&shared.office) = Some((leadership.clone(), steward));
+        *lock(&shared.office) = Some((leadership.clone(), steward.restoring(shared.is_restoring)));
         let office = Office { shared: Arc::clone(&shared), map: map.clone(), leadership };
         either(async { _ = office.leadership.ended().await }, either(office.count_time(), office.work()))
             .await;
@@ -35,7 +35,12 @@ pub(super) async fn serve(shared: Arc<Shared>, from: NodeId, call: MapCall) -> O
         return Err(Failure::not_leader(shared.map_leader(), &shared.layout()));
     };
     let office = Office { shared: Arc::clone(&shared), map, leadership };
+    let is_outdated = shared.host.has_operations(from) == Some(false);
     Ok(match call {
+        MapCall::Follow { .. } if is_outdated && !is_basic(&shared.layout()) => {
+            shared.link.border.report_outdated(from);
+            return Err(Failure::AnswerNotSent);
+        }
         MapCall::Command(command) => Answer::Map(office.write(command).await?),
         MapCall::Follow { epoch, disk, joining, halted } => {
             office.steward(|steward| steward.on_heartbeat(&shared.layout(), from, disk, joining, halted))?;
@@ -48,7 +53,22 @@ pub(super) async fn serve(shared: Arc<Shared>, from: NodeId, call: MapCall) -> O
             office.steward(|steward| steward.on_obstacle(group, obstacle))?;
             Answer::Noted
         }
-        MapCall::Progress => Answer::Progress(office.agenda(&*office.current().await?)?.progress()),
+        MapCall::Progress => {
+            let progress = office.agenda(&*office.current().await?)?.progress();
+            Answer::of_progress(progress, shared.has_operations(from))
+        }
+        MapCall::Report(report) => {
+            office.steward(|steward| steward.on_report(from, report))?;
+            Answer::Noted
+        }
+        MapCall::Pause => {
+            let layout = office.current().await?;
+            Answer::Paused(office.steward(|steward| steward.pause(from, &layout))?)
+        }
+        MapCall::Resume => {
+            office.steward(|steward| steward.resume(from))?;
+            Answer::Noted
+        }
     })
 }
 
@@ -116,6 +136,9 @@ impl Office {
 
     async fn operate(&self, request: Request) -> Result<Result<Epoch, Objection>, Failure> {
         let layout = self.current().await?;
+        if let Err(objection) = request.check_support(&layout, |node| self.shared.has_operations(node)) {
+            return Ok(Err(objection));
+        }
         let changes = match self.steward(|steward| steward.resolve(request, &layout))? {
             Ok(changes) => changes,
             Err(objection) => return Ok(Err(objection)),

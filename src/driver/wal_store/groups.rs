@@ -27,6 +27,7 @@ use crate::driver::directory::{DATABASE, DirectoryHandle, HEAD};
 use crate::driver::store::StoreError;
 use crate::durable::{Identity, Record};
 use crate::id::GroupId;
+use crate::raft::{CHUNKS, LOG, SNAPSHOT};
 use crate::wire::{self, EncodeError};
 
 /// The writes between two searches for garbage. A search visits the whole index.
@@ -188,6 +189,15 @@ impl GroupStore {
         Ok(Self { wal, may_have_garbage: true, next_search: 0, next_attempt: 0, fragments: 0 })
     }
 
+    /// Opens the store of any stopped host, and changes nothing.
+    #[cfg(feature = "sharding")]
+    pub(in crate::driver) fn open_to_read(directory: &Path) -> Result<(Self, Identity), StoreError> {
+        let directory = Directory::boxed(DirectoryHandle::open(directory, HEAD)?);
+        let wal = Wal::recover(directory, Sizes::current(), Mode::ReadHost)?;
+        let identity = wal.head.identity;
+        Ok((Self { wal, may_have_garbage: false, next_search: 0, next_attempt: 0, fragments: 0 }, identity))
+    }
+
     /// The live groups, in ascending order.
     pub(in crate::driver) fn groups(&self) -> impl Iterator<Item = GroupId> {
         self.wal.index.groups.keys().copied()
@@ -266,6 +276,20 @@ impl GroupStore {
 
     pub(in crate::driver) fn free_bytes(&self) -> Option<u64> {
         self.wal.volume.free_bytes()
+    }
+
+    /// An estimate of what the next snapshots of all groups have yet to write. Each is as large as the last one and the log.
+    pub(in crate::driver) fn unsaved_bytes(&self) -> u64 {
+        let of_group = |index: &Index| {
+            // While a snapshot is saved, one of these logs has its first chunks.
+            let [one, other] = CHUNKS.map(|log| index.log_bytes(log));
+            if index.cells.contains_key(&SNAPSHOT) {
+                index.log_bytes(LOG) + one.abs_diff(other)
+            } else {
+                index.log_bytes(LOG).saturating_sub(one + other)
+            }
+        };
+        self.wal.index.groups.values().map(of_group).sum()
     }
 
     /// An estimate of the live bytes of `group`.

@@ -194,9 +194,14 @@ impl Index {
 
     #[cfg(feature = "raft")]
     pub(super) fn live_bytes(&self) -> u64 {
-        let count = |log: &Log| log.extents.iter().map(|extent| log.live_bytes(extent)).sum();
-        let entries = self.logs.values().map(|log| *log.total.get_or_init(|| count(log)));
+        let entries = self.logs.keys().map(|log| self.log_bytes(*log));
         self.cells.values().map(|span| span.end - span.start).chain(entries).sum()
+    }
+
+    #[cfg(feature = "raft")]
+    pub(super) fn log_bytes(&self, log: LogId) -> u64 {
+        let count = |log: &Log| log.extents.iter().map(|extent| log.live_bytes(extent)).sum();
+        self.logs.get(&log).map_or(0, |log| *log.total.get_or_init(|| count(log)))
     }
 
     /// The spans of all live values.

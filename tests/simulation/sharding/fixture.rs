@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use quorate::driver::sharding::{Error, Node, Progress, Setup, Sharded};
-use quorate::id::{GroupId, NodeId};
+use quorate::driver::sharding::{Error, Hindrance, Node, Progress, Setup, Sharded};
+use quorate::id::{ClusterId, GroupId, NodeId};
 use quorate::replicated::Cause;
 use quorate::sharding::Layout;
 use quorate::testing::simulation::{Boot, Fault, Sim, SimNode, SimNodes, SimTask, Simulation};
@@ -28,6 +28,12 @@ pub const SAVED_FORMAT: &[u8] = b"quorate sharding node 2";
 #[track_caller]
 pub fn scenario(script: fn(Sim)) {
     Simulation::new(0..2).default_limits().repeat_first(0).run(async move |sim| script(sim));
+}
+
+/// As `scenario`, for a script that takes long, and depends little on the seed.
+#[track_caller]
+pub fn long_scenario(script: fn(Sim)) {
+    Simulation::new(0..1).default_limits().repeat_first(0).run(async move |sim| script(sim));
 }
 
 fn sim() -> Sim {
@@ -100,6 +106,17 @@ impl<S: Sharded> Fixture<S> {
         Self(nodes)
     }
 
+    /// Founders that wait for a restore.
+    pub fn restoring(founders: usize, cluster: ClusterId) -> Self {
+        Self(sim().nodes(founders, move |boot| {
+            launch(boot, patient(Setup::new(cluster, boot.me(), boot.members())).restoring())
+        }))
+    }
+
+    pub fn any(&self) -> Member<S> {
+        Member(self.0.any())
+    }
+
     pub fn node(&self, id: u64) -> Member<S> {
         Member(self.0.get(NodeId(id)))
     }
@@ -120,6 +137,11 @@ impl<S: Sharded> Fixture<S> {
         sim().heal(Fault::PowerCut(node.host()));
         sim().block_on(node.started());
     }
+}
+
+/// Whether `node` has a replica of data, or a vote in the map.
+pub fn is_used(layout: &Layout, node: NodeId) -> bool {
+    layout.voters().contains(&node) || layout.groups().any(|(_, group)| group.members.contains(&node))
 }
 
 /// One node, across its restarts.
@@ -146,6 +168,32 @@ impl<S: Sharded> Member<S> {
     #[track_caller]
     pub fn rest(&self) -> Progress {
         self.run(Node::rest).unwrap()
+    }
+
+    /// Waits until the progress and the layout satisfy `condition`.
+    #[track_caller]
+    pub fn await_progress(&self, what: &str, condition: impl Fn(&Progress, &Layout) -> bool) -> Progress {
+        let deadline = sim().now() + PATIENCE;
+        loop {
+            match self.run(Node::progress) {
+                Ok(progress) if condition(&progress, &self.layout()) => return progress,
+                other => {
+                    assert!(sim().now() < deadline, "timed out until {what}: {other:?}\n{:?}", self.layout())
+                }
+            }
+            sleep(10 * POLL_INTERVAL);
+        }
+    }
+
+    #[track_caller]
+    pub fn await_hindrance(&self, hindrance: &Hindrance) -> Progress {
+        self.await_progress(&hindrance.to_string(), |progress, _| progress.hindrances.contains(hindrance))
+    }
+
+    pub fn back_up(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        self.with(|node| node.backup_to(&mut bytes)).unwrap();
+        bytes
     }
 
     pub fn stop_balancing(&self) {

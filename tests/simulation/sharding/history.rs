@@ -72,6 +72,13 @@ impl History {
         verdict
     }
 
+    /// The greatest length of the journal that a write had returned before `time`.
+    pub fn acknowledged(&self, name: Name, time: Duration) -> usize {
+        let calls = self.calls.lock().unwrap();
+        let length = |call: &Call| if let Ok(Ok(Output::Length(length))) = call.result { length } else { 0 };
+        calls.iter().filter(|call| call.name == name && call.ended < time).map(length).max().unwrap_or(0)
+    }
+
     /// Judges the calls for `name` by its `journal`, which was read after all of them.
     pub fn check(&self, name: Name, journal: &[Token]) {
         let calls = self.calls.lock().unwrap();

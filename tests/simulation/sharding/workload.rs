@@ -1,7 +1,6 @@
 //! Clients write and read under random faults, while shards split, merge and move, and nodes join and are lost.
 //!
-//! No disk rots, and no group loses a majority of its disks: shards have no repair and no backup. Health is judged only after the
-//! faults, because a node with a hung disk still reports that it is ready.
+//! No disk rots, and no group loses a majority of its disks: `disasters.rs` does that. Health is judged after the faults.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;

@@ -5,8 +5,9 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Objection, Progress, Request};
+use super::{BackupCall, Hindrance, NodeReport, Objection, Progress, Request};
 use crate::id::{GroupId, NodeId};
+use crate::machine::Capabilities;
 use crate::raft::{self, StoreId};
 use crate::replicated::{self, Cause, Encoded};
 use crate::sharding::gate::Standing;
@@ -17,6 +18,9 @@ use crate::wire;
 
 /// What the host adds to a note.
 const OVERHEAD_BYTES: usize = 64;
+
+/// The calls and answers that are not *basic*, and the changes of the layout that concern repairs.
+pub const OPERATIONS: Capabilities = Capabilities::bit(15);
 
 /// Releases share a cluster, so a new variant of the types in this file goes last.
 #[derive(Debug, Serialize, Deserialize)]
@@ -31,6 +35,29 @@ pub enum Call {
     Group(GroupId, GroupCall),
     /// For the leader of the map.
     Map(MapCall),
+    /// The caller cannot reach this leader of the map. The callee passes the call on, once.
+    Relay(NodeId, MapCall),
+    /// For the leader of the map, on behalf of this node.
+    Relayed(NodeId, MapCall),
+    /// For a node with replicas, from the backup with this id.
+    Backup(u64, BackupCall),
+}
+
+impl Call {
+    /// Whether a node without [`OPERATIONS`] can decode it.
+    pub const fn is_basic(&self) -> bool {
+        match self {
+            Self::Group(..) | Self::Map(MapCall::Command(_) | MapCall::Follow { .. } | MapCall::Progress) => {
+                true
+            }
+            Self::Map(MapCall::Operate(request)) => request.is_basic(),
+            Self::Map(MapCall::Obstructed(_, obstacle)) => obstacle.is_basic(),
+            Self::Map(MapCall::Report(_) | MapCall::Pause | MapCall::Resume)
+            | Self::Relay(..)
+            | Self::Relayed(..)
+            | Self::Backup(..) => false,
+        }
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -59,6 +86,10 @@ pub enum MapCall {
     Progress,
     /// The source of a move has given it up.
     Obstructed(GroupId, Obstacle),
+    Report(NodeReport),
+    /// Stops the planner for a few report intervals, or prolongs that pause.
+    Pause,
+    Resume,
 }
 
 pub type Outcome = Result<Answer, Failure>;
@@ -72,6 +103,40 @@ pub enum Answer {
     Operated(Result<Epoch, Objection>),
     Progress(Progress),
     Noted,
+    /// A progress with its hindrances, which are no part of its own encoding.
+    Explained(Progress, Vec<Hindrance>),
+    Paused(Result<Paused, Objection>),
+    /// The replica has taken a snapshot for a backup, unless its shards can never be restored.
+    Captured(Result<(), Obstacle>),
+}
+
+impl Answer {
+    /// The answer to [`MapCall::Progress`], in a form that the caller can decode.
+    pub fn of_progress(mut progress: Progress, has_operations: bool) -> Self {
+        let hindrances = core::mem::take(&mut progress.hindrances);
+        if has_operations {
+            return Self::Explained(progress, hindrances);
+        }
+        progress.obstacles.retain(|(_, obstacle)| obstacle.is_basic());
+        Self::Progress(progress)
+    }
+
+    pub fn into_progress(self) -> Option<Progress> {
+        match self {
+            Self::Progress(progress) => Some(progress),
+            Self::Explained(progress, hindrances) => Some(Progress { hindrances, ..progress }),
+            _ => None,
+        }
+    }
+}
+
+/// The answer to [`MapCall::Pause`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Paused {
+    /// The epoch of the layout, by a linearizable read.
+    pub epoch: Epoch,
+    /// The best members for a new group.
+    pub lightest: Vec<NodeId>,
 }
 
 /// The answer to a heartbeat.

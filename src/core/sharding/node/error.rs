@@ -2,6 +2,7 @@
 
 use alloc::string::String;
 use core::fmt;
+use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -73,6 +74,12 @@ pub enum Objection {
         /// That of the cluster.
         cluster: Partitioning,
     },
+    /// The request needs a newer release on this node, or the release of this node is not known.
+    Outdated(NodeId),
+    /// The delay before a repair must be at least this long.
+    DelayTooShort(Duration),
+    /// This node begins a backup, or restores shards.
+    Busy(NodeId),
 }
 
 impl Error {
@@ -95,7 +102,7 @@ impl fmt::Display for Error {
         match self {
             Self::Moved(Moved { group, node, .. }) => write!(f, "the key belongs to {group}: ask {node}"),
             Self::CrossShard => f.write_str(
-                "the keys belong to several shards: send one request for each shard; with hash slots, keys with one hash tag stay together",
+                "the keys belong to several shards: send one request for each shard; with hash slots, keys with one hash tag stay together, and ordered keys with one colocated_prefix",
             ),
             Self::NoKey => f.write_str("the request names no key: return one from command_keys and query_keys"),
             Self::AnswerNotSent => f.write_str(
@@ -119,6 +126,16 @@ impl fmt::Display for Objection {
             Self::TooFewNodes { remaining, replicas } => {
                 write!(f, "{remaining} nodes would remain for {replicas} replicas: add a node first")
             }
+            Self::Outdated(node) => {
+                write!(
+                    f,
+                    "{node} is not known to run a release with this request: upgrade and start it, or remove it"
+                )
+            }
+            Self::DelayTooShort(least) => {
+                write!(f, "the delay is below 8 heartbeat intervals: choose {least:?} or more")
+            }
+            Self::Busy(node) => write!(f, "{node} begins a backup, or restores shards: wait for its end"),
             Self::IdInUse(node) => {
                 write!(f, "{node} has, or had, another directory in this cluster: join under a new id")
             }

@@ -4,6 +4,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use super::rescue::awaits_restore;
 use super::{Call, Contacts, MapCall, News, Objection, Saved, Timing};
 use crate::id::{GroupId, NodeId};
 use crate::sharding::gate::{Gate, Standing};
@@ -60,7 +61,7 @@ impl Profile {
     /// Whether the layout has this node, and an owner for every key.
     pub fn is_ready(&self, layout: &Layout) -> bool {
         let is_founded = layout.shard_count() > 0 && layout.moves().all(|it| it.from.is_some());
-        is_founded && self.registration(layout).is_none()
+        is_founded && !awaits_restore(layout) && self.registration(layout).is_none()
     }
 
     /// Why a new node must not add itself. A false founder has a map of its own, so it could never vote in the real one.

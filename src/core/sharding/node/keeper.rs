@@ -135,9 +135,9 @@ impl Keeper {
 
     /// A node that has left still finishes its requests. So it remains a peer for two request timeouts.
     fn departed_peers(&mut self, layout: &Layout, timing: &Timing, now: Time) -> Vec<Chore> {
-        let known = self.saved.layout.nodes().map(|(id, _)| id).chain(self.seeds.keys().copied());
-        for id in known.filter(|id| layout.is_removed(*id)) {
-            self.left.entry(id).or_insert(now);
+        // The log of the map names its former members to the host, also those that left before this node joined.
+        for (id, ()) in layout.removed.iter() {
+            self.left.entry(*id).or_insert(now);
         }
         let mut chores = Vec::new();
         self.left.retain(|id, since| {

@@ -3,9 +3,11 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Timing, Turns};
+use super::{Failure, Timing, Turns};
 use crate::id::{GroupId, NodeId};
-use crate::raft::Index;
+use crate::raft::{Index, Refusal};
+use crate::replicated::{self, Cause};
+use crate::sharding::step::Reply;
 use crate::sharding::{
     Change, Epoch, GroupLimits, KeyRange, Layout, MapError, Measure, MoveId, MovePhase, Mover, MoverCall,
     Obstacle, Shard, ShardMove, StepReply,
@@ -53,8 +55,8 @@ impl MoveQueue {
         })
     }
 
-    /// A run has finished, or was abandoned. If this returns an obstacle, report it to the map and wait for
-    /// [`stuck_after`](Timing::stuck_after): the planner would repeat the move at once, and in vain.
+    /// A run has finished, or was abandoned. If this returns an obstacle and the leader of the map runs an earlier release, wait for
+    /// [`stuck_after`](Timing::stuck_after): its planner would repeat the move at once, and in vain.
     pub fn end(&mut self, run: &MoveRun, layout: &Layout) -> Option<Obstacle> {
         self.done = run.mover.call().is_none().then_some(run.id);
         self.obstacle = run.obstacle.or(self.obstacle);
@@ -81,6 +83,8 @@ pub struct MoveRun {
     progressed: Time,
     /// The copied bytes that the pace has accounted for.
     paced_bytes: u64,
+    /// The most telling reason since the last progress. It becomes the obstacle if the move is undone.
+    setback: Option<Obstacle>,
     obstacle: Option<Obstacle>,
 }
 
@@ -98,7 +102,15 @@ impl MoveRun {
     pub fn new(task: &ShardMove, timing: &Timing, max_command_bytes: usize, now: Time) -> Self {
         let piece_bytes = u32::try_from(max_command_bytes / 2).unwrap_or(u32::MAX);
         let mover = Mover::new(task.clone()).chunk_bytes(timing.chunk_bytes).piece_bytes(piece_bytes);
-        Self { id: task.id, mover, turns: Turns::default(), progressed: now, paced_bytes: 0, obstacle: None }
+        Self {
+            id: task.id,
+            mover,
+            turns: Turns::default(),
+            progressed: now,
+            paced_bytes: 0,
+            setback: None,
+            obstacle: None,
+        }
     }
 
     /// The next call. A call to a group gets one attempt. `None` once the move has ended.
@@ -117,10 +129,36 @@ impl MoveRun {
     /// The call to a group has ended. `None` if it has failed.
     pub fn on_group(&mut self, reply: Option<StepReply>, layout: &Layout) {
         self.turns.end(reply.is_some());
+        if reply == Some(StepReply(Reply::Outdated)) {
+            self.setback = Some(Obstacle::Behind);
+        }
         match reply {
             Some(reply) => self.mover.on_group(reply),
             None => self.mover.on_failure(layout),
         }
+    }
+
+    /// As [`on_group`](Self::on_group), with the reason of the failure.
+    pub fn on_failure(&mut self, failure: &Failure, layout: &Layout) {
+        use replicated::Error::NotApplied;
+        let setback = match failure {
+            Failure::Replica(NotApplied(Cause::DiskFull(node))) => Some(Obstacle::DiskFull(*node)),
+            Failure::Replica(NotApplied(Cause::Refused(Refusal::TooLarge { .. })))
+            | Failure::AnswerNotSent => (!self.mover.halve_pieces()).then_some(Obstacle::TooLarge),
+            _ => None,
+        };
+        self.setback = setback.or(self.setback);
+        self.on_group(None, layout);
+    }
+
+    /// Why the move fails. Report it before the move ends, or the planner begins the same move again.
+    pub const fn obstacle(&self) -> Option<Obstacle> {
+        self.obstacle
+    }
+
+    /// The time since the last progress.
+    pub fn idle_time(&self, now: Time) -> Duration {
+        now.since(self.progressed)
     }
 
     /// What to do before the next call.
@@ -131,8 +169,12 @@ impl MoveRun {
         if self.mover.is_waiting() {
             let is_copying = layout.shard_move(self.id).is_some_and(|it| it.phase == MovePhase::Copying);
             let undo = (is_copying && elapsed >= timing.stuck_after).then_some(Change::Undo(self.id));
+            if undo.is_some() {
+                self.obstacle = self.obstacle.or(self.setback).or(Some(Obstacle::NoAnswer));
+            }
             return Pace { copied_bytes: 0, undo, pause: (elapsed / 4).clamp(PAUSE_MIN, PAUSE_MAX) };
         }
+        self.setback = None;
         let copied_bytes = self.mover.copied_bytes().saturating_sub(self.paced_bytes);
         self.paced_bytes = self.mover.copied_bytes();
         // The pace leaves room for clients and heartbeats. After the last chunk it would only prolong the pause of the keys.

@@ -3,10 +3,12 @@
 use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt;
+use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Answer, Error, Objection};
+use super::rescue::PLACEHOLDER;
+use super::{Answer, Error, Hindrance, Objection};
 use crate::id::{GroupId, NodeId};
 use crate::replicated::Cause;
 use crate::sharding::{Change, Epoch, Goals, Key, Layout, MapError, MovePhase, Obstacle, Shortfall};
@@ -21,9 +23,29 @@ pub enum Request {
     Merge(Key),
     Move(Key, GroupId),
     SetBalancing(bool),
+    SetRepairDelay(Option<Duration>),
+    SetMaintenance(NodeId, bool),
 }
 
 impl Request {
+    /// Whether every release can decode the request and its changes.
+    pub(super) const fn is_basic(&self) -> bool {
+        !matches!(self, Self::SetRepairDelay(_) | Self::SetMaintenance(..))
+    }
+
+    /// Checks that each node could still read the layout after this request.
+    pub fn check_support(
+        &self,
+        layout: &Layout,
+        has_operations: impl Fn(NodeId) -> bool,
+    ) -> Result<(), Objection> {
+        if self.is_basic() || !is_basic(layout) {
+            return Ok(());
+        }
+        let outdated = layout.nodes().find(|(id, node)| !node.is_written_off() && !has_operations(*id));
+        outdated.map_or(Ok(()), |(id, _)| Err(Objection::Outdated(id)))
+    }
+
     /// The changes that carry out the request. There are none if it is fulfilled already, so a request may be repeated.
     pub(super) fn resolve(
         self,
@@ -55,8 +77,21 @@ impl Request {
                 Vec::from_iter((from != to && !is_under_way).then_some(Change::Move { range, from, to }))
             }
             Self::SetBalancing(is_on) => vec![Change::SetBalancing(is_on)],
+            Self::SetRepairDelay(delay) => vec![Change::SetRepairDelay(delay)],
+            Self::SetMaintenance(node, is_on) => {
+                // This ends a repair that has begun, unless an operator has asked for it.
+                let is_spared = is_on && layout.node(node).is_some_and(|it| it.is_down && !it.is_draining);
+                let mut changes = vec![Change::SetMaintenance { node, is_on }];
+                changes.extend(is_spared.then_some(Change::SetDown { node, is_down: false }));
+                changes
+            }
         })
     }
+}
+
+/// Whether every release can decode the layout and its changes.
+pub const fn is_basic(layout: &Layout) -> bool {
+    layout.repairs.is_none()
 }
 
 fn drain(layout: &Layout, node: NodeId, goals: &Goals) -> Result<Change, Objection> {
@@ -94,7 +129,7 @@ pub struct Progress {
     pub planned: usize,
     /// The nodes that drain, or are being removed.
     pub leaving: Vec<NodeId>,
-    /// The nodes that miss heartbeats. The planner waits until they are up or down.
+    /// The nodes that miss heartbeats. Balancing waits until they are up or down.
     pub silent: Vec<NodeId>,
     /// The nodes that were silent for [`down_after`](super::Timing::down_after).
     pub down: Vec<NodeId>,
@@ -104,6 +139,9 @@ pub struct Progress {
     pub shortfalls: Vec<Shortfall>,
     /// The groups that have recently given up a move, and why.
     pub obstacles: Vec<(GroupId, Obstacle)>,
+    /// What else the cluster waits for. Serde skips this field.
+    #[serde(skip)]
+    pub hindrances: Vec<Hindrance>,
 }
 
 impl Progress {
@@ -123,12 +161,20 @@ impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} shards, {} moving, {} changes planned", self.shards, self.moves, self.planned)?;
         for (nodes, state) in [(&self.leaving, "leaving"), (&self.silent, "silent"), (&self.down, "down")] {
-            nodes.iter().try_for_each(|node| write!(f, "; {node} is {state}"))?;
+            nodes
+                .iter()
+                .filter(|node| **node != PLACEHOLDER)
+                .try_for_each(|node| write!(f, "; {node} is {state}"))?;
         }
         for (node, group) in &self.halted {
             write!(f, "; {group} has halted on {node}: correct the cause, and restart the node")?;
         }
         self.obstacles.iter().try_for_each(|(group, obstacle)| write!(f, "; {group}: {obstacle}"))?;
-        self.shortfalls.iter().try_for_each(|shortfall| write!(f, "; {shortfall}"))
+        self.hindrances.iter().try_for_each(|hindrance| write!(f, "; {hindrance}"))?;
+        let is_explained = |shortfall: &Shortfall| self.hindrances.iter().any(|it| it.explains(*shortfall));
+        self.shortfalls
+            .iter()
+            .filter(|shortfall| !is_explained(shortfall))
+            .try_for_each(|shortfall| write!(f, "; {shortfall}"))
     }
 }

@@ -5,16 +5,22 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::diagnosis::Diagnosis;
+use super::rescue::{awaits_restore, found_for_restore};
 use super::voters::{self, VoterStep};
-use super::{News, Objection, Progress, Request, Timing};
+use super::{Hindrance, News, NodeReport, Objection, Paused, Progress, Request, Timing};
 use crate::id::{GroupId, NodeId};
 use crate::raft::{MemberChange, Status, StoreId};
+use crate::sharding::planner::{Outlook, indivisible, lightest_nodes, plan_with};
 use crate::sharding::{
-    Change, Epoch, Goals, Layout, LayoutUpdate, MAP, MovePhase, Obstacle, Partitioning, Plan, ShardMove, plan,
+    Change, Epoch, Goals, Layout, LayoutUpdate, MAP, MovePhase, Obstacle, Partitioning, Plan, ShardMove,
+    Shortfall,
 };
 
 /// A node is silent after this many missed heartbeats.
 const SILENT_AFTER: u32 = 6;
+/// For how long an obstacle is reported, in multiples of `stuck_after`. That outlasts the next attempt, so a report has no gaps.
+const OBSTACLE_LIFE: u32 = 3;
 
 /// What one leader of the map has observed. Each leadership begins with a new steward.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -26,12 +32,17 @@ pub struct Steward {
     silence: BTreeMap<NodeId, Duration>,
     /// The nodes with a heartbeat in this leadership, and the store of a replica of the map that waits to be added.
     heard: BTreeMap<NodeId, Option<StoreId>>,
-    /// Why a group has given up a move, and for how long that is still reported.
+    /// Why a group has given up a move, and the time since then.
     obstacles: BTreeMap<GroupId, (Obstacle, Duration)>,
     /// The halted replicas of each node, as of its last heartbeat.
     halted: BTreeMap<NodeId, Vec<GroupId>>,
     /// The node that should create a replica of the map.
     invited: Option<NodeId>,
+    diagnosis: Diagnosis,
+    /// The node that has paused the planner, and the time that is left.
+    pause: Option<(NodeId, Duration)>,
+    /// Whether a new cluster waits for a backup, instead of beginning empty.
+    is_restoring: bool,
 }
 
 /// What the leader of the map should do next.
@@ -45,15 +56,26 @@ pub struct Agenda {
     down: Vec<NodeId>,
     halted: Vec<(NodeId, GroupId)>,
     obstacles: Vec<(GroupId, Obstacle)>,
-    /// The members of the map. Before the first shards, they are the founders.
-    members: Vec<NodeId>,
+    hindrances: Vec<Hindrance>,
+    /// The next changes toward the first shards. `None` once they exist.
+    founding: Option<Vec<Change>>,
+    is_paused: bool,
+    basis: PlanBasis,
     layout: Layout,
     goals: Goals,
-    partitioning: Partitioning,
+}
+
+/// Everything that a plan depends on.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct PlanBasis {
+    epoch: Epoch,
+    /// The planner treats these nodes as if they drained.
+    unreliable: Vec<NodeId>,
+    outlook: Outlook,
 }
 
 impl Steward {
-    pub const fn new(goals: Goals, timing: Timing, partitioning: Partitioning) -> Self {
+    pub fn new(goals: Goals, timing: Timing, partitioning: Partitioning) -> Self {
         Self {
             goals,
             timing,
@@ -63,7 +85,35 @@ impl Steward {
             obstacles: BTreeMap::new(),
             halted: BTreeMap::new(),
             invited: None,
+            diagnosis: Diagnosis::default(),
+            pause: None,
+            is_restoring: false,
         }
+    }
+
+    #[must_use]
+    pub fn restoring(self, is_restoring: bool) -> Self {
+        Self { is_restoring, ..self }
+    }
+
+    pub fn on_report(&mut self, node: NodeId, report: NodeReport) {
+        self.diagnosis.on_report(node, report);
+    }
+
+    /// Stops the planner for `node`, which must repeat this in each report interval. A new leader knows nothing of the pause, so
+    /// no caller may rely on it for safety.
+    pub fn pause(&mut self, node: NodeId, layout: &Layout) -> Result<Paused, Objection> {
+        match self.pause {
+            _ if layout.shard_count() == 0 => return Err(Objection::NotFounded),
+            Some((other, _)) if other != node => return Err(Objection::Busy(other)),
+            _ => self.pause = Some((node, self.timing.lease())),
+        }
+        let PlanBasis { epoch, unreliable, outlook } = self.basis(layout);
+        Ok(Paused { epoch, lightest: lightest_nodes(&drained(layout, &unreliable), &self.goals, &outlook) })
+    }
+
+    pub fn resume(&mut self, node: NodeId) {
+        self.pause.take_if(|(holder, _)| *holder == node);
     }
 
     /// A heartbeat from another disk than the registered one does not count: the replicas of that node are lost.
@@ -94,28 +144,44 @@ impl Steward {
         self.silence = layout.nodes().map(|(node, _)| (node, longer(node))).collect();
         self.heard.retain(|node, _| layout.node(*node).is_some());
         self.halted.retain(|node, _| layout.node(*node).is_some());
-        self.obstacles.retain(|_, (_, left)| left.checked_sub(interval).map(|less| *left = less).is_some());
+        self.obstacles.retain(|group, (_, age)| {
+            *age = age.saturating_add(interval);
+            *age <= self.timing.stuck_after.saturating_mul(OBSTACLE_LIFE) && layout.group(*group).is_some()
+        });
+        self.pause = self.pause.and_then(|(node, left)| Some((node, left.checked_sub(interval)?)));
+        self.diagnosis.on_tick(layout, &self.silent(layout), &self.timing);
     }
 
-    /// The group tries again after `stuck_after`, so a lasting obstacle is reported without gaps.
+    /// The group gets its next move after `stuck_after`. Other groups have their turn meanwhile.
     pub fn on_obstacle(&mut self, group: GroupId, obstacle: Obstacle) {
-        self.obstacles.insert(group, (obstacle, self.timing.stuck_after.saturating_mul(2)));
+        self.obstacles.insert(group, (obstacle, Duration::ZERO));
     }
 
     /// The changes that carry out the request of an operator. Apply them in order, and stop at a refusal.
     pub fn resolve(&self, request: Request, layout: &Layout) -> Result<Vec<Change>, Objection> {
+        let least = self.timing.least_repair_delay();
+        if matches!(request, Request::SetRepairDelay(Some(delay)) if delay < least) {
+            return Err(Objection::DelayTooShort(least));
+        }
         request.resolve(layout, &self.goals, &self.silent(layout))
     }
 
     /// Decides on the next steps. The agenda runs the planner, so that heartbeats need not wait for that.
     pub fn agenda(&mut self, layout: &Layout, members: &[(NodeId, Status)]) -> Agenda {
         let joining_store = |node| self.heard.get(&node).copied().flatten();
-        let step = voters::next_step(layout, members, &self.goals, joining_store);
+        let basis = self.basis(layout);
+        // An unreliable voter loses its vote last. It may be this leader, whose successor would begin to count anew.
+        let is_empty = |node: &NodeId| layout.groups().all(|(_, group)| !group.members.contains(node));
+        let emptied: Vec<_> = basis.unreliable.iter().copied().filter(is_empty).collect();
+        let avoided = basis.outlook.avoided.iter().chain(&basis.unreliable).copied().collect();
+        let step =
+            voters::next_step(&drained(layout, &emptied), members, &self.goals, &avoided, joining_store);
         // Until the first shards exist, founders may be missing from the layout.
         let step = step.filter(|_| layout.shard_count() > 0);
         self.invited = if let Some(VoterStep::Invite(node)) = step { Some(node) } else { None };
         let is_down = |id: &NodeId| layout.node(*id).is_some_and(|node| node.is_down);
         let (down, silent) = self.silent(layout).into_iter().partition(is_down);
+        let founders: Vec<_> = members.iter().map(|(node, _)| *node).collect();
         Agenda {
             upkeep: self.upkeep(layout, members),
             step,
@@ -123,11 +189,72 @@ impl Steward {
             down,
             halted: self.halted(layout),
             obstacles: self.obstacles.iter().map(|(group, (obstacle, _))| (*group, *obstacle)).collect(),
-            members: members.iter().map(|(node, _)| *node).collect(),
+            hindrances: self.hindrances(layout, &basis, &founders),
+            founding: (layout.shard_count() == 0).then(|| self.founding(layout, &founders)),
+            is_paused: self.pause.is_some(),
+            basis,
             layout: layout.clone(),
             goals: self.goals.clone(),
-            partitioning: self.partitioning,
         }
+    }
+
+    fn basis(&self, layout: &Layout) -> PlanBasis {
+        let up = layout.nodes().filter(|(_, node)| !node.is_down && !node.is_draining).map(|(id, _)| id);
+        let up: BTreeSet<_> = up.collect();
+        // An unreliable replica is better than none.
+        let spare = up.len().saturating_sub(self.goals.replicas);
+        let unreliable = self.diagnosis.unreliable(self.timing.repair_delay(layout));
+        let unreliable: Vec<_> = unreliable.filter(|node| up.contains(node)).take(spare).collect();
+
+        // A silent node may return, but a new group with it would not form until then.
+        let mut avoided: BTreeSet<_> = self.diagnosis.on_probation().chain(self.silent(layout)).collect();
+        avoided.extend(up.iter().filter(|node| layout.is_in_maintenance(**node)));
+        avoided.retain(|node| up.contains(node) && !unreliable.contains(node));
+
+        let obstructed = self.obstacles.iter().filter(|(_, (_, age))| *age < self.timing.stuck_after);
+        let blocked =
+            self.diagnosis.leaderless(&self.timing).chain(obstructed.map(|(group, _)| *group)).collect();
+        let spaces = self.diagnosis.spaces(layout, &self.goals);
+        PlanBasis { epoch: layout.epoch(), unreliable, outlook: Outlook { avoided, blocked, spaces } }
+    }
+
+    fn hindrances(&self, layout: &Layout, basis: &PlanBasis, founders: &[NodeId]) -> Vec<Hindrance> {
+        let mut hindrances = self.diagnosis.hindrances();
+        let missing =
+            founders.iter().filter(|node| layout.shard_count() == 0 && layout.node(**node).is_none());
+        hindrances.extend(missing.copied().map(Hindrance::MissingFounder));
+        for (node, _) in layout.nodes() {
+            if layout.is_in_maintenance(node) {
+                hindrances.push(Hindrance::Maintenance(node));
+            } else if basis.unreliable.contains(&node) {
+                hindrances.push(Hindrance::Unreliable(node));
+            } else if basis.outlook.avoided.contains(&node) && !self.is_silent(node) {
+                hindrances.push(Hindrance::Probation(node));
+            }
+        }
+        let leaderless = self.diagnosis.leaderless(&self.timing).filter(|group| layout.is_available(*group));
+        hindrances.extend(leaderless.map(Hindrance::NoLeader));
+        if awaits_restore(layout) {
+            hindrances.push(Hindrance::NotRestored);
+        } else {
+            hindrances.extend(
+                layout.groups().map(|(id, _)| id).filter(|id| layout.is_lost(*id)).map(Hindrance::Lost),
+            );
+        }
+        hindrances.extend(self.pause.map(|(node, _)| Hindrance::Paused(node)));
+        hindrances
+    }
+
+    fn founding(&self, layout: &Layout, founders: &[NodeId]) -> Vec<Change> {
+        if founders.iter().any(|node| self.is_silent(*node)) {
+            return Vec::new();
+        }
+        // An earlier leader may have begun either kind of founding.
+        let is_restoring = awaits_restore(layout) || (self.is_restoring && layout.groups().next().is_none());
+        if is_restoring && founders.iter().all(|node| layout.node(*node).is_some()) {
+            return vec![found_for_restore(layout, self.partitioning)];
+        }
+        founding(layout, founders, &self.goals, self.partitioning)
     }
 
     fn halted(&self, layout: &Layout) -> Vec<(NodeId, GroupId)> {
@@ -156,31 +283,38 @@ impl Steward {
             Vec::from_iter((voters != layout.voters()).then(|| Change::SetVoters(voters.clone())));
         let busy: BTreeSet<_> =
             layout.groups().flat_map(|(_, group)| group.members.iter().copied()).collect();
+        let delay = self.timing.repair_delay(layout);
         for (id, node) in layout.nodes() {
-            if node.is_draining && !voters.contains(&id) && !busy.contains(&id) {
+            if node.is_draining && !voters.contains(&id) && !busy.contains(&id) && layout.shard_count() > 0 {
                 changes.push(Change::RemoveNode(id));
-            } else if !node.is_down && self.is_silent_for(id, self.timing.down_after) {
+            } else if !node.is_down && !layout.is_in_maintenance(id) && self.is_silent_for(id, delay) {
                 changes.push(Change::SetDown { node: id, is_down: true });
             } else if node.is_down && self.heard.contains_key(&id) && !self.is_silent(id) {
                 changes.push(Change::SetDown { node: id, is_down: false });
             }
         }
-        changes.extend(layout.moves().filter_map(|task| unstick(layout, task)));
+        // The node that has paused the planner stands in for lost groups.
+        let is_rescue = |task: &ShardMove| {
+            self.pause.is_some()
+                && task.phase == MovePhase::Copying
+                && task.from.is_some_and(|it| layout.is_lost(it))
+        };
+        let leaderless = self.diagnosis.leaderless(&self.timing).collect();
+        let tasks = layout.moves().filter(|task| !is_rescue(task));
+        changes.extend(tasks.filter_map(|task| unstick(layout, task, &leaderless)));
         changes
     }
 }
 
 impl Agenda {
-    /// The changes of the layout, to submit in order. `at_rest` is the epoch at which the planner last had nothing to do. It saves
-    /// planning again for the same layout.
-    pub fn changes(&self, at_rest: &mut Option<Epoch>) -> Vec<Change> {
-        let epoch = self.layout.epoch();
-        // A silent node may return, and a group with it would not form. So the planner waits until it is up or down.
-        if !self.upkeep.is_empty() || !self.silent.is_empty() || *at_rest == Some(epoch) {
+    /// The changes of the layout, to submit in order. `at_rest` is the basis on which the planner last had nothing to do. It saves
+    /// planning again.
+    pub fn changes(&self, at_rest: &mut Option<PlanBasis>) -> Vec<Change> {
+        if !self.upkeep.is_empty() || self.is_paused || at_rest.as_ref() == Some(&self.basis) {
             return self.upkeep.clone();
         }
-        let changes = self.plan().changes;
-        *at_rest = changes.is_empty().then_some(epoch);
+        let (Plan { changes, .. }, _) = self.plan(&self.basis.outlook);
+        *at_rest = changes.is_empty().then(|| self.basis.clone());
         changes
     }
 
@@ -190,8 +324,16 @@ impl Agenda {
     }
 
     /// The report for an operator.
-    pub fn progress(self) -> Progress {
-        let Plan { changes, shortfalls } = self.plan();
+    pub fn progress(mut self) -> Progress {
+        let (_, unplaced) = self.plan(&self.basis.outlook);
+        self.hindrances.extend(unplaced.into_iter().map(Hindrance::NoDestination));
+        // Changes that only wait for a node or a group count as planned, so the cluster is not at rest meanwhile.
+        let lasting = Outlook { spaces: self.basis.outlook.spaces.clone(), ..Outlook::default() };
+        let (Plan { changes, shortfalls }, _) = self.plan(&lasting);
+        if shortfalls.iter().any(|it| matches!(it, Shortfall::Uneven { .. })) {
+            let shard = indivisible(&self.layout, &self.goals);
+            self.hindrances.extend(shard.map(|shard| Hindrance::Indivisible(shard.range.start.clone())));
+        }
         let layout = &self.layout;
         Progress {
             epoch: layout.epoch(),
@@ -204,27 +346,38 @@ impl Agenda {
             halted: self.halted,
             shortfalls,
             obstacles: self.obstacles,
+            hindrances: self.hindrances,
         }
     }
 
-    fn plan(&self) -> Plan {
-        let mut plan = plan(&self.layout, &self.goals);
-        if self.layout.shard_count() == 0 {
-            plan.changes = founding(&self.layout, &self.members, &self.goals, self.partitioning);
+    fn plan(&self, outlook: &Outlook) -> (Plan, Vec<GroupId>) {
+        match &self.founding {
+            Some(changes) => (Plan { changes: changes.clone(), shortfalls: Vec::new() }, Vec::new()),
+            None => plan_with(&drained(&self.layout, &self.basis.unreliable), &self.goals, outlook),
         }
-        plan
     }
+}
+
+/// The layout as it would be if `nodes` drained.
+fn drained(layout: &Layout, nodes: &[NodeId]) -> Layout {
+    let mut layout = layout.clone();
+    for &node in nodes {
+        // An unknown node has no replicas to give up.
+        _ = layout.apply(&Change::SetDraining { node, is_draining: true });
+    }
+    layout
 }
 
 /// A group without a leader runs no mover. So its move is undone here. If it is empty and alone in a decided move, it is retired:
 /// a group of which one founder has died never elects a leader.
-fn unstick(layout: &Layout, task: &ShardMove) -> Option<Change> {
+fn unstick(layout: &Layout, task: &ShardMove, leaderless: &BTreeSet<GroupId>) -> Option<Change> {
     let mut groups = task.from.into_iter().chain([task.to]);
     if task.phase == MovePhase::Copying {
         let is_down = |id: &NodeId| layout.node(*id).is_some_and(|node| node.is_down);
         let may_be_unformed =
             layout.group(task.to).is_some_and(|to| to.shards == 0 && to.members.iter().any(is_down));
-        let is_stuck = may_be_unformed || groups.any(|group| !layout.is_available(group));
+        let is_stuck =
+            may_be_unformed || groups.any(|group| !layout.is_available(group) || leaderless.contains(&group));
         return is_stuck.then_some(Change::Undo(task.id));
     }
     let mut involved =

@@ -12,7 +12,7 @@ use crate::replicated::{self, Cause, SessionId};
 use crate::sharding::gate::{Affiliation, Standing};
 use crate::sharding::step::Reply;
 use crate::sharding::{
-    Change, Epoch, Goals, Key, KeyRange, Layout, MAP, MapCommand, Measure, NodeInfo, Obstacle, Partitioning,
+    Change, Goals, Key, KeyRange, Layout, MAP, MapCommand, Measure, NodeInfo, Obstacle, Partitioning,
     Refusal, Router, StepReply,
 };
 use crate::time::Time;
@@ -268,7 +268,7 @@ fn the_first_shards_wait_for_all_founders() {
         assert_eq!(layout.groups().count(), 0);
         layout = changed(layout, &[Change::AddNode { id, node: info(id) }]);
         for _ in 0..5 {
-            let changes = steward.agenda(&layout, &members).changes(&mut None::<Epoch>);
+            let changes = steward.agenda(&layout, &members).changes(&mut None);
             layout = changed(layout, &changes);
         }
     }

@@ -3,6 +3,7 @@
 use core::time::Duration;
 
 use crate::config::{ConfigError, require};
+use crate::sharding::Layout;
 
 /// The intervals and timeouts of a node, and the pace of its moves. Safety depends on none of them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -12,10 +13,11 @@ pub struct Timing {
     pub request_timeout: Duration,
     /// The longest time between two heartbeats to the map; 250 ms by default. A call to a node is repeated after four intervals.
     pub heartbeat_interval: Duration,
-    /// The silence after which a node is down, and its replicas are replaced; 30 s by default. A restart should take less.
+    /// For how long a node may fail before its replicas are replaced; 5 minutes by default, so that a reboot moves no data. The
+    /// [delay in the layout](crate::sharding::Layout::repair_delay) takes precedence.
     pub down_after: Duration,
     /// The time without progress after which a move is undone; 10 s by default. If its destination dies at the very
-    /// end, the keys pause for about this long.
+    /// end, the keys pause for about this long. A disk whose sync takes this long counts as hung.
     pub stuck_after: Duration,
     /// How often a leader measures its shards, and checks whether the preferred leader can take over; 1 s by default.
     pub report_interval: Duration,
@@ -30,7 +32,7 @@ impl Default for Timing {
         Self {
             request_timeout: Duration::from_secs(10),
             heartbeat_interval: Duration::from_millis(250),
-            down_after: Duration::from_secs(30),
+            down_after: Duration::from_secs(300),
             stuck_after: Duration::from_secs(10),
             report_interval: Duration::from_secs(1),
             chunk_bytes: 256 << 10,
@@ -40,6 +42,19 @@ impl Default for Timing {
 }
 
 impl Timing {
+    pub(super) fn repair_delay(&self, layout: &Layout) -> Duration {
+        layout.repair_delay().unwrap_or(self.down_after)
+    }
+
+    pub(super) const fn least_repair_delay(&self) -> Duration {
+        self.heartbeat_interval.saturating_mul(8)
+    }
+
+    /// For how long a statement holds that is repeated in each report interval. A few repetitions may be lost or late.
+    pub(super) fn lease(&self) -> Duration {
+        self.report_interval.saturating_add(self.attempt_timeout(0)).saturating_mul(4)
+    }
+
     /// It doubles with each failure, so that retries do not add much to an overload.
     pub(super) fn attempt_timeout(&self, failures: u32) -> Duration {
         self.heartbeat_interval.saturating_mul(4 << failures.min(3))
@@ -58,7 +73,7 @@ pub fn validate_timing(timing: &Timing) -> Result<(), ConfigError> {
     for (is_positive, field) in positive {
         require!(is_positive, field, "is 0, but must be greater");
     }
-    let (down_after, least) = (timing.down_after, timing.heartbeat_interval.saturating_mul(8));
+    let (down_after, least) = (timing.down_after, timing.least_repair_delay());
     require!(
         down_after >= least,
         "timing.down_after",

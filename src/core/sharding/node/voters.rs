@@ -1,5 +1,6 @@
-//! The voters of the map: its leader replaces those that drain or are down, by one membership change at a time.
+//! The voters of the map: its leader replaces those that drain, are down or share a failure domain, by one membership change at a time.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use crate::id::NodeId;
@@ -20,11 +21,13 @@ pub(super) enum VoterStep {
 }
 
 /// A voter that drains or is down loses its vote after another node has got one. It remains a learner until it leaves the
-/// layout, so that it can vote again. `joining_store` is the store of a node's replica that waits to be added.
+/// layout, so that it can vote again. `joining_store` is the store of a node's replica that waits to be added. The
+/// `avoided` nodes retain their vote, but get no new one.
 pub(super) fn next_step(
     layout: &Layout,
     members: &[(NodeId, Status)],
     goals: &Goals,
+    avoided: &BTreeSet<NodeId>,
     joining_store: impl Fn(NodeId) -> Option<StoreId>,
 ) -> Option<VoterStep> {
     let is_usable = |id| layout.node(id).is_some_and(is_fit);
@@ -33,7 +36,9 @@ pub(super) fn next_step(
     for &(node, status) in members {
         match status {
             Status::Learner if layout.is_removed(node) => return change(MemberChange::Remove { node }),
-            Status::Promoting { .. } if !is_usable(node) => return change(MemberChange::Demote { node }),
+            Status::Promoting { .. } if !is_usable(node) || avoided.contains(&node) => {
+                return change(MemberChange::Demote { node });
+            }
             Status::Voter | Status::Learner => {}
             _ => return Some(VoterStep::Wait),
         }
@@ -43,15 +48,27 @@ pub(super) fn next_step(
     let (fit, unfit): (Vec<_>, Vec<_>) = voters.partition(|node| is_usable(*node));
     let domains: Vec<_> = fit.iter().filter_map(|id| layout.node(*id)).map(|node| &node.domain).collect();
     let is_member = |id| members.iter().any(|(member, _)| *member == id);
-    let candidates = layout.nodes().filter(|(id, node)| is_fit(node) && !fit.contains(id));
-    let is_crowded = |node: &NodeInfo| !node.domain.is_empty() && domains.contains(&&node.domain);
-    let candidate = candidates.min_by_key(|(id, node)| (is_crowded(node), !is_member(*id), *id));
+    let candidates =
+        layout.nodes().filter(|(id, node)| is_fit(node) && !fit.contains(id) && !avoided.contains(id));
+    let crowd = |node: &NodeInfo| {
+        domains.iter().filter(|domain| !domain.is_empty() && ***domain == node.domain).count()
+    };
+    let candidate = candidates.min_by_key(|(id, node)| (crowd(node), !is_member(*id), *id));
     let wanted = goals.replicas.max(VOTERS_MIN);
     let add = |(node, info): (NodeId, &NodeInfo)| {
         let store = joining_store(node)?;
         change(MemberChange::Add { node, store, address: info.address.as_bytes().to_vec().into() })
     };
-    match candidate.filter(|_| fit.len() < wanted) {
+    // After an outage, a domain has returned without its vote. It gets one, and then the domain with the most loses one.
+    let is_settled = unfit.is_empty() && fit.iter().all(|id| !avoided.contains(id));
+    let crowded = fit.iter().filter_map(|id| Some((crowd(layout.node(*id)?), *id))).max();
+    let crowded = crowded.filter(|(most, _)| is_settled && *most > 1);
+    // An even number of voters survives no more failures than one voter fewer.
+    if let Some((_, node)) = crowded.filter(|_| fit.len() > wanted && fit.len().is_multiple_of(2)) {
+        return change(MemberChange::Demote { node });
+    }
+    let evens_out = |node: &NodeInfo| crowded.is_some_and(|(most, _)| crowd(node) + 1 < most);
+    match candidate.filter(|(_, node)| fit.len() < wanted || evens_out(node)) {
         Some((node, _)) if is_member(node) => change(MemberChange::Promote { node, replaces: None }),
         Some((node, info)) => add((node, info)).or(Some(VoterStep::Invite(node))),
         None => {

@@ -6,8 +6,9 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 
 use super::loads::{Loads, Seat};
+use super::outlook::{Need, Outlook};
 use super::{Goals, Scale, Shortfall, Weight, count};
-use crate::id::GroupId;
+use crate::id::{GroupId, NodeId};
 use crate::sharding::{Change, Layout, MovePhase, Shard};
 
 /// Bounds the work of one plan: each attempt to move may examine all groups. While nothing moves, the first one succeeds.
@@ -16,6 +17,7 @@ const FAILURES_MAX: usize = 32;
 /// The layout as it will be after the moves in flight and the changes planned so far.
 pub(super) struct Placement<'a> {
     goals: &'a Goals,
+    outlook: &'a Outlook,
     scale: Scale,
     loads: Loads,
     /// In ascending order of ids.
@@ -31,6 +33,8 @@ pub(super) struct Placement<'a> {
     /// The moves for which no destination was free.
     failures: usize,
     shortfalls: Vec<Shortfall>,
+    /// The misplaced groups whose shards fit nowhere.
+    unplaced: Vec<GroupId>,
 }
 
 #[derive(Default)]
@@ -53,6 +57,10 @@ struct Group<'a> {
     is_stuck: bool,
     /// The shards that may move.
     shards: Vec<(Weight, &'a Shard)>,
+    /// The bytes of the largest of them. Unlike a weight, this counts no empty slots.
+    max_bytes: u64,
+    /// The full member that its next shard should leave.
+    relieved: Option<Seat>,
 }
 
 /// A position in [`Placement::groups`].
@@ -65,10 +73,11 @@ enum Destination {
 
 /// Reading the layout.
 impl<'a> Placement<'a> {
-    pub(super) fn new(layout: &'a Layout, goals: &'a Goals, scale: Scale) -> Self {
+    pub(super) fn new(layout: &'a Layout, goals: &'a Goals, outlook: &'a Outlook, scale: Scale) -> Self {
         let loads = Loads::new(layout);
         let mut placement = Self {
             goals,
+            outlook,
             scale,
             groups: Vec::new(),
             next_group: layout.next_group(),
@@ -78,6 +87,7 @@ impl<'a> Placement<'a> {
             moves: 0,
             failures: 0,
             shortfalls: Vec::new(),
+            unplaced: Vec::new(),
             loads,
         };
         placement.read_groups(layout);
@@ -90,12 +100,21 @@ impl<'a> Placement<'a> {
         self.loads.mean()
     }
 
+    pub(super) fn lightest_nodes(&self) -> Vec<NodeId> {
+        let accepts = |seat| self.outlook.accepts(self.loads.id(seat), 0, Need::Repair);
+        let mut sizes = (1..=self.goals.replicas.min(self.loads.len())).rev();
+        let mut seats = sizes.find_map(|size| self.loads.lightest(size, accepts)).unwrap_or_default();
+        seats.sort_by_key(|seat| self.led[*seat]);
+        seats.into_iter().map(|seat| self.loads.id(seat)).collect()
+    }
+
     /// Names the shards that may move.
     pub(super) fn offer(&mut self, shards: &[&'a Shard]) {
         let scale = self.scale;
         for run in shards.chunk_by(|shard, next| shard.group == next.group) {
             if let Some(group) = self.group_mut(run[0].group) {
                 group.shards.extend(run.iter().map(|shard| (scale.weigh(shard), *shard)));
+                group.max_bytes = run.iter().map(|shard| shard.weight).fold(group.max_bytes, u64::max);
             }
         }
     }
@@ -122,7 +141,7 @@ impl<'a> Placement<'a> {
                 has_shards: info.shards > 0,
                 is_misplaced: seats.len() < replicas || !self.loads.is_spread(&seats),
                 is_busy: info.moving.is_some(),
-                is_stuck: !is_available || replicas > up,
+                is_stuck: !is_available || replicas > up || self.outlook.blocked.contains(&id),
                 seats,
                 ..Group::default()
             });
@@ -145,7 +164,7 @@ impl<'a> Placement<'a> {
         }
         for shard_move in layout.moves() {
             let parties = || shard_move.from.into_iter().chain([shard_move.to]);
-            if !parties().all(|group| layout.is_available(group)) {
+            if !parties().all(|group| layout.is_available(group) && !self.outlook.blocked.contains(&group)) {
                 // The group that retains the shard may have been freed.
                 parties()
                     .filter(|id| layout.takes_part(*id, shard_move.id))
@@ -186,13 +205,20 @@ impl<'a> Placement<'a> {
 /// Planning.
 impl<'a> Placement<'a> {
     /// Appends its changes, and returns what it cannot achieve.
-    pub(super) fn run(mut self, is_balancing: bool, changes: &mut Vec<Change>) -> Vec<Shortfall> {
+    pub(super) fn run(
+        mut self,
+        is_balancing: bool,
+        changes: &mut Vec<Change>,
+    ) -> (Vec<Shortfall>, Vec<GroupId>) {
         let sources =
             (0..self.groups.len()).filter(|at| self.groups[*at].has_shards && !self.groups[*at].is_stuck);
         let (misplaced, placed): (Vec<_>, Vec<_>) = sources.partition(|at| self.groups[*at].is_misplaced);
+        let crowded: Vec<_> =
+            placed.iter().copied().filter(|at| is_balancing && self.find_relief(*at)).collect();
         // Repairs also balance, so what remains to be balanced is known only after them.
-        if !misplaced.is_empty() {
+        if !misplaced.is_empty() || !crowded.is_empty() {
             self.repair(misplaced, changes);
+            self.repair(crowded, changes);
         } else if is_balancing && self.loads.most_uneven().is_some() {
             self.balance(placed, changes);
         }
@@ -208,7 +234,37 @@ impl<'a> Placement<'a> {
                 changes.extend(self.change_leader(at));
             }
         }
-        self.shortfalls
+        (self.shortfalls, self.unplaced)
+    }
+
+    /// Chooses a full member of the group that other nodes can relieve. Returns whether there is one.
+    fn find_relief(&mut self, source: Position) -> bool {
+        let Group { ref seats, max_bytes, .. } = self.groups[source];
+        let is_full = |seat: &Seat| max_bytes > 0 && self.outlook.is_full(self.loads.id(*seat));
+        let mut full: Vec<_> = seats.iter().copied().filter(is_full).collect();
+        full.sort_by_key(|seat| Reverse(self.loads.surplus(&[*seat])));
+        for seat in full {
+            self.groups[source].relieved = Some(seat);
+            if self.least_cost(source, max_bytes.into()).is_some() {
+                return true;
+            }
+        }
+        self.groups[source].relieved = None;
+        false
+    }
+
+    /// Whether a node may receive a shard of `source` with this weight, once it imports no other one.
+    fn accepts(&self, seat: Seat, source: Position, weight: Weight) -> bool {
+        let group = &self.groups[source];
+        let need = if group.seats.contains(&seat) {
+            Need::Rewrite
+        } else if group.is_misplaced {
+            Need::Repair
+        } else {
+            Need::Balance
+        };
+        let bytes = u64::try_from(weight).unwrap_or(u64::MAX).min(group.max_bytes);
+        group.relieved != Some(seat) && self.outlook.accepts(self.loads.id(seat), bytes, need)
     }
 
     /// The groups that have lost the most replicas come first. Heavy shards come first, while there is the most room for them.
@@ -220,10 +276,11 @@ impl<'a> Placement<'a> {
                 break;
             }
             let heaviest = self.groups[source].shards.iter().max_by_key(|(weight, _)| *weight);
-            if let Some(&(weight, shard)) = heaviest
-                && let Some(least) = self.least_cost(source, weight)
-            {
-                self.try_move(source, shard, least + self.margin(weight), changes);
+            // A group with a full member may have become a destination in this plan.
+            let Some(&(weight, shard)) = heaviest.filter(|_| !self.groups[source].is_busy) else { continue };
+            match self.least_cost(source, weight) {
+                Some(least) => self.try_move(source, shard, least + self.margin(weight), changes),
+                None => self.unplaced.push(shard.group),
             }
         }
     }
@@ -283,8 +340,8 @@ impl<'a> Placement<'a> {
         let Group { seats, replicas, .. } = &self.groups[source];
         let release = self.loads.cost(seats, -weight);
         self.loads.add(seats, -weight);
-        let cost =
-            self.loads.lightest(*replicas, |_| true).map(|best| release + self.loads.cost(&best, weight));
+        let best = self.loads.lightest(*replicas, |seat| self.accepts(seat, source, weight));
+        let cost = best.map(|best| release + self.loads.cost(&best, weight));
         self.loads.add(seats, weight);
         cost
     }
@@ -294,7 +351,7 @@ impl<'a> Placement<'a> {
         let weight = self.scale.weigh(shard);
         let limit = limit - self.loads.cost(&self.groups[source].seats, -weight);
         self.add(source, -weight);
-        let destination = match self.destination(self.groups[source].replicas, weight, limit) {
+        let destination = match self.destination(source, weight, limit) {
             Some(Destination::Existing(at)) => at,
             Some(Destination::New(seats)) => self.create(seats, changes),
             None => {
@@ -313,12 +370,13 @@ impl<'a> Placement<'a> {
         });
     }
 
-    fn destination(&self, replicas: usize, weight: Weight, limit: Weight) -> Option<Destination> {
+    fn destination(&self, source: Position, weight: Weight, limit: Weight) -> Option<Destination> {
+        let replicas = self.groups[source].replicas;
+        let is_free = |seat: Seat| !self.is_importing[seat] && self.accepts(seat, source, weight);
         let is_cheap = |seats: &[Seat]| self.loads.cost(seats, weight) <= limit;
-        let lightest =
-            self.loads.lightest(replicas, |seat| !self.is_importing[seat]).filter(|seats| is_cheap(seats))?;
+        let lightest = self.loads.lightest(replicas, is_free).filter(|seats| is_cheap(seats))?;
         let suitable = self.groups.iter().zip(0..).filter(|(group, _)| {
-            !(group.is_misplaced || group.is_stuck || group.seats.iter().any(|seat| self.is_importing[*seat]))
+            !(group.is_misplaced || group.is_stuck || group.seats.iter().any(|seat| !is_free(*seat)))
                 && group.replicas == replicas
                 && is_cheap(&group.seats)
         });

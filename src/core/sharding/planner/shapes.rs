@@ -42,7 +42,7 @@ pub(super) fn reshape(layout: &Layout, scale: Scale, limit: Weight) -> (Vec<Chan
 }
 
 /// The key that halves the data, or else the slots. A single key or slot has none.
-fn middle(shard: &Shard, scale: Scale) -> Option<Key> {
+pub(super) fn middle(shard: &Shard, scale: Scale) -> Option<Key> {
     let has_much_data = Weight::from(shard.weight) >= scale.weigh_empty(shard);
     shard.middle.clone().filter(|_| has_much_data).or_else(|| {
         let (first, last) = scale.slot_weight.map(|_| shard.range.slots().into_inner())?;

@@ -80,6 +80,7 @@ pub(super) struct Keeper {
 impl Keeper {
     pub(super) fn new(store: GroupStore, core: Arc<Core>) -> Self {
         let free = store.free_bytes();
+        core.budget.measure(&store, free);
         Self {
             used: store.used_bytes(),
             free,
@@ -211,7 +212,7 @@ impl Keeper {
             return Ok(());
         }
         let started = Stopwatch::start();
-        let Core { network, groups, .. } = &*self.core;
+        let Core { network, groups, budget, .. } = &*self.core;
         let mut refusals = self.store.write(&self.batches)?;
         event!(trace, "{} batches written in {:?}", self.batches.len(), started.elapsed());
         #[cfg(feature = "driver-metrics")]
@@ -220,6 +221,7 @@ impl Keeper {
         if self.store.used_bytes().abs_diff(self.used) >= gauge::STEP_BYTES {
             self.free = self.store.free_bytes();
             self.used = self.store.used_bytes();
+            budget.measure(&self.store, self.free);
         }
         let mut calls = Calls::new();
         for (at, (batch, author)) in self.batches.drain(..).zip(self.authors.drain(..)).enumerate() {
@@ -232,6 +234,7 @@ impl Keeper {
                     records.clear();
                     // First, so that the group knows the space before it writes more.
                     running.measure(&self.store, group, self.free);
+                    budget.grant(group, &running, self.census.writers());
                     running.port.inbox.push_written(records, &mut calls);
                 }
                 (Author::Group(running, _), Some(Refusal::Invalid(error))) => fail(&running, error),
@@ -259,7 +262,9 @@ impl Keeper {
         self.free = self.store.free_bytes();
         self.used = self.store.used_bytes();
         let survey = self.census.survey(running.len(), self.free);
+        self.core.budget.measure(&self.store, self.free);
         for (group, it) in running.iter() {
+            self.core.budget.grant(*group, it, self.census.writers());
             it.share.sharers.store(survey.sharers(*group), Ordering::Relaxed);
             it.share.is_paced.store(survey.is_paced, Ordering::Relaxed);
             if survey.is_space_news {

@@ -18,16 +18,22 @@ use crate::driver::stepper::Outlet;
 use crate::driver::{Runtime, lock};
 use crate::id::{GroupId, NodeId};
 use crate::internal::replicated::{CAPABILITIES, Letter, Parcel, Parcels};
-use crate::machine::Origin;
+use crate::machine::{Capabilities, Origin};
 use crate::raft::{Cell, Entry};
 use crate::replicated::{Message, Operation};
 
 /// The limit of messages that a host needs for its own.
 pub(super) const MIN_MESSAGE_BYTES: usize = 64 << 10;
 
+/// The notes that this host can read, beyond the basic ones.
+#[cfg(feature = "sharding")]
+const NOTES: Capabilities = crate::internal::sharding::OPERATIONS;
+#[cfg(not(feature = "sharding"))]
+const NOTES: Capabilities = Capabilities::NONE;
+
 /// All groups have the same type of messages, whatever their state machines are. So one set of capabilities serves them all.
 pub(super) const DIALECT: Dialect<Parcel> =
-    Dialect { capabilities: CAPABILITIES.union(HOST), for_peer: Parcel::for_peer };
+    Dialect { capabilities: CAPABILITIES.union(HOST).union(NOTES), for_peer: Parcel::for_peer };
 
 /// Separates the hosts of one cluster from those of another with the same ids.
 pub(in crate::driver) trait Guard: Send + Sync {

@@ -1,0 +1,89 @@
+//! What a node observes about itself: whether its disk works, and which links are broken.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::Timing;
+use crate::id::{GroupId, NodeId};
+use crate::replicated::allowance::HostSpace;
+use crate::sharding::Epoch;
+use crate::time::Time;
+
+/// How often a node proves its disk by a sync. An idle node would otherwise never notice that the disk hangs.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+/// A link is broken once it was closed in this many report intervals in a row.
+const BROKEN_AFTER: u32 = 2;
+
+/// What a node sends to the leader of the map in each report interval.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct NodeReport {
+    /// The epoch of the node's layout. The space may not reflect later moves.
+    pub epoch: Epoch,
+    /// `None` if no limit is known or enforced.
+    pub space: Option<HostSpace>,
+    pub is_disk_hung: bool,
+    pub unreachable: BTreeSet<NodeId>,
+    /// The groups that the node leads.
+    pub led: BTreeSet<GroupId>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Checkup {
+    synced: Time,
+    /// For each other node, the intervals since its link was last open.
+    closed: BTreeMap<NodeId, u32>,
+    /// Counts the failures of relays, so that they take turns.
+    turn: usize,
+}
+
+impl Checkup {
+    /// The node has just opened its store.
+    pub const fn new(now: Time) -> Self {
+        Self { synced: now, closed: BTreeMap::new(), turn: 0 }
+    }
+
+    pub fn is_probe_due(&self, now: Time) -> bool {
+        now.since(self.synced) >= PROBE_INTERVAL
+    }
+
+    pub const fn on_synced(&mut self, now: Time) {
+        self.synced = now;
+    }
+
+    pub fn is_disk_hung(&self, timing: &Timing, now: Time) -> bool {
+        now.since(self.synced) > timing.stuck_after.saturating_add(2 * PROBE_INTERVAL)
+    }
+
+    /// The disk that a heartbeat names. No release counts a heartbeat without the right one, but each answers it with the layout.
+    pub fn proven_disk(&self, disk: u64, timing: &Timing, now: Time) -> u64 {
+        if self.is_disk_hung(timing, now) { 0 } else { disk }
+    }
+
+    /// Ends a report interval, with each other node and whether its link is open. Returns the nodes behind broken links.
+    pub fn on_links(&mut self, links: impl Iterator<Item = (NodeId, bool)>) -> BTreeSet<NodeId> {
+        let longer = |node| self.closed.get(&node).map_or(1, |intervals| intervals.saturating_add(1));
+        self.closed = links.map(|(node, is_open)| (node, if is_open { 0 } else { longer(node) })).collect();
+        self.closed.keys().copied().filter(|node| self.is_broken(*node)).collect()
+    }
+
+    /// The node that should pass a call on to `leader`. `None` if the call should go directly.
+    pub fn relay(&self, leader: NodeId, can_relay: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+        if !self.is_broken(leader) {
+            return None;
+        }
+        let open = self.closed.iter().filter(|(_, intervals)| **intervals == 0).map(|(node, _)| *node);
+        let relays: Vec<_> = open.filter(|node| can_relay(*node)).collect();
+        relays.get(self.turn.checked_rem(relays.len())?).copied()
+    }
+
+    pub const fn on_relay_failed(&mut self) {
+        self.turn = self.turn.wrapping_add(1);
+    }
+
+    fn is_broken(&self, node: NodeId) -> bool {
+        self.closed.get(&node).is_some_and(|intervals| *intervals >= BROKEN_AFTER)
+    }
+}

@@ -1,0 +1,156 @@
+//! Partial failures (gray failures), as the leader of the map infers them: broken links, nodes that come and go, groups without a
+//! leader, and full disks. Safety depends on none of these judgements.
+//!
+//! Such a node is never marked as down. It may still complete the majority of a group, which needs it to move its shards away.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::{Hindrance, NodeReport, Timing};
+use crate::id::{GroupId, NodeId};
+use crate::replicated::allowance::HostSpace;
+use crate::sharding::{Goals, GroupInfo, Layout};
+
+/// The longest probation, in multiples of `stuck_after`.
+const PROBATION_MAX: u32 = 3;
+/// Space is ample while half of it is free, and holds this many shards of the largest size.
+const AMPLE_SHARDS: u64 = 16;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Diagnosis {
+    /// The last report of each node, and its age.
+    reports: BTreeMap<NodeId, (NodeReport, Duration)>,
+    records: BTreeMap<NodeId, Record>,
+    /// The pairs of running nodes of which the first cannot reach the second.
+    broken: BTreeSet<(NodeId, NodeId)>,
+    /// For how long each group has had no leader.
+    leaderless: BTreeMap<GroupId, Duration>,
+}
+
+/// The recent failures of a node. It ends once the node has worked for the longest probation.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+struct Record {
+    /// The sum of their durations.
+    failed: Duration,
+    /// The time since the last one.
+    sound: Duration,
+}
+
+impl Diagnosis {
+    pub(super) fn on_report(&mut self, node: NodeId, report: NodeReport) {
+        self.reports.insert(node, (report, Duration::ZERO));
+    }
+
+    /// One heartbeat interval has passed. `silent` includes the nodes that are down.
+    pub(super) fn on_tick(&mut self, layout: &Layout, silent: &[NodeId], timing: &Timing) {
+        let interval = timing.heartbeat_interval;
+        self.reports.retain(|node, (_, age)| {
+            *age = age.saturating_add(interval);
+            *age <= timing.lease() && layout.node(*node).is_some()
+        });
+        let runs = |node: &NodeId| layout.node(*node).is_some() && !silent.contains(node);
+        let links =
+            self.reports.iter().flat_map(|(from, (it, _))| it.unreachable.iter().map(|to| (*from, *to)));
+        self.broken = links.filter(|(from, to)| runs(from) && runs(to)).collect();
+
+        let longer =
+            |group| self.leaderless.get(&group).copied().unwrap_or_default().saturating_add(interval);
+        let leaderless = layout.groups().filter(|(id, group)| !self.may_have_leader(*id, group, silent));
+        self.leaderless = leaderless.map(|(id, _)| (id, longer(id))).collect();
+
+        let mut failing = self.culprits();
+        failing.extend(silent);
+        self.update_records(layout, &failing, timing);
+    }
+
+    /// The nodes that receive no shards. Each must work for as long as it has failed.
+    pub(super) fn on_probation(&self) -> impl Iterator<Item = NodeId> {
+        self.records.iter().filter(|(_, record)| record.sound < record.failed).map(|(node, _)| *node)
+    }
+
+    /// The nodes whose failures add up to more than `delay`.
+    pub(super) fn unreliable(&self, delay: Duration) -> impl Iterator<Item = NodeId> {
+        self.records.iter().filter(move |(_, record)| record.failed > delay).map(|(node, _)| *node)
+    }
+
+    /// The groups that have had no leader for `stuck_after`.
+    pub(super) fn leaderless(&self, timing: &Timing) -> impl Iterator<Item = GroupId> {
+        let patience = timing.stuck_after.max(timing.lease());
+        self.leaderless.iter().filter(move |(_, time)| **time > patience).map(|(group, _)| *group)
+    }
+
+    /// The disks whose space is not ample, less the shards that may have arrived since their report.
+    pub(super) fn spaces(&self, layout: &Layout, goals: &Goals) -> BTreeMap<NodeId, HostSpace> {
+        let ample = goals.max_shard_weight.saturating_mul(AMPLE_SHARDS);
+        let estimate = |node: NodeId, report: &NodeReport| {
+            let mut space = report.space.filter(|space| space.room < ample.max(space.capacity / 2))?;
+            let groups = layout.groups().filter(|(_, group)| group.members.contains(&node));
+            let shards = groups.flat_map(|(id, _)| layout.shards_of(id));
+            for shard in shards.filter(|shard| shard.epoch > report.epoch) {
+                space.room = space.room.saturating_sub(shard.weight);
+                space.move_room = space.move_room.saturating_sub(shard.weight);
+            }
+            Some((node, space))
+        };
+        self.reports.iter().filter_map(|(node, (report, _))| estimate(*node, report)).collect()
+    }
+
+    /// The faults of disks and links.
+    pub(super) fn hindrances(&self) -> Vec<Hindrance> {
+        let pairs: BTreeSet<_> = self.broken.iter().map(|&(from, to)| (from.min(to), from.max(to))).collect();
+        let disks = self.reports.iter().filter_map(|(&node, (report, _))| match report.space {
+            _ if report.is_disk_hung => Some(Hindrance::HungDisk(node)),
+            Some(space) if space.is_full => Some(Hindrance::DiskFull(node)),
+            Some(space) if space.room <= space.capacity / 3 => Some(Hindrance::LowSpace(node)),
+            _ => None,
+        });
+        disks.chain(pairs.into_iter().map(|(one, other)| Hindrance::BrokenLink(one, other))).collect()
+    }
+
+    /// A member that sends no reports may lead: it runs an earlier release.
+    fn may_have_leader(&self, id: GroupId, group: &GroupInfo, silent: &[NodeId]) -> bool {
+        let running = || group.members.iter().filter(|node| !silent.contains(node));
+        running().count() > group.members.len() / 2
+            && running().any(|node| self.reports.get(node).is_none_or(|(report, _)| report.led.contains(&id)))
+    }
+
+    /// Few nodes without which no link is broken. The choice does not depend on the leader, so a new one moves no further data.
+    fn culprits(&self) -> BTreeSet<NodeId> {
+        let mut links = self.broken.clone();
+        let mut culprits = BTreeSet::new();
+        loop {
+            let mut complaints = BTreeMap::<NodeId, usize>::new();
+            for (_, to) in &links {
+                *complaints.entry(*to).or_default() += 1;
+            }
+            let Some((worst, _)) = complaints.into_iter().max_by_key(|(node, count)| (*count, *node)) else {
+                return culprits;
+            };
+            links.retain(|(from, to)| *from != worst && *to != worst);
+            culprits.insert(worst);
+        }
+    }
+
+    fn update_records(&mut self, layout: &Layout, failing: &BTreeSet<NodeId>, timing: &Timing) {
+        let interval = timing.heartbeat_interval;
+        let longest = timing.stuck_after.saturating_mul(PROBATION_MAX).min(timing.repair_delay(layout));
+        for node in failing {
+            self.records.entry(*node).or_default();
+        }
+        self.records.retain(|id, record| {
+            let Some(node) = layout.node(*id).filter(|_| !layout.is_in_maintenance(*id)) else {
+                return false;
+            };
+            if node.is_down {
+                // If it returns, it retains the replicas that it still has.
+                *record = Record { failed: longest / 2, sound: Duration::ZERO };
+            } else if failing.contains(id) {
+                *record = Record { failed: record.failed.saturating_add(interval), sound: Duration::ZERO };
+            } else {
+                record.sound = record.sound.saturating_add(interval);
+            }
+            record.sound < longest
+        });
+    }
+}

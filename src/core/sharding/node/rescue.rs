@@ -1,0 +1,346 @@
+//! Disaster recovery: the shards of a [lost](Layout::is_lost) group leave it by ordinary moves, for which a copy in memory stands
+//! in as the source. The copy comes from a survivor or from a backup, or is empty.
+//!
+//! So the rules of a move hold. A key is unavailable until its whole shard has arrived, values are converted, and a rescue that was
+//! interrupted can be repeated. A cluster that is founded for a restore begins with all keys in one lost group.
+
+use alloc::vec;
+use alloc::vec::Vec;
+use core::fmt;
+use core::time::Duration;
+
+use crate::id::{GroupId, NodeId};
+use crate::raft::Index;
+use crate::replicated::StateMachine;
+use crate::sharding::arrival::ARRIVAL_LEVEL;
+use crate::sharding::keyed::measure_shard;
+use crate::sharding::member::Role;
+use crate::sharding::sessions::Sessions;
+use crate::sharding::source::Source;
+use crate::sharding::step::{Action, Reply};
+use crate::sharding::{
+    Change, Epoch, Group, KeyRange, Keyed, Layout, MoveId, MovePhase, MoverCall, NodeInfo, Obstacle,
+    Partitioning, Shard, ShardMove, Step, StepReply,
+};
+
+/// The only member of the first group of a cluster that is founded for a restore. No such node ever runs.
+pub(super) const PLACEHOLDER: NodeId = NodeId(u64::MAX);
+/// A rescue fails after this many moves in a row that have rescued nothing.
+const RUNS_MAX: u32 = 6;
+/// It also fails after this many such steps of any kind.
+const STEPS_MAX: u32 = 64;
+/// The least jump of the indices. A group needs weeks for so many entries.
+const LEAST_JUMP: u64 = 1 << 40;
+
+/// Whether the cluster was founded for a restore that has not ended.
+pub fn awaits_restore(layout: &Layout) -> bool {
+    layout.node(PLACEHOLDER).is_some_and(|node| node.address.is_empty())
+}
+
+/// The next change toward a layout in which all keys are lost.
+pub(super) fn found_for_restore(layout: &Layout, partitioning: Partitioning) -> Change {
+    if !awaits_restore(layout) {
+        let node = NodeInfo { is_down: true, is_draining: true, ..NodeInfo::new("") };
+        return Change::AddNode { id: PLACEHOLDER, node };
+    }
+    match layout.groups().next() {
+        None => Change::CreateGroup { id: layout.next_group(), members: vec![PLACEHOLDER] },
+        Some((group, _)) => Change::Found { partitioning, groups: vec![group] },
+    }
+}
+
+/// Moves the lost keys of one copy into a new group. Pause the planner, and do what [`next`](Self::next) returns.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Rescue<S> {
+    copy: Group<S>,
+    /// The ranges of the copy that may still be lost. The next one is the last.
+    wanted: Vec<KeyRange>,
+    /// The group to rescue. `None` means any lost one.
+    only: Option<GroupId>,
+    is_survivor: bool,
+    destination: Option<GroupId>,
+    /// The last move that this rescue has begun. Any other may have delivered chunks of another copy.
+    own: Option<(MoveId, KeyRange)>,
+    /// The range whose size the map has learned last.
+    reported: Option<KeyRange>,
+    /// The steps and the moves since the last rescued shard.
+    steps: u32,
+    runs: u32,
+    obstacle: Option<Obstacle>,
+    rescued: Rescued,
+}
+
+/// What a [`Rescue`] needs next.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum RescueStep {
+    /// Submit this change. If the map accepts it, call [`Rescue::on_changed`].
+    Change(Change),
+    /// Run a mover, whose calls go to [`Rescue::answer`] first. Then call [`Rescue::on_run`].
+    Run(ShardMove),
+    Done(Rescued),
+}
+
+/// The result of a restore or a recovery of shards. `Display` gives the report for the operator.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+#[must_use = "it says which keys are still lost"]
+pub struct Rescued {
+    /// The shards that this call has made available.
+    pub shards: u64,
+    /// Their keys, by [`Keyed::measure`].
+    pub keys: u64,
+    /// The groups that are still lost, with the number of their shards.
+    pub lost: Vec<(GroupId, u64)>,
+}
+
+impl<S: Keyed> Rescue<S> {
+    /// Rescues what a surviving replica of `group` has.
+    pub fn from_survivor(group: GroupId, copy: Group<S>, unix_time: Duration) -> Self {
+        let rescue = Self::new(copy, unix_time);
+        Self {
+            wanted: rescue.copy.owned().cloned().collect(),
+            only: Some(group),
+            is_survivor: true,
+            ..rescue
+        }
+    }
+
+    /// Rescues the `shards` of a section of a backup. The error is a copy that lacks one of them.
+    pub fn from_backup(
+        shards: Vec<KeyRange>,
+        mut copy: Group<S>,
+        is_of_this_cluster: bool,
+        unix_time: Duration,
+    ) -> Result<Self, Obstacle> {
+        // Another cluster issues other ids, which the old sessions could mask or expire.
+        if !is_of_this_cluster {
+            copy.member.sessions = Sessions::default();
+        }
+        let rescue = Self { wanted: shards, ..Self::new(copy, unix_time) };
+        let is_whole = rescue.wanted.iter().all(|shard| rescue.copy.member.owned.covers(shard));
+        is_whole.then_some(rescue).ok_or(Obstacle::Conflict)
+    }
+
+    /// Makes the shards of `group` available without their keys.
+    pub fn giving_up(group: GroupId, empty: S, unix_time: Duration) -> Self {
+        Self { wanted: vec![KeyRange::all()], only: Some(group), ..Self::new(Group::new(empty), unix_time) }
+    }
+
+    fn new(mut copy: Group<S>, unix_time: Duration) -> Self {
+        // A whole import is as good as an owned range. The layout decides whether it is needed.
+        if copy.member.whole_import().is_some() {
+            let serve = Step { id: copy.member.head.last_move, action: Action::Serve };
+            copy.member.step(serve, &mut copy.state);
+        }
+        copy.member.head.role = Role::Idle;
+        copy.member.level = copy.member.level.max(ARRIVAL_LEVEL);
+        // The lost writes have used indices, which clients may hold as revisions.
+        let seen = copy.member.head.index;
+        let micros = u64::try_from(unix_time.as_micros()).unwrap_or(0);
+        copy.index_jumped(seen, Index(micros.max(seen.0.saturating_add(LEAST_JUMP))));
+        Self {
+            copy,
+            wanted: Vec::new(),
+            only: None,
+            is_survivor: false,
+            destination: None,
+            own: None,
+            reported: None,
+            steps: 0,
+            runs: 0,
+            obstacle: None,
+            rescued: Rescued::default(),
+        }
+    }
+
+    /// The next step, for a layout from a linearizable read. `lightest` are the members for a new group.
+    pub fn next(&mut self, layout: &Layout, lightest: &[NodeId]) -> Result<RescueStep, Obstacle> {
+        self.account(layout);
+        self.steps = self.steps.saturating_add(1);
+        if self.runs >= RUNS_MAX || self.steps > STEPS_MAX {
+            return Err(self.obstacle.unwrap_or(Obstacle::NoAnswer));
+        }
+        let lost = self.next_lost(layout);
+        // A group takes part in one move at a time, so its last move must end first.
+        let group =
+            lost.as_ref().map(|(shard, _)| shard.group).or(self.only).filter(|it| layout.is_lost(*it));
+        if let Some(task) = group.and_then(|group| layout.shard_move(layout.group(group)?.moving?)) {
+            return Ok(self.continue_move(task));
+        }
+        let Some((shard, range)) = lost else {
+            return Ok(RescueStep::Done(self.rescued.clone().in_view_of(layout)));
+        };
+        self.prepare_move(layout, shard, range, lightest).map(RescueStep::Change)
+    }
+
+    /// The map has accepted `change` at this `epoch`.
+    pub fn on_changed(&mut self, change: Change, epoch: Epoch) {
+        match change {
+            Change::CreateGroup { id, .. } => self.destination = Some(id),
+            Change::Move { range, .. } => self.own = Some((MoveId(epoch.0), range)),
+            _ => {}
+        }
+    }
+
+    /// A mover has ended, or was abandoned.
+    pub fn on_run(&mut self, obstacle: Option<Obstacle>) {
+        self.runs = self.runs.saturating_add(1);
+        self.obstacle = obstacle.or(self.obstacle);
+    }
+
+    /// The reply to a call of the mover of `task`, if the call is for a lost group. `layout` is the one from which `task` comes.
+    pub fn answer(&mut self, task: &ShardMove, call: &MoverCall, layout: &Layout) -> Option<StepReply> {
+        let is_own = self.is_own(task);
+        let reply = match call {
+            // The mover has stopped copying for good, for example because the source of a missed move has dropped the shard.
+            MoverCall::Map(Change::Undo(_)) => {
+                self.copy.member.head.role = Role::Idle;
+                return None;
+            }
+            MoverCall::Map(_) => return None,
+            MoverCall::Write(group, _) | MoverCall::Read(group, _) if !layout.is_lost(*group) => return None,
+            MoverCall::Write(group, step) if *group == task.to && !is_own => self.import(task, step.clone()),
+            MoverCall::Write(group, step) if Some(*group) == task.from && is_own => self.offer(step.clone()),
+            MoverCall::Read(_, export) if is_own => self.copy.member.export(export, &self.copy.state),
+            // A lost group has nothing to resume or to drop.
+            _ => Reply::Ended,
+        };
+        Some(StepReply(reply))
+    }
+
+    fn is_own(&self, task: &ShardMove) -> bool {
+        self.own.as_ref().is_some_and(|(id, _)| *id == task.id)
+    }
+
+    /// Counts the shard of the last move, once that is decided.
+    fn account(&mut self, layout: &Layout) {
+        let is_copying = |id| layout.shard_move(id).is_some_and(|it| it.phase == MovePhase::Copying);
+        let Some((_, range)) = self.own.take_if(|(id, _)| !is_copying(*id)) else { return };
+        if layout.shard(&range.start).is_some_and(|shard| layout.is_lost(shard.group)) {
+            self.destination = None;
+            return;
+        }
+        self.rescued.shards = self.rescued.shards.saturating_add(1);
+        self.rescued.keys = self.rescued.keys.saturating_add(self.copy.state.measure(&range).keys);
+        self.steps = 0;
+        self.runs = 0;
+    }
+
+    /// A lost shard, and the part of it that the copy has.
+    fn next_lost<'a>(&mut self, layout: &'a Layout) -> Option<(&'a Shard, KeyRange)> {
+        let is_meant = |group| self.only.is_none_or(|only| only == group) && layout.is_lost(group);
+        while let Some(wanted) = self.wanted.last().cloned() {
+            let shards = layout.shards.starting_at(&layout.shard(&wanted.start)?.range.start);
+            let mut parts = shards.map_while(|(_, shard)| Some((shard, shard.range.intersection(&wanted)?)));
+            if let Some(lost) = parts.find(|(shard, _)| is_meant(shard.group)) {
+                return Some(lost);
+            }
+            self.wanted.pop();
+        }
+        None
+    }
+
+    fn continue_move(&self, task: &ShardMove) -> RescueStep {
+        let has_missed =
+            self.is_survivor && self.only == Some(task.to) && self.copy.member.owned.can_add(&task.range);
+        match task.phase {
+            MovePhase::Copying if !self.is_own(task) => RescueStep::Change(Change::Undo(task.id)),
+            // The source may have the only copy of a shard that it has given to the lost group. Fetch it before the source drops it.
+            MovePhase::Complete(_) if has_missed && task.from.is_some() => {
+                RescueStep::Run(ShardMove { phase: MovePhase::Copying, ..task.clone() })
+            }
+            _ => RescueStep::Run(task.clone()),
+        }
+    }
+
+    /// The next change toward a move of `range`, which lies in `shard`.
+    fn prepare_move(
+        &mut self,
+        layout: &Layout,
+        shard: &Shard,
+        range: KeyRange,
+        lightest: &[NodeId],
+    ) -> Result<Change, Obstacle> {
+        if range.start != shard.range.start {
+            return Ok(Change::Split { at: range.start });
+        }
+        if let Some(at) = range.end.clone().filter(|_| range.end != shard.range.end) {
+            return Ok(Change::Split { at });
+        }
+        // With the sizes, the next new group gets other nodes.
+        if self.reported.replace(range.clone()).as_ref() != Some(&range) {
+            let measure = measure_shard(&self.copy.state, &range);
+            return Ok(Change::Report { group: shard.group, shards: vec![(range, measure)] });
+        }
+        let is_idle = |id: &GroupId| {
+            layout.is_available(*id) && layout.group(*id).is_some_and(|it| it.moving.is_none())
+        };
+        match self.destination.filter(is_idle) {
+            Some(to) => Ok(Change::Move { range, from: shard.group, to }),
+            None if lightest.is_empty() => Err(Obstacle::DestinationDown),
+            None => Ok(Change::CreateGroup { id: layout.next_group(), members: lightest.into() }),
+        }
+    }
+
+    /// The copy acts as the source. It retains its keys, since a move may be undone.
+    fn offer(&mut self, step: Step) -> Reply {
+        let Group { member, state } = &mut self.copy;
+        match step.action {
+            Action::Offer(range) => {
+                member.head.last_move = step.id;
+                member.head.role = Role::Source(Source::new(range, member.head.limits.max_backlog));
+                Reply::Done
+            }
+            Action::CatchUp { .. } => member.step(step, state),
+            _ => Reply::Ended,
+        }
+    }
+
+    /// The copy acts as the destination of a move that it has missed.
+    fn import(&mut self, task: &ShardMove, step: Step) -> Reply {
+        let copy = &mut self.copy;
+        match &step.action {
+            Action::Accept(range) => {
+                copy.member.unpark(&mut copy.state);
+                copy.state.drop_range(range, usize::MAX);
+                copy.member.head.role = Role::Idle;
+                copy.member.head.last_move = MoveId(0);
+            }
+            Action::Import(piece) if piece.version > copy.member.version && piece.version <= S::VERSION => {
+                copy.set_version(piece.version);
+            }
+            Action::Import(_) => {}
+            Action::Serve if copy.member.whole_import() == Some(&task.range) => {
+                self.wanted.push(task.range.clone())
+            }
+            // A call has failed, and the mover has learned the decision. The source must retain the shard for the next mover.
+            Action::Serve if copy.member.imported_range().is_some() => return Reply::Outdated,
+            _ => return Reply::Ended,
+        }
+        copy.member.step(step, &mut copy.state)
+    }
+}
+
+impl Rescued {
+    fn in_view_of(self, layout: &Layout) -> Self {
+        let lost = layout.groups().filter(|(id, group)| group.shards > 0 && layout.is_lost(*id));
+        Self { lost: lost.map(|(id, group)| (id, group.shards)).collect(), ..self }
+    }
+}
+
+impl fmt::Display for Rescued {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{} shards with {} keys are available again. Writes that their copy lacked are lost.",
+            self.shards, self.keys
+        )?;
+        for (group, shards) in &self.lost {
+            write!(
+                f,
+                "\n{shards} shards of {group} are still lost: recover them at a survivor, restore a backup, or give them up."
+            )?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,188 @@
+//! A backup of a running cluster: the node that writes it, and the nodes that lend it their snapshots. A [`Cut`] decides whether
+//! those belong together.
+
+use core::future::ready;
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::backup_file::{self, Writer};
+use super::pause::{Pause, Renewal};
+use super::shared::Shared;
+use super::{Node, RecoveryError, ShardBackup, Sharded};
+use crate::driver::lock;
+use crate::driver::monitor::block_on;
+use crate::driver::runtime::{random, reached};
+use crate::id::{GroupId, NodeId};
+use crate::internal::replicated::{bytes_of, wrap_bytes};
+use crate::internal::sharding::{
+    Answer, BackupCall, BackupHeader, Block, Call, Cut, Failure, Outcome, Spool,
+};
+use crate::sharding::Layout;
+
+/// How often a backup takes its snapshots. Each move that was under way at its start can spoil one attempt.
+const CUTS_MAX: usize = 16;
+/// How often a backup asks for the same bytes.
+const FETCHES_MAX: usize = 3;
+
+/// Backups. These calls block: on tokio, use `spawn_blocking`.
+impl<S: Sharded> Node<S> {
+    /// Writes a backup of all shards to the new file `path`, at any node. The file appears once it is complete and durable.
+    ///
+    /// It holds each key once, with every write that was acknowledged before the call. It is **no single point in time**: each group
+    /// takes its snapshot by itself. Moves pause until all have done so. Writes go on.
+    ///
+    /// # Errors
+    /// [`RecoveryError`], also if `path` exists, or if a node stops before it has sent its snapshots.
+    pub fn backup(&self, path: impl AsRef<Path>) -> Result<ShardBackup, RecoveryError> {
+        backup_file::create(path.as_ref(), &|file| back_up(self.shared(), S::APPLICATION, file))
+    }
+
+    /// As [`backup`](Self::backup), to any writer. The caller makes the bytes durable.
+    ///
+    /// # Errors
+    /// [`RecoveryError`]. What was written until then is no valid backup.
+    pub fn backup_to(&self, mut output: impl Write) -> Result<ShardBackup, RecoveryError> {
+        back_up(self.shared(), S::APPLICATION, &mut output)
+    }
+}
+
+fn back_up(
+    shared: &Arc<Shared>,
+    application: &str,
+    output: &mut dyn Write,
+) -> Result<ShardBackup, RecoveryError> {
+    let unix_seconds = shared.executor.runtime().wall_time().as_secs();
+    let (cut, snapshots) = block_on(take_snapshots(shared))?;
+    let header = BackupHeader {
+        cluster: shared.host.config().raft.cluster,
+        identity: shared.link.border.gate().affiliation().identity,
+        application: application.to_owned(),
+        partitioning: shared.profile.partitioning,
+        unix_seconds,
+    };
+    let mut writer = Writer::begin(output, header)?;
+    for (group, shards) in cut.sections() {
+        writer.add(&Block::Section(shards))?;
+        let mut offset = 0;
+        loop {
+            let bytes = block_on(snapshots.fetch(group, offset)).ok_or(RecoveryError::NoSnapshot(group))?;
+            if bytes.is_empty() {
+                break;
+            }
+            offset += bytes.len() as u64;
+            writer.add(&Block::Data(bytes))?;
+        }
+    }
+    writer.finish()
+}
+
+async fn take_snapshots(shared: &Arc<Shared>) -> Result<(Cut, Snapshots), RecoveryError> {
+    let pause = Pause::new(shared)?;
+    for _ in 0..CUTS_MAX {
+        let (layout, cut) = await_cut(&pause).await?;
+        let snapshots = Snapshots::take(shared, &layout, &cut).await;
+        // A change may also explain a failure: the group may be retired.
+        let (later, _) = pause.layout().await?;
+        if cut.holds(&later) {
+            return Ok((cut, snapshots?));
+        }
+        reached("sharding: a move spoils the snapshots of a backup");
+    }
+    Err(RecoveryError::Unsettled)
+}
+
+async fn await_cut(pause: &Pause) -> Result<(Arc<Layout>, Cut), RecoveryError> {
+    let shared = &pause.shared;
+    pause.layout().await?;
+    let settled = shared.layout_with(|layout| Cut::new(layout).is_ok());
+    let layout = shared.executor.timeout(shared.timing.request_timeout, settled).await;
+    let layout = layout.transpose()?.unwrap_or_else(|| shared.layout());
+    let cut = Cut::new(&layout).map_err(RecoveryError::NoSnapshot)?;
+    Ok((layout, cut))
+}
+
+/// The snapshots of one attempt. Their nodes release them when this is dropped.
+struct Snapshots {
+    shared: Arc<Shared>,
+    id: u64,
+    holders: BTreeMap<GroupId, NodeId>,
+    _renewal: Renewal,
+}
+
+impl Snapshots {
+    async fn take(shared: &Arc<Shared>, layout: &Layout, cut: &Cut) -> Result<Self, RecoveryError> {
+        let id = random();
+        let renewal = Renewal::start(shared, move |shared| {
+            notify_all(&shared, id, &BackupCall::Renew);
+            ready(())
+        });
+        let mut snapshots =
+            Self { shared: Arc::clone(shared), id, holders: BTreeMap::new(), _renewal: renewal };
+        for group in cut.sections().into_keys() {
+            let holder = snapshots.capture(layout, group).await?;
+            snapshots.holders.insert(group, holder);
+        }
+        Ok(snapshots)
+    }
+
+    async fn capture(&self, layout: &Layout, group: GroupId) -> Result<NodeId, RecoveryError> {
+        let members = lock(&self.shared.contacts).members(layout, group);
+        for node in members.into_iter().filter(|_| !layout.is_lost(group)) {
+            if let Ok(Answer::Captured(result)) = self.call(node, BackupCall::Capture(group)).await {
+                return result.map(|()| node).map_err(RecoveryError::Obstructed);
+            }
+        }
+        Err(RecoveryError::NoSnapshot(group))
+    }
+
+    async fn fetch(&self, group: GroupId, offset: u64) -> Option<Vec<u8>> {
+        let holder = *self.holders.get(&group)?;
+        for _ in 0..FETCHES_MAX {
+            if let Ok(Answer::Encoded(bytes)) = self.call(holder, BackupCall::Fetch(group, offset)).await {
+                return Some(bytes_of(&bytes).to_vec());
+            }
+        }
+        None
+    }
+
+    async fn call(&self, node: NodeId, call: BackupCall) -> Outcome {
+        self.shared.call(node, Call::Backup(self.id, call), self.shared.timing.request_timeout).await
+    }
+}
+
+impl Drop for Snapshots {
+    fn drop(&mut self) {
+        notify_all(&self.shared, self.id, &BackupCall::End);
+    }
+}
+
+fn notify_all(shared: &Shared, id: u64, call: &BackupCall) {
+    for (node, _) in shared.layout().nodes().filter(|(node, _)| shared.has_operations(*node)) {
+        shared.link.notify(node, Call::Backup(id, call.clone()));
+    }
+}
+
+/// Serves the backup with this `id`.
+pub(super) async fn serve(shared: Arc<Shared>, id: u64, call: BackupCall) -> Outcome {
+    let now = || shared.executor.now();
+    match call {
+        BackupCall::Capture(group) => {
+            let captured = shared.replica(group).ok_or(Failure::ABSENT)?.capture().await?;
+            let retain = |bytes| lock(&shared.captures).insert(id, group, (Spool::default(), bytes), now());
+            return Ok(Answer::Captured(captured.map(retain)));
+        }
+        BackupCall::Fetch(group, offset) => {
+            let mut captures = lock(&shared.captures);
+            let (spool, encode) =
+                captures.renew(id, now()).and_then(|it| it.get_mut(&group)).ok_or(Failure::ABSENT)?;
+            let limit = shared.link.message_bytes as usize / 2;
+            let bytes = spool.fetch(offset, limit, encode).ok_or(Failure::AnswerNotSent)?;
+            return Ok(Answer::Encoded(wrap_bytes(bytes.into())));
+        }
+        BackupCall::Renew => _ = lock(&shared.captures).renew(id, now()),
+        BackupCall::End => lock(&shared.captures).end(id),
+    }
+    Ok(Answer::Noted)
+}

@@ -1,0 +1,115 @@
+//! Why a backup, a restore or a recovery of shards has failed.
+
+use core::fmt;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use super::Error;
+use crate::driver::service::BackupError;
+use crate::id::{ClusterId, GroupId, NodeId};
+use crate::replicated::backup::BackupFault;
+use crate::sharding::{Obstacle, Partitioning};
+
+/// Why a backup, a restore or a recovery of shards has failed. Each may be repeated. Shards that were rescued remain so.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum RecoveryError {
+    /// A request to the map has failed.
+    Map(Error),
+    /// A file or a store cannot be read or written, or does not fit the state machine.
+    Data(BackupError),
+    /// No replica of this group has delivered a current snapshot.
+    NoSnapshot(GroupId),
+    /// Shards have changed during each attempt of the backup.
+    Unsettled,
+    /// The shards cannot move, so they cannot be restored either.
+    Obstructed(Obstacle),
+    /// The group is not [lost](crate::sharding::Layout::is_lost).
+    NotLost(GroupId),
+    /// No group is lost, so there is nothing to restore.
+    NothingLost,
+    /// This node has no replica of the group. These members of it are not down.
+    NoReplica(GroupId, Vec<NodeId>),
+    /// The new cluster has the id of the old one.
+    SameCluster(ClusterId),
+    /// The data has this kind of keys, and the state machine has another.
+    OtherPartitioning(Partitioning),
+    /// The store in this directory belongs to another cluster than the first one.
+    OtherCluster(PathBuf),
+}
+
+impl RecoveryError {
+    /// Names the file in an error of the operating system.
+    pub(super) fn at(self, path: &Path) -> Self {
+        if let Self::Data(error) = self { Self::Data(error.at(path)) } else { self }
+    }
+}
+
+impl fmt::Display for RecoveryError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Map(error) => write!(f, "the shard map: {error}"),
+            Self::Data(error) => error.fmt(f),
+            Self::NoSnapshot(group) => write!(
+                f,
+                "no replica of {group} has delivered a snapshot: repeat the backup once the group has a leader, and all nodes \
+                 run this release"
+            ),
+            Self::Unsettled => f.write_str("shards have changed during each attempt: stop arranging them, and repeat the backup"),
+            Self::Obstructed(obstacle) => write!(f, "a restore moves shards, but {obstacle}"),
+            Self::NotLost(group) => write!(
+                f,
+                "{group} is not lost: if a majority of its disks is gone, stop those nodes for good, and remove them first"
+            ),
+            Self::NothingLost => f.write_str(
+                "no group is lost, and a restore replaces no live keys: remove the lost nodes first, or start the founders of a \
+                 new cluster as restoring",
+            ),
+            Self::NoReplica(group, survivors) => match survivors.first() {
+                Some(node) => write!(f, "this node has no replica of {group}: recover it at {node}"),
+                None => write!(f, "no member of {group} runs: restore a backup, or give the group up"),
+            },
+            Self::SameCluster(cluster) => write!(f, "cluster is {cluster}, as in the backup: found the new one with another id"),
+            Self::OtherPartitioning(found) => {
+                write!(f, "the data has the PARTITIONING {found:?}: use the state machine that wrote it")
+            }
+            Self::OtherCluster(path) => {
+                write!(f, "{} belongs to another cluster than the first directory: omit one of them", path.display())
+            }
+        }
+    }
+}
+
+impl core::error::Error for RecoveryError {
+    fn source(&self) -> Option<&(dyn core::error::Error + 'static)> {
+        match self {
+            Self::Map(error) => Some(error),
+            Self::Data(error) => error.source(),
+            _ => None,
+        }
+    }
+}
+
+impl From<Error> for RecoveryError {
+    fn from(error: Error) -> Self {
+        Self::Map(error)
+    }
+}
+
+impl From<BackupError> for RecoveryError {
+    fn from(error: BackupError) -> Self {
+        Self::Data(error)
+    }
+}
+
+impl From<BackupFault> for RecoveryError {
+    fn from(fault: BackupFault) -> Self {
+        Self::Data(fault.into())
+    }
+}
+
+impl From<io::Error> for RecoveryError {
+    fn from(error: io::Error) -> Self {
+        Self::Data(error.into())
+    }
+}

@@ -1,0 +1,170 @@
+//! Backups under faults and moves, and their restore into a new cluster.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use quorate::driver::service::BackupError;
+use quorate::driver::sharding::{Hindrance, Node, RecoveryError, Setup, verify_backup};
+use quorate::id::ClusterId;
+use quorate::sharding::Obstacle;
+use quorate::testing::simulation::{FaultMix, Sim, SimNode, Simulation};
+
+use super::fixture::{Fixture, Load, Member, launch, long_scenario};
+use super::history::{History, Method};
+use super::journals::{ALARM, Journal, Journals, Name, key};
+
+const NAMES: [Name; 6] = [20, 60, 100, 140, 180, 220];
+const NEW_CLUSTER: ClusterId = ClusterId(2);
+const PAUSE: Duration = Duration::from_millis(400);
+
+/// Runs a call that blocks in a task of its own, so that the clients of the test go on.
+async fn blocking<T: Send + std::fmt::Debug + 'static>(
+    sim: Sim,
+    node: &Node<Journals>,
+    call: impl FnOnce(Node<Journals>) -> Result<T, RecoveryError> + Send + 'static,
+) -> Result<T, String> {
+    let node = node.clone();
+    let result = sim.spawn(async move { call(node) }).await;
+    result.map_err(|down| down.to_string())?.map_err(|error| error.to_string())
+}
+
+fn bytes_of_backup(node: &Node<Journals>) -> Result<Vec<u8>, RecoveryError> {
+    let mut bytes = Vec::new();
+    node.backup_to(&mut bytes).map(|_| bytes)
+}
+
+async fn move_a_shard(sim: Sim, node: &Node<Journals>) {
+    let groups: Vec<_> = node.layout().groups().map(|(group, _)| group).collect();
+    let at = key(sim.pick(&NAMES));
+    if !groups.is_empty() {
+        _ = node.split(at.clone()).await;
+        _ = node.move_shard(at, sim.pick(&groups)).await;
+    }
+}
+
+#[test]
+fn workload_with_backups_and_restores() {
+    let paths = ["sharding: a move spoils the snapshots of a backup"];
+    Simulation::new(0..4).must_reach(paths).run(async |sim| {
+        let old: Fixture = Fixture::with_program(3, |boot| {
+            let mut setup = Setup::from(boot.service_setup());
+            setup.goals.replicas = boot.sim().vary("goals.replicas", 2, &[1, 3]);
+            setup.timing.chunk_bytes = boot.sim().vary("timing.chunk_bytes", 1024, &[1]);
+            launch(boot, setup)
+        });
+        let history = History::new(sim);
+        let backups = RefCell::new(Vec::new());
+        let back_up = async |node: &Node<Journals>| {
+            move_a_shard(sim, node).await;
+            sim.delay(PAUSE / 8).await;
+            let began = sim.now();
+            let bytes = blocking(sim, node, |node| bytes_of_backup(&node)).await?;
+            backups.borrow_mut().push((began, bytes));
+            Ok::<_, String>(())
+        };
+        let work = sim.concurrently(3, async |role| {
+            while sim.faults_continue() {
+                match role {
+                    0 => old.0.retry(&back_up).await,
+                    _ => _ = history.call(&old.0.any(), Method::Write, sim.pick(&NAMES)).await,
+                }
+                sim.delay(PAUSE).await;
+            }
+        });
+        sim.with_fault_mix(FaultMix::default().lasting(Duration::from_secs(10)), work).await;
+        let journals = read_all(&old).await;
+        old.0.all().iter().for_each(SimNode::destroy);
+
+        let (began, bytes) = sim.pick(&backups.take());
+        assert_eq!(verify_backup(&bytes[..]).unwrap().missing, []);
+        let restored = read_all(&restore_under_faults(sim, &bytes).await).await;
+        for ((name, journal), restored) in NAMES.into_iter().zip(journals).zip(restored) {
+            history.check(name, &journal);
+            assert!(journal.starts_with(&restored), "journal {name} never was {restored:?}");
+            assert!(
+                restored.len() >= history.acknowledged(name, began),
+                "journal {name} lacks a write: {restored:?}"
+            );
+        }
+    });
+}
+
+async fn read_all(fixture: &Fixture) -> Vec<Journal> {
+    let mut journals = Vec::new();
+    for name in NAMES {
+        journals.push(fixture.0.retry(async |node| node.read(name).await).await);
+    }
+    journals
+}
+
+async fn restore_under_faults(sim: Sim, bytes: &[u8]) -> Fixture {
+    let new = Fixture::restoring(sim.pick(&[1, 3, 4]), NEW_CLUSTER);
+    let restore = new.0.retry(async |node| {
+        let bytes = bytes.to_vec();
+        blocking(sim, node, move |node| match node.restore_from(&bytes[..]) {
+            // An attempt was killed at its very end.
+            Err(RecoveryError::NothingLost) => Ok(()),
+            result => result.map(|rescued| assert_eq!(rescued.lost, [])),
+        })
+        .await
+    });
+    sim.with_fault_mix(FaultMix::default().lasting(Duration::from_secs(5)), restore).await;
+    new
+}
+
+#[test]
+fn an_interrupted_restore_serves_no_missing_key() {
+    long_scenario(|sim| {
+        let old = Fixture::new(3, |_| {});
+        old.node(1).stop_balancing();
+        old.node(1).fill(Load::names());
+        let bytes = old.node(2).back_up();
+        old.0.all().iter().for_each(SimNode::destroy);
+
+        let node: Member = Fixture::restoring(3, NEW_CLUSTER).any();
+        let cut = node.with(|node| node.restore_from(&bytes[..bytes.len() - 20]));
+        assert!(matches!(cut, Err(RecoveryError::Data(BackupError::Truncated))), "{cut:?}");
+        node.await_hindrance(&Hindrance::NotRestored);
+        assert_eq!(node.append(0), Ok(2));
+        assert_eq!(node.with(|node| sim.block_on(sim.timeout(5 * PAUSE, node.read(248)))), None);
+        assert_eq!(node.with(|node| sim.block_on(sim.timeout(PAUSE, node.ready()))), None);
+
+        assert_eq!(node.with(|node| node.restore_from(&bytes[..])).unwrap().lost, []);
+        node.run(Node::ready).unwrap();
+        assert_eq!(node.rest().hindrances, []);
+        Load::names().for_each(|name| assert_eq!(node.length(name), Ok(if name == 0 { 2 } else { 1 })));
+    });
+}
+
+#[test]
+fn mistakes_with_backups_are_refused() {
+    long_scenario(|_| {
+        let node = Fixture::new(1, |_| {}).node(1);
+        node.fill(NAMES.into_iter());
+        let written = node.with(|node| node.backup("/backups/first")).unwrap();
+        let bytes = node.0.read_file("/backups/first").unwrap();
+        assert_eq!(verify_backup(&bytes[..]).unwrap(), written);
+        assert_eq!(written.bytes, bytes.len() as u64);
+        for at in 0..bytes.len() {
+            let mut damaged = bytes.clone();
+            damaged[at] ^= 1;
+            assert!(
+                verify_backup(&damaged[..]).is_err() && verify_backup(&bytes[..at]).is_err(),
+                "byte {at}"
+            );
+        }
+        assert!(verify_backup(&[&bytes[..], &[0]].concat()[..]).is_err());
+
+        let again = node.with(|node| node.backup("/backups/first"));
+        assert!(matches!(again, Err(RecoveryError::Data(BackupError::Exists { .. }))), "{again:?}");
+        let over_live_keys = node.with(|node| node.restore("/backups/first"));
+        assert!(matches!(over_live_keys, Err(RecoveryError::NothingLost)), "{over_live_keys:?}");
+        let twin: Member = Fixture::restoring(1, written.cluster).any();
+        let same_id = twin.with(|node| node.restore_from(&bytes[..]));
+        assert!(matches!(same_id, Err(RecoveryError::SameCluster(_))), "{same_id:?}");
+
+        node.append(ALARM).unwrap();
+        let useless = node.with(bytes_of_backup);
+        assert!(matches!(useless, Err(RecoveryError::Obstructed(Obstacle::LogTime))), "{useless:?}");
+    });
+}

@@ -1,0 +1,135 @@
+//! One node half works, and never recovers. Writes must resume, and the cluster must repair itself.
+
+use std::time::Duration;
+
+use quorate::driver::sharding::{Hindrance, Node, Setup};
+use quorate::id::NodeId;
+use quorate::sharding::{Layout, MAP, MovePhase};
+use quorate::testing::simulation::{Fault, Sim, Simulation};
+
+use super::fixture::{Fixture, Member, eventually, is_used, long_scenario};
+use super::history::{History, Method};
+use super::journals::{Name, key};
+
+const NAMES: [Name; 5] = [20, 70, 120, 170, 220];
+const SECOND: Duration = Duration::from_secs(1);
+
+fn impatient(setup: &mut Setup) {
+    setup.timing.down_after = 8 * SECOND;
+    setup.timing.stuck_after = 3 * SECOND;
+    setup.timing.request_timeout = 5 * SECOND;
+    setup.service.config.request_timeout = 5 * SECOND;
+}
+
+/// The fault of this seed, and the nodes of which one must be replaced.
+fn draw_fault(sim: Sim, victim: &Member, other: &Member) -> (Fault, Vec<NodeId>) {
+    let host = victim.0.host();
+    let alone = vec![victim.0.id()];
+    let either = vec![victim.0.id(), other.0.id()];
+    match sim.seed() % 8 {
+        0 => (Fault::HungDisk(host), alone),
+        1 => (Fault::Cut(host, other.0.host()), either),
+        2 => (Fault::Flap(host, 5 * SECOND), alone),
+        3 => (Fault::DropIncoming(host), alone),
+        4 => (Fault::DropOutgoing(host), alone),
+        5 => (Fault::CutOneWay(host, other.0.host()), either),
+        6 => (Fault::SlowDisk(host, 20 * SECOND), alone),
+        _ => (Fault::Pause(host), alone),
+    }
+}
+
+#[test]
+fn workload_with_one_half_dead_node() {
+    Simulation::new(0..4).default_limits().repeat_first(0).run(async |sim| {
+        let fixture = Fixture::new(4, impatient);
+        let first = sim.random(0..4);
+        let [victim, other, witness] = [0, 1, 2].map(|step| fixture.node((first + step) % 4 + 1));
+        let history = History::new(sim);
+        let write =
+            |node: &Member, name| sim.block_on(history.call(&node.0, Method::Write, name)) == Ok(Ok(()));
+        assert!(NAMES.iter().all(|name| write(&witness, *name)));
+
+        // In some seeds the fault strikes a move, and in some the cluster is idle afterwards.
+        if sim.one_in(2) {
+            let to = witness.owner(sim.pick(&NAMES));
+            _ = witness.run(|node| node.move_shard(key(sim.pick(&NAMES)), to));
+            sim.delay(SECOND / 20).await;
+        }
+        let is_idle = sim.one_in(3);
+        let (fault, suspects) = draw_fault(sim, &victim, &other);
+        sim.inject(fault);
+        let replaced = |layout: &Layout| suspects.iter().copied().find(|node| !is_used(layout, *node));
+        witness.await_progress("the node is replaced", |progress, layout| {
+            if !is_idle {
+                write(sim.pick(&[&other, &witness]), sim.pick(&NAMES));
+            }
+            progress.moves == 0 && replaced(layout).is_some()
+        });
+
+        // The repair is real: the cluster survives the loss of one more node.
+        let spare = replaced(&witness.layout());
+        let next = (1..=4).map(NodeId).find(|node| Some(*node) != spare && *node != witness.0.id()).unwrap();
+        fixture.kill(next.0);
+        for name in NAMES {
+            eventually("writes resume", || write(&witness, name));
+            history.check(name, &witness.run(|node| node.read(name)).unwrap());
+        }
+    });
+}
+
+#[test]
+fn a_hung_disk_is_named_and_its_node_may_return() {
+    long_scenario(|sim| {
+        let fixture = Fixture::new(3, impatient);
+        let node = fixture.node(1);
+        sim.inject(Fault::HungDisk(fixture.node(3).0.host()));
+        node.await_hindrance(&Hindrance::HungDisk(NodeId(3)));
+        node.await_progress("it is down", |progress, _| progress.down == [NodeId(3)]);
+        sim.heal_all();
+        node.await_hindrance(&Hindrance::Probation(NodeId(3)));
+        node.await_progress("it is sound", |progress, _| {
+            progress.down.is_empty() && progress.hindrances.is_empty()
+        });
+    });
+}
+
+#[test]
+fn a_node_cut_from_the_leader_of_the_map_is_not_down() {
+    long_scenario(|sim| {
+        let fixture = Fixture::new(3, impatient);
+        let cut = fixture.join();
+        cut.rest();
+        let leader = fixture.node(cut.with(|node| node.leader_of(MAP)).unwrap().0);
+        sim.inject(Fault::Cut(cut.0.host(), leader.0.host()));
+        let progress = leader.await_hindrance(&Hindrance::Unreliable(NodeId(4)));
+        assert!(progress.hindrances.contains(&Hindrance::BrokenLink(leader.0.id(), NodeId(4))), "{progress}");
+        assert_eq!(cut.run(Node::progress).unwrap().down, []);
+    });
+}
+
+#[test]
+fn a_group_without_a_leader_blocks_no_other_repair() {
+    long_scenario(|sim| {
+        let fixture = Fixture::new(5, impatient);
+        let layout = fixture.node(1).layout();
+        let (stuck, group) = layout.groups().next().unwrap();
+        let [dead, one, other] = group.members[..] else { panic!("{group:?}") };
+        let witness = fixture.node((1..=5).find(|id| !group.members.contains(&NodeId(*id))).unwrap());
+        witness.fill(NAMES.into_iter());
+        sim.inject(Fault::Cut(fixture.node(one.0).0.host(), fixture.node(other.0).0.host()));
+        fixture.kill(dead.0);
+        // This move has no mover, and the majority of its source is up.
+        let (to, _) = layout.groups().find(|(_, it)| !it.members.contains(&dead)).unwrap();
+        eventually("the move begins", || witness.run(|node| node.move_shard(key(0), to)).is_ok());
+
+        witness.await_hindrance(&Hindrance::NoLeader(stuck));
+        witness.await_progress("the other groups are repaired", |_, layout| {
+            let mut left = layout.groups().filter(|(_, it)| it.members.contains(&dead));
+            left.all(|(_, it)| it.members.contains(&one) && it.members.contains(&other))
+                && layout.moves().all(|it| it.phase == MovePhase::Undone)
+        });
+        sim.heal(Fault::Cut(fixture.node(one.0).0.host(), fixture.node(other.0).0.host()));
+        witness.await_progress("the last group is repaired", |_, layout| !is_used(layout, dead));
+        NAMES.into_iter().for_each(|name| assert_eq!(witness.length(name), Ok(1)));
+    });
+}

@@ -1,0 +1,92 @@
+//! When replicas and votes are replaced, and when they are not.
+
+use std::time::Duration;
+
+use quorate::driver::sharding::{Error, Hindrance, Node, Objection, Timing};
+use quorate::id::NodeId;
+
+use super::fixture::{Fixture, Load, eventually, is_used, launch, long_scenario, setup_of, sleep};
+
+const DELAY: Duration = Duration::from_secs(3);
+
+#[test]
+fn the_map_spans_the_zones_again_after_an_outage() {
+    long_scenario(|_| {
+        let fixture: Fixture = Fixture::with_program(3, |boot| {
+            let mut setup = setup_of(boot).in_domain(format!("zone-{}", boot.me().0 % 3));
+            setup.timing.down_after = DELAY;
+            launch(boot, setup)
+        });
+        fixture.join();
+        let node = fixture.node(2);
+        fixture.kill(3);
+        eventually("one zone has two votes", || node.layout().voters() == [1, 2, 4].map(NodeId));
+        fixture.start(3);
+        node.await_progress("the node is up", |progress, _| progress.down.is_empty());
+        node.rest();
+        assert_eq!(node.layout().voters(), [1, 2, 3].map(NodeId));
+
+        [1, 4, 3].into_iter().for_each(|id| fixture.kill(id));
+        fixture.start(3);
+        assert_eq!(fixture.node(3).append(0), Ok(1));
+    });
+}
+
+#[test]
+fn a_reboot_moves_no_data() {
+    long_scenario(|_| {
+        let fixture = Fixture::new(4, |setup| setup.timing = Timing::default());
+        let node = fixture.node(1);
+        node.fill(Load::names());
+        sleep(DELAY);
+        let before = node.rest().epoch;
+        fixture.kill(4);
+        sleep(Duration::from_secs(60));
+        fixture.start(4);
+        assert_eq!(node.rest().epoch, before);
+    });
+}
+
+#[test]
+fn maintenance_spares_one_node_and_blocks_no_repair() {
+    long_scenario(|_| {
+        let fixture = Fixture::new(5, |_| {});
+        let node = fixture.node(1);
+        let too_short = Error::Refused(Objection::DelayTooShort(Duration::from_secs(2)));
+        assert_eq!(node.run(|node| node.set_repair_delay(Some(Duration::ZERO))), Err(too_short));
+        node.run(|node| node.set_repair_delay(Some(DELAY))).unwrap();
+        node.run(|node| node.set_maintenance(NodeId(5), true)).unwrap();
+        // Both settings outlast the leader of the map.
+        (1..=5).for_each(|id| fixture.kill(id));
+        (1..=4).for_each(|id| fixture.start(id));
+        sleep(3 * DELAY);
+        assert_eq!(node.await_hindrance(&Hindrance::Maintenance(NodeId(5))).down, []);
+
+        fixture.kill(4);
+        let progress = node.await_progress("the groups with a majority are repaired", |_, layout| {
+            layout.groups().all(|(_, it)| !it.members.contains(&NodeId(4)) || it.members.contains(&NodeId(5)))
+        });
+        assert_eq!(progress.down, [NodeId(4)]);
+        fixture.start(4);
+        node.run(|node| node.set_maintenance(NodeId(5), false)).unwrap();
+        node.await_progress("the node is replaced", |_, layout| !is_used(layout, NodeId(5)));
+    });
+}
+
+#[test]
+fn a_new_node_does_not_dial_one_that_has_left() {
+    long_scenario(|_| {
+        let fixture = Fixture::new(3, |setup| setup.timing.request_timeout = DELAY);
+        let node = fixture.node(1);
+        // Node 6 learns of node 4 only from the log of the map.
+        for (lost, voters) in [(3, [1, 2, 4]), (4, [1, 2, 5]), (5, [1, 2, 6])] {
+            fixture.join();
+            fixture.node(lost).0.destroy();
+            eventually("the node is removed", || node.run(|node| node.remove(NodeId(lost))).is_ok());
+            node.rest();
+            assert_eq!(node.layout().voters(), voters.map(NodeId));
+        }
+        let peers = || fixture.node(6).with(Node::peers).into_iter().map(|peer| peer.node.0);
+        eventually("only members are dialled", || peers().eq([1, 2]));
+    });
+}
