@@ -8,6 +8,7 @@
 mod actors;
 mod arrivals;
 mod cluster;
+mod disasters;
 pub mod fuzz;
 mod identity;
 mod keeper;
@@ -22,6 +23,7 @@ use quorate_check::check::{Protocol, by_level};
 
 use actors::{Actors, Plan};
 use arrivals::Event;
+use disasters::Plot;
 use properties::{DISCARDED, FREED, IN_DOUBT, MOVED, ONCE, PAUSED, RENEWED, RETIRED, RETRIED, RETURNED};
 use steward::{FORGOTTEN, Incident, NEW_VOTER, RETURNS, UNSTUCK};
 
@@ -165,6 +167,22 @@ fn node_worlds(protocol: Protocol) -> Protocol {
             let mut script = Vec::from(requests.map(Incident::Operate));
             script.push(Incident::Stop(NodeId(4)));
             steward::world(&script, &[FORGOTTEN, UNSTUCK])
+        })
+        .model_world("zones", "the only node of a zone dies and returns", |_| {
+            steward::in_zones(&[Incident::Stop(NodeId(3)), Incident::Start(NodeId(3))], &[NEW_VOTER, RETURNS])
+        })
+        .model_world("maintenance", "a node is away during its maintenance, and after it", |_| {
+            let set = |is_on| Incident::Operate(Request::SetMaintenance(NodeId(3), is_on));
+            steward::world(&[set(true), Incident::Stop(NodeId(3)), set(false)], &[NEW_VOTER])
+        })
+        .model_world("backup", "a backup while a shard moves away and back", |_| {
+            disasters::world(Plot::Backup)
+        })
+        .model_world("lost-map", "replicas of any age are all that is left", |_| {
+            disasters::world(Plot::LostMap)
+        })
+        .model_world("lost-group", "a group is lost at any step of a move; its recovery may fail", |_| {
+            disasters::world(Plot::LostGroup)
         })
 }
 

@@ -96,10 +96,16 @@ fn inspect(directory: &Path) -> Result<(), Error> {
     if inspection.flaws.is_empty() { Ok(()) } else { Err(Error::Damaged(directory.to_owned())) }
 }
 
-fn verify(path: &Path) -> Result<BackupInfo, Error> {
-    let file = File::open(path).map_err(cannot(format_args!("read {}", path.display())))?;
+/// Returns the description of the backup.
+fn verify(path: &Path) -> Result<String, Error> {
+    let open = || File::open(path).map(BufReader::new).map_err(cannot(format!("read {}", path.display())));
+    let file = open()?;
     log("verifying the checksum");
-    Ok(BackupInfo::verify(BufReader::new(file))?)
+    match BackupInfo::verify(file) {
+        #[cfg(feature = "sharding")]
+        Err(BackupError::NotABackup) => Ok(quorate::driver::sharding::verify_backup(open()?)?.to_string()),
+        verified => Ok(verified?.to_string()),
+    }
 }
 
 fn parent(path: &Path) -> &Path {

@@ -32,6 +32,8 @@ mod protocol;
 mod report;
 mod restore;
 mod server;
+#[cfg(feature = "sharding")]
+mod shards;
 mod signals;
 mod socket;
 mod status;
@@ -48,6 +50,8 @@ pub use node::{Init, NodeArgs, NodeOptions, Run};
 pub use operated::{Operated, ask_node};
 pub use restore::{Recover, Restore};
 pub use server::{Mounted, Server};
+#[cfg(feature = "sharding")]
+pub use shards::{Salvage, ShardAdmin, ShardOrder};
 pub use signals::{on_stop_signal, stop_on_signals};
 pub use status::Status;
 

@@ -31,6 +31,7 @@
 //! | `link.rs`, `border.rs` | calls between nodes, and the rejection of other clusters |
 //! | `backup.rs`, `backup_file.rs`, `pause.rs` | backups, and the pause of the planner |
 //! | `recovery.rs`, `salvage.rs`, `recovery_error.rs` | lost groups, and a lost map |
+//! | `monitoring.rs` | probes and metrics |
 //! | `shared.rs`, `replica.rs` | what the tasks of a node share |
 
 mod backup;
@@ -40,6 +41,7 @@ mod follow;
 mod keeper;
 mod leader;
 mod link;
+mod monitoring;
 mod operator;
 mod pause;
 mod recovery;

@@ -111,3 +111,12 @@ fn the_snapshot_and_the_answers_of_the_map_are_stable() {
     );
     assert_eq!(pinned("messages", Encoding::Postcard, &others), others);
 }
+
+#[test]
+fn the_settings_of_repairs_are_stable() {
+    let mut shards = founded();
+    shards.change(Change::SetRepairDelay(Some(std::time::Duration::from_secs(900)))).unwrap();
+    shards.change(Change::SetMaintenance { node: NodeId(2), is_on: true }).unwrap();
+    let parts = pinned("map-snapshot-repairs", Encoding::Postcard, &Vec::from_iter(shards.map.snapshot()));
+    assert_eq!(restored::<ShardMap>(parts), shards.map);
+}

@@ -9,7 +9,9 @@ use clap::error::ErrorKind;
 use clap::{Args, CommandFactory, Error, Parser, ValueEnum, value_parser};
 use quorate::driver::{Endpoint, TlsMode};
 use quorate::id::{ClusterId, NodeId};
-use quorate_operator::{Backup, Certificates, Members, Monitoring, Recover, Restore, Status, Verify};
+use quorate_operator::{
+    Backup, Certificates, Members, Monitoring, Recover, Restore, Salvage, ShardAdmin, Status, Verify,
+};
 
 /// The default of `--compact-after`.
 const COMPACT_AFTER: u64 = 64 << 20;
@@ -53,6 +55,8 @@ pub(crate) enum Invocation {
     Restore(Restore<NodeArgs>),
     Recover(Recover<NodeArgs>),
     Certificates(Certificates),
+    Shards(ShardAdmin),
+    Salvage(Salvage<NodeArgs>),
 }
 
 /// `kv node`.
@@ -68,6 +72,9 @@ pub(crate) struct RunArgs {
     /// With shards: the failure domain of the node, such as its rack. Replicas avoid sharing one.
     #[arg(long, value_name = "NAME")]
     pub(crate) domain: Option<String>,
+    /// With shards, at the first start of each founder: the new cluster waits for `kv shards restore`, instead of beginning empty.
+    #[arg(long)]
+    pub(crate) restoring: bool,
     /// Breaks linearizability on purpose, for the negative control of `cargo chaos`.
     #[arg(long, hide = true, requires = "until_stdin_closes")]
     pub(crate) planted_bug_stale_reads: bool,

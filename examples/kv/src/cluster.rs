@@ -38,8 +38,10 @@ pub(crate) fn run(args: &ClusterArgs) -> Result<(), String> {
     let layout = Layout::load_or_create(args)?;
     let program =
         std::env::current_exe().map_err(|error| format!("cannot find the path of this program: {error}"))?;
+    let has_left =
+        |id: u64| quorate::driver::sharding::Setup::has_left(args.dir.join(format!("node-{id}")), NodeId(id));
     let mut children = Vec::new();
-    for (&NodeId(id), addresses) in &layout.nodes {
+    for (&NodeId(id), addresses) in layout.nodes.iter().filter(|(id, _)| !has_left(id.0)) {
         let words = layout.command_line("node", NodeId(id), args);
         let mut command = Command::new(&program);
         // The pipe closes however this process ends, and the child then stops.
@@ -57,6 +59,8 @@ pub(crate) fn run(args: &ClusterArgs) -> Result<(), String> {
         thread::sleep(Duration::from_millis(100));
         children.retain_mut(|(id, words, child)| match child.try_wait() {
             Ok(None) => true,
+            // The node has printed that it has drained.
+            Ok(Some(_)) if has_left(*id) => false,
             Ok(Some(status)) => {
                 let restart: Vec<_> = words.iter().map(|word| word.to_string_lossy()).collect();
                 print_line(&format!(

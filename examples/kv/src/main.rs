@@ -53,8 +53,8 @@
 //!   handed over, so there is no `ASK`. After `MOVED` it was not applied.
 //! - All keys of a request or a transaction must share a slot, or the reply is `CROSSSLOT`. Use hash tags: `{ann}.cart`.
 //! - The requests of a connection take effect in order for each slot. `DBSIZE` counts the slots that the node leads.
-//! - A node that is silent for 30 seconds is replaced on the other nodes. `INFO shards rebalancing` shows the state.
-//! - A cluster has shards from its creation or never. It lacks `status`, `members`, `backup`, `restore`, `recover` and `--metrics`.
+//! - A node that is silent for 5 minutes is replaced on the other nodes. `kv shards` and `INFO shards rebalancing` show the state.
+//! - A cluster has shards from its creation or never. `kv shards` and `kv salvage` replace `members`, `restore` and `recover`.
 //!
 //! # Limitations
 //! The data of a node must fit into its memory. Values are strings, keys do not expire, and there is no `WATCH`. One password gives all
@@ -107,10 +107,10 @@ fn main() -> ExitCode {
     }
 }
 
-/// These commands work on one Raft group. A backup of one group among several would be inconsistent with the others.
+/// These commands work on one Raft group.
 fn refuse_for_shards() -> Result<(), String> {
     let (name, directories) = args::directories(std::env::args_os()).unwrap_or_default();
-    let needs_one_group = ["status", "members", "backup", "restore", "recover"].contains(&&*name);
+    let needs_one_group = ["members", "restore", "recover"].contains(&&*name);
     if needs_one_group && directories.iter().any(|directory| shards::node::exists(directory)) {
         return Err(shards::admin::lacks(&format!("`kv {name}`")));
     }
@@ -131,6 +131,8 @@ fn run(invocation: Invocation) -> Result<(), String> {
         Invocation::Backup(command) => command.run(),
         Invocation::Verify(command) => command.run(),
         Invocation::Certificates(command) => command.run(),
+        Invocation::Shards(command) => command.run(),
+        Invocation::Salvage(command) => command.run::<shards::Shards>(),
         Invocation::Restore(mut command) => {
             command.node.cluster.get_or_insert_with(cluster::new_cluster_id);
             command.run::<State>()

@@ -25,7 +25,8 @@ use crate::command::{Op, Outcome, only_reads};
 use crate::members::ChangeRequest;
 use crate::reply::Reply;
 pub(crate) use describe::{info, view};
-use state::{Query, Shards};
+use state::Query;
+pub(crate) use state::Shards;
 
 pub(crate) type Sharded = sharding::Node<Shards>;
 

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate::id::{GroupId, NodeId};
-use quorate::internal::sharding::{Request, Steward, Timing};
+use quorate::internal::sharding::{PlanBasis, Request, Steward, Timing};
 use quorate::raft::{MemberChange, Status, StoreId};
-use quorate::sharding::{Change, Epoch, Goals, Layout, MovePhase, NodeInfo, Partitioning, ShardMap};
+use quorate::sharding::{Change, Goals, Layout, MovePhase, NodeInfo, Partitioning, ShardMap};
 use quorate::time::Time;
 use quorate_check::simulate::Rng;
 use quorate_check::spec::ensure;
@@ -60,7 +60,7 @@ pub(super) struct Office {
     /// The next line is the last.
     script: Vec<Incident>,
     steward: Steward,
-    at_rest: Option<Epoch>,
+    at_rest: Option<PlanBasis>,
     layout: Layout,
     members: BTreeMap<NodeId, Status>,
     stopped: BTreeSet<NodeId>,
@@ -99,6 +99,16 @@ pub(super) fn world(script: &[Incident], goals: &[&'static str]) -> (Office, Sco
     office.progress();
     office.tick();
     (office, Scope::new(1).goals(goals))
+}
+
+/// As [`world`], with nodes 1 and 4 in one of three zones.
+pub(super) fn in_zones(script: &[Incident], goals: &[&'static str]) -> (Office, Scope) {
+    let (mut office, scope) = world(script, goals);
+    for (id, zone) in NODES.into_iter().zip(["a", "b", "c", "a"]) {
+        let node = NodeInfo::new("").disk(id.0).domain(zone);
+        let _known_disk_is_not_refused = office.layout.apply(&Change::AddNode { id, node });
+    }
+    (office, scope)
 }
 
 fn new_steward() -> Steward {
@@ -226,9 +236,10 @@ impl Office {
     fn comes_to_rest(&self) -> bool {
         const ROUNDS_MAX: usize = 16;
         let mut office = self.clone();
-        office.tick();
-        office.tick();
         let is_quiet = (0..ROUNDS_MAX).any(|_| {
+            // This outlasts the delay before a repair, and any probation.
+            office.tick();
+            office.tick();
             let before = (office.layout.epoch(), office.members.clone(), office.joining.clone());
             office.heartbeats();
             // The search reports a violation of safety where it happens.
@@ -242,13 +253,16 @@ impl Office {
 
     fn is_repaired(&self) -> bool {
         let layout = &self.layout;
-        let is_detected = layout.nodes().all(|(id, node)| node.is_down == self.stopped.contains(&id));
+        let should_be_down = |id| self.stopped.contains(&id) && !layout.is_in_maintenance(id);
+        let is_detected = layout.nodes().all(|(id, node)| node.is_down == should_be_down(id));
         let fit = layout.nodes().filter(|(_, node)| !node.is_down && !node.is_draining).map(|(id, _)| id);
         let fit: Vec<_> = fit.collect();
         let is_replaced = self.voters().all(|node| fit.contains(&node))
             && layout.groups().all(|(_, group)| group.members.iter().all(|node| fit.contains(node)))
             && layout.nodes().all(|(_, node)| !node.is_draining);
-        is_detected && layout.moves().count() == 0 && (is_replaced || fit.len() < REPLICAS)
+        let zone = |id| layout.node(id).map(|node| &node.domain);
+        let is_spread = fit.iter().all(|node| self.voters().any(|voter| zone(voter) == zone(*node)));
+        is_detected && is_spread && layout.moves().count() == 0 && (is_replaced || fit.len() < REPLICAS)
     }
 
     fn voters(&self) -> impl Iterator<Item = NodeId> {

@@ -12,6 +12,7 @@
 //! | `leader.rs` | the leader of a data group: the pace of its moves, and reports of sizes |
 //! | `steward.rs`, `voters.rs` | the leader of the map: dead nodes, stuck moves, and the voters of the map |
 //! | `checkup.rs`, `diagnosis.rs` | half-dead nodes: what each node observes, and what the leader of the map infers |
+//! | `readiness.rs` | the answer to probes |
 //! | `backup.rs`, `backup_file.rs` | which snapshots form a backup, and its bytes |
 //! | `rescue.rs`, `salvage.rs` | the shards of lost groups; the owners of keys without a map |
 //! | `operator.rs`, `hindrance.rs` | the requests of operators, and the progress of rebalancing |
@@ -33,6 +34,7 @@ mod leader;
 mod map_attempts;
 mod operation;
 mod operator;
+mod readiness;
 mod rescue;
 mod salvage;
 mod saved;
@@ -56,6 +58,7 @@ pub use leader::{MoveQueue, MoveRun, Pace, Reporter, group_limits};
 pub use map_attempts::{MapAttempts, MapStep};
 pub use operation::{Operation, Read, Submission, Write};
 pub use operator::{Progress, Request, is_basic, operated};
+pub use readiness::{node_condition, vitals_without_log};
 pub use rescue::{Rescue, RescueStep, Rescued, awaits_restore};
 pub use salvage::Claims;
 pub use saved::Saved;

@@ -108,6 +108,14 @@ impl Setup {
         crate::driver::runtime::files::exists(&LayoutFile::path(directory.as_ref()))
     }
 
+    /// Whether `directory` belongs to a node that has left its cluster, and so can never start again.
+    #[must_use]
+    pub fn has_left(directory: impl AsRef<Path>, me: NodeId) -> bool {
+        LayoutFile::open(directory.as_ref())
+            .and_then(|file| file.read())
+            .is_ok_and(|saved| saved.layout.is_removed(me))
+    }
+
     /// Creates the store in `directory`, once in the life of a node. A node that has lost its store must join under a new id.
     ///
     /// # Errors

@@ -168,3 +168,20 @@ fn mistakes_with_backups_are_refused() {
         assert!(matches!(useless, Err(RecoveryError::Obstructed(Obstacle::LogTime))), "{useless:?}");
     });
 }
+
+/// With `QUORATE_BLESS=1`, a missing file is written.
+#[test]
+fn a_backup_of_the_first_format_is_restored() {
+    long_scenario(|_| {
+        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/sharding/backup.bin");
+        if !path.exists() && std::env::var_os("QUORATE_BLESS").is_some() {
+            let old = Fixture::new(2, |_| {}).node(1);
+            old.fill(NAMES.into_iter());
+            std::fs::write(&path, old.back_up()).unwrap();
+        }
+        let golden = std::fs::read(path).unwrap();
+        let node: Member = Fixture::restoring(1, NEW_CLUSTER).any();
+        assert_eq!(node.with(|node| node.restore_from(&golden[..])).unwrap().lost, []);
+        NAMES.into_iter().for_each(|name| assert_eq!(node.append(name), Ok(2)));
+    });
+}

@@ -85,6 +85,11 @@ fn a_hung_disk_is_named_and_its_node_may_return() {
         sim.inject(Fault::HungDisk(fixture.node(3).0.host()));
         node.await_hindrance(&Hindrance::HungDisk(NodeId(3)));
         node.await_progress("it is down", |progress, _| progress.down == [NodeId(3)]);
+        let is_ready = |id| fixture.node(id).with(Node::overall_health).is_ready();
+        assert_eq!([1, 3].map(is_ready), [true, false]);
+        let metrics = node.with(Node::to_prometheus);
+        assert!(metrics.contains(r#"quorate_sharding_nodes_down{cluster="1",node="1"} 1"#), "{metrics}");
+        assert!(metrics.contains(r#"quorate_ready{cluster="1",node="1",group="1"} 1"#), "{metrics}");
         sim.heal_all();
         node.await_hindrance(&Hindrance::Probation(NodeId(3)));
         node.await_progress("it is sound", |progress, _| {

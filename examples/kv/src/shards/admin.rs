@@ -18,8 +18,8 @@ const BLOCKED_TIMEOUT: Duration = Duration::from_secs(60);
 /// The error for a command or an option that needs a single group.
 pub(crate) fn lacks(what: &str) -> String {
     format!(
-        "{what} is not available with shards. `redis-cli INFO shards rebalancing` shows the state, `kv join` adds a node, and \
-         `kv drain` removes one. There are no backups"
+        "{what} is not available with shards. `kv shards` shows the state, `kv join` adds a node, and \
+         `kv drain` removes one. After a disaster, see `kv shards --help` and `kv salvage`"
     )
 }
 

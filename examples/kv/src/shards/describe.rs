@@ -70,7 +70,8 @@ async fn rebalancing(node: &Sharded) -> String {
     let Ok(Ok(progress)) = timeout(PROGRESS_TIMEOUT, node.progress()).await else {
         return lines! { at_rest: 0, progress: "the shard map has no leader" };
     };
-    let is_blocked = !progress.shortfalls.is_empty() && progress.moves + progress.planned == 0;
+    let has_reason = !progress.shortfalls.is_empty() || !progress.hindrances.is_empty();
+    let is_blocked = !progress.obstacles.is_empty() || (has_reason && progress.moves == 0);
     lines! {
         at_rest: u8::from(progress.is_at_rest()),
         blocked: u8::from(is_blocked),

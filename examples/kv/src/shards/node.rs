@@ -9,6 +9,7 @@ use quorate::driver::service::Condition;
 use quorate::driver::sharding::Setup;
 use quorate::driver::{StartError, StoreError};
 use quorate::id::{ClusterId, NodeId};
+use quorate_operator::Mounted;
 use tokio::time::sleep;
 
 use super::describe::holdings;
@@ -48,8 +49,8 @@ pub(crate) fn join(JoinArgs { mut run, at, client_ca }: JoinArgs) -> Result<(), 
 /// Runs a node until it is shut down, has drained, or fails.
 pub(crate) async fn run(args: &RunArgs) -> Result<(), String> {
     let NodeId(id) = args.node.id;
-    if args.monitoring.metrics.is_some() || args.planted_bug_stale_reads {
-        return Err(admin::lacks("--metrics"));
+    if args.planted_bug_stale_reads {
+        return Err(admin::lacks("--planted-bug-stale-reads"));
     }
     let setup = setup(&args.node, args.node.cluster)?;
     let front = Front::new(&args.node, &setup)?;
@@ -61,6 +62,8 @@ pub(crate) async fn run(args: &RunArgs) -> Result<(), String> {
         launched => launched,
     };
     let node = node.map_err(|error| explain_start(error, &args.node))?;
+    let _mounted =
+        Mounted::new(&node, &args.node.dir, &args.monitoring).map_err(|error| error.to_string())?;
     let (signalled, orphaned) = (node.clone(), node.clone());
     front.open(
         Node::Sharded(node.clone()),
@@ -80,13 +83,20 @@ fn with_cluster(args: &NodeArgs, cluster: ClusterId) -> Result<Setup, String> {
     setup(args, Some(cluster)).map(Into::into)
 }
 
-fn launch(mut setup: Setup, RunArgs { node: args, domain, .. }: &RunArgs) -> Result<Sharded, StartError> {
+fn launch(
+    mut setup: Setup,
+    RunArgs { node: args, domain, restoring, .. }: &RunArgs,
+) -> Result<Sharded, StartError> {
     if args.advertised().listen != args.addresses.listen
         && let Some(socket) = args.addresses.listen.to_socket_addrs()?.next()
     {
         setup = setup.listen_on(socket);
     }
     setup = setup.in_domain(domain.clone().unwrap_or_default());
+    setup.max_node_bytes = args.max_disk_bytes;
+    if *restoring {
+        setup = setup.restoring();
+    }
     if args.driver == Driver::Tokio { setup.on_tokio() } else { setup }.start(&args.dir)
 }
 

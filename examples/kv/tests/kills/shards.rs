@@ -75,12 +75,9 @@ fn commands_for_one_group_say_that_shards_lack_them() {
     let node_options = cluster.args(0)[1..].join(" ");
     let refusal = |line: &str| refused(&line.split(' ').collect::<Vec<_>>());
     for line in [
-        format!("status --dir {directory}"),
         format!("members --dir {directory}"),
-        format!("backup {directory}/backup --dir {directory}"),
         format!("restore {directory}/backup {node_options}"),
         format!("recover {node_options}"),
-        format!("node --metrics 1 {node_options}"),
         format!("drain 1 --force --at {at}"),
     ] {
         assert!(refusal(&line).contains("is not available with shards"), "{line}");
@@ -145,4 +142,30 @@ fn a_node_joins_and_another_drains_by_one_command_each() {
     cluster.processes.start(new, &args).unwrap();
     wait("the restart", || sections(last, "shards"));
     keys.iter().for_each(|key| assert!(follow(last, &format!("GET {key}")).ends_with(key)));
+}
+
+#[test]
+fn a_backup_and_stopped_stores_fill_new_clusters() {
+    let mut old = start(2, 0, &[]);
+    let files = tempfile::tempdir().unwrap();
+    let [backup, salvaged] = ["backup", "salvaged"].map(|name| files.path().join(name).display().to_string());
+    let directory = [old.directory(0)];
+    assert!(output("status --wait 60 --dir", &directory).contains("ready"));
+    assert!(output("shards repair-delay 900 --dir", &directory).contains("repairs begin after 900s"));
+    assert!(output("shards maintenance 2 --dir", &directory).contains("is in maintenance"));
+    assert_eq!(follow(old.clients()[0], "INCR visits"), ":1");
+    assert!(output(&format!("backup {backup} --dir"), &directory).contains("a backup of the shards"));
+    assert_eq!(follow(old.clients()[0], "INCR visits"), ":2");
+    old.kill_all();
+    output(&format!("salvage {salvaged} --with {}", old.directory(1).display()), &old.args(0)[1..]);
+
+    for (file, expected) in [(backup, ":2"), (salvaged, ":3")] {
+        let mut new = Cluster::new(1, free_ports(2));
+        new.options = ["--sharded", "--restoring", "--cluster", "77"].map(str::to_owned).into();
+        new.init(0);
+        new.spawn(0);
+        await_line(&new, 0, "not restored");
+        assert!(output(&format!("shards restore {file} --dir"), &[new.directory(0)]).contains("with 1 keys"));
+        assert_eq!(follow(new.clients()[0], "INCR visits"), expected);
+    }
 }

@@ -53,6 +53,10 @@ impl Checkup {
         self.synced = now;
     }
 
+    pub fn since_sync(&self, now: Time) -> Duration {
+        now.since(self.synced)
+    }
+
     pub fn is_disk_hung(&self, timing: &Timing, now: Time) -> bool {
         now.since(self.synced) > timing.stuck_after.saturating_add(2 * PROBE_INTERVAL)
     }

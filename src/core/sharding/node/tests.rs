@@ -285,3 +285,18 @@ fn a_heartbeat_from_another_disk_does_not_count() {
     steward.on_heartbeat(&layout, NodeId(2), 9, None, Vec::new());
     assert_eq!(steward.news(&layout, NodeId(1), layout.clone().into()).silent, [NodeId(2), NodeId(3)]);
 }
+
+#[test]
+fn an_earlier_release_gets_nothing_that_it_cannot_read() {
+    let request = Request::SetMaintenance(NodeId(1), true);
+    assert!(!Call::Map(MapCall::Operate(request.clone())).is_basic());
+    let refusal = request.check_support(&founded(), |node| node != NodeId(3));
+    assert_eq!(refusal, Err(Objection::Outdated(NodeId(3))));
+
+    let mut steward = Steward::new(Goals::default(), Timing::default(), Partitioning::Order);
+    steward.on_obstacle(SOURCE, Obstacle::TooLarge);
+    steward.on_obstacle(DESTINATION, Obstacle::Archive);
+    let has_operations = false;
+    let answer = Answer::of_progress(steward.agenda(&founded(), &[]).progress(), has_operations);
+    assert!(matches!(answer, Answer::Progress(it) if it.obstacles == [(DESTINATION, Obstacle::Archive)]));
+}

@@ -6,11 +6,12 @@ use super::keeper::Order;
 use super::{GroupError, Host};
 use crate::driver::lock;
 use crate::driver::service::backup::Capture;
-use crate::driver::service::{Reply, Served, Service};
+use crate::driver::service::{Health, Reply, Served, Service};
 use crate::driver::wal_store::GroupStore;
+use crate::durable::Identity;
 use crate::id::NodeId;
 use crate::internal::replicated::{Application, Asked, HostSpace};
-use crate::internal::sharding::OPERATIONS;
+use crate::internal::sharding::{OPERATIONS, vitals_without_log};
 use crate::replicated::backup::BackupStep;
 use crate::replicated::{Cause, Error, Request};
 
@@ -18,6 +19,12 @@ use crate::replicated::{Cause, Error, Request};
 pub(in crate::driver) type BackupBytes = Box<dyn FnMut() -> Option<Vec<u8>> + Send>;
 
 impl Host {
+    /// The ids and the counters of this host, as the health of a replica that has done nothing.
+    pub(in crate::driver) fn health_without_log(&self) -> Health {
+        let identity = Identity { cluster: self.config().raft.cluster, node: self.id() };
+        Health::new(vitals_without_log(identity), self.metrics(), None)
+    }
+
     /// `None` if no limit is known or enforced.
     pub(in crate::driver) fn space(&self) -> Option<HostSpace> {
         lock(&self.0.core.budget.latest).map(|(space, _)| space).filter(|_| self.config().enforce_quota)

@@ -1,0 +1,365 @@
+//! A shard moves away and back while it is written to. Meanwhile a backup is taken, the map is lost, or a group is lost.
+//!
+//! Each call takes effect at once, or fails: other worlds delay the steps of a move. So the whole cluster lives in the only client.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate::id::{GroupId, NodeId};
+use quorate::internal::sharding::{Claims, Cut, Rescue, RescueStep};
+use quorate::raft::{Index, Position};
+use quorate::replicated::StateMachine;
+use quorate::sharding::{
+    Change, Group, GroupAnswer, GroupCommand, GroupQuery, GroupResponse, Key, KeyRange, Keyed, Layout,
+    Measure, Mover, MoverCall, NodeInfo, Partitioning, ShardMap, ShardMove, Table,
+};
+use quorate::time::Time;
+use quorate_check::simulate::Rng;
+use quorate_check::spec::ensure;
+use quorate_check::state_machine::{Client, Model, Property, Reply, Scope, View};
+
+const COMPLETE: &str = "a backup has every write that was acknowledged before it began";
+const NEWEST: &str = "a salvage takes each key from its newest owner";
+const UNMIXED: &str = "one group at most serves a shard, and all its keys come from one copy";
+const RETAINED: &str = "a recovery loses no shard that the survivor or a live group has";
+const ENDED: &str = "the backup, the salvage or the recovery ends";
+
+const HOME: GroupId = GroupId(1);
+/// The group that may be lost. Each group is on the node with its number.
+const AWAY: GroupId = GroupId(2);
+
+type Checked = Result<(), &'static str>;
+
+/// Two counters, which each command increments together.
+#[derive(Clone, Debug, Default, Hash)]
+pub(super) struct Pair(Table<u8>);
+
+fn keys() -> [Key; 2] {
+    ["a", "b"].map(Key::ordered)
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Hash)]
+pub(super) enum Plot {
+    Backup,
+    LostMap,
+    LostGroup,
+}
+
+#[derive(Clone, Copy, Debug, Hash)]
+pub(super) enum Action {
+    Write,
+    Move,
+    BackUp,
+    /// A replica of the group receives nothing from now on.
+    Lag(GroupId),
+    Lose,
+    Rescue,
+    /// A call of the rescue is lost.
+    Fail,
+    /// The recovery crashes, and an operator gives the group up.
+    GiveUp,
+}
+
+#[derive(Clone, Debug, Hash)]
+pub(super) struct Site {
+    plot: Plot,
+    layout: Layout,
+    groups: BTreeMap<GroupId, Group<Pair>>,
+    written: u8,
+    /// The destinations of the moves to come. The next one is the last.
+    moves: Vec<GroupId>,
+    /// With its task, and the layout at its start.
+    mover: Option<(Mover, ShardMove, Layout)>,
+    /// The cut of a backup, and the writes before it.
+    cut: Option<(Cut, u8)>,
+    /// The snapshots of that backup, or the replicas that lag.
+    copies: BTreeMap<GroupId, Group<Pair>>,
+    rescue: Option<Rescue<Pair>>,
+    /// Whether a whole copy of the shard has survived the loss, and was not given up.
+    has_survived: bool,
+    has_failed: bool,
+    has_ended: bool,
+}
+
+pub(super) fn world(plot: Plot) -> (Site, Scope) {
+    let mut layout = Layout::default();
+    let mut founding = Vec::new();
+    for id in [HOME, AWAY] {
+        let node = NodeId(id.0.into());
+        founding.push(Change::AddNode { id: node, node: NodeInfo::new("") });
+        founding.push(Change::CreateGroup { id, members: vec![node] });
+    }
+    founding.push(Change::Found { partitioning: Partitioning::Order, groups: vec![HOME] });
+    for change in &founding {
+        let _refusal_leaves_the_goal_unreached = layout.apply(change);
+    }
+    let mut site = Site {
+        plot,
+        layout,
+        groups: [HOME, AWAY].map(|id| (id, Group::default())).into(),
+        written: 0,
+        moves: vec![HOME, AWAY],
+        mover: None,
+        cut: None,
+        copies: BTreeMap::new(),
+        rescue: None,
+        has_survived: false,
+        has_failed: false,
+        has_ended: false,
+    };
+    while site.layout.moves().next().is_some() {
+        site.move_shard();
+    }
+    site.write();
+    (site, Scope::new(1).goals(&[ENDED]))
+}
+
+impl Site {
+    fn step(&mut self, action: Action) -> Checked {
+        match action {
+            Action::Write => self.write(),
+            Action::Move => self.move_shard(),
+            Action::BackUp => self.back_up()?,
+            Action::Lag(group) => self.lag(group)?,
+            Action::Lose => self.lose(),
+            Action::Rescue => self.continue_rescue()?,
+            Action::Fail => {
+                self.has_failed = true;
+                self.mover.iter_mut().for_each(|(mover, ..)| mover.on_failure(&self.layout));
+            }
+            Action::GiveUp => {
+                self.has_failed = true;
+                self.has_survived = false;
+                self.mover = None;
+                self.rescue = Some(Rescue::giving_up(AWAY, Pair::default(), Duration::ZERO));
+            }
+        }
+        let served = self.served();
+        ensure(served.len() <= 1 && served.iter().all(|[one, other]| one == other), UNMIXED)
+    }
+
+    fn served(&self) -> Vec<[u8; 2]> {
+        self.groups.values().filter(|it| it.serves(&keys()).is_ok()).map(|it| it.state().query(())).collect()
+    }
+
+    fn write(&mut self) {
+        for group in self.groups.values_mut() {
+            let response = group.apply(Index(1), GroupCommand::Write { command: (), number: None });
+            self.written += u8::from(response == GroupResponse::Written(()));
+        }
+    }
+
+    fn move_shard(&mut self) {
+        let task = self.layout.moves().next().cloned();
+        if self.mover.is_some() {
+            self.make_call();
+        } else if let Some(task) = task {
+            self.start_mover(task);
+        } else if let Some(to) = self.moves.pop() {
+            let from = if to == HOME { AWAY } else { HOME };
+            let _refused = self.layout.apply(&Change::Move { range: KeyRange::all(), from, to });
+        }
+    }
+
+    /// Each key is a chunk of its own.
+    fn start_mover(&mut self, task: ShardMove) {
+        self.mover = Some((Mover::new(task.clone()).chunk_bytes(1), task, self.layout.clone()));
+    }
+
+    /// A mover that ends or waits is dropped.
+    fn make_call(&mut self) {
+        let Some((mut mover, task, layout)) = self.mover.take() else { return };
+        let Some(call) = mover.call() else { return };
+        match (self.rescue.as_mut().and_then(|rescue| rescue.answer(&task, &call, &layout)), call) {
+            (Some(reply), _) => mover.on_group(reply),
+            (None, MoverCall::Map(change)) => mover.on_map(self.layout.apply(&change)),
+            (None, MoverCall::Write(id, step)) => {
+                if let GroupResponse::Step(reply) =
+                    self.groups.entry(id).or_default().apply(Index(1), GroupCommand::Step(step))
+                {
+                    mover.on_group(reply);
+                }
+            }
+            (None, MoverCall::Read(id, export)) => {
+                if let GroupAnswer::Step(reply) = self.groups[&id].query(GroupQuery::Export(export)) {
+                    mover.on_group(reply);
+                }
+            }
+        }
+        self.mover = (mover.call().is_some() && !mover.is_waiting()).then_some((mover, task, layout));
+    }
+
+    fn back_up(&mut self) -> Checked {
+        let Some((cut, before)) = &self.cut else {
+            self.cut = Cut::new(&self.layout).ok().map(|cut| (cut, self.written));
+            return Ok(());
+        };
+        if self.copies.is_empty() {
+            self.copies = cut.sections().into_keys().map(|id| (id, self.groups[&id].clone())).collect();
+            return Ok(());
+        }
+        self.has_ended = true;
+        let is_whole = |copy: &Group<Pair>| owned_count(copy) >= Some(*before);
+        ensure(!cut.holds(&self.layout) || self.copies.values().all(is_whole), COMPLETE)
+    }
+
+    /// Once each group has a lagging replica, those are all that is left.
+    fn lag(&mut self, group: GroupId) -> Checked {
+        self.copies.insert(group, self.groups[&group].clone());
+        if self.copies.len() < self.groups.len() {
+            return Ok(());
+        }
+        self.has_ended = true;
+        let mut claims = Claims::default();
+        for (id, copy) in &self.copies {
+            claims.add((), *id, Position::default(), copy).map_err(|_| NEWEST)?;
+        }
+        let chosen = claims.settle().into_keys().filter_map(|id| owned_count(&self.copies[&id])).min();
+        ensure(chosen == self.copies.values().filter_map(owned_count).max(), NEWEST)
+    }
+
+    fn lose(&mut self) {
+        let node = NodeId(AWAY.0.into());
+        for change in
+            [Change::SetDown { node, is_down: true }, Change::SetDraining { node, is_draining: true }]
+        {
+            let _refused = self.layout.apply(&change);
+        }
+        self.groups.remove(&AWAY);
+        self.mover = None;
+        let survivor = self.copies.remove(&AWAY).unwrap_or_default();
+        self.has_survived = owned_count(&survivor).or(owned_count(&self.groups[&HOME])).is_some();
+        self.rescue = Some(Rescue::from_survivor(AWAY, survivor, Duration::ZERO));
+    }
+
+    fn continue_rescue(&mut self) -> Checked {
+        let Some(rescue) = self.rescue.as_mut().filter(|_| self.mover.is_none()) else {
+            self.make_call();
+            return Ok(());
+        };
+        match rescue.next(&self.layout, &[NodeId(HOME.0.into())]).map_err(|_| RETAINED)? {
+            RescueStep::Change(change) => {
+                if let Ok(epoch) = self.layout.apply(&change) {
+                    rescue.on_changed(change, epoch);
+                }
+            }
+            RescueStep::Run(task) => self.start_mover(task),
+            RescueStep::Done(_) => {
+                self.has_ended = true;
+                return ensure(
+                    !self.has_survived || self.served().iter().any(|[count, _]| *count > 0),
+                    RETAINED,
+                );
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The lower counter, if the group owns the shard.
+fn owned_count(group: &Group<Pair>) -> Option<u8> {
+    group.owned().next().and_then(|_| group.state().query(()).into_iter().min())
+}
+
+impl Model for Site {
+    type State = ShardMap;
+    type Action = Action;
+    type Tag = ();
+    type Ghost = ();
+
+    fn actions(&self, _: usize, _: Time) -> Vec<Action> {
+        const WRITES_MAX: u8 = 2;
+        if self.has_ended {
+            return Vec::new();
+        }
+        if self.rescue.is_some() {
+            let faults = [Action::Fail, Action::GiveUp]
+                .into_iter()
+                .filter(|_| !self.has_failed && self.mover.is_some());
+            return faults.chain([Action::Rescue]).collect();
+        }
+        let mut actions = vec![Action::Move];
+        actions.extend((self.written < WRITES_MAX && self.plot != Plot::LostGroup).then_some(Action::Write));
+        let may_lag = [HOME, AWAY].into_iter().filter(|id| !self.copies.contains_key(id));
+        match self.plot {
+            Plot::Backup => actions.push(Action::BackUp),
+            Plot::LostMap => actions.extend(may_lag.map(Action::Lag)),
+            Plot::LostGroup if self.copies.is_empty() => actions.push(Action::Lag(AWAY)),
+            Plot::LostGroup => actions.push(Action::Lose),
+        }
+        actions
+    }
+
+    fn act(&mut self, action: Action, cx: &mut Client<'_, Self>) {
+        if let Err(property) = self.step(action) {
+            cx.ensure(false, property);
+        }
+    }
+
+    fn reply(&mut self, (): (), _: Reply<ShardMap>, _: &mut Client<'_, Self>) {}
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        let mut properties = vec![Property::sometimes(ENDED, |view: &View<'_, Self>| view.model.has_ended)];
+        properties.extend([COMPLETE, NEWEST, UNMIXED, RETAINED].map(Property::observed));
+        properties
+    }
+
+    fn sampled(_: &mut Rng) -> (Self, Scope) {
+        world(Plot::LostGroup)
+    }
+}
+
+impl StateMachine for Pair {
+    type Command = ();
+    type Response = ();
+    type Query = ();
+    type Answer = [u8; 2];
+    type Snapshot = Table<u8>;
+
+    fn apply(&mut self, _: Index, (): ()) {
+        for (key, count) in keys().into_iter().zip(self.query(())) {
+            self.import(key, count + 1);
+        }
+    }
+
+    fn query(&self, (): ()) -> [u8; 2] {
+        keys().map(|key| self.0.get(&key).copied().unwrap_or(0))
+    }
+
+    fn snapshot(&self) -> Table<u8> {
+        self.0.clone()
+    }
+
+    fn restore(&mut self, (key, count): (Key, u8)) {
+        self.import(key, count);
+    }
+}
+
+impl Keyed for Pair {
+    type Value = u8;
+    const PARTITIONING: Partitioning = Partitioning::Order;
+
+    fn command_keys((): &()) -> Vec<Key> {
+        keys().into()
+    }
+
+    fn query_keys((): &()) -> Vec<Key> {
+        keys().into()
+    }
+
+    fn export(&self, range: &KeyRange) -> impl Iterator<Item = (Key, u8)> {
+        self.0.export(range)
+    }
+
+    fn import(&mut self, key: Key, count: u8) {
+        self.0.insert(key, count);
+    }
+
+    fn drop_range(&mut self, range: &KeyRange, limit: usize) -> usize {
+        self.0.drop_range(range, limit)
+    }
+
+    fn measure(&self, range: &KeyRange) -> Measure {
+        self.0.measure(range)
+    }
+}
