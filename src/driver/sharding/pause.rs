@@ -56,10 +56,17 @@ impl Pause {
     /// A layout with every change that was committed before this call, and the best members for a new group.
     pub(super) async fn layout(&self) -> Result<(Arc<Layout>, Vec<NodeId>), Error> {
         let shared = &self.shared;
-        let (Answer::Paused(paused), _) = shared.call_map(MapCall::Pause).await? else {
-            return Err(Error::AnswerNotSent);
+        // The pause of a backup is short, and that of a node that has died expires.
+        let deadline = shared.executor.now().after(shared.timing.request_timeout);
+        let paused = loop {
+            match shared.call_map(MapCall::Pause).await?.0 {
+                Answer::Paused(Err(Objection::Busy(_))) if shared.executor.now() < deadline => {
+                    shared.executor.sleep(shared.timing.heartbeat_interval).await;
+                }
+                Answer::Paused(paused) => break paused.map_err(Error::Refused)?,
+                _ => return Err(Error::AnswerNotSent),
+            }
         };
-        let paused = paused.map_err(Error::Refused)?;
         let current = shared.layout_with(|layout| layout.epoch() >= paused.epoch);
         let layout = shared.executor.timeout(shared.timing.request_timeout, current).await;
         Ok((layout.ok_or(Error::NotApplied(Cause::TimedOut))??, paused.lightest))

@@ -261,11 +261,10 @@ impl Shared {
             return self.call(to, Call::Map(call), timeout).await;
         };
         let outcome = self.link.call(&self.executor, relay, Call::Relay(to, call), timeout).await;
-        let outcome = outcome.unwrap_or(Err(Failure::SILENCE));
-        if matches!(outcome, Err(Failure::Replica(_))) {
+        if matches!(outcome, None | Some(Err(Failure::Replica(_)))) {
             lock(&self.checkup).on_relay_failed();
         }
-        outcome
+        outcome.ok_or(Failure::SILENCE)?
     }
 
     /// One attempt.

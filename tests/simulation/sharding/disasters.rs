@@ -113,12 +113,12 @@ fn a_stopped_store_founds_a_cluster_after_the_map_is_lost() {
             }
             launch(boot, setup)
         });
-        let survivor = old.node(1);
+        let survivor = old.node(3);
         survivor.stop_balancing();
         survivor.fill(Load::names());
         let layout = survivor.layout();
         (1..=3).for_each(|id| old.kill(id));
-        old.start(1);
+        old.start(3);
         let backup = survivor.0.read_file("/backups/salvaged").unwrap();
         survivor.0.destroy();
 
@@ -128,7 +128,7 @@ fn a_stopped_store_founds_a_cluster_after_the_map_is_lost() {
         node.rest();
         for name in Load::names() {
             let owner = layout.group(layout.shard(&key(name)).unwrap().group).unwrap();
-            assert_eq!(node.length(name), Ok(owner.members.contains(&NodeId(1)).into()), "journal {name}");
+            assert_eq!(node.length(name), Ok(owner.members.contains(&NodeId(3)).into()), "journal {name}");
         }
     });
 }
