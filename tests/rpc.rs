@@ -110,6 +110,69 @@ fn a_running_call_is_not_sent_again() {
 }
 
 #[test]
+fn queued_probes_cause_one_copy_of_a_lost_request() {
+    let mut pair = Pair::new(|_| (), |_| ());
+    pair.call(0, NEVER);
+    pair.settle();
+    pair.call(1, NEVER);
+    pair.in_flight.clear();
+    (0..5).for_each(|_| pair.expire(CALLER, Timer::Retry));
+
+    // A slow link delivers in order while the timer continues. It also loses the first copy.
+    let mut copies = 0;
+    for _ in 0..500 {
+        pair.expire(CALLER, Timer::Retry);
+        let (from, message) = pair.in_flight.remove(0);
+        let is_copy = matches!(message, Message::Call { .. });
+        copies += usize::from(is_copy);
+        if !is_copy || copies > 1 {
+            pair.step(1 - from, Input::Message { from: NodeId(from as u64), message });
+        }
+    }
+    assert_eq!((copies, pair.called.len()), (2, 2));
+}
+
+#[test]
+fn a_barrier_moves_no_call_into_a_new_session() {
+    let mut pair = Pair::new(|_| (), |_| ());
+    pair.call(0, NEVER);
+    pair.settle();
+    pair.reply();
+    pair.in_flight.clear();
+    pair.call(1, NEVER);
+    pair.in_flight.clear();
+    pair.expire(CALLER, Timer::Retry);
+    pair.settle();
+    assert!(pair.called.pop().is_some(), "the copy runs");
+
+    pair.nodes[CALLEE] = node(2, |_| ());
+    pair.expire(CALLER, Timer::Retry);
+    assert!(matches!(pair.in_flight.pop(), Some((_, Message::Open { .. }))), "the first barrier is lost");
+    pair.expire(CALLER, Timer::Retry);
+    pair.settle();
+    assert_eq!(pair.ended.last(), Some(&(1, Err(MayHaveRun(Cause::SessionLost)))));
+    assert_eq!(pair.called, []);
+}
+
+#[test]
+fn a_new_caller_replaces_only_a_silent_and_idle_one() {
+    for (sweeps, is_running, is_admitted) in [(9, false, false), (10, true, false), (10, false, true)] {
+        let mut pair = Pair::new(|_| (), |it| it.max_peers = 1);
+        pair.call(0, NEVER);
+        pair.settle();
+        if !is_running {
+            pair.reply();
+        }
+        (0..sweeps).for_each(|_| pair.expire(CALLEE, Timer::Sweep));
+        let message = Message::Open { nonce: CallId { run: RunId(7), sequence: 0 } };
+        pair.step(CALLEE, Input::Message { from: NodeId(7), message });
+        let Some((_, Message::Opened { session, .. })) = pair.in_flight.pop() else { panic!("no reply") };
+        assert_eq!(session.is_some(), is_admitted, "after {sweeps} sweeps");
+        assert_eq!(pair.nodes[CALLEE].usage().sessions, 1);
+    }
+}
+
+#[test]
 fn a_callee_with_a_small_table_serves_every_call() {
     let mut pair = Pair::new(|_| (), |it| it.max_calls = 1);
     pair.call(0, NEVER);

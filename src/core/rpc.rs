@@ -44,6 +44,10 @@
 //! The same message drives retries. The callee replies with the listed calls that are not running, and the caller sends those
 //! again. So a slow handler or a slow link does not cause large payloads to be repeated.
 //!
+//! On a slow link many probes are on their way, and the reply to each lists the same lost call. So after it has repeated calls, the
+//! caller sends [`Message::Open`] as a *barrier*, and ignores all lists until the reply arrives. On a link that preserves order, one
+//! loss then causes one copy. Reordering can cause further copies, which the callee deduplicates.
+//!
 //! | file | concern |
 //! |---|---|
 //! | `caller.rs` | open calls, deadlines, retries |

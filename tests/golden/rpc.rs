@@ -38,5 +38,7 @@ fn rpc_messages_and_records() {
         Cause::Stopped,
     ];
     same_values("rpc-message", &[("errors", causes.map(CallError::MayHaveRun))]);
+    let local = [Cause::UnknownCallee, Cause::NoListener];
+    same_values("rpc-message", &[("local-errors", local.map(CallError::NotRun))]);
     same_values("rpc-cell", &[("run", RunId(300))]);
 }

@@ -20,6 +20,7 @@ const RELEASED: &str = "a callee retains no acknowledged call";
 const FREED: &str = "a handler that has replied frees its place";
 const BY_DEADLINE: &str = "a call ends by its deadline";
 const TIME_LEFT: &str = "a call carries the time that is left";
+const ONE_COPY: &str = "a request is repeated at most once in a round trip";
 const BOUNDED: &str = "tables are consistent and within their limits";
 const ENDS: &str = "every call ends, even if no deadline passes";
 
@@ -38,6 +39,8 @@ pub(super) struct Past {
     deadline: Time,
     /// Known once the call was sent.
     id: Option<CallId>,
+    /// The request was repeated, and no reply to a barrier has arrived since.
+    is_repeated: bool,
     has_run: bool,
     /// The callee has received a list of open calls without this one.
     is_withdrawn: bool,
@@ -66,6 +69,8 @@ impl History {
             match output {
                 Output::Send { message: Message::Call { call, request, time_left, .. }, .. } => {
                     let past = self.call(*request, OWN_ANSWER)?;
+                    ensure(!past.is_repeated, ONE_COPY)?;
+                    past.is_repeated = past.id.is_some();
                     past.id = Some(*call);
                     ensure(*time_left == past.deadline.since(seen.node_after.now), TIME_LEFT)?;
                 }
@@ -78,6 +83,7 @@ impl History {
                 Output::Notify(Notice::Ended { id, result }) => {
                     let past = self.call(id.0, ENDS_ONCE)?;
                     ensure(past.end.replace(result.map(drop)).is_none(), ENDS_ONCE)?;
+                    past.is_repeated = false;
                     match result {
                         Ok(answer) => ensure(*answer == id.0 && past.has_run, OWN_ANSWER)?,
                         Err(error) => ensure(error.may_have_run() || !past.has_run, NOT_RUN)?,
@@ -97,6 +103,7 @@ impl History {
                 to,
                 deadline,
                 id: None,
+                is_repeated: false,
                 has_run: false,
                 is_withdrawn: false,
                 is_orphan: false,
@@ -105,6 +112,10 @@ impl History {
             Event::Recovered => {
                 let open = self.calls.iter_mut().filter(|call| call.from == seen.node && call.end.is_none());
                 open.for_each(|call| call.is_orphan = true);
+            }
+            Event::Received { from, message: Message::Opened { .. } } => {
+                let calls = self.calls.iter_mut().filter(|call| (call.from, call.to) == (seen.node, from));
+                calls.for_each(|call| call.is_repeated = false);
             }
             Event::Received { from, message: Message::Progress { session, next, open, .. } } => {
                 // The callee ignores the list of a lost session, and the end of a list that is too long.
@@ -143,7 +154,7 @@ impl History {
 
 pub(super) fn all(spec: &RpcSpec) -> Vec<Property<RpcSpec>> {
     let mut all = Vec::from(
-        [ENDS_ONCE, OWN_ANSWER, RUNS_ONCE, NOT_RUN, WITHDRAWN, BY_DEADLINE, TIME_LEFT]
+        [ENDS_ONCE, OWN_ANSWER, RUNS_ONCE, NOT_RUN, WITHDRAWN, BY_DEADLINE, TIME_LEFT, ONE_COPY]
             .map(Property::observed),
     );
     all.extend([

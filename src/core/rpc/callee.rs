@@ -14,6 +14,8 @@ use crate::time::{Delay, Time};
 
 /// Ids of runs have no order. With only one session, a late `Open` of an earlier run would end that of the current run.
 const SESSIONS_PER_CALLER: usize = 2;
+/// A caller with open calls sends a message in each interval. After this many intervals without one, a new caller may replace it.
+const DEPARTED_INTERVALS: u32 = 10;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
@@ -94,7 +96,7 @@ impl<P> Callee<P> {
 impl<P: Payload> Callee<P> {
     pub(super) fn open(&mut self, from: NodeId, nonce: CallId, cx: &mut impl Context<RpcNode<P>>) {
         let is_full = self.callers.len() >= self.config.max_peers && !self.callers.contains_key(&from);
-        if is_full || self.next.number == u64::MAX {
+        if (is_full && !self.forget_departed_caller()) || self.next.number == u64::MAX {
             return cx.send(from, Message::Opened { nonce, session: None });
         }
         if self.callers.is_empty() {
@@ -120,6 +122,21 @@ impl<P: Payload> Callee<P> {
             silence: Duration::ZERO,
         });
         cx.send(from, Message::Opened { nonce, session: Some(id) });
+    }
+
+    /// Forgets one silent caller without a running call. Returns whether there was one.
+    fn forget_departed_caller(&mut self) -> bool {
+        let min_silence = self.config.retry_interval.saturating_mul(DEPARTED_INTERVALS);
+        let departed = self.callers.iter().filter_map(|(caller, sessions)| {
+            let silence = sessions.iter().map(|session| session.silence).min()?;
+            let stages = || sessions.iter().flat_map(|session| session.calls.values());
+            let has_left = silence >= min_silence && stages().all(|stage| matches!(stage, Stage::Done(_)));
+            // A caller that has acknowledged all answers loses nothing, so it goes first.
+            has_left.then(|| ((stages().next().is_none(), silence), *caller))
+        });
+        let Some((_, caller)) = departed.max() else { return false };
+        self.callers.remove(&caller);
+        true
     }
 
     pub(super) fn call(

@@ -14,6 +14,8 @@ use crate::time::{Delay, Time};
 const SILENT: u8 = 2;
 /// An acknowledgement lists all open calls. One for each eighth of them keeps the cost of a call constant.
 const OPEN_PER_ACKNOWLEDGED: usize = 8;
+/// The sequence number in the nonce of a barrier. No call has it.
+const BARRIER: u64 = u64::MAX;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
@@ -34,7 +36,7 @@ pub(super) struct Caller<P> {
 struct Link<P> {
     /// Invariant: every call that was sent was sent in this session.
     session: Option<SessionId>,
-    /// The nonce of the latest `Open`.
+    /// The nonce of the latest `Open`. Within a session, it shows whether a [barrier](Self::awaits_barrier) is open.
     nonce: CallId,
     /// By sequence number.
     calls: BTreeMap<u64, Outgoing<P>>,
@@ -156,11 +158,12 @@ impl<P: Payload> Caller<P> {
         self.links.retain(|to, link| {
             link.silence = link.silence.saturating_add(1).min(SILENT);
             let is_waiting = !link.calls.is_empty();
-            if link.session.is_none() && is_waiting {
+            if is_waiting && (link.session.is_none() || link.awaits_barrier()) {
                 cx.send(*to, Message::Open { nonce: link.nonce });
+            } else {
+                // Also without open calls: the last acknowledgement or cancellation may be lost.
+                link.report(*to, self.next, is_waiting, cx);
             }
-            // Also without open calls: the last acknowledgement or cancellation may be lost.
-            link.report(*to, self.next, is_waiting, cx);
             is_waiting || link.silence < SILENT
         });
         if !self.links.is_empty() {
@@ -175,13 +178,13 @@ impl<P: Payload> Caller<P> {
         session: Option<SessionId>,
         cx: &mut impl Context<RpcNode<P>>,
     ) {
-        let Some(link) = self.links.get_mut(&from) else { return };
-        if link.session.is_some() || link.nonce != nonce {
-            return;
+        let Some(link) = self.links.get_mut(&from).filter(|link| link.nonce == nonce) else { return };
+        if link.session.is_some() {
+            return link.pass_barrier(from, self.next, session, cx);
         }
         link.session = session;
-        if let Some(session) = session {
-            self.resend(from, session, &[], cx);
+        if session.is_some() {
+            link.resume(from, self.next, &[], cx);
         } else {
             link.fail(Cause::CalleeBusy, |_| true, cx);
             self.links.remove(&from);
@@ -202,11 +205,9 @@ impl<P: Payload> Caller<P> {
         if !listed.is_sorted() {
             return cx.notify(Notice::Rejected { from });
         }
-        link.silence = 0;
-        for (&sequence, call) in &mut link.calls {
-            if !call.was_sent || listed.binary_search(&sequence).is_ok() {
-                call.send(from, session, CallId { sequence, ..self.next }, cx);
-            }
+        let lost = if link.awaits_barrier() { &[] } else { listed };
+        if link.resume(from, self.next, lost, cx) {
+            link.nonce.sequence = BARRIER;
         }
     }
 
@@ -245,13 +246,54 @@ impl<P: Payload> Caller<P> {
         if link.calls.is_empty() {
             self.links.remove(&from);
         } else {
-            (link.session, link.nonce) = (None, self.next);
+            link.session = None;
+            link.nonce = self.next;
             cx.send(from, Message::Open { nonce: link.nonce });
         }
     }
 }
 
 impl<P: Payload> Link<P> {
+    /// Whether requests were sent after probes that list them. The replies to those probes are outdated, and precede the reply to
+    /// the barrier.
+    const fn awaits_barrier(&self) -> bool {
+        self.nonce.sequence == BARRIER
+    }
+
+    /// The callee has confirmed the session. Sends the `lost` calls and those that were held back. Returns whether there were any.
+    fn resume(&mut self, to: NodeId, next: CallId, lost: &[u64], cx: &mut impl Context<RpcNode<P>>) -> bool {
+        let Some(session) = self.session else { return false };
+        self.silence = 0;
+        let mut has_sent = false;
+        for (&sequence, call) in &mut self.calls {
+            if !call.was_sent || lost.binary_search(&sequence).is_ok() {
+                call.send(to, session, CallId { sequence, ..next }, cx);
+                has_sent = true;
+            }
+        }
+        has_sent
+    }
+
+    /// Receives an `Opened` within a session, and sends the probe that the barrier has replaced.
+    fn pass_barrier(
+        &mut self,
+        to: NodeId,
+        next: CallId,
+        offered: Option<SessionId>,
+        cx: &mut impl Context<RpcNode<P>>,
+    ) {
+        if !self.awaits_barrier() {
+            return;
+        }
+        self.nonce.sequence = 0;
+        // In another session a call could run again. If the callee has lost this one, it replies so to the probe.
+        if offered == self.session {
+            self.resume(to, next, &[], cx);
+        }
+        let is_probe = !self.calls.is_empty();
+        self.report(to, next, is_probe, cx);
+    }
+
     /// Ends the calls that `is_affected` selects. Returns whether there were any.
     fn fail(
         &mut self,

@@ -25,6 +25,8 @@ pub struct Config {
     /// The most calls that run on this node at once; further ones end with [`Cause::CalleeBusy`]. Default: 1024.
     pub max_running: usize,
     /// The most callees, and the most callers. A caller has at most two sessions, for two runs. Default: 1024.
+    ///
+    /// At this limit, a new caller replaces one that has no running call and has been silent for ten times the `retry_interval`.
     pub max_peers: usize,
     /// The largest request or answer. Default: 1 MiB.
     pub max_payload_bytes: usize,

@@ -48,6 +48,10 @@ pub enum Cause {
     Panicked,
     /// This node has stopped, or the callee is stopping.
     Stopped,
+    /// This node has no address of the callee. The caller's driver reports it: never use it in a reply.
+    UnknownCallee,
+    /// This node accepts no connections, so no answer can reach it. The caller's driver reports it: never use it in a reply.
+    NoListener,
 }
 
 impl CallError {
@@ -99,6 +103,10 @@ impl fmt::Display for CallError {
             Cause::NoHandler => f.write_str("the callee does not serve this method"),
             Cause::Panicked => f.write_str("the handler panicked"),
             Cause::Stopped => f.write_str("this node has stopped, or the callee is stopping"),
+            Cause::UnknownCallee => {
+                f.write_str("this node has no address of the callee: check its id, or add it with set_peer")
+            }
+            Cause::NoListener => f.write_str("no answer can reach this node: give it a listener or a link"),
         }
     }
 }

@@ -45,7 +45,7 @@ no_nodes_inside!(RunId, CallId, SessionId, CallError);
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 #[non_exhaustive]
 pub enum Message<P> {
-    /// The caller asks for the session of its run.
+    /// The caller asks for the session of its run. Within a session, it is a [barrier](super#progress).
     Open {
         /// Names the run, and distinguishes the reply from replies to earlier attempts.
         nonce: CallId,
