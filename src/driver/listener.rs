@@ -13,12 +13,14 @@ use serde::de::DeserializeOwned;
 use super::connection::SILENT_INTERVALS;
 use super::endpoint::Endpoint;
 use super::inbox::Remote;
+use super::introduction::announcement_in;
 use super::link::{AnyLink, Duplex, PeerIdentity};
 use super::link_error::{LinkError, LinkErrorKind, OnLinkError};
 use super::metrics::Counters;
 use super::monitor::Monitor;
 use super::options::Limits;
 use super::peers::Peers;
+use super::routes::Visit;
 use super::runtime::{OnDrop, Tasks, either};
 use super::slots::Slots;
 use super::stream::{Stream, is_timeout};
@@ -293,12 +295,15 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Listener<M> {
             let from = frame.address().sender;
             incoming.provenance.observe(&frame);
             incoming.has_frame = true;
+            if let Some(text) = announcement_in(&frame) {
+                incoming.announcement = Some(text.to_owned());
+            }
             let name = announced_name(&frame).and_then(|name| name.parse().ok());
             incoming.is_named |= name.is_some();
             let socket = frame.introduction();
             if let Some(endpoint) = name.or_else(|| socket.filter(|_| !incoming.is_named).map(Endpoint::from))
             {
-                self.peers.meet(from, &endpoint);
+                incoming.visit = self.peers.meet(from, &endpoint, incoming.announcement.as_deref());
             }
             if incoming.stranger_since.take_if(|_| self.peers.contains(from)).is_some() {
                 self.slots.recognise(incoming.id);
@@ -369,6 +374,9 @@ struct Incoming<M> {
     stranger_since: Option<Time>,
     /// Whether the peer has announced a host name, which overrides the IP address in its introduction.
     is_named: bool,
+    /// It precedes the introduction.
+    announcement: Option<String>,
+    visit: Option<Visit>,
     /// The node that the link vouches for.
     verified: Option<NodeId>,
     /// The node that the certificate names; `None` for plain text.
@@ -393,6 +401,8 @@ impl<M> Incoming<M> {
             decoder: Decoder::new(expected),
             stranger_since: Some(now),
             is_named: false,
+            announcement: None,
+            visit: None,
             verified,
             certified: None,
             provenance: Provenance::new(verified),

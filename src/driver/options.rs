@@ -6,6 +6,7 @@ use std::net::{SocketAddr, TcpListener};
 
 use super::dialer::Resolver;
 use super::endpoint::Endpoint;
+use super::introduction::MAX_ANNOUNCEMENT_BYTES;
 use super::link::{AnyLink, Link};
 use super::link_error::OnLinkError;
 use super::runtime::{Runtime, socket};
@@ -36,8 +37,9 @@ pub struct Options {
     /// dropped. [`add_peer`](Self::add_peer) also takes host names.
     pub peers: BTreeMap<NodeId, SocketAddr>,
     /// The address at which the other nodes reach this one, for clusters whose members change. The node introduces itself with
-    /// it on each connection. It also adds senders that introduce themselves to its peers, until there are 64: they may have
-    /// become members while it was down. `None` by default. A wildcard is replaced by the local IP address of each
+    /// it on each connection. It also adds senders that introduce themselves to its peers: they may be clients, or have
+    /// become members while it was down. It forgets such a peer after 10 s without a connection, or earlier if their number reaches
+    /// [`Limits::connections`]. `None` by default. A wildcard is replaced by the local IP address of each
     /// connection. [`introduce_as`](Self::introduce_as) also takes a host name.
     pub introduction: Option<SocketAddr>,
     /// The limits of the node.
@@ -61,6 +63,7 @@ pub struct Options {
     peer_names: BTreeMap<NodeId, Endpoint>,
     /// This node's host name. `introduction` overrides it.
     own_name: Option<Endpoint>,
+    pub(super) announcement: Option<String>,
 }
 
 impl Options {
@@ -84,6 +87,7 @@ impl Options {
             bound: None,
             peer_names: BTreeMap::new(),
             own_name: None,
+            announcement: None,
         }
     }
 
@@ -107,6 +111,22 @@ impl Options {
     pub fn introduce_as(&mut self, endpoint: Endpoint) {
         self.introduction = endpoint.socket();
         self.own_name = self.introduction.is_none().then_some(endpoint);
+    }
+
+    /// Adds a short text to this node's [`introduction`](Self::introduction), such as the address for its clients. The members of a
+    /// service read it in `Member::announcement`. It is not stored, so each start may announce another one.
+    ///
+    /// # Errors
+    /// The text has more than 512 bytes.
+    pub fn announce(&mut self, text: &str) -> Result<(), ConfigError> {
+        let bytes = text.len();
+        require!(
+            bytes <= MAX_ANNOUNCEMENT_BYTES,
+            "announcement",
+            "has {bytes} bytes: use at most {MAX_ANNOUNCEMENT_BYTES}"
+        );
+        self.announcement = Some(text.to_owned());
+        Ok(())
     }
 
     /// How many connections of clients the process can accept, so that this node still has the file descriptors for its peers and

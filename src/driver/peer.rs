@@ -148,6 +148,8 @@ pub(super) struct Writer<M> {
     pub(super) tasks: Arc<Tasks>,
     pub(super) link: AnyLink,
     pub(super) dialer: Arc<Dialer>,
+    /// Runs before each attempt to connect, and may stop the outbox.
+    pub(super) before_dialing: Box<dyn Fn(Time) + Send + Sync>,
     /// Whether to connect only once there is a message.
     pub(super) waits_for_message: bool,
     pub(super) address: Address,
@@ -185,6 +187,10 @@ impl<M: Serialize + Send + 'static> Writer<M> {
                 connected_before = true;
                 self.use_connection(duplex).await;
             } else if pause.is_zero() {
+                (self.before_dialing)(runtime.now());
+                if self.outbox.is_stopped() {
+                    return;
+                }
                 last_attempt = Some(runtime.now());
                 let name = format!("{}-dials-{}", self.address.sender, self.address.receiver);
                 if self.tasks.spawn(name, Some("peer"), Arc::clone(&self).attempt(attempts)).is_err() {
@@ -401,6 +407,7 @@ mod tests {
             tasks: Arc::clone(&tasks),
             link: AnyLink::new(link),
             dialer: Dialing::new(&options).to(NodeId(2), "n2:1".parse().unwrap()),
+            before_dialing: Box::new(|_| ()),
             waits_for_message: false,
             address: Address { cluster: ClusterId(1), sender: NodeId(1), receiver: NodeId(2) },
             introduction: None,

@@ -2,7 +2,11 @@
 //!
 //! Urgent messages have a connection of their own. Overtaking in a queue would not suffice, because megabytes may
 //! already be in the buffers of a socket.
+//!
+//! A *guest* is a peer that is known only by its introduction, such as a client. Guests come and go, so a node forgets those that have
+//! no connection to it. A guest that returns introduces itself again.
 
+use core::time::Duration;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -19,17 +23,18 @@ use super::link_error::OnLinkError;
 use super::lock;
 use super::metrics::Counters;
 use super::options::{Limits, Options};
-use super::peer::{Dialect, HOST, Outbox, Writer};
-use super::routes::{Open, Route, Routes};
+use super::peer::{Dialect, Outbox, Writer};
+use super::routes::{Open, Route, Routes, Visit};
 use super::runtime::Tasks;
 use super::undeliverable::OnUndeliverable;
 use crate::durable::Identity;
 use crate::id::NodeId;
 use crate::machine::Origin;
+use crate::time::Time;
 use crate::wire::frame::Address;
 
-/// The number of peers at which no further one is added because it introduces itself.
-const INTRODUCED_MAX: usize = 64;
+/// How long a node dials a guest that has no connection to it. That outlasts a reset, or a quick restart of the guest.
+const GUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The addresses of a node's peers, whatever their messages are.
 pub(super) trait Directory: Send + Sync {
@@ -42,6 +47,14 @@ pub(super) trait Directory: Send + Sync {
     fn remove(&self, peer: NodeId);
 
     fn health(&self) -> Vec<PeerHealth>;
+
+    /// Whether the node runs, and has no address of `peer`.
+    #[cfg(feature = "rpc")]
+    fn lacks(&self, peer: NodeId) -> bool;
+
+    /// The latest [announcement](Options::announce) of a peer, or that of this node.
+    #[cfg(feature = "raft")]
+    fn announcement(&self, node: NodeId) -> Option<String>;
 
     /// Sets the addresses of a member: the one in the setup, and the one in the log.
     #[cfg(feature = "raft")]
@@ -70,7 +83,7 @@ pub(super) struct Peers<M> {
     pub(super) dialect: Dialect<M>,
     on_link_error: OnLinkError,
     on_undeliverable: OnUndeliverable,
-    outboxes: RwLock<BTreeMap<NodeId, Routes<M>>>,
+    outboxes: Arc<RwLock<BTreeMap<NodeId, Routes<M>>>>,
     /// `None` once the node has stopped.
     link: Mutex<Option<AnyLink>>,
     tasks: Arc<Tasks>,
@@ -95,7 +108,7 @@ impl<M: Serialize + Send + 'static> Peers<M> {
             dialect,
             on_link_error: options.on_link_error.clone(),
             on_undeliverable: options.on_undeliverable.clone(),
-            outboxes: RwLock::default(),
+            outboxes: Arc::default(),
             link: Mutex::new(Some(link)),
             tasks,
         }
@@ -134,6 +147,7 @@ impl<M: Serialize + Send + 'static> Peers<M> {
             outbox: Arc::clone(&outbox),
             link: link.clone(),
             dialer,
+            before_dialing: Box::new(self.expiry_of(peer)),
             tasks: Arc::clone(&self.tasks),
             // Most machines have no urgent messages.
             waits_for_message: is_urgent,
@@ -153,17 +167,51 @@ impl<M: Serialize + Send + 'static> Peers<M> {
         Ok(outbox)
     }
 
-    /// Adds a sender that has introduced itself, or updates its address, unless there are too many.
-    pub(super) fn meet(&self, peer: NodeId, endpoint: &Endpoint) {
-        let known = self.outboxes.read().unwrap_or_else(PoisonError::into_inner).len();
-        // A cluster of hosts is not limited by the size of a group.
-        let max =
-            if self.dialect.capabilities.contains(HOST) { self.limits.connections } else { INTRODUCED_MAX };
-        let is_usable = if self.contains(peer) { !endpoint.is_wildcard() } else { known < max };
-        if self.accepts_introductions() && is_usable {
-            // If there is no thread for it now, it introduces itself again.
-            let _ = self.change(peer, |routes, open| routes.introduce(endpoint, open));
+    /// A function that removes `peer` if it is a guest that has left.
+    fn expiry_of(&self, peer: NodeId) -> impl Fn(Time) + Send + Sync + 'static {
+        let peers = Arc::downgrade(&self.outboxes);
+        move |now| {
+            let Some(peers) = peers.upgrade() else { return };
+            let mut peers = peers.write().unwrap_or_else(PoisonError::into_inner);
+            let absence = peers.get_mut(&peer).and_then(|routes| routes.absence(now));
+            if absence.is_some_and(|absence| absence >= GUEST_TIMEOUT) {
+                peers.remove(&peer);
+            }
         }
+    }
+
+    /// Adds a sender that has introduced itself, or updates its address.
+    pub(super) fn meet(
+        &self,
+        peer: NodeId,
+        endpoint: &Endpoint,
+        announcement: Option<&str>,
+    ) -> Option<Visit> {
+        let is_known = self.contains(peer);
+        if !self.accepts_introductions() || !(is_known || self.make_room_for_guest()) {
+            return None;
+        }
+        let mut visit = None;
+        // If there is no thread for it now, it introduces itself again.
+        let _ = self.change(peer, |routes, open| {
+            visit = Some(routes.visit());
+            routes.announcement = announcement.map(str::to_owned);
+            if is_known && endpoint.is_wildcard() { Ok(()) } else { routes.introduce(endpoint, open) }
+        });
+        visit
+    }
+
+    /// At the limit of guests, removes the one that has been absent longest. Returns whether there is room.
+    fn make_room_for_guest(&self) -> bool {
+        let now = self.tasks.runtime.now();
+        let mut peers = self.outboxes.write().unwrap_or_else(PoisonError::into_inner);
+        if peers.values().filter(|routes| routes.is_guest()).count() < self.limits.connections.max(1) {
+            return true;
+        }
+        let absent = peers.iter_mut().filter_map(|(peer, routes)| Some((routes.absence(now)?, *peer)));
+        let Some((_, peer)) = absent.max() else { return false };
+        peers.remove(&peer);
+        true
     }
 }
 
@@ -187,6 +235,20 @@ impl<M: Serialize + Send + 'static> Directory for Peers<M> {
             Some(PeerHealth { node: *node, endpoint: endpoint.clone(), is_connected: others.is_connected() })
         };
         outboxes.iter().filter_map(describe).collect()
+    }
+
+    #[cfg(feature = "rpc")]
+    fn lacks(&self, peer: NodeId) -> bool {
+        // A stop removes the link, and then all peers.
+        !self.contains(peer) && lock(&self.link).is_some()
+    }
+
+    #[cfg(feature = "raft")]
+    fn announcement(&self, node: NodeId) -> Option<String> {
+        if node == self.me() {
+            return self.introduction.as_ref()?.announcement.clone();
+        }
+        self.outboxes.read().unwrap_or_else(PoisonError::into_inner).get(&node)?.announcement.clone()
     }
 
     #[cfg(feature = "raft")]

@@ -4,11 +4,17 @@
 //! from a node of another cluster with the same ids. So a node connects to all three, and sends to the first at which the peer
 //! answers: the log's, the configured one, the introduced one. If all nodes restart at new addresses, the configured ones answer.
 
+use core::time::Duration;
 use std::io;
 use std::sync::Arc;
 
 use super::endpoint::Endpoint;
 use super::peer::Outbox;
+use crate::time::Time;
+
+/// An incoming connection holds this from the peer's introduction on. Meanwhile the peer is not forgotten.
+#[derive(Clone, Default)]
+pub(super) struct Visit(Arc<()>);
 
 /// The queues to one address, each with a connection of its own. So no urgent message waits behind others, neither here nor in the
 /// buffers of a socket.
@@ -33,19 +39,55 @@ pub(super) struct Routes<M> {
     /// The peer has introduced itself with the configured address. Until then, that address may be a proxy's, which no introduction
     /// may bypass. From then on it precedes the log's, which another cluster may have reused.
     is_confirmed: bool,
+    /// The peer is a member of the cluster, perhaps one without a recorded address.
+    is_member: bool,
+    visits: Visit,
+    /// When the peer was first found to be an [absent guest](Self::is_absent_guest), since its latest visit.
+    absent_since: Option<Time>,
+    /// The [announcement](super::Options::announce) on the peer's latest connection.
+    pub(super) announcement: Option<String>,
 }
 
 /// Starts the tasks of a new route.
 pub(super) type Open<'a, M> = &'a dyn Fn(&Endpoint) -> io::Result<Route<M>>;
 
 impl<M> Routes<M> {
-    pub(super) const fn new() -> Self {
-        Self { configured: None, logged: None, introduced: None, is_confirmed: false }
+    pub(super) fn new() -> Self {
+        Self {
+            configured: None,
+            logged: None,
+            introduced: None,
+            is_confirmed: false,
+            is_member: false,
+            visits: Visit::default(),
+            absent_since: None,
+            announcement: None,
+        }
+    }
+
+    /// Whether the peer is known only by its introduction.
+    pub(super) const fn is_guest(&self) -> bool {
+        self.configured.is_none() && !self.is_member
+    }
+
+    /// Whether the peer is a guest without a connection to this node.
+    fn is_absent_guest(&self) -> bool {
+        self.is_guest() && Arc::strong_count(&self.visits.0) == 1
+    }
+
+    /// For how long the peer has been an absent guest. The first call in an absence starts its clock.
+    pub(super) fn absence(&mut self, now: Time) -> Option<Duration> {
+        self.is_absent_guest().then(|| now.since(*self.absent_since.get_or_insert(now)))
+    }
+
+    pub(super) fn visit(&mut self) -> Visit {
+        self.absent_since = None;
+        self.visits.clone()
     }
 
     /// The route for the next message.
     pub(super) fn preferred(&self) -> Option<&Route<M>> {
-        let Self { configured, logged, introduced, is_confirmed } = self;
+        let Self { configured, logged, introduced, is_confirmed, .. } = self;
         if logged.is_none() && introduced.is_none() {
             return configured.as_ref();
         }
@@ -57,7 +99,8 @@ impl<M> Routes<M> {
 
     /// Replaces all addresses by one from the application.
     pub(super) fn pin(&mut self, endpoint: &Endpoint, open: Open<'_, M>) -> io::Result<()> {
-        *self = Self { configured: Some(self.take_or_open(endpoint, open)?), ..Self::new() };
+        let configured = Some(self.take_or_open(endpoint, open)?);
+        *self = Self { configured, announcement: self.announcement.take(), ..Self::new() };
         Ok(())
     }
 
@@ -69,6 +112,7 @@ impl<M> Routes<M> {
         logged: Option<&Endpoint>,
         open: Open<'_, M>,
     ) -> io::Result<()> {
+        self.is_member = true;
         if let Some(endpoint) = configured.filter(|it| !leads_to(&self.configured, it)) {
             (self.configured, self.is_confirmed) = (Some(self.take_or_open(endpoint, open)?), false);
         }

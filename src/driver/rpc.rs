@@ -3,7 +3,7 @@
 //! A [`Method`] names a request type and an answer type. A [`Setup`] registers handlers and starts the node. [`Rpc::call`] returns
 //! a [`Call`] to await or to block on. The node needs no disk. `docs/calls.md` has a client and a server.
 //!
-//! The [machine](crate::rpc) makes every decision. This module encodes values, runs handlers (`handler.rs`, `workers.rs`), and wakes
+//! The [machine](crate::rpc) makes every decision. This module encodes values, runs handlers (`handler.rs`), and wakes
 //! callers (`call.rs`).
 
 mod call;
@@ -151,14 +151,16 @@ impl Setup {
     /// [`StartError`].
     pub fn start(self) -> Result<Rpc, StartError> {
         self.validate().map_err(StartError::Options)?;
+        let expects_guests = self.options.own_endpoint().is_some() && !self.is_pure_client();
         let Self { mut options, config, encoding, own, handlers } = self;
+        let is_reachable = own.is_reachable(&options);
         own.listen(&mut options)?;
         // A reply or a cancellation must never be refused. `Calls` and `max_running` bound the queue instead.
         let max_open = core::mem::replace(&mut options.limits.requests, usize::MAX).max(1);
         let store = MemoryStore::new();
         let machine = RpcNode::recover(Incarnation::new(config, random()), &store, 0)?;
         let calls = Mutex::new(Calls::new(max_open));
-        let node = Arc::new(Node { handle: OnceLock::new(), encoding, calls });
+        let node = Arc::new(Node { handle: OnceLock::new(), encoding, is_reachable, expects_guests, calls });
         let handlers = BTreeMap::from_iter(handlers.into_iter().map(|(name, it)| (name.as_bytes(), it)));
         let dispatcher = Dispatcher::new(Arc::clone(&node), handlers, &options.runtime);
         let handle = launch(options, machine, store, dispatcher)?;
@@ -166,9 +168,19 @@ impl Setup {
         Ok(Rpc(Arc::new(Owner(node))))
     }
 
+    /// Whether the node lists its callees, and serves nothing.
+    fn is_pure_client(&self) -> bool {
+        self.handlers.is_empty() && !self.options.peer_endpoints().is_empty()
+    }
+
     fn validate(&self) -> Result<(), ConfigError> {
         self.own.validate()?;
         self.config.validate()?;
+        require!(
+            self.own.is_reachable(&self.options) || !self.is_pure_client(),
+            "listener",
+            "is not set, so no peer could answer this node: set it, or use `listen_on`"
+        );
         let Config { max_calls, max_payload_bytes, .. } = self.config;
         let frame = self.options.limits.message_bytes;
         for (field, value, bytes_each) in
@@ -205,6 +217,9 @@ pub struct Rpc(Arc<Owner>);
 
 impl Rpc {
     /// Calls `method` on the node `to`, which may be this one. The call begins at once, and ends within `timeout`.
+    ///
+    /// Without an address of `to`, it fails at once with [`Cause::UnknownCallee`]. But a server with an
+    /// [introduction](Options::introduction) waits, because `to` may still connect. A server has a handler, or starts without peers.
     pub fn call<Q, A>(&self, to: NodeId, method: Method<Q, A>, request: &Q, timeout: Duration) -> Call<A>
     where
         Q: Serialize + DeserializeOwned,
@@ -221,7 +236,7 @@ impl Rpc {
         self.0.0.handle().set_peer_endpoint(peer, address.into())
     }
 
-    /// Removes `peer`. Calls to it time out.
+    /// Removes `peer`. Open calls to it time out, unless it is added again.
     pub fn remove_peer(&self, peer: NodeId) {
         self.0.0.handle().remove_peer(peer);
     }
@@ -286,6 +301,10 @@ impl Drop for Owner {
 struct Node {
     handle: OnceLock<Handle<RpcNode<Bytes>>>,
     encoding: Encoding,
+    /// Whether other nodes can connect to this one.
+    is_reachable: bool,
+    /// Whether an unknown callee may still introduce itself.
+    expects_guests: bool,
     calls: Mutex<Calls>,
 }
 
@@ -293,6 +312,18 @@ impl Node {
     /// A handler can start just before `launch` returns, and then waits for a moment.
     fn handle(&self) -> &Handle<RpcNode<Bytes>> {
         self.handle.wait()
+    }
+
+    /// Checks that a request can leave for `to`, and that its answer can arrive.
+    fn check_route(&self, to: NodeId) -> Result<(), Cause> {
+        let shared = &self.handle().shared;
+        if to == shared.peers.me() {
+            return Ok(());
+        }
+        if !self.expects_guests && shared.peers.lacks(to) {
+            return Err(Cause::UnknownCallee);
+        }
+        if self.is_reachable { Ok(()) } else { Err(Cause::NoListener) }
     }
 
     /// The time of the machine.

@@ -44,7 +44,9 @@ impl<A> Call<A> {
         let slot = Slot::default();
         let submitted = node.encoding.encode(request).map_err(|_| Cause::Unencodable).and_then(|value| {
             let request = [method.name.as_bytes(), &[NAME_END], &value].concat().into();
-            let inserted = lock(&node.calls).insert((Arc::clone(&slot), ticket.ok_or(Cause::Stopped)?));
+            let ticket = ticket.ok_or(Cause::Stopped)?;
+            node.check_route(to)?;
+            let inserted = lock(&node.calls).insert((Arc::clone(&slot), ticket));
             let id = inserted.map_err(|(_, reason)| reason.pick(Cause::CallerBusy, Cause::Stopped))?;
             let taken = node.handle().request(Request::Call { id, to, deadline, request });
             taken.map(|()| id).map_err(|_| Cause::Stopped)

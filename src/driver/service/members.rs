@@ -112,6 +112,8 @@ pub struct Member {
     /// Its address in the log, or else in the [`Setup`](super::Setup). For a member that has moved since the log recorded it, the
     /// address at which it answers.
     pub location: Option<Location>,
+    /// The text that it has [announced](crate::driver::Options::announce). `None` until it has connected to this run of this node.
+    pub announcement: Option<String>,
 }
 
 impl Place for Location {
@@ -156,7 +158,8 @@ impl View {
             let address = location.as_ref().and_then(|Location { endpoint, metadata }| {
                 Some(Address { socket: endpoint.socket()?, metadata: metadata.clone() })
             });
-            Member { node: member.node, status: member.status, address, location }
+            let announcement = self.peers.as_ref().and_then(|peers| peers.announcement(member.node));
+            Member { node: member.node, status: member.status, address, location, announcement }
         };
         self.book.present().map(describe).collect()
     }

@@ -1,13 +1,15 @@
 //! Deadlines, retries, cancellations and stops. The nodes share the test's host, and its simulated sockets.
 
+use std::collections::BTreeMap;
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use quorate::driver::Endpoint;
 use quorate::driver::rpc::CallError::{MayHaveRun, NotRun};
 use quorate::driver::rpc::{Cause, Method, Rpc, Setup};
+use quorate::driver::{Endpoint, Options, StartError};
+use quorate::durable::Identity;
 use quorate::id::{ClusterId, NodeId};
 use quorate::testing::simulation::{Fault, Sim, Simulation};
 
@@ -206,5 +208,152 @@ fn the_limit_of_requests_drops_no_answer() {
         for (number, call) in (0..).zip(calls) {
             assert_eq!(call.await, Ok(2 * number), "an answer is lost");
         }
+    });
+}
+
+/// A node that introduces itself, and that lists only the server.
+fn introduced(me: NodeId) -> Setup {
+    let address = |node: NodeId| format!("localhost:{}", 7100 + node.0);
+    let nodes = BTreeMap::from([SERVER, me].map(|node| (node, address(node))));
+    let mut setup = Setup::among(ClusterId(1), me, nodes);
+    setup.options.introduce_as(address(me).parse().unwrap());
+    setup.serve(DOUBLE, |number, _| async move { 2 * number })
+}
+
+#[test]
+fn a_server_outlives_its_clients() {
+    scripted(async |sim| {
+        let mut server = introduced(SERVER);
+        server.options.limits.connections = 4;
+        server.config.max_peers = 8;
+        let server = server.start().unwrap();
+        let _resident = introduced(CLIENT).start().unwrap();
+        for id in 100..170 {
+            let client = introduced(NodeId(id)).start().unwrap();
+            assert_eq!(client.call(SERVER, DOUBLE, &id, SECOND).await, Ok(2 * id));
+            client.shutdown_now();
+            sim.sleep(SECOND / 2).await;
+            assert!(server.health().peers.len() <= 4);
+        }
+        assert_eq!(server.call(CLIENT, DOUBLE, &1, SECOND).await, Ok(2), "a connected client remains");
+    });
+}
+
+#[test]
+fn a_departed_client_is_not_dialled_and_may_return() {
+    scripted(async |sim| {
+        let server = introduced(SERVER).start().unwrap();
+        for _ in 0..2 {
+            let client = introduced(CLIENT).start().unwrap();
+            assert_eq!(client.call(SERVER, DOUBLE, &1, SECOND).await, Ok(2));
+            client.shutdown_now();
+            sim.sleep(9 * SECOND).await;
+            assert_eq!(server.health().peers.len(), 1);
+            sim.sleep(3 * SECOND).await;
+            let attempts = server.metrics().connects_failed;
+            sim.sleep(3 * SECOND).await;
+            assert_eq!(server.metrics().connects_failed, attempts);
+        }
+    });
+}
+
+#[test]
+fn a_reset_repeats_each_request_once() {
+    const LENGTH: Method<String, usize> = Method::new("length");
+    const BYTES: usize = 5_000;
+    const CALLS: usize = 8;
+    scripted(async |sim| {
+        let nodes = sim.nodes(2, move |boot| {
+            let mut setup = Setup::among(boot.cluster(), boot.me(), boot.members());
+            setup.config.retry_interval = 2 * MOMENT;
+            Ok(setup.serve(LENGTH, |text, _| async move { text.len() }).start()?)
+        });
+        let upload = async |rpc: &Rpc| {
+            rpc.call(SERVER, LENGTH, &String::new(), PATIENCE).await.unwrap();
+            // Many probes fit into one round trip.
+            sim.inject(Fault::SlowNetwork(SERVER.into(), SECOND / 5));
+            let calls = [(); CALLS].map(|()| rpc.call(SERVER, LENGTH, &"x".repeat(BYTES), PATIENCE));
+            sim.sleep(MOMENT).await;
+            sim.inject(Fault::Reset(SERVER.into()));
+            let before = rpc.metrics().bytes_sent;
+            for call in calls {
+                assert_eq!(call.await, Ok(BYTES));
+            }
+            sim.sleep(5 * SECOND).await;
+            rpc.metrics().bytes_sent - before
+        };
+        let repeated = nodes.get(CLIENT).call(upload).await.unwrap();
+        assert_eq!(repeated / (CALLS * BYTES) as u64, 1, "{repeated} bytes");
+    });
+}
+
+#[test]
+fn a_call_to_an_unknown_node_fails_at_once() {
+    scripted(async |sim| {
+        let mut pure_client = Setup::among(ClusterId(1), CLIENT, [(SERVER, "localhost:7101"), AT_CLIENT]);
+        pure_client.options.introduce_as(AT_CLIENT.1.parse().unwrap());
+        for setup in [pure_client, node(SERVER)] {
+            let caller = setup.start().unwrap();
+            assert_eq!(
+                caller.call(NodeId(77), DOUBLE, &1, PATIENCE).await,
+                Err(NotRun(Cause::UnknownCallee))
+            );
+        }
+        assert!(sim.now() < MOMENT);
+    });
+}
+
+#[test]
+fn a_server_waits_for_a_callee_to_introduce_itself() {
+    scripted(async |sim| {
+        let server = introduced(SERVER).start().unwrap();
+        let call = server.call(CLIENT, DOUBLE, &1, PATIENCE);
+        sim.sleep(SECOND).await;
+        let _client = introduced(CLIENT).start().unwrap();
+        assert_eq!(call.await, Ok(2));
+    });
+}
+
+#[test]
+fn a_forgotten_client_returns_and_gets_its_answer() {
+    const CUT_OFF: Method<(), usize> = Method::new("cut off");
+    scripted(async |sim| {
+        let nodes = sim.nodes(2, move |boot| {
+            let mut members = BTreeMap::from_iter(boot.members());
+            members.retain(|node, _| [SERVER, boot.me()].contains(node));
+            let own = members[&boot.me()].to_string();
+            let mut setup = Setup::among(boot.cluster(), boot.me(), members);
+            setup.options.introduce_as(own.parse()?);
+            let cut_off = move |(), _| {
+                sim.inject(Fault::Isolate(CLIENT.into()));
+                7
+            };
+            Ok(setup.serve_blocking(CUT_OFF, cut_off).start()?)
+        });
+        let client = nodes.get(CLIENT);
+        let answer = sim.spawn(async move {
+            client.call(async |rpc: &Rpc| rpc.call(SERVER, CUT_OFF, &(), PATIENCE).await).await
+        });
+        sim.sleep(20 * SECOND).await;
+        assert_eq!(nodes.get(SERVER).call(async |rpc: &Rpc| rpc.health().peers.len()).await, Ok(0));
+        sim.heal_all();
+        assert_eq!(answer.await.unwrap(), Ok(Ok(7)));
+    });
+}
+
+#[test]
+fn a_node_without_a_listener_calls_only_itself() {
+    scripted(async |_| {
+        let options = || Options::new(Identity { cluster: ClusterId(1), node: CLIENT });
+        let at_server: Endpoint = "localhost:7101".parse().unwrap();
+        let mut with_peer = options();
+        with_peer.add_peer(SERVER, at_server.clone());
+        let refusal = Setup::new(with_peer).start();
+        assert!(matches!(refusal, Err(StartError::Options(error)) if error.field == "listener"));
+
+        let alone = Setup::new(options()).serve_blocking(DOUBLE, |number, _| 2 * number).start().unwrap();
+        assert_eq!(alone.call(CLIENT, DOUBLE, &1, SECOND).await, Ok(2));
+        alone.set_peer(SERVER, at_server).unwrap();
+        assert_eq!(alone.call(SERVER, DOUBLE, &1, PATIENCE).await, Err(NotRun(Cause::NoListener)));
     });
 }
