@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate::coordination::keyspace::{Command, Get, Keyspace, LeaseId};
+use quorate::coordination::keyspace::{Command, Get, KeyRange, Keyspace, LeaseId};
 use quorate::coordination::locks::{Claim, Contender, Move, Standing};
 use quorate::coordination::{Duty, Holder, LeaseTerms, RecipeError};
 use quorate::raft::Index;
@@ -69,6 +69,71 @@ fn a_hand_over_wakes_one_waiter_for_one_read() {
         assert_eq!(run(&mut queue[next], &mut keyspace, at(0)), 1);
         assert_eq!(queue[next].standing(at(0)), &Standing::Holding);
     }
+}
+
+/// Contenders for one semaphore, in the order of their arrival.
+fn semaphore_queue(keyspace: &mut Keyspace, permits: u32, length: u32) -> Vec<Contender> {
+    let arrive = |_| {
+        let mut contender = Contender::new(Claim::semaphore("a", permits)).unwrap();
+        run(&mut contender, keyspace, at(0));
+        contender
+    };
+    (0..length).map(arrive).collect()
+}
+
+/// Passes the events of its only watch to `contender`. Returns whether there were any.
+fn notify(contender: &mut Contender, keyspace: &Keyspace) -> bool {
+    let Some(([keys], from)) = contender.watched() else { panic!("not one watch") };
+    let page = keyspace.events(keys, from).unwrap();
+    if !page.events.is_empty() {
+        contender.notified(&keys.clone(), from, &page);
+    }
+    !page.events.is_empty()
+}
+
+#[test]
+fn a_hand_over_of_a_permit_needs_few_reads() {
+    const HAND_OVERS: usize = 60;
+    for permits in [2, 17, 40] {
+        let mut keyspace = Keyspace::default();
+        let mut queue = semaphore_queue(&mut keyspace, permits, 200);
+        let permits = permits as usize;
+        let mut reads = 0;
+        for round in 0..HAND_OVERS {
+            let mut holder = queue.remove(round * 7 % permits);
+            holder.release();
+            run(&mut holder, &mut keyspace, at(0));
+            let mut woken = 0;
+            for (place, contender) in queue.iter_mut().enumerate() {
+                woken += usize::from(notify(contender, &keyspace));
+                reads += run(contender, &mut keyspace, at(0));
+                assert_eq!(*contender.standing(at(0)) == Standing::Holding, place < permits);
+            }
+            assert!(woken <= 2 * permits, "{woken} waiters for {permits} permits were woken");
+        }
+        assert!(reads <= 2 * HAND_OVERS, "{reads} reads with {permits} permits");
+    }
+}
+
+#[test]
+fn a_counting_waiter_notices_the_loss_of_its_key() {
+    let mut keyspace = Keyspace::default();
+    let mut last = semaphore_queue(&mut keyspace, 2, 6).pop().unwrap();
+    let lease = keyspace.leases().last().unwrap();
+    keyspace.apply(Index(1), Command::Revoke(lease)).unwrap();
+    notify(&mut last, &keyspace);
+    run(&mut last, &mut keyspace, at(0));
+    assert_eq!(last.standing(at(0)), &Standing::Retrying(RecipeError::KeyLost));
+}
+
+#[test]
+fn the_page_of_another_watch_causes_a_read() {
+    let mut keyspace = Keyspace::default();
+    let mut last = semaphore_queue(&mut keyspace, 2, 6).pop().unwrap();
+    let (_, from) = last.watched().unwrap();
+    let other = KeyRange::key("b");
+    last.notified(&other, from, &keyspace.events(&other, from).unwrap());
+    assert!(matches!(last.poll(at(0)), Move::Read(_)));
 }
 
 #[test]

@@ -55,6 +55,28 @@ fn an_id_has_the_bits_of_a_snowflake() {
 }
 
 #[test]
+fn spread_ids_at_a_low_rate_have_all_remainders() {
+    let mut minter = minter(config(|config| config.spread = true), 3);
+    let mut tables = [0; 16];
+    for order in 0..800 {
+        let id = minter.mint(UnixMillis(NOW.0 + 3 * order)).unwrap();
+        tables[(id.0 % 16) as usize] += 1;
+    }
+    assert!(tables.iter().all(|rows| (25..75).contains(rows)), "{tables:?}");
+}
+
+#[test]
+fn spread_ids_ascend_within_their_range() {
+    let mut config = config(|config| config.spread = true);
+    config.range = Duration::from_millis(8);
+    let mut minter = minter(config, 3);
+    let ids: Vec<_> = std::iter::from_fn(|| minter.mint(NOW)).collect();
+    assert!(ids.is_sorted_by(|earlier, later| earlier < later));
+    let last = config.layout.parts(*ids.last().unwrap());
+    assert_eq!((last.time, last.worker, last.sequence), (UnixMillis(NOW.0 + 7), 3, 4095));
+}
+
+#[test]
 fn a_full_sequence_continues_until_the_range_ends() {
     let mut minter = minter(config(|config| config.range = Duration::from_millis(2)), 31);
     let ids: Vec<_> = std::iter::from_fn(|| minter.mint(NOW)).collect();

@@ -100,7 +100,9 @@ fn failed_attempts_back_off_up_to_five_minutes() {
 
 #[test]
 fn wrong_clocks_and_foreign_values_are_reported() {
-    let (mut calendar, job) = (Calendar::default(), every(MINUTE));
+    let mut calendar = Calendar::default();
+    let mut job = every(MINUTE);
+    job.max_clock_error = 60 * MINUTE;
     calendar.declare(&job, minute(100));
     assert_eq!(calendar.poll(&job, minute(1)), Err(JobError::ClockBehind(MINUTE * 99)));
     assert_eq!(calendar.poll(&job, minute(600_101)), Err(JobError::ClockAhead(MINUTE * 600_000)));
@@ -139,6 +141,74 @@ fn cron_follows_the_calendar_in_utc() {
     for expression in ["", "* * *", "61 * * * *", "0 0 30 2 *", "*/0 * * * *"] {
         assert_eq!(Schedule::cron(expression).unwrap_err().field, "cron", "{expression}");
     }
+}
+
+#[cfg(feature = "cron")]
+#[test]
+fn dialects_of_cron_are_stored_in_the_strict_syntax() {
+    let cases = [
+        (Schedule::cron("0/5 * * * *"), "0-59/5 * * * *"),
+        (Schedule::cron("1,5/15 2/6 3/7 FEB/3 *"), "1,5-59/15 2-23/6 3-31/7 FEB-12/3 *"),
+        (Schedule::cron("0 0/5 * * * ? 2030/2"), "0 0-59/5 * * * ? 2030-5000/2"),
+        (Schedule::crontab("0 0 1 * MON"), "0 0 1 * MON"),
+        (Schedule::crontab("0 0 1 * */2"), "0 0 1 * +*/2"),
+        (Schedule::quartz("0 0 0 ? * 2/2,1,3-7"), "0 0 0 ? * 1-6/2,0,2-6"),
+        (Schedule::quartz("0 0 0 ? * 6#3"), "0 0 0 ? * 5#3"),
+        (Schedule::quartz("0 0 0 ? * 6L"), "0 0 0 ? * 5L"),
+        (Schedule::quartz("0 0 0 ? * L"), "0 0 0 ? * 6"),
+    ];
+    for (schedule, strict) in cases {
+        assert_eq!(schedule.unwrap(), Schedule::cron(strict).unwrap());
+    }
+    for expression in ["0 0 0 ? * 0", "0 0 0 ? * 8", "0 0 0 ? * 12", "0 0 * * 2", "0 60/5 0 ? * 2"] {
+        assert_eq!(Schedule::quartz(expression).unwrap_err().field, "cron", "{expression}");
+    }
+}
+
+#[cfg(feature = "cron")]
+#[test]
+fn each_dialect_of_cron_has_its_own_days() {
+    // The 5th of January 1970 was a Monday.
+    let cases = [
+        (Schedule::cron("0 0 */2 * MON"), [3, 5]),
+        (Schedule::crontab("0 0 */2 * MON"), [5, 19]),
+        (Schedule::crontab("0 0 * * *"), [2, 3]),
+        (Schedule::cron("0 0 0 ? * 2"), [6, 13]),
+        (Schedule::quartz("0 0 0 ? * 2"), [5, 12]),
+    ];
+    for (schedule, dates) in cases {
+        let job = Job::new("j", schedule.unwrap()).unwrap();
+        let [first, second] = dates.map(|date| minute((date - 1) * 24 * 60));
+        let mut calendar = Calendar::default();
+        calendar.declare(&job, minute(0));
+        let (run, _) = calendar.claim(&job, first).unwrap();
+        assert_eq!((run.due, run.following), (first, Some(second)), "{job:?}");
+    }
+}
+
+#[cfg(feature = "cron")]
+#[test]
+fn a_new_job_needs_a_date_in_the_future() {
+    let job = Job::new("j", Schedule::cron("0 1 0 1 1 * 1970").unwrap()).unwrap();
+    assert!(job.declare(None, minute(2)).unwrap_err().to_string().contains("check the year"));
+
+    let mut calendar = Calendar::default();
+    calendar.declare(&job, minute(0));
+    assert_eq!(calendar.run(&job, minute(1)), [1]);
+    assert!(!calendar.declare(&job, minute(2)), "a process may restart after the last run");
+}
+
+#[test]
+fn a_clock_in_another_time_zone_fails_no_other_runner() {
+    let mut calendar = Calendar::default();
+    let job = every(60 * MINUTE);
+    calendar.declare(&job, minute(0));
+    assert_eq!(calendar.run(&job, minute(14 * 60)), [60]);
+    assert!(!calendar.declare(&job, minute(0)));
+    assert_eq!(calendar.poll(&job, minute(0)), Ok(JobState::Waiting(minute(15 * 60))));
+
+    calendar.run(&job, minute(27 * 60));
+    assert_eq!(calendar.poll(&job, minute(0)), Err(JobError::ClockBehind(27 * 60 * MINUTE)));
 }
 
 #[test]

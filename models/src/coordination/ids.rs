@@ -350,6 +350,7 @@ pub fn step(bytes: &[u8]) -> fuzz::Outcome {
     let epoch = UnixMillis(u64::MAX.unbounded_shr((shift % 65).into()));
     config.layout = IdLayout::new(epoch, time % 64, centers % 8, workers % 8, sequence % 16);
     (config.datacenter, config.range) = ((datacenter % 4).into(), MS * 5);
+    config.spread = sequence >= 128;
     let Ok(mut minter) = Minter::new(config) else { return Ok(0) };
     let (mut ranges, mut last, mut minted) = (Vec::<IdRange>::new(), None, 0);
     while !u.is_empty()

@@ -30,6 +30,8 @@
 //! - **Clocks.** An occurrence is due by the wall clock of the runner, in UTC. A clock that goes back repeats no finished occurrence.
 //! - **Restored backups** repeat the occurrences that were finished after the backup.
 
+#[cfg(feature = "cron")]
+mod dialect;
 mod error;
 mod job;
 mod schedule;

@@ -11,7 +11,8 @@
 //! - **A [lease of the caller](Claim::lease) has no deadline here**, so the log confirms the hold. `shared.rs` and `challenge.rs`
 //!   have the rules for several calls with one such lease.
 //! - **A transaction has one condition**, so the lowest `max_txn_ops` suffices. Only the deletion of a shared key needs more.
-//! - **A waiter watches only its own key and those just before it.** A hand-over is one write, and wakes one waiter.
+//! - **A waiter watches only its own key and those just before it.** A hand-over is one write, and wakes one waiter of a lock.
+//!   `vigil.rs` has the rule for a semaphore.
 //!
 //! ```
 //! use quorate::coordination::keyspace::Keyspace;
@@ -39,32 +40,31 @@ mod challenge;
 mod claim;
 mod error;
 mod shared;
+mod vigil;
 
-use alloc::vec;
 use alloc::vec::Vec;
 
 use super::holder::{Duty, Holder};
 use super::keyspace::{
-    Command, Compare, Delete, Found, Get, KeyRange, KeyValue, KeyspaceError, LeaseId, Operand, Outcome, Put,
-    Relation, Revision, Txn, TxnOutcome,
+    Command, Compare, Delete, EventPage, Found, Get, KeyRange, KeyValue, KeyspaceError, LeaseId, Operand,
+    Outcome, Put, Relation, Revision, Txn, TxnOutcome,
 };
 use crate::config::ConfigError;
 use crate::replicated::Error;
 use crate::time::Time;
 use challenge::{replaced, rewrite_if};
 use shared::Sharing;
+use vigil::Vigil;
 
 pub use claim::Claim;
 pub(super) use claim::{children, prefix_of};
 pub use error::RecipeError;
 
-/// A waiter with more permits than this watches the whole queue, and not each key before its own.
-const MAX_WATCHED_KEYS: usize = 16;
-
 /// One acquisition of a [`Claim`], from the grant of its lease to the revocation.
 ///
 /// A driver calls [`poll`](Self::poll) until it returns [`Move::Wait`], and again after each other call. It answers each
-/// write and each read once. It calls [`changed`](Self::changed) when a [watched](Self::watched) key has an event.
+/// write and each read once. When a [watched](Self::watched) key has an event, it calls [`notified`](Self::notified) or
+/// [`changed`](Self::changed).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Contender {
     claim: Claim,
@@ -97,7 +97,7 @@ struct Attempt {
     entry: Option<KeyValue>,
     /// The value of the latest write.
     value: Vec<u8>,
-    watch: Option<(Vec<KeyRange>, Revision)>,
+    watch: Option<Vigil>,
     is_over: bool,
     /// The result of the clean-up.
     left: Option<Result<(), RecipeError>>,
@@ -265,13 +265,19 @@ impl Contender {
     /// The keys to watch, and the first revision of interest.
     #[must_use]
     pub fn watched(&self) -> Option<(&[KeyRange], Revision)> {
-        let (keys, from) = self.attempt.watch.as_ref().filter(|_| !self.attempt.is_over)?;
+        let Vigil { keys, from, .. } = self.attempt.watch.as_ref().filter(|_| !self.attempt.is_over)?;
         Some((keys, *from))
     }
 
     /// Reports an event of a watched key, or that the watch has failed. A needless call costs one read.
     pub fn changed(&mut self) {
         self.attempt.watch = None;
+    }
+
+    /// Reports the `page` of a watch of `keys` that began at `from`. Unlike [`changed`](Self::changed), it saves the waiter of a
+    /// semaphore its read while no permit can be free. [`watched`](Self::watched) then continues after the page.
+    pub fn notified(&mut self, keys: &KeyRange, from: Revision, page: &EventPage) {
+        self.attempt.watch.take_if(|vigil| !vigil.absorb(keys, from, page));
     }
 
     /// Reports the result of [`Move::Write`].
@@ -414,7 +420,7 @@ impl Contender {
         let key = claim.key(lease);
         if found.revision < place {
             // The replica lags. The creation of the own key is the event to wait for.
-            attempt.watch = Some((vec![KeyRange::key(key)], place));
+            attempt.watch = Some(Vigil::of_key(key, place));
             return Ok(());
         }
         // A key without a lease would block for ever. It is data that shares the prefix, and no contender.
@@ -430,31 +436,28 @@ impl Contender {
         if let Some(sharing) = &mut attempt.sharing {
             sharing.observe(own);
         }
-        let mut older: Vec<_> = queue().filter(|entry| entry.create_revision() < place).collect();
+        let older: Vec<_> = queue().filter(|entry| entry.create_revision() < place).collect();
         older.iter().try_for_each(|entry| claim.check_permits(entry.key()))?;
         let permits = claim.permits.map_or(usize::MAX, |permits| permits as usize);
-        let keys = if older.len() < permits {
+        let from = found.revision.next();
+        let vigil = if older.len() < permits {
             if claim.lease.is_some() && attempt.confirmed_at.is_none() {
                 attempt.errand = Some(Errand::Confirm);
                 return Ok(());
             }
             attempt.entry = Some(own.clone());
             (self.standing, self.has_held) = (Standing::Holding, true);
-            vec![KeyRange::key(key)]
+            Vigil::of_key(key, from)
         } else if !claim.waits {
             return Err(RecipeError::Busy);
-        } else if permits > MAX_WATCHED_KEYS {
-            vec![KeyRange::prefix(claim.prefix.clone())]
         } else {
-            // While all of these exist, no permit is free, whatever happens further ahead.
-            older.sort_unstable_by_key(|entry| entry.create_revision());
-            older.iter().rev().take(permits).chain([&own]).map(|entry| KeyRange::key(entry.key())).collect()
+            Vigil::of_waiter(own, older, permits, from)
         };
         let must_answer = attempt.sharing.as_ref().is_some_and(|sharing| sharing.must_answer(own));
         if must_answer && claim.has_challenges() && attempt.entry.is_none() {
             attempt.errand = Some(Errand::Answer(own.mod_revision()));
         }
-        attempt.watch = Some((keys, found.revision.next()));
+        attempt.watch = Some(vigil);
         Ok(())
     }
 

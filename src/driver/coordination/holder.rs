@@ -162,13 +162,17 @@ impl Runner {
         self.watches
             .take_if(|(keys, from, _)| wanted.as_ref().is_none_or(|it| (&it.0, it.1) != (keys, *from)));
         let (keys, from) = wanted?;
-        let (.., watches) = self.watches.get_or_insert_with(|| {
+        let (keys, _, watches) = self.watches.get_or_insert_with(|| {
             let watches = keys.iter().map(|key| self.node.watch_from(key.clone(), from)).collect();
             (keys, from, watches)
         });
-        watches.iter_mut().find_map(|watch| watch.poll_next(cx).is_ready().then_some(()))?;
+        let report = keys.iter().zip(watches).find_map(|(keys, watch)| match watch.poll_next(cx) {
+            Poll::Ready(Ok(page)) => Some(Report::Events(keys.clone(), from, page)),
+            Poll::Ready(Err(_)) => Some(Report::Changed),
+            Poll::Pending => None,
+        })?;
         self.watches = None;
-        Some(Report::Changed)
+        Some(report)
     }
 
     fn poll_alarm(&mut self, until: Option<Time>, cx: &mut Context<'_>) -> bool {

@@ -1,10 +1,15 @@
 //! Runs scheduled jobs on a node.
 
+use core::time::Duration;
+
 use super::{KeyspaceCall, KeyspaceNode, LockGuard};
 use crate::coordination::LeaseTerms;
 use crate::coordination::jobs::{Job, JobError, Occurrence};
 use crate::coordination::keyspace::Get;
 use crate::internal::coordination::{ClaimedRun, JobStep, key_of_job, pause_of_runner};
+
+/// A waiting runner warns of a larger [lag](JobRunner::clock_lag).
+const HARMLESS_LAG: Duration = Duration::from_secs(60);
 
 /// [Scheduled jobs](crate::coordination::jobs).
 impl KeyspaceNode {
@@ -71,6 +76,15 @@ impl JobRunner {
         })
     }
 
+    /// How far this node's clock is behind the one that last ran or declared the job. More than a few seconds mean that one of them is
+    /// wrong, and that this runner waits as much longer. With the feature `tracing`, a runner also warns of more than a minute.
+    pub fn clock_lag(&self) -> KeyspaceCall<Duration, JobError> {
+        let Self { node, job, .. } = self.clone();
+        KeyspaceCall::lazy(async move {
+            Ok(Job::clock_lag(node.get(job.key()).await?.as_ref(), node.wall_time()))
+        })
+    }
+
     async fn attempt(&self) -> Result<Option<JobRun>, JobError> {
         let Self { node, job, terms } = self;
         let mut guard = None;
@@ -80,6 +94,14 @@ impl JobRunner {
                 JobStep::End => return Ok(None),
                 JobStep::Wait(from, timeout) => {
                     guard = None;
+                    let lag = Job::clock_lag(found.entries.first(), node.wall_time());
+                    if lag > HARMLESS_LAG {
+                        event!(
+                            warn,
+                            "{} waits for a clock that is {lag:?} ahead: correct the clocks",
+                            job.key()
+                        );
+                    }
                     // Whatever ends the wait, the next read shows it.
                     let _ = node.timeout(timeout, node.watch_from(job.key(), from).next()).await;
                 }

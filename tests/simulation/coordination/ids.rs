@@ -32,6 +32,7 @@ fn config(sim: Sim) -> IdConfig {
     let mut config = IdConfig::default();
     config.layout.worker_bits = sim.vary("worker_bits", 0, &[1]);
     config.layout.sequence_bits = 1;
+    config.spread = sim.vary("spread", false, &[true]);
     config.range = SECOND * RANGE_MS / 1000;
     config.max_ahead = sim.vary("max_ahead", config.max_ahead, &[SECOND]);
     config

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate::coordination::jobs::{Job, Schedule};
 use quorate::coordination::keyspace::{Get, KeyRange, KeyspaceError, Put};
 use quorate::coordination::{LeaseTerms, RecipeError};
 use quorate::driver::coordination::{CoordinationError, KeyspaceNode};
@@ -181,5 +182,57 @@ fn an_observer_watches_again_after_a_compaction() {
         sim.sleep(MOMENT).await;
         sim.inject(Fault::Isolate(own.host()));
         assert_eq!(sim.timeout(MOMENT, observer.next()).await, Some(Ok(Some(3))));
+    });
+}
+
+#[test]
+fn each_released_permit_admits_the_next_waiter() {
+    const PERMITS: u32 = 3;
+    on_one_node(async |sim, node| {
+        let mut queue = Vec::new();
+        for _ in 0..4 * PERMITS {
+            queue.push(sim.spawn(node.semaphore("a", PERMITS).ttl(HOUR).into_future()));
+            sim.sleep(MOMENT).await;
+        }
+        let mut holders = Vec::new();
+        for (round, waiter) in queue.into_iter().enumerate() {
+            if holders.len() == PERMITS as usize {
+                drop(holders.remove(round % holders.len()));
+            }
+            holders.push(sim.timeout(SECOND, waiter).await.expect("a permit is free").unwrap().unwrap());
+        }
+    });
+}
+
+#[test]
+fn a_runner_waits_for_a_fast_clock_and_reports_it() {
+    at_a_follower(async |sim, node, [.., other]| {
+        let job = || Job::new("j", Schedule::every(HOUR).unwrap()).unwrap();
+        sim.inject(Fault::ClockAhead(other.host(), 2 * HOUR));
+        other.call(async |node| node.job(job()).await.map(drop)).await.unwrap().unwrap();
+        let runner = node.job(job()).await.unwrap();
+        assert!(runner.clock_lag().await.unwrap().abs_diff(2 * HOUR) < SECOND);
+        assert!(sim.timeout(SECOND, runner.next_run()).await.is_none());
+    });
+}
+
+#[test]
+fn members_learn_the_announcements_of_each_other() {
+    Simulation::new(0..2).default_limits().run(async |sim| {
+        let nodes = sim.nodes(NODES, |boot| {
+            let mut setup = boot.service_setup();
+            assert_eq!(setup.options.announce(&"x".repeat(513)).unwrap_err().field, "announcement");
+            // The text looks like an address, and must not be dialled.
+            setup.options.announce(&format!("clients:{}", boot.me().0))?;
+            if boot.is_first() {
+                setup.create(boot.directory())?;
+            }
+            Ok(KeyspaceNode::start(setup, boot.directory())?)
+        });
+        for node in by_role(sim, &nodes).await {
+            let members = node.call(async |node| node.service().members()).await.unwrap();
+            let texts = Vec::from_iter(members.into_iter().filter_map(|member| member.announcement));
+            assert_eq!(texts, ["clients:1", "clients:2", "clients:3"]);
+        }
     });
 }

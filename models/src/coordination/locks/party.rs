@@ -1,7 +1,7 @@
 //! Drives one tenure: sends its calls, polls its watches, and rings its alarm.
 
 use quorate::coordination::CoordinationError;
-use quorate::coordination::keyspace::{Answer, Keyspace, LeaseId, Outcome, Query, Revision};
+use quorate::coordination::keyspace::{Answer, KeyRange, Keyspace, LeaseId, Outcome, Query, Revision};
 use quorate::coordination::locks::{Claim, Move, Standing};
 use quorate::internal::coordination::{RenewalBatch, RenewalQueue, Report, Tenure, renewal_result};
 use quorate::replicated::{Cause, Error};
@@ -32,7 +32,7 @@ pub(super) enum Call {
     Write,
     Read,
     Renew(RenewalBatch<LeaseId>, Time),
-    Poll,
+    Poll(KeyRange, Revision),
 }
 
 impl Party {
@@ -85,7 +85,8 @@ impl Party {
     pub(super) fn poll(&mut self, key: usize, cx: &mut Client<'_, Recipes>) {
         let Some((keys, from)) = self.tenure.contender.watched() else { return };
         self.is_polling = true;
-        cx.read_local(Tag::Party(Call::Poll), Query::Events { keys: keys[key].clone(), from });
+        let keys = keys[key].clone();
+        cx.read_local(Tag::Party(Call::Poll(keys.clone(), from)), Query::Events { keys, from });
     }
 
     pub(super) fn reply(&mut self, call: Call, reply: Reply<Keyspace>, now: Time) {
@@ -108,12 +109,13 @@ impl Party {
                     self.tenure.report(Report::Renewed(lease, sent, renewal_result(lease, answer)), now);
                 });
             }
-            (Call::Poll, reply) => {
+            (Call::Poll(keys, from), reply) => {
                 self.is_polling = false;
-                if matches!(reply, Reply::Read(Ok(Answer::Events(page))) if page.events.is_empty()) {
-                    return;
+                match reply {
+                    Reply::Read(Ok(Answer::Events(page))) if page.events.is_empty() => return,
+                    Reply::Read(Ok(Answer::Events(page))) => Report::Events(keys, from, page),
+                    _ => Report::Changed,
                 }
-                Report::Changed
             }
         };
         self.tenure.report(report, now);

@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use super::{STOPPED, is_alive};
 use crate::config::ConfigError;
-use crate::coordination::keyspace::{Found, KeyValue, LeaseId, Outcome};
+use crate::coordination::keyspace::{EventPage, Found, KeyRange, KeyValue, LeaseId, Outcome, Revision};
 use crate::coordination::locks::{Claim, Contender, Move, Standing};
 use crate::coordination::{CoordinationError, RecipeError};
 use crate::time::Time;
@@ -28,7 +28,9 @@ pub enum Report {
     Read(Result<Found, CoordinationError>),
     /// Of the [`Move::Renew`] for this lease that was polled at this time.
     Renewed(LeaseId, Time, Result<Duration, CoordinationError>),
-    /// A [watched](Contender::watched) key has an event, or its watch has failed.
+    /// The first page of the [watch](Contender::watched) of these keys from this revision.
+    Events(KeyRange, Revision, EventPage),
+    /// A watch has failed.
     Changed,
 }
 
@@ -58,6 +60,7 @@ impl Tenure {
                 let Some(is_alive) = is_alive(&result) else { return };
                 self.contender.renewed(lease, sent, is_alive, now);
             }
+            Report::Events(keys, from, page) => self.contender.notified(&keys, from, &page),
             Report::Changed => self.contender.changed(),
         }
     }

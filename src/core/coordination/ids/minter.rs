@@ -2,6 +2,8 @@
 
 use core::time::Duration;
 
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
 use super::{IdError, IdLayout, Snowflake};
 use crate::config::{ConfigError, require};
 use crate::coordination::UnixMillis;
@@ -23,6 +25,10 @@ pub struct IdConfig {
     pub max_clock_error: Duration,
     /// How far the clock may be after the latest mark; 366 days by default. A clock beyond it counts as wrong.
     pub max_idle: Duration,
+    /// Whether the sequence of each millisecond begins at a scattered number, and not at 0; off by default. Set it if `id % n` selects
+    /// a table or a partition: otherwise all ids at a low rate end in the same bits. On average it halves the ids of a millisecond.
+    /// Generators of one id space may differ in it.
+    pub spread: bool,
 }
 
 impl Default for IdConfig {
@@ -34,6 +40,7 @@ impl Default for IdConfig {
             max_ahead: Duration::from_secs(10),
             max_clock_error: Duration::from_secs(5),
             max_idle: Duration::from_secs(366 * 86_400),
+            spread: false,
         }
     }
 }
@@ -129,10 +136,21 @@ impl Minter {
         if cursor >= self.limit {
             return None;
         }
+        let cursor = if self.config.spread { self.scatter(cursor) } else { cursor };
         self.cursor = cursor + 1;
         let IdLayout { datacenter_bits, worker_bits, sequence_bits, .. } = self.config.layout;
         let sequence = cursor & ((1 << sequence_bits) - 1);
         Some(Snowflake((cursor - sequence) << (datacenter_bits + worker_bits) | self.origin | sequence))
+    }
+
+    /// Moves the first cursor of a millisecond forward within that millisecond. A hash needs no state, so it also spreads the ids of
+    /// processes that mint only one.
+    fn scatter(&self, cursor: u64) -> u64 {
+        let sequence_mask = (1 << self.config.layout.sequence_bits) - 1;
+        if cursor & sequence_mask != 0 {
+            return cursor;
+        }
+        cursor | (xxh3_64_with_seed(&cursor.to_le_bytes(), self.origin) & sequence_mask)
     }
 
     /// The first cursor of the millisecond `time`, within the layout.

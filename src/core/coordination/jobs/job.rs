@@ -1,5 +1,6 @@
 //! The stored record of a job, and the transactions that change it.
 
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -26,7 +27,8 @@ pub struct Job {
     pub catch_up: Duration,
     /// A runner refuses a job that is overdue by more, since a wrong clock would skip its future. 366 days by default.
     pub max_overdue: Duration,
-    /// A runner reports a job that was changed by a clock so far ahead of its own, instead of waiting. 1 hour by default.
+    /// A runner reports a job that was changed by a clock so far ahead of its own, instead of waiting. The default is 26 hours,
+    /// the span of all time zones, so a runner whose clock shows local time does not make the others fail.
     pub max_clock_error: Duration,
 }
 
@@ -82,7 +84,7 @@ impl Job {
             schedule,
             catch_up: Duration::ZERO,
             max_overdue: Duration::from_secs(366 * 86_400),
-            max_clock_error: Duration::from_secs(3600),
+            max_clock_error: Duration::from_secs(26 * 3600),
         })
     }
 
@@ -100,7 +102,7 @@ impl Job {
     /// already, so every start of a process may declare it. If the transaction fails, read the key and declare again.
     ///
     /// # Errors
-    /// The entry is unreadable, or the clock does not fit it.
+    /// The entry is unreadable, or the clock does not fit it. Or the job is new, and all dates of its cron expression have passed.
     pub fn declare(&self, entry: Option<&KeyValue>, now: UnixMillis) -> Result<Option<Txn>, JobError> {
         let (rule, key) = (self.schedule.0.clone(), self.key());
         let (unchanged, old) = match entry {
@@ -116,6 +118,10 @@ impl Job {
             }
             _ => Record { next: rule.next(finished, now)?, rule, finished, attempts: 0, changed: now },
         };
+        if let (None, None, Rule::Cron(expression)) = (entry, record.next, &record.rule) {
+            let problem = format!("is {expression:?}, whose dates have all passed: check the year");
+            return Err(ConfigError { field: "cron", problem }.into());
+        }
         Ok(Some(Txn::new().when(unchanged).then(Put::new(key, encode(&record)))))
     }
 
@@ -148,6 +154,14 @@ impl Job {
             claimed: encode(&claimed),
             finished: encode(&finished),
         }))
+    }
+
+    /// How far `now` is behind the clock that last changed the job, given the `entry` of its key. The runners of this clock wait that
+    /// much longer, because the other clock has run occurrences early.
+    #[must_use]
+    pub fn clock_lag(entry: Option<&KeyValue>, now: UnixMillis) -> Duration {
+        let record: Option<Record> = entry.and_then(|entry| decode(entry.value()));
+        record.map_or(Duration::ZERO, |record| record.changed.since(now))
     }
 
     fn read(&self, entry: &KeyValue, now: UnixMillis) -> Result<Record, JobError> {

@@ -5,6 +5,8 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+#[cfg(feature = "cron")]
+use super::dialect::Dialect;
 use crate::config::{ConfigError, require};
 use crate::coordination::UnixMillis;
 use crate::coordination::wall::millis;
@@ -41,13 +43,41 @@ impl Schedule {
     /// A cron expression in the syntax of [croner](https://docs.rs/croner): `"30 2 * * MON-FRI"`, optionally with seconds in front,
     /// or `"@daily"`. Its times are **UTC**, so daylight saving neither doubles nor skips one. Needs the feature `cron`.
     ///
+    /// A step may begin at a number, as in `5/15`. Monday is 1. If both the day of the month and the weekday are restricted, either
+    /// suffices. For an expression from another scheduler, use [`crontab`](Self::crontab) or [`quartz`](Self::quartz).
+    ///
     /// # Errors
     /// The expression is invalid, or matches no date.
     #[cfg(feature = "cron")]
     pub fn cron(expression: &str) -> Result<Self, ConfigError> {
-        let fires = next_match(expression, UnixMillis(0))?.is_some();
+        Self::in_dialect(Dialect::Croner, expression)
+    }
+
+    /// As [`cron`](Self::cron), with the rule of Debian's cron: if the day of the month or the weekday begins with `*`, both must
+    /// match. So `"0 0 */2 * MON"` means the Mondays with an odd date.
+    ///
+    /// # Errors
+    /// The expression is invalid, or matches no date.
+    #[cfg(feature = "cron")]
+    pub fn crontab(expression: &str) -> Result<Self, ConfigError> {
+        Self::in_dialect(Dialect::Crontab, expression)
+    }
+
+    /// As [`cron`](Self::cron), with the weekdays of Quartz: Sunday is 1, and Saturday 7. So `"0 0 12 ? * 2"` means Monday at noon.
+    ///
+    /// # Errors
+    /// The expression is invalid, or matches no date. Write a range that wraps around, such as `FRI-MON`, as a list.
+    #[cfg(feature = "cron")]
+    pub fn quartz(expression: &str) -> Result<Self, ConfigError> {
+        Self::in_dialect(Dialect::Quartz, expression)
+    }
+
+    #[cfg(feature = "cron")]
+    fn in_dialect(dialect: Dialect, expression: &str) -> Result<Self, ConfigError> {
+        let stored = dialect.translate(expression)?;
+        let fires = next_match(&stored, UnixMillis(0))?.is_some();
         require!(fires, "cron", "is {expression:?}, which matches no date: check the day and the month");
-        Ok(Self(Rule::Cron(expression.into())))
+        Ok(Self(Rule::Cron(stored)))
     }
 }
 
