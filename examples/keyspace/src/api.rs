@@ -15,12 +15,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt};
 use tonic::Status;
 
-use crate::errors::{malformed, no_leader, too_large};
+use crate::errors::{malformed, no_authentication, no_leader, too_large};
+use crate::limits::{ClientLimits, RequestLimit};
 
-/// etcd's limit for a request.
-pub(crate) const MAX_REQUEST_BYTES: usize = 3 << 19;
-/// A message is read up to this size, so that a client receives etcd's error for a request that is a little too large.
-pub(crate) const MAX_MESSAGE_BYTES: usize = 2 << 20;
 /// The responses that wait for a slow client. A watch reads no further events meanwhile.
 const QUEUED_RESPONSES: usize = 16;
 /// A stream that needs a leader ends after this many seconds without one.
@@ -38,23 +35,23 @@ impl Outbox {
     }
 }
 
-pub(crate) fn decode(method: &Method, bytes: &[u8]) -> Result<Request, Status> {
-    if bytes.len() > MAX_REQUEST_BYTES {
-        return Err(too_large());
-    }
-    method.decode(bytes).map_err(malformed)
-}
-
 /// etcd's API at one node. Each service adds its methods in its own file.
 pub(crate) struct Api {
     pub(crate) node: KeyspaceNode,
     /// The URLs from the command line.
     pub(crate) client_urls: BTreeMap<NodeId, String>,
+    pub(crate) request_limit: RequestLimit,
+    pub(crate) limits: ClientLimits,
+    /// Each watch holds a clone, so the references count the watches.
+    pub(crate) watchers: Arc<()>,
 }
 
 impl Api {
-    pub(crate) fn new(node: KeyspaceNode, client_urls: BTreeMap<NodeId, String>) -> Self {
-        Self { node, client_urls }
+    pub(crate) fn decode(&self, method: &Method, bytes: &[u8]) -> Result<Request, Status> {
+        if bytes.len() > self.request_limit.bytes() {
+            return Err(too_large());
+        }
+        method.decode(bytes).map_err(malformed)
     }
 
     /// Runs a call. Dropping the future or the responses cancels it.
@@ -109,7 +106,9 @@ impl Api {
             Request::MemberList(request) => self.member_list(request).await?.encode_to_vec(),
             Request::Status(_) => self.status().await?.encode_to_vec(),
             Request::Alarm(request) => self.alarm(request).await?.encode_to_vec(),
-            Request::Watch(_) | Request::KeepAlive(_) | Request::Observe(_) => {
+            Request::Authenticate(_) => return Err(no_authentication()),
+            Request::HealthCheck(request) => self.check_health(&request.service)?.encode_to_vec(),
+            Request::Watch(_) | Request::KeepAlive(_) | Request::Observe(_) | Request::HealthWatch(_) => {
                 unreachable!("a streaming method")
             }
         })
@@ -121,6 +120,7 @@ impl Api {
             Request::Watch(first) => self.watch(first, requests, outbox).await,
             Request::KeepAlive(first) => self.keep_alive(first, requests, outbox).await,
             Request::Observe(request) => self.observe(request, outbox).await,
+            Request::HealthWatch(request) => self.watch_health(&request.service, outbox).await,
             _ => unreachable!("a unary method"),
         }
     }

@@ -16,6 +16,11 @@ pub(crate) fn no_leader() -> Status {
     etcd(Code::Unavailable, "no leader")
 }
 
+/// After this error, a client with a password continues without it.
+pub(crate) fn no_authentication() -> Status {
+    etcd(Code::FailedPrecondition, "authentication is not enabled")
+}
+
 pub(crate) fn too_large() -> Status {
     etcd(Code::InvalidArgument, "request is too large")
 }

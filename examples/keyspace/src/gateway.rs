@@ -1,4 +1,4 @@
-//! The JSON gateway: the same methods over plain HTTP, with `/version`, and `/health`, `/readyz` and `/livez` for probes.
+//! The JSON gateway: the same methods over plain HTTP, with `/version`, `/metrics` and the probes.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -16,9 +16,10 @@ use tokio_stream::{Stream, StreamExt};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use crate::api::{self, Api, MAX_MESSAGE_BYTES, Requests};
+use crate::api::{Api, Requests};
 use crate::errors::{malformed, too_large, unimplemented};
 use crate::members::{CLUSTER_VERSION, SERVER_VERSION};
+use crate::monitoring::Probe;
 
 pub(crate) async fn serve(api: Arc<Api>, request: Request<Incoming>) -> Response<Body> {
     route(api, request).await.unwrap_or_else(|status| {
@@ -32,24 +33,39 @@ async fn route(api: Arc<Api>, request: Request<Incoming>) -> Result<Response<Bod
     if request.headers().contains_key(ORIGIN) {
         return Err(Status::permission_denied("requests from web pages are refused: omit the header Origin"));
     }
-    let target = request.uri().path_and_query().map_or("", |target| target.as_str());
-    let route = target.strip_prefix("/v3/").or_else(|| target.strip_prefix("/v3beta/"));
+    let path = request.uri().path();
+    let query = form_urlencoded::parse(request.uri().query().unwrap_or_default().as_bytes());
+    let route = path.strip_prefix("/v3/").or_else(|| path.strip_prefix("/v3beta/"));
     let method = route.and_then(|route| METHODS.iter().find(|method| method.routes.contains(&route)));
-    match (request.method().as_str(), target, method) {
-        ("POST", _, Some(method)) => call(api, method, request).await,
-        ("GET", "/version", _) => Ok(whole(
+    match (request.method().as_str(), path, method) {
+        ("POST", _, Some(method)) => {
+            // Proxies add parameters, which mean nothing. But a client that sends `?lease=1` would lose its lease unnoticed.
+            if query.into_iter().any(|(name, _)| (method.request)().has_field(&name)) {
+                return Err(unimplemented(&format!("POST {}: put the fields into the body", request.uri())));
+            }
+            call(api, method, request).await
+        }
+        ("GET" | "HEAD", "/version", _) => Ok(whole(
             StatusCode::OK,
             &json!({ "etcdserver": SERVER_VERSION, "etcdcluster": CLUSTER_VERSION }),
         )),
-        ("GET", "/livez", _) => Ok(whole(StatusCode::OK, &json!({ "health": "true", "reason": "" }))),
-        ("GET", "/health" | "/readyz", _) => Ok(match api.node.service().health() {
-            health if health.is_ready() => whole(StatusCode::OK, &json!({ "health": "true", "reason": "" })),
-            health => {
-                let reason = format!("{:?}", health.condition);
-                whole(StatusCode::SERVICE_UNAVAILABLE, &json!({ "health": "false", "reason": reason }))
-            }
-        }),
-        (verb, ..) => Err(unimplemented(&format!("{verb} {target}"))),
+        ("GET" | "HEAD", "/metrics", _) => {
+            let mut response = Response::new(Body::new(api.metrics().await));
+            response
+                .headers_mut()
+                .insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; version=0.0.4"));
+            Ok(response)
+        }
+        (verb, ..) => {
+            let probe = Probe::parse(path, query).filter(|_| matches!(verb, "GET" | "HEAD"));
+            let probe = probe.ok_or_else(|| unimplemented(&format!("{verb} {path}")))?;
+            Ok(match api.probe(probe).await {
+                Ok(()) => whole(StatusCode::OK, &json!({ "health": "true", "reason": "" })),
+                Err(reason) => {
+                    whole(StatusCode::SERVICE_UNAVAILABLE, &json!({ "health": "false", "reason": reason }))
+                }
+            })
+        }
     }
 }
 
@@ -62,12 +78,15 @@ async fn call(
     let objects = Objects {
         body: Some(request.into_body()),
         buffer: Vec::new(),
+        // Base64 and the names of fields make JSON larger than protobuf.
+        max_bytes: 2 * api.request_limit.message_bytes(),
         read: 0,
         may_be_complete: false,
         is_first: true,
     };
+    let decoder = Arc::clone(&api);
     let decode = move |json: Result<Value, Status>| {
-        api::decode(method, &(method.request)().from_json(&json?).map_err(malformed)?)
+        decoder.decode(method, &(method.request)().from_json(&json?).map_err(malformed)?)
     };
     let requests: Requests = Box::pin(objects.map(decode));
     let mut responses = api.call(method, needs_leader, requests).await?;
@@ -122,6 +141,7 @@ struct Objects {
     /// `None` after its end.
     body: Option<Incoming>,
     buffer: Vec<u8>,
+    max_bytes: usize,
     /// The bytes of `buffer` that are parsed.
     read: usize,
     /// Avoids parsing a large value again for each of its pieces.
@@ -155,8 +175,7 @@ impl Stream for Objects {
                 return Poll::Ready(std::mem::take(&mut this.is_first).then(|| Ok(json!({}))));
             };
             this.buffer.drain(..std::mem::take(&mut this.read));
-            // Base64 and the names of fields make JSON larger than protobuf.
-            if this.buffer.len() > 2 * MAX_MESSAGE_BYTES {
+            if this.buffer.len() > this.max_bytes {
                 return Poll::Ready(Some(Err(too_large())));
             }
             match ready!(Pin::new(body).poll_frame(context)) {

@@ -8,18 +8,23 @@ use etcd_protocol::{METHODS, Method};
 use hyper::body::Incoming;
 use tokio_stream::StreamExt;
 use tonic::body::Body;
-use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::codec::{BufferSettings, Codec, CompressionEncoding, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::server::{Grpc, StreamingService};
 use tonic::{Response, Status, Streaming};
 
-use crate::api::{self, Api, MAX_MESSAGE_BYTES, Responses};
+use crate::api::{Api, Responses};
 use crate::errors::unimplemented;
 
 pub(crate) async fn serve(api: Arc<Api>, request: hyper::Request<Incoming>) -> hyper::Response<Body> {
     let Some(method) = METHODS.iter().find(|method| method.path == request.uri().path()) else {
         return unimplemented(request.uri().path()).into_http();
     };
-    Grpc::new(Raw).max_decoding_message_size(MAX_MESSAGE_BYTES).streaming(Call(api, method), request).await
+    // Responses are not compressed: many clients accept gzip without having asked for its cost.
+    Grpc::new(Raw)
+        .accept_compressed(CompressionEncoding::Gzip)
+        .max_decoding_message_size(api.request_limit.message_bytes())
+        .streaming(Call(api, method), request)
+        .await
 }
 
 struct Call(Arc<Api>, &'static Method);
@@ -32,7 +37,8 @@ impl StreamingService<Bytes> for Call {
     fn call(&mut self, request: tonic::Request<Streaming<Bytes>>) -> Self::Future {
         let (api, method) = (Arc::clone(&self.0), self.1);
         let needs_leader = request.metadata().get("hasleader").is_some_and(|value| value == "true");
-        let requests = Box::pin(request.into_inner().map(move |bytes| api::decode(method, &bytes?)));
+        let decoder = Arc::clone(&api);
+        let requests = Box::pin(request.into_inner().map(move |bytes| decoder.decode(method, &bytes?)));
         Box::pin(async move { api.call(method, needs_leader, requests).await.map(Response::new) })
     }
 }

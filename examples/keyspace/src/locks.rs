@@ -5,9 +5,10 @@ use std::time::Duration;
 use etcd_protocol as etcd;
 use quorate::coordination::RecipeError;
 use quorate::coordination::keyspace::{
-    Compare, Delete, KeyValue, Operand, Put, Relation, Revision, Txn, TxnOp, TxnOutcome,
+    Compare, Delete, KeyValue, KeyspaceError, Operand, Put, Relation, Revision, Txn, TxnOp, TxnOutcome,
 };
 use quorate::coordination::registry::Mirror;
+use quorate::driver::coordination::CoordinationError;
 use tonic::Status;
 
 use crate::api::{Api, Outbox};
@@ -65,14 +66,45 @@ impl Api {
     }
 
     /// The first leader is linearizable. Later ones follow this node's replica, as a watch does, so they may arrive late.
+    ///
+    /// Clients expect each proclamation, whereas the library's observer skips to the latest. So the queue advances by single revisions.
     pub(crate) async fn observe(&self, request: etcd::ObserveRequest, outbox: &Outbox) -> Result<(), Status> {
-        let mut leaders = self.node.observe(request.name);
+        let mut queue = Mirror::of_election(request.name);
+        let mut reported = None;
         loop {
-            if let Some(entry) = leaders.next().await.map_err(recipe_failed)? {
-                let header = self.header(entry.mod_revision());
-                outbox.send(etcd::LeaderResponse { header, kv: Some(key_value(&entry)) }).await?;
+            queue.listed(&self.node.range(queue.list()).await.map_err(failed)?);
+            self.report_leader(&queue, &mut reported, outbox).await?;
+            let Some((keys, from)) = queue.cursor() else { continue };
+            let mut watch = self.node.watch_from(keys.clone(), from);
+            loop {
+                let mut page = match watch.next().await {
+                    Err(CoordinationError::Refused(KeyspaceError::Compacted { .. })) => break,
+                    result => result.map_err(failed)?,
+                };
+                let events = std::mem::take(&mut page.events);
+                for of_revision in events.chunk_by(|one, next| one.revision() == next.revision()) {
+                    page.events = of_revision.to_vec();
+                    page.next = of_revision[0].revision().next();
+                    queue.apply(&page);
+                    self.report_leader(&queue, &mut reported, outbox).await?;
+                }
             }
         }
+    }
+
+    /// Sends the leader, unless it is the `reported` one.
+    async fn report_leader(
+        &self,
+        queue: &Mirror,
+        reported: &mut Option<KeyValue>,
+        outbox: &Outbox,
+    ) -> Result<(), Status> {
+        let Some(leader) = queue.leader().filter(|leader| Some(*leader) != reported.as_ref()) else {
+            return Ok(());
+        };
+        *reported = Some(leader.clone());
+        let header = self.header(leader.mod_revision());
+        outbox.send(etcd::LeaderResponse { header, kv: Some(key_value(leader)) }).await
     }
 
     /// Returns the caller's key, and a revision at which it was the oldest. Clients use that revision as a fencing token.

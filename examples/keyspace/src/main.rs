@@ -2,6 +2,7 @@
 //!
 //! `listener` accepts connections, `grpc` and `gateway` decode requests, and `api` dispatches them. `kv`, `lease`, `watch`,
 //! `locks` and `members` translate between etcd's messages and [`quorate::coordination::keyspace`], which makes all decisions.
+//! `monitoring` has the probes and the metrics, `tls` the certificate for clients, and `limits` the options that bound resources.
 
 mod api;
 mod cluster;
@@ -10,10 +11,13 @@ mod gateway;
 mod grpc;
 mod kv;
 mod lease;
+mod limits;
 mod listener;
 mod locks;
 mod members;
+mod monitoring;
 mod node;
+mod tls;
 mod watch;
 
 use clap::Parser;

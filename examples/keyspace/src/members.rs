@@ -22,6 +22,8 @@ impl Api {
         let revision = self.view(!request.linearizable).await?.revision();
         let describe = |member: Member| {
             let recorded = member.location.as_ref().and_then(|location| url(&location.metadata).ok());
+            let advertised = member.announcement.as_deref().and_then(|text| url(text).ok());
+            let client_url = self.client_urls.get(&member.node).cloned().or(recorded).or(advertised);
             etcd::Member {
                 id: member.node.0,
                 name: format!("node-{}", member.node.0),
@@ -30,7 +32,7 @@ impl Api {
                     .iter()
                     .map(|location| format!("tcp://{}", location.endpoint))
                     .collect(),
-                client_urls: self.client_urls.get(&member.node).cloned().or(recorded).into_iter().collect(),
+                client_urls: client_url.into_iter().collect(),
                 is_learner: is_learner(member.status),
             }
         };
@@ -43,7 +45,7 @@ impl Api {
         let bytes = (keyspace.bytes + keyspace.history_bytes).cast_signed();
         let no_leader =
             health.status.leader.is_none().then(|| crate::errors::no_leader().message().to_owned());
-        let no_space = health.full_disk.map(|node| format!("memberID:{} alarm:NOSPACE", node.0));
+        let no_space = self.lacks_space(&keyspace).map(|node| format!("memberID:{} alarm:NOSPACE", node.0));
         Ok(etcd::StatusResponse {
             header: self.header(keyspace.revision),
             version: SERVER_VERSION.to_owned(),
@@ -61,22 +63,21 @@ impl Api {
         })
     }
 
-    /// The only alarm is a full disk. It ends by itself when the disk has room.
+    /// The only alarm is a full keyspace or disk. It ends by itself when there is room.
     pub(crate) async fn alarm(&self, request: etcd::AlarmRequest) -> Result<etcd::AlarmResponse, Status> {
         if AlarmAction::of(request.action) != AlarmAction::Get {
             return Err(unimplemented("changes of alarms"));
         }
-        let revision = self.view(false).await?.revision();
+        let keyspace = self.view(false).await?.status();
         let is_asked = AlarmType::of(request.alarm) != AlarmType::Corrupt;
-        let full = self
-            .node
-            .service()
-            .health()
-            .full_disk
-            .filter(|node| is_asked && [0, node.0].contains(&request.member_id));
+        let full =
+            self.lacks_space(&keyspace).filter(|node| is_asked && [0, node.0].contains(&request.member_id));
         let alarms =
             full.map(|node| etcd::AlarmMember { member_id: node.0, alarm: AlarmType::NoSpace as i32 });
-        Ok(etcd::AlarmResponse { header: self.header(revision), alarms: alarms.into_iter().collect() })
+        Ok(etcd::AlarmResponse {
+            header: self.header(keyspace.revision),
+            alarms: alarms.into_iter().collect(),
+        })
     }
 }
 

@@ -5,18 +5,18 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use quorate::coordination::keyspace::Keyspace;
 use quorate::driver::Runtime;
-use quorate::driver::coordination::{CoordinationError, KeyspaceNode};
+use quorate::driver::coordination::KeyspaceNode;
 use quorate::driver::service::Setup;
 use quorate::id::NodeId;
 use quorate_operator::{Error, NodeArgs, NodeOptions, Run};
 
-use crate::api::{Api, MAX_MESSAGE_BYTES};
-use crate::listener::{self, ClientTls};
-use crate::{cannot, log};
+use crate::api::Api;
+use crate::limits::{ClientLimits, ClusterLimits, RequestLimit};
+use crate::tls::ClientTls;
+use crate::{cannot, listener, log};
 
 /// The usual options of a node, with room for etcd's largest request.
 #[derive(Clone, clap::Args)]
@@ -24,6 +24,11 @@ use crate::{cannot, log};
 pub(crate) struct Options {
     #[command(flatten)]
     node: NodeArgs,
+    #[command(flatten)]
+    request_limit: RequestLimit,
+    /// The other nodes learn it for their member lists.
+    #[arg(skip)]
+    client_url: Option<String>,
 }
 
 impl NodeOptions for Options {
@@ -33,7 +38,14 @@ impl NodeOptions for Options {
 
     fn setup(&self) -> Result<Setup, Error> {
         let mut setup = self.node.setup()?;
-        setup.config.raft.max_command_bytes = MAX_MESSAGE_BYTES;
+        let command_bytes = self.request_limit.message_bytes();
+        setup.config.raft.max_command_bytes = command_bytes;
+        // A message between nodes has a command, and a batch of smaller ones.
+        let frame_bytes = u32::try_from(2 * command_bytes).unwrap_or(u32::MAX);
+        setup.options.limits.message_bytes = setup.options.limits.message_bytes.max(frame_bytes);
+        if let Some(url) = &self.client_url {
+            setup.options.announce(url).map_err(|error| format!("--advertise {}", error.problem))?;
+        }
         Ok(setup)
     }
 }
@@ -51,34 +63,23 @@ pub(crate) struct Node {
     /// The URL at which clients reach this node, if not at --client.
     #[arg(long, value_name = "URL", value_parser = url)]
     advertise: Option<String>,
-    /// The URL for the clients of another node, for the member list. By default it is the member's --metadata. Repeat it for each.
+    /// The URL for the clients of another node, for the member list. By default it is the member's --metadata, or else the URL
+    /// that the member advertises.
     #[arg(long = "peer-client", value_name = "ID=URL", value_parser = peer_url)]
     peer_clients: Vec<(NodeId, String)>,
     #[command(flatten)]
     tls: ClientTls,
     #[command(flatten)]
-    limits: Limits,
+    limits: ClusterLimits,
+    #[command(flatten)]
+    client_limits: ClientLimits,
     #[arg(long, hide = true)]
     until_stdin_closes: bool,
 }
 
-#[derive(Clone, Copy, Default, PartialEq, clap::Args)]
-#[command(next_help_heading = "Limits of the whole cluster, which this node sets when it starts")]
-struct Limits {
-    /// Refuses writes that would grow the keys and values beyond this size.
-    #[arg(long, value_name = "BYTES")]
-    max_bytes: Option<u64>,
-    /// Compacts old revisions beyond this size.
-    #[arg(long, value_name = "BYTES")]
-    max_history_bytes: Option<u64>,
-    /// Refuses longer leases.
-    #[arg(long, value_name = "SECONDS")]
-    max_ttl: Option<u64>,
-}
-
 impl Node {
-    pub(crate) fn run(self) -> Result<(), Error> {
-        let tls = self.tls.acceptor()?;
+    pub(crate) fn run(mut self) -> Result<(), Error> {
+        let tls = self.tls.start()?;
         if self.advertise.is_none() && self.client.ip().is_unspecified() {
             return Err(
                 format!("clients cannot connect to --client {}: add --advertise URL", self.client).into()
@@ -90,18 +91,27 @@ impl Node {
         let (address, socket) = socket
             .and_then(|socket| Ok((socket.local_addr()?, socket)))
             .map_err(cannot(format_args!("listen on --client {}", self.client)))?;
+        let scheme = if tls.is_some() { "https" } else { "http" };
+        let url = self.advertise.unwrap_or_else(|| format!("{scheme}://{address}"));
+        self.run.node.client_url = Some(url.clone());
+
         let server = self.run.start::<Keyspace>()?;
         let service = server.service().clone();
         let me = service.health().node;
         let node = KeyspaceNode::new(service.clone(), Runtime::Tokio(runtime.handle().clone()))?;
 
-        let scheme = if tls.is_some() { "https" } else { "http" };
-        let url = self.advertise.unwrap_or_else(|| format!("{scheme}://{address}"));
         log(format_args!("node {}: serves clients at {url}", me.0));
         let mut client_urls = BTreeMap::from_iter(self.peer_clients);
         client_urls.insert(me, url);
-        runtime.spawn(listener::serve(socket, tls, Arc::new(Api::new(node.clone(), client_urls))));
-        let limits = (self.limits != Limits::default()).then(|| runtime.spawn(self.limits.set(node)));
+        let api = Api {
+            node: node.clone(),
+            client_urls,
+            request_limit: self.run.node.request_limit,
+            limits: self.client_limits,
+            watchers: Arc::default(),
+        };
+        runtime.spawn(listener::serve(socket, tls, Arc::new(api)));
+        let limits = (self.limits != ClusterLimits::default()).then(|| runtime.spawn(self.limits.set(node)));
         if self.until_stdin_closes {
             std::thread::spawn(move || {
                 let _ = io::copy(&mut io::stdin(), &mut io::sink());
@@ -112,30 +122,6 @@ impl Node {
         let refusal =
             limits.filter(|task| task.is_finished()).and_then(|task| runtime.block_on(task).ok()?.err());
         refusal.map_or(Ok(()), |refusal| Err(refusal.into()))
-    }
-}
-
-impl Limits {
-    /// Repeats until the cluster has a leader. If the keyspace refuses the limits, the node stops.
-    async fn set(self, node: KeyspaceNode) -> Result<(), String> {
-        loop {
-            match self.try_set(&node).await {
-                Ok(()) => return Ok(()),
-                Err(CoordinationError::Refused(refusal)) => {
-                    node.service().shutdown_gracefully();
-                    return Err(refusal.to_string());
-                }
-                Err(_) => tokio::time::sleep(Duration::from_secs(1)).await,
-            }
-        }
-    }
-
-    async fn try_set(self, node: &KeyspaceNode) -> Result<(), CoordinationError> {
-        let mut limits = node.status().await?.limits;
-        limits.max_bytes = self.max_bytes.unwrap_or(limits.max_bytes);
-        limits.max_history_bytes = self.max_history_bytes.unwrap_or(limits.max_history_bytes);
-        limits.max_ttl = self.max_ttl.map_or(limits.max_ttl, Duration::from_secs);
-        node.set_limits(limits).await.map(drop)
     }
 }
 

@@ -18,15 +18,12 @@ use tokio::time::{Instant, sleep};
 use tokio_stream::StreamExt;
 use tonic::Status;
 
-use crate::api::{Api, MAX_REQUEST_BYTES, Outbox, Requests};
+use crate::api::{Api, Outbox, Requests};
 use crate::errors::{compacted, failed};
 use crate::kv::key_value;
 
 /// The id in a response that concerns all watches of the stream, or none.
 const NO_WATCH: i64 = -1;
-const MAX_WATCHES_PER_STREAM: usize = 100_000;
-/// The time between two reports of progress to a quiet watch with `progress_notify`.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// A request for progress waits for watches that are behind, and looks at them this often.
 const PROGRESS_RETRY: Duration = Duration::from_millis(20);
 
@@ -34,8 +31,9 @@ struct Watcher {
     watch: Watch,
     waker: Waker,
     options: etcd::WatchCreate,
-    /// Whether it has had no event in this [`PROGRESS_INTERVAL`].
+    /// Whether it has had no event in this interval of progress.
     is_quiet: bool,
+    _counted: Arc<()>,
 }
 
 struct Watchers<'a> {
@@ -95,7 +93,8 @@ impl Api {
             owed_progress: None,
         };
         watchers.request(first).await?;
-        let mut reports = tokio::time::interval_at(Instant::now() + PROGRESS_INTERVAL, PROGRESS_INTERVAL);
+        let interval = self.limits.progress_interval();
+        let mut reports = tokio::time::interval_at(Instant::now() + interval, interval);
         reports.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         // The watches continue after the client's last request.
         let mut is_open = true;
@@ -139,8 +138,9 @@ impl Watchers<'_> {
     }
 
     async fn create(&mut self, mut options: etcd::WatchCreate) -> Result<(), Status> {
-        // A watch from now starts after every write that has finished, even at a replica that is behind.
-        let revision = self.api.view(options.start_revision != 0).await?.revision();
+        // As in etcd, a watch from now starts at this replica's revision, and so needs no quorum. If the replica is behind, the
+        // watch has some earlier events too, and still misses no later one.
+        let revision = self.api.node.view_local().await.map_err(failed)?.revision();
         if options.key.is_empty() {
             options.key.push(0);
         }
@@ -164,7 +164,10 @@ impl Watchers<'_> {
         let waker = Waker::from(Arc::new(WatchWaker { id, woken: Arc::clone(&self.woken) }));
         // A watch learns its waker at its first poll.
         waker.wake_by_ref();
-        self.by_id.insert(id, Watcher { watch, waker, options, is_quiet: true });
+        self.by_id.insert(
+            id,
+            Watcher { watch, waker, options, is_quiet: true, _counted: Arc::clone(&self.api.watchers) },
+        );
         self.outbox.send(WatchResponse { created: true, ..self.response(id, revision) }).await
     }
 
@@ -181,6 +184,7 @@ impl Watchers<'_> {
     }
 
     fn refusal(&self, options: &etcd::WatchCreate) -> Option<String> {
+        let max_watches = self.api.limits.max_watches_per_stream as usize;
         Some(if !matches!(options.range_end[..], [] | [0]) && options.key >= options.range_end {
             "mvcc: watcher range is empty".to_owned()
         } else if options.watch_id != 0 && self.is_in_use(options.watch_id) {
@@ -189,8 +193,8 @@ impl Watchers<'_> {
             format!("watch_id {NO_WATCH} stands for all watches: choose another")
         } else if options.start_revision < 0 {
             compacted().message().to_owned()
-        } else if self.by_id.len() + self.compacted.len() >= MAX_WATCHES_PER_STREAM {
-            format!("the stream has {MAX_WATCHES_PER_STREAM} watches: cancel some, or open another stream")
+        } else if self.by_id.len() + self.compacted.len() >= max_watches {
+            format!("the stream has {max_watches} watches: cancel some, or raise --max-watches-per-stream")
         } else {
             return None;
         })
@@ -239,7 +243,7 @@ impl Watchers<'_> {
         for event in page.events.iter().filter_map(|event| translate(event, &watcher.options, page.compacted))
         {
             let size = event.encoded_len();
-            if watcher.options.fragment && bytes > 0 && bytes + size > MAX_REQUEST_BYTES {
+            if watcher.options.fragment && bytes > 0 && bytes + size > self.api.request_limit.bytes() {
                 self.outbox.send(WatchResponse { fragment: true, ..response }).await?;
                 (response, bytes) = (empty.clone(), 0);
             }

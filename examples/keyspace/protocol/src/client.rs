@@ -58,7 +58,17 @@ impl Client {
 
     /// As [`call`](Self::call), with any path and any bytes.
     pub async fn call_bytes(&self, path: &str, request: &[u8]) -> Result<Bytes, Failure> {
-        let mut exchange = self.open(path, &[]).await?;
+        self.call_with(path, &[], request).await
+    }
+
+    /// As [`call_bytes`](Self::call_bytes), with headers. With `grpc-encoding`, the request must be compressed already.
+    pub async fn call_with(
+        &self,
+        path: &str,
+        headers: &[(&str, &str)],
+        request: &[u8],
+    ) -> Result<Bytes, Failure> {
+        let mut exchange = self.open(path, headers).await?;
         exchange.send(request, true)?;
         let response = exchange.next().await?;
         // The status follows the response.
@@ -80,7 +90,8 @@ impl Client {
         let mut ready = self.0.clone().ready().await.map_err(broken)?;
         let (head, requests) =
             ready.send_request(request.body(()).map_err(broken)?, false).map_err(broken)?;
-        Ok(Exchange { requests, head, body: None, buffer: BytesMut::new() })
+        let is_compressed = headers.iter().any(|(name, _)| *name == "grpc-encoding");
+        Ok(Exchange { requests, is_compressed, head, body: None, buffer: BytesMut::new() })
     }
 }
 
@@ -106,6 +117,7 @@ impl<C: Call> Stream<C> {
 
 struct Exchange {
     requests: SendStream<Bytes>,
+    is_compressed: bool,
     head: ResponseFuture,
     body: Option<RecvStream>,
     buffer: BytesMut,
@@ -114,7 +126,7 @@ struct Exchange {
 impl Exchange {
     fn send(&mut self, message: &[u8], is_last: bool) -> Result<(), Failure> {
         let mut frame = Vec::with_capacity(PREFIX_BYTES + message.len());
-        frame.put_u8(0);
+        frame.put_u8(self.is_compressed.into());
         frame.put_u32(message.len().try_into().map_err(broken)?);
         frame.extend(message);
         self.requests.send_data(frame.into(), is_last).map_err(broken)

@@ -38,6 +38,15 @@ impl Schema {
         Ok(object.into())
     }
 
+    /// Whether the JSON of this message may have a field with this name.
+    pub fn has_field(&self, name: &str) -> bool {
+        self.field(name).is_some()
+    }
+
+    fn field(&self, name: &str) -> Option<&Field> {
+        self.fields.iter().find(|field| letters(field.name).eq(letters(name)))
+    }
+
     fn encode(&self, json: &Value, depth: usize) -> Result<Vec<u8>, Malformed> {
         self.check_depth(depth)?;
         let object = json.as_object();
@@ -45,8 +54,7 @@ impl Schema {
             object.ok_or_else(|| Malformed::Invalid(format!("{} must be a JSON object", self.name)))?;
         let (mut bytes, mut seen) = (Vec::new(), Vec::new());
         for (name, value) in object {
-            let field = self.fields.iter().find(|field| letters(field.name).eq(letters(name)));
-            let field = field.ok_or_else(|| self.unknown_field(&format_args!("{name:?}")))?;
+            let field = self.field(name).ok_or_else(|| self.unknown_field(&format_args!("{name:?}")))?;
             if seen.contains(&field.tag) {
                 return Err(Malformed::Invalid(format!("{}.{} is given twice", self.name, field.name)));
             }
@@ -80,11 +88,14 @@ impl Schema {
         let number = match field.kind {
             Kind::Bool => json.as_bool().ok_or_else(|| expected("true or false"))?.into(),
             Kind::Signed => {
-                let number = json.as_i64().or_else(|| text?.parse().ok());
+                let number = json.as_i64().or_else(|| whole_float(json)).or_else(|| text?.parse().ok());
                 number.ok_or_else(|| expected("an integer of 64 bits"))?.cast_unsigned()
             }
             Kind::Unsigned => {
-                let number = json.as_u64().or_else(|| text?.parse().ok());
+                let number = json
+                    .as_u64()
+                    .or_else(|| whole_float(json)?.try_into().ok())
+                    .or_else(|| text?.parse().ok());
                 number.ok_or_else(|| expected("an unsigned integer of 64 bits"))?
             }
             Kind::Enum(names) => {
@@ -103,6 +114,13 @@ impl Schema {
         encode_varint(number, out);
         Ok(())
     }
+}
+
+/// A number such as `10.0`. From 2^53 on, a float may have been rounded, and would name another lease or revision.
+fn whole_float(json: &Value) -> Option<i64> {
+    let number = json.as_f64()?;
+    let is_exact = number.fract() == 0.0 && number.abs() < (1_u64 << f64::MANTISSA_DIGITS) as f64;
+    is_exact.then_some(number as i64)
 }
 
 fn append(field: &Field, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Malformed> {

@@ -11,6 +11,7 @@ enums! {
     Filter { NoPut "NOPUT", NoDelete "NODELETE" }
     AlarmAction { Get "GET", Activate "ACTIVATE", Deactivate "DEACTIVATE" }
     AlarmType { None "NONE", NoSpace "NOSPACE", Corrupt "CORRUPT" }
+    ServingStatus { Unknown "UNKNOWN", Serving "SERVING", NotServing "NOT_SERVING", ServiceUnknown "SERVICE_UNKNOWN" }
 }
 
 // Keys and values.
@@ -124,4 +125,12 @@ messages! {
     AlarmRequest { 1 action: int32(AlarmAction), 2 member_id "memberID": uint64, 3 alarm: int32(AlarmType) }
     AlarmResponse { 1 header: optional message(Header), 2 alarms: repeated message(AlarmMember) }
     AlarmMember { 1 member_id "memberID": uint64, 2 alarm: int32(AlarmType) }
+    AuthenticateRequest { 1 name: string, 2 password: string }
+}
+
+// The health checks of gRPC.
+messages! {
+    HealthCheckRequest { 1 service: string }
+    HealthWatchRequest { 1 service: string }
+    HealthResponse { 1 status: int32(ServingStatus) }
 }

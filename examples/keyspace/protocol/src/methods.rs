@@ -25,7 +25,8 @@ impl Method {
 
     /// Whether a call has any number of responses.
     pub fn is_streaming(&self) -> bool {
-        [WatchRequest::PATH, KeepAliveRequest::PATH, ObserveRequest::PATH].contains(&self.path)
+        [WatchRequest::PATH, KeepAliveRequest::PATH, ObserveRequest::PATH, HealthWatchRequest::PATH]
+            .contains(&self.path)
     }
 }
 
@@ -80,4 +81,7 @@ methods! {
     MemberList(MemberListRequest) -> MemberListResponse, "/etcdserverpb.Cluster/MemberList", ["cluster/member/list"];
     Status(StatusRequest) -> StatusResponse, "/etcdserverpb.Maintenance/Status", ["maintenance/status"];
     Alarm(AlarmRequest) -> AlarmResponse, "/etcdserverpb.Maintenance/Alarm", ["maintenance/alarm"];
+    Authenticate(AuthenticateRequest) -> Done, "/etcdserverpb.Auth/Authenticate", ["auth/authenticate"];
+    HealthCheck(HealthCheckRequest) -> HealthResponse, "/grpc.health.v1.Health/Check", [];
+    HealthWatch(HealthWatchRequest) -> HealthResponse, "/grpc.health.v1.Health/Watch", [];
 }

@@ -25,8 +25,12 @@ pub(crate) struct Fixture {
 impl Fixture {
     /// Creates and starts the nodes, and waits until they serve.
     pub(crate) fn start(nodes: u16) -> Self {
+        Self::start_with(nodes, &[])
+    }
+
+    pub(crate) fn start_with(nodes: u16, options: &[&str]) -> Self {
         let fixture = Self::create(nodes);
-        (1..=nodes).for_each(|node| fixture.run(node, &[]));
+        (1..=nodes).for_each(|node| fixture.run(node, options));
         (1..=nodes).for_each(|node| fixture.await_ready(node));
         fixture
     }
@@ -89,13 +93,18 @@ pub(crate) async fn put(client: &Client, key: &str, value: &[u8]) -> i64 {
 
 /// Sends a request whose `head` is a method, a path and any further header lines. Returns the status and the JSON.
 pub(crate) fn http(address: &str, head: &str, body: &str) -> Option<(u16, Value)> {
+    let (status, text) = http_text(address, head, body)?;
+    Some((status, serde_json::from_str(&text).ok()?))
+}
+
+pub(crate) fn http_text(address: &str, head: &str, body: &str) -> Option<(u16, String)> {
     let (mut stream, mut response) = (TcpStream::connect(address).ok()?, String::new());
     let (line, headers) = head.split_once('\n').unwrap_or((head, "Accept: */*"));
     let request = format!("{line} HTTP/1.0\r\n{headers}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
     stream.set_read_timeout(Some(TIMEOUT)).ok()?;
     stream.write_all(request.as_bytes()).and_then(|()| stream.read_to_string(&mut response)).ok()?;
     let (head, body) = response.split_once("\r\n\r\n")?;
-    Some((head.split(' ').nth(1)?.parse().ok()?, serde_json::from_str(body).ok()?))
+    Some((head.split(' ').nth(1)?.parse().ok()?, body.to_owned()))
 }
 
 /// Finds a program by the variable `QUORATE_NAME`, or else on `PATH`. Its output for `argument` must contain `version`.

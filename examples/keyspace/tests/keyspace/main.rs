@@ -4,6 +4,7 @@ mod differential;
 mod etcdctl;
 mod fixture;
 mod holders;
+mod operation;
 mod protocol;
 mod requests;
 mod streams;

@@ -5,6 +5,8 @@ use std::net::TcpStream;
 
 use etcd_protocol::{Call, PutRequest, RangeRequest, TxnRequest};
 use example_support::{Processes, TIMEOUT, free_ports, run, wait};
+use flate2::{Compression, write::GzEncoder};
+use prost::Message;
 use serde_json::{Value, json};
 
 use crate::fixture::{Fixture, PROGRAM, http, put};
@@ -13,9 +15,10 @@ use crate::fixture::{Fixture, PROGRAM, http, put};
 async fn grpc_refuses_what_it_would_have_to_ignore() {
     let fixture = Fixture::start(1);
     let client = fixture.client(1).await;
-    let refusals: [(&str, &[u8], u32, &str); 7] = [
+    let refusals: [(&str, &[u8], u32, &str); 8] = [
         ("/etcdserverpb.KV/RangeStream", b"", 12, "does not implement /etcdserverpb.KV/RangeStream"),
-        ("/etcdserverpb.Auth/Authenticate", b"", 12, "does not implement"),
+        ("/etcdserverpb.Auth/UserAdd", b"", 12, "does not implement"),
+        ("/etcdserverpb.Auth/Authenticate", b"", 9, "etcdserver: authentication is not enabled"),
         (PutRequest::PATH, b"\x0a\x01k\x38\x01", 12, "PutRequest has no field 7"),
         (TxnRequest::PATH, b"\x12\x07\x12\x05\x0a\x01k\x38\x01", 12, "PutRequest has no field 7"),
         (RangeRequest::PATH, b"\x0a\x01k\x28\x03", 12, "RangeRequest.sort_order is 3"),
@@ -43,6 +46,7 @@ fn the_gateway_refuses_what_it_would_have_to_ignore() {
         ("POST /v3/kv/put?lease=1", r#"{"key":"aw=="}"#, 501, "does not implement POST /v3/kv/put?lease=1"),
         ("POST /v3/kv/put", r#"{"key":"k"}"#, 400, r#"PutRequest.key is "k": give a string in base64"#),
         ("POST /v3/kv/put", r#"{"key":"aw==","lease":1.5}"#, 400, "PutRequest.lease is 1.5"),
+        ("POST /v3/kv/put", r#"{"key":"aw==","lease":9007199254740994.0}"#, 400, "PutRequest.lease is"),
         ("POST /v3/kv/put", r#"{"key":"aw==","prev_kv":true,"prevKv":false}"#, 400, "given twice"),
         ("POST /v3/kv/put", r#"{"key":"aw=="} {"key":"aw=="}"#, 400, "exactly one request"),
         ("POST /v3/kv/put", r#"{"key":"aw==""#, 400, "not JSON"),
@@ -75,6 +79,26 @@ fn the_gateway_refuses_what_it_would_have_to_ignore() {
         http(&fixture.address(1), "POST /v3/maintenance/status", "").unwrap().1["header"]["revision"],
         "1"
     );
+}
+
+#[tokio::test]
+async fn gzip_whole_floats_and_foreign_queries_are_accepted() {
+    let fixture = Fixture::start(1);
+    let (status, lease) =
+        http(&fixture.address(1), "POST /v3/lease/grant?trace=1", r#"{"TTL":10.0}"#).unwrap();
+    assert_eq!((status, &lease["TTL"]), (200, &json!("10")));
+
+    let client = fixture.client(1).await;
+    let put_compressed = async |bytes| {
+        let request = PutRequest { key: b"k".into(), value: vec![0; bytes], ..Default::default() };
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+        encoder.write_all(&request.encode_to_vec()).unwrap();
+        client.call_with(PutRequest::PATH, &[("grpc-encoding", "gzip")], &encoder.finish().unwrap()).await
+    };
+    put_compressed(1000).await.unwrap();
+    assert_eq!(put_compressed(3 << 20).await.unwrap_err().code, 8, "the limit ends the decompression");
+    let found = client.call(&RangeRequest { key: b"k".into(), ..Default::default() }).await.unwrap();
+    assert_eq!(found.kvs[0].value.len(), 1000);
 }
 
 #[test]

@@ -5,14 +5,18 @@ use etcd_protocol::*;
 
 use crate::fixture::{Fixture, put, soon};
 
-async fn watch(client: &Client, headers: &[(&str, &str)], options: WatchCreate) -> Stream<WatchRequest> {
+pub(crate) async fn watch(
+    client: &Client,
+    headers: &[(&str, &str)],
+    options: WatchCreate,
+) -> Stream<WatchRequest> {
     let mut stream = client.stream(headers).await.unwrap();
     stream.send(&WatchRequest { create_request: Some(options), ..Default::default() }).unwrap();
     assert!(soon(stream.next()).await.unwrap().created);
     stream
 }
 
-fn everything_from(start_revision: i64) -> WatchCreate {
+pub(crate) fn everything_from(start_revision: i64) -> WatchCreate {
     WatchCreate { key: vec![0], range_end: vec![0], start_revision, ..Default::default() }
 }
 
@@ -71,7 +75,7 @@ async fn a_large_revision_arrives_in_fragments_if_asked() {
 
 #[tokio::test]
 async fn a_lease_expires_and_a_quiet_watch_reports_progress() {
-    let fixture = Fixture::start(1);
+    let fixture = Fixture::start_with(1, &["--watch-progress-interval=200"]);
     let client = fixture.client(1).await;
     let mut quiet = watch(
         &client,
@@ -178,4 +182,58 @@ async fn a_watch_outlives_the_leader_but_not_the_majority() {
     fixture.await_ready(survivor);
     put(&client, "again", b"").await;
     assert_eq!(next_event(&mut events).await.1, "again");
+}
+
+#[tokio::test]
+async fn an_observer_sees_each_of_many_quick_proclamations() {
+    let fixture = Fixture::start(1);
+    let client = fixture.client(1).await;
+    grant(&client, 1, 3600).await;
+    let won = client.call(&CampaignRequest { name: b"e".into(), lease: 1, value: vec![] }).await.unwrap();
+    let mut observer = client.stream(&[]).await.unwrap();
+    observer.finish(&ObserveRequest { name: b"e".into() }).unwrap();
+    soon(observer.next()).await.unwrap();
+    for number in 0..50 {
+        let request = ProclaimRequest { leader: won.leader.clone(), value: vec![number] };
+        let client = client.clone();
+        tokio::spawn(async move { client.call(&request).await });
+    }
+    for version in 2..52 {
+        assert_eq!(soon(observer.next()).await.unwrap().kv.unwrap().version, version);
+    }
+}
+
+#[tokio::test]
+async fn ten_thousand_watches_and_renewals_outlast_an_outage() {
+    const COUNT: i64 = 10_000;
+    let fixture = Fixture::start(2);
+    let client = fixture.client(1).await;
+    grant(&client, 1, 3600).await;
+    client.call(&StatusRequest {}).await.unwrap();
+    fixture.processes.kill([2]);
+
+    // The renewals remain unread, because the first of them waits for a quorum.
+    let mut renewals = client.stream(&[]).await.unwrap();
+    let mut watches = client.stream(&[]).await.unwrap();
+    for number in 0..COUNT {
+        renewals.send(&KeepAliveRequest { id: 1 }).unwrap();
+        let create = WatchCreate { key: format!("k{number}").into(), ..Default::default() };
+        watches.send(&WatchRequest { create_request: Some(create), ..Default::default() }).unwrap();
+    }
+    for number in 0..COUNT {
+        assert_eq!(soon(watches.next()).await.unwrap().watch_id, number);
+    }
+
+    fixture.run(2, &[]);
+    fixture.await_ready(2);
+    for _ in 0..COUNT {
+        match soon(renewals.next()).await {
+            Ok(renewed) => assert_eq!(renewed.ttl, 3600),
+            // On a slow machine the outage outlasts the first renewal. That ends only its stream.
+            Err(failure) if failure.message == "etcdserver: request timed out" => break,
+            Err(failure) => panic!("{failure}"),
+        }
+    }
+    put(&client, "k9999", b"").await;
+    assert_eq!(next_event(&mut watches).await.1, "k9999");
 }
