@@ -114,7 +114,7 @@ impl Options {
     }
 
     /// Adds a short text to this node's [`introduction`](Self::introduction), such as the address for its clients. The members of a
-    /// service read it in `Member::announcement`. It is not stored, so each start may announce another one.
+    /// service read it with `Service::announcement`. It is not stored, so each start may announce another one.
     ///
     /// # Errors
     /// The text has more than 512 bytes.

@@ -39,8 +39,6 @@ pub(super) struct Routes<M> {
     /// The peer has introduced itself with the configured address. Until then, that address may be a proxy's, which no introduction
     /// may bypass. From then on it precedes the log's, which another cluster may have reused.
     is_confirmed: bool,
-    /// The peer is a member of the cluster, perhaps one without a recorded address.
-    is_member: bool,
     visits: Visit,
     /// When the peer was first found to be an [absent guest](Self::is_absent_guest), since its latest visit.
     absent_since: Option<Time>,
@@ -58,7 +56,6 @@ impl<M> Routes<M> {
             logged: None,
             introduced: None,
             is_confirmed: false,
-            is_member: false,
             visits: Visit::default(),
             absent_since: None,
             announcement: None,
@@ -67,7 +64,7 @@ impl<M> Routes<M> {
 
     /// Whether the peer is known only by its introduction.
     pub(super) const fn is_guest(&self) -> bool {
-        self.configured.is_none() && !self.is_member
+        self.configured.is_none() && self.logged.is_none()
     }
 
     /// Whether the peer is a guest without a connection to this node.
@@ -112,7 +109,6 @@ impl<M> Routes<M> {
         logged: Option<&Endpoint>,
         open: Open<'_, M>,
     ) -> io::Result<()> {
-        self.is_member = true;
         if let Some(endpoint) = configured.filter(|it| !leads_to(&self.configured, it)) {
             (self.configured, self.is_confirmed) = (Some(self.take_or_open(endpoint, open)?), false);
         }

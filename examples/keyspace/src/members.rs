@@ -22,7 +22,7 @@ impl Api {
         let revision = self.view(!request.linearizable).await?.revision();
         let describe = |member: Member| {
             let recorded = member.location.as_ref().and_then(|location| url(&location.metadata).ok());
-            let advertised = member.announcement.as_deref().and_then(|text| url(text).ok());
+            let advertised = self.node.service().announcement(member.node).and_then(|text| url(&text).ok());
             let client_url = self.client_urls.get(&member.node).cloned().or(recorded).or(advertised);
             etcd::Member {
                 id: member.node.0,

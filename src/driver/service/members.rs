@@ -112,8 +112,14 @@ pub struct Member {
     /// Its address in the log, or else in the [`Setup`](super::Setup). For a member that has moved since the log recorded it, the
     /// address at which it answers.
     pub location: Option<Location>,
-    /// The text that it has [announced](crate::driver::Options::announce). `None` until it has connected to this run of this node.
-    pub announcement: Option<String>,
+}
+
+impl<S: super::Served> super::Service<S> {
+    /// The text that `node` has [announced](crate::driver::Options::announce). `None` until it has connected to this run of this node.
+    #[must_use]
+    pub fn announcement(&self, node: NodeId) -> Option<String> {
+        self.node().handle.shared.peers.announcement(node)
+    }
 }
 
 impl Place for Location {
@@ -158,8 +164,7 @@ impl View {
             let address = location.as_ref().and_then(|Location { endpoint, metadata }| {
                 Some(Address { socket: endpoint.socket()?, metadata: metadata.clone() })
             });
-            let announcement = self.peers.as_ref().and_then(|peers| peers.announcement(member.node));
-            Member { node: member.node, status: member.status, address, location, announcement }
+            Member { node: member.node, status: member.status, address, location }
         };
         self.book.present().map(describe).collect()
     }

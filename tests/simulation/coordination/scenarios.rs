@@ -6,6 +6,7 @@ use quorate::coordination::jobs::{Job, Schedule};
 use quorate::coordination::keyspace::{Get, KeyRange, KeyspaceError, Put};
 use quorate::coordination::{LeaseTerms, RecipeError};
 use quorate::driver::coordination::{CoordinationError, KeyspaceNode};
+use quorate::id::NodeId;
 use quorate::testing::simulation::{Fault, Sim, Simulation};
 
 use super::fixture::{MOMENT, NODES, Node, PATIENCE, SECOND, by_role, eventually, in_time, on_one_node};
@@ -230,8 +231,9 @@ fn members_learn_the_announcements_of_each_other() {
             Ok(KeyspaceNode::start(setup, boot.directory())?)
         });
         for node in by_role(sim, &nodes).await {
-            let members = node.call(async |node| node.service().members()).await.unwrap();
-            let texts = Vec::from_iter(members.into_iter().filter_map(|member| member.announcement));
+            let read =
+                async |node: &KeyspaceNode| [1, 2, 3].map(|id| node.service().announcement(NodeId(id)));
+            let texts = node.call(read).await.unwrap().map(Option::unwrap_or_default);
             assert_eq!(texts, ["clients:1", "clients:2", "clients:3"]);
         }
     });
