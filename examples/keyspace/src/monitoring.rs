@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use etcd_protocol::{HealthResponse, ServingStatus};
 use quorate::coordination::keyspace::KeyspaceStatus;
-use quorate::driver::service::Condition;
 use quorate::id::NodeId;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
@@ -44,8 +43,7 @@ impl Api {
     /// The error is the reason for an operator.
     pub(crate) async fn probe(&self, probe: Probe) -> Result<(), String> {
         let health = self.node.health();
-        let is_healthy =
-            if probe.needs_quorum { health.is_ready() } else { health.condition != Condition::Stopped };
+        let is_healthy = if probe.needs_quorum { health.is_ready() } else { health.is_live() };
         if !is_healthy {
             return Err(health.condition.to_string());
         }
