@@ -114,6 +114,14 @@ pub struct Member {
     pub location: Option<Location>,
 }
 
+impl<S: super::Served> super::Service<S> {
+    /// The text that `node` has [announced](crate::driver::Options::announce). `None` until it has connected to this run of this node.
+    #[must_use]
+    pub fn announcement(&self, node: NodeId) -> Option<String> {
+        self.node().handle.shared.peers.announcement(node)
+    }
+}
+
 impl Place for Location {
     type Endpoint = Endpoint;
 
