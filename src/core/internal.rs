@@ -65,6 +65,7 @@ pub mod wire {
 #[cfg(feature = "saga")]
 pub mod saga {
     pub use crate::saga::workflow::calls::{CallTable, Sequel};
+    pub use crate::saga::workflow::lanes::LaneId;
 
     #[cfg(feature = "cbor")]
     pub const fn set_adaptive_values(config: &mut crate::saga::workflow::Config) {

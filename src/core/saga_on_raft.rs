@@ -60,6 +60,8 @@ impl<D: Payload + Data> Replicated for Orchestrator<D> {
 
 /// Level 1 lets a compensatable step be stuck, and lets `driver::sagas` store values in the adaptive encoding. Send
 /// [`Command::Tick`] after [`LevelActivated`](crate::on_raft::Notice::LevelActivated): sagas that a value has paused then continue.
+///
+/// Level 2 moves ended sagas to an archive: see [`sagas_per_block`](workflow::Config::sagas_per_block).
 impl Replicated for Engine {
     const LEVEL: u8 = workflow::LEVEL;
 
@@ -77,7 +79,13 @@ impl Replicated for Engine {
 
     /// The other commands bring no value, or answer one of at most `max_calls` calls.
     fn adds_work(request: &workflow::Request) -> bool {
-        matches!(request.command, Command::Start { .. } | Command::Signal { .. } | Command::Resolve { .. })
+        matches!(
+            request.command,
+            Command::Start { .. }
+                | Command::StartWithItems { .. }
+                | Command::Signal { .. }
+                | Command::Resolve { .. }
+        )
     }
 
     fn size_bytes(record: &RecordOf<Self>) -> usize {
@@ -90,6 +98,7 @@ impl Replicated for Engine {
                     .map(|text| text.len())
                     .fold(own.saturating_add(saga.size_bytes()), usize::saturating_add)
             }
+            workflow::Entry::Block(block) => block.size_bytes(),
             workflow::Entry::Event(_, Event::Done(_, value) | Event::Signalled(_, value)) => value.len(),
             workflow::Entry::Event(_, Event::Refused(..) | Event::Failed(..)) => MAX_NAME_BYTES,
             _ => 0,

@@ -63,7 +63,7 @@ use crate::saga::{Resolution, SagaId};
 pub use crate::saga::workflow::{Filter, Refusal, Status};
 pub use definition::Saga;
 pub use error::Error;
-pub use report::Report;
+pub use report::{Report, StepReport, StepStatus};
 pub use setup::Setup;
 pub use step::{Failure, Step};
 
@@ -154,6 +154,7 @@ impl Sagas {
         if catalog.format() == Format::Unknown {
             return self.find_leader();
         }
+        let items = saga.items(input);
         let input = match catalog.encode(input) {
             Ok(input) => input,
             Err(error) => return Reply::failed(error),
@@ -166,12 +167,8 @@ impl Sagas {
             bytes: Arc::clone(&input),
             role: Role::Input(are_equal::<I>),
         });
-        self.submit(Expect::Saga { promise, awaits, sent }, |id| Command::Start {
-            id,
-            key: key.into(),
-            name,
-            version,
-            input,
+        self.submit(Expect::Saga { promise, awaits, sent }, |id| {
+            Command::start(id, key.into(), name, version, input, items)
         });
         reply
     }

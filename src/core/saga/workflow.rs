@@ -6,12 +6,16 @@
 //!
 //! | file | concern |
 //! |---|---|
-//! | `config.rs` | plans, and all limits |
+//! | `config.rs` | all limits |
+//! | `plan.rs`, `items.rs` | plans, and the plan of one run |
 //! | `api.rs` | requests, calls and notices |
 //! | `state.rs` | the durable state of a saga, and its events |
 //! | `serial.rs` | values as byte strings, for serde |
 //! | `decide.rs` | which event follows from a state |
 //! | `execution.rs` | calls, their answers, and alarms |
+//! | `lanes.rs` | which waiting step is called next |
+//! | `clock.rs` | a wall clock that is set back |
+//! | `archive.rs`, `block.rs` | ended sagas during their retention |
 //! | `calls.rs` | for the application's side: one function at a time for each step, and timeouts |
 //! | `request.rs` | requests of applications and operators |
 //! | `recovery.rs` | records, crash recovery and invariants |
@@ -20,6 +24,9 @@
 //! - **A result is durable with its outcome**, in one record, and never changes.
 //! - **A key names one saga** until [`Config::retention`] after its end. [Idempotency keys](Call::idempotency_key) never repeat.
 //! - **One call at a time for each step.** A compensation waits for the answer to the step, and receives its result.
+//! - **Steps take turns**, each within its own limits: see [`Config::max_calls`]. Waiting for a turn costs no attempt.
+//! - **A saga can be compensated until its pivot is called.** A saga that continues the work of another system may have called its
+//!   pivot there: give it no deadline, and do not cancel it.
 //! - **An unknown outcome is never "not done".** A step that has failed or was interrupted is compensated, or stuck.
 //! - **Restarts during a step have a limit**, [`Config::max_restarts`]. Each call is recorded before it leaves, so only steps that
 //!   were running are counted.
@@ -51,10 +58,16 @@
 //! ```
 
 mod api;
+mod archive;
+mod block;
 pub(crate) mod calls;
+mod clock;
 mod config;
 mod decide;
 mod execution;
+mod items;
+pub(crate) mod lanes;
+mod plan;
 mod recovery;
 mod request;
 #[cfg(feature = "serde")]
@@ -65,7 +78,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use core::time::Duration;
 
-use super::{SagaId, StepId};
+use super::{SagaId, StepSet};
 use crate::config::ConfigError;
 use crate::durable::{Identity, Journal, Limits, compact};
 use crate::id::{NodeId, id, no_nodes_inside};
@@ -74,9 +87,16 @@ use crate::shared::Shared;
 use crate::time::{Delay, nanos};
 
 pub use api::{Call, Command, Filter, Notice, Refusal, Remedy, Request, Returned};
-pub use config::{Config, MAX_KEY_BYTES, MAX_NAME_BYTES, Member, Plan, PlanStep, Work};
+pub use block::SagaBlock;
+pub use config::{Config, MAX_KEY_BYTES, MAX_NAME_BYTES, Member};
+pub use plan::{CallRate, ItemOrder, Plan, PlanStep, StepCondition, Work};
 pub use recovery::{Cell, Entry};
 pub use state::{Event, Outline, Status, StepState, Workflow};
+
+use archive::Archive;
+use clock::Clock;
+use config::RunPlan;
+use lanes::Lanes;
 
 id!(
     /// A wall-clock time, in nanoseconds since 1970. Unlike [`Time`](crate::time::Time), it has a meaning after a restart.
@@ -95,7 +115,7 @@ impl WallTime {
 const MAX_NAP: Duration = Duration::from_secs(1);
 
 /// The level of an engine that is not replicated, and the highest one on Raft.
-pub(crate) const LEVEL: u8 = 1;
+pub(crate) const LEVEL: u8 = 2;
 
 /// Runs sagas under the keys of the application. See [the module](self).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -116,15 +136,14 @@ pub struct Engine {
     alarms: BTreeSet<(WallTime, SagaId)>,
     /// The alarm for which the timer is set.
     armed: Option<(WallTime, SagaId)>,
-    /// The steps that wait for a free call. An entry may be outdated.
-    ready: BTreeSet<(SagaId, StepId)>,
-    /// The same for the steps that may have caused restarts. Few of them run at once.
-    suspects: BTreeSet<(SagaId, StepId)>,
-    /// The suspects that are running, each with the most suspects that may run meanwhile.
-    running_suspects: BTreeMap<(SagaId, StepId), usize>,
-    /// The number of calls without an answer.
-    calls: usize,
-    /// At level 0, an earlier release may continue the records.
+    /// The ended sagas in the table, by the time of their end.
+    ended: BTreeSet<(WallTime, SagaId)>,
+    /// The sagas that are stuck or paused.
+    troubled: BTreeSet<SagaId>,
+    archive: Archive,
+    lanes: Lanes,
+    clock: Clock,
+    /// Below [`LEVEL`], an earlier release may continue the records.
     level: u8,
     drain: Drain,
 }
@@ -133,7 +152,7 @@ pub struct Engine {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Drain {
     NotRequested,
-    AwaitsCalls,
+    AwaitsCalls { until: Option<WallTime> },
     Notified,
 }
 
@@ -142,11 +161,23 @@ enum Drain {
 struct Retained {
     /// Shared with notices and records, and copied on write.
     state: Arc<Workflow>,
-    /// The index of its plan in the configuration. `None` while it is paused.
-    plan: Option<usize>,
+    /// `None` while its plan is missing.
+    plan: Option<RunPlan>,
     /// The index of its last full entry in the journal.
     log_index: u64,
     alarm: Option<WallTime>,
+    /// Its steps that are in their lanes.
+    queued: StepSet,
+}
+
+impl Retained {
+    const fn new(state: Arc<Workflow>, plan: Option<RunPlan>, log_index: u64) -> Self {
+        Self { state, plan, log_index, alarm: None, queued: StepSet::EMPTY }
+    }
+
+    fn needs_operator(&self) -> bool {
+        matches!(self.state.status(self.plan.is_some()), Status::Stuck | Status::Paused)
+    }
 }
 
 impl Engine {
@@ -158,6 +189,7 @@ impl Engine {
         member.config.validate()?;
         Ok(Self {
             me: member.me,
+            lanes: Lanes::new(&member.config),
             config: Shared(member.config),
             identified: false,
             resumed: false,
@@ -168,19 +200,37 @@ impl Engine {
             keys: BTreeMap::new(),
             alarms: BTreeSet::new(),
             armed: None,
-            ready: BTreeSet::new(),
-            suspects: BTreeSet::new(),
-            running_suspects: BTreeMap::new(),
-            calls: 0,
+            ended: BTreeSet::new(),
+            troubled: BTreeSet::new(),
+            archive: Archive::default(),
+            clock: Clock::default(),
             level: LEVEL,
             drain: Drain::NotRequested,
         })
     }
 
-    /// The retained sagas, for checks and tests. This state is ahead of the disk: answer clients only from notices.
+    /// The sagas outside the archive, for checks and tests. This state is ahead of the disk: answer clients only from notices.
     #[must_use]
     pub fn sagas(&self) -> impl ExactSizeIterator<Item = &Workflow> {
         self.sagas.values().map(|saga| &*saga.state)
+    }
+
+    /// The number of sagas that have not ended. Like the next two, it is known from the first request on.
+    #[must_use]
+    pub fn open_sagas(&self) -> usize {
+        self.sagas.len().saturating_sub(self.ended.len())
+    }
+
+    /// The number of sagas that are stuck or paused.
+    #[must_use]
+    pub fn sagas_needing_operator(&self) -> usize {
+        self.troubled.len()
+    }
+
+    /// The number of calls without an answer.
+    #[must_use]
+    pub fn running_calls(&self) -> usize {
+        self.lanes.running().len()
     }
 
     /// The number of entries in the log.
@@ -192,13 +242,19 @@ impl Engine {
     fn on_request(&mut self, Request { now, command }: Request, cx: &mut impl Context<Self>) {
         let identity = Identity { cluster: self.config.cluster, node: self.me };
         identity.persist(&mut self.identified, Cell::Identity, cx);
+        self.read_clock(now, cx);
         if !core::mem::replace(&mut self.resumed, true) {
-            self.resume(now, cx);
+            self.resume(cx);
         }
-        self.on_command(command, now, cx);
+        self.discard_expired_blocks(cx);
+        self.on_command(command, cx);
         self.ring_alarms(now, cx);
         self.call_ready_steps(now, cx);
-        let first = self.alarms.first().copied();
+        if self.drain_deadline().is_some_and(|at| at <= now) {
+            self.withdraw_running_calls(cx);
+        }
+        self.archive_ended_sagas(cx);
+        let first = self.next_alarm();
         if core::mem::replace(&mut self.armed, first) != first {
             let nap = first.map(|(at, _)| Duration::from_nanos(at.0.saturating_sub(now.0)).min(MAX_NAP));
             match nap {
@@ -209,10 +265,24 @@ impl Engine {
         let sagas = (self.sagas.len() as u64).saturating_add(64);
         let limits = Limits::soft(self.config.log_entries_per_saga.saturating_mul(sagas));
         compact(self, |engine| &mut engine.journal, limits, Self::copy, cx);
-        if self.drain == Drain::AwaitsCalls && self.calls == 0 {
+        if matches!(self.drain, Drain::AwaitsCalls { .. }) && self.running_calls() == 0 {
             self.drain = Drain::Notified;
             cx.notify(Notice::Drained);
         }
+    }
+
+    const fn drain_deadline(&self) -> Option<WallTime> {
+        if let Drain::AwaitsCalls { until } = self.drain { until } else { None }
+    }
+
+    /// The next time at which anything needs attention. The engine's own alarms have the id 0, which no saga has.
+    fn next_alarm(&self) -> Option<(WallTime, SagaId)> {
+        let own = [
+            self.lanes.next_opening(self.clock.now),
+            self.archive.next_expiry(self.config.retention, self.clock),
+            self.drain_deadline(),
+        ];
+        own.into_iter().flatten().map(|at| (at, SagaId(0))).chain(self.alarms.first().copied()).min()
     }
 }
 
@@ -228,7 +298,7 @@ impl Machine for Engine {
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         match input {
             Input::Request(request) => self.on_request(request, cx),
-            Input::Start | Input::Timer(()) if !self.resumed || !self.alarms.is_empty() => {
+            Input::Start | Input::Timer(()) if !self.resumed || self.next_alarm().is_some() => {
                 // Immediate: the notice states nothing. It is repeated, in case the application drops its tick.
                 cx.notify_immediate(Notice::TimeWanted);
                 cx.set_timer((), Delay::exactly(MAX_NAP));

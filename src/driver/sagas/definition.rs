@@ -1,6 +1,8 @@
 //! Defines a saga from named functions, and erases their types.
 
-use core::any::{TypeId, type_name};
+mod options;
+
+use core::any::{Any, TypeId, type_name};
 use core::fmt;
 use core::marker::PhantomData;
 use core::time::Duration;
@@ -10,19 +12,22 @@ use super::step::Invocation;
 use super::{Error, Failure, Step, Value};
 use crate::config::ConfigError;
 use crate::driver::lock;
-use crate::saga::workflow::{Config, Plan, PlanStep, Returned, Work, Workflow};
+use crate::saga::workflow::{Call, Config, Plan, PlanStep, Returned, Work, Workflow};
 use crate::saga::{Kind, Policy, StepId, Version};
 use crate::time::Delay;
 use crate::wire::Encoding;
+
+/// From the tenth attempt on, each pause lasts 15 s or more. So these attempts take at least 72 minutes.
+const ATTEMPTS: u16 = 300;
 
 /// The definition of a saga with the input `I`: steps that run in the order in which they are added.
 ///
 /// Compensatable steps come first, then at most one pivot, then retriable steps. [`Setup::open`](super::Setup::open) reports
 /// mistakes.
 ///
-/// By default a call times out after 60 s, and the pause between attempts doubles from 100 ms to 30 s. A compensatable step has
-/// 10 attempts; other steps and compensations have 100. A timeout drops an asynchronous function. A blocking one continues,
-/// its result is discarded, and the next call for its key waits for it.
+/// By default a call times out after 60 s, and the pause between attempts doubles from 100 ms to 30 s. A step and its compensation
+/// have 300 attempts each, which outlast an outage of an hour. A timeout drops an asynchronous function. A blocking one
+/// continues, its result is discarded, and the next call for its key waits for it.
 pub struct Saga<I> {
     pub(super) defined: Defined,
     input: PhantomData<fn(I)>,
@@ -44,7 +49,11 @@ pub(super) struct DefinedStep {
     pub(super) result: TypeId,
     pub(super) forward: Option<Function>,
     pub(super) undo: Option<Function>,
+    count_items: Option<CountItems>,
 }
+
+/// Receives the input of a saga.
+type CountItems = Arc<dyn Fn(&dyn Any) -> usize + Send + Sync>;
 
 type PlanParts<'a> = (&'a str, Version, Option<Duration>, Vec<PlanStep>);
 
@@ -77,7 +86,7 @@ impl<I: Value> Saga<I> {
         self
     }
 
-    /// Compensates a saga that has not reached its pivot (or, without one, its end) this long after its start.
+    /// Compensates a saga that has not called its pivot (or, without one, ended) this long after its start.
     #[must_use]
     pub const fn deadline(mut self, deadline: Duration) -> Self {
         self.defined.deadline = Some(deadline);
@@ -102,6 +111,20 @@ impl<I: Value> Saga<I> {
             async move { undone?.await }
         });
         self.add::<T>(name, Kind::Compensatable, Work::Call, Some(asynchronous(run)), Some(undo))
+    }
+
+    /// Adds a step that needs no compensation, such as a query. Behind the pivot it equals [`retriable`](Self::retriable).
+    #[cfg(feature = "driver-tokio")]
+    #[must_use]
+    pub fn step_without_undo<T: Value, F>(
+        self,
+        name: &str,
+        run: impl Fn(Step<I>) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<T, Failure>> + Send + 'static,
+    {
+        self.add_without_undo::<T>(name, Work::Call, Some(asynchronous(run)))
     }
 
     /// Adds the step that decides the saga. If it is refused, the saga is compensated; once it is done, nothing is.
@@ -143,6 +166,17 @@ impl<I: Value> Saga<I> {
         self.add::<T>(name, Kind::Compensatable, Work::Call, Some(blocking(run)), Some(undo))
     }
 
+    /// Adds a step that runs on a thread and needs no compensation, such as a query. Behind the pivot it equals
+    /// [`blocking_retriable`](Self::blocking_retriable).
+    #[must_use]
+    pub fn blocking_step_without_undo<T: Value>(
+        self,
+        name: &str,
+        run: impl Fn(Step<I>) -> Result<T, Failure> + Send + Sync + 'static,
+    ) -> Self {
+        self.add_without_undo::<T>(name, Work::Call, Some(blocking(run)))
+    }
+
     /// Adds the pivot, which runs on a thread. If it is refused, the saga is compensated; once it is done, nothing is.
     #[must_use]
     pub fn blocking_pivot<T: Value>(
@@ -166,20 +200,20 @@ impl<I: Value> Saga<I> {
     /// Adds a durable sleep. It holds no thread or task, and continues across restarts.
     #[must_use]
     pub fn sleep(self, name: &str, duration: Duration) -> Self {
-        self.add_wait::<()>(name, Work::Sleep(duration))
+        self.add_without_undo::<()>(name, Work::Sleep(duration), None)
     }
 
     /// Adds a wait for a [signal](super::Sagas::signal), which becomes the step's result. If none arrives within `deadline`, the
     /// saga is compensated or, behind the pivot, stuck.
     #[must_use]
     pub fn signal<T: Value>(self, name: &str, deadline: Duration) -> Self {
-        self.add_wait::<T>(name, Work::Signal(deadline))
+        self.add_without_undo::<T>(name, Work::Signal(deadline), None)
     }
 
     /// As [`signal`](Self::signal), but after the deadline the saga continues: see [`Step::optional_result`].
     #[must_use]
     pub fn optional_signal<T: Value>(self, name: &str, deadline: Duration) -> Self {
-        self.add_wait::<T>(name, Work::OptionalSignal(deadline))
+        self.add_without_undo::<T>(name, Work::OptionalSignal(deadline), None)
     }
 
     /// Lets the step that was added last wait for these earlier steps, in place of the previous one. Steps that do not depend on
@@ -225,9 +259,15 @@ impl<I: Value> Saga<I> {
         self
     }
 
-    fn add_wait<T: Value>(self, name: &str, work: Work) -> Self {
+    fn add_without_undo<T: Value>(self, name: &str, work: Work, forward: Option<Function>) -> Self {
         let is_behind = self.defined.steps.iter().any(|step| step.plan.kind == Kind::Pivot);
-        self.add::<T>(name, if is_behind { Kind::Retriable } else { Kind::Compensatable }, work, None, None)
+        self.add::<T>(
+            name,
+            if is_behind { Kind::Retriable } else { Kind::Compensatable },
+            work,
+            forward,
+            None,
+        )
     }
 
     fn add<T: Value>(
@@ -242,9 +282,10 @@ impl<I: Value> Saga<I> {
         let previous = steps.len().checked_sub(1).and_then(|at| u8::try_from(at).ok()).map(StepId);
         let mut plan = PlanStep::new(name, kind, work, previous.into_iter().collect());
         plan.policy.timeout = Delay::exactly(Duration::from_secs(60));
-        plan.policy.max_attempts = if kind == Kind::Compensatable { 10 } else { 100 };
-        plan.policy.max_undo_attempts = 100;
-        steps.push(DefinedStep { plan, result: TypeId::of::<T>(), forward, undo });
+        plan.policy.max_attempts = ATTEMPTS;
+        plan.policy.max_undo_attempts = ATTEMPTS;
+        plan.lacks_undo = undo.is_none();
+        steps.push(DefinedStep { plan, result: TypeId::of::<T>(), forward, undo, count_items: None });
         self
     }
 }
@@ -313,18 +354,6 @@ impl Defined {
     pub(super) fn step(&self, step: StepId) -> Option<&DefinedStep> {
         self.steps.get(usize::from(step.0))
     }
-
-    /// Whether `step` depends on `earlier`, directly or not.
-    pub(super) fn depends_on(&self, step: StepId, earlier: StepId) -> bool {
-        // A step depends only on steps that were added before it.
-        let mut needed = crate::saga::StepSet::of(step);
-        for id in (0..=step.0).rev().map(StepId) {
-            if let Some(found) = self.step(id).filter(|_| needed.contains(id)) {
-                needed = needed.union(found.plan.after.iter().copied().collect());
-            }
-        }
-        step != earlier && needed.contains(earlier)
-    }
 }
 
 /// All definitions of a node, in the order of the plans in `config`.
@@ -351,6 +380,25 @@ pub(super) enum Format {
 impl Catalog {
     pub(super) fn definition_of(&self, saga: &Workflow) -> Option<&Defined> {
         self.definitions.get(self.config.plan_of(saga)?)
+    }
+
+    /// The registered plan of a call. The engine has compared it with the saga.
+    pub(super) fn plan_of(&self, Call { saga, .. }: &Call) -> Option<(&Defined, &Plan)> {
+        let mut all = self.definitions.iter().zip(&self.config.plans);
+        all.find(|(defined, _)| defined.name == saga.outline.name && defined.version == saga.progress.version)
+    }
+
+    pub(super) fn step_of(&self, call: &Call) -> Option<&DefinedStep> {
+        let (defined, plan) = self.plan_of(call)?;
+        let (origin, _) = plan.origin_of(name_of(call))?;
+        defined.step(origin)
+    }
+
+    /// The definition of the step `name`, as long as the saga's definition is registered.
+    fn step_named(&self, saga: &Workflow, name: &str) -> Option<&DefinedStep> {
+        let at = self.config.plan_of(saga)?;
+        let (origin, _) = self.config.plans.get(at)?.origin_of(name)?;
+        self.definitions.get(at)?.step(origin)
     }
 
     pub(super) fn encode<T: Value>(&self, value: &T) -> Result<Arc<[u8]>, Error> {
@@ -380,18 +428,44 @@ impl Catalog {
 
     /// The definitions whose step `name` has another type than `T`. Only the engine knows which one a key runs.
     pub(super) fn unfit<T: Value>(&self, name: &str) -> Vec<(Arc<str>, Version)> {
-        let differs = |step: &DefinedStep| *step.plan.name == *name && step.result != TypeId::of::<T>();
-        let unfit = self.definitions.iter().filter(|defined| defined.steps.iter().any(differs));
-        unfit.map(|defined| (Arc::clone(&defined.name), defined.version)).collect()
+        let differs = |(defined, plan): &(&Defined, &Plan)| {
+            let step = plan.origin_of(name).and_then(|(origin, _)| defined.step(origin));
+            step.is_some_and(|step| step.result != TypeId::of::<T>())
+        };
+        let unfit = self.definitions.iter().zip(&self.config.plans).filter(differs);
+        unfit.map(|(defined, _)| (Arc::clone(&defined.name), defined.version)).collect()
     }
 
     /// The result of the step `name`. Its type is checked as long as the saga's definition is registered.
     pub(super) fn result<T: Value>(&self, saga: &Workflow, name: &str) -> Result<Option<T>, Error> {
         let step = saga.step_named(name).ok_or_else(|| Error::NoResult { step: name.to_owned() })?;
-        let defined = self.definition_of(saga).and_then(|defined| defined.step(step));
+        let defined = self.step_named(saga, name);
         let bytes = saga.step(step).and_then(|step| step.result.as_deref());
         bytes.map(|bytes| decode(name, defined.map(|step| step.result), bytes)).transpose()
     }
+
+    /// The results of all items of the step `name`.
+    pub(super) fn results<T: Value>(&self, saga: &Workflow, name: &str) -> Result<Vec<T>, Error> {
+        let defined = self.step_named(saga, name);
+        let mut results = Vec::new();
+        for item in (0..).map(|item: usize| format!("{name}[{item}]")) {
+            let Some(state) = saga.step_named(&item).and_then(|step| saga.step(step)) else { break };
+            let Some(bytes) = &state.result else { return Err(Error::NoResult { step: item }) };
+            results.push(decode(&item, defined.map(|step| step.result), bytes)?);
+        }
+        // A run without items has one idle step of this name.
+        let has_no_items =
+            saga.step_named(name).is_some() && defined.is_none_or(|step| step.plan.items.is_some());
+        if results.is_empty() && !has_no_items {
+            return Err(Error::NoResult { step: format!("{name}[0]") });
+        }
+        Ok(results)
+    }
+}
+
+/// The name of the step that is called.
+pub(super) fn name_of(call: &Call) -> &str {
+    call.saga.outline.steps.get(usize::from(call.step.0)).map_or("", |name| name)
 }
 
 /// Decodes the value that `name` has stored, whose type is `defined`.

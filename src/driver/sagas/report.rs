@@ -3,16 +3,58 @@
 use core::fmt;
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use super::definition::{Catalog, decode};
 use super::{Error, Status, Value};
-use crate::saga::workflow::Workflow;
-use crate::saga::{Cause, SagaId, StepId, StepSet};
+use crate::saga::workflow::{StepState, Workflow};
+use crate::saga::{Action, Cause, SagaId, StepId, StepSet};
 
 /// The durable state of a saga at one moment. It displays as a line for an operator.
 #[derive(Clone)]
 pub struct Report {
     pub(super) saga: Arc<Workflow>,
     pub(super) catalog: Arc<Catalog>,
+}
+
+/// One step in a [`Report`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct StepReport {
+    /// Its name, with the item if it has one: `reserve[2]`.
+    pub name: String,
+    /// How far it is.
+    pub status: StepStatus,
+    /// The calls of the step and of its compensation.
+    pub calls: u32,
+    /// The failed attempts of the step or, once the saga is compensated, of its compensation.
+    pub failed_attempts: u16,
+    /// As [`Report::error`].
+    pub last_error: Option<String>,
+}
+
+/// How far a step is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum StepStatus {
+    /// It has not begun, or waits for its turn.
+    Pending,
+    /// It waits for its next attempt, for its signal, or for the end of its sleep.
+    Waiting,
+    /// Its function runs.
+    Running,
+    /// It has succeeded, or its wait is over.
+    Done,
+    /// Its condition did not hold.
+    Skipped,
+    /// Its compensation runs.
+    Compensating,
+    /// It has no effect: it was compensated, refused, or cancelled before its call.
+    Undone,
+    /// It needs an operator.
+    Stuck,
+    /// An operator gave it up.
+    GivenUp,
 }
 
 impl Report {
@@ -57,7 +99,31 @@ impl Report {
         self.catalog.result(&self.saga, name)?.ok_or_else(|| Error::NoResult { step: name.to_owned() })
     }
 
-    /// The reason of the last refusal or failure of the step `name` or of its compensation, cut to 256 bytes.
+    /// The results of the step `name` [for each](super::Saga::for_each) item.
+    ///
+    /// # Errors
+    /// An item has no result, or one of another type.
+    pub fn results<T: Value>(&self, name: &str) -> Result<Vec<T>, Error> {
+        self.catalog.results(&self.saga, name)
+    }
+
+    /// Each step with its status and its last error, in the order of the definition. After its definition was removed, a skipped
+    /// step is reported as done.
+    #[must_use]
+    pub fn steps(&self) -> Vec<StepReport> {
+        let skipped = self.catalog.config.skipped_steps(&self.saga);
+        let report = |(id, state): (StepId, &StepState)| StepReport {
+            name: self.name(id).to_owned(),
+            status: if skipped.contains(id) { StepStatus::Skipped } else { self.status_of(id, state) },
+            calls: state.calls,
+            failed_attempts: self.saga.progress.failed_attempts.get(id),
+            last_error: state.error.as_deref().map(str::to_owned),
+        };
+        (0..=u8::MAX).map(StepId).zip(&self.saga.steps).map(report).collect()
+    }
+
+    /// The reason of the last refusal or failure of the step `name` or of its compensation, cut to 256 bytes. The success of
+    /// the step clears it.
     #[must_use]
     pub fn error(&self, name: &str) -> Option<&str> {
         self.saga.step(self.saga.step_named(name)?)?.error.as_deref()
@@ -79,6 +145,22 @@ impl Report {
     #[must_use]
     pub fn state(&self) -> &Workflow {
         &self.saga
+    }
+
+    fn status_of(&self, id: StepId, state: &StepState) -> StepStatus {
+        let progress = &self.saga.progress;
+        match state.running {
+            Some(Action::Undo) => StepStatus::Compensating,
+            Some(_) => StepStatus::Running,
+            None if self.saga.given_up.contains(id) => StepStatus::GivenUp,
+            None if progress.stuck.contains(id) => StepStatus::Stuck,
+            None if progress.undone.union(progress.refused).contains(id) => StepStatus::Undone,
+            None if progress.done.contains(id) && (progress.cause.is_none() || state.wakes_at.is_none()) => {
+                StepStatus::Done
+            }
+            None if state.wakes_at.is_some() => StepStatus::Waiting,
+            None => StepStatus::Pending,
+        }
     }
 
     fn names(&self, steps: StepSet) -> Vec<&str> {

@@ -3,10 +3,10 @@
 use core::fmt;
 use std::sync::{Arc, OnceLock};
 
-use super::definition::{Catalog, decode};
+use super::definition::{Catalog, decode, name_of};
 use super::{Error, Value};
 use crate::saga::SagaId;
-use crate::saga::workflow::{Call, Returned};
+use crate::saga::workflow::{Call, ItemOrder, Returned};
 
 /// The argument of a step, and of its compensation.
 pub struct Step<I> {
@@ -24,6 +24,20 @@ pub(super) struct Invocation {
 }
 
 impl Invocation {
+    /// Checks that the step waits for `name`. The result of a parallel step would be there in some runs only.
+    fn require_earlier(&self, name: &str) -> Result<(), Error> {
+        let is_earlier = || {
+            let (defined, plan) = self.catalog.plan_of(&self.call)?;
+            let (own, own_item) = plan.origin_of(name_of(&self.call))?;
+            let (other, other_item) = plan.origin_of(name)?;
+            if own != other {
+                return Some(plan.depends_on(own, other));
+            }
+            Some(defined.step(own)?.plan.items == Some(ItemOrder::Sequential) && other_item? < own_item?)
+        };
+        if is_earlier() == Some(true) { Ok(()) } else { Err(Error::NoResult { step: name.to_owned() }) }
+    }
+
     /// Remembers an unreadable value, whatever the function then does with the error.
     fn watch<T>(&self, read: Result<T, Error>, has_begun: bool) -> Result<T, Error> {
         if let Err(error @ Error::Decode { .. }) = &read {
@@ -76,6 +90,24 @@ impl<I: Value> Step<I> {
         self.invocation.call.number
     }
 
+    /// The item of a step that runs [for each](super::Saga::for_each) item, counted from 0. In any other step it is 0.
+    #[must_use]
+    pub fn item(&self) -> usize {
+        let Invocation { call, catalog, .. } = &self.invocation;
+        let origin = catalog.plan_of(call).and_then(|(_, plan)| plan.origin_of(name_of(call)));
+        origin.and_then(|(_, item)| item).unwrap_or(0)
+    }
+
+    /// The results of the earlier step `name` [for each](super::Saga::for_each) item.
+    ///
+    /// # Errors
+    /// This step does not depend on `name`, or an item has no result of type `T`.
+    pub fn results<T: Value>(&self, name: &str) -> Result<Vec<T>, Error> {
+        let Invocation { call, catalog, .. } = &self.invocation;
+        self.invocation.require_earlier(name)?;
+        self.invocation.watch(catalog.results(&call.saga, name), true)
+    }
+
     /// The recorded result of the earlier step or signal `name`.
     ///
     /// # Errors
@@ -84,24 +116,19 @@ impl<I: Value> Step<I> {
         self.optional_result(name)?.ok_or_else(|| Error::NoResult { step: name.to_owned() })
     }
 
-    /// As [`result`](Self::result), but `None` for an optional signal that did not arrive.
+    /// As [`result`](Self::result), but `None` for a skipped step, and for an optional signal that did not arrive.
     ///
     /// # Errors
     /// This step does not depend on `name`, or the result has another type.
     pub fn optional_result<T: Value>(&self, name: &str) -> Result<Option<T>, Error> {
         let Invocation { call, catalog, .. } = &self.invocation;
-        // The result of a parallel step would be there in some runs only.
-        let named = catalog.definition_of(&call.saga).zip(call.saga.step_named(name));
-        if !named.is_some_and(|(defined, earlier)| defined.depends_on(call.step, earlier)) {
-            return Err(Error::NoResult { step: name.to_owned() });
-        }
+        self.invocation.require_earlier(name)?;
         self.invocation.watch(catalog.result(&call.saga, name), true)
     }
 
     pub(super) fn own_result<T: Value>(&self) -> Result<Option<T>, Error> {
         let Invocation { call, catalog, .. } = &self.invocation;
-        let name = call.saga.outline.steps.get(usize::from(call.step.0));
-        self.invocation.watch(name.map_or(Ok(None), |name| catalog.result(&call.saga, name)), false)
+        self.invocation.watch(catalog.result(&call.saga, name_of(call)), false)
     }
 }
 

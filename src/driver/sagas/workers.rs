@@ -1,4 +1,4 @@
-//! Runs the user's functions as the [`CallTable`] decides: blocking ones on a pool of threads, asynchronous ones on tokio.
+//! Runs the user's functions as the [`CallTable`] decides: blocking ones on pools of threads, asynchronous ones on tokio.
 
 use core::any::Any;
 use core::time::Duration;
@@ -11,7 +11,7 @@ use super::step::Invocation;
 use crate::driver::monitor::Monitor;
 use crate::driver::runtime::{Abort, Pool, Tasks, reached};
 use crate::driver::{Runtime, StartError, lock};
-use crate::internal::saga::{CallTable, Sequel};
+use crate::internal::saga::{CallTable, LaneId, Sequel};
 use crate::saga::workflow::{Call, Command, Returned};
 use crate::saga::{Action, SagaId, StepId};
 use crate::time::Time;
@@ -24,7 +24,8 @@ pub(super) struct Workers {
     /// The runtime of asynchronous functions.
     #[cfg(feature = "driver-tokio")]
     tokio: Option<Runtime>,
-    pool: Arc<Pool>,
+    /// Each step has threads of its own, because a hung function keeps its thread after its timeout.
+    pools: BTreeMap<LaneId, Arc<Pool>>,
     answers: OnceLock<Answers>,
     state: Mutex<State>,
     /// Changes when the timeouts need an earlier check, when the node stops, and when a function ends after that.
@@ -46,8 +47,7 @@ impl Workers {
         let workers = Arc::new(Self {
             #[cfg(feature = "driver-tokio")]
             tokio: tokio_for(&catalog, runtime).map_err(StartError::Options)?,
-            // Functions that have timed out hold threads too. At the limit, calls wait and time out in turn.
-            pool: Pool::new(runtime, "saga-step", catalog.config.max_calls.saturating_mul(2)),
+            pools: pools(&catalog, runtime),
             catalog,
             runtime: runtime.clone(),
             answers: OnceLock::new(),
@@ -68,11 +68,12 @@ impl Workers {
     }
 
     pub(super) fn submit(self: &Arc<Self>, call: Call) {
-        let step = self.catalog.definition_of(&call.saga).and_then(|defined| defined.step(call.step));
+        let step = self.catalog.step_of(&call);
         let timeout = step.map_or(Duration::MAX, |step| step.plan.policy.timeout.at(u32::MAX));
-        let deadline = self.runtime.now().after(timeout);
+        let now = self.runtime.now();
+        let deadline = now.after(timeout);
         let mut state = lock(&self.state);
-        let starts = state.table.submit(&call, deadline);
+        let starts = state.table.submit(&call, now, timeout);
         let is_earliest = state.next_watch.is_none_or(|watch| deadline < watch);
         if is_earliest {
             state.next_watch = Some(deadline);
@@ -91,12 +92,12 @@ impl Workers {
     /// Starts the function of a call that has its step's lock.
     fn run(self: &Arc<Self>, call: Call) {
         let mut turn = Turn { workers: Arc::clone(self), call: call.clone(), result: None };
-        let step = self.catalog.definition_of(&call.saga).and_then(|defined| defined.step(call.step));
+        let step = self.catalog.step_of(&call);
         let function = step
             .and_then(|step| if call.action == Action::Undo { &step.undo } else { &step.forward }.clone());
         match function {
             None => {}
-            Some(Function::Blocking(function)) => self.pool.run(move || {
+            Some(Function::Blocking(function)) => self.run_on_thread(&call, move || {
                 let Some(invocation) = turn.begin() else { return };
                 let unreadable = Arc::clone(&invocation.unreadable);
                 let outcome = catch_unwind(AssertUnwindSafe(|| function(invocation)));
@@ -109,6 +110,13 @@ impl Workers {
                 let outcome = crate::driver::runtime::catching(function(invocation)).await;
                 turn.end(outcome.unwrap_or_else(panicked), unreadable.get());
             }),
+        }
+    }
+
+    fn run_on_thread(&self, call: &Call, job: impl FnOnce() + Send + 'static) {
+        let lane = LaneId::of(&self.catalog.config, &call.saga, call.step);
+        if let Some(pool) = lane.and_then(|lane| self.pools.get(&lane)) {
+            pool.run(job);
         }
     }
 
@@ -173,7 +181,7 @@ impl Workers {
 
     pub(super) fn stop(&self) {
         lock(&self.state).is_stopped = true;
-        self.pool.stop();
+        self.pools.values().for_each(|pool| pool.stop());
         self.news.change(|()| {});
     }
 
@@ -198,7 +206,8 @@ impl Turn {
     /// The argument of the function, if the call is still open. The function's thread allocates it, because that thread frees it:
     /// memory that crosses threads makes them contend for the allocator.
     fn begin(&self) -> Option<Invocation> {
-        let is_open = lock(&self.workers.state).table.is_open(&self.call);
+        let now = self.workers.runtime.now();
+        let is_open = lock(&self.workers.state).table.begin(&self.call, now);
         is_open.then(|| Invocation {
             call: self.call.clone(),
             catalog: Arc::clone(&self.workers.catalog),
@@ -230,6 +239,19 @@ impl Drop for Turn {
             self.workers.news.change(|()| {});
         }
     }
+}
+
+/// A pool starts its threads on demand, so one that is never used costs none.
+fn pools(catalog: &Catalog, runtime: &Runtime) -> BTreeMap<LaneId, Arc<Pool>> {
+    let mut pools = BTreeMap::new();
+    for (plan, defined) in catalog.definitions.iter().enumerate() {
+        for (step, defined) in (0..).map(StepId).zip(&defined.steps) {
+            // More than the step's share of the calls, so a few hung functions do not stop it.
+            let threads = defined.plan.concurrency.unwrap_or(catalog.config.max_calls.saturating_add(1));
+            pools.insert(LaneId { plan, step }, Pool::new(runtime, "saga-step", threads));
+        }
+    }
+    pools
 }
 
 fn panicked(panic: Box<dyn Any + Send>) -> Outcome {

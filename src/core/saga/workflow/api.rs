@@ -5,10 +5,11 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
+use core::time::Duration;
 
 use super::{MAX_KEY_BYTES, WallTime, Workflow};
 use crate::id::RequestId;
-use crate::saga::{Action, SagaId, StepId, Version};
+use crate::saga::{Action, MAX_STEPS, SagaId, StepId, Version};
 
 /// A command, and the time at which it was made.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -16,7 +17,7 @@ use crate::saga::{Action, SagaId, StepId, Version};
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[allow(clippy::exhaustive_structs, reason = "made by the embedder")]
 pub struct Request {
-    /// The time on the wall clock. It may go back: sleeps and retries then take longer.
+    /// The time on the wall clock. It may go back: a wait then lasts at most twice its length, and a minute more.
     pub now: WallTime,
     /// The command.
     pub command: Command,
@@ -59,7 +60,7 @@ pub enum Command {
         /// The most sagas in the reply.
         limit: usize,
     },
-    /// Compensates a saga, unless it has reached its pivot.
+    /// Compensates a saga, unless its pivot has been called.
     Cancel {
         /// Correlates the reply.
         id: RequestId,
@@ -107,20 +108,69 @@ pub enum Command {
     Tick,
     /// Prepares a graceful stop: until its restart, the engine makes no further call. [`Notice::Drained`] follows.
     Drain,
+    /// As [`Drain`](Self::Drain), with a time limit. Calls that outlast it have an unknown outcome, and are repeated after the
+    /// restart. They count neither as attempts nor as restarts.
+    DrainWithin(Duration),
+    /// As [`Start`](Self::Start), for a plan that has steps with [`items`](super::PlanStep::items).
+    StartWithItems {
+        /// Correlates the reply.
+        id: RequestId,
+        /// The application's name for this saga.
+        key: Arc<str>,
+        /// The name of the plan.
+        name: Arc<str>,
+        /// The version of the plan.
+        version: Version,
+        /// The input for every step.
+        input: Arc<[u8]>,
+        /// The number of items of each such step. A saga that has started already retains its own.
+        items: Vec<u32>,
+    },
 }
 
 impl Command {
+    /// [`StartWithItems`](Self::StartWithItems), or [`Start`](Self::Start) if `items` is empty.
+    #[must_use]
+    pub fn start(
+        id: RequestId,
+        key: Arc<str>,
+        name: Arc<str>,
+        version: Version,
+        input: Arc<[u8]>,
+        items: Vec<u32>,
+    ) -> Self {
+        if items.is_empty() {
+            Self::Start { id, key, name, version, input }
+        } else {
+            Self::StartWithItems { id, key, name, version, input, items }
+        }
+    }
+
+    /// The saga that the command names.
+    pub(super) fn key(&self) -> Option<&str> {
+        match self {
+            Self::Start { key, .. }
+            | Self::StartWithItems { key, .. }
+            | Self::Get { key, .. }
+            | Self::Cancel { key, .. }
+            | Self::Signal { key, .. }
+            | Self::Resolve { key, .. } => Some(key),
+            Self::List { .. } | Self::Answer { .. } | Self::Tick | Self::Drain | Self::DrainWithin(_) => None,
+        }
+    }
+
     /// The id that correlates the reply, if there is one.
     #[must_use]
     pub const fn id(&self) -> Option<RequestId> {
         match self {
             Self::Start { id, .. }
+            | Self::StartWithItems { id, .. }
             | Self::Get { id, .. }
             | Self::List { id, .. }
             | Self::Cancel { id, .. }
             | Self::Signal { id, .. }
             | Self::Resolve { id, .. } => Some(*id),
-            Self::Answer { .. } | Self::Tick | Self::Drain => None,
+            Self::Answer { .. } | Self::Tick | Self::Drain | Self::DrainWithin(_) => None,
         }
     }
 }
@@ -184,6 +234,8 @@ pub enum Returned {
     /// If the saga is being compensated, the compensation runs without the result. A result beyond
     /// [`max_saga_bytes`](super::Config::max_saga_bytes) counts the same.
     Unstorable(Arc<str>),
+    /// The function has not begun and never will, for this reason. The step waits for its next turn, which costs no attempt.
+    NotBegun(Arc<str>),
 }
 
 /// A call of a step or of its compensation.
@@ -270,11 +322,12 @@ pub enum Notice {
 
 /// Why an engine refused a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum Refusal {
-    /// [`Config::max_sagas`](super::Config::max_sagas) sagas are retained.
+    /// [`Config::max_sagas`](super::Config::max_sagas) or [`Config::max_archive_bytes`](super::Config::max_archive_bytes) is reached.
     Full {
-        /// The limit.
+        /// The value of that limit.
         limit: usize,
     },
     /// The saga would exceed [`Config::max_saga_bytes`](super::Config::max_saga_bytes).
@@ -307,13 +360,22 @@ pub enum Refusal {
     NotStuck,
     /// The remedy does not fit the step, or its direction.
     InvalidRemedy,
+    /// With its items, the saga would have more than [`MAX_STEPS`] steps.
+    TooManySteps {
+        /// The steps that it would have.
+        steps: usize,
+    },
 }
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Full { limit } => {
-                return write!(f, "max_sagas, {limit}, are retained: raise it, shorten the retention, or wait");
+                return write!(f, "the store has reached its limit of {limit} (max_sagas, or max_archive_bytes for ended sagas): \
+                     raise it, shorten the retention, or wait");
+            }
+            Self::TooManySteps { steps } => {
+                return write!(f, "the saga would have {steps} steps, but the limit is {MAX_STEPS}: handle several items in one step");
             }
             Self::TooLarge { bytes, limit } => {
                 return write!(f, "the saga would have {bytes} bytes, but max_saga_bytes is {limit}: store less in it");

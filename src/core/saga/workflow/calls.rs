@@ -2,10 +2,14 @@
 //!
 //! Each call is answered at most once: with its outcome, or as failed after its timeout. A function may outlive its call, so each
 //! step has a lock. A later call waits for that lock, and a call that was answered or cancelled never starts.
+//!
+//! The timeout counts from the beginning of the function. A call that gets no thread for as long returns to the engine, and costs no
+//! attempt.
 #![allow(missing_docs, clippy::must_use_candidate, reason = "only the driver and the models use it")]
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use super::{Call, Returned};
 use crate::saga::{SagaId, StepId};
@@ -23,6 +27,8 @@ pub struct CallTable {
     open: BTreeMap<Key, Open>,
     /// The steps whose function runs, or waits for a thread.
     locked: BTreeSet<Key>,
+    /// The steps whose function runs.
+    begun: BTreeSet<Key>,
     /// Whether a clean stop has begun.
     is_draining: bool,
 }
@@ -30,6 +36,7 @@ pub struct CallTable {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Open {
     call: Call,
+    timeout: Duration,
     deadline: Time,
     waits_for_lock: bool,
 }
@@ -47,10 +54,23 @@ pub enum Sequel {
 impl CallTable {
     /// Adds a call. Returns whether its function starts. Each one that starts must [end](Self::end).
     #[must_use]
-    pub fn submit(&mut self, call: &Call, deadline: Time) -> bool {
+    pub fn submit(&mut self, call: &Call, now: Time, timeout: Duration) -> bool {
+        let deadline = now.after(timeout);
         let has_lock = self.locked.insert(key(call));
-        self.open.insert(key(call), Open { call: call.clone(), deadline, waits_for_lock: !has_lock });
+        self.open
+            .insert(key(call), Open { call: call.clone(), timeout, deadline, waits_for_lock: !has_lock });
         has_lock
+    }
+
+    /// The function of `call` has a thread. Returns whether it may begin.
+    #[must_use]
+    pub fn begin(&mut self, call: &Call, now: Time) -> bool {
+        let is_open = self.is_open(call);
+        if let Some(open) = self.open.get_mut(&key(call)).filter(|_| is_open) {
+            open.deadline = now.after(open.timeout);
+            self.begun.insert(key(call));
+        }
+        is_open
     }
 
     /// Whether the call still needs an answer. Otherwise its function must not begin, and may be dropped.
@@ -60,6 +80,7 @@ impl CallTable {
 
     /// The function of `call` has ended. It has no `result` if it never began, or was dropped.
     pub fn end(&mut self, call: &Call, result: Option<Returned>) -> Sequel {
+        self.begun.remove(&key(call));
         // If a later call waits, this one was answered already.
         if let Some(next) = self.open.get_mut(&key(call)).filter(|open| open.waits_for_lock) {
             next.waits_for_lock = false;
@@ -86,6 +107,12 @@ impl CallTable {
         let late: Vec<Key> =
             self.open.iter().filter(|(_, open)| open.deadline <= now).map(|(key, _)| *key).collect();
         let answer = |open: Open| {
+            if !self.begun.contains(&key(&open.call)) {
+                return (
+                    open.call,
+                    Returned::NotBegun("waits for a thread: other functions occupy all".into()),
+                );
+            }
             let reason =
                 if open.waits_for_lock { "timed out: an earlier call is still running" } else { "timed out" };
             (open.call, Returned::Failed(reason.into()))

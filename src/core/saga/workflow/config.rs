@@ -1,14 +1,14 @@
-//! The plans of sagas, and the limits of an engine.
+//! The limits of an engine.
 
-use alloc::format;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Outline, Workflow};
+use super::{Plan, Refusal, Workflow};
 use crate::config::{ConfigError, require};
-use crate::id::{ClusterId, NodeId};
-use crate::saga::{Definition, DefinitionId, Kind, Policy, Step, StepGraph, StepId, TaskId, Version};
+use crate::id::ClusterId;
+use crate::saga::{StepSet, Version};
+use crate::shared::Shared;
 
 /// The longest key, in bytes.
 pub const MAX_KEY_BYTES: usize = 1024;
@@ -31,16 +31,24 @@ pub struct Config {
     pub nonce: u64,
     /// How long a saga and its key are retained after its end.
     pub retention: Duration,
-    /// The most retained sagas, ended ones included. At this limit new sagas are refused.
+    /// The most sagas outside the archive: open ones, and ended ones that wait for a block. At this limit new sagas are refused.
     pub max_sagas: usize,
+    /// New sagas are refused while the archive of ended sagas has this many bytes. It is in memory and on disk. A saga takes its
+    /// key, its input, its results and its errors, and about 100 bytes more.
+    pub max_archive_bytes: usize,
+    /// Ended sagas move to the archive once there are this many. At 0 they never do, and releases without an archive can open the
+    /// store. On Raft, the archive begins at level 2.
+    pub sagas_per_block: usize,
     /// The most bytes of one saga's input, results and signals together. Under `driver::sagas`, a value counts at most with
     /// its size in postcard, if postcard can hold it.
     pub max_saga_bytes: usize,
-    /// The most calls at once. Further steps wait, the oldest saga first.
+    /// The most calls at once. The steps of all plans take turns. One without a [`concurrency`](super::PlanStep::concurrency)
+    /// takes a place only while it holds fewer than are free, unless it is the only step. One place is reserved for each step
+    /// without a call, up to half of all places.
     pub max_calls: usize,
     /// After this many restarts during a step or a compensation, it is not called again, and its outcome is unknown. From half
     /// of this number on, 32 such steps run at a time, and within two restarts of the limit only one, so that the others do not
-    /// reach the limit with the one that crashes.
+    /// reach the limit with the one that crashes. Such a step holds up the others for at most 10 s, or 60 s before its last restart.
     pub max_restarts: u16,
     /// The log is compacted when it has more entries than this for each retained saga.
     pub log_entries_per_saga: u64,
@@ -50,8 +58,8 @@ pub struct Config {
 }
 
 impl Config {
-    /// Retains up to a million sagas of 256 KiB, each for a day after its end. Makes 256 calls at once, and allows 6 restarts
-    /// during a step.
+    /// Runs up to a million sagas of 256 KiB, and retains 256 MiB of ended ones, each for a day. Makes 256 calls at once, and allows
+    /// 6 restarts during a step.
     #[must_use]
     pub const fn new(cluster: ClusterId, plans: Vec<Plan>, nonce: u64) -> Self {
         Self {
@@ -60,6 +68,8 @@ impl Config {
             nonce,
             retention: Duration::from_secs(24 * 60 * 60),
             max_sagas: 1_000_000,
+            max_archive_bytes: 256 << 20,
+            sagas_per_block: 128,
             max_saga_bytes: 256 << 10,
             max_calls: 256,
             max_restarts: 6,
@@ -80,6 +90,7 @@ impl Config {
             require!(is_first, "plans", "has {name:?} {version} twice: give one of them another version");
         }
         require!(self.max_sagas > 0, "max_sagas", "is 0, but must be at least 1");
+        require!(self.max_archive_bytes > 0, "max_archive_bytes", "is 0, but must be at least 1");
         require!(self.max_calls > 0, "max_calls", "is 0, but must be at least 1");
         require!(self.max_restarts > 0, "max_restarts", "is 0, but must be at least 1");
         Ok(())
@@ -102,110 +113,44 @@ impl Config {
     /// The index of the plan with which `saga` began. `None` if that plan is missing or has changed.
     #[must_use]
     pub fn plan_of(&self, saga: &Workflow) -> Option<usize> {
-        let at = self.find(&saga.outline.name, saga.progress.version)?;
-        let plan = self.plans.get(at)?;
-        (plan.definition.fingerprint() == saga.progress.fingerprint && plan.outline == saga.outline)
-            .then_some(at)
+        self.run_plan_of(saga).map(|plan| plan.index)
     }
-}
 
-/// What a step does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
-pub enum Work {
-    /// Calls the application.
-    Call,
-    /// Waits for this long.
-    Sleep(Duration),
-    /// Waits for a signal, at most for this long. Without one the saga is compensated or, behind the pivot, stuck.
-    Signal(Duration),
-    /// Waits for a signal, at most for this long. Without one the step is done, and has no result.
-    OptionalSignal(Duration),
-}
-
-/// A step of a [`Plan`].
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
-pub struct PlanStep {
-    /// Its name, unique in the plan.
-    pub name: Arc<str>,
-    /// Its place relative to the pivot.
-    pub kind: Kind,
-    /// What it does.
-    pub work: Work,
-    /// The steps that must be done before it.
-    pub after: Vec<StepId>,
-    /// The timeout and the retries of its calls. An unknown outcome is always retried, never probed.
-    pub policy: Policy,
-}
-
-impl PlanStep {
-    /// A step with the default policy.
+    /// The steps that `saga` has passed without running them. Empty if its plan is missing.
     #[must_use]
-    pub fn new(name: &str, kind: Kind, work: Work, after: Vec<StepId>) -> Self {
-        Self { name: name.into(), kind, work, after, policy: Policy::default() }
+    pub fn skipped_steps(&self, saga: &Workflow) -> StepSet {
+        let run = self.run_plan_of(saga);
+        let Some(plan) = run.as_ref().and_then(|run| run.get(self)) else { return StepSet::EMPTY };
+        let passed = saga.progress.done.union(saga.progress.undone);
+        passed.iter().filter(|id| plan.step(*id).is_some_and(|step| saga.skips(step))).collect()
+    }
+
+    pub(super) fn run_plan_of(&self, saga: &Workflow) -> Option<RunPlan> {
+        let index = self.find(&saga.outline.name, saga.progress.version)?;
+        let run = self.run_plan(index, &self.plans.get(index)?.items_in(&saga.outline)).ok()?;
+        run.get(self)?.is_plan_of(saga).then_some(run)
+    }
+
+    /// The plan at `index`, for a run with these numbers of items.
+    pub(super) fn run_plan(&self, index: usize, items: &[u32]) -> Result<RunPlan, Refusal> {
+        let plan = self.plans.get(index).ok_or(Refusal::UnknownPlan)?;
+        let is_fixed = items.is_empty() && plan.steps().iter().all(|step| step.items.is_none());
+        let own = if is_fixed { None } else { Some(Shared(Arc::new(plan.with_items(items)?))) };
+        Ok(RunPlan { index, own })
     }
 }
 
-/// A validated saga with named steps. Policies and durations may change under running sagas. Any other change needs a new
-/// version.
+/// The plan of one saga.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Plan {
-    pub(super) outline: Arc<Outline>,
-    pub(super) definition: Definition,
-    work: Vec<Work>,
+pub(super) struct RunPlan {
+    /// The index in the configuration.
+    index: usize,
+    /// That plan with the saga's items, if it has steps with items.
+    own: Option<Shared<Plan>>,
 }
 
-impl Plan {
-    /// Validates `steps` as [`Definition::new`] does. A saga is compensated if it has not reached its pivot within `deadline`.
-    ///
-    /// # Errors
-    /// A name is too long or repeated, or the steps form no valid saga.
-    pub fn new(
-        name: &str,
-        version: Version,
-        deadline: Option<Duration>,
-        steps: Vec<PlanStep>,
-    ) -> Result<Self, ConfigError> {
-        let outline =
-            Outline { name: name.into(), steps: steps.iter().map(|step| Arc::clone(&step.name)).collect() };
-        for text in outline.steps.iter().chain([&outline.name]) {
-            require!(
-                text.len() <= MAX_NAME_BYTES,
-                "name",
-                "{text:?} has more than {MAX_NAME_BYTES} bytes: shorten it"
-            );
-        }
-        let (mut graph, work) = (StepGraph::new(), steps.iter().map(|step| step.work).collect());
-        for PlanStep { name: step, kind, work, after, policy } in steps {
-            let is_unique = outline.steps.iter().filter(|other| **other == step).count() == 1;
-            require!(is_unique, "steps", "of {name:?} have the name {step:?} twice: rename one");
-            // The task enters the fingerprint.
-            let task = TaskId(match work {
-                Work::Call => 0,
-                Work::Sleep(_) => 1,
-                Work::Signal(_) => 2,
-                Work::OptionalSignal(_) => 3,
-            });
-            graph.add_step(Step { task, service: NodeId(0), kind, after, policy });
-        }
-        let definition = Definition::new(DefinitionId(0), version, graph).map_err(|error| ConfigError {
-            field: "steps",
-            problem: format!("of {name:?}, {:?} from step-0 on, are invalid: {error}", outline.steps),
-        })?;
-        let definition = deadline.into_iter().fold(definition, Definition::with_deadline);
-        Ok(Self { outline: Arc::new(outline), definition, work })
-    }
-
-    /// The graph of the steps, with their policies.
-    #[must_use]
-    pub const fn definition(&self) -> &Definition {
-        &self.definition
-    }
-
-    pub(super) fn work(&self, step: StepId) -> Option<Work> {
-        self.work.get(usize::from(step.0)).copied()
+impl RunPlan {
+    pub(super) fn get<'a>(&'a self, config: &'a Config) -> Option<&'a Plan> {
+        self.own.as_deref().or_else(|| config.plans.get(self.index))
     }
 }

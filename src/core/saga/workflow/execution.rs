@@ -5,24 +5,39 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::decide::Due;
-use super::{Call, Drain, Engine, Event, MAX_NAME_BYTES, Notice, Plan, Returned, WallTime, Workflow};
+use super::lanes::Waiting;
+use super::{
+    Call, Drain, Engine, Event, MAX_NAME_BYTES, Notice, Plan, PlanStep, Returned, WallTime, Workflow,
+};
 use crate::machine::Context;
 use crate::saga::{Action, Event as Progress, Kind, SagaId, StepId};
 
 /// The most sagas that one step wakes, so that a step stays short.
 const ALARMS_PER_STEP: usize = 256;
-/// The most suspects that run at once. One more restart moves only these towards running alone.
-const SUSPECTS_AT_ONCE: usize = 32;
-/// A suspect with no more restarts left than this runs without other suspects.
-const RESTARTS_ALONE: u16 = 2;
 
 impl Engine {
     /// Runs once after each start. Each call without an answer counts as a restart, before any call is repeated.
-    pub(super) fn resume(&mut self, now: WallTime, cx: &mut impl Context<Self>) {
+    pub(super) fn resume(&mut self, cx: &mut impl Context<Self>) {
+        self.complete_move(cx);
         let running = |saga: &Workflow| (saga.id, saga.steps_where(|step| step.running.is_some()));
         for (id, interrupted) in self.sagas().map(running).collect::<Vec<_>>() {
             interrupted.iter().for_each(|step| self.record(id, Event::Interrupted(step), cx));
-            self.advance(id, now, cx);
+            self.advance(id, cx);
+        }
+    }
+
+    /// Reads the time of a request, and moves all alarms if the clock was set back.
+    pub(super) fn read_clock(&mut self, now: WallTime, cx: &mut impl Context<Self>) {
+        if !self.resumed {
+            // The records show how far the clock of an earlier run had come.
+            let times = self.sagas().map(|saga| saga.ended_at.unwrap_or(saga.started_at));
+            self.clock.now = times.chain(self.archive.latest_end()).max().unwrap_or(now);
+        }
+        if self.clock.read(now) && self.resumed {
+            self.lanes.set_back(now);
+            for id in self.sagas.keys().copied().collect::<Vec<_>>() {
+                self.advance(id, cx);
+            }
         }
     }
 
@@ -45,14 +60,14 @@ impl Engine {
     /// A saga and its plan. `None` if it is paused.
     pub(super) fn planned(&self, id: SagaId) -> Option<(&Arc<Workflow>, &Plan)> {
         let saga = self.sagas.get(&id)?;
-        Some((&saga.state, self.config.plans.get(saga.plan?)?))
+        Some((&saga.state, saga.plan.as_ref()?.get(&self.config)?))
     }
 
     /// Records all events that are due, queues the steps to call, and sets the saga's alarm.
-    pub(super) fn advance(&mut self, id: SagaId, now: WallTime, cx: &mut impl Context<Self>) {
+    pub(super) fn advance(&mut self, id: SagaId, cx: &mut impl Context<Self>) {
         let mut has_settled = false;
         while let Some(event) =
-            self.planned(id).and_then(|(saga, plan)| saga.next_event(plan, &self.config, now))
+            self.planned(id).and_then(|(saga, plan)| saga.next_event(plan, &self.config, self.clock))
         {
             has_settled |= matches!(event, Event::Ended(_) | Event::Progress(Progress::Stuck(_)));
             self.record(id, event, cx);
@@ -61,17 +76,24 @@ impl Engine {
         if has_settled {
             cx.notify(Notice::Settled(Arc::clone(&saga.state)));
         }
-        let mut alarm = saga.state.ended_at.map(|at| at.after(self.config.retention));
-        if let Some(plan) = saga.plan.and_then(|plan| self.config.plans.get(plan)).filter(|_| alarm.is_none())
+        if saga.needs_operator() {
+            self.troubled.insert(id);
+        } else {
+            self.troubled.remove(&id);
+        }
+        self.ended.extend(saga.state.ended_at.map(|at| (at, id)));
+        let mut alarm = saga.state.ended_at.map(|at| self.clock.end_of(at, self.config.retention));
+        if let Some(plan) =
+            saga.plan.as_ref().and_then(|plan| plan.get(&self.config)).filter(|_| alarm.is_none())
         {
-            alarm = saga.state.deadline(plan);
-            for (step, due) in saga.state.due(plan, &self.config, now) {
-                let restarts = saga.state.step(step).map_or(0, |step| step.restarts);
+            alarm = saga.state.deadline(plan, self.clock);
+            for (step, due) in saga.state.due(plan, &self.config, self.clock) {
                 match due {
-                    Due::Call if restarts >= self.config.max_restarts.div_ceil(2) => {
-                        _ = self.suspects.insert((id, step));
+                    Due::Call if saga.queued.contains(step) => {}
+                    Due::Call => {
+                        saga.queued.insert(step);
+                        self.lanes.push(&self.config, &saga.state, step);
                     }
-                    Due::Call => _ = self.ready.insert((id, step)),
                     Due::At(at) => alarm = Some(alarm.map_or(at, |other| other.min(at))),
                     Due::Event(_) | Due::Answer | Due::Paused => {}
                 }
@@ -87,8 +109,10 @@ impl Engine {
     pub(super) fn ring_alarms(&mut self, now: WallTime, cx: &mut impl Context<Self>) {
         for _ in 0..ALARMS_PER_STEP {
             let Some(&(at, id)) = self.alarms.first().filter(|(at, _)| *at <= now) else { return };
-            if self.sagas.get(&id).is_some_and(|saga| saga.state.ended_at.is_none()) {
-                self.advance(id, now, cx);
+            // The alarm of an ended saga is early if it was set while the clock was behind.
+            let is_retained = |ended_at| self.clock.end_of(ended_at, self.config.retention) > now;
+            if self.sagas.get(&id).is_some_and(|saga| saga.state.ended_at.is_none_or(is_retained)) {
+                self.advance(id, cx);
             } else {
                 self.alarms.remove(&(at, id));
                 self.forget(id, cx);
@@ -96,40 +120,43 @@ impl Engine {
         }
     }
 
-    /// Calls queued steps until [`max_calls`](super::Config::max_calls) are running.
+    /// Calls queued steps as far as the limits allow.
     pub(super) fn call_ready_steps(&mut self, now: WallTime, cx: &mut impl Context<Self>) {
-        while self.calls < self.config.max_calls && self.drain == Drain::NotRequested {
-            let suspect = self.take_suspect();
-            let Some((id, step)) = suspect.map(|(call, _)| call).or_else(|| self.ready.pop_first()) else {
-                return;
-            };
-            let is_due = self.planned(id).is_some_and(|(saga, plan)| {
-                saga.due(plan, &self.config, now)
-                    .any(|(other, due)| other == step && matches!(due, Due::Call))
-            });
-            if !is_due {
+        while self.drain == Drain::NotRequested {
+            let Some((lane, waiting)) = self.lanes.pop(self.config.max_calls, now) else { return };
+            let Waiting { key: (id, step), .. } = waiting;
+            if let Some(saga) = self.sagas.get_mut(&id) {
+                saga.queued.remove(step);
+            }
+            if !self.is_call_due(id, step) {
                 // The saga has moved on, or the clock has gone back into the step's backoff: then it needs an alarm.
-                self.advance(id, now, cx);
+                self.advance(id, cx);
                 continue;
             }
             self.record(id, Event::Called(step), cx);
-            self.calls = self.calls.saturating_add(1);
-            self.running_suspects.extend(suspect);
+            self.lanes.begin(lane, waiting, now);
             let Some(saga) = self.sagas.get(&id).map(|saga| Arc::clone(&saga.state)) else { continue };
             let (action, number) = (saga.progress.direction(), saga.step(step).map_or(0, |step| step.calls));
             cx.notify(Notice::Call(Call { saga, step, action, number }));
         }
     }
 
-    /// Takes the oldest suspect, with its limit of suspects at once, if that limit and those of the running ones allow it.
-    fn take_suspect(&mut self) -> Option<((SagaId, StepId), usize)> {
-        let &(id, step) = self.suspects.first()?;
-        let restarts =
-            self.sagas.get(&id).and_then(|saga| saga.state.step(step)).map_or(0, |step| step.restarts);
-        let is_alone = self.config.max_restarts.saturating_sub(restarts) <= RESTARTS_ALONE;
-        let limit = if is_alone { 1 } else { SUSPECTS_AT_ONCE };
-        let lowest = self.running_suspects.values().copied().fold(limit, usize::min);
-        if self.running_suspects.len() < lowest { Some((self.suspects.pop_first()?, limit)) } else { None }
+    fn is_call_due(&self, id: SagaId, step: StepId) -> bool {
+        self.planned(id).is_some_and(|(saga, plan)| {
+            // The alarm of a deadline may be late, because one step rings only some alarms.
+            let is_in_time = saga.deadline(plan, self.clock).is_none_or(|deadline| deadline > self.clock.now);
+            let mut steps = saga.due(plan, &self.config, self.clock);
+            is_in_time && steps.any(|(other, due)| other == step && matches!(due, Due::Call))
+        })
+    }
+
+    /// Ends the calls that have outlasted a graceful stop, so that the next run counts no restart for them.
+    pub(super) fn withdraw_running_calls(&mut self, cx: &mut impl Context<Self>) {
+        for (id, step) in self.lanes.running().collect::<Vec<_>>() {
+            self.lanes.end((id, step));
+            self.withdraw((id, step), Withdrawal::Stopped, cx);
+            self.advance(id, cx);
+        }
     }
 
     pub(super) fn on_answer(
@@ -153,46 +180,62 @@ impl Engine {
             }
             Returned::Done(result) => match self.check_size(Some(saga), &result) {
                 Ok(()) => Ok(Event::Done(step, result)),
-                Err(refusal) => Err(BadValue::Unstorable(shortened(&refusal.to_string()))),
+                Err(refusal) => Err(Withdrawal::Unstorable(shortened(&refusal.to_string()))),
             },
             Returned::Refused(reason) => Ok(Event::Refused(step, shortened(&reason))),
             Returned::Failed(reason) => Ok(failed(&reason)),
             Returned::Unreadable { reason, has_begun } => {
-                Err(BadValue::Unreadable { reason: shortened(&reason), has_begun })
+                Err(Withdrawal::Unreadable { reason: shortened(&reason), has_begun })
             }
-            Returned::Unstorable(reason) => Err(BadValue::Unstorable(shortened(&reason))),
+            Returned::Unstorable(reason) => Err(Withdrawal::Unstorable(shortened(&reason))),
+            Returned::NotBegun(reason) => Err(Withdrawal::NotBegun(shortened(&reason))),
         };
-        let kind = defined.kind;
-        self.calls = self.calls.saturating_sub(1);
-        self.running_suspects.remove(&(id, step));
-        // A deadline that has passed must start the compensation before this answer makes the pivot due.
-        self.advance(id, now, cx);
+        self.lanes.end((id, step));
+        // A deadline that has passed must start the compensation before this answer completes the saga.
+        self.advance(id, cx);
         match event {
             Ok(event) => self.record(id, event, cx),
-            Err(value) => self.on_bad_value((id, step), kind, value, cx),
+            Err(withdrawal) => self.withdraw((id, step), withdrawal, cx),
         }
-        self.advance(id, now, cx);
+        self.advance(id, cx);
     }
 
-    /// Ends a call that another attempt would not mend.
-    fn on_bad_value(
+    /// Ends a call that counts as no attempt.
+    fn withdraw(
         &mut self,
         (id, step): (SagaId, StepId),
-        kind: Kind,
-        value: BadValue,
+        withdrawal: Withdrawal,
         cx: &mut impl Context<Self>,
     ) {
+        let Some(&PlanStep { kind, is_at_most_once, .. }) =
+            self.planned(id).and_then(|(_, plan)| plan.step(step))
+        else {
+            return;
+        };
         let Some(retained) = self.sagas.get_mut(&id) else { return };
         let saga = Arc::make_mut(&mut retained.state);
-        let needs_operator = match value {
-            BadValue::Unreadable { reason, has_begun } => {
+        let runs_forward = saga.progress.cause.is_none();
+        let has_begun =
+            !matches!(withdrawal, Withdrawal::NotBegun(_) | Withdrawal::Unreadable { has_begun: false, .. });
+        if is_at_most_once && has_begun && runs_forward {
+            saga.apply(&Event::Progress(Progress::AttemptFailed(step, 1)));
+        }
+        let needs_operator = match withdrawal {
+            Withdrawal::NotBegun(reason) => {
+                saga.withdraw_call(step, reason, has_begun);
+                false
+            }
+            Withdrawal::Stopped => {
+                saga.withdraw_call(step, "the call outlasted a graceful stop".into(), has_begun);
+                false
+            }
+            Withdrawal::Unreadable { reason, .. } => {
                 saga.withdraw_call(step, reason, has_begun);
                 saga.is_paused = true;
                 true
             }
-            BadValue::Unstorable(reason) => {
-                saga.withdraw_call(step, reason, true);
-                let runs_forward = saga.progress.cause.is_none();
+            Withdrawal::Unstorable(reason) => {
+                saga.withdraw_call(step, reason, has_begun);
                 if runs_forward && kind == Kind::Compensatable && self.level == 0 {
                     // An engine of level 0 does not expect such a step to be stuck: it would cancel the saga after its end.
                     saga.is_paused = true;
@@ -209,8 +252,10 @@ impl Engine {
     }
 }
 
-/// A value that has ended a call, and the reason.
-enum BadValue {
+/// Why a call counts as no attempt.
+enum Withdrawal {
+    NotBegun(Arc<str>),
+    Stopped,
     Unreadable { reason: Arc<str>, has_begun: bool },
     Unstorable(Arc<str>),
 }

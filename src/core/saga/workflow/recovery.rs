@@ -3,15 +3,16 @@
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 
-use super::{Engine, Event, Member, Retained, Workflow};
+use super::archive::Archive;
+use super::{Engine, Event, Member, Retained, SagaBlock, Workflow};
 use crate::durable::{
     DurableState, IDENTITY, Identity, Image, JOURNAL, Record, Recover, RecoverError, read_cell, replay,
 };
 use crate::id::CellId;
 use crate::machine::Context;
-use crate::saga::{EPOCH, MAX_STEPS, SagaId, StepSet};
+use crate::saga::{EPOCH, Event as Progress, MAX_STEPS, SagaId};
 
-/// The cell of [`Cell::IdFloor`]. Orchestrators use the cells below it.
+/// The cell of [`Cell::IdFloor`] and [`Cell::Floors`]. Orchestrators use the cells below it.
 const ID_FLOOR: CellId = CellId(3);
 
 /// The value of a durable cell.
@@ -26,6 +27,13 @@ pub enum Cell {
     IdFloor(SagaId),
     /// The active level of a replicated engine. Only its Raft group writes it.
     Level(u8),
+    /// Replaces [`IdFloor`](Self::IdFloor) in a store that has an archive.
+    Floors {
+        /// An id above all forgotten and archived sagas.
+        id: SagaId,
+        /// The next index of the archive when this cell was written.
+        next_block: u64,
+    },
 }
 
 /// An entry of the log.
@@ -38,16 +46,32 @@ pub enum Entry {
     Saga(Arc<Workflow>),
     /// An event of a saga.
     Event(SagaId, Event),
-    /// The retention of the saga has passed.
+    /// The retention of the saga has passed, or it has moved to the archive.
     Forgotten(SagaId),
+    /// Ended sagas. Only the archive, which is log 1, has these entries.
+    Block(Arc<SagaBlock>),
 }
 
 impl Engine {
     /// Applies an event and records it.
     pub(super) fn record(&mut self, id: SagaId, event: Event, cx: &mut impl Context<Self>) {
+        let uncalled_pivot = match event {
+            Event::Progress(Progress::CompensationStarted(_)) => {
+                self.planned(id).and_then(|(saga, plan)| saga.uncalled_pivot(plan))
+            }
+            _ => None,
+        };
         let Some(saga) = self.sagas.get_mut(&id) else { return };
-        Arc::make_mut(&mut saga.state).apply(&event);
-        self.journal.append_event(Entry::Event(id, event), cx);
+        let state = Arc::make_mut(&mut saga.state);
+        state.apply(&event);
+        match uncalled_pivot {
+            // One record, because recovery refuses a compensation with a pending pivot.
+            Some(pivot) => {
+                state.apply(&Event::Progress(Progress::Undone(pivot)));
+                self.copy(id, cx);
+            }
+            None => self.journal.append_event(Entry::Event(id, event), cx),
+        }
     }
 
     /// Appends the current state of a saga again: for compaction, or for a change that has no event.
@@ -57,15 +81,38 @@ impl Engine {
     }
 
     pub(super) fn forget(&mut self, id: SagaId, cx: &mut impl Context<Self>) {
-        let Some(saga) = self.sagas.remove(&id) else { return };
+        let Some(saga) = self.remove(id) else { return };
         // Before the removal: without this record, a later saga could get the same id.
         if id >= self.id_floor {
-            self.id_floor = self.next_id;
-            cx.persist(Record::Put { cell: ID_FLOOR, value: Cell::IdFloor(self.id_floor) });
+            self.persist_floors(cx);
         }
-        self.keys.remove(&saga.state.key);
         self.journal.release(Some(saga.log_index));
         self.journal.append_event(Entry::Forgotten(id), cx);
+    }
+
+    /// Removes a saga from the table and from its indices, without a record.
+    pub(super) fn remove(&mut self, id: SagaId) -> Option<Retained> {
+        let saga = self.sagas.remove(&id)?;
+        self.keys.remove(&saga.state.key);
+        if let Some(at) = saga.alarm {
+            self.alarms.remove(&(at, id));
+        }
+        if let Some(at) = saga.state.ended_at {
+            self.ended.remove(&(at, id));
+        }
+        for step in saga.queued.iter() {
+            self.lanes.remove(&self.config, &saga.state, step);
+        }
+        Some(saga)
+    }
+
+    pub(super) fn persist_floors(&mut self, cx: &mut impl Context<Self>) {
+        self.id_floor = self.next_id;
+        let value = match self.archive.next_index() {
+            0 => Cell::IdFloor(self.id_floor),
+            next_block => Cell::Floors { id: self.id_floor, next_block },
+        };
+        cx.persist(Record::Put { cell: ID_FLOOR, value });
     }
 
     /// Restores one entry. `orphans` collects the sagas whose first entry was discarded: a later one must restate or forget them.
@@ -78,20 +125,24 @@ impl Engine {
         self.journal.restore(index)?;
         match entry {
             Entry::Saga(mut state) => {
-                let (id, plan) = (state.id, self.config.plan_of(&state));
-                if let Some(plan) = plan.and_then(|plan| self.config.plans.get(plan)) {
+                let id = state.id;
+                let plan = self.config.run_plan_of(&state);
+                if let Some(plan) = plan.as_ref().and_then(|plan| plan.get(&self.config)) {
                     // Equal names, which all sagas of the plan then share.
                     Arc::make_mut(&mut state).outline = Arc::clone(&plan.outline);
                 }
                 orphans.remove(&id);
                 self.next_id = self.next_id.max(SagaId(id.0.saturating_add(1)));
-                let old = self.sagas.insert(id, Retained { state, plan, log_index: index, alarm: None });
+                let old = self.sagas.insert(id, Retained::new(state, plan, index));
                 self.journal.set_owner(id, old.map(|old| old.log_index));
             }
             Entry::Event(id, event) => match self.sagas.get_mut(&id) {
                 Some(saga) => Arc::make_mut(&mut saga.state).apply(&event),
                 None => _ = orphans.insert(id),
             },
+            Entry::Block(_) => {
+                return Err(RecoverError::Inconsistent("the journal has a block of the archive"));
+            }
             Entry::Forgotten(id) => {
                 orphans.remove(&id);
                 self.journal.release(self.sagas.remove(&id).map(|saga| saga.log_index));
@@ -106,24 +157,26 @@ impl Engine {
     /// The violated invariant: a bug in this crate.
     pub fn check(&self) -> Result<(), &'static str> {
         let mut running = 0;
-        for (id, Retained { state, alarm, .. }) in &self.sagas {
+        for (id, Retained { state, alarm, queued, .. }) in &self.sagas {
             if self.keys.get(&state.key) != Some(id) || *id >= self.next_id {
                 return Err("two sagas have the same key, or an id is out of range");
             }
             self.check_saga(state)?;
             let calls = state.steps_where(|step| step.running.is_some()).len();
             running += calls;
-            let queued = |queue: &BTreeSet<_>| {
-                StepSet::first(state.steps.len()).iter().any(|step| queue.contains(&(*id, step)))
-            };
-            let goes_on = calls > 0 || state.is_paused || queued(&self.ready) || queued(&self.suspects);
+            let goes_on = calls > 0 || state.is_paused || !queued.is_empty();
             let wakes = alarm.is_some_and(|at| self.alarms.contains(&(at, *id)));
             if self.resumed && self.planned(*id).is_some() && !goes_on && !wakes && state.stuck().is_empty() {
                 return Err("a saga makes no progress, but is not stuck");
             }
         }
-        if self.resumed && (running != self.calls || running > self.config.max_calls) {
+        if self.resumed && (running != self.lanes.running().len() || running > self.config.max_calls) {
             return Err("the running calls are miscounted, or above their limit");
+        }
+        let queued: usize = self.sagas.values().map(|saga| saga.queued.len()).sum();
+        let is_queued = |(id, step)| self.sagas.get(&id).is_some_and(|saga| saga.queued.contains(step));
+        if self.lanes.waiting().count() != queued || !self.lanes.waiting().all(is_queued) {
+            return Err("the lanes do not hold the queued steps");
         }
         if self.keys.len() != self.sagas.len() || self.alarms.len() > self.sagas.len() {
             return Err("a key or an alarm has no saga");
@@ -166,7 +219,14 @@ impl Recover for Engine {
         if stored.cell(EPOCH)?.is_some() {
             return Err(RecoverError::Inconsistent("the store belongs to an orchestrator"));
         }
-        engine.id_floor = read_cell!(stored, ID_FLOOR, Cell::IdFloor(id) => id).unwrap_or(engine.id_floor);
+        let (id_floor, next_block) = match stored.cell(ID_FLOOR)? {
+            None => (engine.id_floor, 0),
+            Some(Cell::IdFloor(id)) => (id, 0),
+            Some(Cell::Floors { id, next_block }) => (id, next_block),
+            Some(_) => return Err(RecoverError::Inconsistent("a cell holds the value of another cell")),
+        };
+        engine.archive = Archive::recover(stored, id_floor, next_block)?;
+        engine.id_floor = id_floor;
         engine.next_id = engine.id_floor;
         let mut orphans = BTreeSet::new();
         replay(stored, JOURNAL, |index, entry| engine.restore(index, entry, &mut orphans))?;
@@ -183,6 +243,9 @@ impl Recover for Engine {
             Self::recover(self.config.member(self.me), image, 0).map_err(|_| "durable state is invalid")?;
         if (twin.identified, twin.next_id, &twin.journal) != (self.identified, self.next_id, &self.journal) {
             return Err("the durable identity, next id or log differs");
+        }
+        if twin.archive != self.archive {
+            return Err("the durable archive differs");
         }
         let durable = self.sagas.values().map(|saga| saga.state.durable());
         let is_equal = twin.sagas.into_values().map(|saga| saga.state).eq(durable);

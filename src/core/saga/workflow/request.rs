@@ -1,34 +1,57 @@
 //! Handles the commands of applications and operators. Every reply waits for the records before it.
 
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::ops::Bound;
 
 use super::{
     Command, Drain, Engine, Entry, Event, Filter, MAX_KEY_BYTES, Notice, Refusal, Remedy, Retained, Status,
-    WallTime, Work, Workflow,
+    Work, Workflow,
 };
 use crate::machine::Context;
 use crate::saga::{Action, Cause, Event as Progress, Kind, SagaId, Version};
 
 impl Engine {
-    pub(super) fn on_command(&mut self, command: Command, now: WallTime, cx: &mut impl Context<Self>) {
+    pub(super) fn on_command(&mut self, command: Command, cx: &mut impl Context<Self>) {
+        let unknown_key = command.key().filter(|key| !self.keys.contains_key(*key));
+        let archived = unknown_key.and_then(|key| self.find_archived(key));
+        let Some(saga) = archived.filter(|saga| !self.sagas.contains_key(&saga.id)) else {
+            return self.execute(command, cx);
+        };
+        // An archived saga returns to the table for one command, and so gets the same reply. No command changes an ended saga.
+        let id = saga.id;
+        let plan = self.config.run_plan_of(&saga);
+        self.keys.insert(Arc::clone(&saga.key), id);
+        self.sagas.insert(id, Retained::new(Arc::new(saga), plan, self.journal.next_index()));
+        self.execute(command, cx);
+        self.remove(id);
+    }
+
+    fn execute(&mut self, command: Command, cx: &mut impl Context<Self>) {
+        let now = self.clock.now;
         let (id, outcome) = match command {
-            Command::Start { id, key, name, version, input } => match self.saga_of(&key) {
+            Command::Start { id, key, name, version, input } => {
+                return self.execute(
+                    Command::StartWithItems { id, key, name, version, input, items: Vec::new() },
+                    cx,
+                );
+            }
+            Command::StartWithItems { id, key, name, version, input, items } => match self.saga_of(&key) {
                 Some(saga) if saga.outline.name == name && saga.progress.input == input => (id, Ok(saga.id)),
                 Some(saga) => return cx.notify(Notice::Conflict { id, saga: Arc::clone(saga) }),
-                None => (id, self.start(key, (&name, version), input, now, cx)),
+                None => (id, self.start(key, (&name, version), input, &items, cx)),
             },
             Command::Get { id, key } => {
                 (id, self.saga_of(&key).map(|saga| saga.id).ok_or(Refusal::UnknownKey))
             }
-            Command::Cancel { id, key } => (id, self.change(&key, now, cx, Self::cancel)),
+            Command::Cancel { id, key } => (id, self.change(&key, cx, Self::cancel)),
             Command::Signal { id, key, unfit, .. } | Command::Resolve { id, key, unfit, .. }
                 if self.runs_one_of(&key, &unfit) =>
             {
                 (id, Err(Refusal::WrongType))
             }
             Command::Signal { id, key, step, value, .. } => {
-                let outcome = self.change(&key, now, cx, |engine, saga| engine.signal(saga, &step, value));
+                let outcome = self.change(&key, cx, |engine, saga| engine.signal(saga, &step, value));
                 if let (Err(Refusal::AlreadySignalled), Some(saga)) = (outcome, self.saga_of(&key)) {
                     return cx.notify(Notice::Conflict { id, saga: Arc::clone(saga) });
                 }
@@ -37,29 +60,27 @@ impl Engine {
             Command::Resolve { id, key, step, remedy: Remedy::GiveUp, .. }
                 if self.is_at_rest(&key, &step) =>
             {
-                (id, self.abandon(&key, &step, now, cx))
+                (id, self.abandon(&key, &step, cx))
             }
             Command::Resolve { id, key, step, remedy: Remedy::Retry, .. } => {
-                (id, self.retry(&key, &step, now, cx))
+                (id, self.retry(&key, &step, cx))
             }
             Command::Resolve { id, key, step, remedy, .. } => {
-                (id, self.change(&key, now, cx, |engine, saga| engine.resolve(saga, &step, remedy)))
+                (id, self.change(&key, cx, |engine, saga| engine.resolve(saga, &step, remedy)))
             }
             Command::List { id, filter, after, limit } => {
-                let later =
-                    self.sagas.range((Bound::Excluded(after), Bound::Unbounded)).map(|(_, saga)| saga);
-                let listed = later.filter(|saga| is_listed(saga, filter)).take(limit);
-                return cx.notify(Notice::Listed {
-                    id,
-                    sagas: listed.map(|saga| Arc::clone(&saga.state)).collect(),
-                });
+                return cx.notify(Notice::Listed { id, sagas: self.list(filter, after, limit) });
             }
             Command::Answer { saga, step, number, returned } => {
                 return self.on_answer((saga, step, number), returned, now, cx);
             }
             Command::Tick => return,
             Command::Drain => {
-                self.drain = Drain::AwaitsCalls;
+                self.drain = Drain::AwaitsCalls { until: None };
+                return;
+            }
+            Command::DrainWithin(limit) => {
+                self.drain = Drain::AwaitsCalls { until: Some(now.after(limit)) };
                 return;
             }
         };
@@ -67,6 +88,18 @@ impl Engine {
             Ok(saga) => Notice::Accepted { id, saga: Arc::clone(&saga.state) },
             Err(reason) => Notice::Refused { id, reason },
         });
+    }
+
+    fn list(&self, filter: Filter, after: SagaId, limit: usize) -> Vec<Arc<Workflow>> {
+        let later = self.sagas.range((Bound::Excluded(after), Bound::Unbounded)).map(|(_, saga)| saga);
+        let listed = later.filter(|saga| is_listed(saga, filter)).take(limit);
+        let mut sagas: Vec<_> = listed.map(|saga| Arc::clone(&saga.state)).collect();
+        if filter == Filter::All {
+            sagas.extend(self.list_archived(after, limit));
+            sagas.sort_by_key(|saga| saga.id);
+            sagas.truncate(limit);
+        }
+        sagas
     }
 
     fn saga_of(&self, key: &str) -> Option<&Arc<Workflow>> {
@@ -93,32 +126,20 @@ impl Engine {
     }
 
     /// Gives a stuck step new attempts, and ends a pause for an unreadable value.
-    fn retry(
-        &mut self,
-        key: &str,
-        name: &str,
-        now: WallTime,
-        cx: &mut impl Context<Self>,
-    ) -> Result<SagaId, Refusal> {
-        let outcome = self.change(key, now, cx, |engine, saga| engine.resolve(saga, name, Remedy::Retry));
+    fn retry(&mut self, key: &str, name: &str, cx: &mut impl Context<Self>) -> Result<SagaId, Refusal> {
+        let outcome = self.change(key, cx, |engine, saga| engine.resolve(saga, name, Remedy::Retry));
         let saga = self.keys.get(key).and_then(|id| self.sagas.get_mut(id)).ok_or(Refusal::UnknownKey)?;
         if saga.state.status(true) != Status::Paused || !matches!(outcome, Ok(_) | Err(Refusal::NotStuck)) {
             return outcome;
         }
         Arc::make_mut(&mut saga.state).is_paused = false;
         let id = saga.state.id;
-        self.advance(id, now, cx);
+        self.advance(id, cx);
         Ok(id)
     }
 
     /// Ends a paused saga as given up. It has no call running, and its effects are known without a plan.
-    fn abandon(
-        &mut self,
-        key: &str,
-        name: &str,
-        now: WallTime,
-        cx: &mut impl Context<Self>,
-    ) -> Result<SagaId, Refusal> {
+    fn abandon(&mut self, key: &str, name: &str, cx: &mut impl Context<Self>) -> Result<SagaId, Refusal> {
         let saga = self.keys.get(key).and_then(|id| self.sagas.get_mut(id)).ok_or(Refusal::UnknownKey)?;
         let (id, step) = (saga.state.id, saga.state.step_named(name).ok_or(Refusal::UnknownStep)?);
         let (given_up, has_ended) = (saga.state.given_up, saga.state.ended_at.is_some());
@@ -129,13 +150,13 @@ impl Engine {
         if has_ended {
             return Err(Refusal::NotStuck);
         }
-        Arc::make_mut(&mut saga.state).abandon(step, now);
+        Arc::make_mut(&mut saga.state).abandon(step, self.clock.now);
         saga.plan = None;
         let ended = Arc::clone(&saga.state);
         // One record, so that a crash leaves the saga either paused or ended.
         self.copy(id, cx);
         cx.notify(Notice::Settled(ended));
-        self.advance(id, now, cx);
+        self.advance(id, cx);
         Ok(id)
     }
 
@@ -144,23 +165,28 @@ impl Engine {
         key: Arc<str>,
         (name, version): (&str, Version),
         input: Arc<[u8]>,
-        now: WallTime,
+        items: &[u32],
         cx: &mut impl Context<Self>,
     ) -> Result<SagaId, Refusal> {
         if !(1..=MAX_KEY_BYTES).contains(&key.len()) {
             return Err(Refusal::InvalidKey { bytes: key.len() });
         }
         self.check_size(None, &input)?;
-        let index = self.config.find(name, version);
-        let plan = index.and_then(|index| self.config.plans.get(index)).ok_or(Refusal::UnknownPlan)?;
+        let index = self.config.find(name, version).ok_or(Refusal::UnknownPlan)?;
+        let run_plan = self.config.run_plan(index, items)?;
+        let plan = run_plan.get(&self.config).ok_or(Refusal::UnknownPlan)?;
+        if self.archive_bytes() >= self.config.max_archive_bytes {
+            return Err(Refusal::Full { limit: self.config.max_archive_bytes });
+        }
         let id = self.next_id;
         let next = id.0.checked_add(1).filter(|_| self.sagas.len() < self.config.max_sagas);
         self.next_id = SagaId(next.ok_or(Refusal::Full { limit: self.config.max_sagas })?);
-        let state = Arc::new(Workflow::new(id, self.config.nonce, Arc::clone(&key), plan, input, now));
+        let state =
+            Arc::new(Workflow::new(id, self.config.nonce, Arc::clone(&key), plan, input, self.clock.now));
         let log_index = self.journal.append(id, None, Entry::Saga(Arc::clone(&state)), cx);
-        self.sagas.insert(id, Retained { state, plan: index, log_index, alarm: None });
+        self.sagas.insert(id, Retained::new(state, Some(run_plan), log_index));
         self.keys.insert(key, id);
-        self.advance(id, now, cx);
+        self.advance(id, cx);
         Ok(id)
     }
 
@@ -168,16 +194,15 @@ impl Engine {
     fn change(
         &mut self,
         key: &str,
-        now: WallTime,
         cx: &mut impl Context<Self>,
         decide: impl FnOnce(&Self, SagaId) -> Result<Option<Event>, Refusal>,
     ) -> Result<SagaId, Refusal> {
         let id = *self.keys.get(key).ok_or(Refusal::UnknownKey)?;
         // A deadline that has passed comes first, even if its alarm is late.
-        self.advance(id, now, cx);
+        self.advance(id, cx);
         if let Some(event) = decide(self, id)? {
             self.record(id, event, cx);
-            self.advance(id, now, cx);
+            self.advance(id, cx);
         }
         Ok(id)
     }
@@ -188,9 +213,7 @@ impl Engine {
             Some(_) => Ok(None),
             // A saga whose compensatable step was given up has ended before its pivot.
             None if saga.ended_at.is_some() => Err(Refusal::PastPivot),
-            None if saga.progress.can_start_compensation(&plan.definition) => {
-                Ok(Some(Event::compensate(Cause::Cancelled)))
-            }
+            None if saga.can_compensate(plan) => Ok(Some(Event::compensate(Cause::Cancelled))),
             None => Err(Refusal::PastPivot),
         }
     }
@@ -248,8 +271,6 @@ fn is_listed(saga: &Retained, filter: Filter) -> bool {
     match filter {
         Filter::All => true,
         Filter::Open => saga.state.ended_at.is_none(),
-        Filter::NeedsOperator => {
-            matches!(saga.state.status(saga.plan.is_some()), Status::Stuck | Status::Paused)
-        }
+        Filter::NeedsOperator => saga.needs_operator(),
     }
 }

@@ -47,7 +47,7 @@ pub struct Workflow {
     /// Whether an unreadable value has paused it. Not durable: the next run may be able to read the value.
     #[cfg_attr(feature = "serde", serde(skip))]
     #[cfg_attr(feature = "arbitrary", arbitrary(default))]
-    pub(super) is_paused: bool,
+    pub(crate) is_paused: bool,
 }
 
 /// The durable state of a step.
@@ -105,6 +105,7 @@ pub enum Event {
 
 /// How far a saga is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum Status {
     /// It runs forward, sleeps, or waits for a signal.

@@ -1,0 +1,243 @@
+//! Bulkheads and fair scheduling: decides which waiting step is called next.
+//!
+//! Each step of a plan has a *lane*: a queue of the sagas that wait to call it, with limits of its own. Lanes take turns. By default a
+//! lane takes a place only while it holds fewer than are free. So a hung service occupies half of the places, and a second one half
+//! of the rest. One place is reserved for each lane without a call, so that many hung services stop no other one.
+//!
+//! A *suspect* is a step that was running at several restarts, and may have caused them. Few suspects run at once, so that the
+//! others do not reach the limit of restarts with the one that crashes. That exclusion ends after a *probation*, or one slow
+//! suspect would hold up all others.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::sync::Arc;
+use core::time::Duration;
+
+use super::{CallRate, Config, WallTime, Work, Workflow};
+use crate::saga::{SagaId, StepId};
+
+/// The most suspects that run at once. One more restart moves only these towards running alone.
+const SUSPECTS_AT_ONCE: usize = 32;
+/// A suspect with no more restarts left than this runs without other suspects.
+const RESTARTS_ALONE: u16 = 2;
+const PROBATION: Duration = Duration::from_secs(10);
+/// The probation of a suspect that the next restart would fail.
+const LAST_PROBATION: Duration = Duration::from_secs(60);
+
+type Key = (SagaId, StepId);
+
+/// Names a lane by its step in the latest version that has it. All versions share the lane, because they call the same service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct LaneId {
+    /// The index of the plan in the configuration.
+    pub plan: usize,
+    /// The step of that plan.
+    pub step: StepId,
+}
+
+impl LaneId {
+    /// The lane of a step of `saga`.
+    #[must_use]
+    pub fn of(config: &Config, saga: &Workflow, step: StepId) -> Option<Self> {
+        Self::named(config, &saga.outline.name, saga.outline.steps.get(usize::from(step.0))?)
+    }
+
+    fn named(config: &Config, saga: &str, step: &str) -> Option<Self> {
+        let versions = config.plans.iter().enumerate().filter(|(_, plan)| *plan.outline.name == *saga);
+        let lanes = versions.filter_map(|(at, plan)| {
+            let (step, _) = plan.origin_of(step)?;
+            (plan.work(step)? == Work::Call).then_some((plan.definition.version(), Self { plan: at, step }))
+        });
+        lanes.max().map(|(_, lane)| lane)
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Lanes {
+    lanes: BTreeMap<LaneId, Lane>,
+    /// The lanes in which a step waits. The one that was served last is at the back.
+    turns: VecDeque<LaneId>,
+    /// The calls without an answer.
+    running: BTreeMap<Key, LaneId>,
+    /// The number of lanes that have such a call.
+    busy_lanes: usize,
+    probations: BTreeMap<Key, Probation>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct Lane {
+    concurrency: Option<usize>,
+    rate: Option<CallRate>,
+    /// The waiting steps, in the order of their arrival. An entry may be outdated.
+    ready: VecDeque<Waiting>,
+    suspects: VecDeque<Waiting>,
+    calls: usize,
+    /// The times of the last calls: as many as the rate allows in one period.
+    recent: VecDeque<WallTime>,
+}
+
+/// A step that waits for a place.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Waiting {
+    pub(super) key: Key,
+    /// For a suspect, the restarts until it fails.
+    restarts_left: Option<u16>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Probation {
+    /// The most suspects that may run meanwhile.
+    limit: usize,
+    ends_at: WallTime,
+}
+
+impl Lanes {
+    pub(super) fn new(config: &Config) -> Self {
+        let mut lanes = BTreeMap::new();
+        for (at, plan) in config.plans.iter().enumerate() {
+            for (step, defined) in (0..).map(StepId).zip(plan.steps()) {
+                let id = LaneId { plan: at, step };
+                // The items of an old version need its lane, even if the latest version has that step only once.
+                let names = [Arc::clone(&defined.name), defined.name_of(0)];
+                if names.iter().any(|name| LaneId::named(config, &plan.outline.name, name) == Some(id)) {
+                    lanes.insert(
+                        id,
+                        Lane { concurrency: defined.concurrency, rate: defined.rate, ..Lane::default() },
+                    );
+                }
+            }
+        }
+        Self { lanes, ..Self::default() }
+    }
+
+    /// The calls without an answer.
+    pub(super) fn running(&self) -> impl ExactSizeIterator<Item = Key> {
+        self.running.keys().copied()
+    }
+
+    pub(super) fn waiting(&self) -> impl Iterator<Item = Key> {
+        let lanes = self.turns.iter().filter_map(|id| self.lanes.get(id));
+        lanes.flat_map(|lane| lane.ready.iter().chain(&lane.suspects)).map(|waiting| waiting.key)
+    }
+
+    pub(super) fn push(&mut self, config: &Config, saga: &Workflow, step: StepId) {
+        let Some(id) = LaneId::of(config, saga, step) else { return };
+        let Some(lane) = self.lanes.get_mut(&id) else { return };
+        let restarts = saga.step(step).map_or(0, |step| step.restarts);
+        let is_suspect = restarts >= config.max_restarts.div_ceil(2);
+        let restarts_left = is_suspect.then(|| config.max_restarts.saturating_sub(restarts));
+        let waiting = Waiting { key: (saga.id, step), restarts_left };
+        if lane.is_empty() {
+            self.turns.push_back(id);
+        }
+        match waiting.restarts_left {
+            Some(_) => lane.suspects.push_back(waiting),
+            None => lane.ready.push_back(waiting),
+        }
+    }
+
+    /// Removes the step of a saga that leaves the table.
+    pub(super) fn remove(&mut self, config: &Config, saga: &Workflow, step: StepId) {
+        let Some(id) = LaneId::of(config, saga, step) else { return };
+        let Some(lane) = self.lanes.get_mut(&id) else { return };
+        for queue in [&mut lane.ready, &mut lane.suspects] {
+            if let Some(at) = queue.iter().position(|waiting| waiting.key == (saga.id, step)) {
+                queue.remove(at);
+            }
+        }
+        if lane.is_empty() {
+            self.turns.retain(|other| *other != id);
+        }
+    }
+
+    /// Removes the next step that all limits allow. If it is called, [`begin`](Self::begin) follows.
+    pub(super) fn pop(&mut self, max_calls: usize, now: WallTime) -> Option<(LaneId, Waiting)> {
+        self.probations.retain(|_, probation| probation.ends_at > now);
+        let free = max_calls.checked_sub(self.running.len()).filter(|free| *free > 0)?;
+        let share = if self.lanes.len() == 1 { max_calls } else { free };
+        let reserved = self.lanes.len().saturating_sub(self.busy_lanes).min(max_calls / 2);
+        let has_room = |lane: &Lane| (lane.calls == 0 || free > reserved) && lane.has_room(share, now);
+        let mut max_suspects =
+            self.probations.values().map(|probation| probation.limit).fold(usize::MAX, usize::min);
+        let (turn, id, waiting) = self.turns.iter().enumerate().find_map(|(turn, id)| {
+            let lane = self.lanes.get_mut(id).filter(|lane| has_room(lane))?;
+            // The limit also holds for later lanes. Otherwise their suspects could keep this one from ever running alone.
+            if let Some(probation) = lane.suspects.front().and_then(|first| first.probation(now)) {
+                max_suspects = max_suspects.min(probation.limit);
+            }
+            let suspect = if self.probations.len() < max_suspects { lane.suspects.pop_front() } else { None };
+            Some((turn, *id, suspect.or_else(|| lane.ready.pop_front())?))
+        })?;
+        self.turns.remove(turn);
+        if self.lanes.get(&id).is_some_and(|lane| !lane.is_empty()) {
+            self.turns.push_back(id);
+        }
+        Some((id, waiting))
+    }
+
+    pub(super) fn begin(&mut self, id: LaneId, waiting: Waiting, now: WallTime) {
+        let Some(lane) = self.lanes.get_mut(&id) else { return };
+        self.busy_lanes += usize::from(lane.calls == 0);
+        lane.calls = lane.calls.saturating_add(1);
+        if let Some(rate) = lane.rate {
+            lane.recent.push_back(now);
+            if lane.recent.len() > rate.calls {
+                lane.recent.pop_front();
+            }
+        }
+        self.running.insert(waiting.key, id);
+        if let Some(probation) = waiting.probation(now) {
+            self.probations.insert(waiting.key, probation);
+        }
+    }
+
+    pub(super) fn end(&mut self, key: Key) {
+        self.probations.remove(&key);
+        if let Some(lane) = self.running.remove(&key).and_then(|id| self.lanes.get_mut(&id)) {
+            lane.calls = lane.calls.saturating_sub(1);
+            self.busy_lanes = self.busy_lanes.saturating_sub(usize::from(lane.calls == 0));
+        }
+    }
+
+    /// The next time at which a waiting step may be called without an answer to another call.
+    pub(super) fn next_opening(&self, now: WallTime) -> Option<WallTime> {
+        let rates = self.turns.iter().filter_map(|id| self.lanes.get(id)?.opens_at());
+        let probations = self.probations.values().map(|probation| probation.ends_at);
+        rates.chain(probations.filter(|_| !self.turns.is_empty())).filter(|at| *at > now).min()
+    }
+
+    /// The clock was set back to `now`.
+    pub(super) fn set_back(&mut self, now: WallTime) {
+        for called_at in self.lanes.values_mut().flat_map(|lane| &mut lane.recent) {
+            *called_at = now.min(*called_at);
+        }
+        for probation in self.probations.values_mut() {
+            probation.ends_at = now.after(PROBATION);
+        }
+    }
+}
+
+impl Lane {
+    fn is_empty(&self) -> bool {
+        self.ready.is_empty() && self.suspects.is_empty()
+    }
+
+    fn has_room(&self, share: usize, now: WallTime) -> bool {
+        self.calls < self.concurrency.unwrap_or(share) && self.opens_at().is_none_or(|at| at <= now)
+    }
+
+    /// The time from which the rate allows the next call.
+    fn opens_at(&self) -> Option<WallTime> {
+        let rate = self.rate.filter(|rate| self.recent.len() >= rate.calls)?;
+        Some(self.recent.front()?.after(rate.period))
+    }
+}
+
+impl Waiting {
+    /// The probation of a suspect that is called at `now`.
+    fn probation(self, now: WallTime) -> Option<Probation> {
+        let left = self.restarts_left?;
+        let limit = if left <= RESTARTS_ALONE { 1 } else { SUSPECTS_AT_ONCE };
+        let length = if left <= 1 { LAST_PROBATION } else { PROBATION };
+        Some(Probation { limit, ends_at: now.after(length) })
+    }
+}
