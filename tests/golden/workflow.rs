@@ -1,8 +1,11 @@
 //! The records of the workflow engine.
 
-use quorate::durable::Identity;
-use quorate::id::{ClusterId, NodeId};
-use quorate::saga::workflow::{Cell, Config, Entry, Event, Plan, PlanStep, WallTime, Work, Workflow};
+use quorate::durable::{IDENTITY, Identity, Image, Record, Recover};
+use quorate::id::{CellId, ClusterId, LogId, NodeId};
+use quorate::saga::workflow::{
+    Cell, Config, Engine, Entry, Event, ItemOrder, Member, Plan, PlanStep, StepCondition, WallTime, Work,
+    Workflow,
+};
 use quorate::saga::{self, Kind, SagaId, StepId, Version};
 use serde_json::{from_value, json};
 
@@ -41,6 +44,51 @@ fn workflow_records() {
         ("forgotten", Entry::Forgotten(SagaId(300))),
     ];
     same_values("workflow-entry", &entries);
+}
+
+#[test]
+fn workflow_archive() {
+    let mut shape = workflow();
+    shape.given_up = shape.progress.stuck;
+    let row = json!({ "id": 300, "shape": 0, "first_value": 0, "started_at": 70_000, "ended_at": 80_000 });
+    let block = json!({ "shapes": [shape], "rows": [row], "ends": [1, 3, 4, 5, 13], "bytes": b"kiire\x09\0\0\0\0\0\0\0", "ended_at": 80_000 });
+    let block = Entry::Block(from_value(block).unwrap());
+    let floors = Cell::Floors { id: SagaId(301), next_block: 70_000 };
+    same_values("workflow-archive", &[("block", block.clone())]);
+    same_values("workflow-archive-cell", &[("floors", floors)]);
+
+    // The order of the values in a block is part of the format too.
+    let identity = Identity { cluster: ClusterId(1), node: NodeId(1) };
+    let mut disk = Image::default();
+    disk.apply(Record::Put { cell: IDENTITY, value: Cell::Identity(identity) }).unwrap();
+    disk.apply(Record::Put { cell: CellId(3), value: floors }).unwrap();
+    disk.apply(Record::append(LogId(1), 70_000, block)).unwrap();
+    let member = Member { me: identity.node, config: Config::new(identity.cluster, vec![], 0).into() };
+    let saga = Engine::recover(member, &disk, 0).unwrap().archived_sagas().next().unwrap();
+    assert_eq!(saga.steps[0].wakes_at, Some(WallTime(9)));
+    assert_eq!((&*saga.key, &*saga.progress.input), ("k", &b"ii"[..]));
+    assert_eq!(
+        (saga.steps[0].result.as_deref(), saga.steps[0].error.as_deref()),
+        (Some(&b"r"[..]), Some("e"))
+    );
+}
+
+/// Other names or another fingerprint would pause every saga with items or conditions.
+#[test]
+fn workflow_plans_of_runs() {
+    let plans =
+        [(ItemOrder::Parallel, 2, true), (ItemOrder::Sequential, 2, false), (ItemOrder::Parallel, 0, true)];
+    let plans = plans.map(|(order, count, runs_if)| {
+        let first = PlanStep::new("check", Kind::Compensatable, Work::Call, vec![]);
+        let mut second = PlanStep::new("reserve", Kind::Compensatable, Work::Call, vec![StepId(0)]);
+        second.items = Some(order);
+        second.condition.insert(StepCondition::new(StepId(0), vec![])).runs_if = runs_if;
+        let run =
+            Plan::new("order", Version(3), None, vec![first, second]).unwrap().with_items(&[count]).unwrap();
+        let names: Vec<_> = run.steps().iter().map(|step| step.name.to_string()).collect();
+        (names, run.definition().fingerprint())
+    });
+    same_values("workflow-run", &[("plans", plans)]);
 }
 
 /// Another fingerprint would pause every stored saga.

@@ -1,18 +1,36 @@
 //! Sagas, in one directory and on three replicas.
 
+mod archive;
 #[path = "../sagas/fixture.rs"]
 mod fixture;
+mod isolation;
+mod outages;
+mod plans;
 mod replicated;
 mod shop;
 mod timeouts;
 mod waits;
 mod workload;
 
+use std::time::Duration;
+
+use quorate::driver::sagas::Sagas;
 use quorate::testing::simulation::{Sim, Simulation};
 
 const DIRECTORY: &str = "/data";
+const SECOND: Duration = Duration::from_secs(1);
 
 /// Runs blocking code with the simulated clock, disk and sockets of the test's own host.
 fn scripted(test: fn(Sim)) {
     Simulation::new(0..2).default_limits().run(async move |sim| test(sim));
+}
+
+/// As [`scripted`], for a long scenario: one run.
+fn once(test: fn(Sim)) {
+    Simulation::new(0..1).default_limits().repeat_first(0).run(async move |sim| test(sim));
+}
+
+fn crash(sagas: Sagas) {
+    sagas.shutdown_now();
+    sagas.join().unwrap();
 }

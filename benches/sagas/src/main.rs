@@ -2,6 +2,11 @@
 //!
 //! Each client awaits one saga after the other. Three empty steps pass a result on. DBOS runs in one Python
 //! process. The three replicas share one process and one disk.
+//!
+//! In the mode `hung`, orders call two services, the warehouse and the bank. A third one, the mail server, never answers the
+//! newsletters that were started before them.
+
+mod retention;
 
 use std::error::Error;
 use std::net::TcpListener;
@@ -13,14 +18,17 @@ use quorate::id::{ClusterId, NodeId};
 
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
-const USAGE: &str =
-    "usage: durable-sagas async|blocking|replicated DIR CLIENTS SECONDS, or waiting DIR SAGAS";
+const USAGE: &str = "usage: durable-sagas async|blocking|hung|replicated DIR CLIENTS SECONDS, or waiting DIR SAGAS, \
+                     or retention SECONDS SAGAS_A_SECOND";
+/// Far more than the calls that a node makes at once.
+const NEWSLETTERS: u64 = 1000;
 
 fn main() -> Outcome<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     match &args[..] {
         [mode, dir, sagas] if mode == "waiting" => waiting(Path::new(dir), sagas.parse()?),
+        [mode, seconds, rate] if mode == "retention" => retention::run(seconds.parse()?, rate.parse()?),
         [mode, dir, clients, seconds] => runtime.block_on(rate(
             mode,
             Path::new(dir),
@@ -51,14 +59,17 @@ async fn rate(mode: &str, dir: &Path, clients: u64, window: Duration) -> Outcome
             let saga = saga.blocking_step("reserve", reserve, |_, _| Ok(()));
             saga.blocking_pivot("charge", charge).blocking_retriable("ship", ship)
         }
-        "async" | "replicated" => {
+        "async" | "hung" | "replicated" => {
             let saga = saga.step("reserve", |step| async { reserve(step) }, |_, _| async { Ok(()) });
             saga.pivot("charge", |step| async { charge(step) }).retriable("ship", |step| async { ship(step) })
         }
         _ => return Err(USAGE.into()),
     };
-    let nodes =
-        if mode == "replicated" { replicas(&saga, dir)? } else { vec![Setup::new().with(&saga).open(dir)?] };
+    let nodes = match mode {
+        "replicated" => replicas(&saga, dir)?,
+        "hung" => vec![beside_a_hung_service(&saga, dir).await?],
+        _ => vec![Setup::new().with(&saga).open(dir)?],
+    };
     let (sagas, begun) = (leader(&nodes)?, Instant::now());
     let client = |client| {
         let (sagas, saga) = (sagas.clone(), saga.clone());
@@ -90,6 +101,16 @@ async fn rate(mode: &str, dir: &Path, clients: u64, window: Duration) -> Outcome
     Ok(())
 }
 
+async fn beside_a_hung_service(saga: &Saga<u64>, dir: &Path) -> Outcome<Sagas> {
+    let newsletter = Saga::new("newsletter").pivot("send", |_| std::future::pending::<Result<(), Failure>>());
+    let sagas = Setup::new().with(saga).with(&newsletter).open(dir)?;
+    let start = |number| sagas.start(&newsletter, &format!("newsletter-{number}"), &number);
+    for reply in (0..NEWSLETTERS).map(start).collect::<Vec<_>>() {
+        reply.await?;
+    }
+    Ok(sagas)
+}
+
 /// Three nodes in this process, on loopback.
 fn replicas(saga: &Saga<u64>, dir: &Path) -> Outcome<Vec<Sagas>> {
     let listeners = (0..3).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
@@ -99,7 +120,6 @@ fn replicas(saga: &Saga<u64>, dir: &Path) -> Outcome<Vec<Sagas>> {
         let (mut setup, dir) =
             (Setup::new().with(saga).replicated(ClusterId(1), me, nodes), dir.join(me.to_string()));
         setup.options.listener = Some(listener);
-        setup.config.max_sagas = 1_000_000;
         setup.create(&dir)?;
         Ok(setup.open(dir)?)
     };

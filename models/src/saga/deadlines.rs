@@ -96,6 +96,13 @@ pub(super) fn world(level: Level) -> (DeadlineSpec, Limits) {
     (DeadlineSpec(spec), Limits::faults(0, by_level(level, 1, 2, 3), 0))
 }
 
+/// The answer to the only step decides the saga.
+pub(super) fn without_pivot(level: Level) -> (DeadlineSpec, Limits) {
+    let (mut spec, limits) = world(level);
+    spec.0.steps.truncate(1);
+    (spec, limits)
+}
+
 impl Spec for DeadlineSpec {
     type Machine = Engine;
     type History = Clock;
@@ -146,7 +153,11 @@ impl Spec for DeadlineSpec {
         if old.progress.cause.is_some() {
             return Ok(());
         }
-        let is_late = clock.now >= clock.started + DEADLINE_NS && !old.progress.done.contains(StepId(0));
+        let is_decided = match old.step(StepId(1)) {
+            Some(pivot) => pivot.calls > 0,
+            None => old.progress.done.contains(StepId(0)),
+        };
+        let is_late = clock.now >= clock.started + DEADLINE_NS && !is_decided;
         ensure(new.progress.cause == is_late.then_some(Cause::DeadlineExceeded), DEADLINE)
     }
 

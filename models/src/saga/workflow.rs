@@ -4,6 +4,9 @@
 //! |---|---|
 //! | `properties.rs` | the ghost state and the safety properties |
 //! | `functions.rs` | the application's side: functions that outlive their timeouts |
+//! | `scheduling.rs` | lanes, items and the archive; liveness |
+//! | `wrong_clock.rs` | a wall clock that is set back |
+//! | `on_raft.rs` | the engine on two replicas |
 //! | `worlds.rs` | the worlds and their scripts |
 //! | `check.rs`, `plan_spec.rs` | a user's plan: the call in a test, and its world |
 //! | `fuzz.rs` | fuzz targets: one engine with arbitrary inputs or disks, and a whole world |
@@ -11,19 +14,23 @@
 pub(super) mod check;
 mod functions;
 pub mod fuzz;
+mod on_raft;
 mod plan_spec;
 mod properties;
+mod scheduling;
 mod worlds;
+mod wrong_clock;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::durable::{IDENTITY, Recover, RecoverError};
 use quorate::id::{ClusterId, NodeId};
 use quorate::saga::workflow::{
-    Command, Config, Engine, Member, Plan, PlanStep, Request, Returned, Status, WallTime,
+    Command, Config, Engine, Member, Plan, PlanStep, Request, Returned, Status, WallTime, Workflow,
 };
-use quorate::saga::{Action, Version};
+use quorate::saga::{Action, StepId, Version};
 use serde::{Deserialize, Serialize};
 
 use quorate_check::node::ImageOf;
@@ -89,6 +96,8 @@ impl WorkflowSpec {
         let mut commands: Vec<Command> = unsent.cloned().collect();
         for call in &history.open {
             commands.push(call.answer(Returned::Done([call.number.to_le_bytes()[0]].into())));
+            let true_result = true_result(&self.steps, call.step).filter(|_| call.action == Action::Do);
+            commands.extend(true_result.map(|result| call.answer(Returned::Done(result))));
             commands.extend(self.failures.then(|| call.answer(Returned::Failed("".into()))));
             commands.extend(self.refusals.then(|| call.answer(Returned::Refused("".into()))));
             if self.bad_values {
@@ -172,6 +181,17 @@ impl WorkflowSpec {
     }
 }
 
+/// A result of `step` that the conditions of later steps take for true.
+fn true_result(steps: &[PlanStep], step: StepId) -> Option<Arc<[u8]>> {
+    let mut conditions = steps.iter().filter_map(|later| later.condition.as_ref());
+    conditions.find(|condition| condition.step == step)?.true_results.first().cloned()
+}
+
+/// The sagas in the table and in the archive.
+fn retained(engine: &Engine) -> impl Iterator<Item = Cow<'_, Workflow>> {
+    engine.sagas().map(Cow::Borrowed).chain(engine.archived_sagas().map(Cow::Owned))
+}
+
 fn has_end<S: Spec<Machine = Engine>>(world: &World<S>, status: Status) -> bool {
-    world.machines().flat_map(Engine::sagas).any(|saga| saga.status(true) == status)
+    world.machines().flat_map(retained).any(|saga| saga.status(true) == status)
 }

@@ -32,6 +32,7 @@ pub fn protocol() -> Protocol {
         .liveness("settles-services", "the same, with a service on a node of its own", settles_services)
         .world("deadline", "a deadline that starts again after a crash", deadline)
         .world("workflow-deadline", "a workflow whose deadline passes at any moment", deadlines::world)
+        .world("last-step-deadline", "the same, without a pivot", deadlines::without_pivot)
         .cross_checked("executors")
         .simulated(SagaSpec::sampled);
     super::workflow::add_worlds(protocol)

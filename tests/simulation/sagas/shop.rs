@@ -226,7 +226,7 @@ impl Shop {
             Some(0 | 1) => return Err("the connection broke".into()),
             // Unlike `panic!`, this does not fail the run.
             Some(2) => resume_unwind(Box::new("on purpose")),
-            // All steps share one pool of threads, so blocking steps that never returned would stop all sagas.
+            // A blocking function that never returned would keep its saga from ending.
             Some(_) if BLOCKING_STEPS.contains(&name) => self.sim.sleep(LONGEST_LATENCY).await,
             Some(_) => pending().await,
         }

@@ -87,15 +87,13 @@ fn interrupted_steps_run_alone_only_near_the_limit_of_restarts() {
                 wait();
                 Ok(())
             });
-            let mut setup = Setup::new().with(&saga);
-            setup.options.limits.stop_timeout = Duration::from_millis(10);
-            let sagas = setup.open(DIRECTORY).unwrap();
+            let sagas = Setup::new().with(&saga).open(DIRECTORY).unwrap();
             let starts: Vec<_> = (0..40).map(|key| sagas.start(&saga, &key.to_string(), &())).collect();
             starts.into_iter().for_each(|reply| drop(ok(reply)));
             let waiting = sagas.wait("0");
             let all = ok(sagas.list(Filter::All, None, 40));
             assert_eq!(all.iter().filter(|saga| saga.state().steps[0].running.is_some()).count(), expected);
-            sagas.shutdown();
+            sagas.shutdown_now();
             // The steps return only when the node can no longer record that.
             assert!(matches!(outcome(waiting), Err(Error::Unknown)));
             drop(open);
@@ -119,19 +117,22 @@ fn a_call_that_expires_without_a_thread_never_runs() {
             wait();
             Ok(())
         };
-        let saga = Saga::new("s").blocking_pivot("charge", hangs).policy(|policy| {
+        let saga = Saga::new("s").deadline(5 * TIMEOUT).blocking_pivot("charge", hangs).policy(|policy| {
             policy.timeout = Delay::exactly(TIMEOUT);
             policy.max_attempts = 1;
         });
         let mut setup = Setup::new().with(&saga);
-        // The pool has two threads for each call.
+        // The pool has one more thread than calls.
         setup.config.max_calls = 1;
         let sagas = setup.open(DIRECTORY).unwrap();
-        for key in ["a", "b", "c"] {
+        for key in ["a", "b"] {
             needs_operator(sagas.run(&saga, key, &()));
         }
-        let settled = ok(sagas.resolve("c", "charge", Resolution::WithoutEffect));
-        assert_eq!(settled.status(), Status::Compensated);
+        ok(sagas.start(&saga, "c", &()));
+        let waiting = eventually(|| ok(sagas.get("c")).steps().pop().filter(|step| step.calls > 2));
+        assert_eq!(waiting.failed_attempts, 0);
+        assert!(waiting.last_error.unwrap().contains("waits for a thread"));
+        assert_eq!(ok(sagas.wait("c")).status(), Status::Compensated);
         drop(open);
         stop(sagas);
         assert_eq!(log.lines(), ["a", "b"], "a compensated order is charged");

@@ -13,11 +13,16 @@ use super::WorkflowSpec;
 use super::plan_spec::{Invariant, PlanSpec};
 use crate::user_search::UserSearch;
 
+/// The items of each step that has items.
+const ITEMS: u32 = 2;
+
 /// A test of the plan of a saga, on the engine that `driver::sagas` runs.
 ///
 /// One saga starts. Each call succeeds, fails with an unknown outcome, or is refused. Signals and a cancellation arrive at any time or
 /// never, waits and the deadline expire, and the process crashes between any two records. The engine's promises and your invariants must hold
 /// throughout, and the saga must be able to complete.
+///
+/// A step with items runs for two, such as `reserve[0]` and `reserve[1]`. A condition is true or false. Rates are ignored.
 ///
 /// Your functions are not called. A retry has no backoff, no operator resolves a stuck step, and each request waits until earlier
 /// records are durable. `docs/checking.md` has an example.
@@ -37,9 +42,15 @@ impl PlanCheck {
     /// If they form no valid plan.
     #[track_caller]
     pub fn new((name, version, deadline, steps): (&str, Version, Option<Duration>, Vec<PlanStep>)) -> Self {
-        if let Err(error) = Plan::new(name, version, deadline, steps.clone()) {
-            panic!("INVALID: {error}");
-        }
+        let plan = match Plan::new(name, version, deadline, steps) {
+            Ok(plan) => plan,
+            Err(error) => panic!("INVALID: {error}"),
+        };
+        let items: Vec<u32> = plan.steps().iter().filter_map(|step| step.items.map(|_| ITEMS)).collect();
+        let steps = match plan.with_items(&items) {
+            Ok(run) => run.steps().to_vec(),
+            Err(refusal) => panic!("INVALID: {refusal}"),
+        };
         let Config { max_restarts, max_calls, .. } = Config::new(ClusterId(1), Vec::new(), 0);
         let workflow = WorkflowSpec {
             script: script(name, version, &steps),
@@ -97,7 +108,8 @@ impl PlanCheck {
     pub fn assert_holds(self) {
         let Self { mut spec, max_attempts, max_crashes, search } = self;
         assert!(max_attempts > 0, "max_attempts is 0, but must be at least 1");
-        for PlanStep { policy, .. } in &mut spec.workflow.steps {
+        for PlanStep { policy, rate, .. } in &mut spec.workflow.steps {
+            *rate = None;
             policy.max_attempts = policy.max_attempts.min(max_attempts);
             policy.max_undo_attempts = policy.max_undo_attempts.min(max_attempts);
             policy.backoff = Duration::ZERO;
@@ -108,18 +120,24 @@ impl PlanCheck {
     }
 }
 
-/// The start, the cancellation, and one signal for each step that waits for one.
+/// The start, the cancellation, and one signal for each step that waits for one. A signal that a condition tests has two values.
 fn script(name: &str, version: Version, steps: &[PlanStep]) -> Vec<Command> {
     const KEY: &str = "a";
     let start =
         Command::Start { id: RequestId(0), key: KEY.into(), name: name.into(), version, input: [].into() };
     let cancel = Command::Cancel { id: RequestId(1), key: KEY.into() };
-    let waiting = steps.iter().filter(|step| matches!(step.work, Work::Signal(_) | Work::OptionalSignal(_)));
-    let signals = (2..).zip(waiting).map(|(id, step)| Command::Signal {
+    let waiting = (0..)
+        .map(StepId)
+        .zip(steps)
+        .filter(|(_, step)| matches!(step.work, Work::Signal(_) | Work::OptionalSignal(_)));
+    let values = waiting.flat_map(|(id, step)| {
+        [[].into()].into_iter().chain(super::true_result(steps, id)).map(move |value| (step, value))
+    });
+    let signals = (2..).zip(values).map(|(id, (step, value))| Command::Signal {
         id: RequestId(id),
         key: KEY.into(),
         step: step.name.clone(),
-        value: [].into(),
+        value,
         unfit: Vec::new(),
     });
     [start, cancel].into_iter().chain(signals).collect()

@@ -4,6 +4,7 @@
 //! A crash of the engine stands for the loss of a leadership: the process and its functions go on.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
 
 use quorate::durable::RecoverError;
 use quorate::id::{NodeId, Permutation, Permute};
@@ -23,6 +24,10 @@ const EXCLUSIVE: &str = "the functions of a step never overlap";
 const ONE_ANSWER: &str = "a call is answered at most once";
 const NO_LATE_BEGIN: &str = "a function never begins after its call was answered or cancelled";
 const NO_IDLE_WAIT: &str = "a call waits only for a function that has not ended";
+const FREE_WAIT: &str = "a timeout costs an attempt exactly if a function of the step runs";
+
+/// A call without a thread could return to the engine for ever.
+const MAX_WITHDRAWN: u8 = 1;
 
 /// A workflow of one step.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -61,6 +66,8 @@ pub(super) struct History {
     running: Vec<Call>,
     /// The numbers of the calls that the engine waits for.
     unanswered: BTreeSet<u32>,
+    /// The number of calls that have expired without a thread.
+    withdrawn: u8,
 }
 
 impl Permute for History {
@@ -77,7 +84,7 @@ impl History {
             Step::Send(_) => drop(self.commands.pop_front()),
             Step::Begin(number) => {
                 let Some(call) = remove(&mut self.queued, number) else { return Ok(()) };
-                if !self.table.is_open(&call) {
+                if !self.table.begin(&call, Time::ZERO) {
                     return self.end(&call, None);
                 }
                 ensure(self.unanswered.contains(&number), NO_LATE_BEGIN)?;
@@ -91,6 +98,9 @@ impl History {
             }
             Step::TimeOut => {
                 for (call, returned) in self.table.expire(Time::ZERO) {
+                    let is_withdrawn = matches!(returned, Returned::NotBegun(_));
+                    ensure(is_withdrawn == self.running.is_empty(), FREE_WAIT)?;
+                    self.withdrawn += u8::from(is_withdrawn);
                     self.answer(&call, returned)?;
                 }
             }
@@ -141,7 +151,9 @@ impl Spec for FunctionsSpec {
         for call in &history.running {
             steps.extend([false, true].map(|has_failed| Step::End { number: call.number, has_failed }));
         }
-        steps.extend(history.table.next_deadline().map(|_| Step::TimeOut));
+        if !history.running.is_empty() || history.withdrawn < MAX_WITHDRAWN {
+            steps.extend(history.table.next_deadline().map(|_| Step::TimeOut));
+        }
     }
 
     fn observe(&self, seen: &Observation<'_, Self>, history: &mut History) -> Result<(), &'static str> {
@@ -155,7 +167,7 @@ impl Spec for FunctionsSpec {
             match output {
                 Output::Notify(Notice::Call(call)) => {
                     history.unanswered.insert(call.number);
-                    if history.table.submit(call, Time::ZERO) {
+                    if history.table.submit(call, Time::ZERO, Duration::ZERO) {
                         history.queued.push(call.clone());
                     }
                 }
@@ -184,7 +196,8 @@ impl Spec for FunctionsSpec {
                 .flat_map(|engine| engine.0.sagas())
                 .any(|saga| saga.status(true) == Status::Compensated)
         });
-        let observed = [EXCLUSIVE, ONE_ANSWER, NO_LATE_BEGIN, NO_IDLE_WAIT].map(Property::observed);
+        let observed =
+            [EXCLUSIVE, ONE_ANSWER, NO_LATE_BEGIN, NO_IDLE_WAIT, FREE_WAIT].map(Property::observed);
         observed.into_iter().chain([overtaken, compensated]).collect()
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate::id::{Permutation, Permute};
 use quorate::ledger::Output;
@@ -30,8 +31,16 @@ const UNREADABLE_PAUSES: &str = "an unreadable value pauses its saga, and costs 
 const UNSTORABLE_STICKS: &str = "a step whose result cannot be stored is stuck at once";
 const DRAINED: &str = "no call runs once the engine has drained";
 const OWN_KEY: &str = "only a compensation has a call key other than its step's key";
+const AT_MOST_ONCE: &str = "a step that runs at most once is never repeated";
+const CLEAN_STOP: &str = "a graceful stop leaves no call that counts as a restart";
+const ONLY_NEEDED: &str =
+    "exactly the steps whose condition holds are called, and none that lacks an undo is undone";
+const CANCELLABLE: &str = "a saga can be cancelled exactly until its pivot is called";
 
-pub(super) const ALL: [&str; 16] = [
+/// A suspect excludes the others for at least this long.
+const PROBATION: Duration = Duration::from_secs(10);
+
+pub(super) const ALL: [&str; 20] = [
     RESULT_STAYS,
     RESULT_REACHES,
     ONE_CALL,
@@ -48,6 +57,10 @@ pub(super) const ALL: [&str; 16] = [
     UNSTORABLE_STICKS,
     DRAINED,
     OWN_KEY,
+    AT_MOST_ONCE,
+    CLEAN_STOP,
+    ONLY_NEEDED,
+    CANCELLABLE,
 ];
 
 type Verdict = Result<(), &'static str>;
@@ -66,6 +79,10 @@ pub struct History {
     has_crashed: bool,
     /// Whether this run has received [`Command::Drain`].
     is_draining: bool,
+    /// The time from which that drain no longer waits for calls.
+    drain_deadline: Option<WallTime>,
+    /// Whether the previous run had drained, until this one has recovered.
+    was_drained: bool,
     /// Whether this run has notified that it has drained.
     is_drained: bool,
     /// Whether the engine has recovered a saga.
@@ -82,7 +99,7 @@ impl Permute for History {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct OpenCall {
     saga: SagaId,
-    step: StepId,
+    pub(super) step: StepId,
     pub(super) number: u32,
     pub(super) action: Action,
     is_suspect: bool,
@@ -119,7 +136,7 @@ impl History {
     pub(super) fn has_sent(&self, command: &Command) -> bool {
         match command {
             // It has no id, and is sent once in each run.
-            Command::Drain => self.is_draining,
+            Command::Drain | Command::DrainWithin(_) => self.is_draining,
             _ => command.id().is_some_and(|id| self.sent >> id.0 & 1 == 1),
         }
     }
@@ -132,6 +149,7 @@ impl History {
         if let Event::Requested(request) = seen.event {
             self.on_request(spec, request, seen.before);
             check_waits(spec, request.now, seen.before, seen.after)?;
+            check_cancel(spec, &request.command, seen.before, seen.after)?;
             check_bad_values(&request.command, seen.before, seen.after)?;
         }
         for output in seen.outputs {
@@ -148,7 +166,12 @@ impl History {
                 Output::Notify(Notice::Conflict { saga, .. } | Notice::Settled(saga)) => {
                     self.on_report(spec, saga)?;
                 }
-                Output::Notify(Notice::Drained) => self.is_drained = true,
+                Output::Notify(Notice::Drained) => {
+                    self.is_drained = true;
+                    if self.drain_deadline.is_some_and(|at| at.0 <= self.clock) {
+                        self.open.clear();
+                    }
+                }
                 _ => {}
             }
             ensure(!self.is_drained || self.open.is_empty(), DRAINED)?;
@@ -157,6 +180,9 @@ impl History {
             Event::Crashed => self.on_crash(spec),
             Event::Recovered => {
                 self.is_redeployed = seen.after.sagas().len() > 0;
+                let is_idle =
+                    seen.after.sagas().flat_map(|saga| &saga.steps).all(|step| step.running.is_none());
+                ensure(!std::mem::take(&mut self.was_drained) || is_idle, CLEAN_STOP)?;
                 self.check_recovered(spec, seen.after)?;
             }
             _ => {}
@@ -169,6 +195,9 @@ impl History {
     }
 
     fn on_request(&mut self, spec: &WorkflowSpec, Request { now, command }: &Request, before: &Engine) {
+        if *now >= WallTime(self.clock).after(PROBATION) {
+            self.open.iter_mut().for_each(|call| call.is_suspect = false);
+        }
         (self.clock, self.needs_tick) = (now.0, false);
         self.sent |= command.id().map_or(0, |id| 1 << id.0);
         match command {
@@ -195,6 +224,10 @@ impl History {
                 }
             }
             Command::Drain => self.is_draining = true,
+            Command::DrainWithin(limit) => {
+                self.is_draining = true;
+                self.drain_deadline = Some(now.after(*limit));
+            }
             Command::Resolve { key, step, remedy, .. } => {
                 let saga = before.sagas().find(|saga| saga.key == *key);
                 let stuck = saga.and_then(|saga| Some((saga.id, saga.step_named(step)?)));
@@ -213,7 +246,8 @@ impl History {
     fn on_crash(&mut self, spec: &WorkflowSpec) {
         (self.needs_tick, self.has_crashed) = (true, true);
         self.is_draining = false;
-        self.is_drained = false;
+        self.drain_deadline = None;
+        self.was_drained = std::mem::take(&mut self.is_drained);
         let open = std::mem::take(&mut self.open);
         for call in &open {
             self.step(call.saga, call.step).into_iter().for_each(|past| past.crashes += 1);
@@ -233,17 +267,23 @@ impl History {
         let is_suspect = state.restarts >= spec.max_restarts.div_ceil(2);
         ensure(!(is_suspect && self.open.iter().any(|call| call.is_suspect)), FAIR_RESTARTS)?;
         ensure(!self.open.iter().any(|call| (call.saga, call.step) == (saga.id, *step)), ONE_CALL)?;
+        ensure(
+            !(is_skipped(spec, saga, *step) || *action == Action::Undo && defined.lacks_undo),
+            ONLY_NEEDED,
+        )?;
         if *action == Action::Undo {
             let steps = self.sagas.get(&saga.id).into_iter().flat_map(|past| &past.steps);
             let blocks = |((at, other), past): ((u8, &PlanStep), &StepPast)| {
                 let is_later = other.after.contains(step) || other.kind == Kind::Pivot;
-                is_later && past.may_have_effect && !saga.given_up.contains(StepId(at))
+                is_later && past.may_have_effect && !is_harmless(other) && !saga.given_up.contains(StepId(at))
             };
             ensure(!(0..).zip(&spec.steps).zip(steps).any(blocks), REVERSE_ORDER)?;
         } else {
             let has_result = |earlier: &StepId| {
                 let returns = matches!(work(spec, *earlier), Some(Work::Call | Work::Signal(_)));
-                !returns || saga.step(*earlier).is_some_and(|earlier| earlier.result.is_some())
+                !returns
+                    || is_skipped(spec, saga, *earlier)
+                    || saga.step(*earlier).is_some_and(|earlier| earlier.result.is_some())
             };
             ensure(defined.after.iter().all(has_result), RESULT_REACHES)?;
         }
@@ -256,6 +296,7 @@ impl History {
             }
         } else {
             ensure(!past.is_undoing, ONE_CALL)?;
+            ensure(!(defined.is_at_most_once && had_effect), AT_MOST_ONCE)?;
             past.may_have_effect = true;
         }
         ensure(past.crashes < spec.max_restarts, RESTART_LIMIT)?;
@@ -295,10 +336,14 @@ impl History {
             ensure(state.result.as_deref() != Some(&[STALE]), RESULT_STAYS)?;
             past.reported_result.clone_from(&state.result);
             ensure(u32::from(state.restarts) <= state.calls, FAIR_RESTARTS)?;
+            let is_needed = work(spec, StepId(at)) == Some(Work::Call) && !is_skipped(spec, saga, StepId(at));
+            ensure(!(status == Status::Completed && is_needed) || state.calls > 0, ONLY_NEEDED)?;
+            let has_effect =
+                past.may_have_effect && !spec.steps.get(usize::from(at)).is_some_and(is_harmless);
             let is_true = match status {
                 Status::Completed => saga.progress.done.contains(StepId(at)),
-                Status::Compensated => !past.may_have_effect,
-                Status::GivenUp => !past.may_have_effect || saga.effects().contains(StepId(at)),
+                Status::Compensated => !has_effect,
+                Status::GivenUp => !has_effect || saga.effects().contains(StepId(at)),
                 _ => true,
             };
             ensure(is_true, TRUE_END)?;
@@ -309,7 +354,7 @@ impl History {
     /// Everything that was reported survives a crash.
     fn check_recovered(&self, spec: &WorkflowSpec, engine: &Engine) -> Verdict {
         for (id, past) in &self.sagas {
-            let Some(saga) = engine.sagas().find(|saga| saga.id == *id) else {
+            let Some(saga) = super::retained(engine).find(|saga| saga.id == *id) else {
                 ensure(self.may_have_expired(spec, past), ONE_SAGA)?;
                 continue;
             };
@@ -406,6 +451,39 @@ fn check_bad_values(command: &Command, before: &Engine, after: &Engine) -> Verdi
         }
     }
     Ok(())
+}
+
+/// Compares a saga before and after its cancellation.
+fn check_cancel(spec: &WorkflowSpec, command: &Command, before: &Engine, after: &Engine) -> Verdict {
+    let Command::Cancel { key, .. } = command else { return Ok(()) };
+    let pivot = (0..)
+        .map(StepId)
+        .zip(&spec.steps)
+        .find(|(_, step)| step.kind == Kind::Pivot && step.work == Work::Call);
+    let old = before.sagas().find(|saga| saga.key == *key && saga.progress.cause.is_none());
+    let new = old.and_then(|old| after.sagas().find(|saga| saga.id == old.id));
+    let (Some((pivot, _)), Some(old), Some(new)) = (pivot, old, new) else { return Ok(()) };
+    let was_called = old.step(pivot).is_some_and(|step| step.calls > 0);
+    // A saga without its plan refuses the command, and an unreadable input withdraws a call.
+    if spec.changed_steps.is_some() || spec.bad_values || new.progress.done.contains(pivot) {
+        return Ok(());
+    }
+    let is_right =
+        if was_called { new.progress.cause != Some(Cause::Cancelled) } else { new.progress.cause.is_some() };
+    ensure(is_right, CANCELLABLE)
+}
+
+/// Whether the author of the plan has declared that the effect of `step` may remain.
+fn is_harmless(step: &PlanStep) -> bool {
+    step.lacks_undo && step.kind == Kind::Compensatable
+}
+
+fn is_skipped(spec: &WorkflowSpec, saga: &Workflow, step: StepId) -> bool {
+    let Some(condition) = spec.steps.get(usize::from(step.0)).and_then(|step| step.condition.as_ref()) else {
+        return false;
+    };
+    let result = saga.step(condition.step).and_then(|tested| tested.result.as_ref());
+    result.is_some_and(|result| condition.true_results.contains(result)) != condition.runs_if
 }
 
 fn kind(spec: &WorkflowSpec, step: StepId) -> Option<Kind> {

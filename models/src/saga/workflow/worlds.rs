@@ -8,7 +8,7 @@ use quorate::saga::workflow::{Command, PlanStep, Remedy, Work};
 use quorate::saga::{StepId, Version};
 
 use super::functions::FunctionsSpec;
-use super::{NAME, TICK, WorkflowSpec};
+use super::{NAME, TICK, WorkflowSpec, on_raft, scheduling, wrong_clock};
 use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::world::Limits;
 
@@ -29,6 +29,18 @@ pub(in crate::saga) fn add_worlds(protocol: Protocol) -> Protocol {
             "functions that wait for a thread, and outlive a timeout or a leadership",
             functions,
         )
+        .world("at-most-once", "a step that is never repeated, and a stop that it outlasts", at_most_once)
+        .world("lanes", "a pivot with a concurrency and a rate, cancelled while it waits", scheduling::lanes)
+        .world("items", "a step for each item, which an earlier result may skip", scheduling::items)
+        .world(
+            "archive",
+            "a saga that moves to the archive, and whose key is used again",
+            scheduling::archive,
+        )
+        .world("wrong-clock", "a clock that is set back during a sleep and a backoff", wrong_clock::world)
+        .world("workflow-on-raft", "a workflow on two replicas, either of which may lead", on_raft::world)
+        .liveness("workflow-settles", "a workflow that only its own alarms wake", scheduling::settles)
+        .liveness("hung-service", "a step that is never answered, beside another", scheduling::hung_service)
         .standard("workflow", "a workflow with all faults and a log that retains its events", general)
 }
 
@@ -81,12 +93,12 @@ pub(super) fn command(id: RequestId, line: Line) -> Command {
     }
 }
 
-fn crashes(crashes: u64) -> Limits {
+pub(super) fn crashes(crashes: u64) -> Limits {
     Limits::faults(0, crashes, 0)
 }
 
-const UNDOABLE: (Kind, Work) = (Compensatable, Work::Call);
-const PIVOT: (Kind, Work) = (Pivot, Work::Call);
+pub(super) const UNDOABLE: (Kind, Work) = (Compensatable, Work::Call);
+pub(super) const PIVOT: (Kind, Work) = (Pivot, Work::Call);
 
 fn results(level: Level) -> (WorkflowSpec, Limits) {
     let mut spec = chain(&[UNDOABLE, PIVOT], &[Start("a", 0), Cancel]);
@@ -152,6 +164,14 @@ fn drain(level: Level) -> (WorkflowSpec, Limits) {
     let mut spec = chain(&[UNDOABLE, PIVOT], &[Start("a", 0)]);
     spec.script.push(Command::Drain);
     (WorkflowSpec { expect: [true, false, false], ..spec }, crashes(by_level(level, 0, 1, 2)))
+}
+
+fn at_most_once(level: Level) -> (WorkflowSpec, Limits) {
+    let mut spec = chain(&[UNDOABLE], &[Start("a", 0)]);
+    spec.steps[0].is_at_most_once = true;
+    spec.steps[0].policy.max_attempts = 2;
+    spec.script.push(Command::DrainWithin(Duration::ZERO));
+    (WorkflowSpec { failures: true, expect: [true, true, false], ..spec }, crashes(by_level(level, 1, 2, 3)))
 }
 
 fn general(level: Level) -> (WorkflowSpec, Limits) {

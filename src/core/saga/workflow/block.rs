@@ -19,7 +19,7 @@ const SHAPE_BYTES: usize = 256;
 const STEP_BYTES: usize = 96;
 
 /// Ended sagas, with all that their reports need. It never changes.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct SagaBlock {
@@ -34,13 +34,14 @@ pub struct SagaBlock {
     pub(super) ended_at: WallTime,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub(super) struct Row {
     pub(super) id: SagaId,
     shape: u32,
-    /// The index in `ends` of the key. The input follows, and then the result and the error of each step that has them.
+    /// The index in `ends` of the key. The input follows, and then the result, the error and the end of the wait of each step,
+    /// as far as it has them.
     first_value: u32,
     started_at: WallTime,
     pub(super) ended_at: WallTime,
@@ -102,6 +103,9 @@ impl SagaBlock {
             if let Some(error) = &mut step.error {
                 *error = text(values.next()?)?;
             }
+            if let Some(at) = &mut step.wakes_at {
+                *at = WallTime(u64::from_le_bytes(values.next()?.try_into().ok()?));
+            }
         }
         Some(saga)
     }
@@ -134,7 +138,7 @@ impl SagaBlock {
     }
 }
 
-/// The shape of a saga, and its values. In the shape, an empty result or error stands for a value.
+/// The shape of a saga, and its values. In the shape, an empty result, error or time stands for a value.
 fn split(saga: &Workflow) -> (Workflow, Vec<Arc<[u8]>>) {
     let mut shape =
         Workflow { id: SagaId(0), started_at: WallTime(0), ended_at: None, is_paused: false, ..saga.clone() };
@@ -142,9 +146,9 @@ fn split(saga: &Workflow) -> (Workflow, Vec<Arc<[u8]>>) {
     values.push(take(&mut shape.key).into());
     values.push(take(&mut shape.progress.input));
     for step in &mut shape.steps {
-        step.wakes_at = None;
         values.extend(step.result.as_mut().map(take));
         values.extend(step.error.as_mut().map(|error| take(error).into()));
+        values.extend(step.wakes_at.as_mut().map(|at| take(at).0.to_le_bytes().into()));
     }
     (shape, values)
 }

@@ -1,0 +1,192 @@
+//! The engine on two replicas of Raft, either of which may lead. One of them runs a release without levels.
+//!
+//! The only step is a pivot that runs at most once. So a successor that does not know of a call shows: it repeats the call, or
+//! accepts a cancellation.
+
+use std::sync::Arc;
+
+use quorate::durable::{Image, Recover, RecoverError};
+use quorate::id::{ClusterId, NodeId, Permutation, Permute};
+use quorate::ledger::Output;
+use quorate::on_raft::{self, Member, Timer};
+use quorate::raft;
+use quorate::saga::workflow::{Command, Engine, Notice, Request, Returned, Status, WallTime};
+use quorate::saga_on_raft::EngineOnRaft;
+use quorate_check::check::{Bounds, Level, by_level};
+use quorate_check::node::ImageOf;
+use quorate_check::spec::{
+    Environment, Event, Extensions, InitialState, Observation, Property, ReductionClaims, Spec, ensure,
+};
+use quorate_check::world::{Limits, World};
+
+use super::WorkflowSpec;
+use super::worlds::{Line, PIVOT, chain};
+
+const ONE_CALL: &str = "under all leaders together, a step that runs at most once has one call";
+const KNOWN_CALL: &str = "no leader forgets or cancels a saga whose pivot was called";
+const READABLE: &str = "no saga is archived while a member cannot read blocks";
+
+const REPLICAS: [NodeId; 2] = [NodeId(0), NodeId(1)];
+const ENGINE: NodeId = NodeId(99);
+const MAX_TERM: u64 = 2;
+
+#[derive(Clone, Debug)]
+pub(super) struct OnRaftSpec {
+    workflow: WorkflowSpec,
+    max_entries: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Applications {
+    /// The number of commands of the script that were sent.
+    sent: usize,
+    was_called: bool,
+    /// The answer that the function on this replica will send.
+    answer: Option<(NodeId, Command)>,
+}
+
+/// The world has no symmetry.
+impl Permute for Applications {
+    fn permute(&mut self, _: &Permutation<'_>) {}
+}
+
+/// The log has room for the entries of two leaders, and for a step of the engine under each.
+pub(super) fn world(level: Level) -> (OnRaftSpec, Limits) {
+    let mut workflow = chain(&[PIVOT], &[Line::Start("a", 0), Line::Cancel]);
+    workflow.steps[0].is_at_most_once = true;
+    workflow.long_log = true;
+    (
+        OnRaftSpec { workflow, max_entries: by_level(level, 4, 5, 5) },
+        Limits::faults(by_level(level, 1, 2, 2), by_level(level, 0, 0, 1), 0),
+    )
+}
+
+fn raft_member(me: NodeId) -> raft::Member {
+    let mut config = raft::Config::new(ClusterId(1), REPLICAS);
+    config.pre_vote = false;
+    config.check_quorum = false;
+    config.eager_commit = false;
+    config.max_inflight_messages = 1;
+    config.max_gathered_entries = 1;
+    raft::Member { me, config: Arc::new(config) }
+}
+
+fn engines(world: &World<OnRaftSpec>) -> impl Iterator<Item = &Engine> {
+    world.machines().filter_map(EngineOnRaft::machine)
+}
+
+fn has_status(world: &World<OnRaftSpec>, status: Status) -> bool {
+    engines(world).flat_map(Engine::sagas).any(|saga| saga.status(true) == status)
+}
+
+impl Spec for OnRaftSpec {
+    type Machine = EngineOnRaft;
+    type History = Applications;
+
+    fn nodes(&self) -> usize {
+        REPLICAS.len()
+    }
+
+    fn recover(&self, node: NodeId, disk: &ImageOf<Self>, _: u64) -> Result<EngineOnRaft, RecoverError> {
+        let mut engine = self.workflow.member(&self.workflow.steps)?;
+        engine.me = ENGINE;
+        Arc::make_mut(&mut engine.config).sagas_per_block = 1;
+        let mut member = Member::new(raft_member(node), ENGINE, engine);
+        member.max_level = if node == REPLICAS[0] { u8::MAX } else { 0 };
+        member.compact_after_bytes = u64::MAX;
+        EngineOnRaft::recover(member, disk, 0)
+    }
+
+    fn check_durable_state(&self, replica: &EngineOnRaft, disk: &ImageOf<Self>) -> Result<(), &'static str> {
+        replica.check_durable_state(disk)
+    }
+
+    fn requests(&self, world: &World<Self>, node: NodeId, requests: &mut Vec<Request>) {
+        if world.node(node).is_none_or(|node| node.machine.machine().is_none()) {
+            return;
+        }
+        let Applications { sent, answer, .. } = world.history();
+        let answer = answer.iter().filter(|(caller, _)| *caller == node).map(|(_, answer)| answer);
+        let commands = answer.chain(self.workflow.script.get(*sent)).cloned();
+        requests.extend(commands.map(|command| Request { now: WallTime(0), command }));
+    }
+
+    fn observe(&self, seen: &Observation<'_, Self>, history: &mut Applications) -> Result<(), &'static str> {
+        match seen.event {
+            Event::Requested(Request { command: Command::Answer { .. }, .. }) => history.answer = None,
+            Event::Requested(_) => history.sent += 1,
+            _ => {}
+        }
+        for output in seen.outputs {
+            if let Output::Notify(on_raft::Notice::Inner(Notice::Call(call))) = output {
+                ensure(!history.was_called, ONE_CALL)?;
+                history.was_called = true;
+                history.answer = Some((seen.node, call.answer(Returned::Done([].into()))));
+            }
+        }
+        // Each call needs both replicas, so no deposed leader is older than the call.
+        let goes_on = |engine| super::retained(engine).any(|saga| saga.progress.cause.is_none());
+        ensure(!history.was_called || seen.after.machine().is_none_or(goes_on), KNOWN_CALL)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        vec![
+            Property::observed(ONE_CALL),
+            Property::observed(KNOWN_CALL),
+            Property::always(READABLE, |world| engines(world).all(|engine| engine.archive_bytes() == 0)),
+            Property::always("an engine is consistent", |world| {
+                engines(world).all(|engine| engine.check().is_ok())
+            }),
+            Property::sometimes("a workflow is completed", |world| has_status(world, Status::Completed)),
+            Property::sometimes("a successor finds the pivot in doubt", |world| {
+                has_status(world, Status::Stuck)
+            }),
+        ]
+    }
+
+    fn extensions(&self) -> Extensions<'_, Self> {
+        Extensions { environment: self, reductions: self, ..Extensions::default() }
+    }
+}
+
+impl Environment<Self> for OnRaftSpec {
+    /// Begins with replicas that have registered with each other.
+    fn initial_states(&self) -> Vec<InitialState<Self>> {
+        let disk = |node| {
+            let mut disk = Image::default();
+            for record in raft_member(node).registered_records() {
+                // An invalid record leaves a disk that the first check of the world refuses.
+                let _ = disk.apply(record);
+            }
+            (disk, 0)
+        };
+        vec![InitialState { disks: REPLICAS.map(disk).into(), ..InitialState::default() }]
+    }
+
+    /// The engine's timer only asks for the time, which stands still here.
+    fn can_expire(&self, _: NodeId, timer: &Timer<()>) -> bool {
+        matches!(timer, Timer::Raft(_))
+    }
+
+    fn exceeded_bound(&self, replica: &EngineOnRaft) -> Option<&'static str> {
+        if replica.raft().term().0 > MAX_TERM {
+            return Some("terms");
+        }
+        (replica.raft().last().index.0 > self.max_entries).then_some("entries")
+    }
+
+    fn bounds(&self) -> Bounds {
+        Bounds::from([("terms", Some(MAX_TERM)), ("entries", Some(self.max_entries))])
+    }
+}
+
+impl ReductionClaims<Self> for OnRaftSpec {
+    fn faults_are_invisible(&self) -> bool {
+        true
+    }
+
+    /// No property reads a disk.
+    fn flushes_atomically(&self) -> bool {
+        true
+    }
+}
