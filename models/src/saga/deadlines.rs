@@ -98,9 +98,9 @@ pub(super) fn world(level: Level) -> (DeadlineSpec, Limits) {
 
 /// The answer to the only step decides the saga.
 pub(super) fn without_pivot(level: Level) -> (DeadlineSpec, Limits) {
-    let (mut spec, limits) = world(level);
+    let (mut spec, _) = world(level);
     spec.0.steps.truncate(1);
-    (spec, limits)
+    (spec, Limits::faults(0, by_level(level, 0, 1, 2), 0))
 }
 
 impl Spec for DeadlineSpec {

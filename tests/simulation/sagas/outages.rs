@@ -2,9 +2,9 @@
 
 use std::future::{pending, ready};
 
-use quorate::driver::sagas::{Failure, Refusal, Saga, Setup, Status, Step, StepStatus};
+use quorate::driver::sagas::{Failure, Refusal, Saga, Sagas, Setup, Status, Step, StepStatus};
 use quorate::saga::{Cause, Resolution};
-use quorate::testing::simulation::Fault;
+use quorate::testing::simulation::{Fault, Sim};
 
 use super::fixture::{HOUR, Log, done, eventually, needs_operator, ok, refusal};
 use super::{DIRECTORY, SECOND, crash, once, scripted};
@@ -59,6 +59,19 @@ fn only_an_operator_repeats_a_step_that_runs_at_most_once() {
     });
 }
 
+/// Runs `test` on the host of a node, whose clock can be set. With the first seed, each ended saga is archived.
+fn on_a_node(sim: Sim, definitions: &[&Saga<()>], test: impl FnOnce(&Sagas)) {
+    let definitions: Vec<_> = definitions.iter().copied().cloned().collect();
+    let nodes = sim.nodes(1, move |boot| {
+        let mut setup = definitions.iter().fold(Setup::new(), Setup::with);
+        setup.config.retention = 25 * SECOND;
+        setup.config.sagas_per_block = usize::from(sim.seed() == 0);
+        Ok(setup.open(boot.directory())?)
+    });
+    eventually(|| sim.block_on(nodes.any().call(async |_| ())).ok());
+    sim.block_on(nodes.any().call(async |sagas| test(sagas))).unwrap();
+}
+
 #[test]
 fn a_corrected_clock_strands_nothing() {
     scripted(|sim| {
@@ -69,24 +82,21 @@ fn a_corrected_clock_strands_nothing() {
         let sleep = Saga::new("sleep").sleep("nap", 20 * SECOND);
         let late = Saga::new("late").sleep("night", HOUR).deadline(30 * SECOND);
         let quick = Saga::new("quick").blocking_pivot("call", done);
-        let mut setup = Setup::new().with(&retry).with(&sleep).with(&late).with(&quick);
-        setup.config.retention = 25 * SECOND;
-        setup.config.sagas_per_block = usize::from(sim.seed() == 0);
-        let sagas = setup.open(DIRECTORY).unwrap();
+        on_a_node(sim, &[&retry, &sleep, &late, &quick], |sagas| {
+            sim.inject(Fault::ClockAhead(sim.host(), 365 * 24 * HOUR));
+            let [retry, sleep, late] =
+                [("a", &retry), ("b", &sleep), ("c", &late)].map(|(key, saga)| sagas.run(saga, key, &()));
+            ok(sagas.run(&quick, "ended", &()));
+            eventually(|| ok(sagas.get("a")).error("call").map(drop));
+            sim.heal_all();
 
-        sim.inject(Fault::ClockAhead(sim.host(), 365 * 24 * HOUR));
-        let [retry, sleep, late] =
-            [("a", retry), ("b", sleep), ("c", late)].map(|(key, saga)| sagas.run(&saga, key, &()));
-        ok(sagas.run(&quick, "ended", &()));
-        eventually(|| ok(sagas.get("a")).error("call").map(drop));
-        sim.heal_all();
-
-        ok(retry);
-        ok(sleep);
-        assert!(sim.now() >= 20 * SECOND);
-        ok(sagas.get("ended"));
-        assert_eq!(ok(late).cause(), Some(Cause::DeadlineExceeded));
-        assert_eq!(refusal(sagas.get("ended")), Refusal::UnknownKey);
+            ok(retry);
+            ok(sleep);
+            assert!(sim.now() >= 20 * SECOND);
+            ok(sagas.get("ended"));
+            assert_eq!(ok(late).cause(), Some(Cause::DeadlineExceeded));
+            assert_eq!(refusal(sagas.get("ended")), Refusal::UnknownKey);
+        });
     });
 }
 
@@ -95,18 +105,17 @@ fn a_clock_that_was_behind_ends_nothing_early() {
     scripted(|sim| {
         let sleep = Saga::new("sleep").sleep("night", HOUR).deadline(2 * HOUR);
         let quick = Saga::new("quick").blocking_pivot("call", done);
-        let mut setup = Setup::new().with(&sleep).with(&quick);
-        setup.config.sagas_per_block = usize::from(sim.seed() == 0);
-        let sagas = setup.open(DIRECTORY).unwrap();
-        ok(sagas.start(&sleep, "asleep", &()));
-        ok(sagas.run(&quick, "ended", &()));
-        sim.inject(Fault::ClockBehind(sim.host(), 365 * 24 * HOUR));
-        sim.block_on(sim.sleep(5 * SECOND));
-        sim.heal_all();
-        sim.block_on(sim.sleep(5 * SECOND));
-        assert_eq!(
-            ["asleep", "ended"].map(|key| ok(sagas.get(key)).status()),
-            [Status::Running, Status::Completed]
-        );
+        on_a_node(sim, &[&sleep, &quick], |sagas| {
+            ok(sagas.start(&sleep, "asleep", &()));
+            ok(sagas.run(&quick, "ended", &()));
+            sim.inject(Fault::ClockBehind(sim.host(), 365 * 24 * HOUR));
+            sim.block_on(sim.sleep(5 * SECOND));
+            sim.heal_all();
+            sim.block_on(sim.sleep(5 * SECOND));
+            assert_eq!(
+                ["asleep", "ended"].map(|key| ok(sagas.get(key)).status()),
+                [Status::Running, Status::Completed]
+            );
+        });
     });
 }

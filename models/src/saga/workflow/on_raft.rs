@@ -17,7 +17,7 @@ use quorate_check::node::ImageOf;
 use quorate_check::spec::{
     Environment, Event, Extensions, InitialState, Observation, Property, ReductionClaims, Spec, ensure,
 };
-use quorate_check::world::{Limits, World};
+use quorate_check::world::{Action, ActionOf, Limits, World};
 
 use super::WorkflowSpec;
 use super::worlds::{Line, PIVOT, chain};
@@ -57,7 +57,7 @@ pub(super) fn world(level: Level) -> (OnRaftSpec, Limits) {
     workflow.long_log = true;
     (
         OnRaftSpec { workflow, max_entries: by_level(level, 4, 5, 5) },
-        Limits::faults(by_level(level, 1, 2, 2), by_level(level, 0, 0, 1), 0),
+        Limits::faults(by_level(level, 2, 3, 3), by_level(level, 0, 0, 1), 0),
     )
 }
 
@@ -107,7 +107,9 @@ impl Spec for OnRaftSpec {
         }
         let Applications { sent, answer, .. } = world.history();
         let answer = answer.iter().filter(|(caller, _)| *caller == node).map(|(_, answer)| answer);
-        let commands = answer.chain(self.workflow.script.get(*sent)).cloned();
+        // The first leader gets the start, and its successor the cancellation.
+        let next = self.workflow.script.get(*sent).filter(|_| REPLICAS.get(*sent) == Some(&node));
+        let commands = answer.chain(next).cloned();
         requests.extend(commands.map(|command| Request { now: WallTime(0), command }));
     }
 
@@ -163,9 +165,20 @@ impl Environment<Self> for OnRaftSpec {
         vec![InitialState { disks: REPLICAS.map(disk).into(), ..InitialState::default() }]
     }
 
-    /// The engine's timer only asks for the time, which stands still here.
+    /// The first replica campaigns, and starts its engine. Until then, nothing is lost or late.
+    fn prologue(&self, world: &World<Self>, offered: &[ActionOf<Self>]) -> Option<ActionOf<Self>> {
+        let is_new = world.machines().all(|replica| replica.raft().term().0 == 0);
+        let is_next = |action: &&ActionOf<Self>| match action {
+            Action::Flush(_) | Action::Inbox(..) | Action::Deliver(..) => true,
+            Action::Fire(node, ..) => is_new && *node == REPLICAS[0],
+            _ => false,
+        };
+        offered.iter().find(is_next).cloned()
+    }
+
+    /// Raft's other timers only repeat messages. That of the engine asks for the time, which stands still here.
     fn can_expire(&self, _: NodeId, timer: &Timer<()>) -> bool {
-        matches!(timer, Timer::Raft(_))
+        matches!(timer, Timer::Raft(raft::Timer::Election))
     }
 
     fn exceeded_bound(&self, replica: &EngineOnRaft) -> Option<&'static str> {

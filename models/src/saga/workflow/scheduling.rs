@@ -181,16 +181,12 @@ impl Spec for SchedulingSpec {
         seen: &Observation<'_, Self>,
         application: &mut Application,
     ) -> Result<(), &'static str> {
-        match seen.event {
-            Event::Requested(request) => {
-                application.owes_time = false;
-                if request.now.0 > application.history.clock {
-                    application.recent_calls.clear();
-                }
-                self.check_engine(seen.after, request.now)?;
+        if let Event::Requested(request) = seen.event {
+            application.owes_time = false;
+            if request.now.0 > application.history.clock {
+                application.recent_calls.clear();
             }
-            Event::Crashed => application.recent_calls.clear(),
-            _ => {}
+            self.check_engine(seen.after, request.now)?;
         }
         for output in seen.outputs {
             match output {
@@ -207,6 +203,10 @@ impl Spec for SchedulingSpec {
                 }
                 _ => {}
             }
+        }
+        // The outputs of a crash have left before it.
+        if matches!(seen.event, Event::Crashed) {
+            application.recent_calls.clear();
         }
         application.history.observe(&self.workflow, seen)
     }
