@@ -31,6 +31,11 @@ pub mod on_raft {
     pub use crate::on_raft::health::PULSE;
 }
 
+#[cfg(all(feature = "saga", feature = "raft", feature = "wire"))]
+pub mod gateway {
+    pub use crate::saga_on_raft::gateway::*;
+}
+
 #[cfg(feature = "std")]
 pub mod wire {
     use alloc::vec::Vec;

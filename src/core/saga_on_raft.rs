@@ -26,6 +26,8 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+pub(crate) mod gateway;
+
 use core::mem::{size_of, size_of_val};
 
 use crate::Payload;
@@ -62,6 +64,7 @@ impl<D: Payload + Data> Replicated for Orchestrator<D> {
 /// [`Command::Tick`] after [`LevelActivated`](crate::on_raft::Notice::LevelActivated): sagas that a value has paused then continue.
 impl Replicated for Engine {
     const LEVEL: u8 = workflow::LEVEL;
+    const PARTS_LEVEL: Option<u8> = Some(2);
 
     fn level_cell(level: u8) -> Option<workflow::Cell> {
         Some(workflow::Cell::Level(level))

@@ -35,14 +35,21 @@
 //! | `step.rs` | what a function receives and returns |
 //! | `report.rs`, `error.rs` | what a caller receives |
 //! | `setup.rs` | the configuration; opens the store, and starts the node |
+//! | `replica.rs` | the same for a replicated store, and the notices of its replica |
+//! | `encoded.rs` | the values in requests |
+//! | `statistics.rs` | metrics |
 //! | `router.rs` | passes notices to the callers and the workers |
 //! | `workers.rs` | runs functions on threads or on tokio, with timeouts |
 
 mod definition;
+mod encoded;
 mod error;
+#[cfg(feature = "raft")]
+mod replica;
 mod report;
 mod router;
 mod setup;
+mod statistics;
 mod step;
 mod workers;
 
@@ -57,17 +64,20 @@ use super::NodeError;
 use super::monitor::block_on;
 use super::reply::Promise;
 use crate::id::RequestId;
+use crate::saga::SagaId;
 use crate::saga::workflow::{Command, Remedy, Request, WallTime};
-use crate::saga::{Resolution, SagaId};
 
 pub use crate::saga::workflow::{Filter, Refusal, Status};
+pub use crate::saga::{Cause, Policy, Resolution};
+pub use crate::time::Delay;
 pub use definition::Saga;
 pub use error::Error;
 pub use report::Report;
 pub use setup::Setup;
+pub use statistics::SagaStatistics;
 pub use step::{Failure, Step};
 
-use definition::Format;
+use encoded::{Encoded, Fallback};
 use router::{Expect, Requests, Role, Sent};
 use setup::Running;
 use workers::Workers;
@@ -86,9 +96,13 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Value for T {}
 pub struct Sagas(Arc<Node>);
 
 struct Node {
+    #[cfg(feature = "raft")]
+    cluster: super::service::Cluster,
     running: Running,
     requests: Arc<Requests>,
     workers: Arc<Workers>,
+    /// How long a graceful stop waits for running steps.
+    drain_time: core::time::Duration,
 }
 
 impl Drop for Node {
@@ -104,7 +118,11 @@ impl Node {
         if let Some(ticket) = drain.accept() {
             self.requests.close(ticket);
             self.workers.begin_drain();
-            if self.running.request(stamped(&self.workers.runtime, Command::Drain)).is_err() {
+            if self
+                .running
+                .stop(stamped(&self.workers.runtime, Command::DrainWithin(self.drain_time)))
+                .is_err()
+            {
                 self.requests.end_drain();
             }
         }
@@ -113,7 +131,9 @@ impl Node {
 
     /// The reply to a write. If it is dropped, a clean stop reports a write that may be lost.
     fn reported(&self) -> (Promise<Report, Error>, Reply<Report>) {
-        let is_lost = |error: &Error| matches!(error, Error::Unknown | Error::Busy | Error::Stopped);
+        let is_lost = |error: &Error| {
+            matches!(error, Error::Unknown | Error::Busy | Error::Stopped | Error::NotLeader { .. })
+        };
         self.running.drain().accept().map_or_else(Reply::new, |ticket| Reply::reported(ticket, is_lost))
     }
 }
@@ -130,19 +150,26 @@ impl Sagas {
     /// Until the [retention](crate::saga::workflow::Config::retention) after its end has passed, the key names this saga. Starting
     /// it again with an equal input returns it, even from a later version. Any other start fails with [`Error::KeyInUse`].
     pub fn start<I: Value + PartialEq>(&self, saga: &Saga<I>, key: &str, input: &I) -> Reply<Report> {
-        self.begin(saga, key, input, false)
+        self.begin(saga, key, input, Role::Input(are_equal::<I>), false)
+    }
+
+    /// As [`start`](Self::start), without comparing inputs. If the key names a saga of this definition, the reply has that saga,
+    /// whatever its input is.
+    pub fn start_or_get<I: Value>(&self, saga: &Saga<I>, key: &str, input: &I) -> Reply<Report> {
+        self.begin(saga, key, input, Role::Input(|_, _| true), false)
     }
 
     /// [Starts](Self::start) a saga, and [waits](Self::wait) for its end.
     pub fn run<I: Value + PartialEq>(&self, saga: &Saga<I>, key: &str, input: &I) -> Reply<Report> {
-        self.begin(saga, key, input, true)
+        self.begin(saga, key, input, Role::Input(are_equal::<I>), true)
     }
 
-    fn begin<I: Value + PartialEq>(
+    fn begin<I: Value>(
         &self,
         saga: &Saga<I>,
         key: &str,
         input: &I,
+        role: Role,
         awaits: bool,
     ) -> Reply<Report> {
         let (name, version, catalog) =
@@ -151,10 +178,8 @@ impl Sagas {
         if catalog.definitions.iter().find(is_it).is_some_and(|other| other.input != TypeId::of::<I>()) {
             return Reply::failed(Error::WrongType { name: name.to_string(), found: type_name::<I>() });
         }
-        if catalog.format() == Format::Unknown {
-            return self.find_leader();
-        }
-        let input = match catalog.encode(input) {
+        let items = saga.items(input);
+        let input = match Encoded::new(catalog, input) {
             Ok(input) => input,
             Err(error) => return Reply::failed(error),
         };
@@ -163,15 +188,13 @@ impl Sagas {
         let sent = Some(Sent {
             name: Arc::clone(&name),
             found: type_name::<I>(),
-            bytes: Arc::clone(&input),
-            role: Role::Input(are_equal::<I>),
+            bytes: Arc::clone(&input.bytes),
+            role,
         });
-        self.submit(Expect::Saga { promise, awaits, sent }, |id| Command::Start {
-            id,
-            key: key.into(),
-            name,
-            version,
-            input,
+        self.submit_with(Expect::Saga { promise, awaits, sent }, |id| {
+            input.commands(|input| {
+                Command::start(id, key.into(), Arc::clone(&name), version, input, items.clone())
+            })
         });
         reply
     }
@@ -213,7 +236,7 @@ impl Sagas {
             key: key.into(),
             step: name.into(),
             value,
-            unfit,
+            unfit: unfit.clone(),
         })
     }
 
@@ -238,7 +261,7 @@ impl Sagas {
             key: key.into(),
             step: step.into(),
             remedy: Remedy::Done(result),
-            unfit,
+            unfit: unfit.clone(),
         })
     }
 
@@ -265,29 +288,17 @@ impl Sagas {
         step: &str,
         result: &T,
         role: Role,
-        command: impl FnOnce(RequestId, Arc<[u8]>) -> Command,
+        command: impl Fn(RequestId, Arc<[u8]>) -> Command,
     ) -> Reply<Report> {
-        if self.0.requests.catalog.format() == Format::Unknown {
-            return self.find_leader();
-        }
-        let bytes = match self.0.requests.catalog.encode(result) {
-            Ok(bytes) => bytes,
+        let result = match Encoded::new(&self.0.requests.catalog, result) {
+            Ok(result) => result,
             Err(error) => return Reply::failed(error),
         };
-        let sent = Some(Sent { name: step.into(), found: type_name::<T>(), bytes: Arc::clone(&bytes), role });
+        let sent =
+            Some(Sent { name: step.into(), found: type_name::<T>(), bytes: Arc::clone(&result.bytes), role });
         let (promise, reply) = self.0.reported();
-        self.submit(Expect::Saga { promise, awaits: false, sent }, |id| command(id, bytes));
-        reply
-    }
-
-    /// Fails a request that cannot be encoded yet: a replica learns the format of its group at the latest when it leads.
-    fn find_leader(&self) -> Reply<Report> {
-        let (promise, reply) = Reply::new();
-        self.submit(Expect::Leader(promise), |id| Command::List {
-            id,
-            filter: Filter::All,
-            after: SagaId(0),
-            limit: 0,
+        self.submit_with(Expect::Saga { promise, awaits: false, sent }, |id| {
+            result.commands(|bytes| command(id, bytes))
         });
         reply
     }
@@ -305,11 +316,31 @@ impl Sagas {
     }
 
     fn submit(&self, expect: Expect, command: impl FnOnce(RequestId) -> Command) {
-        if let Some(id) = self.0.requests.register(expect)
-            && let Err(error) = self.0.running.request(stamped(&self.0.workers.runtime, command(id)))
+        self.submit_with(expect, |id| (command(id), Fallback::Same));
+    }
+
+    fn submit_with(&self, expect: Expect, commands: impl FnOnce(RequestId) -> (Command, Fallback)) {
+        let awaits = matches!(expect, Expect::Saga { awaits: true, .. });
+        let Some(id) = self.0.requests.register(expect) else { return };
+        let (command, fallback) = commands(id);
+        if let Err(error) = self.0.running.submit(stamped(&self.0.workers.runtime, command), awaits, fallback)
         {
             self.0.requests.fail(id, error);
         }
+    }
+
+    /// The members, the readiness and the events of this node, for operators and probes.
+    #[cfg(feature = "raft")]
+    #[must_use]
+    pub fn cluster(&self) -> &super::service::Cluster {
+        &self.0.cluster
+    }
+
+    /// The node that runs the steps, as far as this one knows. Requests need not go there.
+    #[cfg(feature = "raft")]
+    #[must_use]
+    pub fn leader(&self) -> Option<crate::id::NodeId> {
+        self.cluster().health().status.leader
     }
 
     /// Whether the node runs, and which peers it reaches.
@@ -325,11 +356,12 @@ impl Sagas {
     }
 
     /// Begins a graceful stop, and returns at once. New requests fail with [`Error::Stopped`], and no further step is called. The
-    /// node stops once the accepted requests and the results of the running steps are durable.
+    /// node stops once the accepted requests and the results of the running steps are durable, and a leader has transferred its
+    /// leadership. Callers that wait for the end of a saga get [`Error::Unknown`].
     ///
-    /// After [`Limits::stop_timeout`](super::Limits::stop_timeout) it stops as in a crash: running steps count a
-    /// [restart](crate::saga::workflow::Config::max_restarts), and asynchronous ones are dropped. Requests without a reply, and
-    /// callers that wait for the end of a saga, get [`Error::Unknown`].
+    /// Running steps have four fifths of [`Limits::stop_timeout`](super::Limits::stop_timeout). Slower ones are called again later,
+    /// which counts as no [restart](crate::saga::workflow::Config::max_restarts); asynchronous ones are dropped. After the whole
+    /// timeout the node stops as in a crash, and requests without a reply get [`Error::Unknown`].
     pub fn shutdown(&self) {
         self.0.shutdown();
     }

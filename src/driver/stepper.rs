@@ -25,6 +25,9 @@ pub(super) trait Application<Mc: Driven>: Send + 'static {
     /// The event loop has processed a burst of inputs.
     fn after_burst(&mut self) {}
 
+    /// The state of the machine after a visit, for metrics. It is ahead of the disk.
+    fn observe(&mut self, _machine: &Mc) {}
+
     /// The urgent messages that may wait until the next timer, in the present state of `machine`.
     fn patience(&self, _machine: &Mc) -> Patience<Mc::Message> {
         None
@@ -79,6 +82,7 @@ impl<Mc: Driven> Lane for Stepper<Mc> {
             self.application.after_burst();
         }
         self.intake = self.shared.backpressure.accepts_input(self.intake);
+        self.application.observe(self.node.machine());
         let patience = self.application.patience(self.node.machine());
         if core::mem::replace(&mut self.is_patient, patience.is_some()) != patience.is_some() {
             self.shared.inbox.set_patience(patience);

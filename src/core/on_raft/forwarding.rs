@@ -7,7 +7,7 @@
 //!    seen an attempt, for example after a restart, it does not reply.
 //! 2. **The origin repeats a write only after its attempt was declined.** Without a reply, the outcome is unknown.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -20,8 +20,8 @@ const WINDOW: usize = 256;
 const WINDOW_BYTES: usize = 4 << 20;
 /// How long a write waits for its reply once a later leader is known. A leader that has retired still replies.
 const GRACE: Duration = Duration::from_millis(500);
-/// A leader remembers this many runs of each origin. No duplicate may outlast as many restarts of its sender within one term.
-const RUNS: usize = 16;
+/// The most runs of one origin that a leader serves in one term. Forgetting a run would admit its duplicates.
+const RUNS: usize = 1 << 16;
 
 /// Identifies one attempt of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
@@ -219,8 +219,8 @@ impl<R> Forwarder<R> {
 pub struct Porter {
     /// The last term that this node has led since its start. No other run of any node leads that term.
     term: Option<Term>,
-    /// For each origin, the latest admitted attempt of each of its last runs.
-    latest: BTreeMap<NodeId, VecDeque<Attempt>>,
+    /// For each origin, the number of the latest admitted attempt of each run.
+    latest: BTreeMap<NodeId, BTreeMap<u64, u64>>,
 }
 
 impl Porter {
@@ -237,14 +237,11 @@ impl Porter {
             return false;
         }
         let runs = self.latest.entry(from).or_default();
-        match runs.iter_mut().find(|latest| latest.run == attempt.run) {
-            Some(latest) if attempt.number <= latest.number => return false,
-            Some(latest) => *latest = attempt,
-            None => {
-                runs.push_front(attempt);
-                runs.truncate(RUNS);
-            }
+        let is_new = runs.get(&attempt.run).map_or(runs.len() < RUNS, |latest| attempt.number > *latest);
+        if !is_new {
+            return false;
         }
+        runs.insert(attempt.run, attempt.number);
         true
     }
 }

@@ -17,7 +17,8 @@ pub enum Error {
     KeyInUse(Report),
     /// The awaited saga is stuck or paused. Resolve that, and wait again.
     NeedsOperator(Report),
-    /// Only the leader of a replicated store accepts requests.
+    /// No leader of the replicated store was reached within `Setup::request_timeout`. Or this node does not lead, and does not
+    /// forward requests: because of `Setup::forwards_requests`, or because a member runs an earlier release.
     NotLeader {
         /// The leader. If none is known, try again later.
         leader: Option<NodeId>,
@@ -35,7 +36,7 @@ pub enum Error {
     Busy,
     /// The node has stopped. [`Sagas::join`](super::Sagas::join) returns the reason.
     Stopped,
-    /// The node stopped or lost its leadership before the reply. The request may have taken effect: repeat it.
+    /// The node stopped, or the leader changed or was silent, before the reply. The request may have taken effect: repeat it.
     Unknown,
     /// The step has no result, or none that the asking step may use.
     NoResult {
@@ -81,13 +82,13 @@ impl fmt::Display for Error {
             Self::NotRegistered { peer, reason } => write!(
                 f,
                 "{peer} rejects this replica ({reason:?}): ask another node; a replica needs its first store and \
-                 the same nodes as the others, and a lost one cannot be replaced"
+                 the same nodes as the others, so replace a lost one by a joining node with a new id"
             ),
             Self::Busy => f.write_str("too many requests are waiting: try again later"),
             Self::Stopped => f.write_str("the node has stopped"),
-            Self::Unknown => {
-                f.write_str("the node stopped or lost its leadership before the reply: repeat the request")
-            }
+            Self::Unknown => f.write_str(
+                "the node stopped, or the leader changed or was silent, before the reply: repeat the request",
+            ),
             Self::NoResult { step } => {
                 write!(f, "{step:?} has no result here: name a step that is done before")
             }

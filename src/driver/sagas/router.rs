@@ -5,21 +5,19 @@ use std::panic::catch_unwind;
 use std::sync::{Arc, Mutex};
 
 use super::definition::Catalog;
-#[cfg(feature = "raft")]
-use super::definition::Format;
 use super::workers::Workers;
-use super::{Error, Refusal, Report, Status, stamped};
+use super::{Error, Refusal, Report, SagaStatistics, Status, stamped};
 use crate::driver::drain::Ticket;
 use crate::driver::node::Shared;
 use crate::driver::reply::Promise;
 use crate::driver::runtime::Callers;
+#[cfg(feature = "raft")]
+use crate::driver::service::{Event, cluster::Desk};
 use crate::driver::stepper::Application;
-use crate::driver::{Driven, lock};
+use crate::driver::{Driven, Options, lock};
 use crate::id::RequestId;
 use crate::saga::SagaId;
 use crate::saga::workflow::{Command, Engine, Notice, Request, Workflow};
-#[cfg(feature = "raft")]
-use crate::{driver::NodeError, driver::inbox::Stop, on_raft, saga_on_raft::EngineOnRaft};
 
 /// What a caller waits for.
 pub(super) enum Expect {
@@ -30,8 +28,6 @@ pub(super) enum Expect {
         sent: Option<Sent>,
     },
     List(Promise<Vec<Report>, Error>),
-    /// The reason why this node does not lead.
-    Leader(Promise<Report, Error>),
 }
 
 /// The value in a request: for errors, and for the comparison with one that is stored.
@@ -81,7 +77,7 @@ impl Expect {
             {
                 promise.complete(Err(Error::WrongType { name: name.to_string(), found }));
             }
-            Self::Saga { promise, .. } | Self::Leader(promise) => promise.complete(Err(error)),
+            Self::Saga { promise, .. } => promise.complete(Err(error)),
             Self::List(promise) => promise.complete(Err(error)),
         }
     }
@@ -93,11 +89,17 @@ pub(super) struct Requests {
     /// Delays a clean stop until the engine has drained.
     draining: Mutex<Option<Ticket>>,
     callers: Mutex<Callers<Expect>>,
+    pub(super) statistics: Mutex<SagaStatistics>,
 }
 
 impl Requests {
     pub(super) fn new(catalog: Arc<Catalog>, limit: usize) -> Self {
-        Self { catalog, draining: Mutex::default(), callers: Mutex::new(Callers::new(limit)) }
+        Self {
+            catalog,
+            draining: Mutex::default(),
+            callers: Mutex::new(Callers::new(limit)),
+            statistics: Mutex::default(),
+        }
     }
 
     /// Refuses all further requests, and holds `ticket` until the engine has drained.
@@ -132,69 +134,97 @@ impl Requests {
 
 /// Runs inside the event loop, and is dropped when the node stops.
 pub(super) struct Router {
-    requests: Arc<Requests>,
-    workers: Arc<Workers>,
+    pub(super) requests: Arc<Requests>,
+    pub(super) workers: Arc<Workers>,
     /// The callers that wait for the end of a saga.
     waiters: BTreeMap<SagaId, Vec<Promise<Report, Error>>>,
-    /// The leaderships gained, less those lost. A loss can overtake the notices of its leadership, even the first.
     #[cfg(feature = "raft")]
-    leaderships: i64,
-    /// Why this replica takes no part in its group.
-    #[cfg(feature = "raft")]
-    excluded: Option<Error>,
+    pub(super) desk: Desk,
 }
 
 impl Router {
-    pub(super) const fn new(requests: Arc<Requests>, workers: Arc<Workers>) -> Self {
+    #[cfg_attr(
+        not(feature = "raft"),
+        allow(unused_variables, clippy::missing_const_for_fn, reason = "only the desk needs options")
+    )]
+    pub(super) fn new(requests: Arc<Requests>, workers: Arc<Workers>, options: &Options) -> Self {
         Self {
             requests,
             workers,
             waiters: BTreeMap::new(),
             #[cfg(feature = "raft")]
-            leaderships: 0,
-            #[cfg(feature = "raft")]
-            excluded: None,
+            desk: Desk::alone(options),
         }
     }
 
+    /// `for_engine` makes a request to the engine into one to the node's machine.
     #[warn(clippy::wildcard_enum_match_arm)]
-    fn route<M: Driven<Request = Request>>(&mut self, notice: Notice, node: &Shared<M>) {
+    pub(super) fn route<M: Driven>(
+        &mut self,
+        notice: Notice,
+        node: &Shared<M>,
+        for_engine: fn(Request) -> M::Request,
+    ) {
         match notice {
             Notice::Accepted { id, saga } => self.reply(id, saga, false),
             Notice::Conflict { id, saga } => self.reply(id, saga, true),
             Notice::Refused { id, reason } => self.requests.fail(id, Error::Refused(reason)),
-            Notice::Listed { id, sagas } => match self.requests.take(id) {
-                Some(Expect::List(promise)) => {
+            Notice::Listed { id, sagas } => {
+                if let Some(Expect::List(promise)) = self.requests.take(id) {
                     promise.complete(Ok(sagas.into_iter().map(|saga| self.report(saga)).collect()));
                 }
-                // The leadership began after the request.
-                Some(expect) => expect.fail(Error::NotLeader { leader: None }),
-                None => {}
-            },
+            }
             Notice::Drained => self.requests.end_drain(),
             Notice::Settled(saga) => {
-                let report = self.report(saga);
-                if report.status() == Status::Stuck {
-                    event!(warn, "{} is stuck at {:?}", report.id(), report.stuck());
-                } else if report.status() == Status::Paused {
-                    event!(warn, "{report}");
-                }
-                for promise in self.waiters.remove(&report.id()).unwrap_or_default() {
-                    self.await_end(promise, report.clone());
-                }
+                self.announce(Arc::clone(&saga));
+                self.wake(saga.id, Some(saga));
             }
             Notice::Call(call) => {
+                lock(&self.requests.statistics).calls += 1;
                 self.workers.answer_to(|| {
                     let inbox = Arc::clone(&node.inbox);
                     let runtime = self.workers.runtime.clone();
                     // Fails only if the node has stopped.
-                    Box::new(move |answer| drop(inbox.request(stamped(&runtime, answer))))
+                    Box::new(move |answer| drop(inbox.request(for_engine(stamped(&runtime, answer)))))
                 });
                 self.workers.submit(call);
             }
-            Notice::TimeWanted => drop(node.inbox.request(stamped(&self.workers.runtime, Command::Tick))),
+            Notice::TimeWanted => {
+                drop(node.inbox.request(for_engine(stamped(&self.workers.runtime, Command::Tick))))
+            }
             _ => crate::driver::unknown_variant(),
         }
+    }
+
+    /// Counts a saga that the engine of this node has ended, or reports that it needs an operator.
+    pub(super) fn announce(&self, saga: Arc<Workflow>) {
+        let report = self.report(saga);
+        let status = report.status();
+        lock(&self.requests.statistics).count(status);
+        if matches!(status, Status::Stuck | Status::Paused) {
+            #[cfg(feature = "raft")]
+            self.desk.report(Event::NeedsOperator {
+                key: report.key().to_owned(),
+                description: report.to_string(),
+            });
+            #[cfg(not(feature = "raft"))]
+            event!(warn, "{report}");
+        }
+    }
+
+    /// Answers the callers that wait for a saga. `None` if its state is unknown.
+    pub(super) fn wake(&mut self, id: SagaId, saga: Option<Arc<Workflow>>) {
+        let report = saga.map(|saga| self.report(saga));
+        for promise in self.waiters.remove(&id).unwrap_or_default() {
+            match &report {
+                Some(report) => self.await_end(promise, report.clone()),
+                None => promise.complete(Err(Error::Unknown)),
+            }
+        }
+    }
+
+    pub(super) fn measure(&self, engine: Option<&Engine>) {
+        lock(&self.requests.statistics).measure(engine);
     }
 
     fn report(&self, saga: Arc<Workflow>) -> Report {
@@ -239,60 +269,16 @@ impl Drop for Router {
     fn drop(&mut self) {
         self.abandon_all();
         self.workers.stop();
+        self.measure(None);
     }
 }
 
 impl Application<Engine> for Router {
     fn on_notice(&mut self, notice: Notice, node: &Shared<Engine>) {
-        self.route(notice, node);
+        self.route(notice, node, core::convert::identity);
     }
-}
 
-#[cfg(feature = "raft")]
-impl Application<EngineOnRaft> for Router {
-    fn on_notice(&mut self, notice: on_raft::Notice<Request, Notice>, node: &Shared<EngineOnRaft>) {
-        match notice {
-            on_raft::Notice::Inner(notice) if self.leaderships > 0 => {
-                self.requests.catalog.raise_format(Format::Postcard);
-                self.route(notice, node);
-            }
-            on_raft::Notice::LevelActivated { .. } => {
-                self.requests.catalog.raise_format(Format::Configured);
-                // The sagas that have waited for the level continue with the next request.
-                drop(node.inbox.request(stamped(&self.workers.runtime, Command::Tick)));
-            }
-            on_raft::Notice::LeadershipGained { .. } => self.leaderships += 1,
-            on_raft::Notice::LeadershipLost { .. } => {
-                crate::driver::runtime::reached("sagas: a leadership ends");
-                self.leaderships -= 1;
-                self.abandon_all();
-                self.requests.end_drain();
-            }
-            on_raft::Notice::NotLeader { request, .. } if request.command == Command::Drain => {
-                self.requests.end_drain();
-            }
-            on_raft::Notice::NotLeader { request, leader } => {
-                if let Some(id) = request.command.id() {
-                    self.requests.fail(id, self.excluded.clone().unwrap_or(Error::NotLeader { leader }));
-                }
-            }
-            on_raft::Notice::Full { request } => match request.command.id() {
-                Some(id) => self.requests.fail(id, Error::Busy),
-                None if request.command == Command::Tick => {}
-                None => drop(node.inbox.request(request)),
-            },
-            on_raft::Notice::RecoveryFailed(cause) => {
-                node.inbox.stop(Stop::Failed(NodeError::Halted(Arc::new(cause))));
-            }
-            on_raft::Notice::NotRegistered { peer, reason } => {
-                let error = Error::NotRegistered { peer, reason };
-                event!(warn, "{error}");
-                self.excluded = Some(error);
-            }
-            // The other replica was at fault, and has been corrected.
-            on_raft::Notice::LeaderChanged { leader: Some(_), .. } => self.excluded = None,
-            on_raft::Notice::Inner(_) | on_raft::Notice::LeaderChanged { .. } => {}
-            problem => event!(warn, "{problem:?}"),
-        }
+    fn observe(&mut self, engine: &Engine) {
+        self.measure(Some(engine));
     }
 }

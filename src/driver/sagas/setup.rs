@@ -9,26 +9,25 @@ use serde::de::DeserializeOwned;
 use super::definition::{Catalog, Defined, Format};
 use super::router::{Requests, Router};
 use super::workers::Workers;
-use super::{Error, Node, Saga, Sagas};
+use super::{Error, Fallback, Node, Saga, Sagas};
 use crate::config::{ConfigError, Member};
 use crate::driver::drain::Drain;
 use crate::driver::node::launch;
 use crate::driver::own_address::{OwnAddress, network_methods};
 use crate::driver::runtime::random;
 #[cfg(feature = "raft")]
-use crate::driver::service::{Location, transport};
-use crate::driver::stepper::Application;
+use crate::driver::service::{Location, cluster::Watched};
 use crate::driver::{
     Driven, Handle, NodeError, NodeHealth, Options, RequestError, StartError, StoreError, WalStore,
 };
 use crate::durable::{Identity, Recover};
 use crate::id::{ClusterId, NodeId};
+#[cfg(feature = "raft")]
+use crate::internal::gateway::{self, Gateway, Submission};
 use crate::saga::workflow::{Config, Engine, Request};
 use crate::wire::Encoding;
-#[cfg(feature = "raft")]
-use crate::{on_raft, raft, saga_on_raft::EngineOnRaft};
 
-type Disk<V, E> = WalStore<V, E>;
+pub(super) type Disk<V, E> = WalStore<V, E>;
 
 /// The owner of a store that is not replicated. No other kind of store has it, so a wrong directory is refused.
 const LOCAL: Identity = Identity { cluster: ClusterId(u64::from_be_bytes(*b"\0\0\0sagas")), node: NodeId(0) };
@@ -48,13 +47,26 @@ pub struct Setup {
     ///
     /// The default is [`Encoding::Adaptive`]. A replicated store writes postcard in its place until all nodes support it.
     pub encoding: Encoding,
-    /// As [`on_raft::Member::max_level`]. At 0, a replicated store remains readable for releases without levels.
+    /// As [`Member::max_level`](crate::on_raft::Member::max_level). At 0, a replicated store remains readable for releases without
+    /// levels. Below 2, only its leader accepts requests, and no store, replicated or not, moves ended sagas to its archive.
     #[cfg(feature = "raft")]
     pub max_level: u8,
     /// The timeouts and limits of Raft, once the setup is [replicated](Self::replicated).
     #[cfg(feature = "raft")]
-    pub raft: Option<raft::Config>,
-    own: OwnAddress,
+    pub raft: Option<crate::raft::Config>,
+    /// How long a request to a replicated store waits for a leader, and for the reply of another node. The default is 5 s. It does not
+    /// limit the wait for the end of a saga.
+    #[cfg(feature = "raft")]
+    pub request_timeout: core::time::Duration,
+    /// Whether a node that does not lead forwards its requests, which is the default. Otherwise they fail at once with
+    /// [`Error::NotLeader`].
+    #[cfg(feature = "raft")]
+    pub forwards_requests: bool,
+    #[cfg(feature = "raft")]
+    pub(super) nodes: std::collections::BTreeMap<NodeId, Location>,
+    #[cfg(feature = "raft")]
+    pub(super) is_joining: bool,
+    pub(super) own: OwnAddress,
     definitions: Vec<Defined>,
 }
 
@@ -76,6 +88,14 @@ impl Setup {
             max_level: u8::MAX,
             #[cfg(feature = "raft")]
             raft: None,
+            #[cfg(feature = "raft")]
+            request_timeout: core::time::Duration::from_secs(5),
+            #[cfg(feature = "raft")]
+            forwards_requests: true,
+            #[cfg(feature = "raft")]
+            nodes: std::collections::BTreeMap::new(),
+            #[cfg(feature = "raft")]
+            is_joining: false,
             own: OwnAddress::new(None),
             definitions: Vec::new(),
         }
@@ -108,12 +128,13 @@ impl Setup {
         let max_requests = core::mem::replace(&mut self.options.limits.requests, usize::MAX).max(1);
         let config = Arc::clone(&catalog.config);
         let requests = Arc::new(Requests::new(catalog, max_requests));
-        let router = Router::new(Arc::clone(&requests), Arc::clone(&workers));
+        let router = Router::new(Arc::clone(&requests), Arc::clone(&workers), &self.options);
+        // The rest is for the last commit, and for the transfer of the leadership.
+        let drain_time = self.options.limits.stop_timeout / 5 * 4;
         #[cfg(feature = "raft")]
         if let Some(member) = self.replica(&config, max_requests).map_err(StartError::Options)? {
-            self.own.listen(&mut self.options)?;
-            let running = Running::Replicated(run(self.options, member, open(directory, identity)?, router)?);
-            return Ok(Sagas(Arc::new(Node { running, requests, workers })));
+            let (running, cluster) = self.launch_replica(directory, member, router)?;
+            return Ok(Sagas(Arc::new(Node { cluster, running, requests, workers, drain_time })));
         }
         if let Some(socket) = self.own.listen_on {
             let problem =
@@ -126,17 +147,35 @@ impl Setup {
                 open(directory, identity)
             }
             opened => opened,
-        };
-        let running =
-            Running::Local(run(self.options, Member { me: identity.node, config }, store?, router)?);
-        Ok(Sagas(Arc::new(Node { running, requests, workers })))
+        }?;
+        let engine = Engine::recover(Member { me: identity.node, config }, &store, 0)?;
+        #[cfg(feature = "raft")]
+        let cluster = router.desk.handle();
+        let handle = launch(self.options, engine, store, router)?;
+        Ok(Sagas(Arc::new(Node {
+            #[cfg(feature = "raft")]
+            cluster: cluster.attach_alone(&handle),
+            running: Running::Local(handle),
+            requests,
+            workers,
+            drain_time,
+        })))
     }
 
-    fn catalog(&self) -> Result<Catalog, ConfigError> {
+    pub(super) fn catalog(&self) -> Result<Catalog, ConfigError> {
         let mut config = self.config.clone();
         config.cluster = self.options.identity.cluster;
         config.plans = self.definitions.iter().map(Defined::plan).collect::<Result<_, _>>()?;
         crate::internal::saga::set_adaptive_values(&mut config);
+        // A store without a group has no level. It remains readable for earlier releases as long as it has no archive.
+        #[cfg(feature = "raft")]
+        if self.raft.is_none() && self.max_level < 2 {
+            config.sagas_per_block = 0;
+        }
+        if config.sagas_per_block > 0 {
+            config.sagas_per_block =
+                crate::driver::runtime::size("sagas.sagas_per_block", config.sagas_per_block, &[1, 2]);
+        }
         config.validate()?;
         #[cfg(feature = "raft")]
         let awaits_level = self.raft.is_some() && self.encoding == Encoding::Adaptive;
@@ -164,97 +203,7 @@ impl Setup {
     }
 }
 
-#[cfg(feature = "raft")]
-impl Setup {
-    /// The id of the engine on the group.
-    const ENGINE: NodeId = NodeId(u64::MAX);
-    /// An upper bound for the record of a saga without its input and results: 64 steps with their names and errors, and
-    /// [`NAME_BYTES`] for the names in its values.
-    const OVERHEAD_BYTES: usize = 64 << 10;
-
-    /// Replicates the store on `nodes`, which include `me` and are fixed. The leader runs the steps. On other nodes, requests
-    /// fail with [`Error::NotLeader`]. An address is a socket address, or a text such as `"db1:7100"`. The node listens on its own,
-    /// unless [`listen_on`](Self::listen_on) names another socket.
-    ///
-    /// A new leader reads all retained sagas in one step, which must take less than an election timeout. So the defaults become
-    /// 100,000 sagas, 4 log entries for each, and an election timeout of 1 to 2 s. Raise that timeout with the number of sagas.
-    #[must_use]
-    pub fn replicated(
-        mut self,
-        cluster: ClusterId,
-        me: NodeId,
-        nodes: impl IntoIterator<Item = (NodeId, impl TryInto<Location, Error: core::fmt::Display>)>,
-    ) -> Self {
-        use core::time::Duration;
-
-        self.options.identity = Identity { cluster, node: me };
-        let (mut nodes, invalid) = transport::parse_nodes(nodes);
-        let mut raft = raft::Config::new(cluster, nodes.keys().copied());
-        raft.election_timeout = crate::time::Delay::between(Duration::from_secs(1), Duration::from_secs(2));
-        self.raft = Some(raft);
-        let (config, local) = (&mut self.config, Self::new().config);
-        if (config.max_sagas, config.log_entries_per_saga) == (local.max_sagas, local.log_entries_per_saga) {
-            (config.max_sagas, config.log_entries_per_saga) = (100_000, 4);
-        }
-        self.own.listed = invalid.map_or(Ok(nodes.remove(&me).map(|own| own.endpoint)), Err);
-        nodes.into_iter().for_each(|(node, location)| self.options.add_peer(node, location.endpoint));
-        self
-    }
-
-    /// Creates the store of a replica, once in its life. A replica that has lost its store cannot rejoin with a new one:
-    /// its requests fail with [`Error::NotRegistered`].
-    ///
-    /// # Errors
-    /// The setup is invalid, the directory is not empty, or the disk failed.
-    pub fn create(&self, directory: impl AsRef<Path>) -> Result<(), StartError> {
-        self.create_store(directory.as_ref())
-    }
-
-    fn create_store(&self, directory: &Path) -> Result<(), StartError> {
-        let config = self.catalog().map_err(StartError::Options)?.config;
-        let member = self.replica(&config, self.options.limits.requests).map_err(StartError::Options)?;
-        let first = member.map(|member| member.raft.identity_record::<()>());
-        Disk::create(directory, self.options.identity, first.as_slice()).map_err(StartError::Store)
-    }
-
-    const fn needed_command_bytes(&self) -> usize {
-        self.config.max_saga_bytes.saturating_add(Self::OVERHEAD_BYTES)
-    }
-
-    fn replica(
-        &self,
-        config: &Arc<Config>,
-        max_requests: usize,
-    ) -> Result<Option<on_raft::Member<Member<Config>>>, ConfigError> {
-        use crate::internal::require;
-
-        let (Some(raft), me) = (&self.raft, self.options.identity.node) else { return Ok(None) };
-        require!(
-            self.own.listed.clone()?.is_some(),
-            "nodes",
-            "lacks {me}, this node itself: add its address"
-        );
-        let limit = raft.max_command_bytes;
-        let needed = self.needed_command_bytes();
-        require!(limit >= needed, "raft.max_command_bytes", "is {limit}, but max_saga_bytes needs {needed}");
-        transport::check_message_limit(raft, &self.options)?;
-        let engine = Member { me: Self::ENGINE, config: Arc::clone(config) };
-        let mut member =
-            on_raft::Member::new(Member { me, config: Arc::new(raft.clone()) }, Self::ENGINE, engine);
-        member.max_pending_steps =
-            member.max_pending_steps.saturating_add(max_requests).saturating_add(config.max_calls);
-        member.max_level = self.max_level;
-        member.compact_after_bytes = crate::driver::runtime::size(
-            "sagas.compact_after_bytes",
-            member.compact_after_bytes,
-            &[512, 4096],
-        );
-        member.validate()?;
-        Ok(Some(member))
-    }
-}
-
-fn open<V, E>(directory: &Path, identity: Identity) -> Result<Disk<V, E>, StartError>
+pub(super) fn open<V, E>(directory: &Path, identity: Identity) -> Result<Disk<V, E>, StartError>
 where
     V: Serialize + DeserializeOwned,
     E: Serialize + DeserializeOwned,
@@ -262,36 +211,36 @@ where
     Disk::open(directory, identity).map_err(StartError::Store)
 }
 
-fn run<M>(
-    options: Options,
-    config: M::Config,
-    store: Disk<M::Cell, M::Entry>,
-    router: Router,
-) -> Result<Handle<M>, StartError>
-where
-    M: Driven + Recover<Cell: Serialize + DeserializeOwned, Entry: Serialize + DeserializeOwned>,
-    Router: Application<M>,
-{
-    launch(options, M::recover(config, &store, 0)?, store, router)
-}
-
 /// The driver of an engine, or of a replica of one.
 pub(super) enum Running {
     Local(Handle<Engine>),
     #[cfg(feature = "raft")]
-    Replicated(Handle<EngineOnRaft>),
+    Replicated(Handle<Watched<Gateway>>),
 }
 
 impl Running {
-    pub(super) fn request(&self, request: Request) -> Result<(), Error> {
-        let submitted = match self {
-            Self::Local(handle) => handle.request(request),
+    /// Sends the request of a caller, who `awaits` the end of its saga or not.
+    #[cfg_attr(
+        not(feature = "raft"),
+        allow(unused_variables, clippy::needless_pass_by_value, reason = "only a gateway needs them")
+    )]
+    pub(super) fn submit(&self, request: Request, awaits: bool, fallback: Fallback) -> Result<(), Error> {
+        match self {
+            Self::Local(handle) => send(handle, request),
             #[cfg(feature = "raft")]
-            Self::Replicated(handle) => handle.request(request),
-        };
-        submitted.map_err(
-            |error| if matches!(error, RequestError::Full(_)) { Error::Busy } else { Error::Stopped },
-        )
+            Self::Replicated(handle) => {
+                send(handle, gateway::Request::Submit(Submission { request, awaits, fallback }))
+            }
+        }
+    }
+
+    /// Begins a graceful stop with this request to drain.
+    pub(super) fn stop(&self, drain: Request) -> Result<(), Error> {
+        match self {
+            Self::Local(handle) => send(handle, drain),
+            #[cfg(feature = "raft")]
+            Self::Replicated(handle) => send(handle, gateway::Request::Stop(drain)),
+        }
     }
 
     pub(super) fn drain(&self) -> &Arc<Drain> {
@@ -317,4 +266,10 @@ impl Running {
             Self::Replicated(handle) => handle.join_async().await,
         }
     }
+}
+
+fn send<M: Driven>(handle: &Handle<M>, request: M::Request) -> Result<(), Error> {
+    handle
+        .request(request)
+        .map_err(|error| if matches!(error, RequestError::Full(_)) { Error::Busy } else { Error::Stopped })
 }

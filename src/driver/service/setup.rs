@@ -113,7 +113,7 @@ impl Setup {
         Ok((config, options, nodes))
     }
 
-    #[cfg(feature = "sharding")]
+    #[cfg(any(feature = "saga", feature = "sharding"))]
     pub(in crate::driver) const fn nodes(&self) -> &BTreeMap<NodeId, Location> {
         &self.nodes
     }

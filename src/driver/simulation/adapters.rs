@@ -84,6 +84,9 @@ impl super::Sim {
             if count > 1 {
                 setup = setup.replicated(boot.cluster(), boot.me(), boot.members());
             }
+            if boot.is_joining() {
+                setup = setup.joining();
+            }
             boot.vary_limits(&mut setup.options.limits);
             setup.raft.iter_mut().for_each(|raft| boot.vary_raft(raft));
             if boot.is_first() {

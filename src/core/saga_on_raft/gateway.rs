@@ -1,0 +1,295 @@
+//! A replica of an engine that accepts requests at any node, by [forwarding](crate::on_raft::forwarding) them to the leader.
+//!
+//! Each node is the *origin* of its own callers' requests. The leader's own requests take the same path, without messages.
+//!
+//! Replies are immediate effects. The replica releases the engine's notices only once a majority has their records on disk, and all
+//! other replies state nothing durable.
+//!
+//! | file | concern |
+//! |---|---|
+//! | `api.rs` | requests, messages and notices |
+//! | `origin.rs` | the requests of this node's callers, and the sagas whose end they wait for |
+//! | `leader.rs` | passes attempts to the engine, and its replies back |
+
+mod api;
+mod leader;
+mod origin;
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::sync::Arc;
+use core::time::Duration;
+
+use super::EngineOnRaft;
+use crate::durable::{DurableState, Image, Recover, RecoverError};
+use crate::id::{NodeId, RequestId};
+use crate::machine::{
+    Capabilities, Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine, Origin, Release,
+};
+use crate::on_raft::forwarding::{Attempt, Forwarder, Porter};
+use crate::on_raft::{self, Managed};
+use crate::saga::SagaId;
+use crate::saga::workflow::{self, Status, WallTime, Workflow};
+use crate::time::{Delay, Time};
+
+pub use api::{Config, Failure, Fallback, Message, Notice, Request, SagaCopy, Submission, Timer, Verdict};
+
+/// The node decodes forwarded requests, and their replies.
+const FORWARDING: Capabilities = Capabilities::bit(21);
+/// From this level of the engine on, every leader has that capability.
+const FORWARDING_LEVEL: u8 = 2;
+/// The precision of deadlines, and the pause after a declined attempt.
+const TICK: Duration = Duration::from_millis(100);
+/// The wall clock may jump, so a reading is renewed at this age.
+const CLOCK_AGE: Duration = Duration::from_secs(1);
+
+type Replica = Managed<EngineOnRaft>;
+type ReplicaNotice = on_raft::Notice<workflow::Request, workflow::Notice>;
+
+/// See [the module](self).
+#[derive(Clone, Debug)]
+pub struct Gateway {
+    replica: Replica,
+    /// The replica's notices that are not handled yet. Empty between steps.
+    notices: VecDeque<(ReplicaNotice, Release)>,
+    engine: Arc<workflow::Config>,
+    request_timeout: Duration,
+    forwards: bool,
+    /// The last reading of the wall clock, and when it arrived. Requests get the leader's time, whatever the origin's clock shows.
+    clock: Option<(WallTime, Time)>,
+    stop: Stop,
+
+    forwarder: Forwarder<origin::Job>,
+    /// The open sagas for which callers of this node wait.
+    waits: BTreeMap<SagaId, origin::Wait>,
+    /// The last of them that a tick has visited.
+    cursor: SagaId,
+
+    porter: Porter,
+    last_id: RequestId,
+    /// The attempts that wait for the engine, by the id that they have there. The replica's `max_pending_steps` bounds them.
+    served: BTreeMap<RequestId, leader::Served>,
+    /// The origins that wait for the end of each open saga, with their latest attempt.
+    subscribers: BTreeMap<SagaId, BTreeMap<NodeId, Attempt>>,
+}
+
+/// How far a graceful stop is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stop {
+    NotRequested,
+    /// The engine drains, and then the replica retires.
+    Begun,
+    /// Only the requests of this node's callers remain.
+    Retired,
+    Notified,
+}
+
+impl Gateway {
+    /// The replica, for health and metrics.
+    #[must_use]
+    pub const fn replica(&self) -> &EngineOnRaft {
+        self.replica.node()
+    }
+
+    fn me(&self) -> NodeId {
+        self.replica().raft().id()
+    }
+
+    fn status(&self, saga: &Workflow) -> Status {
+        saga.status(self.engine.plan_of(saga).is_some())
+    }
+
+    /// Whether a caller that waits for `saga` has to wait on.
+    fn is_moving(&self, saga: &Workflow) -> bool {
+        matches!(self.status(saga), Status::Running | Status::Compensating)
+    }
+
+    fn on_request(&mut self, request: Request, cx: &mut impl Context<Self>) {
+        match request {
+            Request::Submit(submission) => {
+                self.clock = Some((submission.request.now, cx.now()));
+                self.submit(submission, cx.now());
+            }
+            Request::Replica(request) => self.step_replica(Input::Request(request), cx),
+            Request::Clock(now) => self.clock = Some((now, cx.now())),
+            Request::Stop(drain) => {
+                if self.stop == Stop::NotRequested {
+                    self.stop = Stop::Begun;
+                }
+                self.step_replica(Input::Request(on_raft::Request::Inner(drain)), cx);
+            }
+        }
+    }
+
+    fn on_tick(&mut self, cx: &mut impl Context<Self>) {
+        cx.set_timer(Timer::Tick, Delay::exactly(TICK));
+        if self.clock.is_none_or(|(_, at)| cx.now().since(at) >= CLOCK_AGE) {
+            cx.notify_immediate(Notice::ClockWanted);
+        }
+        self.expire(cx);
+        self.renew_waits(cx.now());
+    }
+
+    fn on_message(&mut self, from: NodeId, message: Message, cx: &mut impl Context<Self>) {
+        let message = match message {
+            Message::Raft(message) => on_raft::Message::Raft(message),
+            Message::ChunkSaved => on_raft::Message::ChunkSaved,
+            Message::Ask { attempt, command, awaits } => {
+                return self.on_ask(from, attempt, command, awaits, cx);
+            }
+            Message::Reply { attempt, verdict } => return self.on_verdict(attempt, verdict, cx),
+            Message::Settled { attempt, saga } => return self.on_news(attempt, saga.into_saga(), cx),
+        };
+        self.step_replica(Input::Message { from, message }, cx);
+    }
+
+    /// Sends a message of forwarding. One to this node itself does not wait for the disk, as a loopback would.
+    fn post(&mut self, to: NodeId, message: Message, cx: &mut impl Context<Self>) {
+        if to == self.me() {
+            self.on_message(to, message, cx);
+        } else {
+            cx.send_immediate(to, message);
+        }
+    }
+
+    fn step_replica(&mut self, input: InputOf<Replica>, cx: &mut impl Context<Self>) {
+        let notices = &mut self.notices;
+        let mut inner = InnerContext::new(cx, |effect: EffectOf<Replica>, cx| {
+            cx.emit(match effect {
+                Effect::Persist(record) => Effect::Persist(record),
+                Effect::Send { to, message, release } => {
+                    Effect::Send { to, message: message.into(), release }
+                }
+                Effect::SetTimer { timer, after } => Effect::SetTimer { timer: Timer::Replica(timer), after },
+                Effect::CancelTimer(timer) => Effect::CancelTimer(Timer::Replica(timer)),
+                Effect::Load { log, from, upto } => Effect::Load { log, from, upto },
+                Effect::Notify { notice, release } => return notices.push_back((notice, release)),
+            });
+        });
+        self.replica.step(input, &mut inner);
+        if self.replica().raft().is_leader() {
+            self.porter.lead(self.replica().raft().term());
+        }
+    }
+
+    /// Handles the replica's notices, and begins the attempts that are possible now.
+    fn settle(&mut self, cx: &mut impl Context<Self>) {
+        loop {
+            if let Some((notice, release)) = self.notices.pop_front() {
+                self.continue_stop(&notice, cx);
+                if let Some(notice) = self.on_notice(notice, cx) {
+                    cx.emit(Effect::Notify { notice: Notice::Replica(notice), release });
+                }
+            } else if !self.dispatch(cx) {
+                break;
+            }
+        }
+        if self.stop == Stop::Retired && self.forwarder.pending() == 0 {
+            self.stop = Stop::Notified;
+            cx.notify_immediate(Notice::Stopped);
+        }
+    }
+
+    fn continue_stop(&mut self, notice: &ReplicaNotice, cx: &mut impl Context<Self>) {
+        use on_raft::Notice::{Inner, LeadershipLost, NotLeader, Retired};
+
+        match notice {
+            _ if self.stop != Stop::Begun => {}
+            // No result of a step remains to be recorded here.
+            Inner(workflow::Notice::Drained) | NotLeader { .. } | LeadershipLost { .. } => {
+                self.step_replica(Input::Request(on_raft::Request::Retire), cx);
+            }
+            Retired => self.stop = Stop::Retired,
+            _ => {}
+        }
+    }
+}
+
+impl Machine for Gateway {
+    type Config = Config;
+    type Message = Message;
+    type Timer = Timer;
+    type Request = Request;
+    type Cell = <Replica as Machine>::Cell;
+    type Entry = <Replica as Machine>::Entry;
+    type Notice = Notice;
+
+    const CAPABILITIES: Capabilities = Replica::CAPABILITIES.union(FORWARDING);
+
+    fn for_peer(message: Message, peer: Capabilities) -> Option<Message> {
+        match message {
+            Message::Raft(message) => {
+                Replica::for_peer(on_raft::Message::Raft(message), peer).map(Message::from)
+            }
+            _ => peer.contains(FORWARDING).then_some(message),
+        }
+    }
+
+    fn origin(&self) -> Option<Origin> {
+        self.replica.origin()
+    }
+
+    fn admit_message(&mut self, from: NodeId, origin: Option<Origin>, message: &Message) -> bool {
+        match message {
+            // The copy shares the entries.
+            Message::Raft(message) => {
+                self.replica.admit_message(from, origin, &on_raft::Message::Raft(message.clone()))
+            }
+            _ => self.replica.admit_replica(from, origin),
+        }
+    }
+
+    fn is_urgent(message: &Message) -> bool {
+        matches!(message, Message::Raft(message) if crate::raft::Raft::is_urgent(message))
+    }
+
+    fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
+        match input {
+            Input::Start => {
+                self.step_replica(Input::Start, cx);
+                self.on_tick(cx);
+            }
+            Input::Message { from, message } => self.on_message(from, message, cx),
+            Input::Timer(Timer::Replica(timer)) => self.step_replica(Input::Timer(timer), cx),
+            Input::Timer(Timer::Tick) => self.on_tick(cx),
+            Input::Request(request) => self.on_request(request, cx),
+            Input::Loaded { log, from, entries } => {
+                self.step_replica(Input::Loaded { log, from, entries }, cx)
+            }
+        }
+        self.settle(cx);
+    }
+}
+
+impl Recover for Gateway {
+    fn recover(
+        config: Config,
+        stored: &(impl DurableState<Self::Cell, Self::Entry> + ?Sized),
+        applied: u64,
+    ) -> Result<Self, RecoverError> {
+        Ok(Self {
+            engine: Arc::clone(&config.member.machine.config),
+            forwarder: Forwarder::new(config.member.raft.me, config.run),
+            replica: Replica::recover(config.member, stored, applied)?,
+            notices: VecDeque::new(),
+            request_timeout: config.request_timeout,
+            forwards: config.forwards,
+            clock: None,
+            stop: Stop::NotRequested,
+            waits: BTreeMap::new(),
+            cursor: SagaId(0),
+            porter: Porter::default(),
+            last_id: RequestId(0),
+            served: BTreeMap::new(),
+            subscribers: BTreeMap::new(),
+        })
+    }
+
+    fn check_durable_state(&self, image: &Image<Self::Cell, Self::Entry>) -> Result<(), &'static str> {
+        self.replica.check_durable_state(image)
+    }
+}
+
+/// The size of `value` in a message.
+fn encoded_bytes(value: &impl serde::Serialize) -> usize {
+    postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default()).unwrap_or(usize::MAX)
+}

@@ -1,0 +1,139 @@
+//! The leader's side: passes attempts to the engine, and its replies back to their origins.
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::mem::take;
+
+use super::{Gateway, Message, ReplicaNotice, SagaCopy, Verdict, encoded_bytes};
+use crate::id::{NodeId, RequestId};
+use crate::machine::{Context, Input};
+use crate::on_raft::forwarding::Attempt;
+use crate::on_raft::{self, Notice};
+use crate::saga::workflow::{self, Command, Status, Workflow};
+
+/// The most sagas in one page of a list for another node.
+const PAGE_SAGAS: usize = 256;
+
+/// An attempt that waits for the engine.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Served {
+    origin: NodeId,
+    attempt: Attempt,
+    awaits: bool,
+}
+
+impl Gateway {
+    pub(super) fn on_ask(
+        &mut self,
+        origin: NodeId,
+        attempt: Attempt,
+        mut command: Command,
+        awaits: bool,
+        cx: &mut impl Context<Self>,
+    ) {
+        let is_own = origin == self.me();
+        let is_member = self.replica().raft().membership().get(origin).is_some();
+        if !(is_own || (is_member && self.porter.admit(origin, attempt))) {
+            return;
+        }
+        let Some((reading, at)) = self.clock.filter(|_| self.is_serving()) else {
+            return self.post(origin, Message::Reply { attempt, verdict: Verdict::Declined }, cx);
+        };
+        // Each origin counts its ids by itself.
+        let Some(id) = id_of(&mut command) else { return };
+        self.last_id = RequestId(self.last_id.0.wrapping_add(1));
+        *id = self.last_id;
+        if !is_own && let Command::List { limit, .. } = &mut command {
+            *limit = PAGE_SAGAS.min(*limit);
+        }
+        self.served.insert(self.last_id, Served { origin, attempt, awaits });
+        let request = workflow::Request { now: reading.after(cx.now().since(at)), command };
+        self.step_replica(Input::Request(on_raft::Request::Inner(request)), cx);
+    }
+
+    /// Whether the engine runs here, and Raft accepts its records.
+    pub(super) fn is_serving(&self) -> bool {
+        let replica = self.replica();
+        replica.machine().is_some() && !replica.is_retiring() && replica.raft().transfer_target().is_none()
+    }
+
+    /// Handles a notice of the replica. Returns it, unless it is a reply.
+    pub(super) fn on_notice(
+        &mut self,
+        notice: ReplicaNotice,
+        cx: &mut impl Context<Self>,
+    ) -> Option<ReplicaNotice> {
+        use workflow::Notice::{Accepted, Conflict, Listed, Refused, Settled};
+
+        let (id, verdict) = match notice {
+            Notice::Inner(Accepted { id, saga }) => (id, Verdict::Accepted(self.copy(saga))),
+            Notice::Inner(Conflict { id, saga }) => (id, Verdict::Conflict(self.copy(saga))),
+            Notice::Inner(Refused { id, reason }) => (id, Verdict::Refused(reason)),
+            Notice::Inner(Listed { id, sagas }) => (id, self.page(self.served.get(&id)?.origin, sagas)),
+            Notice::NotLeader { request, .. } => (request.command.id()?, Verdict::Declined),
+            Notice::Full { ref request } => match request.command.id() {
+                Some(id) => (id, Verdict::Busy),
+                None => return Some(notice),
+            },
+            Notice::Inner(Settled(ref saga)) => {
+                for (origin, attempt) in self.subscribers.remove(&saga.id).unwrap_or_default() {
+                    self.post(origin, Message::Settled { attempt, saga: self.copy(Arc::clone(saga)) }, cx);
+                }
+                return Some(notice);
+            }
+            Notice::LeadershipLost { .. } => {
+                self.subscribers.clear();
+                self.unsubscribe_waits();
+                for Served { origin, attempt, .. } in take(&mut self.served).into_values() {
+                    self.post(origin, Message::Reply { attempt, verdict: Verdict::Interrupted }, cx);
+                }
+                return Some(notice);
+            }
+            _ => return Some(notice),
+        };
+        let Served { origin, attempt, awaits } = self.served.remove(&id)?;
+        if let Verdict::Accepted(copy) | Verdict::Conflict(copy) = &verdict
+            && awaits
+            && self.is_moving(&copy.saga)
+        {
+            self.subscribers.entry(copy.saga.id).or_default().insert(origin, attempt);
+        }
+        self.post(origin, Message::Reply { attempt, verdict }, cx);
+        None
+    }
+
+    fn copy(&self, saga: Arc<Workflow>) -> SagaCopy {
+        SagaCopy { is_paused: self.status(&saga) == Status::Paused, saga }
+    }
+
+    /// Cuts a list for another node to the size of a command. Each saga fits into one, and each command into a message.
+    fn page(&self, origin: NodeId, listed: Vec<Arc<Workflow>>) -> Verdict {
+        let mut sagas: Vec<_> = listed.into_iter().map(|saga| self.copy(saga)).collect();
+        if origin == self.me() {
+            return Verdict::Listed { sagas, is_cut: false };
+        }
+        let max_bytes = self.replica().raft().config().max_command_bytes;
+        let fitting = sagas.iter().scan(max_bytes, |room, saga| {
+            *room = room.checked_sub(encoded_bytes(saga))?;
+            Some(())
+        });
+        let count = fitting.count().max(1);
+        let is_cut = count < sagas.len() || count == PAGE_SAGAS;
+        sagas.truncate(count);
+        Verdict::Listed { sagas, is_cut }
+    }
+}
+
+/// `None` for the commands that only the engine's own node may send.
+const fn id_of(command: &mut Command) -> Option<&mut RequestId> {
+    match command {
+        Command::Start { id, .. }
+        | Command::StartWithItems { id, .. }
+        | Command::Get { id, .. }
+        | Command::List { id, .. }
+        | Command::Cancel { id, .. }
+        | Command::Signal { id, .. }
+        | Command::Resolve { id, .. } => Some(id),
+        Command::Answer { .. } | Command::Tick | Command::Drain | Command::DrainWithin(_) => None,
+    }
+}

@@ -1,0 +1,293 @@
+//! A node of a replicated store: its configuration, its start, and the notices of its gateway.
+
+use core::time::Duration;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::definition::Format;
+use super::router::Router;
+use super::setup::{Disk, Running, open};
+use super::{Error, Setup, stamped};
+use crate::config::{ConfigError, Member};
+use crate::driver::StartError;
+use crate::driver::node::{Shared, launch};
+use crate::driver::runtime::{random, reached};
+use crate::driver::service::cluster::{Clustered, Watched};
+use crate::driver::service::{self, Cluster, Location, transport};
+use crate::driver::stepper::Application;
+use crate::durable::{Identity, Recover};
+use crate::id::{ClusterId, NodeId, RequestId};
+use crate::internal::gateway::{self, Failure, Gateway};
+use crate::on_raft::{self, ChangeOf};
+use crate::raft::{self, MemberChange};
+use crate::saga::workflow::{Command, Config, Engine, Notice, Request};
+use crate::saga_on_raft::EngineOnRaft;
+use crate::time::Delay;
+
+impl Setup {
+    /// The id of the engine on the group.
+    const ENGINE: NodeId = NodeId(u64::MAX);
+    const ELECTION_TIMEOUT: Delay = Delay::between(Duration::from_secs(1), Duration::from_secs(2));
+    /// An upper bound for the record of a saga without its input and results: 64 steps with their names and errors, and
+    /// the room for the names in its values.
+    const OVERHEAD_BYTES: usize = 64 << 10;
+
+    /// Replicates the store on `nodes`, the voters that the cluster is created with, including `me`. The leader runs the steps, and
+    /// any node accepts requests. Once the members have [changed](Cluster::change_members), the log overrides this list.
+    ///
+    /// An address is a socket address, or a text such as `"db1:7100"`. The node listens on its own,
+    /// unless [`listen_on`](Self::listen_on) names another socket.
+    ///
+    /// A new leader reads all sagas outside the archive in one step, which must take less than an election timeout. So the defaults become
+    /// 100,000 sagas, 4 log entries for each, and an election timeout of 1 to 2 s. Raise that timeout with the number of sagas.
+    #[must_use]
+    pub fn replicated(
+        mut self,
+        cluster: ClusterId,
+        me: NodeId,
+        nodes: impl IntoIterator<Item = (NodeId, impl TryInto<Location, Error: core::fmt::Display>)>,
+    ) -> Self {
+        self.options.identity = Identity { cluster, node: me };
+        let (mut nodes, invalid) = transport::parse_nodes(nodes);
+        let mut raft = raft::Config::new(cluster, nodes.keys().copied());
+        raft.election_timeout = Self::ELECTION_TIMEOUT;
+        self.raft = Some(raft);
+        let (config, local) = (&mut self.config, Self::new().config);
+        if (config.max_sagas, config.log_entries_per_saga) == (local.max_sagas, local.log_entries_per_saga) {
+            (config.max_sagas, config.log_entries_per_saga) = (100_000, 4);
+        }
+        self.nodes.clone_from(&nodes);
+        // A node that joins later learns the address of its leader from the introduction.
+        if let Some(own) = nodes.get(&me) {
+            self.options.introduce_as(own.endpoint.clone());
+        }
+        self.own.listed = invalid.map_or(Ok(nodes.remove(&me).map(|own| own.endpoint)), Err);
+        nodes.into_iter().for_each(|(node, location)| self.options.add_peer(node, location.endpoint));
+        self
+    }
+
+    /// For a node that joins a running cluster: it waits until it is [added](Cluster::change_members) there. Its list of
+    /// [nodes](Self::replicated) needs no address but its own.
+    #[must_use]
+    pub const fn joining(mut self) -> Self {
+        self.is_joining = true;
+        self
+    }
+
+    /// As [`replicated`](Self::replicated), for a program that describes its node as that of a service, as `quorate-operator` does.
+    ///
+    /// The ids, the addresses, TLS and the configuration of Raft come from `node`. An election timeout that is still a service's
+    /// default becomes that of sagas. The runtime and the driver's limits remain those of this setup.
+    #[must_use]
+    pub fn replicated_as(self, node: service::Setup) -> Self {
+        let Identity { cluster, node: me } = node.options.identity;
+        let mut setup = self.replicated(cluster, me, node.nodes().clone());
+        let mut raft = node.config.raft;
+        if raft.election_timeout == raft::Config::new(cluster, [me]).election_timeout {
+            raft.election_timeout = Self::ELECTION_TIMEOUT;
+        }
+        setup.raft = Some(raft);
+        setup.own.listed = node.own.listed.and(setup.own.listed);
+        setup.own.listen_on = node.own.listen_on.or(setup.own.listen_on);
+        let own = core::mem::replace(&mut setup.options, node.options);
+        setup.options.runtime = own.runtime;
+        setup.options.limits = own.limits;
+        // A setup that asks for TLS must never run without it.
+        #[cfg(feature = "driver-tls")]
+        if setup.options.tls.is_none() {
+            setup.options.tls = own.tls;
+        }
+        setup
+    }
+
+    /// Creates the store of a replica, once in its life. A replica that has lost its store cannot rejoin with a new one:
+    /// its requests fail with [`Error::NotRegistered`]. Replace it by a [joining](Self::joining) node with a new id.
+    ///
+    /// # Errors
+    /// The setup is invalid, the directory is not empty, or the disk failed.
+    pub fn create(&self, directory: impl AsRef<Path>) -> Result<(), StartError> {
+        self.create_store(directory.as_ref())
+    }
+
+    fn create_store(&self, directory: &Path) -> Result<(), StartError> {
+        let config = self.catalog().map_err(StartError::Options)?.config;
+        let member = self.replica(&config, self.options.limits.requests).map_err(StartError::Options)?;
+        let first = member.map(|member| member.raft.identity_record::<()>());
+        Disk::create(directory, self.options.identity, first.as_slice()).map_err(StartError::Store)
+    }
+
+    pub(super) const fn needed_command_bytes(&self) -> usize {
+        self.config.max_saga_bytes.saturating_add(Self::OVERHEAD_BYTES)
+    }
+
+    pub(super) fn replica(
+        &self,
+        config: &Arc<Config>,
+        max_requests: usize,
+    ) -> Result<Option<on_raft::Member<Member<Config>>>, ConfigError> {
+        use crate::internal::require;
+
+        let (Some(raft), me) = (&self.raft, self.options.identity.node) else {
+            require!(
+                !self.is_joining,
+                "joining",
+                "is set, but the store has no other nodes: call `replicated`"
+            );
+            return Ok(None);
+        };
+        require!(
+            !self.request_timeout.is_zero(),
+            "request_timeout",
+            "is 0, but must exceed a round trip to the leader"
+        );
+        require!(
+            self.own.listed.clone()?.is_some(),
+            "nodes",
+            "lacks {me}, this node itself: add its address"
+        );
+        let limit = raft.max_command_bytes;
+        let needed = self.needed_command_bytes();
+        require!(limit >= needed, "raft.max_command_bytes", "is {limit}, but max_saga_bytes needs {needed}");
+        transport::check_message_limit(raft, &self.options)?;
+        let engine = Member { me: Self::ENGINE, config: Arc::clone(config) };
+        let mut raft = raft.clone();
+        if self.is_joining {
+            raft.voters.clear();
+        }
+        let mut member = on_raft::Member::new(Member { me, config: Arc::new(raft) }, Self::ENGINE, engine);
+        member.max_pending_steps =
+            member.max_pending_steps.saturating_add(max_requests).saturating_add(config.max_calls);
+        member.max_level = self.max_level;
+        member.compact_after_bytes = crate::driver::runtime::size(
+            "sagas.compact_after_bytes",
+            member.compact_after_bytes,
+            &[512, 4096],
+        );
+        member.validate()?;
+        Ok(Some(member))
+    }
+
+    pub(super) fn launch_replica(
+        mut self,
+        directory: &Path,
+        member: on_raft::Member<Member<Config>>,
+        mut router: Router,
+    ) -> Result<(Running, Cluster), StartError> {
+        self.own.listen(&mut self.options)?;
+        let store = open(directory, self.options.identity)?;
+        let config = gateway::Config {
+            member,
+            run: random(),
+            request_timeout: self.request_timeout,
+            forwards: self.forwards_requests,
+        };
+        let (watched, desk) = Watched::new(Gateway::recover(config, &store, 0)?, self.nodes, &self.options);
+        let cluster = desk.handle();
+        router.desk = desk;
+        let handle =
+            launch(self.options, watched, store, ReplicaRouter { router, leaderships: 0, excluded: None })?;
+        let cluster = cluster.attach(&handle);
+        Ok((Running::Replicated(handle), cluster))
+    }
+}
+
+/// Runs inside the event loop of a replica.
+struct ReplicaRouter {
+    router: Router,
+    /// The leaderships gained, less those lost. A loss can overtake the notices of its leadership, even the first.
+    leaderships: i64,
+    /// Why this replica takes no part in its group.
+    excluded: Option<Error>,
+}
+
+impl Application<Watched<Gateway>> for ReplicaRouter {
+    fn on_notice(&mut self, notice: gateway::Notice, node: &Shared<Watched<Gateway>>) {
+        let router = &mut self.router;
+        match notice {
+            gateway::Notice::Replica(notice) => self.on_replica(notice, node),
+            gateway::Notice::Reply(reply) => router.route(reply, node, for_engine),
+            gateway::Notice::Failed { id, failure } => {
+                let error = match failure {
+                    Failure::NotLeader(leader) => {
+                        self.excluded.clone().unwrap_or(Error::NotLeader { leader })
+                    }
+                    Failure::Busy => Error::Busy,
+                    Failure::Unknown => Error::Unknown,
+                };
+                router.requests.fail(id, error);
+            }
+            gateway::Notice::WaitEnded { id, saga } => router.wake(id, saga),
+            gateway::Notice::ClockWanted => {
+                let now = stamped(&router.workers.runtime, Command::Tick).now;
+                drop(node.inbox.request(gateway::Request::Clock(now)));
+            }
+            gateway::Notice::Stopped => router.requests.end_drain(),
+        }
+    }
+
+    fn observe(&mut self, watched: &Watched<Gateway>) {
+        self.router.measure(watched.machine.replica().machine());
+    }
+}
+
+impl ReplicaRouter {
+    fn on_replica(&mut self, notice: on_raft::Notice<Request, Notice>, node: &Shared<Watched<Gateway>>) {
+        let router = &mut self.router;
+        router.desk.on_notice(&notice, node);
+        match notice {
+            // The gateway decides when a wait or a stop ends.
+            on_raft::Notice::Inner(Notice::Settled(saga)) => router.announce(saga),
+            on_raft::Notice::Inner(Notice::Drained) => {}
+            on_raft::Notice::Inner(notice) if self.leaderships > 0 => {
+                router.requests.catalog.raise_format(Format::Postcard);
+                router.route(notice, node, for_engine);
+            }
+            on_raft::Notice::LevelActivated { .. } => {
+                router.requests.catalog.raise_format(Format::Configured);
+                // The sagas that have waited for the level continue with the next request.
+                drop(node.inbox.request(for_engine(stamped(&router.workers.runtime, Command::Tick))));
+            }
+            on_raft::Notice::LeadershipGained { .. } => self.leaderships += 1,
+            on_raft::Notice::LeadershipLost { .. } => {
+                reached("sagas: a leadership ends");
+                self.leaderships -= 1;
+                router.workers.cancel_all();
+                // Forwarded requests may be on their way to this node. Their origins repeat them only if it declines them.
+                node.drain.linger(0);
+            }
+            on_raft::Notice::Full { request } if request.command != Command::Tick => {
+                drop(node.inbox.request(for_engine(request)));
+            }
+            on_raft::Notice::NotRegistered { peer, reason } => {
+                self.excluded = Some(Error::NotRegistered { peer, reason });
+            }
+            // The other replica was at fault, and has been corrected.
+            on_raft::Notice::LeaderChanged { leader: Some(_), .. } => self.excluded = None,
+            on_raft::Notice::UnreadableRecord => {
+                event!(warn, "a record of the engine does not read back as written")
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Addresses the engine of this node, if it has one.
+const fn for_engine(request: Request) -> gateway::Request {
+    gateway::Request::Replica(on_raft::Request::Inner(request))
+}
+
+impl Clustered for Gateway {
+    type Inner = Engine;
+
+    fn replica(&self) -> &EngineOnRaft {
+        self.replica()
+    }
+
+    fn raft_message(message: &gateway::Message) -> Option<&raft::Message<ChangeOf<Engine>>> {
+        if let gateway::Message::Raft(message) = message { Some(message) } else { None }
+    }
+
+    fn change_members(id: RequestId, changes: Vec<MemberChange>) -> gateway::Request {
+        gateway::Request::Replica(on_raft::Request::ChangeMembers { id, changes })
+    }
+}
