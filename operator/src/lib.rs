@@ -31,6 +31,8 @@ mod output;
 mod protocol;
 mod report;
 mod restore;
+#[cfg(feature = "saga")]
+mod sagas;
 mod server;
 mod signals;
 mod socket;
@@ -47,6 +49,8 @@ pub use members::Members;
 pub use node::{Init, NodeArgs, NodeOptions, Run};
 pub use operated::{Operated, ask_node};
 pub use restore::{Recover, Restore};
+#[cfg(feature = "saga")]
+pub use sagas::{SagaAdmin, SagaCommand};
 pub use server::{Mounted, Server};
 pub use signals::{on_stop_signal, stop_on_signals};
 pub use status::Status;
@@ -91,3 +95,7 @@ impl<N: NodeOptions> Command<N> {
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/commands.md")]
 struct Manual;
+
+#[cfg(all(doctest, feature = "saga"))]
+#[doc = include_str!("../../docs/saga-clusters.md")]
+struct SagaManual;

@@ -240,12 +240,14 @@ impl Members {
         Ok(ask(self.directory()?)?.1)
     }
 
-    /// An option that may follow a subcommand cannot be required by the parser.
     fn directory(&self) -> Result<&PathBuf, Error> {
-        self.dir
-            .as_ref()
-            .ok_or_else(|| "--dir is missing: name the directory of a running node".to_owned().into())
+        required(self.dir.as_ref())
     }
+}
+
+/// An option that may follow a subcommand cannot be required by the parser.
+pub(crate) fn required(dir: Option<&PathBuf>) -> Result<&PathBuf, Error> {
+    dir.ok_or_else(|| "--dir is missing: name the directory of a running node".to_owned().into())
 }
 
 impl Change {

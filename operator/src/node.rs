@@ -122,23 +122,29 @@ impl<N: NodeOptions> Init<N> {
     /// # Errors
     /// The options are invalid, the directory is not empty, or the disk failed.
     pub fn run(&self) -> Result<(), Error> {
+        self.create(|setup, directory| setup.create(directory))
+    }
+
+    /// Runs the command with the function that creates this kind of store.
+    pub(crate) fn create(
+        &self,
+        create: impl FnOnce(Setup, &Path) -> Result<(), StartError>,
+    ) -> Result<(), Error> {
         let (directory, setup) = (self.node.directory(), self.node.setup()?);
         let setup = if self.join { setup.joining() } else { setup };
-        setup.create(directory).map_err(|error| match error {
+        let me = setup.options.identity.node;
+        let voters = setup.config.raft.voters.len();
+        create(setup, directory).map_err(|error| match error {
             StartError::Store(StoreError::Exists { .. }) => Error::Exists(directory.to_owned()),
             error => error.into(),
         })?;
-        let next = match setup.config.raft.voters.len() {
+        let next = match voters {
             0 => "Start it: it prints the store to name in `members add` or `members replace`".to_owned(),
             1 => "It is a new cluster of one node. To join a running cluster instead, create it with --join"
                 .to_owned(),
             voters => format!("The new cluster serves once all {voters} nodes have started"),
         };
-        print(format_args!(
-            "created node {} in {}. {next}",
-            setup.options.identity.node.0,
-            directory.display()
-        ));
+        print(format_args!("created node {} in {}. {next}", me.0, directory.display()));
         Ok(())
     }
 }
@@ -153,7 +159,7 @@ pub struct Run<N: NodeOptions = NodeArgs> {
     #[command(flatten)]
     pub node: N,
     #[command(flatten)]
-    monitoring: Monitoring,
+    pub(crate) monitoring: Monitoring,
 }
 
 impl<N: NodeOptions> Run<N> {
@@ -164,30 +170,41 @@ impl<N: NodeOptions> Run<N> {
     /// The options are invalid, the store cannot be opened, or a port is in use.
     pub fn start<S: Served>(&self) -> Result<Server<S>, Error> {
         let (directory, setup) = (self.node.directory(), self.node.setup()?);
-        let me = setup.options.identity.node.0;
-        log(format_args!("node {me}: opens its store in {}", directory.display()));
-        let service = setup.start::<S>(directory).map_err(|error| match error {
-            StartError::Store(StoreError::Missing { .. }) => Error::Invalid(format!(
-                "{} holds no store. For a new node, run `init` first. If node {me} had a store, replace it by a node with a \
-                 new number: `init --join`, then `members replace`",
-                directory.display()
-            )),
-            StartError::Store(StoreError::Foreign { found }) => Error::Invalid(format!(
-                "{} belongs to node {} of cluster {}: correct the node's number, its cluster, or its directory",
-                directory.display(),
-                found.node.0,
-                found.cluster.0
-            )),
-            StartError::Recover(RecoverError::OtherVoters { stored, .. }) if stored.len() == 1 => Error::Invalid(format!(
-                "{} was set up with node {me} as the only voter: start it without peers. A cluster is restored or recovered at \
-                 one node only; create the others with `init --join`, and run `members add`",
-                directory.display()
-            )),
-            error => error.into(),
-        })?;
+        let me = setup.options.identity.node;
+        log_opening(me, directory);
+        let service = setup.start::<S>(directory).map_err(|error| explain_start(error, me, directory))?;
         let server = Server::mount(&service, directory, &self.monitoring)?;
         stop_on_signals(&service)?;
         Ok(server)
+    }
+}
+
+pub(crate) fn log_opening(NodeId(me): NodeId, directory: &Path) {
+    log(format_args!("node {me}: opens its store in {}", directory.display()));
+}
+
+/// Names the commands that correct a failed start.
+pub(crate) fn explain_start(error: StartError, NodeId(me): NodeId, directory: &Path) -> Error {
+    match error {
+        StartError::Store(StoreError::Missing { .. }) => Error::Invalid(format!(
+            "{} holds no store. For a new node, run `init` first. If node {me} had a store, replace it by a node with a \
+             new number: `init --join`, then `members replace`",
+            directory.display()
+        )),
+        StartError::Store(StoreError::Foreign { found }) => Error::Invalid(format!(
+            "{} belongs to node {} of cluster {}: correct the node's number, its cluster, or its directory",
+            directory.display(),
+            found.node.0,
+            found.cluster.0
+        )),
+        StartError::Recover(RecoverError::OtherVoters { stored, .. }) if stored.len() == 1 => {
+            Error::Invalid(format!(
+                "{} was set up with node {me} as the only voter: start it without peers. A cluster is restored or recovered at \
+             one node only; create the others with `init --join`, and run `members add`",
+                directory.display()
+            ))
+        }
+        error => error.into(),
     }
 }
 

@@ -1,6 +1,10 @@
 //! The service that the tests operate: a set of numbers. A client sends a number to insert it, or an empty line to list the set.
 #![allow(clippy::disallowed_methods, reason = "a program with threads")]
 
+#[cfg(feature = "saga")]
+#[path = "operated/shop.rs"]
+mod shop;
+
 use std::collections::BTreeSet;
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -20,6 +24,9 @@ enum Cli {
     Run(Run<Options>),
     #[command(flatten)]
     Operate(Command<Options>),
+    #[cfg(feature = "saga")]
+    #[command(subcommand)]
+    Shop(shop::Shop),
 }
 
 #[derive(clap::Args)]
@@ -79,6 +86,8 @@ fn main() -> Result<(), Error> {
     let run = match Cli::parse() {
         Cli::Run(run) => run,
         Cli::Operate(command) => return command.run::<Numbers>(),
+        #[cfg(feature = "saga")]
+        Cli::Shop(shop) => return shop::main(shop),
     };
     let clients = TcpListener::bind(run.node.client).map_err(|error| error.to_string())?;
     let server = run.start::<Numbers>()?;

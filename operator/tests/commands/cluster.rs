@@ -19,6 +19,8 @@ pub(crate) struct Cluster {
     pub(crate) processes: Processes,
     /// The options that each node was created with.
     pub(crate) options: BTreeMap<u16, String>,
+    /// The word before each command, if the nodes are not those of the service.
+    pub(crate) program: &'static str,
     root: TempDir,
     first_port: u16,
 }
@@ -33,7 +35,13 @@ impl Cluster {
                 .then_some(first)
         });
         let root = TempDir::new().unwrap();
-        Self { processes: Processes::new(PROGRAM, root.path()), options: BTreeMap::new(), root, first_port }
+        Self {
+            processes: Processes::new(PROGRAM, root.path()),
+            options: BTreeMap::new(),
+            program: "",
+            root,
+            first_port,
+        }
     }
 
     /// A running cluster of the nodes 1 to `size`.
@@ -95,7 +103,7 @@ impl Cluster {
     /// `@NAME` is a path in the temporary directory.
     fn words(&self, line: &str) -> Vec<PathBuf> {
         let word = |word: &str| word.strip_prefix('@').map_or_else(|| word.into(), |name| self.path(name));
-        line.split_whitespace().map(word).collect()
+        self.program.split_whitespace().chain(line.split_whitespace()).map(word).collect()
     }
 
     /// The standard output of a command that succeeds, or the standard error of one that fails.

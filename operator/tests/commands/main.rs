@@ -6,5 +6,7 @@ mod cluster;
 mod disasters;
 mod members;
 mod running;
+#[cfg(feature = "saga")]
+mod sagas;
 #[cfg(feature = "tls")]
 mod tls;

@@ -1,0 +1,134 @@
+//! The side of the command `sagas` inside the node.
+#![allow(unreachable_pub, reason = "the associated types of a public trait name these types")]
+
+use quorate::driver::NodeError;
+use quorate::driver::sagas::{self, Filter, Refusal, Report, Resolution, Sagas, Status, StepReport};
+use quorate::driver::service::{Event, Health, Member};
+use quorate::raft::{MemberChange, StoreId};
+use quorate::replicated;
+use quorate::saga::SagaId;
+use serde::{Deserialize, Serialize};
+
+use crate::{Error, Operated};
+
+/// The most sagas in one answer, and the size at which it ends earlier. The socket carries 1 MiB.
+const PAGE_SAGAS: usize = 128;
+const PAGE_BYTES: usize = 256 << 10;
+const NANOS_PER_SECOND: u64 = 1_000_000_000;
+
+/// A request of the command.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum SagaRequest {
+    List { filter: Filter, after: u64 },
+    Show { key: String },
+    Retry { key: String, step: Option<String> },
+    Cancel { key: String },
+    GiveUp { key: String, step: String },
+}
+
+/// A saga as JSON, without its input and results. Scripts read it, so fields are only ever added.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SagaView {
+    pub(super) id: u64,
+    key: String,
+    name: String,
+    version: quorate::saga::Version,
+    status: Status,
+    /// In seconds of Unix time.
+    started_at: u64,
+    ended_at: Option<u64>,
+    pub(super) steps: Vec<StepReport>,
+    effects: Vec<String>,
+    /// The line for people.
+    pub(super) summary: String,
+}
+
+impl SagaView {
+    fn new(report: &Report) -> Self {
+        let state = report.state();
+        Self {
+            id: report.id().0,
+            key: report.key().to_owned(),
+            name: state.outline.name.to_string(),
+            version: state.progress.version,
+            status: report.status(),
+            started_at: state.started_at.0 / NANOS_PER_SECOND,
+            ended_at: state.ended_at.map(|time| time.0 / NANOS_PER_SECOND),
+            steps: report.steps(),
+            effects: report.effects().into_iter().map(str::to_owned).collect(),
+            summary: report.to_string(),
+        }
+    }
+}
+
+impl Operated for Sagas {
+    type Request = SagaRequest;
+    type Answer = Vec<SagaView>;
+
+    fn health(&self) -> Health {
+        self.cluster().health()
+    }
+
+    fn prometheus(&self) -> String {
+        self.to_prometheus()
+    }
+
+    fn members(&self) -> Vec<Member> {
+        self.cluster().members()
+    }
+
+    fn joining_store(&self) -> Option<StoreId> {
+        self.cluster().joining_store()
+    }
+
+    fn change_members(&self, changes: Vec<MemberChange>) -> Result<(), replicated::Error> {
+        self.cluster().change_members(changes).wait()
+    }
+
+    fn answer(&self, request: SagaRequest) -> Result<Vec<SagaView>, Error> {
+        let reports = carry_out(self, request).map_err(|error| Error::Refused(error.to_string()))?;
+        let mut bytes = 0;
+        let page = reports.iter().map(SagaView::new).take_while(|view| {
+            let has_room = bytes < PAGE_BYTES;
+            bytes += serde_json::to_vec(view).map_or(0, |json| json.len());
+            has_room
+        });
+        Ok(page.collect())
+    }
+
+    fn next_event(&self) -> Option<Event> {
+        self.cluster().next_event()
+    }
+
+    fn join(&self) -> Result<(), NodeError> {
+        self.join()
+    }
+}
+
+fn carry_out(sagas: &Sagas, request: SagaRequest) -> Result<Vec<Report>, sagas::Error> {
+    let report = match request {
+        SagaRequest::List { filter, after } => {
+            return sagas.list(filter, Some(SagaId(after)), PAGE_SAGAS).wait();
+        }
+        SagaRequest::Show { key } => sagas.get(&key).wait(),
+        SagaRequest::Retry { key, step: Some(step) } => sagas.resolve(&key, &step, Resolution::Retry).wait(),
+        SagaRequest::Retry { key, step: None } => retry_all(sagas, &key),
+        SagaRequest::Cancel { key } => sagas.cancel(&key).wait(),
+        SagaRequest::GiveUp { key, step } => sagas.give_up(&key, &step).wait(),
+    };
+    Ok(vec![report?])
+}
+
+fn retry_all(sagas: &Sagas, key: &str) -> Result<Report, sagas::Error> {
+    let report = sagas.get(key).wait()?;
+    let mut steps = report.stuck();
+    // The retry of any step ends a pause.
+    if steps.is_empty() && report.status() == Status::Paused {
+        steps.extend(report.state().outline.steps.first().map(|name| &**name));
+    }
+    let mut latest = None;
+    for step in steps {
+        latest = Some(sagas.resolve(key, step, Resolution::Retry).wait()?);
+    }
+    latest.ok_or(sagas::Error::Refused(Refusal::NotStuck))
+}

@@ -1,0 +1,60 @@
+//! The commands on three nodes of sagas.
+
+use example_support::wait;
+use serde_json::Value;
+
+use crate::cluster::{Cluster, assert_contains, exchange};
+
+fn await_order(cluster: &Cluster, at: u16, key: &str, status: &str) {
+    wait(status, || exchange(cluster.client_port(at), &format!("{key}\n")).filter(|it| it.contains(status)));
+}
+
+#[test]
+fn an_operator_replaces_a_node_and_resolves_stuck_sagas() {
+    let mut cluster = Cluster::empty();
+    cluster.program = "shop";
+    cluster.found(3, |_| String::new());
+    for (at, key) in [(1, "a"), (2, "b"), (3, "c")] {
+        await_order(&cluster, at, key, "Stuck");
+    }
+    wait("the event", || (1..=3).find(|id| cluster.processes.log(id).contains("needs an operator: \"a\"")));
+    let leader = cluster.leader(&[1, 2, 3]);
+    let metrics = exchange(cluster.metrics_port(leader), "GET /metrics HTTP/1.1\r\n\r\n").unwrap();
+    assert_contains(
+        &metrics,
+        &format!("quorate_sagas_needing_operator{{cluster=\"1\",node=\"{leader}\"}} 3"),
+    );
+
+    let lost = leader % 3 + 1;
+    cluster.processes.kill([lost]);
+    let store = cluster.prepare(4, "");
+    let replace = format!("replace {lost} --with {} --store {store}", cluster.named(4));
+    assert_contains(&cluster.change(&[1, 2, 3], &replace).unwrap(), "node 4 has replaced");
+    cluster.await_ready(4);
+
+    assert_eq!(cluster.succeeds("sagas list --stuck --dir @4").lines().count(), 3);
+    let second: Value =
+        serde_json::from_str(&cluster.succeeds("sagas list --after 1 --limit 1 --json --dir @4")).unwrap();
+    assert_eq!(second["key"], "b");
+    assert_eq!(second["steps"][1]["last_error"], "the bank is closed");
+    assert_contains(
+        &cluster.succeeds("sagas show a --dir @4"),
+        "charge   Stuck         calls 1, last error \"the bank is closed\"",
+    );
+    cluster.fails("sagas show z --dir @4", "no saga has this key");
+    cluster.fails("sagas cancel a --dir @4", "too late");
+    cluster.fails("sagas list", "--dir is missing");
+
+    std::fs::write(cluster.path("bank"), "").unwrap();
+    cluster.succeeds("sagas retry a --dir @4");
+    await_order(&cluster, 4, "a", "Completed");
+    cluster.fails("sagas retry a --dir @4", "not stuck");
+    assert_contains(&cluster.succeeds("sagas give-up b charge --dir @4"), "may remain: reserve, charge");
+    assert_eq!(cluster.succeeds("sagas list --dir @4").lines().count(), 1);
+    assert_eq!(cluster.succeeds("sagas list --all --dir @4").lines().count(), 3);
+
+    // The remaining majority includes the new node.
+    cluster.processes.stop(leader).unwrap();
+    await_order(&cluster, 4, "d", "Completed");
+    cluster.fails(&format!("run {} --max-disk-bytes 9", cluster.options[&leader]), "sagas have no quota");
+}
