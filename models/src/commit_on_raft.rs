@@ -7,6 +7,7 @@
 //! | `history.rs` | ghost state: the votes and outcome of each transaction |
 //! | `properties.rs` | the properties |
 //! | `levels.rs` | a rolling upgrade of a machine on Raft, with properties of its own |
+//! | `forwarding.rs`, `retirement.rs` | the same for requests at any replica, and for a graceful stop |
 //! | `simulation.rs` | long runs with injected faults, reproducible from a seed |
 //! | `worlds.rs` | all worlds, and the bounds of each |
 //! | `fuzz.rs` | fuzz targets |
@@ -15,10 +16,12 @@
 //! nothing, a successor continues where the committed log ends, no transaction id is assigned twice, and the loss of a
 //! minority blocks no transaction.
 
+mod forwarding;
 pub mod fuzz;
 mod history;
 mod levels;
 pub mod properties;
+mod retirement;
 mod simulation;
 mod spec;
 mod worlds;

@@ -8,7 +8,7 @@ use serde_json::{from_value, json};
 
 use crate::same_values;
 
-fn workflow() -> Workflow {
+pub(crate) fn workflow() -> Workflow {
     let step = json!({ "result": [1, 255], "error": "é", "wakes_at": 300, "running": "Undo", "calls": 70_000,
         "restarts": 2, "is_refused": false, "may_have_effect": true });
     let progress = json!({ "definition": 0, "version": 3, "fingerprint": 0_u64, "input": [4, 7], "cause": "Cancelled",

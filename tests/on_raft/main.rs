@@ -3,8 +3,11 @@
 
 mod bench;
 mod failures;
+#[cfg(feature = "saga")]
+mod gateway;
 mod leadership;
 #[cfg(feature = "saga")]
 mod levels;
 mod members;
+mod snapshots;
 mod stories;

@@ -1,5 +1,6 @@
 //! Sagas, in one directory and on three replicas.
 
+mod cluster;
 #[path = "../sagas/fixture.rs"]
 mod fixture;
 mod replicated;

@@ -108,7 +108,7 @@ fn replicas(saga: &Saga<u64>, dir: &Path) -> Outcome<Vec<Sagas>> {
 
 fn leader(nodes: &[Sagas]) -> Outcome<&Sagas> {
     for sagas in nodes.iter().cycle().take(3000) {
-        if sagas.list(Filter::All, None, 0).wait().is_ok() {
+        if sagas.leader() == Some(sagas.health().node) && sagas.list(Filter::All, None, 0).wait().is_ok() {
             return Ok(sagas);
         }
         std::thread::sleep(Duration::from_millis(10));

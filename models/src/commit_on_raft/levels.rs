@@ -111,7 +111,7 @@ pub(super) fn world(level: Level) -> (LevelsSpec, Limits) {
     (LevelsSpec { max_entries: by_level(level, 3, 4, 4) }, Limits::faults(2, by_level(level, 0, 0, 1), 0))
 }
 
-fn raft_member(me: NodeId) -> raft::Member {
+pub(super) fn raft_member(me: NodeId) -> raft::Member {
     let mut config = raft::Config::new(ClusterId(1), [NodeId(0), NodeId(1)]);
     config.pre_vote = false;
     config.check_quorum = false;
@@ -119,6 +119,15 @@ fn raft_member(me: NodeId) -> raft::Member {
     config.max_inflight_messages = 1;
     config.max_gathered_entries = 1;
     raft::Member { me, config: Arc::new(config) }
+}
+
+pub(super) fn registered_disk(node: NodeId) -> ImageOf<LevelsSpec> {
+    let mut disk = Image::default();
+    for record in raft_member(node).registered_records() {
+        // An invalid record leaves a disk that the first check of the world refuses.
+        let _ = disk.apply(record);
+    }
+    disk
 }
 
 fn slot(node: NodeId) -> usize {
@@ -193,15 +202,8 @@ impl Spec for LevelsSpec {
 impl Environment<Self> for LevelsSpec {
     /// Begins with replicas that have registered with each other.
     fn initial_states(&self) -> Vec<InitialState<Self>> {
-        let disk = |node| {
-            let mut disk = Image::default();
-            for record in raft_member(node).registered_records() {
-                // An invalid record leaves a disk that the first check of the world refuses.
-                let _ = disk.apply(record);
-            }
-            (disk, 0)
-        };
-        vec![InitialState { disks: vec![disk(NodeId(0)), disk(NodeId(1))], ..InitialState::default() }]
+        let disks = vec![(registered_disk(NodeId(0)), 0), (registered_disk(NodeId(1)), 0)];
+        vec![InitialState { disks, ..InitialState::default() }]
     }
 
     fn exceeded_bound(&self, replica: &OnRaft<Stamper>) -> Option<&'static str> {

@@ -36,6 +36,16 @@ pub fn protocol() -> Protocol {
         .world("burst", "requests and timers while the limit of uncommitted bytes is reached", burst)
         .world("full-log", "a second request while the record of the first is uncommitted", full_log)
         .world("levels", "two replicas of different releases, either of which may lead", super::levels::world)
+        .world(
+            "forwarding",
+            "writes on their way to a leader, with duplicates and restarts",
+            super::forwarding::world,
+        )
+        .world(
+            "retirement",
+            "a leader that stops gracefully while a step is pending",
+            super::retirement::world,
+        )
         .standard("deposed", "a deposed leader that does not know it yet, beside its successor", deposed)
         .simulated(CommitOnRaftSpec::sampled)
 }

@@ -9,14 +9,14 @@ use quorate::testing::simulation::{Fault, simulate};
 use super::fixture::{HOUR, Log, done, eventually, outcome, stop, undone};
 use super::scripted;
 
-const DIRECTORIES: [&str; 3] = ["/1", "/2", "/3"];
+pub(super) const DIRECTORIES: [&str; 3] = ["/1", "/2", "/3"];
 
-fn replica(at: usize) -> Setup {
+pub(super) fn replica(at: usize) -> Setup {
     let nodes = [1, 2, 3].map(|id| (NodeId(id), format!("localhost:710{id}")));
     Setup::new().replicated(ClusterId(1), nodes[at].0, nodes)
 }
 
-fn create_stores() {
+pub(super) fn create_stores() {
     for (at, directory) in DIRECTORIES.into_iter().enumerate() {
         replica(at).create(directory).unwrap();
     }
@@ -108,7 +108,7 @@ fn a_replica_that_was_created_again_says_so() {
     scripted(|_| {
         create_stores();
         let nodes = [0, 1, 2].map(|at| replica(at).open(DIRECTORIES[at]).unwrap());
-        let leads = |sagas: &Sagas| matches!(outcome(sagas.get("a")), Err(Error::Refused(_)));
+        let leads = |sagas: &Sagas| sagas.leader() == Some(sagas.health().node);
         let lost = (eventually(|| nodes.iter().position(leads)) + 1) % nodes.len();
         stop(nodes[lost].clone());
         replica(lost).create("/again").unwrap();
@@ -117,7 +117,7 @@ fn a_replica_that_was_created_again_says_so() {
             outcome(again.get("a")).err().filter(|error| !matches!(error, Error::NotLeader { .. }))
         });
         assert!(matches!(error, Error::NotRegistered { .. }), "{error}");
-        assert!(error.to_string().contains("cannot be replaced"), "{error}");
+        assert!(error.to_string().contains("a joining node with a new id"), "{error}");
         nodes.into_iter().chain([again]).for_each(stop);
     });
 }

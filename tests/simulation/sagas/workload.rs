@@ -207,31 +207,31 @@ impl Customers {
         }
     }
 
-    /// Repeats a request until the engine replies to it.
+    /// Repeats a request at random nodes until the engine replies to it.
     async fn request(
         &self,
         send: impl Fn(&Sagas, Token) -> Reply<Report>,
     ) -> (Attempts, Result<Report, Error>) {
         let mut attempts = Attempts::default();
         loop {
-            let node = self.leader.get().map_or_else(|| self.nodes.any(), |leader| self.nodes.get(leader));
+            let node = self.nodes.any();
             let token = self.token();
-            let mut hint = None;
-            match node.call(async |sagas| send(sagas, token).await).await {
-                Ok(Err(Error::NotLeader { leader })) => hint = leader,
+            let call = async |sagas: &Sagas| {
+                self.leader.set(sagas.leader().or(self.leader.get()));
+                send(sagas, token).await
+            };
+            match node.call(call).await {
                 Ok(Err(Error::Busy)) => self.sim.count("busy"),
-                Ok(Err(Error::Stopped)) | Err(Down::NotRunning) => {}
+                Ok(Err(Error::Stopped | Error::NotLeader { .. })) | Err(Down::NotRunning) => {}
                 Ok(Err(Error::Unknown)) | Err(_) => {
                     self.sim.count("reply unknown");
                     attempts.unknown.push(token);
                 }
                 Ok(reply) => {
-                    self.leader.set(Some(node.id()));
                     attempts.acknowledged = reply.is_ok().then_some(token);
                     return (attempts, reply);
                 }
             }
-            self.leader.set(hint);
             self.sim.delay(RETRY_PAUSE).await;
         }
     }
@@ -241,7 +241,7 @@ impl Customers {
         let sim = self.sim;
         sim.sleep(DEPOSITION).await;
         while sim.faults_continue() {
-            if let Some(leader) = self.leader.get() {
+            if let Some(leader) = self.leader.get().filter(|_| self.nodes.all().len() > 1) {
                 let fault = Fault::DropIncoming(leader.into());
                 sim.inject(fault);
                 sim.sleep(DEPOSITION).await;

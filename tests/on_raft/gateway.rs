@@ -1,0 +1,181 @@
+//! Sagas through any replica, with the messages that a real network seldom loses or repeats.
+
+use std::time::Duration;
+
+use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::machine::Machine;
+use quorate::on_raft::{self, Member};
+use quorate::raft;
+use quorate::saga::workflow::{self, Command, Plan, PlanStep, Remedy, Returned, Status, WallTime, Work};
+use quorate::saga::{Kind, Version};
+use quorate::saga_on_raft::EngineOnRaft;
+use quorate::testing::{Application, Cluster, Node, Random};
+use quorate_core::internal::gateway::{
+    Config, Failure, Fallback, Gateway, Message, Notice, Request, Submission,
+};
+
+type Group = Cluster<Gateway, Clock>;
+
+const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+const LEADER: NodeId = NODES[0];
+const FOLLOWER: NodeId = NODES[1];
+const TIMEOUT: Duration = Duration::from_secs(2);
+const ID: RequestId = RequestId(1);
+const NOW: WallTime = WallTime(1);
+
+/// Answers the questions for the time.
+struct Clock;
+
+impl Application<Gateway> for Clock {
+    fn on_notice(&mut self, _: &Node<Gateway>, notice: &Notice) -> Option<Request> {
+        match notice {
+            Notice::ClockWanted => Some(Request::Clock(NOW)),
+            Notice::Replica(on_raft::Notice::Inner(workflow::Notice::TimeWanted)) => {
+                Some(for_engine(Command::Tick))
+            }
+            _ => None,
+        }
+    }
+}
+
+const fn for_engine(command: Command) -> Request {
+    Request::Replica(on_raft::Request::Inner(workflow::Request { now: NOW, command }))
+}
+
+/// A group whose follower waits for a saga. Its only step is running.
+fn waiting_group() -> Group {
+    let mut group = Group::with_application(Random::Seeded(1), Clock);
+    for me in NODES {
+        let mut raft = raft::Config::new(ClusterId(1), NODES);
+        raft.priority = u8::from(me == LEADER);
+        let steps = vec![PlanStep::new("step", Kind::Pivot, Work::Call, vec![])];
+        let plan = Plan::new("plan", Version(1), None, steps).unwrap();
+        let engine = workflow::Member {
+            me: NodeId(100),
+            config: workflow::Config::new(ClusterId(1), vec![plan], 7).into(),
+        };
+        let member = Member::new(raft::Member { me, config: raft.into() }, engine.me, engine);
+        group.add(me, Config { member, run: 1, request_timeout: TIMEOUT, forwards: true });
+    }
+    group.advance(TIMEOUT);
+    submit(
+        &mut group,
+        Command::Start {
+            id: ID,
+            key: "a".into(),
+            name: "plan".into(),
+            version: Version(1),
+            input: [1].into(),
+        },
+    );
+    group.deliver_all();
+    group
+}
+
+fn submit(group: &mut Group, command: Command) {
+    let request = workflow::Request { now: NOW, command };
+    group.request(FOLLOWER, Request::Submit(Submission { request, awaits: true, fallback: Fallback::Same }));
+}
+
+fn retry(group: &mut Group) {
+    submit(
+        group,
+        Command::Resolve {
+            id: ID,
+            key: "a".into(),
+            step: "step".into(),
+            remedy: Remedy::Retry,
+            unfit: vec![],
+        },
+    );
+}
+
+/// Answers the calls that the leader has made, and returns their number.
+fn answer_calls(group: &mut Group, returned: &Returned) -> usize {
+    let mut calls = 0;
+    for notice in group.take_notices(LEADER) {
+        if let Notice::Replica(on_raft::Notice::Inner(workflow::Notice::Call(call))) = notice {
+            group.request(LEADER, for_engine(call.answer(returned.clone())));
+            calls += 1;
+        }
+    }
+    calls
+}
+
+fn get_stuck(group: &mut Group) -> usize {
+    let calls = answer_calls(group, &Returned::Unstorable("too large".into()));
+    group.deliver_all();
+    calls
+}
+
+fn ended_wait(group: &mut Group) -> Option<Status> {
+    group.take_notices(FOLLOWER).into_iter().find_map(|notice| match notice {
+        Notice::WaitEnded { saga, .. } => Some(saga.expect("a known state").status(true)),
+        _ => None,
+    })
+}
+
+/// Delivers all messages of forwarding a second time.
+fn duplicate(group: &mut Group) {
+    for (from, to, message) in group.delivered.clone() {
+        if !matches!(message, Message::Raft(_) | Message::ChunkSaved) {
+            assert_eq!(
+                Gateway::for_peer(message.clone(), EngineOnRaft::CAPABILITIES),
+                None,
+                "for an old release"
+            );
+            group.deliver_to(to, from, message);
+        }
+    }
+    group.deliver_all();
+}
+
+#[test]
+fn a_wait_ends_although_the_news_is_lost() {
+    let mut group = waiting_group();
+    answer_calls(&mut group, &Returned::Done([2].into()));
+    group.deliver_except(|_, _, message| matches!(message, Message::Settled { .. }));
+    assert_eq!(ended_wait(&mut group), None);
+    group.advance(2 * TIMEOUT);
+    assert_eq!(ended_wait(&mut group), Some(Status::Completed));
+}
+
+#[test]
+fn old_news_does_not_end_a_later_wait() {
+    let mut group = waiting_group();
+    get_stuck(&mut group);
+    assert_eq!(ended_wait(&mut group), Some(Status::Stuck));
+    retry(&mut group);
+    group.deliver_all();
+    duplicate(&mut group);
+    assert_eq!(ended_wait(&mut group), None);
+}
+
+#[test]
+fn a_retry_without_a_reply_is_unknown_and_runs_once() {
+    let mut group = waiting_group();
+    get_stuck(&mut group);
+    retry(&mut group);
+    group.deliver_except(|_, _, message| matches!(message, Message::Reply { .. }));
+    assert_eq!(get_stuck(&mut group), 1);
+    duplicate(&mut group);
+    group.advance(2 * TIMEOUT);
+    assert_eq!(get_stuck(&mut group), 0);
+    group
+        .expect_notice(FOLLOWER, |notice| matches!(notice, Notice::Failed { failure: Failure::Unknown, .. }));
+}
+
+#[test]
+fn an_engine_begins_again_after_a_failed_transfer() {
+    let mut group = waiting_group();
+    let to = NODES[2];
+    group.crash(to, 0);
+    group.request(LEADER, Request::Replica(on_raft::Request::TransferLeadership { id: ID, to }));
+    // Raft refuses this result, which ends the engine.
+    get_stuck(&mut group);
+    assert!(group.machine(LEADER).replica().machine().is_none());
+    group.advance(TIMEOUT);
+    assert_eq!(answer_calls(&mut group, &Returned::Done([2].into())), 1);
+    group.advance(2 * TIMEOUT);
+    assert_eq!(ended_wait(&mut group), Some(Status::Completed));
+}
