@@ -72,7 +72,7 @@ pub use crate::saga::{Cause, Policy, Resolution};
 pub use crate::time::Delay;
 pub use definition::Saga;
 pub use error::Error;
-pub use report::Report;
+pub use report::{Report, StepReport, StepStatus};
 pub use setup::Setup;
 pub use statistics::SagaStatistics;
 pub use step::{Failure, Step};
