@@ -31,6 +31,8 @@ mod output;
 mod protocol;
 mod report;
 mod restore;
+#[cfg(feature = "saga")]
+mod sagas;
 mod server;
 #[cfg(feature = "sharding")]
 mod shards;
@@ -49,6 +51,8 @@ pub use members::Members;
 pub use node::{Init, NodeArgs, NodeOptions, Run};
 pub use operated::{Operated, ask_node};
 pub use restore::{Recover, Restore};
+#[cfg(feature = "saga")]
+pub use sagas::{SagaAdmin, SagaCommand};
 pub use server::{Mounted, Server};
 #[cfg(feature = "sharding")]
 pub use shards::{Salvage, ShardAdmin, ShardOrder};
@@ -95,3 +99,7 @@ impl<N: NodeOptions> Command<N> {
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/commands.md")]
 struct Manual;
+
+#[cfg(all(doctest, feature = "saga"))]
+#[doc = include_str!("../../docs/saga-clusters.md")]
+struct SagaManual;
