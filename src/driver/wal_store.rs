@@ -42,6 +42,7 @@ mod index;
 mod installation;
 #[cfg(feature = "redb")]
 mod migration;
+mod offsets;
 mod packing;
 mod reader;
 mod reading;
@@ -293,6 +294,13 @@ impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> Store<V, 
         max_bytes: usize,
         entries: &mut Vec<E>,
     ) -> Result<(), StoreError> {
+        if log == ARCHIVE
+            && range.start() == range.end()
+            && let Some(page) = self.wal.read_page_alone(*range.start())
+        {
+            entries.push(page);
+            return Ok(());
+        }
         self.view().load(log, range, max_bytes, entries)
     }
 

@@ -16,7 +16,7 @@ use crate::id::{CellId, GroupId, LogId};
 use crate::internal;
 use crate::wire::{self, EncodeError};
 
-const PREFIX_BYTES: usize = 10;
+pub(super) const PREFIX_BYTES: usize = 10;
 /// The content of a header: three words and their checksum.
 const HEADER_CONTENT_BYTES: u32 = 28;
 pub(super) const HEADER_BYTES: usize = PREFIX_BYTES + HEADER_CONTENT_BYTES as usize;
@@ -32,6 +32,8 @@ pub(super) enum Kind {
     Entry(LogId),
     /// A sequence of [`Change`]s.
     Changes,
+    /// Where the following entries of the archive begin: see `offsets.rs`.
+    Offsets,
 }
 
 /// A random number of each store. With a position, it gives the *place* that a checksum covers.
@@ -93,8 +95,15 @@ fn prefix(group: GroupId, kind: Kind, length: u32) -> [u8; PREFIX_BYTES] {
         Kind::Cell => (2, 0),
         Kind::Entry(log) => (3, log.0),
         Kind::Changes => (4, 0),
+        Kind::Offsets => (5, 0),
     };
     [a, b, c, d, kind, log, e, f, g, h]
+}
+
+/// The length that the prefix `found` states, if it is that of a record of this kind in group 0.
+pub(super) fn content_length(found: &[u8], kind: Kind) -> Option<u32> {
+    let length = u32::from_le_bytes(*found.first_chunk()?);
+    (found == prefix(PLAIN, kind, length)).then_some(length)
 }
 
 /// Appends a record, whose content `fill` appends.

@@ -33,7 +33,7 @@ const ZEROS: &[u8] = &[0; 16 << 10];
 pub(super) struct Batch {
     pub(super) frame: Vec<u8>,
     /// The records to append to files of snapshots.
-    appended: BTreeMap<FileId, Vec<u8>>,
+    pub(super) appended: BTreeMap<FileId, Vec<u8>>,
     pub(super) changes: Vec<Change>,
 }
 
@@ -124,6 +124,7 @@ impl Wal {
                 |entry, place, out| encode(entry, place, checks_values, out),
             )?;
         }
+        self.insert_offsets(&mut batch)?;
         let index = self.index.groups.entry(PLAIN).or_default();
         batch.changes.iter().try_for_each(|change| index.apply(change, self.sizes.extent_bytes))?;
         let frees =

@@ -88,6 +88,10 @@ impl Simulated {
         Self::of(names.into_iter().map(|(name, file)| (name, cut(&state.files[file]))).collect())
     }
 
+    pub(super) fn read_bytes(&self) -> usize {
+        self.state().files.iter().flat_map(|file| &file.reads).map(|(start, end)| end - start).sum()
+    }
+
     /// How often the byte was read that was read most often.
     pub(super) fn most_reads(&self) -> usize {
         let most = |File { reads, .. }: &File| {
