@@ -327,3 +327,45 @@ fn the_stored_bytes_are_pinned() {
     let snapshot = golden("snapshot", Encoding::Postcard.encode(&it.broker.snapshot()).unwrap());
     assert_eq!(restored(&snapshot), it.broker);
 }
+
+/// A strict group with three messages of one key. The first is a dead letter, and has this receipt.
+fn with_a_blocked_key() -> (Fixture, Receipt) {
+    let mut it = Fixture::new(&[]);
+    it.transcript = Some(Vec::new());
+    it.apply(Command::DeclareStrict { group: "g".into(), config: GroupConfig::new("a") });
+    it.publish("a", Some("k"), 3);
+    let receipts = it.fetch("g", 3);
+    it.settle("g", &receipts, Verdict::Reject);
+    assert_eq!((it.group("g").dead, it.group("g").ready), (1, 0));
+    (it, receipts[0])
+}
+
+#[test]
+fn the_bytes_of_a_strict_group_are_pinned() {
+    let (it, _) = with_a_blocked_key();
+    golden("strict-commands", it.transcript.unwrap());
+    let snapshot = golden("strict-snapshot", Encoding::Postcard.encode(&it.broker.snapshot()).unwrap());
+    assert_eq!(restored(&snapshot), it.broker);
+}
+
+#[test]
+fn a_declaration_affects_only_later_dead_letters() {
+    let (mut it, dead) = with_a_blocked_key();
+    it.declare("g", "a", |_| {});
+    assert_eq!(it.fetch("g", 3), []);
+    it.apply(Command::Discard { group: "g".into(), ids: vec![dead.message] });
+    let second = it.fetch("g", 3);
+    it.settle("g", &second, Verdict::Reject);
+    assert_eq!(it.fetch("g", 3)[0].message.offset, 2);
+}
+
+#[test]
+fn a_late_ack_or_a_deletion_ends_a_blocked_key() {
+    let (mut it, dead) = with_a_blocked_key();
+    it.settle("g", &[dead], Verdict::Ack);
+    assert_eq!((it.group("g").dead, it.group("g").ready), (0, 1));
+
+    let (mut it, _) = with_a_blocked_key();
+    it.apply(Command::DeleteGroup { group: "g".into() });
+    assert_eq!(it.status().needed_bytes, 0);
+}

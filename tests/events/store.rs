@@ -106,6 +106,52 @@ fn a_read_of_a_stream_loads_only_its_own_pages() {
     }
 }
 
+/// Ten small events of the stream `rare`. After each, another stream appends 64 KB in events of `other_bytes`.
+fn sparse_stream(version: u32, other_bytes: usize) -> Archived {
+    let mut store = Archived::default();
+    store.log.set_version(version);
+    for _ in 0..10 {
+        store.append("rare", 1, 100).unwrap();
+        (0..64_000 / other_bytes).for_each(|_| _ = store.append("busy", 1, other_bytes).unwrap());
+    }
+    store
+}
+
+#[test]
+fn an_append_costs_its_reader_at_most_one_block() {
+    // Version 0 must seal the pages that earlier releases seal.
+    let cases = [(1, 64_000, 100..150), (1, 500, 100..4096), (0, 64_000, 64_100..64_200)];
+    for (version, other_bytes, expected) in cases {
+        let store = sparse_stream(version, other_bytes);
+        let EventAnswer::Scan(mut scan) = store.log.query(stream("rare", 0)) else { panic!() };
+        while let Some(page) = scan.missing_page() {
+            let page = &store.pages[usize::try_from(page).unwrap()];
+            assert!(expected.contains(&page.len()), "{} bytes at version {version}", page.len());
+            scan.add_page(page).unwrap();
+        }
+        assert_eq!(scan.into_events().len(), 10);
+    }
+}
+
+#[test]
+fn a_read_of_all_streams_joins_small_pages() {
+    let store = sparse_stream(1, 500);
+    let mut positions = Vec::new();
+    let mut scans = 0;
+    loop {
+        let (events, _) = store.scan(EventQuery::After(EventPosition(positions.len() as u64))).unwrap();
+        if events.is_empty() {
+            break;
+        }
+        assert!(events.len() <= 128, "a scan has at most twice page_bytes");
+        positions.extend(events.iter().map(|event| event.position.0));
+        scans += 1;
+    }
+    assert_eq!(positions, Vec::from_iter(1..=1290));
+    assert!(scans <= 22, "{scans} scans of {} pages", store.pages.len());
+    pinned("page-lengths-1", &Vec::from_iter(store.pages.iter().map(Vec::len)));
+}
+
 #[test]
 fn a_scan_of_large_events_is_bounded() {
     let mut store = Archived::default();

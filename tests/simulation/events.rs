@@ -2,7 +2,10 @@
 
 mod aggregates;
 mod consumers;
+mod dead_letters;
 mod fixture;
+mod flush;
+mod idle_consumers;
 mod lost_replies;
 mod operators;
 mod queues;

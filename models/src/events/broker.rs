@@ -32,6 +32,7 @@ pub fn protocol() -> Protocol {
         .model_world("attempts", "two messages use up two attempts", attempts)
         .model_world("receipts", "a delivery times out, and its receipt meets the next delivery", receipts)
         .model_world("keys", "a dead letter is redriven while its key has moved on", keys)
+        .model_world("strict-keys", "a dead letter blocks its key, and is redriven or discarded", strict_keys)
         .model_world("producer", "a producer repeats or gives up batches while the broker is full", producer)
         .model_world("expiry", "a named producer is replaced during a publish", |it| expiry(true, it))
         .model_world("eviction", "an unnamed producer is forgotten during a publish", |it| expiry(false, it))
@@ -73,6 +74,16 @@ fn keys(level: Level) -> (Clients, Scope) {
     let ids = vec![MessageId { index: Index(4), offset: 0 }];
     let redrive = Order::Send(BrokerCommand::Redrive { group: "g".into(), ids });
     let clients = clients.consumer("g", 2, [Verdict::Reject]).fetches(2, Pace::Eager).operator([redrive]);
+    (clients, Scope::new(2).failures(more(level)).goals(&[DEAD, DRAINED]))
+}
+
+fn strict_keys(level: Level) -> (Clients, Scope) {
+    let clients = Clients::default().strict_group("g", config("a", 2)).backlog([Some("k"), Some("k")]);
+    let ids = vec![MessageId { index: Index(4), offset: 0 }];
+    let redrive = BrokerCommand::Redrive { group: "g".into(), ids: ids.clone() };
+    let discard = BrokerCommand::Discard { group: "g".into(), ids };
+    let clients = clients.consumer("g", 2, [Verdict::Reject]).fetches(2, Pace::Eager);
+    let clients = clients.operator([redrive, discard].map(Order::Send));
     (clients, Scope::new(2).failures(more(level)).goals(&[DEAD, DRAINED]))
 }
 

@@ -27,8 +27,9 @@
 //! # Guarantees
 //! - **A stored message is acknowledged or becomes a dead letter**, in each group that matched when it was published. Attempts
 //!   are counted in the log, so a failover does not reset them.
-//! - **Order by key.** A group delivers only the oldest unfinished message of a key. A dead letter is finished. A consumer whose
-//!   delivery has timed out may still work on it while another consumer has moved on.
+//! - **Order by key.** A group delivers only the oldest unfinished message of a key. A dead letter is finished, except in a
+//!   [strict](BrokerCommand::DeclareStrict) group. A consumer whose delivery has timed out may still work on it while
+//!   another consumer has moved on.
 //! - **Retention removes no message that a group needs**, and no dead letter. A broker that is full of those refuses publishes,
 //!   and accepts acknowledgements and deletions. A message that no group matches is stored, and subject to retention at once.
 //!
@@ -73,7 +74,7 @@ pub use snapshot::BrokerPart;
 
 use crate::raft::Index;
 use crate::replicated::ActiveLevel;
-use group::{Group, GroupId};
+use group::{Group, GroupId, KeyOrder};
 use messages::Messages;
 use producers::Producers;
 use timers::Timers;
@@ -120,7 +121,12 @@ impl Broker {
             BrokerCommand::Publish { producer, sequence, messages } => {
                 return self.publish(index, producer, sequence, messages).map(BrokerResponse::Published);
             }
-            BrokerCommand::Declare { group, config } => self.declare(GroupId(index), group, config)?,
+            BrokerCommand::Declare { group, config } => {
+                self.declare(GroupId(index), group, config, KeyOrder::Lenient)?;
+            }
+            BrokerCommand::DeclareStrict { group, config } => {
+                self.declare(GroupId(index), group, config, KeyOrder::Strict)?;
+            }
             BrokerCommand::DeleteGroup { group } => self.delete(&group),
             BrokerCommand::Fetch { group, credit } => {
                 let delivery = self.producers.with_offset(index);
@@ -191,16 +197,25 @@ impl Broker {
         Ok(matched.len())
     }
 
-    fn declare(&mut self, id: GroupId, name: String, config: GroupConfig) -> Result<(), BrokerError> {
+    fn declare(
+        &mut self,
+        id: GroupId,
+        name: String,
+        config: GroupConfig,
+        order: KeyOrder,
+    ) -> Result<(), BrokerError> {
         if let Ok((group, ..)) = self.parts(&name) {
             if group.config.filter != config.filter {
                 return Err(BrokerError::FilterDiffers { group: name, filter: group.config.filter.clone() });
             }
             group.config = config;
+            group.order = order;
         } else if self.groups.len() as u64 >= self.limits.max_groups.into() {
             return Err(BrokerError::TooManyGroups { max_groups: self.limits.max_groups });
         } else {
-            self.add_group(Group::new(id, &name, config));
+            let mut group = Group::new(id, &name, config);
+            group.order = order;
+            self.add_group(group);
         }
         Ok(())
     }
@@ -293,6 +308,11 @@ impl Broker {
     /// Ids and receipts contain an index of the log, so none repeats.
     pub fn index_jumped(&mut self, to: Index) {
         self.producers.expire_up_to(ProducerId(self.producers.with_offset(to)));
+    }
+
+    /// The last message up to the entry at `index`. `None` once retention has passed that entry.
+    pub(super) fn last_message_up_to(&self, index: Index) -> Option<MessageId> {
+        self.messages.last_up_to(MessageId { index, offset: u32::MAX })
     }
 
     /// Producer ids and receipts include the cluster's id offset from now on, so those of another cluster are not valid here.

@@ -9,7 +9,9 @@
 //! | `append.rs`, `cursor.rs` | appends; reads of events, and the cursors of their subscriptions |
 //! | `topics.rs` | the cursor of a subscriber of topics |
 //! | `backlog.rs`, `publisher.rs`, `settler.rs` | batches of messages and of verdicts, and the budget of memory |
+//! | `tally.rs` | the verdict of a flush |
 //! | `consumer.rs` | fetches, credit, and the deadlines of prefetched messages |
+//! | `line.rs` | which idle consumers fetch |
 //! | `repository.rs`, `runner.rs`, `round.rs` | the loops of aggregates, projections and the outbox |
 //! | `interests.rs` | which subscribers a write concerns |
 #![allow(clippy::must_use_candidate, reason = "only the driver and the models call these functions")]
@@ -20,11 +22,13 @@ mod call;
 mod consumer;
 mod cursor;
 mod interests;
+mod line;
 mod publisher;
 mod repository;
 mod round;
 mod runner;
 mod settler;
+mod tally;
 mod topics;
 
 pub use append::Appender;
@@ -35,9 +39,11 @@ pub use call::{
 pub use consumer::{Fetched, Fetching, Prefetch, Readiness, Turn};
 pub use cursor::{Follower, PositionCheck, RangeRead};
 pub use interests::{Changes, ChangesQuery, Interest, Interests, SubscriberId};
+pub use line::{Line, LineRound, PlaceId};
 pub use publisher::Publisher;
 pub use repository::{Generations, Operation, RootRead, run_in_memory};
 pub use round::Round;
 pub use runner::{Runner, ViewProgress};
 pub use settler::Settler;
+pub use tally::{FlushMark, Tally};
 pub use topics::{TopicCursor, concerns_only_messages, decode, encode};

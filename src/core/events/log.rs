@@ -6,7 +6,9 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::broker::{Broker, BrokerAnswer, BrokerCommand, BrokerPart, BrokerQuery, BrokerResponse};
+use super::broker::{
+    Broker, BrokerAnswer, BrokerCommand, BrokerPart, BrokerQuery, BrokerResponse, MessageId,
+};
 use super::client::{Changes, ChangesQuery};
 use super::store::{Store, StorePart};
 use super::{Append, Appended, EventError, EventLimits, EventPosition, Scan, StreamVersion};
@@ -111,6 +113,22 @@ enum Part {
 }
 
 impl EventLog {
+    fn query_broker(&self, query: BrokerQuery) -> BrokerAnswer {
+        let BrokerQuery::Topics { after, .. } = query else { return self.broker.query(query) };
+        let mut answer = self.broker.query(query);
+        if let BrokerAnswer::Topics(page) = &mut answer {
+            page.lost_after = self.lost_after(after);
+        }
+        answer
+    }
+
+    /// A cursor is lost if it is older than a restore, but newer than the last message of that backup. Returns that message.
+    /// Once retention has passed the restore, the subscriber is told that it has missed messages instead.
+    fn lost_after(&self, cursor: MessageId) -> Option<MessageId> {
+        let restore = self.store.restores().find(|restore| cursor.index <= *restore)?;
+        self.broker.last_message_up_to(restore).filter(|retained| *retained < cursor)
+    }
+
     fn changes(&self, query: ChangesQuery) -> Changes {
         let ChangesQuery { since, has_streams, has_topics, has_groups } = query;
         Changes {
@@ -129,6 +147,9 @@ impl StateMachine for EventLog {
     type Snapshot = Vec<EventLogPart>;
 
     const APPLICATION: &'static str = "quorate-events";
+    /// Version 1 has strict groups, and keeps the pages small that several streams share. A state machine that contains
+    /// this one must pass on version 1 only from a new version of its own, or its replicas would seal different pages.
+    const VERSION: u32 = 1;
 
     fn apply(&mut self, index: Index, command: EventCommand) -> EventResponse {
         self.broker.begin_entry(index);
@@ -154,7 +175,7 @@ impl StateMachine for EventLog {
                 self.store.seek(&stream, after).map_or_else(EventAnswer::Refused, EventAnswer::Version)
             }
             EventQuery::Last => EventAnswer::Last(self.store.last()),
-            EventQuery::Broker(query) => EventAnswer::Broker(self.broker.query(query)),
+            EventQuery::Broker(query) => EventAnswer::Broker(self.query_broker(query)),
             EventQuery::Changes(query) => EventAnswer::Changes(self.changes(query)),
         }
     }
@@ -182,6 +203,14 @@ impl StateMachine for EventLog {
 
     fn take_page(&mut self) -> Option<Vec<u8>> {
         self.store.take_page()
+    }
+
+    fn set_version(&mut self, version: u32) {
+        self.store.bounds_shared_pages = version >= 1;
+    }
+
+    fn version_of(command: &EventCommand) -> u32 {
+        matches!(command, EventCommand::Broker(BrokerCommand::DeclareStrict { .. })).into()
     }
 
     fn set_level(&mut self, active: ActiveLevel) {

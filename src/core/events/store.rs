@@ -4,7 +4,8 @@
 //! snapshots contain only the tail, the window of ids, and the index: a number for each page, and some for each stream.
 //!
 //! Each append names the page with the previous append of its stream. A read of a stream begins at the first *mark* after its
-//! cursor, and follows these links backwards. It loads only pages with events that it returns.
+//! cursor, and follows these links backwards. It loads only pages with events that it returns. A page that several streams
+//! share is small, so each append costs its reader at most about one disk block of other events (read amplification).
 
 mod error;
 mod event;
@@ -36,6 +37,10 @@ pub use scan::Scan;
 
 /// A stream also gets a mark after this many bytes. This bounds the memory of one scan.
 const MARK_BYTES: u64 = 1 << 20;
+/// A page of several streams may have this fraction of [`EventLimits::page_bytes`].
+const SHARED_PAGE_DIVISOR: usize = 8;
+/// A disk reads whole blocks, so a smaller page would save nothing.
+const BLOCK_BYTES: usize = 4096;
 /// The most pages or receipts in one part of a snapshot.
 const PART_ITEMS: usize = 256;
 
@@ -48,6 +53,8 @@ pub(super) struct Store {
     page_ends: Vec<EventPosition>,
     /// The last sealed pages, until the archive takes them.
     sealed: VecDeque<ByteBuf>,
+    /// Set by the version of the log, since all replicas must seal the same pages.
+    pub(super) bounds_shared_pages: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -103,6 +110,9 @@ impl Store {
         let name = known.map_or_else(|| append.stream.as_str().into(), |(name, _)| Arc::clone(name));
 
         let events = page::encode_events(&append.events);
+        if self.bounds_shared_pages && !self.fits_tail(&name, events.len()) {
+            self.seal();
+        }
         let (events, previous_page) = (Bytes::new(&events), before.page);
         Batch { stream: &name, version: before.version, position, previous_page, count, events }
             .write(&mut self.head.tail);
@@ -141,12 +151,28 @@ impl Store {
     }
 
     fn enforce_limits(&mut self) {
-        let Head { limits, last, forgotten, tail, .. } = &mut self.head;
+        let Head { limits, forgotten, tail, .. } = &mut self.head;
         *forgotten = self.ids.trim(limits.id_window as usize).unwrap_or(*forgotten);
         if tail.len() >= limits.page_bytes as usize {
-            self.page_ends.push(*last);
-            self.sealed.push_back(mem::take(tail));
+            self.seal();
         }
+    }
+
+    /// Whether the tail stays small with this append, or contains no other stream.
+    fn fits_tail(&self, stream: &str, bytes: usize) -> bool {
+        let Head { limits, tail, .. } = &self.head;
+        let shared_bytes = BLOCK_BYTES.max(limits.page_bytes as usize / SHARED_PAGE_DIVISOR);
+        if tail.is_empty() || tail.len() + page::MAX_HEADER_BYTES + stream.len() + bytes <= shared_bytes {
+            return true;
+        }
+        // A large tail has passed this check before, so its first append stands for all.
+        let checked = if tail.len() > shared_bytes { 1 } else { usize::MAX };
+        page::batches(tail).take(checked).flatten().all(|batch| batch.stream == stream)
+    }
+
+    fn seal(&mut self) {
+        self.page_ends.push(self.head.last);
+        self.sealed.push_back(mem::take(&mut self.head.tail));
     }
 
     pub(super) fn take_page(&mut self) -> Option<Vec<u8>> {
@@ -157,6 +183,11 @@ impl Store {
     pub(super) fn jump(&mut self, to: Index) {
         let bound = EventPosition(to.0.saturating_mul(Append::MAX_EVENTS as u64));
         self.head.gaps.push((self.head.last, bound.max(self.used_positions())));
+    }
+
+    /// The index after which the log continued at each restore, oldest first.
+    pub(super) fn restores(&self) -> impl Iterator<Item = Index> {
+        self.head.gaps.iter().map(|(_, end)| Index(end.0 / Append::MAX_EVENTS as u64))
     }
 
     /// The next event follows this position.
@@ -221,7 +252,9 @@ impl Store {
         self.check_cursor(after)?;
         let page =
             (after < self.head.last).then(|| self.page_ends.partition_point(|end| *end <= after) as u64);
-        self.scan(Range::All { after }, page)
+        let archived = self.page_ends.len().saturating_sub(self.sealed.len()) as u64;
+        let wanted_bytes = self.head.limits.page_bytes as usize;
+        self.scan(Range::All { after, wanted_bytes, archived }, page)
     }
 
     pub(super) fn read_stream(&self, stream: String, version: StreamVersion) -> Result<Scan, EventError> {

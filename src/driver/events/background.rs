@@ -8,6 +8,7 @@ use core::task::{Context, Poll, ready};
 use std::io;
 use std::sync::{Arc, Mutex};
 
+use super::queues::Lobbies;
 use super::wakeups::Subscribers;
 use super::{EventNode, EventReply};
 use crate::driver::drain::Ticket;
@@ -24,6 +25,7 @@ pub(super) struct Background {
     /// Whether a clean stop has begun.
     pub(super) is_stopping: Arc<Monitor<bool>>,
     pub(super) subscribers: Monitor<Subscribers>,
+    pub(super) lobbies: Mutex<Lobbies>,
     dropped_writes: Mutex<Budget>,
 }
 
@@ -56,6 +58,7 @@ impl Background {
             executor,
             is_stopping,
             subscribers: Monitor::default(),
+            lobbies: Mutex::default(),
             dropped_writes: Mutex::default(),
         })
     }

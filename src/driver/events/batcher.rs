@@ -4,14 +4,16 @@ use core::convert::Infallible;
 use core::panic::RefUnwindSafe;
 use core::task::Waker;
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use super::EventNode;
 use crate::driver::drain::Drain;
 use crate::driver::lock;
+use crate::driver::monitor::Monitor;
 use crate::driver::reply::{Promise, Reply};
 use crate::events::broker::BrokerError;
-use crate::internal::events::{Backlog, Next, Outcome, Results, STOPPED, Sender};
+use crate::internal::events::{Backlog, FlushMark, Next, Outcome, Results, STOPPED, Sender, Tally};
 use crate::replicated::{Cause, Error};
 
 type Waiter<S> = Promise<<S as Sender>::Done, BrokerError>;
@@ -20,6 +22,9 @@ type Answer<S> = Reply<<S as Sender>::Done, BrokerError>;
 pub(super) struct Batcher<S: Sender> {
     pub(super) node: EventNode,
     backlog: Mutex<Backlog<S, S::Item, Waiter<S>>>,
+    /// The number of items that have entered the backlog. It changes only under that lock.
+    queued: AtomicU64,
+    pub(super) tally: Arc<Monitor<Tally>>,
 }
 
 /// Producers and deliveries may cross `catch_unwind`. They use the node only through its locks.
@@ -27,7 +32,12 @@ impl<S: Sender> RefUnwindSafe for Batcher<S> {}
 
 impl<S: Sender<Item: Send, Done: Send> + Send + 'static> Batcher<S> {
     pub(super) fn new(node: &EventNode, sender: S) -> Arc<Self> {
-        Arc::new(Self { node: node.for_work(true), backlog: Mutex::new(Backlog::new(sender)) })
+        Arc::new(Self {
+            node: node.for_work(true),
+            backlog: Mutex::new(Backlog::new(sender)),
+            queued: AtomicU64::new(0),
+            tally: Arc::default(),
+        })
     }
 
     /// `accept` gives the item its ticket.
@@ -40,6 +50,7 @@ impl<S: Sender<Item: Send, Done: Send> + Send + 'static> Batcher<S> {
         let pushed = lock(&self.backlog).push(item, || {
             let (promise, accepted) = accept(self.node.service().drain())?;
             reply = Some(accepted);
+            self.queued.fetch_add(1, Ordering::Relaxed);
             Some(promise)
         });
         match pushed {
@@ -48,9 +59,17 @@ impl<S: Sender<Item: Send, Done: Send> + Send + 'static> Batcher<S> {
                 self.node.background.spawn(job.run());
             }
             Ok(None) => {}
-            Err(error) => return Reply::failed(error),
+            Err(error) => {
+                self.tally.change(|it| it.refuse(error.clone()));
+                return Reply::failed(error);
+            }
         }
         reply.unwrap_or_else(|| Reply::failed(STOPPED.into()))
+    }
+
+    /// The point after all items that were submitted so far.
+    pub(super) fn mark(&self) -> FlushMark {
+        self.tally.read(|it| it.mark(self.queued.load(Ordering::Relaxed)))
     }
 }
 
@@ -66,7 +85,7 @@ impl<S: Sender> Job<S> {
             while !waiters.is_empty() {
                 let Ok(results) =
                     self.batcher.node.run(None, |it| Ok::<_, Infallible>(sender.step(it))).await;
-                complete::<S>(waiters, results);
+                self.batcher.complete(waiters, results);
             }
             self.reload();
         }
@@ -82,16 +101,22 @@ impl<S: Sender> Drop for Job<S> {
     fn drop(&mut self) {
         while let Some((sender, waiters)) = &mut self.loaded {
             if let Next::Done(results) = sender.step(Outcome::Failed(Error::Unknown(Cause::Stopped))) {
-                complete::<S>(waiters, results);
+                self.batcher.complete(waiters, results);
             }
-            waiters.drain(..).for_each(|waiter| waiter.complete(Err(STOPPED.into())));
+            let unsent = waiters.iter().map(|_| Err(STOPPED.into())).collect();
+            self.batcher.complete(waiters, unsent);
             self.reload();
         }
     }
 }
 
-/// All results are set before the first waker runs, since that is code of the application.
-fn complete<S: Sender>(waiters: &mut VecDeque<Waiter<S>>, results: Results<S>) {
-    let wakers: Vec<_> = results.into_iter().filter_map(|result| waiters.pop_front()?.set(result)).collect();
-    wakers.into_iter().for_each(Waker::wake);
+impl<S: Sender> Batcher<S> {
+    /// All results are set before the first waker runs, since that is code of the application.
+    fn complete(&self, waiters: &mut VecDeque<Waiter<S>>, results: Results<S>) {
+        let errors: Vec<_> = results.iter().map(|result| result.as_ref().err().cloned()).collect();
+        let wakers: Vec<_> =
+            results.into_iter().filter_map(|result| waiters.pop_front()?.set(result)).collect();
+        self.tally.change(|it| errors.into_iter().for_each(|error| it.end(error)));
+        wakers.into_iter().for_each(Waker::wake);
+    }
 }

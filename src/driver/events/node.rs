@@ -17,6 +17,9 @@ use crate::raft::Index;
 use crate::replicated::Error;
 use crate::replicated::client::Attempts;
 
+/// The highest level of a release whose [`EventLog`] has only version 0.
+const LAST_LEVEL_OF_VERSION_0: u32 = 2;
+
 /// The handle of an event store. Clones refer to the same node, which stops when the last one is dropped.
 ///
 /// Any node of a cluster accepts any operation. The handle repeats a request for 10 s after a transient error, such as an
@@ -69,7 +72,11 @@ impl EventNode {
     /// # Errors
     /// [`StartError`].
     pub fn start(setup: Setup, directory: impl AsRef<Path>) -> Result<Self, StartError> {
-        fn start(setup: Setup, directory: &Path) -> Result<EventNode, StartError> {
+        fn start(mut setup: Setup, directory: &Path) -> Result<EventNode, StartError> {
+            // Such a limit preserves the return to an earlier release, which a new version would end.
+            if setup.config.max_level <= LAST_LEVEL_OF_VERSION_0 {
+                setup.config.max_version = 0;
+            }
             EventNode::on(setup.start(directory)?)
         }
         start(setup, directory.as_ref())

@@ -1,8 +1,10 @@
 //! Consumer groups: their settings, their consumers and their dead letters.
 
 mod consumer;
+mod lobby;
 
 pub use consumer::Delivery;
+pub(super) use lobby::Lobbies;
 
 use super::{EventNode, EventReply};
 use crate::events::EventQuery;
@@ -15,8 +17,21 @@ use crate::internal::events::answers;
 impl EventNode {
     /// Creates a durable consumer group, which gets each matching message from now on. Call it at each start: an existing group
     /// keeps its backlog, and takes the new settings. Its filter cannot change.
+    ///
+    /// A dead letter frees its key, so later messages overtake it. A [strict group](Self::declare_strict_group) prevents that.
     pub fn declare_group(&self, group: &str, config: GroupConfig) -> EventReply<(), BrokerError> {
         self.change_broker(BrokerCommand::Declare { group: group.into(), config }, answers::done)
+    }
+
+    /// As [`declare_group`](Self::declare_group), but a dead letter blocks its key until you [`redrive`](Self::redrive) or
+    /// [`discard`](Self::discard) it. So no failure reorders a key. Other keys continue.
+    ///
+    /// Either method may redeclare a group of the other. That affects only the dead letters that arise afterwards.
+    ///
+    /// It fails with [`NeedsVersion`](crate::replicated::Cause::NeedsVersion) until all members have reported that they support
+    /// strict groups. In a new cluster, it waits a second or two for that.
+    pub fn declare_strict_group(&self, group: &str, config: GroupConfig) -> EventReply<(), BrokerError> {
+        self.change_broker(BrokerCommand::DeclareStrict { group: group.into(), config }, answers::done)
     }
 
     /// Removes a group with its backlog and its dead letters, if it exists. Its consumers end with an error.

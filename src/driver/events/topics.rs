@@ -17,8 +17,8 @@ impl EventNode {
     /// then each new one. For new messages only, begin at [`BrokerStatus::last`].
     ///
     /// Such a subscriber writes nothing to the log, and protects no message from retention: use a [group](Self::consume) for
-    /// that. It continues after [`Missed`](BrokerError::Missed) and [`NotDecodable`](BrokerError::NotDecodable). Any other error
-    /// ends it. A cursor that a restore has lost continues with the first message after the restore.
+    /// that. It continues after [`Missed`](BrokerError::Missed) and [`NotDecodable`](BrokerError::NotDecodable). After
+    /// [`CursorLost`](BrokerError::CursorLost), it continues with the first message after the restore. Any other error ends it.
     pub fn subscribe_topics<T: Data + Send + 'static>(
         &self,
         filter: &str,

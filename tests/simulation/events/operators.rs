@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 
 use quorate::driver::events::EventNode;
-use quorate::events::broker::GroupConfig;
+use quorate::events::broker::{BrokerError, GroupConfig, MessageId};
 use quorate::events::{EventError, EventPosition, NewEvent};
 use quorate::testing::simulation::{FaultMix, Sim, simulate};
 
@@ -50,6 +50,8 @@ fn workload_with_backup_and_restore() {
         });
         let backup = back_up.await;
         let lost = append(&nodes).await;
+        let retained = nodes.retry(async |node| node.broker_status().await).await.last;
+        let lost_message = nodes.retry(async |node| node.producer().publish("a", &0).await).await;
 
         let restore = sim.with_fault_mix(faults(), async {
             let restored = nodes.restore(&backup, NODES).await;
@@ -65,7 +67,25 @@ fn workload_with_backup_and_restore() {
             let resumed = node.call(async |node| node.subscribe(lost).recv().await).await.unwrap();
             assert!(matches!(resumed, Some(Err(EventError::PositionLost { .. }))), "{resumed:?}");
         }
+        assert_topic_cursors(&restored, retained, lost_message).await;
     });
+}
+
+/// Only the lost cursor gets an error. Both continue with the first new message.
+async fn assert_topic_cursors(nodes: &Cluster, last_in_backup: MessageId, lost: MessageId) {
+    const NEW: u32 = 8;
+    nodes.retry(async |node| node.producer().publish("a", &NEW).await).await;
+    let resume = async |node: &EventNode| {
+        assert_eq!(next(&mut node.subscribe_topics::<u32>("#", last_in_backup)).await.value, NEW);
+        let mut subscription = node.subscribe_topics::<u32>("#", lost);
+        let first = subscription.recv().await.unwrap();
+        let Err(BrokerError::CursorLost { cursor, retained, .. }) = first else { panic!("{first:?}") };
+        assert_eq!((cursor, retained), (lost, last_in_backup));
+        assert_eq!(next(&mut subscription).await.value, NEW);
+    };
+    for node in nodes.all() {
+        node.call(&resume).await.unwrap();
+    }
 }
 
 fn faults() -> FaultMix {

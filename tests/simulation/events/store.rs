@@ -117,7 +117,10 @@ impl Run {
 
     async fn append(&self, node: &SimNode<EventNode>, stream: &'static str, expected: ExpectedVersion) {
         let sim = self.sim;
-        let events = (0..sim.random(1..4)).map(|part| NewEvent::new("Part", part.to_string())).collect();
+        // With the padding, a few appends fill a page that streams share.
+        let padding = vec![0; sim.vary("metadata_bytes", 0, &[700])];
+        let event = |part: u64| NewEvent::new("Part", part.to_string()).metadata(padding.clone());
+        let events = (0..sim.random(1..4)).map(event).collect();
         let began_after = self.history.latest.get();
         let mut append = Append { stream, expected, events, began_after, verdict: Verdict::Unknown };
         append.verdict = self.attempt(node, &append).await;

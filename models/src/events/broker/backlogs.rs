@@ -23,6 +23,7 @@ const COUNT: &str = "the count of a named producer is the number of its stored m
 const GAPLESS: &str = "a named producer that resumes after its count leaves no gap";
 const STALE_ACK: &str = "an acknowledgement that fails as stale has had no effect";
 const SUBSCRIBED: &str = "a subscriber receives each matching message in order, or is told that it missed it";
+const CURSORS: &str = "exactly the cursors that a restore has lost are reported";
 const FENCED: &str = "a replaced producer stores nothing";
 const OWED: &str = "exactly the matching groups hold a message until it is acknowledged";
 const RETAINED: &str = "retention removes nothing that a group needs";
@@ -44,6 +45,8 @@ type Checked = Result<(), &'static str>;
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Backlogs {
     groups: BTreeMap<String, (GroupConfig, Vec<Owed>)>,
+    /// The groups whose dead letters block their keys.
+    strict: BTreeSet<String>,
     /// The id and the topic of each message, and the ids that a restore has lost.
     stored: BTreeMap<u8, (MessageId, String)>,
     lost: BTreeSet<MessageId>,
@@ -68,6 +71,8 @@ struct Owed {
     attempts: u32,
     delivery: Option<Index>,
     is_rejected: bool,
+    /// Whether it blocks its key even as a dead letter.
+    is_strict: bool,
     /// The log time before its next delivery. It runs from the end of the next advance.
     wait: Duration,
     is_waiting: bool,
@@ -79,7 +84,8 @@ pub(super) fn properties(clients: &Clients) -> Vec<Property<Clients>> {
     let is_named = clients.producers().any(|producer| producer.file.is_some());
     let consumes = clients.roles.iter().any(|role| matches!(role, Role::Consumer(_)));
     let subscribes = clients.roles.iter().any(|role| matches!(role, Role::Subscriber(_)));
-    let always = [ONCE, OWED, RETAINED, BOUNDED, MOVING, WOKEN].map(|name| (true, Property::observed(name)));
+    let always =
+        [ONCE, OWED, RETAINED, BOUNDED, MOVING, WOKEN, CURSORS].map(|name| (true, Property::observed(name)));
     let of_consumers = [ATTEMPTS, RECEIPTS, ORDER, PATIENT, CREDIT, TIMELY, RETURNED, CONTINUES]
         .map(|name| (consumes, Property::observed(name)));
     let others = [
@@ -175,7 +181,8 @@ pub(super) fn matches(filter: &str, topic: &str) -> bool {
 }
 
 fn is_blocked(owed: &[Owed], at: usize, dead: &[MessageId]) -> bool {
-    owed[at].key.is_some() && owed[..at].iter().any(|it| it.key == owed[at].key && !dead.contains(&it.id))
+    let blocks = |it: &Owed| it.key == owed[at].key && (it.is_strict || !dead.contains(&it.id));
+    owed[at].key.is_some() && owed[..at].iter().any(blocks)
 }
 
 impl Owed {
@@ -217,9 +224,27 @@ impl Backlogs {
             _ => {}
         }
         self.compare(after)?;
+        self.check_cursors(after)?;
         let (Entry::Command { index, .. } | Entry::Advance { index, .. }) = *entry else { return Ok(()) };
         let published = self.stored.values().filter(|(id, _)| id.index == index);
         wakeups::check(before, index, &Vec::from_iter(published.map(|(_, topic)| topic.as_str())), after)
+    }
+
+    /// A lost cursor that retention has passed is told that it has missed messages.
+    fn check_cursors(&self, log: &EventLog) -> Checked {
+        if self.restored.is_none() {
+            return Ok(());
+        }
+        for &after in self.stored.values().map(|(id, _)| id).chain(&self.lost) {
+            let query = BrokerQuery::Topics { filter: "#".into(), after };
+            let Some(BrokerAnswer::Topics(page)) = ask(log, query) else { return Err(CURSORS) };
+            if self.lost.contains(&after) {
+                ensure(page.lost_after.is_some() || page.evicted > after, CURSORS)?;
+            } else {
+                ensure(page.lost_after.is_none(), CURSORS)?;
+            }
+        }
+        Ok(())
     }
 
     fn explains(&self, subscriber: &Subscriber) -> bool {
@@ -250,6 +275,16 @@ impl Backlogs {
             (Command::Declare { group, config }, Response::Done) => {
                 self.groups.entry(group.clone()).or_insert((config.clone(), Vec::new()));
             }
+            (Command::DeclareStrict { group, config }, Response::Done) => {
+                self.groups.entry(group.clone()).or_insert((config.clone(), Vec::new()));
+                self.strict.insert(group.clone());
+            }
+            (Command::Discard { group, ids }, Response::Settled(_)) => {
+                let dead = dead(before, group);
+                if let Some((_, owed)) = self.groups.get_mut(group) {
+                    owed.retain(|it| !(ids.contains(&it.id) && dead.contains(&it.id)));
+                }
+            }
             (Command::DeleteGroup { group }, Response::Done) => _ = self.groups.remove(group),
             (Command::Fetch { group, credit }, Response::Delivered(receipts)) => {
                 ensure(receipts.len() <= *credit as usize, BOUNDED)?;
@@ -268,8 +303,10 @@ impl Backlogs {
                     return Ok(());
                 };
                 for id in ids.iter().filter(|id| dead.contains(id)) {
-                    let key = owed.remove(owed.iter().position(|it| it.id == *id).ok_or(OWED)?).key;
-                    owed.push(Owed { id: *id, key, ..Owed::default() });
+                    let at = owed.iter().position(|it| it.id == *id).ok_or(OWED)?;
+                    let Owed { key, is_strict, .. } = owed.remove(at);
+                    let place = if is_strict { at } else { owed.len() };
+                    owed.insert(place, Owed { id: *id, key, is_strict, ..Owed::default() });
                 }
             }
             _ => {}
@@ -285,10 +322,11 @@ impl Backlogs {
             ensure(self.stored.insert(number, (id, message.topic.clone())).is_none(), ONCE)?;
             ensure(self.last.insert(producer, number) < Some(number), ONCE)?;
             self.counted.extend(self.named.values().any(|it| *it == producer).then_some(number));
-            for (_, owed) in
-                self.groups.values_mut().filter(|(config, _)| matches(&config.filter, &message.topic))
+            for (group, (_, owed)) in
+                self.groups.iter_mut().filter(|(_, (config, _))| matches(&config.filter, &message.topic))
             {
-                owed.push(Owed { id, key: message.key.as_deref().map(String::from), ..Owed::default() });
+                let key = message.key.as_deref().map(String::from);
+                owed.push(Owed { id, key, is_strict: self.strict.contains(group), ..Owed::default() });
             }
         }
         Ok(())

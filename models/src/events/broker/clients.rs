@@ -101,6 +101,11 @@ impl Clients {
         self
     }
 
+    pub(super) fn strict_group(mut self, name: &str, config: GroupConfig) -> Self {
+        self.prepared.push(Command::DeclareStrict { group: name.into(), config });
+        self
+    }
+
     /// Publishes a message to the topic `a` for each key, before the clients begin.
     pub(super) fn backlog<const N: usize>(mut self, keys: [Option<&str>; N]) -> Self {
         self.prepared.push(Command::OpenProducer { name: None });

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use quorate::events::EventResponse;
 use quorate::events::broker::{BrokerError, BrokerResponse, Receipt, Verdict};
-use quorate::internal::events::{Backlog, Fetching, Outcome, Prefetch, Readiness, Sender, Settler, Turn};
+use quorate::internal::events::{
+    Backlog, Call, Fetching, Outcome, Prefetch, Readiness, Sender, Settler, Turn,
+};
 use quorate::time::Time;
 use quorate_check::state_machine::Client;
 
@@ -212,9 +214,11 @@ impl Consumer {
             (Lane::Side, _) => self.settle(outcome, cx),
             (_, Phase::Idle) => {}
             (_, Phase::Waiting(readiness)) => {
+                let outcome = if matches!(outcome, Outcome::Woken(_)) { Outcome::Begin } else { outcome };
                 match process.caller.drive(outcome, lane, cx, |it| readiness.step(it)) {
                     None => {}
-                    Some(Ok(())) => self.fetch(cx),
+                    Some(Ok(0)) => process.caller.start(Call::Wait, lane, cx),
+                    Some(Ok(_)) => self.fetch(cx),
                     Some(Err(_)) => cx.ensure(false, CONTINUES),
                 }
             }

@@ -77,6 +77,9 @@ impl Subject {
                     at = at.wrapping_sub(part.len());
                 });
             }
+            3 if group == "h" => {
+                self.apply(Command::DeclareStrict { group, config: config(&name(u, &["a", "+", "#"])?, 3) });
+            }
             3 => self.apply(declare(&group, config(&name(u, &["a", "+", "#"])?, 3))),
             4 => self.apply(Command::DeleteGroup { group }),
             5 => self.apply(Command::Redrive { group, ids }),

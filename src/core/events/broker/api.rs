@@ -93,6 +93,14 @@ pub struct Received<T> {
     pub value: T,
 }
 
+impl<T> Received<T> {
+    /// Separates the value from its id, topic and key.
+    pub fn into_parts(self) -> (T, Received<()>) {
+        let Self { id, topic, key, value } = self;
+        (value, Received { id, topic, key, value: () })
+    }
+}
+
 /// Names one delivery of a message. It is valid until the next delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
@@ -177,7 +185,8 @@ pub enum BrokerCommand {
         /// The deliveries.
         verdicts: Vec<(Receipt, Verdict)>,
     },
-    /// Gives dead letters all their attempts again. Each waits behind the backlog of its key.
+    /// Gives dead letters all their attempts again. One that blocks its key remains the first. Any other waits behind the backlog
+    /// of its key.
     Redrive {
         /// Their group.
         group: String,
@@ -190,6 +199,14 @@ pub enum BrokerCommand {
         group: String,
         /// The dead letters.
         ids: Vec<MessageId>,
+    },
+    /// As [`Declare`](Self::Declare), but each further dead letter blocks its key until it is redriven or discarded. It needs
+    /// version 1 of the [`EventLog`](crate::events::EventLog).
+    DeclareStrict {
+        /// Its name.
+        group: String,
+        /// Its settings. The filter cannot change.
+        config: GroupConfig,
     },
 }
 
@@ -208,7 +225,9 @@ impl BrokerCommand {
             Self::OpenProducer { name } => name.iter().try_for_each(|name| check_name(name)),
             Self::DeleteProducer { name } | Self::DeleteGroup { group: name } => check_name(name),
             Self::Publish { messages, .. } => batch("number of messages", messages.len() as u64, 1),
-            Self::Declare { group, config } => check_name(group).and(config.validate()),
+            Self::Declare { group, config } | Self::DeclareStrict { group, config } => {
+                check_name(group).and(config.validate())
+            }
             Self::Fetch { group, credit } => check_name(group).and(batch("credit", (*credit).into(), 1)),
             Self::Settle { group, verdicts } => {
                 check_name(group).and(batch("number of verdicts", verdicts.len() as u64, 0))
@@ -367,4 +386,7 @@ pub struct TopicPage {
     pub cursor: MessageId,
     /// The highest id that retention has removed.
     pub evicted: MessageId,
+    /// If a restore has lost the cursor of the query: the last message of the backup. Only an
+    /// [`EventLog`](crate::events::EventLog) knows its restores, and sets it.
+    pub lost_after: Option<MessageId>,
 }

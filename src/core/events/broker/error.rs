@@ -102,6 +102,14 @@ pub enum BrokerError {
     },
     /// The request got no result from the cluster.
     Request(replicated::Error),
+    /// The cursor names a message that a restore has lost. The subscriber has seen messages that no longer exist.
+    #[non_exhaustive]
+    CursorLost {
+        /// The cursor.
+        cursor: MessageId,
+        /// The last message of the backup.
+        retained: MessageId,
+    },
 }
 
 pub(super) fn in_range(field: &str, value: u64, min: u64, max: u64) -> Result<(), BrokerError> {
@@ -162,6 +170,12 @@ impl fmt::Display for BrokerError {
             Self::NotDecodable { id, problem } => write!(f, "message {id} has another type: {problem}"),
             Self::CursorAhead { cursor, last } => {
                 write!(f, "message {cursor} is beyond the last one, {last}: use a cursor of this store")
+            }
+            Self::CursorLost { cursor, retained } => {
+                write!(
+                    f,
+                    "a restore has lost message {cursor}: revise what you derived from those after {retained}"
+                )
             }
             Self::Request(error @ replicated::Error::NotApplied(replicated::Cause::DiskFull(_))) => {
                 write!(f, "{error}; to delete messages, consume them and lower BrokerLimits::retain_bytes")

@@ -3,7 +3,7 @@
 //! ```text
 //! Blocked -> Ready -> InFlight -> acknowledged
 //!              ^       |    |
-//!              +- Backoff   Dead -> redriven or discarded
+//!              +- Backoff   Dead or Blocking -> redriven or discarded
 //! ```
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -33,6 +33,17 @@ enum Phase {
     InFlight(Due),
     Backoff(Due),
     Dead,
+    /// A dead letter that remains the first message of its key.
+    Blocking,
+}
+
+/// What a new dead letter does to its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum KeyOrder {
+    /// The next message proceeds.
+    Lenient,
+    /// The next message stays blocked.
+    Strict,
 }
 
 /// The state of one message in one group.
@@ -53,9 +64,10 @@ pub(super) struct Group {
     pub(super) id: GroupId,
     pub(super) name: Arc<str>,
     pub(super) config: GroupConfig,
+    pub(super) order: KeyOrder,
     backlog: BTreeMap<MessageId, (Progress, Arc<TopicMessage>)>,
     pub(super) backlog_bytes: u64,
-    /// The messages of each key, without dead letters. All but the first are blocked, so only the first ever leaves.
+    /// The messages of each key, without those in [`Phase::Dead`]. All but the first are blocked, so only the first ever leaves.
     keys: BTreeMap<Arc<str>, VecDeque<MessageId>>,
     ready: BTreeSet<MessageId>,
     dead: BTreeSet<MessageId>,
@@ -68,7 +80,19 @@ impl Group {
     pub(super) fn new(id: GroupId, name: &str, config: GroupConfig) -> Self {
         let (backlog, keys, ready, dead, suspects) = Default::default();
         let name = name.into();
-        Self { id, name, config, backlog, backlog_bytes: 0, keys, ready, dead, suspects, in_flight: 0 }
+        Self {
+            id,
+            name,
+            config,
+            order: KeyOrder::Lenient,
+            backlog,
+            backlog_bytes: 0,
+            keys,
+            ready,
+            dead,
+            suspects,
+            in_flight: 0,
+        }
     }
 
     pub(super) fn admit(&self, bytes: u64) -> Result<(), BrokerError> {
@@ -164,7 +188,7 @@ impl Group {
             }
             Phase::Backoff(Due::After(ms)) => self.set_phase(id, Phase::Backoff(timers.start(ms)), timers),
             Phase::Backoff(Due::At(_)) => self.set_phase(id, Phase::Ready, timers),
-            Phase::Blocked | Phase::Ready | Phase::Dead => {}
+            Phase::Blocked | Phase::Ready | Phase::Dead | Phase::Blocking => {}
         }
     }
 
@@ -178,7 +202,10 @@ impl Group {
 
     /// The message stays in the backlog, so this needs no room.
     fn dead_letter(&mut self, id: MessageId, timers: &mut Timers) {
-        if let Some((progress, message)) = self.dequeue(id, timers) {
+        if self.order == KeyOrder::Strict {
+            self.suspects.remove(&id);
+            self.set_phase(id, Phase::Blocking, timers);
+        } else if let Some((progress, message)) = self.dequeue(id, timers) {
             self.enqueue(id, Progress { phase: Phase::Dead, ..progress }, message, timers);
         }
     }
@@ -195,6 +222,14 @@ impl Group {
     }
 
     pub(super) fn redrive(&mut self, id: MessageId, timers: &mut Timers) -> bool {
+        if let Some((progress, _)) = self.backlog.get_mut(&id)
+            && progress.phase == Phase::Blocking
+        {
+            // It keeps its place in the queue of its key.
+            *progress = Progress { phase: Phase::Blocking, ..Progress::NEW };
+            self.set_phase(id, Phase::Ready, timers);
+            return true;
+        }
         let letter = if self.is_dead(id) { self.dequeue(id, timers) } else { None };
         letter.map(|(_, message)| self.enqueue(id, Progress::NEW, message, timers)).is_some()
     }
@@ -264,7 +299,7 @@ impl Group {
                 }
                 toggle(&mut self.ready, id, is_added);
             }
-            Phase::Dead => toggle(&mut self.dead, id, is_added),
+            Phase::Dead | Phase::Blocking => toggle(&mut self.dead, id, is_added),
             Phase::Backoff(due) => timers.set(due, self.id, id, is_added),
             Phase::InFlight(due) => {
                 self.in_flight = if is_added { self.in_flight + 1 } else { self.in_flight - 1 };

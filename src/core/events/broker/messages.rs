@@ -95,7 +95,8 @@ impl Messages {
     pub(super) fn page(&self, filter: &str, after: MessageId) -> TopicPage {
         let mut filters = Filters::default();
         filters.insert(filter, ());
-        let mut page = TopicPage { messages: Vec::new(), cursor: after, evicted: self.evicted };
+        let mut page =
+            TopicPage { messages: Vec::new(), cursor: after, evicted: self.evicted, lost_after: None };
         for (id, Stored { message, .. }) in
             self.stored.range((Excluded(after), Unbounded)).take(Broker::MAX_BATCH)
         {
@@ -114,6 +115,12 @@ impl Messages {
         }
         let recent = self.stored.iter().rev().take_while(|(id, _)| id.index > since);
         Changes::list(recent.map(|(id, stored)| (*id, Arc::clone(&stored.message))))
+    }
+
+    /// The highest id up to `end` that was ever stored. `None` if a later one is evicted, which hides it.
+    pub(super) fn last_up_to(&self, end: MessageId) -> Option<MessageId> {
+        let stored = self.stored.range(..=end).next_back().map_or(MessageId::START, |(id, _)| *id);
+        (self.evicted <= end).then(|| stored.max(self.evicted))
     }
 
     pub(super) fn status(&self, limits: BrokerLimits) -> BrokerStatus {

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::group::{Group, GroupId, Progress};
+use super::group::{Group, GroupId, KeyOrder, Progress};
 use super::producers::Producer;
 use super::{Broker, BrokerLimits, GroupConfig, MessageId, ProducerId, TopicMessage};
 
@@ -25,6 +25,7 @@ enum Part {
     Group { id: GroupId, name: String, config: Box<GroupConfig>, is_deleted: bool },
     Backlog { group: GroupId, entries: Vec<(MessageId, Progress)> },
     Suspect { group: GroupId, id: MessageId },
+    Strict { group: GroupId },
 }
 
 impl Broker {
@@ -50,6 +51,7 @@ impl Broker {
             let name = String::from(&*group.name);
             let config = Box::new(group.config.clone());
             parts.push(Part::Group { id, name, config, is_deleted: self.deleted.contains(&id) });
+            parts.extend((group.order == KeyOrder::Strict).then_some(Part::Strict { group: id }));
             let mut entries = group.entries().peekable();
             while entries.peek().is_some() {
                 parts.push(Part::Backlog {
@@ -77,6 +79,9 @@ impl Broker {
             Part::Group { id, name, config, is_deleted: true } => {
                 self.groups.insert(id, Group::new(id, &name, *config));
                 self.deleted.insert(id);
+            }
+            Part::Strict { group } => {
+                self.groups.get_mut(&group).into_iter().for_each(|it| it.order = KeyOrder::Strict);
             }
             Part::Suspect { group, id } => {
                 self.groups.get_mut(&group).into_iter().for_each(|it| it.suspect(id));

@@ -138,13 +138,13 @@ impl WriteError for BrokerError {
 
 /// Whether `command` may be repeated after an unknown outcome.
 pub fn attempts_of(command: &EventCommand) -> Attempts {
-    use BrokerCommand::{Declare, OpenProducer, Publish, Settle};
+    use BrokerCommand::{Declare, DeclareStrict, OpenProducer, Publish, Settle};
     match command {
         // Ids, sequences and receipts expose a repeat. A second producer or declaration only replaces the first.
         EventCommand::Append(_)
-        | EventCommand::Broker(Declare { .. } | OpenProducer { .. } | Publish { .. } | Settle { .. }) => {
-            Attempts::idempotent()
-        }
+        | EventCommand::Broker(
+            Declare { .. } | DeclareStrict { .. } | OpenProducer { .. } | Publish { .. } | Settle { .. },
+        ) => Attempts::idempotent(),
         _ => Attempts::at_most_once(),
     }
 }

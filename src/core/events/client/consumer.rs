@@ -43,7 +43,7 @@ pub struct Prefetch {
 pub enum Turn {
     /// Hand out this delivery, and call [`Prefetch::finish`] after its verdict.
     Deliver(Receipt, Arc<TopicMessage>),
-    /// Await [`Readiness`], and then [fetch](Prefetch::fetch).
+    /// Wait in the [`Line`](super::Line), and then [fetch](Prefetch::fetch).
     Fetch,
     /// The consumer has ended.
     End(BrokerError),
@@ -81,15 +81,15 @@ impl Prefetch {
         (!self.is_fetching && self.handed_out < self.credit).then_some(Turn::Fetch)
     }
 
+    /// The number of messages that a fetch would ask for.
+    pub const fn free_credit(&self) -> u32 {
+        self.credit - self.handed_out
+    }
+
     /// Begins a fetch. Run it to its end even if the application leaves, and pass its result to [`hold`](Self::hold).
     pub fn fetch(&mut self, group: &str, now: Time) -> Fetching {
         self.is_fetching = true;
-        Fetching {
-            group: group.into(),
-            credit: self.credit - self.handed_out,
-            began: now,
-            receipts: Vec::new(),
-        }
+        Fetching { group: group.into(), credit: self.free_credit(), began: now, receipts: Vec::new() }
     }
 
     /// Takes the messages of a fetch. Returns the time at which to call [`release_due`](Self::release_due), if it holds any.
@@ -145,7 +145,7 @@ impl Prefetch {
     }
 }
 
-/// Waits until a group has a message that is ready. So an idle consumer writes nothing to the log.
+/// Counts the ready messages of a group, through elections and partitions. So an idle consumer writes nothing to the log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Readiness {
     group: String,
@@ -153,28 +153,24 @@ pub struct Readiness {
 }
 
 impl Readiness {
-    /// The wait for `group`.
+    /// The count for `group`.
     pub fn new(group: &str) -> Self {
         Self { group: group.into(), is_local: false }
     }
 
     /// See the [module](super).
-    pub fn step(&mut self, outcome: Outcome) -> Stepped<(), BrokerError> {
+    pub fn step(&mut self, outcome: Outcome) -> Stepped<u64, BrokerError> {
         let query = || EventQuery::Broker(BrokerQuery::Group(self.group.clone()));
-        let is_local = core::mem::replace(&mut self.is_local, matches!(outcome, Outcome::Watching(_)));
-        Ok(Next::Call(match outcome {
-            // The watch precedes the read, so no entry falls between the read and the wait.
-            Outcome::Begin | Outcome::Woken(_) => Call::Watch,
-            Outcome::Watching(_) => Call::ReadLocal(query()),
-            _ if outcome.may_pass() => Call::Watch,
-            _ => match answers::group_status(outcome) {
-                Ok(status) if status.ready == 0 => Call::Wait,
-                Ok(_) => return Ok(Next::Done(())),
-                // This node may lag behind the one that has declared the group.
-                Err(BrokerError::NoSuchGroup { .. }) if is_local => Call::Read(query()),
-                Err(error) => return Err(error),
-            },
-        }))
+        let begins = matches!(outcome, Outcome::Begin) || outcome.may_pass();
+        let is_local = core::mem::replace(&mut self.is_local, begins);
+        if begins {
+            return Ok(Next::Call(Call::ReadLocal(query())));
+        }
+        match answers::group_status(outcome) {
+            // This node may lag behind the one that has declared the group.
+            Err(BrokerError::NoSuchGroup { .. }) if is_local => Ok(Next::Call(Call::Read(query()))),
+            status => Ok(Next::Done(status?.ready)),
+        }
     }
 }
 

@@ -15,7 +15,8 @@ use crate::wire::Encoding;
 
 type Found = Stepped<(MessageId, Arc<TopicMessage>), BrokerError>;
 
-/// A subscription to topics. Each result is one message. It continues after [`BrokerError::Missed`].
+/// A subscription to topics. Each result is one message. It continues after [`BrokerError::Missed`] and
+/// [`BrokerError::CursorLost`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct TopicCursor {
     filter: String,
@@ -25,13 +26,15 @@ pub struct TopicCursor {
     page: VecDeque<(MessageId, Arc<TopicMessage>)>,
     /// The last message of the cluster, while a cursor beyond this node's log is checked.
     last: Option<MessageId>,
+    /// Whether a page has arrived. Only the cursor of the first one can be older than a restore.
+    has_begun: bool,
 }
 
 impl TopicCursor {
     /// Follows the messages after `after` that match `filter`.
     pub fn new(filter: &str, after: MessageId) -> Self {
         let reported = (after != MessageId::START).then_some(after);
-        Self { filter: filter.into(), after, reported, page: VecDeque::new(), last: None }
+        Self { filter: filter.into(), after, reported, page: VecDeque::new(), last: None, has_begun: false }
     }
 
     /// The changes that must end its waits.
@@ -80,6 +83,10 @@ impl TopicCursor {
         let before = core::mem::replace(&mut self.after, page.cursor);
         self.page = page.messages.into();
         let reported = self.reported.replace(page.evicted);
+        let is_first = !core::mem::replace(&mut self.has_begun, true);
+        if is_first && let Some(retained) = page.lost_after {
+            return Err(BrokerError::CursorLost { cursor: before, retained });
+        }
         if reported.is_some_and(|reported| page.evicted > reported.max(before)) {
             return Err(BrokerError::Missed { up_to: page.evicted });
         }
@@ -89,7 +96,10 @@ impl TopicCursor {
 
 /// Whether a subscriber or a consumer continues after `error`.
 pub const fn concerns_only_messages(error: &BrokerError) -> bool {
-    matches!(error, BrokerError::Missed { .. } | BrokerError::NotDecodable { .. })
+    matches!(
+        error,
+        BrokerError::Missed { .. } | BrokerError::CursorLost { .. } | BrokerError::NotDecodable { .. }
+    )
 }
 
 /// The message with `value` as its content.

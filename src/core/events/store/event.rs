@@ -204,7 +204,8 @@ pub struct EventLimits {
     /// The ids of at least this many recent events are retained, to recognise retries. Each takes about 130 bytes of memory.
     /// The default is 100,000.
     pub id_window: u32,
-    /// A page of history goes to the disk once it has this size. A read loads whole pages. The default is 32 KiB.
+    /// A page of history goes to the disk once it has this size. A read loads whole pages, so a page that several streams share
+    /// ends at an eighth of it, or at 4 KiB if that is more. The default is 32 KiB.
     pub page_bytes: u32,
     /// The index in memory has an entry for every so many events of a stream. A read of the stream loads up to this many pages
     /// for its first event. The default is 128.

@@ -13,6 +13,8 @@ use serde_bytes::Bytes;
 use super::{EventId, EventPosition, NewEvent, StoredEvent, StreamVersion};
 
 const FORMAT: u8 = 1;
+/// The most bytes of a [`Batch`] besides its stream and its events.
+pub(super) const MAX_HEADER_BYTES: usize = 40;
 
 /// One append in a page.
 #[derive(Serialize, Deserialize)]

@@ -14,14 +14,15 @@ use super::{EventError, EventPosition, StoredEvent};
 pub struct Scan {
     range: Range,
     page: Option<u64>,
-    /// In reverse order, since the pages of a stream are found from its newest to its oldest.
+    /// Those of a stream are in reverse order, since its pages are found from its newest to its oldest.
     events: Vec<StoredEvent>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Range {
-    /// The rest of one page.
-    All { after: EventPosition },
+    /// The rest of one page. Further ones of the `archived` pages follow up to `wanted_bytes`, or small pages would cost a view many
+    /// small transactions.
+    All { after: EventPosition, wanted_bytes: usize, archived: u64 },
     /// The versions that are still missing.
     Stream { stream: String, after: u64, upto: u64 },
 }
@@ -46,25 +47,39 @@ impl Scan {
         let Some(page) = self.page else { return Ok(()) };
         let mut found = Vec::new();
         let next = match &mut self.range {
-            Range::All { after } => read_all(bytes, *after, &mut found).map(|()| None),
+            Range::All { after, wanted_bytes, archived } => read_all(bytes, *after, &mut found).map(|last| {
+                *after = last;
+                *wanted_bytes = wanted_bytes.saturating_sub(bytes.len());
+                page.checked_add(1).filter(|next| *wanted_bytes > 0 && next < archived)
+            }),
             Range::Stream { stream, after, upto } => {
                 read_stream(page, bytes, stream, *after, upto, &mut found)
             }
         };
         self.page = next.ok_or(EventError::DamagedPage { page })?;
-        self.events.extend(found.into_iter().rev());
+        if self.is_backwards() {
+            found.reverse();
+        }
+        self.events.extend(found);
         Ok(())
     }
 
     /// The events, in order. There are none while a page is missing.
     #[must_use]
     pub fn into_events(mut self) -> Vec<StoredEvent> {
-        self.events.reverse();
+        if self.is_backwards() {
+            self.events.reverse();
+        }
         if self.page.is_some() { Vec::new() } else { self.events }
+    }
+
+    const fn is_backwards(&self) -> bool {
+        matches!(self.range, Range::Stream { .. })
     }
 }
 
-fn read_all(bytes: &[u8], after: EventPosition, found: &mut Vec<StoredEvent>) -> Option<()> {
+/// Returns the last position of the page.
+fn read_all(bytes: &[u8], after: EventPosition, found: &mut Vec<StoredEvent>) -> Option<EventPosition> {
     for batch in batches(bytes) {
         let batch = batch?;
         let skip = after.0.saturating_sub(batch.position);
@@ -72,7 +87,7 @@ fn read_all(bytes: &[u8], after: EventPosition, found: &mut Vec<StoredEvent>) ->
             batch.read(skip, found)?;
         }
     }
-    (!found.is_empty()).then_some(())
+    found.last().map(|event| event.position)
 }
 
 /// Lowers `upto` by the events of this page. Returns the page with the earlier ones, or `None` inside if all are found.

@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use super::super::batcher::Batcher;
 use super::super::topics::step;
-use super::super::wakeups::Watch;
 use super::super::{EventNode, EventReply, Received, Subscription};
+use super::lobby::{Lobby, Place};
 use crate::driver::monitor::Monitor;
 use crate::driver::reply::Reply;
 use crate::driver::runtime::{OnDrop, either};
 use crate::events::broker::{BrokerError, Receipt, Verdict};
-use crate::internal::events::{Interest, Prefetch, Readiness, STOPPED, Settler, Turn, WriteError, decode};
+use crate::internal::events::{Prefetch, STOPPED, Settler, Turn, WriteError, decode};
 use crate::replicated::Data;
 
 /// Consumers.
@@ -58,7 +58,7 @@ impl EventNode {
             emptied: Monitor::default(),
             verdicts: Batcher::new(self, Settler::new(group)),
         });
-        let consumer = Consumer { watch: Watch::new(self, Interest::Group(group.into())), shared };
+        let consumer = Consumer { lobby: Lobby::of(self, group), shared };
         // One message in each step, so that only those which the application has received count as attempts.
         Subscription::unfold(consumer, |consumer| async move { step(consumer.next().await, consumer) })
     }
@@ -80,6 +80,12 @@ impl<T> Delivery<T> {
     #[must_use]
     pub const fn attempt(&self) -> u32 {
         self.claim.receipt.attempt
+    }
+
+    /// Moves the value out, for a handler that consumes it. The remaining delivery still needs its verdict.
+    pub fn into_parts(self) -> (T, Delivery<()>) {
+        let (value, message) = self.message.into_parts();
+        (value, Delivery { message, claim: self.claim })
     }
 
     /// Acknowledges the message. This succeeds even after the timeout, until the group delivers the message again.
@@ -169,7 +175,7 @@ impl Shared {
     }
 
     /// Fetches in the background. The application may stop polling, and the messages must still be released in time.
-    fn fetch(self: &Arc<Self>) -> Result<(), BrokerError> {
+    fn fetch(self: &Arc<Self>, place: Place) -> Result<(), BrokerError> {
         let background = &self.verdicts.node.background;
         let ticket = self.verdicts.node.service().drain().accept().ok_or(STOPPED)?;
         let mut fetching = self.change(|it| it.fetch(&self.group, background.executor.now()));
@@ -190,6 +196,7 @@ impl Shared {
             let node = &shared.verdicts.node;
             let executor = &node.background.executor;
             let Ok(fetched) = node.run(None, |outcome| Ok::<_, Infallible>(fetching.step(outcome))).await;
+            drop(place);
             let Some(release_at) = shared.change(|it| it.hold(fetched, executor.now())) else { return };
             let emptied = shared.emptied.until(|it| (*it != round).then_some(()));
             let stopping = node.background.is_stopping.until(|it| it.then_some(()));
@@ -200,17 +207,16 @@ impl Shared {
 }
 
 struct Consumer {
-    watch: Watch,
+    lobby: Arc<Lobby>,
     shared: Arc<Shared>,
 }
 
 impl Consumer {
     async fn next<T: Data>(&self) -> Result<Delivery<T>, BrokerError> {
-        let Self { watch, shared } = self;
+        let Self { lobby, shared } = self;
+        let executor = &shared.verdicts.node.background.executor;
         loop {
-            let turn = |it: &mut Prefetch| {
-                Some((it.turn(watch.node.background.executor.now())?, it.take_verdicts()))
-            };
+            let turn = |it: &mut Prefetch| Some((it.turn(executor.now())?, it.take_verdicts()));
             let (turn, due) = shared.prefetch.until(turn).await;
             due.into_iter().for_each(|(receipt, verdict)| drop(shared.send(receipt, verdict)));
             match turn {
@@ -221,9 +227,8 @@ impl Consumer {
                 Turn::End(error) => return Err(error),
                 Turn::Fetch => shared.emptied.change(|it| *it += 1),
             }
-            let mut readiness = Readiness::new(&shared.group);
-            watch.node.run(Some(watch), |outcome| readiness.step(outcome)).await?;
-            shared.fetch()?;
+            let place = lobby.wait(shared.prefetch.read(Prefetch::free_credit)).await?;
+            shared.fetch(place)?;
         }
     }
 }

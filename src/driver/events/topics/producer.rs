@@ -1,13 +1,14 @@
 //! The handle of a producer.
 
 use core::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use super::super::batcher::Batcher;
 use super::super::{EventNode, EventReply};
+use crate::driver::lock;
 use crate::driver::reply::Reply;
 use crate::events::broker::{BrokerCommand, BrokerError, MessageId, TopicMessage};
-use crate::internal::events::{Call, Publisher, answers, encode};
+use crate::internal::events::{Call, FlushMark, Publisher, Tally, answers, encode};
 use crate::replicated::Data;
 
 /// Publishes messages in the order of the calls, each at most once, even across a failover. Clones are the same producer.
@@ -15,8 +16,11 @@ use crate::replicated::Data;
 /// Publishes that are pending together share an entry of the log, so wait for many replies at once. Up to 64 MiB may wait for
 /// the batch in flight; more fail with [`Full`](crate::replicated::Cause::Full). A publish proceeds even if its reply is dropped, and
 /// [`close`](EventNode::close) waits for it.
-#[derive(Clone)]
-pub struct Producer(Arc<Batcher<Publisher>>);
+pub struct Producer {
+    batcher: Arc<Batcher<Publisher>>,
+    /// The end of the last flush of this handle.
+    flushed: Arc<Mutex<FlushMark>>,
+}
 
 /// Producers.
 impl EventNode {
@@ -26,7 +30,7 @@ impl EventNode {
     /// it twice. [`resume_producer`](Self::resume_producer) avoids that.
     #[must_use]
     pub fn producer(&self) -> Producer {
-        Producer(Batcher::new(self, Publisher::new(None)))
+        Producer::on(Batcher::new(self, Publisher::new(None)))
     }
 
     /// Opens the producer `name`, and returns it with the number of messages that this name has stored. Continue after that
@@ -38,7 +42,7 @@ impl EventNode {
         let open = Call::broker(BrokerCommand::OpenProducer { name: Some(name.into()) });
         EventReply::started(async move {
             let (id, stored) = answers::opened(node.perform(open?, None).await)?;
-            Ok((Producer(Batcher::new(&node, Publisher::new(Some(id)))), stored))
+            Ok((Producer::on(Batcher::new(&node, Publisher::new(Some(id)))), stored))
         })
     }
 
@@ -65,8 +69,38 @@ impl Producer {
         self.submit(encode(topic, Some(key), value))
     }
 
+    /// Waits for all earlier publishes of this producer and its clones, even those whose replies were dropped.
+    ///
+    /// `Ok` means that each one since the previous flush of this handle is stored. Otherwise it returns the latest error. Each clone
+    /// learns of a failure by itself, so give each task that flushes its own clone.
+    pub fn flush(&self) -> EventReply<(), BrokerError> {
+        let start = *lock(&self.flushed);
+        let end = self.batcher.mark();
+        let tally = Arc::clone(&self.batcher.tally);
+        let flushed = Arc::clone(&self.flushed);
+        EventReply::started(async move {
+            let result = tally.until(|it| it.flush(start, end)).await;
+            let mut flushed = lock(&flushed);
+            *flushed = end.max(*flushed);
+            result
+        })
+    }
+
+    fn on(batcher: Arc<Batcher<Publisher>>) -> Self {
+        let flushed = Arc::new(Mutex::new(batcher.tally.read(Tally::reported)));
+        Self { batcher, flushed }
+    }
+
     fn submit(&self, message: Result<TopicMessage, BrokerError>) -> EventReply<MessageId, BrokerError> {
-        EventReply::started(self.0.submit(message, |drain| Some(Reply::reported(drain.accept()?, |_| true))))
+        EventReply::started(
+            self.batcher.submit(message, |drain| Some(Reply::reported(drain.accept()?, |_| true))),
+        )
+    }
+}
+
+impl Clone for Producer {
+    fn clone(&self) -> Self {
+        Self::on(Arc::clone(&self.batcher))
     }
 }
 

@@ -1,0 +1,51 @@
+//! A flush speaks for the publishes whose replies were dropped.
+
+use quorate::events::broker::{BrokerError, GroupConfig};
+
+use super::fixture::on_one_node;
+
+#[test]
+fn a_flush_waits_for_earlier_publishes() {
+    on_one_node(async |_, node| {
+        node.declare_group("all", GroupConfig::new("#")).await.unwrap();
+        let producer = node.producer();
+        producer.flush().await.unwrap();
+        // These need two batches.
+        (0..1100).for_each(|number| drop(producer.publish("a", &number)));
+        producer.flush().await.unwrap();
+        assert_eq!(node.group_status("all").await.unwrap().backlog, 1100);
+    });
+}
+
+#[test]
+fn each_clone_learns_once_of_a_failed_publish() {
+    on_one_node(async |_, node| {
+        let mut config = GroupConfig::new("full");
+        config.max_backlog_bytes = 0;
+        node.declare_group("full", config).await.unwrap();
+        // The broker refuses the first topic, and the producer itself the second.
+        for topic in ["full", "#"] {
+            let producer = node.producer();
+            let refused = producer.publish(topic, &1);
+            drop(producer.publish("a", &2));
+            let clone = producer.clone();
+            let flushes = [producer.flush().await, clone.flush().await];
+            let error = refused.await.unwrap_err();
+            assert_eq!(flushes, [Err(error.clone()), Err(error)]);
+
+            drop(producer.publish("a", &3));
+            assert_eq!([producer.clone().flush().await, producer.flush().await], [Ok(()), Ok(())]);
+        }
+    });
+}
+
+#[test]
+fn a_flush_ends_with_its_node() {
+    on_one_node(async |_, node| {
+        let producer = node.producer();
+        drop(producer.publish("a", &1));
+        let flush = producer.flush();
+        node.service().shutdown_now();
+        assert!(matches!(flush.await, Err(BrokerError::Request(_))));
+    });
+}
