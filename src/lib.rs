@@ -253,7 +253,7 @@ mod manual {
     #[doc = include_str!("../docs/service.md")]
     mod service {}
 
-    #[cfg(all(feature = "commit", feature = "driver"))]
+    #[cfg(all(feature = "commit", feature = "raft", feature = "driver"))]
     #[doc = include_str!("../docs/transactions.md")]
     mod transactions {}
 

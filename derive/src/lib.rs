@@ -38,6 +38,7 @@ pub fn derive_permute(input: proc_macro::TokenStream) -> proc_macro::TokenStream
 /// Defines a module for each page in the folder `docs` of the calling package. Only for the documentation of `quorate`.
 #[cfg(feature = "manual")]
 #[doc(hidden)]
+#[allow(clippy::disallowed_methods, reason = "cargo names the package in the environment")]
 #[proc_macro]
 pub fn manual(_input: proc_macro::TokenStream) -> proc_macro::TokenStream {
     let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default();

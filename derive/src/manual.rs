@@ -2,6 +2,7 @@
 //!
 //! The pages link to each other by file name, so that they can be read in the repository. rustdoc needs paths of items instead.
 //! A link to a missing page or section is an error, so the build of the documentation also checks the manual.
+#![allow(clippy::disallowed_methods, reason = "it reads the pages at compile time")]
 
 use std::collections::BTreeMap;
 use std::fs;

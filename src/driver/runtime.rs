@@ -183,6 +183,17 @@ pub(super) fn reached(_path: &'static str) {
     if_simulated!(|process| process.world.journal.count(_path));
 }
 
+/// Fails a simulation for a bug of the application that a real node survives, and only reports.
+pub(super) fn report_defect(_text: &'static str) {
+    if_simulated!(|process| if !process
+        .world
+        .tolerates_node_errors
+        .load(core::sync::atomic::Ordering::Relaxed)
+    {
+        process.world.fail("node error", format!("{} {_text}", process.host.id));
+    });
+}
+
 /// Tells a simulation that this node bypasses its network.
 pub(super) fn note_own_link() {
     if_simulated!(|process| process.host.has_own_link.store(true, core::sync::atomic::Ordering::Relaxed));

@@ -65,8 +65,9 @@ fn a_numbered_command_that_is_too_large_has_not_run() {
 #[test]
 fn pauses_double_up_to_their_limit_until_the_deadline() {
     let mut schedule = RetrySchedule::new(RetryTiming::new(Duration::from_secs(1)), at(0));
-    let pauses: Vec<_> = (0..9).flat_map(|_| schedule.next_pause(at(999))).map(|it| it.as_millis()).collect();
+    let pauses: Vec<_> = (0..9).flat_map(|_| schedule.next_pause(at(0))).map(|it| it.as_millis()).collect();
     assert_eq!(pauses, [2, 4, 8, 16, 32, 64, 128, 250, 250]);
+    assert_eq!(schedule.next_pause(at(999)), Some(Duration::from_millis(1)));
     assert_eq!(schedule.on_failure(&mut Attempts::idempotent(), FULL, at(1000)), Err(FULL));
 }
 

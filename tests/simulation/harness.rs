@@ -1,5 +1,7 @@
 //! The simulation itself: each fault has its stated effect, a seed reproduces its run, and a failure explains itself.
 
+#[cfg(feature = "raft")]
+mod defects;
 mod kills;
 #[cfg(all(feature = "coordination", feature = "tokio"))]
 mod manual;

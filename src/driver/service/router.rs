@@ -16,7 +16,7 @@ use super::session::Closer;
 use crate::driver::inbox::{Patience, Stop};
 use crate::driver::monitor::Channel;
 use crate::driver::node::Shared;
-use crate::driver::runtime::Callers;
+use crate::driver::runtime::{Callers, report_defect};
 use crate::driver::stepper::Application;
 use crate::driver::{NodeError, Runtime, lock};
 use crate::id::{GroupId, NodeId, RequestId};
@@ -75,6 +75,17 @@ impl Event {
                 event!(warn, "{self:?}");
             }
             _ => event!(info, "{self:?}"),
+        }
+        match self {
+            Self::SnapshotFailed => {
+                report_defect("cannot save a snapshot: make its parts read back as written")
+            }
+            Self::Diverged { .. } => {
+                report_defect(
+                    "reports replicas that have diverged: make `apply` deterministic, and snapshots complete",
+                );
+            }
+            _ => {}
         }
     }
 }

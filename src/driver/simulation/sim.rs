@@ -163,6 +163,7 @@ impl Sim {
     }
 
     /// From now on a node may stop with an error, or fail to start. By default that fails the run, unless its disk has failed.
+    /// It may also report that replicas have diverged, or that a snapshot has failed.
     pub fn tolerate_node_errors(self) {
         self.world().tolerates_node_errors.store(true, Ordering::Relaxed);
     }

@@ -1,13 +1,17 @@
 //! Links of the application, and lists of nodes.
 
+use std::collections::BTreeMap;
 use std::io;
+use std::sync::{Arc, Mutex};
 
-use quorate::driver::link::{Destination, Duplex, Link, MemoryNetwork, PeerIdentity};
+use quorate::driver::link::{
+    Destination, Duplex, Link, MemoryNetwork, PeerIdentity, PipeSender, SendFrames, pipe,
+};
 use quorate::driver::service::Setup;
 use quorate::id::{ClusterId, NodeId};
 use quorate::testing::simulation::{Fault, Sim, Simulation};
 
-use super::fixture::{SECOND, linked, scripted};
+use super::fixture::{Bulky, MILLISECOND, SECOND, linked, scripted};
 use super::journal::Journal;
 use crate::harness::reports::assert_fails;
 
@@ -37,6 +41,59 @@ fn a_link_may_need_seconds_to_connect() {
         });
         sim.sleep(10 * SECOND).await;
         services[0].write(1).await.unwrap();
+    });
+}
+
+/// Delivers whole pieces, at 30 kB a second.
+struct Narrow {
+    sim: Sim,
+    me: NodeId,
+    /// The connections that each node has not accepted yet.
+    backlogs: Arc<Mutex<BTreeMap<NodeId, Vec<Duplex>>>>,
+}
+
+struct NarrowSender(Sim, PipeSender);
+
+impl SendFrames for NarrowSender {
+    async fn send(&mut self, bytes: Vec<u8>) -> io::Result<()> {
+        self.0.sleep(SECOND * u32::try_from(bytes.len()).unwrap() / 30_000).await;
+        self.1.send(bytes).await
+    }
+}
+
+impl Link for Narrow {
+    async fn connect(&self, to: &Destination) -> io::Result<Duplex> {
+        let (our_sender, their_receiver) = pipe();
+        let (their_sender, our_receiver) = pipe();
+        let theirs = Duplex::new(their_sender, their_receiver);
+        self.backlogs.lock().unwrap().entry(to.node()).or_default().push(theirs);
+        Ok(Duplex::new(NarrowSender(self.sim, our_sender), our_receiver))
+    }
+
+    async fn accept(&self) -> io::Result<(PeerIdentity, Duplex)> {
+        loop {
+            let next = self.backlogs.lock().unwrap().entry(self.me).or_default().pop();
+            if let Some(duplex) = next {
+                return Ok((PeerIdentity::Unverified, duplex));
+            }
+            self.sim.sleep(10 * MILLISECOND).await;
+        }
+    }
+}
+
+#[test]
+fn a_slow_link_carries_a_large_write() {
+    scripted(async |sim| {
+        let backlogs = Arc::default();
+        let services = [1, 2].map(|me| {
+            let mut setup = linked(me, 2, Narrow { sim, me: NodeId(me), backlogs: Arc::clone(&backlogs) });
+            setup.config.request_timeout = 60 * SECOND;
+            let directory = format!("/simulated/{me}");
+            setup.create(&directory).unwrap();
+            setup.start::<Bulky>(&directory).unwrap()
+        });
+        sim.sleep(10 * SECOND).await;
+        services[0].write("x".repeat(100_000)).await.unwrap();
     });
 }
 

@@ -33,7 +33,8 @@ pub enum BackupFault {
     OtherApplication(String),
     /// This release cannot read or apply the state, or the pages are not those of the state.
     Incompatible(Halt),
-    /// The store is not that of a [`Replica`](crate::replicated::Replica).
+    /// The store is not that of a [`Replica`](crate::replicated::Replica), or a read has failed. A store reports both as
+    /// [`Unreadable`](crate::durable::RecoverError::Unreadable).
     ///
     /// Coordinators, orchestrators and participants are never restored, whether [on Raft](crate::on_raft) or alone. They would
     /// reuse ids, and presume outcomes that contradict the decisions they have lost.
@@ -70,7 +71,8 @@ impl fmt::Display for BackupFault {
             }
             Self::Incompatible(halt) => write!(f, "the state is of another application or release: {halt}"),
             Self::NotAService => f.write_str(
-                "the store does not belong to a replicated service. A coordinator, an orchestrator or a participant \
+                "the store cannot be read, or does not belong to a replicated service. If it does, check its device and \
+                 try again. A coordinator, an orchestrator or a participant \
                  cannot be restored, since it could contradict its lost decisions: replace lost members instead",
             ),
             Self::Empty => f.write_str("this node never received an entry: use the disk of another one"),

@@ -63,11 +63,11 @@ impl RetrySchedule {
         self.next_pause(now).ok_or_else(|| attempts.give_up(cause))
     }
 
-    /// The pause before the next attempt. `None` once the deadline has passed.
+    /// The pause before the next attempt, which ends by the deadline. `None` once the deadline has passed.
     pub fn next_pause(&mut self, now: Time) -> Option<Duration> {
         let pause = self.pause;
         self.pause = pause.saturating_mul(2).min(self.max_pause);
-        (now < self.deadline).then_some(pause)
+        (now < self.deadline).then(|| pause.min(self.time_left(now)))
     }
 
     /// The time until the deadline.
