@@ -91,9 +91,13 @@ impl<H: Replicas> Clients<H> {
 
     /// Runs `count` clients while the faults continue.
     pub async fn run(&self, count: usize) {
+        self.run_while(count, || self.sim.faults_continue()).await;
+    }
+
+    pub async fn run_while(&self, count: usize, goes_on: impl Fn() -> bool) {
         let client = async |_| {
             let mut session = None;
-            while self.sim.faults_continue() {
+            while goes_on() {
                 let node = self.nodes.any();
                 match self.sim.random(0..200) {
                     0 => _ = node.call(async |node| self.write_and_stop(node).await).await,

@@ -230,6 +230,33 @@ fn a_log_that_has_lost_entries_is_only_salvaged() {
     });
 }
 
+/// All writes are in the log before the snapshot is saved. So the segment that then ends has entries on both sides of it.
+#[test]
+fn skipping_covered_damage_hides_no_later_damage() {
+    scripted(async |sim| {
+        let node = cluster::<Journal>(sim, 1, compacting).any();
+        write(&node, 0..1).await;
+        let pipelined = node.call(async |service| {
+            for reply in Vec::from_iter((1..WRITES).map(|number| service.write(BASE + number))) {
+                reply.await.unwrap();
+            }
+        });
+        pipelined.await.unwrap();
+        sim.sleep(SECOND).await;
+        let (path, offset) = find(&node, Place::Log, last_covered(&node).await);
+        (offset - 80..=offset).for_each(|at| node.flip_bit(&path, at).unwrap());
+        damage(&node, Place::Log, WRITES - 3);
+        while_stopped(&node, || {
+            assert_eq!(damaged_parts(), [DamagedPart::CoveredEntries, DamagedPart::Log]);
+            let salvaged = successor().salvage::<Journal>("/data", "/new", |_, _| {}).unwrap();
+            assert_eq!((salvaged.lost_entries, salvaged.lost_batches), (3, 0), "{salvaged}");
+        })
+        .await;
+        sim.sleep(ELECTION).await;
+        assert!(!node.is_running() && node.last_error().unwrap().contains("damaged"));
+    });
+}
+
 #[test]
 fn a_host_scrubs_its_store_and_labels_its_groups() {
     scripted(async |sim| {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate::driver::service::{Condition, Obstacle, Service};
 use quorate::replicated::{Cause, Error};
-use quorate::testing::simulation::{Fault, FaultMix, HostId, SimNode, Simulation};
+use quorate::testing::simulation::{Fault, HostId, SimNode, Simulation};
 
 use super::clients::Clients;
 use super::fixture::{Counter, SECOND, elected, health, scripted};
@@ -28,8 +28,8 @@ fn workload_with_a_half_dead_node() {
             sim.delay(SECOND).await;
             sim.inject(fault);
         };
-        let no_others = FaultMix::only([]).lasting(2 * SECOND);
-        sim.with_fault_mix(no_others, both(sim, strike, async || clients.run(3).await)).await;
+        let end = sim.now() + 2 * SECOND;
+        both(sim, strike, async || clients.run_while(3, || sim.now() < end).await).await;
 
         let write = async |service: &Service<Journal>| clients.write(|value| service.write(value)).await;
         // Only a write reveals some faults of a disk.

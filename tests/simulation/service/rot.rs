@@ -5,12 +5,12 @@
 use std::error::Error;
 use std::time::Duration;
 
-use quorate::driver::service::{Inspection, Service};
+use quorate::driver::service::{DamagedPart, Inspection, Service};
 use quorate::testing::simulation::{Boot, Fault, FaultKind, FaultMix, Sim, SimNode, Simulation};
 
 use super::clients::Clients;
 use super::journal::Journal;
-use super::{TIME_LIMIT, both, setup};
+use super::{TIME_LIMIT, both, setup, start_host};
 
 const PERIOD: Duration = Duration::from_secs(6);
 const SCRUB_INTERVAL: Duration = Duration::from_millis(200);
@@ -60,6 +60,33 @@ fn workload_with_rot() {
             assert_sound(&node).await;
         }
         clients.judge().await;
+    });
+}
+
+/// Seeds with small files pack entries while some are damaged. A host has no peer here, so its archive stays damaged.
+#[test]
+fn workload_of_a_rotting_host() {
+    const WRITES: u64 = 150;
+    const FIRST_SCRUB: Duration = Duration::from_secs(60);
+    Simulation::new(0..8).must_reach(["disk: damage is gone"]).run(async |sim| {
+        let hosts = sim.nodes(1, start_host);
+        let node = hosts.any();
+        for value in 0..WRITES {
+            hosts.retry(async |host| sim.pick(&host.groups).write(value).await).await;
+            if sim.one_in(10) {
+                sim.inject(Fault::Rot(node.host()));
+                sim.heal_all();
+            }
+        }
+        sim.sleep(FIRST_SCRUB + 2 * PERIOD).await;
+        let inspection = node.call(async |journals| {
+            assert!(journals.groups.iter().all(|group| group.health().is_ready()));
+            journals.host.shutdown_now();
+            journals.host.join_async().await.unwrap();
+            Inspection::of("/data").unwrap()
+        });
+        let inspection = inspection.await.unwrap();
+        assert!(inspection.flaws.iter().all(|flaw| flaw.part == DamagedPart::Archive), "{inspection}");
     });
 }
 

@@ -1,6 +1,6 @@
 //! A minority of full disks does not stop a majority that has room.
 //!
-//! Only a report proves that a voter runs and has room. So a node that hears of a short disk reports its own room, even if that is
+//! Only a report proves that a voter runs and has room. So a node that learns about a short disk reports its own room, even if that is
 //! ample. Beside a dead voter, or one of a release without these reports, the smallest disk counts.
 //!
 //! The full node protects itself: it *declines* entries and snapshots. To Raft these are lost messages, so safety is not affected.
