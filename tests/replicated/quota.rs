@@ -196,6 +196,7 @@ fn a_majority_with_room_outgrows_a_small_disk() {
         disks[small] = DISK_BYTES;
         let mut fixture = Fixture::new(disks, |config| {
             config.compact_after_bytes = DISK_BYTES;
+            config.raft.max_cached_entries = 16;
             config.raft.trailing_entries = 0;
         });
         let large = NODES[(small + 1) % 3];
