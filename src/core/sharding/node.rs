@@ -58,7 +58,7 @@ pub use leader::{MoveQueue, MoveRun, Pace, Reporter, group_limits};
 pub use map_attempts::{MapAttempts, MapStep};
 pub use operation::{Operation, Read, Submission, Write};
 pub use operator::{Progress, Request, is_basic, operated};
-pub use readiness::{node_condition, vitals_without_log};
+pub use readiness::node_condition;
 pub use rescue::{Rescue, RescueStep, Rescued, awaits_restore};
 pub use salvage::Claims;
 pub use saved::Saved;

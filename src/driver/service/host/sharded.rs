@@ -10,10 +10,11 @@ use crate::driver::service::{Health, Reply, Served, Service};
 use crate::driver::wal_store::GroupStore;
 use crate::durable::Identity;
 use crate::id::NodeId;
-use crate::internal::replicated::{Application, Asked, HostSpace};
-use crate::internal::sharding::{OPERATIONS, vitals_without_log};
+use crate::internal::replicated::{Application, Asked, HostSpace, Vitals};
+use crate::internal::sharding::OPERATIONS;
 use crate::replicated::backup::BackupStep;
 use crate::replicated::{Cause, Error, Request};
+use crate::time::Time;
 
 /// Returns the next bytes of a backup, and none at its end. `None` if the backup has failed.
 pub(in crate::driver) type BackupBytes = Box<dyn FnMut() -> Option<Vec<u8>> + Send>;
@@ -22,7 +23,7 @@ impl Host {
     /// The ids and the counters of this host, as the health of a replica that has done nothing.
     pub(in crate::driver) fn health_without_log(&self) -> Health {
         let identity = Identity { cluster: self.config().raft.cluster, node: self.id() };
-        Health::new(vitals_without_log(identity), self.metrics(), None)
+        Health::new(Vitals::alone(identity, Time::ZERO), self.metrics(), None)
     }
 
     /// `None` if no limit is known or enforced.
