@@ -24,9 +24,7 @@ pub(crate) struct Placed {
 
 /// Runs the process until it fails.
 pub(crate) fn run(args: &NodeArgs, port: u16) -> Result<(), String> {
-    let steps = define(args.through.unwrap_or(port), Duration::from_millis(args.disk_ms));
-    // An imported order may be behind its pivot already, so it has no deadline.
-    let (order, imported) = (steps.clone().deadline(Duration::from_secs(30)), steps.version(0));
+    let [order, imported] = versions(args.through.unwrap_or(port), Duration::from_millis(args.disk_ms));
     let sagas = open(&args.dir, Setup::new().with(&order).with(&imported))?;
     import::run(&args.dir, &sagas, &imported)?;
     let desk = sagas.clone();
@@ -41,6 +39,12 @@ pub(crate) fn open(dir: &Path, mut setup: Setup) -> Result<Sagas, String> {
         StartError::Store(quorate::driver::StoreError::Locked { .. }) => node::in_use(dir),
         error => format!("cannot open the store in {}: {error}", dir.display()),
     })
+}
+
+/// The saga of a new order, and that of an imported one. An imported order may be behind its pivot already, so it has no deadline.
+pub(crate) fn versions(base: u16, delay: Duration) -> [Saga<Placed>; 2] {
+    let steps = define(base, delay);
+    [steps.clone().deadline(Duration::from_secs(30)), steps.version(0)]
 }
 
 /// The saga of an order. The services listen on the ports after `base`.
@@ -117,10 +121,11 @@ fn find(sagas: &Sagas, number: &str) -> Result<Report, String> {
     found.ok_or_else(|| format!("there is no order {id}: `orders` lists all"))
 }
 
-fn cancel(sagas: &Sagas, report: &Report) -> Result<String, String> {
+pub(crate) fn cancel(sagas: &Sagas, report: &Report) -> Result<String, String> {
     match end(report)? {
         end if end.starts_with("compensated") => Ok(end),
         end if end != "open" => Err(format!("too late: it is {end}")),
+        // The engine does not know of the calls before the import.
         _ if placed(report)?.imported.is_some_and(|imported| imported.has_reached_pivot()) => {
             Err(Refusal::PastPivot.to_string())
         }

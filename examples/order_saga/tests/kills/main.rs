@@ -13,6 +13,8 @@ mod args;
 mod audit;
 #[path = "../../src/customers.rs"]
 mod customers;
+#[path = "../../src/import.rs"]
+mod import;
 #[path = "../../src/kill.rs"]
 mod kill;
 #[path = "../../src/lines.rs"]
@@ -21,6 +23,8 @@ mod lines;
 mod node;
 #[path = "../../src/operator.rs"]
 mod operator;
+#[path = "../../src/orders.rs"]
+mod orders;
 #[path = "../../src/processes.rs"]
 mod processes;
 #[path = "../../src/shop.rs"]

@@ -1,10 +1,16 @@
 //! Shops of released commits, which were killed with sagas in progress.
 
-use example_support::{free_ports, unpack};
+use std::time::Duration;
 
+use example_support::{free_ports, unpack};
+use quorate::driver::sagas::{Refusal, Saga, Setup};
+use quorate::saga::StepSet;
+
+use crate::import::Imported;
 use crate::node::PORTS;
+use crate::orders::{Placed, cancel, versions};
 use crate::processes::{Shop, ShopConfig};
-use crate::shop::Role;
+use crate::shop::{Order, Role};
 use crate::{PROGRAM, audit, operator};
 
 #[test]
@@ -25,4 +31,23 @@ fn the_orders_of_released_shops_end_with_correct_accounts() {
             assert!(orders.iter().all(|order| order.end != "open"), "{orders:?}");
         }
     }
+}
+
+#[test]
+fn an_imported_order_at_its_pivot_is_never_compensated() {
+    let deadlines = versions(0, Duration::ZERO).map(|saga| saga.plan_parts().unwrap().2.is_some());
+    assert_eq!(deadlines, [true, false]);
+
+    // The rate leaves the pivots of all orders but the first uncalled.
+    let saga = Saga::<Placed>::new("order").blocking_pivot("capture", |_| Ok(())).rate(1, Duration::MAX);
+    let directory = tempfile::tempdir().unwrap();
+    let sagas = Setup::new().with(&saga).open(&directory).unwrap();
+    let order = Order::parse("alice", "lamp", "1", "town").unwrap();
+    let start = |key: &str, imported| sagas.start(&saga, key, &Placed { order, imported }).wait().unwrap();
+    start("first", None);
+    let imported = start("imported", Some(Imported::Running(StepSet::first(2))));
+    assert_eq!(cancel(&sagas, &imported), Err(Refusal::PastPivot.to_string()));
+    assert_eq!(cancel(&sagas, &start("new", None)).unwrap(), "it is being cancelled");
+    sagas.shutdown();
+    sagas.join().unwrap();
 }
