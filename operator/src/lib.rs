@@ -34,6 +34,8 @@ mod restore;
 #[cfg(feature = "saga")]
 mod sagas;
 mod server;
+#[cfg(feature = "sharding")]
+mod shards;
 mod signals;
 mod socket;
 mod status;
@@ -52,6 +54,8 @@ pub use restore::{Recover, Restore};
 #[cfg(feature = "saga")]
 pub use sagas::{SagaAdmin, SagaCommand};
 pub use server::{Mounted, Server};
+#[cfg(feature = "sharding")]
+pub use shards::{Salvage, ShardAdmin, ShardOrder};
 pub use signals::{on_stop_signal, stop_on_signals};
 pub use status::Status;
 

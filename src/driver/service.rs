@@ -57,15 +57,18 @@ use erased::{AnyValue, Exchange};
 use node::{Node, SharedNode};
 use reply::Untyped;
 
+pub use super::wal_store::{DamagedPart, Flaw, Inspection, StoredReplica};
 #[doc(inline)]
 pub use crate::internal::replicated::{Condition, MemberHealth, Obstacle};
 pub use crate::replicated::backup::{Progress, Restored, Stage};
-pub use backup::{BackupError, BackupInfo};
+pub use backup::{BackupError, BackupInfo, Salvaged};
 pub use cluster::Cluster;
 pub use feed::Leadership;
 pub use health::Health;
 #[allow(unused_imports, reason = "only sharding sends notes")]
 pub(super) use host::{Admitted, Guard, Notes};
+#[cfg(feature = "sharding")]
+pub(super) use host::{BackupBytes, BudgetRules};
 pub use host::{GroupError, Host};
 pub use members::{Address, Location, Member};
 pub use reply::Reply;

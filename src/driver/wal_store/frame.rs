@@ -10,13 +10,16 @@
 //!
 //! A frame is a [`Kind::Header`] and a body: any number of values, and one [`Kind::Changes`].
 
+use core::ops::RangeInclusive;
+use std::collections::BTreeMap;
+
 use super::PLAIN;
 use super::index::{Change, FileId};
 use crate::id::{CellId, GroupId, LogId};
 use crate::internal;
 use crate::wire::{self, EncodeError};
 
-const PREFIX_BYTES: usize = 10;
+pub(super) const PREFIX_BYTES: usize = 10;
 /// The content of a header: three words and their checksum.
 const HEADER_CONTENT_BYTES: u32 = 28;
 pub(super) const HEADER_BYTES: usize = PREFIX_BYTES + HEADER_CONTENT_BYTES as usize;
@@ -32,6 +35,8 @@ pub(super) enum Kind {
     Entry(LogId),
     /// A sequence of [`Change`]s.
     Changes,
+    /// Where the following entries of the archive begin: see `offsets.rs`.
+    Offsets,
 }
 
 /// A random number of each store. With a position, it gives the *place* that a checksum covers.
@@ -93,8 +98,15 @@ fn prefix(group: GroupId, kind: Kind, length: u32) -> [u8; PREFIX_BYTES] {
         Kind::Cell => (2, 0),
         Kind::Entry(log) => (3, log.0),
         Kind::Changes => (4, 0),
+        Kind::Offsets => (5, 0),
     };
     [a, b, c, d, kind, log, e, f, g, h]
+}
+
+/// The length that the prefix `found` states, if it is that of a record of this kind in group 0.
+pub(super) fn content_length(found: &[u8], kind: Kind) -> Option<u32> {
+    let length = u32::from_le_bytes(*found.first_chunk()?);
+    (found == prefix(PLAIN, kind, length)).then_some(length)
 }
 
 /// Appends a record, whose content `fill` appends.
@@ -132,6 +144,39 @@ pub(super) fn contents(mut bytes: &[u8], group: GroupId, kind: Kind) -> impl Ite
             }
         }
     })
+}
+
+/// The entries with `indices` among damaged `bytes`. A wrong length hides all later records from [`contents`], so this tries each
+/// offset. `is_entry` verifies the checksum of a content for an index.
+pub(super) fn search(
+    bytes: &[u8],
+    group: GroupId,
+    log: LogId,
+    indices: RangeInclusive<u64>,
+    is_entry: impl Fn(u64, &[u8]) -> bool,
+) -> BTreeMap<u64, &[u8]> {
+    let mut found = BTreeMap::new();
+    let mut next = *indices.start();
+    let mut sound_end = 0;
+    let mut offset = 0;
+    while let Some((head, rest)) = bytes[offset..].split_first_chunk::<PREFIX_BYTES>() {
+        let length = u32::from_le_bytes([head[0], head[1], head[2], head[3]]);
+        let content =
+            rest.get(..length as usize).filter(|_| *head == prefix(group, Kind::Entry(log), length));
+        // No more entries than these fit into the bytes that were skipped.
+        let last = next.saturating_add(((offset - sound_end) / PREFIX_BYTES) as u64).min(*indices.end());
+        if let Some(content) = content
+            && let Some(index) = (next..=last).find(|index| is_entry(*index, content))
+        {
+            found.insert(index, content);
+            next = index.saturating_add(1);
+            offset += PREFIX_BYTES + content.len();
+            sound_end = offset;
+        } else {
+            offset += 1;
+        }
+    }
+    found
 }
 
 /// Completes a frame. `frame` has room for the header, and then the values.
