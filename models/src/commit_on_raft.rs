@@ -7,6 +7,7 @@
 //! | `history.rs` | ghost state: the votes and outcome of each transaction |
 //! | `properties.rs` | the properties |
 //! | `levels.rs` | a rolling upgrade of a machine on Raft, with properties of its own |
+//! | `shared.rs` | the replica of `driver::transactions` with shared resources, with properties of its own |
 //! | `simulation.rs` | long runs with injected faults, reproducible from a seed |
 //! | `worlds.rs` | all worlds, and the bounds of each |
 //! | `fuzz.rs` | fuzz targets |
@@ -19,6 +20,7 @@ pub mod fuzz;
 mod history;
 mod levels;
 pub mod properties;
+mod shared;
 mod simulation;
 mod spec;
 mod worlds;

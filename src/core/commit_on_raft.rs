@@ -28,6 +28,9 @@
 //! # Ok::<(), raft::ConfigError>(())
 //! ```
 
+#[allow(missing_docs, clippy::must_use_candidate, reason = "only the driver and the models use it")]
+pub(crate) mod hosted;
+
 use core::mem::size_of;
 
 use crate::Payload;

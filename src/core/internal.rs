@@ -83,6 +83,11 @@ pub mod commit {
     pub use crate::commit::hosted::*;
 }
 
+#[cfg(all(feature = "commit", feature = "raft", feature = "wire"))]
+pub mod commit_on_raft {
+    pub use crate::commit_on_raft::hosted::*;
+}
+
 #[cfg(feature = "raft")]
 pub mod raft {
     #[cfg(feature = "std")]

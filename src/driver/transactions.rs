@@ -8,6 +8,8 @@
 //! [served](Setup::serve) by another node. One transaction can have both. The machines of [`commit`](crate::commit)
 //! make every decision: each resource has a participant, and this module only calls what that instructs.
 //!
+//! With the feature `raft`, `Setup::replicated` runs the coordinator on several nodes, so that the loss of one blocks nothing.
+//!
 //! # Recovery
 //! After a crash, a prepare without a durable vote is aborted. A branch with a yes vote gets the coordinator's outcome,
 //! or the presumption of its mode. A prepared branch that its participant does not know never had such a vote: a scan
@@ -18,9 +20,12 @@
 //! | `resource.rs` | what the application implements |
 //! | `setup.rs`, `finished.rs` | configuration and start; discarding finished work |
 //! | `calls.rs`, `waiters.rs` | calls of the resources, and the requests that wait for replies |
+//! | `replicated.rs` | a replica of a coordinator |
 
 mod calls;
 mod finished;
+#[cfg(feature = "raft")]
+mod replicated;
 mod resource;
 mod setup;
 mod waiters;
@@ -31,18 +36,22 @@ use std::sync::Arc;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::drain::Drain;
 use super::reply::Promise;
 use super::{Driven, Handle, Metrics, NodeError};
 use crate::Payload;
 use crate::commit::{Coordinator, Participant, coordinator, participant};
 use crate::id::RequestId;
-use crate::internal::commit::{Host, Main, Request, Roster};
+use crate::internal::commit::{Dispatcher, Host, Main, Request, Roster};
+#[cfg(feature = "raft")]
+use crate::internal::commit_on_raft::Question;
 use waiters::{Waiter, Waiters};
 
 pub use crate::commit::coordinator::WriteOff;
 pub use crate::commit::{Outcome, TxId, Vote};
 #[doc(inline)]
 pub use crate::internal::commit::{BranchId, Error, Event, InvalidBranchId, Status};
+pub use crate::wire::SelfDescribing;
 pub use finished::discard_finished_work;
 pub use resource::{Resource, ResourceError};
 pub use setup::Setup;
@@ -54,6 +63,8 @@ pub type Reply<T> = super::Reply<T, Error>;
 type OnEvent = Box<dyn Fn(Event) + Send + Sync>;
 
 /// One resource's part of a transaction. Use an enum for resources of different kinds. Implemented for every such type.
+///
+/// A type of your own needs only serde's derives if you wrap it in [`SelfDescribing`]. Otherwise implement [`Payload`] for it.
 ///
 /// The work is stored until its transaction has finished, so a later release must still read it: see
 /// [`wire`](crate::wire). The type may change freely while all transactions are finished. Otherwise the start
@@ -73,7 +84,33 @@ impl<W: Work, M: Main<W> + Driven> Role<W> for M {}
 #[doc(alias = "transaction manager")]
 #[derive(Clone, Debug)]
 pub struct Transactions<W: Work> {
-    node: Arc<Node<W, Coordinator<W>>>,
+    node: Coordinating<W>,
+}
+
+#[derive(Clone, Debug)]
+enum Coordinating<W: Work> {
+    Alone(Arc<Node<W, Coordinator<W>>>),
+    #[cfg(feature = "raft")]
+    Replicated(Arc<replicated::ReplicaNode<W>>),
+}
+
+/// Evaluates `$body` with the node of a coordinator, whichever kind it is.
+macro_rules! with_coordinator {
+    ($handle:expr, |$node:ident| $body:expr) => {
+        match &$handle.node {
+            Coordinating::Alone($node) => $body,
+            #[cfg(feature = "raft")]
+            Coordinating::Replicated($node) => $body,
+        }
+    };
+}
+
+/// The same for a served resource, which has one kind.
+macro_rules! with_server {
+    ($handle:expr, |$node:ident| $body:expr) => {{
+        let $node = &$handle.node;
+        $body
+    }};
 }
 
 impl<W: Work> Transactions<W> {
@@ -86,31 +123,62 @@ impl<W: Work> Transactions<W> {
     /// It stops waiting for a resource whose call has failed once, or takes longer than `vote_timeout`. Remote resources
     /// follow a moment later.
     pub fn run(&self, branches: impl IntoIterator<Item = (impl AsRef<str>, W)>) -> Reply<TxId> {
-        let branches = match self.node.roster.order(branches.into_iter().collect()) {
-            Ok(branches) => branches,
-            Err(error) => return Reply::failed(error),
-        };
-        let Some(ticket) = self.node.handle.drain().accept() else { return Reply::failed(Error::Stopped) };
-        let (promise, reply) = Reply::reported(ticket, |error| matches!(error, Error::Unknown { .. }));
-        self.node.waiters.submit(Waiter::Run(promise), |dispatcher, id| {
-            self.node.handle.request(dispatcher.begin(id, branches)).is_ok()
-        });
-        reply
+        let branches = branches.into_iter().collect();
+        match &self.node {
+            Coordinating::Alone(node) => node.run(branches),
+            #[cfg(feature = "raft")]
+            Coordinating::Replicated(node) => {
+                accept(node.handle.drain(), |waiter| node.run(branches, waiter))
+            }
+        }
     }
 
     /// The state of a transaction. A finished one is forgotten, and then [unknown](Status::Unknown).
     pub fn status(&self, tx: TxId) -> Reply<Status> {
-        self.node.submit(Waiter::Status, |id| Request::Coordinator(coordinator::Request::Query { id, tx }))
+        match &self.node {
+            Coordinating::Alone(node) => {
+                node.submit(Waiter::Status, |id| Request::Coordinator(coordinator::Request::Query { id, tx }))
+            }
+            #[cfg(feature = "raft")]
+            Coordinating::Replicated(node) => node.submit(Waiter::Status, Question::Status(tx)),
+        }
     }
 
     /// Writes off a resource that is lost for good, and reports the transactions that waited for it. It is never called
     /// again. Its replacement needs a new node id, or a new name if it is local. Repeating the request repeats the report.
     pub fn write_off(&self, resource: &str) -> Reply<WriteOff> {
-        self.node.roster.find(resource).map_or_else(Reply::failed, |participant| {
-            let request = |id| Request::Coordinator(coordinator::Request::WriteOff { id, participant });
-            self.node.submit(Waiter::WriteOff, request)
-        })
+        match &self.node {
+            Coordinating::Alone(node) => {
+                node.roster.find(resource).map_or_else(Reply::failed, |participant| {
+                    let request =
+                        |id| Request::Coordinator(coordinator::Request::WriteOff { id, participant });
+                    node.submit(Waiter::WriteOff, request)
+                })
+            }
+            #[cfg(feature = "raft")]
+            Coordinating::Replicated(node) => {
+                node.submit(Waiter::WriteOff, Question::WriteOff(resource.to_owned()))
+            }
+        }
     }
+
+    /// The members, the health and the events of a [replicated](Setup::replicated) coordinator; `None` for a single one.
+    #[cfg(feature = "raft")]
+    #[must_use]
+    pub fn cluster(&self) -> Option<&super::service::Cluster> {
+        match &self.node {
+            Coordinating::Alone(_) => None,
+            Coordinating::Replicated(node) => Some(&node.cluster),
+        }
+    }
+}
+
+/// Passes the caller of a transaction to `submit`, unless the node is stopping.
+fn accept(drain: &Arc<Drain>, submit: impl FnOnce(Waiter)) -> Reply<TxId> {
+    let Some(ticket) = drain.accept() else { return Reply::failed(Error::Stopped) };
+    let (promise, reply) = Reply::reported(ticket, |error| matches!(error, Error::Unknown { .. }));
+    submit(Waiter::Run(promise));
+    reply
 }
 
 /// A running node that serves one resource to coordinators. Clones refer to the same one, which stops when the last is
@@ -137,30 +205,32 @@ impl<W: Work> ResourceServer<W> {
 }
 
 macro_rules! lifecycle {
-    ($($handle:ident),+) => {$(
+    ($($handle:ident: $with:ident),+) => {$(
         impl<W: Work> $handle<W> {
             /// Whether the node runs, and which peers it reaches.
             #[must_use]
             pub fn health(&self) -> super::NodeHealth {
-                self.node.handle.health()
+                $with!(self, |node| node.handle.health())
             }
 
             /// The node's counters since its start.
             #[must_use]
             pub fn metrics(&self) -> Metrics {
-                self.node.handle.metrics()
+                $with!(self, |node| node.handle.metrics())
             }
 
             /// Begins a clean stop; returns at once. The node accepts no new transaction, and stops once the accepted ones
             /// have finished, or after [`stop_timeout`](super::Limits::stop_timeout). It [reports](Event::Unfinished) the
             /// rest. A reply that is still open fails with [`Error::Unknown`]; if it was dropped, [`join`](Self::join) fails.
+            ///
+            /// The leader of a replicated coordinator hands the rest over to another replica, after half of that timeout at the latest.
             pub fn shutdown(&self) {
-                self.node.shutdown();
+                $with!(self, |node| node.shutdown());
             }
 
             /// Stops the node as a crash does; returns at once. Prepared branches keep their locks until the next start.
             pub fn shutdown_now(&self) {
-                self.node.handle.shutdown_now();
+                $with!(self, |node| node.handle.shutdown_now());
             }
 
             /// Blocks until the node has stopped, its store is closed, and all calls of resources have returned.
@@ -168,7 +238,7 @@ macro_rules! lifecycle {
             /// # Errors
             /// [`NodeError`], if the node stopped because of a failure.
             pub fn join(&self) -> Result<(), NodeError> {
-                self.node.handle.join()
+                $with!(self, |node| node.handle.join())
             }
 
             /// As [`join`](Self::join), for asynchronous code.
@@ -176,30 +246,34 @@ macro_rules! lifecycle {
             /// # Errors
             /// [`NodeError`], if the node stopped because of a failure.
             pub async fn join_async(&self) -> Result<(), NodeError> {
-                self.node.handle.join_async().await
+                $with!(self, |node| node.handle.join_async().await)
             }
         }
     )+};
 }
-lifecycle!(Transactions, ResourceServer);
+lifecycle!(Transactions: with_coordinator, ResourceServer: with_server);
 
 struct Node<W: Work, M: Role<W>> {
     handle: Handle<Host<W, M>>,
     roster: Arc<Roster>,
-    waiters: Arc<Waiters<W>>,
+    waiters: Arc<Waiters<Dispatcher<W>>>,
 }
 
 impl<W: Work, M: Role<W>> Node<W, M> {
-    /// A reply does not cover the end of its transaction. So the stop also waits until the machines are idle.
+    fn run(&self, branches: Vec<(impl AsRef<str>, W)>) -> Reply<TxId> {
+        let branches = match self.roster.order(branches) {
+            Ok(branches) => branches,
+            Err(error) => return Reply::failed(error),
+        };
+        let begin = |dispatcher: &mut Dispatcher<W>, id| {
+            let request = dispatcher.begin(id, branches, self.handle.runtime().now());
+            request.is_none_or(|request| self.handle.request(request).is_ok())
+        };
+        accept(self.handle.drain(), |waiter| self.waiters.submit(waiter, begin))
+    }
+
     fn shutdown(&self) {
-        if let Some(ticket) = self.handle.drain().accept() {
-            self.waiters.delay_stop(Some(ticket));
-            self.handle.drain().refuse();
-            if self.handle.request(Request::Drain).is_err() {
-                self.waiters.delay_stop(None);
-            }
-        }
-        self.handle.shutdown();
+        self.waiters.shutdown(&self.handle, Request::Drain);
     }
 
     fn submit<T>(

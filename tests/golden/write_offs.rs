@@ -13,6 +13,8 @@ fn write_offs_and_recorded_prepares() {
     let (tx, _) = a_transaction();
     same_values("commit-message", &[("announce", Message::<Vec<u8>>::Announce { tx })]);
     same_values("commit-message", &[("written-off", Message::<Vec<u8>>::WrittenOff { tx })]);
+    let declined = Message::<Vec<u8>>::Declined { tx, reason: Some("no funds".into()) };
+    same_values("commit-message", &[("declined", declined)]);
     same_values(
         "participant-entry",
         &[("preparing", participant::Entry::Preparing { tx, work: b"pay 5".to_vec() })],

@@ -5,7 +5,10 @@ mod databases;
 mod fixture;
 mod local;
 mod order;
+mod places;
 mod remote;
+#[cfg(feature = "raft")]
+mod replicated;
 mod workload;
 
 use quorate::testing::simulation::{Sim, Simulation};

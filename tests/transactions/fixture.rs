@@ -30,6 +30,7 @@ pub struct State {
     pub passed: BTreeSet<&'static str>,
     /// The answer to a prepare, if not yes.
     pub vote: Option<Vote>,
+    pub max_prepared: Option<usize>,
 }
 
 impl Account {
@@ -94,6 +95,10 @@ impl Resource<i64> for Account {
         let found = self.state().prepared.keys().cloned().collect();
         self.state().scans += 1;
         self.pass("prepared").map(|()| found)
+    }
+
+    fn max_prepared(&self) -> Option<usize> {
+        self.state().max_prepared
     }
 }
 

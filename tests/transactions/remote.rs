@@ -74,7 +74,8 @@ fn local_and_remote_resources_commit_and_abort_together() {
         answer(transactions.run(TRANSFER)).unwrap();
         answer(transactions.run([("far", 1)])).unwrap();
         fixture.far.state().failing.insert("prepare");
-        assert!(matches!(answer(transactions.run(TRANSFER)), Err(Error::Aborted { resource: None, .. })));
+        let aborted = answer(transactions.run(TRANSFER));
+        assert!(matches!(aborted, Err(Error::Aborted { resource: Some(name), .. }) if name == "far"));
         fixture
             .await_event(|event| event.to_string().ends_with("\"far\" did not prepare: prepare is broken"));
         assert_eq!((fixture.near.settled(), fixture.far.settled()), (-5, 6));

@@ -151,6 +151,10 @@ impl Permute for History {
     fn permute(&mut self, _: &Permutation<'_>) {}
 }
 
+const fn owner(slot: Slot) -> Owner {
+    Owner { store: STORE, slot, is_shared: false }
+}
+
 impl ResourcesSpec {
     fn slots(&self) -> impl Iterator<Item = Slot> + use<> {
         (1..=self.resources).map(Slot)
@@ -161,7 +165,7 @@ impl ResourcesSpec {
     }
 
     fn dispatcher(&self, host: &Node) -> Dispatcher<()> {
-        let resources = self.slots().map(|slot| (slot.0.to_string(), Owner { store: STORE, slot }));
+        let resources = self.slots().map(|slot| (slot.0.to_string(), owner(slot)));
         let roster =
             Roster { nodes: BTreeMap::new(), mode: Mode::PresumedAbort, has_parallel_prepares: true };
         // Time stands still: each tick scans, and no caller stops waiting.
@@ -224,7 +228,8 @@ impl History {
                     _ => None,
                 };
             }
-            Action::Report(_) | Action::Drained => {}
+            // No resource is served, and none has a limit. So the dispatcher has no other requests.
+            Action::Request(_) | Action::Report(_) | Action::Drained => {}
         }
         Ok(())
     }
@@ -233,7 +238,7 @@ impl History {
         match *step {
             Step::Run(_) => {
                 self.has_run = true;
-                self.dispatch(|dispatcher, _| drop(dispatcher.begin(RUN, spec.branches())))?;
+                self.dispatch(|dispatcher, _| drop(dispatcher.begin(RUN, spec.branches(), Time::ZERO)))?;
             }
             Step::Submit(..) => drop(self.submitted.pop_front()),
             Step::Return(slot, vote) => self.return_call(slot, vote)?,
@@ -249,7 +254,7 @@ impl History {
             Step::ReturnList(slot) => {
                 let has_branch =
                     self.database(slot).listing.take() == Some(Listing::Read { has_branch: true });
-                let listed = self.tx.filter(|_| has_branch).map(|tx| Owner { store: STORE, slot }.branch(tx));
+                let listed = self.tx.filter(|_| has_branch).map(|tx| owner(slot).branch(tx));
                 let ids = listed.iter().map(ToString::to_string).collect();
                 self.dispatch(|dispatcher, out| dispatcher.listed(slot, Ok(ids), Time::ZERO, out))?;
             }
@@ -315,7 +320,7 @@ impl Spec for ResourcesSpec {
     fn requests(&self, world: &World<Self>, _: NodeId, steps: &mut Vec<Step>) {
         let history = world.history();
         if let Some(mut dispatcher) = history.dispatcher.clone().filter(|_| !history.has_run)
-            && let Request::Coordinator(request) = dispatcher.begin(RUN, self.branches())
+            && let Some(Request::Coordinator(request)) = dispatcher.begin(RUN, self.branches(), Time::ZERO)
         {
             steps.push(Step::Run(request));
         }

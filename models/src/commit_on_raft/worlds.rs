@@ -36,6 +36,17 @@ pub fn protocol() -> Protocol {
         .world("burst", "requests and timers while the limit of uncommitted bytes is reached", burst)
         .world("full-log", "a second request while the record of the first is uncommitted", full_log)
         .world("levels", "two replicas of different releases, either of which may lead", super::levels::world)
+        .world(
+            "shared",
+            "a deposed leader scans and calls the resources of its successor",
+            super::shared::deposed,
+        )
+        .standard(
+            "reelected",
+            "a leader returns while the calls of its first leadership run",
+            super::shared::reelected,
+        )
+        .world("places", "three transactions at a resource with two places", super::shared::places)
         .standard("deposed", "a deposed leader that does not know it yet, beside its successor", deposed)
         .simulated(CommitOnRaftSpec::sampled)
 }

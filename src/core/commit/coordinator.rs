@@ -150,6 +150,7 @@ impl<W: Payload> Coordinator<W> {
             | Message::Decision { .. }
             | Message::InquirePeer { .. }
             | Message::Announce { .. }
+            | Message::Declined { .. }
             | Message::WrittenOff { .. } => reject(from, Rejection::Misdirected, cx),
         }
     }

@@ -1,5 +1,7 @@
 //! The messages of two-phase commit between coordinators and participants.
 
+use alloc::string::String;
+
 use super::ids::{Mode, Nodes, Outcome, TxId, Vote};
 #[cfg(feature = "check")]
 use crate::id::{Permutation, Permute};
@@ -92,6 +94,14 @@ pub enum Message<W> {
         /// The transaction.
         tx: TxId,
     },
+    /// Served resource to coordinator: why it votes no. It precedes that vote, and decides nothing. Only the nodes of
+    /// `driver::transactions` send and read it.
+    Declined {
+        /// The transaction.
+        tx: TxId,
+        /// The text of the resource's error; `None` if it has voted no without one.
+        reason: Option<String>,
+    },
 }
 
 impl<W> Message<W> {
@@ -108,8 +118,29 @@ impl<W> Message<W> {
             | Self::InquirePeer { tx }
             | Self::WrittenOff { tx }
             | Self::Announce { tx }
+            | Self::Declined { tx, .. }
             | Self::Answer { tx, .. } => *tx,
         }
+    }
+
+    /// The same message with another type of work. `None` if `convert` fails.
+    #[cfg(all(feature = "raft", feature = "wire"))]
+    pub(crate) fn convert_work<V>(self, convert: impl FnOnce(W) -> Option<V>) -> Option<Message<V>> {
+        Some(match self {
+            Self::Prepare { tx, mode, peers, work } => {
+                Message::Prepare { tx, mode, peers, work: convert(work)? }
+            }
+            Self::OnePhase { tx, work } => Message::OnePhase { tx, work: convert(work)? },
+            Self::Vote { tx, vote } => Message::Vote { tx, vote },
+            Self::Decision { tx, mode, outcome } => Message::Decision { tx, mode, outcome },
+            Self::Acknowledge { tx, heuristic_outcome } => Message::Acknowledge { tx, heuristic_outcome },
+            Self::Inquire { tx, mode } => Message::Inquire { tx, mode },
+            Self::InquirePeer { tx } => Message::InquirePeer { tx },
+            Self::Answer { tx, outcome } => Message::Answer { tx, outcome },
+            Self::WrittenOff { tx } => Message::WrittenOff { tx },
+            Self::Announce { tx } => Message::Announce { tx },
+            Self::Declined { tx, reason } => Message::Declined { tx, reason },
+        })
     }
 }
 
@@ -134,6 +165,7 @@ impl<W: Permute> Permute for Message<W> {
             | Self::InquirePeer { tx }
             | Self::WrittenOff { tx }
             | Self::Announce { tx }
+            | Self::Declined { tx, .. }
             | Self::Answer { tx, .. } => tx.permute(by),
         }
     }

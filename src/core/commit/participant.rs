@@ -113,7 +113,10 @@ impl<W: Payload> Participant<W> {
             Message::Answer { outcome, .. } => self.on_answer(from, tx, outcome, cx),
             Message::WrittenOff { .. } => self.on_written_off(tx, cx),
             Message::Announce { .. } => self.table.announce(tx, self.config.max_transactions),
-            Message::Vote { .. } | Message::Acknowledge { .. } | Message::Inquire { .. } => {
+            Message::Vote { .. }
+            | Message::Acknowledge { .. }
+            | Message::Inquire { .. }
+            | Message::Declined { .. } => {
                 reject(from, Rejection::Misdirected, cx);
             }
         }

@@ -5,8 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use super::resource::DynResource;
 use super::waiters::Waiters;
-use super::{OnEvent, ResourceError, Role, TxId, Vote, Work};
-use crate::commit::participant;
+use super::{BranchId, OnEvent, ResourceError, Role, TxId, Vote, Work};
 use crate::driver::node::Shared;
 use crate::driver::runtime::{Tasks, catching};
 use crate::driver::stepper::Application;
@@ -18,16 +17,16 @@ pub(super) struct Calls<W> {
     pub(super) resources: BTreeMap<Slot, Box<dyn DynResource<W>>>,
     pub(super) on_event: OnEvent,
     pub(super) runtime: Runtime,
-    pub(super) waiters: Arc<Waiters<W>>,
+    pub(super) waiters: Arc<Waiters<Dispatcher<W>>>,
     /// Set by the first notice, which precedes all calls.
-    pub(super) node: OnceLock<Running>,
+    pub(super) node: OnceLock<Running<W>>,
 }
 
-pub(super) struct Running {
+pub(super) struct Running<W> {
     tasks: Arc<Tasks>,
     task_name: String,
-    /// Passes a request to the participant in a slot. It is lost only if the node stops.
-    submit: Box<dyn Fn(Slot, participant::Request) + Send + Sync>,
+    /// Passes a request to the host. It is lost only if the node stops.
+    submit: Box<dyn Fn(Request<W>) + Send + Sync>,
     /// Delays the stop, so that the last messages can leave.
     linger: Box<dyn Fn() + Send + Sync>,
 }
@@ -51,9 +50,15 @@ impl<W: Work> Calls<W> {
         let mut actions = Vec::new();
         let mut state = lock(&self.waiters.state);
         step(&mut state.dispatcher, &mut actions);
-        for action in actions.extract_if(.., |action| matches!(action, Action::Submit(..))) {
-            if let (Action::Submit(slot, request), Some(node)) = (action, self.node.get()) {
-                (node.submit)(slot, request);
+        for action in
+            actions.extract_if(.., |action| matches!(action, Action::Submit(..) | Action::Request(_)))
+        {
+            match (action, self.node.get()) {
+                (Action::Submit(slot, request), Some(node)) => {
+                    (node.submit)(Request::Participant(slot, request))
+                }
+                (Action::Request(request), Some(node)) => (node.submit)(request),
+                _ => {}
             }
         }
         actions
@@ -62,7 +67,7 @@ impl<W: Work> Calls<W> {
     /// Runs without the lock, because events and wakers are code of the user. Returns the actions that follow.
     fn carry_out(self: &Arc<Self>, action: Action<W>) -> Vec<Action<W>> {
         match action {
-            Action::Submit(..) => unreachable!("`decide` has taken it"),
+            Action::Submit(..) | Action::Request(_) => unreachable!("`decide` has taken it"),
             Action::Call { owner, tx, call } => {
                 if let Err(cause) = self.spawn(Arc::clone(self).call(owner, tx, call.clone())) {
                     return self.decide(|it, out| it.returned(owner.slot, tx, call, Err(cause), out));
@@ -75,12 +80,7 @@ impl<W: Work> Calls<W> {
             }
             Action::Report(event) => (self.on_event)(event),
             Action::Reported(report) => return self.decide(|it, out| it.reported(report, out)),
-            Action::Answer(id, result) => {
-                let waiter = lock(&self.waiters.state).callers.remove(id);
-                if let Some(waiter) = waiter {
-                    waiter.complete(result);
-                }
-            }
+            Action::Answer(id, result) => self.waiters.answer(id, result),
             Action::Drained => {
                 self.node.get().inspect(|node| (node.linger)());
                 self.waiters.delay_stop(None);
@@ -95,24 +95,43 @@ impl<W: Work> Calls<W> {
     }
 
     async fn call(self: Arc<Self>, owner: Owner, tx: TxId, call: Call<W>) {
-        let resource = &self.resources[&owner.slot];
-        let id = owner.branch(tx);
-        let result = guarded(async {
-            match &call {
-                Call::Prepare(work) => resource.call_prepare(&id, work).await,
-                Call::Commit(work) => resource.call_commit(&id, work).await.map(|()| Vote::Yes),
-                Call::Abort => resource.call_abort(&id).await.map(|()| Vote::No),
-            }
-        });
-        let result = result.await;
+        let result = call_resource(&*self.resources[&owner.slot], &owner.branch(tx), &call).await;
         self.step(|it, out| it.returned(owner.slot, tx, call, result, out));
     }
 
     async fn list(self: Arc<Self>, owner: Owner) {
-        let prefix = owner.to_string();
-        let ids = guarded(async { self.resources[&owner.slot].call_prepared(&prefix).await }).await;
-        self.step(|it, out| it.listed(owner.slot, ids, self.runtime.now(), out));
+        let listed = list_branches(&*self.resources[&owner.slot], owner).await;
+        self.step(|dispatcher, out| {
+            if let Ok((_, Some(limit))) = listed {
+                dispatcher.limit_prepared(owner.slot, limit);
+            }
+            dispatcher.listed(owner.slot, listed.map(|(ids, _)| ids), self.runtime.now(), out);
+        });
     }
+}
+
+pub(super) async fn call_resource<W: Work>(
+    resource: &dyn DynResource<W>,
+    id: &BranchId,
+    call: &Call<W>,
+) -> Result<Vote, CallFailure> {
+    let result = guarded(async {
+        match call {
+            Call::Prepare(work) => resource.call_prepare(id, work).await,
+            Call::Commit(work) => resource.call_commit(id, work).await.map(|()| Vote::Yes),
+            Call::Abort => resource.call_abort(id).await.map(|()| Vote::No),
+        }
+    });
+    result.await
+}
+
+/// The ids of the prepared branches, and their current limit.
+pub(super) async fn list_branches<W>(
+    resource: &dyn DynResource<W>,
+    owner: Owner,
+) -> Result<(Vec<String>, Option<usize>), CallFailure> {
+    let prefix = owner.to_string();
+    guarded(async { Ok((resource.call_prepared(&prefix).await?, resource.limit())) }).await
 }
 
 /// Turns a panic into an error.
@@ -120,7 +139,7 @@ async fn guarded<T>(call: impl Future<Output = Result<T, ResourceError>>) -> Res
     catching(call).await.unwrap_or_else(|_| Err("the resource panicked".into())).map_err(failure)
 }
 
-fn failure(error: ResourceError) -> CallFailure {
+pub(super) fn failure(error: ResourceError) -> CallFailure {
     CallFailure(error.into())
 }
 
@@ -139,9 +158,7 @@ impl<W: Work, M: Role<W>> Application<Host<W, M>> for Router<W> {
             Running {
                 tasks: Arc::clone(&node.tasks),
                 task_name: format!("{}-call", node.peers.me()),
-                submit: Box::new(move |slot, request| {
-                    drop(inbox.request(Request::Participant(slot, request)));
-                }),
+                submit: Box::new(move |request| drop(inbox.request(request))),
                 linger: Box::new(move || drain.iter().for_each(|drain| drain.linger(0))),
             }
         });
@@ -155,7 +172,6 @@ impl<W: Work> Drop for Router<W> {
         self.calls.waiters.delay_stop(None);
         lock(&self.calls.waiters.state).callers.refuse();
         self.calls.step(Dispatcher::stop);
-        let unanswered = lock(&self.calls.waiters.state).callers.close();
-        unanswered.for_each(|waiter| waiter.complete(Err(Dispatcher::<W>::INTERRUPTED)));
+        self.calls.waiters.close();
     }
 }

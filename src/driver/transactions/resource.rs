@@ -16,6 +16,8 @@ pub type ResourceError = Box<dyn core::error::Error + Send + Sync>;
 ///
 /// Calls for different branches run at the same time, but never two for one branch. A panic counts as an error. No call
 /// is cancelled, so give each one a timeout.
+///
+/// A resource that the replicas of a coordinator share has further duties: see `Setup::shared`.
 pub trait Resource<W>: Send + Sync + 'static {
     /// Checks the work, locks what it needs, and stores it durably under `id`. Called at most once for each id.
     ///
@@ -48,6 +50,15 @@ pub trait Resource<W>: Send + Sync + 'static {
     /// # Errors
     /// The call is repeated.
     fn prepared(&self, prefix: &str) -> impl Future<Output = Result<Vec<String>, ResourceError>> + Send;
+
+    /// The most branches that the coordinator may have prepared here at a time; no limit by default. It must not block. It is read at the
+    /// start, and after each call of [`prepared`](Self::prepared).
+    ///
+    /// Further transactions wait before they lock anything. Transactions over one set of resources get at most half of the limit, so
+    /// one slow resource leaves room for the others. A served resource is limited by its `config.max_transactions` instead.
+    fn max_prepared(&self) -> Option<usize> {
+        None
+    }
 }
 
 impl<W, R: Resource<W>> Resource<W> for Arc<R> {
@@ -66,6 +77,10 @@ impl<W, R: Resource<W>> Resource<W> for Arc<R> {
     fn prepared(&self, prefix: &str) -> impl Future<Output = Result<Vec<String>, ResourceError>> + Send {
         R::prepared(self, prefix)
     }
+
+    fn max_prepared(&self) -> Option<usize> {
+        R::max_prepared(self)
+    }
 }
 
 type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, ResourceError>> + Send + 'a>>;
@@ -76,6 +91,7 @@ pub(super) trait DynResource<W>: Send + Sync {
     fn call_commit<'a>(&'a self, id: &'a BranchId, work: &'a W) -> Pending<'a, ()>;
     fn call_abort<'a>(&'a self, id: &'a BranchId) -> Pending<'a, ()>;
     fn call_prepared<'a>(&'a self, prefix: &'a str) -> Pending<'a, Vec<String>>;
+    fn limit(&self) -> Option<usize>;
 }
 
 impl<W: 'static, R: Resource<W>> DynResource<W> for R {
@@ -93,5 +109,9 @@ impl<W: 'static, R: Resource<W>> DynResource<W> for R {
 
     fn call_prepared<'a>(&'a self, prefix: &'a str) -> Pending<'a, Vec<String>> {
         Box::pin(self.prepared(prefix))
+    }
+
+    fn limit(&self) -> Option<usize> {
+        self.max_prepared()
     }
 }

@@ -2,7 +2,7 @@
 
 use core::fmt;
 use core::time::Duration;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -11,7 +11,7 @@ use super::calls::{Calls, Router};
 use super::finished::discard_in_slots;
 use super::resource::DynResource;
 use super::waiters::Waiters;
-use super::{Event, Node, OnEvent, Resource, ResourceServer, Role, Transactions, Work};
+use super::{Coordinating, Event, Node, OnEvent, Resource, ResourceServer, Role, Transactions, Work};
 use crate::commit::{Config, Mode};
 use crate::config::ConfigError;
 use crate::driver::node::launch;
@@ -26,7 +26,7 @@ use crate::internal::commit::{
 use crate::internal::require;
 
 /// An upper bound for the encoding of a prepare without its work and its participants, and for one participant.
-const MESSAGE_OVERHEAD_BYTES: usize = 1024;
+pub(super) const MESSAGE_OVERHEAD_BYTES: usize = 1024;
 const NODE_BYTES: usize = 10;
 /// The least time between two events that are printed by default.
 const PRINT_INTERVAL: Duration = Duration::from_secs(1);
@@ -50,10 +50,19 @@ pub struct Setup<W> {
     /// A transaction then takes as long as its slowest prepare, not as long as all together. But two transactions that
     /// lock the same rows can deadlock until a timeout aborts them.
     pub parallel_prepares: bool,
-    own: OwnAddress,
-    locals: Vec<(String, Box<dyn DynResource<W>>)>,
-    remotes: Vec<(String, NodeId)>,
-    on_event: OnEvent,
+    /// The timeouts and limits of Raft, if the setup is [replicated](Self::replicated).
+    #[cfg(feature = "raft")]
+    pub raft: Option<crate::raft::Config>,
+    #[cfg(feature = "raft")]
+    pub(super) replication: Option<super::replicated::Replication>,
+    pub(super) own: OwnAddress,
+    pub(super) locals: Vec<(String, Box<dyn DynResource<W>>)>,
+    /// The first of them that other nodes may not reach.
+    pub(super) unshared: Option<String>,
+    pub(super) remotes: Vec<(String, NodeId)>,
+    /// The replicas of other coordinators, each with the id of its coordinator.
+    replicas: BTreeMap<NodeId, NodeId>,
+    pub(super) on_event: OnEvent,
 }
 
 impl<W> fmt::Debug for Setup<W> {
@@ -85,7 +94,13 @@ impl<W: Work> Setup<W> {
             max_calls: 32,
             scan_interval: Duration::from_secs(5),
             parallel_prepares: false,
+            #[cfg(feature = "raft")]
+            raft: None,
+            #[cfg(feature = "raft")]
+            replication: None,
             own: OwnAddress::new(None),
+            unshared: None,
+            replicas: BTreeMap::new(),
             locals: Vec::new(),
             remotes: Vec::new(),
             on_event: print_events(),
@@ -118,9 +133,13 @@ impl<W: Work> Setup<W> {
     /// another resource. A store has room for 60 names.
     ///
     /// If a later start lacks the resource, its unfinished transactions wait until it is added again or written off.
+    ///
+    /// A replicated coordinator refuses it, because its other nodes may not reach the same data: choose `shared` or `remote` there.
     #[must_use]
     pub fn resource(mut self, name: impl Into<String>, resource: impl Resource<W>) -> Self {
-        self.locals.push((name.into(), Box::new(resource)));
+        let name = name.into();
+        self.unshared.get_or_insert_with(|| name.clone());
+        self.locals.push((name, Box::new(resource)));
         self
     }
 
@@ -136,6 +155,27 @@ impl<W: Work> Setup<W> {
     #[must_use]
     pub fn peer(mut self, node: NodeId, address: impl Into<Endpoint>) -> Self {
         self.options.add_peer(node, address.into());
+        self
+    }
+
+    /// Adds a replicated coordinator to a served resource: its id, and all its replicas. List a new replica before it gets a vote,
+    /// because transactions with this resource abort or wait while an unlisted one leads. A removed replica may remain listed.
+    #[must_use]
+    pub fn replicated_peer(
+        mut self,
+        coordinator: NodeId,
+        replicas: impl IntoIterator<Item = (NodeId, impl fmt::Display)>,
+    ) -> Self {
+        for (node, address) in as_text(replicas) {
+            self.replicas.insert(node, coordinator);
+            match address.parse() {
+                Ok(address) => self.options.add_peer(node, address),
+                Err(error) => {
+                    let problem = format!("has an invalid address for {node}: {error}");
+                    self.own.listed = Err(ConfigError { field: "replicas", problem });
+                }
+            }
+        }
         self
     }
 
@@ -156,6 +196,10 @@ impl<W: Work> Setup<W> {
         fn create(directory: &Path, identity: Identity) -> Result<(), StartError> {
             WalStore::<(), ()>::create(directory, identity, &[]).map_err(StartError::Store)
         }
+        #[cfg(feature = "raft")]
+        if self.replication.is_some() {
+            return self.create_replica(directory.as_ref());
+        }
         self.own.validate().map_err(StartError::Options)?;
         create(directory.as_ref(), self.options.identity)
     }
@@ -169,7 +213,11 @@ impl<W: Work> Setup<W> {
     /// # Errors
     /// [`StartError`].
     pub fn open(self, directory: impl AsRef<Path>) -> Result<Transactions<W>, StartError> {
-        Ok(Transactions { node: self.start(directory.as_ref(), false)? })
+        #[cfg(feature = "raft")]
+        if let Some(replication) = &self.replication {
+            return replication.opener()(self, directory.as_ref());
+        }
+        Ok(Transactions { node: Coordinating::Alone(self.start(directory.as_ref(), false)?) })
     }
 
     /// Serves `resource` to the coordinators among the [peers](Self::peer), with the store that was
@@ -219,14 +267,21 @@ impl<W: Work> Setup<W> {
         })?;
         self.own.listen(&mut self.options)?;
 
-        let Self { mut options, mode, max_calls, scan_interval, locals, remotes, on_event, .. } = self;
+        host.set_replicas(core::mem::take(&mut self.replicas));
+        let limits = self.call_limits();
+        let Self { mut options, mode, locals, remotes, on_event, .. } = self;
         let nodes =
             catalog.slots().map(|(name, slot)| (name.to_owned(), slot.node())).chain(remotes).collect();
         let roster = Arc::new(Roster { nodes, mode, has_parallel_prepares: self.parallel_prepares });
         let (names, resources): (Vec<_>, Vec<_>) = locals.into_iter().unzip();
-        let owners = slots.iter().map(|slot| Owner { store: catalog.store, slot: *slot });
-        let limits = CallLimits { max_calls, scan_interval, vote_timeout: config.vote_timeout.max };
-        let dispatcher = Dispatcher::new(&host, names.into_iter().zip(owners), Arc::clone(&roster), limits);
+        let owners = slots.iter().map(|slot| Owner { store: catalog.store, slot: *slot, is_shared: false });
+        let mut dispatcher =
+            Dispatcher::new(&host, names.into_iter().zip(owners), Arc::clone(&roster), limits);
+        for (slot, resource) in slots.iter().zip(&resources) {
+            if let Some(limit) = resource.limit() {
+                dispatcher.limit_prepared(*slot, limit);
+            }
+        }
         let waiters = Arc::new(Waiters::new(dispatcher, config.max_transactions));
         let calls = Arc::new(Calls {
             resources: slots.into_iter().zip(resources).collect(),
@@ -255,12 +310,26 @@ impl<W: Work> Setup<W> {
         .map_err(StartError::Store)
     }
 
+    pub(super) const fn call_limits(&self) -> CallLimits {
+        CallLimits {
+            max_calls: self.max_calls,
+            scan_interval: self.scan_interval,
+            vote_timeout: self.config.vote_timeout.max,
+        }
+    }
+
+    /// An upper bound for a prepare, as a message or as a record.
+    pub(super) const fn prepare_bytes(&self) -> usize {
+        let participants = self.config.max_participants.saturating_mul(NODE_BYTES);
+        self.config.max_work_bytes.saturating_add(participants).saturating_add(MESSAGE_OVERHEAD_BYTES)
+    }
+
     fn has_network(&self) -> bool {
         self.own.is_reachable(&self.options)
     }
 
     /// The slots of the local resources, in their order. Adds new names to the catalog.
-    fn assign_slots(&self, catalog: &mut Catalog) -> Result<Vec<Slot>, ConfigError> {
+    pub(super) fn assign_slots(&self, catalog: &mut Catalog) -> Result<Vec<Slot>, ConfigError> {
         for (name, _) in &self.remotes {
             require!(
                 !catalog.names.contains(name),
@@ -271,11 +340,12 @@ impl<W: Work> Setup<W> {
         self.locals.iter().map(|(name, _)| catalog.assign(name)).collect()
     }
 
-    fn complete_config(&self, slots: &[Slot]) -> Config {
+    pub(super) fn complete_config(&self, slots: &[Slot]) -> Config {
         let Identity { cluster, node: me } = self.options.identity;
         let locals = slots.iter().filter(|slot| **slot != Slot::MAIN).map(|slot| slot.node());
         let others = self.config.members.iter().copied().chain(self.options.peer_endpoints().into_keys());
-        let members: BTreeSet<NodeId> = others.chain(locals).chain([me]).collect();
+        let members: BTreeSet<NodeId> =
+            others.chain(self.replicas.values().copied()).chain(locals).chain([me]).collect();
         let mut config = self.config.clone();
         config.cluster = cluster;
         config.members = members.into_iter().collect();
@@ -283,10 +353,24 @@ impl<W: Work> Setup<W> {
         config
     }
 
-    fn validate(&self, is_served: bool) -> Result<(), ConfigError> {
+    pub(super) fn validate(&self, is_served: bool) -> Result<(), ConfigError> {
         self.own.validate()?;
         let (me, config) = (self.options.identity.node, self.complete_config(&[]));
         config.validate(me)?;
+        #[cfg(feature = "raft")]
+        require!(
+            !is_served || self.replication.is_none(),
+            "nodes",
+            "are replicas, but a served resource has one node: begin with Setup::node"
+        );
+        for coordinator in self.replicas.values() {
+            let is_node = *coordinator == me || self.options.peer_endpoints().contains_key(coordinator);
+            require!(
+                !is_node,
+                "coordinator",
+                "is {coordinator}, the id of a node: name the id that its replicas share"
+            );
+        }
         require!(self.max_calls > 0, "max_calls", "is 0, but must be at least 1");
         require!(!config.resend_interval.min.is_zero(), "resend_interval", "is 0: the node would never rest");
         for node in &config.members {
@@ -312,10 +396,8 @@ impl<W: Work> Setup<W> {
         let is_alone = config.members.len() == 1;
         require!(!(is_served && is_alone), "peers", "is empty: add the coordinator");
         require!(is_alone || self.has_network(), "peers", "cannot reach this node: begin with Setup::node");
-        let overhead =
-            config.max_participants.saturating_mul(NODE_BYTES).saturating_add(MESSAGE_OVERHEAD_BYTES);
-        let (limit, needed) =
-            (self.options.limits.message_bytes as usize, config.max_work_bytes.saturating_add(overhead));
+        let limit = self.options.limits.message_bytes as usize;
+        let needed = self.prepare_bytes();
         require!(
             is_alone || limit >= needed,
             "limits.message_bytes",

@@ -4,9 +4,9 @@ use std::sync::Mutex;
 
 use super::{Error, Status, TxId, WriteOff};
 use crate::driver::drain::Ticket;
-use crate::driver::lock;
 use crate::driver::reply::Promise;
 use crate::driver::runtime::Callers;
+use crate::driver::{Driven, Handle, lock};
 use crate::id::RequestId;
 use crate::internal::commit::{Answer, Dispatcher};
 
@@ -30,33 +30,34 @@ impl Waiter {
             (Self::Status(promise), Err(error)) => promise.complete(Err(error)),
             (Self::WriteOff(promise), Err(error)) => promise.complete(Err(error)),
             (Self::Operator(promise), Err(error)) => promise.complete(Err(error)),
-            (_, Ok(answer)) => unreachable!("{answer:?} answers another kind of request"),
+            // No correct leader sends the answer to another kind of request.
+            (waiter, Ok(_)) => waiter.complete(Err(Dispatcher::<()>::INTERRUPTED)),
         }
     }
 }
 
-/// What the handles share with the event loop and the calls.
-pub(super) struct Waiters<W> {
+/// What the handles share with the event loop and the calls. `D` is the dispatcher, unless the machine has it.
+pub(super) struct Waiters<D> {
     max_transactions: usize,
-    pub(super) state: Mutex<State<W>>,
+    pub(super) state: Mutex<State<D>>,
 }
 
-pub(super) struct State<W> {
-    pub(super) dispatcher: Dispatcher<W>,
+pub(super) struct State<D> {
+    pub(super) dispatcher: D,
     pub(super) callers: Callers<Waiter>,
     /// Delays a clean stop until the machines have finished their transactions.
     stop_delay: Option<Ticket>,
 }
 
-impl<W> Waiters<W> {
-    pub(super) const fn new(dispatcher: Dispatcher<W>, max_transactions: usize) -> Self {
+impl<D> Waiters<D> {
+    pub(super) const fn new(dispatcher: D, max_transactions: usize) -> Self {
         // The requests of an operator must pass when transactions have filled the node.
         let callers = Callers::new(max_transactions.saturating_mul(3));
         Self { max_transactions, state: Mutex::new(State { dispatcher, callers, stop_delay: None }) }
     }
 
     /// Registers a request. `submit` passes it to the machine, and returns false if the node has stopped.
-    pub(super) fn submit(&self, waiter: Waiter, submit: impl FnOnce(&mut Dispatcher<W>, RequestId) -> bool) {
+    pub(super) fn submit(&self, waiter: Waiter, submit: impl FnOnce(&mut D, RequestId) -> bool) {
         let mut state = lock(&self.state);
         let State { dispatcher, callers, .. } = &mut *state;
         let refused = if matches!(waiter, Waiter::Run(_)) && callers.len() >= self.max_transactions {
@@ -72,6 +73,31 @@ impl<W> Waiters<W> {
         if let Some((waiter, error)) = refused {
             waiter.complete(Err(error));
         }
+    }
+
+    pub(super) fn answer(&self, id: RequestId, result: Result<Answer, Error>) {
+        let waiter = lock(&self.state).callers.remove(id);
+        if let Some(waiter) = waiter {
+            waiter.complete(result);
+        }
+    }
+
+    /// The node has stopped: fails the remaining requests.
+    pub(super) fn close(&self) {
+        let unanswered = lock(&self.state).callers.close();
+        unanswered.for_each(|waiter| waiter.complete(Err(Dispatcher::<()>::INTERRUPTED)));
+    }
+
+    /// Begins a clean stop. A reply does not cover the end of its transaction, so the stop also waits until the machine has answered `drain`.
+    pub(super) fn shutdown<M: Driven>(&self, handle: &Handle<M>, drain: M::Request) {
+        if let Some(ticket) = handle.drain().accept() {
+            self.delay_stop(Some(ticket));
+            handle.drain().refuse();
+            if handle.request(drain).is_err() {
+                self.delay_stop(None);
+            }
+        }
+        handle.shutdown();
     }
 
     /// Sets the ticket that delays a clean stop. The last ticket stops the node, so it is dropped without the lock.

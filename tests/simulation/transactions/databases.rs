@@ -50,7 +50,7 @@ impl Databases {
     }
 
     pub fn get(&self, name: &'static str) -> Database {
-        Database { name, all: self.clone() }
+        Database { name, all: self.clone(), max_prepared: self.sim.vary("max_prepared", None, &[Some(6)]) }
     }
 
     pub fn branches_of(&self, transfer: Transfer) -> Vec<Branch> {
@@ -85,7 +85,10 @@ impl Databases {
     fn call(&self, id: &BranchId) -> Call<'_> {
         let call = Call { all: self, id: id.to_string() };
         call.edit(|branch| {
-            assert!(!branch.is_called, "two calls overlap: {branch:?}");
+            assert!(!branch.is_called || id.is_shared(), "two calls overlap: {branch:?}");
+            if branch.is_called {
+                self.sim.count("two leaders call for one branch");
+            }
             branch.is_called = true;
         });
         call
@@ -118,11 +121,12 @@ impl Drop for Call<'_> {
 pub struct Database {
     name: &'static str,
     all: Databases,
+    max_prepared: Option<usize>,
 }
 
 impl Resource<Transfer> for Database {
     async fn prepare(&self, id: &BranchId, &transfer: &Transfer) -> Result<Vote, ResourceError> {
-        let Self { name: database, all } = self;
+        let Self { name: database, all, .. } = self;
         let branch =
             Branch { database, transfer, tx: id.tx(), state: State::Begun, commits: 0, is_called: false };
         let earlier = all.branches().insert(id.to_string(), branch);
@@ -138,7 +142,12 @@ impl Resource<Transfer> for Database {
             call.set(State::PreparedAt(all.sim.now()));
         }
         all.travel().await?;
-        call.set(State::Voted(vote));
+        // Another leader may have aborted the branch while the reply was on its way.
+        call.edit(|branch| {
+            if branch.state != State::Aborted {
+                branch.state = State::Voted(vote);
+            }
+        });
         Ok(vote)
     }
 
@@ -173,6 +182,7 @@ impl Resource<Transfer> for Database {
 
     /// Also lists the branches of other coordinators.
     async fn prepared(&self, _: &str) -> Result<Vec<String>, ResourceError> {
+        self.all.travel().await?;
         let now = self.all.sim.now();
         let is_listed = |(_, branch): &(&String, &Branch)| match branch.state {
             State::PreparedAt(at) => at <= now && branch.database == self.name,
@@ -181,5 +191,9 @@ impl Resource<Transfer> for Database {
         };
         let ids = self.all.branches().iter().filter(is_listed).map(|(id, _)| id.clone()).collect();
         self.all.travel().await.map(|()| ids)
+    }
+
+    fn max_prepared(&self) -> Option<usize> {
+        self.max_prepared
     }
 }

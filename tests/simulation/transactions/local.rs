@@ -35,6 +35,7 @@ fn an_abort_waits_for_the_prepare_that_timed_out() {
         b.state().hanging.insert("prepare");
         let error = answer(transactions.run(TRANSFER)).unwrap_err();
         assert!(matches!(error, Error::Aborted { resource: None, .. }), "{error}");
+        assert!(error.to_string().ends_with("\"b\" voted no, or not in time"), "{error}");
         a.await_call("abort");
         b.await_scan();
         assert_eq!(b.count("abort"), 0);

@@ -183,3 +183,17 @@ fn a_stopping_resource_leaves_new_work_to_its_next_start() {
         assert_eq!(fixture.far.settled(), 10);
     });
 }
+
+#[test]
+fn the_caller_learns_why_a_remote_resource_refused() {
+    scripted(|_| {
+        let fixture = Fixture::new();
+        let transactions = fixture.coordinator();
+        let _server = fixture.server();
+        let error = || answer(transactions.run(TRANSFER)).unwrap_err().to_string();
+        fixture.far.state().vote = Some(Vote::No);
+        assert!(error().ends_with("because \"far\" voted no"));
+        fixture.far.state().failing.insert("prepare");
+        assert!(error().ends_with("because \"far\" did not prepare: prepare is broken"));
+    });
+}

@@ -2,6 +2,9 @@
 //!
 //! A transfer commits everywhere or nowhere, each verdict that a caller receives is true, and no branch stays prepared.
 
+#[cfg(feature = "raft")]
+mod replicas;
+
 use std::cell::RefCell;
 use std::time::Duration;
 
@@ -17,6 +20,8 @@ use quorate::time::Delay;
 use super::databases::{Branch, Databases, LONGEST_LATENCY, State, Transfer};
 
 const COORDINATORS: [NodeId; 2] = [NodeId(1), NodeId(2)];
+/// The id of the coordinator that has replicas.
+const REPLICATED: NodeId = NodeId(100);
 /// Resources prepare in the order of their names, so local and remote ones alternate.
 const ALL: [&str; 4] = ["a", "b", "c", "d"];
 const LOCAL: [&str; 2] = ["a", "c"];
@@ -93,8 +98,12 @@ fn address(node: NodeId) -> Endpoint {
 
 /// The setup of a node whose store exists.
 fn setup(boot: &Boot, nodes: &[NodeId]) -> Result<Setup<Transfer>, StartError> {
+    varied(boot, Setup::among(boot.cluster(), boot.me(), nodes.iter().map(|node| (*node, address(*node)))))
+}
+
+/// Lets the seed choose the limits, and creates the store at the first start.
+fn varied(boot: &Boot, mut setup: Setup<Transfer>) -> Result<Setup<Transfer>, StartError> {
     let sim = boot.sim();
-    let mut setup = Setup::among(boot.cluster(), boot.me(), nodes.iter().map(|node| (*node, address(*node))));
     boot.vary_limits(&mut setup.options.limits);
     setup.mode = sim.vary("mode", setup.mode, &[Mode::PresumedCommit]);
     setup.parallel_prepares = sim.vary("parallel_prepares", false, &[true]);
@@ -119,6 +128,7 @@ fn setup(boot: &Boot, nodes: &[NodeId]) -> Result<Setup<Transfer>, StartError> {
         Event::InDoubt { .. } => sim.count("in doubt"),
         Event::Failed { .. }
         | Event::NotPrepared { .. }
+        | Event::Crowded { .. }
         | Event::Overdue { .. }
         | Event::Unfinished { .. } => {}
         _ => panic!("a false alarm: {event}"),
@@ -175,14 +185,18 @@ impl Bank {
             Err(Error::Unknown { tx, .. }) => ("unknown", *tx, None),
             Err(Error::Busy) => ("busy", None, Some(Outcome::Abort)),
             Err(Error::Stopped) => ("stopped", None, Some(Outcome::Abort)),
+            Err(Error::NoLeader) => ("no leader", None, Some(Outcome::Abort)),
             Err(error) => panic!("{error:?} has no reason"),
         };
         self.sim.count(path);
         self.transfers.borrow_mut()[number].tx = tx;
         self.transfers.borrow_mut()[number].outcomes.extend(outcome);
 
-        // Only a timeout or a stop lets the reply precede the first commit call of a local resource.
-        if result.is_ok() && self.sim.now() - began < SHORT_INTERVAL / 2 && transactions.health().is_running()
+        // Only a timeout or a stop lets the reply precede the first commit call of a local resource. A follower cannot
+        // know whether its leader has stopped.
+        if result.as_ref().is_ok_and(|tx| tx.coordinator != REPLICATED)
+            && self.sim.now() - began < SHORT_INTERVAL / 2
+            && transactions.health().is_running()
         {
             for branch in self.databases.branches_of(transfer) {
                 let is_awaited = LOCAL.contains(&branch.database) && branch.state == State::Voted(Vote::Yes);
@@ -233,7 +247,7 @@ impl Bank {
         self.sim.concurrently(FEWEST_TRANSACTIONS, transfer).await;
         self.settle().await;
         let known = Vec::from_iter(self.transfers.borrow().iter().filter_map(|told| told.tx));
-        for tx in known.into_iter().filter(|tx| tx.coordinator == health.node) {
+        for tx in known.into_iter().filter(|tx| [health.node, REPLICATED].contains(&tx.coordinator)) {
             assert_eq!(transactions.status(tx).await.unwrap(), Status::Unknown, "{tx} never finishes");
         }
     }

@@ -137,6 +137,17 @@ impl<W: Payload> Coordinator<W> {
         }
     }
 
+    /// The transactions that the next vote timeout aborts, each with the first participant that was asked and has not voted.
+    #[cfg(feature = "wire")]
+    pub(in crate::commit) fn overdue_votes(&self) -> impl Iterator<Item = (TxId, NodeId)> {
+        let is_due = |it: &&Transaction<W>| it.phase == Phase::Collecting && it.vote_timer_expired;
+        self.transactions.iter().filter(is_due).filter_map(|due| {
+            let is_silent =
+                |branch: &&Branch<W>| branch.vote.is_none() && !due.unasked.contains(&branch.node);
+            Some((self.tx(due.number), due.branches.iter().find(is_silent)?.node))
+        })
+    }
+
     /// Sends the messages again that were not answered for a full period.
     pub(super) fn on_resend_timeout(&mut self, cx: &mut impl Context<Self>) {
         for transaction in &mut self.transactions {

@@ -12,7 +12,8 @@ use crate::id::NodeId;
 /// The id of one resource's part (branch) of a transaction. It is never reused, also not by another store.
 ///
 /// Its text is `quorate-STORE-RESOURCE-COORDINATOR-NUMBER`: at most 70 ASCII letters, digits and hyphens. `STORE` is a
-/// random number that is durable in the directory of the node that calls the resource.
+/// random number that is durable in the directory of the node that calls the resource. The replicas of a coordinator
+/// have one such number, and write an `s` before `RESOURCE`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BranchId {
     owner: Owner,
@@ -24,6 +25,8 @@ pub struct BranchId {
 pub struct Owner {
     pub store: u64,
     pub slot: Slot,
+    /// Whether the store is replicated.
+    pub is_shared: bool,
 }
 
 impl Owner {
@@ -43,11 +46,19 @@ impl BranchId {
     pub const fn tx(&self) -> TxId {
         self.tx
     }
+
+    /// Whether the replicas of a coordinator share the resource. Another process than the one that has prepared the branch may
+    /// then end it.
+    #[must_use]
+    pub const fn is_shared(&self) -> bool {
+        self.owner.is_shared
+    }
 }
 
 impl fmt::Display for Owner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "quorate-{:016x}-{}-", self.store, self.slot.0)
+        let mark = if self.is_shared { "s" } else { "" };
+        write!(f, "quorate-{:016x}-{mark}{}-", self.store, self.slot.0)
     }
 }
 
@@ -64,7 +75,9 @@ impl FromStr for BranchId {
         let parse = || {
             let mut parts = text.strip_prefix("quorate-")?.split('-');
             let store = u64::from_str_radix(parts.next()?, 16).ok()?;
-            let owner = Owner { store, slot: Slot(parts.next()?.parse().ok()?) };
+            let resource = parts.next()?;
+            let slot = Slot(resource.trim_start_matches('s').parse().ok()?);
+            let owner = Owner { store, slot, is_shared: resource.starts_with('s') };
             let coordinator = NodeId(parts.next()?.parse().ok()?);
             Some(owner.branch(TxId { coordinator, number: parts.next()?.parse().ok()? }))
         };

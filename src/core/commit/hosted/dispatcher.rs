@@ -7,6 +7,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::admission::{Admission, Applicant};
 use super::waiters::{Verdict, Waiters};
 use super::worker::Worker;
 use super::{
@@ -23,6 +24,8 @@ pub enum Action<W> {
     /// Pass a request to the participant in a slot, **before the dispatcher's next step**: the report of damage and the scan rely
     /// on that order.
     Submit(Slot, participant::Request),
+    /// Pass a request to the host, in the same order as [`Submit`](Self::Submit).
+    Request(Request<W>),
     /// Call a resource, then [`Dispatcher::returned`].
     Call {
         owner: Owner,
@@ -81,11 +84,14 @@ pub struct Dispatcher<W> {
     me: NodeId,
     limits: CallLimits,
     attached: BTreeMap<Slot, Attached<W>>,
+    admission: Admission<W>,
     waiters: Waiters,
     /// Why the operator's request that is being handled was refused.
     refusal: Option<Refusal>,
     /// The transactions that a clean stop still waits for.
     unfinished: usize,
+    /// Whether a clean stop has begun, and [`Action::Drained`] is still to come.
+    is_draining: bool,
 }
 
 impl<W: Work> Dispatcher<W> {
@@ -97,24 +103,50 @@ impl<W: Work> Dispatcher<W> {
         limits: CallLimits,
     ) -> Self {
         let mut attached = BTreeMap::new();
+        let mut admission = Admission::new();
         for (name, owner) in resources {
             let Some(participant) = host.participant(owner.slot) else { continue };
+            let unfinished =
+                participant.transactions().filter(|(_, phase)| !matches!(phase, Phase::Finished(_)));
+            admission.inherit(owner.slot, unfinished.map(|(tx, _)| tx));
             let in_doubt =
                 participant.transactions().filter(|(_, phase)| *phase == Phase::InDoubt { heuristic: None });
             let worker = Some(Worker::new(limits.max_calls, in_doubt.map(|(tx, _)| tx)));
             attached.insert(owner.slot, Attached { name, owner, worker, scan: Scan::Due(Time::ZERO) });
         }
         let waiters = Waiters::new(roster, limits.vote_timeout);
-        Self { me: host.id(), limits, attached, waiters, refusal: None, unfinished: 0 }
+        Self {
+            me: host.id(),
+            limits,
+            attached,
+            admission,
+            waiters,
+            refusal: None,
+            unfinished: 0,
+            is_draining: false,
+        }
     }
 
-    /// The request for a transaction of [ordered](Roster::order) branches.
-    pub fn begin(&mut self, id: RequestId, branches: Vec<(NodeId, W)>) -> Request<W> {
-        Request::Coordinator(self.waiters.begin(id, branches))
+    /// The request for a transaction of [ordered](Roster::order) branches. `None` if it must wait for a place: an [`Action::Request`]
+    /// or its answer then follows.
+    pub fn begin(&mut self, id: RequestId, branches: Vec<(NodeId, W)>, now: Time) -> Option<Request<W>> {
+        // It waits for a place as long as it would wait for its first vote.
+        let deadline = now.after(self.limits.vote_timeout.saturating_mul(2));
+        let admitted = self.admission.apply(Applicant { id, branches, deadline })?;
+        Some(Request::Coordinator(self.waiters.begin(id, admitted.branches)))
+    }
+
+    /// Bounds the prepared branches of a local resource. Call it before the first transaction, and after each change.
+    pub fn limit_prepared(&mut self, slot: Slot, limit: usize) {
+        if self.attached.get(&slot).is_some_and(|attached| attached.worker.is_some()) {
+            self.admission.set_limit(slot, limit);
+        }
     }
 
     /// Takes a notice that the ledger has released.
     pub fn on_notice(&mut self, notice: Notice<W>, now: Time, out: &mut Vec<Action<W>>) {
+        // In the middle of a step's notices, `unfinished` may lack a transaction that has just begun.
+        let ends_step = matches!(notice, Notice::Unfinished(_) | Notice::Tick);
         match notice {
             Notice::Participant(slot, notice) => self.on_participant(slot, notice, out),
             Notice::Coordinator(notice) => self.on_coordinator(notice, now, out),
@@ -126,9 +158,28 @@ impl<W: Work> Dispatcher<W> {
             }
             Notice::Unfinished(count) => {
                 self.unfinished = count;
-                out.extend((count == 0).then_some(Action::Drained));
+                self.is_draining = true;
             }
+            Notice::Declined { tx, from, reason } => self.waiters.declined(tx, from, reason),
+            Notice::LacksVote(tx, node) => self.waiters.lacks_vote(tx, node),
         }
+        self.admit(out);
+        if ends_step && self.is_draining && self.unfinished == 0 && !self.admission.has_applicants() {
+            self.is_draining = false;
+            out.push(Action::Drained);
+        }
+    }
+
+    /// Begins the waiting transactions that have places now.
+    fn admit(&mut self, out: &mut Vec<Action<W>>) {
+        while let Some(Applicant { id, branches, .. }) = self.admission.pop() {
+            out.push(Action::Request(Request::Coordinator(self.waiters.begin(id, branches))));
+        }
+    }
+
+    fn release_places(&mut self, tx: TxId) {
+        let worker = |slot| self.attached.get(&slot)?.worker.as_ref();
+        self.admission.release(tx, |slot| worker(slot).is_some_and(|worker| worker.knows(tx)));
     }
 
     fn on_participant(&mut self, slot: Slot, notice: participant::Notice<W>, out: &mut Vec<Action<W>>) {
@@ -174,6 +225,15 @@ impl<W: Work> Dispatcher<W> {
         use coordinator::Notice;
 
         match notice {
+            Notice::Begun { id, tx } => self.admission.begun(id, tx),
+            Notice::Refused { id, .. } => self.admission.refused(id),
+            Notice::Decided { tx, .. } => {
+                self.admission.decided(tx);
+                self.release_places(tx);
+            }
+            _ => {}
+        }
+        match notice {
             Notice::Overdue { tx, .. } => out.push(Action::Report(Event::Overdue { tx })),
             Notice::HeuristicDamage { tx, participant, heuristic_outcome } => {
                 out.push(Action::Report(Event::HeuristicDamage { tx, participant, heuristic_outcome }));
@@ -184,6 +244,7 @@ impl<W: Work> Dispatcher<W> {
                 if let Some(lost) = Slot::of(report.participant).and_then(|slot| self.attached.get_mut(&slot))
                 {
                     lost.worker = None;
+                    self.admission.remove(lost.owner.slot);
                     for (tx, _) in report.transactions.iter() {
                         answer(self.waiters.resource_finished(*tx, lost.owner.slot), out);
                     }
@@ -206,6 +267,11 @@ impl<W: Work> Dispatcher<W> {
             }
         }
         answer(self.waiters.expire(now), out);
+        for (id, slot, limit) in self.admission.expire(now) {
+            let resource = self.attached.get(&slot).map(|attached| attached.name.clone()).unwrap_or_default();
+            out.push(Action::Report(Event::Crowded { resource, limit }));
+            out.push(Action::Answer(id, Err(Error::Busy)));
+        }
     }
 
     /// Completes [`Action::Reported`].
@@ -233,6 +299,10 @@ impl<W: Work> Dispatcher<W> {
         out: &mut Vec<Action<W>>,
     ) {
         let Some(Attached { name, worker, .. }) = self.attached.get_mut(&slot) else { return };
+        if slot == Slot::MAIN && matches!((&call, &result), (Call::Prepare(_), Ok(Vote::No) | Err(_))) {
+            let reason = result.as_ref().err().map(CallFailure::to_reason);
+            out.push(Action::Request(Request::Decline { tx, reason }));
+        }
         let has_finished = match (call, result) {
             (Call::Prepare(_), Ok(vote)) => {
                 if vote == Vote::No {
@@ -257,6 +327,7 @@ impl<W: Work> Dispatcher<W> {
                 false
             }
             (_, Ok(_)) => {
+                self.admission.ended(slot, tx);
                 if let Some(worker) = worker {
                     worker.ended(tx);
                     out.push(Action::Submit(slot, participant::Request::Done { tx }));
@@ -275,6 +346,8 @@ impl<W: Work> Dispatcher<W> {
             answer(self.waiters.resource_finished(tx, slot), out);
         }
         self.begin_calls(slot, out);
+        self.release_places(tx);
+        self.admit(out);
     }
 
     /// Takes the ids that a resource has listed as prepared. A branch that is unknown in two lists is passed to its participant.
@@ -316,6 +389,7 @@ impl<W: Work> Dispatcher<W> {
             attached.worker = None;
         }
         answer(self.waiters.stop(), out);
+        answer(self.admission.dismiss().map(|id| (id, Err(Error::Stopped))), out);
         if self.unfinished > 0 {
             out.push(Action::Report(Event::Unfinished { count: self.unfinished }));
         }

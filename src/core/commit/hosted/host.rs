@@ -10,6 +10,7 @@
 //! a resource that is lost, and a write-off reports these transactions. To the machines, this is a slow network.
 
 use alloc::collections::{BTreeMap, VecDeque};
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -19,19 +20,24 @@ use serde::{Deserialize, Serialize};
 use super::records::{AdapterCell, CATALOG, Catalog, Part, Slot, Stored};
 use super::shape::{ShapeError, ShapeTracker};
 use crate::Payload;
-use crate::commit::{Config, Coordinator, Member, Message, Participant, TxId, coordinator, participant};
+use crate::commit::{
+    Config, Coordinator, Member, Message, Participant, TxId, Vote, coordinator, participant,
+};
 use crate::durable::{DurableState, Record, Recover, RecoverError};
 use crate::id::{NodeId, RequestId};
 use crate::machine::inner::InnerContext;
 use crate::machine::{Capabilities, Context, Effect, EffectOf, Input, InputOf, Machine};
 use crate::time::Delay;
 
+/// The node decodes [`Message::Declined`].
+const REASONS: Capabilities = Capabilities::bit(26);
+
 /// The bounds of one resource's part of a transaction.
 pub trait Work: Payload + Serialize + DeserializeOwned {}
 
 impl<W: Payload + Serialize + DeserializeOwned> Work for W {}
 
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Request<W> {
     Coordinator(coordinator::Request<W>),
     Participant(Slot, participant::Request),
@@ -39,6 +45,11 @@ pub enum Request<W> {
     Operator(RequestId, participant::Request),
     /// A clean stop has begun. Answered by [`Notice::Unfinished`], which is repeated with each change.
     Drain,
+    /// Sends [`Message::Declined`] for the served resource.
+    Decline {
+        tx: TxId,
+        reason: Option<String>,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -52,6 +63,15 @@ pub enum Notice<W> {
     Unfinished(usize),
     /// Follows the notices of the start, and is then repeated regularly.
     Tick,
+    /// A remote resource has sent [`Message::Declined`].
+    Declined {
+        tx: TxId,
+        from: NodeId,
+        #[cfg_attr(feature = "check", permute(skip))]
+        reason: Option<String>,
+    },
+    /// The transaction is about to abort, because this participant has not voted yes.
+    LacksVote(TxId, NodeId),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -76,6 +96,11 @@ pub trait Main<W: Work>:
     fn as_participant(&self) -> Option<&Participant<W>>;
     fn participant_entry(entry: Self::Entry) -> Option<participant::Entry<W>>;
     fn unfinished(&self) -> usize;
+
+    /// The transactions that `input` aborts, each with the participant that has not voted yes.
+    fn lacking_votes(&self, _input: &InputOf<Self>) -> Vec<(TxId, NodeId)> {
+        Vec::new()
+    }
 }
 
 impl<W: Work> Main<W> for Coordinator<W> {
@@ -101,6 +126,18 @@ impl<W: Work> Main<W> for Coordinator<W> {
 
     fn unfinished(&self) -> usize {
         self.in_flight()
+    }
+
+    fn lacking_votes(&self, input: &InputOf<Self>) -> Vec<(TxId, NodeId)> {
+        match *input {
+            Input::Timer(coordinator::Timer::Votes) => self.overdue_votes().collect(),
+            Input::Message { from, message: Message::Vote { tx, vote: Vote::No } }
+                if self.phase(tx) == Some(coordinator::Phase::Collecting) =>
+            {
+                alloc::vec![(tx, from)]
+            }
+            _ => Vec::new(),
+        }
     }
 }
 
@@ -140,8 +177,9 @@ pub struct Host<W, M> {
     locals: BTreeMap<Slot, Participant<W>>,
     /// One for each participant.
     shapes: BTreeMap<Slot, ShapeTracker>,
-    /// The catalog, until the start has persisted it.
-    catalog: Option<Catalog>,
+    catalog: Catalog,
+    /// The replicas of other coordinators, each with the id of its coordinator.
+    replicas: BTreeMap<NodeId, NodeId>,
     /// Messages between the main machine and a local participant, and its own acknowledgements. Empty between steps.
     mail: VecDeque<Mail<W>>,
     /// The acknowledgements of outcomes that are not carried out yet.
@@ -182,7 +220,8 @@ impl<W: Work, M: Main<W>> Host<W, M> {
             main,
             locals,
             shapes: BTreeMap::new(),
-            catalog: Some(catalog),
+            catalog,
+            replicas: BTreeMap::new(),
             mail: VecDeque::new(),
             delayed: BTreeMap::new(),
             tick: config.resend_interval,
@@ -230,6 +269,21 @@ impl<W: Work, M: Main<W>> Host<W, M> {
         Ok(slots.iter().copied().filter(|slot| !main.has_written_off(slot.node())).collect())
     }
 
+    /// Names the replicas of other coordinators, each with the id of its coordinator. A message for that id goes to all its replicas,
+    /// and a message of any of them counts as the coordinator's.
+    pub fn set_replicas(&mut self, replicas: BTreeMap<NodeId, NodeId>) {
+        self.replicas = replicas;
+    }
+
+    pub const fn catalog(&self) -> &Catalog {
+        &self.catalog
+    }
+
+    pub fn persist_catalog(&self, cx: &mut impl Context<Self>) {
+        let catalog = AdapterCell::Catalog(self.catalog.clone());
+        cx.persist(Record::Put { cell: CATALOG, value: Stored::Adapter(catalog) });
+    }
+
     pub(super) const fn id(&self) -> NodeId {
         self.me
     }
@@ -239,10 +293,8 @@ impl<W: Work, M: Main<W>> Host<W, M> {
     }
 
     fn start(&mut self, cx: &mut impl Context<Self>) {
-        if let Some(catalog) = self.catalog.take() {
-            // No resource sees an id before this is durable: all calls follow a notice.
-            cx.persist(Record::Put { cell: CATALOG, value: Stored::Adapter(AdapterCell::Catalog(catalog)) });
-        }
+        // No resource sees an id before this is durable: all calls follow a notice.
+        self.persist_catalog(cx);
         self.step_main(Input::Start, cx);
         for slot in self.locals.keys().copied().collect::<Vec<_>>() {
             self.step_local(slot, Input::Start, cx);
@@ -259,6 +311,7 @@ impl<W: Work, M: Main<W>> Host<W, M> {
                 cx.notify(Notice::Handled(id));
             }
             Request::Drain => self.is_draining = true,
+            Request::Decline { tx, reason } => self.send_to_coordinator(Message::Declined { tx, reason }, cx),
             Request::Participant(slot, request) if slot != Slot::MAIN => {
                 self.step_local(slot, Input::Request(request), cx);
             }
@@ -282,12 +335,16 @@ impl<W: Work, M: Main<W>> Host<W, M> {
                 {
                     self.delayed.insert((slot, tx), message);
                 }
-                Mail::From(Slot::MAIN, message) => cx.send(message.tx().coordinator, message),
+                Mail::From(Slot::MAIN, message) => self.send_to_coordinator(message, cx),
                 Mail::From(slot, message) => {
                     self.step_main(Input::Message { from: slot.node(), message }, cx);
                 }
             }
         }
+    }
+
+    fn send_to_coordinator(&self, message: Message<W>, cx: &mut impl Context<Self>) {
+        address(&self.replicas, message.tx().coordinator, message, |to, message| cx.send(to, message));
     }
 
     fn notify_unfinished(&mut self, cx: &mut impl Context<Self>) {
@@ -312,6 +369,10 @@ impl<W: Work, M: Main<W>> Host<W, M> {
     }
 
     fn step_main<C: Context<Self>>(&mut self, input: InputOf<M>, cx: &mut C) {
+        for (tx, node) in self.main.lacking_votes(&input) {
+            cx.notify(Notice::LacksVote(tx, node));
+        }
+        let replicas = &self.replicas;
         let mail = &mut self.mail;
         let emit = |effect: EffectOf<M>, cx: &mut C| match effect {
             Effect::Persist(record) => cx.persist(Slot::MAIN.place(record, Stored::Main, Stored::Main)),
@@ -323,7 +384,9 @@ impl<W: Work, M: Main<W>> Host<W, M> {
             }
             Effect::Send { to, message, release } => match Slot::of(to) {
                 Some(slot) => mail.push_back(Mail::To(slot, message)),
-                None => cx.emit(Effect::Send { to, message, release }),
+                None => address(replicas, to, message, |to, message| {
+                    cx.emit(Effect::Send { to, message, release })
+                }),
             },
             Effect::SetTimer { timer, after } => cx.set_timer(Timer::Main(timer), after),
             Effect::CancelTimer(timer) => cx.cancel_timer(Timer::Main(timer)),
@@ -363,6 +426,20 @@ impl<W: Work, M: Main<W>> Host<W, M> {
     }
 }
 
+/// Passes `message` to `send` for each replica of `to`, or for `to` itself if it has none.
+fn address<X: Clone>(
+    replicas: &BTreeMap<NodeId, NodeId>,
+    to: NodeId,
+    message: X,
+    mut send: impl FnMut(NodeId, X),
+) {
+    let mut own = replicas.iter().filter(|(_, coordinator)| **coordinator == to).peekable();
+    if own.peek().is_none() {
+        return send(to, message);
+    }
+    own.for_each(|(replica, _)| send(*replica, message.clone()));
+}
+
 impl<W: Work, M: Main<W>> Machine for Host<W, M> {
     type Config = ();
     type Message = Message<W>;
@@ -372,10 +449,13 @@ impl<W: Work, M: Main<W>> Machine for Host<W, M> {
     type Entry = Entry<W, M>;
     type Notice = Notice<W>;
 
-    const CAPABILITIES: Capabilities = M::CAPABILITIES;
+    const CAPABILITIES: Capabilities = M::CAPABILITIES.union(REASONS);
 
     fn for_peer(message: Message<W>, peer: Capabilities) -> Option<Message<W>> {
-        M::for_peer(message, peer)
+        match message {
+            Message::Declined { .. } => peer.contains(REASONS).then_some(message),
+            message => M::for_peer(message, peer),
+        }
     }
 
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
@@ -384,7 +464,11 @@ impl<W: Work, M: Main<W>> Machine for Host<W, M> {
             Input::Start => self.start(cx),
             // To the coordinator, this node is down already: it sends the prepare again, or aborts.
             Input::Message { message, .. } if self.is_draining && self.is_new_work(&message) => {}
+            Input::Message { from, message: Message::Declined { tx, reason } } => {
+                cx.notify(Notice::Declined { tx, from, reason });
+            }
             Input::Message { from, message } => {
+                let from = self.replicas.get(&from).copied().unwrap_or(from);
                 self.note_shape(Slot::MAIN, &message, cx);
                 self.step_main(Input::Message { from, message }, cx);
             }

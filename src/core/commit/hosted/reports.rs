@@ -1,6 +1,7 @@
 //! What the application receives: errors, the status of a transaction, and events for its operator.
 
-use alloc::string::String;
+use alloc::boxed::Box;
+use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
@@ -9,9 +10,25 @@ use core::hash::{Hash, Hasher};
 use crate::commit::{Outcome, Rejection, TxId, coordinator, participant};
 use crate::id::NodeId;
 
+/// The most bytes of an error's text that are sent to another node.
+const REASON_BYTES_MAX: usize = 512;
+
 /// The error of a call to a resource. No decision depends on its content, so all are equal.
 #[derive(Clone, Debug)]
 pub struct CallFailure(pub Arc<dyn core::error::Error + Send + Sync>);
+
+impl CallFailure {
+    /// The error as it is sent to another node.
+    pub fn to_reason(&self) -> String {
+        let text = self.0.to_string();
+        let fits = |(at, letter): &(usize, char)| at + letter.len_utf8() <= REASON_BYTES_MAX;
+        text.char_indices().take_while(fits).map(|(_, letter)| letter).collect()
+    }
+
+    pub fn from_reason(reason: String) -> Self {
+        Self(Box::<dyn core::error::Error + Send + Sync>::from(reason).into())
+    }
+}
 
 impl PartialEq for CallFailure {
     fn eq(&self, _: &Self) -> bool {
@@ -34,12 +51,14 @@ pub enum Error {
     Aborted {
         /// The transaction.
         tx: TxId,
-        /// The local resource that did not prepare. `None` after a timeout, a write-off, or a remote resource's vote.
+        /// The resource that refused to prepare. `None` after a timeout or a write-off.
         resource: Option<String>,
-        /// The error of that resource; `None` if it voted no.
+        /// The error of that resource; `None` if it voted no. An error from another node has only its text, up to 512 bytes.
         cause: Option<Arc<dyn core::error::Error + Send + Sync>>,
+        /// Without a `resource`, the one whose yes vote was missing: it was too slow or too busy, or its reason did not arrive.
+        awaited: Option<String>,
     },
-    /// The node stopped or stalled before the answer, or the only resource is remote and did not answer. A transaction
+    /// The node or its leader stopped or stalled before the answer, or the only resource is remote and did not answer. A transaction
     /// still commits everywhere or nowhere. To repeat it safely, put a key of your own into its work.
     #[non_exhaustive]
     Unknown {
@@ -56,26 +75,33 @@ pub enum Error {
     Refused(coordinator::Refusal),
     /// The participant refused an operator's request.
     NotResolved(participant::Refusal),
-    /// `max_transactions` or `max_bytes` is reached.
+    /// `max_transactions` or `max_bytes` is reached, or a resource is [crowded](Event::Crowded).
     Busy,
     /// The node had stopped before the request.
     Stopped,
+    /// No leader of the replicated coordinator has accepted the request in time.
+    NoLeader,
 }
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Aborted { tx, resource: Some(resource), cause: Some(cause) } => {
+            Self::Aborted { tx, resource: Some(resource), cause: Some(cause), .. } => {
                 write!(f, "transaction {tx} aborted, because {resource:?} did not prepare: {cause}")
             }
-            Self::Aborted { tx, resource: Some(resource), cause: None } => {
+            Self::Aborted { tx, resource: Some(resource), cause: None, .. } => {
                 write!(f, "transaction {tx} aborted, because {resource:?} voted no")
+            }
+            Self::Aborted { tx, awaited: Some(awaited), .. } => {
+                write!(f, "transaction {tx} aborted: {awaited:?} voted no, or not in time")
             }
             Self::Aborted { tx, .. } => {
                 write!(f, "transaction {tx} aborted: a resource voted no, or not in time")
             }
             Self::Unknown { tx: Some(tx) } => write!(f, "the outcome of transaction {tx} is unknown"),
-            Self::Unknown { tx: None } => f.write_str("the node stopped: the request may have taken effect"),
+            Self::Unknown { tx: None } => {
+                f.write_str("the node or its leader stopped: the request may have taken effect")
+            }
             Self::NoSuchResource(name) => write!(f, "there is no resource {name:?}: add it to the setup"),
             Self::DuplicateResource(name) => write!(f, "resource {name:?} is listed twice: combine its work"),
             Self::WrittenOff(name) => {
@@ -88,6 +114,9 @@ impl fmt::Display for Error {
             Self::NotResolved(reason) => reason.fmt(f),
             Self::Busy => {
                 f.write_str("too many transactions are open: try again, or write off a resource that is lost")
+            }
+            Self::NoLeader => {
+                f.write_str("the coordinator has no leader: start or reconnect a majority of its replicas")
             }
             Self::Stopped => f.write_str("the node has stopped"),
         }
@@ -155,6 +184,9 @@ pub enum Event {
     /// A clean stop has ended with at least `count` unfinished transactions. The next start resumes or aborts them.
     #[non_exhaustive]
     Unfinished { count: usize },
+    /// A transaction has failed with [`Error::Busy`]: it got no place among the `limit` prepared branches of `resource` in time.
+    #[non_exhaustive]
+    Crowded { resource: String, limit: usize },
 }
 
 impl fmt::Display for Event {
@@ -187,6 +219,10 @@ impl fmt::Display for Event {
             Self::Unfinished { count } => write!(
                 f,
                 "stopped with at least {count} unfinished transactions: they hold their locks until the next start"
+            ),
+            Self::Crowded { resource, limit } => write!(
+                f,
+                "{resource:?} had no place for a transaction, with max_prepared at {limit}: raise it, or repair the slow resource"
             ),
             Self::Rejected { from, reason } => write!(f, "rejected a message from {from}: {reason}"),
             Self::OrphanAborted { resource, tx } => write!(

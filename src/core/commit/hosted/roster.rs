@@ -44,7 +44,7 @@ impl Roster {
         }
     }
 
-    pub(super) fn name(&self, node: NodeId) -> String {
+    pub fn name(&self, node: NodeId) -> String {
         let found = self.nodes.iter().find(|(_, named)| **named == node);
         found.map_or_else(|| node.to_string(), |(name, _)| name.clone())
     }

@@ -34,8 +34,10 @@ struct Run {
     deadline: Time,
     /// The local resources that have not finished their part.
     busy: BTreeSet<Slot>,
-    /// The first local resource that did not prepare, and its error.
+    /// The first resource that did not prepare, and its error.
     blamed: Option<(String, Option<CallFailure>)>,
+    /// The resource whose missing yes vote has aborted the transaction.
+    awaited: Option<String>,
 }
 
 impl Run {
@@ -44,7 +46,8 @@ impl Run {
         let result = match self.outcome {
             Some(Outcome::Commit) => Ok(Answer::Committed(tx)),
             Some(Outcome::Abort) => {
-                Err(Error::Aborted { tx, resource, cause: cause.flatten().map(|it| it.0) })
+                let awaited = self.awaited.filter(|_| resource.is_none());
+                Err(Error::Aborted { tx, resource, cause: cause.flatten().map(|it| it.0), awaited })
             }
             None => Err(Error::Unknown { tx: Some(tx) }),
         };
@@ -80,8 +83,10 @@ impl Waiters {
                 // remote resource that does not answer takes longer.
                 let periods = self.beginning.remove(&id)?.saturating_mul(3);
                 let deadline = now.after(self.vote_timeout.saturating_mul(periods));
-                self.runs
-                    .insert(tx, Run { id, outcome: None, deadline, busy: BTreeSet::new(), blamed: None });
+                self.runs.insert(
+                    tx,
+                    Run { id, outcome: None, deadline, busy: BTreeSet::new(), blamed: None, awaited: None },
+                );
                 None
             }
             Notice::Refused { id, reason } => {
@@ -132,6 +137,17 @@ impl Waiters {
         let Some(run) = self.runs.get_mut(&tx).filter(|run| run.blamed.is_none()) else { return cause };
         run.blamed = Some((resource.into(), cause));
         None
+    }
+
+    /// A remote resource has sent the reason for its vote.
+    pub(super) fn declined(&mut self, tx: TxId, node: NodeId, reason: Option<String>) {
+        self.blame(tx, &self.roster.name(node), reason.map(CallFailure::from_reason));
+    }
+
+    pub(super) fn lacks_vote(&mut self, tx: TxId, node: NodeId) {
+        if let Some(run) = self.runs.get_mut(&tx) {
+            run.awaited = Some(self.roster.name(node));
+        }
     }
 
     /// Ends the wait for a resource that hangs, and for a single remote resource that does not answer.

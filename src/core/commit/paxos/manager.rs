@@ -203,6 +203,7 @@ impl Translator<'_> {
             | Said::Decision { .. }
             | Said::WrittenOff { .. }
             | Said::Announce { .. }
+            | Said::Declined { .. }
             | Said::Answer { .. } => {}
         }
     }

@@ -96,6 +96,7 @@ impl<W> Message<W> {
             | Inner::InquirePeer { .. }
             | Inner::WrittenOff { .. }
             | Inner::Announce { .. }
+            | Inner::Declined { .. }
             | Inner::Answer { .. } => return None,
         })
     }

@@ -1,0 +1,184 @@
+//! A replicated coordinator with shared resources, as `driver::transactions` runs it: the shipped replica with its dispatcher and its scan.
+//!
+//! One transaction has about ten entries, too many to explore each order of Raft's messages. The other worlds do that. Here an act
+//! includes all messages that it causes, and the search covers the order of calls, lists and elections. A deposed leader does not know
+//! of its successor, and still reaches the databases. Failed calls and restarts are left to the worlds of a single node, and to the
+//! simulation of the driver.
+
+mod group;
+mod site;
+
+use quorate::durable::RecoverError;
+use quorate::id::{NodeId, Permutation, Permute};
+use quorate::machine::{Context, InputOf, Machine, Never};
+use quorate_check::check::{Level, by_level};
+use quorate_check::node::ImageOf;
+use quorate_check::spec::{Event, Observation, Property, Spec};
+use quorate_check::world::{Limits, World};
+use serde::{Deserialize, Serialize};
+
+use group::Partition;
+use site::Site;
+
+const ATOMIC: &str = "no leader aborts a branch that a leader commits";
+const BARRED: &str = "the scan aborts only after an entry that follows its list has committed";
+const ORPHANS: &str = "the scan reports no branch that has committed";
+const ONCE: &str = "a request is prepared at most once, under a new id";
+const TRUE_ANSWER: &str = "a caller is told the true outcome";
+const FINISHES: &str = "a leader with a majority ends every branch";
+const BOUNDED: &str = "prepared branches stay within their limit";
+const FAIR: &str = "a slow resource leaves a place for transactions without it";
+
+#[derive(Clone, Debug)]
+pub(super) struct SharedSpec {
+    /// The number of resources of each transaction.
+    widths: &'static [usize],
+    elections: u8,
+    /// The most scans, beside that of each new leader.
+    ticks: u8,
+    /// The most prepared branches of the first resource.
+    limit: Option<usize>,
+    /// Whether only the first leader begins transactions and ticks, and no leader turns deaf.
+    is_narrow: bool,
+}
+
+pub(super) fn deposed(level: Level) -> (SharedSpec, Limits) {
+    let spec = SharedSpec {
+        widths: &[2],
+        elections: 1,
+        ticks: by_level(level, 1, 2, 3),
+        limit: None,
+        is_narrow: false,
+    };
+    (spec, Limits::faults(0, 0, 0))
+}
+
+pub(super) fn reelected(level: Level) -> (SharedSpec, Limits) {
+    let spec = SharedSpec {
+        widths: &[1],
+        elections: 2,
+        ticks: 1,
+        limit: None,
+        is_narrow: by_level(level, true, true, false),
+    };
+    (spec, Limits::faults(0, 0, 0))
+}
+
+pub(super) fn places(_: Level) -> (SharedSpec, Limits) {
+    (
+        SharedSpec { widths: &[2, 2, 1], elections: 0, ticks: 0, limit: Some(2), is_narrow: true },
+        Limits::faults(0, 0, 0),
+    )
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) enum Act {
+    Run,
+    /// This pending call takes effect and returns. A list takes two acts for that.
+    Advance(usize),
+    Tick(NodeId),
+    /// The leader receives no further message.
+    Deafen,
+    /// The leader is cut off, and another one is elected.
+    Depose,
+    /// The faults end.
+    Finish,
+}
+
+/// The only node of the world. It receives the acts, and the history has the replicas.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Stage;
+
+impl Machine for Stage {
+    type Config = ();
+    type Message = Never;
+    type Timer = Never;
+    type Request = Act;
+    type Cell = Never;
+    type Entry = Never;
+    type Notice = Never;
+
+    fn step(&mut self, _: InputOf<Self>, _: &mut impl Context<Self>) {}
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct History(Site);
+
+/// The worlds have no symmetry.
+macro_rules! without_symmetry {
+    ($($name:ty),+) => {$(
+        impl Permute for $name {
+            fn permute(&mut self, _: &Permutation<'_>) {}
+        }
+    )+};
+}
+without_symmetry!(Act, Stage, History);
+
+impl Spec for SharedSpec {
+    type Machine = Stage;
+    type History = History;
+
+    fn nodes(&self) -> usize {
+        1
+    }
+
+    fn recover(&self, _: NodeId, _: &ImageOf<Self>, _: u64) -> Result<Stage, RecoverError> {
+        Ok(Stage)
+    }
+
+    /// The stage stores nothing.
+    fn check_durable_state(&self, _: &Stage, _: &ImageOf<Self>) -> Result<(), &'static str> {
+        Ok(())
+    }
+
+    fn requests(&self, world: &World<Self>, _: NodeId, acts: &mut Vec<Act>) {
+        let History(site) = world.history();
+        if !site.is_running {
+            return;
+        }
+        let is_deaf = matches!(site.group.partition, Some(Partition::Deaf(_)));
+        let has_run_all = usize::from(site.runs) == self.widths.len();
+        acts.extend((!has_run_all && !is_deaf).then_some(Act::Run));
+        acts.extend((0..site.pending.len()).map(Act::Advance));
+        if self.is_narrow && !has_run_all {
+            return;
+        }
+        let may_tick = site.ticks < self.ticks && !(self.is_narrow && site.elections > 0);
+        acts.extend((may_tick && !is_deaf).then_some(Act::Tick(site.leader())));
+        if site.elections < self.elections {
+            acts.push(Act::Depose);
+            acts.extend(
+                (site.group.partition.is_none() && has_run_all && !self.is_narrow).then_some(Act::Deafen),
+            );
+        }
+        acts.extend((has_run_all && site.pending.is_empty() && !is_deaf).then_some(Act::Finish));
+    }
+
+    fn observe(&self, seen: &Observation<'_, Self>, History(site): &mut History) -> Result<(), &'static str> {
+        match seen.event {
+            Event::Started => site.start(self),
+            Event::Requested(act) => site.take(self, *act),
+            _ => Ok(()),
+        }
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        let mut properties =
+            Vec::from([ATOMIC, BARRED, ORPHANS, ONCE, TRUE_ANSWER, FINISHES].map(Property::observed));
+        properties.push(Property::sometimes("a forwarded transaction commits", |world: &World<Self>| {
+            world.history().0.told.values().any(|is_commit| *is_commit)
+        }));
+        if self.limit.is_some() {
+            properties.extend([BOUNDED, FAIR].map(Property::observed));
+        }
+        if self.elections > 0 {
+            properties.push(Property::sometimes("the scan aborts a late prepare", |world: &World<Self>| {
+                world.history().0.has_aborted_an_orphan
+            }));
+            properties.push(Property::sometimes("a deposed leader lists a branch", |world: &World<Self>| {
+                world.history().0.deposed_has_listed
+            }));
+        }
+        properties
+    }
+}

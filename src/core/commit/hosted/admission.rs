@@ -1,0 +1,202 @@
+//! Admission control: bounds the prepared branches of each local resource.
+//!
+//! A transaction takes a *place* at each of its resources before it begins, all at once. So it waits without locks, and places
+//! cannot deadlock. A place is free again once the transaction is decided and its branch has ended.
+//!
+//! **One slow resource must not fill the others.** Transactions over the same resources form a *class*. A class gets another place
+//! only while it has fewer than are free (the dynamic threshold of shared buffers). So a class that is stuck holds half of the
+//! places, a second one half of the rest, and so on.
+
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::vec::Vec;
+
+use super::Slot;
+use crate::commit::TxId;
+use crate::id::{NodeId, RequestId};
+use crate::time::Time;
+
+/// The participants of a transaction, in the order of their names.
+type Class = Vec<NodeId>;
+
+/// A transaction that has not begun.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Applicant<W> {
+    pub(super) id: RequestId,
+    pub(super) branches: Vec<(NodeId, W)>,
+    pub(super) deadline: Time,
+}
+
+/// The places of one resource.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct Places {
+    limit: usize,
+    taken: BTreeMap<Class, usize>,
+}
+
+/// The places of one transaction.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Holding {
+    class: Class,
+    slots: BTreeSet<Slot>,
+    is_decided: bool,
+}
+
+/// See the module. The driver bounds the number of applicants.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Admission<W> {
+    /// The resources that have a limit.
+    places: BTreeMap<Slot, Places>,
+    /// No queue is empty.
+    queues: BTreeMap<Class, VecDeque<Applicant<W>>>,
+    beginning: BTreeMap<RequestId, Holding>,
+    open: BTreeMap<TxId, Holding>,
+    /// The unfinished branches of an earlier start or leader. They take places too.
+    inherited: BTreeMap<Slot, BTreeSet<TxId>>,
+}
+
+impl<W> Admission<W> {
+    pub(super) const fn new() -> Self {
+        Self {
+            places: BTreeMap::new(),
+            queues: BTreeMap::new(),
+            beginning: BTreeMap::new(),
+            open: BTreeMap::new(),
+            inherited: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn set_limit(&mut self, slot: Slot, limit: usize) {
+        self.places.entry(slot).or_default().limit = limit;
+    }
+
+    pub(super) fn inherit(&mut self, slot: Slot, branches: impl Iterator<Item = TxId>) {
+        self.inherited.insert(slot, branches.collect());
+    }
+
+    /// A commit or an abort has succeeded.
+    pub(super) fn ended(&mut self, slot: Slot, tx: TxId) {
+        if let Some(inherited) = self.inherited.get_mut(&slot) {
+            inherited.remove(&tx);
+        }
+    }
+
+    /// Whether a transaction is accepted, and the coordinator has not answered it.
+    pub(super) fn has_applicants(&self) -> bool {
+        !self.queues.is_empty() || !self.beginning.is_empty()
+    }
+
+    /// Returns the applicant if it may begin. Otherwise it waits for [`pop`](Self::pop).
+    pub(super) fn apply(&mut self, applicant: Applicant<W>) -> Option<Applicant<W>> {
+        let class: Class = applicant.branches.iter().map(|(node, _)| *node).collect();
+        if self.queues.contains_key(&class) || self.bottleneck(&class).is_some() {
+            self.queues.entry(class).or_default().push_back(applicant);
+            return None;
+        }
+        self.take_places(applicant.id, class);
+        Some(applicant)
+    }
+
+    /// The oldest applicant that may begin now.
+    pub(super) fn pop(&mut self) -> Option<Applicant<W>> {
+        let ready = self.queues.iter().filter(|(class, _)| self.bottleneck(class).is_none());
+        let (class, _) = ready.min_by_key(|(_, queue)| queue.front().map(|first| first.id))?;
+        let class = class.clone();
+        let applicant = self.queues.get_mut(&class)?.pop_front()?;
+        self.queues.retain(|_, queue| !queue.is_empty());
+        self.take_places(applicant.id, class);
+        Some(applicant)
+    }
+
+    /// Removes the applicants that have waited too long. Returns each with the resource that had no place, and its limit.
+    pub(super) fn expire(&mut self, now: Time) -> Vec<(RequestId, Slot, usize)> {
+        let mut expired = Vec::new();
+        let mut queues = core::mem::take(&mut self.queues);
+        for (class, queue) in &mut queues {
+            let Some((slot, limit)) = self.bottleneck(class) else { continue };
+            let due = queue.iter().take_while(|applicant| applicant.deadline <= now).count();
+            expired.extend(queue.drain(..due).map(|applicant| (applicant.id, slot, limit)));
+        }
+        queues.retain(|_, queue| !queue.is_empty());
+        self.queues = queues;
+        expired
+    }
+
+    /// Removes all applicants that wait.
+    pub(super) fn dismiss(&mut self) -> impl Iterator<Item = RequestId> + use<W> {
+        core::mem::take(&mut self.queues).into_values().flatten().map(|applicant| applicant.id)
+    }
+
+    pub(super) fn begun(&mut self, id: RequestId, tx: TxId) {
+        self.open.extend(self.beginning.remove(&id).map(|holding| (tx, holding)));
+    }
+
+    pub(super) fn refused(&mut self, id: RequestId) {
+        let Some(holding) = self.beginning.remove(&id) else { return };
+        for slot in holding.slots {
+            free(&mut self.places, slot, &holding.class);
+        }
+    }
+
+    /// No further branch of `tx` is prepared.
+    pub(super) fn decided(&mut self, tx: TxId) {
+        if let Some(holding) = self.open.get_mut(&tx) {
+            holding.is_decided = true;
+        }
+    }
+
+    /// Frees the places of a decided transaction, except where it still has a branch.
+    pub(super) fn release(&mut self, tx: TxId, has_branch: impl Fn(Slot) -> bool) {
+        let Some(holding) = self.open.get_mut(&tx).filter(|holding| holding.is_decided) else { return };
+        let ended: Vec<Slot> = holding.slots.iter().copied().filter(|slot| !has_branch(*slot)).collect();
+        for slot in ended {
+            holding.slots.remove(&slot);
+            free(&mut self.places, slot, &holding.class);
+        }
+        if holding.slots.is_empty() {
+            self.open.remove(&tx);
+        }
+    }
+
+    /// A resource is written off. Its applicants may pass, and the coordinator refuses them.
+    pub(super) fn remove(&mut self, slot: Slot) {
+        self.places.remove(&slot);
+        self.open.retain(|_, holding| {
+            holding.slots.remove(&slot);
+            !holding.slots.is_empty()
+        });
+    }
+
+    /// The first resource that has no place for `class`, and its limit.
+    fn bottleneck(&self, class: &Class) -> Option<(Slot, usize)> {
+        class.iter().find_map(|node| {
+            let slot = Slot::of(*node)?;
+            let places = self.places.get(&slot)?;
+            let inherited = self.inherited.get(&slot).map_or(0, BTreeSet::len);
+            let vacant = places.limit.saturating_sub(places.taken.values().sum()).saturating_sub(inherited);
+            let own = places.taken.get(class).copied().unwrap_or(0);
+            (own >= vacant).then_some((slot, places.limit))
+        })
+    }
+
+    fn take_places(&mut self, id: RequestId, class: Class) {
+        let mut slots = BTreeSet::new();
+        for slot in class.iter().filter_map(|node| Slot::of(*node)) {
+            if let Some(places) = self.places.get_mut(&slot)
+                && slots.insert(slot)
+            {
+                *places.taken.entry(class.clone()).or_default() += 1;
+            }
+        }
+        if !slots.is_empty() {
+            self.beginning.insert(id, Holding { class, slots, is_decided: false });
+        }
+    }
+}
+
+fn free(places: &mut BTreeMap<Slot, Places>, slot: Slot, class: &Class) {
+    let Some(Places { taken, .. }) = places.get_mut(&slot) else { return };
+    match taken.get_mut(class) {
+        Some(count) if *count > 1 => *count -= 1,
+        _ => drop(taken.remove(class)),
+    }
+}

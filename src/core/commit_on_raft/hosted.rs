@@ -1,0 +1,265 @@
+//! A replicated coordinator with resources that its leader calls: every decision of `driver::transactions` on several nodes.
+//!
+//! The host of a single node runs unchanged on Raft: the coordinator, the participant of each shared resource, and the prefix of the
+//! branches are all in the log. To them, a change of the leader is a crash and a restart. Each leadership has its own dispatcher.
+//!
+//! # Why a deposed leader does no harm
+//! A leader may be deposed without knowing it, and it still reaches the resources. But each of its calls follows a committed entry:
+//!
+//! | call | the committed entry | if the call is late |
+//! |---|---|---|
+//! | prepare | the branch is preparing | the successor has aborted the transaction, and its scan removes the branch |
+//! | commit, abort | the outcome | it repeats what the successor does |
+//! | abort by the scan | one that was proposed after the listing, and bars the transaction | no leader can commit that transaction |
+//!
+//! The last rule matters because a deposed leader lists its successor's branches, and knows none of them. Its entry never commits.
+//!
+//! | file | concern |
+//! |---|---|
+//! | `api.rs` | configuration, requests, notices and messages |
+//! | `shared.rs` | the host as a machine on Raft |
+//! | `leading.rs` | the dispatcher of one leadership |
+//! | `asking.rs`, `verdict.rs` | requests on their way to the leader, and their answers |
+
+mod api;
+mod asking;
+mod leading;
+mod shared;
+mod verdict;
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::marker::PhantomData;
+use core::time::Duration;
+
+use crate::commit::hosted::{self, Stored, Work};
+use crate::durable::{DurableState, Recover, RecoverError};
+use crate::id::NodeId;
+use crate::machine::{
+    Capabilities, Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine, Origin,
+};
+use crate::on_raft::forwarding::{Forwarder, Porter};
+use crate::on_raft::{self, Managed, OnRaft};
+use crate::time::{Delay, Time};
+use crate::wire::Encoding;
+
+pub use api::{Charter, Message, Notice, Packed, PeerMessage, Progress, Question, Request, Tenure, Timer};
+pub use shared::SharedHost;
+pub use verdict::Verdict;
+
+use asking::Asking;
+use leading::Leading;
+
+/// The pause between two looks at the deadlines, while there are any.
+const TICK: Duration = Duration::from_millis(100);
+
+type Group = Managed<OnRaft<SharedHost>>;
+type GroupNotice = <Group as Machine>::Notice;
+
+/// One replica. `W` is the type of work that remote resources receive.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Replica<W> {
+    group: Group,
+    charter: Arc<Charter>,
+    /// The notices of `group` that are not handled yet. Empty between steps.
+    notices: VecDeque<GroupNotice>,
+    /// The number of leaderships since the start.
+    tenure: Tenure,
+    leading: Option<Leading>,
+    /// The limits of prepared branches, by the name of the resource.
+    max_prepared: BTreeMap<String, usize>,
+    asking: Asking,
+    porter: Porter,
+    stop: Stop,
+    is_ticking: bool,
+    work: PhantomData<fn() -> W>,
+}
+
+/// How far a clean stop is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Stop {
+    NotRequested,
+    /// The leader finishes its transactions until this time. Its successor gets the rest.
+    Draining(Time),
+    Retiring,
+}
+
+impl<W: Work> Replica<W> {
+    pub fn recover(
+        member: on_raft::Member<Arc<Charter>>,
+        store: &dyn DurableState<<Self as Machine>::Cell, <Self as Machine>::Entry>,
+    ) -> Result<Self, RecoverError> {
+        let charter = Arc::clone(&member.machine);
+        Ok(Self {
+            asking: Asking::new(Forwarder::new(member.raft.me, charter.random)),
+            group: Group::recover(member, store, 0)?,
+            charter,
+            notices: VecDeque::new(),
+            tenure: Tenure(0),
+            leading: None,
+            max_prepared: BTreeMap::new(),
+            porter: Porter::default(),
+            stop: Stop::NotRequested,
+            is_ticking: false,
+            work: PhantomData,
+        })
+    }
+
+    pub const fn on_raft(&self) -> &OnRaft<SharedHost> {
+        self.group.node()
+    }
+
+    /// Bounds the prepared branches of a shared resource, in this leadership and in later ones.
+    pub fn limit_prepared(&mut self, resource: String, limit: usize) {
+        if let Some(leading) = &mut self.leading {
+            leading.limit_prepared(&resource, limit);
+        }
+        self.max_prepared.insert(resource, limit);
+    }
+
+    fn on_request(&mut self, request: Request, cx: &mut impl Context<Self>) {
+        match request {
+            Request::Ask(id, question) => self.ask(id, question, cx),
+            Request::Progress(tenure, progress) => self.on_progress(tenure, progress, cx),
+            Request::LimitPrepared { resource, limit } => self.limit_prepared(resource, limit),
+            Request::ChangeMembers { id, changes } => {
+                self.step_group(Input::Request(on_raft::Request::ChangeMembers { id, changes }), cx);
+            }
+            Request::Drain if self.stop == Stop::NotRequested => {
+                self.stop = Stop::Draining(cx.now().after(self.charter.drain_timeout));
+                if let Some(leading) = &mut self.leading {
+                    leading.backlog.push_back(hosted::Request::Drain);
+                }
+            }
+            Request::Drain => {}
+        }
+    }
+
+    fn on_message(&mut self, from: NodeId, message: Message<W>, cx: &mut impl Context<Self>) {
+        let message = match message {
+            // The coordinator rejects each message that has work, and never reads it.
+            Stored::Main(message) => message.convert_work(|_| Some(Vec::new())).map(on_raft::Message::Inner),
+            Stored::Adapter(PeerMessage::Group(message)) => Some(message),
+            Stored::Adapter(PeerMessage::Ask(attempt, question)) => {
+                return self.on_ask(from, attempt, question, cx);
+            }
+            Stored::Adapter(PeerMessage::Accepted(attempt)) => return self.on_accepted(attempt, cx.now()),
+            Stored::Adapter(PeerMessage::Declined(attempt)) => return self.on_declined(attempt),
+            Stored::Adapter(PeerMessage::Answered(attempt, verdict)) => {
+                return self.on_answered(attempt, verdict.into_result(), cx);
+            }
+        };
+        if let Some(message) = message {
+            self.step_group(Input::Message { from, message }, cx);
+        }
+    }
+
+    /// Steps Raft and the host. Their notices are committed, so the dispatcher may take them at once. Its actions still wait for
+    /// this node's disk, as the notices would.
+    fn step_group<C: Context<Self>>(&mut self, input: InputOf<Group>, cx: &mut C) {
+        let notices = &mut self.notices;
+        let emit = |effect: EffectOf<Group>, cx: &mut C| match effect {
+            Effect::Persist(record) => cx.persist(record),
+            Effect::Send { to, message: on_raft::Message::Inner(message), release } => {
+                // The leader has decoded all work before it began the transaction.
+                if let Some(message) = message.convert_work(|work| Encoding::decode(&work).ok()) {
+                    cx.emit(Effect::Send { to, message: Stored::Main(message), release });
+                }
+            }
+            Effect::Send { to, message, release } => {
+                cx.emit(Effect::Send { to, message: Stored::Adapter(PeerMessage::Group(message)), release });
+            }
+            Effect::SetTimer { timer, after } => cx.set_timer(Timer::Group(timer), after),
+            Effect::CancelTimer(timer) => cx.cancel_timer(Timer::Group(timer)),
+            Effect::Notify { notice, .. } => notices.push_back(notice),
+            Effect::Load { log, from, upto } => cx.emit(Effect::Load { log, from, upto }),
+        };
+        self.group.step(input, &mut InnerContext::<Self, _, _, <Group as Machine>::Message>::new(cx, emit));
+    }
+
+    /// Passes notices and requests between the group and the dispatcher, until neither can continue.
+    fn settle(&mut self, cx: &mut impl Context<Self>) {
+        // The log gets room only through a later input.
+        let mut has_room = true;
+        loop {
+            while let Some(notice) = self.notices.pop_front() {
+                match notice {
+                    on_raft::Notice::Inner(notice) => self.on_host_notice(notice, cx),
+                    on_raft::Notice::LeadershipGained { .. } => self.begin_leading(),
+                    on_raft::Notice::LeadershipLost { .. } => self.end_leading(cx),
+                    on_raft::Notice::Full { request } => has_room &= self.on_full(request, cx),
+                    // The end of the leadership follows, and answers its callers.
+                    on_raft::Notice::NotLeader { .. } => {}
+                    notice => cx.notify(Notice::Group(notice)),
+                }
+            }
+            self.send_questions(cx);
+            let next = self.leading.as_mut().filter(|_| has_room).and_then(|it| it.backlog.pop_front());
+            if let Some(request) = next {
+                self.step_group(Input::Request(on_raft::Request::Inner(request)), cx);
+            } else if matches!(self.stop, Stop::Draining(end) if self.leading.is_none() || end <= cx.now()) {
+                self.stop = Stop::Retiring;
+                self.step_group(Input::Request(on_raft::Request::Retire), cx);
+            } else {
+                return;
+            }
+        }
+    }
+}
+
+impl<W: Work> Machine for Replica<W> {
+    type Config = ();
+    type Message = Message<W>;
+    type Timer = Timer;
+    type Request = Request;
+    type Cell = <Group as Machine>::Cell;
+    type Entry = <Group as Machine>::Entry;
+    type Notice = Notice;
+
+    const CAPABILITIES: Capabilities = Group::CAPABILITIES;
+
+    fn for_peer(message: Message<W>, peer: Capabilities) -> Option<Message<W>> {
+        match message {
+            Stored::Main(message) => crate::commit::Coordinator::for_peer(message, peer).map(Stored::Main),
+            Stored::Adapter(PeerMessage::Group(message)) => {
+                Group::for_peer(message, peer).map(|message| Stored::Adapter(PeerMessage::Group(message)))
+            }
+            Stored::Adapter(_) => Some(message),
+        }
+    }
+
+    fn origin(&self) -> Option<Origin> {
+        self.group.origin()
+    }
+
+    fn admit_message(&mut self, from: NodeId, origin: Option<Origin>, message: &Message<W>) -> bool {
+        let Stored::Adapter(PeerMessage::Group(message)) = message else { return true };
+        self.group.admit_message(from, origin, message)
+    }
+
+    fn is_urgent(message: &Message<W>) -> bool {
+        matches!(message, Stored::Adapter(PeerMessage::Group(message)) if Group::is_urgent(message))
+    }
+
+    fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
+        match input {
+            Input::Start => self.step_group(Input::Start, cx),
+            Input::Message { from, message } => self.on_message(from, message, cx),
+            Input::Timer(Timer::Group(timer)) => self.step_group(Input::Timer(timer), cx),
+            Input::Timer(Timer::Tick) => {
+                self.is_ticking = false;
+                self.expire_questions(cx);
+            }
+            Input::Request(request) => self.on_request(request, cx),
+            Input::Loaded { log, from, entries } => self.step_group(Input::Loaded { log, from, entries }, cx),
+        }
+        self.settle(cx);
+        let has_deadlines = !self.asking.is_empty() || matches!(self.stop, Stop::Draining(_));
+        if has_deadlines && !self.is_ticking {
+            self.is_ticking = true;
+            cx.set_timer(Timer::Tick, Delay::exactly(TICK));
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! One leadership: its dispatcher, and the requests that it has accepted.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use super::asking::Caller;
+use super::{Notice, Packed, Progress, Question, Replica, Stop, Tenure};
+use crate::commit::coordinator::{self, Refusal};
+use crate::commit::hosted::{self, Action, Dispatcher, Error, Event, Owner, Request, Roster, Slot, Work};
+use crate::id::{NodeId, RequestId};
+use crate::machine::Context;
+use crate::time::Time;
+use crate::wire::{self, Encoding};
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Leading {
+    dispatcher: Dispatcher<Packed>,
+    roster: Arc<Roster>,
+    /// The requests for the host, in order. They remain here while the log has no room. Each belongs to a caller or a branch.
+    pub(super) backlog: VecDeque<Request<Packed>>,
+    /// Each replica bounds the number of its own.
+    callers: BTreeMap<RequestId, Caller>,
+    last_id: RequestId,
+}
+
+impl Leading {
+    pub(super) fn limit_prepared(&mut self, resource: &str, limit: usize) {
+        if let Some(slot) = self.roster.find(resource).ok().and_then(Slot::of) {
+            self.dispatcher.limit_prepared(slot, limit);
+        }
+    }
+
+    /// Begins to answer a question. After an error, nothing has changed.
+    pub(super) fn accept<W: Work>(
+        &mut self,
+        caller: Caller,
+        question: Question,
+        now: Time,
+    ) -> Result<(), Error> {
+        let id = RequestId(self.last_id.0.wrapping_add(1));
+        let request = match question {
+            Question::Run(branches) => {
+                let branches = self.roster.order(branches)?;
+                if !branches.iter().all(|(node, work)| is_deliverable::<W>(*node, work)) {
+                    return Err(Error::Refused(Refusal::Unreadable));
+                }
+                self.dispatcher.begin(id, branches, now)
+            }
+            Question::Status(tx) => Some(Request::Coordinator(coordinator::Request::Query { id, tx })),
+            Question::WriteOff(resource) => {
+                let participant = self.roster.find(&resource)?;
+                Some(Request::Coordinator(coordinator::Request::WriteOff { id, participant }))
+            }
+        };
+        self.last_id = id;
+        self.callers.insert(id, caller);
+        self.backlog.extend(request);
+        Ok(())
+    }
+}
+
+/// Whether `work` can be sent to a remote resource. The work of a shared one is decoded by its call, which reports the error.
+fn is_deliverable<W: Work>(node: NodeId, work: &[u8]) -> bool {
+    Slot::of(node).is_some() || Encoding::decode::<W>(work).is_ok_and(|work| wire::check(&work).is_ok())
+}
+
+impl<W: Work> Replica<W> {
+    pub(super) fn begin_leading(&mut self) {
+        // The leadership may have ended in the step that began it.
+        let Some(host) = self.group.node().machine() else { return };
+        let catalog = host.0.catalog();
+        let mut roster = self.charter.roster.clone();
+        for (name, slot) in catalog.slots() {
+            roster.nodes.entry(name.into()).or_insert_with(|| slot.node());
+        }
+        let roster = Arc::new(roster);
+        let owner = |slot| Owner { store: catalog.store, slot, is_shared: true };
+        let resources = catalog.slots().map(|(name, slot)| (String::from(name), owner(slot)));
+        let mut leading = Leading {
+            dispatcher: Dispatcher::new(&host.0, resources, Arc::clone(&roster), self.charter.limits),
+            roster,
+            backlog: VecDeque::new(),
+            callers: BTreeMap::new(),
+            last_id: RequestId(0),
+        };
+        for (resource, limit) in &self.max_prepared {
+            leading.limit_prepared(resource, *limit);
+        }
+        self.tenure = Tenure(self.tenure.0.wrapping_add(1));
+        self.leading = Some(leading);
+    }
+
+    /// Each caller gets what is known of its request.
+    pub(super) fn end_leading(&mut self, cx: &mut impl Context<Self>) {
+        self.dispatch(Dispatcher::stop, cx);
+        let Some(ended) = self.leading.take() else { return };
+        for caller in ended.callers.into_values() {
+            Self::answer(caller, Err(Dispatcher::<Packed>::INTERRUPTED), cx);
+        }
+    }
+
+    pub(super) fn on_host_notice(&mut self, notice: hosted::Notice<Packed>, cx: &mut impl Context<Self>) {
+        let now = cx.now();
+        self.dispatch(|dispatcher, out| dispatcher.on_notice(notice, now, out), cx);
+    }
+
+    /// The log has no room. A new transaction is refused; any other request waits. Returns whether later requests may be tried.
+    pub(super) fn on_full(&mut self, request: Request<Packed>, cx: &mut impl Context<Self>) -> bool {
+        use coordinator::Request::{Begin, BeginInOrder};
+
+        if let Request::Coordinator(Begin { id, .. } | BeginInOrder { id, .. }) = request {
+            let refused = coordinator::Notice::Refused { id, reason: Refusal::Full };
+            self.on_host_notice(hosted::Notice::Coordinator(refused), cx);
+            return true;
+        }
+        if let Some(leading) = &mut self.leading {
+            leading.backlog.push_front(request);
+        }
+        false
+    }
+
+    pub(super) fn on_progress(&mut self, tenure: Tenure, progress: Progress, cx: &mut impl Context<Self>) {
+        // This dispatcher would take an earlier leadership's result for that of its own call.
+        if tenure != self.tenure {
+            return;
+        }
+        let now = cx.now();
+        let step = |dispatcher: &mut Dispatcher<Packed>, out: &mut _| match progress {
+            Progress::Returned { slot, tx, call, result } => dispatcher.returned(slot, tx, call, result, out),
+            Progress::Listed(slot, ids) => dispatcher.listed(slot, ids, now, out),
+            Progress::Reported(step) => dispatcher.reported(step, out),
+        };
+        self.dispatch(step, cx);
+    }
+
+    fn dispatch(
+        &mut self,
+        step: impl FnOnce(&mut Dispatcher<Packed>, &mut Vec<Action<Packed>>),
+        cx: &mut impl Context<Self>,
+    ) {
+        let Some(leading) = &mut self.leading else { return };
+        let mut actions = Vec::new();
+        step(&mut leading.dispatcher, &mut actions);
+        for action in actions {
+            self.carry_out(action, cx);
+        }
+    }
+
+    fn carry_out(&mut self, action: Action<Packed>, cx: &mut impl Context<Self>) {
+        let Some(leading) = &mut self.leading else { return };
+        let tenure = self.tenure;
+        match action {
+            Action::Submit(slot, request) => leading.backlog.push_back(Request::Participant(slot, request)),
+            Action::Request(request) => leading.backlog.push_back(request),
+            Action::Call { owner, tx, call } => {
+                let resource = leading.roster.name(owner.slot.node());
+                cx.notify(Notice::Call { tenure, resource, owner, tx, call });
+            }
+            Action::List(owner) => {
+                let resource = leading.roster.name(owner.slot.node());
+                cx.notify(Notice::List { tenure, resource, owner });
+            }
+            // The successor finishes these transactions.
+            Action::Report(Event::Unfinished { .. }) => {}
+            Action::Report(event) => cx.notify(Notice::Report(event)),
+            Action::Reported(step) => cx.notify(Notice::Reported(tenure, step)),
+            Action::Answer(id, result) => {
+                // A transaction that still waited for a place has not begun. But only the dispatcher has stopped, not the node.
+                let result =
+                    result.map_err(|error| if matches!(error, Error::Stopped) { Error::Busy } else { error });
+                if let Some(caller) = leading.callers.remove(&id) {
+                    Self::answer(caller, result, cx);
+                }
+            }
+            Action::Drained => {
+                if let Stop::Draining(end) = &mut self.stop {
+                    *end = Time::ZERO;
+                }
+            }
+        }
+    }
+}

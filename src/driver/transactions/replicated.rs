@@ -1,0 +1,193 @@
+//! A replica of a coordinator: passes requests to the machine, and carries out its notices.
+
+mod setup;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::calls::{call_resource, failure, list_branches};
+use super::resource::DynResource;
+use super::waiters::{Waiter, Waiters};
+use super::{BranchId, Error, OnEvent, Reply, Vote, Work};
+use crate::commit::coordinator::Refusal;
+use crate::driver::Handle;
+use crate::driver::node::Shared;
+use crate::driver::reply::Promise;
+use crate::driver::service::Cluster;
+use crate::driver::service::cluster::{Clustered, Desk, Watched};
+use crate::driver::stepper::Application;
+use crate::id::RequestId;
+use crate::internal::commit::{Call, CallFailure, Owner, Stored};
+use crate::internal::commit_on_raft::{
+    Notice, Packed, PeerMessage, Progress, Question, Replica, Request, SharedHost, Tenure,
+};
+use crate::internal::wire::encode_adaptive;
+use crate::on_raft::{self, ChangeOf, OnRaft};
+use crate::raft::{self, MemberChange};
+use crate::wire::Encoding;
+
+pub(super) use setup::Replication;
+
+/// The most bytes that the names of fields and variants may add to one resource's work.
+const NAME_BYTES: usize = 16 << 10;
+
+type Driver<W> = Shared<Watched<Replica<W>>>;
+
+/// What the handles of a replica share.
+pub(super) struct ReplicaNode<W: Work> {
+    pub(super) handle: Handle<Watched<Replica<W>>>,
+    /// It changes only under its own locks, so a panic leaves it intact.
+    pub(super) cluster: core::panic::AssertUnwindSafe<Cluster>,
+    waiters: Arc<Waiters<()>>,
+}
+
+impl<W: Work> ReplicaNode<W> {
+    pub(super) fn run(&self, branches: Vec<(impl AsRef<str>, W)>, waiter: Waiter) {
+        let packed = branches
+            .iter()
+            .map(|(name, work)| Some((name.as_ref().to_owned(), encode_adaptive(work, NAME_BYTES).ok()?)));
+        match packed.collect() {
+            Some(branches) => self.ask(Question::Run(branches), waiter),
+            None => waiter.complete(Err(Error::Refused(Refusal::Unreadable))),
+        }
+    }
+
+    pub(super) fn submit<T>(&self, waiter: fn(Promise<T, Error>) -> Waiter, question: Question) -> Reply<T> {
+        let (promise, reply) = Reply::new();
+        self.ask(question, waiter(promise));
+        reply
+    }
+
+    fn ask(&self, question: Question, waiter: Waiter) {
+        self.waiters.submit(waiter, |(), id| self.handle.request(Request::Ask(id, question)).is_ok());
+    }
+
+    pub(super) fn shutdown(&self) {
+        self.waiters.shutdown(&self.handle, Request::Drain);
+    }
+}
+
+impl<W: Work> core::fmt::Debug for ReplicaNode<W> {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        self.handle.fmt(f)
+    }
+}
+
+impl<W: Work> Drop for ReplicaNode<W> {
+    fn drop(&mut self) {
+        self.shutdown();
+    }
+}
+
+/// Runs inside the event loop, and is dropped when the node stops.
+struct Router<W> {
+    resources: BTreeMap<String, Arc<dyn DynResource<W>>>,
+    on_event: OnEvent,
+    waiters: Arc<Waiters<()>>,
+    desk: Desk,
+}
+
+impl<W: Work> Application<Watched<Replica<W>>> for Router<W> {
+    fn on_notice(&mut self, notice: Notice, node: &Driver<W>) {
+        match notice {
+            Notice::Call { tenure, resource, owner, tx, call } => {
+                let result =
+                    unpack_and_call(Arc::clone(&self.resources[&resource]), owner.branch(tx), call.clone());
+                spawn(node, tenure, result, move |result| Progress::Returned {
+                    slot: owner.slot,
+                    tx,
+                    call,
+                    result,
+                });
+            }
+            Notice::List { tenure, resource, owner } => self.list(node, tenure, resource, owner),
+            Notice::Report(event) => (self.on_event)(event),
+            Notice::Reported(tenure, step) => {
+                drop(node.inbox.request(Request::Progress(tenure, Progress::Reported(step))));
+            }
+            Notice::Answer(id, result) => self.waiters.answer(id, result),
+            Notice::Group(on_raft::Notice::Retired) => {
+                // The last answers to other replicas must still leave.
+                node.drain.linger(0);
+                self.waiters.delay_stop(None);
+            }
+            Notice::Group(notice) => self.desk.on_notice(&notice, node),
+        }
+    }
+}
+
+impl<W: Work> Router<W> {
+    fn list(&self, node: &Driver<W>, tenure: Tenure, name: String, owner: Owner) {
+        let resource = Arc::clone(&self.resources[&name]);
+        let inbox = Arc::clone(&node.inbox);
+        let ids = async move {
+            let (ids, limit) = list_branches(&*resource, owner).await?;
+            if let Some(limit) = limit {
+                drop(inbox.request(Request::LimitPrepared { resource: name, limit }));
+            }
+            Ok(ids)
+        };
+        spawn(node, tenure, ids, move |ids| Progress::Listed(owner.slot, ids));
+    }
+}
+
+impl<W> Drop for Router<W> {
+    fn drop(&mut self) {
+        self.waiters.delay_stop(None);
+        self.waiters.close();
+    }
+}
+
+/// Runs `call` as a task, and passes its result to the machine. That fails only if the node has stopped.
+fn spawn<W: Work, T>(
+    node: &Driver<W>,
+    tenure: Tenure,
+    call: impl Future<Output = Result<T, CallFailure>> + Send + 'static,
+    progress: impl FnOnce(Result<T, CallFailure>) -> Progress + Clone + Send + 'static,
+) {
+    let inbox = Arc::clone(&node.inbox);
+    let finish = move |result| drop(inbox.request(Request::Progress(tenure, progress(result))));
+    let finish_task = finish.clone();
+    let task = async move { finish_task(call.await) };
+    if let Err(error) = node.tasks.spawn(format!("{}-call", node.peers.me()), Some("call"), task) {
+        finish(Err(failure(error.into())));
+    }
+}
+
+async fn unpack_and_call<W: Work>(
+    resource: Arc<dyn DynResource<W>>,
+    id: BranchId,
+    call: Call<Packed>,
+) -> Result<Vote, CallFailure> {
+    let unpack = |work: &[u8]| {
+        let explain = |error| {
+            format!("this release cannot read the work ({error}): let the release that wrote it lead")
+        };
+        Encoding::decode(work).map(Arc::new).map_err(|error| failure(explain(error).into()))
+    };
+    let call = match call {
+        Call::Prepare(work) => Call::Prepare(unpack(&work)?),
+        Call::Commit(work) => Call::Commit(unpack(&work)?),
+        Call::Abort => Call::Abort,
+    };
+    call_resource(&*resource, &id, &call).await
+}
+
+impl<W: Work> Clustered for Replica<W> {
+    type Inner = SharedHost;
+
+    fn replica(&self) -> &OnRaft<SharedHost> {
+        self.on_raft()
+    }
+
+    fn raft_message(message: &Self::Message) -> Option<&raft::Message<ChangeOf<SharedHost>>> {
+        match message {
+            Stored::Adapter(PeerMessage::Group(on_raft::Message::Raft(message))) => Some(message),
+            _ => None,
+        }
+    }
+
+    fn change_members(id: RequestId, changes: Vec<MemberChange>) -> Request {
+        Request::ChangeMembers { id, changes }
+    }
+}

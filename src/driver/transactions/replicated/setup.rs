@@ -1,0 +1,215 @@
+//! The configuration of a replica, and its start.
+
+use core::any::Any;
+use core::fmt;
+use core::panic::AssertUnwindSafe;
+use core::time::Duration;
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::{NAME_BYTES, ReplicaNode, Router};
+use crate::config::{ConfigError, Member};
+use crate::driver::node::launch;
+use crate::driver::runtime::{random, size};
+use crate::driver::service::cluster::Watched;
+use crate::driver::service::{Location, transport};
+use crate::driver::transactions::setup::MESSAGE_OVERHEAD_BYTES;
+use crate::driver::transactions::waiters::Waiters;
+use crate::driver::transactions::{Coordinating, Resource, Setup, Transactions, Work};
+use crate::driver::{StartError, WalStore};
+use crate::durable::Identity;
+use crate::id::{ClusterId, NodeId};
+use crate::internal::commit::{Catalog, Roster, Slot};
+use crate::internal::commit_on_raft::{Charter, Replica};
+use crate::internal::require;
+use crate::time::Delay;
+use crate::{on_raft, raft};
+
+/// A request waits for a leader as long as this many elections may take.
+const ELECTIONS: u32 = 10;
+/// About the most steps of one transaction that wait for their commits at a time.
+const STEPS_PER_TRANSACTION: usize = 4;
+
+/// The part of a [`Setup`] that only a replica has.
+pub(in crate::driver::transactions) struct Replication {
+    coordinator: NodeId,
+    nodes: BTreeMap<NodeId, Location>,
+    /// An [`Open`]. It is a pointer, so that only a program that calls [`Setup::replicated`] compiles the replica. Its type needs a
+    /// bound that `Setup` lacks.
+    open: Box<dyn Any + Send + Sync>,
+}
+
+type Open<W> = fn(Setup<W>, &Path) -> Result<Transactions<W>, StartError>;
+
+impl Replication {
+    pub(in crate::driver::transactions) fn opener<W: Work>(&self) -> Open<W> {
+        *self.open.downcast_ref().unwrap_or_else(|| unreachable!("a setup never changes its type of work"))
+    }
+}
+
+impl<W: Work> Setup<W> {
+    /// Replica `me` of a coordinator that runs on `nodes`, so that the loss of a minority blocks no transaction. Every replica accepts
+    /// requests, and the leader calls the resources. [Create](Self::create) each store once.
+    ///
+    /// `coordinator` is the id of all replicas together, which appears in the ids of transactions. It must differ from the id of each
+    /// node, and never change. An address is a socket address, or a text such as `"db1:7100"`.
+    ///
+    /// Add each resource with [`shared`](Self::shared) or [`remote`](Self::remote), in the same way on all replicas.
+    #[must_use]
+    pub fn replicated(
+        cluster: ClusterId,
+        coordinator: NodeId,
+        me: NodeId,
+        nodes: impl IntoIterator<Item = (NodeId, impl TryInto<Location, Error: fmt::Display>)>,
+    ) -> Self {
+        let (nodes, invalid) = transport::parse_nodes(nodes);
+        let mut setup = Self::new();
+        setup.options.identity = Identity { cluster, node: me };
+        setup.own.listed = invalid.map_or(Ok(nodes.get(&me).map(|own| own.endpoint.clone())), Err);
+        for (node, location) in &nodes {
+            if *node == me {
+                // The others may have changed their members while this node was down.
+                setup.options.introduce_as(location.endpoint.clone());
+            } else {
+                setup.options.add_peer(*node, location.endpoint.clone());
+            }
+        }
+
+        let mut raft = raft::Config::new(cluster, nodes.keys().copied());
+        // An election aborts all undecided transactions, so a short stall should not cause one.
+        raft.election_timeout = Delay::between(Duration::from_millis(500), Duration::from_secs(1));
+        raft.max_command_bytes = 2 * setup.config.max_work_bytes;
+        setup.raft = Some(raft);
+        setup.replication =
+            Some(Replication { coordinator, nodes, open: Box::<Open<W>>::new(Self::open_replica) });
+        setup
+    }
+
+    /// Adds a resource that every replica reaches under this name, such as a database server. One replica may prepare a branch, and
+    /// another one commit it. A resource on one node's disk is not shared: [serve](Self::serve) it, and add it as a remote one.
+    ///
+    /// A deposed leader may still be in a call. So **two calls for one branch can overlap**, but they never contradict each other: both
+    /// commit, or both abort, or a prepare arrives after the abort. The scan removes such a late branch.
+    ///
+    /// Without replicas, this equals [`resource`](Self::resource).
+    #[must_use]
+    pub fn shared(mut self, name: impl Into<String>, resource: impl Resource<W>) -> Self {
+        self.locals.push((name.into(), Box::new(resource)));
+        self
+    }
+
+    /// This replica is no founder: it waits until the leader [adds](crate::driver::service::Cluster::change_members) it. Use it for each
+    /// start of that replica. Its list of nodes has itself and the current members.
+    #[must_use]
+    pub fn joining(mut self) -> Self {
+        self.raft.iter_mut().for_each(|raft| raft.voters.clear());
+        self
+    }
+
+    pub(in crate::driver::transactions) fn create_replica(&self, directory: &Path) -> Result<(), StartError> {
+        let first = self.member().map_err(StartError::Options)?.raft.identity_record::<()>();
+        WalStore::create(directory, self.options.identity, &[first]).map_err(StartError::Store)
+    }
+
+    fn open_replica(mut self, directory: &Path) -> Result<Transactions<W>, StartError> {
+        let member = self.member().map_err(StartError::Options)?;
+        let store = WalStore::open(directory, self.options.identity).map_err(StartError::Store)?;
+        let mut replica = Replica::recover(member, &store)?;
+        let mut resources = BTreeMap::new();
+        for (name, resource) in self.locals {
+            if let Some(limit) = resource.limit() {
+                replica.limit_prepared(name.clone(), limit);
+            }
+            resources.insert(name, resource.into());
+        }
+        self.own.listen(&mut self.options)?;
+        // The results of calls must never be refused. The waiters and the workers limit what is submitted.
+        self.options.limits.requests = usize::MAX;
+
+        let nodes = self.replication.map(|replication| replication.nodes).unwrap_or_default();
+        let (machine, desk) = Watched::new(replica, nodes, &self.options);
+        let unattached = desk.handle();
+        let waiters = Arc::new(Waiters::new((), self.config.max_transactions));
+        let router = Router { resources, on_event: self.on_event, waiters: Arc::clone(&waiters), desk };
+        let handle = launch(self.options, machine, store, router)?;
+        let cluster = AssertUnwindSafe(unattached.attach(&handle));
+        Ok(Transactions {
+            node: Coordinating::Replicated(Arc::new(ReplicaNode { handle, cluster, waiters })),
+        })
+    }
+
+    fn member(&self) -> Result<on_raft::Member<Arc<Charter>>, ConfigError> {
+        let (Some(raft), Some(Replication { coordinator, .. })) = (&self.raft, &self.replication) else {
+            return Err(ConfigError {
+                field: "raft",
+                problem: "is None, but the setup is replicated: retain it".into(),
+            });
+        };
+        self.validate_replica(raft, *coordinator)?;
+        let charter = Arc::new(self.charter(raft, *coordinator));
+        let node = Member { me: self.options.identity.node, config: Arc::new(raft.clone()) };
+        let mut member = on_raft::Member::new(node, *coordinator, charter);
+        let steps = self.config.max_transactions.saturating_mul(STEPS_PER_TRANSACTION);
+        member.max_pending_steps = steps.max(member.max_pending_steps).min(raft.max_uncommitted_entries / 2);
+        member.max_pending_steps = size("transactions.max_pending_steps", member.max_pending_steps, &[4]);
+        member.compact_after_bytes =
+            size("transactions.compact_after_bytes", member.compact_after_bytes, &[512, 4096]);
+        member.validate()?;
+        Ok(member)
+    }
+
+    fn charter(&self, raft: &raft::Config, coordinator: NodeId) -> Charter {
+        let mut config = self.complete_config(&[]);
+        config.members = self.remotes.iter().map(|(_, node)| *node).chain([coordinator]).collect();
+        // Work that fits a single node also fits here.
+        config.max_work_bytes = config.max_work_bytes.saturating_add(NAME_BYTES);
+        let nodes = self.remotes.iter().cloned().collect();
+        let limits = &self.options.limits;
+        Charter {
+            coordinator,
+            config,
+            shared: self.locals.iter().map(|(name, _)| name.clone()).collect(),
+            roster: Roster { nodes, mode: self.mode, has_parallel_prepares: self.parallel_prepares },
+            limits: self.call_limits(),
+            random: random(),
+            leader_timeout: raft.election_timeout.max.saturating_mul(ELECTIONS),
+            // The other half is for the transfer of the leadership.
+            drain_timeout: limits.stop_timeout / 2,
+            max_question_bytes: (limits.message_bytes as usize).saturating_sub(MESSAGE_OVERHEAD_BYTES),
+        }
+    }
+
+    fn validate_replica(&self, raft: &raft::Config, coordinator: NodeId) -> Result<(), ConfigError> {
+        let me = self.options.identity.node;
+        require!(
+            self.own.listed.clone()?.is_some(),
+            "nodes",
+            "lacks {me}, this node itself: add its address"
+        );
+        let is_served = false;
+        self.validate(is_served)?;
+        if let Some(name) = &self.unshared {
+            let problem = format!(
+                "{name:?} belongs to one node, but the coordinator is replicated: add it with `shared` if all replicas reach the \
+                 same data, and otherwise serve it and add it with `remote`"
+            );
+            return Err(ConfigError { field: "resource", problem });
+        }
+        let is_taken = self.complete_config(&[]).is_member(coordinator) || Slot::of(coordinator).is_some();
+        require!(!is_taken, "coordinator", "is {coordinator}, the id of a node or a resource: use another");
+        for (name, node) in &self.remotes {
+            let is_replica = self.replication.as_ref().is_some_and(|it| it.nodes.contains_key(node));
+            require!(
+                !is_replica,
+                "remote",
+                "{name:?} is at the replica {node}: serve it under an id of its own"
+            );
+        }
+        self.assign_slots(&mut Catalog { store: 0, names: Vec::new() })?;
+        let limit = raft.max_command_bytes;
+        let needed = self.prepare_bytes().saturating_add(NAME_BYTES);
+        require!(limit >= needed, "raft.max_command_bytes", "is {limit}, but max_work_bytes needs {needed}");
+        transport::check_message_limit(raft, &self.options)
+    }
+}

@@ -1,0 +1,272 @@
+//! A coordinator on three nodes, under scripted faults.
+
+use std::time::Duration;
+
+use quorate::commit::coordinator::Refusal;
+use quorate::driver::service::Location;
+use quorate::driver::transactions::{
+    BranchId, Error, Outcome, Resource, ResourceError, SelfDescribing, Setup, Status, Transactions, TxId,
+    Vote, Work,
+};
+use quorate::id::{ClusterId, NodeId};
+use quorate::raft::{self, MemberChange};
+use quorate::testing::simulation::{Fault, Sim, SimNode, SimNodes, Simulation};
+use serde::{Deserialize, Serialize};
+
+use super::fixture::{Account, answer, stop, wait};
+use super::{DIRECTORY, scripted};
+
+const COORDINATOR: NodeId = NodeId(100);
+const TRANSFER: [(&str, i64); 2] = [("a", -5), ("b", 5)];
+
+type Node = SimNode<Transactions<i64>>;
+
+/// Three replicas with all defaults, which share two accounts.
+struct Fixture {
+    sim: Sim,
+    nodes: SimNodes<Transactions<i64>>,
+    a: Account,
+    b: Account,
+}
+
+fn on_three_nodes(test: impl AsyncFn(Fixture) + Send + Sync + 'static) {
+    Simulation::new(0..1).default_limits().run(async move |sim| {
+        let accounts = [Account::default(), Account::default()];
+        let [a, b] = accounts.clone();
+        let nodes = sim.nodes(3, move |boot| {
+            let [a, b] = accounts.clone();
+            let mut setup = Setup::replicated(boot.cluster(), COORDINATOR, boot.me(), boot.members());
+            if boot.is_joining() {
+                setup = setup.joining();
+            }
+            if boot.is_first() {
+                setup.create(boot.directory())?;
+            }
+            Ok(setup.shared("a", a).shared("b", b).on_event(drop).open(boot.directory())?)
+        });
+        test(Fixture { sim, nodes, a, b }).await;
+    });
+}
+
+impl Fixture {
+    /// The leader, and the two others.
+    async fn roles(&self) -> [Node; 3] {
+        let known = async |node: &Transactions<i64>| {
+            let health = node.cluster().unwrap().health();
+            health.status.leader.filter(|_| health.is_ready()).ok_or("no leader")
+        };
+        let leader = self.nodes.retry(known).await;
+        let mut all = self.nodes.all();
+        all.sort_by_key(|node| node.id() != leader);
+        [0, 1, 2].map(|at| all[at].clone())
+    }
+
+    fn balances(&self) -> [i64; 2] {
+        [self.a.settled(), self.b.settled()]
+    }
+}
+
+async fn transfer(node: &Node) -> Result<TxId, Error> {
+    node.call(async |transactions| transactions.run(TRANSFER).await).await.unwrap()
+}
+
+#[test]
+fn a_lost_leader_blocks_nothing_and_is_replaced() {
+    on_three_nodes(async |fixture| {
+        let [leader, second, third] = fixture.roles().await;
+        fixture.b.state().failing.insert("commit");
+        transfer(&second).await.unwrap();
+        fixture.b.state().hanging.insert("prepare");
+        let undecided = second.call(async |transactions| transactions.run(TRANSFER)).await.unwrap();
+        wait("the second prepare", || fixture.b.count("prepare") == 2);
+        leader.destroy();
+        leader.stopped().await;
+        fixture.b.state().failing.clear();
+        fixture.b.state().hanging.clear();
+        assert_eq!(fixture.balances(), [-5, 5]);
+        assert!(matches!(undecided.await, Err(Error::Unknown { .. })));
+
+        let joiner = fixture.nodes.add();
+        let node = joiner.id();
+        let store =
+            fixture.nodes.retry(async |it| it.cluster().unwrap().joining_store().ok_or("a member")).await;
+        let address = Location::try_from(joiner.address()).unwrap().to_bytes();
+        let changes = [
+            MemberChange::Add { node, store, address },
+            MemberChange::Promote { node, replaces: Some(leader.id()) },
+        ];
+        fixture.nodes.retry(async |it| it.cluster().unwrap().change_members(changes.clone()).await).await;
+        let has_vote = async |it: &Transactions<i64>| {
+            let members = it.cluster().unwrap().members();
+            members
+                .into_iter()
+                .find(|it| it.node == node && it.status == raft::Status::Voter)
+                .ok_or("a learner")
+        };
+        fixture.nodes.retry(has_vote).await;
+        third.destroy();
+        fixture.sim.sleep(Duration::from_secs(5)).await;
+        transfer(&joiner).await.unwrap();
+        assert_eq!(fixture.balances(), [-10, 10]);
+    });
+}
+
+#[test]
+fn a_follower_gives_the_answers_of_the_leader() {
+    on_three_nodes(async |fixture| {
+        let [_, follower, _] = fixture.roles().await;
+        let ask = async |transactions: &Transactions<i64>| {
+            assert!(
+                matches!(transactions.run([("c", 1)]).await, Err(Error::NoSuchResource(name)) if name == "c")
+            );
+            assert!(matches!(transactions.run([("a", 1); 2]).await, Err(Error::DuplicateResource(_))));
+            let huge = transactions.run([("c".repeat(9 << 20), 1)]).await;
+            assert!(matches!(huge, Err(Error::Refused(Refusal::TooLarge { .. }))));
+            fixture.b.state().failing = ["prepare"].into();
+            let error = transactions.run(TRANSFER).await.unwrap_err().to_string();
+            assert!(error.ends_with("\"b\" did not prepare: prepare is broken"), "{error}");
+
+            fixture.b.state().failing = ["commit"].into();
+            let tx = transactions.run(TRANSFER).await.unwrap();
+            assert_eq!(fixture.a.state().balance, -5, "the caller reads its write");
+            assert!(
+                matches!(transactions.status(tx).await, Ok(Status::Decided { awaited, .. }) if awaited == ["b"])
+            );
+            assert_eq!(
+                transactions.write_off("b").await.unwrap().transactions,
+                [(tx, Some(Outcome::Commit))]
+            );
+            assert!(matches!(transactions.run(TRANSFER).await, Err(Error::WrittenOff(_))));
+        };
+        follower.call(ask).await.unwrap();
+    });
+}
+
+#[test]
+fn a_clean_stop_of_the_leader_fails_no_transaction() {
+    on_three_nodes(async |fixture| {
+        let [leader, follower, _] = fixture.roles().await;
+        let client = async |number| {
+            for round in 0..10 {
+                if (number, round) == (0, 3) {
+                    fixture.sim.inject(Fault::Stop(leader.host()));
+                }
+                transfer(&follower).await.unwrap();
+            }
+        };
+        fixture.sim.concurrently(4, client).await;
+        leader.stopped().await;
+        assert_eq!(fixture.balances(), [-200, 200]);
+    });
+}
+
+#[test]
+fn a_node_without_a_majority_begins_nothing() {
+    on_three_nodes(async |fixture| {
+        let [leader, ..] = fixture.roles().await;
+        fixture.sim.inject(Fault::Isolate(leader.host()));
+        assert!(matches!(transfer(&leader).await, Err(Error::Unknown { .. })));
+        assert!(matches!(transfer(&leader).await, Err(Error::NoLeader)));
+        assert_eq!(fixture.a.count("prepare"), 0);
+    });
+}
+
+/// A group of one.
+fn replica<W: Work>(coordinator: NodeId) -> Setup<W> {
+    Setup::replicated(ClusterId(1), coordinator, NodeId(1), [(NodeId(1), "127.0.0.1:7100")]).on_event(drop)
+}
+
+#[test]
+fn a_wrong_setup_of_a_replica_is_refused() {
+    scripted(|_| {
+        let refusal = |setup: Setup<i64>| setup.create(DIRECTORY).unwrap_err().to_string();
+        assert!(
+            refusal(replica(COORDINATOR).resource("a", Account::default())).contains("add it with `shared`")
+        );
+        assert!(refusal(replica(NodeId(1))).contains("the id of a node"));
+        let mut large = replica(COORDINATOR);
+        large.config.max_work_bytes = 4 << 20;
+        assert!(refusal(large).contains("raft.max_command_bytes"));
+
+        // Neither kind of coordinator takes the other's store for its own.
+        let single = Setup::new().shared("a", Account::default()).open("/single").unwrap();
+        answer(single.run([("a", 1)])).unwrap();
+        stop!(single);
+        replica::<i64>(COORDINATOR).open("/single").unwrap_err();
+        replica::<i64>(COORDINATOR).create(DIRECTORY).unwrap();
+        Setup::<i64>::new().open(DIRECTORY).unwrap_err();
+    });
+}
+
+/// An account whose work is any type with an amount.
+struct Typed<W>(Account, fn(&W) -> i64);
+
+impl<W: Work> Resource<W> for Typed<W> {
+    async fn prepare(&self, id: &BranchId, work: &W) -> Result<Vote, ResourceError> {
+        self.0.prepare(id, &self.1(work)).await
+    }
+
+    async fn commit(&self, id: &BranchId, work: &W) -> Result<(), ResourceError> {
+        let prepared = self.0.state().prepared.get(&id.to_string()).copied();
+        assert!(prepared.is_none_or(|amount| amount == self.1(work)), "the work is read as other values");
+        self.0.commit(id, &self.1(work)).await
+    }
+
+    async fn abort(&self, id: &BranchId) -> Result<(), ResourceError> {
+        self.0.abort(id).await
+    }
+
+    async fn prepared(&self, prefix: &str) -> Result<Vec<String>, ResourceError> {
+        self.0.prepared(prefix).await
+    }
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+struct Booking {
+    account: i64,
+    cents: i64,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+struct Reordered {
+    cents: i64,
+    account: i64,
+}
+
+impl quorate::Payload for Booking {
+    fn size_bytes(&self) -> usize {
+        size_of::<Self>()
+    }
+}
+
+impl quorate::Payload for Reordered {
+    fn size_bytes(&self) -> usize {
+        size_of::<Self>()
+    }
+}
+
+#[test]
+fn the_type_of_work_in_the_log_may_change() {
+    fn open<W: Work>(account: &Account, cents: fn(&W) -> i64) -> Transactions<W> {
+        replica(COORDINATOR).shared("a", Typed(account.clone(), cents)).open(DIRECTORY).unwrap()
+    }
+
+    scripted(|_| {
+        let account = Account::default();
+        replica::<i64>(COORDINATOR).create(DIRECTORY).unwrap();
+        let first = open(&account, |work: &Booking| work.cents);
+        account.state().failing.insert("commit");
+        answer(first.run([("a", Booking { account: 4711, cents: 5 })])).unwrap();
+        stop!(first);
+
+        account.state().failing.clear();
+        let second = open(&account, |work: &Reordered| work.cents);
+        assert_eq!(account.settled(), 5);
+        second.shutdown();
+        second.join().unwrap();
+
+        let third = open(&account, |work: &SelfDescribing<(String, i64)>| work.1);
+        answer(third.run([("a", SelfDescribing::new(("tip".to_owned(), 2)).unwrap())])).unwrap();
+        assert_eq!(account.settled(), 7);
+    });
+}

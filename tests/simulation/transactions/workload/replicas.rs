@@ -1,0 +1,101 @@
+//! The same transfers at a coordinator on three nodes. Beside the random faults, leaders are cut off from the other replicas while
+//! they still reach the databases.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use quorate::driver::StartError;
+use quorate::driver::transactions::{ResourceServer, Setup, Transactions};
+use quorate::id::NodeId;
+use quorate::testing::simulation::{Boot, Fault, Sim, SimNodes, Simulation};
+
+use super::{
+    Bank, CLIENTS, Databases, LOCAL, LONGEST_LATENCY, LONGEST_PAUSE, REPLICATED, Transfer, address, setup,
+    varied,
+};
+
+const REPLICAS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+const REMOTE: [(&str, NodeId); 2] = [("b", NodeId(4)), ("d", NodeId(5))];
+/// Long enough for an election, and for transactions of the successor.
+const ISOLATION: Duration = Duration::from_secs(4);
+
+#[test]
+fn transfers_are_atomic_beside_deposed_leaders() {
+    let paths = [
+        "committed",
+        "aborted",
+        "unknown",
+        "orphan aborted",
+        "deposed unawares",
+        "two leaders call for one branch",
+    ];
+    Simulation::new(0..8).must_reach(paths).run(async |sim| {
+        let bank = Bank { sim, databases: Databases::new(sim), transfers: RefCell::default() };
+        let databases = bank.databases.clone();
+        let replicas = sim.nodes(REPLICAS.len(), move |boot| Ok(coordinate(boot, &databases)?));
+        let databases = bank.databases.clone();
+        let _servers = sim.nodes(REMOTE.len(), move |boot| Ok(serve(boot, &databases)?));
+        replicas.retry(async |replica| leader(replica).ok_or("no leader")).await;
+        sim.with_faults(sim.concurrently(CLIENTS + 1, async |client| {
+            while sim.faults_continue() {
+                if client == CLIENTS {
+                    depose(sim, &replicas).await;
+                } else {
+                    bank.burst(&replicas.any()).await;
+                }
+                sim.delay(LONGEST_PAUSE).await;
+            }
+        }))
+        .await;
+        // The last stop waits for its calls.
+        sim.sleep(2 * LONGEST_LATENCY).await;
+        bank.settle().await;
+        replicas.any().call(async |transactions| bank.check_recovery(transactions).await).await.unwrap();
+        bank.judge();
+    });
+}
+
+fn leader(replica: &Transactions<Transfer>) -> Option<NodeId> {
+    replica.cluster()?.health().status.leader
+}
+
+async fn depose(sim: Sim, replicas: &SimNodes<Transactions<Transfer>>) {
+    sim.sleep(ISOLATION).await;
+    let known = async |replica: &Transactions<Transfer>| leader(replica);
+    let Ok(Some(old)) = replicas.any().call(known).await else { return };
+    let fault = Fault::Isolate(replicas.get(old).host());
+    if !sim.faults_continue() || sim.active_faults().contains(&fault) {
+        return;
+    }
+    sim.inject(fault);
+    sim.sleep(ISOLATION).await;
+    let has_successor = matches!(replicas.any().call(known).await, Ok(Some(new)) if new != old);
+    if has_successor && replicas.get(old).call(known).await == Ok(Some(old)) {
+        sim.count("deposed unawares");
+    }
+    if sim.active_faults().contains(&fault) {
+        sim.heal(fault);
+    }
+}
+
+fn coordinate(boot: &Boot, databases: &Databases) -> Result<Transactions<Transfer>, StartError> {
+    let mut setup = Setup::replicated(boot.cluster(), REPLICATED, boot.me(), boot.members());
+    let raft = setup.raft.as_mut().unwrap();
+    boot.vary_raft(raft);
+    // Without this check, a leader that is cut off never steps down.
+    raft.check_quorum = boot.sim().seed().is_multiple_of(2);
+    for name in LOCAL {
+        setup = setup.shared(name, databases.get(name));
+    }
+    for (name, node) in REMOTE {
+        setup = setup.remote(name, node, address(node));
+    }
+    varied(boot, setup)?.open(boot.directory())
+}
+
+fn serve(boot: &Boot, databases: &Databases) -> Result<ResourceServer<Transfer>, StartError> {
+    let (name, _) = REMOTE.into_iter().find(|(_, node)| *node == boot.me()).unwrap();
+    let setup = setup(boot, &REMOTE.map(|(_, node)| node))?;
+    let replicas = REPLICAS.map(|node| (node, address(node)));
+    setup.replicated_peer(REPLICATED, replicas).serve(name, databases.get(name), boot.directory())
+}
