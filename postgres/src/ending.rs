@@ -3,7 +3,8 @@
 //! A branch that is missing at its commit was either committed by an earlier attempt, or lost. It is lost if one of
 //! these holds:
 //!
-//! 1. **No earlier attempt has reached a server.** A refused connection is no attempt.
+//! 1. **No earlier attempt has reached a server.** A refused connection is no attempt. This rule does not hold for a branch that
+//!    the replicas of a coordinator share, because another replica may have committed it.
 //! 2. **The server has recovered since the prepare, and its recovery ended before the prepare.** A standby that was
 //!    promoted too early is such a server. `pg_last_wal_replay_lsn()` retains the end of the last recovery.
 //! 3. **The transaction id of the branch has not committed.** That alone is not enough: a server that never saw the id
@@ -14,14 +15,43 @@
 //! memory, so a restart of this process loses it. And a restart of the promoted server replaces the position of
 //! rule 2, which matters only if an attempt has reached a server and the id was reused.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
-use quorate::driver::transactions::Outcome;
+use quorate::driver::transactions::{BranchId, Outcome};
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
 use crate::Error;
 use crate::session::{Session, first_row, literal};
+
+/// How long the receipt of a shared branch is retained without an attempt to commit.
+const SHARED_LIFETIME: Duration = Duration::from_secs(3600);
+
+/// The receipt of a branch that this process has not ended.
+pub(crate) struct Retained {
+    receipt: Arc<Receipt>,
+    /// Another replica may end a shared branch, and this process never learns that. So its receipt expires.
+    expiry: Option<Instant>,
+}
+
+impl Retained {
+    pub(crate) fn new(receipt: Receipt, id: &BranchId) -> Self {
+        receipt.has_reached_server.store(id.is_shared(), Ordering::SeqCst);
+        Self { receipt: Arc::new(receipt), expiry: id.is_shared().then(|| Instant::now() + SHARED_LIFETIME) }
+    }
+
+    /// The receipt, for an attempt to commit.
+    pub(crate) fn renew(&mut self) -> Arc<Receipt> {
+        self.expiry = self.expiry.map(|_| Instant::now() + SHARED_LIFETIME);
+        Arc::clone(&self.receipt)
+    }
+
+    pub(crate) fn has_expired(&self) -> bool {
+        self.expiry.is_some_and(|expiry| expiry < Instant::now())
+    }
+}
 
 /// What this process knows about a branch that it has prepared.
 pub(crate) struct Receipt {

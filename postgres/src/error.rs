@@ -33,6 +33,8 @@ pub enum Error {
     /// The wait for the synchronous standby was cancelled. The call has taken effect at the primary, but a failover may
     /// undo it.
     NotReplicated,
+    /// A connection pooler shares the server's sessions among its clients, as pgbouncer does in transaction mode.
+    SharedSessions,
 }
 
 impl Error {
@@ -99,6 +101,9 @@ impl fmt::Display for Error {
                 f.write_str("the function with the statements panicked, or its database was dropped")
             }
             Self::Io(error) => write!(f, "cannot start the thread of the connections: {error}"),
+            Self::SharedSessions => f.write_str(
+                "a pooler such as pgbouncer shares the server's sessions: connect directly, or set pool_mode = session",
+            ),
             Self::NotReplicated => f.write_str(
                 "the synchronous standby has not confirmed the call, so a failover may undo it: check the standby",
             ),

@@ -6,6 +6,7 @@ mod error;
 #[cfg(feature = "events")]
 pub mod outbox;
 mod pool;
+mod server;
 mod session;
 #[cfg(all(unix, feature = "testing"))]
 pub mod testing;
@@ -21,12 +22,16 @@ use tokio_postgres::tls::MakeTlsConnect;
 use tokio_postgres::{Client, Config, NoTls, Socket};
 
 use durability::barrier;
-use ending::Receipt;
+use ending::{Receipt, Retained};
 pub use error::Error;
 pub use pool::Call;
 use pool::{Lane, Pool};
+use server::Profile;
 use session::literal;
 pub use tokio_postgres;
+
+/// The limit of prepared branches until the server has answered once.
+const FIRST_MAX_PREPARED: usize = 2;
 
 /// The address of a database, and the limits of its connections.
 #[derive(Clone, Debug)]
@@ -39,13 +44,16 @@ pub struct Options {
     /// The limit for one call, including the wait for a connection. It is also the `statement_timeout` of sessions that
     /// have none. 10 s by default.
     pub timeout: Duration,
+    /// The most branches that are [prepared at a time](Resource::max_prepared). By default, half of the server's
+    /// `max_prepared_transactions`, which all its databases share. Lower it if more than two resources or coordinators use one server.
+    pub max_prepared: Option<usize>,
 }
 
 impl Options {
     /// The defaults for the database of `config`.
     #[must_use]
     pub const fn new(config: Config) -> Self {
-        Self { config, connections: 8, timeout: Duration::from_secs(10) }
+        Self { config, connections: 8, timeout: Duration::from_secs(10), max_prepared: None }
     }
 }
 
@@ -59,10 +67,10 @@ impl Options {
 pub struct Postgres<W> {
     pool: Pool,
     apply: Arc<dyn Apply<W>>,
-    /// The query whose result is the receipt of a branch.
-    receipt_query: String,
+    profile: Arc<Profile>,
+    max_prepared: Option<usize>,
     /// The branches that this value has prepared, until they have ended.
-    receipts: Mutex<BTreeMap<String, Arc<Receipt>>>,
+    receipts: Mutex<BTreeMap<String, Retained>>,
 }
 
 impl<W> fmt::Debug for Postgres<W> {
@@ -78,7 +86,8 @@ impl<W: Work> Postgres<W> {
     /// distributed transaction.
     ///
     /// # Errors
-    /// The text is invalid, the server is down or refuses, or it cannot prepare transactions.
+    /// The text is invalid, the server is down or refuses, it cannot prepare transactions, or a pooler shares its sessions.
+    /// To start while the server is down, use [`open`](Self::open).
     pub fn connect(
         config: &str,
         apply: impl AsyncFn(&Client, &BranchId, &W) -> Result<(), ResourceError> + Send + Sync + 'static,
@@ -95,17 +104,58 @@ impl<W: Work> Postgres<W> {
         tls: impl MakeTlsConnect<Socket, Stream: 'static> + Clone + Send + 'static,
         apply: impl AsyncFn(&Client, &BranchId, &W) -> Result<(), ResourceError> + Send + Sync + 'static,
     ) -> Result<Self, Error> {
+        let database = Self::start(options, tls, Arc::new(apply))?;
+        database.check()?;
+        Ok(database)
+    }
+
+    /// As [`connect`](Self::connect), but a server that is [unavailable](Error::is_unavailable) is no error: it joins once it
+    /// answers. Until then its transactions abort, and the coordinator serves its other resources.
+    ///
+    /// # Errors
+    /// The text is invalid. Or the server has answered, and `connect` would fail.
+    pub fn open(
+        config: &str,
+        apply: impl AsyncFn(&Client, &BranchId, &W) -> Result<(), ResourceError> + Send + Sync + 'static,
+    ) -> Result<Self, Error> {
+        Self::open_with(Options::new(config.parse()?), NoTls, apply)
+    }
+
+    /// As [`open`](Self::open), with limits and TLS.
+    ///
+    /// # Errors
+    /// As `open`; or a limit is 0.
+    pub fn open_with(
+        options: Options,
+        tls: impl MakeTlsConnect<Socket, Stream: 'static> + Clone + Send + 'static,
+        apply: impl AsyncFn(&Client, &BranchId, &W) -> Result<(), ResourceError> + Send + Sync + 'static,
+    ) -> Result<Self, Error> {
+        let database = Self::start(options, tls, Arc::new(apply))?;
+        match database.check() {
+            Err(error) if !error.is_unavailable() => Err(error),
+            _ => Ok(database),
+        }
+    }
+
+    fn start(
+        options: Options,
+        tls: impl MakeTlsConnect<Socket, Stream: 'static> + Clone + Send + 'static,
+        apply: Arc<dyn Apply<W>>,
+    ) -> Result<Self, Error> {
+        let max_prepared = options.max_prepared;
+        if max_prepared == Some(0) {
+            return Err(Error::ZeroLimit("max_prepared"));
+        }
         let pool = Pool::start(options, tls)?;
-        let check = pool.call(Lane::Work, async |session| {
-            let client = &session.client;
-            let limit = client.query_one("SELECT current_setting('max_prepared_transactions')", &[]).await?;
-            if limit.try_get::<_, &str>(0)? == "0" {
-                return Err(Error::PreparingDisabled);
-            }
-            Receipt::query(client).await
-        });
-        let receipt_query = check.wait()?;
-        Ok(Self { pool, apply: Arc::new(apply), receipt_query, receipts: Mutex::default() })
+        Ok(Self { pool, apply, profile: Arc::default(), max_prepared, receipts: Mutex::default() })
+    }
+
+    /// Checks the server now. If that fails, the first prepare repeats it.
+    fn check(&self) -> Result<(), Error> {
+        let profile = Arc::clone(&self.profile);
+        self.pool
+            .call(Lane::Work, async move |session| profile.receipt_query(&session.client).await.map(drop))
+            .wait()
     }
 
     /// Runs `statements` in an ordinary transaction of this database alone, and commits it durably unless they fail.
@@ -143,7 +193,7 @@ impl<W: Work> Postgres<W> {
         })
     }
 
-    fn receipts(&self) -> MutexGuard<'_, BTreeMap<String, Arc<Receipt>>> {
+    fn receipts(&self) -> MutexGuard<'_, BTreeMap<String, Retained>> {
         self.receipts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -151,20 +201,21 @@ impl<W: Work> Postgres<W> {
 impl<W: Work> Resource<W> for Postgres<W> {
     async fn prepare(&self, id: &BranchId, work: &W) -> Result<Vote, ResourceError> {
         let (apply, branch, work) = (Arc::clone(&self.apply), id.clone(), work.clone());
-        let query = self.receipt_query.clone();
+        let profile = Arc::clone(&self.profile);
         let end = format!("PREPARE TRANSACTION {}", literal(&id.to_string()));
         let prepare = self.pool.call(Lane::Work, async move |session| {
-            session.in_transaction(apply.apply(&session.client, &branch, &work), &query, &end).await
+            let query = profile.receipt_query(&session.client).await?;
+            session.in_transaction(apply.apply(&session.client, &branch, &work), query, &end).await
         });
         let ((), row) = prepare.await.map_err(Error::into_resource_error)?;
-        self.receipts().insert(id.to_string(), Arc::new(Receipt::new(row)));
+        self.receipts().insert(id.to_string(), Retained::new(Receipt::new(row), id));
         Ok(Vote::Yes)
     }
 
     /// A missing transaction counts as committed before, unless this value has prepared it and finds that it was lost.
     async fn commit(&self, id: &BranchId, _: &W) -> Result<(), ResourceError> {
         let name = id.to_string();
-        let receipt = self.receipts().get(&name).cloned();
+        let receipt = self.receipts().get_mut(&name).map(Retained::renew);
         self.end(name.clone(), Outcome::Commit, receipt).await?;
         self.receipts().remove(&name);
         Ok(())
@@ -180,10 +231,19 @@ impl<W: Work> Resource<W> for Postgres<W> {
         let query =
             "SELECT gid FROM pg_prepared_xacts WHERE database = current_database() AND starts_with(gid, $1)";
         let prefix = prefix.to_owned();
+        let profile = Arc::clone(&self.profile);
         let list = self.pool.call(Lane::Ending, async move |session| {
+            profile.read_slots(&session.client).await?;
             session.client.query(query, &[&prefix]).await?.iter().map(|row| Ok(row.try_get(0)?)).collect()
         });
-        Ok(list.await?)
+        let ids = list.await?;
+        self.receipts().retain(|_, receipt| !receipt.has_expired());
+        Ok(ids)
+    }
+
+    fn max_prepared(&self) -> Option<usize> {
+        let share = self.profile.slots().map_or(FIRST_MAX_PREPARED, |slots| slots.div_ceil(2));
+        Some(self.max_prepared.unwrap_or(share))
     }
 }
 

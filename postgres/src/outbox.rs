@@ -33,14 +33,14 @@ use tokio_postgres::{Client, Error, GenericClient, Transaction};
 
 use crate::durability::barrier_on;
 
-/// Creates both tables unless they exist, and the function `quorate_enqueue(key, kind, data)` for writers in any language.
+/// Creates the tables unless they exist, and the function `quorate_enqueue(key, kind, data)` for writers in any language.
 /// Run it with `batch_execute`. Several processes may do so at once.
 pub const SCHEMA: &str = include_str!("outbox.sql");
 
 /// Adds a message to the outbox, in your transaction. Returns its id.
 ///
 /// Other writers of this key wait until the transaction ends. A transaction with several keys should add them in sorted order,
-/// or the server may abort it as a deadlock.
+/// or the server may abort it as a deadlock. The number of keys has no limit: their locks are rows of `quorate_outbox_lock`.
 ///
 /// # Errors
 /// The statement has failed.

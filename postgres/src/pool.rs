@@ -8,11 +8,13 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{OnceCell, Semaphore, mpsc, oneshot};
 use tokio::task::{LocalSet, spawn_local};
 use tokio_postgres::Socket;
+use tokio_postgres::error::SqlState;
 use tokio_postgres::tls::MakeTlsConnect;
 
+use crate::server::require_own_sessions;
 use crate::session::Session;
 use crate::{Error, Options};
 
@@ -31,6 +33,8 @@ pub(crate) struct Pool(mpsc::UnboundedSender<Job>);
 
 struct Connections {
     connect: Connect,
+    /// Set once it is known that no pooler shares the sessions.
+    has_own_sessions: OnceCell<()>,
     idle: RefCell<Vec<Session>>,
     lanes: [Semaphore; 2],
     timeout: Duration,
@@ -41,7 +45,7 @@ impl Pool {
         options: Options,
         tls: impl MakeTlsConnect<Socket, Stream: 'static> + Clone + Send + 'static,
     ) -> Result<Self, Error> {
-        let Options { config, connections, timeout } = options;
+        let Options { config, connections, timeout, .. } = options;
         if connections == 0 || timeout.is_zero() {
             return Err(Error::ZeroLimit(if connections == 0 { "connections" } else { "timeout" }));
         }
@@ -54,7 +58,13 @@ impl Pool {
                 Box::pin(async move { Session::connect(&config, tls, timeout).await })
             });
             let lanes = [(); 2].map(|()| Semaphore::new(connections.min(Semaphore::MAX_PERMITS)));
-            let shared = Rc::new(Connections { connect, idle: RefCell::default(), lanes, timeout });
+            let shared = Rc::new(Connections {
+                connect,
+                has_own_sessions: OnceCell::new(),
+                idle: RefCell::default(),
+                lanes,
+                timeout,
+            });
             LocalSet::new().block_on(&runtime, async {
                 while let Some(job) = jobs.recv().await {
                     job(Rc::clone(&shared));
@@ -94,17 +104,28 @@ impl Connections {
         let idle = std::iter::from_fn(|| self.idle.borrow_mut().pop()).find(|idle| !idle.client.is_closed());
         let session = match idle {
             Some(session) => session,
-            None => (self.connect)().await?,
+            None => self.open().await?,
         };
         let result = call(&session).await;
         if session.has_cancelled_wait() {
             // The server has reported success, but a failover could undo it.
             return result.and(Err(Error::NotReplicated));
         }
-        if session.is_reusable() && !result.as_ref().is_err_and(Error::is_unavailable) {
+        // A failover may make the earlier primary read-only without closing its connections.
+        let is_useless = |error: &Error| {
+            error.is_unavailable() || error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION)
+        };
+        if session.is_reusable() && !result.as_ref().is_err_and(is_useless) {
             self.idle.borrow_mut().push(session);
         }
         result
+    }
+
+    async fn open(&self) -> Result<Session, Error> {
+        let session = (self.connect)().await?;
+        let check = async || require_own_sessions(&session.client, &(self.connect)().await?.client).await;
+        self.has_own_sessions.get_or_try_init(check).await?;
+        session.configure().await
     }
 }
 

@@ -42,9 +42,12 @@ pub(crate) struct Session {
     pub(crate) timeout_millis: i32,
     has_cancelled_wait: Rc<Cell<bool>>,
     is_reusable: Cell<bool>,
+    /// Such a session serves one call. The next connection may reach the primary again.
+    is_on_standby: bool,
 }
 
 impl Session {
+    /// Opens a connection, and sends no statement.
     pub(crate) async fn connect(
         config: &Config,
         tls: impl MakeTlsConnect<Socket, Stream: 'static>,
@@ -64,21 +67,29 @@ impl Session {
         });
         // The value 0 would mean no limit.
         let timeout_millis = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX).max(1);
-        let mut session = Self {
+        Ok(Self {
             client,
             task,
             user: String::new(),
             timeout_millis,
             has_cancelled_wait,
             is_reusable: Cell::new(true),
-        };
+            is_on_standby: false,
+        })
+    }
+
+    /// Applies the settings that calls depend on.
+    pub(crate) async fn configure(mut self) -> Result<Self, Error> {
+        let timeout_millis = self.timeout_millis;
         // Without a limit, the statement of a caller that gave up could wait for ever.
         let settings = format!(
-            "SELECT current_user; {DURABLE};
+            "SELECT current_user, pg_is_in_recovery(); {DURABLE};
             SELECT set_config('statement_timeout', '{timeout_millis}', false) WHERE current_setting('statement_timeout') = '0'"
         );
-        [session.user] = first_row(&session.client, &settings).await?;
-        Ok(session)
+        let [user, is_in_recovery] = first_row(&self.client, &settings).await?;
+        self.user = user;
+        self.is_on_standby = is_in_recovery == "t";
+        Ok(self)
     }
 
     /// Whether the server has ever cancelled a wait of this session for the standby.
@@ -87,7 +98,7 @@ impl Session {
     }
 
     pub(crate) fn is_reusable(&self) -> bool {
-        self.is_reusable.get()
+        self.is_reusable.get() && !self.is_on_standby
     }
 
     /// A call passes false before it changes a setting, and true once it has restored that setting.

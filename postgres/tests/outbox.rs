@@ -77,6 +77,37 @@ async fn a_message_takes_effect_once_at_each_consumer(server: &Server) {
     assert_eq!(count(&client, "SELECT count(*) FROM effects").await, 2);
 }
 
+/// Enqueues one message for each of the keys from `first` to `last`.
+fn bulk(first: u32, last: u32) -> String {
+    format!(
+        "SELECT count(quorate_enqueue('order-' || n, 'Repriced', '')) FROM generate_series({first}, {last}) n"
+    )
+}
+
+async fn a_bulk_change_fits_and_locks_only_its_keys(server: &Server) {
+    let admin = connect(server).await;
+    admin
+        .batch_execute("CREATE ROLE writer; GRANT SELECT, INSERT ON quorate_outbox TO writer")
+        .await
+        .unwrap();
+    let begin = "BEGIN ISOLATION LEVEL SERIALIZABLE; SET LOCAL ROLE writer";
+    // The prepare has deleted the rows that are the locks. They must hold nevertheless.
+    admin.batch_execute(&format!("{begin}; {}; PREPARE TRANSACTION 'bulk'", bulk(1, 20_000))).await.unwrap();
+    let other = connect(server).await;
+    other.batch_execute(&format!("{begin}; {}; COMMIT", bulk(20_001, 20_100))).await.unwrap();
+
+    let same_key = format!("{begin}; {}; COMMIT", bulk(20_000, 20_000));
+    let waiting = tokio::spawn(async move { other.batch_execute(&same_key).await });
+    while count(&admin, "SELECT count(*) FROM pg_locks WHERE NOT granted").await == 0 {
+        assert!(!waiting.is_finished(), "a second writer of a key has not waited");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    admin.batch_execute("COMMIT PREPARED 'bulk'").await.unwrap();
+    waiting.await.unwrap().unwrap();
+    assert_eq!(count(&admin, "SELECT count(*) FROM quorate_outbox WHERE sent_at IS NULL").await, 20_101);
+    assert_eq!(count(&admin, "SELECT count(*) FROM quorate_outbox_lock").await, 0);
+}
+
 #[test]
 fn outbox_and_inbox_keep_their_promises() {
     let Some(installation) = Installation::for_test() else { return };
@@ -86,6 +117,7 @@ fn outbox_and_inbox_keep_their_promises() {
     let cases = async {
         a_late_commit_is_sent_and_keeps_the_order_of_its_key(&server).await;
         a_message_takes_effect_once_at_each_consumer(&server).await;
+        a_bulk_change_fits_and_locks_only_its_keys(&server).await;
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async { tokio::time::timeout(Duration::from_secs(120), cases).await }).unwrap();

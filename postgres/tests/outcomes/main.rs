@@ -2,6 +2,7 @@
 //! creating them is slow.
 #![cfg(unix)]
 
+mod connections;
 mod failover;
 mod fixture;
 mod roles;
@@ -32,6 +33,10 @@ fn outcomes_are_durable_or_reported() {
     let mut fixture = Fixture::new(&installation);
     let failed = failures!(
         fixture,
+        connections::the_primary_is_used_once_it_is_back,
+        connections::the_limit_of_branches_follows_the_server,
+        connections::another_replica_may_commit_a_shared_branch,
+        connections::pgbouncer_works_only_in_session_mode,
         roles::a_branch_that_changes_its_role_ends,
         roles::deferred_triggers_run_in_the_role_of_the_branch,
         roles::a_branch_that_another_role_owns_ends,
