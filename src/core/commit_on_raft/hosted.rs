@@ -235,8 +235,13 @@ impl<W: Work> Machine for Replica<W> {
     }
 
     fn admit_message(&mut self, from: NodeId, origin: Option<Origin>, message: &Message<W>) -> bool {
-        let Stored::Adapter(PeerMessage::Group(message)) = message else { return true };
-        self.group.admit_message(from, origin, message)
+        match message {
+            // A remote resource is no member of the group.
+            Stored::Main(_) => true,
+            Stored::Adapter(PeerMessage::Group(message)) => self.group.admit_message(from, origin, message),
+            // Another cluster with the same ids must not run its transactions here.
+            Stored::Adapter(_) => self.group.admit_replica(from, origin),
+        }
     }
 
     fn is_urgent(message: &Message<W>) -> bool {

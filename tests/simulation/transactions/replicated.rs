@@ -11,6 +11,7 @@ use quorate::driver::transactions::{
 use quorate::id::{ClusterId, NodeId};
 use quorate::raft::{self, MemberChange};
 use quorate::testing::simulation::{Fault, Sim, SimNode, SimNodes, Simulation};
+use quorate::time::Delay;
 use serde::{Deserialize, Serialize};
 
 use super::fixture::{Account, answer, stop, wait};
@@ -168,6 +169,39 @@ fn a_node_without_a_majority_begins_nothing() {
         assert!(matches!(transfer(&leader).await, Err(Error::Unknown { .. })));
         assert!(matches!(transfer(&leader).await, Err(Error::NoLeader)));
         assert_eq!(fixture.a.count("prepare"), 0);
+    });
+}
+
+#[test]
+fn a_leader_runs_no_transaction_of_a_twin_cluster() {
+    const LEADER: NodeId = NodeId(1);
+    const FOLLOWER: NodeId = NodeId(2);
+
+    Simulation::new(0..1).default_limits().run(async |sim| {
+        let account = Account::default();
+        let shared = account.clone();
+        let own = sim.nodes(2, move |boot| {
+            let mut setup = Setup::replicated(boot.cluster(), COORDINATOR, boot.me(), boot.members());
+            // Both clusters have the same leader in the same term, and retain it.
+            let raft = setup.raft.as_mut().unwrap();
+            raft.check_quorum = false;
+            raft.election_timeout =
+                Delay::exactly(Duration::from_secs(if boot.me() == LEADER { 1 } else { 20 }));
+            setup.create(boot.directory())?;
+            Ok(setup.shared("a", shared.clone()).open(boot.directory())?)
+        });
+        let twin = own.twin();
+        for cluster in [&own, &twin] {
+            cluster.retry(async |transactions| transactions.run([("a", 1)]).await).await;
+        }
+        let swap = Fault::SwapAddresses(own.get(LEADER).host(), twin.get(LEADER).host());
+        sim.inject(swap);
+        sim.sleep(Duration::from_secs(1)).await;
+        twin.get(FOLLOWER).call(async |transactions| drop(transactions.run([("a", 100)]))).await.unwrap();
+        sim.sleep(Duration::from_secs(1)).await;
+        sim.heal(swap);
+        own.get(LEADER).call(async |transactions| transactions.run([("a", 1)]).await).await.unwrap().unwrap();
+        assert_eq!(account.settled(), 3);
     });
 }
 
