@@ -12,7 +12,9 @@ use quorate::driver::transactions::{BranchId, Resource, Setup};
 use quorate::time::Delay;
 use quorate_postgres::{Error, Postgres};
 
-use crate::fixture::{Fixture, assert_fails, block_on, commit, entries, execute, prepare, text, wait};
+use crate::fixture::{
+    Fixture, TIMEOUT, assert_fails, block_on, commit, entries, execute, prepare, text, wait,
+};
 
 pub(crate) fn the_primary_is_used_once_it_is_back(fixture: &mut Fixture) {
     let address = fixture.primary.database();
@@ -24,6 +26,8 @@ pub(crate) fn the_primary_is_used_once_it_is_back(fixture: &mut Fixture) {
     let refused = prepare(&with_standby, 1, "");
     let mut setup = Setup::new().resource("late", Postgres::open(&address, execute).unwrap()).on_event(drop);
     setup.config.resend_interval = Delay::exactly(Duration::from_millis(50));
+    setup.config.vote_timeout = Delay::exactly(TIMEOUT);
+    setup.config.prepare_timeout = setup.config.vote_timeout;
     let transactions = setup.open(fixture.dir.path().join("late")).unwrap();
     let insert = || transactions.run([("late", "INSERT INTO entry VALUES (3)".to_owned())]).wait();
     let aborted = insert();
