@@ -46,6 +46,17 @@ pub fn protocol() -> Protocol {
             "a leader that stops gracefully while a step is pending",
             super::retirement::world,
         )
+        .world(
+            "shared",
+            "a deposed leader scans and calls the resources of its successor",
+            super::shared::deposed,
+        )
+        .standard(
+            "reelected",
+            "a leader returns while the calls of its first leadership run",
+            super::shared::reelected,
+        )
+        .world("places", "three transactions at a resource with two places", super::shared::places)
         .standard("deposed", "a deposed leader that does not know it yet, beside its successor", deposed)
         .simulated(CommitOnRaftSpec::sampled)
 }
