@@ -18,6 +18,7 @@
 //! | `group_client.rs` | a machine outside of the group that communicates with the machine on it |
 //! | `managed.rs` | requests of operators: a group replaces its members |
 //! | `retirement.rs` | a graceful stop: the transfer of the leadership |
+//! | `repair.rs` | a snapshot replaces what the disk cannot read |
 //! | `forwarding.rs` | for adapters: requests reach the leader through any replica |
 //! | `health.rs` | for adapters: the health of a replica |
 //! | `permute.rs` | a replica with its nodes renamed: for checks |
@@ -79,6 +80,7 @@ mod level;
 mod managed;
 #[cfg(feature = "check")]
 mod permute;
+mod repair;
 mod replica;
 mod retirement;
 
@@ -179,6 +181,8 @@ pub struct Replica<M, F, V, E, X, N> {
     order: Option<managed::Order>,
     levels: level::Levels,
     retirement: retirement::Retirement,
+    /// The earliest time for the next snapshot that repairs the disk.
+    next_repair: crate::time::Time,
 }
 
 /// Read-only views of a replica, for checks, metrics and tests.

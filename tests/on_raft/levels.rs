@@ -160,12 +160,12 @@ fn a_replica_that_is_downgraded_too_late_gets_no_level() {
 #[test]
 fn a_replica_does_not_run_at_a_level_of_a_later_release() {
     let (mut group, _) = running_group(FIRST, &[]);
-    let at_level_2 = |entry: &raft::Entry<_>| {
+    let at_later_level = |entry: &raft::Entry<_>| {
         let text = serde_json::to_string(entry).unwrap();
-        serde_json::from_str(&text.replace(r#"{"Level":1}"#, r#"{"Level":2}"#)).ok()
+        serde_json::from_str(&text.replace(r#"{"Level":1}"#, r#"{"Level":200}"#)).ok()
     };
     for id in NODES {
-        let disk = group.disk(id).filter_map(|cell| Some(cell.clone()), at_level_2).unwrap();
+        let disk = group.disk(id).filter_map(|cell| Some(cell.clone()), at_later_level).unwrap();
         group.add_node(Node::with_disk(id, member(id, FIRST), disk, 0));
     }
     group.advance(WHILE);

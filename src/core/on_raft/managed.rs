@@ -5,7 +5,7 @@ use core::convert::identity;
 
 use super::{GroupClient, Notice, OnRaft, Replicated};
 use crate::durable::{DurableState, Image, Recover, RecoverError};
-use crate::id::{NodeId, RequestId};
+use crate::id::{LogId, NodeId, RequestId};
 use crate::machine::{Capabilities, Context, EffectOf, InnerContext, Input, InputOf, Machine, Origin};
 use crate::raft::{self, ChangeError, MemberChange, Position, Refusal};
 
@@ -54,6 +54,16 @@ pub enum Request<R> {
     /// Prepares a graceful stop, at any replica. Until its restart, it refuses requests with [`Notice::NotLeader`]. A leader first
     /// commits and answers its earlier steps, and then transfers the leadership. [`Notice::Retired`] follows, once.
     Retire,
+    /// The store cannot read this entry: see [`Machine::damage_request`]. The replica replaces it by a snapshot. If its memory lacks
+    /// the content too, [`Notice::RecoveryFailed`] follows, and you must stop the node. Because of that duty, no driver sends this
+    /// request to a plain `Managed`.
+    Damaged {
+        /// The log.
+        #[cfg_attr(feature = "check", permute(skip))]
+        log: LogId,
+        /// The index in it.
+        index: u64,
+    },
 }
 
 /// A request to a [`Managed`] client.
@@ -151,6 +161,7 @@ impl<M: Replicated> Machine for Managed<OnRaft<M>> {
                 self.0.begin_order(id, raft::Request::TransferLeadership { id: ORDER, to }, cx);
             }
             Err(Request::Retire) => self.0.retire(cx),
+            Err(Request::Damaged { log, index }) => self.0.on_damaged(log, index, cx),
         }
     }
 }

@@ -138,6 +138,7 @@ impl<M: Replicated> OnRaft<M> {
             order: None,
             levels: Levels::default(),
             retirement: Retirement::NotRequested,
+            next_repair: crate::time::Time::ZERO,
         }
     }
 
@@ -226,6 +227,7 @@ impl<M: Replicated> OnRaft<M> {
             }
             self.raise_level(cx);
             self.take_events(cx);
+            self.continue_repair(cx);
             self.notify_level(cx);
             self.release_outputs(&mut inputs, cx);
             if may_begin && self.can_begin_leadership() {
@@ -367,7 +369,7 @@ impl<M: Replicated> OnRaft<M> {
 
     /// The machine cannot recover from what is committed, so it never runs here again. The application is notified
     /// once.
-    fn mark_corrupt(&mut self, corrupt: RecoverError, cx: &mut impl Context<Self>) {
+    pub(super) fn mark_corrupt(&mut self, corrupt: RecoverError, cx: &mut impl Context<Self>) {
         if !self.corrupt {
             (self.corrupt, self.applier.hides_priority) = (true, true);
             cx.notify(Notice::RecoveryFailed(corrupt));

@@ -309,7 +309,7 @@ where
     }
 
     /// Begins a snapshot before it is due, unless there is nothing to save or another one is in progress. Returns whether it did.
-    pub(super) fn compact(&mut self) -> bool {
+    pub(crate) fn compact(&mut self) -> bool {
         let is_newer = self.applied.index > self.raft.snapshot().map_or(Index(0), |it| it.last.index);
         let is_useful = is_newer || self.raft.is_repaired_by(self.applied.index);
         let begins = is_useful && matches!(self.work, Work::None) && self.may_save();

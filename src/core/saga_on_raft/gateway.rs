@@ -21,7 +21,7 @@ use core::time::Duration;
 
 use super::EngineOnRaft;
 use crate::durable::{DurableState, Image, Recover, RecoverError};
-use crate::id::{NodeId, RequestId};
+use crate::id::{LogId, NodeId, RequestId};
 use crate::machine::{
     Capabilities, Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine, Origin, Release,
 };
@@ -222,6 +222,10 @@ impl Machine for Gateway {
             }
             _ => peer.contains(FORWARDING).then_some(message),
         }
+    }
+
+    fn damage_request(log: LogId, index: u64) -> Option<Request> {
+        Some(Request::Replica(on_raft::Request::Damaged { log, index }))
     }
 
     fn origin(&self) -> Option<Origin> {

@@ -17,7 +17,7 @@ use crate::driver::monitor::{Channel, block_on};
 use crate::driver::node::Shared;
 use crate::driver::runtime::Callers;
 use crate::driver::{Driven, Handle, NodeError, Options, RequestError, Runtime, lock};
-use crate::id::{NodeId, RequestId};
+use crate::id::{LogId, NodeId, RequestId};
 use crate::internal::InnerContext;
 use crate::internal::on_raft::PULSE;
 use crate::internal::replicated::{AddressBook, Vitals, Watch};
@@ -317,6 +317,10 @@ impl<N: Clustered> Machine for Watched<N> {
 
     fn for_peer(message: N::Message, peer: Capabilities) -> Option<N::Message> {
         N::for_peer(message, peer)
+    }
+
+    fn damage_request(log: LogId, index: u64) -> Option<N::Request> {
+        N::damage_request(log, index)
     }
 
     fn origin(&self) -> Option<Origin> {

@@ -259,6 +259,35 @@ fn sagas_survive_the_replacement_of_every_replica() {
     });
 }
 
+#[test]
+fn a_leader_with_a_rotten_disk_replaces_a_follower() {
+    const KEY: &str = "the first saga";
+    const ROTTEN: &str = "a snapshot is rotten";
+    Simulation::new(0..6).must_reach([ROTTEN]).run(async |sim| {
+        let saga = Saga::new("s").sleep("later", HOUR);
+        let nodes = sim.sagas(3, &saga);
+        for key in std::iter::once(KEY.to_owned()).chain((0..24).map(|key| key.to_string())) {
+            nodes.retry(async |sagas| sagas.start(&saga, &key, &()).await).await;
+        }
+        sim.sleep(SECOND).await;
+        let (leader, lost) = roles(&nodes).await;
+        // The seed draws the limits that decide whether the saga is in a snapshot, or in the log.
+        for path in leader.files("/data").unwrap() {
+            let bytes = leader.read_file(&path).unwrap();
+            let Some(offset) = bytes.windows(KEY.len()).position(|it| it == KEY.as_bytes()) else { continue };
+            if path.extension().is_some_and(|it| it == "snap") {
+                sim.count(ROTTEN);
+            }
+            leader.flip_bit(path, offset).unwrap();
+        }
+        lost.destroy();
+        replace(&nodes, lost.id()).await;
+        assert_eq!((leader.starts(), leader.last_error()), (1, None));
+        leader.destroy();
+        assert_eq!(nodes.retry(async |sagas| sagas.get(KEY).await).await.id().0, 1);
+    });
+}
+
 /// Gives the vote of `lost` to a new node, and returns that node once the change is committed.
 async fn replace(nodes: &SimNodes<Sagas>, lost: NodeId) -> SimNode<Sagas> {
     let joiner = nodes.add();
