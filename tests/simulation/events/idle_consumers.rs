@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use quorate::driver::events::{Delivery, EventNode, Subscription};
 use quorate::events::broker::{BrokerError, GroupConfig};
-use quorate::testing::simulation::Sim;
+use quorate::testing::simulation::{Fault, Sim};
 
-use super::fixture::{MOMENT, SECOND, beside, next, on_one_node};
+use super::fixture::{MOMENT, NODES, SECOND, beside, eventually, next, on_one_node, scripted};
 
 const GROUP: &str = "workers";
 const TOPIC: &str = "orders";
@@ -115,5 +115,34 @@ fn the_whole_line_ends_with_its_group() {
         for mut consumer in consumers.into_iter().rev() {
             assert!(matches!(consumer.recv().await, Some(Err(BrokerError::NoSuchGroup { .. }))));
         }
+    });
+}
+
+/// A message that has timed out is delivered alone. So the first fetch leaves the second message, although its credit covers both.
+#[test]
+fn a_slow_fetch_leaves_the_rest_to_the_next_consumer() {
+    scripted().run(async |sim| {
+        let script = async |node: &EventNode| {
+            declare(node).await;
+            for message in 0..2 {
+                node.producer().publish(TOPIC, &message).await.unwrap();
+            }
+            let mut silent = node.consume::<usize>(GROUP, 2);
+            let _unanswered = [next(&mut silent).await, next(&mut silent).await];
+            eventually(sim, "both time out", async || node.group_status(GROUP).await.unwrap().ready == 2)
+                .await;
+
+            let outage = Fault::DropIncoming(sim.host());
+            sim.inject(outage);
+            let receive = async |_| next(&mut node.consume::<usize>(GROUP, 2)).await;
+            let mut both = Box::pin(sim.concurrently(2, receive));
+            assert!(sim.timeout(MOMENT, &mut both).await.is_none());
+            sim.heal(outage);
+            assert!(
+                sim.timeout(10 * SECOND, both).await.is_some(),
+                "a message waits beside an idle consumer"
+            );
+        };
+        sim.events(NODES).any().call(script).await.unwrap();
     });
 }
