@@ -28,6 +28,10 @@ impl<const IS_NEW: bool> Machine for Courier<IS_NEW> {
         (!message.is_empty() || peer.contains(Capabilities::bit(40))).then_some(message)
     }
 
+    fn is_urgent(message: &Vec<u8>) -> bool {
+        message == b"!"
+    }
+
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         match input {
             Input::Request(bytes) => cx.send(TWO, bytes),
@@ -88,6 +92,16 @@ fn a_sender_follows_the_release_of_a_silent_peer() {
     let mut old = courier::<false>(options(TWO));
     assert_eq!([(); 3].map(|()| sends_empty(&mut one, &mut old)), [true, false, false]);
     assert_eq!([(); 2].map(|()| sends_empty(&mut one, &mut new)), [false, true]);
+}
+
+#[test]
+fn a_packet_is_as_urgent_as_its_message() {
+    for (message, expected) in [(b"!", true), (b"a", false)] {
+        let mut node = courier::<true>(options(ONE));
+        node.request(message.into(), Time::ZERO);
+        let Some(WireAction::Send { is_urgent, .. }) = node.poll(Time::ZERO) else { panic!("no packet") };
+        assert_eq!(is_urgent, expected);
+    }
 }
 
 #[test]

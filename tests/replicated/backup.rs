@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
-use quorate::durable::{Image, Recover};
-use quorate::id::{ClusterId, NodeId};
+use quorate::durable::{DurableState, Image, Recover, RecoverError};
+use quorate::id::{CellId, ClusterId, LogId, NodeId};
 use quorate::raft::{self, Cell, Entry, Index, StoreId};
 use quorate::replicated::backup::{
     BackupFault, BackupStep, BackupVerifier, BackupWriter, NewCluster, Restoration, RestorationStep, Restored,
@@ -83,7 +83,7 @@ fn verify(file: &[u8]) -> Result<u64, BackupFault> {
 
 /// Feeds `file` in pieces. Checks after each record that no replica starts from the unfinished store.
 fn run(
-    mut restoration: Restoration<'_, List>,
+    mut restoration: Restoration<'_, List, impl DurableState<Cell, Entry<Operation>>>,
     file: &[u8],
     piece: usize,
 ) -> Result<(Restored, Disk), BackupFault> {
@@ -153,6 +153,42 @@ proptest! {
         let write = |bench: &mut Bench| _ = bench.write(bench.follower, Item::Page(1, 1)).unwrap();
         let file = back_up(&mut bench, write, |_| {}).unwrap();
         assert_founds(restore(&file, piece).unwrap(), &items);
+    }
+}
+
+/// A store whose reads of entries fail after some have succeeded.
+struct Failing<'a> {
+    disk: &'a Disk,
+    reads_left: std::cell::Cell<u32>,
+}
+
+impl DurableState<Cell, Entry<Operation>> for Failing<'_> {
+    fn cell(&self, cell: CellId) -> Result<Option<Cell>, RecoverError> {
+        DurableState::cell(self.disk, cell)
+    }
+
+    fn entries(
+        &self,
+        log: LogId,
+        from: u64,
+        visit: &mut dyn FnMut(u64, Entry<Operation>) -> bool,
+    ) -> Result<(), RecoverError> {
+        let left = self.reads_left.get().checked_sub(1).ok_or(RecoverError::Unreadable)?;
+        self.reads_left.set(left);
+        DurableState::entries(self.disk, log, from, visit)
+    }
+}
+
+#[test]
+fn a_read_error_of_a_survivor_loses_nothing() {
+    let bench = filled(&[item()], u64::MAX);
+    for reads in 0.. {
+        let store = Failing { disk: bench.cluster.disk(bench.leader), reads_left: reads.into() };
+        let restoration = Restoration::from_survivor(new_cluster(), List::default(), &store);
+        match restoration.and_then(|restoration| run(restoration, &[], 1)) {
+            Ok(recovered) => return assert_founds(recovered, &[item()]),
+            Err(fault) => assert!(reads < 100 && fault.to_string().contains("be read"), "{fault}"),
+        }
     }
 }
 

@@ -98,6 +98,19 @@ fn a_slow_link_carries_a_large_write() {
 }
 
 #[test]
+fn a_full_pipe_makes_its_sender_wait() {
+    scripted(async |sim| {
+        let (mut sender, _receiver) = pipe();
+        let flood = async {
+            for _ in 0..100 {
+                sender.send(vec![1]).await.unwrap();
+            }
+        };
+        assert!(sim.timeout(SECOND, flood).await.is_none());
+    });
+}
+
+#[test]
 fn a_partition_that_a_link_would_bypass_fails_the_run() {
     assert_fails(Simulation::new(0..1), "would have no effect, since n1 has a link", async |sim| {
         let nodes = sim.nodes(1, |boot| {
