@@ -7,7 +7,7 @@
 //! | understand the protocols | [`raft`], [`how_it_works`] |
 //! | run a machine on your own runtime | [`event_loop`], [`backups`] |
 //! | test your application | [`simulation`], [`checking`], [`fuzzing`] |
-//! | run a cluster | [`operating`], [`commands`], [`network`], [`upgrading`] |
+//! | run a cluster | [`operating`], [`operating_shards`], [`saga_clusters`], [`commands`], [`network`], [`upgrading`] |
 //! | find the cause of a symptom | [`faq`] |
 //! | judge the evidence | [`verification`], [`promises`], [`benchmarks`] |
 //!
