@@ -123,7 +123,11 @@ impl<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>> Scrubbed for Worker<'_, Mc, S> 
     }
 
     fn probe(&self, EntryName { log, index, .. }: EntryName) -> Result<(), StoreError> {
-        self.store.load(log, index..=index, self.limits.load_bytes, &mut Vec::new())
+        // A range, as a peer would need it. A single page may be readable beside a bad sector.
+        let mut entries = Vec::new();
+        let loaded =
+            self.store.load(log, index..=index.saturating_add(1), self.limits.load_bytes, &mut entries);
+        if entries.is_empty() { loaded } else { Ok(()) }
     }
 
     fn tolerates(&self, entry: EntryName) -> bool {

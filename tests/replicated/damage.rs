@@ -19,7 +19,7 @@ fn report_snapshot(bench: &mut Bench, node: NodeId) {
 #[test]
 fn a_transfer_survives_a_repair_at_the_same_index() {
     let mut most_received = 0;
-    for messages in 0..24 {
+    for rounds in 0..24 {
         let mut bench = Bench::new(|config| {
             config.raft.max_chunk_bytes = 7;
             config.raft.check_quorum = false;
@@ -35,14 +35,22 @@ fn a_transfer_survives_a_repair_at_the_same_index() {
         bench.cluster.restart(leader);
         bench.cluster.restart(other);
         bench.cluster.fire(leader, Timer::Raft(raft::Timer::Election));
-        (0..messages).for_each(|_| bench.cluster.deliver_round());
+        (0..rounds).for_each(|_| bench.cluster.deliver_round());
         let received = bench.cluster.machine(other).raft().received_chunks();
         most_received = most_received.max(received.map_or(0, |(chunks, _)| chunks));
 
+        // In every other case, a load from the old snapshot ends only after the repair.
+        bench.cluster.node_mut(leader).loads_wait = rounds % 2 == 0;
+        (0..2).for_each(|_| bench.cluster.deliver_round());
         report_snapshot(&mut bench, leader);
+        let node = bench.cluster.node_mut(leader);
+        node.loads_wait = false;
+        for (log, from, upto) in std::mem::take(&mut node.loads) {
+            node.load(log, from, upto, 1);
+        }
         let new = *bench.cluster.machine(leader).raft().snapshot().unwrap();
         assert!(new.last == old.last && new.chunks < old.chunks, "{old:?}, then {new:?}");
-        assert_eq!(bench.write(other, item()), Ok(11), "after {messages} rounds");
+        assert_eq!(bench.write(other, item()), Ok(11), "after {rounds} rounds");
     }
     assert!(most_received > 4, "no repair has interrupted a transfer");
 }

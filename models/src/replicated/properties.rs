@@ -334,7 +334,7 @@ impl History {
     fn on_damage(&mut self, seen: &Seen<'_>) -> Checked {
         match seen.event {
             Event::Requested(Request::Damaged { log: LOG, index }) => {
-                _ = self.damaged.insert(seen.node, Index(*index))
+                _ = self.damaged.insert(seen.node, Index(*index));
             }
             Event::Recovered => _ = self.damaged.remove(&seen.node),
             _ => {}

@@ -121,6 +121,8 @@ fn a_scrub_repairs_or_names_each_bit_that_matters() {
         for at in (0..bytes.len()).filter(|at| name != head::NAME || at % 4096 < 64) {
             let volume = Simulated::of(files.clone());
             let mut store = open(&volume).unwrap();
+            // Fills the cache, which must not hide the damage.
+            content(&store).unwrap();
             overwrite(&volume, name, at, bytes[at] ^ (1 << (at % 8)));
             let reported = scrub(&mut store).unwrap();
 
