@@ -49,6 +49,9 @@ fn workload_with_a_half_dead_node() {
                 );
             }
             assert!(after.is_live() || sim.host() == victim.host(), "{after}");
+            // A client may have stopped the node, which then waits for its disk.
+            let names_disk = matches!(after.condition, Condition::DiskHangs(_) | Condition::Stopped);
+            assert!(names_disk || fault != Fault::HungDisk(sim.host()), "{after}");
             result.is_ok() && after.is_ready()
         };
         let deadline = sim.now() + DETECTION;
