@@ -31,6 +31,11 @@ pub mod on_raft {
     pub use crate::on_raft::health::PULSE;
 }
 
+#[cfg(all(feature = "saga", feature = "raft", feature = "wire"))]
+pub mod gateway {
+    pub use crate::saga_on_raft::gateway::*;
+}
+
 #[cfg(feature = "std")]
 pub mod wire {
     use alloc::vec::Vec;
@@ -71,6 +76,7 @@ pub mod wire {
 #[cfg(feature = "saga")]
 pub mod saga {
     pub use crate::saga::workflow::calls::{CallTable, Sequel};
+    pub use crate::saga::workflow::lanes::LaneId;
 
     #[cfg(feature = "cbor")]
     pub const fn set_adaptive_values(config: &mut crate::saga::workflow::Config) {
@@ -81,6 +87,11 @@ pub mod saga {
 #[cfg(all(feature = "commit", feature = "wire"))]
 pub mod commit {
     pub use crate::commit::hosted::*;
+}
+
+#[cfg(all(feature = "commit", feature = "raft", feature = "wire"))]
+pub mod commit_on_raft {
+    pub use crate::commit_on_raft::hosted::*;
 }
 
 #[cfg(feature = "raft")]
@@ -118,8 +129,10 @@ pub mod crdt {
 
 #[cfg(feature = "sharding")]
 pub mod sharding {
-    pub use crate::sharding::arrival::{Conversion, needs_conversion};
+    pub use crate::replicated::backup::loading::{Loaded, Loader};
+    pub use crate::sharding::arrival::{Conversion, imported_bytes, needs_conversion};
     pub use crate::sharding::gate::{Affiliation, Gate, Standing};
+    pub use crate::sharding::keyed::colocated;
     pub use crate::sharding::node::*;
 }
 

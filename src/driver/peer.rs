@@ -45,6 +45,8 @@ struct Queue<M> {
     origin: Option<Origin>,
     /// Whether the peer has answered on the open connection.
     is_answered: bool,
+    /// What the peer has announced on its latest connection, which may have ended.
+    capabilities: Option<Capabilities>,
     /// Closes the open connection. [`Outbox::stop`] calls it, which interrupts a blocked write.
     closer: Option<Closer>,
     /// That connection, until the task takes it.
@@ -58,6 +60,7 @@ impl<M> Outbox<M> {
             stop: false,
             origin: None,
             is_answered: false,
+            capabilities: None,
             closer: None,
             opened: None,
         };
@@ -90,6 +93,11 @@ impl<M> Outbox<M> {
     /// Whether there is a connection on which the expected node has answered.
     pub(super) fn is_answered(&self) -> bool {
         self.queue.read(|queue| queue.is_answered)
+    }
+
+    #[cfg(feature = "sharding")]
+    pub(super) fn announced(&self) -> Option<(Capabilities, bool)> {
+        self.queue.read(|queue| Some((queue.capabilities?, queue.is_answered)))
     }
 
     fn is_stopped(&self) -> bool {
@@ -140,6 +148,8 @@ pub(super) struct Writer<M> {
     pub(super) tasks: Arc<Tasks>,
     pub(super) link: AnyLink,
     pub(super) dialer: Arc<Dialer>,
+    /// Runs before each attempt to connect, and may stop the outbox.
+    pub(super) before_dialing: Box<dyn Fn(Time) + Send + Sync>,
     /// Whether to connect only once there is a message.
     pub(super) waits_for_message: bool,
     pub(super) address: Address,
@@ -177,6 +187,10 @@ impl<M: Serialize + Send + 'static> Writer<M> {
                 connected_before = true;
                 self.use_connection(duplex).await;
             } else if pause.is_zero() {
+                (self.before_dialing)(runtime.now());
+                if self.outbox.is_stopped() {
+                    return;
+                }
                 last_attempt = Some(runtime.now());
                 let name = format!("{}-dials-{}", self.address.sender, self.address.receiver);
                 if self.tasks.spawn(name, Some("peer"), Arc::clone(&self).attempt(attempts)).is_err() {
@@ -243,7 +257,10 @@ impl<M: Serialize + Send + 'static> Writer<M> {
         if self.dialect.capabilities != Capabilities::NONE || self.introduction.is_some() {
             peer = connection.read_capabilities(self.address).await?;
             self.check_kind(peer)?;
-            self.outbox.queue.change(|queue| queue.is_answered = true);
+            self.outbox.queue.change(|queue| {
+                queue.is_answered = true;
+                queue.capabilities = Some(peer);
+            });
         }
         let mut announced = None;
         loop {
@@ -390,6 +407,7 @@ mod tests {
             tasks: Arc::clone(&tasks),
             link: AnyLink::new(link),
             dialer: Dialing::new(&options).to(NodeId(2), "n2:1".parse().unwrap()),
+            before_dialing: Box::new(|_| ()),
             waits_for_message: false,
             address: Address { cluster: ClusterId(1), sender: NodeId(1), receiver: NodeId(2) },
             introduction: None,

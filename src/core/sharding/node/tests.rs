@@ -12,7 +12,7 @@ use crate::replicated::{self, Cause, SessionId};
 use crate::sharding::gate::{Affiliation, Standing};
 use crate::sharding::step::Reply;
 use crate::sharding::{
-    Change, Epoch, Goals, Key, KeyRange, Layout, MAP, MapCommand, Measure, NodeInfo, Obstacle, Partitioning,
+    Change, Goals, Key, KeyRange, Layout, MAP, MapCommand, Measure, NodeInfo, Obstacle, Partitioning,
     Refusal, Router, StepReply,
 };
 use crate::time::Time;
@@ -268,7 +268,7 @@ fn the_first_shards_wait_for_all_founders() {
         assert_eq!(layout.groups().count(), 0);
         layout = changed(layout, &[Change::AddNode { id, node: info(id) }]);
         for _ in 0..5 {
-            let changes = steward.agenda(&layout, &members).changes(&mut None::<Epoch>);
+            let changes = steward.agenda(&layout, &members).changes(&mut None);
             layout = changed(layout, &changes);
         }
     }
@@ -284,4 +284,19 @@ fn a_heartbeat_from_another_disk_does_not_count() {
     steward.on_heartbeat(&layout, NodeId(1), 1, None, Vec::new());
     steward.on_heartbeat(&layout, NodeId(2), 9, None, Vec::new());
     assert_eq!(steward.news(&layout, NodeId(1), layout.clone().into()).silent, [NodeId(2), NodeId(3)]);
+}
+
+#[test]
+fn an_earlier_release_gets_nothing_that_it_cannot_read() {
+    let request = Request::SetMaintenance(NodeId(1), true);
+    assert!(!Call::Map(MapCall::Operate(request.clone())).is_basic());
+    let refusal = request.check_support(&founded(), |node| node != NodeId(3));
+    assert_eq!(refusal, Err(Objection::Outdated(NodeId(3))));
+
+    let mut steward = Steward::new(Goals::default(), Timing::default(), Partitioning::Order);
+    steward.on_obstacle(SOURCE, Obstacle::TooLarge);
+    steward.on_obstacle(DESTINATION, Obstacle::Archive);
+    let has_operations = false;
+    let answer = Answer::of_progress(steward.agenda(&founded(), &[]).progress(), has_operations);
+    assert!(matches!(answer, Answer::Progress(it) if it.obstacles == [(DESTINATION, Obstacle::Archive)]));
 }
