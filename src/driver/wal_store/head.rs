@@ -95,6 +95,8 @@ impl Head {
     /// The offset and the right bytes of each block that the next start needs, and would not find.
     pub(super) fn damaged_blocks(&mut self) -> Vec<(u64, Vec<u8>)> {
         let mut blocks = vec![(0, first_bytes(self.format, self.identity, self.salt)), self.last_slot()];
+        // The other slot may hold anything, but a start reads it too.
+        blocks.push((SLOTS[usize::from(self.last_batch.is_multiple_of(2))] as u64, Vec::new()));
         let mut found = [0; BLOCK_BYTES];
         blocks.retain(|(offset, expected)| {
             let mut read = || self.file.read_device(*offset, &mut found);

@@ -51,7 +51,7 @@ pub(super) struct Rollover {
 }
 
 impl Rollover {
-    #[cfg(feature = "raft")]
+    #[cfg_attr(not(feature = "raft"), allow(dead_code, reason = "for services"))]
     pub(super) const fn after(cell: CellId) -> Self {
         Self { cell, is_due: false, last: None }
     }

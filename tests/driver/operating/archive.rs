@@ -3,7 +3,7 @@
 use std::fs;
 
 use quorate::driver::service::{BackupError, BackupInfo, Setup};
-use quorate::driver::{MemoryStore, NodeError, Store, StoreError, WalStore};
+use quorate::driver::{MemoryStore, Store, WalStore};
 use quorate::durable::{DurableState, Record};
 use quorate::raft::{Cell, Entry};
 use quorate::replicated::{ARCHIVE, Cause, Error, Operation};
@@ -94,10 +94,10 @@ fn old_pages_pin_no_segment_and_are_checked_when_read() {
     let node = host.start(labelled(&host));
     read(&node);
     assert_eq!(node.read_page(1).wait().unwrap().len(), 900_000);
-    assert_eq!(node.read_page(0).wait(), Err(Error::NotApplied(Cause::Stopped)));
-    assert!(
-        matches!(node.join(), Err(NodeError::Store(StoreError::Damaged { path, .. })) if path == archive)
-    );
+    assert_eq!(node.read_page(0).wait(), Err(Error::NotApplied(Cause::DamagedPage(0))));
+    let health = node.health();
+    assert!(health.damage[0].to_string().contains(archive.to_str().unwrap()), "{health}");
+    stop(&node);
 }
 
 #[test]

@@ -135,3 +135,15 @@ fn a_scrub_repairs_or_names_each_bit_that_matters() {
         }
     }
 }
+
+/// The last batch is in either slot.
+#[test]
+fn a_scrub_restores_the_whole_of_an_emptied_head() {
+    for batches in 12..=15 {
+        let volume = Simulated::of(written(batches));
+        let mut store = open(&volume).unwrap();
+        volume.open(head::NAME, volume::Access::Write).unwrap().set_len(0).unwrap();
+        assert_eq!(scrub(&mut store).unwrap(), []);
+        assert!(!is_refused(&volume.files(), &contents()[batches]), "after {batches} batches");
+    }
+}
