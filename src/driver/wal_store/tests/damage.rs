@@ -121,6 +121,8 @@ fn a_scrub_repairs_or_names_each_bit_that_matters() {
         for at in (0..bytes.len()).filter(|at| name != head::NAME || at % 4096 < 64) {
             let volume = Simulated::of(files.clone());
             let mut store = open(&volume).unwrap();
+            // Fills the cache, which must not hide the damage.
+            content(&store).unwrap();
             overwrite(&volume, name, at, bytes[at] ^ (1 << (at % 8)));
             let reported = scrub(&mut store).unwrap();
 
@@ -131,5 +133,17 @@ fn a_scrub_repairs_or_names_each_bit_that_matters() {
             let after_cut = volume.after_power_cut(0, &mut Rng::seeded(1)).files();
             assert_eq!(is_refused(&after_cut, &expected), !reported.is_empty(), "byte {at} of {name}");
         }
+    }
+}
+
+/// The last batch is in either slot.
+#[test]
+fn a_scrub_restores_the_whole_of_an_emptied_head() {
+    for batches in 12..=15 {
+        let volume = Simulated::of(written(batches));
+        let mut store = open(&volume).unwrap();
+        volume.open(head::NAME, volume::Access::Write).unwrap().set_len(0).unwrap();
+        assert_eq!(scrub(&mut store).unwrap(), []);
+        assert!(!is_refused(&volume.files(), &contents()[batches]), "after {batches} batches");
     }
 }
