@@ -1,7 +1,9 @@
 //! How a layout changes. Every check precedes the first effect, so a refused change leaves no trace.
 
 use alloc::collections::BTreeSet;
+use alloc::sync::Arc;
 
+use super::layout::Repairs;
 use super::{
     Change, Epoch, GroupInfo, Key, KeyRange, Layout, MAP, MapError, Measure, MoveId, MovePhase, NodeInfo,
     Partitioning, SLOTS, Shard, ShardMove,
@@ -44,7 +46,7 @@ impl Layout {
             Change::Free(id) => self.free(*id)?,
             Change::SetBalancing(is_on) => self.head.is_manual = !is_on,
             Change::SetVoters(voters) => check_list(voters).map(|()| self.head.voters.clone_from(voters))?,
-            Change::SetRepairDelay(delay) => self.repairs.get_or_insert_default().delay = *delay,
+            Change::SetRepairDelay(delay) => self.repairs_mut().delay = *delay,
             Change::SetMaintenance { node, is_on } => self.set_maintenance(*node, *is_on)?,
         }
         self.head.epoch = self.next_epoch();
@@ -81,14 +83,18 @@ impl Layout {
         self.nodes.remove(&id).ok_or(MapError::NoNode(id))?;
         self.removed.insert(id, ());
         if let Some(repairs) = &mut self.repairs {
-            repairs.maintained.remove(&id);
+            Arc::make_mut(repairs).maintained.remove(&id);
         }
         Ok(())
     }
 
+    fn repairs_mut(&mut self) -> &mut Repairs {
+        Arc::make_mut(self.repairs.get_or_insert_default())
+    }
+
     fn set_maintenance(&mut self, id: NodeId, is_on: bool) -> Checked {
         self.node(id).ok_or(MapError::NoNode(id))?;
-        let maintained = &mut self.repairs.get_or_insert_default().maintained;
+        let maintained = &mut self.repairs_mut().maintained;
         if is_on {
             maintained.insert(id);
         } else {

@@ -77,6 +77,7 @@ pub trait Keyed: StateMachine {
 }
 
 /// The keys that must share a shard with `key`, if `S` names any.
+#[must_use]
 pub fn colocated<S: Keyed>(key: &Key) -> Option<KeyRange> {
     let length = S::colocated_prefix(key).filter(|_| S::PARTITIONING == Partitioning::Order)?;
     key.as_bytes().get(..length).map(KeyRange::with_prefix)

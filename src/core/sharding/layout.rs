@@ -164,7 +164,7 @@ pub struct Layout {
     pub(super) by_group: Tree<(GroupId, Key), ()>,
     pub(super) moves: Tree<MoveId, ShardMove>,
     /// `None` until an operator sets one of its fields. Earlier releases can read the layout that long.
-    pub(super) repairs: Option<Repairs>,
+    pub(super) repairs: Option<Arc<Repairs>>,
 }
 
 /// What operators have decided about the replacement of nodes.
@@ -318,7 +318,7 @@ impl Layout {
             groups: self.groups.entries(),
             shards: self.shards.entries(),
             moves: self.moves.entries(),
-            repairs: self.repairs.clone(),
+            repairs: self.repairs.as_deref().cloned(),
         }
     }
 
@@ -333,7 +333,7 @@ impl Layout {
                 self.shards.insert(shard.range.start.clone(), shard);
             }
             LayoutPart::Move(it) => _ = self.moves.insert(it.id, it),
-            LayoutPart::Repairs(repairs) => self.repairs = Some(repairs),
+            LayoutPart::Repairs(repairs) => self.repairs = Some(Arc::new(repairs)),
         }
     }
 }

@@ -178,7 +178,7 @@ impl<S: Sharded> Member<S> {
             match self.run(Node::progress) {
                 Ok(progress) if condition(&progress, &self.layout()) => return progress,
                 other => {
-                    assert!(sim().now() < deadline, "timed out until {what}: {other:?}\n{:?}", self.layout())
+                    assert!(sim().now() < deadline, "timed out until {what}: {other:?}\n{:?}", self.layout());
                 }
             }
             sleep(10 * POLL_INTERVAL);

@@ -311,7 +311,7 @@ impl<S: Keyed> Rescue<S> {
             }
             Action::Import(_) => {}
             Action::Serve if copy.member.whole_import() == Some(&task.range) => {
-                self.wanted.push(task.range.clone())
+                self.wanted.push(task.range.clone());
             }
             // A call has failed, and the mover has learned the decision. The source must retain the shard for the next mover.
             Action::Serve if copy.member.imported_range().is_some() => return Reply::Outdated,

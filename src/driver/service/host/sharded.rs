@@ -51,7 +51,7 @@ impl Host {
     ) -> Result<T, GroupError> {
         let result = self.ask(|mut caller| {
             Order::Start(Box::new(move |store| {
-                caller.answer(Ok(catch_unwind(AssertUnwindSafe(|| read(store)))))
+                caller.answer(Ok(catch_unwind(AssertUnwindSafe(|| read(store)))));
             }))
         });
         Ok(result?.unwrap_or_else(|panic| resume_unwind(panic)))
