@@ -76,7 +76,11 @@ fn maintenance_spares_one_node_and_blocks_no_repair() {
 #[test]
 fn a_new_node_does_not_dial_one_that_has_left() {
     long_scenario(|_| {
-        let fixture = Fixture::new(3, |setup| setup.timing.request_timeout = DELAY);
+        let fixture = Fixture::new(3, |setup| {
+            setup.timing.request_timeout = DELAY;
+            // As with a long log, a new replica of the map passes through each former membership.
+            setup.service.config.raft.max_append_entries = 1;
+        });
         let node = fixture.node(1);
         // Node 6 learns of node 4 only from the log of the map.
         for (lost, voters) in [(3, [1, 2, 4]), (4, [1, 2, 5]), (5, [1, 2, 6])] {
