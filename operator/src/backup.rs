@@ -93,6 +93,10 @@ impl Verify {
 fn inspect(directory: &Path) -> Result<(), Error> {
     let inspection = Inspection::of(directory).map_err(BackupError::Store)?;
     print(&inspection);
+    #[cfg(feature = "sharding")]
+    if quorate::driver::sharding::Setup::exists(directory) {
+        quorate::driver::sharding::Setup::saved_layout(directory).map_err(BackupError::Store)?;
+    }
     if inspection.flaws.is_empty() { Ok(()) } else { Err(Error::Damaged(directory.to_owned())) }
 }
 

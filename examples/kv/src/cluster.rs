@@ -38,8 +38,10 @@ pub(crate) fn run(args: &ClusterArgs) -> Result<(), String> {
     let layout = Layout::load_or_create(args)?;
     let program =
         std::env::current_exe().map_err(|error| format!("cannot find the path of this program: {error}"))?;
-    let has_left =
-        |id: u64| quorate::driver::sharding::Setup::has_left(args.dir.join(format!("node-{id}")), NodeId(id));
+    let has_left = |id: u64| {
+        let saved = quorate::driver::sharding::Setup::saved_layout(args.dir.join(format!("node-{id}")));
+        saved.is_ok_and(|shards| shards.is_removed(NodeId(id)))
+    };
     let mut children = Vec::new();
     for (&NodeId(id), addresses) in layout.nodes.iter().filter(|(id, _)| !has_left(id.0)) {
         let words = layout.command_line("node", NodeId(id), args);

@@ -20,6 +20,8 @@ use crate::sharding::{MAP, ShardMap};
 
 /// The longest time between two rounds.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// How often the file `layout` is read back. The scrub of the store omits it.
+const SCRUB_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Starts a stored group with the application's state machine.
 pub(super) type Starter = Box<dyn Fn(&Host, GroupId) -> Result<Arc<dyn Replica>, GroupError> + Send>;
@@ -45,17 +47,22 @@ impl Chores {
     /// Blocks until the node stops.
     pub(super) fn run(mut self) {
         let shared = Arc::clone(&self.shared);
+        let mut scrubbed = shared.executor.now();
         while !shared.view.read(|view| view.is_stopped) {
             let is_invited = shared.view.change(|view| core::mem::take(&mut view.is_invited));
             let layout = shared.layout();
             let affiliation = shared.link.border.gate().affiliation();
             let stored = shared.host.groups();
             let now = shared.executor.now();
-            let chores =
+            let mut chores =
                 match self.keeper.reconcile(&layout, affiliation, &stored, is_invited, &shared.timing, now) {
                     Ok(chores) => chores,
                     Err(objection) => return shared.reject(objection),
                 };
+            if now.since(scrubbed) >= SCRUB_INTERVAL {
+                scrubbed = now;
+                chores.extend(self.scrub());
+            }
             match chores.into_iter().try_for_each(|chore| self.perform(chore)) {
                 Ok(()) => {}
                 // The host knows why.
@@ -69,6 +76,14 @@ impl Chores {
             };
             block_for(INTERVAL, shared.view.until(has_news));
         }
+    }
+
+    /// The next start would refuse a damaged file, so it is saved anew from memory.
+    fn scrub(&self) -> Option<Chore> {
+        let error = self.file.read().err()?;
+        event!(warn, "the layout is saved anew: {error}");
+        self.shared.host.count_damage();
+        Some(Chore::Save)
     }
 
     /// Blocks for as long as the disk, or the disk thread of the host, hangs.

@@ -6,10 +6,11 @@ use std::path::Path;
 use super::backup_file::{self, Writer};
 use super::saved::LayoutFile;
 use super::{RecoveryError, Setup, ShardBackup, Sharded};
+use crate::driver::StoreError;
 use crate::driver::service::BackupError;
 use crate::driver::wal_store::GroupStore;
 use crate::id::GroupId;
-use crate::internal::sharding::{BackupHeader, Block, Claims, Loaded};
+use crate::internal::sharding::{BackupHeader, Block, Claims, Loaded, Saved};
 use crate::replicated::backup::BackupFault;
 use crate::sharding::{Group, MAP};
 
@@ -77,8 +78,11 @@ impl Setup {
         let mut identity = None;
         for directory in directories {
             let (store, owner) = GroupStore::open_to_read(directory).map_err(BackupError::Store)?;
-            let saved =
-                LayoutFile::open(directory).and_then(|file| file.read()).map_err(BackupError::Store)?;
+            let saved = match LayoutFile::open(directory).and_then(|file| file.read()) {
+                // The file serves only these checks, and the store may hold the last copy of a shard.
+                Err(StoreError::Damaged { .. } | StoreError::Missing { .. }) => Saved::new(0, Vec::new()),
+                saved => saved.map_err(BackupError::Store)?,
+            };
             let shown = saved.affiliation.and_then(|it| it.identity);
             if *cluster.get_or_insert(owner.cluster) != owner.cluster
                 || shown.is_some_and(|it| *identity.get_or_insert(it) != it)

@@ -19,11 +19,11 @@ use crate::driver::monitor::{Monitor, block_for};
 use crate::driver::own_address::network_methods;
 use crate::driver::runtime::{Executor, OnDrop, Tasks, catching, random};
 use crate::driver::service::{self, BudgetRules, Location};
-use crate::driver::{NodeError, Runtime, StartError};
+use crate::driver::{NodeError, Runtime, StartError, StoreError};
 use crate::id::{ClusterId, NodeId};
 use crate::internal::require;
 use crate::internal::sharding::{Checkup, Contacts, Keeper, Profile, Saved, validate_timing};
-use crate::sharding::{Goals, Group, MAP, NodeInfo, Partitioning};
+use crate::sharding::{Goals, Group, Layout, MAP, NodeInfo, Partitioning};
 
 /// How long a failed start waits for its tasks on tokio.
 const ABANDON_TIMEOUT: Duration = Duration::from_secs(1);
@@ -108,12 +108,12 @@ impl Setup {
         crate::driver::runtime::files::exists(&LayoutFile::path(directory.as_ref()))
     }
 
-    /// Whether `directory` belongs to a node that has left its cluster, and so can never start again.
-    #[must_use]
-    pub fn has_left(directory: impl AsRef<Path>, me: NodeId) -> bool {
-        LayoutFile::open(directory.as_ref())
-            .and_then(|file| file.read())
-            .is_ok_and(|saved| saved.layout.is_removed(me))
+    /// The layout that the node in `directory` has saved last. It may be of any age.
+    ///
+    /// # Errors
+    /// The file is missing or damaged, so the node cannot start.
+    pub fn saved_layout(directory: impl AsRef<Path>) -> Result<Layout, StoreError> {
+        Ok(LayoutFile::open(directory.as_ref())?.read()?.layout)
     }
 
     /// Creates the store in `directory`, once in the life of a node. A node that has lost its store must join under a new id.

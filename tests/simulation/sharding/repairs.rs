@@ -5,7 +5,9 @@ use std::time::Duration;
 use quorate::driver::sharding::{Error, Hindrance, Node, Objection, Timing};
 use quorate::id::NodeId;
 
-use super::fixture::{Fixture, Load, eventually, is_used, launch, long_scenario, setup_of, sleep};
+use super::fixture::{
+    Fixture, Load, SAVED_PATH, eventually, is_used, launch, long_scenario, setup_of, sleep,
+};
 
 const DELAY: Duration = Duration::from_secs(3);
 
@@ -92,5 +94,19 @@ fn a_new_node_does_not_dial_one_that_has_left() {
         }
         let peers = || fixture.node(6).with(Node::peers).into_iter().map(|peer| peer.node.0);
         eventually("only members are dialled", || peers().eq([1, 2]));
+    });
+}
+
+#[test]
+fn a_rotten_layout_file_is_saved_anew() {
+    long_scenario(|_| {
+        let fixture = Fixture::new(1, |_| {});
+        let node = fixture.node(1);
+        node.rest();
+        sleep(DELAY);
+        node.0.flip_bit(SAVED_PATH, 40).unwrap();
+        assert!(node.saved().is_none());
+        eventually("the file is sound", || node.saved().is_some());
+        assert_eq!(node.with(Node::metrics).damage_found, 1);
     });
 }

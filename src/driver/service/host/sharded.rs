@@ -26,6 +26,11 @@ impl Host {
         Health::new(Vitals::alone(identity, Time::ZERO), self.metrics(), None)
     }
 
+    /// Counts a damaged file that is no part of the store.
+    pub(in crate::driver) fn count_damage(&self) {
+        self.0.core.network.counters.damage_found.increment();
+    }
+
     /// `None` if no limit is known or enforced.
     pub(in crate::driver) fn space(&self) -> Option<HostSpace> {
         lock(&self.0.core.budget.latest).map(|(space, _)| space).filter(|_| self.config().enforce_quota)
