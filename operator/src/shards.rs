@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate::driver::NodeError;
-use quorate::driver::service::{Event, Health, Member};
+use quorate::driver::service::{BackupError, Event, Health, Member};
 use quorate::driver::sharding::{Node, RecoveryError, Rescued, Setup, Sharded};
 use quorate::id::{GroupId, NodeId};
 use quorate::raft::{MemberChange, Refusal, StoreId};
@@ -213,7 +213,7 @@ impl<S: Sharded> Operated for Node<S> {
 impl From<RecoveryError> for Error {
     fn from(error: RecoveryError) -> Self {
         match error {
-            RecoveryError::Data(error) => Self::Backup(error),
+            RecoveryError::Data(error) if !matches!(error, BackupError::Store(_)) => Self::Backup(error),
             error => Self::Refused(error.to_string()),
         }
     }

@@ -95,6 +95,8 @@ pub enum Obstacle {
     Behind,
     /// The source or the destination has not answered.
     NoAnswer,
+    /// No sound node has room for a shard that is restored.
+    NoDestination,
 }
 
 impl Obstacle {
@@ -121,6 +123,7 @@ impl fmt::Display for Obstacle {
                 "a key or a value is too long to move: delete it, or raise max_command_bytes and limits.message_bytes"
             }
             Self::DiskFull(node) => return write!(f, "{node} has no room for the shard: enlarge its disk, or add nodes"),
+            Self::NoDestination => "no sound node has room: add or repair nodes, or enlarge their disks",
             Self::Behind => "the destination has an older version than the source: upgrade its nodes",
             Self::NoAnswer => "the source or the destination does not answer: check their nodes, and the links between them",
         })

@@ -75,7 +75,7 @@ pub(super) async fn report(shared: Arc<Shared>) {
         let report = NodeReport {
             epoch: layout.epoch(),
             space: host.space(),
-            is_disk_hung: lock(&shared.checkup).is_disk_hung(timing, executor.now()),
+            is_disk_failing: lock(&shared.checkup).is_disk_failing(timing, executor.now()),
             unreachable,
             led: led.map(|(group, _)| group).collect(),
         };

@@ -3,7 +3,7 @@
 //! All of this waits for the disk, so it has a thread on either runtime.
 
 use core::time::Duration;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
 use super::replica::Replica;
@@ -39,7 +39,7 @@ impl Chores {
         let chores = self.keeper.start(&self.shared.host.groups());
         chores.into_iter().try_for_each(|chore| self.perform(chore)).map_err(|trouble| match trouble {
             Trouble::Group(GroupError::Start(error)) => error,
-            Trouble::Group(error) => std::io::Error::other(error).into(),
+            Trouble::Group(error) => io::Error::other(error).into(),
             Trouble::Store(error) => StartError::Store(error),
         })
     }
@@ -48,6 +48,7 @@ impl Chores {
     pub(super) fn run(mut self) {
         let shared = Arc::clone(&self.shared);
         let mut scrubbed = shared.executor.now();
+        let mut is_unsaved = false;
         while !shared.view.read(|view| view.is_stopped) {
             let is_invited = shared.view.change(|view| core::mem::take(&mut view.is_invited));
             let layout = shared.layout();
@@ -61,13 +62,22 @@ impl Chores {
                 };
             if now.since(scrubbed) >= SCRUB_INTERVAL {
                 scrubbed = now;
-                chores.extend(self.scrub());
+                is_unsaved = is_unsaved || self.is_file_damaged();
+            }
+            if core::mem::take(&mut is_unsaved) {
+                Keeper::save_again(&mut chores);
             }
             match chores.into_iter().try_for_each(|chore| self.perform(chore)) {
                 Ok(()) => {}
                 // The host knows why.
                 Err(Trouble::Group(GroupError::Stopped)) => return shared.stop(None),
                 Err(Trouble::Group(error)) => return shared.stop(Some(NodeError::Halted(Arc::new(error)))),
+                // The old file is whole, and the next round has the remaining chores again. Shards leave a full node meanwhile.
+                Err(Trouble::Store(StoreError::Io { cause, .. }))
+                    if cause.downcast_ref().is_some_and(is_full) =>
+                {
+                    is_unsaved = true;
+                }
                 Err(Trouble::Store(error)) => return shared.stop(Some(NodeError::Store(error))),
             }
             self.prove_disk();
@@ -79,11 +89,11 @@ impl Chores {
     }
 
     /// The next start would refuse a damaged file, so it is saved anew from memory.
-    fn scrub(&self) -> Option<Chore> {
-        let error = self.file.read().err()?;
+    fn is_file_damaged(&self) -> bool {
+        let Err(error) = self.file.read() else { return false };
         event!(warn, "the layout is saved anew: {error}");
         self.shared.host.count_damage();
-        Some(Chore::Save)
+        true
     }
 
     /// Blocks for as long as the disk, or the disk thread of the host, hangs.
@@ -92,11 +102,12 @@ impl Chores {
         if !lock(checkup).is_probe_due(executor.now()) {
             return;
         }
+        let began = executor.now();
         // A full disk has answered. The budget deals with it.
-        let failure = self.file.probe().err().map(|error| error.kind());
-        let has_answered = matches!(failure, None | Some(ErrorKind::StorageFull | ErrorKind::QuotaExceeded));
+        let has_answered = self.file.probe().err().is_none_or(|error| is_full(&error));
+        let is_slow = executor.now().since(began) > host.config().raft.disk_timeout;
         if has_answered && host.with_store(|_| ()).is_ok() {
-            lock(checkup).on_synced(executor.now());
+            lock(checkup).on_synced(is_slow, executor.now());
         }
     }
 
@@ -139,6 +150,10 @@ impl Chores {
         }
         Ok(())
     }
+}
+
+fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 
 enum Trouble {

@@ -49,6 +49,9 @@ impl fmt::Display for RecoveryError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Map(error) => write!(f, "the shard map: {error}"),
+            Self::Data(BackupError::Store(error)) => {
+                error.describe(f, "omit this directory, and take the keys that are then missing from a backup")
+            }
             Self::Data(error) => error.fmt(f),
             Self::NoSnapshot(group) => write!(
                 f,

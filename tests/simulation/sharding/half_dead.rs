@@ -138,3 +138,32 @@ fn a_group_without_a_leader_blocks_no_other_repair() {
         NAMES.into_iter().for_each(|name| assert_eq!(witness.length(name), Ok(1)));
     });
 }
+
+#[test]
+fn a_slow_disk_is_named_and_emptied() {
+    long_scenario(|sim| {
+        let fixture = Fixture::new(4, |setup| setup.timing.down_after = 8 * SECOND);
+        let node = fixture.node(1);
+        sim.inject(Fault::SlowDisk(fixture.node(3).0.host(), 4 * SECOND));
+        node.await_hindrance(&Hindrance::HungDisk(NodeId(3)));
+        node.await_progress("it is replaced", |_, layout| !is_used(layout, NodeId(3)));
+    });
+}
+
+#[test]
+fn a_node_outlives_a_layout_that_it_cannot_save() {
+    long_scenario(|sim| {
+        let fixture = Fixture::new(3, |setup| setup.goals.max_moves = 0);
+        let full = fixture.join();
+        full.stop_balancing();
+        full.rest();
+        sim.inject(Fault::FullDisk(full.0.host()));
+        full.run(|node| node.split(key(7))).unwrap();
+        full.await_hindrance(&Hindrance::DiskFull(NodeId(4)));
+        let is_saved = || full.saved().unwrap().3.shard(&key(7)).unwrap().range.start == key(7);
+        assert!(!is_saved());
+        sim.heal_all();
+        eventually("the layout is saved", is_saved);
+        assert_eq!(full.0.starts(), 1);
+    });
+}

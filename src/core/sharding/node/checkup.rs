@@ -24,7 +24,7 @@ pub struct NodeReport {
     pub epoch: Epoch,
     /// `None` if no limit is known or enforced.
     pub space: Option<HostSpace>,
-    pub is_disk_hung: bool,
+    pub is_disk_failing: bool,
     pub unreachable: BTreeSet<NodeId>,
     /// The groups that the node leads.
     pub led: BTreeSet<GroupId>,
@@ -33,6 +33,8 @@ pub struct NodeReport {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Checkup {
     synced: Time,
+    /// Whether that sync has exceeded the disk timeout of Raft.
+    is_slow: bool,
     /// For each other node, the intervals since its link was last open.
     closed: BTreeMap<NodeId, u32>,
     /// Counts the failures of relays, so that they take turns.
@@ -42,15 +44,21 @@ pub struct Checkup {
 impl Checkup {
     /// The node has just opened its store.
     pub const fn new(now: Time) -> Self {
-        Self { synced: now, closed: BTreeMap::new(), turn: 0 }
+        Self { synced: now, is_slow: false, closed: BTreeMap::new(), turn: 0 }
     }
 
     pub fn is_probe_due(&self, now: Time) -> bool {
         now.since(self.synced) >= PROBE_INTERVAL
     }
 
-    pub const fn on_synced(&mut self, now: Time) {
+    pub const fn on_synced(&mut self, is_slow: bool, now: Time) {
         self.synced = now;
+        self.is_slow = is_slow;
+    }
+
+    /// Whether the disk hangs, or is too slow for a replica to be ready.
+    pub fn is_disk_failing(&self, timing: &Timing, now: Time) -> bool {
+        self.is_slow || self.is_disk_hung(timing, now)
     }
 
     pub fn since_sync(&self, now: Time) -> Duration {

@@ -5,6 +5,7 @@ use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::rescue::{PLACEHOLDER, awaits_restore};
 use super::{Moved, Timing};
 use crate::id::{GroupId, NodeId};
 use crate::sharding::Layout;
@@ -70,6 +71,9 @@ impl Contacts {
     /// `has_halted`, the next member is named.
     pub fn redirect(&self, layout: &Layout, group: GroupId, has_halted: bool) -> Option<Moved> {
         let node = *self.members(layout, group).get(usize::from(has_halted)).filter(|it| **it != self.me)?;
+        if node == PLACEHOLDER && awaits_restore(layout) {
+            return None;
+        }
         let label = layout.node(node).map(|node| node.label.to_string()).unwrap_or_default();
         Some(Moved { group, node, label, epoch: layout.epoch() })
     }

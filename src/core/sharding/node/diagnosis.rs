@@ -61,6 +61,7 @@ impl Diagnosis {
 
         let mut failing = self.culprits();
         failing.extend(silent);
+        failing.extend(self.reports.iter().filter(|(_, (it, _))| it.is_disk_failing).map(|(node, _)| *node));
         self.update_records(layout, &failing, timing);
     }
 
@@ -100,7 +101,7 @@ impl Diagnosis {
     pub(super) fn hindrances(&self) -> Vec<Hindrance> {
         let pairs: BTreeSet<_> = self.broken.iter().map(|&(from, to)| (from.min(to), from.max(to))).collect();
         let disks = self.reports.iter().filter_map(|(&node, (report, _))| match report.space {
-            _ if report.is_disk_hung => Some(Hindrance::HungDisk(node)),
+            _ if report.is_disk_failing => Some(Hindrance::HungDisk(node)),
             Some(space) if space.is_full => Some(Hindrance::DiskFull(node)),
             Some(space) if space.room <= space.capacity / 3 => Some(Hindrance::LowSpace(node)),
             _ => None,

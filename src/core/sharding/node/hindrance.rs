@@ -16,7 +16,7 @@ const SHOWN_BYTES: usize = 64;
 pub enum Hindrance {
     /// The first shards wait for this founder.
     MissingFounder(NodeId),
-    /// The node runs, but its disk completes no sync. It counts as silent.
+    /// The node runs, but its disk completes no sync within the disk timeout.
     HungDisk(NodeId),
     /// Both nodes run, but one cannot reach the other.
     BrokenLink(NodeId, NodeId),

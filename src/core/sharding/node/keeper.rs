@@ -21,7 +21,7 @@ pub struct Keeper {
     left: BTreeMap<NodeId, Time>,
 }
 
-/// One thing that a node must do. If it fails, the node stops.
+/// One thing that a node must do. If it fails, the node stops, unless a save has found the disk full.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Chore {
     /// Connect to this node at this address.
@@ -103,6 +103,18 @@ impl Keeper {
             chores.push(Chore::Leave);
         }
         Ok(chores)
+    }
+
+    /// Adds a save to the `chores` of a round, after the last one has found the disk full or the file damaged. It precedes the
+    /// chores for replicas, and follows those for peers, which no later round repeats.
+    pub fn save_again(chores: &mut Vec<Chore>) {
+        if !chores.contains(&Chore::Save) {
+            let peers = chores
+                .iter()
+                .take_while(|it| matches!(it, Chore::SetPeer(..) | Chore::RemovePeer(_)))
+                .count();
+            chores.insert(peers, Chore::Save);
+        }
     }
 
     /// Checks that the layout means this directory by the id of this node.

@@ -277,7 +277,7 @@ impl<S: Keyed> Rescue<S> {
         };
         match self.destination.filter(is_idle) {
             Some(to) => Ok(Change::Move { range, from: shard.group, to }),
-            None if lightest.is_empty() => Err(Obstacle::DestinationDown),
+            None if lightest.is_empty() => Err(self.obstacle.unwrap_or(Obstacle::NoDestination)),
             None => Ok(Change::CreateGroup { id: layout.next_group(), members: lightest.into() }),
         }
     }
