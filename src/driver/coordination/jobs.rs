@@ -6,10 +6,12 @@ use super::{KeyspaceCall, KeyspaceNode, LockGuard};
 use crate::coordination::LeaseTerms;
 use crate::coordination::jobs::{Job, JobError, Occurrence};
 use crate::coordination::keyspace::Get;
+use crate::driver::runtime::{Throttle, print_problem};
 use crate::internal::coordination::{ClaimedRun, JobStep, key_of_job, pause_of_runner};
 
 /// A waiting runner warns of a larger [lag](JobRunner::clock_lag).
 const HARMLESS_LAG: Duration = Duration::from_secs(60);
+const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
 /// [Scheduled jobs](crate::coordination::jobs).
 impl KeyspaceNode {
@@ -77,7 +79,7 @@ impl JobRunner {
     }
 
     /// How far this node's clock is behind the one that last ran or declared the job. More than a few seconds mean that one of them is
-    /// wrong, and that this runner waits as much longer. With the feature `tracing`, a runner also warns of more than a minute.
+    /// wrong, and that this runner waits as much longer. Beyond a minute, a waiting runner also warns on standard error.
     pub fn clock_lag(&self) -> KeyspaceCall<Duration, JobError> {
         let Self { node, job, .. } = self.clone();
         KeyspaceCall::lazy(async move {
@@ -88,6 +90,7 @@ impl JobRunner {
     async fn attempt(&self) -> Result<Option<JobRun>, JobError> {
         let Self { node, job, terms } = self;
         let mut guard = None;
+        let mut warnings = Throttle::new(WARNING_INTERVAL);
         loop {
             let found = node.range(Get::new(job.key())).await?;
             match JobStep::after_read(job, &found, node.wall_time(), guard.as_ref().map(LockGuard::held))? {
@@ -95,7 +98,7 @@ impl JobRunner {
                 JobStep::Wait(from, timeout) => {
                     guard = None;
                     let lag = Job::clock_lag(found.entries.first(), node.wall_time());
-                    if lag > HARMLESS_LAG {
+                    if lag > HARMLESS_LAG && warnings.admits(()) {
                         event!(
                             warn,
                             "{} waits for a clock that is {lag:?} ahead: correct the clocks",
