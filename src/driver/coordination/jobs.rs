@@ -99,11 +99,11 @@ impl JobRunner {
                     guard = None;
                     let lag = Job::clock_lag(found.entries.first(), node.wall_time());
                     if lag > HARMLESS_LAG && warnings.admits(()) {
-                        event!(
-                            warn,
-                            "{} waits for a clock that is {lag:?} ahead: correct the clocks",
-                            job.key()
-                        );
+                        let key = job.key();
+                        let problem =
+                            format!("{key} waits for a clock that is {lag:?} ahead: correct the clocks");
+                        event!(warn, "{problem}");
+                        print_problem(&problem);
                     }
                     // Whatever ends the wait, the next read shows it.
                     let _ = node.timeout(timeout, node.watch_from(job.key(), from).next()).await;
