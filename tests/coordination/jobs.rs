@@ -153,6 +153,7 @@ fn dialects_of_cron_are_stored_in_the_strict_syntax() {
         (Schedule::crontab("0 0 1 * MON"), "0 0 1 * MON"),
         (Schedule::crontab("0 0 1 * */2"), "0 0 1 * +*/2"),
         (Schedule::quartz("0 0 0 ? * 2/2,1,3-7"), "0 0 0 ? * 1-6/2,0,2-6"),
+        (Schedule::quartz("0 /5 1 * * ?"), "0 */5 1 * * ?"),
         (Schedule::quartz("0 0 0 ? * 6#3"), "0 0 0 ? * 5#3"),
         (Schedule::quartz("0 0 0 ? * 6L"), "0 0 0 ? * 5L"),
         (Schedule::quartz("0 0 0 ? * L"), "0 0 0 ? * 6"),

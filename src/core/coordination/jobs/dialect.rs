@@ -56,10 +56,11 @@ impl Dialect {
     }
 }
 
-/// Gives each step that begins at one value its end: `5/15` becomes `5-59/15`.
+/// Gives each step that begins at one value its end: `5/15` becomes `5-59/15`. One without a start covers the whole field.
 fn close_steps(field: &str, highest: i32) -> String {
     let close = |item: &str| match item.split_once('/') {
-        Some((start, step)) if !start.is_empty() && !start.contains(['*', '?', '-']) => {
+        Some(("", step)) => format!("*/{step}"),
+        Some((start, step)) if !start.contains(['*', '?', '-']) => {
             format!("{start}-{highest}/{step}")
         }
         _ => item.into(),

@@ -66,7 +66,8 @@ impl Schedule {
     /// As [`cron`](Self::cron), with the weekdays of Quartz: Sunday is 1, and Saturday 7. So `"0 0 12 ? * 2"` means Monday at noon.
     ///
     /// # Errors
-    /// The expression is invalid, or matches no date. Write a range that wraps around, such as `FRI-MON`, as a list.
+    /// The expression is invalid, or matches no date. Write a range that wraps around, such as `FRI-MON`, as a list. An offset from
+    /// the last day, such as `L-2`, is not supported.
     #[cfg(feature = "cron")]
     pub fn quartz(expression: &str) -> Result<Self, ConfigError> {
         Self::in_dialect(Dialect::Quartz, expression)
