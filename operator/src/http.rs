@@ -1,11 +1,10 @@
-//! The read-only HTTP endpoint: Prometheus metrics and a readiness probe. It answers one request on each connection.
+//! The read-only HTTP endpoint: Prometheus metrics and the probes of readiness and liveness. It answers one request on each connection.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
-use quorate::driver::service::Health;
-
+use crate::Operated;
 use crate::acceptor::Acceptor;
 
 /// The time for a whole request, so that a slow client cannot keep a connection.
@@ -17,8 +16,8 @@ const HEADERS_MAX: usize = 64;
 #[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args)]
 #[non_exhaustive]
 pub struct Monitoring {
-    /// Serves Prometheus metrics at /metrics and readiness at /ready, over HTTP without authentication. A port alone listens
-    /// on 127.0.0.1.
+    /// Serves Prometheus metrics at /metrics, readiness at /ready and liveness at /live, over HTTP without authentication. A
+    /// port alone listens on 127.0.0.1.
     #[arg(long, value_name = "[IP:]PORT", value_parser = address)]
     pub metrics: Option<SocketAddr>,
 }
@@ -30,10 +29,7 @@ fn address(text: &str) -> Result<SocketAddr, &'static str> {
         .map_err(|_| "it is neither a port nor IP:PORT, such as 0.0.0.0:9100")
 }
 
-pub(crate) fn listen(
-    address: SocketAddr,
-    health: impl Fn() -> Health + Send + Sync + 'static,
-) -> io::Result<Acceptor> {
+pub(crate) fn listen(address: SocketAddr, node: impl Operated) -> io::Result<Acceptor> {
     let listener = TcpListener::bind(address)?;
     let mut own = listener.local_addr()?;
     if own.ip().is_unspecified() {
@@ -43,21 +39,24 @@ pub(crate) fn listen(
         "metrics",
         move || listener.accept(),
         move || TcpStream::connect_timeout(&own, REQUEST_TIMEOUT).is_ok(),
-        move |(stream, _)| serve(stream, &health),
+        move |(stream, _)| serve(stream, &node),
     )
 }
 
-fn serve(mut stream: TcpStream, health: &impl Fn() -> Health) -> io::Result<()> {
+fn serve(mut stream: TcpStream, node: &impl Operated) -> io::Result<()> {
     let request = read_request(&mut stream)?;
     let request = request.as_ref().map(|(method, path)| (method.as_str(), path.as_str()));
     let (status, body) = match request {
-        Some(("GET" | "HEAD", "/metrics")) => ("200 OK", health().to_prometheus()),
-        Some(("GET" | "HEAD", "/ready")) => {
-            let health = health();
-            let status = if health.is_ready() { "200 OK" } else { "503 Service Unavailable" };
+        Some(("GET" | "HEAD", "/metrics")) => ("200 OK", node.prometheus()),
+        Some(("GET" | "HEAD", path @ ("/ready" | "/live"))) => {
+            let health = node.health();
+            let passes = if path == "/ready" { health.is_ready() } else { health.is_live() };
+            let status = if passes { "200 OK" } else { "503 Service Unavailable" };
             (status, format!("{}\n", health.condition))
         }
-        Some(("GET" | "HEAD", _)) => ("404 Not Found", "the paths are /metrics and /ready\n".to_owned()),
+        Some(("GET" | "HEAD", _)) => {
+            ("404 Not Found", "the paths are /metrics, /ready and /live\n".to_owned())
+        }
         Some(_) => ("405 Method Not Allowed", "this endpoint is read-only\n".to_owned()),
         None => ("400 Bad Request", "the request is malformed or too long\n".to_owned()),
     };

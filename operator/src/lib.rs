@@ -4,7 +4,7 @@
 //!
 //! Each command is also a type of its own, so a program can mount some of them. Commands that need the description of a node
 //! take [`NodeArgs`], or the program's own [`NodeOptions`]. A program that starts its service itself calls [`Server::mount`] and
-//! [`stop_on_signals`].
+//! [`stop_on_signals`]. Any other kind of node implements [`Operated`], and is [`Mounted`].
 //!
 //! All commands block. They print results to standard output, and progress to standard error.
 //!
@@ -26,11 +26,16 @@ mod error;
 mod http;
 mod members;
 mod node;
+mod operated;
 mod output;
 mod protocol;
 mod report;
 mod restore;
+#[cfg(feature = "saga")]
+mod sagas;
 mod server;
+#[cfg(feature = "sharding")]
+mod shards;
 mod signals;
 mod socket;
 mod status;
@@ -44,8 +49,13 @@ pub use error::Error;
 pub use http::Monitoring;
 pub use members::Members;
 pub use node::{Init, NodeArgs, NodeOptions, Run};
+pub use operated::{Operated, ask_node};
 pub use restore::{Recover, Restore};
-pub use server::Server;
+#[cfg(feature = "saga")]
+pub use sagas::{SagaAdmin, SagaCommand};
+pub use server::{Mounted, Server};
+#[cfg(feature = "sharding")]
+pub use shards::{Salvage, ShardAdmin, ShardOrder};
 pub use signals::{on_stop_signal, stop_on_signals};
 pub use status::Status;
 
@@ -89,3 +99,7 @@ impl<N: NodeOptions> Command<N> {
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/commands.md")]
 struct Manual;
+
+#[cfg(all(doctest, feature = "saga"))]
+#[doc = include_str!("../../docs/saga-clusters.md")]
+struct SagaManual;

@@ -25,6 +25,17 @@ pub fn nanos(duration: core::time::Duration) -> u64 {
     crate::time::nanos(duration)
 }
 
+#[cfg(all(feature = "raft", feature = "wire"))]
+pub mod on_raft {
+    pub use crate::on_raft::forwarding::{Attempt, Errand, Expiry, Forwarder, Porter, Target};
+    pub use crate::on_raft::health::PULSE;
+}
+
+#[cfg(all(feature = "saga", feature = "raft", feature = "wire"))]
+pub mod gateway {
+    pub use crate::saga_on_raft::gateway::*;
+}
+
 #[cfg(feature = "std")]
 pub mod wire {
     use alloc::vec::Vec;
@@ -78,6 +89,11 @@ pub mod commit {
     pub use crate::commit::hosted::*;
 }
 
+#[cfg(all(feature = "commit", feature = "raft", feature = "wire"))]
+pub mod commit_on_raft {
+    pub use crate::commit_on_raft::hosted::*;
+}
+
 #[cfg(feature = "raft")]
 pub mod raft {
     #[cfg(feature = "std")]
@@ -113,8 +129,10 @@ pub mod crdt {
 
 #[cfg(feature = "sharding")]
 pub mod sharding {
-    pub use crate::sharding::arrival::{Conversion, needs_conversion};
+    pub use crate::replicated::backup::loading::{Loaded, Loader};
+    pub use crate::sharding::arrival::{Conversion, imported_bytes, needs_conversion};
     pub use crate::sharding::gate::{Affiliation, Gate, Standing};
+    pub use crate::sharding::keyed::colocated;
     pub use crate::sharding::node::*;
 }
 

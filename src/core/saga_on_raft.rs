@@ -26,6 +26,8 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+pub(crate) mod gateway;
+
 use core::mem::{size_of, size_of_val};
 
 use crate::Payload;
@@ -64,6 +66,7 @@ impl<D: Payload + Data> Replicated for Orchestrator<D> {
 /// Level 2 moves ended sagas to an archive: see [`sagas_per_block`](workflow::Config::sagas_per_block).
 impl Replicated for Engine {
     const LEVEL: u8 = workflow::LEVEL;
+    const PARTS_LEVEL: Option<u8> = Some(2);
 
     fn level_cell(level: u8) -> Option<workflow::Cell> {
         Some(workflow::Cell::Level(level))

@@ -1,6 +1,7 @@
 //! Sagas, in one directory and on three replicas.
 
 mod archive;
+mod cluster;
 #[path = "../sagas/fixture.rs"]
 mod fixture;
 mod isolation;

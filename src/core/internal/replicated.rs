@@ -4,10 +4,11 @@
 mod tests;
 
 pub use crate::replicated::addresses::{AddressBook, PeerChange, Place};
+pub use crate::replicated::allowance::HostSpace;
 pub use crate::replicated::application::{Application, Constants, Hooks, PreparedCommand, Retainable};
 pub use crate::replicated::budget::TIME_SLICE;
 pub use crate::replicated::codec::PartSource;
-pub use crate::replicated::health::{Condition, MemberHealth, Obstacle, Vitals};
+pub use crate::replicated::health::{Condition, MemberHealth, Obstacle, Vitals, with_disk};
 pub use crate::replicated::level::CAPABILITIES;
 pub use crate::replicated::parcel::{Content, Letter, Parcel, Parcels};
 pub use crate::replicated::sharing::{Census, SnapshotTurns, Survey};
@@ -51,6 +52,11 @@ mod functions {
 
     pub fn set_share<S: Application>(replica: &mut Replica<S>, entries: usize, bytes: usize, is_paced: bool) {
         replica.applier.raft.set_share(entries, bytes, is_paced);
+    }
+
+    /// Limits the room and the trailing entries of a group to its share of the host's disk.
+    pub const fn set_allowance<S: Application>(replica: &mut Replica<S>, room: u64, trailing_bytes: u64) {
+        replica.set_allowance(room, trailing_bytes);
     }
 
     /// Stops announcing this node's priority, so that no leader hands the leadership to it.

@@ -5,7 +5,7 @@ use core::convert::identity;
 
 use super::{GroupClient, Notice, OnRaft, Replicated};
 use crate::durable::{DurableState, Image, Recover, RecoverError};
-use crate::id::{NodeId, RequestId};
+use crate::id::{LogId, NodeId, RequestId};
 use crate::machine::{Capabilities, Context, EffectOf, InnerContext, Input, InputOf, Machine, Origin};
 use crate::raft::{self, ChangeError, MemberChange, Position, Refusal};
 
@@ -51,6 +51,19 @@ pub enum Request<R> {
         /// The next leader.
         to: NodeId,
     },
+    /// Prepares a graceful stop, at any replica. Until its restart, it refuses requests with [`Notice::NotLeader`]. A leader first
+    /// commits and answers its earlier steps, and then transfers the leadership. [`Notice::Retired`] follows, once.
+    Retire,
+    /// The store cannot read this entry: see [`Machine::damage_request`]. The replica replaces it by a snapshot. If its memory lacks
+    /// the content too, [`Notice::RecoveryFailed`] follows, and you must stop the node. Because of that duty, no driver sends this
+    /// request to a plain `Managed`.
+    Damaged {
+        /// The log.
+        #[cfg_attr(feature = "check", permute(skip))]
+        log: LogId,
+        /// The index in it.
+        index: u64,
+    },
 }
 
 /// A request to a [`Managed`] client.
@@ -83,6 +96,14 @@ impl<N> Managed<N> {
     /// The replica or the client.
     pub const fn node(&self) -> &N {
         &self.0
+    }
+}
+
+impl<M: Replicated> Managed<OnRaft<M>> {
+    /// As [`Machine::admit_message`], for a message of an outer layer that only the replicas of this group may send.
+    #[allow(dead_code, reason = "each outer layer is a feature")]
+    pub(crate) fn admit_replica(&mut self, from: NodeId, origin: Option<Origin>) -> bool {
+        self.0.applier.raft.admit_sender(from, origin, None)
     }
 }
 
@@ -139,6 +160,8 @@ impl<M: Replicated> Machine for Managed<OnRaft<M>> {
             Err(Request::TransferLeadership { id, to }) => {
                 self.0.begin_order(id, raft::Request::TransferLeadership { id: ORDER, to }, cx);
             }
+            Err(Request::Retire) => self.0.retire(cx),
+            Err(Request::Damaged { log, index }) => self.0.on_damaged(log, index, cx),
         }
     }
 }

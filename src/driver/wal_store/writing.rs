@@ -26,6 +26,8 @@ const SMALL_FRAME_BYTES: usize = 4096;
 const ELECTION_BYTES: usize = 256;
 /// The memory that the buffer for frames retains between batches.
 const BUFFER_BYTES: usize = 2 << 20;
+/// The same for the copy of the newest segment, between segments.
+const MIRROR_BYTES: usize = 8 << 20;
 /// Zeros are written in small pieces. After a large write, the page cache makes each small one more expensive.
 const ZEROS: &[u8] = &[0; 16 << 10];
 
@@ -33,7 +35,7 @@ const ZEROS: &[u8] = &[0; 16 << 10];
 pub(super) struct Batch {
     pub(super) frame: Vec<u8>,
     /// The records to append to files of snapshots.
-    appended: BTreeMap<FileId, Vec<u8>>,
+    pub(super) appended: BTreeMap<FileId, Vec<u8>>,
     pub(super) changes: Vec<Change>,
 }
 
@@ -72,6 +74,7 @@ impl Checkpoint {
         let (mut file, end) = (volume.open(NEXT_SEGMENT, Access::Create)?, self.frame.len() as u64);
         let mut length = end;
         file.set_len(0)?;
+        file.overwrite_in_place();
         file.write(0, &self.frame)?;
         write_zeros(&mut *file, &mut length, end + 2 * reserve_bytes)?;
         file.sync()?;
@@ -124,6 +127,7 @@ impl Wal {
                 |entry, place, out| encode(entry, place, checks_values, out),
             )?;
         }
+        self.insert_offsets(&mut batch)?;
         let index = self.index.groups.entry(PLAIN).or_default();
         batch.changes.iter().try_for_each(|change| index.apply(change, self.sizes.extent_bytes))?;
         let frees =
@@ -342,7 +346,10 @@ impl Wal {
         let mut previous = core::mem::replace(&mut self.segment, segment);
         previous.file.set_len(previous.end).map_err(&failed)?;
         self.files.extend([(previous.id, previous.end), (id, length)]);
-        (self.index, self.batch, self.cache.recovered) = (checkpoint.index, batch, Vec::new());
+        self.index = checkpoint.index;
+        self.batch = batch;
+        self.cache.recovered.clear();
+        self.cache.recovered.shrink_to(MIRROR_BYTES);
         reached("log store: new segment");
         self.mirror(&checkpoint.frame);
         self.reclaim();

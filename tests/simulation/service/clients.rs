@@ -50,6 +50,8 @@ pub struct Clients<H> {
     sim: Sim,
     nodes: SimNodes<H>,
     group: usize,
+    /// Whether a page of the archive may be damaged now.
+    pub expects_rot: Cell<bool>,
     history: History,
     /// By value. Values are random, so those of another group or cluster are not among them.
     writes: RefCell<BTreeMap<u64, Told>>,
@@ -78,6 +80,7 @@ impl<H: Replicas> Clients<H> {
             sim,
             nodes: nodes.clone(),
             group,
+            expects_rot: Cell::new(false),
             history: History::new(sim),
             writes: RefCell::default(),
             last_acknowledged: Cell::new(Index(0)),
@@ -88,9 +91,13 @@ impl<H: Replicas> Clients<H> {
 
     /// Runs `count` clients while the faults continue.
     pub async fn run(&self, count: usize) {
+        self.run_while(count, || self.sim.faults_continue()).await;
+    }
+
+    pub async fn run_while(&self, count: usize, goes_on: impl Fn() -> bool) {
         let client = async |_| {
             let mut session = None;
-            while self.sim.faults_continue() {
+            while goes_on() {
                 let node = self.nodes.any();
                 match self.sim.random(0..200) {
                     0 => _ = node.call(async |node| self.write_and_stop(node).await).await,
@@ -134,7 +141,7 @@ impl<H: Replicas> Clients<H> {
         }
     }
 
-    async fn write(&self, submit: impl FnOnce(u64) -> Reply<Index>) -> Result<(), Error> {
+    pub async fn write(&self, submit: impl FnOnce(u64) -> Reply<Index>) -> Result<(), Error> {
         let (value, call) = self.begin_write();
         let result = submit(value).await;
         match result {
@@ -251,6 +258,9 @@ impl<H: Replicas> Clients<H> {
     async fn read_pages(&self, service: &Service<Journal>, journal: &Journal) -> Result<(), Error> {
         for page in 0..journal.pages {
             let result = service.read_page(page).await;
+            if self.expects_rot.get() && result == Err(Error::NotApplied(Cause::DamagedPage(page))) {
+                continue;
+            }
             let bytes = result.inspect_err(|error| assert!(error.is_transient(), "page {page}: {error}"))?;
             assert_eq!(Some(bytes.to_vec()), journal.page(page), "page {page} differs");
             self.sim.count("service: page read");
