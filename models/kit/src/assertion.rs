@@ -46,7 +46,8 @@ fn failure(report: &Report, rules: Option<&dyn Replayer>) -> Option<String> {
     }
     let verdict = match Verdict::of(report) {
         Verdict::Incomplete => format!(
-            "INCOMPLETE: the search stopped after {} states. Unless a panic stopped it, raise its limits, or make the world smaller",
+            "INCOMPLETE: the search stopped after {} states. Unless a panic stopped it, raise its limits (`max_states`), \
+             or make the world smaller, for example by fewer crashes (`max_crashes`)",
             report.unique
         ),
         Verdict::Vacuous if !report.properties.is_empty() => NO_STEP.to_owned(),

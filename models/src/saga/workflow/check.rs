@@ -60,6 +60,8 @@ impl PlanCheck {
             max_calls,
             failures: true,
             refusals: true,
+            // The canonical log takes the place of compaction.
+            long_log: true,
             // Not every plan can be compensated, and nobody gives up.
             expect: [true, false, false],
             ..WorkflowSpec::default()

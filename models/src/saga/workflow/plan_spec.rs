@@ -3,18 +3,21 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate::durable::{Record, RecoverError};
+use quorate::durable::{IDENTITY, JOURNAL, Record, RecoverError};
 use quorate::id::NodeId;
 use quorate::saga::workflow::{
     Command, Engine, Entry, Event, Notice, Request, Returned, StepState, WallTime, Workflow,
 };
-use quorate::saga::{Action, StepId};
-use quorate_check::node::ImageOf;
-use quorate_check::spec::{Environment, Extensions, Observation, Property, Rendering, Shown, Spec, ensure};
+use quorate::saga::{Action, Canonicalized, StepId};
+use quorate_check::node::{ImageOf, Node};
+use quorate_check::spec::{
+    Environment, Extensions, Observation, Property, ReductionClaims, Rendering, Shown, Spec, ensure,
+};
 use quorate_check::world::World;
 
 use super::check::SagaView;
 use super::{History, WorkflowSpec};
+use crate::canonical_log::{CanonicalLog, with_canonical_log};
 
 #[derive(Clone, Debug)]
 pub(super) struct PlanSpec {
@@ -51,9 +54,10 @@ impl Spec for PlanSpec {
         }
         let history = world.history();
         let mut commands = self.workflow.commands(history);
-        let saga = world.machines().flat_map(Engine::sagas).next();
-        // A signal or a cancellation changes nothing before the start, or after the end.
-        if saga.is_none_or(|saga| saga.ended_at.is_some()) {
+        // Signals, a cancellation and time change a saga only while it runs forward.
+        let mut sagas = world.machines().flat_map(Engine::sagas);
+        let saga = sagas.find(|saga| saga.ended_at.is_none() && saga.progress.cause.is_none());
+        if saga.is_none() {
             commands.retain(|command| !matches!(command, Command::Signal { .. } | Command::Cancel { .. }));
         }
         // Time leaps to an alarm, because nothing is due in between. The last instant stands for "never".
@@ -84,7 +88,7 @@ impl Spec for PlanSpec {
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {
-        Extensions { environment: self, rendering: self, ..Extensions::default() }
+        Extensions { environment: self, reductions: self, rendering: self, ..Extensions::default() }
     }
 }
 
@@ -92,6 +96,29 @@ impl Environment<Self> for PlanSpec {
     /// The timer only asks for the time, and any request may bring that.
     fn can_expire(&self, _: NodeId, (): &()) -> bool {
         false
+    }
+}
+
+impl ReductionClaims<Self> for PlanSpec {
+    fn faults_are_invisible(&self) -> bool {
+        true
+    }
+
+    /// There is one node. A crash still retains any prefix of the records.
+    fn flushes_atomically(&self) -> bool {
+        true
+    }
+
+    /// Parallel steps reach the same saga by many logs. The saga is never forgotten, so the identity is the only cell.
+    fn canonicalize(
+        &self,
+        id: NodeId,
+        node: &Node<Self>,
+        history: &History,
+    ) -> Option<(Node<Self>, History)> {
+        let Canonicalized { machine, entries, index_offset } = node.machine.canonicalize(node.disk())?;
+        let log = CanonicalLog { machine, entries, index_offset };
+        Some((with_canonical_log(id, node, (&[IDENTITY], JOURNAL), log)?, history.clone()))
     }
 }
 
@@ -118,11 +145,8 @@ impl Rendering<Self> for PlanSpec {
 }
 
 impl PlanSpec {
-    /// The deadline of a saga that has not ended, and the end of each of its waits.
+    /// The deadline of a saga, and the end of each of its waits.
     fn alarms(&self, saga: &Workflow) -> Vec<WallTime> {
-        if saga.ended_at.is_some() {
-            return Vec::new();
-        }
         let deadline = self.workflow.deadline.map(|deadline| saga.started_at.after(deadline));
         let waiting = (0..).map(StepId).zip(&saga.steps).filter(|(id, _)| !saga.progress.done.contains(*id));
         waiting.filter_map(|(_, step)| step.wakes_at).chain(deadline).collect()

@@ -10,7 +10,7 @@ use crate::durable::{
 };
 use crate::id::CellId;
 use crate::machine::Context;
-use crate::saga::{EPOCH, Event as Progress, MAX_STEPS, SagaId};
+use crate::saga::{Canonicalized, EPOCH, Event as Progress, MAX_STEPS, SagaId};
 
 /// The cell of [`Cell::IdFloor`] and [`Cell::Floors`]. Orchestrators use the cells below it.
 const ID_FLOOR: CellId = CellId(3);
@@ -149,6 +149,21 @@ impl Engine {
             }
         }
         Ok(())
+    }
+
+    /// For model checkers, as [`Orchestrator::canonicalize`](crate::saga::Orchestrator::canonicalize): the same engine with one entry
+    /// in its journal for each durable saga.
+    #[must_use]
+    pub fn canonicalize(
+        &self,
+        disk: &(impl DurableState<Cell, Entry> + ?Sized),
+    ) -> Option<Canonicalized<Self, Entry>> {
+        let durable = Self::recover(self.config.member(self.me), disk, 0).ok()?;
+        let mut machine = self.clone();
+        let indices = machine.sagas.iter_mut().map(|(id, saga)| (*id, &mut saga.log_index));
+        let index_offset = machine.journal.canonicalize(&durable.journal, indices)?;
+        let entries = durable.sagas.into_values().map(|saga| Entry::Saga(saga.state)).collect();
+        Some(Canonicalized { machine, entries, index_offset })
     }
 
     /// Checks the engine's own invariants.
