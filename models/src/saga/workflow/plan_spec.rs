@@ -8,7 +8,7 @@ use quorate::id::NodeId;
 use quorate::saga::workflow::{
     Command, Engine, Entry, Event, Notice, Request, Returned, StepState, WallTime, Workflow,
 };
-use quorate::saga::{Action, Canonicalized, StepId};
+use quorate::saga::{Action, Canonicalized, StepId, StepSet};
 use quorate_check::node::{ImageOf, Node};
 use quorate_check::spec::{
     Environment, Extensions, Observation, Property, ReductionClaims, Rendering, Shown, Spec, ensure,
@@ -116,9 +116,17 @@ impl ReductionClaims<Self> for PlanSpec {
         node: &Node<Self>,
         history: &History,
     ) -> Option<(Node<Self>, History)> {
-        let Canonicalized { machine, entries, index_offset } = node.machine.canonicalize(node.disk())?;
+        // Pending notices and records still have the details of the steps.
+        let is_durable = !node.ledger.has_pending();
+        let mut history = history.clone();
+        for saga in node.machine.sagas().filter(|_| is_durable) {
+            finished_steps(saga).iter().for_each(|step| history.forget_calls(saga.id, step));
+        }
+        let simplify = if is_durable { forget_calls } else { |_: &mut Workflow| {} };
+        let Canonicalized { machine, entries, index_offset } =
+            node.machine.canonicalize(node.disk(), simplify)?;
         let log = CanonicalLog { machine, entries, index_offset };
-        Some((with_canonical_log(id, node, (&[IDENTITY], JOURNAL), log)?, history.clone()))
+        Some((with_canonical_log(id, node, (&[IDENTITY], JOURNAL), log)?, history))
     }
 }
 
@@ -184,6 +192,28 @@ impl PlanSpec {
                 format!("record the {outcome} of {}", self.name(*step))
             }
             other => format!("{other:?}"),
+        }
+    }
+}
+
+/// The steps whose compensation has succeeded or is stuck. Without an operator they are never called again, and neither is a step
+/// that reads their results.
+fn finished_steps(saga: &Workflow) -> StepSet {
+    if saga.progress.cause.is_some() {
+        saga.progress.undone.union(saga.progress.stuck)
+    } else {
+        StepSet::EMPTY
+    }
+}
+
+/// Removes how each finished step came to its end. No invariant can see that, and parallel steps multiply it.
+fn forget_calls(saga: &mut Workflow) {
+    let finished = finished_steps(saga);
+    for (id, step) in (0..).map(StepId).zip(&mut saga.steps) {
+        if finished.contains(id) && step.calls > 0 {
+            let may_have_effect = step.may_have_effect;
+            *step = StepState::default();
+            step.may_have_effect = may_have_effect;
         }
     }
 }

@@ -190,6 +190,14 @@ impl History {
         Ok(())
     }
 
+    /// Retains only the effect of a step that must never run again.
+    pub(super) fn forget_calls(&mut self, saga: SagaId, step: StepId) {
+        if let Some(past) = self.step(saga, step) {
+            *past =
+                StepPast { may_have_effect: past.may_have_effect, is_undoing: true, ..StepPast::default() };
+        }
+    }
+
     fn step(&mut self, saga: SagaId, step: StepId) -> Option<&mut StepPast> {
         self.sagas.get_mut(&saga)?.steps.get_mut(usize::from(step.0))
     }

@@ -152,14 +152,18 @@ impl Engine {
     }
 
     /// For model checkers, as [`Orchestrator::canonicalize`](crate::saga::Orchestrator::canonicalize): the same engine with one entry
-    /// in its journal for each durable saga.
+    /// in its journal for each durable saga. `simplify` changes each saga, in memory and in its entry.
     #[must_use]
     pub fn canonicalize(
         &self,
         disk: &(impl DurableState<Cell, Entry> + ?Sized),
+        simplify: impl Fn(&mut Workflow),
     ) -> Option<Canonicalized<Self, Entry>> {
-        let durable = Self::recover(self.config.member(self.me), disk, 0).ok()?;
+        let mut durable = Self::recover(self.config.member(self.me), disk, 0).ok()?;
         let mut machine = self.clone();
+        for saga in machine.sagas.values_mut().chain(durable.sagas.values_mut()) {
+            simplify(Arc::make_mut(&mut saga.state));
+        }
         let indices = machine.sagas.iter_mut().map(|(id, saga)| (*id, &mut saga.log_index));
         let index_offset = machine.journal.canonicalize(&durable.journal, indices)?;
         let entries = durable.sagas.into_values().map(|saga| Entry::Saga(saga.state)).collect();
