@@ -50,12 +50,14 @@ fn workflow_records() {
 fn workflow_archive() {
     let mut shape = workflow();
     shape.given_up = shape.progress.stuck;
+    let step = json!({ "name": "wait", "state": shape.steps.pop(), "failed_attempts": 5 });
     let row = json!({ "id": 300, "shape": 0, "first_value": 0, "started_at": 70_000, "ended_at": 80_000 });
-    let block = json!({ "shapes": [shape], "rows": [row], "ends": [1, 3, 4, 5, 13], "bytes": b"kiire\x09\0\0\0\0\0\0\0", "ended_at": 80_000 });
+    let block = json!({ "shapes": [shape], "step_shapes": [step], "rows": [row], "ends": [1, 3, 5, 6, 7, 15],
+        "bytes": b"kii\0\0re\x09\0\0\0\0\0\0\0", "ended_at": 80_000 });
     let block = Entry::Block(from_value(block).unwrap());
     let floors = Cell::Floors { id: SagaId(301), next_block: 70_000 };
-    same_values("workflow-archive", &[("block", block.clone())]);
-    same_values("workflow-archive-cell", &[("floors", floors)]);
+    same_values("workflow-archive", &[("ended-sagas", block.clone())]);
+    same_values("workflow-archive-cell", &[("floors", floors), ("time", Cell::Time(WallTime(70_000)))]);
 
     // The order of the values in a block is part of the format too.
     let identity = Identity { cluster: ClusterId(1), node: NodeId(1) };

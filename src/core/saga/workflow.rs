@@ -143,6 +143,8 @@ pub struct Engine {
     archive: Archive,
     lanes: Lanes,
     clock: Clock,
+    /// The value of [`Cell::Time`].
+    recorded_time: WallTime,
     /// Below [`LEVEL`], an earlier release may continue the records.
     level: u8,
     drain: Drain,
@@ -204,6 +206,7 @@ impl Engine {
             troubled: BTreeSet::new(),
             archive: Archive::default(),
             clock: Clock::default(),
+            recorded_time: WallTime(0),
             level: LEVEL,
             drain: Drain::NotRequested,
         })

@@ -449,8 +449,12 @@ impl Catalog {
         let defined = self.step_named(saga, name);
         let mut results = Vec::new();
         for item in (0..).map(|item: usize| format!("{name}[{item}]")) {
-            let Some(state) = saga.step_named(&item).and_then(|step| saga.step(step)) else { break };
-            let Some(bytes) = &state.result else { return Err(Error::NoResult { step: item }) };
+            let Some(step) = saga.step_named(&item) else { break };
+            let Some(bytes) = saga.step(step).and_then(|state| state.result.as_ref()) else {
+                // All items have the same condition.
+                let is_skipped = self.config.skipped_steps(saga).contains(step);
+                return if is_skipped { Ok(Vec::new()) } else { Err(Error::NoResult { step: item }) };
+            };
             results.push(decode(&item, defined.map(|step| step.result), bytes)?);
         }
         // A run without items has one idle step of this name.

@@ -99,7 +99,7 @@ impl Report {
         self.catalog.result(&self.saga, name)?.ok_or_else(|| Error::NoResult { step: name.to_owned() })
     }
 
-    /// The results of the step `name` [for each](super::Saga::for_each) item.
+    /// The results of the step `name` [for each](super::Saga::for_each) item. Empty if the step was skipped.
     ///
     /// # Errors
     /// An item has no result, or one of another type.

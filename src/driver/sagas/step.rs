@@ -98,7 +98,7 @@ impl<I: Value> Step<I> {
         origin.and_then(|(_, item)| item).unwrap_or(0)
     }
 
-    /// The results of the earlier step `name` [for each](super::Saga::for_each) item.
+    /// The results of the earlier step `name` [for each](super::Saga::for_each) item. Empty if the step was skipped.
     ///
     /// # Errors
     /// This step does not depend on `name`, or an item has no result of type `T`.

@@ -71,7 +71,7 @@ impl Workers {
         let step = self.catalog.step_of(&call);
         let timeout = step.map_or(Duration::MAX, |step| step.plan.policy.timeout.at(u32::MAX));
         let now = self.runtime.now();
-        let deadline = now.after(timeout);
+        let deadline = now.after(timeout.min(CallTable::THREAD_WAIT));
         let mut state = lock(&self.state);
         let starts = state.table.submit(&call, now, timeout);
         let is_earliest = state.next_watch.is_none_or(|watch| deadline < watch);
@@ -160,6 +160,15 @@ impl Workers {
         next
     }
 
+    /// Only a rate needs the time at which a function begins.
+    fn report_begin(&self, call: &Call) {
+        let lane = LaneId::of(&self.catalog.config, &call.saga, call.step);
+        let rate = lane.and_then(|lane| self.catalog.definitions.get(lane.plan)?.step(lane.step)?.plan.rate);
+        if let Some(answers) = self.answers.get().filter(|_| rate.is_some()) {
+            answers(Command::Begun { saga: call.saga.id, step: call.step, number: call.number });
+        }
+    }
+
     fn answer(&self, call: &Call, returned: Returned) {
         if let Some(answers) = self.answers.get() {
             answers(call.answer(returned));
@@ -208,6 +217,9 @@ impl Turn {
     fn begin(&self) -> Option<Invocation> {
         let now = self.workers.runtime.now();
         let is_open = lock(&self.workers.state).table.begin(&self.call, now);
+        if is_open {
+            self.workers.report_begin(&self.call);
+        }
         is_open.then(|| Invocation {
             call: self.call.clone(),
             catalog: Arc::clone(&self.workers.catalog),

@@ -140,3 +140,21 @@ fn three_replicas_sustain_ten_sagas_a_second() {
         });
     });
 }
+
+#[test]
+fn sagas_with_different_items_and_retries_pack_densely() {
+    once(|_| {
+        let flaky = |step: Step<usize>| {
+            let fails = step.call_number() == 1 && (step.input + step.item()).is_multiple_of(19);
+            ready(if fails { Err(Failure::from("reset")) } else { Ok(step.item()) })
+        };
+        let saga = Saga::new("order").step_without_undo("reserve", flaky).for_each(|number| number % 10 + 1);
+        let mut setup = Setup::new().with(&saga);
+        setup.config.max_archive_bytes = 128 * 250;
+        let sagas = setup.open(DIRECTORY).unwrap();
+        let ended: Vec<_> =
+            (0..130).map(|number| ok(sagas.run(&saga, &format!("{number:036}"), &number))).collect();
+        let listed = ok(sagas.list(Filter::All, None, usize::MAX));
+        assert!(listed.iter().map(Report::state).eq(ended.iter().map(Report::state)));
+    });
+}

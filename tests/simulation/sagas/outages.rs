@@ -1,10 +1,11 @@
 //! Outages of services, crashes during a step, and wrong clocks.
 
 use std::future::{pending, ready};
+use std::time::Duration;
 
 use quorate::driver::sagas::{Failure, Refusal, Saga, Sagas, Setup, Status, Step, StepStatus};
 use quorate::saga::{Cause, Resolution};
-use quorate::testing::simulation::{Fault, Sim};
+use quorate::testing::simulation::{Fault, Sim, simulate};
 
 use super::fixture::{HOUR, Log, done, eventually, needs_operator, ok, refusal};
 use super::{DIRECTORY, SECOND, crash, once, scripted};
@@ -116,6 +117,46 @@ fn a_clock_that_was_behind_ends_nothing_early() {
                 ["asleep", "ended"].map(|key| ok(sagas.get(key)).status()),
                 [Status::Running, Status::Completed]
             );
+        });
+    });
+}
+
+#[test]
+fn a_restart_recognises_a_sleep_from_a_wrong_clock() {
+    simulate(0..2, async |sim| {
+        let saga = Saga::<()>::new("s").sleep("first", HOUR).sleep("second", 20 * SECOND);
+        let nodes = sim.sagas(1, &saga);
+        let host = nodes.any().host();
+        nodes.retry(async |sagas| sagas.start(&saga, "a", &()).await).await;
+        sim.inject(Fault::ClockAhead(host, 365 * 24 * HOUR));
+        sim.sleep(3 * SECOND).await;
+        sim.inject(Fault::Kill(host));
+        sim.heal_all();
+        sim.sleep(30 * SECOND).await;
+        assert_eq!(nodes.retry(async |sagas| sagas.get("a").await).await.status(), Status::Completed);
+    });
+}
+
+#[test]
+fn a_rate_holds_after_a_stall_of_the_disk() {
+    scripted(|sim| {
+        let call = move |_| async move {
+            let began = sim.now();
+            sim.sleep(10 * SECOND).await;
+            Ok(began)
+        };
+        let saga = Saga::new("s").pivot("call", call).rate(2, SECOND);
+        on_a_node(sim, &[&saga], |sagas| {
+            let runs: Vec<_> = (0..12).map(|key| sagas.run(&saga, &key.to_string(), &())).collect();
+            ok(sagas.get("11"));
+            sim.inject(Fault::HungDisk(sim.host()));
+            sim.block_on(sim.sleep(4 * SECOND));
+            sim.heal_all();
+            let mut times: Vec<Duration> =
+                runs.into_iter().map(|run| ok(run).result("call").unwrap()).collect();
+            times.sort();
+            assert!(times.windows(3).all(|three| three[2] - three[0] >= SECOND), "{times:?}");
+            assert!(times[11] < 10 * SECOND, "slow calls lower the rate: {times:?}");
         });
     });
 }

@@ -100,6 +100,17 @@ fn an_earlier_result_skips_steps_in_each_encoding() {
 }
 
 #[test]
+fn skipped_items_have_no_results() {
+    once(|_| {
+        let saga = Saga::new("order").blocking_step_without_undo("is physical", |_| Ok(false));
+        let saga = saga.blocking_step("reserve", reserve, undone).for_each(Order::len).only_if("is physical");
+        let saga = saga.blocking_pivot("charge", charge);
+        let sagas = Setup::new().with(&saga).open(DIRECTORY).unwrap();
+        assert_eq!(ok(sagas.run(&saga, "a", &vec![5, 6])).result::<u32>("charge").unwrap(), 0);
+    });
+}
+
+#[test]
 fn mistakes_in_options_name_their_remedy() {
     let first = || Saga::<()>::new("s").blocking_step_without_undo("a", |_| Ok(true));
     let second = || first().blocking_step_without_undo("b", done);

@@ -138,3 +138,21 @@ fn a_call_that_expires_without_a_thread_never_runs() {
         assert_eq!(log.lines(), ["a", "b"], "a compensated order is charged");
     });
 }
+
+#[test]
+fn a_graceful_stop_spends_no_call_that_lacks_a_thread() {
+    scripted(|sim| {
+        let send = move |step: Step<u32>| {
+            sim.block_on(sim.sleep(step.input * TIMEOUT));
+            Ok(())
+        };
+        let saga = Saga::new("s").blocking_pivot("send", send).at_most_once().concurrency(1);
+        let saga = saga.policy(|policy| policy.timeout = Delay::exactly(20 * TIMEOUT));
+        let sagas = Setup::new().with(&saga).open(DIRECTORY).unwrap();
+        needs_operator(sagas.run(&saga, "hung", &50));
+        ok(sagas.start(&saga, "waiting", &0));
+        stop(sagas);
+        let sagas = Setup::new().with(&saga).open(DIRECTORY).unwrap();
+        assert_eq!(ok(sagas.wait("waiting")).status(), Status::Completed);
+    });
+}

@@ -109,7 +109,8 @@ impl ReductionClaims<Self> for PlanSpec {
         true
     }
 
-    /// Parallel steps reach the same saga by many logs. The saga is never forgotten, so the identity is the only cell.
+    /// Parallel steps reach the same saga by many logs. The saga is never forgotten, and the clock never goes back, so no other
+    /// cell than the identity matters.
     fn canonicalize(
         &self,
         id: NodeId,

@@ -108,6 +108,10 @@ pub(super) struct OpenCall {
 }
 
 impl OpenCall {
+    pub(super) const fn begun(&self) -> Command {
+        Command::Begun { saga: self.saga, step: self.step, number: self.number }
+    }
+
     pub(super) const fn answer(&self, returned: Returned) -> Command {
         Command::Answer { saga: self.saga, step: self.step, number: self.number, returned }
     }

@@ -20,6 +20,7 @@ use quorate_check::node::ImageOf;
 use quorate_check::spec::{Event, Extensions, Liveness, Observation, Property, Spec, ensure};
 use quorate_check::world::{Action, ActionOf, Limits, World};
 
+use super::properties::OpenCall;
 use super::worlds::Line::{Cancel, Start};
 use super::worlds::{PIVOT, UNDOABLE, chain, crashes};
 use super::{History, NAME, WorkflowSpec};
@@ -165,6 +166,10 @@ impl Spec for SchedulingSpec {
             !(self.has_hung_service && matches!(command, Command::Answer { step: HUNG, .. }))
         });
         let is_answer_due = commands.iter().any(|command| matches!(command, Command::Answer { .. }));
+        // An application need not report these, so no claim of liveness relies on them.
+        if !self.saves_time {
+            commands.extend(history.open.iter().map(OpenCall::begun));
+        }
         let now = WallTime(history.clock);
         requests.extend(commands.into_iter().map(|command| Request { now, command }));
         if *owes_time {

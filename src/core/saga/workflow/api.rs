@@ -126,6 +126,16 @@ pub enum Command {
         /// The number of items of each such step. A saga that has started already retains its own.
         items: Vec<u32>,
     },
+    /// The function of a call has begun. A [rate](super::PlanStep::rate) counts the call from now on, and without this command from
+    /// its answer on.
+    Begun {
+        /// The saga.
+        saga: SagaId,
+        /// The step.
+        step: StepId,
+        /// The number of the call.
+        number: u32,
+    },
 }
 
 impl Command {
@@ -155,7 +165,12 @@ impl Command {
             | Self::Cancel { key, .. }
             | Self::Signal { key, .. }
             | Self::Resolve { key, .. } => Some(key),
-            Self::List { .. } | Self::Answer { .. } | Self::Tick | Self::Drain | Self::DrainWithin(_) => None,
+            Self::List { .. }
+            | Self::Begun { .. }
+            | Self::Answer { .. }
+            | Self::Tick
+            | Self::Drain
+            | Self::DrainWithin(_) => None,
         }
     }
 
@@ -170,7 +185,9 @@ impl Command {
             | Self::Cancel { id, .. }
             | Self::Signal { id, .. }
             | Self::Resolve { id, .. } => Some(*id),
-            Self::Answer { .. } | Self::Tick | Self::Drain | Self::DrainWithin(_) => None,
+            Self::Begun { .. } | Self::Answer { .. } | Self::Tick | Self::Drain | Self::DrainWithin(_) => {
+                None
+            }
         }
     }
 }

@@ -48,10 +48,15 @@ impl Engine {
         self.archive.size_bytes
     }
 
+    /// Whether a release without an archive must be able to read all records.
+    pub(super) fn may_be_downgraded(&self) -> bool {
+        self.level < LEVEL || self.config.sagas_per_block == 0
+    }
+
     /// Moves the sagas that have ended first into a new block, once there are enough.
     pub(super) fn archive_ended_sagas(&mut self, cx: &mut impl Context<Self>) {
         let count = self.config.sagas_per_block;
-        if self.level < LEVEL || count == 0 || self.ended.len() < count {
+        if self.may_be_downgraded() || self.ended.len() < count {
             return;
         }
         let ended = self.ended.iter().take(count).filter_map(|(_, id)| self.sagas.get(id));

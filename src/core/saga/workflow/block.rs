@@ -1,20 +1,20 @@
 //! A block of the archive: ended sagas in a few arrays.
 //!
-//! Most sagas of a plan end alike, and differ only in their ids, times and values. So a block stores each *shape*, a saga without
-//! those, once.
+//! Most sagas of a plan end alike, and differ only in their ids, times and values. So a block stores each *shape* once: that of a
+//! saga without its steps, and that of a step. Sagas with other items or retries then share most shapes too.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem::take;
 
-use super::{WallTime, Workflow};
-use crate::saga::SagaId;
+use super::{Outline, StepState, WallTime, Workflow};
+use crate::saga::{PerStep, SagaId, StepId};
 
 /// The most bytes of a block with several sagas. Every command of Raft that can hold a saga can hold such a block.
 const MAX_BYTES: usize = 48 << 10;
 /// The memory of a row, and of its entry in the index of keys.
 const ROW_BYTES: usize = 64;
-/// The memory of a shape, and of each of its steps without the name.
+/// The memory of the shape of a saga and of a step, without the names.
 const SHAPE_BYTES: usize = 256;
 const STEP_BYTES: usize = 96;
 
@@ -24,6 +24,7 @@ const STEP_BYTES: usize = 96;
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct SagaBlock {
     shapes: Vec<Workflow>,
+    step_shapes: Vec<StepShape>,
     /// Ascending by id.
     rows: Vec<Row>,
     /// The offset in `bytes` at which each value ends.
@@ -39,12 +40,22 @@ pub struct SagaBlock {
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub(super) struct Row {
     pub(super) id: SagaId,
-    shape: u32,
-    /// The index in `ends` of the key. The input follows, and then the result, the error and the end of the wait of each step,
-    /// as far as it has them.
+    shape: u16,
+    /// The index in `ends` of the key. The input follows, and the indices of the steps' shapes. Then come the result, the error and the
+    /// end of the wait of each step, as far as it has them.
     first_value: u32,
     started_at: WallTime,
     pub(super) ended_at: WallTime,
+}
+
+/// A step without its values. An empty result, error or time stands for a value.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+struct StepShape {
+    name: Arc<str>,
+    state: StepState,
+    failed_attempts: u16,
 }
 
 impl SagaBlock {
@@ -52,28 +63,23 @@ impl SagaBlock {
     pub(super) fn pack<'a>(sagas: impl Iterator<Item = &'a Workflow>) -> Self {
         let mut block = Self::default();
         let mut bytes = Vec::new();
-        let mut size_bytes = 0_usize;
         for saga in sagas {
-            let (shape, values) = split(saga);
-            let known = block.shapes.iter().position(|other| *other == shape);
-            let fixed_bytes = ROW_BYTES + known.map_or_else(|| shape_bytes(&shape), |_| 0);
+            let known_shapes = block.shapes.len();
+            let known_step_shapes = block.step_shapes.len();
+            let shape = intern(&mut block.shapes, shape_of(saga));
+            let values = block.values_of(saga);
             let value_bytes = values.iter().map(|value| value.len() + size_of::<u32>());
-            size_bytes = value_bytes.chain([fixed_bytes]).fold(size_bytes, usize::saturating_add);
+            let size_bytes =
+                value_bytes.fold(block.size_bytes() + bytes.len() + ROW_BYTES, usize::saturating_add);
             if size_bytes > MAX_BYTES && !block.rows.is_empty() {
+                block.shapes.truncate(known_shapes);
+                block.step_shapes.truncate(known_step_shapes);
                 break;
             }
             let ended_at = saga.ended_at.unwrap_or_default();
             block.ended_at = block.ended_at.max(ended_at);
-            block.rows.push(Row {
-                id: saga.id,
-                shape: narrow(known.unwrap_or(block.shapes.len())),
-                first_value: narrow(block.ends.len()),
-                started_at: saga.started_at,
-                ended_at,
-            });
-            if known.is_none() {
-                block.shapes.push(shape);
-            }
+            let first_value = narrow(block.ends.len());
+            block.rows.push(Row { id: saga.id, shape, first_value, started_at: saga.started_at, ended_at });
             for value in values {
                 bytes.extend_from_slice(&value);
                 block.ends.push(narrow(bytes.len()));
@@ -82,8 +88,26 @@ impl SagaBlock {
         block.rows.sort_unstable_by_key(|row| row.id);
         block.rows.shrink_to_fit();
         block.shapes.shrink_to_fit();
+        block.step_shapes.shrink_to_fit();
         block.ends.shrink_to_fit();
         Self { bytes: bytes.into(), ..block }
+    }
+
+    /// The values of a saga. Adds the shapes of its steps.
+    fn values_of(&mut self, saga: &Workflow) -> Vec<Arc<[u8]>> {
+        let mut values = Vec::new();
+        let mut indices = Vec::new();
+        let steps = saga.outline.steps.iter().cloned().zip(saga.steps.iter().cloned());
+        for ((name, mut state), failed_attempts) in steps.zip(saga.progress.failed_attempts.iter()) {
+            values.extend(state.result.as_mut().map(take));
+            values.extend(state.error.as_mut().map(|error| take(error).into()));
+            values.extend(state.wakes_at.as_mut().map(|at| take(at).0.to_le_bytes().into()));
+            indices.extend(
+                intern(&mut self.step_shapes, StepShape { name, state, failed_attempts }).to_le_bytes(),
+            );
+        }
+        let own = [Arc::clone(&saga.key).into(), Arc::clone(&saga.progress.input), indices.into()];
+        own.into_iter().chain(values).collect()
     }
 
     /// The saga of `row`. `None` if the block is damaged.
@@ -96,6 +120,14 @@ impl SagaBlock {
         saga.ended_at = Some(row.ended_at);
         saga.key = text(values.next()?)?;
         saga.progress.input = values.next()?.into();
+        let indices = values.next()?.chunks(size_of::<u16>());
+        saga.progress.failed_attempts = PerStep::new(indices.len());
+        for (id, index) in (0..=u8::MAX).map(StepId).zip(indices) {
+            let shape = self.step_shapes.get(usize::from(u16::from_le_bytes(index.try_into().ok()?)))?;
+            Arc::make_mut(&mut saga.outline).steps.push(Arc::clone(&shape.name));
+            saga.progress.failed_attempts.set(id, shape.failed_attempts);
+            saga.steps.push(shape.state.clone());
+        }
         for step in &mut saga.steps {
             if let Some(result) = &mut step.result {
                 *result = values.next()?.into();
@@ -126,7 +158,9 @@ impl SagaBlock {
     /// The memory that the block takes. Its record is smaller.
     pub(crate) fn size_bytes(&self) -> usize {
         let arrays = [self.rows.len().saturating_mul(ROW_BYTES), size_of_val(&*self.ends), self.bytes.len()];
-        self.shapes.iter().map(shape_bytes).chain(arrays).fold(0, usize::saturating_add)
+        let sagas = self.shapes.iter().map(|shape| SHAPE_BYTES + shape.outline.name.len());
+        let steps = self.step_shapes.iter().map(|shape| STEP_BYTES + shape.name.len());
+        sagas.chain(steps).chain(arrays).fold(0, usize::saturating_add)
     }
 
     /// Whether a stored block holds only ended sagas, with ids below `next_id`.
@@ -138,24 +172,32 @@ impl SagaBlock {
     }
 }
 
-/// The shape of a saga, and its values. In the shape, an empty result, error or time stands for a value.
-fn split(saga: &Workflow) -> (Workflow, Vec<Arc<[u8]>>) {
-    let mut shape =
-        Workflow { id: SagaId(0), started_at: WallTime(0), ended_at: None, is_paused: false, ..saga.clone() };
-    let mut values = Vec::with_capacity(shape.steps.len() + 2);
-    values.push(take(&mut shape.key).into());
-    values.push(take(&mut shape.progress.input));
-    for step in &mut shape.steps {
-        values.extend(step.result.as_mut().map(take));
-        values.extend(step.error.as_mut().map(|error| take(error).into()));
-        values.extend(step.wakes_at.as_mut().map(|at| take(at).0.to_le_bytes().into()));
+/// The saga without its id, its times, its values and its steps.
+fn shape_of(saga: &Workflow) -> Workflow {
+    let mut progress = saga.progress.clone();
+    progress.input = Arc::default();
+    progress.failed_attempts = PerStep::new(0);
+    Workflow {
+        id: SagaId(0),
+        nonce: saga.nonce,
+        key: Arc::default(),
+        outline: Arc::new(Outline { name: Arc::clone(&saga.outline.name), steps: Vec::new() }),
+        progress,
+        steps: Vec::new(),
+        given_up: saga.given_up,
+        started_at: WallTime(0),
+        ended_at: None,
+        is_paused: false,
     }
-    (shape, values)
 }
 
-fn shape_bytes(shape: &Workflow) -> usize {
-    let steps = shape.outline.steps.iter().map(|name| STEP_BYTES + name.len());
-    steps.fold(SHAPE_BYTES + shape.outline.name.len(), usize::saturating_add)
+/// The index of `shape`, which is added if it is new. A block has room for a few hundred shapes.
+fn intern<T: PartialEq>(shapes: &mut Vec<T>, shape: T) -> u16 {
+    let index = shapes.iter().position(|other| *other == shape).unwrap_or(shapes.len());
+    if index == shapes.len() {
+        shapes.push(shape);
+    }
+    u16::try_from(index).unwrap_or(u16::MAX)
 }
 
 /// No store accepts a record of 4 GiB.

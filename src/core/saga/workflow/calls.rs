@@ -3,7 +3,7 @@
 //! Each call is answered at most once: with its outcome, or as failed after its timeout. A function may outlive its call, so each
 //! step has a lock. A later call waits for that lock, and a call that was answered or cancelled never starts.
 //!
-//! The timeout counts from the beginning of the function. A call that gets no thread for as long returns to the engine, and costs no
+//! The timeout counts from the beginning of the function. A call that gets no thread soon returns to the engine, and costs no
 //! attempt.
 #![allow(missing_docs, clippy::must_use_candidate, reason = "only the driver and the models use it")]
 
@@ -52,10 +52,14 @@ pub enum Sequel {
 }
 
 impl CallTable {
+    /// The longest wait for a thread. The engine takes the call for running meanwhile, which delays a deadline or a graceful stop.
+    pub const THREAD_WAIT: Duration = Duration::from_secs(2);
+
     /// Adds a call. Returns whether its function starts. Each one that starts must [end](Self::end).
     #[must_use]
     pub fn submit(&mut self, call: &Call, now: Time, timeout: Duration) -> bool {
-        let deadline = now.after(timeout);
+        let wait = if self.begun.contains(&key(call)) { timeout } else { timeout.min(Self::THREAD_WAIT) };
+        let deadline = now.after(wait);
         let has_lock = self.locked.insert(key(call));
         self.open
             .insert(key(call), Open { call: call.clone(), timeout, deadline, waits_for_lock: !has_lock });

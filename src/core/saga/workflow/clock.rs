@@ -9,7 +9,7 @@ use core::time::Duration;
 use super::WallTime;
 
 /// Requests overtake each other, and the clocks of replicas differ. A step back by less than this only delays.
-const TOLERANCE: Duration = Duration::from_secs(60);
+pub(super) const TOLERANCE: Duration = Duration::from_secs(60);
 /// A waiting engine asks for the time each second. So a gap of this length is a jump of the clock, and no time that has passed.
 const JUMP: Duration = Duration::from_secs(60 * 60);
 

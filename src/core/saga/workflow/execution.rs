@@ -31,7 +31,7 @@ impl Engine {
         if !self.resumed {
             // The records show how far the clock of an earlier run had come.
             let times = self.sagas().map(|saga| saga.ended_at.unwrap_or(saga.started_at));
-            self.clock.now = times.chain(self.archive.latest_end()).max().unwrap_or(now);
+            self.clock.now = times.chain(self.archive.latest_end()).fold(self.recorded_time, WallTime::max);
         }
         if self.clock.read(now) && self.resumed {
             self.lanes.set_back(now);
@@ -70,6 +70,9 @@ impl Engine {
             self.planned(id).and_then(|(saga, plan)| saga.next_event(plan, &self.config, self.clock))
         {
             has_settled |= matches!(event, Event::Ended(_) | Event::Progress(Progress::Stuck(_)));
+            if matches!(event, Event::WaitsUntil(..)) {
+                self.record_time(id, cx);
+            }
             self.record(id, event, cx);
         }
         let Some(saga) = self.sagas.get_mut(&id) else { return };
@@ -153,9 +156,16 @@ impl Engine {
     /// Ends the calls that have outlasted a graceful stop, so that the next run counts no restart for them.
     pub(super) fn withdraw_running_calls(&mut self, cx: &mut impl Context<Self>) {
         for (id, step) in self.lanes.running().collect::<Vec<_>>() {
-            self.lanes.end((id, step));
+            self.lanes.end((id, step), self.clock.now);
             self.withdraw((id, step), Withdrawal::Stopped, cx);
             self.advance(id, cx);
+        }
+    }
+
+    pub(super) fn on_begun(&mut self, id: SagaId, step: StepId, number: u32) {
+        if self.sagas.get(&id).and_then(|saga| saga.state.step(step)).is_some_and(|step| step.calls == number)
+        {
+            self.lanes.date((id, step), self.clock.now);
         }
     }
 
@@ -190,7 +200,7 @@ impl Engine {
             Returned::Unstorable(reason) => Err(Withdrawal::Unstorable(shortened(&reason))),
             Returned::NotBegun(reason) => Err(Withdrawal::NotBegun(shortened(&reason))),
         };
-        self.lanes.end((id, step));
+        self.lanes.end((id, step), now);
         // A deadline that has passed must start the compensation before this answer completes the saga.
         self.advance(id, cx);
         match event {

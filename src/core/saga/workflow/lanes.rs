@@ -8,7 +8,7 @@
 //! others do not reach the limit of restarts with the one that crashes. That exclusion ends after a *probation*, or one slow
 //! suspect would hold up all others.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use core::time::Duration;
 
@@ -73,6 +73,8 @@ struct Lane {
     calls: usize,
     /// The times of the last calls: as many as the rate allows in one period.
     recent: VecDeque<WallTime>,
+    /// The calls that may still wait for the disk or for a thread. They count against the rate, because all may begin at once.
+    undated: BTreeSet<Key>,
 }
 
 /// A step that waits for a place.
@@ -178,11 +180,8 @@ impl Lanes {
         let Some(lane) = self.lanes.get_mut(&id) else { return };
         self.busy_lanes += usize::from(lane.calls == 0);
         lane.calls = lane.calls.saturating_add(1);
-        if let Some(rate) = lane.rate {
-            lane.recent.push_back(now);
-            if lane.recent.len() > rate.calls {
-                lane.recent.pop_front();
-            }
+        if lane.rate.is_some() {
+            lane.undated.insert(waiting.key);
         }
         self.running.insert(waiting.key, id);
         if let Some(probation) = waiting.probation(now) {
@@ -190,7 +189,19 @@ impl Lanes {
         }
     }
 
-    pub(super) fn end(&mut self, key: Key) {
+    /// The call has begun by `now`.
+    pub(super) fn date(&mut self, key: Key, now: WallTime) {
+        let Some(lane) = self.running.get(&key).and_then(|id| self.lanes.get_mut(id)) else { return };
+        if lane.undated.remove(&key) {
+            lane.recent.push_back(now);
+        }
+        if lane.rate.is_some_and(|rate| lane.recent.len() > rate.calls) {
+            lane.recent.pop_front();
+        }
+    }
+
+    pub(super) fn end(&mut self, key: Key, now: WallTime) {
+        self.date(key, now);
         self.probations.remove(&key);
         if let Some(lane) = self.running.remove(&key).and_then(|id| self.lanes.get_mut(&id)) {
             lane.calls = lane.calls.saturating_sub(1);
@@ -227,8 +238,10 @@ impl Lane {
 
     /// The time from which the rate allows the next call.
     fn opens_at(&self) -> Option<WallTime> {
-        let rate = self.rate.filter(|rate| self.recent.len() >= rate.calls)?;
-        Some(self.recent.front()?.after(rate.period))
+        let rate = self.rate?;
+        let counted = self.recent.len() + self.undated.len();
+        let oldest = self.recent.get(counted.checked_sub(rate.calls)?);
+        Some(oldest.map_or(WallTime(u64::MAX), |at| at.after(rate.period)))
     }
 }
 

@@ -4,7 +4,8 @@ use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 
 use super::archive::Archive;
-use super::{Engine, Event, Member, Retained, SagaBlock, Workflow};
+use super::clock::TOLERANCE;
+use super::{Engine, Event, Member, Retained, SagaBlock, WallTime, Workflow};
 use crate::durable::{
     DurableState, IDENTITY, Identity, Image, JOURNAL, Record, Recover, RecoverError, read_cell, replay,
 };
@@ -14,6 +15,8 @@ use crate::saga::{Canonicalized, EPOCH, Event as Progress, MAX_STEPS, SagaId};
 
 /// The cell of [`Cell::IdFloor`] and [`Cell::Floors`]. Orchestrators use the cells below it.
 const ID_FLOOR: CellId = CellId(3);
+/// The cell of [`Cell::Time`].
+const TIME: CellId = CellId(4);
 
 /// The value of a durable cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -34,6 +37,8 @@ pub enum Cell {
         /// The next index of the archive when this cell was written.
         next_block: u64,
     },
+    /// A late time at which a wait began. It shows a later run that the clock was set back.
+    Time(WallTime),
 }
 
 /// An entry of the log.
@@ -104,6 +109,16 @@ impl Engine {
             self.lanes.remove(&self.config, &saga.state, step);
         }
         Some(saga)
+    }
+
+    /// Records the time before a wait of the saga `id` begins, unless a record has about that time already. The end of the wait does
+    /// not show it, because a release may change the length.
+    pub(super) fn record_time(&mut self, id: SagaId, cx: &mut impl Context<Self>) {
+        let Some(saga) = self.sagas.get(&id).filter(|_| !self.may_be_downgraded()) else { return };
+        if self.clock.now > self.recorded_time.max(saga.state.started_at).after(TOLERANCE) {
+            self.recorded_time = self.clock.now;
+            cx.persist(Record::Put { cell: TIME, value: Cell::Time(self.recorded_time) });
+        }
     }
 
     pub(super) fn persist_floors(&mut self, cx: &mut impl Context<Self>) {
@@ -245,6 +260,7 @@ impl Recover for Engine {
             Some(_) => return Err(RecoverError::Inconsistent("a cell holds the value of another cell")),
         };
         engine.archive = Archive::recover(stored, id_floor, next_block)?;
+        engine.recorded_time = read_cell!(stored, TIME, Cell::Time(at) => at).unwrap_or_default();
         engine.id_floor = id_floor;
         engine.next_id = engine.id_floor;
         let mut orphans = BTreeSet::new();

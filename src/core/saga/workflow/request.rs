@@ -74,6 +74,7 @@ impl Engine {
             Command::Answer { saga, step, number, returned } => {
                 return self.on_answer((saga, step, number), returned, now, cx);
             }
+            Command::Begun { saga, step, number } => return self.on_begun(saga, step, number),
             Command::Tick => return,
             Command::Drain => {
                 self.drain = Drain::AwaitsCalls { until: None };

@@ -134,6 +134,10 @@ const fn id_of(command: &mut Command) -> Option<&mut RequestId> {
         | Command::Cancel { id, .. }
         | Command::Signal { id, .. }
         | Command::Resolve { id, .. } => Some(id),
-        Command::Answer { .. } | Command::Tick | Command::Drain | Command::DrainWithin(_) => None,
+        Command::Begun { .. }
+        | Command::Answer { .. }
+        | Command::Tick
+        | Command::Drain
+        | Command::DrainWithin(_) => None,
     }
 }

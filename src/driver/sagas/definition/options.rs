@@ -27,6 +27,8 @@ impl<I: Value> Saga<I> {
 
     /// Never repeats the step that was added last, not even after a crash: for a system that cannot deduplicate. If its outcome is
     /// unknown, a compensatable step is compensated, and any other is stuck. An operator's retry allows one more call.
+    ///
+    /// The outcome is also unknown if the step outlasts a graceful stop: see [`stop_timeout`](crate::driver::Limits::stop_timeout).
     #[must_use]
     pub fn at_most_once(self) -> Self {
         self.change_last("at_most_once", |step| step.is_at_most_once = true)
