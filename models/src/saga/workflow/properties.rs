@@ -108,6 +108,10 @@ pub(super) struct OpenCall {
 }
 
 impl OpenCall {
+    pub(super) const fn begun(&self) -> Command {
+        Command::Begun { saga: self.saga, step: self.step, number: self.number }
+    }
+
     pub(super) const fn answer(&self, returned: Returned) -> Command {
         Command::Answer { saga: self.saga, step: self.step, number: self.number, returned }
     }
@@ -188,6 +192,14 @@ impl History {
             _ => {}
         }
         Ok(())
+    }
+
+    /// Retains only the effect of a step that must never run again.
+    pub(super) fn forget_calls(&mut self, saga: SagaId, step: StepId) {
+        if let Some(past) = self.step(saga, step) {
+            *past =
+                StepPast { may_have_effect: past.may_have_effect, is_undoing: true, ..StepPast::default() };
+        }
     }
 
     fn step(&mut self, saga: SagaId, step: StepId) -> Option<&mut StepPast> {

@@ -4,16 +4,19 @@ use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 
 use super::archive::Archive;
-use super::{Engine, Event, Member, Retained, SagaBlock, Workflow};
+use super::clock::TOLERANCE;
+use super::{Engine, Event, Member, Retained, SagaBlock, WallTime, Workflow};
 use crate::durable::{
     DurableState, IDENTITY, Identity, Image, JOURNAL, Record, Recover, RecoverError, read_cell, replay,
 };
 use crate::id::CellId;
 use crate::machine::Context;
-use crate::saga::{EPOCH, Event as Progress, MAX_STEPS, SagaId};
+use crate::saga::{Canonicalized, EPOCH, Event as Progress, MAX_STEPS, SagaId};
 
 /// The cell of [`Cell::IdFloor`] and [`Cell::Floors`]. Orchestrators use the cells below it.
 const ID_FLOOR: CellId = CellId(3);
+/// The cell of [`Cell::Time`].
+const TIME: CellId = CellId(4);
 
 /// The value of a durable cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -34,6 +37,8 @@ pub enum Cell {
         /// The next index of the archive when this cell was written.
         next_block: u64,
     },
+    /// A late time at which a wait began. It shows a later run that the clock was set back.
+    Time(WallTime),
 }
 
 /// An entry of the log.
@@ -106,6 +111,16 @@ impl Engine {
         Some(saga)
     }
 
+    /// Records the time before a wait of the saga `id` begins, unless a record has about that time already. The end of the wait does
+    /// not show it, because a release may change the length.
+    pub(super) fn record_time(&mut self, id: SagaId, cx: &mut impl Context<Self>) {
+        let Some(saga) = self.sagas.get(&id).filter(|_| !self.may_be_downgraded()) else { return };
+        if self.clock.now > self.recorded_time.max(saga.state.started_at).after(TOLERANCE) {
+            self.recorded_time = self.clock.now;
+            cx.persist(Record::Put { cell: TIME, value: Cell::Time(self.recorded_time) });
+        }
+    }
+
     pub(super) fn persist_floors(&mut self, cx: &mut impl Context<Self>) {
         self.id_floor = self.next_id;
         let value = match self.archive.next_index() {
@@ -149,6 +164,25 @@ impl Engine {
             }
         }
         Ok(())
+    }
+
+    /// For model checkers, as [`Orchestrator::canonicalize`](crate::saga::Orchestrator::canonicalize): the same engine with one entry
+    /// in its journal for each durable saga. `simplify` changes each saga, in memory and in its entry.
+    #[must_use]
+    pub fn canonicalize(
+        &self,
+        disk: &(impl DurableState<Cell, Entry> + ?Sized),
+        simplify: impl Fn(&mut Workflow),
+    ) -> Option<Canonicalized<Self, Entry>> {
+        let mut durable = Self::recover(self.config.member(self.me), disk, 0).ok()?;
+        let mut machine = self.clone();
+        for saga in machine.sagas.values_mut().chain(durable.sagas.values_mut()) {
+            simplify(Arc::make_mut(&mut saga.state));
+        }
+        let indices = machine.sagas.iter_mut().map(|(id, saga)| (*id, &mut saga.log_index));
+        let index_offset = machine.journal.canonicalize(&durable.journal, indices)?;
+        let entries = durable.sagas.into_values().map(|saga| Entry::Saga(saga.state)).collect();
+        Some(Canonicalized { machine, entries, index_offset })
     }
 
     /// Checks the engine's own invariants.
@@ -226,6 +260,7 @@ impl Recover for Engine {
             Some(_) => return Err(RecoverError::Inconsistent("a cell holds the value of another cell")),
         };
         engine.archive = Archive::recover(stored, id_floor, next_block)?;
+        engine.recorded_time = read_cell!(stored, TIME, Cell::Time(at) => at).unwrap_or_default();
         engine.id_floor = id_floor;
         engine.next_id = engine.id_floor;
         let mut orphans = BTreeSet::new();
