@@ -101,8 +101,8 @@ impl<S: Served> Operated for Service<S> {
         self.change_members(changes).wait()
     }
 
-    fn backup(&self, mut sink: &mut dyn Write) -> Result<(), Error> {
-        self.backup_to(&mut sink, |_, _| {})?;
+    fn backup(&self, sink: &mut dyn Write) -> Result<(), Error> {
+        self.backup_to(sink, |_, _| {})?;
         Ok(())
     }
 

@@ -89,7 +89,7 @@ impl Spec for RetirementSpec {
         for output in seen.outputs {
             match output {
                 Output::Notify(Notice::Inner(_)) => {
-                    history.request = history.request.map(|(term, _)| (term, true))
+                    history.request = history.request.map(|(term, _)| (term, true));
                 }
                 Output::Notify(Notice::Retired) => {
                     // A leader that was deposed meanwhile cannot answer.
@@ -97,7 +97,7 @@ impl Spec for RetirementSpec {
                     history.is_retired = true;
                 }
                 Output::Send { message: Message::Raft(raft::Message::TimeoutNow { .. }), .. } => {
-                    history.has_transferred = true
+                    history.has_transferred = true;
                 }
                 _ => {}
             }

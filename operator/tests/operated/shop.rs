@@ -38,7 +38,7 @@ pub(super) fn main(shop: Shop) -> Result<(), Error> {
     let mounted = run.start_sagas(Setup::new().with(&order))?;
     let served = mounted.node().clone();
     thread::spawn(move || {
-        clients.incoming().flatten().for_each(|client| drop(serve(&served, &order, &client)))
+        clients.incoming().flatten().for_each(|client| drop(serve(&served, &order, &client)));
     });
     let orphaned = mounted.node().clone();
     // The pipe closes however the test ends.

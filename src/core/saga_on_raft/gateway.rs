@@ -257,7 +257,7 @@ impl Machine for Gateway {
             Input::Timer(Timer::Tick) => self.on_tick(cx),
             Input::Request(request) => self.on_request(request, cx),
             Input::Loaded { log, from, entries } => {
-                self.step_replica(Input::Loaded { log, from, entries }, cx)
+                self.step_replica(Input::Loaded { log, from, entries }, cx);
             }
         }
         self.settle(cx);

@@ -264,7 +264,7 @@ impl ReplicaRouter {
             // The other replica was at fault, and has been corrected.
             on_raft::Notice::LeaderChanged { leader: Some(_), .. } => self.excluded = None,
             on_raft::Notice::UnreadableRecord => {
-                event!(warn, "a record of the engine does not read back as written")
+                event!(warn, "a record of the engine does not read back as written");
             }
             _ => {}
         }

@@ -190,7 +190,7 @@ impl Router {
                 self.workers.submit(call);
             }
             Notice::TimeWanted => {
-                drop(node.inbox.request(for_engine(stamped(&self.workers.runtime, Command::Tick))))
+                drop(node.inbox.request(for_engine(stamped(&self.workers.runtime, Command::Tick))));
             }
             _ => crate::driver::unknown_variant(),
         }

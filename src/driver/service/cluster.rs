@@ -195,7 +195,11 @@ impl Desk {
             }
             Notice::SnapshotFailed => return self.report(Event::SnapshotFailed),
             Notice::RecoveryFailed(ref cause) => {
-                return node.inbox.stop(Stop::Failed(NodeError::Halted(Arc::new(cause.clone()))));
+                // If damage is the cause, the error of the store is more useful: it names the file.
+                let disk = &node.counters.disk;
+                let damage = disk.error_in(None, &raft::CHUNKS).or_else(|| disk.error_in(None, &[raft::LOG]));
+                let halted = || NodeError::Halted(Arc::new(cause.clone()));
+                return node.inbox.stop(Stop::Failed(damage.map_or_else(halted, NodeError::Store)));
             }
             Notice::Done { id } => return state.reply(id, Ok(())),
             Notice::Refused { id, reason } => {
