@@ -47,6 +47,9 @@ fn forwarded_requests() {
         ("declined", reply(Verdict::Declined)),
         ("busy", reply(Verdict::Busy)),
         ("interrupted", reply(Verdict::Interrupted)),
+        ("moving", reply(Verdict::Moving(SagaId(300)))),
+        ("renew", Message::Renew { attempt, key: key() }),
+        ("draining", Message::Draining),
         ("settled", Message::Settled { attempt, saga: copy() }),
     ];
     same_values("gateway-message", &messages);

@@ -11,7 +11,7 @@ use quorate::saga::{Kind, Version};
 use quorate::saga_on_raft::EngineOnRaft;
 use quorate::testing::{Application, Cluster, Node, Random};
 use quorate_core::internal::gateway::{
-    Config, Failure, Fallback, Gateway, Message, Notice, Request, Submission,
+    Config, Failure, Fallback, Gateway, Message, Notice, Request, Submission, Verdict,
 };
 
 type Group = Cluster<Gateway, Clock>;
@@ -138,6 +138,18 @@ fn a_wait_ends_although_the_news_is_lost() {
     assert_eq!(ended_wait(&mut group), None);
     group.advance(2 * TIMEOUT);
     assert_eq!(ended_wait(&mut group), Some(Status::Completed));
+}
+
+#[test]
+fn the_renewal_of_a_wait_copies_no_saga() {
+    let mut group = waiting_group();
+    group.delivered.clear();
+    group.advance(3 * TIMEOUT / 2);
+    let verdicts = group.delivered.iter().filter_map(|(.., message)| match message {
+        Message::Reply { verdict, .. } => Some(verdict),
+        _ => None,
+    });
+    assert!(matches!(verdicts.collect::<Vec<_>>()[..], [Verdict::Moving(_)]));
 }
 
 #[test]

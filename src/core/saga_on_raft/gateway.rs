@@ -30,6 +30,7 @@ use crate::on_raft::{self, Managed};
 use crate::saga::SagaId;
 use crate::saga::workflow::{self, Status, WallTime, Workflow};
 use crate::time::{Delay, Time};
+use leader::Interest;
 
 pub use api::{Config, Failure, Fallback, Message, Notice, Request, SagaCopy, Submission, Timer, Verdict};
 
@@ -41,6 +42,8 @@ const FORWARDING_LEVEL: u8 = 2;
 const TICK: Duration = Duration::from_millis(100);
 /// The wall clock may jump, so a reading is renewed at this age.
 const CLOCK_AGE: Duration = Duration::from_secs(1);
+/// How long a stopping follower stays after its own signal to stop, and after each sign that its leader drains.
+const STAY: Duration = Duration::from_millis(500);
 
 type Replica = Managed<EngineOnRaft>;
 type ReplicaNotice = on_raft::Notice<workflow::Request, workflow::Notice>;
@@ -57,6 +60,8 @@ pub struct Gateway {
     /// The last reading of the wall clock, and when it arrived. Requests get the leader's time, whatever the origin's clock shows.
     clock: Option<(WallTime, Time)>,
     stop: Stop,
+    /// A graceful stop does not end before this time.
+    stays_until: Time,
 
     forwarder: Forwarder<origin::Job>,
     /// The open sagas for which callers of this node wait.
@@ -114,6 +119,7 @@ impl Gateway {
             Request::Stop(drain) => {
                 if self.stop == Stop::NotRequested {
                     self.stop = Stop::Begun;
+                    self.stay_for_leader(cx.now());
                 }
                 self.step_replica(Input::Request(on_raft::Request::Inner(drain)), cx);
             }
@@ -127,6 +133,18 @@ impl Gateway {
         }
         self.expire(cx);
         self.renew_waits(cx.now());
+        if self.stop == Stop::Begun && self.replica().machine().is_some() {
+            for voter in self.replica().raft().successors(cx.now()) {
+                cx.send_immediate(voter, Message::Draining);
+            }
+        }
+    }
+
+    /// All nodes may stop at once. If the followers left first, the leader could not record its running steps.
+    fn stay_for_leader(&mut self, now: Time) {
+        if self.other_leader().is_some() {
+            self.stays_until = now.after(STAY);
+        }
     }
 
     fn on_message(&mut self, from: NodeId, message: Message, cx: &mut impl Context<Self>) {
@@ -134,8 +152,14 @@ impl Gateway {
             Message::Raft(message) => on_raft::Message::Raft(message),
             Message::ChunkSaved => on_raft::Message::ChunkSaved,
             Message::Ask { attempt, command, awaits } => {
-                return self.on_ask(from, attempt, command, awaits, cx);
+                let interest = if awaits { Interest::StateAndEnd } else { Interest::State };
+                return self.on_ask(from, attempt, command, interest, cx);
             }
+            Message::Renew { attempt, key } => {
+                let command = workflow::Command::Get { id: RequestId(0), key };
+                return self.on_ask(from, attempt, command, Interest::End, cx);
+            }
+            Message::Draining => return self.stay_for_leader(cx.now()),
             Message::Reply { attempt, verdict } => return self.on_verdict(attempt, verdict, cx),
             Message::Settled { attempt, saga } => return self.on_news(attempt, saga.into_saga(), cx),
         };
@@ -183,7 +207,7 @@ impl Gateway {
                 break;
             }
         }
-        if self.stop == Stop::Retired && self.forwarder.pending() == 0 {
+        if self.stop == Stop::Retired && self.forwarder.pending() == 0 && cx.now() >= self.stays_until {
             self.stop = Stop::Notified;
             cx.notify_immediate(Notice::Stopped);
         }
@@ -279,6 +303,7 @@ impl Recover for Gateway {
             forwards: config.forwards,
             clock: None,
             stop: Stop::NotRequested,
+            stays_until: Time::ZERO,
             waits: BTreeMap::new(),
             cursor: SagaId(0),
             porter: Porter::default(),

@@ -32,7 +32,7 @@ pub enum Error {
         reason: crate::raft::Rejection,
     },
     /// [`Limits::requests`](crate::driver::Limits::requests) requests wait for their replies, or too many bytes wait for
-    /// their replication. Try again later.
+    /// their replication, or the leader lacks a definition that this node has. Try again later.
     Busy,
     /// The node has stopped. [`Sagas::join`](super::Sagas::join) returns the reason.
     Stopped,
@@ -84,7 +84,9 @@ impl fmt::Display for Error {
                 "{peer} rejects this replica ({reason:?}): ask another node; a replica needs its first store and \
                  the same nodes as the others, so replace a lost one by a joining node with a new id"
             ),
-            Self::Busy => f.write_str("too many requests are waiting: try again later"),
+            Self::Busy => f.write_str(
+                "too many requests are waiting, or the leader lacks this definition: try again later",
+            ),
             Self::Stopped => f.write_str("the node has stopped"),
             Self::Unknown => f.write_str(
                 "the node stopped, or the leader changed or was silent, before the reply: repeat the request",

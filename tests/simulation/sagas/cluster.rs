@@ -183,6 +183,41 @@ fn a_step_that_outlasts_seven_stops_counts_no_restart() {
 }
 
 #[test]
+fn a_stop_of_all_nodes_records_the_running_step() {
+    scripted(|sim| {
+        let log = Log::default();
+        let saga = slow(sim, &log);
+        let nodes = open_all(&saga, |_, _| {});
+        ok(nodes[0].start(&saga, "a", &3));
+        log.await_lines(1);
+        nodes.iter().rev().for_each(Sagas::shutdown);
+        nodes.into_iter().for_each(stop);
+        let nodes = [0, 1, 2].map(|at| replica(at).with(&saga).open(DIRECTORIES[at]).unwrap());
+        assert_eq!(ok(nodes[0].wait("a")).result::<u32>("a").unwrap(), 1);
+    });
+}
+
+#[test]
+fn a_start_is_busy_until_the_leader_has_its_definition() {
+    scripted(|_| {
+        let [old, new, unknown] =
+            ["old", "new", "unknown"].map(|name| Saga::<()>::new(name).blocking_pivot("a", done));
+        let [leader, second, third] = open_all(&old, |_, _| {});
+        let upgraded = [second, third].map(|node| {
+            let at = usize::try_from(node.health().node.0 - 1).unwrap();
+            stop(node);
+            let node = replica(at).with(&old).with(&new).open(DIRECTORIES[at]).unwrap();
+            eventually(|| node.cluster().health().is_ready().then_some(()));
+            node
+        });
+        assert!(matches!(outcome(upgraded[0].start(&new, "a", &())), Err(Error::Busy)));
+        assert_eq!(refusal(upgraded[0].start(&unknown, "a", &())), Refusal::UnknownPlan);
+        stop(leader);
+        assert_eq!(ok(upgraded[0].run(&new, "a", &())).status(), Status::Completed);
+    });
+}
+
+#[test]
 fn a_forwarded_request_has_the_time_of_the_leader() {
     Simulation::new(0..1).default_limits().run(async |sim| {
         let saga = Saga::new("s").sleep("later", HOUR);

@@ -106,7 +106,7 @@ impl Config {
         value.len()
     }
 
-    pub(super) fn find(&self, name: &str, version: Version) -> Option<usize> {
+    pub(crate) fn find(&self, name: &str, version: Version) -> Option<usize> {
         self.plans.iter().position(|plan| *plan.outline.name == *name && plan.definition.version() == version)
     }
 

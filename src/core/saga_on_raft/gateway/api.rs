@@ -116,6 +116,13 @@ pub enum Message {
         attempt: Attempt,
         saga: SagaCopy,
     },
+    /// Renews the subscription to an awaited saga. The reply has the saga only if the wait is over.
+    Renew {
+        attempt: Attempt,
+        key: Arc<str>,
+    },
+    /// The leader stops, and needs a majority until it has recorded its running steps. Repeated at each tick.
+    Draining,
 }
 
 /// The leader's reply to an attempt.
@@ -135,6 +142,8 @@ pub enum Verdict {
     Busy,
     /// The leadership has ended after the engine's step.
     Interrupted,
+    /// The saga of a [`Message::Renew`] still runs or compensates.
+    Moving(SagaId),
 }
 
 /// A saga in a message.

@@ -19,7 +19,15 @@ const PAGE_SAGAS: usize = 256;
 pub(super) struct Served {
     origin: NodeId,
     attempt: Attempt,
-    awaits: bool,
+    interest: Interest,
+}
+
+/// What an origin wants to learn about a saga.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Interest {
+    State,
+    StateAndEnd,
+    End,
 }
 
 impl Gateway {
@@ -28,7 +36,7 @@ impl Gateway {
         origin: NodeId,
         attempt: Attempt,
         mut command: Command,
-        awaits: bool,
+        interest: Interest,
         cx: &mut impl Context<Self>,
     ) {
         let is_own = origin == self.me();
@@ -46,7 +54,7 @@ impl Gateway {
         if !is_own && let Command::List { limit, .. } = &mut command {
             *limit = PAGE_SAGAS.min(*limit);
         }
-        self.served.insert(self.last_id, Served { origin, attempt, awaits });
+        self.served.insert(self.last_id, Served { origin, attempt, interest });
         let request = workflow::Request { now: reading.after(cx.now().since(at)), command };
         self.step_replica(Input::Request(on_raft::Request::Inner(request)), cx);
     }
@@ -65,7 +73,7 @@ impl Gateway {
     ) -> Option<ReplicaNotice> {
         use workflow::Notice::{Accepted, Conflict, Listed, Refused, Settled};
 
-        let (id, verdict) = match notice {
+        let (id, mut verdict) = match notice {
             Notice::Inner(Accepted { id, saga }) => (id, Verdict::Accepted(self.copy(saga))),
             Notice::Inner(Conflict { id, saga }) => (id, Verdict::Conflict(self.copy(saga))),
             Notice::Inner(Refused { id, reason }) => (id, Verdict::Refused(reason)),
@@ -91,12 +99,15 @@ impl Gateway {
             }
             _ => return Some(notice),
         };
-        let Served { origin, attempt, awaits } = self.served.remove(&id)?;
+        let Served { origin, attempt, interest } = self.served.remove(&id)?;
         if let Verdict::Accepted(copy) | Verdict::Conflict(copy) = &verdict
-            && awaits
+            && interest != Interest::State
             && self.is_moving(&copy.saga)
         {
             self.subscribers.entry(copy.saga.id).or_default().insert(origin, attempt);
+            if interest == Interest::End {
+                verdict = Verdict::Moving(copy.saga.id);
+            }
         }
         self.post(origin, Message::Reply { attempt, verdict }, cx);
         None

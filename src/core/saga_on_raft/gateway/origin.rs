@@ -95,7 +95,7 @@ impl Gateway {
         if let Route::To(target) = self.route() { Some(target) } else { None }
     }
 
-    fn other_leader(&self) -> Option<NodeId> {
+    pub(super) fn other_leader(&self) -> Option<NodeId> {
         self.replica().raft().leader().filter(|leader| *leader != self.me())
     }
 
@@ -115,7 +115,7 @@ impl Gateway {
     fn ask(&mut self, target: Target, cx: &mut impl Context<Self>) -> bool {
         let level = self.replica().level();
         let Some((attempt, errand)) = self.forwarder.next_attempt(target) else { return false };
-        let Errand { request: Job { awaits, .. }, bytes, .. } = *errand;
+        let Errand { request: Job { awaits, purpose, .. }, bytes, .. } = *errand;
         let command = match (&errand.request.fallback, level) {
             (Fallback::Other(command), 0) => Some(Command::clone(command)),
             (Fallback::Missing, 0) => None,
@@ -123,6 +123,9 @@ impl Gateway {
         };
         let fits = target.leader == self.me() || bytes <= self.replica().raft().config().max_command_bytes;
         match command {
+            Some(Command::Get { key, .. }) if matches!(purpose, Purpose::Renewal(_)) => {
+                self.post(target.leader, Message::Renew { attempt, key }, cx);
+            }
             Some(command) if fits => self.post(target.leader, Message::Ask { attempt, command, awaits }, cx),
             // The transport might drop it, and the engine would refuse it.
             Some(_) => {
@@ -144,6 +147,10 @@ impl Gateway {
         let Some(job) = job else { return };
         let reply = match (job.purpose, verdict) {
             (_, Verdict::Busy) => return self.fail(&job, Failure::Busy, cx),
+            // During a deployment, the leader may be the last node that gets a new definition.
+            (_, Verdict::Refused(Refusal::UnknownPlan)) if self.could_start(&job.command) => {
+                return self.fail(&job, Failure::Busy, cx);
+            }
             (Purpose::Caller(id), Verdict::Accepted(copy)) => {
                 workflow::Notice::Accepted { id, saga: copy.into_saga() }
             }
@@ -154,11 +161,16 @@ impl Gateway {
             (Purpose::Caller(id), Verdict::Listed { sagas, is_cut }) => {
                 return self.on_page(id, job, sagas, is_cut, cx);
             }
-            (Purpose::Renewal(id), Verdict::Accepted(copy)) if copy.saga.id == id => {
+            (Purpose::Renewal(id), Verdict::Moving(found)) if found == id => {
                 if let Some(wait) = self.waits.get_mut(&id) {
                     wait.subscribed = Some((attempt.term, cx.now()));
                     wait.is_renewing = false;
                 }
+                return;
+            }
+            (Purpose::Renewal(id), Verdict::Accepted(copy)) if copy.saga.id == id => {
+                // If this news is too old for the latest caller, the wait is renewed again.
+                self.waits.entry(id).and_modify(|wait| wait.is_renewing = false);
                 return self.on_news(attempt, copy.into_saga(), cx);
             }
             // A write was interrupted, or the retention of an awaited saga has passed.
@@ -171,6 +183,15 @@ impl Gateway {
             self.begin_wait(saga, attempt, cx.now());
         }
         cx.notify_immediate(Notice::Reply(reply));
+    }
+
+    /// Whether `command` starts a saga whose plan this follower has.
+    fn could_start(&self, command: &Command) -> bool {
+        let (Command::Start { name, version, .. } | Command::StartWithItems { name, version, .. }) = command
+        else {
+            return false;
+        };
+        !self.is_serving() && self.engine.find(name, *version).is_some()
     }
 
     fn on_page(
