@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate::id::{ClusterId, NodeId, RequestId};
-use quorate::machine::Machine;
+use quorate::machine::{Input, Machine};
 use quorate::on_raft::{self, Member};
 use quorate::raft;
 use quorate::saga::workflow::{self, Command, Plan, PlanStep, Remedy, Returned, Status, WallTime, Work};
@@ -11,7 +11,7 @@ use quorate::saga::{Kind, Version};
 use quorate::saga_on_raft::EngineOnRaft;
 use quorate::testing::{Application, Cluster, Node, Random};
 use quorate_core::internal::gateway::{
-    Config, Failure, Fallback, Gateway, Message, Notice, Request, Submission, Verdict,
+    Config, Failure, Fallback, Gateway, Message, Notice, Request, Submission, Timer, Verdict,
 };
 
 type Group = Cluster<Gateway, Clock>;
@@ -150,6 +150,24 @@ fn the_renewal_of_a_wait_copies_no_saga() {
         _ => None,
     });
     assert!(matches!(verdicts.collect::<Vec<_>>()[..], [Verdict::Moving(_)]));
+}
+
+#[test]
+fn a_write_that_leaves_late_has_time_for_its_reply() {
+    const WINDOW: usize = 256;
+    let mut group = waiting_group();
+    let tick_after = |group: &mut Group, time| {
+        group.now = group.now.after(time);
+        group.step(FOLLOWER, Input::Timer(Timer::Tick));
+    };
+    // These reads fill the window until they expire.
+    (0..WINDOW).for_each(|_| submit(&mut group, Command::Get { id: ID, key: "a".into() }));
+    tick_after(&mut group, TIMEOUT / 4);
+    retry(&mut group);
+    tick_after(&mut group, 3 * TIMEOUT / 4);
+    tick_after(&mut group, TIMEOUT / 2);
+    group.deliver_all();
+    group.expect_notice(FOLLOWER, |notice| matches!(notice, Notice::Reply(workflow::Notice::Refused { .. })));
 }
 
 #[test]

@@ -85,7 +85,7 @@ struct Flight<R> {
     /// Its key in the queue.
     place: u64,
     target: Target,
-    /// That of the request, or an earlier one for this attempt.
+    /// At first that of the request.
     deadline: Time,
 }
 
@@ -127,6 +127,11 @@ impl<R> Forwarder<R> {
             target,
         });
         Some((attempt, &flight.errand))
+    }
+
+    /// Gives an attempt a deadline of its own. Otherwise one that has waited long in the queue has no time for its reply.
+    pub fn set_deadline(&mut self, attempt: Attempt, deadline: Time) {
+        self.flights.entry(attempt.number).and_modify(|flight| flight.deadline = deadline);
     }
 
     /// The leader has replied. Returns the request, unless the attempt is outdated.

@@ -48,7 +48,7 @@ const STAY: Duration = Duration::from_millis(500);
 type Replica = Managed<EngineOnRaft>;
 type ReplicaNotice = on_raft::Notice<workflow::Request, workflow::Notice>;
 
-/// See [the module](self).
+/// A replica of an engine, with the tables of an origin and of a leader.
 #[derive(Clone, Debug)]
 pub struct Gateway {
     replica: Replica,

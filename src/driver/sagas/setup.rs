@@ -54,7 +54,7 @@ pub struct Setup {
     /// The timeouts and limits of Raft, once the setup is [replicated](Self::replicated).
     #[cfg(feature = "raft")]
     pub raft: Option<crate::raft::Config>,
-    /// How long a request to a replicated store waits for a leader, and for the reply of another node. The default is 5 s. It does not
+    /// How long a request to a replicated store waits for a leader, and then again for the reply of another node. The default is 5 s. It does not
     /// limit the wait for the end of a saga.
     #[cfg(feature = "raft")]
     pub request_timeout: core::time::Duration,

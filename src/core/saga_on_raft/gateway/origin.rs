@@ -121,6 +121,7 @@ impl Gateway {
             (Fallback::Missing, 0) => None,
             _ => Some(errand.request.command.clone()),
         };
+        self.forwarder.set_deadline(attempt, cx.now().after(self.request_timeout));
         let fits = target.leader == self.me() || bytes <= self.replica().raft().config().max_command_bytes;
         match command {
             Some(Command::Get { key, .. }) if matches!(purpose, Purpose::Renewal(_)) => {
