@@ -36,7 +36,7 @@ use core::time::Duration;
 
 use crate::commit::hosted::{self, Stored, Work};
 use crate::durable::{DurableState, Recover, RecoverError};
-use crate::id::NodeId;
+use crate::id::{LogId, NodeId};
 use crate::machine::{
     Capabilities, Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine, Origin,
 };
@@ -126,6 +126,9 @@ impl<W: Work> Replica<W> {
             Request::LimitPrepared { resource, limit } => self.limit_prepared(resource, limit),
             Request::ChangeMembers { id, changes } => {
                 self.step_group(Input::Request(on_raft::Request::ChangeMembers { id, changes }), cx);
+            }
+            Request::Damaged { log, index } => {
+                self.step_group(Input::Request(on_raft::Request::Damaged { log, index }), cx);
             }
             Request::Drain if self.stop == Stop::NotRequested => {
                 self.stop = Stop::Draining(cx.now().after(self.charter.drain_timeout));
@@ -228,6 +231,10 @@ impl<W: Work> Machine for Replica<W> {
             }
             Stored::Adapter(_) => Some(message),
         }
+    }
+
+    fn damage_request(log: LogId, index: u64) -> Option<Request> {
+        Some(Request::Damaged { log, index })
     }
 
     fn origin(&self) -> Option<Origin> {

@@ -22,7 +22,7 @@ const TRANSFER: [(&str, i64); 2] = [("a", -5), ("b", 5)];
 
 type Node = SimNode<Transactions<i64>>;
 
-/// Three replicas with all defaults, which share two accounts.
+/// Three replicas that share two accounts.
 struct Fixture {
     sim: Sim,
     nodes: SimNodes<Transactions<i64>>,
@@ -31,12 +31,18 @@ struct Fixture {
 }
 
 fn on_three_nodes(test: impl AsyncFn(Fixture) + Send + Sync + 'static) {
-    Simulation::new(0..1).default_limits().run(async move |sim| {
+    simulate_three_nodes(Simulation::new(0..1).default_limits(), test);
+}
+
+fn simulate_three_nodes(simulation: Simulation, test: impl AsyncFn(Fixture) + Send + Sync + 'static) {
+    simulation.run(async move |sim| {
         let accounts = [Account::default(), Account::default()];
         let [a, b] = accounts.clone();
         let nodes = sim.nodes(3, move |boot| {
             let [a, b] = accounts.clone();
             let mut setup = Setup::replicated(boot.cluster(), COORDINATOR, boot.me(), boot.members());
+            // A new replica needs a snapshot as soon as there is one.
+            setup.raft.as_mut().unwrap().trailing_entries = 0;
             if boot.is_joining() {
                 setup = setup.joining();
             }
@@ -60,6 +66,29 @@ impl Fixture {
         let mut all = self.nodes.all();
         all.sort_by_key(|node| node.id() != leader);
         [0, 1, 2].map(|at| all[at].clone())
+    }
+
+    /// Gives the vote of `lost` to a new node.
+    async fn replace(&self, lost: &Node) -> Node {
+        let joiner = self.nodes.add();
+        let node = joiner.id();
+        let store =
+            self.nodes.retry(async |it| it.cluster().unwrap().joining_store().ok_or("a member")).await;
+        let address = Location::try_from(joiner.address()).unwrap().to_bytes();
+        let changes = [
+            MemberChange::Add { node, store, address },
+            MemberChange::Promote { node, replaces: Some(lost.id()) },
+        ];
+        self.nodes.retry(async |it| it.cluster().unwrap().change_members(changes.clone()).await).await;
+        let has_vote = async |it: &Transactions<i64>| {
+            let members = it.cluster().unwrap().members();
+            members
+                .into_iter()
+                .find(|it| it.node == node && it.status == raft::Status::Voter)
+                .ok_or("a learner")
+        };
+        self.nodes.retry(has_vote).await;
+        joiner
     }
 
     fn balances(&self) -> [i64; 2] {
@@ -87,28 +116,35 @@ fn a_lost_leader_blocks_nothing_and_is_replaced() {
         assert_eq!(fixture.balances(), [-5, 5]);
         assert!(matches!(undecided.await, Err(Error::Unknown { .. })));
 
-        let joiner = fixture.nodes.add();
-        let node = joiner.id();
-        let store =
-            fixture.nodes.retry(async |it| it.cluster().unwrap().joining_store().ok_or("a member")).await;
-        let address = Location::try_from(joiner.address()).unwrap().to_bytes();
-        let changes = [
-            MemberChange::Add { node, store, address },
-            MemberChange::Promote { node, replaces: Some(leader.id()) },
-        ];
-        fixture.nodes.retry(async |it| it.cluster().unwrap().change_members(changes.clone()).await).await;
-        let has_vote = async |it: &Transactions<i64>| {
-            let members = it.cluster().unwrap().members();
-            members
-                .into_iter()
-                .find(|it| it.node == node && it.status == raft::Status::Voter)
-                .ok_or("a learner")
-        };
-        fixture.nodes.retry(has_vote).await;
+        let joiner = fixture.replace(&leader).await;
         third.destroy();
         fixture.sim.sleep(Duration::from_secs(5)).await;
         transfer(&joiner).await.unwrap();
         assert_eq!(fixture.balances(), [-10, 10]);
+    });
+}
+
+#[test]
+fn a_leader_replaces_its_rotten_snapshot() {
+    const ROTTEN: &str = "a snapshot is rotten";
+
+    simulate_three_nodes(Simulation::new(0..8).must_reach([ROTTEN]), async |fixture| {
+        let [leader, lost, _] = fixture.roles().await;
+        for _ in 0..10 {
+            transfer(&leader).await.unwrap();
+        }
+        // The seed draws the limit that decides whether there is a snapshot. Its catalog has the names of the resources.
+        let names = b"\x02\x01a\x01b";
+        for path in leader.files(DIRECTORY).unwrap() {
+            let offset = leader.read_file(&path).unwrap().windows(names.len()).position(|it| it == names);
+            if let Some(offset) = offset.filter(|_| path.extension().is_some_and(|it| it == "snap")) {
+                leader.flip_bit(path, offset).unwrap();
+                fixture.sim.count(ROTTEN);
+            }
+        }
+        lost.destroy();
+        transfer(&fixture.replace(&lost).await).await.unwrap();
+        assert_eq!((leader.starts(), leader.last_error()), (1, None));
     });
 }
 
@@ -185,6 +221,7 @@ fn a_leader_runs_no_transaction_of_a_twin_cluster() {
             // Both clusters have the same leader in the same term, and retain it.
             let raft = setup.raft.as_mut().unwrap();
             raft.check_quorum = false;
+            raft.disk_timeout = Duration::from_secs(20);
             raft.election_timeout =
                 Delay::exactly(Duration::from_secs(if boot.me() == LEADER { 1 } else { 20 }));
             setup.create(boot.directory())?;

@@ -11,7 +11,7 @@ use crate::commit::hosted::{
     self, AfterReport, Answer, Call, CallFailure, CallLimits, Error, Event, Owner, Roster, Slot, Stored,
 };
 use crate::commit::{self, TxId, Vote, coordinator};
-use crate::id::{NodeId, RequestId};
+use crate::id::{LogId, NodeId, RequestId};
 use crate::on_raft::{self, forwarding::Attempt};
 use crate::raft::MemberChange;
 
@@ -65,6 +65,11 @@ pub enum Request {
     ChangeMembers {
         id: RequestId,
         changes: Vec<MemberChange>,
+    },
+    /// As [`on_raft::Request::Damaged`].
+    Damaged {
+        log: LogId,
+        index: u64,
     },
     /// A clean stop has begun. Answered by [`on_raft::Notice::Retired`].
     Drain,
