@@ -265,8 +265,12 @@ impl<W: Work, M: Role<W>> Node<W, M> {
             Ok(branches) => branches,
             Err(error) => return Reply::failed(error),
         };
+        let now = self.handle.runtime().now();
+        if let Err(error) = super::lock(&self.waiters.state).dispatcher.check_queue(&branches, now) {
+            return Reply::failed(error);
+        }
         let begin = |dispatcher: &mut Dispatcher<W>, id| {
-            let request = dispatcher.begin(id, branches, self.handle.runtime().now());
+            let request = dispatcher.begin(id, branches, now);
             request.is_none_or(|request| self.handle.request(request).is_ok())
         };
         accept(self.handle.drain(), |waiter| self.waiters.submit(waiter, begin))

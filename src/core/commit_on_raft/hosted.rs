@@ -19,6 +19,7 @@
 //! | `api.rs` | configuration, requests, notices and messages |
 //! | `shared.rs` | the host as a machine on Raft |
 //! | `leading.rs` | the dispatcher of one leadership |
+//! | `yielding.rs` | a leader that cannot reach a resource |
 //! | `asking.rs`, `verdict.rs` | requests on their way to the leader, and their answers |
 
 mod api;
@@ -26,6 +27,7 @@ mod asking;
 mod leading;
 mod shared;
 mod verdict;
+mod yielding;
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
@@ -73,6 +75,8 @@ pub struct Replica<W> {
     asking: Asking,
     porter: Porter,
     stop: Stop,
+    /// The earliest time at which this replica gives up another leadership because of a resource.
+    next_yield: Time,
     is_ticking: bool,
     work: PhantomData<fn() -> W>,
 }
@@ -102,6 +106,7 @@ impl<W: Work> Replica<W> {
             max_prepared: BTreeMap::new(),
             porter: Porter::default(),
             stop: Stop::NotRequested,
+            next_yield: Time::ZERO,
             is_ticking: false,
             work: PhantomData,
         })
@@ -159,7 +164,7 @@ impl<W: Work> Replica<W> {
         }
     }
 
-    /// Steps Raft and the host. Their notices are committed, so the dispatcher may take them at once. Its actions still wait for
+    /// Steps Raft and the host. Their notices are committed, so the dispatcher may take them at once. Its calls still wait for
     /// this node's disk, as the notices would.
     fn step_group<C: Context<Self>>(&mut self, input: InputOf<Group>, cx: &mut C) {
         let notices = &mut self.notices;
@@ -205,6 +210,9 @@ impl<W: Work> Replica<W> {
             } else if matches!(self.stop, Stop::Draining(end) if self.leading.is_none() || end <= cx.now()) {
                 self.stop = Stop::Retiring;
                 self.step_group(Input::Request(on_raft::Request::Retire), cx);
+            } else if let Some(to) = self.take_due_transfer(cx.now()) {
+                let transfer = on_raft::Request::TransferLeadership { id: yielding::YIELD, to };
+                self.step_group(Input::Request(transfer), cx);
             } else {
                 return;
             }

@@ -66,3 +66,25 @@ fn the_branches_of_an_earlier_start_take_places() {
         assert_eq!(alice.settled(), 9);
     });
 }
+
+#[test]
+fn a_long_and_old_queue_takes_no_more_requests() {
+    const BURST: usize = 1100;
+
+    scripted(|sim| {
+        let slow = limited(1);
+        slow.state().hanging.insert("prepare");
+        let mut setup = Setup::new().resource("bob", Account::default()).resource("slow", slow.clone());
+        setup.config.max_transactions = BURST + 1;
+        let transactions = setup.open(DIRECTORY).unwrap();
+        let mut burst = Vec::from_iter((0..BURST).map(|_| transactions.run([("slow", 1)])));
+        sim.block_on(sim.sleep(Duration::from_millis(1100)));
+        let refused = transactions.run([("slow", 1)]);
+        answer(transactions.run([("bob", 1)])).unwrap();
+        assert!(matches!(answer(refused), Err(Error::Busy)));
+
+        slow.state().hanging.clear();
+        stop!(transactions);
+        assert!(matches!(answer(burst.pop().unwrap()), Err(Error::Stopped)), "the burst was refused");
+    });
+}

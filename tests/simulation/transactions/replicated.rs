@@ -198,6 +198,35 @@ fn a_clean_stop_of_the_leader_fails_no_transaction() {
 }
 
 #[test]
+fn a_hung_disk_withholds_no_answer() {
+    for hung in 0..2 {
+        on_three_nodes(async move |fixture| {
+            let node = &fixture.roles().await[hung];
+            fixture.sim.inject(Fault::HungDisk(node.host()));
+            let result = fixture.sim.timeout(Duration::from_secs(30), transfer(node)).await;
+            assert!(matches!(result, Some(Ok(_) | Err(Error::Unknown { .. }))), "{result:?}");
+            fixture.sim.heal_all();
+        });
+    }
+}
+
+#[test]
+fn a_leader_yields_once_if_its_scans_fail() {
+    on_three_nodes(async |fixture| {
+        let [first, follower, _] = fixture.roles().await;
+        fixture.b.state().failing.insert("prepared");
+        let mut leaders = vec![first.id()];
+        while fixture.sim.now() < Duration::from_secs(60) {
+            follower.call(async |transactions| transactions.run([("a", 1)]).await).await.unwrap().unwrap();
+            leaders.push(fixture.roles().await[0].id());
+            fixture.sim.sleep(Duration::from_secs(1)).await;
+        }
+        leaders.dedup();
+        assert!((3..=4).contains(&leaders.len()), "each replica yields once: {leaders:?}");
+    });
+}
+
+#[test]
 fn a_node_without_a_majority_begins_nothing() {
     on_three_nodes(async |fixture| {
         let [leader, ..] = fixture.roles().await;

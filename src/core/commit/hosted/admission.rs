@@ -15,6 +15,9 @@ use crate::commit::TxId;
 use crate::id::{NodeId, RequestId};
 use crate::time::Time;
 
+/// A queue of this length is long: a quarter of the default `max_transactions`.
+const LONG_QUEUE: usize = 1024;
+
 /// The participants of a transaction, in the order of their names.
 type Class = Vec<NodeId>;
 
@@ -94,6 +97,13 @@ impl<W> Admission<W> {
         }
         self.take_places(applicant.id, class);
         Some(applicant)
+    }
+
+    /// The deadline of the oldest applicant with these resources, if their queue is long.
+    pub(super) fn head_of_long_queue(&self, branches: &[(NodeId, W)]) -> Option<Time> {
+        let mut long = self.queues.iter().filter(|(_, queue)| queue.len() >= LONG_QUEUE);
+        let (_, queue) = long.find(|(class, _)| class.iter().eq(branches.iter().map(|(node, _)| node)))?;
+        queue.front().map(|first| first.deadline)
     }
 
     /// The oldest applicant that may begin now.

@@ -130,10 +130,26 @@ impl<W: Work> Dispatcher<W> {
     /// The request for a transaction of [ordered](Roster::order) branches. `None` if it must wait for a place: an [`Action::Request`]
     /// or its answer then follows.
     pub fn begin(&mut self, id: RequestId, branches: Vec<(NodeId, W)>, now: Time) -> Option<Request<W>> {
-        // It waits for a place as long as it would wait for its first vote.
-        let deadline = now.after(self.limits.vote_timeout.saturating_mul(2));
+        let deadline = now.after(self.place_timeout());
         let admitted = self.admission.apply(Applicant { id, branches, deadline })?;
         Some(Request::Coordinator(self.waiters.begin(id, admitted.branches)))
+    }
+
+    /// Refuses a transaction whose queue for places is long and old. That queue would take all requests of the node, also those of
+    /// other resources. A burst passes, because its queue is young.
+    pub fn check_queue(&self, branches: &[(NodeId, W)], now: Time) -> Result<(), Error> {
+        let timeout = self.place_timeout();
+        let is_old = |deadline: Time| timeout.saturating_sub(deadline.since(now)) >= timeout / 10;
+        if self.admission.head_of_long_queue(branches).is_some_and(is_old) {
+            Err(Error::Busy)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// A transaction waits for a place as long as it would wait for its first vote.
+    const fn place_timeout(&self) -> Duration {
+        self.limits.vote_timeout.saturating_mul(2)
     }
 
     /// Bounds the prepared branches of a local resource. Call it before the first transaction, and after each change.

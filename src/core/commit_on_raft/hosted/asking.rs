@@ -2,6 +2,9 @@
 //!
 //! A transaction may wait long for a resource. So the leader confirms a request before it answers. The request then leaves the window of
 //! the [`Forwarder`], and transactions with a slow resource do not hold up the others.
+//!
+//! **All answers are immediate**, so a hung disk delays none. An outcome rests on committed entries, which a majority has stored. Any
+//! other answer states that nothing has changed, or that nothing is known.
 
 use alloc::collections::BTreeMap;
 use core::time::Duration;
@@ -69,7 +72,7 @@ impl<W: Work> Replica<W> {
         let limit = self.charter.max_question_bytes;
         // Also at the leader, so that a result does not depend on the node.
         if bytes > limit {
-            return cx.notify(Notice::Answer(id, Err(Error::Refused(Refusal::TooLarge { limit }))));
+            return cx.notify_immediate(Notice::Answer(id, Err(Error::Refused(Refusal::TooLarge { limit }))));
         }
         let is_write = !matches!(question, Question::Status(_));
         let deadline = cx.now().after(self.charter.leader_timeout);
@@ -114,7 +117,7 @@ impl<W: Work> Replica<W> {
         // The confirmation may be lost.
         self.on_accepted(attempt, cx.now());
         if let Some((id, _)) = self.asking.accepted.remove(&attempt) {
-            cx.notify(Notice::Answer(id, result));
+            cx.notify_immediate(Notice::Answer(id, result));
         }
     }
 
@@ -126,14 +129,14 @@ impl<W: Work> Replica<W> {
                 Expiry::Unsent => Error::NoLeader,
                 Expiry::Unanswered => Error::Unknown { tx: None },
             };
-            cx.notify(Notice::Answer(id, Err(error)));
+            cx.notify_immediate(Notice::Answer(id, Err(error)));
         }
         self.asking.accepted.retain(|attempt, (id, deadline)| {
             if target.is_none_or(|target| target.term != attempt.term) {
                 *deadline = now.after(GRACE).min(*deadline);
             }
             if *deadline <= now {
-                cx.notify(Notice::Answer(*id, Err(Error::Unknown { tx: None })));
+                cx.notify_immediate(Notice::Answer(*id, Err(Error::Unknown { tx: None })));
             }
             now < *deadline
         });
@@ -168,7 +171,9 @@ impl<W: Work> Replica<W> {
     }
 
     fn is_accepting(&self) -> bool {
-        self.leading.is_some() && self.stop == Stop::NotRequested
+        self.leading.as_ref().is_some_and(|leading| leading.yields_at.is_none())
+            && self.on_raft().raft().transfer_target().is_none()
+            && self.stop == Stop::NotRequested
     }
 
     fn accept(&mut self, caller: Caller, question: Question, cx: &mut impl Context<Self>) {
@@ -181,9 +186,12 @@ impl<W: Work> Replica<W> {
 
     pub(super) fn answer(caller: Caller, result: Result<Answer, Error>, cx: &mut impl Context<Self>) {
         match caller {
-            Caller::Own(id) => cx.notify(Notice::Answer(id, result)),
+            Caller::Own(id) => cx.notify_immediate(Notice::Answer(id, result)),
             Caller::Other(node, attempt) => {
-                cx.send(node, Stored::Adapter(PeerMessage::Answered(attempt, Verdict::new(result))));
+                cx.send_immediate(
+                    node,
+                    Stored::Adapter(PeerMessage::Answered(attempt, Verdict::new(result))),
+                );
             }
         }
     }

@@ -21,8 +21,12 @@ pub(super) struct Leading {
     /// The requests for the host, in order. They remain here while the log has no room. Each belongs to a caller or a branch.
     pub(super) backlog: VecDeque<Request<Packed>>,
     /// Each replica bounds the number of its own.
-    callers: BTreeMap<RequestId, Caller>,
+    pub(super) callers: BTreeMap<RequestId, Caller>,
     last_id: RequestId,
+    /// The resources whose last scan has failed, and the time of the first such scan in a row.
+    pub(super) failing_since: BTreeMap<Slot, Time>,
+    /// The leader accepts no request, and transfers its leadership at this time at the latest.
+    pub(super) yields_at: Option<Time>,
 }
 
 impl Leading {
@@ -46,6 +50,7 @@ impl Leading {
                 if !branches.iter().all(|(node, work)| is_deliverable::<W>(*node, work)) {
                     return Err(Error::Refused(Refusal::Unreadable));
                 }
+                self.dispatcher.check_queue(&branches, now)?;
                 self.dispatcher.begin(id, branches, now)
             }
             Question::Status(tx) => Some(Request::Coordinator(coordinator::Request::Query { id, tx })),
@@ -84,6 +89,8 @@ impl<W: Work> Replica<W> {
             backlog: VecDeque::new(),
             callers: BTreeMap::new(),
             last_id: RequestId(0),
+            failing_since: BTreeMap::new(),
+            yields_at: None,
         };
         for (resource, limit) in &self.max_prepared {
             leading.limit_prepared(resource, *limit);
@@ -127,6 +134,9 @@ impl<W: Work> Replica<W> {
             return;
         }
         let now = cx.now();
+        if let Progress::Listed(slot, ids) = &progress {
+            self.note_scan(*slot, ids.is_err(), now);
+        }
         let step = |dispatcher: &mut Dispatcher<Packed>, out: &mut _| match progress {
             Progress::Returned { slot, tx, call, result } => dispatcher.returned(slot, tx, call, result, out),
             Progress::Listed(slot, ids) => dispatcher.listed(slot, ids, now, out),
