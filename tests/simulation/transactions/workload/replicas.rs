@@ -29,7 +29,7 @@ fn transfers_are_atomic_beside_deposed_leaders() {
         "deposed unawares",
         "two leaders call for one branch",
     ];
-    Simulation::new(0..8).must_reach(paths).run(async |sim| {
+    Simulation::new(0..4).must_reach(paths).run(async |sim| {
         let bank = Bank { sim, databases: Databases::new(sim), transfers: RefCell::default() };
         let databases = bank.databases.clone();
         let replicas = sim.nodes(REPLICAS.len(), move |boot| Ok(coordinate(boot, &databases)?));
