@@ -24,6 +24,7 @@
 //! | `subscription.rs` | a sequence of results, for threads and for tasks |
 //! | `aggregate.rs`, `projection.rs`, `outbox.rs` | the repository, the runner of a view, the relay |
 //! | `wakeups.rs`, `batcher.rs` | the waits of subscribers; the task that sends messages or verdicts |
+//! | `version.rs` | the form of an append during a rolling upgrade |
 //! | `deferred.rs`, `background.rs` | work that runs while its caller waits, and work that has no caller |
 
 mod aggregate;
@@ -37,6 +38,7 @@ mod queues;
 mod store;
 mod subscription;
 mod topics;
+mod version;
 mod wakeups;
 
 pub use aggregate::Repository;

@@ -16,6 +16,7 @@ struct Archived {
     log: EventLog,
     pages: Vec<Vec<u8>>,
     index: u64,
+    is_paged: bool,
 }
 
 impl Archived {
@@ -34,11 +35,8 @@ impl Archived {
 
     fn append(&mut self, stream: &str, count: u128, bytes: usize) -> Result<EventPosition, EventError> {
         let event = |n| NewEvent::with_id(EventId(u128::from(self.index) << 16 | n), "k", vec![7; bytes]);
-        match self.apply(EventCommand::Append(Append::new(
-            stream,
-            ExpectedVersion::Any,
-            (0..count).map(event),
-        ))) {
+        let command = if self.is_paged { EventCommand::AppendPaged } else { EventCommand::Append };
+        match self.apply(command(Append::new(stream, ExpectedVersion::Any, (0..count).map(event)))) {
             EventResponse::Appended(appended) => Ok(appended.position),
             EventResponse::Refused(error) => Err(error),
             other => panic!("{other:?}"),
@@ -108,8 +106,9 @@ fn a_read_of_a_stream_loads_only_its_own_pages() {
 
 /// Ten small events of the stream `rare`. After each, another stream appends 64 KB in events of `other_bytes`.
 fn sparse_stream(version: u32, other_bytes: usize) -> Archived {
-    let mut store = Archived::default();
-    store.log.set_version(version);
+    let mut store = Archived { is_paged: version >= 1, ..Archived::default() };
+    // Only the version of the command counts, and not one that a wrapper passes on.
+    store.log.set_version(1);
     for _ in 0..10 {
         store.append("rare", 1, 100).unwrap();
         (0..64_000 / other_bytes).for_each(|_| _ = store.append("busy", 1, other_bytes).unwrap());
@@ -236,6 +235,7 @@ fn commands_responses_pages_and_snapshots_are_pinned() {
     let responses: Vec<_> = commands.iter().map(|command| store.apply(command.clone())).collect();
     store.jump(50);
     pinned("store-commands", &commands);
+    pinned("append-paged", &EventCommand::AppendPaged(Append::new("a", StreamVersion(0), [event(1)])));
     pinned("store-responses", &responses);
     golden("store-page", &store.pages[0]);
     assert_eq!(store.scan(stream("a", 0)).unwrap().0[1].metadata, b"by Ada");

@@ -10,7 +10,7 @@ use super::broker::{
     Broker, BrokerAnswer, BrokerCommand, BrokerPart, BrokerQuery, BrokerResponse, MessageId,
 };
 use super::client::{Changes, ChangesQuery};
-use super::store::{Store, StorePart};
+use super::store::{Paging, Store, StorePart};
 use super::{Append, Appended, EventError, EventLimits, EventPosition, Scan, StreamVersion};
 use crate::raft::Index;
 use crate::replicated::{ActiveLevel, StateMachine};
@@ -33,6 +33,9 @@ pub enum EventCommand {
     SetLimits(EventLimits),
     /// A command for topics or queues.
     Broker(BrokerCommand),
+    /// As [`Append`](Self::Append), but it begins a new page rather than share a [large one](EventLimits::page_bytes) with other
+    /// streams. It needs version 1. The driver sends it once that version is active.
+    AppendPaged(Append),
 }
 
 /// The result of an [`EventCommand`].
@@ -113,6 +116,10 @@ enum Part {
 }
 
 impl EventLog {
+    fn append(&mut self, index: Index, append: &Append, paging: Paging) -> EventResponse {
+        self.store.append(index, append, paging).map_or_else(EventResponse::Refused, EventResponse::Appended)
+    }
+
     fn query_broker(&self, query: BrokerQuery) -> BrokerAnswer {
         let BrokerQuery::Topics { after, .. } = query else { return self.broker.query(query) };
         let mut answer = self.broker.query(query);
@@ -147,16 +154,15 @@ impl StateMachine for EventLog {
     type Snapshot = Vec<EventLogPart>;
 
     const APPLICATION: &'static str = "quorate-events";
-    /// Version 1 has strict groups, and keeps the pages small that several streams share. A state machine that contains
-    /// this one must pass on version 1 only from a new version of its own, or its replicas would seal different pages.
+    /// Version 1 adds [`EventCommand::AppendPaged`] and [`BrokerCommand::DeclareStrict`]. It changes no older command, so a state
+    /// machine that contains this one replays its log unchanged, whatever version it passes on.
     const VERSION: u32 = 1;
 
     fn apply(&mut self, index: Index, command: EventCommand) -> EventResponse {
         self.broker.begin_entry(index);
         match command {
-            EventCommand::Append(append) => {
-                self.store.append(index, &append).map_or_else(EventResponse::Refused, EventResponse::Appended)
-            }
+            EventCommand::Append(append) => self.append(index, &append, Paging::BySize),
+            EventCommand::AppendPaged(append) => self.append(index, &append, Paging::ByStream),
             EventCommand::SetLimits(limits) => self
                 .store
                 .set_limits(limits)
@@ -205,12 +211,12 @@ impl StateMachine for EventLog {
         self.store.take_page()
     }
 
-    fn set_version(&mut self, version: u32) {
-        self.store.bounds_shared_pages = version >= 1;
-    }
-
     fn version_of(command: &EventCommand) -> u32 {
-        matches!(command, EventCommand::Broker(BrokerCommand::DeclareStrict { .. })).into()
+        matches!(
+            command,
+            EventCommand::AppendPaged(_) | EventCommand::Broker(BrokerCommand::DeclareStrict { .. })
+        )
+        .into()
     }
 
     fn set_level(&mut self, active: ActiveLevel) {
@@ -219,7 +225,7 @@ impl StateMachine for EventLog {
 
     fn may_grow(command: &EventCommand) -> bool {
         match command {
-            EventCommand::Append(_) => true,
+            EventCommand::Append(_) | EventCommand::AppendPaged(_) => true,
             EventCommand::SetLimits(_) => false,
             EventCommand::Broker(command) => command.may_grow(),
         }

@@ -53,8 +53,6 @@ pub(super) struct Store {
     page_ends: Vec<EventPosition>,
     /// The last sealed pages, until the archive takes them.
     sealed: VecDeque<ByteBuf>,
-    /// Set by the version of the log, since all replicas must seal the same pages.
-    pub(super) bounds_shared_pages: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -93,9 +91,23 @@ pub(super) enum StorePart {
     Sealed(ByteBuf),
 }
 
+/// Where an append may end a page. Its command states that, since all replicas must seal the same pages.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Paging {
+    /// After itself, if the page is full.
+    BySize,
+    /// Also before itself, to keep a page of several streams small.
+    ByStream,
+}
+
 /// Changes.
 impl Store {
-    pub(super) fn append(&mut self, index: Index, append: &Append) -> Result<Appended, EventError> {
+    pub(super) fn append(
+        &mut self,
+        index: Index,
+        append: &Append,
+        paging: Paging,
+    ) -> Result<Appended, EventError> {
         append.validate()?;
         // A retry finds the stream at a later version, so the ids come first.
         if let Some(first) = self.ids.recognise(append)? {
@@ -110,7 +122,7 @@ impl Store {
         let name = known.map_or_else(|| append.stream.as_str().into(), |(name, _)| Arc::clone(name));
 
         let events = page::encode_events(&append.events);
-        if self.bounds_shared_pages && !self.fits_tail(&name, events.len()) {
+        if paging == Paging::ByStream && !self.fits_tail(&name, events.len()) {
             self.seal();
         }
         let (events, previous_page) = (Bytes::new(&events), before.page);

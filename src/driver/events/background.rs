@@ -9,6 +9,7 @@ use std::io;
 use std::sync::{Arc, Mutex};
 
 use super::queues::Lobbies;
+use super::version::KnownVersion;
 use super::wakeups::Subscribers;
 use super::{EventNode, EventReply};
 use crate::driver::drain::Ticket;
@@ -26,6 +27,7 @@ pub(super) struct Background {
     pub(super) is_stopping: Arc<Monitor<bool>>,
     pub(super) subscribers: Monitor<Subscribers>,
     pub(super) lobbies: Mutex<Lobbies>,
+    pub(super) version: KnownVersion,
     dropped_writes: Mutex<Budget>,
 }
 
@@ -59,6 +61,7 @@ impl Background {
             is_stopping,
             subscribers: Monitor::default(),
             lobbies: Mutex::default(),
+            version: KnownVersion::default(),
             dropped_writes: Mutex::default(),
         })
     }

@@ -210,7 +210,7 @@ impl EventNode {
         let attempt = || {
             let has_ticket = self.is_for_accepted.load(Ordering::Relaxed);
             let write = if has_ticket { Service::write_accepted } else { Service::write };
-            write(&self.service, command.clone())
+            write(&self.service, self.upgraded(command.clone()))
         };
         let response = retry(&self.background.executor, RETRY_TIMING, &mut attempts, attempt).await?;
         Ok(Outcome::Written { command, response, is_in_doubt: attempts.is_in_doubt() })

@@ -274,3 +274,23 @@ fn an_append_that_times_out_is_repeated_and_stored_once() {
         assert_eq!(nodes.retry(async |node| node.stream_version("once").await).await, StreamVersion(1));
     });
 }
+
+#[test]
+fn shared_pages_are_small_unless_the_upgrade_is_postponed() {
+    for max_version in [0, 1] {
+        scripted().run(async move |sim| {
+            let script = async |node: &EventNode| {
+                sim.sleep(3 * SECOND).await;
+                for (stream, bytes) in [("rare", 100), ("busy", 64_000)] {
+                    let events = [NewEvent::new("Added", vec![0; bytes])];
+                    node.append(stream, StreamVersion::EMPTY, events).await.unwrap();
+                    sim.sleep(SECOND).await;
+                }
+                node.service().read_page(0).await.unwrap().len()
+            };
+            let nodes = cluster_with(sim, 1, move |setup| setup.config.max_version = max_version);
+            let bytes = nodes.any().call(script).await.unwrap();
+            assert_eq!(bytes < 200, max_version == 1, "the first page has {bytes} bytes");
+        });
+    }
+}
