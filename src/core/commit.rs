@@ -2,28 +2,7 @@
 //!
 //! Implements presumed abort and presumed commit, after *Transaction Management in the R\* Distributed Database
 //! Management System* (Mohan, Lindsay and Obermarck 1986; "R\*") and *Transaction Processing: Concepts and
-//! Techniques* (Gray and Reuter 1992, chapters 10 to 12). What each file holds:
-//!
-//! | file | concern | source |
-//! |---|---|---|
-//! | `ids.rs` | transaction ids; outcomes, votes, modes | R\*, 3 and 4 |
-//! | `message.rs` | messages between nodes | |
-//! | `config.rs` | members, timeouts, and all limits | |
-//! | `rejection.rs` | why a message is rejected | |
-//! | `coordinator.rs` | the state machine that decides | |
-//! | `coordinator/begin.rs` | beginning, prepares, resends, timeouts | |
-//! | `coordinator/turns.rs` | prepares in a fixed order, against deadlocks | |
-//! | `coordinator/decide.rs` | votes, decisions, acknowledgements, inquiries, forgetting | R\*, 2 to 4 |
-//! | `coordinator/write_off.rs` | participants that are lost for good | |
-//! | `participant.rs` | the state machine that votes | |
-//! | `participant/table.rs` | the state of each transaction; tombstones and low watermarks | |
-//! | `participant/vote.rs` | the first phase | R\*, 2 |
-//! | `participant/doubt.rs` | inquiries, and cooperative termination | R\*, 2 |
-//! | `participant/outcome.rs` | the second phase; heuristic decisions of operators and their damage | |
-//! | `tcc.rs` | try-confirm/cancel (TCC): a layer on both, for businesses that reserve | |
-//! | `*/api.rs` | requests, notices and timers | |
-//! | `*/recovery.rs` | durable records, and crash recovery from them | |
-//! | `*/invariants.rs`, `*/permute.rs` | invariants of one node, which deserialization checks, and renaming | |
+//! Techniques* (Gray and Reuter 1992, chapters 10 to 12).
 //!
 //! Two-phase commit blocks: participants in doubt wait while their coordinator is down. [`paxos`] is the form of
 //! atomic commit that blocks only if a majority is lost.
@@ -122,6 +101,27 @@
 //! # Ok(())
 //! # }
 //! ```
+
+// | file | concern | source |
+// |---|---|---|
+// | `ids.rs` | transaction ids; outcomes, votes, modes | R\*, 3 and 4 |
+// | `message.rs` | messages between nodes | |
+// | `config.rs` | members, timeouts, and all limits | |
+// | `rejection.rs` | why a message is rejected | |
+// | `coordinator.rs` | the state machine that decides | |
+// | `coordinator/begin.rs` | beginning, prepares, resends, timeouts | |
+// | `coordinator/turns.rs` | prepares in a fixed order, against deadlocks | |
+// | `coordinator/decide.rs` | votes, decisions, acknowledgements, inquiries, forgetting | R\*, 2 to 4 |
+// | `coordinator/write_off.rs` | participants that are lost for good | |
+// | `participant.rs` | the state machine that votes | |
+// | `participant/table.rs` | the state of each transaction; tombstones and low watermarks | |
+// | `participant/vote.rs` | the first phase | R\*, 2 |
+// | `participant/doubt.rs` | inquiries, and cooperative termination | R\*, 2 |
+// | `participant/outcome.rs` | the second phase; heuristic decisions of operators and their damage | |
+// | `tcc.rs` | try-confirm/cancel (TCC): a layer on both, for businesses that reserve | |
+// | `*/api.rs` | requests, notices and timers | |
+// | `*/recovery.rs` | durable records, and crash recovery from them | |
+// | `*/invariants.rs`, `*/permute.rs` | invariants of one node, which deserialization checks, and renaming | |
 
 mod config;
 pub mod coordinator;

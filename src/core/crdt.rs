@@ -67,17 +67,16 @@
 //!
 //! Sources: Shapiro et al., "Conflict-free replicated data types" (2011). Almeida et al., "Delta state replicated data types"
 //! (2018), for causal contexts and dot stores.
-//!
-//! # Files
-//! | file | content |
-//! |---|---|
-//! | `kernel.rs` | states, deltas, and how they join |
-//! | `store.rs`, `table.rs`, `sorted.rs` | the stores that all types consist of |
-//! | `replica.rs`, `dot_set.rs` | the source of events, and what they supersede |
-//! | `collect.rs` | garbage collection in one state |
-//! | `sync.rs`, `sync/` | [anti-entropy](sync): replicas exchange their changes |
-//! | `register.rs`, `flag.rs`, `counter.rs`, `set.rs`, `map.rs`, `list.rs`, `document.rs` | the types |
-//! | `report.rs`, `plain.rs`, `save.rs` | changed keys, plain values, and states as bytes |
+
+// | file | content |
+// |---|---|
+// | `kernel.rs` | states, deltas, and how they join |
+// | `store.rs`, `table.rs`, `sorted.rs` | the stores that all types consist of |
+// | `replica.rs`, `dot_set.rs` | the source of events, and what they supersede |
+// | `collect.rs` | garbage collection in one state |
+// | `sync.rs`, `sync/` | [anti-entropy](sync): replicas exchange their changes |
+// | `register.rs`, `flag.rs`, `counter.rs`, `set.rs`, `map.rs`, `list.rs`, `document.rs` | the types |
+// | `report.rs`, `plain.rs`, `save.rs` | changed keys, plain values, and states as bytes |
 
 #[cfg(feature = "arbitrary")]
 mod arbitrary_impls;

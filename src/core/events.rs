@@ -22,19 +22,19 @@
 //! assert_eq!(scan.missing_page(), None); // old events would need a page from the disk
 //! assert_eq!(scan.into_events()[0].data, b"Ada");
 //! ```
-//!
-//! | file | concern |
-//! |---|---|
-//! | `log.rs` | the state machine: its commands, queries and snapshots |
-//! | `broker.rs` | topics and queues |
-//! | `store.rs` | appends, the index of streams, the jump after a restore |
-//! | `store/event.rs`, `store/error.rs` | events, appends, limits and errors |
-//! | `store/ids.rs` | deduplication by event id |
-//! | `store/page.rs`, `store/scan.rs` | history on disk: its format, and reads |
-//! | `client.rs` | the clients that the driver runs: cursors, producers, consumers, wake-ups |
-//! | [`aggregate`] | commands that are decided on the fold of a stream |
-//! | [`projection`], [`window`] | read models with a checkpoint; windows over event time |
-//! | [`outbox`], [`inbox`] | messages from and to your own database |
+
+// | file | concern |
+// |---|---|
+// | `log.rs` | the state machine: its commands, queries and snapshots |
+// | `broker.rs` | topics and queues |
+// | `store.rs` | appends, the index of streams, the jump after a restore |
+// | `store/event.rs`, `store/error.rs` | events, appends, limits and errors |
+// | `store/ids.rs` | deduplication by event id |
+// | `store/page.rs`, `store/scan.rs` | history on disk: its format, and reads |
+// | `client.rs` | the clients that the driver runs: cursors, producers, consumers, wake-ups |
+// | `aggregate` | commands that are decided on the fold of a stream |
+// | `projection`, `window` | read models with a checkpoint; windows over event time |
+// | `outbox`, `inbox` | messages from and to your own database |
 
 pub mod aggregate;
 pub mod broker;

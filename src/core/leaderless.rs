@@ -12,16 +12,6 @@
 //!
 //! An older copy of a disk has the id of the original, and is not detected. Never restore one: rebuild an empty store.
 //!
-//! | file | concern |
-//! |---|---|
-//! | `backlog.rs` | backpressure for a slow disk |
-//! | `config.rs` | members, quorums, limits |
-//! | `message.rs` | messages and records |
-//! | `request.rs` | requests, notices, errors |
-//! | `operations.rs` | the two phases of reads and writes; read repair |
-//! | `stores.rs` | founding, emptied disks, rebuilds |
-//! | `table.rs` | this member's copies, and their compacted log |
-//!
 //! ```
 //! use quorate::durable::{Image, Recover};
 //! use quorate::id::{ClusterId, NodeId, RequestId};
@@ -39,6 +29,16 @@
 //! assert!(matches!(effects[..], [Effect::Persist(_), Effect::Notify { notice: Notice::Written { result: Ok(()), .. }, .. }]));
 //! # Ok::<(), quorate::durable::RecoverError>(())
 //! ```
+
+// | file | concern |
+// |---|---|
+// | `backlog.rs` | backpressure for a slow disk |
+// | `config.rs` | members, quorums, limits |
+// | `message.rs` | messages and records |
+// | `request.rs` | requests, notices, errors |
+// | `operations.rs` | the two phases of reads and writes; read repair |
+// | `stores.rs` | founding, emptied disks, rebuilds |
+// | `table.rs` | this member's copies, and their compacted log |
 
 mod backlog;
 mod config;

@@ -6,23 +6,6 @@
 //! committed. When the leader fails, the next one recovers the coordinator from the log, as after any crash, under the
 //! same id. The machine itself is unchanged; it needs only [`Recover`] and the sizes of its records ([`Replicated`]).
 //!
-//! | file | concern |
-//! |---|---|
-//! | `api.rs` | messages, timers, notices to the application |
-//! | `change.rs` | records of one step, as a command of the log |
-//! | `disk.rs` | the committed records, and their snapshots |
-//! | `config.rs` | configuration of a replica, and every limit |
-//! | `replica.rs` | Raft and the machine above it, one step at a time |
-//! | `leadership.rs` | the machine while this replica leads, and outputs that wait for commits |
-//! | `level.rs` | rolling upgrades: new records start once all members can read them |
-//! | `group_client.rs` | a machine outside of the group that communicates with the machine on it |
-//! | `managed.rs` | requests of operators: a group replaces its members |
-//! | `retirement.rs` | a graceful stop: the transfer of the leadership |
-//! | `repair.rs` | a snapshot replaces what the disk cannot read |
-//! | `forwarding.rs` | for adapters: requests reach the leader through any replica |
-//! | `health.rs` | for adapters: the health of a replica |
-//! | `permute.rs` | a replica with its nodes renamed: for checks |
-//!
 //! # Which effects wait for a commit
 //! All messages and notices of the machine wait, even immediate ones. An immediate effect is safe before a record *of
 //! the same leader* is durable. But a deposed leader that does not know it yet would deny what its successor did. So
@@ -67,6 +50,23 @@
 //! assert_eq!((sent.count(), next.machine().is_some()), (2, false));
 //! # Ok::<(), raft::ConfigError>(())
 //! ```
+
+// | file | concern |
+// |---|---|
+// | `api.rs` | messages, timers, notices to the application |
+// | `change.rs` | records of one step, as a command of the log |
+// | `disk.rs` | the committed records, and their snapshots |
+// | `config.rs` | configuration of a replica, and every limit |
+// | `replica.rs` | Raft and the machine above it, one step at a time |
+// | `leadership.rs` | the machine while this replica leads, and outputs that wait for commits |
+// | `level.rs` | rolling upgrades: new records start once all members can read them |
+// | `group_client.rs` | a machine outside of the group that communicates with the machine on it |
+// | `managed.rs` | requests of operators: a group replaces its members |
+// | `retirement.rs` | a graceful stop: the transfer of the leadership |
+// | `repair.rs` | a snapshot replaces what the disk cannot read |
+// | `forwarding.rs` | for adapters: requests reach the leader through any replica |
+// | `health.rs` | for adapters: the health of a replica |
+// | `permute.rs` | a replica with its nodes renamed: for checks |
 
 mod api;
 mod change;

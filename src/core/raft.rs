@@ -3,31 +3,7 @@
 //!
 //! After *In Search of an Understandable Consensus Algorithm (Extended Version)* (Ongaro and Ousterhout,
 //! 2014; "the paper") and Ongaro's dissertation *Consensus: Bridging Theory and Practice* (2014; "the
-//! thesis"). What each file holds:
-//!
-//! | file | concern | source |
-//! |---|---|---|
-//! | `config.rs` | configuration of a node, and every limit | |
-//! | `message.rs` | messages between nodes | paper, figure 2 |
-//! | `api.rs` | requests of the application, notices to it | |
-//! | `log.rs` | the log: a suffix cached in memory, all of it on disk | paper, 5.3 |
-//! | `stores.rs` | registration: a node with an emptied disk is kept out | |
-//! | `identity.rs` | nodes of other clusters are kept out | |
-//! | `election.rs` | timeouts, pre-vote, votes | paper, 5.2 and 5.4.1; thesis, 4.2.3 and 9.6 |
-//! | `append.rs` | appends, commits and heartbeats at a follower | paper, 5.3 |
-//! | `lead.rs` | log replication at the leader | paper, 5.3 |
-//! | `disk.rs` | a leader steps down when its own disk hangs | |
-//! | `progress.rs` | the leader's view of one follower; flow control | thesis, 10.2 |
-//! | `membership.rs` | members, and changes of them | paper, 6; thesis, 4 |
-//! | `commit.rs` | the commit rule; committed entries are delivered in order | paper, 5.4.2 |
-//! | `propose.rs` | proposals are refused, or gather and are appended | thesis, 10.2.2 |
-//! | `read.rs` | linearizable reads (ReadIndex), also through followers | thesis, 6.4 |
-//! | `lease.rs` | lease reads | thesis, 6.4.1 |
-//! | `transfer.rs` | leadership transfer, priorities | thesis, 3.10 |
-//! | `snapshot.rs` | snapshots and log compaction | paper, 7 |
-//! | `recovery.rs` | durable state, and recovery from it | |
-//! | `invariants.rs` | invariants of a single node | |
-//! | `permute.rs`, `arbitrary_impls.rs` | for checks: renamed and arbitrary nodes | |
+//! thesis").
 //!
 //! # Which effects wait for the disk
 //! An effect leaves immediately, or only after the records before it are durable
@@ -58,6 +34,30 @@
 //! assert!(effects.iter().any(|effect| matches!(effect, Effect::Persist(_))));
 //! # Ok::<(), quorate::raft::ConfigError>(())
 //! ```
+
+// | file | concern | source |
+// |---|---|---|
+// | `config.rs` | configuration of a node, and every limit | |
+// | `message.rs` | messages between nodes | paper, figure 2 |
+// | `api.rs` | requests of the application, notices to it | |
+// | `log.rs` | the log: a suffix cached in memory, all of it on disk | paper, 5.3 |
+// | `stores.rs` | registration: a node with an emptied disk is kept out | |
+// | `identity.rs` | nodes of other clusters are kept out | |
+// | `election.rs` | timeouts, pre-vote, votes | paper, 5.2 and 5.4.1; thesis, 4.2.3 and 9.6 |
+// | `append.rs` | appends, commits and heartbeats at a follower | paper, 5.3 |
+// | `lead.rs` | log replication at the leader | paper, 5.3 |
+// | `disk.rs` | a leader steps down when its own disk hangs | |
+// | `progress.rs` | the leader's view of one follower; flow control | thesis, 10.2 |
+// | `membership.rs` | members, and changes of them | paper, 6; thesis, 4 |
+// | `commit.rs` | the commit rule; committed entries are delivered in order | paper, 5.4.2 |
+// | `propose.rs` | proposals are refused, or gather and are appended | thesis, 10.2.2 |
+// | `read.rs` | linearizable reads (ReadIndex), also through followers | thesis, 6.4 |
+// | `lease.rs` | lease reads | thesis, 6.4.1 |
+// | `transfer.rs` | leadership transfer, priorities | thesis, 3.10 |
+// | `snapshot.rs` | snapshots and log compaction | paper, 7 |
+// | `recovery.rs` | durable state, and recovery from it | |
+// | `invariants.rs` | invariants of a single node | |
+// | `permute.rs`, `arbitrary_impls.rs` | for checks: renamed and arbitrary nodes | |
 
 mod api;
 mod append;

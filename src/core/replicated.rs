@@ -117,33 +117,33 @@
 //!
 //! # Which effects wait for the disk
 //! Answers and forwarded commands are immediate. An answer depends only on committed entries, which a majority has on disk.
-//!
-//! | file | concern |
-//! |---|---|
-//! | `state_machine.rs`, `application.rs` | the trait of the application, and the form in which a replica calls it |
-//! | `api.rs`, `config.rs` | requests, notices, errors, and every limit |
-//! | `message.rs` | messages, and the operations in the log |
-//! | `sessions.rs`, `session.rs`, `parts.rs` | the replicated state: sessions around the application's state |
-//! | `applier.rs`, `codec.rs` | Raft with a state: applies entries, saves and restores snapshots |
-//! | `replica.rs` | one step of a replica |
-//! | `pending.rs` | the table of unanswered requests |
-//! | `dispatch.rs` | requests are proposed, forwarded, repeated, and time out |
-//! | `answer.rs` | applied entries answer requests |
-//! | `backlog.rs`, `budget.rs` | long runs of entries and reads are spread over steps |
-//! | `clock.rs`, `level.rs` | log time; rolling upgrades of the application and of this library |
-//! | `founding.rs` | a new cluster chooses its id offset before its first write |
-//! | `catch_up.rs` | local reads, and the first catching up after a start |
-//! | `archive.rs`, `fetch.rs` | pages of history on disk, and their transfer to a follower |
-//! | `quota.rs` | growth is refused before a disk is full |
-//! | `repair.rs` | a snapshot replaces damage; a leader with a bad disk hands over |
-//! | `backup.rs`, `detached.rs`, `table.rs` | backups and recovery; the state outside of a replica |
-//! | `health.rs`, `watch.rs` | whether a node is ready, or what it waits for |
-//! | `addresses.rs` | the addresses of the members |
-//! | `stopping.rs` | a leader hands over before it stops |
-//! | `sharing.rs`, `parcel.rs` | the groups of one host share time, memory and messages |
-//! | `verdict.rs` | the result that a waiting caller gets |
-//! | `digest.rs` | detection of replicas that diverge |
-//! | `client.rs` | the client: retries, sessions and command numbers |
+
+// | file | concern |
+// |---|---|
+// | `state_machine.rs`, `application.rs` | the trait of the application, and the form in which a replica calls it |
+// | `api.rs`, `config.rs` | requests, notices, errors, and every limit |
+// | `message.rs` | messages, and the operations in the log |
+// | `sessions.rs`, `session.rs`, `parts.rs` | the replicated state: sessions around the application's state |
+// | `applier.rs`, `codec.rs` | Raft with a state: applies entries, saves and restores snapshots |
+// | `replica.rs` | one step of a replica |
+// | `pending.rs` | the table of unanswered requests |
+// | `dispatch.rs` | requests are proposed, forwarded, repeated, and time out |
+// | `answer.rs` | applied entries answer requests |
+// | `backlog.rs`, `budget.rs` | long runs of entries and reads are spread over steps |
+// | `clock.rs`, `level.rs` | log time; rolling upgrades of the application and of this library |
+// | `founding.rs` | a new cluster chooses its id offset before its first write |
+// | `catch_up.rs` | local reads, and the first catching up after a start |
+// | `archive.rs`, `fetch.rs` | pages of history on disk, and their transfer to a follower |
+// | `quota.rs` | growth is refused before a disk is full |
+// | `repair.rs` | a snapshot replaces damage; a leader with a bad disk hands over |
+// | `backup.rs`, `detached.rs`, `table.rs` | backups and recovery; the state outside of a replica |
+// | `health.rs`, `watch.rs` | whether a node is ready, or what it waits for |
+// | `addresses.rs` | the addresses of the members |
+// | `stopping.rs` | a leader hands over before it stops |
+// | `sharing.rs`, `parcel.rs` | the groups of one host share time, memory and messages |
+// | `verdict.rs` | the result that a waiting caller gets |
+// | `digest.rs` | detection of replicas that diverge |
+// | `client.rs` | the client: retries, sessions and command numbers |
 
 pub(crate) mod addresses;
 pub(crate) mod allowance;

@@ -48,16 +48,16 @@
 //! caller sends [`Message::Open`] as a *barrier*, and ignores all lists until the reply arrives. On a link that preserves order, one
 //! loss then causes one copy. Reordering can cause further copies, which the callee deduplicates.
 //!
-//! | file | concern |
-//! |---|---|
-//! | `caller.rs` | open calls, deadlines, retries |
-//! | `callee.rs` | sessions, deduplication, retained answers |
-//! | `message.rs` | ids, messages, requests and notices |
-//! | `error.rs` | why a call has no answer |
-//! | `config.rs` | limits and intervals |
-//!
 //! Sources: Birrell and Nelson, "Implementing Remote Procedure Calls", 1984; Lampson, "Reliable Messages and Connection
 //! Establishment", 1993.
+
+// | file | concern |
+// |---|---|
+// | `caller.rs` | open calls, deadlines, retries |
+// | `callee.rs` | sessions, deduplication, retained answers |
+// | `message.rs` | ids, messages, requests and notices |
+// | `error.rs` | why a call has no answer |
+// | `config.rs` | limits and intervals |
 
 mod callee;
 mod caller;

@@ -3,25 +3,7 @@
 //!
 //! After *Sagas* (Garcia-Molina and Salem 1987): a saga is a set of steps, each with a compensation that undoes it. The
 //! orchestrator and the three kinds of steps around a *pivot* are Richardson's (*Microservices Patterns*, 2018, chapter
-//! 4). To run sagas of your own functions, use `driver::sagas`. What each file holds:
-//!
-//! | file | concern | source |
-//! |---|---|---|
-//! | `definition.rs` | steps, their dependency graph, subsagas, and their validation | Richardson, 4.3.2 |
-//! | `config.rs` | the configuration of an orchestrator, with all limits | |
-//! | `message.rs` | calls and answers, idempotency keys, and the duties of a service | |
-//! | `api.rs` | requests of the application, notices to it, timers | |
-//! | `progress.rs` | the durable state of a saga, and which steps to call next | Garcia-Molina and Salem, 4 and 5 |
-//! | `attempts.rs` | the current attempt at each step, and what follows if it fails | |
-//! | `execution.rs` | calling services, retries with backoff, compensation | |
-//! | `answer.rs` | handling answers, which may be late, repeated or out of order | |
-//! | `request.rs` | handling requests: begin, cancel, resolve, forget | |
-//! | `recovery.rs` | durable records, log compaction and crash recovery | Garcia-Molina and Salem, 6 |
-//! | `invariants.rs` | the invariants of one orchestrator | |
-//! | `permute.rs`, `canonical.rs` | state reduction for model checkers | |
-//! | `service.rs`, `service/` | the service side of a call: deduplication and fencing | |
-//! | `workflow.rs`, `workflow/` | sagas of one application: keys, results, sleeps and signals | |
-//! | `choreography.rs` | sagas without an orchestrator: participants that react to events | Richardson, 4.2.1 |
+//! 4). To run sagas of your own functions, use `driver::sagas`.
 //!
 //! # Promises
 //! - **All or nothing.** Every saga ends completed or compensated, or an operator is notified which step is stuck and
@@ -110,6 +92,24 @@
 //!
 //! *Subsagas are expanded* ([`StepGraph::add_subsaga`]): their steps become steps of the one saga, so all promises hold
 //! for them too.
+
+// | file | concern | source |
+// |---|---|---|
+// | `definition.rs` | steps, their dependency graph, subsagas, and their validation | Richardson, 4.3.2 |
+// | `config.rs` | the configuration of an orchestrator, with all limits | |
+// | `message.rs` | calls and answers, idempotency keys, and the duties of a service | |
+// | `api.rs` | requests of the application, notices to it, timers | |
+// | `progress.rs` | the durable state of a saga, and which steps to call next | Garcia-Molina and Salem, 4 and 5 |
+// | `attempts.rs` | the current attempt at each step, and what follows if it fails | |
+// | `execution.rs` | calling services, retries with backoff, compensation | |
+// | `answer.rs` | handling answers, which may be late, repeated or out of order | |
+// | `request.rs` | handling requests: begin, cancel, resolve, forget | |
+// | `recovery.rs` | durable records, log compaction and crash recovery | Garcia-Molina and Salem, 6 |
+// | `invariants.rs` | the invariants of one orchestrator | |
+// | `permute.rs`, `canonical.rs` | state reduction for model checkers | |
+// | `service.rs`, `service/` | the service side of a call: deduplication and fencing | |
+// | `workflow.rs`, `workflow/` | sagas of one application: keys, results, sleeps and signals | |
+// | `choreography.rs` | sagas without an orchestrator: participants that react to events | Richardson, 4.2.1 |
 
 mod answer;
 mod api;

@@ -107,19 +107,19 @@
 //! - Restoring a backup of only the map or only one group: it would own keys that it has given away. The driver
 //!   restores shards by moves instead.
 //! - Moving a machine with an archive. For log time, see [`Keyed::expiring`].
-//!
-//! | file | concern |
-//! |---|---|
-//! | `key.rs`, `keyed.rs` | keys, ranges and slots; the trait of the application |
-//! | `table.rs`, `tree.rs` | an ordered map whose snapshots share its memory |
-//! | `layout.rs`, `change.rs`, `apply.rs`, `map.rs` | the layout, its changes, their rules, and its state machine |
-//! | `api.rs`, `group.rs`, `snapshot.rs` | the state machine of a group |
-//! | `member.rs`, `source.rs`, `ranges.rs`, `sessions.rs` | a group's ownership, its roles in a move, and its sessions |
-//! | `arrival.rs` | the conversion and the expiry of imported values |
-//! | `mover.rs`, `step.rs` | the order of a move, and its messages |
-//! | `router.rs` | the client's side |
-//! | `gate.rs` | which senders belong to the cluster |
-//! | `node.rs` | the decisions of a node of `driver::sharding` |
+
+// | file | concern |
+// |---|---|
+// | `key.rs`, `keyed.rs` | keys, ranges and slots; the trait of the application |
+// | `table.rs`, `tree.rs` | an ordered map whose snapshots share its memory |
+// | `layout.rs`, `change.rs`, `apply.rs`, `map.rs` | the layout, its changes, their rules, and its state machine |
+// | `api.rs`, `group.rs`, `snapshot.rs` | the state machine of a group |
+// | `member.rs`, `source.rs`, `ranges.rs`, `sessions.rs` | a group's ownership, its roles in a move, and its sessions |
+// | `arrival.rs` | the conversion and the expiry of imported values |
+// | `mover.rs`, `step.rs` | the order of a move, and its messages |
+// | `router.rs` | the client's side |
+// | `gate.rs` | which senders belong to the cluster |
+// | `node.rs` | the decisions of a node of `driver::sharding` |
 
 mod api;
 mod apply;

@@ -18,12 +18,12 @@
 //! assert_eq!(updates.recv(), Some(Update::Changed(vec!["cellar".into(), "shelf".into()])));
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
-//!
-//! | file | concern |
-//! |---|---|
-//! | `setup.rs` | the configuration; opens the store, and starts the node |
-//! | `router.rs` | passes notices to the readable copy, the callers and the subscribers |
-//! | `subscription.rs` | what a subscriber has not received yet |
+
+// | file | concern |
+// |---|---|
+// | `setup.rs` | the configuration; opens the store, and starts the node |
+// | `router.rs` | passes notices to the readable copy, the callers and the subscribers |
+// | `subscription.rs` | what a subscriber has not received yet |
 
 mod router;
 mod setup;

@@ -15,17 +15,17 @@
 //! node.close()?;
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
-//!
-//! | file | concern |
-//! |---|---|
-//! | `node.rs` | the handle, and the loop that performs the calls of a client machine |
-//! | `store.rs` | appends, reads, and subscriptions to events |
-//! | `topics.rs`, `queues.rs` | producers and subscribers of topics; consumer groups |
-//! | `subscription.rs` | a sequence of results, for threads and for tasks |
-//! | `aggregate.rs`, `projection.rs`, `outbox.rs` | the repository, the runner of a view, the relay |
-//! | `wakeups.rs`, `batcher.rs` | the waits of subscribers; the task that sends messages or verdicts |
-//! | `version.rs` | the form of an append during a rolling upgrade |
-//! | `deferred.rs`, `background.rs` | work that runs while its caller waits, and work that has no caller |
+
+// | file | concern |
+// |---|---|
+// | `node.rs` | the handle, and the loop that performs the calls of a client machine |
+// | `store.rs` | appends, reads, and subscriptions to events |
+// | `topics.rs`, `queues.rs` | producers and subscribers of topics; consumer groups |
+// | `subscription.rs` | a sequence of results, for threads and for tasks |
+// | `aggregate.rs`, `projection.rs`, `outbox.rs` | the repository, the runner of a view, the relay |
+// | `wakeups.rs`, `batcher.rs` | the waits of subscribers; the task that sends messages or verdicts |
+// | `version.rs` | the form of an append during a rolling upgrade |
+// | `deferred.rs`, `background.rs` | work that runs while its caller waits, and work that has no caller |
 
 mod aggregate;
 mod background;

@@ -28,18 +28,18 @@
 //! - **Deduplicate by [`Step::call_key`].** A function is called again after a failure, a timeout or a crash.
 //! - **A compensation without a result must bar [`Step::idempotency_key`]** at the other system. The step's request may still be
 //!   on its way, or running on a deposed leader. Within one process, no two calls for a key overlap.
-//!
-//! | file | concern |
-//! |---|---|
-//! | `definition.rs` | a saga, and its functions without their types |
-//! | `step.rs` | what a function receives and returns |
-//! | `report.rs`, `error.rs` | what a caller receives |
-//! | `setup.rs` | the configuration; opens the store, and starts the node |
-//! | `replica.rs` | the same for a replicated store, and the notices of its replica |
-//! | `encoded.rs` | the values in requests |
-//! | `statistics.rs` | metrics |
-//! | `router.rs` | passes notices to the callers and the workers |
-//! | `workers.rs` | runs functions on threads or on tokio, with timeouts |
+
+// | file | concern |
+// |---|---|
+// | `definition.rs` | a saga, and its functions without their types |
+// | `step.rs` | what a function receives and returns |
+// | `report.rs`, `error.rs` | what a caller receives |
+// | `setup.rs` | the configuration; opens the store, and starts the node |
+// | `replica.rs` | the same for a replicated store, and the notices of its replica |
+// | `encoded.rs` | the values in requests |
+// | `statistics.rs` | metrics |
+// | `router.rs` | passes notices to the callers and the workers |
+// | `workers.rs` | runs functions on threads or on tokio, with timeouts |
 
 mod definition;
 mod encoded;

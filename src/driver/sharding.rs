@@ -20,19 +20,19 @@
 //! A move frees the disk of its source at that group's next [snapshot](crate::replicated::Config::compact_after_bytes), or when the
 //! group is retired.
 //!
-//! The machines of the core make all decisions. These files wait, send and store for them:
-//!
-//! | file | concern |
-//! |---|---|
-//! | `route.rs`, `operator.rs` | the requests of clients and of operators |
-//! | `follow.rs` | heartbeats, which also fetch the layout |
-//! | `keeper.rs`, `saved.rs` | the groups, peers and saved layout of this node |
-//! | `leader.rs`, `supervisor.rs` | the leader of a data group, and that of the map |
-//! | `link.rs`, `border.rs` | calls between nodes, and the rejection of other clusters |
-//! | `backup.rs`, `backup_file.rs`, `pause.rs` | backups, and the pause of the planner |
-//! | `recovery.rs`, `salvage.rs`, `recovery_error.rs` | lost groups, and a lost map |
-//! | `monitoring.rs` | probes and metrics |
-//! | `shared.rs`, `replica.rs` | what the tasks of a node share |
+//! The machines of the core make all decisions. This module waits, sends and stores for them.
+
+// | file | concern |
+// |---|---|
+// | `route.rs`, `operator.rs` | the requests of clients and of operators |
+// | `follow.rs` | heartbeats, which also fetch the layout |
+// | `keeper.rs`, `saved.rs` | the groups, peers and saved layout of this node |
+// | `leader.rs`, `supervisor.rs` | the leader of a data group, and that of the map |
+// | `link.rs`, `border.rs` | calls between nodes, and the rejection of other clusters |
+// | `backup.rs`, `backup_file.rs`, `pause.rs` | backups, and the pause of the planner |
+// | `recovery.rs`, `salvage.rs`, `recovery_error.rs` | lost groups, and a lost map |
+// | `monitoring.rs` | probes and metrics |
+// | `shared.rs`, `replica.rs` | what the tasks of a node share |
 
 mod backup;
 mod backup_file;

@@ -3,13 +3,13 @@
 //! A certificate names one node of one cluster. The node that connects compares that name with the peer that it wants. The node that
 //! accepts compares it with the sender of each frame, before the frame has any effect. Host names and IP addresses play no part, so
 //! nodes can move.
-//!
-//! | file | job |
-//! |---|---|
-//! | `credentials` | reads and checks the PEM files |
-//! | `name` | the name in a certificate |
-//! | `handshake` | both sides of a handshake, and the reports of their failures |
-//! | `session` | encrypts and decrypts the bytes of one connection |
+
+// | file | job |
+// |---|---|
+// | `credentials` | reads and checks the PEM files |
+// | `name` | the name in a certificate |
+// | `handshake` | both sides of a handshake, and the reports of their failures |
+// | `session` | encrypts and decrypts the bytes of one connection |
 
 mod credentials;
 mod handshake;

@@ -14,13 +14,13 @@
 //! After a crash, a prepare without a durable vote is aborted. A branch with a yes vote gets the coordinator's outcome,
 //! or the presumption of its mode. A prepared branch that its participant does not know never had such a vote: a scan
 //! finds it, [reports](Event::OrphanAborted) it, and it is aborted. The scan touches only [ids](BranchId) of this store.
-//!
-//! | file | concern |
-//! |---|---|
-//! | `resource.rs` | what the application implements |
-//! | `setup.rs`, `finished.rs` | configuration and start; discarding finished work |
-//! | `calls.rs`, `waiters.rs` | calls of the resources, and the requests that wait for replies |
-//! | `replicated.rs` | a replica of a coordinator |
+
+// | file | concern |
+// |---|---|
+// | `resource.rs` | what the application implements |
+// | `setup.rs`, `finished.rs` | configuration and start; discarding finished work |
+// | `calls.rs`, `waiters.rs` | calls of the resources, and the requests that wait for replies |
+// | `replicated.rs` | a replica of a coordinator |
 
 mod calls;
 mod finished;

@@ -3,15 +3,15 @@
 //! The [`Host`] is a machine: a coordinator or a served participant, and a participant for each local resource. The
 //! [`Dispatcher`] receives its notices once the ledger has released them. It decides which resource is called when, and what a
 //! waiting caller is told. The driver only makes these calls.
-//!
-//! | file | concern |
-//! |---|---|
-//! | `host.rs`, `records.rs` | several machines on one store |
-//! | `finished.rs`, `shape.rs` | a change of the work's type: finished work is discarded, and unfinished work is checked |
-//! | `dispatcher.rs`, `worker.rs` | calls of the resources, their queues, and the scan |
-//! | `admission.rs` | the bound on prepared branches |
-//! | `roster.rs`, `waiters.rs` | the order and mode of a transaction, and the answer to its caller |
-//! | `branch.rs`, `reports.rs` | what resources and the application receive |
+
+// | file | concern |
+// |---|---|
+// | `host.rs`, `records.rs` | several machines on one store |
+// | `finished.rs`, `shape.rs` | a change of the work's type: finished work is discarded, and unfinished work is checked |
+// | `dispatcher.rs`, `worker.rs` | calls of the resources, their queues, and the scan |
+// | `admission.rs` | the bound on prepared branches |
+// | `roster.rs`, `waiters.rs` | the order and mode of a transaction, and the answer to its caller |
+// | `branch.rs`, `reports.rs` | what resources and the application receive |
 
 mod admission;
 mod branch;

@@ -5,22 +5,6 @@
 //! every instance chooses a yes or a read-only vote. 2F+1 acceptors store the votes, so the outcome survives the loss
 //! of any F of them and of every leader.
 //!
-//! | file | concern | source |
-//! |---|---|---|
-//! | `ballot.rs` | ballots, and the votes accepted in them | the paper, 4.1 |
-//! | `message.rs` | the messages between nodes | the paper, 4.2 |
-//! | `config.rs` | leaders, acceptors, and all limits | |
-//! | `manager.rs` | the resource manager: two-phase commit's participant with other messages | the paper, 4.2 |
-//! | `acceptor.rs` | the acceptor: stores promises and votes | |
-//! | `acceptor/phases.rs` | promising, accepting, forgetting | the paper, 4.2 |
-//! | `acceptor/table.rs` | the table of transactions | |
-//! | `acceptor/finished.rs` | compact sets of finished transactions | |
-//! | `leader.rs` | the leader: begins and decides transactions, and takes over those of failed leaders | |
-//! | `leader/begin.rs` | beginning transactions, and all resends | the paper, 4.2 |
-//! | `leader/ballots.rs` | counting votes, phase 1 and phase 2, takeover, giving up | the paper, 4.1 and 4.2 |
-//! | `leader/decide.rs` | outcomes: sent, acknowledged, forgotten | |
-//! | `*/api.rs`, `*/recovery.rs`, `*/invariants.rs` | as in [two-phase commit](crate::commit) | |
-//!
 //! # What is shared with two-phase commit
 //! The types for transactions, votes, outcomes and work, the rejections, the journal, and the common half of the
 //! [configuration](Config::commit). Also the whole participant: a [`ResourceManager`] contains one. So an application
@@ -151,6 +135,22 @@
 //! # Ok(())
 //! # }
 //! ```
+
+// | file | concern | source |
+// |---|---|---|
+// | `ballot.rs` | ballots, and the votes accepted in them | the paper, 4.1 |
+// | `message.rs` | the messages between nodes | the paper, 4.2 |
+// | `config.rs` | leaders, acceptors, and all limits | |
+// | `manager.rs` | the resource manager: two-phase commit's participant with other messages | the paper, 4.2 |
+// | `acceptor.rs` | the acceptor: stores promises and votes | |
+// | `acceptor/phases.rs` | promising, accepting, forgetting | the paper, 4.2 |
+// | `acceptor/table.rs` | the table of transactions | |
+// | `acceptor/finished.rs` | compact sets of finished transactions | |
+// | `leader.rs` | the leader: begins and decides transactions, and takes over those of failed leaders | |
+// | `leader/begin.rs` | beginning transactions, and all resends | the paper, 4.2 |
+// | `leader/ballots.rs` | counting votes, phase 1 and phase 2, takeover, giving up | the paper, 4.1 and 4.2 |
+// | `leader/decide.rs` | outcomes: sent, acknowledged, forgotten | |
+// | `*/api.rs`, `*/recovery.rs`, `*/invariants.rs` | as in [two-phase commit](crate::commit) | |
 
 pub mod acceptor;
 mod ballot;

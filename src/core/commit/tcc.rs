@@ -4,16 +4,6 @@
 //! After *Towards Distributed Atomic Transactions over RESTful Services* (Pardon and Pautasso 2011; "P&P") and the TCC
 //! mode of Seata.
 //!
-//! | file | concern | source |
-//! |---|---|---|
-//! | `message.rs` | the messages between nodes, and their translation to two-phase commit | |
-//! | `config.rs` | the configuration of a node | |
-//! | `coordinator.rs` | the coordinator, which decides | P&P, 4 |
-//! | `service.rs` | the service, which reserves | P&P, 4 |
-//! | `service/carry_out.rs` | confirming and cancelling: failures, retries, operators | |
-//! | `service/expiry.rs` | reservations that expire | P&P, 4 |
-//! | `*/api.rs` | requests and notices of the applications | |
-//!
 //! # What is shared with two-phase commit
 //! TCC *is* a form of two-phase commit: try corresponds to prepare, confirm to commit, and the application holds a
 //! reservation instead of a lock. So these machines are a thin layer around
@@ -143,6 +133,16 @@
 //! # Ok(())
 //! # }
 //! ```
+
+// | file | concern | source |
+// |---|---|---|
+// | `message.rs` | the messages between nodes, and their translation to two-phase commit | |
+// | `config.rs` | the configuration of a node | |
+// | `coordinator.rs` | the coordinator, which decides | P&P, 4 |
+// | `service.rs` | the service, which reserves | P&P, 4 |
+// | `service/carry_out.rs` | confirming and cancelling: failures, retries, operators | |
+// | `service/expiry.rs` | reservations that expire | P&P, 4 |
+// | `*/api.rs` | requests and notices of the applications | |
 
 mod config;
 pub mod coordinator;

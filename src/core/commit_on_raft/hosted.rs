@@ -13,14 +13,14 @@
 //! | abort by the scan | one that was proposed after the listing, and bars the transaction | no leader can commit that transaction |
 //!
 //! The last rule matters because a deposed leader lists its successor's branches, and knows none of them. Its entry never commits.
-//!
-//! | file | concern |
-//! |---|---|
-//! | `api.rs` | configuration, requests, notices and messages |
-//! | `shared.rs` | the host as a machine on Raft |
-//! | `leading.rs` | the dispatcher of one leadership |
-//! | `yielding.rs` | a leader that cannot reach a resource |
-//! | `asking.rs`, `verdict.rs` | requests on their way to the leader, and their answers |
+
+// | file | concern |
+// |---|---|
+// | `api.rs` | configuration, requests, notices and messages |
+// | `shared.rs` | the host as a machine on Raft |
+// | `leading.rs` | the dispatcher of one leadership |
+// | `yielding.rs` | a leader that cannot reach a resource |
+// | `asking.rs`, `verdict.rs` | requests on their way to the leader, and their answers |
 
 mod api;
 mod asking;

@@ -1,19 +1,19 @@
 //! The decisions of a node that serves an application. `driver::coordination` makes their calls, and the models check them.
-//!
-//! | file | concern |
-//! |---|---|
-//! | `commands.rs` | what a node checks and chooses before it sends a command |
-//! | `renewals.rs` | batches of renewals, and what their results mean |
-//! | `watchers.rs`, `range_index.rs` | the cursors of watches, and which of them a write concerns |
-//! | `tenure.rs` | what the application learns about a lock or a registration |
-//! | `follower.rs` | observers and settings |
-//! | `runs.rs` | the steps of a job's runner |
-//! | `dispenser.rs`, `mark.rs` | callers that wait for ids, and the mark in a local store |
 #![allow(
     clippy::missing_errors_doc,
     clippy::exhaustive_enums,
     reason = "only the driver and the models use this"
 )]
+
+// | file | concern |
+// |---|---|
+// | `commands.rs` | what a node checks and chooses before it sends a command |
+// | `renewals.rs` | batches of renewals, and what their results mean |
+// | `watchers.rs`, `range_index.rs` | the cursors of watches, and which of them a write concerns |
+// | `tenure.rs` | what the application learns about a lock or a registration |
+// | `follower.rs` | observers and settings |
+// | `runs.rs` | the steps of a job's runner |
+// | `dispenser.rs`, `mark.rs` | callers that wait for ids, and the mark in a local store |
 
 mod commands;
 mod dispenser;

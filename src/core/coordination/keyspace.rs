@@ -36,14 +36,14 @@
 //! compacted, so old watchers must read the keys again. The leases of the backup retain their keys for one whole time to live,
 //! but cannot be renewed: their holders may have had keys that the backup lacks. A holder from the old cluster may act until its
 //! own deadline, at most [`max_ttl`](KeyspaceLimits::max_ttl) after that cluster has stopped. Until then, only fencing tokens protect.
-//!
-//! | file | concern |
-//! |---|---|
-//! | `key.rs`, `request.rs`, `response.rs`, `error.rs` | the types of the interface |
-//! | `validate.rs`, `txn.rs` | checks and execution of writes |
-//! | `store.rs`, `history.rs` | the versions of keys; events and compaction |
-//! | `leases.rs` | deadlines |
-//! | `sequence.rs`, `snapshot.rs` | the copy-on-write tree that all state is in; its parts in a snapshot |
+
+// | file | concern |
+// |---|---|
+// | `key.rs`, `request.rs`, `response.rs`, `error.rs` | the types of the interface |
+// | `validate.rs`, `txn.rs` | checks and execution of writes |
+// | `store.rs`, `history.rs` | the versions of keys; events and compaction |
+// | `leases.rs` | deadlines |
+// | `sequence.rs`, `snapshot.rs` | the copy-on-write tree that all state is in; its parts in a snapshot |
 
 mod error;
 mod history;

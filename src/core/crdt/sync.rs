@@ -20,18 +20,6 @@
 //! # Ok::<(), quorate::durable::RecoverError>(())
 //! ```
 //!
-//! | file | concern |
-//! |---|---|
-//! | `api.rs` | requests, notices and messages |
-//! | `config.rs` | the configuration, with all limits |
-//! | `digest.rs`, `exchange.rs` | what is sent to whom |
-//! | `relay.rs` | bounded fan-out in large groups |
-//! | `flight.rs`, `transfer.rs` | flow control, and long messages in chunks |
-//! | `members.rs` | admitting and retiring replicas |
-//! | `stability.rs`, `prune.rs` | garbage collection: when it is safe, and how epochs are pruned |
-//! | `collector.rs` | lists during a rolling upgrade |
-//! | `recovery.rs` | durable records, log compaction and crash recovery |
-//!
 //! # How it works
 //! - **Pushes.** A replica sends its own changes to all others, as soon as they are durable. Changes that are made while its disk
 //!   writes are sent together.
@@ -102,6 +90,18 @@
 //! Sources: Almeida et al., "Delta state replicated data types" (2018), for delta intervals. Demers et al., "Epidemic algorithms for
 //! replicated database maintenance" (1987), for anti-entropy. Baquero et al., "Pure operation-based replicated data types" (2017),
 //! for causal stability.
+
+// | file | concern |
+// |---|---|
+// | `api.rs` | requests, notices and messages |
+// | `config.rs` | the configuration, with all limits |
+// | `digest.rs`, `exchange.rs` | what is sent to whom |
+// | `relay.rs` | bounded fan-out in large groups |
+// | `flight.rs`, `transfer.rs` | flow control, and long messages in chunks |
+// | `members.rs` | admitting and retiring replicas |
+// | `stability.rs`, `prune.rs` | garbage collection: when it is safe, and how epochs are pruned |
+// | `collector.rs` | lists during a rolling upgrade |
+// | `recovery.rs` | durable records, log compaction and crash recovery |
 
 mod api;
 mod collector;

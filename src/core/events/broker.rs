@@ -35,16 +35,16 @@
 //!
 //! Messages are in memory and in snapshots, within the [`BrokerLimits`]. No step scans a backlog: what exceeds the work of one
 //! entry continues in the next advance of log time.
-//!
-//! | file | concern |
-//! |---|---|
-//! | `broker/api.rs`, `broker/config.rs`, `broker/error.rs` | commands and queries, settings, errors |
-//! | `broker/filter.rs` | topics, wildcards, and the tree of all filters |
-//! | `broker/group.rs`, `broker/timers.rs` | the queue of one group, and its timeouts |
-//! | `broker/journal.rs` | the groups whose consumers need a wake-up |
-//! | `broker/messages.rs` | stored messages, and retention |
-//! | `broker/producers.rs` | deduplication by sequence |
-//! | `broker/snapshot.rs` | the stored form |
+
+// | file | concern |
+// |---|---|
+// | `broker/api.rs`, `broker/config.rs`, `broker/error.rs` | commands and queries, settings, errors |
+// | `broker/filter.rs` | topics, wildcards, and the tree of all filters |
+// | `broker/group.rs`, `broker/timers.rs` | the queue of one group, and its timeouts |
+// | `broker/journal.rs` | the groups whose consumers need a wake-up |
+// | `broker/messages.rs` | stored messages, and retention |
+// | `broker/producers.rs` | deduplication by sequence |
+// | `broker/snapshot.rs` | the stored form |
 
 mod api;
 mod config;

@@ -2,19 +2,19 @@
 //!
 //! A machine has a method `step`. Its first input is [`Outcome::Begin`]. It then returns one [`Call`] at a time, and receives the
 //! outcome of that call, until it is [done](Next::Done) or fails. A subscription begins again for its next items.
-//!
-//! | file | concern |
-//! |---|---|
-//! | `call.rs` | calls, their retries, and the answers of single requests |
-//! | `append.rs`, `cursor.rs` | appends; reads of events, and the cursors of their subscriptions |
-//! | `topics.rs` | the cursor of a subscriber of topics |
-//! | `backlog.rs`, `publisher.rs`, `settler.rs` | batches of messages and of verdicts, and the budget of memory |
-//! | `tally.rs` | the verdict of a flush |
-//! | `consumer.rs` | fetches, credit, and the deadlines of prefetched messages |
-//! | `line.rs` | which idle consumers fetch |
-//! | `repository.rs`, `runner.rs`, `round.rs` | the loops of aggregates, projections and the outbox |
-//! | `interests.rs` | which subscribers a write concerns |
 #![allow(clippy::must_use_candidate, reason = "only the driver and the models call these functions")]
+
+// | file | concern |
+// |---|---|
+// | `call.rs` | calls, their retries, and the answers of single requests |
+// | `append.rs`, `cursor.rs` | appends; reads of events, and the cursors of their subscriptions |
+// | `topics.rs` | the cursor of a subscriber of topics |
+// | `backlog.rs`, `publisher.rs`, `settler.rs` | batches of messages and of verdicts, and the budget of memory |
+// | `tally.rs` | the verdict of a flush |
+// | `consumer.rs` | fetches, credit, and the deadlines of prefetched messages |
+// | `line.rs` | which idle consumers fetch |
+// | `repository.rs`, `runner.rs`, `round.rs` | the loops of aggregates, projections and the outbox |
+// | `interests.rs` | which subscribers a write concerns |
 
 mod append;
 mod backlog;

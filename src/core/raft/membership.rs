@@ -6,14 +6,14 @@
 //! Every change of the voters is joint: for a time, an election and a commit need a majority of the old voters and one of
 //! the new ones. So no two majorities can decide without a common voter, however many voters change at once.
 //!
-//! | file | concern |
-//! |---|---|
-//! | `membership/change.rs` | changes that an operator asks for, and the steps in which they happen |
-//! | `membership/lead.rs` | a leader appends these steps |
-//! | `membership/leave.rs` | a removed leader hands over; replication to a removed member ends |
-//! | `membership/log.rs` | the memberships in the log |
-//!
 //! A change of a single voter is joint too. That costs one entry, and needs no second argument for its safety.
+
+// | file | concern |
+// |---|---|
+// | `membership/change.rs` | changes that an operator asks for, and the steps in which they happen |
+// | `membership/lead.rs` | a leader appends these steps |
+// | `membership/leave.rs` | a removed leader hands over; replication to a removed member ends |
+// | `membership/log.rs` | the memberships in the log |
 
 mod change;
 mod lead;

@@ -4,21 +4,21 @@
 //! snapshot, and the next one is written to the other. It counts only once the cell names its log, so a crash never
 //! leaves half a snapshot.
 //!
-//! | file | concern |
-//! |---|---|
-//! | `snapshot/save.rs` | the application saves a snapshot; the log is compacted |
-//! | `snapshot/send.rs` | a leader sends its snapshot to a follower that needs entries from before the start of its log |
-//! | `snapshot/receive.rs` | a follower receives and installs a snapshot |
-//! | `snapshot/restore.rs` | the application reads a snapshot that was installed |
-//! | `snapshot/damage.rs` | a new snapshot replaces damaged chunks and entries |
-//! | `snapshot/founding.rs` | a new cluster begins with a snapshot |
-//! | `snapshot/bytes.rs` | chunks are serialised as a whole |
-//! | `snapshot/recovery.rs` | recovery, also after a crash in the middle of the above |
-//!
 //! Chunks are ordinary entries, so stores, the ledger and the checker need no third kind of durable state. The cell
 //! also names the start of the log of entries, so the two agree after every crash.
 //!
 //! A transfer in progress delays the next snapshot. The log has no limit meanwhile.
+
+// | file | concern |
+// |---|---|
+// | `snapshot/save.rs` | the application saves a snapshot; the log is compacted |
+// | `snapshot/send.rs` | a leader sends its snapshot to a follower that needs entries from before the start of its log |
+// | `snapshot/receive.rs` | a follower receives and installs a snapshot |
+// | `snapshot/restore.rs` | the application reads a snapshot that was installed |
+// | `snapshot/damage.rs` | a new snapshot replaces damaged chunks and entries |
+// | `snapshot/founding.rs` | a new cluster begins with a snapshot |
+// | `snapshot/bytes.rs` | chunks are serialised as a whole |
+// | `snapshot/recovery.rs` | recovery, also after a crash in the middle of the above |
 
 #[cfg(feature = "serde")]
 mod bytes;

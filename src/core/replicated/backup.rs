@@ -11,16 +11,16 @@
 //!
 //! A restore and a recovery found a [new cluster](NewCluster). `docs/backups.md` has the whole program. `driver::service` runs
 //! the same machines, so each side reads the backups of the other.
-//!
-//! | file | concern |
-//! |---|---|
-//! | `backup/format.rs` | the bytes of a backup |
-//! | `backup/writer.rs` | a replica writes a backup |
-//! | `backup/survivor.rs` | the state on the disk of a stopped node |
-//! | `backup/restoration.rs` | a state is rebuilt from either source |
-//! | `backup/founder.rs` | that state founds a new cluster |
-//! | `backup/loading.rs` | a state is rebuilt in memory alone, for a group of shards |
-//! | `backup/fault.rs` | errors |
+
+// | file | concern |
+// |---|---|
+// | `backup/format.rs` | the bytes of a backup |
+// | `backup/writer.rs` | a replica writes a backup |
+// | `backup/survivor.rs` | the state on the disk of a stopped node |
+// | `backup/restoration.rs` | a state is rebuilt from either source |
+// | `backup/founder.rs` | that state founds a new cluster |
+// | `backup/loading.rs` | a state is rebuilt in memory alone, for a group of shards |
+// | `backup/fault.rs` | errors |
 
 mod fault;
 mod format;

@@ -29,13 +29,13 @@
 //!   ends. If it is added again, it has a new [`EndpointId`], which the old calls do not affect.
 //! - **A pick and its end do not allocate**, except when more calls are in flight than ever before, or the eligible endpoints
 //!   change.
-//!
-//! | file | concern |
-//! |---|---|
-//! | `config.rs` | the strategies and their parameters |
-//! | `select.rs` | the choice of an endpoint; slow start |
-//! | `schedule.rs` | the smooth order of weighted turns |
-//! | `machine.rs` | requests and notices |
+
+// | file | concern |
+// |---|---|
+// | `config.rs` | the strategies and their parameters |
+// | `select.rs` | the choice of an endpoint; slow start |
+// | `schedule.rs` | the smooth order of weighted turns |
+// | `machine.rs` | requests and notices |
 
 mod config;
 mod machine;

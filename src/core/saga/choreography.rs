@@ -2,24 +2,7 @@
 //!
 //! After *Sagas* (Garcia-Molina and Salem 1987); choreography is Richardson's (*Microservices Patterns*, 2018, 4.2.1).
 //! Every node that carries out steps runs one [`Participant`]. It knows the [`Definition`](crate::saga::Definition), so it can tell by itself
-//! when its steps are due. The promises are those of [`saga`](super). What each file holds:
-//!
-//! | file | concern | source |
-//! |---|---|---|
-//! | `facts.rs` | facts about a saga, and merging them | |
-//! | `config.rs` | the configuration of a participant, with all limits | |
-//! | `message.rs` | events, calls and answers; the duties of an application | Richardson, 4.2.1 |
-//! | `api.rs` | requests of the application, notices to it, timers | |
-//! | `progress.rs` | the durable state of a saga, and which steps to call next | Garcia-Molina and Salem, 4 and 5 |
-//! | `execution.rs` | decisions, calls, retries with backoff, compensation | |
-//! | `publish.rs` | publishing facts to the peers that need them, until acknowledged | Richardson, 4.2.1 |
-//! | `receive.rs` | handling events, which may be late, repeated or out of order | |
-//! | `answer.rs` | handling answers of the application | |
-//! | `request.rs` | handling requests: begin, cancel, resolve, forget | |
-//! | `low_watermark.rs` | forgetting finished sagas, and recognizing late events | |
-//! | `recovery.rs` | durable records, log compaction and crash recovery | Garcia-Molina and Salem, 6 |
-//! | `invariants.rs` | the invariants of one participant | |
-//! | `permute.rs`, `canonical.rs` | state reduction for model checkers | |
+//! when its steps are due. The promises are those of [`saga`](super).
 //!
 //! # Protocol
 //! A step begins when all of its dependencies are known to be done. Its participant first persists that the step is
@@ -115,6 +98,23 @@
 //! *A saga that does not end blocks the forgetting of all sagas that its initiator began after it.* Once
 //! [`Config::max_sagas`] of them are retained, the initiator can begin no more. In return, one low watermark for each
 //! initiator distinguishes late events from new ones ([`Notice::Forgotten`]) for ever.
+
+// | file | concern | source |
+// |---|---|---|
+// | `facts.rs` | facts about a saga, and merging them | |
+// | `config.rs` | the configuration of a participant, with all limits | |
+// | `message.rs` | events, calls and answers; the duties of an application | Richardson, 4.2.1 |
+// | `api.rs` | requests of the application, notices to it, timers | |
+// | `progress.rs` | the durable state of a saga, and which steps to call next | Garcia-Molina and Salem, 4 and 5 |
+// | `execution.rs` | decisions, calls, retries with backoff, compensation | |
+// | `publish.rs` | publishing facts to the peers that need them, until acknowledged | Richardson, 4.2.1 |
+// | `receive.rs` | handling events, which may be late, repeated or out of order | |
+// | `answer.rs` | handling answers of the application | |
+// | `request.rs` | handling requests: begin, cancel, resolve, forget | |
+// | `low_watermark.rs` | forgetting finished sagas, and recognizing late events | |
+// | `recovery.rs` | durable records, log compaction and crash recovery | Garcia-Molina and Salem, 6 |
+// | `invariants.rs` | the invariants of one participant | |
+// | `permute.rs`, `canonical.rs` | state reduction for model checkers | |
 
 mod answer;
 mod api;

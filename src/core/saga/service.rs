@@ -1,17 +1,6 @@
 //! The service side of a saga: an idempotent receiver. It deduplicates and fences calls, and so fulfils the duties
 //! listed in [`Call`] for the application behind it.
 //!
-//! | file | concern |
-//! |---|---|
-//! | `calls.rs` | handling calls: epoch fencing, low watermarks, direct answers, notices to the application |
-//! | `request.rs` | handling reports of the application |
-//! | `recovery.rs` | durable records, log compaction and crash recovery |
-//! | `config.rs` | the configuration, with all limits |
-//! | `api.rs` | reports of the application and notices to it |
-//! | `serial.rs` | serialization of a whole service |
-//! | `invariants.rs` | the invariants of one service |
-//! | `permute.rs`, `canonical.rs` | state reduction for model checkers |
-//!
 //! # Promises
 //! - **One action at a time.** The application never works on two actions of one key at once.
 //! - **At most once each.** Once the application has reported a key as done, it is not asked to do it again; the same
@@ -82,6 +71,17 @@
 //! assert!(reserved.is_empty());
 //! # Ok::<(), quorate::saga::service::ConfigError>(())
 //! ```
+
+// | file | concern |
+// |---|---|
+// | `calls.rs` | handling calls: epoch fencing, low watermarks, direct answers, notices to the application |
+// | `request.rs` | handling reports of the application |
+// | `recovery.rs` | durable records, log compaction and crash recovery |
+// | `config.rs` | the configuration, with all limits |
+// | `api.rs` | reports of the application and notices to it |
+// | `serial.rs` | serialization of a whole service |
+// | `invariants.rs` | the invariants of one service |
+// | `permute.rs`, `canonical.rs` | state reduction for model checkers |
 
 mod api;
 mod calls;

@@ -4,22 +4,6 @@
 //! It calls no other nodes. Instead, it stores what an application otherwise needs a second database for: keys, results,
 //! sleeps and signals. `driver::sagas` runs it with your functions.
 //!
-//! | file | concern |
-//! |---|---|
-//! | `config.rs` | all limits |
-//! | `plan.rs`, `items.rs` | plans, and the plan of one run |
-//! | `api.rs` | requests, calls and notices |
-//! | `state.rs` | the durable state of a saga, and its events |
-//! | `serial.rs` | values as byte strings, for serde |
-//! | `decide.rs` | which event follows from a state |
-//! | `execution.rs` | calls, their answers, and alarms |
-//! | `lanes.rs` | which waiting step is called next |
-//! | `clock.rs` | a wall clock that is set back |
-//! | `archive.rs`, `block.rs` | ended sagas during their retention |
-//! | `calls.rs` | for the application's side: one function at a time for each step, and timeouts |
-//! | `request.rs` | requests of applications and operators |
-//! | `recovery.rs` | records, crash recovery and invariants |
-//!
 //! # Promises
 //! - **A result is durable with its outcome**, in one record, and never changes.
 //! - **A key names one saga** until [`Config::retention`] after its end. [Idempotency keys](Call::idempotency_key) never repeat.
@@ -56,6 +40,22 @@
 //! assert!(effects.iter().any(|effect| matches!(effect, Effect::Notify { notice: Notice::Call(_), .. })));
 //! # Ok::<(), quorate::config::ConfigError>(())
 //! ```
+
+// | file | concern |
+// |---|---|
+// | `config.rs` | all limits |
+// | `plan.rs`, `items.rs` | plans, and the plan of one run |
+// | `api.rs` | requests, calls and notices |
+// | `state.rs` | the durable state of a saga, and its events |
+// | `serial.rs` | values as byte strings, for serde |
+// | `decide.rs` | which event follows from a state |
+// | `execution.rs` | calls, their answers, and alarms |
+// | `lanes.rs` | which waiting step is called next |
+// | `clock.rs` | a wall clock that is set back |
+// | `archive.rs`, `block.rs` | ended sagas during their retention |
+// | `calls.rs` | for the application's side: one function at a time for each step, and timeouts |
+// | `request.rs` | requests of applications and operators |
+// | `recovery.rs` | records, crash recovery and invariants |
 
 mod api;
 mod archive;

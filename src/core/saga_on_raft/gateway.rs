@@ -4,12 +4,12 @@
 //!
 //! Replies are immediate effects. The replica releases the engine's notices only once a majority has their records on disk, and all
 //! other replies state nothing durable.
-//!
-//! | file | concern |
-//! |---|---|
-//! | `api.rs` | requests, messages and notices |
-//! | `origin.rs` | the requests of this node's callers, and the sagas whose end they wait for |
-//! | `leader.rs` | passes attempts to the engine, and its replies back |
+
+// | file | concern |
+// |---|---|
+// | `api.rs` | requests, messages and notices |
+// | `origin.rs` | the requests of this node's callers, and the sagas whose end they wait for |
+// | `leader.rs` | passes attempts to the engine, and its replies back |
 
 mod api;
 mod leader;

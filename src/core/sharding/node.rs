@@ -2,22 +2,22 @@
 //!
 //! The driver waits, sends and stores. It asks the machines of this module what to do, and so do the model checks. Times are
 //! arguments.
-//!
-//! | file | concern |
-//! |---|---|
-//! | `operation.rs`, `attempts.rs` | a client's request, its attempts, and its verdict |
-//! | `contacts.rs`, `map_attempts.rs` | which node to ask; the attempts of a call to the map |
-//! | `follower.rs` | registration, heartbeats, and the refusal of a node that does not fit |
-//! | `keeper.rs`, `saved.rs` | the groups, peers and saved layout of the node |
-//! | `leader.rs` | the leader of a data group: the pace of its moves, and reports of sizes |
-//! | `steward.rs`, `voters.rs` | the leader of the map: dead nodes, stuck moves, and the voters of the map |
-//! | `checkup.rs`, `diagnosis.rs` | half-dead nodes: what each node observes, and what the leader of the map infers |
-//! | `readiness.rs` | the answer to probes |
-//! | `backup.rs`, `backup_file.rs` | which snapshots form a backup, and its bytes |
-//! | `rescue.rs`, `salvage.rs` | the shards of lost groups; the owners of keys without a map |
-//! | `operator.rs`, `hindrance.rs` | the requests of operators, and the progress of rebalancing |
-//! | `calls.rs`, `error.rs`, `timing.rs` | the messages between nodes, the errors, and the settings |
 #![allow(missing_docs, clippy::must_use_candidate, reason = "only the driver and the models use these items")]
+
+// | file | concern |
+// |---|---|
+// | `operation.rs`, `attempts.rs` | a client's request, its attempts, and its verdict |
+// | `contacts.rs`, `map_attempts.rs` | which node to ask; the attempts of a call to the map |
+// | `follower.rs` | registration, heartbeats, and the refusal of a node that does not fit |
+// | `keeper.rs`, `saved.rs` | the groups, peers and saved layout of the node |
+// | `leader.rs` | the leader of a data group: the pace of its moves, and reports of sizes |
+// | `steward.rs`, `voters.rs` | the leader of the map: dead nodes, stuck moves, and the voters of the map |
+// | `checkup.rs`, `diagnosis.rs` | half-dead nodes: what each node observes, and what the leader of the map infers |
+// | `readiness.rs` | the answer to probes |
+// | `backup.rs`, `backup_file.rs` | which snapshots form a backup, and its bytes |
+// | `rescue.rs`, `salvage.rs` | the shards of lost groups; the owners of keys without a map |
+// | `operator.rs`, `hindrance.rs` | the requests of operators, and the progress of rebalancing |
+// | `calls.rs`, `error.rs`, `timing.rs` | the messages between nodes, the errors, and the settings |
 
 mod attempts;
 mod backup;

@@ -1,11 +1,11 @@
 //! The planner: load balancing and replica placement, as a pure function from a [`Layout`] to changes of the map.
-//!
-//! | file | concern |
-//! |---|---|
-//! | `loads.rs` | the nodes: their loads, their even shares, and failure domains |
-//! | `outlook.rs` | failing nodes and groups, and free space |
-//! | `shapes.rs` | splits and merges |
-//! | `placement.rs` | the groups: moves, new and retired groups, and leaders |
+
+// | file | concern |
+// |---|---|
+// | `loads.rs` | the nodes: their loads, their even shares, and failure domains |
+// | `outlook.rs` | failing nodes and groups, and free space |
+// | `shapes.rs` | splits and merges |
+// | `placement.rs` | the groups: moves, new and retired groups, and leaders |
 
 mod loads;
 mod outlook;

@@ -1,13 +1,13 @@
 //! Many Raft groups in one process (multi-Raft): the handle, its start, and the life of a group.
-//!
-//! | file | job |
-//! |---|---|
-//! | `post.rs` | what groups send: to peers in parcels, and to the disk thread |
-//! | `groups.rs` | the running groups, and the delivery of parcels to them |
-//! | `keeper.rs` | the disk thread: one frame for the batches of all groups |
-//! | `budget.rs` | the space of the disk, for all groups together |
-//! | `sharded.rs` | what only a sharded node needs |
-//! | `error.rs` | [`GroupError`] |
+
+// | file | job |
+// |---|---|
+// | `post.rs` | what groups send: to peers in parcels, and to the disk thread |
+// | `groups.rs` | the running groups, and the delivery of parcels to them |
+// | `keeper.rs` | the disk thread: one frame for the batches of all groups |
+// | `budget.rs` | the space of the disk, for all groups together |
+// | `sharded.rs` | what only a sharded node needs |
+// | `error.rs` | `GroupError` |
 
 mod budget;
 mod error;
