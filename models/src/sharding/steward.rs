@@ -157,12 +157,13 @@ impl Office {
         ensure(self.layout.nodes().filter(|(_, node)| !node.is_draining).count() >= REPLICAS, ENOUGH_NODES)
     }
 
+    /// A running node sends a heartbeat in each interval. With longer gaps it would count as one that comes and goes.
     fn tick(&mut self) {
         for _ in 0..TICK {
             self.steward.on_tick(&self.layout);
+            self.missed.values_mut().for_each(|(missed, _)| *missed += 1);
+            self.heartbeats();
         }
-        self.missed.values_mut().for_each(|(missed, _)| *missed += TICK);
-        self.heartbeats();
     }
 
     fn heartbeats(&mut self) {

@@ -240,13 +240,15 @@ impl<S: Keyed> Rescue<S> {
         None
     }
 
-    fn continue_move(&self, task: &ShardMove) -> RescueStep {
+    fn continue_move(&mut self, task: &ShardMove) -> RescueStep {
         let has_missed =
             self.is_survivor && self.only == Some(task.to) && self.copy.member.owned.can_add(&task.range);
         match task.phase {
             MovePhase::Copying if !self.is_own(task) => RescueStep::Change(Change::Undo(task.id)),
             // The source may have the only copy of a shard that it has given to the lost group. Fetch it before the source drops it.
             MovePhase::Complete(_) if has_missed && task.from.is_some() => {
+                // The copy is the destination from now on, so that even a mover that fails at once releases nothing.
+                self.import(task, Step { id: task.id, action: Action::Accept(task.range.clone()) });
                 RescueStep::Run(ShardMove { phase: MovePhase::Copying, ..task.clone() })
             }
             _ => RescueStep::Run(task.clone()),
