@@ -54,6 +54,7 @@ pub trait Keyed: StateMachine {
     ///
     /// Return the same length for all of these keys, and at least 2: the first shards of a cluster divide the first two bytes.
     /// Boundaries that exist already remain. By default any key can be a boundary.
+    #[must_use]
     fn colocated_prefix(key: &Key) -> Option<usize> {
         let _ = key;
         None

@@ -78,7 +78,7 @@ impl Event {
         }
         match self {
             Self::SnapshotFailed => {
-                report_defect("cannot save a snapshot: make its parts read back as written")
+                report_defect("cannot save a snapshot: make its parts read back as written");
             }
             Self::Diverged { .. } => {
                 report_defect(

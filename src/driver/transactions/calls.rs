@@ -55,7 +55,7 @@ impl<W: Work> Calls<W> {
         {
             match (action, self.node.get()) {
                 (Action::Submit(slot, request), Some(node)) => {
-                    (node.submit)(Request::Participant(slot, request))
+                    (node.submit)(Request::Participant(slot, request));
                 }
                 (Action::Request(request), Some(node)) => (node.submit)(request),
                 _ => {}

@@ -231,7 +231,7 @@ impl Site {
                 self.pending.push(((node, tenure, owner, None), Pending::Listing));
             }
             Notice::List { tenure, owner, .. } => {
-                self.return_list(node, tenure, owner.slot, self.prepared(owner.slot))?
+                self.return_list(node, tenure, owner.slot, self.prepared(owner.slot))?;
             }
             Notice::Report(Event::OrphanAborted { tx, .. }) => {
                 ensure(

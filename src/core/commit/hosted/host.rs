@@ -385,7 +385,7 @@ impl<W: Work, M: Main<W>> Host<W, M> {
             Effect::Send { to, message, release } => match Slot::of(to) {
                 Some(slot) => mail.push_back(Mail::To(slot, message)),
                 None => address(replicas, to, message, |to, message| {
-                    cx.emit(Effect::Send { to, message, release })
+                    cx.emit(Effect::Send { to, message, release });
                 }),
             },
             Effect::SetTimer { timer, after } => cx.set_timer(Timer::Main(timer), after),

@@ -30,7 +30,7 @@ impl Machine for SharedHost {
 
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         let cx = &mut InnerContext::<Self, _, _, Self::Message>::new(cx, |effect: EffectOf<Inner>, cx| {
-            cx.emit(effect)
+            cx.emit(effect);
         });
         if matches!(input, Input::Request(Request::Participant(_, participant::Request::QueryOutcome { .. })))
         {
