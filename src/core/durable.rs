@@ -461,7 +461,7 @@ impl<V, E> Image<V, E> {
 
     /// Takes the entries of each log, with the index of the first one. Appending them there restores the image.
     #[cfg(all(feature = "raft", feature = "wire"))]
-    pub(crate) fn take_entries(&mut self) -> alloc::vec::Vec<(LogId, u64, VecDeque<E>)> {
+    pub(crate) fn take_entries(&mut self) -> Vec<(LogId, u64, VecDeque<E>)> {
         self.logs.iter_mut().map(|(name, log)| (name, log.first, core::mem::take(&mut log.entries))).collect()
     }
 
