@@ -79,7 +79,7 @@ fn execute(
             match effect {
                 Effect::Persist(record) => disk.apply(record)?,
                 Effect::Notify { notice: Notice::Call(call), .. } => {
-                    commands.push(call.answer(Returned::Done(VALUE.into())))
+                    commands.push(call.answer(Returned::Done(VALUE.into())));
                 }
                 Effect::Notify { notice: Notice::Refused { reason, .. }, .. } => return Err(reason.into()),
                 _ => {}
