@@ -115,7 +115,12 @@ fn a_wrong_catalog_causes_no_panic() {
             if let Ok(mut store) = opened
                 && let (Ok(found), Ok(_)) = (try_groups(&store), store.wal.begin_segment(u64::MAX / 2))
             {
-                assert_eq!(groups(&open_host(&volume).unwrap()), found);
+                // A pack leaves an unreadable entry in its place, so the next start may refuse it.
+                let has_left_damage = !crate::driver::lock(&store.wal.cache.unmovable).is_empty();
+                match open_host(&volume) {
+                    Err(StoreError::Damaged { .. }) if has_left_damage => {}
+                    reopened => assert_eq!(groups(&reopened.unwrap()), found),
+                }
             }
         }
         offset = end;
