@@ -184,7 +184,15 @@ impl Spec for ReplicatedSpec {
 fn damage(world: &World<ReplicatedSpec>, node: NodeId, call: Call) -> Option<Request> {
     let machine = world.machines().find(|machine| machine.raft().id() == node)?;
     if matches!(call, Call::DamagedEntry) {
-        return Some(Request::Damaged { log: raft::LOG, index: machine.raft().last().index.0 });
+        // Only a written entry can rot, and the disk reports that write first.
+        let index = machine.raft().last().index;
+        let is_written = match machine.raft().role() {
+            raft::Role::Leader(leader) => {
+                leader.progress.get(machine.raft().membership().slot_of(node)?)?.matched >= index
+            }
+            _ => world.node(node)?.disk().last_index(raft::LOG)? >= index.0,
+        };
+        return is_written.then_some(Request::Damaged { log: raft::LOG, index: index.0 });
     }
     let Cell::Snapshot { chunks, .. } = world.node(node)?.disk().get(raft::SNAPSHOT)? else { return None };
     (machine.applied() >= machine.status().snapshot).then_some(Request::Damaged { log: *chunks, index: 1 })
