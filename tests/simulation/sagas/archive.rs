@@ -158,3 +158,22 @@ fn sagas_with_different_items_and_retries_pack_densely() {
         assert!(listed.iter().map(Report::state).eq(ended.iter().map(Report::state)));
     });
 }
+
+#[test]
+fn a_reused_key_names_its_latest_saga() {
+    scripted(|sim| {
+        let mut setup = Setup::new().with(&order());
+        setup.config.sagas_per_block = 2;
+        setup.config.retention = 10 * SECOND;
+        let sagas = setup.open(DIRECTORY).unwrap();
+        let first = finish(&sagas, 1);
+        // A younger saga retains the block after the first one has expired.
+        sim.block_on(sim.sleep(8 * SECOND));
+        drop(finish(&sagas, 2));
+        sim.block_on(sim.sleep(3 * SECOND));
+        let second = finish(&sagas, 1);
+        drop(finish(&sagas, 3));
+        assert_ne!(second.id(), first.id());
+        assert_eq!(ok(sagas.start(&order(), "1", &1)).id(), second.id());
+    });
+}

@@ -280,3 +280,17 @@ fn a_host_scrubs_its_store_and_labels_its_groups() {
         assert_eq!(std::collections::BTreeSet::from_iter(&series).len(), series.len(), "{page}");
     });
 }
+
+#[test]
+fn the_scrub_reads_a_long_segment_to_its_end() {
+    const COUNT: u64 = 4000;
+    scripted(async |sim| {
+        let node = cluster::<Journal>(sim, 1, |setup| setup.options.limits.scrub_interval = SECOND).any();
+        write(&node, 0..COUNT).await;
+        let (path, offset) = find(&node, Place::Log, COUNT - 1);
+        assert!(offset > 256 << 10, "byte {offset} is in the first piece");
+        node.flip_bit(path, offset).unwrap();
+        sim.sleep(5 * SECOND).await;
+        assert_eq!(health(&node).await.metrics.damage_repaired, 1);
+    });
+}
