@@ -32,9 +32,9 @@
 //!
 //! # Backpressure
 //! A step cannot be undone, so its records must not be refused. A replica therefore decides before the step. At
-//! [`Member::max_pending_steps`] or at Raft's `max_uncommitted_bytes`, it refuses requests with [`Notice::Full`]. It drops messages at
-//! that many steps, or at twice the bytes. The records of all steps count, those of compaction too. Timers, and requests that
-//! [add no work](Replicated::adds_work), may exceed the limit of bytes.
+//! [`Member::max_pending_steps`] or at Raft's `max_uncommitted_bytes`, it refuses requests with [`Notice::Full`]. It drops messages only
+//! at twice the steps or the bytes, so that new requests do not displace the votes that finish earlier ones. The records of all steps count,
+//! those of compaction too. Timers, and requests that [add no work](Replicated::adds_work), may exceed the limit of bytes.
 //!
 //! # The id of the machine
 //! The machine on the group has an id of its own, which is no replica's ([`Member::machine_id`]). Nodes outside of the

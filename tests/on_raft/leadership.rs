@@ -9,7 +9,7 @@ use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::on_raft::{Member, Notice, OnRaft};
 use quorate::raft::{self, Timer};
 
-use crate::bench::{Bench, GROUP};
+use crate::bench::{ALICE, Bench, GROUP};
 
 #[test]
 fn a_follower_replica_refuses_requests_and_names_the_leader() {
@@ -57,7 +57,18 @@ fn a_replica_with_too_many_waiting_steps_is_busy() {
 
 #[test]
 fn a_full_log_refuses_requests_but_accepts_votes() {
-    let mut bench = Bench::with(|member| Arc::make_mut(&mut member.raft.config).max_uncommitted_bytes = 1);
+    assert_accepts_votes(Bench::with(|member| {
+        Arc::make_mut(&mut member.raft.config).max_uncommitted_bytes = 1;
+    }));
+}
+
+#[test]
+fn a_busy_replica_refuses_requests_but_accepts_votes() {
+    assert_accepts_votes(Bench::with(|member| member.max_pending_steps = 1));
+}
+
+/// The limits of `bench` must have room for one request.
+fn assert_accepts_votes(mut bench: Bench) {
     let is_raft = |message: &_| matches!(message, quorate::on_raft::Message::Raft(_));
     bench.elect(1);
     bench.begin(1, Mode::PresumedCommit);
@@ -69,6 +80,21 @@ fn a_full_log_refuses_requests_but_accepts_votes() {
     bench.deliver_only(|_, _, message| !is_raft(message));
     bench.deliver_all();
     assert!(bench.outcomes().iter().all(|outcomes| *outcomes == [commit::Outcome::Commit; 2]));
+}
+
+#[test]
+fn messages_fill_at_most_twice_the_limit_of_steps() {
+    let mut bench = Bench::with(|member| member.max_pending_steps = 2);
+    bench.elect(1);
+    bench.network.cut_off.extend([NodeId(2), NodeId(3)]);
+    // Each answer waits for a majority.
+    for number in 1..=20 {
+        let tx = commit::TxId { coordinator: GROUP, number };
+        let inquiry = commit::Message::Inquire { tx, mode: Mode::PresumedAbort };
+        bench.deliver_to(NodeId(1), ALICE, quorate::on_raft::Message::Inner(inquiry));
+    }
+    assert_eq!(bench.replica(1).pending_steps(), 4);
+    assert!(bench.replica(1).machine().is_some(), "the leadership continues");
 }
 
 fn limit_commands(member: &mut Member<commit::Member>, max_bytes: usize) {

@@ -22,7 +22,7 @@ pub struct Member<F> {
     /// The configuration of the machine: the same at every replica.
     pub machine: F,
     /// The most steps of the machine that wait for their commits. Beyond this limit, requests are refused with
-    /// [`Full`](super::Notice::Full) and messages are dropped.
+    /// [`Full`](super::Notice::Full). Beyond twice the limit, messages are dropped.
     pub max_pending_steps: usize,
     /// A snapshot replaces the log once the log has grown by this many bytes, and by the size of the last snapshot.
     pub compact_after_bytes: u64,

@@ -84,7 +84,7 @@ impl<M: Replicated> Machine for OnRaft<M> {
                 Message::Raft(raft::Message::TimeoutNow { .. }) if self.corrupt || self.is_retiring() => {}
                 Message::Raft(message) => self.on_raft_message(from, message, cx),
                 Message::Inner(_) if self.is_retiring() => {}
-                Message::Inner(message) if !self.is_busy() && self.has_room_for_messages() => {
+                Message::Inner(message) if self.has_room_for_messages() => {
                     self.step_machine(Input::Message { from, message }, cx);
                 }
                 Message::ChunkSaved if from == self.raft().id() => self.applier.save_chunk(cx),
@@ -153,11 +153,13 @@ impl<M: Replicated> OnRaft<M> {
         bytes >= max_bytes || entries >= max_entries.max(1) as u64
     }
 
-    /// Messages mostly finish work that was accepted. They have room beyond the limit, or a long burst of requests would let that work
-    /// time out.
+    /// Messages mostly finish work that was accepted. They have room beyond both limits, or a long burst of requests would let that
+    /// work time out.
     fn has_room_for_messages(&self) -> bool {
         let spare_bytes = self.config.max_uncommitted_bytes.max(self.raft().config().max_command_bytes);
-        !self.is_log_full(self.config.max_uncommitted_bytes.saturating_add(spare_bytes))
+        let max_bytes = self.config.max_uncommitted_bytes.saturating_add(spare_bytes);
+        let max_steps = self.config.max_pending_steps.saturating_mul(2);
+        self.pending_steps() < max_steps && !self.is_log_full(max_bytes)
     }
 
     fn on_request(&mut self, request: M::Request, cx: &mut impl Context<Self>) {
@@ -181,8 +183,8 @@ impl<M: Replicated> OnRaft<M> {
         leadership.machine.step(input, &mut gather);
         let (commands, outputs) = gather.finish();
         if commands.is_empty() {
-            // Timers may expire for ever without a majority. Beyond twice the limit, the machine restarts.
-            if leadership.pending.len() / 2 > self.config.max_pending_steps {
+            // Timers may expire for ever without a majority. Beyond three times the limit, the machine restarts.
+            if leadership.pending.len() / 3 > self.config.max_pending_steps {
                 self.end_leadership(cx);
             } else if !outputs.is_empty() {
                 leadership.push(Wait::NextRead, outputs);

@@ -151,7 +151,8 @@ impl<W: Work> Setup<W> {
         let node = Member { me: self.options.identity.node, config: Arc::new(raft.clone()) };
         let mut member = on_raft::Member::new(node, *coordinator, charter);
         let steps = self.config.max_transactions.saturating_mul(STEPS_PER_TRANSACTION);
-        member.max_pending_steps = steps.max(member.max_pending_steps).min(raft.max_uncommitted_entries / 2);
+        // Requests may fill a third of the entries, and messages another. Timers need the rest.
+        member.max_pending_steps = steps.max(member.max_pending_steps).min(raft.max_uncommitted_entries / 3);
         member.max_pending_steps = size("transactions.max_pending_steps", member.max_pending_steps, &[4]);
         member.compact_after_bytes =
             size("transactions.compact_after_bytes", member.compact_after_bytes, &[512, 4096]);
