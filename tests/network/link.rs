@@ -10,8 +10,9 @@ use quorate::driver::link::{
     PipeSender, ReceiveFrames, SendFrames, pipe,
 };
 use quorate::driver::service::{Location, Setup};
-use quorate::driver::{LinkErrorKind, MemoryStore, NodeError};
+use quorate::driver::{Endpoint, LinkErrorKind, MemoryStore, NodeError};
 use quorate::id::NodeId;
+use quorate::raft::{MemberChange, StoreId};
 
 use crate::addresses::add;
 use crate::fixture::{CLUSTER, Counter, Host, Node, all_write, block_on, eventually, listener, stop};
@@ -75,6 +76,27 @@ fn members_join_and_restart_on_a_link() {
     stop(&second);
     assert!(write(&joining(), 1) > sum);
     assert!(first[0].metrics().reconnects > 0);
+}
+
+#[test]
+fn a_list_of_members_must_fit_beside_a_chunk() {
+    let host = Host::new(1);
+    let mut setup = setup(&host, &[1], MemoryNetwork::new().link(host.id));
+    setup.options.limits.message_bytes = 8192;
+    let raft = &mut setup.config.raft;
+    raft.max_command_bytes = 6000;
+    raft.max_append_bytes = 6000;
+    raft.max_chunk_bytes = 6000;
+    raft.max_append_entries = 8;
+    let node = host.start(setup);
+    write(&node, 1);
+
+    // A message has room for nine such members.
+    let address = Location::new("n:1".parse::<Endpoint>().unwrap(), "c".repeat(200)).to_bytes();
+    let learner = |id| MemberChange::Add { node: NodeId(id), store: StoreId(id), address: address.clone() };
+    node.change_members((2..10).map(learner)).wait().unwrap();
+    let refusal = node.change_members((10..13).map(learner)).wait().unwrap_err().to_string();
+    assert!(refusal.contains("lower max_chunk_bytes"), "{refusal}");
 }
 
 #[test]

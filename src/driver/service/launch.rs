@@ -17,6 +17,7 @@ use crate::driver::{Options, Runtime, StartError, Store};
 use crate::durable::{DurableState, RecoverError};
 use crate::id::NodeId;
 use crate::internal::replicated::{AddressBook, Watch};
+use crate::machine::Machine;
 use crate::raft::{Cell, Entry, Role};
 use crate::replicated::{Config, Member, Operation, Replica};
 
@@ -58,6 +59,7 @@ pub(super) struct Site {
     pub(super) me: NodeId,
     nodes: BTreeMap<NodeId, Location>,
     is_host: bool,
+    message_bytes: usize,
     pub(super) runtime: Runtime,
     #[cfg(feature = "driver-tls")]
     pub(super) tls: Option<crate::driver::Tls>,
@@ -69,6 +71,7 @@ impl Site {
             me: options.identity.node,
             nodes,
             is_host,
+            message_bytes: options.limits.message_bytes as usize,
             runtime: options.runtime.clone(),
             #[cfg(feature = "driver-tls")]
             tls: options.tls.clone(),
@@ -84,7 +87,9 @@ impl Site {
     ) -> Result<(Hosted, Router), RecoverError> {
         // `Hosted` reads the clock after each call.
         config.max_calls_per_step = 1;
-        let member = Member { me: self.me, config: Arc::new(config) };
+        let mut member = Member { me: self.me, config: Arc::new(config) };
+        // The limits were checked, so this lowers none. The leader learns how long a list of members may be.
+        Replica::<Erased>::fit_to_messages(&mut member, self.message_bytes).map_err(RecoverError::config)?;
         let replica = Replica::recover_with(member, stored, &Erased::new(prototype, self.runtime.clone()))?;
         let book = AddressBook::new(
             self.me,
