@@ -183,6 +183,19 @@ fn incomplete_packets_and_peers_are_bounded() {
 }
 
 #[test]
+fn a_new_peer_replaces_the_most_silent_one() {
+    let mut two_peers = options(TWO);
+    two_peers.max_peers = 2;
+    let mut two = courier(two_peers);
+    let [silent, lively, new] = [1, 3, 4].map(|id| packets_of(options(NodeId(id)), &[1; 2000]));
+    for (time, fragments) in (0..).zip([&silent, &lively, &new]) {
+        two.receive(None, &fragments[0], Time(time)).unwrap();
+    }
+    assert_eq!(received(&mut two, [&lively[1]]).len(), 1);
+    assert_eq!(received(&mut two, [&silent[1]]).len(), 0);
+}
+
+#[test]
 fn a_message_over_the_limit_is_reported_at_both_ends() {
     let mut one = courier::<true>(options(ONE));
     one.request(vec![1; 9000], Time::ZERO);
