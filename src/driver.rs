@@ -121,6 +121,7 @@ pub(crate) mod simulation;
 mod slots;
 mod stepper;
 mod store;
+mod stored_node;
 mod stream;
 #[cfg(feature = "driver-tls")]
 mod tls;
@@ -161,6 +162,7 @@ pub use redb_store::RedbStore;
 pub use reply::Reply;
 pub use runtime::Runtime;
 pub use store::{ScrubStep, Store, StoreError};
+pub use stored_node::{LoopAction, poll_with_store};
 #[cfg(feature = "driver-tls")]
 pub use tls::{Tls, TlsError, TlsMode};
 pub use undeliverable::{OnUndeliverable, Undeliverable};

@@ -68,6 +68,10 @@ impl<M: Hosted> Net<M> {
 
     pub fn boot(&mut self, id: NodeId, config: M::Config) {
         let image = self.hosts.remove(&id).map(|host| host.image).unwrap_or_default();
+        self.boot_on(id, config, image);
+    }
+
+    pub fn boot_on(&mut self, id: NodeId, config: M::Config, image: Image<M::Cell, M::Entry>) {
         let host = Host {
             node: WireNode::recover(options(id), config, &image, 0).unwrap(),
             notices: VecDeque::new(),

@@ -7,3 +7,5 @@ mod polling;
 mod replicas;
 #[cfg(feature = "std")]
 mod with_driver;
+#[cfg(feature = "std")]
+mod with_store;

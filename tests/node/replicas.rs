@@ -7,15 +7,16 @@ use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::node::{WireNode, WireStartError};
 use quorate::raft::{self, ChangeError, Index, MemberChange};
 use quorate::replicated::backup::{BackupStep, BackupWriter, NewCluster, Restoration, RestorationStep};
-use quorate::replicated::{Cause, Config, Error, Member, Notice, Replica, Request, StateMachine};
+use quorate::replicated::{Cause, Config, Error, Member, Notice, Operation, Replica, Request, StateMachine};
+use quorate::testing::Cluster;
 
-use crate::fixture::{Carrier, Net, ONE, options};
+use crate::fixture::{Carrier, Net, ONE, TWO, options};
 
-const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+pub const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const MINUTE: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
-struct Lines(Vec<String>);
+pub struct Lines(pub Vec<String>);
 
 impl StateMachine for Lines {
     type Command = String;
@@ -41,7 +42,7 @@ impl StateMachine for Lines {
 
 type Group = Net<Replica<Lines>>;
 
-fn member(me: NodeId, tune: fn(&mut Config)) -> Member {
+pub fn member(me: NodeId, tune: fn(&mut Config)) -> Member {
     let mut config = Config::new(raft::Config::new(ClusterId(1), NODES));
     tune(&mut config);
     Member { me, config: config.into() }
@@ -77,7 +78,7 @@ fn outcome(net: &mut Group, at: NodeId) -> Result<(), Error> {
     answer.expect("an answer")
 }
 
-const fn compact_early(config: &mut Config) {
+pub const fn compact_early(config: &mut Config) {
     config.compact_after_bytes = 20_000;
     config.raft.trailing_entries = 4;
 }
@@ -153,6 +154,16 @@ fn the_quota_follows_the_disk_without_a_request() {
 }
 
 #[test]
+fn a_write_that_fills_the_disk_is_the_last_one() {
+    let (mut net, leader) = group(Carrier::Datagrams, |_| {});
+    write(&mut net, leader, 1000).unwrap();
+    // Both writes precede the next periodic measurement.
+    net.host(leader).free_bytes = 0;
+    assert_eq!(write(&mut net, leader, 1000), Ok(()));
+    assert_eq!(write(&mut net, leader, 1000), Err(Error::NotApplied(Cause::DiskFull(leader))));
+}
+
+#[test]
 fn options_for_another_node_than_the_member_are_refused() {
     let refused =
         WireNode::<Replica<Lines>>::recover(options(NodeId(7)), member(ONE, |_| {}), &Image::default(), 0);
@@ -199,6 +210,70 @@ fn the_chunks_of_a_restored_snapshot_fit_into_messages() {
         }
     }
     assert!(bytes > 30_000);
+}
+
+/// A store for node 1 of the fixture's cluster, from the one survivor of another cluster.
+fn recovered_store(lines: usize) -> Image<raft::Cell, raft::Entry<Operation>> {
+    let alone = |cluster| Member { me: ONE, config: Config::new(raft::Config::new(cluster, [ONE])).into() };
+    let mut old = Cluster::<Replica<Lines>>::new(7);
+    old.add(ONE, alone(ClusterId(2)));
+    for _ in 0..lines {
+        old.request(ONE, Request::Write { id: RequestId(1), command: "x".repeat(1000), number: None });
+        old.advance(Duration::from_secs(1));
+    }
+
+    let mut store = Image::default();
+    let limit = options(ONE).max_message_bytes();
+    let cluster = NewCluster::new(alone(ClusterId(1)), &store, raft::StoreId(9), MINUTE, limit).unwrap();
+    let mut restoration = Restoration::from_survivor(cluster, Lines::default(), old.disk(ONE)).unwrap();
+    loop {
+        match restoration.next_step().unwrap() {
+            RestorationStep::Write(records) => records.into_iter().for_each(|it| store.apply(it).unwrap()),
+            RestorationStep::Done(_) => return store,
+            _ => {}
+        }
+    }
+}
+
+/// The addresses in the last notice of a node about its members.
+fn addresses(net: &mut Group, at: NodeId) -> Vec<Vec<u8>> {
+    let members = net.host(at).notices.iter().rev().find_map(|notice| match notice {
+        Notice::Raft(raft::Notice::MembersChanged { members }) => Some(members),
+        _ => None,
+    });
+    members.expect("a notice").members().iter().map(|member| member.address.to_vec()).collect()
+}
+
+/// The steps of "Add a member" in the manual.
+#[test]
+fn a_member_joins_a_recovered_cluster_and_learns_addresses() {
+    let mut net = Group::new(Carrier::FaultyDatagrams);
+    net.boot_on(ONE, member(ONE, |config| config.raft.voters = vec![ONE]), recovered_store(20));
+    let joiner = member(TWO, |config| config.raft.voters.clear());
+    net.boot(TWO, joiner.clone());
+    let store = net.host(TWO).notices.iter().find_map(|notice| match notice {
+        Notice::Raft(raft::Notice::Joining { store }) => Some(*store),
+        _ => None,
+    });
+    write(&mut net, ONE, 1).unwrap();
+
+    let changes = vec![
+        MemberChange::Move { node: ONE, address: b"one".to_vec().into() },
+        MemberChange::Add { node: TWO, store: store.unwrap(), address: b"two".to_vec().into() },
+        MemberChange::Promote { node: TWO, replaces: None },
+    ];
+    net.ask(ONE, Request::ChangeMembers { id: RequestId(1), changes });
+    assert_eq!(outcome(&mut net, ONE), Ok(()));
+    let votes = |net: &mut Group| {
+        let members = net.host(TWO).node.machine().raft().membership();
+        members.get(TWO).filter(|member| member.status == raft::Status::Voter).map(drop)
+    };
+    net.until(MINUTE, votes).expect("the new member votes");
+
+    net.boot(TWO, joiner);
+    assert_eq!(addresses(&mut net, TWO), [b"one", b"two"]);
+    write(&mut net, TWO, 1).unwrap();
+    assert_eq!(net.host(TWO).node.machine().state().0.len(), 22);
 }
 
 fn change(net: &mut Group, leader: NodeId, change: MemberChange) -> Result<(), Error> {

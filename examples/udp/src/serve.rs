@@ -6,9 +6,9 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::{Duration, Instant};
 
-use quorate::driver::Store;
+use quorate::driver::{LoopAction, poll_with_store};
 use quorate::id::RequestId;
-use quorate::node::{PacketError, WireAction, WireNode};
+use quorate::node::{PacketError, WireNode};
 use quorate::replicated::{Notice, Replica};
 use quorate::time::Time;
 use quorate::wire::frame::FrameError;
@@ -32,29 +32,18 @@ pub(crate) fn serve(
     let mut clients = BTreeMap::new();
     let mut ids = (0..).map(RequestId);
     loop {
-        while let Some(action) = node.poll(now()) {
+        while let Some(action) = poll_with_store(&mut node, &mut store, now)? {
             match action {
-                WireAction::Send { to, packet, .. } => {
+                LoopAction::Send { to, packet, .. } => {
                     // A datagram that cannot be sent counts as lost.
                     let _ = peers.get(usize::try_from(to.0)?).map(|to| socket.send_to(&packet, to));
                 }
-                WireAction::Write(records) => store.write(&records).map(|()| node.written(records))?,
-                WireAction::Load { log, from, upto } => {
-                    let mut entries = Vec::new();
-                    store.load(log, from..=upto, 1 << 20, &mut entries)?;
-                    node.loaded(log, from, entries, now());
-                }
-                WireAction::Measure => {
-                    if let Some((used, free)) = store.used_bytes().zip(store.free_bytes()) {
-                        node.measured(used, free, now());
-                    }
-                }
-                WireAction::Notify(Notice::Halted(reason)) => return Err(reason.into()),
-                WireAction::Notify(notice) => match notice.request().and_then(|id| clients.remove(&id)) {
+                LoopAction::Notify(Notice::Halted(reason)) => return Err(reason.into()),
+                LoopAction::Notify(notice) => match notice.request().and_then(|id| clients.remove(&id)) {
                     Some(client) => _ = socket.send_to(lines::reply(&notice).as_bytes(), client),
                     None => eprintln!("{notice:?}"),
                 },
-                WireAction::Unsendable { to, error } => eprintln!("cannot send to {to}: {error}"),
+                LoopAction::Warn(warning) => eprintln!("{warning}"),
             }
         }
         // Take all datagrams that have arrived, so that one sync serves them.
