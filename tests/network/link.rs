@@ -91,7 +91,7 @@ fn a_list_of_members_must_fit_beside_a_chunk() {
     let node = host.start(setup);
     write(&node, 1);
 
-    // A message has room for nine such members.
+    // The list may take 2,000 bytes: eight such members fit, and eleven do not.
     let address = Location::new("n:1".parse::<Endpoint>().unwrap(), "c".repeat(200)).to_bytes();
     let learner = |id| MemberChange::Add { node: NodeId(id), store: StoreId(id), address: address.clone() };
     node.change_members((2..10).map(learner)).wait().unwrap();
