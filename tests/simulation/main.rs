@@ -15,6 +15,8 @@ mod events;
 mod harness;
 #[cfg(all(feature = "histories", any(feature = "leaderless", feature = "raft")))]
 mod history;
+#[cfg(all(feature = "commit", feature = "raft", feature = "saga"))]
+mod long_lists;
 #[cfg(all(feature = "histories", feature = "leaderless"))]
 mod registers;
 #[cfg(all(feature = "saga", feature = "tokio"))]

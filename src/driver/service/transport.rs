@@ -42,6 +42,19 @@ pub(in crate::driver) fn check_message_limit(
     check_limits(raft, &options.limits)
 }
 
+/// Tells Raft the longest message, so that a leader refuses a list of members that would not fit. Call [`check_message_limit`] first:
+/// this then lowers no limit.
+#[cfg(any(feature = "commit", feature = "saga"))]
+pub(in crate::driver) fn limit_members(
+    member: &mut raft::Member,
+    options: &Options,
+) -> Result<(), ConfigError> {
+    use crate::machine::Machine;
+
+    // The type of the commands does not matter.
+    raft::Raft::<u64>::fit_to_messages(member, options.limits.message_bytes as usize)
+}
+
 pub(super) fn check_limits(raft: &raft::Config, limits: &Limits) -> Result<(), ConfigError> {
     let limit = limits.message_bytes as usize;
     let needed = crate::internal::raft::message_bytes(raft);
