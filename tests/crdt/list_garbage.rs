@@ -242,6 +242,27 @@ fn a_seal_does_not_move_the_top_of_a_bridge() {
     Group::run(&[&trail[..], &both].concat(), &[true; 2], None);
 }
 
+/// Ann and Bob type backwards at the start, and a compaction reaches Ann in between. If the bridge were to the right of its top,
+/// her next item would be a child of that top, and no longer of her previous item.
+#[test]
+fn a_bridge_lets_no_run_into_a_concurrent_one() {
+    let [mut bob, mut ann, mut collector] = replicas();
+    let mut list = Crdt::<List<char>>::default();
+    let trail = [ListOp::Insert(0, '.'), ListOp::Remove(1)].into_iter().cycle().take(2 * TRAIL);
+    let _ = list.apply_all(&mut collector, [ListOp::Push('.')].into_iter().chain(trail)).unwrap();
+    let mut at_ann = list.clone();
+    let mut at_bob = list.clone();
+    let compaction = list.compact(&mut collector, &list.clone()).unwrap();
+    assert_eq!(entries(&*list), 4, "the top, the bridge, and the item with its place");
+
+    let _ = at_bob.apply_all(&mut bob, "MAJ".chars().map(|letter| ListOp::Insert(0, letter))).unwrap();
+    let _ = at_ann.apply(&mut ann, ListOp::Insert(0, 'a')).unwrap();
+    at_ann.join(&compaction);
+    let _ = at_ann.apply_all(&mut ann, "et".chars().map(|letter| ListOp::Insert(0, letter))).unwrap();
+    at_ann.merge(&at_bob);
+    assert_eq!(String::from_iter(at_ann.iter()), "JAMtea.");
+}
+
 #[test]
 fn a_collection_frees_the_trail_of_moves_to_the_top() {
     let [mut ann] = replicas();
