@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 use quorate::crdt::sync::Request;
-use quorate::crdt::{Crdt, Delta, List, ListFollower, ListOp, MapOp, OrMap};
+use quorate::crdt::{Crdt, Delta, List, ListFollower, ListOp, MapOp, OrMap, Replica};
 use quorate::machine::Input;
 use quorate::wire;
 
@@ -33,6 +33,54 @@ fn a_removed_range_and_later_patches_are_short() {
         let mut other = behind.clone();
         assert!(other.join_patch(&wire::decode(&bytes).unwrap()) && other == text);
         assert!(bytes.len() < limit, "{} bytes", bytes.len());
+    }
+}
+
+/// A text with 1,000 scattered corrections. A patch that names them all takes more than 1 kB.
+fn corrected(author: &mut Replica) -> Text {
+    let mut draw = dice(1);
+    let mut text = Text::default();
+    let _ = text.apply_all(author, typing(0, 8000)).unwrap();
+    for _ in 0..1000 {
+        let _ = text.apply(author, ListOp::Remove(draw(text.len()))).unwrap();
+    }
+    text
+}
+
+#[test]
+fn a_patch_for_one_edit_is_short_after_a_load() {
+    let [mut ann] = replicas();
+    let mut text = corrected(&mut ann);
+    let mut history = Vec::new();
+    for index in 0..100 {
+        history.push(text.clone());
+        let _ = text.apply_all(&mut ann, [ListOp::Remove(index), ListOp::Insert(index, '!')]).unwrap();
+    }
+    for _ in 0..2 {
+        text = Text::from_saved(&text.save().unwrap()).unwrap();
+        let mut sizes = Vec::new();
+        for mut behind in history.iter().rev().step_by(3).cloned() {
+            let bytes = encoded(&text.patch(behind.seen()).packed());
+            assert!(behind.join_patch(&wire::decode(&bytes).unwrap()) && behind == text);
+            sizes.push(bytes.len());
+        }
+        assert!(sizes[0] < 100 && sizes[1] < 150, "{sizes:?}");
+    }
+}
+
+#[test]
+fn saved_changes_take_little_room_and_have_a_checksum() {
+    let [mut ann] = replicas();
+    let text = corrected(&mut ann);
+    let saved = text.save().unwrap();
+    let without_changes = wire::decode::<Text>(&encoded(&text)).unwrap().save().unwrap();
+    assert_eq!((without_changes[0], saved[0]), (2, 3), "the versions");
+    assert!(saved.len() < without_changes.len() * 104 / 100, "{} bytes", saved.len());
+
+    for at in 0..20 {
+        let mut damaged = saved.clone();
+        damaged[at] ^= 1;
+        assert!(Text::from_saved(&damaged).is_err(), "byte {at}");
     }
 }
 

@@ -90,6 +90,23 @@ fn crdt_packed_lists() {
     assert!(Crdt::<List<u8>>::from_saved(&saved).unwrap().iter().eq(state.iter()));
 }
 
+#[test]
+fn crdt_saved_changes() {
+    use quorate::clock::Epoch;
+    use quorate::crdt::{Crdt, List, ListOp, Replica};
+
+    let mut replica = Replica::new(NodeId(300), Epoch(70_000));
+    let mut state = Crdt::<List<u8>>::default();
+    let _ = state.apply_all(&mut replica, (0..=255).cycle().take(3000).map(ListOp::Push)).unwrap();
+    let _ = state.apply_all(&mut replica, vec![ListOp::Remove(1); 70]).unwrap();
+    let base = state.seen().clone();
+    let _ = state.apply(&mut replica, ListOp::Remove(7)).unwrap();
+    let saved = state.save().unwrap();
+    same_bytes("crdt-list/saved-with-changes", &saved);
+    let loaded = Crdt::<List<u8>>::from_saved(&saved).unwrap();
+    assert_eq!(loaded.patch(&base), state.patch(&base));
+}
+
 #[cfg(feature = "derive")]
 #[test]
 fn crdt_documents() {

@@ -12,7 +12,7 @@ use crate::clock::CausalContext;
 /// The most ranges of dots in a journal. An insertion takes two, and the removal of one item three.
 const MAX_RUNS: usize = 1024;
 
-/// It is neither stored nor sent.
+/// It is never sent. Only `Crdt::save` stores its latest steps.
 #[derive(Clone, Default)]
 pub(super) struct Journal(Option<Box<Steps>>);
 
@@ -56,6 +56,13 @@ impl Journal {
         {
             *runs -= oldest.count_runs();
         }
+    }
+
+    /// The events and the history of each step, newest first. Any selection of them is a valid journal.
+    #[cfg(feature = "wire")]
+    pub(super) fn latest(&self) -> impl Iterator<Item = (&CausalContext, &History)> {
+        let steps = self.0.iter().flat_map(|journal| journal.steps.iter().rev());
+        steps.map(|step| (&step.events, &step.history))
     }
 
     pub(super) fn clear(&mut self) {

@@ -459,8 +459,9 @@ impl<S: DotStore> Crdt<S> {
 
     /// What a replica with the events `base` lacks. Takes time in proportion to the state.
     ///
-    /// A state with lists remembers about 400 recent changes, in memory only. If the replica lacks no others, the patch is as short as
-    /// their deltas. Otherwise it also names all entries that were ever removed: [pack](Patch::packed) it before you send it.
+    /// A state with lists remembers about 400 recent changes, and `save` retains the latest of them. If the replica lacks no others,
+    /// the patch is as short as their deltas. Otherwise it also names all entries that were ever removed: [pack](Patch::packed) it
+    /// before you send it.
     #[must_use]
     pub fn patch(&self, base: &CausalContext) -> Patch<S> {
         let touched = self.journal.0.touched_since(base, self.seen()).filter(|_| S::HAS_LISTS);

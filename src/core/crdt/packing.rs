@@ -36,7 +36,7 @@ impl History {
         self.form.0 == Form::Packed
     }
 
-    fn best_form<S: DotStore>(&self) -> Form {
+    pub(super) fn best_form<S: DotStore>(&self) -> Form {
         if self.is_worth_packing::<S>() { Form::Packed } else { Form::Plain }
     }
 }

@@ -5,9 +5,11 @@ use alloc::vec::Vec;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::kernel::Part;
+use super::kernel::{History, Part};
 use super::packing::Form;
+use super::store::Derived;
 use super::{Crdt, DotStore};
+use crate::clock::CausalContext;
 use crate::wire::{self, DecodeError, EncodeError};
 
 /// Covered by the checksum, so that no other stored value passes for a state.
@@ -16,10 +18,21 @@ const PLACE: &[u8] = b"crdt";
 /// Precedes a packed state, so that an older release reports the version, and not a wrong type.
 const PACKED_VERSION: u8 = 2;
 
+/// Precedes the latest steps of the [journal](super::journal), which a packed state follows.
+const JOURNAL_VERSION: u8 = 3;
+
+/// A state is at least so many times as long as its saved steps. So a short state has none, and each of its patches is short anyway.
+const STATE_BYTES_PER_STEP_BYTE: usize = 32;
+
+/// Steps of the journal, newest first.
+type SavedSteps = Vec<(CausalContext, History)>;
+
 impl<S: DotStore + Serialize + DeserializeOwned> Crdt<S> {
     /// The state as bytes, with a version and a checksum. They contain no [`Replica`](super::Replica), so any node can load them.
     ///
-    /// Lists are [packed](super::Delta::packed). For a release that cannot read that, use [`save_unpacked`](Self::save_unpacked).
+    /// Lists are [packed](super::Delta::packed). A longer state with lists also notes its latest changes, so that
+    /// [patches](Self::patch) are short after a load. Equal states can therefore have different bytes. For an earlier release, use
+    /// [`save_unpacked`](Self::save_unpacked).
     ///
     /// Do not merge a saved state with one that [anti-entropy](super::sync) has pruned since: removed entries would return, and
     /// counts would double. Back up its store instead.
@@ -33,7 +46,26 @@ impl<S: DotStore + Serialize + DeserializeOwned> Crdt<S> {
         let Self { store, history, .. } = self.in_form(Form::Packed);
         // Only the store has values of the application. To read back the whole state would also build the indices of its lists.
         let bytes = postcard::to_extend(&history, checked(&store)?).map_err(|_| EncodeError::Unsupported)?;
-        Ok([&[PACKED_VERSION], with_checksum(bytes).as_slice()].concat())
+        let steps = self.latest_steps(bytes.len() / STATE_BYTES_PER_STEP_BYTE);
+        if steps.is_empty() {
+            return Ok([&[PACKED_VERSION], with_checksum(bytes).as_slice()].concat());
+        }
+        let bytes = [checked(&steps)?, bytes].concat();
+        Ok([&[JOURNAL_VERSION], with_checksum(bytes).as_slice()].concat())
+    }
+
+    /// As many steps of the journal as fit into `room` bytes.
+    fn latest_steps(&self, mut room: usize) -> SavedSteps {
+        let mut steps = SavedSteps::new();
+        for (events, history) in self.journal.0.latest() {
+            let step =
+                (events.clone(), History { form: Derived(history.best_form::<S>()), ..history.clone() });
+            let bytes = postcard::to_extend(&step, Vec::new()).ok();
+            let Some(rest) = bytes.and_then(|bytes| room.checked_sub(bytes.len())) else { break };
+            room = rest;
+            steps.push(step);
+        }
+        steps
     }
 
     /// As [`save`](Self::save), in version 1, which every release reads. A text takes about five times the space.
@@ -63,12 +95,24 @@ impl<S: DotStore + Serialize + DeserializeOwned> Crdt<S> {
     /// [`DecodeError`], if the bytes are damaged or do not fit the type. Their checksum is checked first, so
     /// [`Malformed`](DecodeError::Malformed) means that they were saved with another type, also of a single field.
     pub fn from_saved(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let bytes = bytes.strip_prefix(&[PACKED_VERSION]).unwrap_or(bytes);
+        let (steps, bytes) = match bytes {
+            [JOURNAL_VERSION, rest @ ..] => take_steps(wire::without_checksum(rest, PLACE)?)?,
+            [PACKED_VERSION, rest @ ..] | rest => (SavedSteps::new(), wire::without_checksum(rest, PLACE)?),
+        };
         // A state checks its own order, so it need not be encoded again for a comparison.
-        let mut state: Self = wire::Encoding::decode(wire::without_checksum(bytes, PLACE)?)?;
+        let mut state: Self = wire::Encoding::decode(bytes)?;
         state.unpack();
+        for (events, history) in steps.into_iter().rev() {
+            state.journal.0.note(events, &history);
+        }
         Ok(state)
     }
+}
+
+/// Decodes the steps that begin `bytes`. Returns them with the bytes of the state.
+fn take_steps(bytes: &[u8]) -> Result<(SavedSteps, &[u8]), DecodeError> {
+    let body = bytes.strip_prefix(&[wire::VERSION]).ok_or(DecodeError::Malformed)?;
+    postcard::take_from_bytes(body).map_err(|_| DecodeError::Malformed)
 }
 
 /// Encodes a value, reads it back, and compares. A record checks its values while it is encoded, and postcard drops the reason for which
