@@ -235,11 +235,12 @@ impl Shared {
 
     #[inline]
     fn admit(&self) -> Result<Admission, Refusal> {
-        let open_until = Duration::from_nanos(self.open_until.load(Acquire));
-        match open_until.checked_sub(self.origin.elapsed()) {
-            Some(retry_after) if !retry_after.is_zero() => Err(Refusal::Open { retry_after }),
-            _ => self.admit_exclusively(),
+        let open_until = Time(self.open_until.load(Acquire));
+        let now = self.now();
+        if now < open_until {
+            return Err(Refusal::Open { retry_after: open_until.since(now) });
         }
+        self.admit_exclusively()
     }
 
     #[cold]
@@ -287,6 +288,7 @@ impl Shared {
         changes.iter().for_each(|change| self.telemetry.report(&[Notice::Changed(*change)], [0; 2], [0; 2]));
     }
 
+    #[inline]
     fn now(&self) -> Time {
         Time::ZERO.after(self.origin.elapsed())
     }
