@@ -118,25 +118,51 @@ fn a_dead_endpoint_beyond_the_ceiling_loses_its_share() {
 
 #[test]
 fn a_busy_endpoint_is_preferred_to_a_dead_one() {
-    let mut balancer = balancer(PeakEwma, &[1; 3], |_| {});
-    let mut dice = dice();
-    let mut now = Time::ZERO;
-    let mut running = VecDeque::new();
-    let mut failed = 0;
-    for _ in 0..3000 {
-        let token = balancer.pick(now, &mut dice).unwrap();
-        if token.endpoint() == EndpointId(0) {
-            running.push_back(token);
-        } else {
-            failed += 1;
-            balancer.finish(token, Outcome::Failed, now);
+    for weights in [[1, 1, 1], [1, 2, 2]] {
+        let mut balancer = balancer(PeakEwma, &weights, |_| {});
+        let mut dice = dice();
+        let mut now = Time::ZERO;
+        let mut running = VecDeque::new();
+        let mut failed = 0;
+        for _ in 0..3000 {
+            let token = balancer.pick(now, &mut dice).unwrap();
+            if token.endpoint() == EndpointId(0) {
+                running.push_back(token);
+            } else {
+                failed += 1;
+                balancer.finish(token, Outcome::Failed, now);
+            }
+            now = now.after(MILLI);
+            if running.len() == 80 {
+                balancer.finish(running.pop_front().unwrap(), Outcome::Succeeded, now);
+            }
         }
-        now = now.after(MILLI);
-        if running.len() == 80 {
-            balancer.finish(running.pop_front().unwrap(), Outcome::Succeeded, now);
-        }
+        assert!(failed < 30, "{failed} of 3000 calls went to the two dead endpoints of {weights:?}");
     }
-    assert!(failed < 30, "{failed} of 3000 calls went to the two dead endpoints");
+}
+
+#[test]
+fn speed_counts_when_all_reject_or_rejections_end() {
+    use Outcome::{Rejected, Succeeded};
+
+    let mut balancer = balancer(PeakEwma, &[1; 3], |_| {});
+    let phases = [(Rejected, Succeeded, 1000), (Succeeded, Succeeded, 2000), (Rejected, Rejected, 2000)];
+    for (phase, (fast, others, expected)) in (0..).zip(phases) {
+        let call = |id| if id == 0 { (MILLI, fast) } else { (10 * MILLI, others) };
+        let counts = run(&mut balancer, second(25 * phase), call);
+        assert!(counts[0].abs_diff(expected) < 150, "{fast:?} beside {others:?}: {counts:?}");
+    }
+}
+
+#[test]
+fn round_robin_follows_weights_of_any_sum() {
+    let mut balancer = balancer(RoundRobin, &[1_000_000_007, 2_000_000_011, 1], |_| {});
+    let counts = run(&mut balancer, Time::ZERO, instant);
+    assert!(counts[0].abs_diff(1000) <= 2 && counts[1].abs_diff(2000) <= 2, "{counts:?}");
+
+    let heavy = [EndpointId(0), EndpointId(1)];
+    let retry = balancer.pick_for(None, &heavy, Time::ZERO, dice()).unwrap();
+    assert_eq!(retry.endpoint(), EndpointId(2), "the lightest endpoint still has a turn");
 }
 
 #[test]

@@ -61,6 +61,9 @@ pub use machine::{Notice, Request};
 /// The latency that is assumed before any call has ended, in nanoseconds.
 const INITIAL_LATENCY: u64 = 1_000_000;
 
+/// After so many rejections without a success, an endpoint may be fast only because it does no work.
+const SUSPICIOUS_REJECTIONS: u8 = 8;
+
 /// One call to one endpoint. Must be [finished](Balancer::finish), or it counts as load for ever.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
@@ -87,12 +90,15 @@ impl Token {
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[non_exhaustive]
 pub enum Outcome {
-    /// The endpoint works, even if it rejected the request.
+    /// The endpoint works. If it rejected the request, [`Rejected`](Self::Rejected) is more exact.
     Succeeded,
     /// The endpoint failed. Counts towards its ejection, and as a slow call.
     Failed,
     /// The caller gave up. The time so far may raise the estimate of the latency. See also [`Config::hang_after`].
     Cancelled,
+    /// The endpoint rejected the request itself, as with HTTP 404. This counts as a success. But a broken endpoint may reject
+    /// everything at once, so after eight rejections without a success, its speed wins no calls from endpoints that serve them.
+    Rejected,
 }
 
 /// Why no endpoint was picked.
@@ -181,6 +187,8 @@ struct Entry {
     /// The peak EWMA in nanoseconds, and the time of its latest sample.
     latency: u64,
     sampled: Time,
+    /// The rejections since its last success, up to [`SUSPICIOUS_REJECTIONS`].
+    rejections: u8,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -234,7 +242,7 @@ impl Balancer {
         if endpoints.len() == self.entries.len() && self.entries.iter().all(is_unchanged) {
             return Ok(());
         }
-        if self.config.strategy.has_weighted_turns() {
+        if self.config.strategy.has_exact_turns() {
             schedule::check(&endpoints)?;
         }
         let ring = (self.config.strategy == Strategy::Hash)
@@ -343,6 +351,12 @@ impl Balancer {
         entry.map(|entry| &entry.endpoint)
     }
 
+    /// Whether the endpoint receives new calls.
+    #[must_use]
+    pub fn is_eligible(&self, id: EndpointId) -> bool {
+        self.position(id).is_some_and(|at| self.entries[at].is_eligible)
+    }
+
     /// The state of the current endpoints by id, and then of the draining ones.
     pub fn status(&self) -> impl Iterator<Item = EndpointStatus> {
         self.entries.iter().chain(self.draining.values()).map(|entry| EndpointStatus {
@@ -380,6 +394,7 @@ impl Balancer {
             warm_at,
             latency,
             sampled,
+            rejections: 0,
         });
         self.entries.len() - 1
     }
@@ -399,7 +414,12 @@ impl Balancer {
                 decay(entry.latency.saturating_sub(sample), now.0 - entry.sampled.0, self.decay_rate);
             (entry.latency, entry.sampled) = (sample + excess, now);
         }
-        if outcome != Outcome::Cancelled && self.health.called_at(position, outcome == Outcome::Succeeded) {
+        match outcome {
+            Outcome::Succeeded => entry.rejections = 0,
+            Outcome::Rejected => entry.rejections = (entry.rejections + 1).min(SUSPICIOUS_REJECTIONS),
+            Outcome::Failed | Outcome::Cancelled => {}
+        }
+        if outcome != Outcome::Cancelled && self.health.called_at(position, outcome != Outcome::Failed) {
             self.adopt_eligible();
         }
     }

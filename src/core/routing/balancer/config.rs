@@ -7,15 +7,16 @@ use crate::routing::health;
 
 /// How a balancer chooses among the eligible endpoints.
 ///
-/// Every strategy follows the weights. They may add up to 52,428 for `Hash`, and to any sum for `PeakEwma`. For the others they
-/// may add up to 2^20, after division by their greatest common divisor.
+/// Every strategy follows the weights. They may add up to 52,428 for `Hash`, and to any sum for `PeakEwma` and `RoundRobin`.
+/// For the others they may add up to 2^20, after division by their greatest common divisor.
 /// Small weights make a change of the eligible endpoints cheaper.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize), serde(rename_all = "snake_case"))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[non_exhaustive]
 pub enum Strategy {
-    /// Each endpoint in turn. If the weights differ, this is `SmoothWeights`.
+    /// Each endpoint in turn. If the weights differ, this is `SmoothWeights`. Weights that are too large for that strategy are rounded
+    /// to 65,536ths of their sum, but not to 0.
     RoundRobin,
     /// Smooth weighted round robin: each endpoint stays within one pick of its share, counted from the start of a period.
     SmoothWeights,
@@ -39,6 +40,11 @@ pub enum Strategy {
 impl Strategy {
     pub(super) const fn has_weighted_turns(self) -> bool {
         !matches!(self, Self::PeakEwma)
+    }
+
+    /// Whether weights with too long a period are refused, and not rounded.
+    pub(super) const fn has_exact_turns(self) -> bool {
+        !matches!(self, Self::PeakEwma | Self::RoundRobin)
     }
 }
 

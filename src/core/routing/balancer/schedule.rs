@@ -13,6 +13,8 @@ use crate::config::{ConfigError, require};
 use crate::routing::Endpoint;
 
 const MAX_PERIOD: u64 = 1 << 20;
+/// The period of rounded weights, apart from the errors of rounding. Each change of the eligible endpoints lays it out again.
+const ROUNDED_PERIOD: u64 = 1 << 16;
 
 /// Checks that the period is short enough. The period of a subset is never longer.
 pub(super) fn check(endpoints: &[Endpoint]) -> Result<(), ConfigError> {
@@ -25,8 +27,17 @@ pub(super) fn check(endpoints: &[Endpoint]) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// The position for each pick of a period, from pairs of a position and a weight above 0.
+/// The position for each pick of a period, from pairs of a position and a weight above 0. Rounds weights that [`check`] refuses.
 pub(super) fn lay_out(weights: impl Iterator<Item = (usize, u32)> + Clone) -> Vec<u32> {
+    let (divisor, period) = reduce(weights.clone().map(|(_, weight)| weight));
+    if period <= MAX_PERIOD {
+        return lay_out_exactly(weights);
+    }
+    let rounded = |weight: u32| (u64::from(weight / divisor) * ROUNDED_PERIOD + period / 2) / period;
+    lay_out_exactly(weights.map(|(at, weight)| (at, rounded(weight).max(1) as u32)))
+}
+
+fn lay_out_exactly(weights: impl Iterator<Item = (usize, u32)> + Clone) -> Vec<u32> {
     let (divisor, period) = reduce(weights.clone().map(|(_, weight)| weight));
     // Both heaps hold the next turn of an endpoint: by its first pick, or by its deadline.
     let mut early: BinaryHeap<_> =

@@ -4,7 +4,7 @@ use core::cmp::Ordering;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Balancer, Entry, Strategy};
+use super::{Balancer, Entry, SUSPICIOUS_REJECTIONS, Strategy};
 use crate::routing::EndpointId;
 use crate::routing::hashing::LoadBound;
 use crate::routing::math::decay;
@@ -139,10 +139,10 @@ impl Balancer {
         let least = self.candidates().iter().copied().min_by(compare)?;
         let is_least = |at: &usize| compare(at, &least) == Ordering::Equal;
         if is_least(&turn) {
-            Some(turn)
-        } else {
-            one_of(self.candidates().iter().copied().filter(is_least), choose)
+            return Some(turn);
         }
+        let rival = one_of(self.candidates().iter().copied().filter(is_least), choose)?;
+        Some(if self.only_seems_better(rival, turn) { turn } else { rival })
     }
 
     #[inline]
@@ -159,7 +159,14 @@ impl Balancer {
             let wait = u128::from(self.decayed_latency(entry)) * (u128::from(entry.in_flight) + 1);
             (self.health.is_failing_at(at), wait)
         };
-        if cost(second) < cost(first) { second } else { first }
+        if cost(second) < cost(first) && !self.only_seems_better(second, first) { second } else { first }
+    }
+
+    /// Whether `rival` rejects all calls while `drawn` serves some. The rival is then fast and idle, but must not exceed its share.
+    #[inline]
+    fn only_seems_better(&self, rival: usize, drawn: usize) -> bool {
+        let only_rejects = |at: usize| self.entries[at].rejections == SUSPICIOUS_REJECTIONS;
+        only_rejects(rival) && !only_rejects(drawn) && !self.health.is_failing_at(drawn)
     }
 
     /// The estimate of an idle endpoint decays, so it is tried again. That of an endpoint that hangs does not.
@@ -183,11 +190,14 @@ impl Balancer {
         };
         let other = below(candidates.len() - 1, choose);
         let rival = candidates[other + usize::from(candidates[other] >= drawn)];
-        // An endpoint that only the ceiling saves from ejection has no claim to its share.
-        if self.health.is_failing_at(drawn) && !self.health.is_failing_at(rival) {
-            return Some(rival);
+        // An endpoint that only the ceiling saves from ejection has no claim to its share, nor to that of a busy one.
+        match (self.health.is_failing_at(drawn), self.health.is_failing_at(rival)) {
+            (true, false) => return Some(rival),
+            (false, true) => return Some(drawn),
+            _ => {}
         }
-        Some(if self.is_far_better(&self.entries[rival], &self.entries[drawn]) { rival } else { drawn })
+        let is_better = self.is_far_better(&self.entries[rival], &self.entries[drawn]);
+        Some(if is_better && !self.only_seems_better(rival, drawn) { rival } else { drawn })
     }
 
     fn is_far_better(&self, rival: &Entry, drawn: &Entry) -> bool {
