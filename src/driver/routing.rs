@@ -27,6 +27,8 @@ mod cache;
 #[cfg(feature = "driver-tower")]
 mod service;
 mod shared;
+#[cfg(feature = "driver-tower")]
+mod tried;
 
 use super::runtime::{Moment, Rng};
 
@@ -35,8 +37,10 @@ pub use cache::{Cache, CacheError, Storage};
 #[cfg(feature = "driver-http")]
 pub(super) use service::Unsent;
 #[cfg(feature = "driver-tower")]
-pub use service::{BalanceError, BalanceService, RouteRules, Tried};
+pub use service::{BalanceError, BalanceService, RouteRules};
 pub use shared::{Picked, SharedBalancer};
+#[cfg(feature = "driver-tower")]
+pub use tried::Tried;
 
 /// A random number below `upto`.
 #[inline]

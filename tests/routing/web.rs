@@ -1,7 +1,9 @@
 //! A policy over a balancer, both with the rules of HTTP, on a paused clock.
 
 use std::error::Error;
+use std::future::pending;
 use std::pin::Pin;
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use std::{fmt, io};
@@ -10,9 +12,9 @@ use http::{Request, Response};
 use quorate::driver::admission::http::{HttpRules, classify_error};
 use quorate::driver::admission::{CallError, PolicyLayer, SharedPolicy};
 use quorate::driver::routing::{BalanceError, BalanceService, SharedBalancer};
-use quorate::resilience::breaker::{self, Mode};
+use quorate::resilience::breaker::{self, Mode, State};
 use quorate::resilience::policy::{self, Refusal};
-use quorate::resilience::retry::Class;
+use quorate::resilience::retry::{self, Class};
 use quorate::routing::balancer::{self, Config, Strategy};
 use tokio::time::sleep;
 use tower_layer::Layer;
@@ -39,7 +41,7 @@ impl Error for ClientError {
     }
 }
 
-/// Answers with a status, or fails. Only a 200 takes time.
+/// Answers with a status, or fails. Only a 200 takes time, and `WouldBlock` never ends.
 #[derive(Clone)]
 struct Server(Result<u16, io::ErrorKind>);
 
@@ -55,6 +57,9 @@ impl Service<Request<()>> for Server {
     fn call(&mut self, _: Request<()>) -> Self::Future {
         let result = self.0;
         Box::pin(async move {
+            if result == Err(io::ErrorKind::WouldBlock) {
+                pending::<()>().await;
+            }
             let status = result.map_err(|kind| ClientError(kind.into()))?;
             if status == 200 {
                 sleep(SECOND / 20).await;
@@ -181,6 +186,154 @@ fn a_post_that_the_policy_of_an_endpoint_refuses_goes_to_another() {
         let mut client = layer(&guarded()).layer(BalanceService::new(servers, HttpRules::default()));
         for _ in 0..2 {
             assert_eq!(client.call(post()).await.unwrap().status(), 200);
+        }
+    });
+}
+
+fn balanced<S>(strategy: Strategy, weights: &[u32], servers: Vec<S>) -> BalanceService<S, HttpRules> {
+    let mut config = Config::default();
+    config.strategy = strategy;
+    let balancer = SharedBalancer::new(config).unwrap();
+    balancer.update(weighted(weights).into_iter().zip(servers)).unwrap();
+    BalanceService::new(balancer, HttpRules::default())
+}
+
+#[test]
+fn the_policy_of_an_endpoint_hides_no_refused_post() {
+    use io::ErrorKind::{ConnectionRefused, ConnectionReset, WouldBlock};
+
+    block_on(async {
+        for (kind, is_repeated) in [(ConnectionRefused, true), (ConnectionReset, false), (WouldBlock, false)]
+        {
+            let mut rules = retry::Config::default();
+            rules.timeout = SECOND;
+            let endpoint = |server| PolicyLayer::new(guarded(), HttpRules::new(rules)).layer(server);
+            let endpoints = vec![endpoint(Server(Err(kind))), endpoint(Server(Ok(200)))];
+            let mut client = layer(&guarded()).layer(balanced(Strategy::RoundRobin, &[1, 1], endpoints));
+            assert_eq!(client.call(post()).await.is_ok(), is_repeated, "{kind}");
+        }
+    });
+}
+
+/// Each call goes to the next server, and the last one receives all further calls.
+#[derive(Clone)]
+struct Script(Arc<Mutex<Vec<Server>>>);
+
+impl Script {
+    fn of(results: &[Result<u16, io::ErrorKind>]) -> Self {
+        Self(Arc::new(Mutex::new(results.iter().copied().map(Server).collect())))
+    }
+}
+
+impl Service<Request<()>> for Script {
+    type Response = Response<()>;
+    type Error = ClientError;
+    type Future = <Server as Service<Request<()>>>::Future;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), ClientError>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<()>) -> Self::Future {
+        let mut servers = self.0.lock().unwrap();
+        if servers.len() > 1 { servers.remove(0).call(request) } else { servers[0].call(request) }
+    }
+}
+
+#[test]
+fn a_post_that_is_sent_after_a_refusal_is_not_repeated() {
+    use io::ErrorKind::{ConnectionRefused, ConnectionReset, WouldBlock};
+
+    block_on(async {
+        // The policy of the endpoint makes three attempts. So the fourth is a new attempt of the outer policy.
+        for (refusals, sent) in [(1, ConnectionReset), (1, WouldBlock), (3, ConnectionReset), (3, WouldBlock)]
+        {
+            let script = [vec![Err(ConnectionRefused); refusals], vec![Err(sent), Ok(200)]].concat();
+            let mut rules = retry::Config::default();
+            rules.timeout = SECOND;
+            let endpoint = PolicyLayer::new(guarded(), HttpRules::new(rules)).layer(Script::of(&script));
+            let mut client = layer(&guarded()).layer(balanced(Strategy::RoundRobin, &[1], vec![endpoint]));
+            assert!(client.call(post()).await.is_err(), "{sent} after {refusals} refusals");
+        }
+    });
+}
+
+/// Waits for a second, so all requests of a burst are under way before the first one fails.
+#[derive(Clone)]
+struct Late(Server);
+
+impl Service<Request<()>> for Late {
+    type Response = Response<()>;
+    type Error = ClientError;
+    type Future = <Server as Service<Request<()>>>::Future;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), ClientError>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<()>) -> Self::Future {
+        let response = self.0.call(request);
+        Box::pin(async move {
+            sleep(SECOND).await;
+            response.await
+        })
+    }
+}
+
+/// The state of a default breaker above these servers, after 400 concurrent POSTs.
+async fn state_after_a_burst(servers: Vec<Late>) -> Option<State> {
+    let policy = guarded();
+    let mut client = layer(&policy).layer(balanced(Strategy::RoundRobin, &[1, 1], servers));
+    let calls: Vec<_> = (0..400).map(|_| tokio::spawn(client.call(post()))).collect();
+    for call in calls {
+        _ = call.await.unwrap();
+    }
+    policy.status().breaker
+}
+
+#[test]
+fn a_breaker_above_a_balancer_opens_only_if_all_fail() {
+    use io::ErrorKind::{ConnectionRefused, ConnectionReset, WouldBlock};
+
+    block_on(async {
+        for result in [Err(ConnectionRefused), Err(ConnectionReset), Err(WouldBlock), Ok(500)] {
+            let one_fails = vec![Late(Server(result)), Late(Server(Ok(200)))];
+            assert_eq!(state_after_a_burst(one_fails).await, Some(State::Closed), "{result:?}");
+            let both_fail = vec![Late(Server(result)); 2];
+            assert_eq!(state_after_a_burst(both_fail).await, Some(State::Open), "{result:?}");
+        }
+    });
+}
+
+#[test]
+fn a_server_that_answers_only_404_keeps_to_its_share() {
+    let cases = [
+        (Strategy::PeakEwma, [1, 1, 1], 1, 1000),
+        (Strategy::PeakEwma, [1, 1, 1], 100, 1000),
+        (Strategy::PeakEwma, [2, 1, 1], 100, 1500),
+        (Strategy::PeakEwma, [2, 9, 9], 1000, 300),
+        (Strategy::LeastConnections, [1, 1, 1], 100, 1000),
+    ];
+    block_on(async {
+        for (strategy, weights, callers, share) in cases {
+            let service =
+                balanced(strategy, &weights, vec![Server(Ok(404)), Server(Ok(200)), Server(Ok(200))]);
+            let caller = |mut service: BalanceService<Server, HttpRules>| async move {
+                let mut not_found = 0;
+                for _ in 0..3000 / callers {
+                    not_found += u32::from(service.call(post()).await.unwrap().status() == 404);
+                }
+                not_found
+            };
+            let tasks: Vec<_> = (0..callers).map(|_| tokio::spawn(caller(service.clone()))).collect();
+            let mut not_found = 0;
+            for task in tasks {
+                not_found += task.await.unwrap();
+            }
+            assert!(
+                not_found.abs_diff(share) < 200,
+                "{not_found} of 3000: {strategy:?} {weights:?}, {callers} callers"
+            );
         }
     });
 }

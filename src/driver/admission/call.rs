@@ -117,7 +117,8 @@ impl SharedPolicy {
         classify: impl Fn(&Result<T, E>) -> Class,
         mut attempt: impl FnMut(Duration) -> F,
     ) -> Result<T, CallError<E>> {
-        self.run(&Runtime::current_tokio(), config, classify, |_| true, |left, _| attempt(left)).await
+        self.run(&Runtime::current_tokio(), config, classify, |_| true, || false, |left, _| attempt(left))
+            .await
     }
 
     /// Makes a call with [retries](crate::resilience::retry) on this thread, and returns the result of the last attempt.
@@ -131,7 +132,14 @@ impl SharedPolicy {
         classify: impl Fn(&Result<T, E>) -> Class,
         mut attempt: impl FnMut(Duration) -> Result<T, E>,
     ) -> Result<T, CallError<E>> {
-        block_on(self.run(&Runtime::Threads, config, classify, |_| true, |left, _| ready(attempt(left))))
+        block_on(self.run(
+            &Runtime::Threads,
+            config,
+            classify,
+            |_| true,
+            || false,
+            |left, _| ready(attempt(left)),
+        ))
     }
 
     async fn admit(
@@ -154,12 +162,14 @@ impl SharedPolicy {
         }
     }
 
+    /// `is_excused` is whether the attempt that has just ended had a server that receives no more calls.
     pub(super) async fn run<T, E, F: Future<Output = Result<T, E>>>(
         &self,
         runtime: &Runtime,
         config: Config,
         classify: impl Fn(&Result<T, E>) -> Class,
         is_answer: impl Fn(&Result<T, E>) -> bool,
+        is_excused: impl Fn() -> bool,
         mut attempt: impl FnMut(Duration, &mut Call) -> F,
     ) -> Result<T, CallError<E>> {
         let (mut call, mut in_flight, mut last) = (Call::new(config), InFlight::new(), None);
@@ -209,9 +219,9 @@ impl SharedPolicy {
                     runtime.timeout(wait, next).await
                 }
                 Next::End(End::Deadline) if !in_flight.is_empty() => {
-                    for (_, running) in &mut in_flight {
-                        running.permit.outcome = self.outcome(running, Class::Failed, &config);
-                        running.permit.is_overloaded = true;
+                    for (attempt, running) in in_flight.drain(..) {
+                        drop(attempt);
+                        self.finish(running, Class::Failed, None, is_excused(), &config);
                     }
                     return Err(CallError::TimedOut);
                 }
@@ -219,7 +229,7 @@ impl SharedPolicy {
             };
             if let Some((result, running)) = ended {
                 let class = result.as_ref().map_or(Class::Failed, &classify);
-                self.finish(running, class, result.as_ref().map(&is_answer), &config);
+                self.finish(running, class, result.as_ref().map(&is_answer), is_excused(), &config);
                 after = Some(class);
                 call.report(Report::Ended(class), self.now(), jitter);
                 // A failure is never returned while another attempt runs, so it is dropped at once.
@@ -231,12 +241,22 @@ impl SharedPolicy {
     }
 
     /// Ends an attempt. `is_answer` is `None` after a timeout, and false for a result that did not come from the service.
-    fn finish(&self, running: Running, class: Class, is_answer: Option<bool>, config: &Config) {
+    fn finish(
+        &self,
+        running: Running,
+        class: Class,
+        is_answer: Option<bool>,
+        is_excused: bool,
+        config: &Config,
+    ) {
         // The pause begins while the attempt holds its place, so no waiting call starts in between.
         if let Class::Overloaded { retry_after } = class {
             self.pause(retry_after);
         }
-        let outcome = self.outcome(&running, class, config);
+        let outcome = match self.outcome(&running, class, config) {
+            Outcome::Failed if is_excused => Outcome::Ignored,
+            outcome => outcome,
+        };
         let mut permit = running.permit;
         permit.is_overloaded = is_answer.is_none() || matches!(class, Class::Overloaded { .. });
         permit.is_permanent = class == Class::Permanent;

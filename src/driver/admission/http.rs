@@ -133,6 +133,11 @@ impl<B: Clone, R, E: Error + 'static> CallRules<Request<B>, Response<R>, E> for 
         request.extensions_mut().get_or_insert_default::<crate::driver::routing::Tried>();
     }
 
+    #[cfg(feature = "routing")]
+    fn tried_endpoints<'a>(&self, request: &'a Request<B>) -> Option<&'a crate::driver::routing::Tried> {
+        request.extensions().get()
+    }
+
     fn is_answer(&self, result: &Result<Response<R>, E>) -> bool {
         result.is_ok()
     }

@@ -2,6 +2,7 @@
 
 use core::future::{pending, poll_fn};
 use core::pin::Pin;
+use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use core::task::{Context, Poll};
 use core::time::Duration;
 
@@ -10,6 +11,8 @@ use tower_service::Service;
 
 use super::{CallError, Fallback, SharedPolicy};
 use crate::driver::Runtime;
+#[cfg(feature = "routing")]
+use crate::driver::routing::Tried;
 use crate::internal::resilience::forbid_retries;
 use crate::resilience::retry::{Call, Class, Config};
 
@@ -27,6 +30,16 @@ pub trait CallRules<Request, Response, Error> {
 
     /// Changes a request once, before its first attempt. All copies have the change.
     fn before_attempts(&self, _request: &mut Request) {}
+
+    /// The same value as [`RouteRules::tried`](crate::driver::routing::RouteRules::tried), if this policy is above or below a
+    /// balancer.
+    ///
+    /// - Above, the breaker then ignores the failures of endpoints that the balancer avoids. So one dead server does not open it.
+    /// - Below, the balancer then learns that a call was [not sent](Class::NotSent), which the [`CallError`] may hide.
+    #[cfg(feature = "routing")]
+    fn tried_endpoints<'a>(&self, _request: &'a Request) -> Option<&'a Tried> {
+        None
+    }
 
     /// The deadline of this request, whether it is idempotent, and its retries.
     fn config(&self, _request: &Request) -> Config {
@@ -106,6 +119,10 @@ where
         let Self { layer: PolicyLayer { policy, rules }, inner } = self.clone();
         rules.before_attempts(&mut request);
         let config = rules.config(&request);
+        #[cfg(feature = "routing")]
+        let tried = rules.tried_endpoints(&request).cloned();
+        #[cfg(not(feature = "routing"))]
+        let tried = None::<Tried>;
         Box::pin(async move {
             let fallback = rules.fallback(&request);
             let (mut original, mut retries, rules) = (Some(request), 0..config.max_retries, &rules);
@@ -126,12 +143,38 @@ where
             };
             let runtime = Runtime::current_tokio();
             let is_answer = |result: &_| rules.is_answer(result);
-            let called =
-                policy.run(&runtime, config, |result| rules.classify(result), is_answer, attempt).await;
+            let is_excused = || tried.as_ref().is_some_and(Tried::take_excuse);
+            let may_have_sent = AtomicBool::new(false);
+            let classify = |result: &_| {
+                let class = rules.classify(result);
+                may_have_sent.fetch_or(class != Class::NotSent, Relaxed);
+                class
+            };
+            let called = policy.run(&runtime, config, classify, is_answer, is_excused, attempt).await;
+            if let Some(tried) = &tried {
+                // An attempt that has timed out was never classified, and a fallback may send the request too.
+                let is_classified = matches!(called, Err(CallError::Failed(_))) && fallback.is_none();
+                tried.report_delivery(is_classified && !may_have_sent.load(Relaxed));
+            }
             match fallback {
                 Some(fallback) => fallback.after(called, |result| rules.classify(result)).await,
                 None => called,
             }
         })
+    }
+}
+
+/// Without a balancer, no request has tried an endpoint.
+#[cfg(not(feature = "routing"))]
+enum Tried {}
+
+#[cfg(not(feature = "routing"))]
+impl Tried {
+    const fn take_excuse(&self) -> bool {
+        match *self {}
+    }
+
+    const fn report_delivery(&self, _is_unsent: bool) {
+        match *self {}
     }
 }

@@ -5,13 +5,11 @@ use core::fmt;
 use core::future::poll_fn;
 use core::pin::Pin;
 use core::task::{Context, Poll};
-use std::sync::{Arc, Mutex};
 
 use tower_service::Service;
 
 use super::SharedBalancer;
-use crate::driver::lock;
-use crate::routing::EndpointId;
+use super::tried::{Running, Tried};
 use crate::routing::balancer::{Outcome, Refusal};
 
 /// What a [`BalanceService`] must know about requests and results. `()` has all defaults: no affinity, and every error is a
@@ -39,11 +37,6 @@ pub trait RouteRules<Request, Response, Error> {
 }
 
 impl<Request, Response, Error> RouteRules<Request, Response, Error> for () {}
-
-/// The endpoints that one request was sent to. Put a new one into each request; the copies of that request share it.
-/// `HttpRules` does that for you.
-#[derive(Clone, Debug, Default)]
-pub struct Tried(Arc<Mutex<Vec<EndpointId>>>);
 
 /// Why a [`BalanceService`] has no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,26 +120,18 @@ where
     }
 
     fn call(&mut self, request: Request) -> Self::Future {
-        let (rules, key) = (self.rules.clone(), self.rules.key(&request));
-        let picked = match rules.tried(&request).map(|tried| lock(&tried.0)) {
-            Some(mut tried) => self.balancer.pick_for(key, &tried).inspect(|picked| tried.push(picked.id())),
-            None => self.balancer.pick_for(key, &[]),
-        };
+        let rules = self.rules.clone();
+        let running = Running::begin(&self.balancer, rules.key(&request), rules.tried(&request));
         Box::pin(async move {
-            let picked = picked.map_err(BalanceError::Refused)?;
-            let mut service = S::clone(&picked);
+            let running = running.map_err(BalanceError::Refused)?;
+            let mut service = running.target().clone();
             let result = match poll_fn(|cx| service.poll_ready(cx)).await {
                 Ok(()) => service.call(request).await,
                 Err(error) => Err(error),
             };
-            picked.finish(rules.outcome(&result));
-            result.map_err(|error| {
-                if rules.is_unsent(&error) {
-                    BalanceError::NotSent(error)
-                } else {
-                    BalanceError::Failed(error)
-                }
-            })
+            let is_unsent = result.as_ref().is_err_and(|error| rules.is_unsent(error) || running.is_unsent());
+            running.finish(rules.outcome(&result));
+            result.map_err(if is_unsent { BalanceError::NotSent } else { BalanceError::Failed })
         })
     }
 }

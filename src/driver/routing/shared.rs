@@ -119,6 +119,11 @@ impl<T> SharedBalancer<T> {
         }
     }
 
+    #[cfg(feature = "driver-tower")]
+    pub(super) fn is_eligible(&self, endpoint: EndpointId) -> bool {
+        lock(&self.0.state).balancer.is_eligible(endpoint)
+    }
+
     /// Reads the clock under the lock, so that the machine receives the readings in order.
     fn step<R>(&self, step: impl FnOnce(&mut State<T>, Time) -> R) -> R {
         let mut state = lock(&self.0.state);

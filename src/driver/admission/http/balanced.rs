@@ -17,7 +17,8 @@ impl<B, R, E: Error + 'static> RouteRules<Request<B>, Response<R>, E> for HttpRu
 
     fn outcome(&self, result: &Result<Response<R>, E>) -> Outcome {
         match result.as_ref().map(|response| classify(response.status(), response.headers())) {
-            Ok(Class::Succeeded | Class::Permanent) => Outcome::Succeeded,
+            Ok(Class::Succeeded) => Outcome::Succeeded,
+            Ok(Class::Permanent) => Outcome::Rejected,
             // This includes 429. As a fast success, it would attract more calls to the overloaded endpoint.
             Ok(_) | Err(_) => Outcome::Failed,
         }
