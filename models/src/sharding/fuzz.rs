@@ -1,8 +1,13 @@
-//! The fuzz targets: the worlds, any changes of the map, any steps of a group, moves, backups, and the planner.
+//! The fuzz targets: the worlds, any changes of the map, any steps of a group, moves, backups, restores, calls, failure detection, and the planner.
 
 mod backup_file;
+mod calls;
+mod captures;
+mod health;
 mod moves;
 mod planner;
+mod reports;
+mod restores;
 
 use arbitrary::{Result, Unstructured};
 use quorate::id::{GroupId, NodeId};
@@ -22,20 +27,25 @@ use super::cluster::{Cluster, GROUPS, Op, key};
 use super::properties::{TILES, is_tiled};
 use super::{arrivals, disasters, identity, keeper, operator, steward};
 
+pub use health::health;
 pub use moves::moves;
 pub use planner::planner;
+pub use restores::restores;
 
 /// The fuzz targets.
 #[must_use]
 #[inline]
 pub fn targets() -> &'static [Target] {
     &[
+        ("sharding_calls", calls),
         ("sharding_disasters", disasters),
         ("sharding_group", group),
+        ("sharding_health", health),
         ("sharding_map", map),
         ("sharding_moves", moves),
         ("sharding_node", node),
         ("sharding_planner", planner),
+        ("sharding_restores", restores),
         ("sharding_world", world),
     ]
 }
@@ -71,6 +81,15 @@ pub fn node(bytes: &[u8]) -> Outcome {
 #[inline]
 pub fn disasters(bytes: &[u8]) -> Outcome {
     one_of(bytes, &[state_machine::fuzz::<disasters::Site>, backup_file::backup_file])
+}
+
+/// Runs calls to the map, a backup's calls to a node, or reports of sizes; or decodes a call. The first byte selects which.
+///
+/// # Errors
+/// The violated property.
+#[inline]
+pub fn calls(bytes: &[u8]) -> Outcome {
+    one_of(bytes, &[calls::map_calls, calls::note, captures::captures, captures::spool, reports::reports])
 }
 
 /// `state` after a round trip through the bytes of its snapshot.

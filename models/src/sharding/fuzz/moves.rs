@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use quorate::id::GroupId;
-use quorate::internal::sharding::{MoveQueue, MoveRun, Timing};
+use quorate::id::{GroupId, NodeId};
+use quorate::internal::sharding::{Failure, MoveQueue, MoveRun, Timing};
 use quorate::raft::Index;
-use quorate::replicated::StateMachine;
+use quorate::replicated::{Cause, StateMachine};
 use quorate::sharding::{
     Change, GroupAnswer, GroupCommand, GroupLimits, GroupQuery, GroupResponse, Key, KeyRange, Layout,
     MoverCall,
@@ -19,11 +19,14 @@ use crate::sharding::properties::{TILES, is_tiled};
 
 const ENDS: &str = "a move ends once its calls succeed";
 const SERVED: &str = "after a move, exactly the owner of a key accepts writes";
+const PATIENT: &str = "a leader undoes its move only after stuck_after without progress";
+const PACED: &str = "a move copies no faster than copy_bytes_per_second";
 
 /// The turns of both leaders in which a move must end. Each write during the move can add a chunk, which takes three calls.
 const HEALING_CALLS: usize = 200;
 const CALLS_A_WRITE: usize = 6;
 const MAX_COMMAND_BYTES: usize = 64;
+const BYTES_A_SECOND: u64 = 1000;
 
 struct Fixture {
     cluster: Cluster,
@@ -39,6 +42,7 @@ enum Fate {
     Succeeds,
     LosesCall,
     LosesReply,
+    MeetsFullDisk,
 }
 
 /// Each byte is an event at one of the two groups.
@@ -54,6 +58,7 @@ pub fn moves(bytes: &[u8]) -> Outcome {
         .map_err(|error| error.to_string())?;
     let mut timing = Timing::default();
     timing.chunk_bytes = 20;
+    timing.copy_bytes_per_second = BYTES_A_SECOND;
     let leaders = [0, 1].map(|at| (MoveQueue::new(GROUPS[at]), None));
     let mut fixture = Fixture { cluster, layout, timing, leaders, now: Time::ZERO };
     for byte in bytes {
@@ -62,14 +67,15 @@ pub fn moves(bytes: &[u8]) -> Outcome {
             0 => fixture.leaders[at] = (MoveQueue::new(GROUPS[at]), None),
             1 => fixture.now = fixture.now.after(fixture.timing.stuck_after / 2),
             2..=4 => _ = fixture.write(at, b'a' + byte / 128),
-            5 | 6 => fixture.lead(at, Fate::LosesCall),
-            7 | 8 => fixture.lead(at, Fate::LosesReply),
-            _ => fixture.lead(at, Fate::Succeeds),
+            5 => fixture.lead(at, Fate::LosesCall)?,
+            6 => fixture.lead(at, Fate::MeetsFullDisk)?,
+            7 | 8 => fixture.lead(at, Fate::LosesReply)?,
+            _ => fixture.lead(at, Fate::Succeeds)?,
         }
         ensure(is_tiled(&fixture.layout), TILES)?;
     }
     for call in 0..HEALING_CALLS + CALLS_A_WRITE * bytes.len() {
-        fixture.lead(call % 2, Fate::Succeeds);
+        fixture.lead(call % 2, Fate::Succeeds)?;
     }
     ensure(fixture.layout.moves().count() == 0, ENDS)?;
     let owner = fixture.layout.shard(&key(b'a')).map(|shard| shard.group);
@@ -86,18 +92,21 @@ impl Fixture {
     }
 
     /// The leader of a group makes the next call of its move.
-    fn lead(&mut self, at: usize, fate: Fate) {
+    fn lead(&mut self, at: usize, fate: Fate) -> Result<(), &'static str> {
         let Self { cluster, layout, timing, leaders, now } = self;
         let (queue, running) = &mut leaders[at];
-        let Some(task) = queue.next(layout).cloned() else { return };
+        let Some(task) = queue.next(layout).cloned() else { return Ok(()) };
         let run = running.get_or_insert_with(|| MoveRun::new(&task, timing, MAX_COMMAND_BYTES, *now));
-        let arrives = fate != Fate::LosesCall;
+        let arrives = matches!(fate, Fate::Succeeds | Fate::LosesReply);
         let returns = fate == Fate::Succeeds;
         let slot = |group: GroupId| usize::from(group != GROUPS[0]);
         match run.call() {
             Some(MoverCall::Map(change)) => {
                 let response = arrives.then(|| layout.apply(&change));
                 run.on_map(response.filter(|_| returns), layout);
+            }
+            Some(MoverCall::Write(..)) if fate == Fate::MeetsFullDisk => {
+                run.on_failure(&Failure::not_applied(Cause::DiskFull(NodeId(1))), layout);
             }
             Some(MoverCall::Write(group, step)) => {
                 let response =
@@ -112,7 +121,14 @@ impl Fixture {
             }
             None => {}
         }
+        let idle = run.idle_time(*now);
         let pace = run.pace(layout, timing, *now);
+        ensure(pace.undo.is_none() || idle >= timing.stuck_after, PATIENT)?;
+        // Once only the decision is left, a pause would keep the keys stopped for longer.
+        if matches!(run.call(), Some(MoverCall::Write(..) | MoverCall::Read(..))) {
+            let least = Duration::from_millis(pace.copied_bytes * 1000 / BYTES_A_SECOND);
+            ensure(idle + pace.pause >= least, PACED)?;
+        }
         *now = now.after(pace.pause.max(Duration::from_millis(1)));
         // The map refuses to undo a move that was decided meanwhile.
         _ = pace.undo.map(|undo| layout.apply(&undo));
@@ -120,5 +136,6 @@ impl Fixture {
             queue.end(run, layout);
             *running = None;
         }
+        Ok(())
     }
 }
