@@ -39,6 +39,13 @@ pub(crate) fn assert_holds(report: &Report, rules: Option<&dyn Replayer>) {
     }
 }
 
+/// Fails a test with a violation that no search has reported.
+#[track_caller]
+pub(crate) fn fail(violation: &Violation, rules: &dyn Replayer) -> ! {
+    let trace = trace_text(violation, Some(replayed(violation, rules)));
+    panic!("{}{trace}", Verdict::Violated(violation.property).text());
+}
+
 /// The message with which a test fails, if it must.
 fn failure(report: &Report, rules: Option<&dyn Replayer>) -> Option<String> {
     if report.holds() {

@@ -30,11 +30,13 @@
 //! | `visited.rs` | the visited states |
 //! | `counts.rs`, `reached.rs` | counters, and which `sometimes` properties were reached |
 //! | `shortest.rs` | replaces the first trace found by a shortest one, by stateright's breadth-first search |
+//! | `purity.rs` | repeats the first steps, and compares their results |
 //! | `model.rs`, `engine.rs` | a world as a stateright model, and runs of stateright |
 
 mod counts;
 mod engine;
 mod model;
+mod purity;
 mod reached;
 mod search;
 mod shortest;
@@ -210,10 +212,13 @@ pub fn run<S: Spec>(rules: Rules<S>, options: &RunOptions, progress: &Progress) 
 
 /// Explores every state of `spec` within `limits`, and fails a test unless all of [`Spec::properties`] hold.
 ///
+/// The steps from the first 1,024 states are repeated 16 times, and must give equal results. That finds a random number or the order
+/// of a `HashMap`, but not a clock that counts seconds.
+///
 /// It does not check liveness: call `assert_holds` of a [`LivenessCheck`](crate::liveness::LivenessCheck) as a `dyn Check`.
 ///
 /// # Panics
-/// If a property is violated, a `sometimes` property is never reached, or no step is possible. For a violation, the
+/// If a property is violated, a `sometimes` property is never reached, a step is not deterministic, or no step is possible. For a violation, the
 /// message has a shortest trace in words, the machines at its end, and the path of a drawing in the temporary directory.
 #[track_caller]
 pub fn assert_holds<S: Spec>(spec: S, limits: Limits) {
@@ -232,9 +237,14 @@ pub fn assert_holds_with_stateright<S: Spec>(spec: S, limits: Limits) {
 #[track_caller]
 fn assert_search<S: Spec>(spec: S, limits: Limits, explorer: Explorer) {
     let header = Header::new("", WorldRef::check("", Level::default(), Limits::default()));
-    let rules = Rules::new(spec.clone(), limits);
-    let report = run_search(Arc::new(rules), explorer, &header, &RunOptions::default(), &Progress::default());
-    crate::assertion::assert_holds(&report, Some(&Rules::new(spec, limits)));
+    let new_rules = || Rules::new(spec.clone(), limits);
+    let repeated = new_rules();
+    if let Some(violation) = purity::impure_step(&repeated, &|| Box::new(new_rules()), &header) {
+        crate::assertion::fail(&violation, &repeated);
+    }
+    let report =
+        run_search(Arc::new(new_rules()), explorer, &header, &RunOptions::default(), &Progress::default());
+    crate::assertion::assert_holds(&report, Some(&new_rules()));
 }
 
 /// Explores everything within the rules, depth first. `header` becomes the header of a trace.
@@ -253,8 +263,7 @@ fn run_search(
     };
     let (cpu_seconds, memory_bytes) = usage.until(used);
     let (depth, met) = (counts.depth(), premises_met(&*rules));
-    let violation =
-        violating_path.and_then(|path| shortest_violation(&rules, &path, header, options, progress));
+    let violation = violating_path.map(|path| shortest_violation(&rules, &path, header, options, progress));
     let complete = !stopped && violation.is_none();
     let properties =
         property_reports(&*rules, &reached, &met, violation.as_ref().map(|violation| violation.property));

@@ -234,3 +234,36 @@ fn a_version_that_was_not_raised_is_found() {
     let violation = check_commands(Gated::default(), [0, 2]).violation.expect("a violation");
     assert_eq!(violation.property, "version_of each command is at most VERSION");
 }
+
+/// Its response loses a number on the way to the caller, but only if the first two commands are 2 and 1.
+#[derive(Clone, Debug, Default, Hash)]
+struct Echo(u32);
+
+impl StateMachine for Echo {
+    type Command = u32;
+    type Response = Command;
+    type Query = ();
+    type Answer = ();
+    type Snapshot = [u32; 1];
+
+    fn apply(&mut self, _: Index, command: u32) -> Command {
+        self.0 = self.0 * 10 + command;
+        Command::Whisper(u64::from(self.0 == 21))
+    }
+
+    fn query(&self, (): ()) {}
+
+    fn snapshot(&self) -> [u32; 1] {
+        [self.0]
+    }
+
+    fn restore(&mut self, digits: u32) {
+        self.0 = digits;
+    }
+}
+
+#[test]
+fn a_response_is_checked_after_any_two_commands() {
+    let violation = check_commands(Echo::default(), [1, 2]).violation.expect("a violation");
+    assert_eq!(violation.property, VALUES_READ_BACK);
+}

@@ -50,7 +50,8 @@ pub(super) fn explore(rules: Arc<dyn AnyRules>, options: &RunOptions, progress: 
         stopped,
         coverage,
         reached: rules.properties().enumerate().map(is_reached).collect(),
-        violating_path: failure.and_then(|path| indices(&*rules, &path.into_vec())),
+        // A failure counts even if its path cannot be followed.
+        violating_path: failure.map(|path| indices(&*rules, &path.into_vec()).unwrap_or_default()),
         usage: crate::usage::Usage::now(),
     }
 }

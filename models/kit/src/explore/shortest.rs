@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use super::engine::shortest_path;
+use super::purity::REPEATABLE;
 use super::search::follow;
 use crate::check::{Progress, RunOptions, Violation};
-use crate::erased::AnyRules;
+use crate::erased::{AnyRules, AnyTrace};
 use crate::trace::{Header, RecordedTrace};
 
 /// The shortest trace that violates the property which `path` violates at its end, or a minimised one if the
@@ -16,9 +17,12 @@ pub(super) fn shortest_violation(
     header: &Header,
     options: &RunOptions,
     progress: &Progress,
-) -> Option<Violation> {
-    let first = follow(&**rules, path)?;
-    let property = rules.violated(&first.last)?;
+) -> Violation {
+    let repeated = follow(&**rules, path).and_then(|first| Some((rules.violated(&first.last)?, first)));
+    let Some((property, first)) = repeated else {
+        // The search has met a violation on this path, and its repetition has not.
+        return untraced(REPEATABLE);
+    };
     let shortest = if progress.is_stopped() {
         None
     } else {
@@ -31,14 +35,27 @@ pub(super) fn shortest_violation(
             rules.path_to_trace(first.origin, &first.moves).ok().map(|trace| rules.minimise(&trace, property))
         }
     };
-    let Some(trace) = trace else {
-        // The path could not be reproduced, but the property was violated all the same.
-        let (steps, state) = (Vec::new(), String::new());
-        return Some(Violation { property, steps, shortest: false, state, file: None });
-    };
+    violation_at_end(&**rules, property, trace, is_shortest, header)
+}
+
+/// Describes a trace that violates `property`. If its path could not be reproduced, the property was violated all the same.
+pub(super) fn violation_at_end(
+    rules: &dyn AnyRules,
+    property: &'static str,
+    trace: Option<AnyTrace>,
+    is_shortest: bool,
+    header: &Header,
+) -> Violation {
+    let Some(trace) = trace else { return untraced(property) };
     let state = rules.last_world(&trace).map(|world| rules.describe_world(&world)).unwrap_or_default();
     let steps = rules.render(&trace);
-    let header = Header { property: Some(property.to_owned()), ..header.clone() };
+    // A single replay cannot violate determinism, so a file does not name that property.
+    let named = (property != REPEATABLE).then(|| property.to_owned());
+    let header = Header { property: named, ..header.clone() };
     let file = rules.write(&RecordedTrace::new(header, trace)).ok();
-    Some(Violation { property, steps, shortest: is_shortest, state, file })
+    Violation { property, steps, shortest: is_shortest, state, file }
+}
+
+const fn untraced(property: &'static str) -> Violation {
+    Violation { property, steps: Vec::new(), shortest: false, state: String::new(), file: None }
 }
