@@ -45,5 +45,5 @@ pub use repository::{Generations, Operation, RootRead, run_in_memory};
 pub use round::Round;
 pub use runner::{Runner, ViewProgress};
 pub use settler::Settler;
-pub use tally::{FlushMark, Tally};
+pub use tally::{FlushMark, ItemNumber, Tally};
 pub use topics::{TopicCursor, concerns_only_messages, decode, encode};

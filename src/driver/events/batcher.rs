@@ -13,7 +13,9 @@ use crate::driver::lock;
 use crate::driver::monitor::Monitor;
 use crate::driver::reply::{Promise, Reply};
 use crate::events::broker::BrokerError;
-use crate::internal::events::{Backlog, FlushMark, Next, Outcome, Results, STOPPED, Sender, Tally};
+use crate::internal::events::{
+    Backlog, FlushMark, ItemNumber, Next, Outcome, Results, STOPPED, Sender, Tally,
+};
 use crate::replicated::{Cause, Error};
 
 type Waiter<S> = Promise<<S as Sender>::Done, BrokerError>;
@@ -46,11 +48,21 @@ impl<S: Sender<Item: Send, Done: Send> + Send + 'static> Batcher<S> {
         item: Result<S::Item, BrokerError>,
         accept: impl FnOnce(&Arc<Drain>) -> Option<(Waiter<S>, Answer<S>)>,
     ) -> Answer<S> {
+        self.submit_numbered(item, accept).0
+    }
+
+    /// As [`submit`](Self::submit). It also returns the number under which the tally counts the item.
+    pub(super) fn submit_numbered(
+        self: &Arc<Self>,
+        item: Result<S::Item, BrokerError>,
+        accept: impl FnOnce(&Arc<Drain>) -> Option<(Waiter<S>, Answer<S>)>,
+    ) -> (Answer<S>, ItemNumber) {
         let mut reply = None;
+        let mut number = 0;
         let pushed = lock(&self.backlog).push(item, || {
             let (promise, accepted) = accept(self.node.service().drain())?;
             reply = Some(accepted);
-            self.queued.fetch_add(1, Ordering::Relaxed);
+            number = self.queued.fetch_add(1, Ordering::Relaxed) + 1;
             Some(promise)
         });
         match pushed {
@@ -60,11 +72,11 @@ impl<S: Sender<Item: Send, Done: Send> + Send + 'static> Batcher<S> {
             }
             Ok(None) => {}
             Err(error) => {
-                self.tally.change(|it| it.refuse(error.clone()));
-                return Reply::failed(error);
+                let refused = self.tally.change(|it| it.refuse(error.clone()));
+                return (Reply::failed(error), refused);
             }
         }
-        reply.unwrap_or_else(|| Reply::failed(STOPPED.into()))
+        (reply.unwrap_or_else(|| Reply::failed(STOPPED.into())), ItemNumber::Queued(number))
     }
 
     /// The point after all items that were submitted so far.

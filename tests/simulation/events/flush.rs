@@ -1,5 +1,6 @@
 //! A flush speaks for the publishes whose replies were dropped.
 
+use quorate::driver::events::EventNode;
 use quorate::events::broker::{BrokerError, GroupConfig};
 
 use super::fixture::on_one_node;
@@ -20,9 +21,7 @@ fn a_flush_waits_for_earlier_publishes() {
 #[test]
 fn each_clone_learns_once_of_a_failed_publish() {
     on_one_node(async |_, node| {
-        let mut config = GroupConfig::new("full");
-        config.max_backlog_bytes = 0;
-        node.declare_group("full", config).await.unwrap();
+        declare_full_group(node).await;
         // The broker refuses the first topic, and the producer itself the second.
         for topic in ["full", "#"] {
             let producer = node.producer();
@@ -53,9 +52,7 @@ fn a_flush_ends_with_its_node() {
 #[test]
 fn a_new_clone_inherits_only_unreported_failures() {
     on_one_node(async |_, node| {
-        let mut config = GroupConfig::new("full");
-        config.max_backlog_bytes = 0;
-        node.declare_group("full", config).await.unwrap();
+        declare_full_group(node).await;
         for topic in ["full", "#"] {
             let producer = node.producer();
             // The second round begins after a flush has reported a failure.
@@ -74,4 +71,36 @@ fn a_new_clone_inherits_only_unreported_failures() {
             }
         }
     });
+}
+
+#[test]
+fn a_new_clone_skips_failures_received_out_of_order() {
+    on_one_node(async |_, node| {
+        declare_full_group(node).await;
+        let producer = node.producer();
+        let queued = producer.publish("full", &1);
+        producer.publish("#", &2).await.unwrap_err();
+        queued.await.unwrap_err();
+        assert_eq!(producer.clone().flush().await, Ok(()));
+    });
+}
+
+#[test]
+fn many_received_failures_hide_no_dropped_one() {
+    on_one_node(async |_, node| {
+        let producer = node.producer();
+        drop(producer.publish("#", &0));
+        let replies: Vec<_> = (1..=1024).map(|number| producer.publish("#", &number)).collect();
+        for reply in replies {
+            reply.await.unwrap_err();
+        }
+        producer.clone().flush().await.unwrap_err();
+        assert_eq!(producer.clone().flush().await, Ok(()));
+    });
+}
+
+async fn declare_full_group(node: &EventNode) {
+    let mut config = GroupConfig::new("full");
+    config.max_backlog_bytes = 0;
+    node.declare_group("full", config).await.unwrap();
 }

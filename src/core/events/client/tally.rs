@@ -3,7 +3,12 @@
 //! If a flush cleared the error of its producer, the flush of a clone would confirm a message that has failed. So the error stays,
 //! and each handle remembers how far it has flushed. A new handle begins after the failures that some caller has received.
 
+use alloc::collections::BTreeSet;
+
 use crate::events::broker::BrokerError;
+
+/// The most failures of one kind that their own replies can still report. Only a flush reports an older one.
+const MAX_UNREPORTED: usize = 1024;
 
 /// A point in the calls of a producer: the numbers of items that it has queued, and that it has refused at once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -12,17 +17,33 @@ pub struct FlushMark {
     refused: u64,
 }
 
+/// Names an item of a producer. Each kind counts from 1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[allow(clippy::exhaustive_enums, reason = "only the driver and the models use it")]
+pub enum ItemNumber {
+    /// It has entered the queue.
+    Queued(u64),
+    /// It has failed before the queue.
+    Refused(u64),
+}
+
 /// The results of a [`Backlog`](super::Backlog). Items end in order, so a count tells which have ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Tally {
     ended: u64,
-    refused: u64,
-    /// The number of the last queued item that has failed, from 1.
-    last_failed: u64,
+    queued: Failures,
+    refused: Failures,
     error: Option<BrokerError>,
-    reported: FlushMark,
-    /// At least the number of failures after `reported` that no caller has received.
-    unreported: u64,
+}
+
+/// The numbers of the items of one kind that have failed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct Failures {
+    last: u64,
+    /// Those that no caller has received.
+    unreported: BTreeSet<u64>,
+    /// The last one that has left that set for lack of room.
+    evicted: Option<u64>,
 }
 
 impl Tally {
@@ -30,19 +51,20 @@ impl Tally {
     pub fn end(&mut self, error: Option<BrokerError>) {
         self.ended += 1;
         if let Some(error) = error {
-            self.last_failed = self.ended;
+            self.queued.add(self.ended);
             self.retain(error);
         }
     }
 
     /// An item has failed before the queue.
-    pub fn refuse(&mut self, error: BrokerError) {
-        self.refused += 1;
+    pub fn refuse(&mut self, error: BrokerError) -> ItemNumber {
+        let number = self.refused.last + 1;
+        self.refused.add(number);
         self.retain(error);
+        ItemNumber::Refused(number)
     }
 
     fn retain(&mut self, error: BrokerError) {
-        self.unreported += 1;
         // A named producer expires because of its first error, which tells more.
         if self.error.is_none() || error != BrokerError::ProducerExpired {
             self.error = Some(error);
@@ -51,24 +73,20 @@ impl Tally {
 
     /// The end of a flush that begins after `queued` items.
     pub const fn mark(&self, queued: u64) -> FlushMark {
-        FlushMark { queued, refused: self.refused }
+        FlushMark { queued, refused: self.refused.last }
     }
 
-    /// A caller has received the error of an item, which was submitted after the point `before`.
-    pub fn report(&mut self, before: FlushMark) {
-        // Otherwise a flush may have reported this failure, and it would count twice.
-        if before.queued < self.reported.queued || before.refused < self.reported.refused {
-            return;
-        }
-        self.unreported = self.unreported.saturating_sub(1);
-        if self.unreported == 0 {
-            self.reported = self.mark(self.last_failed.max(self.reported.queued));
-        }
+    /// A caller has received the error of `item`.
+    pub fn report(&mut self, item: ItemNumber) {
+        match item {
+            ItemNumber::Queued(number) => self.queued.unreported.remove(&number),
+            ItemNumber::Refused(number) => self.refused.unreported.remove(&number),
+        };
     }
 
-    /// Each failure up to this point has reached a caller. A new handle begins there.
-    pub const fn reported(&self) -> FlushMark {
-        self.reported
+    /// Where a new handle begins: after all failures, unless one of them has reached no caller.
+    pub fn reported(&self) -> FlushMark {
+        FlushMark { queued: self.queued.start(), refused: self.refused.start() }
     }
 
     /// Once the items up to `end` have ended: whether all that have ended after `start` have succeeded.
@@ -76,11 +94,30 @@ impl Tally {
         if self.ended < end.queued {
             return None;
         }
-        self.reported = self.reported.max(end);
-        if self.last_failed <= self.reported.queued && self.refused == self.reported.refused {
-            self.unreported = 0;
-        }
-        let has_failed = self.last_failed > start.queued || end.refused > start.refused;
+        self.queued.report_through(end.queued);
+        self.refused.report_through(end.refused);
+        let has_failed = self.queued.last > start.queued || end.refused > start.refused;
         Some(self.error.clone().filter(|_| has_failed).map_or(Ok(()), Err))
+    }
+}
+
+impl Failures {
+    fn add(&mut self, number: u64) {
+        self.last = number;
+        self.unreported.insert(number);
+        if self.unreported.len() > MAX_UNREPORTED {
+            self.evicted = self.unreported.pop_first();
+        }
+    }
+
+    fn report_through(&mut self, end: u64) {
+        self.unreported.retain(|number| *number > end);
+        self.evicted = self.evicted.filter(|number| *number > end);
+    }
+
+    /// The number before an unreported failure. Without one, that of the last failure.
+    fn start(&self) -> u64 {
+        let unreported = self.evicted.or_else(|| self.unreported.first().copied());
+        unreported.map_or(self.last, |number| number - 1)
     }
 }

@@ -73,7 +73,7 @@ impl Producer {
     ///
     /// `Ok` means that each one since the previous flush of this handle is stored. Otherwise it returns the latest error. Each clone
     /// learns of a failure by itself, so give each task that flushes its own clone. A new clone inherits earlier failures only
-    /// if one of them has reached no caller, by its reply or by a flush.
+    /// if one of them has reached no caller, by its reply or by a flush. While over 1,024 have reached none, only a flush reports the oldest.
     pub fn flush(&self) -> EventReply<(), BrokerError> {
         let start = *lock(&self.flushed);
         let end = self.batcher.mark();
@@ -93,11 +93,11 @@ impl Producer {
     }
 
     fn submit(&self, message: Result<TopicMessage, BrokerError>) -> EventReply<MessageId, BrokerError> {
-        let before = self.batcher.mark();
         let tally = Arc::clone(&self.batcher.tally);
-        let reply = self.batcher.submit(message, |drain| Some(Reply::reported(drain.accept()?, |_| true)));
+        let (reply, item) =
+            self.batcher.submit_numbered(message, |drain| Some(Reply::reported(drain.accept()?, |_| true)));
         // Lazy, because only a caller that polls receives the error.
-        EventReply::lazy(async move { reply.await.inspect_err(|_| tally.change(|it| it.report(before))) })
+        EventReply::lazy(async move { reply.await.inspect_err(|_| tally.change(|it| it.report(item))) })
     }
 }
 
