@@ -5,13 +5,16 @@
 //! | `broker/clients.rs` | the clients of a world, and the operator |
 //! | `broker/producer.rs`, `broker/consumer.rs`, `broker/subscriber.rs` | applications around the machines of the driver |
 //! | `broker/wakeups.rs` | whom an entry wakes |
+//! | `broker/line.rs`, `broker/flush.rs` | worlds without a broker: the line of idle consumers, and the verdict of a flush |
 //! | `broker/backlogs.rs` | what each group is owed, as plain lists, and the properties |
 //! | `broker/fuzz.rs` | arbitrary commands and snapshots |
 
 mod backlogs;
 mod clients;
 mod consumer;
+mod flush;
 pub mod fuzz;
+mod line;
 mod producer;
 mod subscriber;
 mod wakeups;
@@ -49,6 +52,8 @@ pub fn protocol() -> Protocol {
         .model_world("prefetch", "messages wait for a slow consumer, which may leave", prefetch)
         .model_world("new-group", "a consumer starts at a replica that lags, and loses a reply", new_group)
         .model_world("topics", "a subscriber sleeps through other topics, under retention", topics)
+        .world("line", "idle consumers that are called, and leave, lapse or fetch", line::world)
+        .world("flush", "two handles of a producer flush while its publishes fail", flush::world)
         .model_simulated::<Clients>()
 }
 
