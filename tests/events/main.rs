@@ -10,6 +10,7 @@ mod broker;
 mod cluster;
 mod fixture;
 mod outbox;
+mod producers;
 mod projections;
 mod queues;
 mod single;
