@@ -95,7 +95,7 @@ pub use state::{Event, Outline, Status, StepState, Workflow};
 
 use archive::Archive;
 use clock::Clock;
-use config::RunPlan;
+use config::{RunPlan, RunPlans};
 use lanes::Lanes;
 
 id!(
@@ -132,6 +132,7 @@ pub struct Engine {
     journal: Journal<SagaId>,
     sagas: BTreeMap<SagaId, Retained>,
     keys: BTreeMap<Arc<str>, SagaId>,
+    run_plans: RunPlans,
     /// The next time at which each saga needs attention. One timer serves all of them.
     alarms: BTreeSet<(WallTime, SagaId)>,
     /// The alarm for which the timer is set.
@@ -200,6 +201,7 @@ impl Engine {
             journal: Journal::default(),
             sagas: BTreeMap::new(),
             keys: BTreeMap::new(),
+            run_plans: RunPlans::default(),
             alarms: BTreeSet::new(),
             armed: None,
             ended: BTreeSet::new(),

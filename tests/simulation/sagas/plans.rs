@@ -1,8 +1,9 @@
 //! The plan of one run: items, conditions, and steps without an undo.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use quorate::driver::sagas::{Error, Failure, Refusal, Saga, Setup, Status, Step, StepStatus};
+use quorate::driver::sagas::{Error, Failure, Refusal, Saga, Sagas, Setup, Status, Step, StepStatus};
 use quorate::testing::simulation::simulate;
 use quorate::wire::Encoding;
 
@@ -71,6 +72,27 @@ fn a_run_retains_its_plan_when_the_count_changes() {
         let sagas = Setup::new().with(&single.for_each(|_| 1)).open(DIRECTORY).unwrap();
         ok(sagas.signal("a", "go", &true));
         assert_eq!(ok(sagas.wait("a")).results::<u32>("reserve").unwrap(), [5, 6, 7]);
+    });
+}
+
+/// A new leader recovers all open sagas in one step, which has no time to build a plan for each.
+#[test]
+fn runs_with_equal_counts_share_their_plan() {
+    once(|_| {
+        let saga = Saga::new("order").signal::<()>("go", HOUR).blocking_step("reserve", reserve, undone);
+        let saga = saga.for_each(Order::len);
+        let check = |sagas: &Sagas| {
+            let [a, b, c] = ["a", "b", "c"].map(|key| Arc::clone(&ok(sagas.get(key)).state().outline));
+            assert!(Arc::ptr_eq(&a, &c));
+            assert_eq!([a.steps.len(), b.steps.len()], [3, 4]);
+        };
+        let sagas = Setup::new().with(&saga).open(DIRECTORY).unwrap();
+        for (key, order) in [("a", vec![1, 2]), ("b", vec![1, 2, 3]), ("c", vec![3, 4])] {
+            ok(sagas.start(&saga, key, &order));
+        }
+        check(&sagas);
+        crash(sagas);
+        check(&Setup::new().with(&saga).open(DIRECTORY).unwrap());
     });
 }
 

@@ -1,5 +1,6 @@
 //! The limits of an engine.
 
+use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -14,6 +15,9 @@ use crate::shared::Shared;
 pub const MAX_KEY_BYTES: usize = 1024;
 /// The longest name or retained error message, in bytes.
 pub const MAX_NAME_BYTES: usize = 256;
+
+/// The most plans of runs that an engine retains for further sagas.
+const MAX_RUN_PLANS: usize = 1024;
 
 /// An engine and its configuration.
 pub type Member = crate::config::Member<Config>;
@@ -125,14 +129,12 @@ impl Config {
         passed.iter().filter(|id| plan.step(*id).is_some_and(|step| saga.skips(step))).collect()
     }
 
-    pub(super) fn run_plan_of(&self, saga: &Workflow) -> Option<RunPlan> {
-        let index = self.find(&saga.outline.name, saga.progress.version)?;
-        let run = self.run_plan(index, &self.plans.get(index)?.items_in(&saga.outline)).ok()?;
-        run.get(self)?.is_plan_of(saga).then_some(run)
+    fn run_plan_of(&self, saga: &Workflow) -> Option<RunPlan> {
+        RunPlans::default().of(self, saga)
     }
 
     /// The plan at `index`, for a run with these numbers of items.
-    pub(super) fn run_plan(&self, index: usize, items: &[u32]) -> Result<RunPlan, Refusal> {
+    fn run_plan(&self, index: usize, items: &[u32]) -> Result<RunPlan, Refusal> {
         let plan = self.plans.get(index).ok_or(Refusal::UnknownPlan)?;
         let is_fixed = items.is_empty() && plan.steps().iter().all(|step| step.items.is_none());
         let own = if is_fixed { None } else { Some(Shared(Arc::new(plan.with_items(items)?))) };
@@ -152,5 +154,35 @@ pub(super) struct RunPlan {
 impl RunPlan {
     pub(super) fn get<'a>(&'a self, config: &'a Config) -> Option<&'a Plan> {
         self.own.as_deref().or_else(|| config.plans.get(self.index))
+    }
+}
+
+/// The plans of earlier runs, by the index of their origin and their numbers of items. Sagas share them, because a new leader
+/// recovers all open sagas in one step. Building a plan for each would outlast its election timeout.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct RunPlans(BTreeMap<(usize, Vec<u32>), RunPlan>);
+
+impl RunPlans {
+    /// The plan with which `saga` began. `None` if that plan is missing or has changed.
+    pub(super) fn of(&mut self, config: &Config, saga: &Workflow) -> Option<RunPlan> {
+        let index = config.find(&saga.outline.name, saga.progress.version)?;
+        let run = self.get(config, index, config.plans.get(index)?.items_in(&saga.outline)).ok()?;
+        run.get(config)?.is_plan_of(saga).then_some(run)
+    }
+
+    /// The plan at `index`, for a run with these numbers of items.
+    pub(super) fn get(&mut self, config: &Config, index: usize, items: Vec<u32>) -> Result<RunPlan, Refusal> {
+        let key = (index, items);
+        if let Some(run) = self.0.get(&key) {
+            return Ok(run.clone());
+        }
+        let run = config.run_plan(index, &key.1)?;
+        if run.own.is_some() {
+            if self.0.len() >= MAX_RUN_PLANS {
+                self.0.clear();
+            }
+            self.0.insert(key, run.clone());
+        }
+        Ok(run)
     }
 }

@@ -141,7 +141,7 @@ impl Engine {
         match entry {
             Entry::Saga(mut state) => {
                 let id = state.id;
-                let plan = self.config.run_plan_of(&state);
+                let plan = self.run_plans.of(&self.config, &state);
                 if let Some(plan) = plan.as_ref().and_then(|plan| plan.get(&self.config)) {
                     // Equal names, which all sagas of the plan then share.
                     Arc::make_mut(&mut state).outline = Arc::clone(&plan.outline);
@@ -211,6 +211,10 @@ impl Engine {
         let is_queued = |(id, step)| self.sagas.get(&id).is_some_and(|saga| saga.queued.contains(step));
         if self.lanes.waiting().count() != queued || !self.lanes.waiting().all(is_queued) {
             return Err("the lanes do not hold the queued steps");
+        }
+        let is_missing = |(id, saga): (_, &Retained)| saga.needs_operator() && !self.troubled.contains(id);
+        if self.resumed && self.sagas.iter().any(is_missing) {
+            return Err("a saga needs an operator, but is not listed");
         }
         if self.keys.len() != self.sagas.len() || self.alarms.len() > self.sagas.len() {
             return Err("a key or an alarm has no saga");

@@ -20,7 +20,7 @@ impl Engine {
         };
         // An archived saga returns to the table for one command, and so gets the same reply. No command changes an ended saga.
         let id = saga.id;
-        let plan = self.config.run_plan_of(&saga);
+        let plan = self.run_plans.of(&self.config, &saga);
         self.keys.insert(Arc::clone(&saga.key), id);
         self.sagas.insert(id, Retained::new(Arc::new(saga), plan, self.journal.next_index()));
         self.execute(command, cx);
@@ -39,7 +39,7 @@ impl Engine {
             Command::StartWithItems { id, key, name, version, input, items } => match self.saga_of(&key) {
                 Some(saga) if saga.outline.name == name && saga.progress.input == input => (id, Ok(saga.id)),
                 Some(saga) => return cx.notify(Notice::Conflict { id, saga: Arc::clone(saga) }),
-                None => (id, self.start(key, (&name, version), input, &items, cx)),
+                None => (id, self.start(key, (&name, version), input, items, cx)),
             },
             Command::Get { id, key } => {
                 (id, self.saga_of(&key).map(|saga| saga.id).ok_or(Refusal::UnknownKey))
@@ -92,9 +92,13 @@ impl Engine {
     }
 
     fn list(&self, filter: Filter, after: SagaId, limit: usize) -> Vec<Arc<Workflow>> {
-        let later = self.sagas.range((Bound::Excluded(after), Bound::Unbounded)).map(|(_, saga)| saga);
-        let listed = later.filter(|saga| is_listed(saga, filter)).take(limit);
-        let mut sagas: Vec<_> = listed.map(|saga| Arc::clone(&saga.state)).collect();
+        let later = (Bound::Excluded(after), Bound::Unbounded);
+        // Few of many sagas are stuck, so a search of the table would stall the engine.
+        let mut sagas = if filter == Filter::NeedsOperator {
+            page(self.troubled.range(later).filter_map(|id| self.sagas.get(id)), filter, limit)
+        } else {
+            page(self.sagas.range(later).map(|(_, saga)| saga), filter, limit)
+        };
         if filter == Filter::All {
             sagas.extend(self.list_archived(after, limit));
             sagas.sort_by_key(|saga| saga.id);
@@ -166,7 +170,7 @@ impl Engine {
         key: Arc<str>,
         (name, version): (&str, Version),
         input: Arc<[u8]>,
-        items: &[u32],
+        items: Vec<u32>,
         cx: &mut impl Context<Self>,
     ) -> Result<SagaId, Refusal> {
         if !(1..=MAX_KEY_BYTES).contains(&key.len()) {
@@ -174,7 +178,7 @@ impl Engine {
         }
         self.check_size(None, &input)?;
         let index = self.config.find(name, version).ok_or(Refusal::UnknownPlan)?;
-        let run_plan = self.config.run_plan(index, items)?;
+        let run_plan = self.run_plans.get(&self.config, index, items)?;
         let plan = run_plan.get(&self.config).ok_or(Refusal::UnknownPlan)?;
         if self.archive_bytes() >= self.config.max_archive_bytes {
             return Err(Refusal::Full { limit: self.config.max_archive_bytes });
@@ -266,6 +270,11 @@ impl Engine {
         let limit = self.config.max_saga_bytes;
         if bytes <= limit { Ok(()) } else { Err(Refusal::TooLarge { bytes, limit }) }
     }
+}
+
+fn page<'a>(sagas: impl Iterator<Item = &'a Retained>, filter: Filter, limit: usize) -> Vec<Arc<Workflow>> {
+    let listed = sagas.filter(|saga| is_listed(saga, filter)).take(limit);
+    listed.map(|saga| Arc::clone(&saga.state)).collect()
 }
 
 fn is_listed(saga: &Retained, filter: Filter) -> bool {
