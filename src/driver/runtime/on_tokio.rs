@@ -41,27 +41,47 @@ pub(crate) async fn sleep(duration: Duration) {
 
 /// Starts `work` at once in a task of the caller's tokio runtime. Dropping the result does not interrupt it, and awaiting the
 /// result passes its panic on.
-pub(crate) fn detach<T, F>(work: F) -> Boxed<T>
+pub(crate) fn detach<T, F>(work: F) -> impl Future<Output = T> + Send
 where
     T: Send + 'static,
     F: Future<Output = T> + Send + 'static,
 {
-    if_simulated!(|process| {
-        let task = process.spawn_with_output("detached".to_owned(), Box::pin(super::catching(work)));
-        Box::pin(async {
-            let Some(ended) = task.await else { return core::future::pending().await };
-            ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-        })
-    });
-    let task = tokio::spawn(work);
-    Box::pin(async {
-        match task.await.map_err(tokio::task::JoinError::try_into_panic) {
-            Ok(result) => result,
-            Err(Ok(panic)) => std::panic::resume_unwind(panic),
+    let task = Detached::start(work);
+    async {
+        match task.join().await {
+            Some(Ok(result)) => result,
+            Some(Err(panic)) => std::panic::resume_unwind(panic),
             // The runtime is shutting down, and drops the waiting task too.
-            Err(Err(_)) => core::future::pending().await,
+            None => core::future::pending().await,
         }
-    })
+    }
+}
+
+enum Detached<T> {
+    Real(tokio::task::JoinHandle<T>),
+    #[cfg(feature = "testing")]
+    Simulated(Boxed<Option<std::thread::Result<T>>>),
+}
+
+impl<T: Send + 'static> Detached<T> {
+    fn start(work: impl Future<Output = T> + Send + 'static) -> Self {
+        if_simulated!(|process| {
+            Self::Simulated(process.spawn_with_output("detached".to_owned(), Box::pin(super::catching(work))))
+        });
+        Self::Real(tokio::spawn(work))
+    }
+
+    /// The output or the panic of the task. `None` if the task was dropped.
+    async fn join(self) -> Option<std::thread::Result<T>> {
+        dispatch!(
+            self, task =>
+            match task.await {
+                Ok(result) => Some(Ok(result)),
+                Err(error) => error.try_into_panic().ok().map(Err),
+            },
+            task.await
+        )
+    }
 }
 
 /// Runs each of `works` in a task of the caller's tokio runtime, and passes its result to `on_end` as soon as there is one.

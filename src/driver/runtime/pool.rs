@@ -31,7 +31,7 @@ struct Queue {
     threads: usize,
     /// The threads that are starting or waiting.
     idle: usize,
-    /// Closing one of these wakes one waiting thread. A shared `Monitor` would wake all of them for each job.
+    /// An item in one of these wakes one waiting thread. A shared `Monitor` would wake all of them for each job.
     sleepers: Vec<Arc<Channel<()>>>,
     is_stopped: bool,
 }
@@ -63,7 +63,7 @@ impl Pool {
     pub(crate) fn stop(&self) {
         let mut queue = lock(&self.queue);
         queue.is_stopped = true;
-        queue.sleepers.drain(..).for_each(|sleeper| sleeper.close());
+        queue.sleepers.drain(..).for_each(|sleeper| sleeper.push((), 1));
     }
 
     /// Provides a thread for the first job. That thread does the same for the next one, so no job waits for another to finish, and
@@ -76,7 +76,7 @@ impl Pool {
             let sleeper = queue.sleepers.pop();
             drop(queue);
             if let Some(sleeper) = sleeper {
-                sleeper.close();
+                sleeper.push((), 1);
             }
             return;
         }
@@ -99,15 +99,20 @@ impl Pool {
     }
 
     /// Waits until there is a job, the pool stops, or this thread has been idle for too long.
-    fn wait_for_job<'a>(&'a self, mut queue: MutexGuard<'a, Queue>) -> MutexGuard<'a, Queue> {
+    fn wait_for_job<'a>(
+        &'a self,
+        mut queue: MutexGuard<'a, Queue>,
+        sleeper: &mut Arc<Channel<()>>,
+    ) -> MutexGuard<'a, Queue> {
         while queue.jobs.is_empty() && !queue.is_stopped {
-            let sleeper = Arc::new(Channel::new());
-            queue.sleepers.push(Arc::clone(&sleeper));
+            queue.sleepers.push(Arc::clone(sleeper));
             drop(queue);
             let was_woken = block_for(IDLE_MAX, sleeper.pop()).is_some();
             queue = lock(&self.queue);
             if !was_woken {
-                queue.sleepers.retain(|other| !Arc::ptr_eq(other, &sleeper));
+                queue.sleepers.retain(|other| !Arc::ptr_eq(other, sleeper));
+                // A wake-up may be on its way, and must not end a later wait.
+                *sleeper = Arc::new(Channel::new());
                 break;
             }
         }
@@ -115,9 +120,10 @@ impl Pool {
     }
 
     fn work(self: Arc<Self>) {
+        let mut sleeper = Arc::new(Channel::new());
         let mut queue = lock(&self.queue);
         loop {
-            queue = self.wait_for_job(queue);
+            queue = self.wait_for_job(queue, &mut sleeper);
             queue.idle -= 1;
             let Some((job, hold)) = queue.jobs.pop_front() else {
                 queue.threads -= 1;
