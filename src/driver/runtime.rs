@@ -199,6 +199,11 @@ pub(super) fn note_own_link() {
     if_simulated!(|process| process.host.has_own_link.store(true, core::sync::atomic::Ordering::Relaxed));
 }
 
+/// Tells a simulation the empty state of this node, so that it can restore a backup of a state machine with arguments.
+pub(super) fn note_prototype<S: Send + 'static>(_empty: impl FnOnce() -> S) {
+    if_simulated!(|process| *super::lock(&process.host.prototype) = Some(Box::new(_empty())));
+}
+
 /// Adds an event of the level `warn` or `error` to the timeline of a simulation.
 #[cfg(feature = "testing")]
 pub(super) fn log_event(level: &str, message: &dyn Fn() -> String) {

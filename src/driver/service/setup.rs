@@ -90,6 +90,7 @@ impl Setup {
     /// With `quorate-operator`, call it in your `NodeOptions::setup`.
     #[must_use]
     pub fn with_state<S: Served>(mut self, prototype: S) -> Self {
+        crate::driver::runtime::note_prototype(|| prototype.empty());
         self.prototype = Some(Mutex::new(Box::new(prototype)));
         self
     }

@@ -6,7 +6,7 @@ use core::time::Duration;
 use std::sync::{Arc, Mutex};
 
 use super::node::Program;
-use super::{Boot, Daemon, HostId, Sim, SimNode};
+use super::{Boot, Daemon, Fault, HostId, Sim, SimNode};
 use crate::driver::lock;
 use crate::driver::runtime::either;
 use crate::id::NodeId;
@@ -78,6 +78,12 @@ impl<H: Daemon> SimNodes<H> {
     #[cfg(feature = "raft")]
     pub(super) fn program(&self) -> Program<H> {
         Arc::clone(&self.0.program)
+    }
+
+    /// The host of the first node, also if that is destroyed.
+    #[cfg(feature = "raft")]
+    pub(super) fn first_host(&self) -> HostId {
+        HostId { realm: self.0.realm, node: self.0.founders[0] }
     }
 
     /// The nodes that are not destroyed, by ascending id.
@@ -170,7 +176,8 @@ impl Sim {
         let host = world.host(host)?;
         loop {
             self.sleep(ATTEMPT_PATIENCE).await;
-            if world.has_fault(|fault| fault.affects(&host)) {
+            // A reset takes only a moment, although it is active until it is healed.
+            if world.has_fault(|fault| fault.affects(&host) && !matches!(fault, Fault::Reset(_))) {
                 return None;
             }
         }

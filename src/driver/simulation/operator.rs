@@ -4,9 +4,11 @@ use core::error::Error;
 use core::time::Duration;
 
 use super::{Boot, Daemon, Sim, SimNode, SimNodes};
+use crate::driver::lock;
 use crate::driver::service::{Location, Served, Service, Setup};
 use crate::id::{ClusterId, NodeId};
 use crate::raft::{MemberChange, Status};
+use crate::replicated::StateMachine;
 
 /// Where the founder of a restored cluster stores the backup.
 const BACKUP_FILE: &str = "/restore/backup";
@@ -68,16 +70,25 @@ impl<H: ServiceDaemon> SimNodes<H> {
     /// Destroys all nodes, and [restores](Setup::restore) `backup` into a new cluster of `count` voters. They run the same
     /// program, with new ids for the nodes and for the cluster. The first node finds its store created already.
     ///
-    /// An invalid backup fails the run. If the program changes its setup, use [`restore_with`](Self::restore_with).
+    /// An invalid backup fails the run. The backup is read with the state that the program has passed to [`Setup::with_state`]. For
+    /// other settings, use [`restore_with`](Self::restore_with).
     ///
     /// # Panics
     /// `count` is 0.
     pub async fn restore(&self, backup: &[u8], count: usize) -> Self {
-        self.restore_with(backup, count, Boot::service_setup).await
+        let old_host = Sim(()).world().host(self.first_host()).expect("each node has a host");
+        let setup = move |boot: &Boot| {
+            let prototype =
+                lock(&old_host.prototype).as_ref().and_then(|it| it.downcast_ref().map(H::State::empty));
+            match prototype {
+                Some(prototype) => boot.service_setup().with_state(prototype),
+                None => boot.service_setup(),
+            }
+        };
+        self.restore_with(backup, count, setup).await
     }
 
-    /// As [`restore`](Self::restore), with the `setup` of the program. For example, a state machine with arguments needs
-    /// [`Setup::with_state`] to read its backup.
+    /// As [`restore`](Self::restore), and reads the backup with this `setup`.
     ///
     /// # Panics
     /// `count` is 0.

@@ -61,6 +61,9 @@ fn a_backup_is_read_with_the_state_of_the_program() {
         nodes.retry(async |shelf| shelf.write(7).await).await;
         let backup = nodes.back_up().await;
 
+        let restored = nodes.restore(&backup, 1).await;
+        assert_eq!(restored.retry(async |shelf| shelf.read(()).await).await, [7]);
+
         let restored = nodes.restore_with(&backup, 1, setup).await;
         assert_eq!(restored.retry(async |shelf| shelf.read(()).await).await, [7]);
     });

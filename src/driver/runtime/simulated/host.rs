@@ -1,5 +1,6 @@
 //! A simulated computer: its clocks, its disk and its current process.
 
+use core::any::Any;
 use core::time::Duration;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, Weak};
@@ -21,6 +22,8 @@ pub(in crate::driver) struct Host {
     pub(in crate::driver) is_in_service: AtomicBool,
     /// Whether one of its nodes has a link of the application, which no fault of the network reaches.
     pub(in crate::driver) has_own_link: AtomicBool,
+    /// The empty state that its program has last passed to `Setup::with_state`. A restore begins with it.
+    pub(in crate::driver) prototype: Mutex<Option<Box<dyn Any + Send>>>,
     /// The random numbers of its programs.
     pub(in crate::driver) entropy: Dice,
     pub(in crate::driver) disk: Disk,
@@ -34,6 +37,7 @@ impl Host {
             id,
             is_in_service: AtomicBool::new(false),
             has_own_link: AtomicBool::new(false),
+            prototype: Mutex::default(),
             entropy: Dice::new(seed, &format!("entropy of {id}")),
             disk: Disk::new(Dice::new(seed, &format!("disk of {id}"))),
             clock: Mutex::new(Clock { set_at: Duration::ZERO, set_to: Duration::ZERO, rate_ppm: MILLION }),
