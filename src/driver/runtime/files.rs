@@ -99,7 +99,7 @@ fn regular(file: &fs::File) -> io::Result<Option<fs::Metadata>> {
 
 /// Whether `path` names anything, even a dangling link.
 pub(crate) fn exists(path: &Path) -> bool {
-    if_simulated!(|_| open(path).is_ok());
+    if_simulated!(|process| simulated::Directory::exists(process, path));
     path.symlink_metadata().is_ok()
 }
 

@@ -5,6 +5,8 @@
 //!
 //! A [`World`] has [`Host`]s. A host has a clock and a disk, and runs one [`Process`] at a time. A process has tasks and sockets.
 
+#[cfg(test)]
+mod control;
 mod dice;
 mod disk;
 mod fault;

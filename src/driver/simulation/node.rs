@@ -187,7 +187,7 @@ impl<H: Daemon> SimNode<H> {
     pub fn files(&self, directory: impl AsRef<Path>) -> io::Result<Vec<PathBuf>> {
         let reader = Process::unlisted(&self.0.sim.world(), &self.0.host);
         let directory = Directory::open(reader, directory.as_ref(), Access::Read)?;
-        Ok(directory.list()?.keys().map(|name| directory.path.join(name)).collect())
+        Ok(directory.files()?.keys().map(|name| directory.path.join(name)).collect())
     }
 
     /// As [`Fault::Rot`](super::Fault::Rot), at a chosen place: flips the lowest bit of the byte at `offset`.

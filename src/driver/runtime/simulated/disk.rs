@@ -197,7 +197,9 @@ impl Directory {
         if access != Access::Create && !state.directories.contains_key(&path) {
             return Err(ErrorKind::NotFound.into());
         }
-        state.directories.entry(path.clone()).or_default();
+        for directory in path.ancestors() {
+            state.directories.entry(directory.to_owned()).or_default();
+        }
         drop(state);
         Ok(Self { process: core::panic::AssertUnwindSafe(process), path })
     }
@@ -222,7 +224,23 @@ impl Directory {
         Ok(state.directories.get_mut(&self.path).and_then(act).ok_or(ErrorKind::NotFound)?)
     }
 
+    /// Whether `path` names a file or a directory.
+    pub(in crate::driver) fn exists(process: Arc<Process>, path: &Path) -> bool {
+        File::open(Arc::clone(&process), path, Access::Read).is_ok()
+            || Self::open(process, path, Access::Read).is_ok()
+    }
+
+    /// As [`files`](Self::files), with the subdirectories.
     pub(in crate::driver) fn list(&self) -> io::Result<BTreeMap<String, u64>> {
+        let mut names = self.files()?;
+        let state = lock(&self.process.host.disk.state);
+        let below = state.directories.keys().filter(|path| path.parent() == Some(&self.path));
+        names.extend(below.filter_map(|path| Some((path.file_name()?.to_string_lossy().into_owned(), 0))));
+        Ok(names)
+    }
+
+    /// The name and the length of each file.
+    pub(in crate::driver) fn files(&self) -> io::Result<BTreeMap<String, u64>> {
         let length = |file: &Mutex<Inode>| lock(file).content.bytes().len() as u64;
         self.call(Call::Lookup, |names| {
             Some(names.files().iter().map(|(name, file)| (name.clone(), length(file))).collect())
@@ -262,7 +280,7 @@ impl Directory {
     }
 
     pub(in crate::driver) fn free_bytes(&self) -> Option<u64> {
-        let used: u64 = self.list().ok()?.values().sum();
+        let used: u64 = self.files().ok()?.values().sum();
         if is_full(&self.process) {
             lock(&self.process.host.disk.state).reports_of_no_room += 1;
             return Some(0);

@@ -18,7 +18,10 @@ use crate::id::NodeId;
 use crate::internal::nanos;
 
 const SUBNET: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 0);
+/// The first port for a listener that asks for any.
 const EPHEMERAL_PORT: u16 = 49_152;
+/// The port of each connecting socket.
+const CLIENT_PORT: u16 = 40_000;
 const LATENCY: RangeInclusive<Duration> = Duration::from_micros(50)..=Duration::from_millis(1);
 const BACKLOG_MAX: usize = 128;
 
@@ -147,7 +150,7 @@ impl Process {
             .ok_or(ErrorKind::ConnectionRefused)?;
         let own_ip = if to.ip().is_loopback() { to.ip() } else { address_of(me.node) };
         let (connection, [ours, theirs]) =
-            Connection::open(world, [me, peer], [SocketAddr::new(own_ip, EPHEMERAL_PORT), to]);
+            Connection::open(world, [me, peer], [SocketAddr::new(own_ip, CLIENT_PORT), to]);
         let mut connections = lock(&world.network.connections);
         connections.retain(|open| open.strong_count() > 0);
         connections.push(connection);
