@@ -16,6 +16,8 @@ use super::{Cause, Process, Topic, current};
 
 /// A task that has caught this many unwindings of a kill does so in a loop.
 const CAUGHT_KILLS_MAX: u32 = 1000;
+/// The message with which Rust aborts after a panic during an unwinding.
+const ABORT_MESSAGE: &str = "panic in a destructor during cleanup";
 
 /// The payload with which a thread of a killed process unwinds.
 struct Killed(Arc<()>);
@@ -83,9 +85,10 @@ pub(super) fn enter<R>(process: &Arc<Process>, work: impl FnOnce() -> R) -> Opti
     with_worker(|worker| worker.processes.pop());
     match result {
         Ok(result) => Some(result),
-        Err(payload) if payload.is::<Killed>() => {
+        // After a real kill no code runs. So a panic in a dead process, such as that of a destructor, is no failure.
+        Err(payload) if payload.is::<Killed>() || process.is_dead() => {
             unwind_if_killed();
-            with_worker(|worker| worker.unwinding.caught_kills = 0);
+            with_worker(|worker| worker.unwinding = Unwinding::default());
             None
         }
         Err(payload) => resume_unwind(payload),
@@ -115,7 +118,9 @@ fn on_panic(process: &Process, info: &PanicHookInfo<'_>) {
     // the lock of the hook, which the test harness needs for its exit.
     let interrupted = match earlier {
         _ if is_unwinding_kill() => Some("a kill unwinds its thread".to_owned()),
-        Some(earlier) if world.journal.ended().is_some() => Some(earlier.text),
+        Some(earlier) if world.journal.ended().is_some() || text.ends_with(ABORT_MESSAGE) => {
+            Some(earlier.text)
+        }
         _ => None,
     };
     if let Some(interrupted) = interrupted {
