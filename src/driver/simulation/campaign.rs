@@ -3,6 +3,7 @@
 
 use core::fmt;
 use core::ops::Range;
+use core::panic::Location;
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -60,8 +61,8 @@ impl Simulation {
 
     /// A run fails if it has not ended after this virtual time.
     ///
-    /// By default a run fails once it has taken both 15 minutes and a million turns of tasks. So an idle node may sleep for days, but a
-    /// cluster that sends heartbeats meanwhile needs this setting.
+    /// By default a run fails once it has taken both 15 minutes and a million turns of tasks. Its longest period of faults is added to
+    /// that time. So an idle node may sleep for days, but a cluster that sends heartbeats meanwhile needs this setting.
     pub const fn time_limit(mut self, limit: Duration) -> Self {
         self.settings.time_limit = Some(limit);
         self
@@ -144,6 +145,12 @@ impl Simulation {
                  repeats while `faults_continue`"
             ));
         }
+        if let Some((place, _)) = summary.vain_questions.iter().find(|(_, count)| **count == runs) {
+            return Err(format!(
+                "`faults_continue` at {place} was false at each call, so a loop on it has never run: begin that loop inside of \
+                 `with_faults`"
+            ));
+        }
         let missed: Vec<_> = self.required.iter().filter(|name| summary.count(name) == 0).collect();
         if missed.is_empty() {
             Ok(())
@@ -198,6 +205,8 @@ pub struct Summary {
     pub digest: u64,
     /// The runs that have asked for random faults, and met none.
     calm_runs: u64,
+    /// For each call of `faults_continue` in the source, the number of runs in which it was only false.
+    vain_questions: BTreeMap<&'static Location<'static>, u64>,
     counters: BTreeMap<&'static str, u64>,
 }
 
@@ -215,6 +224,9 @@ impl Summary {
         self.virtual_time += record.ended.unwrap_or_default();
         self.real_time += real_time;
         self.digest = self.digest.rotate_left(1) ^ record.digest;
+        for (place, was_true) in &record.questions {
+            *self.vain_questions.entry(place).or_default() += u64::from(!was_true);
+        }
         for (name, count) in &record.counters {
             *self.counters.entry(name).or_default() += count;
         }

@@ -4,6 +4,7 @@
 //! in advance, and each fault has a number. So a run can be repeated with some of them left out.
 
 use core::ops::RangeInclusive;
+use core::panic::Location;
 use core::time::Duration;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -217,11 +218,14 @@ impl Sim {
         ] {
             assert!(time <= limit, "{field} is {time:?}: lower it to {limit:?}");
         }
+        let world = self.world();
+        world.journal.edit(|record| _ = record.planned.get_or_insert(0));
+        world.extend_time_limit(duration);
         // A call that was cancelled heals its faults in its next turn.
-        if self.faults_continue() {
+        if world.is_drawing_faults.load(Ordering::Relaxed) {
             self.sleep(RECOVERY_CHECK).await;
         }
-        let was_drawing = self.world().is_drawing_faults.swap(true, Ordering::Relaxed);
+        let was_drawing = world.is_drawing_faults.swap(true, Ordering::Relaxed);
         assert!(!was_drawing, "`with_faults` is in progress already: run all work inside of one call");
         let ended = Arc::new(Channel::new());
         let injector = self.spawn(self.inject_planned(mix, Arc::clone(&ended)));
@@ -236,15 +240,21 @@ impl Sim {
 
     /// Whether the period of [`with_faults`](Self::with_faults) still lasts.
     ///
-    /// Outside of that call, a loop on this would never run. So a test fails if it asks, and never calls `with_faults`. Code in a node,
-    /// such as a mock, may always ask.
+    /// Outside of that call, a loop on this would never run. So a test fails if one place in it asks in every run, and the answer is
+    /// never true. Code in a node, such as a mock, may always ask.
     #[must_use]
+    #[track_caller]
     pub fn faults_continue(self) -> bool {
+        let place = Location::caller();
         let world = self.world();
+        let is_drawing = world.is_drawing_faults.load(Ordering::Relaxed);
         if self.host() == HostId::TEST {
-            world.journal.edit(|record| _ = record.planned.get_or_insert(0));
+            world.journal.edit(|record| {
+                record.planned.get_or_insert(0);
+                *record.questions.entry(place).or_default() |= is_drawing;
+            });
         }
-        world.is_drawing_faults.load(Ordering::Relaxed)
+        is_drawing
     }
 
     async fn inject_planned(self, mix: FaultMix, ended: Arc<Channel<()>>) {

@@ -1,6 +1,7 @@
 //! What a run leaves behind: its timeline, its counters, its first failure, and a hash of all that it did.
 
 use core::fmt;
+use core::panic::Location;
 use core::time::Duration;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -57,6 +58,8 @@ pub(in crate::driver) struct Record {
     pub(in crate::driver) injected: Vec<usize>,
     /// How many faults were planned. `None` if the test expects none.
     pub(in crate::driver) planned: Option<usize>,
+    /// The places at which the test has asked whether the faults continue, and whether one of the answers was true.
+    pub(in crate::driver) questions: BTreeMap<&'static Location<'static>, bool>,
     pub(in crate::driver) failure: Option<Cause>,
     /// A task has blocked its thread in real time, and still does.
     pub(in crate::driver) is_stuck: bool,

@@ -40,6 +40,8 @@ struct State {
     running: TaskId,
     turns: u64,
     turns_at_last_idle: u64,
+    /// It is added to the default time limit.
+    longest_period: Duration,
 }
 
 struct Task {
@@ -205,7 +207,10 @@ impl Scheduler {
         let now = world.now();
         let is_overdue = match world.settings.time_limit {
             Some(limit) => now > limit,
-            None => now > DEFAULT_TIME_LIMIT && self.turns() > DEFAULT_TURN_LIMIT,
+            None => {
+                let state = lock(&self.state);
+                now > DEFAULT_TIME_LIMIT + state.longest_period && state.turns > DEFAULT_TURN_LIMIT
+            }
         };
         if is_overdue {
             let text = format!(
@@ -214,6 +219,14 @@ impl Scheduler {
             );
             world.fail("time limit", text);
         }
+    }
+}
+
+impl World {
+    /// Makes room for a period of faults in the default time limit. Periods do not add up, so an endless loop of them is still a hang.
+    pub(in crate::driver) fn extend_time_limit(&self, period: Duration) {
+        let mut state = lock(&self.scheduler.state);
+        state.longest_period = state.longest_period.max(period);
     }
 }
 
