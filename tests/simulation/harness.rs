@@ -2,7 +2,9 @@
 
 #[cfg(feature = "raft")]
 mod defects;
+mod disks;
 mod kills;
+mod known_bugs;
 #[cfg(all(feature = "coordination", feature = "tokio"))]
 mod manual;
 mod mixes;

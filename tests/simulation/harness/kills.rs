@@ -2,7 +2,8 @@
 
 use std::panic::catch_unwind;
 
-use quorate::testing::simulation::{Down, Fault, Sim};
+use quorate::driver::NodeError;
+use quorate::testing::simulation::{Daemon, Down, Fault, Sim};
 
 use super::reports::assert_fails;
 use super::{OnDrop, SECOND, idle_node, inject_soon, scripted};
@@ -67,4 +68,53 @@ fn a_fault_of_the_own_process_acts_at_once() {
         assert_eq!(call.await, Err(Down::Killed));
     });
     assert_eq!(summary.count("effect"), 0);
+}
+
+/// A real kill runs no destructor, so a panic in one is no bug of the program.
+#[test]
+fn a_guard_may_panic_when_a_kill_drops_its_call() {
+    scripted().run(async |sim| {
+        let node = idle_node(sim);
+        inject_soon(sim, Fault::Kill(node.host()));
+        let call = node.call(async |_| {
+            let _guard = OnDrop(|| panic!("neither committed nor rolled back"));
+            sim.sleep(SECOND).await;
+        });
+        assert_eq!(call.await, Err(Down::Killed));
+    });
+}
+
+#[test]
+fn a_handle_may_panic_when_a_kill_drops_it() {
+    struct Strict;
+
+    impl Daemon for Strict {
+        fn stop(&self) {}
+
+        async fn ended(&self) -> Result<(), NodeError> {
+            std::future::pending().await
+        }
+    }
+
+    impl Drop for Strict {
+        fn drop(&mut self) {
+            panic!("dropped without a stop");
+        }
+    }
+
+    scripted().run(async |sim| {
+        let node = sim.nodes(1, |_| Ok(Strict)).any();
+        sim.inject(Fault::Kill(node.host()));
+        sim.heal_all();
+        node.started().await;
+        assert_eq!(node.starts(), 2);
+    });
+}
+
+#[test]
+fn a_panic_of_a_live_call_is_not_taken_for_a_kill() {
+    assert_fails(scripted(), "in the call", async |sim| {
+        sim.tolerate_panics();
+        _ = idle_node(sim).call::<()>(async |_| panic!("in the call")).await;
+    });
 }

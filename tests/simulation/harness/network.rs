@@ -118,3 +118,35 @@ fn a_swapped_address_leads_to_the_twin() {
         assert_eq!(ask(&nodes, NODES[1]).await.unwrap(), "n2'");
     });
 }
+
+/// madsim-rs/madsim#7, tokio-rs/turmoil#52: the sockets of a dead process remain.
+#[test]
+fn the_first_call_after_a_restart_succeeds() {
+    scripted().run(async |sim| {
+        let nodes = connected(sim).await;
+        let callee = nodes.get(NODES[1]);
+        for fault in [Fault::Kill(callee.host()), Fault::PowerCut(callee.host())] {
+            sim.inject(fault);
+            assert_eq!(ask(&nodes, NODES[1]).await, None, "{fault:?}");
+            sim.heal(fault);
+            callee.started().await;
+            assert_eq!(ask(&nodes, NODES[1]).await.unwrap(), "n2");
+        }
+    });
+}
+
+#[test]
+fn a_kill_closes_connections_and_a_power_cut_does_not() {
+    scripted().run(async |sim| {
+        let nodes = connected(sim).await;
+        let silent =
+            async || nodes.get(NODES[0]).call(async |rpc| rpc.metrics().connections_silent).await.unwrap();
+        sim.inject(Fault::Kill(NODES[1].into()));
+        sim.sleep(10 * SECOND).await;
+        assert_eq!(silent().await, 0);
+
+        sim.inject(Fault::PowerCut(NODES[2].into()));
+        sim.sleep(10 * SECOND).await;
+        assert!(silent().await > 0);
+    });
+}

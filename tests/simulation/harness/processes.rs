@@ -13,11 +13,11 @@ use super::{Idle, MILLISECOND, OnDrop, SECOND, idle_node, inject_soon, scripted}
 
 const IDENTITY: Identity = Identity { cluster: ClusterId(1), node: NodeId(1) };
 const CELL: CellId = CellId(0);
-const DIRECTORY: &str = "/simulated/store";
+pub(super) const DIRECTORY: &str = "/simulated/store";
 
 type Wal = WalStore<String, ()>;
 
-fn node_with_store(sim: Sim) -> SimNode<Idle> {
+pub(super) fn node_with_store(sim: Sim) -> SimNode<Idle> {
     let nodes = sim.nodes(1, |boot| {
         if boot.is_first() {
             Wal::create(DIRECTORY.as_ref(), IDENTITY, &[])?;
@@ -32,7 +32,7 @@ fn open() -> Result<Wal, StoreError> {
 }
 
 /// Injects `fault`, and writes a value of this length.
-async fn write_under(
+pub(super) async fn write_under(
     sim: Sim,
     node: &SimNode<Idle>,
     fault: Fault,
@@ -46,7 +46,7 @@ async fn write_under(
     node.call(write).await
 }
 
-async fn has_value(node: &SimNode<Idle>) -> bool {
+pub(super) async fn has_value(node: &SimNode<Idle>) -> bool {
     node.started().await;
     node.call(async |_| open().unwrap().cell(CELL).unwrap().is_some()).await.unwrap()
 }
@@ -234,5 +234,34 @@ fn a_blocking_wait_loses_no_other_wake_up() {
         };
         sim.concurrently(2, client).await;
         assert_eq!(sim.now().as_secs(), 2);
+    });
+}
+
+#[test]
+fn a_retry_waits_at_a_node_that_was_reset() {
+    scripted().run(async |sim| {
+        let nodes = sim.nodes(1, |_| Ok(Idle));
+        sim.inject(Fault::Reset(nodes.any().host()));
+        let slow = async |_: &Idle| {
+            sim.sleep(90 * SECOND).await;
+            Ok::<_, ()>(())
+        };
+        nodes.retry(slow).await;
+        assert_eq!(sim.now().as_secs(), 90);
+    });
+}
+
+#[test]
+fn no_store_is_created_above_another_one() {
+    let create_both = |outer: &Path| {
+        Wal::create(&outer.join("inner"), IDENTITY, &[]).unwrap();
+        Wal::create(outer, IDENTITY, &[]).map_err(|error| error.to_string())
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().to_owned();
+    let real = create_both(&path);
+    assert!(real.is_err());
+    scripted().run(async move |sim| {
+        assert_eq!(idle_node(sim).call(async |_| create_both(&path)).await, Ok(real.clone()));
     });
 }

@@ -10,10 +10,21 @@ use std::{env, future, thread};
 use quorate::driver::NodeError;
 use quorate::testing::simulation::{Daemon, Fault, FaultKind, FaultMix, Sim, Simulation, simulate};
 
-use super::{Idle, MILLISECOND, OnDrop, SECOND, idle_node, scripted};
+use super::{Idle, MILLISECOND, OnDrop, SECOND, idle_node, inject_soon, scripted};
 
 /// Marks a copy of this test binary that a test has started.
 const IS_CHILD: &str = "QUORATE_TEST_CHILD";
+
+pub(super) fn is_child() -> bool {
+    env::var_os(IS_CHILD).is_some()
+}
+
+/// Runs `test` in a copy of this binary, and returns all that it prints.
+pub(super) fn output_of_child(test: &str) -> String {
+    let mut child = Command::new(env::current_exe().unwrap());
+    let output = child.args([test, "--show-output"]).env(IS_CHILD, "yes").output().unwrap();
+    String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+}
 
 #[track_caller]
 pub fn assert_fails(
@@ -36,7 +47,7 @@ async fn fragile(sim: Sim) {
 
 #[test]
 fn the_printed_command_repeats_the_shortest_run() {
-    if env::var_os(IS_CHILD).is_some() {
+    if is_child() {
         simulate(0..1, fragile);
         return;
     }
@@ -128,6 +139,15 @@ fn a_run_that_hangs_says_why() {
 }
 
 #[test]
+fn a_run_with_endless_heartbeats_ends_by_default() {
+    assert_fails(scripted(), "has not ended after 10", async |sim| {
+        while sim.now() < 3600 * SECOND {
+            sim.sleep(MILLISECOND).await;
+        }
+    });
+}
+
+#[test]
 fn a_busy_loop_is_named() {
     assert_fails(scripted(), "the task `main` of test is in a busy loop", async |_| {
         let spin = future::poll_fn(|cx| {
@@ -176,7 +196,7 @@ fn too_short_work_and_absurd_faults_are_refused() {
 
 #[test]
 fn a_panic_in_a_destructor_is_reported_at_once() {
-    if env::var_os(IS_CHILD).is_some() {
+    if is_child() {
         scripted().run(async |sim| {
             // Without the catch, the child would abort after its first report.
             let mock = || OnDrop(|| drop(catch_unwind(|| panic!("the destructor"))));
@@ -190,11 +210,81 @@ fn a_panic_in_a_destructor_is_reported_at_once() {
             panic!("the assertion");
         });
     }
-    let mut child = Command::new(env::current_exe().unwrap());
-    child.arg("a_panic_in_a_destructor_is_reported_at_once").env(IS_CHILD, "yes");
-    let report = String::from_utf8(child.output().unwrap().stderr).unwrap();
+    let report = output_of_child("a_panic_in_a_destructor_is_reported_at_once");
     assert!(report.contains("a kill unwinds its thread\nThen n1 panicked"), "{report}");
     assert!(report.contains("the assertion\nThen test panicked"), "{report}");
+}
+
+#[test]
+fn an_abort_names_its_seed_and_its_cause() {
+    if is_child() {
+        scripted().run(async |sim| {
+            let node = idle_node(sim);
+            inject_soon(sim, Fault::Kill(node.host()));
+            // The first destructor begins an unwinding, and the second one aborts.
+            let call = node.call(async |_| {
+                let _guards = [(); 2].map(|()| OnDrop(|| panic!("the destructor")));
+                sim.sleep(SECOND).await;
+            });
+            _ = call.await;
+        });
+    }
+    let report = output_of_child("an_abort_names_its_seed_and_its_cause");
+    assert!(report.contains("seed 0: n1 panicked at"), "{report}");
+    assert!(report.contains("the destructor\nThen n1 panicked"), "{report}");
+}
+
+#[test]
+fn a_loop_before_or_after_the_faults_fails() {
+    let faults = async |sim: Sim| {
+        idle_node(sim);
+        sim.with_fault_mix(FaultMix::only([FaultKind::Kill]), sim.sleep(30 * SECOND)).await;
+    };
+    let work = async |sim: Sim| {
+        while sim.faults_continue() {
+            sim.sleep(SECOND).await;
+        }
+    };
+    let expected = "reports.rs:";
+    let before = assert_fails(scripted(), expected, async move |sim| {
+        work(sim).await;
+        faults(sim).await;
+    });
+    assert!(before.contains("was false at each call"), "{before}");
+    let after = assert_fails(scripted(), expected, async move |sim| {
+        faults(sim).await;
+        work(sim).await;
+    });
+    assert_eq!(after, before);
+}
+
+#[test]
+fn a_rare_question_after_the_faults_passes() {
+    let summary = scripted().run(async |sim| {
+        idle_node(sim);
+        sim.with_fault_mix(FaultMix::only([FaultKind::Kill]), sim.sleep(30 * SECOND)).await;
+        if sim.seed() == 1 && !sim.faults_continue() {
+            sim.count("asked");
+        }
+    });
+    assert_eq!(summary.count("asked"), 1);
+}
+
+#[test]
+fn a_long_period_of_faults_is_no_hang() {
+    const PERIOD: Duration = Duration::from_secs(20 * 60);
+    let summary = Simulation::new(0..1).repeat_first(0).run(async |sim| {
+        idle_node(sim);
+        // As a cluster does with its heartbeats, this exceeds a million turns.
+        let heartbeats = async move {
+            while sim.faults_continue() {
+                sim.sleep(MILLISECOND).await;
+            }
+        };
+        let mix = FaultMix::only([FaultKind::Pause]).lasting(PERIOD);
+        sim.with_fault_mix(mix, async { sim.spawn(heartbeats).await.unwrap() }).await;
+    });
+    assert!(summary.virtual_time >= PERIOD);
 }
 
 #[test]
