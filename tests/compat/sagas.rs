@@ -167,10 +167,20 @@ impl Shop {
 
     /// Repeats a request at each node in turn, until the leader replies.
     fn request<T>(&self, request: impl Fn(&Sagas) -> Reply<T>) -> Result<T, Error> {
+        self.request_with_doubt(request).0
+    }
+
+    /// Also returns whether an earlier attempt had an unknown outcome.
+    fn request_with_doubt<T>(&self, request: impl Fn(&Sagas) -> Reply<T>) -> (Result<T, Error>, bool) {
         let mut nodes = self.nodes.iter().cycle();
+        let mut is_in_doubt = false;
         eventually("a leader", || match reply(request(nodes.next()?)) {
-            Err(Error::NotLeader { .. } | Error::Unknown) => None,
-            result => Some(result),
+            Err(Error::NotLeader { .. }) => None,
+            Err(Error::Unknown) => {
+                is_in_doubt = true;
+                None
+            }
+            result => Some((result, is_in_doubt)),
         })
     }
 
@@ -221,9 +231,11 @@ fn assert_sagas_finish(fixture: &Fixture, deployment: Deployment) {
 
     shop.systems.repair();
     shop.approve("waiting", "bob");
-    // The step is no longer stuck if an attempt with an unknown outcome has resolved it.
-    let resolved = shop.request(|node| node.resolve("stuck", "ship", Resolution::Retry));
-    assert!(matches!(resolved, Ok(_) | Err(Error::Refused(Refusal::NotStuck))), "{resolved:?}");
+    // The step is no longer stuck only if an attempt with an unknown outcome has resolved it.
+    let (resolved, is_in_doubt) =
+        shop.request_with_doubt(|node| node.resolve("stuck", "ship", Resolution::Retry));
+    let was_resolved = is_in_doubt && matches!(resolved, Err(Error::Refused(Refusal::NotStuck)));
+    assert!(resolved.is_ok() || was_resolved, "{resolved:?}");
     shop.start("new", &Order { lamps: 7, has_valid_card: true });
     shop.approve("new", "bob");
     for key in KEYS.into_iter().chain(["new"]) {

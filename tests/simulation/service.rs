@@ -8,6 +8,7 @@ mod groups;
 mod half_dead;
 mod health;
 mod journal;
+mod leadership;
 mod links;
 mod network;
 mod requests;
