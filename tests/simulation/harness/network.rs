@@ -150,3 +150,29 @@ fn a_kill_closes_connections_and_a_power_cut_does_not() {
         assert!(silent().await > 0);
     });
 }
+
+#[test]
+fn a_second_partition_holds_what_the_first_has_held() {
+    scripted().run(async |sim| {
+        let nodes = connected(sim).await;
+        let [one, two, _] = NODES.map(HostId::from);
+        ask(&nodes, NODES[1]).await.unwrap();
+        let received = async || {
+            let frames = async |rpc: &Rpc| rpc.metrics().frames_received;
+            nodes.get(NODES[1]).call(frames).await.unwrap()
+        };
+        sim.sleep(SECOND).await;
+        let before = received().await;
+        sim.inject(Fault::Isolate(two));
+        sim.timeout(100 * MILLISECOND, ask(&nodes, NODES[1])).await;
+
+        sim.inject(Fault::Cut(one, two));
+        sim.heal(Fault::Isolate(two));
+        sim.sleep(100 * MILLISECOND).await;
+        assert_eq!(received().await, before);
+
+        sim.heal_all();
+        sim.sleep(10 * MILLISECOND).await;
+        assert!(received().await > before);
+    });
+}

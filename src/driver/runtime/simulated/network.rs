@@ -68,6 +68,11 @@ impl Network {
         self.connections().iter().filter(|it| it.hosts.contains(&host)).for_each(|it| it.reset());
     }
 
+    /// A partition may be about to end.
+    pub(super) fn retransmit(&self, world: &World) {
+        self.connections().iter().for_each(|connection| connection.retransmit(world));
+    }
+
     /// A partition may have ended.
     pub(super) fn wake_all(&self) {
         self.connections().iter().for_each(|connection| connection.wake());

@@ -79,6 +79,18 @@ impl Connection {
         self.wake();
     }
 
+    /// The packets that a partition holds up are sent again, so a later partition holds them up too.
+    pub(super) fn retransmit(&self, world: &World) {
+        let now = world.now();
+        for (side, end) in lock(&self.ends).iter_mut().enumerate() {
+            for packet in &mut end.incoming {
+                if world.holds_up(self.hosts[1 - side], self.hosts[side], packet.arrival) {
+                    packet.arrival = packet.arrival.max(now);
+                }
+            }
+        }
+    }
+
     /// The process on `host` has ended.
     pub(super) fn lose(&self, world: &World, host: HostId, crash: Crash) {
         for side in (0..2).filter(|side| self.hosts[*side] == host) {

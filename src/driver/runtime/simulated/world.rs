@@ -228,6 +228,7 @@ impl World {
     /// Returns whether the fault was active.
     pub(in crate::driver) fn heal(&self, fault: Fault) -> bool {
         let Some(index) = self.faults().iter().position(|active| *active == fault) else { return false };
+        self.network.retransmit(self);
         self.active.change(|active| active.remove(index));
         *lock(&self.last_healing) = self.now();
         self.log(Topic::Fault, HostId::TEST, format!("healed: {fault:?}"));
