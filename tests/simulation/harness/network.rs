@@ -118,3 +118,61 @@ fn a_swapped_address_leads_to_the_twin() {
         assert_eq!(ask(&nodes, NODES[1]).await.unwrap(), "n2'");
     });
 }
+
+/// madsim-rs/madsim#7, tokio-rs/turmoil#52: the sockets of a dead process remain.
+#[test]
+fn the_first_call_after_a_restart_succeeds() {
+    scripted().run(async |sim| {
+        let nodes = connected(sim).await;
+        let callee = nodes.get(NODES[1]);
+        for fault in [Fault::Kill(callee.host()), Fault::PowerCut(callee.host())] {
+            sim.inject(fault);
+            assert_eq!(ask(&nodes, NODES[1]).await, None, "{fault:?}");
+            sim.heal(fault);
+            callee.started().await;
+            assert_eq!(ask(&nodes, NODES[1]).await.unwrap(), "n2");
+        }
+    });
+}
+
+#[test]
+fn a_kill_closes_connections_and_a_power_cut_does_not() {
+    scripted().run(async |sim| {
+        let nodes = connected(sim).await;
+        let silent =
+            async || nodes.get(NODES[0]).call(async |rpc| rpc.metrics().connections_silent).await.unwrap();
+        sim.inject(Fault::Kill(NODES[1].into()));
+        sim.sleep(10 * SECOND).await;
+        assert_eq!(silent().await, 0);
+
+        sim.inject(Fault::PowerCut(NODES[2].into()));
+        sim.sleep(10 * SECOND).await;
+        assert!(silent().await > 0);
+    });
+}
+
+#[test]
+fn a_second_partition_holds_what_the_first_has_held() {
+    scripted().run(async |sim| {
+        let nodes = connected(sim).await;
+        let [one, two, _] = NODES.map(HostId::from);
+        ask(&nodes, NODES[1]).await.unwrap();
+        let received = async || {
+            let frames = async |rpc: &Rpc| rpc.metrics().frames_received;
+            nodes.get(NODES[1]).call(frames).await.unwrap()
+        };
+        sim.sleep(SECOND).await;
+        let before = received().await;
+        sim.inject(Fault::Isolate(two));
+        sim.timeout(100 * MILLISECOND, ask(&nodes, NODES[1])).await;
+
+        sim.inject(Fault::Cut(one, two));
+        sim.heal(Fault::Isolate(two));
+        sim.sleep(100 * MILLISECOND).await;
+        assert_eq!(received().await, before);
+
+        sim.heal_all();
+        sim.sleep(10 * MILLISECOND).await;
+        assert!(received().await > before);
+    });
+}
