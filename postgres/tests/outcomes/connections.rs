@@ -119,9 +119,9 @@ impl Bouncer {
         let path = std::env::var_os("PATH").unwrap_or_default();
         let places = std::env::split_paths(&path).chain(["/usr/sbin".into()]);
         let Some(program) = places.map(|place| place.join("pgbouncer")).find(|file| file.is_file()) else {
-            println!(
-                "skipped: pgbouncer was not found; to install it on Debian: `apt-get install pgbouncer`"
-            );
+            let reason = "pgbouncer was not found; to install it on Debian: `apt-get install pgbouncer`";
+            assert!(std::env::var("CI").as_deref() != Ok("true"), "CI=true, so no test is skipped: {reason}");
+            println!("skipped: {reason}");
             return None;
         };
         let dir = fixture.dir.path().join("primary");
