@@ -34,7 +34,10 @@ fn a_change_of_members() {
 fn two_phase_commit_with_a_crash() {
     let lanes = [lane("coordinator", "forgets"), lane("Alice", "debits"), lane("Bob", "credits")];
     let picture = Picture::new("The coordinator crashes after its decision", lanes);
-    picture.replay(&commit::protocol(), "commit.jsonl").centred().assert_saved_as("commit.svg");
+    let picture = picture.replay(&commit::protocol(), "commit.jsonl");
+    let decided = picture.0.phases.iter().rfind(|span| span.lane == 0).unwrap();
+    assert_eq!(decided.upto, picture.0.rows.len(), "the decision remains until the last acknowledgement");
+    picture.centred().assert_saved_as("commit.svg");
 }
 
 #[test]

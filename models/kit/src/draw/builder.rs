@@ -1,5 +1,7 @@
 //! Builds a drawing from a replayed trace.
 
+use std::collections::BTreeMap;
+
 use quorate::id::NodeId;
 
 use super::{Delivery, Drawing, Lane, LocalKind, PhaseSpan, ROWS_MAX, Row, RowKind, UndeliveredMessage};
@@ -68,6 +70,8 @@ struct DrawingBuilder<'a> {
     rules: &'a dyn AnyRules,
     rows: Vec<Row>,
     phases: Vec<PhaseSpan>,
+    /// For each lane that is in a phase, the position of that phase in `phases`.
+    current_phases: BTreeMap<usize, usize>,
     /// The messages in flight, with the number of rows before each was sent.
     in_flight: Vec<(AnyEnvelope, usize)>,
     /// The messages that were removed as being without effect, without having arrived or been lost.
@@ -80,7 +84,8 @@ impl<'a> DrawingBuilder<'a> {
     fn new(rules: &'a dyn AnyRules, world: &AnyWorld) -> Self {
         let in_flight = world.messages().into_iter().map(|envelope| (envelope, 0)).collect();
         let (rows, phases, without_effect) = (Vec::new(), Vec::new(), Vec::new());
-        let mut scene = Self { rules, rows, phases, in_flight, without_effect, cycle: None };
+        let current_phases = BTreeMap::new();
+        let mut scene = Self { rules, rows, phases, current_phases, in_flight, without_effect, cycle: None };
         scene.update_phases(world);
         scene
     }
@@ -162,19 +167,20 @@ impl<'a> DrawingBuilder<'a> {
     fn update_phases(&mut self, world: &AnyWorld) {
         let row = self.rows.len();
         for (lane, id) in world.ids().enumerate() {
-            let Some(band) = self.rules.phase_label(world, id) else { continue };
-            let last = self.phases.iter_mut().rev().find(|stretch| stretch.lane == lane);
-            if let Some(last) = last.filter(|last| last.upto + 1 >= row) {
-                last.upto = row;
-                // If a node changes its phase several times in one row, show the last one.
-                if last.from == row && row > 0 {
-                    last.phase = band;
-                    continue;
-                }
-                if last.phase == band {
-                    continue;
-                }
+            // A phase lasts until the row that ends it, also if no other phase follows.
+            let current = self.current_phases.remove(&lane);
+            if let Some(at) = current {
+                self.phases[at].upto = row;
             }
+            let Some(band) = self.rules.phase_label(world, id) else { continue };
+            // If a node changes its phase several times in one row, show the last one.
+            let continues = |span: &PhaseSpan| span.phase == band || (span.from == row && row > 0);
+            if let Some(at) = current.filter(|at| continues(&self.phases[*at])) {
+                self.phases[at].phase = band;
+                self.current_phases.insert(lane, at);
+                continue;
+            }
+            self.current_phases.insert(lane, self.phases.len());
             self.phases.push(PhaseSpan { lane, from: row, upto: row, phase: band });
         }
     }
