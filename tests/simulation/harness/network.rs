@@ -59,6 +59,8 @@ fn a_cut_of_one_direction_leaves_the_other() {
             nodes.get(NODES[1]).call(frames).await.unwrap()
         };
         let faults = [
+            (Fault::Cut(one, two), false),
+            (Fault::Cut(two, one), false),
             (Fault::CutOneWay(one, two), false),
             (Fault::CutOneWay(two, one), true),
             (Fault::DropIncoming(two), false),
