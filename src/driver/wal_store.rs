@@ -27,6 +27,8 @@
 //! - The head is written after each batch, but synced only with each segment and at shutdown. So damage to the last
 //!   batches can pass for a torn write, if a power cut also reverted the head.
 //!
+//! A replica of Raft still opens if the damage is confined to entries that it does not need: see `confinement.rs`.
+//!
 //! A write must not harm the bytes beside it in the same sector. If it does, opening treats that as damage.
 //!
 //! `scrub.rs` finds damage while the store is open, and `inspection.rs` in a closed one.
@@ -37,6 +39,7 @@
 //! under copy-on-write, so segments and the head switch that off where they can, as on btrfs.
 
 mod catalog;
+mod confinement;
 mod frame;
 #[cfg(feature = "raft")]
 mod groups;
@@ -94,6 +97,8 @@ pub(super) use self::view::GroupView;
 pub(super) const FORMAT: u64 = Format::Plain as u64;
 /// The only group of a plain node.
 const PLAIN: GroupId = GroupId(0);
+/// The log of a replica of Raft. It can do without the entries that its snapshot covers.
+const RAFT_LOG: LogId = LogId(0);
 /// The logs that have files of their own. Readers follow the index, so this is no part of the format.
 const SNAPSHOT_LOGS: [LogId; 3] = [LogId(1), LogId(2), ARCHIVE];
 /// The archive of a replicated state machine. It is never truncated, so its files are larger by [`ARCHIVE_FILE_FACTOR`].
@@ -185,6 +190,15 @@ struct Segment {
     checkpoint_bytes: u64,
     /// The offset of the next frame. Only zeros follow.
     end: u64,
+    /// Whether the replay has met damaged entries. The copy in memory then has them too.
+    has_damaged_entries: bool,
+}
+
+impl Segment {
+    /// Whether the entries in `file` are known to be sound in memory.
+    fn vouches_for(&self, file: FileId) -> bool {
+        file == self.id && !self.has_damaged_entries
+    }
 }
 
 /// No part of the format: tests use small values.

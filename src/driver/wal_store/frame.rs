@@ -20,6 +20,7 @@ use crate::internal;
 use crate::wire::{self, EncodeError};
 
 pub(super) const PREFIX_BYTES: usize = 10;
+pub(super) const CHECKSUM_BYTES: usize = size_of::<u32>();
 /// The content of a header: three words and their checksum.
 const HEADER_CONTENT_BYTES: u32 = 28;
 pub(super) const HEADER_BYTES: usize = PREFIX_BYTES + HEADER_CONTENT_BYTES as usize;
@@ -199,6 +200,17 @@ pub(super) struct Frame<'a> {
     pub(super) batch: u64,
     /// `None` if the body is torn or damaged.
     pub(super) body: Option<&'a [u8]>,
+    /// The bytes in the place of the body, unless the file ends before. And the checksum that they should have.
+    pub(super) unchecked_body: Option<&'a [u8]>,
+    pub(super) checksum: u64,
+}
+
+/// The content of the record of this kind in group 0 with which `bytes` end. Damage to earlier records does not hide it.
+pub(super) fn last_content(bytes: &[u8], kind: Kind) -> Option<&[u8]> {
+    (PREFIX_BYTES..=bytes.len()).rev().find_map(|start| {
+        let length = content_length(&bytes[start - PREFIX_BYTES..start], kind)?;
+        Some(&bytes[start..]).filter(|content| content.len() == length as usize)
+    })
 }
 
 /// The frame at `offset` in the bytes of a segment.
@@ -210,5 +222,7 @@ pub(super) fn parse(segment: &[u8], offset: usize, salt: Salt, file: FileId) -> 
     Some(Frame {
         batch,
         body: body.filter(|body| checksum == u64::from(internal::wire::checksum(&[&place, body]))),
+        unchecked_body: body,
+        checksum,
     })
 }

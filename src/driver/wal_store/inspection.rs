@@ -7,7 +7,7 @@ use std::path::Path;
 
 use super::head::Head;
 use super::index::{Change, FileId, Span};
-use super::recovery::{Replayed, replay};
+use super::recovery::{OnDamagedEntry, Replayed, replay};
 use super::volume::{Access, Directory};
 use super::{ARCHIVE, Format, GroupView, PLAIN, Segment, Sizes, Wal, failed, installation, reading};
 use crate::driver::directory::HEAD;
@@ -60,18 +60,21 @@ impl Remains {
         let read = |id: FileId| {
             let bytes = reading::read(&*volume, Span { file: id, start: 0, end: files[&id] })?;
             let damaged = |found| StoreError::Damaged { path: volume.path().join(id.name()), found };
-            replay(&bytes, &head, id, Sizes::DEFAULT).map(|replayed| (id, replayed)).map_err(damaged)
+            replay(&bytes, &head, id, Sizes::DEFAULT, OnDamagedEntry::Continue)
+                .map(|replayed| (id, replayed))
+                .map_err(damaged)
         };
         let mut segments = files.keys().rev().copied().filter(|file| file.is_segment);
         let newest =
             segments.next().ok_or_else(|| StoreError::Incomplete { path: volume.path().join("*.log") })?;
-        let (id, Replayed { index, batch, last_frame, later_batch, .. }) =
+        let (id, Replayed { index, batch, last_frame, later_batch, has_damaged_entries, .. }) =
             read(newest).or_else(|error| segments.find_map(|id| read(id).ok()).ok_or(error))?;
 
         let last_batch = head.last_batch.max(later_batch.unwrap_or(0));
         let lost_batches = last_batch.saturating_sub(batch).max(u64::from(id != newest));
         let file = volume.open(&id.name(), Access::Read).map_err(failed(DOING))?;
-        let segment = Segment { id, file, checkpoint_bytes: 0, end: last_frame.end as u64 };
+        let segment =
+            Segment { id, file, checkpoint_bytes: 0, end: last_frame.end as u64, has_damaged_entries };
         Ok(Self { wal: Wal::new(volume, head, Sizes::DEFAULT, index, segment, files), lost_batches, newest })
     }
 

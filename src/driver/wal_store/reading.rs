@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::frame::{self, Kind};
+use super::frame::{self, CHECKSUM_BYTES, Kind};
 use super::index::{Extent, FileId, Log, Span};
 use super::volume::{Access, Volume};
 use super::{Wal, failed, head};
@@ -89,13 +89,17 @@ impl Wal {
         self.index.groups.get(&group)?.logs.get(&log)
     }
 
-    /// The encoded value of a cell.
+    /// The encoded value of a cell, without its checksum.
     pub(super) fn cell(&self, group: GroupId, cell: CellId) -> Result<Option<Vec<u8>>, StoreError> {
         self.refuse_after_failure()?;
         let span = self.index.groups.get(&group).and_then(|index| index.cells.get(&cell));
-        span.map(|span| self.read_cell(group, cell, *span)).transpose()
+        let Some(span) = span else { return Ok(None) };
+        let mut bytes = self.read_cell(group, cell, *span)?;
+        bytes.truncate(bytes.len() - CHECKSUM_BYTES);
+        Ok(Some(bytes))
     }
 
+    /// The encoded value of a cell, with its checksum, which is right.
     pub(super) fn read_cell(&self, group: GroupId, cell: CellId, span: Span) -> Result<Vec<u8>, StoreError> {
         let (bytes, place) = (self.read(span)?, self.head.salt.of_group(group).of_cell(cell));
         let value = frame::contents(&bytes, group, Kind::Cell).next();
@@ -131,11 +135,13 @@ impl Wal {
         Ok(())
     }
 
-    /// Checks the entries of a log from index `from` on that are outside of the newest segment.
+    /// Checks the entries of a log from index `from` on that the replay has not checked.
     pub(super) fn verify(&self, group: GroupId, name: LogId, from: u64) -> Result<(), StoreError> {
         let Some(log) = self.log(group, name) else { return Ok(()) };
         let from = from.max(log.first);
-        for extent in log.extents.iter().filter(|it| it.span.file != self.segment.id && it.last >= from) {
+        for extent in
+            log.extents.iter().filter(|it| !self.segment.vouches_for(it.span.file) && it.last >= from)
+        {
             let bytes = self.read(extent.span)?;
             self.entries(group, name, extent, &bytes, from).try_for_each(|entry| entry.map(drop))?;
         }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use super::catalog::Catalog;
+use super::confinement::confined_body;
 use super::frame::{self, HEADER_BYTES, Kind};
 use super::head::{self, Head};
 use super::index::{Change, FileId, Span};
@@ -12,7 +13,7 @@ use super::reading;
 use super::scrub::Scrub;
 use super::volume::{Access, Volume, is_full};
 use super::writing::{NEXT_SEGMENT, write_zeros};
-use super::{ARCHIVE, Format, PLAIN, Segment, Sizes, Wal, failed, installation};
+use super::{ARCHIVE, Format, PLAIN, RAFT_LOG, Segment, Sizes, Wal, failed, installation};
 use crate::driver::directory::{LAST_BATCH, UNFINISHED_DATABASE};
 use crate::driver::runtime::reached;
 use crate::driver::store::StoreError;
@@ -55,13 +56,28 @@ impl Mode {
         }
     }
 
+    /// Only a replica of Raft can do without some of its entries.
+    const fn on_damaged_entry(self) -> OnDamagedEntry {
+        match self {
+            Self::Read | Self::Write(_) => OnDamagedEntry::Stop,
+            Self::Replay(_) | Self::Host(_) => OnDamagedEntry::Continue,
+        }
+    }
+
     const fn unchecked_logs(self) -> &'static [LogId] {
         match self {
             Self::Read | Self::Write(_) => &[],
-            Self::Replay(_) => &[LogId(0), ARCHIVE],
+            Self::Replay(_) => &[RAFT_LOG, ARCHIVE],
             Self::Host(_) => &[ARCHIVE],
         }
     }
+}
+
+/// What a replay does at a frame whose damage is confined to entries of log 0.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum OnDamagedEntry {
+    Stop,
+    Continue,
 }
 
 /// The valid frames of a segment.
@@ -75,6 +91,7 @@ pub(super) struct Replayed {
     torn_end: Option<usize>,
     /// The last batch behind the first invalid frame. It proves that this frame is damaged, and not torn.
     pub(super) later_batch: Option<u64>,
+    pub(super) has_damaged_entries: bool,
 }
 
 impl Wal {
@@ -90,9 +107,16 @@ impl Wal {
         };
         let path = volume.path().join(id.name());
         let mut bytes = reading::read(&*volume, Span { file: id, start: 0, end: length })?;
-        let Replayed { index, batch, checkpoint_bytes, last_frame, torn_end, later_batch } =
-            replay(&bytes, &head, id, sizes)
-                .map_err(|found| StoreError::Damaged { path: path.clone(), found })?;
+        let Replayed {
+            index,
+            batch,
+            checkpoint_bytes,
+            last_frame,
+            torn_end,
+            later_batch,
+            has_damaged_entries,
+        } = replay(&bytes, &head, id, sizes, mode.on_damaged_entry())
+            .map_err(|found| StoreError::Damaged { path: path.clone(), found })?;
         if let Some(later) = later_batch {
             let found = format!("the batch at byte {} is invalid, but batch {later} follows", last_frame.end);
             return Err(StoreError::Damaged { path, found });
@@ -106,8 +130,13 @@ impl Wal {
         }
         bytes.truncate(last_frame.end);
         let file = volume.open(&id.name(), access).map_err(failed(DOING))?;
-        let segment =
-            Segment { id, file, checkpoint_bytes: checkpoint_bytes as u64, end: last_frame.end as u64 };
+        let segment = Segment {
+            id,
+            file,
+            checkpoint_bytes: checkpoint_bytes as u64,
+            end: last_frame.end as u64,
+            has_damaged_entries,
+        };
         let mut wal = Self { batch, ..Self::new(volume, head, sizes, index, segment, files) };
         wal.cache.recovered = bytes;
         wal.verify_logs(mode)?;
@@ -197,11 +226,26 @@ impl Wal {
 }
 
 /// Applies the frames of a segment up to the first invalid one. The error describes the damage.
-pub(super) fn replay(segment: &[u8], head: &Head, file: FileId, sizes: Sizes) -> Result<Replayed, String> {
+pub(super) fn replay(
+    segment: &[u8],
+    head: &Head,
+    file: FileId,
+    sizes: Sizes,
+    on_damaged_entry: OnDamagedEntry,
+) -> Result<Replayed, String> {
     let (mut state, mut offset, salt) = (Replayed::default(), 0, head.salt);
-    while let Some(frame::Frame { batch, body: Some(body) }) = frame::parse(segment, offset, salt, file) {
+    while let Some(frame::Frame { batch, body, .. }) = frame::parse(segment, offset, salt, file) {
+        let (body, changes) = match body {
+            Some(body) => (body, frame::contents(body, PLAIN, Kind::Changes).next()),
+            None if on_damaged_entry == OnDamagedEntry::Stop => break,
+            None => {
+                let Some(body) = confined_body(segment, offset, salt, file) else { break };
+                state.has_damaged_entries = true;
+                (body, frame::last_content(body, Kind::Changes))
+            }
+        };
         let invalid = || format!("batch {batch} contradicts the batches before it");
-        let changes = frame::contents(body, PLAIN, Kind::Changes).next().ok_or_else(invalid)?;
+        let changes = changes.ok_or_else(invalid)?;
         let changes: Vec<Change> =
             wire::decode(changes).map_err(|error| format!("batch {batch}: {error}"))?;
         let is_checkpoint = matches!(changes[..], [Change::Checkpoint(_) | Change::Catalog(_)]);

@@ -41,8 +41,8 @@ enum Piece {
     Entries(GroupId, LogId, u64),
 }
 
-/// Ends the segment after a snapshot. Recovery needs each frame of the newest segment, but of older ones only the entries that it
-/// reads. So damage to the entries that the snapshot covers then prevents no start.
+/// Ends the segment after a snapshot. Recovery needs the header and the changes of each frame of the newest segment, but of older
+/// ones only the entries that it reads. So even a lost sector among the covered entries then prevents no start.
 pub(super) struct Rollover {
     /// The cell that completes a snapshot.
     cell: CellId,
@@ -181,7 +181,7 @@ impl Wal {
         first_log: LogId,
         from: u64,
     ) -> Option<(GroupId, LogId, Extent)> {
-        let is_due = |file: FileId| file != self.segment.id && file.number <= self.scrub.last_number;
+        let is_due = |file: FileId| !self.segment.vouches_for(file) && file.number <= self.scrub.last_number;
         for (&group, index) in self.index.groups.range(first_group..) {
             for (&name, log) in &index.logs {
                 let done =

@@ -10,7 +10,7 @@ use super::Wal;
 use crate::driver::store::StoreError;
 use crate::durable::{DurableState, RecoverError};
 use crate::id::{CellId, GroupId, LogId};
-use crate::wire;
+use crate::internal::wire::decode_in_any_order;
 
 /// Reads one group, for its recovery and its loads. A failed read has no effect on the store.
 pub(in crate::driver) struct GroupView<'a, V, E> {
@@ -53,8 +53,7 @@ impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> DurableSt
 {
     fn cell(&self, cell: CellId) -> Result<Option<V>, RecoverError> {
         let Some(bytes) = self.wal.cell(self.group, cell)? else { return Ok(None) };
-        let value = wire::decode_from_storage(&bytes, &self.wal.head.salt.of_group(self.group).of_cell(cell));
-        Ok(Some(value.map_err(StoreError::Decode)?))
+        Ok(Some(decode_in_any_order(&bytes).map_err(StoreError::Decode)?))
     }
 
     fn entries(

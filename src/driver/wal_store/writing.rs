@@ -78,7 +78,7 @@ impl Checkpoint {
         file.write(0, &self.frame)?;
         write_zeros(&mut *file, &mut length, end + 2 * reserve_bytes)?;
         file.sync()?;
-        Ok((Segment { id: self.id, file, checkpoint_bytes: end, end }, length))
+        Ok((Segment { id: self.id, file, checkpoint_bytes: end, end, has_damaged_entries: false }, length))
     }
 }
 

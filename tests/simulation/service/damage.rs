@@ -214,7 +214,9 @@ fn a_log_that_has_lost_entries_is_only_salvaged() {
         let node = cluster::<Journal>(sim, 1, compacting).any();
         write(&node, 0..WRITES).await;
         let last = health(&node).await.last;
-        damage(&node, Place::Log, WRITES - 3);
+        // The damage reaches beyond the entry, so nothing tells what else its batch has changed.
+        let (path, offset) = find(&node, Place::Log, WRITES - 3);
+        (offset..offset + 30).for_each(|at| node.flip_bit(&path, at).unwrap());
         while_stopped(&node, || {
             assert_eq!(damaged_parts(), [DamagedPart::Log]);
             let refused = successor().recover::<Journal>("/data", "/new", |_, _| {});
@@ -252,6 +254,44 @@ fn skipping_covered_damage_hides_no_later_damage() {
             assert_eq!(damaged_parts(), [DamagedPart::CoveredEntries, DamagedPart::Log]);
             let salvaged = successor().salvage::<Journal>("/data", "/new", |_, _| {}).unwrap();
             assert_eq!((salvaged.lost_entries, salvaged.lost_batches), (3, 0), "{salvaged}");
+        })
+        .await;
+        sim.sleep(ELECTION).await;
+        assert!(!node.is_running() && node.last_error().unwrap().contains("damaged"));
+    });
+}
+
+/// The second snapshot follows the first so soon that it ends no segment.
+#[test]
+fn covered_damage_in_the_newest_segment_blocks_no_start() {
+    scripted(async |sim| {
+        let node = cluster::<Journal>(sim, 1, scrubbing).any();
+        write(&node, 0..2 * WRITES).await;
+        let covered = last_covered(&node).await;
+        let (path, _) = find(&node, Place::Log, covered);
+        assert_eq!(path, find(&node, Place::Log, 2 * WRITES - 1).0, "the entry is in the newest segment");
+        damage(&node, Place::Log, covered - 1);
+        damage(&node, Place::Log, covered);
+        restart(sim, &node).await;
+        assert_has(&node, 2 * WRITES).await;
+
+        sim.sleep(6 * SECOND).await;
+        assert_eq!(health(&node).await.metrics.damage_repaired, 1);
+        assert_sound(&node).await;
+    });
+}
+
+#[test]
+fn an_uncovered_entry_of_the_newest_segment_is_needed() {
+    scripted(async |sim| {
+        let node = cluster::<Journal>(sim, 1, compacting).any();
+        write(&node, 0..2 * WRITES).await;
+        let first_uncovered = last_covered(&node).await + 1;
+        damage(&node, Place::Log, first_uncovered);
+        while_stopped(&node, || {
+            assert_eq!(damaged_parts(), [DamagedPart::Log]);
+            let salvaged = successor().salvage::<Journal>("/data", "/new", |_, _| {}).unwrap();
+            assert_eq!((salvaged.lost_entries, salvaged.lost_batches), (2 * WRITES - first_uncovered, 0));
         })
         .await;
         sim.sleep(ELECTION).await;

@@ -120,6 +120,39 @@ fn covered_damage_blocks_no_salvage_and_no_start() {
 }
 
 #[test]
+fn a_host_starts_with_covered_damage_in_its_newest_segment() {
+    long_scenario(|_| {
+        let node = compacting(1).node(1);
+        // The next snapshots follow this one so soon that they end no segment.
+        node.fill(std::iter::repeat_n(0, SNAPSHOT_WRITES));
+        sleep(Duration::from_secs(1));
+        node.run(|node| node.write(MARKED)).unwrap();
+        node.fill(std::iter::repeat_n(0, SNAPSHOT_WRITES));
+        sleep(Duration::from_secs(1));
+        let salvaged = salvage_without(&node, &bytes_of(&MARKED));
+        assert!(salvaged.damage.is_empty() && salvaged.missing.is_empty(), "{salvaged}");
+        sleep(Duration::from_secs(3));
+        assert_eq!(node.run(|node| node.read(MARKED.name)), Ok(vec![MARKED.token]));
+    });
+}
+
+#[test]
+fn a_host_needs_the_uncovered_entries_of_its_newest_segment() {
+    long_scenario(|_| {
+        let node = Fixture::new(1, |_| {}).node(1);
+        for command in [MARKED, append(MARKED.name)] {
+            node.run(|node| node.write(command)).unwrap();
+        }
+        let refused = node.with(|running| {
+            stop(running);
+            assert_eq!(damage_all(&node, &bytes_of(&MARKED)), 1);
+            local(ClusterId(1), 1, &[1]).service.start_host("/data").map(drop).map_err(|it| it.to_string())
+        });
+        assert!(refused.as_ref().is_err_and(|it| it.contains("is damaged")), "{refused:?}");
+    });
+}
+
+#[test]
 fn a_damaged_log_is_salvaged_up_to_the_damage() {
     fn salvage_a_log(is_in_newest_segment: bool) {
         let fixture = compacting(2);

@@ -80,6 +80,24 @@ fn damage_to_a_host_is_refused_or_harmless() {
 }
 
 #[test]
+fn a_frame_may_be_damaged_only_in_entries_that_are_dead() {
+    let volume = create_host(TINY);
+    let mut store = open_host(&volume).unwrap();
+    let dead = Step::Create(1, vec![append(0, 1..=3, "dead"), put(0, "vote")]);
+    write(&mut store, &[dead, Step::Create(2, vec![append(0, 1..=1, "live")])]).unwrap();
+    let dead = store.wal.log(GroupId(1), LogId(0)).unwrap().extents[0].span;
+    write(&mut store, &[Step::Write(1, vec![Record::Discard { log: LogId(0), upto: 3 }])]).unwrap();
+    assert!(dead.file == store.wal.segment.id, "the entries are in the newest segment");
+
+    for at in 0..store.wal.segment.end {
+        let mut files = volume.files();
+        files.get_mut(&dead.file.name()).unwrap()[usize::try_from(at).unwrap()] ^= 1 << (at % 8);
+        let found = open_host(&Simulated::of(files)).ok().map(|damaged| groups(&damaged));
+        assert_eq!(found, (dead.start..dead.end).contains(&at).then(|| groups(&store)), "byte {at}");
+    }
+}
+
+#[test]
 fn relocation_does_not_hide_damage() {
     let volume = create_host(TINY);
     let mut store = open_host(&volume).unwrap();
@@ -99,7 +117,7 @@ fn a_wrong_catalog_causes_no_panic() {
     let store = open_host(&Simulated::of(files.clone())).unwrap();
     let (salt, id) = (store.wal.head.salt, store.wal.segment.id);
     let (original, mut offset) = (&files[&id.name()], 0);
-    while let Some(frame::Frame { batch, body: Some(body) }) = frame::parse(original, offset, salt, id) {
+    while let Some(frame::Frame { batch, body: Some(body), .. }) = frame::parse(original, offset, salt, id) {
         let (end, place) = (offset + HEADER_BYTES + body.len(), salt.of_frame(id, offset as u64));
         let changes = frame::contents(body, PLAIN, frame::Kind::Changes).next().unwrap();
         for at in (end - changes.len()..end).flat_map(|at| [at; 3]) {
