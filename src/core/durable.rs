@@ -8,6 +8,7 @@
 mod identity;
 pub mod journal;
 mod logs;
+pub(crate) mod rereads;
 
 use alloc::collections::BTreeMap;
 use alloc::collections::VecDeque;

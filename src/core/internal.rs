@@ -18,6 +18,7 @@ pub use crate::__require as require;
     any(feature = "coordination", feature = "crdt", feature = "events")
 ))]
 pub use crate::ambient::replace_ambient;
+pub use crate::durable::rereads::{ReadAttempts, ReadFailure};
 pub use crate::machine::inner::InnerContext;
 
 #[inline]

@@ -12,13 +12,12 @@ use crate::driver::runtime::{Stopwatch, block_thread, print_problem, reached};
 use crate::driver::wal_store::ARCHIVE;
 use crate::driver::{Limits, ScrubStep, StoreError, lock};
 use crate::id::GroupId;
+use crate::internal::{ReadAttempts, ReadFailure};
 
 /// The first scrub begins no later, so that a node which often restarts is scrubbed too.
 const FIRST_SCRUB: Duration = Duration::from_secs(60);
 /// A shorter read counts as this long. It costs the device a seek all the same.
 const STEP_BYTES_MIN: u64 = 64 << 10;
-/// The pauses before the repetitions of a failed read, in milliseconds. Together they stay below the default `disk_timeout`.
-const READ_PAUSES_MS: [u64; 6] = [1, 10, 50, 200, 400, 800];
 /// The pause before damaged entries are read again. It doubles, because a device may take seconds to give up on a sector.
 const FIRST_REVIEW: Duration = Duration::from_millis(250);
 const LONGEST_REVIEW: Duration = Duration::from_secs(60);
@@ -124,23 +123,24 @@ impl Scrubber {
         Ok(pause.max(self.interval))
     }
 
-    /// Repeats a read that the operating system has refused. Writes wait meanwhile, so a log with known damage gets one attempt.
+    /// Repeats a read for as long as its [`ReadAttempts`] allow.
     fn repeat(
         &self,
         entry: EntryName,
         read: &mut dyn FnMut() -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         let is_same_log = |known: &EntryName| (known.group, known.log) == (entry.group, entry.log);
-        for pause in READ_PAUSES_MS {
-            match read() {
-                Err(StoreError::Io { .. }) if !lock(&self.counters.disk.findings).keys().any(is_same_log) => {
-                }
-                result => return result,
-            }
+        let mut attempts = ReadAttempts::default();
+        loop {
+            let Err(error) = read() else { return Ok(()) };
+            let failure = ReadFailure {
+                is_refusal: matches!(error, StoreError::Io { .. }),
+                has_known_damage: lock(&self.counters.disk.findings).keys().any(is_same_log),
+            };
+            let Some(pause) = attempts.on_failure(failure) else { return Err(error) };
             self.counters.reads_repeated.increment();
-            block_thread(Duration::from_millis(pause));
+            block_thread(pause);
         }
-        read()
     }
 
     fn record(&mut self, store: &dyn Scrubbed, entry: EntryName, error: StoreError) {
