@@ -44,3 +44,25 @@ fn released_snapshots_and_a_replaced_member_are_restored() {
     assert_released_data(&cluster);
     wait("a snapshot", || client::info(cluster.clients()[3]).filter(|info| info.restored > 0));
 }
+
+#[test]
+fn a_node_stays_at_a_level_and_a_version_while_it_is_told_to() {
+    let mut cluster = Cluster::new(1, free_ports(2));
+    cluster.init(0);
+    let mut run_with = |options: &str, expected: (u32, u32)| {
+        cluster.options = options.split_whitespace().map(str::to_owned).collect();
+        cluster.start_node(0);
+        let active = || {
+            let fields = client::fields(cluster.clients()[0])?;
+            Some((fields["level"].parse::<u32>().ok()?, fields["state_version"].parse::<u32>().ok()?))
+        };
+        wait("the upgrade", || active().filter(|it| it.0 >= expected.0 && it.1 >= expected.1));
+        // A further upgrade would precede this write.
+        assert_eq!(ask(&cluster, &[b"SET", b"key", b"1"]), OwnedFrame::SimpleString("OK".into()));
+        assert_eq!(wait("the report", active), expected, "{options}");
+        cluster.stop(0);
+    };
+    run_with("--stay-at-level 1 --stay-at-version 0", (1, 0));
+    run_with("--stay-at-level 1", (1, 1));
+    run_with("--stay-at-level 2", (2, 1));
+}
