@@ -184,6 +184,9 @@ fn node_worlds(protocol: Protocol) -> Protocol {
         .model_world("lost-group", "a group is lost at any step of a move; its recovery may fail", |_| {
             disasters::world(Plot::LostGroup)
         })
+        .model_world("silent-source", "a move is undone at any step, and ends without its source", |_| {
+            disasters::world(Plot::SilentSource)
+        })
 }
 
 /// The second client evicts the session of the first, which has these commands and attempts.

@@ -105,6 +105,8 @@
 //!    may undo it. The map decides once.
 //! 5. After *complete*, the destination serves, and the source drops the range. After *undone*, the source resumes, and the
 //!    destination drops its copy. Then the map forgets the move.
+//! 6. The driver also ends an undone move whose source does not answer, to free the destination. That source resumes by itself,
+//!    once a layout shows that it has retained the shard, and takes no part in the move any more.
 //!
 //! Keys pause from step 3 to step 5: for four commits, and one more for each further chunk. They stay paused while the map or one
 //! of the two groups lacks a majority. Other keys do not need the map.

@@ -6,6 +6,7 @@
 )]
 
 mod arrivals;
+mod decisions;
 #[cfg(feature = "std")]
 mod driver;
 mod golden;

@@ -1,4 +1,5 @@
-//! A shard moves away and back while it is written to. Meanwhile a backup is taken, the map is lost, or a group is lost.
+//! A shard moves away and back while it is written to. Meanwhile a backup is taken, the map is lost, a group is lost, or a move ends
+//! without its source.
 //!
 //! Each call takes effect at once, or fails: other worlds delay the steps of a move. So the whole cluster lives in the only client.
 
@@ -6,12 +7,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate::id::{GroupId, NodeId};
-use quorate::internal::sharding::{Claims, Cut, Rescue, RescueStep};
+use quorate::internal::sharding::{Claims, Cut, MoveRun, OfferWatch, Rescue, RescueStep, Timing};
 use quorate::raft::{Index, Position};
 use quorate::replicated::StateMachine;
 use quorate::sharding::{
     Change, Group, GroupAnswer, GroupCommand, GroupQuery, GroupResponse, Key, KeyRange, Keyed, Layout,
-    Measure, Mover, MoverCall, NodeInfo, Partitioning, ShardMap, ShardMove, Table,
+    Measure, MovePhase, Mover, MoverCall, NodeInfo, Partitioning, ShardMap, ShardMove, Step, StepReply,
+    Table,
 };
 use quorate::time::Time;
 use quorate_check::simulate::Rng;
@@ -22,6 +24,7 @@ const COMPLETE: &str = "a backup has every write that was acknowledged before it
 const NEWEST: &str = "a salvage takes each key from its newest owner";
 const UNMIXED: &str = "one group at most serves a shard, and all its keys come from one copy";
 const RETAINED: &str = "a recovery loses no shard that the survivor or a live group has";
+const RESUMED: &str = "a source that has missed the end of its move serves again";
 const ENDED: &str = "the backup, the salvage or the recovery ends";
 
 const HOME: GroupId = GroupId(1);
@@ -43,6 +46,7 @@ pub(super) enum Plot {
     Backup,
     LostMap,
     LostGroup,
+    SilentSource,
 }
 
 #[derive(Clone, Copy, Debug, Hash)]
@@ -58,12 +62,22 @@ pub(super) enum Action {
     Fail,
     /// The recovery crashes, and an operator gives the group up.
     GiveUp,
+    Undo,
+    /// Another mover ends the undone move without its source.
+    Skip,
+    /// The leaders look for a move that they have missed. They may still have the layout from before all moves.
+    Watch {
+        is_stale: bool,
+    },
+    /// The leaders have the last layout, and nothing else happens.
+    Settle,
 }
 
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Site {
     plot: Plot,
     layout: Layout,
+    first_layout: Layout,
     groups: BTreeMap<GroupId, Group<Pair>>,
     written: u8,
     /// The destinations of the moves to come. The next one is the last.
@@ -96,6 +110,7 @@ pub(super) fn world(plot: Plot) -> (Site, Scope) {
     let mut site = Site {
         plot,
         layout,
+        first_layout: Layout::default(),
         groups: [HOME, AWAY].map(|id| (id, Group::default())).into(),
         written: 0,
         moves: vec![HOME, AWAY],
@@ -111,6 +126,11 @@ pub(super) fn world(plot: Plot) -> (Site, Scope) {
         site.move_shard();
     }
     site.write();
+    if plot == Plot::SilentSource {
+        site.first_layout = site.layout.clone();
+        // The second attempt may meet a source that has not resumed yet.
+        site.moves.push(AWAY);
+    }
     (site, Scope::new(1).goals(&[ENDED]))
 }
 
@@ -132,6 +152,14 @@ impl Site {
                 self.has_survived = false;
                 self.mover = None;
                 self.rescue = Some(Rescue::giving_up(AWAY, Pair::default(), Duration::ZERO));
+            }
+            Action::Undo => self.undo(),
+            Action::Skip => self.skip_source(),
+            Action::Watch { is_stale } => self.watch(is_stale),
+            Action::Settle => {
+                self.has_ended = true;
+                self.watch(false);
+                ensure(self.served() == [[self.written; 2]], RESUMED)?;
             }
         }
         let served = self.served();
@@ -174,9 +202,7 @@ impl Site {
             (Some(reply), _) => mover.on_group(reply),
             (None, MoverCall::Map(change)) => mover.on_map(self.layout.apply(&change)),
             (None, MoverCall::Write(id, step)) => {
-                if let GroupResponse::Step(reply) =
-                    self.groups.entry(id).or_default().apply(Index(1), GroupCommand::Step(step))
-                {
+                if let Some(reply) = self.submit(id, step) {
                     mover.on_group(reply);
                 }
             }
@@ -187,6 +213,54 @@ impl Site {
             }
         }
         self.mover = (mover.call().is_some() && !mover.is_waiting()).then_some((mover, task, layout));
+    }
+
+    fn submit(&mut self, group: GroupId, step: Step) -> Option<StepReply> {
+        let response = self.groups.entry(group).or_default().apply(Index(1), GroupCommand::Step(step));
+        if let GroupResponse::Step(reply) = response { Some(reply) } else { None }
+    }
+
+    fn undo(&mut self) {
+        self.has_failed = true;
+        let Some(id) = self.layout.moves().next().map(|task| task.id) else { return };
+        let _refused = self.layout.apply(&Change::Undo(id));
+    }
+
+    /// The first mover goes on, so its steps reach the source after the end of the move.
+    fn skip_source(&mut self) {
+        const COMMAND_BYTES: usize = 1 << 10;
+        let Some(task) = self.layout.moves().next().cloned() else { return };
+        let timing = Timing::default();
+        let mut run = MoveRun::new(&task, &timing, COMMAND_BYTES, Time::ZERO);
+        run.skip_silent_source(&self.layout, &timing, Time::ZERO.after(timing.stuck_after), |_| true);
+        if let Some(MoverCall::Write(id, step)) = run.call() {
+            let reply = self.submit(id, step);
+            run.on_group(reply, &self.layout);
+        }
+        if let Some(MoverCall::Map(change)) = run.call() {
+            let _refused = self.layout.apply(&change);
+        }
+    }
+
+    fn watch(&mut self, is_stale: bool) {
+        for id in [HOME, AWAY] {
+            let GroupAnswer::Offer(offer) = self.groups[&id].query(GroupQuery::Offer) else { continue };
+            let layout = if is_stale { &self.first_layout } else { &self.layout };
+            if let Some(step) = OfferWatch::new(id).on_offer(Index(1), offer, layout) {
+                self.submit(id, step);
+            }
+        }
+    }
+
+    fn actions_around_a_silent_source(&self) -> Vec<Action> {
+        let mut actions = Vec::from([true, false].map(|is_stale| Action::Watch { is_stale }));
+        actions.extend(match self.layout.moves().next().map(|task| task.phase) {
+            Some(MovePhase::Copying) => (!self.has_failed).then_some(Action::Undo),
+            Some(MovePhase::Undone) => Some(Action::Skip),
+            Some(MovePhase::Complete(_)) => None,
+            None => self.mover.is_none().then_some(Action::Settle),
+        });
+        actions
     }
 
     fn back_up(&mut self) -> Checked {
@@ -286,6 +360,7 @@ impl Model for Site {
             Plot::LostMap => actions.extend(may_lag.map(Action::Lag)),
             Plot::LostGroup if self.copies.is_empty() => actions.push(Action::Lag(AWAY)),
             Plot::LostGroup => actions.push(Action::Lose),
+            Plot::SilentSource => actions.extend(self.actions_around_a_silent_source()),
         }
         actions
     }
@@ -300,7 +375,7 @@ impl Model for Site {
 
     fn properties(&self) -> Vec<Property<Self>> {
         let mut properties = vec![Property::sometimes(ENDED, |view: &View<'_, Self>| view.model.has_ended)];
-        properties.extend([COMPLETE, NEWEST, UNMIXED, RETAINED].map(Property::observed));
+        properties.extend([COMPLETE, NEWEST, UNMIXED, RETAINED, RESUMED].map(Property::observed));
         properties
     }
 

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Epoch, Export, KeyRange, Measure, Obstacle, Step, StepReply};
+use super::{Epoch, Export, KeyRange, Measure, MoveId, Obstacle, Step, StepReply};
 use crate::id::GroupId;
 use crate::replicated::CommandNumber;
 
@@ -54,6 +54,8 @@ pub enum GroupQuery<Q> {
     Measure(Vec<KeyRange>),
     /// Asks why no shard can leave the group.
     Obstacle,
+    /// Asks for the move of which the group is the source.
+    Offer,
 }
 
 /// The answer to a [`GroupQuery`].
@@ -70,6 +72,8 @@ pub enum GroupAnswer<A> {
     Measured(Vec<(KeyRange, Measure)>),
     /// Why no shard can leave the group. `None` if they can.
     Obstacle(Option<Obstacle>),
+    /// The move whose outcome the group awaits as its source, and the keys of that move.
+    Offer(Option<(MoveId, KeyRange)>),
 }
 
 /// Why a group refused one attempt. It implies nothing about earlier attempts: [`Router::refused`](super::Router::refused)

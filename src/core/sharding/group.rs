@@ -129,6 +129,7 @@ impl<S: Keyed> StateMachine for Group<S> {
                 )
             }
             GroupQuery::Obstacle => GroupAnswer::Obstacle(self.member.head.obstacle),
+            GroupQuery::Offer => GroupAnswer::Offer(self.member.offer()),
         }
     }
 

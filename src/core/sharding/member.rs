@@ -143,6 +143,12 @@ impl Member {
         Ok(())
     }
 
+    /// The move whose outcome the group awaits as its source.
+    pub(super) fn offer(&self) -> Option<(MoveId, KeyRange)> {
+        let Role::Source(source) = &self.head.role else { return None };
+        Some((self.head.last_move, source.range.clone()))
+    }
+
     /// The range that the group imports, and does not serve yet.
     pub(super) const fn imported_range(&self) -> Option<&KeyRange> {
         if let Role::Destination(destination) = &self.head.role { Some(&destination.range) } else { None }

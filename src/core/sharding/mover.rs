@@ -137,6 +137,16 @@ impl Mover {
         may_help
     }
 
+    /// The source of an undone move, while the mover waits for it to resume.
+    pub(super) fn resuming_source(&self) -> Option<GroupId> {
+        self.task.from.filter(|_| self.stage == Stage::Resume)
+    }
+
+    /// Ends the move without the [resuming source](Self::resuming_source), which must then resume by itself.
+    pub(super) fn skip_source(&mut self) {
+        self.stage = Stage::Discard;
+    }
+
     /// Whether the next call is for a group. Unlike `call`, this copies no chunk.
     pub(super) const fn calls_group(&self) -> bool {
         !matches!(

@@ -14,13 +14,14 @@
 // | `steward.rs`, `voters.rs` | the leader of the map: dead nodes, stuck moves, and the voters of the map |
 // | `checkup.rs`, `diagnosis.rs` | half-dead nodes: what each node observes, and what the leader of the map infers |
 // | `readiness.rs` | the answer to probes |
-// | `backup.rs`, `backup_file.rs` | which snapshots form a backup, and its bytes |
+// | `backup.rs`, `backup_attempts.rs`, `backup_file.rs` | which snapshots form a backup, whom it asks for them, and its bytes |
 // | `rescue.rs`, `salvage.rs` | the shards of lost groups; the owners of keys without a map |
 // | `operator.rs`, `hindrance.rs` | the requests of operators, and the progress of rebalancing |
 // | `calls.rs`, `error.rs`, `timing.rs` | the messages between nodes, the errors, and the settings |
 
 mod attempts;
 mod backup;
+mod backup_attempts;
 mod backup_file;
 mod calls;
 mod checkup;
@@ -46,20 +47,23 @@ mod voters;
 
 pub use attempts::{PAUSE_MAX, Reach, RouteAttempts, RouteStep, Setback};
 pub use backup::{BackupCall, Captures, Cut, Spool};
+pub use backup_attempts::{BackupAttempts, BackupFailure};
 pub use backup_file::{BACKUP_MAGIC, BackupHeader, Block, Blocks, ShardBackup};
-pub use calls::{Answer, Call, Failure, GroupCall, MapCall, News, Note, OPERATIONS, Outcome, Paused};
+pub use calls::{
+    Answer, Call, Failure, GroupCall, MapCall, News, Note, OPERATIONS, Outcome, Paused, SELF_REPAIR,
+};
 pub use checkup::{Checkup, NodeReport};
 pub use contacts::{Contacts, Turns};
 pub use error::{Error, Moved, Objection};
 pub use follower::{Follower, Profile, Reaction, may_call};
 pub use hindrance::Hindrance;
 pub use keeper::{Chore, Keeper};
-pub use leader::{MoveQueue, MoveRun, Pace, Reporter, group_limits};
+pub use leader::{MoveQueue, MoveRun, OfferWatch, Pace, Reporter, group_limits};
 pub use map_attempts::{MapAttempts, MapStep};
 pub use operation::{Operation, Read, Submission, Write};
 pub use operator::{Progress, Request, is_basic, operated};
 pub use readiness::{condition_after_start, node_condition};
-pub use rescue::{Rescue, RescueStep, Rescued, admits_backup, awaits_restore};
+pub use rescue::{Rescue, RescueStep, Rescued, admits_backup, awaits_restore, record_predecessor};
 pub use salvage::Claims;
 pub use saved::Saved;
 pub use steward::{Agenda, PlanBasis, Steward};

@@ -1,8 +1,7 @@
-//! A backup of a running cluster: the node that writes it, and the nodes that lend it their snapshots. A [`Cut`] decides whether
-//! those belong together.
+//! A backup of a running cluster: the node that writes it, and the nodes that lend it their snapshots. [`BackupAttempts`]
+//! decides whom to ask, and whether the snapshots belong together.
 
 use core::future::ready;
-use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
@@ -14,17 +13,12 @@ use super::{Node, RecoveryError, ShardBackup, Sharded};
 use crate::driver::lock;
 use crate::driver::monitor::block_on;
 use crate::driver::runtime::{random, reached};
-use crate::id::{GroupId, NodeId};
+use crate::id::NodeId;
 use crate::internal::replicated::{bytes_of, wrap_bytes};
 use crate::internal::sharding::{
-    Answer, BackupCall, BackupHeader, Block, Call, Cut, Failure, Outcome, Spool,
+    Answer, BackupAttempts, BackupCall, BackupHeader, Block, Call, Cut, Failure, Outcome, Spool,
 };
 use crate::sharding::Layout;
-
-/// How often a backup takes its snapshots. Each move that was under way at its start can spoil one attempt.
-const CUTS_MAX: usize = 16;
-/// How often a backup asks for the same bytes.
-const FETCHES_MAX: usize = 3;
 
 /// Backups. These calls block: on tokio, use `spawn_blocking`.
 impl<S: Sharded> Node<S> {
@@ -54,7 +48,8 @@ fn back_up(
     output: &mut dyn Write,
 ) -> Result<ShardBackup, RecoveryError> {
     let unix_seconds = shared.executor.runtime().wall_time().as_secs();
-    let (cut, snapshots) = block_on(take_snapshots(shared))?;
+    let mut attempts = BackupAttempts::default();
+    let (cut, snapshots) = block_on(take_snapshots(shared, &mut attempts))?;
     let header = BackupHeader {
         cluster: shared.host.config().raft.cluster,
         identity: shared.link.border.gate().affiliation().identity,
@@ -67,7 +62,10 @@ fn back_up(
         writer.add(&Block::Section(shards))?;
         let mut offset = 0;
         loop {
-            let bytes = block_on(snapshots.fetch(group, offset)).ok_or(RecoveryError::NoSnapshot(group))?;
+            let holder = attempts.next_fetch(group).map_err(RecoveryError::of_backup)?;
+            let outcome = block_on(snapshots.call(holder, BackupCall::Fetch(group, offset)));
+            let Some(fetched) = attempts.on_fetch(outcome) else { continue };
+            let bytes = bytes_of(&fetched).to_vec();
             if bytes.is_empty() {
                 break;
             }
@@ -78,82 +76,52 @@ fn back_up(
     writer.finish()
 }
 
-async fn take_snapshots(shared: &Arc<Shared>) -> Result<(Cut, Snapshots), RecoveryError> {
+async fn take_snapshots(
+    shared: &Arc<Shared>,
+    attempts: &mut BackupAttempts,
+) -> Result<(Cut, Snapshots), RecoveryError> {
     let pause = Pause::new(shared)?;
-    for _ in 0..CUTS_MAX {
-        let (layout, cut) = await_cut(&pause).await?;
-        let snapshots = Snapshots::take(shared, &layout, &cut).await;
-        // A change may also explain a failure: the group may be retired.
+    loop {
+        let layout = await_cut(&pause).await?;
+        let cut = attempts.begin(&layout).map_err(RecoveryError::of_backup)?;
+        let snapshots = Snapshots::new(shared);
+        loop {
+            let next = attempts.next_capture(&layout, &lock(&shared.contacts));
+            let Some((group, node)) = next else { break };
+            attempts.on_capture(node, &snapshots.call(node, BackupCall::Capture(group)).await);
+        }
         let (later, _) = pause.layout().await?;
-        if cut.holds(&later) {
-            return Ok((cut, snapshots?));
+        if attempts.is_settled(&cut, &later).map_err(RecoveryError::of_backup)? {
+            return Ok((cut, snapshots));
         }
         reached("sharding: a move spoils the snapshots of a backup");
     }
-    Err(RecoveryError::Unsettled)
 }
 
-async fn await_cut(pause: &Pause) -> Result<(Arc<Layout>, Cut), RecoveryError> {
+/// A current layout that forms a cut, unless the wait for one times out.
+async fn await_cut(pause: &Pause) -> Result<Arc<Layout>, RecoveryError> {
     let shared = &pause.shared;
     pause.layout().await?;
     let settled = shared.layout_with(|layout| Cut::new(layout).is_ok());
     let layout = shared.executor.timeout(shared.timing.request_timeout, settled).await;
-    let layout = layout.transpose()?.unwrap_or_else(|| shared.layout());
-    let cut = Cut::new(&layout).map_err(RecoveryError::NoSnapshot)?;
-    Ok((layout, cut))
+    Ok(layout.transpose()?.unwrap_or_else(|| shared.layout()))
 }
 
 /// The snapshots of one attempt. Their nodes release them when this is dropped.
 struct Snapshots {
     shared: Arc<Shared>,
     id: u64,
-    holders: BTreeMap<GroupId, NodeId>,
-    /// The nodes that have failed to take a snapshot. They are asked last, or each of their groups would cost a timeout.
-    failed: BTreeSet<NodeId>,
     _renewal: Renewal,
 }
 
 impl Snapshots {
-    async fn take(shared: &Arc<Shared>, layout: &Layout, cut: &Cut) -> Result<Self, RecoveryError> {
+    fn new(shared: &Arc<Shared>) -> Self {
         let id = random();
         let renewal = Renewal::start(shared, move |shared| {
             notify_all(&shared, id, &BackupCall::Renew);
             ready(())
         });
-        let mut snapshots = Self {
-            shared: Arc::clone(shared),
-            id,
-            holders: BTreeMap::new(),
-            failed: BTreeSet::new(),
-            _renewal: renewal,
-        };
-        for group in cut.sections().into_keys() {
-            let holder = snapshots.capture(layout, group).await?;
-            snapshots.holders.insert(group, holder);
-        }
-        Ok(snapshots)
-    }
-
-    async fn capture(&mut self, layout: &Layout, group: GroupId) -> Result<NodeId, RecoveryError> {
-        let mut members = lock(&self.shared.contacts).members(layout, group);
-        members.sort_by_key(|node| self.failed.contains(node));
-        for node in members.into_iter().filter(|_| !layout.is_lost(group)) {
-            if let Ok(Answer::Captured(result)) = self.call(node, BackupCall::Capture(group)).await {
-                return result.map(|()| node).map_err(RecoveryError::Obstructed);
-            }
-            self.failed.insert(node);
-        }
-        Err(RecoveryError::NoSnapshot(group))
-    }
-
-    async fn fetch(&self, group: GroupId, offset: u64) -> Option<Vec<u8>> {
-        let holder = *self.holders.get(&group)?;
-        for _ in 0..FETCHES_MAX {
-            if let Ok(Answer::Encoded(bytes)) = self.call(holder, BackupCall::Fetch(group, offset)).await {
-                return Some(bytes_of(&bytes).to_vec());
-            }
-        }
-        None
+        Self { shared: Arc::clone(shared), id, _renewal: renewal }
     }
 
     async fn call(&self, node: NodeId, call: BackupCall) -> Outcome {

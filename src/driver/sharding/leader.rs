@@ -6,10 +6,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::replica::Replica;
 use super::shared::Shared;
 use crate::driver::lock;
-use crate::driver::runtime::either;
+use crate::driver::runtime::{either, reached};
 use crate::id::{GroupId, NodeId};
 use crate::internal::sharding::{
-    Answer, Call, Failure, GroupCall, MapCall, MoveQueue, MoveRun, Reporter, group_limits,
+    Answer, Call, Failure, GroupCall, MapCall, MoveQueue, MoveRun, OfferWatch, Reporter, group_limits,
 };
 use crate::sharding::{Layout, MoverCall};
 
@@ -57,6 +57,8 @@ pub(super) async fn make_call(shared: &Arc<Shared>, run: &mut MoveRun, call: Mov
 
 /// Does what is due between two calls of the mover of `group`.
 pub(super) async fn keep_pace(shared: &Arc<Shared>, group: GroupId, run: &mut MoveRun) {
+    let has_watch = |node| shared.host.has_self_repair(node);
+    run.skip_silent_source(&shared.layout(), &shared.timing, shared.executor.now(), has_watch);
     let reported = run.obstacle();
     let pace = run.pace(&shared.layout(), &shared.timing, shared.executor.now());
     shared.copied_bytes.fetch_add(pace.copied_bytes, Relaxed);
@@ -88,14 +90,28 @@ async fn ask(shared: &Arc<Shared>, run: &mut MoveRun, group: GroupId, call: Grou
 
 async fn tend(shared: &Arc<Shared>, group: GroupId, replica: &dyn Replica) {
     let mut reporter = Reporter::new(group);
+    let mut watch = OfferWatch::new(group);
     while !shared.executor.is_closed() {
-        // The pause comes first: a preferred leader that has just handed over is about to stop.
+        end_missed_move(shared, &mut watch, replica).await;
+        // The pause precedes a hand-over: a preferred leader that has just handed over is about to stop.
         shared.executor.sleep(shared.timing.report_interval).await;
         let layout = shared.layout();
         report(shared, &mut reporter, &layout, replica).await;
         if let Some(successor) = reporter.successor(&layout, shared.profile.id) {
             hand_over(shared, group, replica, successor).await;
         }
+    }
+}
+
+/// After a failure, the next interval tries again.
+async fn end_missed_move(shared: &Shared, watch: &mut OfferWatch, replica: &dyn Replica) {
+    let applied = replica.applied();
+    if watch.is_due(applied)
+        && let Ok(offer) = replica.offer().await
+        && let Some(step) = watch.on_offer(applied, offer, &shared.layout())
+    {
+        reached("sharding: a source resumes by itself");
+        drop(replica.serve(GroupCall::Step(step)).await);
     }
 }
 

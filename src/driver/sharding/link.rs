@@ -62,9 +62,20 @@ impl Link {
                     return Some((from, self.border.gate().admit(from, origin), id, call));
                 }
                 Ok(Note::Outcome(id, outcome)) => self.complete(from, origin, RequestId(id), outcome),
+                // A relay vouches for the author, so only members may use one, or act as one.
+                Ok(Note::Relay(..) | Note::Relayed(..)) if !self.is_member(from, origin) => {}
+                Ok(Note::Relay(to, parcel)) => self.notes.relay(from, to, parcel, self.message_bytes),
+                Ok(Note::Relayed(author, parcel)) => {
+                    reached("sharding: letters are relayed");
+                    self.notes.deliver_relayed(author, parcel);
+                }
                 Err(error) => event!(warn, "a note from {from} is unreadable: {error}"),
             }
         }
+    }
+
+    fn is_member(&self, from: NodeId, origin: Option<Origin>) -> bool {
+        self.border.gate().admit(from, origin) == Standing::Member
     }
 
     fn complete(&self, from: NodeId, origin: Option<Origin>, id: RequestId, outcome: Outcome) {

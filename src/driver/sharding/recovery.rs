@@ -16,6 +16,7 @@ use crate::driver::runtime::files;
 use crate::id::GroupId;
 use crate::internal::sharding::{
     BackupHeader, Block, Loaded, Loader, MoveRun, Rescue, RescueStep, admits_backup, awaits_restore,
+    record_predecessor,
 };
 use crate::replicated::backup::BackupFault;
 use crate::sharding::{Group, Layout, ShardMove};
@@ -58,6 +59,10 @@ impl<S: Sharded> Node<S> {
         let pause = Pause::new(shared)?;
         let (layout, _) = block_on(pause.layout())?;
         check_backup(shared, &layout, &header, S::APPLICATION)?;
+        if let Some(change) = record_predecessor(&layout, &header) {
+            // The map refuses it only if an earlier attempt has made the record.
+            drop(block_on(shared.change(change))?);
+        }
         let is_own =
             header.identity.is_some() && header.identity == shared.link.border.gate().affiliation().identity;
 

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use super::Error;
 use crate::driver::service::BackupError;
 use crate::id::{ClusterId, GroupId, NodeId};
+use crate::internal::sharding::BackupFailure;
 use crate::replicated::backup::BackupFault;
 use crate::sharding::{Obstacle, Partitioning};
 
@@ -36,7 +37,7 @@ pub enum RecoveryError {
     OtherPartitioning(Partitioning),
     /// The store in this directory belongs to another cluster than the first one.
     OtherCluster(PathBuf),
-    /// The backup is of another cluster, and this one was not founded for a restore. The two ids may be equal.
+    /// The backup is of another cluster, from which this one was not restored. The two ids may be equal.
     #[non_exhaustive]
     ForeignBackup {
         /// The id in the backup.
@@ -47,6 +48,14 @@ pub enum RecoveryError {
 }
 
 impl RecoveryError {
+    pub(super) const fn of_backup(failure: BackupFailure) -> Self {
+        match failure {
+            BackupFailure::NoSnapshot(group) => Self::NoSnapshot(group),
+            BackupFailure::Obstructed(obstacle) => Self::Obstructed(obstacle),
+            BackupFailure::Unsettled => Self::Unsettled,
+        }
+    }
+
     /// Names the file in an error of the operating system.
     pub(super) fn at(self, path: &Path) -> Self {
         if let Self::Data(error) = self { Self::Data(error.at(path)) } else { self }

@@ -15,14 +15,16 @@ use crate::internal::sharding::{
 use crate::raft::Index;
 use crate::replicated::Cause;
 use crate::sharding::{
-    Group, GroupAnswer, GroupCommand, GroupLimits, GroupQuery, GroupResponse, KeyRange, Measure, Obstacle,
-    Step,
+    Group, GroupAnswer, GroupCommand, GroupLimits, GroupQuery, GroupResponse, KeyRange, Measure, MoveId,
+    Obstacle, Step,
 };
 
 pub(super) trait Replica: Any + Send + Sync {
     /// Submits the call at once.
     fn serve(&self, call: GroupCall) -> Boxed<Outcome>;
     fn measure(&self, ranges: Vec<KeyRange>) -> Boxed<Option<Vec<(KeyRange, Measure)>>>;
+    /// The move whose outcome the group awaits as its source, as far as this replica knows.
+    fn offer(&self) -> Boxed<Result<Option<(MoveId, KeyRange)>, Failure>>;
     fn set_limits(&self, limits: GroupLimits) -> Boxed<()>;
     /// A linearizable read of nothing, for another replica.
     fn empty_read(&self) -> Option<GroupCall>;
@@ -85,6 +87,13 @@ impl<S: Sharded> Replica for Typed<S> {
         let reply = self.service.read_local(GroupQuery::Measure(ranges));
         Box::pin(async {
             if let Ok(GroupAnswer::Measured(shards)) = reply.await { Some(shards) } else { None }
+        })
+    }
+
+    fn offer(&self) -> Boxed<Result<Option<(MoveId, KeyRange)>, Failure>> {
+        let reply = self.service.read_local(GroupQuery::Offer);
+        Box::pin(async {
+            if let GroupAnswer::Offer(offer) = reply.await? { Ok(offer) } else { Err(Failure::AnswerNotSent) }
         })
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate::id::{GroupId, NodeId};
 use quorate::sharding::{Epoch, Obstacle};
 use quorate::wire::Encoding;
-use quorate_core::internal::replicated::HostSpace;
+use quorate_core::internal::replicated::{HostSpace, Parcel};
 use quorate_core::internal::sharding::{
     Answer, BackupCall, Call, Hindrance, MapCall, NodeReport, Note, Objection, Paused, Progress, Request,
 };
@@ -59,6 +59,15 @@ fn the_calls_of_operations_are_stable() {
     calls.extend(obstacles.map(|obstacle| Call::Map(MapCall::Obstructed(GROUP, obstacle))));
     assert!(!calls.iter().any(Call::is_basic), "an earlier release could not decode these");
     pin_notes("operations-calls", calls.into_iter().map(|call| Note::Call(9, call)));
+}
+
+#[test]
+fn the_notes_of_relayed_letters_are_stable() {
+    let parcel: Parcel = quorate::wire::decode(include_bytes!("../../golden/parcel-letters.bin")).unwrap();
+    pin_notes(
+        "relayed-letters",
+        [Note::Relay(NODE, parcel.clone()), Note::Relayed(OTHER, parcel)].into_iter(),
+    );
 }
 
 /// `Progress` has no constructor.

@@ -125,20 +125,27 @@ fn a_lost_group_refuses_the_backup_of_another_cluster() {
 }
 
 #[test]
-fn a_restored_cluster_may_use_its_first_backup_again() {
+fn a_restored_cluster_accepts_only_its_first_backup_again() {
     long_scenario(|_| {
-        let old = Fixture::new(1, |_| {}).node(1);
-        old.append(0).unwrap();
-        let backup = old.back_up();
-        old.0.destroy();
+        // Both clusters have the same id.
+        let [backup, foreign] = [1, 2].map(|writes| {
+            let old = Fixture::new(1, |_| {}).node(1);
+            old.fill(std::iter::repeat_n(0, writes));
+            let backup = old.back_up();
+            old.0.destroy();
+            backup
+        });
 
         let fixture: Fixture = Fixture::restoring(5, ClusterId(2));
         let node = fixture.any();
         assert_eq!(node.with(|node| node.restore_from(&backup[..])).unwrap().lost, []);
         node.rest();
+        assert_eq!(node.layout().nodes().count(), 5);
         lose(&fixture, &node.layout().group(node.owner(0)).unwrap().members[..2]);
 
         let node = fixture.any();
+        let refused = node.with(|node| node.restore_from(&foreign[..]));
+        assert!(matches!(refused, Err(RecoveryError::ForeignBackup { .. })), "{refused:?}");
         assert_eq!(node.with(|node| node.restore_from(&backup[..])).unwrap().lost, []);
         assert_eq!(node.length(0), Ok(1));
     });

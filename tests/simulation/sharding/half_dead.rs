@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use quorate::driver::sharding::{Hindrance, Node, Setup};
 use quorate::id::NodeId;
-use quorate::sharding::{Layout, MAP, MovePhase};
+use quorate::sharding::{Layout, MAP};
 use quorate::testing::simulation::{Fault, Sim, Simulation};
 
-use super::fixture::{Fixture, Member, eventually, is_used, long_scenario};
+use super::fixture::{Fixture, Load, Member, eventually, is_used, long_scenario, scenario, sleep};
 use super::history::{History, Method};
 use super::journals::{Name, key};
 
@@ -113,29 +113,58 @@ fn a_node_cut_from_the_leader_of_the_map_is_not_down() {
 }
 
 #[test]
-fn a_group_without_a_leader_blocks_no_other_repair() {
-    long_scenario(|sim| {
+fn a_group_with_a_dead_member_and_a_broken_link_is_repaired() {
+    scenario(|sim| {
         let fixture = Fixture::new(5, impatient);
         let layout = fixture.node(1).layout();
-        let (stuck, group) = layout.groups().next().unwrap();
-        let [dead, one, other] = group.members[..] else { panic!("{group:?}") };
-        let witness = fixture.node((1..=5).find(|id| !group.members.contains(&NodeId(*id))).unwrap());
+        let members = &layout.groups().next().unwrap().1.members;
+        let [dead, one, other] = members[..] else { panic!("{members:?}") };
+        let witness = fixture.node((1..=5).find(|id| !members.contains(&NodeId(*id))).unwrap());
         witness.fill(NAMES.into_iter());
         sim.inject(Fault::Cut(fixture.node(one.0).0.host(), fixture.node(other.0).0.host()));
         fixture.kill(dead.0);
-        // This move has no mover, and the majority of its source is up.
-        let (to, _) = layout.groups().find(|(_, it)| !it.members.contains(&dead)).unwrap();
-        eventually("the move begins", || witness.run(|node| node.move_shard(key(0), to)).is_ok());
 
+        witness.await_progress("the dead node is replaced", |_, layout| !is_used(layout, dead));
+        for name in NAMES {
+            eventually("the journal is served", || witness.length(name) == Ok(1));
+        }
+    });
+}
+
+#[test]
+fn a_group_without_a_leader_blocks_no_other_repair() {
+    scenario(|_| {
+        let fixture = Fixture::new(5, impatient);
+        let node = fixture.node(1);
+        node.stop_balancing();
+        node.fill(Load::names());
+        let layout = node.layout();
+        let stuck = node.owner(0);
+        let to = node.owner(NAMES[2]);
+        let [sources, destinations] = [stuck, to].map(|id| &layout.group(id).unwrap().members);
+        // Both groups lose one member. Only the source loses another one, which does not count as down.
+        let dead = *sources.iter().find(|id| destinations.contains(id)).unwrap();
+        let away = *sources.iter().find(|id| !destinations.contains(id)).unwrap();
+        let witness = fixture.node((1..=5).find(|id| !sources.contains(&NodeId(*id))).unwrap());
+        witness.run(|node| node.set_maintenance(away, true)).unwrap();
+        // Each node has met all others.
+        sleep(SECOND);
+
+        witness.run(|node| node.move_shard(key(0), to)).unwrap();
+        while sources.iter().all(|id| fixture.node(id.0).with(Node::copied_bytes) == 0) {
+            sleep(SECOND / 2000);
+        }
+        fixture.kill(dead.0);
+        fixture.kill(away.0);
         witness.await_hindrance(&Hindrance::NoLeader(stuck));
         witness.await_progress("the other groups are repaired", |_, layout| {
-            let mut left = layout.groups().filter(|(_, it)| it.members.contains(&dead));
-            left.all(|(_, it)| it.members.contains(&one) && it.members.contains(&other))
-                && layout.moves().all(|it| it.phase == MovePhase::Undone)
+            layout.groups().all(|(_, it)| !it.members.contains(&dead) || it.members.contains(&away))
         });
-        sim.heal(Fault::Cut(fixture.node(one.0).0.host(), fixture.node(other.0).0.host()));
+
+        // The source has missed the end of its move. Its shard can leave only once it has ended that move by itself.
+        fixture.start(away.0);
         witness.await_progress("the last group is repaired", |_, layout| !is_used(layout, dead));
-        NAMES.into_iter().for_each(|name| assert_eq!(witness.length(name), Ok(1)));
+        Load::names().for_each(|name| assert_eq!(witness.append(name), Ok(2)));
     });
 }
 

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use quorate::driver::sharding::{Error, Hindrance, Node, Objection, Timing};
 use quorate::id::NodeId;
-use quorate::testing::simulation::Fault;
 
 use super::fixture::{
     Fixture, Load, SAVED_PATH, eventually, is_used, launch, long_scenario, setup_of, sleep,
@@ -114,15 +113,16 @@ fn a_rotten_layout_file_is_saved_anew() {
 
 #[test]
 fn readiness_waits_for_all_leaders_after_a_restart() {
-    long_scenario(|sim| {
-        let fixture = Fixture::new(3, |_| {});
+    long_scenario(|_| {
+        let fixture = Fixture::new(5, |_| {});
         let node = fixture.node(3);
         node.rest();
         sleep(DELAY);
-        fixture.kill(3);
+        // One group of node 3 finds no leader, and its other groups do.
+        let layout = node.layout();
+        let (_, group) = layout.groups().find(|(_, it)| it.members.contains(&NodeId(3))).unwrap();
+        group.members.iter().for_each(|id| fixture.kill(id.0));
         sleep(DELAY);
-        // Node 3 hears from the groups that node 1 leads, and not from those of node 2.
-        sim.inject(Fault::Cut(node.0.host(), fixture.node(2).0.host()));
         fixture.start(3);
         sleep(DELAY);
         let replicas = node.with(Node::health);

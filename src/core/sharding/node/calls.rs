@@ -9,6 +9,7 @@ use super::{BackupCall, Hindrance, NodeReport, Objection, Progress, Request};
 use crate::id::{GroupId, NodeId};
 use crate::machine::Capabilities;
 use crate::raft::{self, StoreId};
+use crate::replicated::parcel::Parcel;
 use crate::replicated::{self, Cause, Encoded};
 use crate::sharding::gate::Standing;
 use crate::sharding::{
@@ -21,12 +22,18 @@ const OVERHEAD_BYTES: usize = 64;
 
 /// The calls and answers that are not *basic*, and the changes of the layout that concern repairs.
 pub const OPERATIONS: Capabilities = Capabilities::bit(15);
+/// The node relays the messages of groups around broken links, and [ends](super::OfferWatch) a move that its group has missed.
+pub const SELF_REPAIR: Capabilities = Capabilities::bit(14);
 
 /// Releases share a cluster, so a new variant of the types in this file goes last.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Note {
     Call(u64, Call),
     Outcome(u64, Outcome),
+    /// The sender cannot reach this node. The receiver passes the letters on, once. Both need [`SELF_REPAIR`].
+    Relay(NodeId, Parcel),
+    /// The letters of this node, which cannot reach the receiver.
+    Relayed(NodeId, Parcel),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

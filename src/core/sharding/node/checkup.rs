@@ -16,6 +16,8 @@ use crate::time::Time;
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// A link is broken once it was closed in this many report intervals in a row.
 const BROKEN_AFTER: u32 = 2;
+/// For how many report intervals one node relays the letters for a broken link. That suffices for an election and a short move.
+const DETOUR_INTERVALS: u32 = 8;
 
 /// What a node sends to the leader of the map in each report interval.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -91,9 +93,26 @@ impl Checkup {
         if !self.is_broken(leader) {
             return None;
         }
-        let open = self.closed.iter().filter(|(_, intervals)| **intervals == 0).map(|(node, _)| *node);
-        let relays: Vec<_> = open.filter(|node| can_relay(*node)).collect();
+        let relays = self.relays(can_relay);
         relays.get(self.turn.checked_rem(relays.len())?).copied()
+    }
+
+    /// For each node behind a broken link, the node that should pass on the letters of groups. Otherwise one dead member and one
+    /// broken link would leave a group without a leader, and so without a repair.
+    ///
+    /// Letters have no answer that would show whether a relay reaches their receiver. So the relays take turns.
+    pub fn detours(&self, can_relay: impl Fn(NodeId) -> bool) -> BTreeMap<NodeId, NodeId> {
+        let relays = self.relays(can_relay);
+        let detour = |(node, intervals): (&NodeId, &u32)| {
+            let turn = (intervals.checked_sub(BROKEN_AFTER)? / DETOUR_INTERVALS) as usize;
+            Some((*node, *relays.get(turn.checked_rem(relays.len())?)?))
+        };
+        self.closed.iter().filter_map(detour).collect()
+    }
+
+    fn relays(&self, can_relay: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
+        let open = self.closed.iter().filter(|(_, intervals)| **intervals == 0).map(|(node, _)| *node);
+        open.filter(|node| can_relay(*node)).collect()
     }
 
     pub const fn on_relay_failed(&mut self) {

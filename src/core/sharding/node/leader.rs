@@ -7,10 +7,10 @@ use super::{Failure, Timing, Turns};
 use crate::id::{GroupId, NodeId};
 use crate::raft::{Index, Refusal};
 use crate::replicated::{self, Cause};
-use crate::sharding::step::Reply;
+use crate::sharding::step::{Action, Reply};
 use crate::sharding::{
     Change, Epoch, GroupLimits, KeyRange, Layout, MapError, Measure, MoveId, MovePhase, Mover, MoverCall,
-    Obstacle, Shard, ShardMove, StepReply,
+    NodeInfo, Obstacle, Shard, ShardMove, Step, StepReply,
 };
 use crate::time::Time;
 
@@ -151,6 +151,23 @@ impl MoveRun {
         self.on_group(None, layout);
     }
 
+    /// Stops waiting for the source of an undone move after [`stuck_after`](Timing::stuck_after), since the destination can take part
+    /// in no other move meanwhile. Each member that may ever lead the source must have an [`OfferWatch`].
+    pub fn skip_silent_source(
+        &mut self,
+        layout: &Layout,
+        timing: &Timing,
+        now: Time,
+        has_watch: impl Fn(NodeId) -> bool,
+    ) {
+        let Some(source) = self.mover.resuming_source().and_then(|id| layout.group(id)) else { return };
+        let is_gone = |id: NodeId| layout.node(id).is_some_and(NodeInfo::is_written_off);
+        let can_resume = source.members.iter().all(|id| has_watch(*id) || is_gone(*id));
+        if can_resume && self.idle_time(now) >= timing.stuck_after {
+            self.mover.skip_source();
+        }
+    }
+
     /// Why the move fails. Report it before the move ends, or the planner begins the same move again.
     pub const fn obstacle(&self) -> Option<Obstacle> {
         self.obstacle
@@ -184,6 +201,42 @@ impl MoveRun {
             if is_paced { Duration::from_micros(micros).saturating_sub(elapsed) } else { Duration::ZERO };
         self.progressed = now.after(pause);
         Pace { copied_bytes, undo: None, pause }
+    }
+}
+
+/// Resumes a source whose move was undone and [ended without it](MoveRun::skip_silent_source).
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct OfferWatch {
+    group: GroupId,
+    /// The applied index at which the group was last seen to be no source.
+    clear: Option<Index>,
+}
+
+impl OfferWatch {
+    pub const fn new(group: GroupId) -> Self {
+        Self { group, clear: None }
+    }
+
+    /// Whether to ask the group for its [offer](crate::sharding::GroupQuery::Offer).
+    pub fn is_due(&self, applied: Index) -> bool {
+        self.clear != Some(applied)
+    }
+
+    /// The step to submit, for an `offer` that was read at the index `applied` or later. Both it and the `layout` may be stale.
+    ///
+    /// A layout from after the begin of the move shows the group as a party until the move is decided. If it was completed, the group
+    /// can own the keys again only by a later move, and then refuses this step.
+    pub fn on_offer(
+        &mut self,
+        applied: Index,
+        offer: Option<(MoveId, KeyRange)>,
+        layout: &Layout,
+    ) -> Option<Step> {
+        self.clear = offer.is_none().then_some(applied);
+        let (id, range) = offer?;
+        let has_ended = layout.epoch().0 >= id.0 && !layout.takes_part(self.group, id);
+        let is_owner = layout.shard(&range.start).is_some_and(|shard| shard.group == self.group);
+        (has_ended && is_owner).then_some(Step { id, action: Action::Undo })
     }
 }
 

@@ -84,9 +84,10 @@ impl<S: Keyed<Query: Data + Clone, Answer: Data>, const IS_LOCAL: bool> Operatio
         match answer {
             GroupAnswer::Read(answer) => Ok(answer),
             GroupAnswer::Refused(refusal) => Err(Setback::Refused(refusal)),
-            GroupAnswer::Step(_) | GroupAnswer::Measured(_) | GroupAnswer::Obstacle(_) => {
-                Err(Failure::AnswerNotSent.into())
-            }
+            GroupAnswer::Step(_)
+            | GroupAnswer::Measured(_)
+            | GroupAnswer::Obstacle(_)
+            | GroupAnswer::Offer(_) => Err(Failure::AnswerNotSent.into()),
         }
     }
 }

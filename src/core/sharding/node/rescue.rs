@@ -9,6 +9,8 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::time::Duration;
 
+use xxhash_rust::xxh3::xxh3_64;
+
 use super::BackupHeader;
 use crate::id::{ClusterId, GroupId, NodeId};
 use crate::raft::Index;
@@ -26,6 +28,9 @@ use crate::sharding::{
 
 /// The only member of the first group of a cluster that is founded for a restore. No such node ever runs.
 pub(super) const PLACEHOLDER: NodeId = NodeId(u64::MAX);
+/// The upper 16 bits of a node id that stands for a predecessor: a cluster from whose backup this one was restored.
+const PREDECESSOR_TAG: u64 = 0xFFFE;
+const PREDECESSOR_HASH_BITS: u32 = 48;
 /// A rescue fails after this many moves in a row that have rescued nothing.
 const RUNS_MAX: u32 = 6;
 /// It also fails after this many such steps of any kind.
@@ -41,7 +46,7 @@ pub fn awaits_restore(layout: &Layout) -> bool {
 /// Whether a backup may fill the lost groups of the cluster with this id and `identity`.
 ///
 /// The keys of a stranger would replace those of the survivors. But a cluster that began with a restore may have no other backup than
-/// that of its predecessor, whose name it does not retain.
+/// that of its predecessor.
 pub fn admits_backup(
     layout: &Layout,
     cluster: ClusterId,
@@ -49,15 +54,47 @@ pub fn admits_backup(
     backup: &BackupHeader,
 ) -> bool {
     let is_twin = identity.zip(backup.identity).is_some_and(|(own, found)| own != found);
-    let has_predecessor = awaits_restore(layout) || layout.is_removed(PLACEHOLDER);
-    has_predecessor || (backup.cluster == cluster && !is_twin)
+    let is_own = backup.cluster == cluster && !is_twin;
+    // Earlier releases recorded no predecessor, so any backup may be the right one.
+    let is_unrecorded = layout.is_removed(PLACEHOLDER) && predecessors(layout).next().is_none();
+    is_own || awaits_restore(layout) || is_unrecorded || has_predecessor(layout, backup)
+}
+
+/// The change that records the origin of `backup` as a predecessor, during the first restore. Submit it before any key of that backup.
+///
+/// The record is a node that has left: the steward removes it at once, and the layout retains its id for ever. A new kind of change
+/// would be unreadable for earlier releases.
+pub fn record_predecessor(layout: &Layout, backup: &BackupHeader) -> Option<Change> {
+    let is_due = awaits_restore(layout) && !has_predecessor(layout, backup);
+    is_due.then(|| add_absent_node(predecessor_id(backup)))
+}
+
+fn has_predecessor(layout: &Layout, backup: &BackupHeader) -> bool {
+    let wanted = predecessor_id(backup);
+    predecessors(layout).any(|id| id == wanted)
+}
+
+fn predecessors(layout: &Layout) -> impl Iterator<Item = NodeId> {
+    let removed = layout.removed.iter().map(|(id, ())| *id);
+    let known = layout.nodes().map(|(id, _)| id).chain(removed);
+    known.filter(|id| id.0 >> PREDECESSOR_HASH_BITS == PREDECESSOR_TAG)
+}
+
+/// Layouts store this id, so its formula must stay.
+fn predecessor_id(backup: &BackupHeader) -> NodeId {
+    let origin = [backup.cluster.0, backup.identity.unwrap_or(0)].map(u64::to_le_bytes);
+    let hash = xxh3_64(origin.as_flattened()) >> (u64::BITS - PREDECESSOR_HASH_BITS);
+    NodeId((PREDECESSOR_TAG << PREDECESSOR_HASH_BITS) | hash)
+}
+
+fn add_absent_node(id: NodeId) -> Change {
+    Change::AddNode { id, node: NodeInfo { is_down: true, is_draining: true, ..NodeInfo::new("") } }
 }
 
 /// The next change toward a layout in which all keys are lost.
 pub(super) fn found_for_restore(layout: &Layout, partitioning: Partitioning) -> Change {
     if !awaits_restore(layout) {
-        let node = NodeInfo { is_down: true, is_draining: true, ..NodeInfo::new("") };
-        return Change::AddNode { id: PLACEHOLDER, node };
+        return add_absent_node(PLACEHOLDER);
     }
     match layout.groups().next() {
         None => Change::CreateGroup { id: layout.next_group(), members: vec![PLACEHOLDER] },

@@ -126,8 +126,12 @@ impl Groups {
         if admitted == Admitted::Nothing {
             return self.counters.rejected_identity.add(parcels.drain(..).count());
         }
+        self.distribute((from, shown), admitted, parcels.drain(..));
+    }
+
+    fn distribute(&self, (from, shown): Remote, admitted: Admitted, parcels: impl Iterator<Item = Parcel>) {
         let (mut calls, mut dropped) = (Calls::new(), 0);
-        for parcel in parcels.drain(..) {
+        for parcel in parcels {
             match parcel.1 {
                 Content::Note(note) => self.receive_note((from, shown), bytes_of(&note).to_vec()),
                 Content::Letters(letters) => {
@@ -175,6 +179,26 @@ impl Notes {
         }
         let (parcel, is_urgent) = Parcel::note(bytes);
         self.0.peers.send(to, [parcel], self.0.guarded.origin(), is_urgent);
+    }
+
+    /// Passes the letters of `from` on to `to`. They are dropped unless the link is open, and `to` can read them.
+    #[cfg(feature = "sharding")]
+    pub(in crate::driver) fn relay(&self, from: NodeId, to: NodeId, parcel: Parcel, message_bytes: u32) {
+        use crate::internal::sharding::{Note, SELF_REPAIR};
+
+        let announced =
+            self.0.peers.announced(to).filter(|(it, is_open)| *is_open && it.contains(SELF_REPAIR));
+        let adapted = announced.and_then(|(capabilities, _)| parcel.for_peer(capabilities));
+        match adapted.and_then(|parcel| Note::Relayed(from, parcel).encode(message_bytes).ok()) {
+            Some(bytes) => self.send(to, bytes),
+            None => self.0.counters.messages_dropped.increment(),
+        }
+    }
+
+    /// Delivers letters that a member of the cluster has relayed. Each group still checks the origin of its own.
+    pub(in crate::driver) fn deliver_relayed(&self, from: NodeId, parcel: Parcel) {
+        let letters = Some(parcel).filter(|parcel| matches!(parcel.1, Content::Letters(_)));
+        self.0.distribute((from, None), Admitted::All, letters.into_iter());
     }
 
     /// Waits for the next note and its sender. `None` once the host has stopped.

@@ -27,7 +27,8 @@ pub(super) const MIN_MESSAGE_BYTES: usize = 64 << 10;
 
 /// The notes that this host can read, beyond the basic ones.
 #[cfg(feature = "sharding")]
-const NOTES: Capabilities = crate::internal::sharding::OPERATIONS;
+const NOTES: Capabilities =
+    crate::internal::sharding::OPERATIONS.union(crate::internal::sharding::SELF_REPAIR);
 #[cfg(not(feature = "sharding"))]
 const NOTES: Capabilities = Capabilities::NONE;
 
@@ -73,6 +74,8 @@ pub(super) struct Post {
     /// The orders that wait for the disk thread. `None` once it has ended.
     disk: Monitor<Option<VecDeque<Order>>>,
     gathered: Mutex<Gathered>,
+    #[cfg(feature = "sharding")]
+    pub(super) detours: Mutex<super::sharded::Detours>,
 }
 
 #[derive(Default)]
@@ -89,6 +92,8 @@ impl Post {
             runtime,
             disk: Monitor::new(Some(VecDeque::new())),
             gathered: Mutex::default(),
+            #[cfg(feature = "sharding")]
+            detours: Mutex::default(),
         }
     }
 
@@ -123,6 +128,8 @@ impl Post {
             self.pass_on(&mut gathered.orders);
         }
         while let Some((to, parcels, is_urgent)) = gathered.parcels.pop() {
+            #[cfg(feature = "sharding")]
+            let (to, parcels) = lock(&self.detours).route(&self.peers, to, parcels);
             self.peers.send(to, parcels, self.guarded.origin(), is_urgent);
         }
     }

@@ -1,23 +1,51 @@
 //! What only a sharded node needs of its host and of its groups.
 
+use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use super::keeper::Order;
 use super::{GroupError, Host};
 use crate::driver::lock;
+use crate::driver::peers::Peers;
 use crate::driver::service::backup::Capture;
 use crate::driver::service::{Health, Reply, Served, Service};
 use crate::driver::wal_store::GroupStore;
 use crate::durable::Identity;
 use crate::id::NodeId;
-use crate::internal::replicated::{Application, Asked, HostSpace, Vitals};
-use crate::internal::sharding::OPERATIONS;
+use crate::internal::replicated::{Application, Asked, HostSpace, Parcel, Vitals};
+use crate::internal::sharding::{Note, OPERATIONS, SELF_REPAIR};
 use crate::replicated::backup::BackupStep;
 use crate::replicated::{Cause, Error, Request};
 use crate::time::Time;
 
 /// Returns the next bytes of a backup, and none at its end. `None` if the backup has failed.
 pub(in crate::driver) type BackupBytes = Box<dyn FnMut() -> Option<Vec<u8>> + Send>;
+
+/// The relay for each peer behind a broken link.
+#[derive(Default)]
+pub(super) struct Detours {
+    relays: BTreeMap<NodeId, NodeId>,
+    message_bytes: u32,
+}
+
+impl Detours {
+    /// The next hop of `parcels` on their way to `to`, and what to send there.
+    pub(super) fn route(
+        &self,
+        peers: &Peers<Parcel>,
+        to: NodeId,
+        parcels: Vec<Parcel>,
+    ) -> (NodeId, Vec<Parcel>) {
+        let is_open = || peers.announced(to).is_some_and(|(_, is_open)| is_open);
+        let Some(&relay) = self.relays.get(&to).filter(|_| !is_open()) else { return (to, parcels) };
+        let Some((capabilities, _)) = peers.announced(relay) else { return (to, parcels) };
+        let wrap = |parcel: Parcel| {
+            let bytes = Note::Relay(to, parcel.for_peer(capabilities)?).encode(self.message_bytes).ok()?;
+            Some(Parcel::note(bytes).0)
+        };
+        (relay, parcels.into_iter().filter_map(wrap).collect())
+    }
+}
 
 impl Host {
     /// The ids and the counters of this host, as the health of a replica that has done nothing.
@@ -42,6 +70,18 @@ impl Host {
             return Some(true);
         }
         self.0.core.network.peers.announced(peer).map(|(capabilities, _)| capabilities.contains(OPERATIONS))
+    }
+
+    /// Whether `peer` has announced [`SELF_REPAIR`] on its latest connection.
+    pub(in crate::driver) fn has_self_repair(&self, peer: NodeId) -> bool {
+        let announced = self.0.core.network.peers.announced(peer);
+        peer == self.id() || announced.is_some_and(|(capabilities, _)| capabilities.contains(SELF_REPAIR))
+    }
+
+    /// Sends the letters for each of these peers to its relay, while the link to the peer is closed.
+    pub(in crate::driver) fn set_detours(&self, relays: BTreeMap<NodeId, NodeId>) {
+        let message_bytes = self.0.core.limits.message_bytes;
+        *lock(&self.0.core.post.detours) = Detours { relays, message_bytes };
     }
 
     /// Whether `peer` has answered on a connection that is still open.

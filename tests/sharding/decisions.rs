@@ -1,0 +1,140 @@
+//! Decisions of a node for cases that a simulation does not stage: earlier releases, and long runs of failures.
+
+use std::collections::BTreeMap;
+
+use quorate::id::{ClusterId, NodeId};
+use quorate::raft::Index;
+use quorate::replicated::StateMachine;
+use quorate::sharding::{
+    Change, GroupAnswer, GroupQuery, KeyRange, MoveId, MovePhase, MoverCall, NodeInfo, Partitioning,
+};
+use quorate::time::Time;
+use quorate_core::internal::sharding::{
+    Answer, BackupAttempts, BackupFailure, BackupHeader, Checkup, Contacts, Failure, MoveRun, OfferWatch,
+    Timing, admits_backup, record_predecessor,
+};
+
+use crate::pure::{A, B, Shards, founded};
+
+fn latest_move(shards: &Shards) -> MoveId {
+    shards.layout().moves().last().unwrap().id
+}
+
+#[test]
+fn a_move_waits_for_a_source_of_an_earlier_release() {
+    let mut shards = founded();
+    shards.begin("a", B);
+    shards.change(Change::Undo(latest_move(&shards))).unwrap();
+    let layout = shards.layout();
+    let timing = Timing::default();
+    let called_after = |wait, has_watch: bool| {
+        let mut run = MoveRun::new(layout.moves().next().unwrap(), &timing, 1 << 20, Time::ZERO);
+        run.skip_silent_source(layout, &timing, Time::ZERO.after(wait), |_| has_watch);
+        let Some(MoverCall::Write(group, _)) = run.call() else { panic!("{run:?}") };
+        group
+    };
+    assert_eq!(called_after(timing.stuck_after / 2, true), A);
+    assert_eq!(called_after(timing.stuck_after, true), B);
+    assert_eq!(called_after(timing.stuck_after, false), A);
+}
+
+#[test]
+fn a_retired_source_does_not_resume() {
+    let mut shards = founded();
+    let mut mover = shards.begin("a", B);
+    let id = latest_move(&shards);
+    while shards.layout().shard_move(id).unwrap().phase == MovePhase::Copying {
+        shards.step(&mut mover);
+    }
+    // The destination serves. The move ends with the source, which has released nothing.
+    shards.step(&mut mover);
+    shards.change(Change::Free(id)).unwrap();
+    shards.change(Change::RetireGroup(A)).unwrap();
+
+    let GroupAnswer::Offer(offer) = shards.group(A).query(GroupQuery::Offer) else { panic!() };
+    assert_eq!(offer, Some((id, KeyRange::all())));
+    assert_eq!(OfferWatch::new(A).on_offer(Index(1), offer, shards.layout()), None);
+}
+
+#[test]
+fn the_relays_of_a_broken_link_take_turns() {
+    let [cut, outdated, one, other] = [2, 3, 4, 5].map(NodeId);
+    let mut checkup = Checkup::new(Time::ZERO);
+    let mut detours: Vec<_> = (0..24)
+        .map(|_| {
+            checkup.on_links([cut, outdated, one, other].into_iter().map(|node| (node, node != cut)));
+            checkup.detours(|node| node != outdated)
+        })
+        .collect();
+    detours.dedup();
+    let through = |relay| BTreeMap::from([(cut, relay)]);
+    assert_eq!(detours, [BTreeMap::new(), through(one), through(other), through(one)]);
+}
+
+#[test]
+fn a_backup_gives_up_if_shards_keep_moving() {
+    let mut shards = founded();
+    let mut attempts = BackupAttempts::default();
+    let mut verdicts = Vec::new();
+    for to in [B, A].into_iter().cycle().take(16) {
+        let cut = attempts.begin(shards.layout()).unwrap();
+        shards.move_shard("a", to);
+        verdicts.push(attempts.is_settled(&cut, shards.layout()));
+    }
+    assert_eq!(verdicts.pop(), Some(Err(BackupFailure::Unsettled)));
+    assert_eq!(verdicts, [Ok(false); 15]);
+}
+
+#[test]
+fn a_backup_gives_up_without_a_snapshot_or_its_bytes() {
+    let shards = founded();
+    let layout = shards.layout();
+    let member = NodeId(1);
+    let contacts = Contacts::new(member, []);
+    let mut attempts = BackupAttempts::default();
+    let mut capture = |outcome| {
+        let cut = attempts.begin(layout).unwrap();
+        assert_eq!(attempts.next_capture(layout, &contacts), Some((A, member)));
+        attempts.on_capture(member, &outcome);
+        assert_eq!(attempts.next_capture(layout, &contacts), None);
+        attempts.is_settled(&cut, layout)
+    };
+    assert_eq!(capture(Err(Failure::SILENCE)), Err(BackupFailure::NoSnapshot(A)));
+    assert_eq!(capture(Ok(Answer::Captured(Ok(())))), Ok(true));
+
+    for _ in 0..3 {
+        assert_eq!(attempts.next_fetch(A), Ok(member));
+        assert_eq!(attempts.on_fetch(Err(Failure::SILENCE)), None);
+    }
+    assert_eq!(attempts.next_fetch(A), Err(BackupFailure::NoSnapshot(A)));
+}
+
+fn backup_of(cluster: u64) -> BackupHeader {
+    BackupHeader {
+        cluster: ClusterId(cluster),
+        identity: Some(7),
+        application: String::new(),
+        partitioning: Partitioning::Order,
+        unix_seconds: 0,
+    }
+}
+
+#[test]
+fn only_an_earlier_release_leaves_the_predecessor_open() {
+    let placeholder = NodeId(u64::MAX);
+    let admitted_after_restore = |is_recorded: bool| {
+        let mut shards = founded();
+        shards.change(Change::AddNode { id: placeholder, node: NodeInfo::new("") }).unwrap();
+        if is_recorded {
+            let record = record_predecessor(shards.layout(), &backup_of(1)).unwrap();
+            let Change::AddNode { id, .. } = record else { panic!("{record:?}") };
+            assert_eq!(id, NodeId(0xFFFE_9FEA_37A1_0FA7), "layouts store this id");
+            shards.change(record).unwrap();
+            shards.change(Change::RemoveNode(id)).unwrap();
+        }
+        shards.change(Change::RemoveNode(placeholder)).unwrap();
+        [1, 3].map(|cluster| admits_backup(shards.layout(), ClusterId(2), Some(8), &backup_of(cluster)))
+    };
+    assert_eq!(admitted_after_restore(true), [true, false]);
+    assert_eq!(admitted_after_restore(false), [true, true]);
+}
