@@ -191,7 +191,7 @@ impl Fixture {
                     self.cut_links.insert(link);
                 }
             }
-            5 => self.set_pause(id, number % 2 == 0)?,
+            5 => self.set_pause(id, number.is_multiple_of(2))?,
             6 => _ = any_request(id, u).map(|request| self.operate(request)),
             7 => self.grow_shard(number),
             8 => _ = self.layout.apply(&Change::SetVoters(vec![id])),
@@ -226,7 +226,7 @@ impl Fixture {
     fn grow_shard(&mut self, number: u8) {
         let middle = Key::ordered([number]);
         let Some(shard) = self.layout.shard(&middle) else { return };
-        let measure = Measure::new(2, u64::from(number) * 50, (number % 4 > 0).then_some(middle));
+        let measure = Measure::new(2, u64::from(number) * 50, (!number.is_multiple_of(4)).then_some(middle));
         let report = Change::Report { group: shard.group, shards: vec![(shard.range.clone(), measure)] };
         let _refused = self.layout.apply(&report);
     }
