@@ -274,10 +274,10 @@ fn covered_damage_in_the_newest_segment_blocks_no_start() {
         damage(&node, Place::Log, covered);
         restart(sim, &node).await;
         assert_has(&node, 2 * WRITES).await;
-
-        sim.sleep(6 * SECOND).await;
-        assert_eq!(health(&node).await.metrics.damage_repaired, 1);
+        // The start has discarded the damaged entries.
         assert_sound(&node).await;
+        sim.sleep(ELECTION).await;
+        assert_has(&node, 2 * WRITES).await;
     });
 }
 

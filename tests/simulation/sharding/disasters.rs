@@ -129,7 +129,7 @@ fn a_restored_cluster_accepts_only_its_first_backup_again() {
     long_scenario(|_| {
         // Both clusters have the same id.
         let [backup, foreign] = [1, 2].map(|writes| {
-            let old = Fixture::new(1, |_| {}).node(1);
+            let old = Fixture::new(1, |_| {}).any();
             old.fill(std::iter::repeat_n(0, writes));
             let backup = old.back_up();
             old.0.destroy();
