@@ -22,6 +22,7 @@ jobs:
           - cargo chaos
           - bash tests/loom/run
           - bash .ci/run combinations
+          - bash .ci/run features families docs no_std without_redb targets
           - cargo test --manifest-path examples/Cargo.toml -p harness -p quorate-peers -p quorate-crdt-benches
           - cargo test --workspace --bench steps
           - cargo run --manifest-path examples/http_client/Cargo.toml -- chart.svg
