@@ -1,6 +1,9 @@
 //! Crashes and damage in the store of a host.
 
+use core::ops::Range;
+
 use super::super::super::frame::{self, HEADER_BYTES};
+use super::super::super::index::Change;
 use super::super::crashes::{fail_each_call, outcomes};
 use super::*;
 use crate::internal;
@@ -60,6 +63,7 @@ fn damage_to_a_host_is_refused_or_harmless() {
     let files = pinned();
     let store = open_host(&Simulated::of(files.clone())).unwrap();
     let (expected, segment) = (groups(&store), &store.wal.segment);
+    let entries = raft_entries(&store, &files[&segment.id.name()]);
     let is_refused = |files: Files| {
         let volume = Simulated::of(files.clone());
         let opened = open_host(&volume).map(|store| assert_eq!(groups(&store), expected));
@@ -70,13 +74,32 @@ fn damage_to_a_host_is_refused_or_harmless() {
         for at in (0..bytes.len()).step_by(3) {
             let mut damaged = files.clone();
             damaged.get_mut(name).unwrap()[at] ^= 1 << (at % 8);
-            let is_needed = *name == segment.id.name() && (at as u64) < segment.end;
+            // An entry may be dead. If the store opens with damage in a live one, its groups differ.
+            let is_entry = entries.iter().any(|span| span.contains(&(at as u64)));
+            let is_needed = *name == segment.id.name() && (at as u64) < segment.end && !is_entry;
             assert!(is_refused(damaged) || !is_needed, "byte {at} of {name}");
         }
         let mut damaged = files.clone();
         damaged.remove(name);
         assert!(is_refused(damaged), "{name}");
     }
+}
+
+/// Where `segment`, the newest one of `store`, has entries of log 0.
+fn raft_entries(store: &GroupStore, segment: &[u8]) -> Vec<Range<u64>> {
+    let salt = store.wal.head.salt;
+    let mut spans = Vec::new();
+    let mut offset = 0;
+    while let Some(body) = frame::parse(segment, offset, salt, store.wal.segment.id).and_then(|it| it.body) {
+        let changes = frame::contents(body, PLAIN, frame::Kind::Changes).next().unwrap();
+        for change in wire::decode::<Vec<Change>>(changes).unwrap() {
+            if let Change::Append(LogId(0), extent) = change {
+                spans.push(extent.span.start..extent.span.end);
+            }
+        }
+        offset += HEADER_BYTES + body.len();
+    }
+    spans
 }
 
 #[test]
