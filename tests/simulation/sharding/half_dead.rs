@@ -133,7 +133,8 @@ fn a_group_with_a_dead_member_and_a_broken_link_is_repaired() {
 
 #[test]
 fn a_group_without_a_leader_blocks_no_other_repair() {
-    scenario(|_| {
+    let simulation = Simulation::new(0..2).default_limits().repeat_first(0);
+    simulation.must_reach(["sharding: a source resumes by itself"]).run(async |_| {
         let fixture = Fixture::new(5, impatient);
         let node = fixture.node(1);
         node.stop_balancing();
@@ -161,7 +162,7 @@ fn a_group_without_a_leader_blocks_no_other_repair() {
             layout.groups().all(|(_, it)| !it.members.contains(&dead) || it.members.contains(&away))
         });
 
-        // The source has missed the end of its move. Its shard can leave only once it has ended that move by itself.
+        // The source has missed the end of its move.
         fixture.start(away.0);
         witness.await_progress("the last group is repaired", |_, layout| !is_used(layout, dead));
         Load::names().for_each(|name| assert_eq!(witness.append(name), Ok(2)));
