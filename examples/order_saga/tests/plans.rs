@@ -92,7 +92,7 @@ fn a_saga_that_sleeps_past_its_deadline_fails() {
 }
 
 #[test]
-#[should_panic(expected = "INCOMPLETE: the search stopped")]
+#[should_panic(expected = "its check panicked: the plan has no step \"shop\"")]
 fn an_invariant_about_an_unknown_step_fails() {
     check(&order()).always("a typing error", |saga| !saga.is_done("shop")).assert_holds();
 }
@@ -101,4 +101,31 @@ fn an_invariant_about_an_unknown_step_fails() {
 fn a_mistake_in_the_definition_yields_no_plan() {
     let error = order().after(&["pack"]).plan_parts().unwrap_err();
     assert!(error.to_string().contains("\"pack\", which is no earlier step"), "{error}");
+}
+
+/// A saga whose first step yields the condition `is due`.
+fn conditional() -> Saga<u32> {
+    Saga::new("order").blocking_step_without_undo("is due", |step| run(step).map(|()| true))
+}
+
+#[test]
+fn a_skipped_step_is_not_done() {
+    let unpaid =
+        conditional().blocking_step("charge", run, undo).only_if("is due").blocking_step("ship", run, undo);
+    assert_explained(|| check_payment(&unpaid).max_crashes(0).assert_holds(), &[PAID, "charge skipped"]);
+
+    let either = conditional().blocking_step("card", run, undo).only_if("is due");
+    let either = either.blocking_step("voucher", run, undo).unless("is due").blocking_step("ship", run, undo);
+    let check = check(&either).always("a shipment is paid in one way", |saga| {
+        saga.is_done("card") != saga.is_done("voucher") || !saga.is_done("ship")
+    });
+    check.max_crashes(0).assert_holds();
+}
+
+#[test]
+fn waits_with_a_condition_hold() {
+    let waits = [conditional().sleep("wait", HOUR), conditional().signal::<()>("wait", HOUR)];
+    for wait in waits {
+        check(&wait.only_if("is due")).max_crashes(0).assert_holds();
+    }
 }

@@ -8,12 +8,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::check::{Check, Level, Progress, Report, RunOptions, Violation};
 use crate::draw::Drawing;
-use crate::panics::take_suppressed;
+use crate::panics::{take_property_panic, take_suppressed};
 use crate::trace::Replayer;
 use crate::verdict::Verdict;
 use crate::world::STEPS_NEVER_PANIC;
 
 const NO_STEP: &str = "VACUOUS: no step leads out of the initial state. Offer a request or set a timer, and raise the limits that are 0";
+
+/// A longer line of a trace or a state has a large value. A failure shows only both of its ends.
+const LINE_CHARACTERS_MAX: usize = 20_000;
+const END_CHARACTERS: usize = 1000;
 
 impl dyn Check + '_ {
     /// Runs this check at its quick bounds, and fails a test unless its report [holds](Report::holds).
@@ -62,10 +66,21 @@ fn failure(report: &Report, rules: Option<&dyn Replayer>) -> Option<String> {
     };
     let Some(violation) = &report.violation else { return Some(verdict) };
     let drawing = rules.map(|rules| replayed(violation, rules));
-    // The trace was replayed on this thread, so its step has panicked here last.
-    let panic = take_suppressed().filter(|_| violation.property == STEPS_NEVER_PANIC);
-    let cause = panic.map(|panic| format!("\nthe last step {panic}")).unwrap_or_default();
+    let cause = cause(violation.property).map(|cause| format!("\n{cause}")).unwrap_or_default();
     Some(verdict + &cause + &trace_text(violation, drawing))
+}
+
+/// Why `property` is violated, or what usually violates it. Its trace was replayed on this thread, so any panic has occurred here last.
+fn cause(property: &str) -> Option<String> {
+    if let Some(panic) = take_property_panic() {
+        return Some(format!("its check panicked: {panic}"));
+    }
+    #[cfg(feature = "state-machine")]
+    if let Some(remedy) = crate::state_machine::remedy(property) {
+        return Some(remedy.to_owned());
+    }
+    let panic = take_suppressed().filter(|_| property == STEPS_NEVER_PANIC)?;
+    Some(format!("the last step {panic}"))
 }
 
 fn replayed(violation: &Violation, rules: &dyn Replayer) -> Result<Drawing, String> {
@@ -78,15 +93,27 @@ pub(crate) fn trace_text(violation: &Violation, drawing: Option<Result<Drawing, 
     let mut text = format!("\n{}:", if violation.shortest { "a shortest trace" } else { "a trace" });
     // Writing to a string cannot fail.
     for (number, step) in (1..).zip(&violation.steps) {
-        let _ = write!(text, "\n{number:>4}. {step}");
+        let _ = write!(text, "\n{number:>4}. {}", shortened(step));
     }
-    let _ = write!(text, "\nthe state at its end:\n{}", violation.state);
+    let state: Vec<_> = violation.state.split('\n').map(shortened).collect();
+    let _ = write!(text, "\nthe state at its end:\n{}", state.join("\n"));
     let _ = match drawing.map(|drawing| save(&drawing?).map_err(|error| error.to_string())) {
         Some(Ok(file)) => write!(text, "\nits drawing: {}", file.display()),
         Some(Err(error)) => write!(text, "\nit could not be drawn: {error}"),
         None => Ok(()),
     };
     text
+}
+
+/// `line` without its middle, if it is too long to read.
+fn shortened(line: &str) -> String {
+    let characters = line.chars().count();
+    if characters <= LINE_CHARACTERS_MAX {
+        return line.to_owned();
+    }
+    let start: String = line.chars().take(END_CHARACTERS).collect();
+    let end: String = line.chars().skip(characters - END_CHARACTERS).collect();
+    format!("{start} [{} characters are omitted] {end}", characters - 2 * END_CHARACTERS)
 }
 
 /// Writes the drawing to a new file in the temporary directory.

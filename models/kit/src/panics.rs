@@ -1,6 +1,7 @@
-//! Catches panics of machines under check. Their messages are suppressed, since a run can meet the same panic
+//! Catches the panics of machines and of properties. The messages of machines are suppressed, since a run can meet the same panic
 //! thousands of times.
 
+use std::any::Any;
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Once;
@@ -8,6 +9,24 @@ use std::sync::Once;
 thread_local! {
     static QUIET: Cell<bool> = const { Cell::new(false) };
     static SUPPRESSED: Cell<Option<String>> = const { Cell::new(None) };
+    static OF_PROPERTY: Cell<Option<String>> = const { Cell::new(None) };
+}
+
+/// Takes the message of the last panic of a property or an observer on this thread.
+pub(crate) fn take_property_panic() -> Option<String> {
+    OF_PROPERTY.take()
+}
+
+/// Returns the verdict of a property or an observer, or `None` if it panics. That ends a search, so the message is not suppressed.
+pub(crate) fn catch_property_panic<T>(verdict: impl FnOnce() -> T) -> Option<T> {
+    catch_unwind(AssertUnwindSafe(verdict)).map_err(|payload| note_property_panic(&*payload)).ok()
+}
+
+#[cold]
+fn note_property_panic(payload: &dyn Any) {
+    let formatted = payload.downcast_ref::<String>().map(String::as_str);
+    let message = formatted.or_else(|| payload.downcast_ref::<&str>().copied());
+    OF_PROPERTY.set(Some(message.unwrap_or("no message").to_owned()));
 }
 
 /// Takes the place and the message of this thread's last suppressed panic.

@@ -72,6 +72,21 @@ pub const VALUES_READ_BACK: &str = "commands and responses read back as written"
 /// Property of [`check`]: the search is not vacuous.
 const SERVED: &str = "a call reaches the service";
 
+/// What a user should look at first, if `property` is violated.
+pub(crate) fn remedy(property: &str) -> Option<&'static str> {
+    match property {
+        SNAPSHOTS_PRESERVE_BEHAVIOUR => Some(
+            "`snapshot` and `restore` must cover each field. A part with a `serde_json::Value`, or with fields that serde may skip, \
+             needs `const ENCODING: Encoding = Encoding::SelfDescribing`",
+        ),
+        VALUES_READ_BACK => Some(
+            "serde must cover each field. A `serde_json::Value`, or a field that serde may skip, needs \
+             `const ENCODING: Encoding = Encoding::SelfDescribing`",
+        ),
+        _ => None,
+    }
+}
+
 /// Explores every state of `model` within `scope`.
 ///
 /// Every transition is computed twice, to check that it is [deterministic](DETERMINISTIC). The first 16,384 are repeated 16 times a

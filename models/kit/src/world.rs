@@ -20,6 +20,7 @@ use crate::ghost_state::GhostState;
 use crate::hash::fingerprint;
 use crate::network::{Envelope, Network};
 use crate::node::{Frozen, RECORDS_APPLY, RECOVERY_RESTORES_STATE};
+use crate::panics::catch_property_panic;
 use crate::per_thread::PerThread;
 use crate::spec::{Claim, Event, MessageOf, Premise, Property, RequestOf, Spec, TimerOf};
 use crate::symmetry::RenameCache;
@@ -37,6 +38,8 @@ const INLINE_NODES: usize = 5;
 
 /// The property that no step panics.
 pub const STEPS_NEVER_PANIC: &str = "no step panics";
+/// The property that [`Spec::observe`] does not panic. Only a report of its violation lists it.
+const OBSERVERS_NEVER_PANIC: &str = "no observer or invariant panics";
 /// The property that only machines that declare it make choices.
 pub const CHOICES_DECLARED: &str = "steps make no undeclared choices";
 /// The properties that are checked in every world, whatever the protocol.
@@ -456,13 +459,16 @@ impl<S: Spec> Rules<S> {
         Some(self.step_cache.all().any(|memory| memory.tally.premises_met & bit != 0))
     }
 
-    /// Whether `world` violates this property.
+    /// Whether `world` violates this property. A predicate that panics is violated.
     #[must_use]
     pub fn violates(&self, property: &Property<S>, world: &World<S>) -> bool {
         match property.claim {
             _ if property.kind != Kind::Always => false,
             Claim::Observed => world.violated_property == Some(property.name),
-            Claim::State(holds) => !holds(world) || world.violated_property == Some(property.name),
+            Claim::State(holds) => {
+                catch_property_panic(|| holds(world)) != Some(true)
+                    || world.violated_property == Some(property.name)
+            }
         }
     }
 

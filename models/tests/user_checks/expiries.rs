@@ -17,6 +17,8 @@ const SEATS: [u64; 3] = [1, 2, 3];
 enum Bug {
     OrderInExpiry,
     ClockInExpiry,
+    /// Only the third deadline after a command reads the clock.
+    ClockInThirdExpiry,
     OrderInDigest,
     OrderInPage,
     LostArgument,
@@ -77,7 +79,7 @@ impl StateMachine for Holds {
     }
 
     fn next_deadline(&self) -> Option<Duration> {
-        (!self.held.is_empty()).then(|| HOLD - self.waited)
+        (!self.held.is_empty() || self.bug == Some(Bug::ClockInThirdExpiry)).then(|| HOLD - self.waited)
     }
 
     fn advance(&mut self, _: Index, elapsed: Duration) {
@@ -88,6 +90,10 @@ impl StateMachine for Holds {
         match self.bug {
             Some(Bug::OrderInExpiry) => self.freed.extend(&self.held),
             Some(Bug::ClockInExpiry) => self.freed.push(UNIX_EPOCH.elapsed().unwrap().subsec_nanos().into()),
+            Some(Bug::ClockInThirdExpiry) => {
+                let nanos = UNIX_EPOCH.elapsed().unwrap().subsec_nanos();
+                self.freed.push(if self.freed.len() == 2 { nanos.into() } else { 0 });
+            }
             _ => self.freed.extend(self.sorted()),
         }
         self.held.clear();
@@ -122,4 +128,11 @@ fn mistakes_outside_of_apply_are_found() {
         let violation = report.violation.unwrap_or_else(|| panic!("{bug:?} holds"));
         assert!(violation.property.contains(property), "{bug:?}: {violation:?}");
     }
+}
+
+#[test]
+fn a_mistake_at_the_third_deadline_is_found() {
+    let violation =
+        check_commands(Holds::new(Some(Bug::ClockInThirdExpiry)), SEATS).violation.expect("a violation");
+    assert!(violation.property.contains("at the next deadlines"), "{violation:?}");
 }

@@ -12,12 +12,13 @@ use super::assert_explained;
 
 const DETERMINISTIC: &str = "steps and properties are deterministic";
 
-/// Counts requests. At the second one it chooses a winner.
+/// Counts requests. At one of them it chooses a winner.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Permute)]
-struct Raffle {
+pub(crate) struct Raffle {
+    draws_at: u16,
     uses_hash_order: bool,
-    requests: u8,
-    winner: Option<u8>,
+    pub(crate) requests: u16,
+    pub(crate) winner: Option<u8>,
 }
 
 impl Machine for Raffle {
@@ -32,7 +33,7 @@ impl Machine for Raffle {
     fn step(&mut self, input: InputOf<Self>, _: &mut impl Context<Self>) {
         if matches!(input, Input::Request(())) {
             self.requests += 1;
-            if self.requests == 2 {
+            if self.requests == self.draws_at {
                 let mut tickets = (0..100).collect::<HashSet<u8>>().into_iter();
                 self.winner = if self.uses_hash_order { tickets.next() } else { tickets.min() };
             }
@@ -41,9 +42,16 @@ impl Machine for Raffle {
 }
 
 #[derive(Clone)]
-struct Draw {
-    uses_hash_order: bool,
-    invariant: fn(&World<Self>) -> bool,
+pub(crate) struct Draw {
+    pub(crate) draws_at: u16,
+    pub(crate) uses_hash_order: bool,
+    pub(crate) invariant: fn(&World<Self>) -> bool,
+    pub(crate) observer: fn(&Raffle),
+}
+
+impl Draw {
+    pub(crate) const SOUND: Self =
+        Self { draws_at: 2, uses_hash_order: false, invariant: |_| true, observer: |_| {} };
 }
 
 impl Spec for Draw {
@@ -55,7 +63,12 @@ impl Spec for Draw {
     }
 
     fn recover(&self, _: NodeId, _: &ImageOf<Self>, _: u64) -> Result<Raffle, RecoverError> {
-        Ok(Raffle { uses_hash_order: self.uses_hash_order, requests: 0, winner: None })
+        Ok(Raffle {
+            draws_at: self.draws_at,
+            uses_hash_order: self.uses_hash_order,
+            requests: 0,
+            winner: None,
+        })
     }
 
     fn check_durable_state(&self, _: &Raffle, _: &ImageOf<Self>) -> Result<(), &'static str> {
@@ -66,12 +79,17 @@ impl Spec for Draw {
         requests.push(());
     }
 
+    fn observe(&self, seen: &Observation<'_, Self>, (): &mut ()) -> Result<(), &'static str> {
+        (self.observer)(seen.after);
+        Ok(())
+    }
+
     fn properties(&self) -> Vec<Property<Self>> {
         vec![Property::always("the invariant", self.invariant)]
     }
 }
 
-fn limits() -> Limits {
+pub(crate) fn limits() -> Limits {
     Limits { requests: Some(3), ..Limits::faults(0, 0, 0) }
 }
 
@@ -79,8 +97,8 @@ fn limits() -> Limits {
 fn a_step_that_depends_on_the_order_of_a_hash_set_is_found() {
     let engines: [fn(Draw, Limits); 2] = [assert_holds, assert_holds_with_stateright];
     for engine in engines {
-        engine(Draw { uses_hash_order: false, invariant: |_| true }, limits());
-        let impure = Draw { uses_hash_order: true, invariant: |_| true };
+        engine(Draw::SOUND, limits());
+        let impure = Draw { uses_hash_order: true, ..Draw::SOUND };
         assert_explained(|| engine(impure, limits()), &[DETERMINISTIC, "   2. n0", "requests: 2"]);
     }
 }
@@ -91,7 +109,7 @@ fn a_violation_that_does_not_recur_is_reported() {
     let fails_once = |world: &World<Draw>| {
         world.machines().all(|raffle| raffle.requests < 3) || HAS_FAILED.swap(true, Ordering::Relaxed)
     };
-    let spec = Draw { uses_hash_order: false, invariant: fails_once };
+    let spec = Draw { invariant: fails_once, ..Draw::SOUND };
     let builtin = WorldCheck::new("raffle", "world", "requests", move |_| (spec.clone(), limits()));
     let stateright = builtin.on_stateright().unwrap();
     for check in [&builtin as &dyn Check, &*stateright] {
@@ -99,4 +117,11 @@ fn a_violation_that_does_not_recur_is_reported() {
         let report = check.run(Level::Quick, &RunOptions::default(), &Progress::default());
         assert_eq!(report.violation.map(|violation| violation.property), Some(DETERMINISTIC));
     }
+}
+
+#[test]
+#[should_panic(expected = "steps and properties are deterministic")]
+fn the_step_from_the_thousandth_state_is_repeated() {
+    let impure = Draw { draws_at: 1000, uses_hash_order: true, ..Draw::SOUND };
+    assert_holds(impure, Limits { requests: Some(1000), ..limits() });
 }

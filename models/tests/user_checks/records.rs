@@ -104,3 +104,13 @@ fn a_search_without_a_change_does_not_hold() {
         assert_eq!(report.holds(), violated.is_none());
     }
 }
+
+#[test]
+fn both_engines_make_the_last_change() {
+    let check = || {
+        let shifts = check([1, 2, 3].map(|doctor| Doctors(SetOp::Add(doctor))));
+        shifts.always("two doctors suffice", |shift| shift.doctors.len() < 3)
+    };
+    assert_explained(|| check().assert_holds(), &["two doctors suffice"]);
+    assert_explained(|| check().with_stateright().assert_holds(), &["two doctors suffice"]);
+}

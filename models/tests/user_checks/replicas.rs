@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 use std::hash::{Hash, Hasher};
+use std::panic::catch_unwind;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -132,6 +133,8 @@ fn a_short_snapshot_is_found() {
 fn a_command_that_reads_back_differently_is_found() {
     let report = check_commands(Raffle::default(), [Command::Whisper(7)]);
     assert_eq!(report.violation.unwrap().property, VALUES_READ_BACK);
+    let check = || assert_commands_hold(Raffle::default(), [Command::Whisper(7)]);
+    assert_explained(check, &["Encoding::SelfDescribing"]);
 }
 
 #[test]
@@ -266,4 +269,40 @@ impl StateMachine for Echo {
 fn a_response_is_checked_after_any_two_commands() {
     let violation = check_commands(Echo::default(), [1, 2]).violation.expect("a violation");
     assert_eq!(violation.property, VALUES_READ_BACK);
+}
+
+/// Its snapshot omits the text.
+#[derive(Clone, Debug, Default, Hash)]
+struct Notepad(String);
+
+impl StateMachine for Notepad {
+    type Command = String;
+    type Response = ();
+    type Query = ();
+    type Answer = ();
+    type Snapshot = [(); 0];
+
+    fn apply(&mut self, _: Index, text: String) {
+        self.0 = text;
+    }
+
+    fn query(&self, (): ()) {}
+
+    fn snapshot(&self) -> [(); 0] {
+        []
+    }
+
+    fn restore(&mut self, (): ()) {}
+}
+
+#[test]
+fn a_failure_shows_only_the_ends_of_a_large_value() {
+    let text = format!("first {} last", "é".repeat(100_000));
+    let panic =
+        catch_unwind(|| assert_commands_hold(Notepad::default(), [text])).expect_err("the check fails");
+    let message: &String = panic.downcast_ref().unwrap();
+    assert!(message.len() < 40_000, "{} bytes", message.len());
+    for words in ["first é", "characters are omitted", "é last", "`snapshot` and `restore`"] {
+        assert!(message.contains(words), "{words:?} is missing in\n{message}");
+    }
 }

@@ -18,8 +18,8 @@ use smallvec::SmallVec;
 
 use super::enabled::into_input;
 use super::{
-    CHOICES_DECLARED, Mistake, RECORDS_APPLY, RECOVERY_RESTORES_STATE, Refused, Rules, STEPS_NEVER_PANIC,
-    Script, node_index,
+    CHOICES_DECLARED, Mistake, OBSERVERS_NEVER_PANIC, RECORDS_APPLY, RECOVERY_RESTORES_STATE, Refused, Rules,
+    STEPS_NEVER_PANIC, Script, node_index,
 };
 use crate::cache::{Cache, Shared, typed};
 use crate::coverage::{CounterIds, CoverageCounter};
@@ -27,7 +27,7 @@ use crate::ghost_state::GhostState;
 use crate::hash::{fingerprint, mix};
 use crate::network::{Envelope, InFlight};
 use crate::node::{Frozen, Node, PendingInput, TimersSet};
-use crate::panics::catch_panic;
+use crate::panics::{catch_panic, catch_property_panic};
 use crate::spec::{Event, MessageOf, Observation, RequestOf, Spec, TimerOf};
 
 /// The number of entries in each generation of a worker's caches.
@@ -268,7 +268,8 @@ impl<S: Spec> Rules<S> {
                 node_after: &stage.after,
             };
             self.record_premises(&seen, &history, tally);
-            if let Err(property) = self.spec.observe(&seen, &mut history) {
+            let verdict = catch_property_panic(|| self.spec.observe(&seen, &mut history));
+            if let Err(property) = verdict.unwrap_or(Err(OBSERVERS_NEVER_PANIC)) {
                 violated_property.get_or_insert(property);
             }
             node = &stage.after;

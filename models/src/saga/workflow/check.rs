@@ -11,6 +11,7 @@ use quorate_check::world::Limits;
 
 use super::WorkflowSpec;
 use super::plan_spec::{Invariant, PlanSpec};
+use super::properties::is_skipped;
 use crate::user_search::UserSearch;
 
 /// The items of each step that has items.
@@ -147,24 +148,29 @@ fn script(name: &str, version: Version, steps: &[PlanStep]) -> Vec<Command> {
 
 /// A saga as an invariant of a [`PlanCheck`] sees it.
 #[derive(Clone, Copy, Debug)]
-pub struct SagaView<'a>(pub(super) &'a Workflow);
+pub struct SagaView<'a> {
+    pub(super) saga: &'a Workflow,
+    pub(super) spec: &'a WorkflowSpec,
+}
 
 impl SagaView<'_> {
     /// How far the saga is.
     #[must_use]
     pub fn status(&self) -> Status {
         let has_plan = true;
-        self.0.status(has_plan)
+        self.saga.status(has_plan)
     }
 
-    /// Whether the step has succeeded while the saga ran forward. A later compensation does not change that.
+    /// Whether the step has succeeded while the saga ran forward. A later compensation does not change that. A step that its
+    /// condition has skipped is not done.
     ///
     /// # Panics
     /// If the plan has no such step.
     #[must_use]
     #[track_caller]
     pub fn is_done(&self, step: &str) -> bool {
-        self.0.progress.done.contains(self.id(step))
+        let id = self.id(step);
+        self.saga.progress.done.contains(id) && !is_skipped(self.spec, self.saga, id)
     }
 
     /// Whether a call of the step runs, has succeeded or has an unknown outcome, and no compensation has succeeded.
@@ -174,13 +180,14 @@ impl SagaView<'_> {
     #[must_use]
     #[track_caller]
     pub fn may_have_effect(&self, step: &str) -> bool {
-        self.0.effects().contains(self.id(step))
+        let id = self.id(step);
+        self.saga.effects().contains(id) && !is_skipped(self.spec, self.saga, id)
     }
 
     #[track_caller]
     fn id(&self, step: &str) -> StepId {
-        let Some(id) = self.0.step_named(step) else {
-            panic!("the plan has no step {step:?}: name one of {:?}", self.0.outline.steps)
+        let Some(id) = self.saga.step_named(step) else {
+            panic!("the plan has no step {step:?}: name one of {:?}", self.saga.outline.steps)
         };
         id
     }

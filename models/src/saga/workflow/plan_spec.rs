@@ -16,7 +16,8 @@ use quorate_check::spec::{
 use quorate_check::world::World;
 
 use super::check::SagaView;
-use super::{History, WorkflowSpec};
+use super::properties::is_skipped;
+use super::{History, WorkflowSpec, true_result};
 use crate::canonical_log::{CanonicalLog, with_canonical_log};
 
 #[derive(Clone, Debug)]
@@ -29,6 +30,12 @@ pub(super) struct PlanSpec {
 pub(super) struct Invariant {
     pub(super) name: &'static str,
     pub(super) holds: fn(&SagaView<'_>) -> bool,
+}
+
+impl PlanSpec {
+    const fn view<'a>(&'a self, saga: &'a Workflow) -> SagaView<'a> {
+        SagaView { saga, spec: &self.workflow }
+    }
 }
 
 impl Spec for PlanSpec {
@@ -75,7 +82,7 @@ impl Spec for PlanSpec {
         history.observe(&self.workflow, seen)?;
         for saga in seen.after.sagas() {
             for Invariant { name, holds } in &self.invariants {
-                ensure(holds(&SagaView(saga)), name)?;
+                ensure(holds(&self.view(saga)), name)?;
             }
         }
         Ok(())
@@ -123,7 +130,11 @@ impl ReductionClaims<Self> for PlanSpec {
         for saga in node.machine.sagas().filter(|_| is_durable) {
             finished_steps(saga).iter().for_each(|step| history.forget_calls(saga.id, step));
         }
-        let simplify = if is_durable { forget_calls } else { |_: &mut Workflow| {} };
+        let simplify = |saga: &mut Workflow| {
+            if is_durable {
+                forget_calls(&self.workflow, saga);
+            }
+        };
         let Canonicalized { machine, entries, index_offset } =
             node.machine.canonicalize(node.disk(), simplify)?;
         let log = CanonicalLog { machine, entries, index_offset };
@@ -133,7 +144,7 @@ impl ReductionClaims<Self> for PlanSpec {
 
 impl Rendering<Self> for PlanSpec {
     fn summary(&self, engine: &Engine) -> String {
-        engine.sagas().next().map_or_else(|| "no saga".to_owned(), saga_text)
+        engine.sagas().next().map_or_else(|| "no saga".to_owned(), |saga| saga_text(self.view(saga)))
     }
 
     fn show(&self, shown: &Shown<'_, Self>) -> String {
@@ -144,7 +155,7 @@ impl Rendering<Self> for PlanSpec {
             }
             Shown::Notice(Notice::Call(call)) => format!("{:?} {}", call.action, self.name(call.step)),
             Shown::Notice(Notice::Accepted { .. }) => "accepted".to_owned(),
-            Shown::Notice(Notice::Settled(saga)) => format!("{:?}", SagaView(saga).status()),
+            Shown::Notice(Notice::Settled(saga)) => format!("{:?}", self.view(saga).status()),
             Shown::Record(Record::Append { entries, .. }) => {
                 entries.iter().map(|entry| self.entry_text(entry)).collect::<Vec<_>>().join(" and ")
             }
@@ -207,28 +218,33 @@ fn finished_steps(saga: &Workflow) -> StepSet {
     }
 }
 
-/// Removes how each finished step came to its end. No invariant can see that, and parallel steps multiply it.
-fn forget_calls(saga: &mut Workflow) {
+/// Removes how each finished step came to its end. No invariant can see that, and parallel steps multiply it. A result that a
+/// condition tests remains, since it tells which steps were skipped.
+fn forget_calls(spec: &WorkflowSpec, saga: &mut Workflow) {
     let finished = finished_steps(saga);
     for (id, step) in (0..).map(StepId).zip(&mut saga.steps) {
         if finished.contains(id) && step.calls > 0 {
             let may_have_effect = step.may_have_effect;
+            let tested = true_result(&spec.steps, id).and_then(|_| step.result.take());
             *step = StepState::default();
+            step.result = tested;
             step.may_have_effect = may_have_effect;
         }
     }
 }
 
 /// The status, and then each step. A trace shows the parts that change.
-fn saga_text(saga: &Workflow) -> String {
+fn saga_text(view: SagaView<'_>) -> String {
+    let saga = view.saga;
     let steps = (0..).map(StepId).zip(saga.outline.steps.iter().zip(&saga.steps));
-    let steps = steps.map(|(id, (name, state))| format!("{name} {}", step_text(saga, id, state)));
-    let status = format!("{:?}", SagaView(saga).status());
+    let steps = steps.map(|(id, (name, state))| format!("{name} {}", step_text(view, id, state)));
+    let status = format!("{:?}", view.status());
     [status].into_iter().chain(steps).collect::<Vec<_>>().join(", ")
 }
 
-fn step_text(saga: &Workflow, id: StepId, state: &StepState) -> &'static str {
+fn step_text(SagaView { saga, spec }: SagaView<'_>, id: StepId, state: &StepState) -> &'static str {
     match state.running {
+        None if saga.progress.done.contains(id) && is_skipped(spec, saga, id) => "skipped",
         Some(Action::Do) => "called",
         Some(_) => "undoing",
         None if saga.stuck().contains(id) => "stuck",

@@ -411,6 +411,10 @@ fn check_waits(spec: &WorkflowSpec, now: WallTime, before: &Engine, after: &Engi
             else {
                 continue;
             };
+            if new.progress.done.contains(id) && is_skipped(spec, new, id) {
+                ensure(is.wakes_at.is_none(), ON_TIME)?;
+                continue;
+            }
             let has_passed = was.wakes_at.is_some_and(|at| at <= now);
             let was_stuck = old.progress.stuck.contains(id);
             let is_signalled = was.result.is_none() && is.result.is_some() && !was_stuck;
@@ -491,7 +495,7 @@ fn is_harmless(step: &PlanStep) -> bool {
     step.lacks_undo && step.kind == Kind::Compensatable
 }
 
-fn is_skipped(spec: &WorkflowSpec, saga: &Workflow, step: StepId) -> bool {
+pub(super) fn is_skipped(spec: &WorkflowSpec, saga: &Workflow, step: StepId) -> bool {
     let Some(condition) = spec.steps.get(usize::from(step.0)).and_then(|step| step.condition.as_ref()) else {
         return false;
     };
