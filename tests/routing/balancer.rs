@@ -1,6 +1,7 @@
 //! The distribution of calls over long runs, which the small worlds of the model cannot show; and the pure parts of the cache.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::mem::replace;
 use std::time::Duration;
 
 use proptest::prelude::{ProptestConfig, prop, prop_assert, proptest};
@@ -329,4 +330,61 @@ fn early_refresh_grows_exponentially_towards_the_expiry() {
             .filter(|_| config.freshness(&entry, second(now), &mut dice) == flights::Freshness::Refresh);
         assert!(refreshes.count().abs_diff(expected) <= expected / 10, "{now}");
     }
+}
+
+/// Begins one call in each millisecond, 6,000 in all, and counts those of each id. `call` gives their milliseconds and outcomes.
+fn run_concurrently(mut balancer: Balancer, call: impl Fn(u64) -> (u32, Outcome)) -> [u32; 5] {
+    let mut counts = [0; 5];
+    let mut dice = dice();
+    let mut running = BTreeMap::new();
+    for number in 0..6000_u32 {
+        let now = Time::ZERO.after(number * MILLI);
+        let later = running.split_off(&(number + 1, 0));
+        for (token, outcome) in replace(&mut running, later).into_values() {
+            balancer.finish(token, outcome, now);
+        }
+        let token = balancer.pick_for(Some(&number.to_be_bytes()), &[], now, &mut dice).unwrap();
+        counts[usize::try_from(token.endpoint().0).unwrap()] += 1;
+        let (millis, outcome) = call(token.endpoint().0);
+        running.insert((number + millis, number), (token, outcome));
+    }
+    counts
+}
+
+#[test]
+fn least_connections_prefers_a_busy_endpoint_to_a_dead_one() {
+    let call = |id| if id == 0 { (50, Outcome::Succeeded) } else { (1, Outcome::Failed) };
+    let counts = run_concurrently(balancer(LeastConnections, &[1; 3], |_| {}), call);
+    assert!(counts[0] > 5900, "{counts:?}");
+}
+
+#[test]
+fn a_rejecting_endpoint_is_preferred_to_a_dead_one() {
+    for strategy in [LeastConnections, PeakEwma] {
+        let call = |id| (1, if id == 0 { Outcome::Rejected } else { Outcome::Failed });
+        let counts = run_concurrently(balancer(strategy, &[1; 3], |_| {}), call);
+        assert!(counts[0] > 5900, "{strategy:?}: {counts:?}");
+    }
+}
+
+#[test]
+fn a_slow_endpoint_is_avoided_beside_a_rejecting_one() {
+    let call = |id| match id {
+        0 => (1, Outcome::Rejected),
+        1 => (4000, Outcome::Succeeded),
+        _ => (50, Outcome::Succeeded),
+    };
+    let counts = run_concurrently(balancer(LeastConnections, &[1; 5], |_| {}), call);
+    assert!(counts[0] < 1400 && counts[1] < 100, "{counts:?}");
+}
+
+#[test]
+fn a_rejecting_endpoint_receives_no_overflow() {
+    let bounded = balancer(Hash, &[1; 3], |config| config.max_load_percent = Some(125));
+    let counts =
+        run_concurrently(
+            bounded,
+            |id| if id == 0 { (1, Outcome::Rejected) } else { (50, Outcome::Succeeded) },
+        );
+    assert!(counts[0].abs_diff(2000) < 300, "{counts:?}");
 }

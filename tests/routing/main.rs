@@ -8,6 +8,8 @@ mod hashing;
 #[cfg(feature = "tower")]
 mod service;
 #[cfg(feature = "http")]
+mod stacks;
+#[cfg(feature = "http")]
 mod web;
 
 use quorate::routing::Endpoint;

@@ -23,11 +23,11 @@ use tower_service::Service;
 use crate::service::block_on;
 use crate::weighted;
 
-const SECOND: Duration = Duration::from_secs(1);
+pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
 /// Like the error of hyper's client, it has a type that the library cannot name.
 #[derive(Debug)]
-struct ClientError(io::Error);
+pub(crate) struct ClientError(io::Error);
 
 impl fmt::Display for ClientError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -43,7 +43,7 @@ impl Error for ClientError {
 
 /// Answers with a status, or fails. Only a 200 takes time, and `WouldBlock` never ends.
 #[derive(Clone)]
-struct Server(Result<u16, io::ErrorKind>);
+pub(crate) struct Server(pub(crate) Result<u16, io::ErrorKind>);
 
 impl Service<Request<()>> for Server {
     type Response = Response<()>;
@@ -69,16 +69,16 @@ impl Service<Request<()>> for Server {
     }
 }
 
-fn post() -> Request<()> {
+pub(crate) fn post() -> Request<()> {
     Request::post("/").body(()).unwrap()
 }
 
-fn guarded() -> SharedPolicy {
+pub(crate) fn guarded() -> SharedPolicy {
     let config = policy::Config { breaker: Some(breaker::Config::default()), ..Default::default() };
     SharedPolicy::new("", config).unwrap()
 }
 
-fn layer(policy: &SharedPolicy) -> PolicyLayer<HttpRules> {
+pub(crate) fn layer(policy: &SharedPolicy) -> PolicyLayer<HttpRules> {
     PolicyLayer::new(policy.clone(), HttpRules::default())
 }
 
@@ -190,7 +190,11 @@ fn a_post_that_the_policy_of_an_endpoint_refuses_goes_to_another() {
     });
 }
 
-fn balanced<S>(strategy: Strategy, weights: &[u32], servers: Vec<S>) -> BalanceService<S, HttpRules> {
+pub(crate) fn balanced<S>(
+    strategy: Strategy,
+    weights: &[u32],
+    servers: Vec<S>,
+) -> BalanceService<S, HttpRules> {
     let mut config = Config::default();
     config.strategy = strategy;
     let balancer = SharedBalancer::new(config).unwrap();
@@ -217,10 +221,10 @@ fn the_policy_of_an_endpoint_hides_no_refused_post() {
 
 /// Each call goes to the next server, and the last one receives all further calls.
 #[derive(Clone)]
-struct Script(Arc<Mutex<Vec<Server>>>);
+pub(crate) struct Script(Arc<Mutex<Vec<Server>>>);
 
 impl Script {
-    fn of(results: &[Result<u16, io::ErrorKind>]) -> Self {
+    pub(crate) fn of(results: &[Result<u16, io::ErrorKind>]) -> Self {
         Self(Arc::new(Mutex::new(results.iter().copied().map(Server).collect())))
     }
 }
@@ -260,7 +264,7 @@ fn a_post_that_is_sent_after_a_refusal_is_not_repeated() {
 
 /// Waits for a second, so all requests of a burst are under way before the first one fails.
 #[derive(Clone)]
-struct Late(Server);
+pub(crate) struct Late(pub(crate) Server);
 
 impl Service<Request<()>> for Late {
     type Response = Response<()>;

@@ -192,10 +192,14 @@ impl History {
                 };
                 ensure(candidates.iter().all(|of| error(of) < total), SHARES)
             }
-            (Strategy::LeastConnections, ..) => ensure(
-                candidates.iter().all(|of| load * weight(of) <= u64::from(of.in_flight) * weight(picked)),
-                LOAD,
-            ),
+            (Strategy::LeastConnections, ..) => {
+                // Any healthy endpoint precedes one that fails.
+                let is_no_better = |of: &&EndpointStatus| {
+                    (picked.is_failing, load * weight(of))
+                        <= (of.is_failing, u64::from(of.in_flight) * weight(picked))
+                };
+                ensure(candidates.iter().all(is_no_better), LOAD)
+            }
             (Strategy::Hash, Some(percent), _) => {
                 let share = self.tokens.len() as u64 * weight(picked) * u64::from(percent);
                 ensure(load < share.div_ceil(total * 100), LOAD)

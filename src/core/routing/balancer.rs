@@ -138,6 +138,8 @@ pub struct EndpointStatus {
     pub is_up: bool,
     /// Whether it is ejected for failed calls.
     pub is_ejected: bool,
+    /// Whether its calls fail, and only the limit on ejections saves it.
+    pub is_failing: bool,
     /// Whether it receives new calls.
     pub is_eligible: bool,
     /// Whether it was removed, and remains only for its calls in flight.
@@ -365,6 +367,7 @@ impl Balancer {
             in_flight: entry.in_flight,
             is_up: self.health.is_up(entry.id),
             is_ejected: self.health.is_ejected(entry.id),
+            is_failing: self.position(entry.id).is_some_and(|at| self.health.is_failing_at(at)),
             is_eligible: entry.is_eligible,
             is_draining: self.draining.contains_key(&entry.id),
         })

@@ -162,7 +162,7 @@ impl SharedPolicy {
         }
     }
 
-    /// `is_excused` is whether the attempt that has just ended had a server that receives no more calls.
+    /// `is_excused` is whether the attempt that has just ended shows nothing about the service, as a balancer below has found.
     pub(super) async fn run<T, E, F: Future<Output = Result<T, E>>>(
         &self,
         runtime: &Runtime,

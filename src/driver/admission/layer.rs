@@ -2,7 +2,7 @@
 
 use core::future::{pending, poll_fn};
 use core::pin::Pin;
-use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use core::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use core::task::{Context, Poll};
 use core::time::Duration;
 
@@ -126,7 +126,10 @@ where
         Box::pin(async move {
             let fallback = rules.fallback(&request);
             let (mut original, mut retries, rules) = (Some(request), 0..config.max_retries, &rules);
+            // An attempt may have sent the request, unless its result says otherwise. After a timeout it has no result.
+            let possible_sends = &AtomicU32::new(0);
             let attempt = move |left, call: &mut Call| {
+                possible_sends.fetch_add(1, Relaxed);
                 let copy = retries.next().and(original.as_ref()).and_then(|request| rules.try_copy(request));
                 let request = copy.or_else(|| {
                     forbid_retries(call);
@@ -144,17 +147,15 @@ where
             let runtime = Runtime::current_tokio();
             let is_answer = |result: &_| rules.is_answer(result);
             let is_excused = || tried.as_ref().is_some_and(Tried::take_excuse);
-            let may_have_sent = AtomicBool::new(false);
             let classify = |result: &_| {
                 let class = rules.classify(result);
-                may_have_sent.fetch_or(class != Class::NotSent, Relaxed);
+                possible_sends.fetch_sub((class == Class::NotSent).into(), Relaxed);
                 class
             };
             let called = policy.run(&runtime, config, classify, is_answer, is_excused, attempt).await;
             if let Some(tried) = &tried {
-                // An attempt that has timed out was never classified, and a fallback may send the request too.
-                let is_classified = matches!(called, Err(CallError::Failed(_))) && fallback.is_none();
-                tried.report_delivery(is_classified && !may_have_sent.load(Relaxed));
+                // A fallback may send the request too.
+                tried.report_delivery(possible_sends.load(Relaxed) == 0 && fallback.is_none());
             }
             match fallback {
                 Some(fallback) => fallback.after(called, |result| rules.classify(result)).await,

@@ -129,7 +129,8 @@ where
                 Ok(()) => service.call(request).await,
                 Err(error) => Err(error),
             };
-            let is_unsent = result.as_ref().is_err_and(|error| rules.is_unsent(error) || running.is_unsent());
+            let is_unsent = |error| running.is_unsent().unwrap_or_else(|| rules.is_unsent(error));
+            let is_unsent = result.as_ref().is_err_and(is_unsent);
             running.finish(rules.outcome(&result));
             result.map_err(if is_unsent { BalanceError::NotSent } else { BalanceError::Failed })
         })

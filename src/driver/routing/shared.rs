@@ -15,6 +15,11 @@ use crate::time::Time;
 /// A [`Balancer`] whose endpoints each have a target `T`: an address, a connection pool or a service. Clones share the balancer.
 pub struct SharedBalancer<T>(Arc<Inner<T>>);
 
+/// Tells apart the balancers that exist at one time.
+#[cfg(feature = "driver-tower")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct BalancerId(usize);
+
 struct Inner<T> {
     origin: Moment,
     state: Mutex<State<T>>,
@@ -117,6 +122,11 @@ impl<T> SharedBalancer<T> {
             on_tokio::each(checks, |(endpoint, passed)| self.checked(endpoint, passed)).await;
             on_tokio::sleep(interval).await;
         }
+    }
+
+    #[cfg(feature = "driver-tower")]
+    pub(super) fn id(&self) -> BalancerId {
+        BalancerId(Arc::as_ptr(&self.0).addr())
     }
 
     #[cfg(feature = "driver-tower")]

@@ -5,23 +5,25 @@
 use core::mem::take;
 use std::sync::{Arc, Mutex};
 
+use super::shared::BalancerId;
 use super::{Picked, SharedBalancer};
 use crate::driver::lock;
 use crate::routing::EndpointId;
 use crate::routing::balancer::{Outcome, Refusal};
 
 /// The endpoints that one request was sent to. Put a new one into each request; the copies of that request share it.
-/// `HttpRules` does that for you.
+/// `HttpRules` does that for you. A copy for another service, such as a mirror, needs a new one.
 #[derive(Clone, Debug, Default)]
 pub struct Tried(Arc<Mutex<Attempts>>);
 
 #[derive(Debug, Default)]
 struct Attempts {
-    endpoints: Vec<EndpointId>,
+    /// Balancers may be nested, and each numbers its own endpoints.
+    endpoints: Vec<(BalancerId, EndpointId)>,
     running: usize,
     /// Of the running attempt.
     delivery: Delivery,
-    /// Whether the attempt that has just ended had an endpoint that receives no more calls.
+    /// Whether the attempt that has just ended shows nothing about later calls.
     is_excused: bool,
 }
 
@@ -32,6 +34,8 @@ enum Delivery {
     Unreported,
     NotSent,
     Possible,
+    /// A report names no attempt, so it proves nothing while attempts overlap.
+    Ambiguous,
 }
 
 impl Tried {
@@ -42,7 +46,8 @@ impl Tried {
         attempts.delivery = attempts.delivery.max(delivery);
     }
 
-    /// Whether the attempt that has just ended shows nothing about later calls, because the balancer now avoids its endpoint.
+    /// Whether the attempt that has just ended shows nothing about later calls: it has reached no endpoint, or the balancer now
+    /// avoids that endpoint.
     pub(in crate::driver) fn take_excuse(&self) -> bool {
         take(&mut lock(&self.0).is_excused)
     }
@@ -60,7 +65,8 @@ struct Note<S> {
     tried: Tried,
     balancer: SharedBalancer<S>,
     endpoint: EndpointId,
-    is_answered: bool,
+    /// `None` after a timeout.
+    outcome: Option<Outcome>,
 }
 
 impl<S> Running<S> {
@@ -74,14 +80,16 @@ impl<S> Running<S> {
             return Ok(Self { picked: balancer.pick_for(key, &[])?, note: None });
         };
         let mut attempts = lock(&tried.0);
-        attempts.is_excused = false;
-        let picked = balancer.pick_for(key, &attempts.endpoints)?;
+        let own = attempts.endpoints.iter().filter(|(owner, _)| *owner == balancer.id());
+        let avoided: Vec<_> = own.map(|(_, endpoint)| *endpoint).collect();
+        let picked = balancer.pick_for(key, &avoided);
+        attempts.is_excused = picked.is_err();
+        let picked = picked?;
         let endpoint = picked.id();
-        attempts.endpoints.push(endpoint);
-        // A report names no attempt, so it proves nothing while attempts overlap.
-        attempts.delivery = if attempts.running == 0 { Delivery::Unreported } else { Delivery::Possible };
+        attempts.endpoints.push((balancer.id(), endpoint));
+        attempts.delivery = if attempts.running == 0 { Delivery::Unreported } else { Delivery::Ambiguous };
         attempts.running += 1;
-        let note = Note { tried: tried.clone(), balancer: balancer.clone(), endpoint, is_answered: false };
+        let note = Note { tried: tried.clone(), balancer: balancer.clone(), endpoint, outcome: None };
         Ok(Self { picked, note: Some(note) })
     }
 
@@ -89,22 +97,31 @@ impl<S> Running<S> {
         &self.picked
     }
 
-    /// Whether the policy of the endpoint has reported that it sent nothing.
-    pub(super) fn is_unsent(&self) -> bool {
-        self.note.as_ref().is_some_and(|note| lock(&note.tried.0).delivery == Delivery::NotSent)
+    /// Whether the policy of the endpoint has sent nothing, if it has reported that.
+    pub(super) fn is_unsent(&self) -> Option<bool> {
+        let delivery = lock(&self.note.as_ref()?.tried.0).delivery;
+        match delivery {
+            Delivery::NotSent => Some(true),
+            Delivery::Possible => Some(false),
+            Delivery::Unreported | Delivery::Ambiguous => None,
+        }
     }
 
     pub(super) fn finish(mut self, outcome: Outcome) {
         self.picked.finish(outcome);
         if let Some(note) = &mut self.note {
-            note.is_answered = matches!(outcome, Outcome::Succeeded | Outcome::Rejected);
+            note.outcome = Some(outcome);
         }
     }
 }
 
 impl<S> Drop for Note<S> {
     fn drop(&mut self) {
-        let is_excused = !self.is_answered && !self.balancer.is_eligible(self.endpoint);
+        let is_excused = match self.outcome {
+            Some(Outcome::Succeeded | Outcome::Rejected) => false,
+            Some(Outcome::Cancelled) => true,
+            _ => !self.balancer.is_eligible(self.endpoint),
+        };
         let mut attempts = lock(&self.tried.0);
         attempts.running -= 1;
         attempts.is_excused = is_excused;

@@ -128,21 +128,23 @@ impl Balancer {
     /// A tie goes to the endpoint whose turn it is, so an idle balancer follows the weights.
     fn least_loaded(&mut self, choose: &mut impl FnMut(u32) -> u32) -> Option<usize> {
         let turn = self.next_turn()?;
-        let compare = |one: &usize, other: &usize| {
-            let (one, other) = (&self.entries[*one], &self.entries[*other]);
-            let product = |of: &Entry, by: &Entry| u64::from(of.in_flight) * u64::from(by.endpoint.weight);
-            product(one, other).cmp(&product(other, one))
-        };
-        if self.entries[turn].in_flight == 0 {
+        if self.entries[turn].in_flight == 0 && !self.health.is_failing_at(turn) {
             return Some(turn);
         }
-        let least = self.candidates().iter().copied().min_by(compare)?;
+        // A dead endpoint has no load, so by its load alone it would beat a healthy one that is busy.
+        let cost = |of: usize, beside: usize| {
+            let load =
+                u64::from(self.entries[of].in_flight) * u64::from(self.entries[beside].endpoint.weight);
+            (self.health.is_failing_at(of), load)
+        };
+        let compare = |one: &usize, other: &usize| cost(*one, *other).cmp(&cost(*other, *one));
+        let rivals = self.candidates().iter().copied().filter(|at| !self.only_seems_better(*at, turn));
+        let least = rivals.clone().min_by(compare)?;
         let is_least = |at: &usize| compare(at, &least) == Ordering::Equal;
         if is_least(&turn) {
             return Some(turn);
         }
-        let rival = one_of(self.candidates().iter().copied().filter(is_least), choose)?;
-        Some(if self.only_seems_better(rival, turn) { turn } else { rival })
+        one_of(rivals.filter(is_least), choose)
     }
 
     #[inline]
@@ -165,8 +167,12 @@ impl Balancer {
     /// Whether `rival` rejects all calls while `drawn` serves some. The rival is then fast and idle, but must not exceed its share.
     #[inline]
     fn only_seems_better(&self, rival: usize, drawn: usize) -> bool {
-        let only_rejects = |at: usize| self.entries[at].rejections == SUSPICIOUS_REJECTIONS;
-        only_rejects(rival) && !only_rejects(drawn) && !self.health.is_failing_at(drawn)
+        self.only_rejects(rival) && !self.only_rejects(drawn) && !self.health.is_failing_at(drawn)
+    }
+
+    #[inline]
+    fn only_rejects(&self, at: usize) -> bool {
+        self.entries[at].rejections == SUSPICIOUS_REJECTIONS
     }
 
     /// The estimate of an idle endpoint decays, so it is tried again. That of an endpoint that hangs does not.
@@ -238,17 +244,30 @@ impl Balancer {
 
     #[inline]
     fn by_hash(&self, key: &[u8]) -> Option<usize> {
+        let Some(percent) = self.config.max_load_percent else { return self.first_on_ring(key, |_| true) };
+        let has_room = |at: usize, total_weight: u64| {
+            let Entry { in_flight, endpoint, .. } = &self.entries[at];
+            LoadBound { percent, total_load: self.in_flight(), total_weight }
+                .has_room(*in_flight, endpoint.weight)
+        };
+        let total_weight = self.candidate_weight();
+        let found = self.first_on_ring(key, |at| has_room(at, total_weight))?;
+        if !self.only_rejects(found) || !self.only_seems_better(found, self.first_on_ring(key, |_| true)?) {
+            return Some(found);
+        }
+        // An endpoint that only rejects always has room, and would receive every overflow. So the others share the load.
+        let serving = self.candidates().iter().filter(|at| !self.only_rejects(**at));
+        let serving_weight = serving.map(|at| u64::from(self.entries[*at].endpoint.weight)).sum();
+        self.first_on_ring(key, |at| !self.only_rejects(at) && has_room(at, serving_weight)).or(Some(found))
+    }
+
+    /// The first candidate from `key` on that `accepts`.
+    #[inline]
+    fn first_on_ring(&self, key: &[u8], accepts: impl Fn(usize) -> bool) -> Option<usize> {
         let (ring, positions) = self.ring.as_deref()?;
-        let bound = self.config.max_load_percent.map(|percent| LoadBound {
-            percent,
-            total_load: self.in_flight(),
-            total_weight: self.candidate_weight(),
-        });
         let found = ring.first(key, |at| {
-            let entry = &self.entries[positions[at]];
-            entry.is_eligible
-                && self.is_candidate(positions[at])
-                && bound.as_ref().is_none_or(|bound| bound.has_room(entry.in_flight, entry.endpoint.weight))
+            let position = positions[at];
+            self.entries[position].is_eligible && self.is_candidate(position) && accepts(position)
         });
         found.map(|at| positions[at])
     }

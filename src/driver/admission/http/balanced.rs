@@ -1,6 +1,7 @@
 //! The rules of HTTP for a load balancer, and the classes of its errors.
 
 use core::error::Error;
+use core::iter::successors;
 use std::io;
 
 use http::{Request, Response};
@@ -8,6 +9,7 @@ use http::{Request, Response};
 use super::{HttpRules, classify, classify_error};
 use crate::driver::routing::{BalanceError, RouteRules, Tried, Unsent};
 use crate::resilience::retry::Class;
+use crate::resilience::{breaker, policy};
 use crate::routing::balancer::{Outcome, Refusal};
 
 impl<B, R, E: Error + 'static> RouteRules<Request<B>, Response<R>, E> for HttpRules {
@@ -19,6 +21,10 @@ impl<B, R, E: Error + 'static> RouteRules<Request<B>, Response<R>, E> for HttpRu
         match result.as_ref().map(|response| classify(response.status(), response.headers())) {
             Ok(Class::Succeeded) => Outcome::Succeeded,
             Ok(Class::Permanent) => Outcome::Rejected,
+            // The endpoint's own quota is used up. That says nothing about its health.
+            Err(error) if classify_error(error) == Class::Permanent && !is_from_breaker(error) => {
+                Outcome::Cancelled
+            }
             // This includes 429. As a fast success, it would attract more calls to the overloaded endpoint.
             Ok(_) | Err(_) => Outcome::Failed,
         }
@@ -28,6 +34,12 @@ impl<B, R, E: Error + 'static> RouteRules<Request<B>, Response<R>, E> for HttpRu
         // A permanent error is a refusal by the endpoint's own policy. Another endpoint may admit the request.
         matches!(classify_error(error), Class::NotSent | Class::Permanent)
     }
+}
+
+fn is_from_breaker(error: &(dyn Error + 'static)) -> bool {
+    successors(Some(error), |&cause| cause.source()).any(|cause| {
+        cause.is::<breaker::Refusal>() || matches!(cause.downcast_ref(), Some(policy::Refusal::Breaker(_)))
+    })
 }
 
 /// The class of one cause, if it comes from a balancer.
