@@ -7,6 +7,7 @@
 //! they get no response at all. A client can often provoke a 5xx, which must not stop the requests of the others.
 
 use std::error::Error;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
@@ -46,7 +47,8 @@ pub(crate) const BUSY: Reject = Reject::new(StatusCode::SERVICE_UNAVAILABLE, "th
 /// For deadlines around all attempts of a request. Each attempt has a timeout of its own, which ends first.
 pub(crate) const NEVER: Duration = Duration::from_secs(1000 * 86_400);
 
-/// Without `hang_after`: a client that leaves after this time makes its server a suspect.
+/// Without `hang_after`: a client that leaves after this time makes its server a suspect. A request also holds its permit of
+/// the breaker for at most this time.
 const SUSPECT_AFTER: Duration = Duration::from_millis(500);
 /// The time in which a suspect must answer a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -192,7 +194,7 @@ impl Upstream {
             _ => BUSY,
         })?;
         // An upload does not hold its permit. As the probe of a half-open breaker, a slow one would block all others.
-        let permit = body.is_none().then_some(permit);
+        let mut permit = body.is_none().then_some(permit);
         let mut rules = retry::Config::default();
         // A body is not retained, so a request is never repeated once its body has begun to stream.
         rules.idempotent = head.method.is_idempotent() && body.is_none();
@@ -205,7 +207,16 @@ impl Upstream {
         let awaits_client = body.as_ref().and_then(|body| body.awaits_client.clone());
         let body = Mutex::new(body.map(Either::Right));
         let exchange = Exchange { head, body, awaits_client, tried: Mutex::default(), timeout, limits };
-        let result = match self.retries.call(rules, classify, |_| self.attempt(&exchange)).await {
+        let mut call = pin!(self.retries.call(rules, classify, |_| self.attempt(&exchange)));
+        let early = tokio::time::timeout(SUSPECT_AFTER, &mut call).await;
+        let called = if let Ok(called) = early {
+            called
+        } else {
+            // Neither does a long poll hold its permit.
+            permit = None;
+            call.await
+        };
+        let result = match called {
             Ok(response) => Ok(response),
             Err(CallError::Failed(failure)) => Err(failure),
             Err(CallError::Refused(_) | CallError::TimedOut) => return Err(BUSY),
@@ -227,6 +238,7 @@ impl Upstream {
         let server = running.server.insert(server);
         let result = send(server, exchange).await;
         let outcome = match &result {
+            Ok(response) if response.status().is_client_error() => Outcome::Rejected,
             Ok(response) if !matches!(response.status().as_u16(), 500 | 502..=504) => Outcome::Succeeded,
             Err((Class::Permanent, _)) => Outcome::Cancelled,
             _ => {

@@ -225,6 +225,21 @@ fn a_slow_upload_does_not_block_a_half_open_breaker() {
 }
 
 #[test]
+fn a_long_poll_does_not_block_a_half_open_breaker() {
+    let backend = Backend::new(|request, socket| match request.target() {
+        "/poll" => read_until(socket, "never"),
+        "/crash" => None,
+        _ => reply(200, "", ""),
+    });
+    let gateway = before(&backend, "timeout = '1h'\nbreaker = { failures = 1, open_for = '1ms' }");
+    assert_eq!(gateway.get("/crash", "").status(), 502);
+    wait("half-open", || gateway.has_metric(r#"gateway_breaker_open{upstream="u"} 0"#).then_some(()));
+    let _poll = gateway.open("GET /poll HTTP/1.1\r\nHost: a\r\n\r\n");
+    wait("the poll", || (backend.count("/poll") == 1).then_some(()));
+    wait("another request", || (gateway.get("/", "").status() == 200).then_some(()));
+}
+
+#[test]
 fn a_standby_takes_over_from_two_dead_servers() {
     let [first, second] = [(); 2].map(|()| Backend::new(|_, _| None).address);
     let standby = Backend::echo().address;
@@ -274,4 +289,17 @@ fn round_robin_gives_a_canary_its_weight() {
     let gateway = Gateway::start(&[&servers, &route("/", "")]);
     assert_eq!([(); 20].map(|()| gateway.get("/", "").status()), [200; 20]);
     assert_eq!((canary.count("/"), main.count("/")), (2, 18));
+}
+
+#[test]
+fn a_fast_404_attracts_no_requests() {
+    let empty = Backend::new(|_, _| reply(404, "", ""));
+    let slow = Backend::new(|_, _| {
+        std::thread::sleep(Duration::from_millis(20));
+        reply(200, "", "")
+    });
+    let by_speed = upstream(&[&empty.address, &slow.address]).replace("round_robin", "peak_ewma");
+    let gateway = Gateway::start(&[&by_speed, &route("/", "")]);
+    let served = (0..200).filter(|_| gateway.get("/", "").status() == 200).count();
+    assert!(served >= 60, "the sound server has answered {served} of 200 requests");
 }
