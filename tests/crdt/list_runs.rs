@@ -69,6 +69,20 @@ fn a_patch_for_one_edit_is_short_after_a_load() {
 }
 
 #[test]
+fn a_save_omits_the_oldest_changes() {
+    let [mut ann] = replicas();
+    let mut text = corrected(&mut ann);
+    let behind = text.clone();
+    // Each round saves one more change, so an old one must make room.
+    for _ in 0..4 {
+        let _ = text.apply(&mut ann, ListOp::Remove(0)).unwrap();
+        text = Text::from_saved(&text.save().unwrap()).unwrap();
+    }
+    let bytes = encoded(&text.patch(behind.seen()).packed()).len();
+    assert!(bytes < 200, "{bytes} bytes");
+}
+
+#[test]
 fn saved_changes_take_little_room_and_have_a_checksum() {
     let [mut ann] = replicas();
     let text = corrected(&mut ann);
