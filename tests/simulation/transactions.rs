@@ -1,5 +1,7 @@
 //! Two-phase commit, with local and remote resources.
 
+#[cfg(feature = "raft")]
+mod convoys;
 mod databases;
 #[path = "../transactions/fixture.rs"]
 mod fixture;

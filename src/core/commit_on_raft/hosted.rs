@@ -13,6 +13,10 @@
 //! | abort by the scan | one that was proposed after the listing, and bars the transaction | no leader can commit that transaction |
 //!
 //! The last rule matters because a deposed leader lists its successor's branches, and knows none of them. Its entry never commits.
+//!
+//! One call needs no entry. If a prepare returns after its leadership has ended, the replica aborts that branch. Only this call
+//! could have given the branch a vote, and no leader prepares it again, so the transaction cannot commit. Otherwise each prepare that
+//! waits for the same lock would hold that lock until the next scan.
 
 // | file | concern |
 // |---|---|
@@ -36,7 +40,7 @@ use alloc::vec::Vec;
 use core::marker::PhantomData;
 use core::time::Duration;
 
-use crate::commit::hosted::{self, Stored, Work};
+use crate::commit::hosted::{self, Owner, Slot, Stored, Work};
 use crate::durable::{DurableState, Recover, RecoverError};
 use crate::id::{LogId, NodeId};
 use crate::machine::{
@@ -70,6 +74,8 @@ pub struct Replica<W> {
     /// The number of leaderships since the start.
     tenure: Tenure,
     leading: Option<Leading>,
+    /// The names and owners of the resources that any leadership since the start may have called.
+    called: BTreeMap<Slot, (String, Owner)>,
     /// The limits of prepared branches, by the name of the resource.
     max_prepared: BTreeMap<String, usize>,
     asking: Asking,
@@ -103,6 +109,7 @@ impl<W: Work> Replica<W> {
             notices: VecDeque::new(),
             tenure: Tenure(0),
             leading: None,
+            called: BTreeMap::new(),
             max_prepared: BTreeMap::new(),
             porter: Porter::default(),
             stop: Stop::NotRequested,

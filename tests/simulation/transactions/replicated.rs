@@ -377,3 +377,17 @@ fn the_type_of_work_in_the_log_may_change() {
         assert_eq!(account.settled(), 7);
     });
 }
+
+#[test]
+fn failed_scans_far_apart_move_no_leadership() {
+    on_three_nodes(async |fixture| {
+        let [leader, ..] = fixture.roles().await;
+        for _ in 0..2 {
+            fixture.b.state().failing.insert("prepared");
+            fixture.sim.sleep(Duration::from_secs(7)).await;
+            fixture.b.state().failing.clear();
+            fixture.sim.sleep(Duration::from_secs(10)).await;
+            assert_eq!(fixture.roles().await[0].id(), leader.id());
+        }
+    });
+}

@@ -293,9 +293,15 @@ impl<W: Work> Dispatcher<W> {
     /// Completes [`Action::Reported`].
     pub fn reported(&mut self, step: AfterReport, out: &mut Vec<Action<W>>) {
         let (AfterReport::AbortOrphan(slot, tx) | AfterReport::ConfirmDamage(slot, tx)) = step;
-        let Some(Attached { worker: Some(worker), .. }) = self.attached.get_mut(&slot) else { return };
+        let Some(Attached { worker: Some(worker), scan, .. }) = self.attached.get_mut(&slot) else { return };
         match step {
-            AfterReport::AbortOrphan(..) => worker.push(tx, Call::Abort),
+            AfterReport::AbortOrphan(..) => {
+                // A further late prepare may wait for the locks of this one. So the next tick scans again.
+                if let Scan::Due(due) = scan {
+                    *due = Time::ZERO;
+                }
+                worker.push(tx, Call::Abort);
+            }
             // The end of the call for the operator's decision confirms the damage too.
             AfterReport::ConfirmDamage(..) if worker.knows(tx) => {}
             AfterReport::ConfirmDamage(..) => {

@@ -7,8 +7,11 @@ use alloc::vec::Vec;
 
 use super::asking::Caller;
 use super::{Notice, Packed, Progress, Question, Replica, Stop, Tenure};
+use crate::commit::Vote;
 use crate::commit::coordinator::{self, Refusal};
-use crate::commit::hosted::{self, Action, Dispatcher, Error, Event, Owner, Request, Roster, Slot, Work};
+use crate::commit::hosted::{
+    self, Action, Call, Dispatcher, Error, Event, Owner, Request, Roster, Slot, Work,
+};
 use crate::id::{NodeId, RequestId};
 use crate::machine::Context;
 use crate::time::Time;
@@ -83,6 +86,7 @@ impl<W: Work> Replica<W> {
         let roster = Arc::new(roster);
         let owner = |slot| Owner { store: catalog.store, slot, is_shared: true };
         let resources = catalog.slots().map(|(name, slot)| (String::from(name), owner(slot)));
+        self.called.extend(catalog.slots().map(|(name, slot)| (slot, (String::from(name), owner(slot)))));
         let mut leading = Leading {
             dispatcher: Dispatcher::new(&host.0, resources, Arc::clone(&roster), self.charter.limits),
             roster,
@@ -130,8 +134,8 @@ impl<W: Work> Replica<W> {
 
     pub(super) fn on_progress(&mut self, tenure: Tenure, progress: Progress, cx: &mut impl Context<Self>) {
         // This dispatcher would take an earlier leadership's result for that of its own call.
-        if tenure != self.tenure {
-            return;
+        if tenure != self.tenure || self.leading.is_none() {
+            return self.abort_late_prepare(tenure, &progress, cx);
         }
         let now = cx.now();
         if let Progress::Listed(slot, ids) = &progress {
@@ -143,6 +147,16 @@ impl<W: Work> Replica<W> {
             Progress::Reported(step) => dispatcher.reported(step, out),
         };
         self.dispatch(step, cx);
+    }
+
+    /// The result of this abort is late too, and so is ignored. After a failure, the scan removes the branch.
+    fn abort_late_prepare(&self, tenure: Tenure, progress: &Progress, cx: &mut impl Context<Self>) {
+        if let &Progress::Returned { slot, tx, call: Call::Prepare(_), result: Ok(Vote::Yes) | Err(_) } =
+            progress
+            && let Some((resource, owner)) = self.called.get(&slot).cloned()
+        {
+            cx.notify(Notice::Call { tenure, resource, owner, tx, call: Call::Abort });
+        }
     }
 
     fn dispatch(
