@@ -8,6 +8,7 @@
 )]
 
 mod calls;
+mod compaction;
 mod fixture;
 mod keys;
 #[cfg(feature = "tokio")]

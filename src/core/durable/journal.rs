@@ -10,6 +10,8 @@
 //! - **Cost.** Each new entry pays for at most two owners that are appended again.
 //! - **Length.** Once all *n* owners are appended again, everything before them is discarded. That takes ½ *n* new
 //!   entries, so the log has at most *start* + ½ *n* entries, and those of one step, however long one owner lives.
+//! - **Large owners.** An engine of sagas weighs its owners by their bytes, so a large one takes several entries to pay for. That
+//!   ends at 262,144 entries, since recovery reads them all. So its *start* is at least that number in the bound above.
 //! - **Hard limit.** At [`Limits::max`] entries, as many owners are appended again as are needed to stay below it. A
 //!   single step then writes up to *n* entries. This happens only if one step appends many, or a restart lowers the
 //!   limit.
@@ -27,6 +29,15 @@ pub const JOURNAL: LogId = LogId(0);
 
 /// How many owners are appended again for each new entry.
 const COPIES: u64 = 2;
+
+/// An entry counts once up to this size, and once more for each `BYTES_PER_ENTRY` beyond it.
+#[cfg(feature = "saga")]
+const SMALL_ENTRY_BYTES: usize = 256;
+#[cfg(feature = "saga")]
+const BYTES_PER_ENTRY: usize = 64;
+
+/// In a longer log, each owner counts as small.
+const WEIGHED_ENTRIES_MAX: u64 = 1 << 18;
 
 /// Recovery refuses indices above this one, so that a node never runs out of indices.
 const MAX_INDEX: u64 = u64::MAX / 2;
@@ -47,6 +58,10 @@ pub struct Journal<K> {
     /// The number of entries appended since the last compaction: 0 between steps.
     #[cfg_attr(feature = "serde", serde(skip))]
     appended: u64,
+    /// The copies that new entries must still pay for, because large owners were appended again. It only paces compaction, so a
+    /// restart forgets it.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    debt: u64,
 }
 
 /// When a journal is compacted. See [the module](self).
@@ -74,7 +89,7 @@ impl Limits {
 
 impl<K> Default for Journal<K> {
     fn default() -> Self {
-        Self { first: 1, next: 1, owners: VecDeque::new(), needed: 0, appended: 0 }
+        Self { first: 1, next: 1, owners: VecDeque::new(), needed: 0, appended: 0, debt: 0 }
     }
 }
 
@@ -82,6 +97,24 @@ impl<K> Journal<K> {
     fn needed_entries(&self) -> impl Iterator<Item = (u64, &K)> {
         self.owners.iter().filter_map(|(index, owner)| Some((*index, owner.as_ref()?)))
     }
+}
+
+#[cfg(feature = "saga")]
+impl<K> Journal<K> {
+    /// Compaction has appended an owner with values of this size again.
+    pub(crate) const fn charge(&mut self, bytes: usize) {
+        self.debt = self.debt.saturating_add(extra_entries(bytes));
+    }
+
+    /// A new entry has a value of this size.
+    pub(crate) const fn credit(&mut self, bytes: usize) {
+        self.debt = self.debt.saturating_sub(extra_entries(bytes).saturating_mul(COPIES));
+    }
+}
+
+#[cfg(feature = "saga")]
+const fn extra_entries(bytes: usize) -> u64 {
+    (bytes.saturating_sub(SMALL_ENTRY_BYTES) / BYTES_PER_ENTRY) as u64
 }
 
 impl<K: Copy + PartialEq> Journal<K> {
@@ -266,20 +299,26 @@ fn compact_to<M: Machine, K: Copy + PartialEq, C: Context<M>>(
 ) {
     let Journal { first: before, needed, appended, .. } = *journal(machine);
     let paid = appended.saturating_mul(COPIES);
-    let mut copies = 0;
+    let mut copies = 0_u64;
     loop {
         let log = journal(machine);
         let head = log.owners.front().copied();
         // The last entry always stays.
         log.first = head.map_or(log.next, |(index, _)| index).min(log.next.saturating_sub(1));
         let most = if log.len() > limits.max { needed.max(paid) } else { paid };
+        if log.len() > WEIGHED_ENTRIES_MAX {
+            log.debt = 0;
+        }
+        let is_paid = log.debt.saturating_add(copies) < most;
         match head {
-            Some((_, Some(owner))) if log.len() > limits.start && copies < most => copy(machine, owner, cx),
+            Some((_, Some(owner))) if log.len() > limits.start && is_paid => copy(machine, owner, cx),
             _ => break,
         }
         copies += 1;
     }
-    let first = journal(machine).first;
+    let log = journal(machine);
+    log.debt = log.debt.saturating_sub(paid.saturating_sub(copies));
+    let first = log.first;
     if first > before {
         cx.persist(Record::Discard { log: JOURNAL, upto: first.saturating_sub(1) });
     }

@@ -269,7 +269,7 @@ impl Engine {
         }
         let sagas = (self.sagas.len() as u64).saturating_add(64);
         let limits = Limits::soft(self.config.log_entries_per_saga.saturating_mul(sagas));
-        compact(self, |engine| &mut engine.journal, limits, Self::copy, cx);
+        compact(self, |engine| &mut engine.journal, limits, Self::copy_for_compaction, cx);
         if matches!(self.drain, Drain::AwaitsCalls { .. }) && self.running_calls() == 0 {
             self.drain = Drain::Notified;
             cx.notify(Notice::Drained);

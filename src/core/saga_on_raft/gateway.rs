@@ -27,6 +27,7 @@ use crate::machine::{
 };
 use crate::on_raft::forwarding::{Attempt, Forwarder, Porter};
 use crate::on_raft::{self, Managed};
+use crate::raft::Term;
 use crate::saga::SagaId;
 use crate::saga::workflow::{self, Status, WallTime, Workflow};
 use crate::time::{Delay, Time};
@@ -68,6 +69,8 @@ pub struct Gateway {
     waits: BTreeMap<SagaId, origin::Wait>,
     /// The last of them that a tick has visited.
     cursor: SagaId,
+    /// The term of the latest leader, and how many waits were not visited since it leads.
+    resubscribing: (Option<Term>, usize),
 
     porter: Porter,
     last_id: RequestId,
@@ -203,7 +206,7 @@ impl Gateway {
                 if let Some(notice) = self.on_notice(notice, cx) {
                     cx.emit(Effect::Notify { notice: Notice::Replica(notice), release });
                 }
-            } else if !self.dispatch(cx) {
+            } else if !self.dispatch(cx) && !self.resubscribe(cx.now()) {
                 break;
             }
         }
@@ -306,6 +309,7 @@ impl Recover for Gateway {
             stays_until: Time::ZERO,
             waits: BTreeMap::new(),
             cursor: SagaId(0),
+            resubscribing: (None, 0),
             porter: Porter::default(),
             last_id: RequestId(0),
             served: BTreeMap::new(),

@@ -10,7 +10,7 @@ use quorate::testing::simulation::{Fault, Sim, SimNode, SimNodes, Simulation};
 
 use super::fixture::{HOUR, Log, done, eventually, needs_operator, ok, outcome, refusal, stop};
 use super::replicated::{DIRECTORIES, create_stores, replica};
-use super::scripted;
+use super::{once, scripted};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -351,4 +351,30 @@ async fn replace(nodes: &SimNodes<Sagas>, lost: NodeId) -> SimNode<Sagas> {
     };
     nodes.retry(change).await;
     joiner
+}
+
+#[test]
+fn many_waits_are_renewed_soon_after_a_change_of_the_leader() {
+    const BATCHES: usize = 4;
+    const BATCH: usize = 1000;
+    once(|sim| {
+        let saga = Saga::<()>::new("s").signal::<()>("go", HOUR);
+        let [leader, follower, _other] = open_all(&saga, |_, _| {});
+        let mut runs = Vec::new();
+        for batch in 0..BATCHES {
+            runs.extend((0..BATCH).map(|at| follower.run(&saga, &(batch * BATCH + at).to_string(), &())));
+            sim.block_on(sim.sleep(SECOND));
+        }
+        stop(leader);
+        // Wherever the renewals begin, one of these waits is among the last.
+        let samples: Vec<_> = runs.into_iter().enumerate().step_by(BATCH / 2).collect();
+        for (key, _) in &samples {
+            ok(follower.signal(&key.to_string(), "go", &()));
+        }
+        let ended = sim.now();
+        for (_, run) in samples {
+            assert_eq!(ok(run).status(), Status::Completed);
+        }
+        assert!(sim.now() - ended < SECOND, "{:?}", sim.now() - ended);
+    });
 }

@@ -3,11 +3,13 @@
 use std::future::{pending, ready};
 use std::time::Duration;
 
-use quorate::driver::sagas::{Failure, Refusal, Saga, Sagas, Setup, Status, Step, StepStatus};
+use quorate::driver::sagas::{
+    Failure, Filter, Refusal, Report, Saga, Sagas, Setup, Status, Step, StepStatus,
+};
 use quorate::saga::{Cause, Resolution};
 use quorate::testing::simulation::{Fault, Sim, simulate};
 
-use super::fixture::{HOUR, Log, done, eventually, needs_operator, ok, refusal};
+use super::fixture::{HOUR, Log, done, eventually, needs_operator, ok, refusal, twice};
 use super::{DIRECTORY, SECOND, crash, once, scripted};
 
 #[test]
@@ -202,5 +204,16 @@ fn starts_on_a_full_disk_use_up_no_restarts() {
         sim.heal_all();
         sim.sleep(60 * SECOND).await;
         assert_eq!(nodes.retry(async |sagas| sagas.get("a").await).await.status(), Status::Completed);
+    });
+}
+
+#[test]
+fn stuck_sagas_come_in_pages() {
+    once(|_| {
+        let saga = Saga::<()>::new("s").blocking_pivot("a", |_| Err::<(), _>("down".into())).policy(twice);
+        let sagas = Setup::new().with(&saga).open(DIRECTORY).unwrap();
+        let ids = ["a", "b", "c"].map(|key| needs_operator(sagas.run(&saga, key, &())).id());
+        let page = ok(sagas.list(Filter::NeedsOperator, Some(ids[0]), 1));
+        assert_eq!(Vec::from_iter(page.iter().map(Report::key)), ["b"]);
     });
 }

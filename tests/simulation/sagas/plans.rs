@@ -183,3 +183,17 @@ fn workload_of_items_on_three_replicas() {
         assert_eq!(BTreeSet::from_iter(log.lines()).len(), log.lines().len(), "a call was repeated");
     });
 }
+
+#[test]
+fn definitions_with_equal_counts_share_no_plan() {
+    once(|_| {
+        let names = ["a", "b"];
+        let define =
+            |name| Saga::<usize>::new(name).blocking_step_without_undo(name, done).for_each(|count| *count);
+        let [a, b] = names.map(define);
+        let sagas = Setup::new().with(&a).with(&b).open(DIRECTORY).unwrap();
+        for (saga, name) in [a, b].iter().zip(names) {
+            assert_eq!(ok(sagas.start(saga, name, &2)).steps()[0].name, format!("{name}[0]"));
+        }
+    });
+}

@@ -68,6 +68,9 @@ impl Engine {
         };
         let Some(saga) = self.sagas.get_mut(&id) else { return };
         let state = Arc::make_mut(&mut saga.state);
+        if let Event::Done(_, value) | Event::Signalled(_, value) = &event {
+            self.journal.credit(value.len());
+        }
         state.apply(&event);
         match uncalled_pivot {
             // One record, because recovery refuses a compensation with a pending pivot.
@@ -83,6 +86,13 @@ impl Engine {
     pub(super) fn copy(&mut self, id: SagaId, cx: &mut impl Context<Self>) {
         let Some(saga) = self.sagas.get_mut(&id) else { return };
         saga.log_index = self.journal.append(id, Some(saga.log_index), Entry::Saga(saga.state.durable()), cx);
+    }
+
+    /// Without the charge, each small saga would pay for copies of the large ones that wait.
+    pub(super) fn copy_for_compaction(&mut self, id: SagaId, cx: &mut impl Context<Self>) {
+        let values = self.sagas.get(&id).into_iter().flat_map(|saga| saga.state.values());
+        self.journal.charge(values.map(<[u8]>::len).sum());
+        self.copy(id, cx);
     }
 
     pub(super) fn forget(&mut self, id: SagaId, cx: &mut impl Context<Self>) {

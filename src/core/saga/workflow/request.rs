@@ -186,6 +186,7 @@ impl Engine {
         let id = self.next_id;
         let next = id.0.checked_add(1).filter(|_| self.sagas.len() < self.config.max_sagas);
         self.next_id = SagaId(next.ok_or(Refusal::Full { limit: self.config.max_sagas })?);
+        self.journal.credit(input.len());
         let state =
             Arc::new(Workflow::new(id, self.config.nonce, Arc::clone(&key), plan, input, self.clock.now));
         let log_index = self.journal.append(id, None, Entry::Saga(Arc::clone(&state)), cx);

@@ -22,6 +22,8 @@ use crate::wire::encoded_bytes;
 
 /// The most waits that one tick visits. This bounds the load of their renewal.
 const WAITS_PER_TICK: usize = 64;
+/// Renewals run ahead of the ticks only while fewer requests are pending. So they leave a part of the window to callers.
+const RESUBSCRIBING_PENDING_MAX: usize = 128;
 
 /// A request on its way.
 #[derive(Clone, Debug)]
@@ -271,6 +273,22 @@ impl Gateway {
     /// The engine of this node has ended. Another one may begin in the same term.
     pub(super) fn unsubscribe_waits(&mut self) {
         self.waits.values_mut().for_each(|wait| wait.subscribed = None);
+        self.resubscribing.0 = None;
+    }
+
+    /// A new leader has no subscribers, so all waits are visited once, as fast as it answers. Returns whether this has visited any.
+    pub(super) fn resubscribe(&mut self, now: Time) -> bool {
+        let Some(Target { term, .. }) = self.target() else { return false };
+        let (latest, unvisited) = &mut self.resubscribing;
+        if latest.replace(term) != Some(term) {
+            *unvisited = self.waits.len();
+        }
+        if *unvisited == 0 || self.forwarder.pending() >= RESUBSCRIBING_PENDING_MAX {
+            return false;
+        }
+        *unvisited = unvisited.saturating_sub(WAITS_PER_TICK);
+        self.renew_waits(now);
+        true
     }
 
     /// Visits the next waits, and reads their sagas again where news may be missing.
