@@ -99,6 +99,29 @@ fn many_received_failures_hide_no_dropped_one() {
     });
 }
 
+#[test]
+fn a_dropped_flush_hides_no_failure() {
+    on_one_node(async |_, node| {
+        let producer = node.producer();
+        drop(producer.publish("#", &1));
+        drop(producer.flush());
+        producer.flush().await.unwrap_err();
+    });
+}
+
+#[test]
+fn a_flush_ignores_the_failure_of_a_later_publish() {
+    on_one_node(async |_, node| {
+        declare_full_group(node).await;
+        let producer = node.producer();
+        drop(producer.publish("a", &1));
+        let flush = producer.flush();
+        producer.publish("full", &2).await.unwrap_err();
+        assert_eq!(flush.await, Ok(()));
+        producer.flush().await.unwrap_err();
+    });
+}
+
 async fn declare_full_group(node: &EventNode) {
     let mut config = GroupConfig::new("full");
     config.max_backlog_bytes = 0;

@@ -12,7 +12,8 @@ use quorate_check::world::{Limits, World};
 use serde::{Deserialize, Serialize};
 
 const CONFIRMS: &str = "a flush confirms no pending publish, and hides no failure";
-const PRECISE: &str = "a flush repeats no failure that was received before its handle began";
+const PRECISE: &str =
+    "a flush reports no later publish, and no failure that was received before its handle began";
 
 const ERROR: BrokerError = BrokerError::ProducerExpired;
 
@@ -120,7 +121,7 @@ impl Handles {
         let mut failures = self.with_fate(Fate::Failed).chain(self.with_fate(Fate::Received));
         let is_stored = |at: usize| self.publishes[at].fate == Fate::Stored;
         let is_confirmed = (0..count).filter(is_owed).all(is_stored);
-        let has_cause = handle.has_inherited || failures.any(|at| is_owed(&at));
+        let has_cause = handle.has_inherited || failures.any(|at| at < count && is_owed(&at));
         drop(failures);
         if result.is_ok() && !is_confirmed {
             self.violated = Some(CONFIRMS);

@@ -3,12 +3,14 @@
 //! If a flush cleared the error of its producer, the flush of a clone would confirm a message that has failed. So the error stays,
 //! and each handle remembers how far it has flushed. A new handle begins after the failures that some caller has received.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeSet, VecDeque};
 
 use crate::events::broker::BrokerError;
 
 /// The most failures of one kind that their own replies can still report. Only a flush reports an older one.
 const MAX_UNREPORTED: usize = 1024;
+/// A flush knows so many failures by their numbers. It takes any older one after its start for its own.
+const MAX_RECENT: usize = 1024;
 
 /// A point in the calls of a producer: the numbers of items that it has queued, and that it has refused at once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -40,6 +42,9 @@ pub struct Tally {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Failures {
     last: u64,
+    recent: VecDeque<u64>,
+    /// The last one before those.
+    last_forgotten: u64,
     /// Those that no caller has received.
     unreported: BTreeSet<u64>,
     /// The last one that has left that set for lack of room.
@@ -96,7 +101,7 @@ impl Tally {
         }
         self.queued.report_through(end.queued);
         self.refused.report_through(end.refused);
-        let has_failed = self.queued.last > start.queued || end.refused > start.refused;
+        let has_failed = self.queued.may_have_one(start.queued, end.queued) || end.refused > start.refused;
         Some(self.error.clone().filter(|_| has_failed).map_or(Ok(()), Err))
     }
 }
@@ -104,10 +109,20 @@ impl Tally {
 impl Failures {
     fn add(&mut self, number: u64) {
         self.last = number;
+        self.recent.push_back(number);
+        if self.recent.len() > MAX_RECENT {
+            self.last_forgotten = self.recent.pop_front().unwrap_or(number);
+        }
         self.unreported.insert(number);
         if self.unreported.len() > MAX_UNREPORTED {
             self.evicted = self.unreported.pop_first();
         }
+    }
+
+    /// Whether an item after `start`, and up to `end`, may have failed.
+    fn may_have_one(&self, start: u64, end: u64) -> bool {
+        let first = self.recent.get(self.recent.partition_point(|number| *number <= start));
+        self.last_forgotten > start || first.is_some_and(|number| *number <= end)
     }
 
     fn report_through(&mut self, end: u64) {

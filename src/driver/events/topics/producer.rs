@@ -79,7 +79,8 @@ impl Producer {
         let end = self.batcher.mark();
         let tally = Arc::clone(&self.batcher.tally);
         let flushed = Arc::clone(&self.flushed);
-        EventReply::started(async move {
+        // Lazy, because a flush that is dropped has reported nothing.
+        EventReply::lazy(async move {
             let result = tally.until(|it| it.flush(start, end)).await;
             let mut flushed = lock(&flushed);
             *flushed = end.max(*flushed);
