@@ -71,6 +71,8 @@ pub(super) async fn report(shared: Arc<Shared>) {
         let layout = shared.layout();
         let others = layout.nodes().map(|(node, _)| node).filter(|node| *node != profile.id);
         let unreachable = lock(&shared.checkup).on_links(others.map(|node| (node, host.reaches(node))));
+        let relayed = core::mem::take(&mut *lock(&shared.link.relayed));
+        relayed.into_iter().for_each(|(author, relay)| lock(&shared.checkup).on_relayed(author, relay));
         let detours = lock(&shared.checkup).detours(|node| host.has_self_repair(node));
         host.set_detours(detours);
         let led = shared.health().into_iter().filter(|(_, health)| health.status.leader == Some(profile.id));

@@ -1,6 +1,7 @@
 //! Calls between nodes, as notes on the connections of their hosts. A call is sent once, so it runs at most once.
 
 use core::time::Duration;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use super::border::Border;
@@ -19,13 +20,15 @@ pub(super) struct Link {
     pub(super) message_bytes: u32,
     /// Each with its callee. The requests that make these calls are limited already.
     calls: Mutex<Callers<(NodeId, Promise<Answer, Failure>)>>,
+    /// The authors of the letters that were relayed since the last report, each with its latest relay.
+    pub(super) relayed: Mutex<BTreeMap<NodeId, NodeId>>,
 }
 
 impl Link {
     pub(super) fn new(notes: Notes, border: Arc<Border>, message_bytes: u32) -> Self {
         // The ids begin at random, so that an answer to a call from before a restart matches nothing.
         let calls = Mutex::new(Callers::after(RequestId(random()), usize::MAX));
-        Self { notes, border, message_bytes, calls }
+        Self { notes, border, message_bytes, calls, relayed: Mutex::default() }
     }
 
     /// `None` if there was no answer within `timeout`.
@@ -67,6 +70,7 @@ impl Link {
                 Ok(Note::Relay(to, parcel)) => self.notes.relay(from, to, parcel, self.message_bytes),
                 Ok(Note::Relayed(author, parcel)) => {
                     reached("sharding: letters are relayed");
+                    lock(&self.relayed).insert(author, from);
                     self.notes.deliver_relayed(author, parcel);
                 }
                 Err(error) => event!(warn, "a note from {from} is unreadable: {error}"),

@@ -132,6 +132,32 @@ fn a_group_with_a_dead_member_and_a_broken_link_is_repaired() {
 }
 
 #[test]
+fn a_relay_that_works_is_retained() {
+    scenario(|sim| {
+        let fixture = Fixture::new(5, |_| {});
+        let node = fixture.node(1);
+        let layout = node.layout();
+        let members = &layout.group(node.owner(0)).unwrap().members;
+        let [dead, one, other] = members[..] else { panic!("{members:?}") };
+        let mut outsiders = (1..=5).filter(|id| !members.contains(&NodeId(*id))).map(|id| fixture.node(id));
+        let [useless, relay] = [(); 2].map(|()| outsiders.next().unwrap());
+        for host in [fixture.node(one.0).0.host(), useless.0.host()] {
+            sim.inject(Fault::Cut(host, fixture.node(other.0).0.host()));
+        }
+        fixture.kill(dead.0);
+        sleep(30 * SECOND);
+
+        // The relays would take four turns in this time.
+        for length in 1..=32 {
+            let began = sim.now();
+            assert_eq!(relay.append(0), Ok(length));
+            assert!(sim.now() - began < SECOND, "write {length} took {:?}", sim.now() - began);
+            sleep(SECOND);
+        }
+    });
+}
+
+#[test]
 fn a_group_without_a_leader_blocks_no_other_repair() {
     let simulation = Simulation::new(0..2).default_limits().repeat_first(0);
     simulation.must_reach(["sharding: a source resumes by itself"]).run(async |_| {

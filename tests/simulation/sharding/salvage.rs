@@ -119,6 +119,29 @@ fn covered_damage_blocks_no_salvage_and_no_start() {
     });
 }
 
+/// The damage also hides what else its batch has changed, so only the end of the segment after the snapshot saves the start.
+#[test]
+fn a_host_starts_with_a_lost_sector_under_its_snapshot() {
+    long_scenario(|_| {
+        let node = compacting(1).node(1);
+        node.run(|node| node.write(MARKED)).unwrap();
+        cause_snapshot(&node, 0);
+        node.with(|running| {
+            stop(running);
+            let marker = bytes_of(&MARKED);
+            let place = node.0.files("/data").unwrap().into_iter().find_map(|path| {
+                let offset =
+                    node.0.read_file(&path).unwrap().windows(marker.len()).position(|it| it == marker)?;
+                Some((path, offset))
+            });
+            let (path, offset) = place.expect("a segment retains the entry");
+            (offset..offset + 512).for_each(|at| node.0.flip_bit(&path, at).unwrap());
+        });
+        sleep(Duration::from_secs(3));
+        assert_eq!(node.run(|node| node.read(MARKED.name)), Ok(vec![MARKED.token]));
+    });
+}
+
 #[test]
 fn a_host_starts_with_covered_damage_in_its_newest_segment() {
     long_scenario(|_| {

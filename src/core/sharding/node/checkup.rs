@@ -42,12 +42,21 @@ pub struct Checkup {
     closed: BTreeMap<NodeId, u32>,
     /// Counts the failures of relays, so that they take turns.
     turn: usize,
+    /// For each node whose letters have lately come through a relay: that relay, and the intervals since then.
+    heard_through: BTreeMap<NodeId, (NodeId, u32)>,
 }
 
 impl Checkup {
     /// The node has just opened its store.
     pub const fn new(now: Time) -> Self {
-        Self { started: now, synced: now, is_slow: false, closed: BTreeMap::new(), turn: 0 }
+        Self {
+            started: now,
+            synced: now,
+            is_slow: false,
+            closed: BTreeMap::new(),
+            turn: 0,
+            heard_through: BTreeMap::new(),
+        }
     }
 
     pub fn uptime(&self, now: Time) -> Duration {
@@ -85,7 +94,16 @@ impl Checkup {
     pub fn on_links(&mut self, links: impl Iterator<Item = (NodeId, bool)>) -> BTreeSet<NodeId> {
         let longer = |node| self.closed.get(&node).map_or(1, |intervals| intervals.saturating_add(1));
         self.closed = links.map(|(node, is_open)| (node, if is_open { 0 } else { longer(node) })).collect();
+        self.heard_through.retain(|_, (_, intervals)| {
+            *intervals += 1;
+            *intervals <= DETOUR_INTERVALS
+        });
         self.closed.keys().copied().filter(|node| self.is_broken(*node)).collect()
+    }
+
+    /// Letters of `author` have come through `relay` in this interval.
+    pub fn on_relayed(&mut self, author: NodeId, relay: NodeId) {
+        self.heard_through.insert(author, (relay, 0));
     }
 
     /// The node that should pass a call on to `leader`. `None` if the call should go directly.
@@ -100,12 +118,15 @@ impl Checkup {
     /// For each node behind a broken link, the node that should pass on the letters of groups. Otherwise one dead member and one
     /// broken link would leave a group without a leader, and so without a repair.
     ///
-    /// Letters have no answer that would show whether a relay reaches their receiver. So the relays take turns.
+    /// A relay may not reach the receiver either. So letters return by the way on which the receiver's own have come. While none
+    /// come, the relays take turns.
     pub fn detours(&self, can_relay: impl Fn(NodeId) -> bool) -> BTreeMap<NodeId, NodeId> {
         let relays = self.relays(can_relay);
         let detour = |(node, intervals): (&NodeId, &u32)| {
             let turn = (intervals.checked_sub(BROKEN_AFTER)? / DETOUR_INTERVALS) as usize;
-            Some((*node, *relays.get(turn.checked_rem(relays.len())?)?))
+            let proven =
+                self.heard_through.get(node).map(|(relay, _)| relay).filter(|relay| relays.contains(relay));
+            Some((*node, *proven.or_else(|| relays.get(turn.checked_rem(relays.len())?))?))
         };
         self.closed.iter().filter_map(detour).collect()
     }
