@@ -209,3 +209,19 @@ fn renaming_nodes_reaches_cells_entries_and_records() {
     renamed.iter_mut().for_each(|record| record.permute(&swap));
     assert_eq!(renamed, records(1, 0));
 }
+
+#[test]
+fn only_a_refused_read_of_a_sound_log_is_repeated() {
+    use std::time::Duration;
+
+    use quorate_core::internal::{ReadAttempts, ReadFailure};
+
+    let pauses = |is_refusal, has_known_damage| -> Duration {
+        let mut attempts = ReadAttempts::default();
+        std::iter::from_fn(|| attempts.on_failure(ReadFailure { is_refusal, has_known_damage }))
+            .take(100)
+            .sum()
+    };
+    assert_eq!(pauses(true, false).as_secs(), 1);
+    assert_eq!([pauses(true, true), pauses(false, false)], [Duration::ZERO; 2]);
+}

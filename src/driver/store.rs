@@ -220,6 +220,11 @@ impl StoreError {
         )
     }
 
+    /// Whether a failed read shows damage. A value with a valid checksum that cannot be decoded does not: the program has other types.
+    pub(super) const fn is_damage(&self) -> bool {
+        matches!(self, Self::Damaged { .. } | Self::Incomplete { .. } | Self::Io { .. })
+    }
+
     /// The message about damage, without a remedy.
     pub(super) fn finding(&self) -> String {
         match self {

@@ -88,10 +88,9 @@ fn report_damage<Mc: Machine>(
     error: StoreError,
     now: Time,
 ) -> Result<String, StoreError> {
-    // A value with a valid checksum that cannot be decoded is no damage: the program has other types.
-    let is_damage =
-        matches!(error, StoreError::Damaged { .. } | StoreError::Incomplete { .. } | StoreError::Io { .. });
-    let Some(request) = Mc::damage_request(log, index).filter(|_| is_damage) else { return Err(error) };
+    let Some(request) = Mc::damage_request(log, index).filter(|_| error.is_damage()) else {
+        return Err(error);
+    };
     node.request(request, now);
     Ok(format!("{}: check the device, and replace this node if the warning repeats", error.finding()))
 }

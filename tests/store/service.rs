@@ -171,3 +171,25 @@ fn restores_keep_the_owner_and_recoveries_also_the_modes() {
     assert_files(&recovered, owner, 0o640);
     assert_eq!((recovered.metadata().unwrap().uid(), mode(&recovered)), (owner, 0o750));
 }
+
+/// A power cut has spoiled only the entry of the last batch. Its sync never ended, so the head does not name that batch.
+#[test]
+fn a_last_batch_that_is_torn_inside_of_an_entry_is_dropped() {
+    const TORN: &str = "the text of the torn entry";
+    let directory = tempfile::tempdir().unwrap();
+    let [head, segment] = ["quorate.wal", "000000000001.log"].map(|name| directory.path().join(name));
+    setup().create(directory.path()).unwrap();
+    let service = setup().start::<Length>(directory.path()).unwrap();
+    service.write("a".to_owned()).wait().unwrap();
+    let earlier_head = fs::read(&head).unwrap();
+    service.write(TORN.to_owned()).wait().unwrap();
+    let mut bytes = fs::read(&segment).unwrap();
+    service.shutdown_now();
+    service.join().unwrap();
+
+    let at = bytes.windows(TORN.len()).position(|it| it == TORN.as_bytes()).unwrap();
+    bytes[at..at + TORN.len()].fill(0);
+    fs::write(&segment, bytes).unwrap();
+    fs::write(&head, earlier_head).unwrap();
+    assert_eq!(run(setup().start(directory.path()), &["b"]), 2);
+}

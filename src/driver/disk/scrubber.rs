@@ -90,7 +90,7 @@ impl Scrubber {
         });
         let Err(error) = result else { return Ok(entries) };
         let unread = EntryName { index: first.index.saturating_add(entries.len() as u64), ..first };
-        if !is_damage(&error) || !store.tolerates(unread) {
+        if !error.is_damage() || !store.tolerates(unread) {
             return Err(error);
         }
         reached("disk: a load has found damage");
@@ -175,11 +175,6 @@ impl Scrubber {
         let is_sound = lock(findings).is_empty();
         self.next_review = if is_sound { Duration::MAX } else { self.started.elapsed() + self.review_pause };
     }
-}
-
-/// A value with a valid checksum that cannot be decoded is no damage: the program has other types.
-const fn is_damage(error: &StoreError) -> bool {
-    matches!(error, StoreError::Damaged { .. } | StoreError::Incomplete { .. } | StoreError::Io { .. })
 }
 
 fn warn(text: &str) {

@@ -6,6 +6,7 @@
 use std::io;
 
 use super::frame::{Salt, seal, unseal};
+use super::reading::repeated;
 use super::volume::{Access, Volume, VolumeFile};
 use super::{Format, failed};
 use crate::driver::runtime::random;
@@ -63,12 +64,12 @@ impl Head {
     pub(super) fn open(volume: &dyn Volume, name: &str, access: Access) -> Result<Self, StoreError> {
         let (mut file, path) = (lock(volume, name, access)?, volume.path().join(name));
         let mut bytes = vec![0; 3 * BLOCK_BYTES];
-        match file.read(0, &mut bytes) {
+        repeated(volume, || match file.read(0, &mut bytes) {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                return Err(StoreError::Incomplete { path });
+                Err(StoreError::Incomplete { path: path.clone() })
             }
-            read => read.map_err(failed("reading the store"))?,
-        }
+            read => read.map_err(failed("reading the store")),
+        })?;
         let words = bytes.strip_prefix(MAGIC).and_then(|rest| unseal(rest, MAGIC));
         let Some([format, cluster, node, salt]) = words else { return Err(StoreError::NotAStore { path }) };
         let known = [Format::Plain, Format::Host].into_iter().find(|known| *known as u64 == format);

@@ -19,6 +19,7 @@ use serde::de::DeserializeOwned;
 use super::catalog::Catalog;
 use super::head::{self, Head};
 use super::index::{FileId, Index};
+use super::reading::repeated;
 use super::volume::{Access, Volume};
 use super::writing::{Checkpoint, NEXT_SEGMENT};
 use super::{Format, Sizes, Wal, failed};
@@ -84,8 +85,11 @@ fn database_begins_with(
         return Ok(false);
     }
     let mut found = vec![0; start.len()];
-    let read = volume.open(DATABASE, Access::Read).and_then(|mut file| file.read(0, &mut found));
-    read.map(|()| found == start).map_err(failed("opening the store"))
+    repeated(volume, || {
+        let read = volume.open(DATABASE, Access::Read).and_then(|mut file| file.read(0, &mut found));
+        read.map_err(failed("opening the store"))
+    })?;
+    Ok(found == start)
 }
 
 pub(super) fn create<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned>(

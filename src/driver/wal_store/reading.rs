@@ -14,7 +14,7 @@ use super::{Wal, failed, head};
 use crate::driver::lock;
 use crate::driver::store::StoreError;
 use crate::id::{CellId, GroupId, LogId};
-use crate::internal;
+use crate::internal::{self, ReadAttempts, ReadFailure};
 
 /// The length of the longest extent that is cached.
 const CACHED_BYTES_MAX: usize = 2 << 20;
@@ -72,6 +72,22 @@ pub(super) fn read(volume: &dyn Volume, Span { file, start, end }: Span) -> Resu
             Err(incomplete())
         }
         Err(error) => Err(failed("reading the store")(error)),
+    }
+}
+
+/// Repeats a read of the recovery for as long as its [`ReadAttempts`] allow.
+pub(super) fn repeated<T>(
+    volume: &dyn Volume,
+    mut read: impl FnMut() -> Result<T, StoreError>,
+) -> Result<T, StoreError> {
+    let mut attempts = ReadAttempts::default();
+    loop {
+        let result = read();
+        let is_refusal = matches!(result, Err(StoreError::Io { .. }));
+        let Some(pause) = attempts.on_failure(ReadFailure { is_refusal, has_known_damage: false }) else {
+            return result;
+        };
+        volume.pause(pause);
     }
 }
 

@@ -9,7 +9,7 @@ use super::confinement::confined_body;
 use super::frame::{self, HEADER_BYTES, Kind};
 use super::head::{self, Head};
 use super::index::{Change, FileId, Span};
-use super::reading;
+use super::reading::{self, repeated};
 use super::scrub::Scrub;
 use super::volume::{Access, Volume, is_full};
 use super::writing::{NEXT_SEGMENT, write_zeros};
@@ -106,7 +106,8 @@ impl Wal {
             return Err(StoreError::Incomplete { path: volume.path().join("*.log") });
         };
         let path = volume.path().join(id.name());
-        let mut bytes = reading::read(&*volume, Span { file: id, start: 0, end: length })?;
+        let mut bytes =
+            repeated(&*volume, || reading::read(&*volume, Span { file: id, start: 0, end: length }))?;
         let Replayed {
             index,
             batch,
@@ -139,7 +140,7 @@ impl Wal {
         };
         let mut wal = Self { batch, ..Self::new(volume, head, sizes, index, segment, files) };
         wal.cache.recovered = bytes;
-        wal.verify_logs(mode)?;
+        repeated(&*wal.volume, || wal.verify_logs(mode))?;
         if access == Access::Write {
             wal.repair(last_frame.start, torn_end).map_err(failed(DOING))?;
             if head_name == head::UNFINISHED {

@@ -1,5 +1,6 @@
 //! All I/O of the store. Tests replace it, to tear, reorder and fail each call.
 
+use core::time::Duration;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::path::Path;
@@ -8,7 +9,7 @@ use std::sync::Arc;
 use crate::driver::directory::{Claim, DATABASE, DirectoryHandle};
 use crate::driver::monitor::{Channel, block_on};
 use crate::driver::runtime::files::File;
-use crate::driver::runtime::{Joinable, spawn_joinable};
+use crate::driver::runtime::{Joinable, block_thread, spawn_joinable};
 use crate::driver::store::StoreError;
 
 pub(super) use crate::driver::directory::Access;
@@ -27,6 +28,8 @@ pub(super) trait Volume: Send + Sync {
     fn free_bytes(&self) -> Option<u64>;
     /// See [`DirectoryHandle::claim`].
     fn claim(&self, name: &str) -> Option<Claim>;
+    /// Gives the device time to recover from a failed read.
+    fn pause(&self, time: Duration);
 }
 
 /// An open file. Changes of its bytes and of its length are durable only after [`sync`](Self::sync).
@@ -69,6 +72,10 @@ impl Directory {
 }
 
 impl Volume for Directory {
+    fn pause(&self, time: Duration) {
+        block_thread(time);
+    }
+
     fn path(&self) -> &Path {
         self.handle.path()
     }

@@ -167,6 +167,22 @@ fn a_read_that_fails_for_a_moment_is_repeated() {
     });
 }
 
+#[test]
+fn a_read_that_fails_for_a_moment_prevents_no_start() {
+    scripted(async |sim| {
+        let node = cluster::<Journal>(sim, 1, compacting).any();
+        write(&node, 0..WRITES).await;
+        let [kill, failing_reads] = [Fault::Kill(node.host()), Fault::FailingReads(node.host())];
+        sim.inject(kill);
+        sim.inject(failing_reads);
+        sim.heal(kill);
+        sim.sleep(SECOND).await;
+        sim.heal(failing_reads);
+        node.started().await;
+        assert_eq!((node.starts(), node.last_error()), (2, None));
+    });
+}
+
 /// A setup for the recovered cluster. It runs in the process of the old node.
 fn successor() -> Setup {
     Setup::new(ClusterId(2), NodeId(1), [(NodeId(1), "n1:7200")])

@@ -106,6 +106,8 @@ impl Simulated {
 }
 
 impl Volume for Simulated {
+    fn pause(&self, _: core::time::Duration) {}
+
     fn path(&self) -> &Path {
         Path::new("simulated")
     }
