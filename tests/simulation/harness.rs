@@ -7,6 +7,7 @@ mod kills;
 mod known_bugs;
 #[cfg(all(feature = "coordination", feature = "tokio"))]
 mod manual;
+mod mistakes;
 mod mixes;
 #[cfg(feature = "rpc")]
 mod network;

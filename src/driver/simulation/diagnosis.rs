@@ -4,6 +4,7 @@
 use core::time::Duration;
 use std::sync::Arc;
 
+use super::HostId;
 use super::campaign::{FAULTS, SEEDS, TIMELINE};
 use crate::driver::runtime::Stopwatch;
 use crate::driver::runtime::simulated::{Entry, Record, Settings, Topic, World};
@@ -12,6 +13,8 @@ use crate::driver::runtime::simulated::{Entry, Record, Settings, Topic, World};
 const SHRINKING_TIME: Duration = Duration::from_secs(20);
 /// A report has the last lines of faults, some activity before each, the last notes, and the activity at the end.
 const FAULT_LINES: usize = 60;
+/// The starts and stops of nodes count apart, so that a crash loop displaces no fault.
+const RESTART_LINES: usize = 30;
 const LINES_BEFORE_FAULT: usize = 2;
 const NOTE_LINES: usize = 20;
 const LAST_LINES: usize = 15;
@@ -121,12 +124,14 @@ fn shrink(test: &Test, settings: &mut Settings, record: &mut Record) -> bool {
 fn excerpt(timeline: &[Entry]) -> Vec<String> {
     let mut lines = Vec::new();
     let mut faults_left = FAULT_LINES;
+    let mut restarts_left = RESTART_LINES;
     let mut notes_left = NOTE_LINES;
     let mut activity_left = LAST_LINES;
     let gap = format!("{:>12}", "...");
     for entry in timeline.iter().rev() {
-        if entry.topic == Topic::Fault && faults_left > 0 {
-            faults_left -= 1;
+        let left = if entry.host == HostId::TEST { &mut faults_left } else { &mut restarts_left };
+        if entry.topic == Topic::Fault && *left > 0 {
+            *left -= 1;
             activity_left = activity_left.max(LINES_BEFORE_FAULT);
             lines.push(entry.to_string());
         } else if entry.topic == Topic::Note && notes_left > 0 {

@@ -296,7 +296,7 @@ impl Sim {
         let is_missing = |host: &Arc<Host>| {
             let runs =
                 host.process().is_some_and(|it| it.status.read(|it| it.is_serving && !it.is_asked_to_stop));
-            !runs && !host.disk.is_rotten() && !world.has_fault(|fault| fault.affects(host))
+            !runs && !host.disk.is_rotten() && !world.has_fault(|fault| fault.may_delay(host))
         };
         let deadline = self.now() + RECOVERY;
         while let Some(host) = hosts_in_service(&world).find(is_missing) {

@@ -6,7 +6,7 @@ use core::time::Duration;
 use std::sync::{Arc, Mutex};
 
 use super::node::Program;
-use super::{Boot, Daemon, Fault, HostId, Sim, SimNode};
+use super::{Boot, Daemon, HostId, Sim, SimNode};
 use crate::driver::lock;
 use crate::driver::runtime::either;
 use crate::id::NodeId;
@@ -176,8 +176,7 @@ impl Sim {
         let host = world.host(host)?;
         loop {
             self.sleep(ATTEMPT_PATIENCE).await;
-            // A reset takes only a moment, although it is active until it is healed.
-            if world.has_fault(|fault| fault.affects(&host) && !matches!(fault, Fault::Reset(_))) {
+            if world.has_fault(|fault| fault.may_delay(&host)) {
                 return None;
             }
         }

@@ -1,8 +1,9 @@
 //! What a test can do in a run: wait, start tasks, draw numbers, and inject faults.
 
 use core::fmt::{self, Debug, Display};
+use core::future::poll_fn;
 use core::ops::Range;
-use core::pin::Pin;
+use core::pin::{Pin, pin};
 use core::task::{Context, Poll};
 use core::time::Duration;
 use std::sync::Arc;
@@ -85,15 +86,33 @@ impl Sim {
 
     /// Runs `count` clients at once, and returns their results in order. Each receives its number.
     ///
-    /// They can borrow from the test, because they share its task. So one that blocks holds up the others.
+    /// They can borrow from the test, because they share its task. So one that blocks holds up the others: start blocking clients
+    /// with [`spawn`](Self::spawn).
     ///
     /// # Panics
-    /// `count` is 0.
+    /// `count` is 0. Or several clients have blocked for most of their time, and so have not run at once.
     pub async fn concurrently<T>(self, count: usize, client: impl AsyncFn(usize) -> T) -> Vec<T> {
         assert!(count > 0, "count is 0, so nothing would be tested: run at least one client");
         let mut results: Vec<_> = (0..count).map(|_| None).collect();
         let clients = (0..count).map(|number| client(number)).collect();
-        as_each_ends(clients, |number, result| results[number] = Some(result)).await;
+        let began = self.now();
+        let mut blocked = Duration::ZERO;
+        {
+            let mut all = pin!(as_each_ends(clients, |number, result| results[number] = Some(result)));
+            poll_fn(|cx| {
+                let before = self.now();
+                let polled = all.as_mut().poll(cx);
+                blocked += self.now() - before;
+                polled
+            })
+            .await;
+        }
+        let total = self.now() - began;
+        assert!(
+            count == 1 || blocked <= total - total / 4,
+            "the clients of `concurrently` have blocked for {blocked:?} of {total:?}, so they ran one after the other: await their \
+             calls, or start each with `sim.spawn`"
+        );
         results.into_iter().flatten().collect()
     }
 }

@@ -1,11 +1,12 @@
 //! What a power cut leaves on a disk. A kinder disk would let the tests of the store pass in vain.
 
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate::testing::simulation::{Fault, Simulation};
 
-use super::Idle;
 use super::processes::{has_value, node_with_store, write_under};
+use super::{Idle, scripted};
 
 #[test]
 fn a_power_cut_tears_files_and_loses_names() {
@@ -39,5 +40,17 @@ fn the_bytes_of_a_failed_sync_never_reach_the_disk() {
         sim.inject(Fault::PowerCut(node.host()));
         sim.heal_all();
         assert!(!has_value(&node).await);
+    });
+}
+
+#[test]
+fn a_directory_has_one_path_and_lists_only_its_files() {
+    scripted().run(async |sim| {
+        let nodes = sim.nodes(1, |boot| {
+            boot.write_file("/a/b/file", b"below")?;
+            boot.write_file("/a/b/../file", b"above")?;
+            Ok(Idle)
+        });
+        assert_eq!(nodes.any().files("/a").unwrap(), [Path::new("/a/file")]);
     });
 }

@@ -155,9 +155,16 @@ fn a_kill_closes_connections_and_a_power_cut_does_not() {
 
 #[test]
 fn a_second_partition_holds_what_the_first_has_held() {
-    scripted().run(async |sim| {
+    let [one, two, _] = NODES.map(HostId::from);
+    assert_holds_on(Fault::Isolate(two), Fault::Cut(one, two));
+    assert_holds_on(Fault::CutOneWay(one, two), Fault::Cut(one, two));
+    assert_holds_on(Fault::Isolate(two), Fault::Flap(two, 150 * MILLISECOND));
+}
+
+/// A frame for the second node waits during `first`. It must still wait if `second` takes over.
+fn assert_holds_on(first: Fault, second: Fault) {
+    scripted().run(async move |sim| {
         let nodes = connected(sim).await;
-        let [one, two, _] = NODES.map(HostId::from);
         ask(&nodes, NODES[1]).await.unwrap();
         let received = async || {
             let frames = async |rpc: &Rpc| rpc.metrics().frames_received;
@@ -165,16 +172,16 @@ fn a_second_partition_holds_what_the_first_has_held() {
         };
         sim.sleep(SECOND).await;
         let before = received().await;
-        sim.inject(Fault::Isolate(two));
+        sim.inject(first);
         sim.timeout(100 * MILLISECOND, ask(&nodes, NODES[1])).await;
 
-        sim.inject(Fault::Cut(one, two));
-        sim.heal(Fault::Isolate(two));
+        sim.inject(second);
+        sim.heal(first);
         sim.sleep(100 * MILLISECOND).await;
-        assert_eq!(received().await, before);
+        assert_eq!(received().await, before, "{second:?} after {first:?}");
 
         sim.heal_all();
-        sim.sleep(10 * MILLISECOND).await;
+        sim.sleep(60 * MILLISECOND).await;
         assert!(received().await > before);
     });
 }

@@ -232,16 +232,24 @@ fn a_blocking_wait_loses_no_other_wake_up() {
             0 => sim.sleep(SECOND).await,
             _ => sim.block_on(sim.sleep(2 * SECOND)),
         };
-        sim.concurrently(2, client).await;
-        assert_eq!(sim.now().as_secs(), 2);
+        // Clients must not block for most of their time.
+        let unhurried = async |number| {
+            client(number).await;
+            sim.sleep(2 * SECOND).await;
+        };
+        sim.concurrently(2, unhurried).await;
+        assert_eq!(sim.now().as_secs(), 4);
     });
 }
 
 #[test]
-fn a_retry_waits_at_a_node_that_was_reset() {
-    scripted().run(async |sim| {
+fn a_retry_waits_at_a_node_whose_faults_delay_nothing() {
+    scripted().time_limit(300 * SECOND).run(async |sim| {
         let nodes = sim.nodes(1, |_| Ok(Idle));
-        sim.inject(Fault::Reset(nodes.any().host()));
+        let host = nodes.any().host();
+        for fault in [Fault::Reset(host), Fault::Rot(host), Fault::ClockAhead(host, SECOND)] {
+            sim.inject(fault);
+        }
         let slow = async |_: &Idle| {
             sim.sleep(90 * SECOND).await;
             Ok::<_, ()>(())

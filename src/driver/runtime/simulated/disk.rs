@@ -5,7 +5,7 @@ use core::ops::RangeInclusive;
 use core::time::Duration;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, Mutex, Weak};
 
 use super::media::{Content, Edit, Names};
@@ -177,6 +177,19 @@ fn begin(process: &Arc<Process>, call: Call) -> io::Result<()> {
     Ok(())
 }
 
+/// `path` from the root, without `.` and `..`. There are no symbolic links.
+fn resolved(path: &Path) -> PathBuf {
+    let mut resolved = PathBuf::from("/");
+    for component in path.components() {
+        match component {
+            Component::ParentDir => _ = resolved.pop(),
+            Component::CurDir => {}
+            name => resolved.push(name),
+        }
+    }
+    resolved
+}
+
 fn is_full(process: &Process) -> bool {
     process.world.has_fault(|fault| fault == Fault::FullDisk(process.host.id))
 }
@@ -192,7 +205,7 @@ impl Directory {
     /// The working directory of a simulated process is the root.
     pub(in crate::driver) fn open(process: Arc<Process>, path: &Path, access: Access) -> io::Result<Self> {
         begin(&process, Call::Lookup)?;
-        let path: PathBuf = Path::new("/").join(path).components().collect();
+        let path = resolved(path);
         let mut state = lock(&process.host.disk.state);
         if access != Access::Create && !state.directories.contains_key(&path) {
             return Err(ErrorKind::NotFound.into());

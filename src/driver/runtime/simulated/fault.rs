@@ -174,6 +174,20 @@ impl Fault {
             || (self == Self::Blackout && host.is_in_service.load(Ordering::Relaxed))
     }
 
+    /// Whether this fault may hold up a call, a start or a stop on `host`. A reset and rot take only a moment, although they are
+    /// active until they are healed.
+    pub(in crate::driver) fn may_delay(self, host: &Host) -> bool {
+        let is_harmless = matches!(
+            self,
+            Self::Reset(_)
+                | Self::Rot(_)
+                | Self::ClockDrift(..)
+                | Self::ClockAhead(..)
+                | Self::ClockBehind(..)
+        );
+        !is_harmless && self.affects(host)
+    }
+
     /// Whether no process starts on `host` during this fault.
     pub(in crate::driver) fn prevents_start(self, host: &Host) -> bool {
         matches!(self, Self::Kill(_) | Self::PowerCut(_) | Self::Blackout | Self::Stop(_) | Self::Pause(_))

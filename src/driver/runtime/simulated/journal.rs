@@ -27,7 +27,7 @@ pub(in crate::driver) enum Topic {
 pub(in crate::driver) struct Entry {
     pub(in crate::driver) topic: Topic,
     at: Duration,
-    host: HostId,
+    pub(in crate::driver) host: HostId,
     text: String,
     /// The hash of the run so far. It locates a divergence.
     pub(in crate::driver) digest: u64,

@@ -93,8 +93,7 @@ impl World {
             match active.fault {
                 Fault::SlowNetwork(host, delay) if is_on_path(host) => arrival += delay,
                 Fault::Flap(host, phase) if is_on_path(host) => {
-                    let in_cycle = nanos(arrival - active.since).checked_rem(nanos(phase.saturating_mul(2)));
-                    arrival += phase.saturating_sub(Duration::from_nanos(in_cycle.unwrap_or(0)));
+                    arrival += wait_in_flap(phase, arrival - active.since);
                 }
                 _ => {}
             }
@@ -102,10 +101,26 @@ impl World {
         arrival
     }
 
+    /// The arrival of a packet that is sent again, and would arrive at `earliest` if no host flapped.
+    pub(super) fn arrival_after_flaps(&self, from: HostId, to: HostId, earliest: Duration) -> Duration {
+        self.active.read(Vec::clone).into_iter().fold(earliest, |arrival, active| match active.fault {
+            Fault::Flap(host, phase) if host == from || host == to => {
+                arrival + wait_in_flap(phase, arrival - active.since)
+            }
+            _ => arrival,
+        })
+    }
+
     /// Whether a partition has begun before the packet with this `arrival` was through.
     pub(super) fn holds_up(&self, from: HostId, to: HostId, arrival: Duration) -> bool {
         self.active.read(|all| all.iter().any(|it| it.since <= arrival && it.fault.drops_packets(from, to)))
     }
+}
+
+/// How long a packet waits at this time since the begin of a flap. The host is isolated in the first of two phases.
+fn wait_in_flap(phase: Duration, elapsed: Duration) -> Duration {
+    let in_cycle = nanos(elapsed).checked_rem(nanos(phase.saturating_mul(2)));
+    phase.saturating_sub(Duration::from_nanos(in_cycle.unwrap_or(0)))
 }
 
 fn address_of(node: NodeId) -> IpAddr {

@@ -85,7 +85,11 @@ impl Connection {
         for (side, end) in lock(&self.ends).iter_mut().enumerate() {
             for packet in &mut end.incoming {
                 if world.holds_up(self.hosts[1 - side], self.hosts[side], packet.arrival) {
-                    packet.arrival = packet.arrival.max(now);
+                    packet.arrival = world.arrival_after_flaps(
+                        self.hosts[1 - side],
+                        self.hosts[side],
+                        packet.arrival.max(now),
+                    );
                 }
             }
         }
