@@ -28,7 +28,9 @@ impl Probe {
     pub(crate) fn parse(path: &str, query: form_urlencoded::Parse<'_>) -> Option<Self> {
         let has = |name: &str, value: &str| query.into_iter().any(|pair| pair.0 == name && pair.1 == value);
         Some(match path {
-            "/livez" | "/livez/serializable_read" => Self { needs_quorum: false, needs_space: false },
+            "/livez" | "/livez/serializable_read" | "/readyz/serializable_read" => {
+                Self { needs_quorum: false, needs_space: false }
+            }
             "/readyz/linearizable_read" => Self { needs_quorum: true, needs_space: false },
             // A full keyspace remains ready, so that clients can reach it to delete keys.
             "/readyz" => Self { needs_quorum: !has("exclude", "linearizable_read"), needs_space: false },

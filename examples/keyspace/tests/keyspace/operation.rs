@@ -33,6 +33,7 @@ async fn only_probes_of_readiness_need_a_quorum() {
     let liveness = [
         "/livez?verbose",
         "/livez/serializable_read",
+        "/readyz/serializable_read",
         "/health?exclude=NOSPACE&serializable=true",
         "/readyz?exclude=linearizable_read",
     ];

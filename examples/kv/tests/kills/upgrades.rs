@@ -1,6 +1,8 @@
 //! Stores and nodes of released commits.
 
 use std::net::TcpListener;
+use std::thread;
+use std::time::Duration;
 
 use redis_protocol::resp2::types::OwnedFrame;
 
@@ -57,7 +59,8 @@ fn a_node_stays_at_a_level_and_a_version_while_it_is_told_to() {
             Some((fields["level"].parse::<u32>().ok()?, fields["state_version"].parse::<u32>().ok()?))
         };
         wait("the upgrade", || active().filter(|it| it.0 >= expected.0 && it.1 >= expected.1));
-        // A further upgrade would precede this write.
+        // The leader considers a new version once a second. A further upgrade would then precede this write.
+        thread::sleep(Duration::from_millis(1500));
         assert_eq!(ask(&cluster, &[b"SET", b"key", b"1"]), OwnedFrame::SimpleString("OK".into()));
         assert_eq!(wait("the report", active), expected, "{options}");
         cluster.stop(0);
