@@ -49,8 +49,8 @@ pub(super) fn violation_at_end(
     let Some(trace) = trace else { return untraced(property) };
     let state = rules.last_world(&trace).map(|world| rules.describe_world(&world)).unwrap_or_default();
     let steps = rules.render(&trace);
-    // A single replay cannot violate determinism, so a file does not name that property.
-    let named = (property != REPEATABLE).then(|| property.to_owned());
+    // A replay refuses a file that names a property which the spec does not list, such as determinism.
+    let named = rules.properties().any(|(name, _)| name == property).then(|| property.to_owned());
     let header = Header { property: named, ..header.clone() };
     let file = rules.write(&RecordedTrace::new(header, trace)).ok();
     Violation { property, steps, shortest: is_shortest, state, file }
