@@ -39,7 +39,7 @@ fn start(engine: &mut Engine, name: &str, count: usize, input_bytes: usize) -> u
             match effect {
                 Effect::Persist(record) => bytes += postcard::to_allocvec(&record).unwrap().len(),
                 Effect::Notify { notice: Notice::Call(call), .. } => {
-                    commands.push(call.answer(Returned::Done([].into())))
+                    commands.push(call.answer(Returned::Done([].into())));
                 }
                 Effect::Notify { notice: Notice::Refused { reason, .. }, .. } => panic!("{reason}"),
                 _ => {}
