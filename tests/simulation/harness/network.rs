@@ -1,5 +1,7 @@
 //! Faults of the network, as calls between nodes meet them.
 
+use std::time::Duration;
+
 use quorate::driver::rpc::{Method, Rpc, Setup};
 use quorate::id::NodeId;
 use quorate::testing::simulation::{Fault, HostId, Sim, SimNodes};
@@ -156,13 +158,14 @@ fn a_kill_closes_connections_and_a_power_cut_does_not() {
 #[test]
 fn a_second_partition_holds_what_the_first_has_held() {
     let [one, two, _] = NODES.map(HostId::from);
-    assert_holds_on(Fault::Isolate(two), Fault::Cut(one, two));
-    assert_holds_on(Fault::CutOneWay(one, two), Fault::Cut(one, two));
-    assert_holds_on(Fault::Isolate(two), Fault::Flap(two, 150 * MILLISECOND));
+    assert_holds_on(Fault::Isolate(two), Fault::Cut(one, two), Duration::ZERO);
+    assert_holds_on(Fault::CutOneWay(one, two), Fault::Cut(one, two), Duration::ZERO);
+    // The delay of a flap outlasts its healing, until the end of the phase.
+    assert_holds_on(Fault::Isolate(two), Fault::Flap(two, 150 * MILLISECOND), 50 * MILLISECOND);
 }
 
-/// A frame for the second node waits during `first`. It must still wait if `second` takes over.
-fn assert_holds_on(first: Fault, second: Fault) {
+/// A frame for the second node waits during `first`. It must still wait if `second` takes over, and arrive `delay` after its healing.
+fn assert_holds_on(first: Fault, second: Fault, delay: Duration) {
     scripted().run(async move |sim| {
         let nodes = connected(sim).await;
         ask(&nodes, NODES[1]).await.unwrap();
@@ -181,7 +184,7 @@ fn assert_holds_on(first: Fault, second: Fault) {
         assert_eq!(received().await, before, "{second:?} after {first:?}");
 
         sim.heal_all();
-        sim.sleep(60 * MILLISECOND).await;
+        sim.sleep(delay + 10 * MILLISECOND).await;
         assert!(received().await > before);
     });
 }
