@@ -52,7 +52,7 @@ async fn only_probes_of_readiness_need_a_quorum() {
     assert_eq!(soon(changes.next()).await.unwrap(), unready);
     assert_eq!(client.call(&HealthCheckRequest::default()).await.unwrap(), unready);
     assert_eq!(client.call(&HealthCheckRequest { service: "other".into() }).await.unwrap_err().code, 5);
-    assert_eq!(liveness.map(|target| probe(&fixture, target)), [200; 4]);
+    assert_eq!(liveness.map(|target| probe(&fixture, target)), [200; 5]);
     assert_eq!(readiness.map(|target| probe(&fixture, target)), [503; 4]);
 }
 
