@@ -1,13 +1,14 @@
 # Sums a report of llvm-cov (lcov format) by module of `src/core`, and exits with 1 if a module has no covered line.
 #
 # `wanted` lists the modules to show. If it is empty, all are shown, and their larger submodules are judged too: a target that is
-# missing for `sharding::planner` would hardly change the figure of `sharding`.
+# missing for `sharding::planner` would hardly change the figure of `sharding`. `existing` lists the modules that have functions.
 BEGIN {
     SUBMODULE_LINES_MIN = 50
     for (at = split(wanted, names, " "); at > 0; at--) is_wanted[names[at]] = 1
     # No deterministic input needs these.
     is_exempt["ambient"] = 1  # reads the clock and draws random numbers
     is_exempt["internal"] = 1 # forwards calls of the driver
+    is_exempt["testing"] = 1  # a tool for users' tests, and no protocol
 }
 
 /^SF:/ {
@@ -53,6 +54,9 @@ END {
     delete is_wanted["kv"]
     delete is_wanted["store"]
     for (module in is_wanted) if (!(module in lines)) missing = missing " " module
+    for (at = wanted == "" ? split(existing, names, " ") : 0; at > 0; at--) {
+        if (!(names[at] in lines) && !(names[at] in is_exempt)) missing = missing " " names[at]
+    }
     if (all_lines) print row("together", all_covered, all_lines)
     else if (wanted == "") missing = " any module"
     if (missing != "") {

@@ -70,6 +70,7 @@ pub mod tcc;
 pub mod three_phase;
 #[cfg(any(feature = "raft", feature = "saga"))]
 mod user_search;
+mod waivers;
 
 use quorate_check::cli::Registry;
 

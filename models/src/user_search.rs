@@ -1,6 +1,6 @@
 //! The search behind the checks that a user's test calls.
 
-use quorate_check::check::{Check, RunOptions};
+use quorate_check::check::{Check, Kind, Level, Progress, RunOptions};
 
 /// The engine of a search, and where it stops.
 #[derive(Clone, Copy, Debug)]
@@ -13,12 +13,19 @@ impl UserSearch {
     /// A world that is too large fails its test, instead of running until the memory is full.
     pub(crate) const DEFAULT: Self = Self { uses_stateright: false, max_states: 2_000_000 };
 
-    /// Explores a safety world, and prints its size. Panics unless it holds.
+    /// Explores a safety world, and prints its size. Panics unless it holds, but the `sometimes` properties named in `goals` need not
+    /// be reached. Returns those that were.
     #[track_caller]
-    pub(crate) fn assert_holds(self, world: &dyn Check) {
+    pub(crate) fn assert_holds_apart_from(self, world: &dyn Check, goals: &[&str]) -> Vec<&'static str> {
         let on_stateright = world.on_stateright().filter(|_| self.uses_stateright);
+        let world = on_stateright.as_deref().unwrap_or(world);
         let options = RunOptions { max_states: Some(self.max_states), ..RunOptions::default() };
-        let report = on_stateright.as_deref().unwrap_or(world).assert_holds(&options);
+        let mut report = world.run(Level::Quick, &options, &Progress::default());
+        let optional =
+            report.properties.extract_if(.., |it| it.kind == Kind::Sometimes && goals.contains(&it.name));
+        let reached = optional.filter(|it| it.holds).map(|it| it.name).collect();
+        world.assert_report_holds(&report, &options);
         println!("`{}` holds in {} states ({})", report.name, report.unique, report.explorer);
+        reached
     }
 }

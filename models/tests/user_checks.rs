@@ -3,6 +3,7 @@
 mod configurations;
 mod expiries;
 mod fuzzing;
+mod gaps;
 mod panics;
 mod purity;
 mod records;

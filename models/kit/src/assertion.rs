@@ -8,7 +8,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::check::{Check, Level, Progress, Report, RunOptions, Violation};
 use crate::draw::Drawing;
+use crate::gaps::{fail_unmet_premises, remedy};
 use crate::panics::{take_property_panic, take_suppressed};
+use crate::spec::Waiver;
 use crate::trace::Replayer;
 use crate::verdict::Verdict;
 use crate::world::STEPS_NEVER_PANIC;
@@ -26,12 +28,24 @@ impl dyn Check + '_ {
     /// As [`assert_holds`](crate::assert_holds), and if the search stops at a limit of `options`. The message names the world.
     #[track_caller]
     pub fn assert_holds(&self, options: &RunOptions) -> Report {
-        let report = self.run(Level::Quick, options, &Progress::default());
+        let mut report = self.run(Level::Quick, options, &Progress::default());
+        if report.complete && !self.waives(Waiver::UnmetPremises) {
+            fail_unmet_premises(&mut [&mut report]);
+        }
+        self.assert_report_holds(&report, options);
+        report
+    }
+
+    /// Fails a test unless `report` holds. It must come from a run of this check at its quick bounds, with `options`.
+    ///
+    /// # Panics
+    /// As [`Report::assert_holds`]. The message also names the world, and the drawing of a violation.
+    #[track_caller]
+    pub fn assert_report_holds(&self, report: &Report, options: &RunOptions) {
         let rules = self.replayer(Level::Quick, &options.limits);
-        if let Some(failure) = failure(&report, rules.as_deref()) {
+        if let Some(failure) = failure(report, rules.as_deref()) {
             panic!("in the world `{}` ({}):\n{failure}", self.name(), self.varies());
         }
-        report
     }
 }
 
@@ -41,13 +55,6 @@ pub(crate) fn assert_holds(report: &Report, rules: Option<&dyn Replayer>) {
     if let Some(failure) = failure(report, rules) {
         panic!("{failure}");
     }
-}
-
-/// Fails a test with a violation that no search has reported.
-#[track_caller]
-pub(crate) fn fail(violation: &Violation, rules: &dyn Replayer) -> ! {
-    let trace = trace_text(violation, Some(replayed(violation, rules)));
-    panic!("{}{trace}", Verdict::Violated(violation.property).text());
 }
 
 /// The message with which a test fails, if it must.
@@ -64,6 +71,8 @@ fn failure(report: &Report, rules: Option<&dyn Replayer>) -> Option<String> {
         Verdict::Vacuous if !report.properties.is_empty() => NO_STEP.to_owned(),
         verdict => verdict.text(),
     };
+    let remedy = Verdict::of(report).failed_property().and_then(remedy);
+    let verdict = verdict + &remedy.map(|remedy| format!("\n{remedy}")).unwrap_or_default();
     let Some(violation) = &report.violation else { return Some(verdict) };
     let drawing = rules.map(|rules| replayed(violation, rules));
     let cause = cause(violation.property).map(|cause| format!("\n{cause}")).unwrap_or_default();

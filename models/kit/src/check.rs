@@ -15,7 +15,7 @@ use crate::cross_checked::CrossChecked;
 use crate::explore::WorldCheck;
 use crate::liveness::LivenessCheck;
 use crate::simulate::{Rng, Seeds, Simulated, Simulation};
-use crate::spec::Spec;
+use crate::spec::{Spec, Waiver};
 use crate::trace::Replayer;
 use crate::verdict::Verdict;
 use crate::world::Limits;
@@ -135,6 +135,34 @@ pub struct Report {
 }
 
 impl Report {
+    /// The report of a check that found `violation` without a search. Its names are empty.
+    pub(crate) fn of_violation(
+        violation: Violation,
+        explorer: &'static str,
+        bounds: Bounds,
+        spent: Duration,
+    ) -> Self {
+        Self {
+            protocol: "",
+            name: "",
+            explorer,
+            bounds,
+            withheld: BTreeMap::new(),
+            complete: false,
+            states: 0,
+            unique: 0,
+            depth: 0,
+            by_depth: Vec::new(),
+            seconds: spent.as_secs_f64(),
+            cpu_seconds: 0.0,
+            memory_bytes: 0,
+            properties: vec![crate::gaps::failed(violation.property, Kind::Always)],
+            coverage: Coverage::default(),
+            violation: Some(violation),
+            expected_violation: None,
+        }
+    }
+
     /// Whether the search was complete, no property was violated, and every `sometimes` property was reached. A search that
     /// stopped early does not hold, and neither does a check without properties or without steps. For a
     /// [counterexample](crate::counterexample): whether exactly the expected property was violated.
@@ -288,6 +316,12 @@ pub trait Check: Send + Sync {
     /// Whether [`Reductions`] have an effect on this check.
     fn supports_reductions(&self) -> bool {
         true
+    }
+
+    /// Whether the spec of this world has `waiver`.
+    fn waives(&self, waiver: Waiver) -> bool {
+        let _ = waiver;
+        false
     }
 
     /// Explores the world until it is complete, a violation is found, or the run is stopped.

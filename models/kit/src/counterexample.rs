@@ -4,6 +4,7 @@
 //! property is violated, or none: then the world no longer shows what it was made for.
 
 use crate::check::{Bounds, Check, Level, Progress, Report, RunOptions};
+use crate::spec::Waiver;
 use crate::trace::Replayer;
 use crate::world::Limits;
 
@@ -40,6 +41,10 @@ impl Check for Counterexample {
 
     fn supports_reductions(&self) -> bool {
         self.check.supports_reductions()
+    }
+
+    fn waives(&self, waiver: Waiver) -> bool {
+        self.check.waives(waiver)
     }
 
     fn run(&self, level: Level, options: &RunOptions, progress: &Progress) -> Report {

@@ -14,6 +14,7 @@ use foldhash::fast::FixedState;
 use serde::Serialize;
 use smallvec::SmallVec;
 
+use crate::gaps::StepFacts;
 use crate::spec::{Event, Spec};
 use quorate::ledger::{Output, OutputOf};
 
@@ -308,8 +309,9 @@ enum Countable {
 pub(crate) struct CoverageCounter {
     ids: HashMap<Countable, u32, FixedState>,
     counters: Vec<(Countable, u64)>,
-    /// The properties whose premises were met, one bit for each.
-    pub(crate) premises_met: u64,
+    /// For each property, in order: whether its premise was met.
+    pub(crate) premises_met: Vec<bool>,
+    pub(crate) step_facts: StepFacts,
 }
 
 impl CoverageCounter {

@@ -1,6 +1,7 @@
 //! Marks a world that both engines explore by default.
 
 use crate::check::{Bounds, Check, Level, Progress, Report, RunOptions};
+use crate::spec::Waiver;
 use crate::trace::Replayer;
 use crate::world::Limits;
 
@@ -30,6 +31,10 @@ impl Check for CrossChecked {
 
     fn supports_reductions(&self) -> bool {
         self.0.supports_reductions()
+    }
+
+    fn waives(&self, waiver: Waiver) -> bool {
+        self.0.waives(waiver)
     }
 
     fn run(&self, level: Level, options: &RunOptions, progress: &Progress) -> Report {

@@ -23,6 +23,7 @@
 //! # Vacuous checks
 //! A property can hold because nothing relevant happened. So every `sometimes` property must be reached, the premise of
 //! each `always` property must be met in some world, and [`coverage`](crate::coverage) lists what no world reached.
+//! A world also fails if it lacks some behaviour of its machines, unless its spec has a [`Waiver`] for that.
 //!
 //! | file | concern |
 //! |---|---|
@@ -51,7 +52,8 @@ use stateright::Model as _;
 use crate::check::{Bounds, Check, Kind, Level, Progress, PropertyReport, Report, RunOptions};
 use crate::coverage::Coverage;
 use crate::erased::AnyRules;
-use crate::spec::Spec;
+use crate::gaps::{add_gaps, fail_unmet_premises, failed};
+use crate::spec::{Spec, Waiver};
 use crate::trace::{Header, Replayer, WorldRef};
 use crate::usage::Usage;
 use crate::world::{Limits, Rules};
@@ -172,6 +174,10 @@ impl<S: Spec> Check for WorldCheck<S> {
         Report { protocol: self.protocol, name: self.name, ..report }
     }
 
+    fn waives(&self, waiver: Waiver) -> bool {
+        (self.setup)(Level::Quick).0.waivers().contains(&waiver)
+    }
+
     fn on_stateright(&self) -> Option<Box<dyn Check>> {
         Some(Box::new(Self { explorer: Explorer::Stateright, setup: Arc::clone(&self.setup), ..*self }))
     }
@@ -218,7 +224,8 @@ pub fn run<S: Spec>(rules: Rules<S>, options: &RunOptions, progress: &Progress) 
 /// It does not check liveness: call `assert_holds` of a [`LivenessCheck`](crate::liveness::LivenessCheck) as a `dyn Check`.
 ///
 /// # Panics
-/// If a property is violated, a `sometimes` property is never reached, a step is not deterministic, or no step is possible. For a violation, the
+/// If a property is violated, a `sometimes` property is never reached, a premise is never met, a step is not deterministic, or nothing
+/// happens. Also if the world lacks some behaviour of its machines without a [`Waiver`]. For a violation, the
 /// message has a shortest trace in words, the machines at its end, and the path of a drawing in the temporary directory.
 #[track_caller]
 pub fn assert_holds<S: Spec>(spec: S, limits: Limits) {
@@ -237,18 +244,46 @@ pub fn assert_holds_with_stateright<S: Spec>(spec: S, limits: Limits) {
 #[track_caller]
 fn assert_search<S: Spec>(spec: S, limits: Limits, explorer: Explorer) {
     let header = Header::new("", WorldRef::check("", Level::default(), Limits::default()));
-    let new_rules = || Rules::new(spec.clone(), limits);
-    let repeated = new_rules();
-    if let Some(violation) = purity::impure_step(&repeated, &|| Box::new(new_rules()), &header) {
-        crate::assertion::fail(&violation, &repeated);
+    let rules = Arc::new(Rules::new(spec, limits));
+    let mut report = impurity_report(&*rules, explorer.name(), &header).unwrap_or_else(|| {
+        search_report(rules.clone(), explorer, &header, &RunOptions::default(), &Progress::default())
+    });
+    if report.complete && !rules.waives(Waiver::UnmetPremises) {
+        fail_unmet_premises(&mut [&mut report]);
     }
-    let report =
-        run_search(Arc::new(new_rules()), explorer, &header, &RunOptions::default(), &Progress::default());
-    crate::assertion::assert_holds(&report, Some(&new_rules()));
+    crate::assertion::assert_holds(&report, Some(&*rules));
 }
 
-/// Explores everything within the rules, depth first. `header` becomes the header of a trace.
+/// Repeats the first steps, and then explores everything within the rules. `header` becomes the header of a trace.
 fn run_search(
+    rules: Arc<dyn AnyRules>,
+    explorer: Explorer,
+    header: &Header,
+    options: &RunOptions,
+    progress: &Progress,
+) -> Report {
+    let impure = impurity_unless_waived(&*rules, explorer.name(), header);
+    impure.unwrap_or_else(|| search_report(rules, explorer, header, options, progress))
+}
+
+/// The report of a step that is not deterministic, if there is one and the spec wants its steps repeated.
+pub(crate) fn impurity_unless_waived(
+    rules: &dyn AnyRules,
+    explorer: &'static str,
+    header: &Header,
+) -> Option<Report> {
+    if rules.waives(Waiver::Repetition) { None } else { impurity_report(rules, explorer, header) }
+}
+
+/// The report of a step that is not deterministic, if there is one. A search would mean nothing then.
+fn impurity_report(rules: &dyn AnyRules, explorer: &'static str, header: &Header) -> Option<Report> {
+    let began = Instant::now();
+    let violation = purity::impure_step(rules, header)?;
+    Some(Report::of_violation(violation, explorer, rules.bounds(), began.elapsed()))
+}
+
+/// Explores everything within the rules, depth first.
+fn search_report(
     rules: Arc<dyn AnyRules>,
     explorer: Explorer,
     header: &Header,
@@ -267,7 +302,7 @@ fn run_search(
     let complete = !stopped && violation.is_none();
     let properties =
         property_reports(&*rules, &reached, &met, violation.as_ref().map(|violation| violation.property));
-    Report {
+    let mut report = Report {
         protocol: "",
         name: "",
         explorer: explorer.name(),
@@ -285,7 +320,9 @@ fn run_search(
         coverage,
         violation,
         expected_violation: None,
-    }
+    };
+    add_gaps(&*rules, &mut report);
+    report
 }
 
 /// Explores everything within the rules by the built-in search.
@@ -350,7 +387,7 @@ fn property_reports(
     let mut reports: Vec<_> = rules.properties().enumerate().map(report).collect();
     // An observer may report a property that the spec does not list. It is violated all the same.
     if let Some(name) = fallen.filter(|name| reports.iter().all(|report| report.name != *name)) {
-        reports.push(PropertyReport { name, kind: Kind::Always, holds: false, premise_met: None });
+        reports.push(failed(name, Kind::Always));
     }
     reports
 }

@@ -67,6 +67,7 @@ mod image;
 mod ledger;
 pub mod pick;
 mod recovery;
+mod start;
 mod state;
 mod steps;
 pub mod subject;

@@ -42,6 +42,7 @@ pub mod draw;
 mod erased;
 pub mod explore;
 pub mod fuzz;
+mod gaps;
 mod ghost_state;
 pub mod hash;
 pub mod history;

@@ -41,8 +41,9 @@ use std::time::{Duration, Instant};
 use crate::check::{Bounds, Check, Kind, Level, Progress, PropertyReport, Report, RunOptions, Violation};
 use crate::draw::cycle_label;
 use crate::erased::{AnyClaim, AnyRules};
-use crate::explore::{Setup, StaterightModel, bounds, premises_met, serve};
-use crate::spec::Spec;
+use crate::explore::{Setup, StaterightModel, bounds, impurity_unless_waived, premises_met, serve};
+use crate::gaps::{HAS_CLAIMS, add_gaps, failed};
+use crate::spec::{Spec, Waiver};
 use crate::trace::{Header, RecordedTrace, Replayer, WorldRef};
 use crate::usage::Usage;
 use crate::world::{Action, ActionOf, Limits, Rules, World};
@@ -162,6 +163,10 @@ impl<S: Spec> Check for LivenessCheck<S> {
         Report { protocol: self.protocol, name: self.name, ..report }
     }
 
+    fn waives(&self, waiver: Waiver) -> bool {
+        (self.setup)(Level::Quick).0.waivers().contains(&waiver)
+    }
+
     fn supports_reductions(&self) -> bool {
         false
     }
@@ -180,6 +185,9 @@ impl<S: Spec> Check for LivenessCheck<S> {
 /// Checks every liveness claim of the rules' protocol. The names in the report are empty.
 ///
 /// Runs on one thread, because the graphs are small. A violated safety property ends the check as well.
+///
+/// # Panics
+/// If the spec has more than [`CLAIMS_MAX`] claims.
 #[must_use]
 pub fn run<S: Spec>(rules: Rules<S>, options: &RunOptions, progress: &Progress) -> Report {
     let header = Header::new("", WorldRef::check("", Level::default(), options.limits));
@@ -195,6 +203,14 @@ fn without_reductions<S: Spec>(rules: Rules<S>) -> Rules<S> {
 fn check_claims(rules: &dyn AnyRules, header: &Header, options: &RunOptions, progress: &Progress) -> Report {
     let (began, usage) = (Instant::now(), Usage::now());
     let claims = rules.claims();
+    assert!(
+        claims.len() <= CLAIMS_MAX,
+        "the spec has {} `LeadsTo`, and a world checks at most {CLAIMS_MAX}: divide them among several worlds",
+        claims.len()
+    );
+    if let Some(report) = impurity_unless_waived(rules, EXPLORER, header) {
+        return report;
+    }
     let graph = Graph::build(rules, &claims, options, progress);
     let (coverage, met) = (rules.coverage(), premises_met(rules));
     let mut violation = graph.violating_state.and_then(|at| safety_violation(rules, &graph, at, header));
@@ -205,7 +221,7 @@ fn check_claims(rules: &dyn AnyRules, header: &Header, options: &RunOptions, pro
         });
     }
     let (cpu_seconds, memory_bytes) = usage.since();
-    Report {
+    let mut report = Report {
         protocol: "",
         name: "",
         explorer: EXPLORER,
@@ -223,7 +239,10 @@ fn check_claims(rules: &dyn AnyRules, header: &Header, options: &RunOptions, pro
         coverage,
         violation,
         expected_violation: None,
-    }
+    };
+    report.properties.extend(claims.is_empty().then(|| failed(HAS_CLAIMS, Kind::Always)));
+    add_gaps(rules, &mut report);
+    report
 }
 
 fn seconds(elapsed: Duration) -> f64 {

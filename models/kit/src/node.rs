@@ -1,6 +1,7 @@
 //! One node of a world: its machine behind quorate's ledger, its disk, and the inputs that its driver still has
 //! to deliver.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -193,7 +194,12 @@ impl<S: Spec> Node<S> {
         input: InputOf<S::Machine>,
         script: &[u32],
     ) -> StepOutcome<TimerOf<S>> {
-        let outcome = StepOutcome { choice_ranges: Vec::new(), timers_set: SmallVec::new() };
+        let outcome = StepOutcome {
+            choice_ranges: Vec::new(),
+            timers_set: SmallVec::new(),
+            has_read_clock: Cell::new(false),
+            has_effect: false,
+        };
         let mut port =
             ScriptedContext::<S> { spec, ledger: &mut self.ledger, now: self.now, script, outcome };
         self.machine.step(input, &mut port);
@@ -216,6 +222,9 @@ pub(crate) struct StepOutcome<T> {
     pub(crate) choice_ranges: Vec<u32>,
     /// The timers it set.
     pub(crate) timers_set: TimersSet<T>,
+    pub(crate) has_read_clock: Cell<bool>,
+    /// Whether it had an effect other than on timers.
+    pub(crate) has_effect: bool,
 }
 
 /// The context of a step in a world: choices from a script, no jitter.
@@ -229,6 +238,7 @@ struct ScriptedContext<'a, S: Spec> {
 
 impl<S: Spec> Context<S::Machine> for ScriptedContext<'_, S> {
     fn now(&self) -> Time {
+        self.outcome.has_read_clock.set(true);
         self.now
     }
 
@@ -247,8 +257,10 @@ impl<S: Spec> Context<S::Machine> for ScriptedContext<'_, S> {
     }
 
     fn emit(&mut self, effect: EffectOf<S::Machine>) {
-        if let Effect::SetTimer { timer, after } = &effect {
-            self.outcome.timers_set.push((*timer, *after));
+        match &effect {
+            Effect::SetTimer { timer, after } => self.outcome.timers_set.push((*timer, *after)),
+            Effect::CancelTimer { .. } => {}
+            _ => self.outcome.has_effect = true,
         }
         // A timer may safely expire at any time, so explorers expire it whenever they like. Jitter would only
         // split states that behave alike.

@@ -10,6 +10,6 @@ pub use crate::cli::{self, Registry};
 pub use crate::node::ImageOf;
 pub use crate::spec::{
     CoverageClasses, Environment, Extensions, Liveness, Observation, Property, ReductionClaims, Rendering,
-    Spec,
+    Spec, Waiver,
 };
 pub use crate::world::{Limits, World};

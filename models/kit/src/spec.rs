@@ -18,6 +18,7 @@ mod extensions;
 mod liveness;
 mod reductions;
 mod rendering;
+mod waiver;
 
 use std::fmt::Debug;
 use std::hash::Hash;
@@ -41,6 +42,7 @@ pub use extensions::Extensions;
 pub use liveness::Liveness;
 pub use reductions::ReductionClaims;
 pub use rendering::{PhaseLabel, Rendering, Shown};
+pub use waiver::Waiver;
 
 /// The bounds of every part of a state: messages, records, machines, histories.
 pub trait Value: Clone + Eq + Hash + Debug + Permute + Send + Sync + 'static {}
@@ -133,6 +135,11 @@ pub trait Spec: Clone + Send + Sync + 'static {
 
     /// The properties that every world is checked for.
     fn properties(&self) -> Vec<Property<Self>>;
+
+    /// What the worlds of this spec leave out on purpose; nothing by default. A check that fails for such a gap names its waiver.
+    fn waivers(&self) -> &[Waiver] {
+        &[]
+    }
 
     /// The optional traits that this spec implements; none by default. For example, with its own bounds:
     /// `Extensions { environment: self, ..Extensions::default() }`. A trait that is not named here has no
@@ -256,8 +263,8 @@ impl<S: Spec> Property<S> {
         Self { name, kind: Kind::Always, claim: Claim::Observed, premise: None }
     }
 
-    /// Adds the premise of this property. Reports say whether any event met it; if none did, the property is
-    /// vacuous.
+    /// Adds the premise of this property. Reports say whether any event met it. If none did in any world, the
+    /// property is vacuous, and the check fails.
     #[must_use]
     pub const fn with_premise(self, premise: Premise<S>) -> Self {
         Self { premise: Some(premise), ..self }

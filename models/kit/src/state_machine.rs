@@ -116,7 +116,7 @@ where
 /// Fails a test unless [`check_commands`] holds.
 ///
 /// # Panics
-/// If a property is violated, or the list is empty. For a violation, the message has a shortest trace in words, the state at its
+/// If a property is violated, or no command changes the state. For a violation, the message has a shortest trace in words, the state at its
 /// end, and the path of a drawing in the temporary directory.
 #[track_caller]
 pub fn assert_commands_hold<S>(empty: S, commands: impl IntoIterator<Item = S::Command>)
@@ -171,7 +171,10 @@ fn explore_all(spec: &ModelSpec, engine: fn(ModelSpec) -> Report) -> Report {
         }
     }
     let holds = has_served.load(Ordering::Relaxed);
-    report.properties.push(PropertyReport { name: SERVED, kind: Kind::Sometimes, holds, premise_met: None });
+    // The verdict names the first property that fails, and without a call no other `sometimes` has a chance.
+    report
+        .properties
+        .insert(0, PropertyReport { name: SERVED, kind: Kind::Sometimes, holds, premise_met: None });
     report
 }
 

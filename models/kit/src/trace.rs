@@ -71,8 +71,7 @@ impl<S: Spec> Rules<S> {
         trace: &TraceOf<S>,
         mut visit: impl FnMut(&World<S>, &ActionOf<S>, &World<S>),
     ) -> Result<World<S>, (usize, Refused)> {
-        let origin = self.initial_worlds().into_iter().nth(trace.origin);
-        let mut world = origin.ok_or((0, Refused::Impossible))?;
+        let mut world = self.initial_world(trace.origin).ok_or((0, Refused::Impossible))?;
         for (at, action) in trace.actions.iter().enumerate() {
             let next = self.apply_keeping_names(&world, action).map_err(|refused| (at, refused))?;
             visit(&world, action, &next);

@@ -15,6 +15,8 @@ pub(crate) enum Verdict {
     Incomplete,
     /// The check has no properties, or no step leads out of its initial state.
     Vacuous,
+    /// No state meets the premise of this property.
+    UnmetPremise(&'static str),
     /// A counterexample violated this property after this many steps, as it must.
     ExpectedViolation(&'static str, usize),
     /// A counterexample did not violate this property, but must.
@@ -33,8 +35,12 @@ impl Verdict {
             };
         }
         let mut fallen = report.properties.iter().filter(|property| !property.holds);
-        if let Some(property) = fallen.clone().find(|property| property.kind != Kind::Sometimes) {
-            return Self::Violated(property.name);
+        match fallen.clone().find(|property| property.kind != Kind::Sometimes) {
+            Some(property) if property.premise_met == Some(false) => {
+                return Self::UnmetPremise(property.name);
+            }
+            Some(property) => return Self::Violated(property.name),
+            None => {}
         }
         match fallen.next() {
             _ if report.expected_violation.is_some() && report.complete => {
@@ -49,6 +55,17 @@ impl Verdict {
         }
     }
 
+    /// The property that makes the check fail: violated, never reached, vacuous, or not violated by a counterexample.
+    pub(crate) const fn failed_property(self) -> Option<&'static str> {
+        match self {
+            Self::Violated(property)
+            | Self::NeverReached(property)
+            | Self::UnmetPremise(property)
+            | Self::NotViolated(property) => Some(property),
+            Self::Holds | Self::Incomplete | Self::Vacuous | Self::ExpectedViolation(..) => None,
+        }
+    }
+
     /// The verdict in a few words, for people.
     pub(crate) fn text(self) -> String {
         match self {
@@ -57,6 +74,7 @@ impl Verdict {
             Self::NeverReached(property) => format!("NEVER REACHED: {property}"),
             Self::Incomplete => "holds so far".to_owned(),
             Self::Vacuous => "VACUOUS: it has no properties, or no steps".to_owned(),
+            Self::UnmetPremise(property) => format!("VACUOUS: no state meets the premise of \"{property}\""),
             Self::ExpectedViolation(property, steps) => {
                 let unit = if steps == 1 { "step" } else { "steps" };
                 format!("violated, as expected: {property}, in {steps} {unit}")

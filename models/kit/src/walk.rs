@@ -135,7 +135,7 @@ pub fn walk_by<S: Spec>(
     choices: impl IntoIterator<Item = u16>,
     mut visit: impl FnMut(&World<S>, &ActionOf<S>, &World<S>),
 ) -> Walk<S> {
-    let world = rules.initial_worlds().into_iter().next().expect("the protocol has no initial world");
+    let world = rules.initial_world(0).expect("the protocol has no initial world");
     let trace = Trace { origin: 0, actions: Vec::new() };
     let violated = rules.violated(&world);
     let mut walk = Walk { choices: Vec::new(), trace, violated, withheld: 0, world };

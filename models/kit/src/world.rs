@@ -4,6 +4,7 @@ mod apply;
 mod enabled;
 mod limits;
 mod mistake;
+mod start;
 mod successors;
 mod transition;
 
@@ -16,13 +17,14 @@ use smallvec::SmallVec;
 
 use crate::check::{Kind, Reductions};
 use crate::coverage::Coverage;
+use crate::gaps::StepFacts;
 use crate::ghost_state::GhostState;
 use crate::hash::fingerprint;
 use crate::network::{Envelope, Network};
 use crate::node::{Frozen, RECORDS_APPLY, RECOVERY_RESTORES_STATE};
 use crate::panics::catch_property_panic;
 use crate::per_thread::PerThread;
-use crate::spec::{Claim, Event, MessageOf, Premise, Property, RequestOf, Spec, TimerOf};
+use crate::spec::{Claim, Event, MessageOf, Premise, Property, RequestOf, Spec, TimerOf, Waiver};
 use crate::symmetry::RenameCache;
 
 pub use enabled::Withheld;
@@ -434,11 +436,22 @@ impl<S: Spec> Rules<S> {
         &self.properties
     }
 
-    /// The premises of the properties, with one bit for each property in order. Properties after the 64th are
-    /// not tracked.
-    fn premises(&self) -> impl Iterator<Item = (u64, Premise<S>)> + '_ {
-        let bits = (0..u64::BITS).map(|bit| 1 << bit);
-        bits.zip(&self.properties).filter_map(|(bit, property)| Some((bit, property.premise?)))
+    pub(crate) fn waives(&self, waiver: Waiver) -> bool {
+        self.spec.waivers().contains(&waiver)
+    }
+
+    /// The same rules, before they were applied to anything.
+    pub(crate) fn with_empty_caches(&self) -> Self {
+        let Self { spec, limits, properties, rename_cache, step_cache, .. } =
+            Self::new(self.spec.clone(), self.limits);
+        Self { spec, limits, properties, rename_cache, step_cache, ..*self }
+    }
+
+    /// What the steps did to which these rules were applied so far.
+    pub(crate) fn step_facts(&self) -> StepFacts {
+        let mut facts = StepFacts::default();
+        self.step_cache.all().for_each(|memory| facts.add(memory.tally.step_facts));
+        facts
     }
 
     /// The coverage of everything that these rules were applied to so far.
@@ -455,8 +468,7 @@ impl<S: Spec> Rules<S> {
     #[must_use]
     pub fn is_premise_met(&self, place: usize) -> Option<bool> {
         self.properties.get(place)?.premise?;
-        let bit = u32::try_from(place).ok().and_then(|place| 1_u64.checked_shl(place))?;
-        Some(self.step_cache.all().any(|memory| memory.tally.premises_met & bit != 0))
+        Some(self.step_cache.all().any(|memory| memory.tally.premises_met.get(place) == Some(&true)))
     }
 
     /// Whether `world` violates this property. A predicate that panics is violated.

@@ -11,10 +11,11 @@ use serde::{Deserialize, Serialize};
 
 use super::history::Call;
 use super::{History, properties};
+use crate::waivers;
 use quorate_check::check::Bounds;
 use quorate_check::node::Node;
 use quorate_check::spec::{
-    Environment, Extensions, Observation, PhaseLabel, Property, ReductionClaims, Rendering, Spec,
+    Environment, Extensions, Observation, PhaseLabel, Property, ReductionClaims, Rendering, Spec, Waiver,
 };
 use quorate_check::world::World;
 
@@ -120,6 +121,10 @@ impl Spec for BreakerSpec {
 
     fn properties(&self) -> Vec<Property<Self>> {
         properties::all(self)
+    }
+
+    fn waivers(&self) -> &[Waiver] {
+        waivers::COMMON
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

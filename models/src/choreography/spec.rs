@@ -10,9 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use super::application::{self, AllowedRequests};
 use super::{History, Plan, canonicalize, observe, properties};
+use crate::waivers;
 use quorate_check::check::Bounds;
 use quorate_check::node::{ImageOf, Node};
-use quorate_check::spec::{Environment, Extensions, Observation, Property, ReductionClaims, Spec};
+use quorate_check::spec::{Environment, Extensions, Observation, Property, ReductionClaims, Spec, Waiver};
 use quorate_check::world::World;
 
 /// The cluster id of the model.
@@ -117,6 +118,10 @@ impl Spec for ChoreographySpec {
 
     fn properties(&self) -> Vec<Property<Self>> {
         properties::all(self)
+    }
+
+    fn waivers(&self) -> &[Waiver] {
+        waivers::COMMON
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

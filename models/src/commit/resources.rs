@@ -23,9 +23,12 @@ use serde::{Deserialize, Serialize};
 
 use super::Coordinator;
 use crate::staged::{Act, Staged};
+use crate::waivers;
 use quorate_check::check::{Protocol, by_level};
 use quorate_check::node::ImageOf;
-use quorate_check::spec::{Environment, Event, Extensions, Observation, Property, Spec, TimerOf, ensure};
+use quorate_check::spec::{
+    Environment, Event, Extensions, Observation, Property, Spec, TimerOf, Waiver, ensure,
+};
 use quorate_check::world::{Limits, World};
 
 const ME: NodeId = NodeId(0);
@@ -383,6 +386,10 @@ impl Spec for ResourcesSpec {
             }));
         }
         properties
+    }
+
+    fn waivers(&self) -> &[Waiver] {
+        waivers::COMMON
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

@@ -9,11 +9,12 @@ use quorate::id::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::{Coordinator, History, Message, Node, Participant, application, observe, properties, ways_out};
+use crate::waivers;
 use quorate_check::check::Bounds;
 use quorate_check::hash::fingerprint;
 use quorate_check::node::{Frozen, ImageOf};
 use quorate_check::spec::{
-    Environment, Extensions, NoticeOf, Observation, Property, ReductionClaims, RequestOf, Spec,
+    Environment, Extensions, NoticeOf, Observation, Property, ReductionClaims, RequestOf, Spec, Waiver,
 };
 use quorate_check::world::World;
 
@@ -184,6 +185,10 @@ impl Spec for CommitSpec {
 
     fn properties(&self) -> Vec<Property<Self>> {
         properties::all(self)
+    }
+
+    fn waivers(&self) -> &[Waiver] {
+        waivers::COMMON
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

@@ -14,8 +14,10 @@ use serde::{Deserialize, Serialize};
 
 use quorate_check::check::{Level, by_level};
 use quorate_check::node::ImageOf;
-use quorate_check::spec::{Event, Observation, Property, Spec, ensure};
+use quorate_check::spec::{Event, Observation, Property, Spec, Waiver, ensure};
 use quorate_check::world::{Limits, World};
+
+use crate::waivers;
 
 const ONCE: &str = "a forwarded write runs at most once";
 const REJECTED: &str = "a rejected write never runs";
@@ -246,5 +248,9 @@ impl Spec for ForwardingSpec {
                 },
             ),
         ]
+    }
+
+    fn waivers(&self) -> &[Waiver] {
+        waivers::COMMON
     }
 }

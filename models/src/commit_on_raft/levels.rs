@@ -14,9 +14,12 @@ use quorate::raft;
 use quorate_check::check::{Bounds, Level, by_level};
 use quorate_check::node::ImageOf;
 use quorate_check::spec::{
-    Environment, Event, Extensions, InitialState, Observation, Property, ReductionClaims, Spec, ensure,
+    Environment, Event, Extensions, InitialState, Observation, Property, ReductionClaims, Spec, Waiver,
+    ensure,
 };
 use quorate_check::world::{Limits, World};
+
+use crate::waivers;
 
 const SUPPORTED: &str = "a level starts only when all members support it";
 const CONTINUED: &str = "a leader runs its machine at the committed level";
@@ -192,6 +195,10 @@ impl Spec for LevelsSpec {
                 })
             }),
         ]
+    }
+
+    fn waivers(&self) -> &[Waiver] {
+        waivers::ON_RAFT
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

@@ -7,10 +7,12 @@ use quorate::on_raft::{Managed, Member, Message, Notice, OnRaft, Request};
 use quorate::raft;
 
 use super::levels::{Stamper, raft_member, registered_disk};
+use crate::waivers;
 use quorate_check::check::{Bounds, Level, by_level};
 use quorate_check::node::ImageOf;
 use quorate_check::spec::{
-    Environment, Event, Extensions, InitialState, Observation, Property, ReductionClaims, Spec, ensure,
+    Environment, Event, Extensions, InitialState, Observation, Property, ReductionClaims, Spec, Waiver,
+    ensure,
 };
 use quorate_check::world::{Limits, World};
 
@@ -117,6 +119,10 @@ impl Spec for RetirementSpec {
                 |world: &World<Self>| world.history().has_transferred && world.history().is_retired,
             ),
         ]
+    }
+
+    fn waivers(&self) -> &[Waiver] {
+        waivers::ON_RAFT
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

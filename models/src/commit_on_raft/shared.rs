@@ -13,12 +13,14 @@ use quorate::id::{NodeId, Permutation, Permute};
 use quorate::machine::{Context, InputOf, Machine, Never};
 use quorate_check::check::{Level, by_level};
 use quorate_check::node::ImageOf;
-use quorate_check::spec::{Event, Observation, Property, Spec};
+use quorate_check::spec::{Event, Observation, Property, Spec, Waiver};
 use quorate_check::world::{Limits, World};
 use serde::{Deserialize, Serialize};
 
 use group::Partition;
 use site::Site;
+
+use crate::waivers;
 
 const ATOMIC: &str = "no leader aborts a branch that a leader commits";
 const BARRED: &str = "the scan aborts only after an entry that follows its list has committed";
@@ -180,5 +182,9 @@ impl Spec for SharedSpec {
             }));
         }
         properties
+    }
+
+    fn waivers(&self) -> &[Waiver] {
+        waivers::COMMON
     }
 }

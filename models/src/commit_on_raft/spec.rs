@@ -12,12 +12,13 @@ use serde::{Deserialize, Serialize};
 
 use super::{History, Message, Node, properties};
 use crate::raft::is_stale_reply;
+use crate::waivers;
 use quorate_check::check::Bounds;
 use quorate_check::hash::fingerprint;
 use quorate_check::node::{Frozen, ImageOf};
 use quorate_check::spec::{
     Environment, Extensions, InitialState, Observation, PhaseLabel, Property, ReductionClaims, Rendering,
-    RequestOf, Spec, TimerOf,
+    RequestOf, Spec, TimerOf, Waiver,
 };
 use quorate_check::world::{Action, ActionOf, World};
 
@@ -187,6 +188,10 @@ impl Spec for CommitOnRaftSpec {
             all.retain(|property| property.name != properties::COMMITS);
         }
         all
+    }
+
+    fn waivers(&self) -> &[Waiver] {
+        waivers::ON_RAFT
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

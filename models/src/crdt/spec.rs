@@ -14,10 +14,11 @@ use serde_json::{Value, from_value, json};
 
 use super::properties::{self, History};
 use super::{Op, Store};
+use crate::waivers;
 use quorate_check::node::ImageOf;
 use quorate_check::simulate::to_usize;
 use quorate_check::spec::{
-    Environment, Extensions, InitialState, Observation, Property, ReductionClaims, Rendering, Spec,
+    Environment, Extensions, InitialState, Observation, Property, ReductionClaims, Rendering, Spec, Waiver,
 };
 use quorate_check::world::{Action, ActionOf, FoundState, Mistake, World};
 
@@ -189,6 +190,10 @@ impl Spec for CrdtSpec {
 
     fn properties(&self) -> Vec<Property<Self>> {
         properties::all(self)
+    }
+
+    fn waivers(&self) -> &[Waiver] {
+        waivers::COMMON
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

@@ -11,10 +11,11 @@ use quorate::leaderless::{
 use serde::{Deserialize, Serialize};
 
 use super::properties::{self, History};
+use crate::waivers;
 use quorate_check::check::Bounds;
 use quorate_check::node::{Frozen, ImageOf};
 use quorate_check::spec::{
-    Environment, Extensions, InitialState, Observation, Property, ReductionClaims, Spec,
+    Environment, Extensions, InitialState, Observation, Property, ReductionClaims, Spec, Waiver,
 };
 use quorate_check::world::{Action, ActionOf, FoundState, Mistake, World, disk_of};
 
@@ -175,6 +176,10 @@ impl Spec for LeaderlessSpec {
 
     fn properties(&self) -> Vec<Property<Self>> {
         properties::all(self)
+    }
+
+    fn waivers(&self) -> &[Waiver] {
+        waivers::COMMON
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

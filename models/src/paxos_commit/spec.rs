@@ -12,12 +12,13 @@ use quorate::id::{ClusterId, NodeId, RequestId};
 use serde::{Deserialize, Serialize};
 
 use super::{History, Site, properties};
+use crate::waivers;
 use quorate_check::check::Bounds;
 use quorate_check::hash::fingerprint;
 use quorate_check::node::{Frozen, ImageOf};
 use quorate_check::spec::{
     Environment, Extensions, MessageOf, Observation, PhaseLabel, Property, ReductionClaims, Rendering,
-    RequestOf, Spec,
+    RequestOf, Spec, Waiver,
 };
 use quorate_check::world::World;
 
@@ -187,6 +188,10 @@ impl Spec for PaxosCommitSpec {
 
     fn properties(&self) -> Vec<Property<Self>> {
         properties::all(self)
+    }
+
+    fn waivers(&self) -> &[Waiver] {
+        waivers::COMMON
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

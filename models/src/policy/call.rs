@@ -9,10 +9,11 @@ use quorate::machine::Never;
 use quorate::resilience::Backoff;
 use quorate::resilience::retry::{Call, Class, Config, End, Next, Report};
 use quorate::time::Time;
-use quorate_check::spec::{Environment, Event, Extensions, Observation, Property, Spec, ensure};
+use quorate_check::spec::{Environment, Event, Extensions, Observation, Property, Spec, Waiver, ensure};
 use quorate_check::world::World;
 
 use super::TICK;
+use crate::waivers;
 
 const ONCE: &str = "a call that is not idempotent takes effect at most once";
 const ATTEMPTS: &str = "a call has at most max_retries further attempts";
@@ -130,6 +131,10 @@ impl Spec for CallSpec {
             all.push(Property::<Self>::sometimes("two hedges run", |world| world.history().running == 3));
         }
         all
+    }
+
+    fn waivers(&self) -> &[Waiver] {
+        waivers::COMMON
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

@@ -16,13 +16,14 @@ use quorate_check::coverage::{START, UNLISTED, Vocabulary};
 use quorate_check::labels;
 use quorate_check::node::Node;
 use quorate_check::spec::{
-    CoverageClasses, Environment, Event, Extensions, Observation, Property, ReductionClaims, Spec,
+    CoverageClasses, Environment, Event, Extensions, Observation, Property, ReductionClaims, Spec, Waiver,
 };
 use quorate_check::world::World;
 use serde::{Deserialize, Serialize};
 
 use super::history::{self, History};
 use super::shedding::Shedding;
+use crate::waivers;
 
 /// A policy with its callers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -104,6 +105,10 @@ impl Spec for PolicySpec {
 
     fn properties(&self) -> Vec<Property<Self>> {
         history::properties(self)
+    }
+
+    fn waivers(&self) -> &[Waiver] {
+        waivers::COMMON
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

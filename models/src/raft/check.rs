@@ -2,6 +2,7 @@
 
 use quorate::id::NodeId;
 use quorate::raft::Config;
+use quorate_check::check::Kind;
 use quorate_check::explore::WorldCheck;
 use quorate_check::world::Limits;
 
@@ -11,13 +12,14 @@ use crate::user_search::UserSearch;
 /// A test of a configuration of Raft: it must be valid, elect leaders, commit a command, and satisfy all safety properties.
 ///
 /// Pre-vote and the quorum check multiply the states: three voters have more than 400,000 in two terms, without a crash. So the
-/// configuration is explored in three small worlds. In each, messages are lost and reordered.
+/// configuration is explored in four small worlds. In each, messages are lost and reordered.
 ///
 /// | world | voters | settings | what happens |
 /// |---|---|---|---|
 /// | `failover` | at most 2 | all | a command, a crash, and a second term |
 /// | `election` | at most 3 | all | the first election |
 /// | `replication` | all | all but pre-vote and the quorum check | a command and a crash; with up to 3 voters, also a second term |
+/// | `commands` | at most 2 | all | two commands and a crash |
 ///
 /// A timer may expire at any time, so the check does not judge the lengths of timeouts. It explores no heartbeats, reads, leases,
 /// snapshots or changes of members. Traces name the voters `n0`, `n1` and so on, in the order of their ids.
@@ -28,6 +30,7 @@ use crate::user_search::UserSearch;
 pub struct ConfigCheck<A = NoApplication> {
     config: Config,
     application: A,
+    max_commands: u64,
     search: UserSearch,
 }
 
@@ -39,9 +42,16 @@ impl ConfigCheck {
 }
 
 impl<A: Application> ConfigCheck<A> {
-    /// Checks `config` with the commands of `application`, and checks the application's properties too.
+    /// Checks `config` with the commands of `application`, and checks the application's properties too. Some world must reach each
+    /// of its `sometimes` properties.
     pub const fn with_application(config: Config, application: A) -> Self {
-        Self { config, application, search: UserSearch::DEFAULT }
+        Self { config, application, max_commands: 2, search: UserSearch::DEFAULT }
+    }
+
+    /// Sets the number of commands in the world `commands`: 2 by default.
+    pub const fn max_commands(mut self, commands: u64) -> Self {
+        self.max_commands = commands;
+        self
     }
 
     /// Sets the number of states at which the search of a world stops, and the test fails: 2 million by default.
@@ -56,7 +66,7 @@ impl<A: Application> ConfigCheck<A> {
         self
     }
 
-    /// Explores every state of the three worlds.
+    /// Explores every state of the four worlds.
     ///
     /// # Panics
     /// If a property is violated: with a shortest trace, the nodes at its end, and the path of a drawing. Also if the configuration is
@@ -69,8 +79,17 @@ impl<A: Application> ConfigCheck<A> {
         if let Err(error) = self.config.validate(*first) {
             panic!("INVALID: {error}");
         }
-        for world in [self.failover(), self.election(), self.replication()] {
-            self.search.assert_holds(&world);
+        let own = self.application.properties().into_iter().filter(|it| it.kind == Kind::Sometimes);
+        let goals: Vec<_> = own.map(|property| property.name).collect();
+        let mut unreached = goals.clone();
+        for world in [self.failover(), self.election(), self.replication(), self.commands()] {
+            let reached = self.search.assert_holds_apart_from(&world, &goals);
+            unreached.retain(|goal| !reached.contains(goal));
+        }
+        if let Some(goal) = unreached.first() {
+            panic!(
+                "NEVER REACHED: {goal}\nno world reaches it: if it takes more commands, raise `max_commands`"
+            );
         }
     }
 
@@ -96,6 +115,12 @@ impl<A: Application> ConfigCheck<A> {
         }
         let limits = limits(&spec);
         world("replication", "all voters, without pre-vote and the quorum check", spec, limits)
+    }
+
+    fn commands(&self) -> WorldCheck<RaftSpec<A>> {
+        let spec = with_command(self.spec(2));
+        let limits = Limits { requests: Some(self.max_commands), ..limits(&spec) };
+        world("commands", "two voters, several commands and a crash", spec, limits)
     }
 
     /// The configuration with at most `max_voters`, in its first term.

@@ -17,11 +17,12 @@ use super::{
     Application, Call, HistoryOf, NoApplication, RaftOf, foreign, member_properties, members, mistakes,
     outages, properties, reads, snapshots,
 };
+use crate::waivers;
 use quorate_check::check::Bounds;
 use quorate_check::hash::fingerprint;
 use quorate_check::node::{Frozen, ImageOf, Node};
 use quorate_check::spec::{
-    Environment, Extensions, InitialState, Observation, Property, ReductionClaims, Spec,
+    Environment, Extensions, InitialState, Observation, Property, ReductionClaims, Spec, Waiver,
 };
 use quorate_check::world::{Action, ActionOf, FoundState, Mistake, World};
 
@@ -265,6 +266,10 @@ impl<A: Application> Spec for RaftSpec<A> {
         all.extend(self.checks_reads.then(foreign::property));
         all.extend(outages::properties(self));
         all
+    }
+
+    fn waivers(&self) -> &[Waiver] {
+        waivers::ON_RAFT
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

@@ -14,11 +14,12 @@ use super::counter::{write, write_in_term, write_plain};
 use super::properties::{self, Goal};
 use super::{History, Increment, Node, Request};
 use crate::raft::is_stale_reply;
+use crate::waivers;
 use quorate_check::check::Bounds;
 use quorate_check::node::{Frozen, ImageOf};
 use quorate_check::spec::{
     Environment, Extensions, InitialState, Observation, PhaseLabel, Property, ReductionClaims, Rendering,
-    Spec,
+    Spec, Waiver,
 };
 use quorate_check::world::{Action, ActionOf, World};
 
@@ -173,6 +174,10 @@ impl Spec for ReplicatedSpec {
 
     fn properties(&self) -> Vec<Property<Self>> {
         properties::all(self)
+    }
+
+    fn waivers(&self) -> &[Waiver] {
+        waivers::ON_RAFT
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

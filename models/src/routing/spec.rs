@@ -13,10 +13,13 @@ use serde::{Deserialize, Serialize};
 
 use super::flights::Value;
 use super::{balancer, detector, flights, health};
+use crate::waivers;
 use quorate_check::check::Bounds;
 use quorate_check::node::ImageOf;
 use quorate_check::simulate::{FaultModel, Rng, Simulated};
-use quorate_check::spec::{Environment, Event, Extensions, Observation, Property, ReductionClaims, Spec};
+use quorate_check::spec::{
+    Environment, Event, Extensions, Observation, Property, ReductionClaims, Spec, Waiver,
+};
 use quorate_check::world::World;
 
 /// One machine of routing, and what its application does.
@@ -240,6 +243,10 @@ impl Spec for RoutingSpec {
             Subject::Flights(_) => (flights::ALWAYS, flights::sometimes()),
         };
         always.iter().map(|name| Property::observed(name)).chain([sometimes]).collect()
+    }
+
+    fn waivers(&self) -> &[Waiver] {
+        waivers::COMMON
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

@@ -10,9 +10,10 @@ use quorate::time::Time;
 use serde::{Deserialize, Serialize};
 
 use super::properties::{self, History};
+use crate::waivers;
 use quorate_check::check::Bounds;
 use quorate_check::node::ImageOf;
-use quorate_check::spec::{Environment, Extensions, Observation, Property, ReductionClaims, Spec};
+use quorate_check::spec::{Environment, Extensions, Observation, Property, ReductionClaims, Spec, Waiver};
 use quorate_check::world::{Action, ActionOf, World};
 
 /// A call with this bit in its number runs until it is abandoned.
@@ -120,6 +121,10 @@ impl Spec for RpcSpec {
 
     fn properties(&self) -> Vec<Property<Self>> {
         properties::all(self)
+    }
+
+    fn waivers(&self) -> &[Waiver] {
+        waivers::TIMED
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

@@ -12,9 +12,10 @@ use serde::{Deserialize, Serialize};
 
 use super::SagaSpec;
 use super::workflow::WorkflowSpec;
+use crate::waivers;
 use quorate_check::check::{Level, by_level};
 use quorate_check::node::ImageOf;
-use quorate_check::spec::{Event, Observation, Property, Spec, ensure};
+use quorate_check::spec::{Event, Observation, Property, Spec, Waiver, ensure};
 use quorate_check::world::{Limits, World};
 
 const DEADLINE: &str = "a saga is compensated exactly if its deadline passes before its pivot begins";
@@ -167,6 +168,10 @@ impl Spec for DeadlineSpec {
             Property::sometimes("a workflow is compensated", |world| has_status(world, Status::Compensated)),
             Property::sometimes("a workflow is completed", |world| has_status(world, Status::Completed)),
         ]
+    }
+
+    fn waivers(&self) -> &[Waiver] {
+        waivers::COMMON
     }
 }
 

@@ -10,9 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use super::application::{self, AllowedRequests, NodeRequest};
 use super::{History, Input, Nodes, ORCHESTRATOR, Plan, canonicalize, properties};
+use crate::waivers;
 use quorate_check::check::Bounds;
 use quorate_check::node::{Frozen, ImageOf, Node};
-use quorate_check::spec::{Environment, Extensions, Observation, Property, ReductionClaims, Spec};
+use quorate_check::spec::{Environment, Extensions, Observation, Property, ReductionClaims, Spec, Waiver};
 use quorate_check::world::World;
 
 /// The cluster id of the model.
@@ -170,6 +171,10 @@ impl Spec for SagaSpec {
 
     fn properties(&self) -> Vec<Property<Self>> {
         properties::all(self)
+    }
+
+    fn waivers(&self) -> &[Waiver] {
+        waivers::COMMON
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

@@ -34,8 +34,10 @@ use quorate::saga::{Action, StepId, Version};
 use serde::{Deserialize, Serialize};
 
 use quorate_check::node::ImageOf;
-use quorate_check::spec::{Observation, Property, Spec};
+use quorate_check::spec::{Observation, Property, Spec, Waiver};
 use quorate_check::world::World;
+
+use crate::waivers;
 
 pub use properties::History;
 pub(super) use worlds::add_worlds;
@@ -158,6 +160,10 @@ impl Spec for WorkflowSpec {
 
     fn properties(&self) -> Vec<Property<Self>> {
         self.engine_properties()
+    }
+
+    fn waivers(&self) -> &[Waiver] {
+        waivers::COMMON
     }
 }
 

@@ -14,11 +14,12 @@ use serde::{Deserialize, Serialize};
 
 use super::history::{Branch, History, Instruction, Reservation};
 use super::{coverage, properties};
+use crate::waivers;
 use quorate_check::check::Bounds;
 use quorate_check::node::{Frozen, ImageOf};
 use quorate_check::spec::{
     CoverageClasses as _, Environment, Extensions, Observation, PhaseLabel, Property, ReductionClaims,
-    Rendering, Spec,
+    Rendering, Spec, Waiver,
 };
 use quorate_check::world::World;
 
@@ -178,6 +179,10 @@ impl Spec for TccSpec {
 
     fn properties(&self) -> Vec<Property<Self>> {
         properties::all(self)
+    }
+
+    fn waivers(&self) -> &[Waiver] {
+        waivers::COMMON
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

@@ -7,10 +7,11 @@ use quorate::ledger::Output;
 
 use super::message::{Message, Notice, Phase, Request};
 use super::site::{COORDINATOR, STATE_CELL, Site};
+use crate::waivers;
 use quorate_check::check::Bounds;
 use quorate_check::node::ImageOf;
 use quorate_check::spec::{
-    Environment, Event, Extensions, Observation, PhaseLabel, Property, Rendering, Shown, Spec,
+    Environment, Event, Extensions, Observation, PhaseLabel, Property, Rendering, Shown, Spec, Waiver,
 };
 use quorate_check::world::World;
 
@@ -165,6 +166,10 @@ impl Spec for ThreePhaseSpec {
             all.push(Property::sometimes("only one site works", |world| working_sites(world).count() == 1));
         }
         all
+    }
+
+    fn waivers(&self) -> &[Waiver] {
+        waivers::COMMON
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

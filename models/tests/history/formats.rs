@@ -159,3 +159,11 @@ fn a_damaged_file_gets_no_verdict() {
         assert!(status == UNDECIDED && output.contains(error), "{error}: {output}");
     }
 }
+
+#[test]
+fn a_history_without_a_successful_call_is_undecided() {
+    for end in [r#""failed":true"#, r#""unknown":true"#] {
+        let (status, output) = command(&[WRITE.replace(r#""ok":"done""#, end)], "");
+        assert!(status == UNDECIDED && output.contains("no call has succeeded"), "{output}");
+    }
+}

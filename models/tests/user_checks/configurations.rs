@@ -69,3 +69,54 @@ fn a_violation_in_a_configuration_is_explained() {
     assert_explained(|| check.clone().assert_holds(), &words);
     assert_explained(|| check.with_stateright().assert_holds(), &words);
 }
+
+const AT_MOST_ONE: &str = "at most one command is applied";
+const THREE: &str = "three commands are applied";
+
+/// Each replica counts the commands.
+#[derive(Clone, Debug)]
+struct Counting {
+    allows_several: bool,
+}
+
+impl Application for Counting {
+    type Command = u8;
+    type Replica = u8;
+
+    fn requests(&self, world: &World<RaftSpec<Self>>, _: NodeId, requests: &mut Vec<Request<u8>>) {
+        requests.push(Request::Propose {
+            id: RequestId(world.spent().requests),
+            commands: [7].into_iter().collect(),
+        });
+    }
+
+    fn on_notice(&self, count: &mut u8, notice: &Notice<u8>) -> Result<(), &'static str> {
+        let Notice::Committed { entries, .. } = notice else { return Ok(()) };
+        entries.iter().filter_map(|entry| entry.command()).for_each(|_| *count += 1);
+        ensure(self.allows_several || *count <= 1, AT_MOST_ONE)
+    }
+
+    fn properties(&self) -> Vec<Property<RaftSpec<Self>>> {
+        let has_three = |world: &World<RaftSpec<Self>>| world.history().replicas.contains(&3);
+        vec![Property::observed(AT_MOST_ONE), Property::sometimes(THREE, has_three)]
+    }
+}
+
+#[test]
+fn an_application_meets_two_commands() {
+    let check = ConfigCheck::with_application(config(2), Counting { allows_several: false });
+    assert_explained(|| check.assert_holds(), &["in the world `commands`", AT_MOST_ONE]);
+}
+
+#[test]
+#[should_panic(expected = "NEVER REACHED: three commands are applied")]
+fn some_world_must_reach_each_goal_of_an_application() {
+    ConfigCheck::with_application(config(1), Counting { allows_several: true }).assert_holds();
+}
+
+#[test]
+fn one_world_suffices_for_a_goal_of_an_application() {
+    ConfigCheck::with_application(config(1), Counting { allows_several: true })
+        .max_commands(3)
+        .assert_holds();
+}

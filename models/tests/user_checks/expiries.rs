@@ -22,6 +22,11 @@ enum Bug {
     OrderInDigest,
     OrderInPage,
     LostArgument,
+    SecondsInExpiry,
+    SecondsInDigest,
+    /// A snapshot omits the field that only an expiry sets.
+    LostExpiry,
+    RefusesAll,
 }
 
 /// Holds on seats, which expire together.
@@ -45,8 +50,12 @@ impl Holds {
 
 impl Hash for Holds {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        (self.bug, self.snapshot()).hash(hasher);
+        (self.bug, self.sorted(), &self.freed, self.waited).hash(hasher);
     }
+}
+
+fn seconds() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap().as_secs()
 }
 
 type Part = (BTreeSet<u64>, Vec<u64>, Duration);
@@ -59,7 +68,7 @@ impl StateMachine for Holds {
     type Snapshot = [Part; 1];
 
     fn apply(&mut self, _: Index, seat: u64) -> bool {
-        self.held.insert(seat)
+        self.bug != Some(Bug::RefusesAll) && self.held.insert(seat)
     }
 
     fn query(&self, (): ()) {}
@@ -70,7 +79,7 @@ impl StateMachine for Holds {
 
     fn restore(&mut self, (held, freed, waited): Part) {
         self.held.extend(held);
-        self.freed = freed;
+        self.freed = if self.bug == Some(Bug::LostExpiry) { Vec::new() } else { freed };
         self.waited = waited;
     }
 
@@ -90,6 +99,7 @@ impl StateMachine for Holds {
         match self.bug {
             Some(Bug::OrderInExpiry) => self.freed.extend(&self.held),
             Some(Bug::ClockInExpiry) => self.freed.push(UNIX_EPOCH.elapsed().unwrap().subsec_nanos().into()),
+            Some(Bug::SecondsInExpiry) => self.freed.push(seconds()),
             Some(Bug::ClockInThirdExpiry) => {
                 let nanos = UNIX_EPOCH.elapsed().unwrap().subsec_nanos();
                 self.freed.push(if self.freed.len() == 2 { nanos.into() } else { 0 });
@@ -101,7 +111,11 @@ impl StateMachine for Holds {
     }
 
     fn digest(&self) -> Option<u64> {
-        self.held.iter().next().copied().filter(|_| self.bug == Some(Bug::OrderInDigest))
+        match self.bug {
+            Some(Bug::OrderInDigest) => self.held.iter().next().copied(),
+            Some(Bug::SecondsInDigest) => Some(seconds()),
+            _ => None,
+        }
     }
 
     fn take_page(&mut self) -> Option<Vec<u8>> {
@@ -123,6 +137,7 @@ fn mistakes_outside_of_apply_are_found() {
         (Bug::OrderInDigest, DETERMINISTIC),
         (Bug::OrderInPage, DETERMINISTIC),
         (Bug::LostArgument, SNAPSHOTS_PRESERVE_BEHAVIOUR),
+        (Bug::LostExpiry, "a snapshot restores the state after the next deadlines"),
     ] {
         let report = check_commands(Holds::new(Some(bug)), SEATS);
         let violation = report.violation.unwrap_or_else(|| panic!("{bug:?} holds"));
@@ -135,4 +150,19 @@ fn a_mistake_at_the_third_deadline_is_found() {
     let violation =
         check_commands(Holds::new(Some(Bug::ClockInThirdExpiry)), SEATS).violation.expect("a violation");
     assert!(violation.property.contains("at the next deadlines"), "{violation:?}");
+}
+
+#[test]
+fn a_clock_that_counts_seconds_is_found_outside_of_apply() {
+    for bug in [Bug::SecondsInExpiry, Bug::SecondsInDigest] {
+        // The property depends on the moment at which the second changes.
+        let report = check_commands(Holds::new(Some(bug)), [1]);
+        assert!(!report.holds(), "{bug:?} holds");
+    }
+}
+
+#[test]
+#[should_panic(expected = "NEVER REACHED: a command changes the state")]
+fn a_list_that_changes_nothing_fails() {
+    check_commands(Holds::new(Some(Bug::RefusesAll)), SEATS).assert_holds();
 }

@@ -1,15 +1,28 @@
 //! Fuzz targets of a machine that has no peers and no timers.
 
+use std::marker::PhantomData;
+
+use arbitrary::{Arbitrary, Unstructured};
 use quorate::durable::{DurableState, Image, Recover};
 use quorate_check::fuzz::{self, subject::AnyMachine};
 use quorate_check::prelude::*;
 use quorate_check::simulate::Rng;
 
-#[derive(Debug)]
-struct Hermit;
+/// A configuration that refuses each first byte from `VALID` on.
+#[derive(Clone, Debug)]
+struct Picky<const VALID: u8>;
 
-impl Machine for Hermit {
-    type Config = ();
+impl<const VALID: u8> Arbitrary<'_> for Picky<VALID> {
+    fn arbitrary(u: &mut Unstructured<'_>) -> arbitrary::Result<Self> {
+        if u8::arbitrary(u)? < VALID { Ok(Self) } else { Err(arbitrary::Error::IncorrectFormat) }
+    }
+}
+
+#[derive(Debug)]
+struct Hermit<C = ()>(PhantomData<C>);
+
+impl<C> Machine for Hermit<C> {
+    type Config = C;
     type Message = Never;
     type Timer = Never;
     type Request = u8;
@@ -24,9 +37,9 @@ impl Machine for Hermit {
     }
 }
 
-impl Recover for Hermit {
-    fn recover((): (), _: &(impl DurableState<Never, Never> + ?Sized), _: u64) -> Result<Self, RecoverError> {
-        Ok(Self)
+impl<C> Recover for Hermit<C> {
+    fn recover(_: C, _: &(impl DurableState<Never, Never> + ?Sized), _: u64) -> Result<Self, RecoverError> {
+        Ok(Self(PhantomData))
     }
 
     fn check_durable_state(&self, _: &Image<Never, Never>) -> Result<(), &'static str> {
@@ -42,5 +55,17 @@ fn an_uninhabited_input_does_not_end_a_run() {
         let with_driver = fuzz::steps::<AnyMachine<Hermit>>(&bytes).unwrap().steps;
         let alone = fuzz::inputs::<AnyMachine<Hermit>>(&bytes).unwrap();
         assert!(with_driver > 100 && alone > 100, "seed {seed}: {with_driver} and {alone} steps");
+    }
+}
+
+#[test]
+fn a_configuration_that_can_never_be_drawn_fails_the_target() {
+    let refused = [u8::MAX; 64];
+    assert_eq!(fuzz::inputs::<AnyMachine<Hermit<Picky<1>>>>(&refused), Ok(0));
+    for error in [
+        fuzz::inputs::<AnyMachine<Hermit<Picky<0>>>>(&refused).unwrap_err(),
+        fuzz::steps::<AnyMachine<Hermit<Picky<0>>>>(&refused).unwrap_err(),
+    ] {
+        assert!(error.starts_with("VACUOUS") && error.contains("Hermit"), "{error}");
     }
 }

@@ -1,6 +1,8 @@
 //! A machine or a property that is not deterministic never passes: the search would explore only one of its results.
+#![allow(clippy::disallowed_methods, reason = "a hashed order is the planted mistake")]
 
 use std::collections::HashSet;
+use std::hash::{Hash, Hasher};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_check::check::{Check, Level, Progress, RunOptions};
@@ -12,11 +14,37 @@ use super::assert_explained;
 
 const DETERMINISTIC: &str = "steps and properties are deterministic";
 
-/// Counts requests. At one of them it chooses a winner.
+/// How a winner is chosen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Permute)]
+pub(crate) enum Pick {
+    Lowest,
+    FirstOfNewSet,
+    FirstOfStoredSet,
+}
+
+/// Equal whatever their order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Tickets(HashSet<u8>);
+
+impl Tickets {
+    fn new() -> Self {
+        Self((0..100).collect())
+    }
+}
+
+impl Hash for Tickets {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.0.len().hash(hasher);
+    }
+}
+
+/// Counts requests. After some number of them, which may be 0, it chooses a winner.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Permute)]
 pub(crate) struct Raffle {
     draws_at: u16,
-    uses_hash_order: bool,
+    pick: Pick,
+    #[permute(skip)]
+    tickets: Tickets,
     pub(crate) requests: u16,
     pub(crate) winner: Option<u8>,
 }
@@ -31,12 +59,13 @@ impl Machine for Raffle {
     type Notice = Never;
 
     fn step(&mut self, input: InputOf<Self>, _: &mut impl Context<Self>) {
-        if matches!(input, Input::Request(())) {
-            self.requests += 1;
-            if self.requests == self.draws_at {
-                let mut tickets = (0..100).collect::<HashSet<u8>>().into_iter();
-                self.winner = if self.uses_hash_order { tickets.next() } else { tickets.min() };
-            }
+        self.requests += u16::from(matches!(input, Input::Request(())));
+        if self.requests == self.draws_at {
+            self.winner = match self.pick {
+                Pick::Lowest => self.tickets.0.iter().min().copied(),
+                Pick::FirstOfNewSet => Tickets::new().0.into_iter().next(),
+                Pick::FirstOfStoredSet => self.tickets.0.iter().next().copied(),
+            };
         }
     }
 }
@@ -44,14 +73,15 @@ impl Machine for Raffle {
 #[derive(Clone)]
 pub(crate) struct Draw {
     pub(crate) draws_at: u16,
-    pub(crate) uses_hash_order: bool,
+    pub(crate) pick: Pick,
+    pub(crate) waivers: &'static [Waiver],
     pub(crate) invariant: fn(&World<Self>) -> bool,
     pub(crate) observer: fn(&Raffle),
 }
 
 impl Draw {
     pub(crate) const SOUND: Self =
-        Self { draws_at: 2, uses_hash_order: false, invariant: |_| true, observer: |_| {} };
+        Self { draws_at: 2, pick: Pick::Lowest, waivers: &[], invariant: |_| true, observer: |_| {} };
 }
 
 impl Spec for Draw {
@@ -65,7 +95,8 @@ impl Spec for Draw {
     fn recover(&self, _: NodeId, _: &ImageOf<Self>, _: u64) -> Result<Raffle, RecoverError> {
         Ok(Raffle {
             draws_at: self.draws_at,
-            uses_hash_order: self.uses_hash_order,
+            pick: self.pick,
+            tickets: Tickets::new(),
             requests: 0,
             winner: None,
         })
@@ -87,6 +118,10 @@ impl Spec for Draw {
     fn properties(&self) -> Vec<Property<Self>> {
         vec![Property::always("the invariant", self.invariant)]
     }
+
+    fn waivers(&self) -> &[Waiver] {
+        self.waivers
+    }
 }
 
 pub(crate) fn limits() -> Limits {
@@ -95,12 +130,34 @@ pub(crate) fn limits() -> Limits {
 
 #[test]
 fn a_step_that_depends_on_the_order_of_a_hash_set_is_found() {
-    let engines: [fn(Draw, Limits); 2] = [assert_holds, assert_holds_with_stateright];
+    let engines: [fn(Draw, Limits); 3] = [assert_holds, assert_holds_with_stateright, assert_check_holds];
     for engine in engines {
         engine(Draw::SOUND, limits());
-        let impure = Draw { uses_hash_order: true, ..Draw::SOUND };
-        assert_explained(|| engine(impure, limits()), &[DETERMINISTIC, "   2. n0", "requests: 2"]);
+        for pick in [Pick::FirstOfNewSet, Pick::FirstOfStoredSet] {
+            let impure = Draw { pick, ..Draw::SOUND };
+            assert_explained(|| engine(impure, limits()), &[DETERMINISTIC, "   2. n0", "requests: 2"]);
+        }
     }
+}
+
+fn assert_check_holds(spec: Draw, limits: Limits) {
+    let world: &dyn Check = &WorldCheck::new("raffle", "world", "requests", move |_| (spec.clone(), limits));
+    world.assert_holds(&RunOptions::default());
+}
+
+#[test]
+#[should_panic(expected = "steps and properties are deterministic")]
+fn the_first_start_is_repeated() {
+    assert_holds(Draw { draws_at: 0, pick: Pick::FirstOfNewSet, ..Draw::SOUND }, limits());
+}
+
+#[test]
+#[should_panic(expected = "steps and properties are deterministic")]
+fn a_waiver_spares_only_a_check_the_repetition() {
+    let impure = Draw { pick: Pick::FirstOfStoredSet, waivers: &[Waiver::Repetition], ..Draw::SOUND };
+    let waived = impure.clone();
+    assert!(std::panic::catch_unwind(|| assert_check_holds(waived, limits())).is_ok());
+    assert_holds(impure, limits());
 }
 
 #[test]
@@ -109,19 +166,22 @@ fn a_violation_that_does_not_recur_is_reported() {
     let fails_once = |world: &World<Draw>| {
         world.machines().all(|raffle| raffle.requests < 3) || HAS_FAILED.swap(true, Ordering::Relaxed)
     };
-    let spec = Draw { invariant: fails_once, ..Draw::SOUND };
-    let builtin = WorldCheck::new("raffle", "world", "requests", move |_| (spec.clone(), limits()));
-    let stateright = builtin.on_stateright().unwrap();
-    for check in [&builtin as &dyn Check, &*stateright] {
-        HAS_FAILED.store(false, Ordering::Relaxed);
-        let report = check.run(Level::Quick, &RunOptions::default(), &Progress::default());
-        assert_eq!(report.violation.map(|violation| violation.property), Some(DETERMINISTIC));
+    // With the waiver, the search meets the violation. Without it, the repetition does.
+    for waivers in [&[Waiver::Repetition][..], &[]] {
+        let spec = Draw { invariant: fails_once, waivers, ..Draw::SOUND };
+        let builtin = WorldCheck::new("raffle", "world", "requests", move |_| (spec.clone(), limits()));
+        let stateright = builtin.on_stateright().unwrap();
+        for check in [&builtin as &dyn Check, &*stateright] {
+            HAS_FAILED.store(false, Ordering::Relaxed);
+            let report = check.run(Level::Quick, &RunOptions::default(), &Progress::default());
+            assert_eq!(report.violation.map(|violation| violation.property), Some(DETERMINISTIC));
+        }
     }
 }
 
 #[test]
 #[should_panic(expected = "steps and properties are deterministic")]
 fn the_step_from_the_thousandth_state_is_repeated() {
-    let impure = Draw { draws_at: 1000, uses_hash_order: true, ..Draw::SOUND };
+    let impure = Draw { draws_at: 1000, pick: Pick::FirstOfNewSet, ..Draw::SOUND };
     assert_holds(impure, Limits { requests: Some(1000), ..limits() });
 }

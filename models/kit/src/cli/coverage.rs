@@ -3,13 +3,14 @@
 
 use std::fmt::Write as _;
 
-use crate::check::{Kind, Level, Report};
+use crate::check::{Level, Report};
 use crate::coverage::Coverage;
-use crate::world::COMMON_PROPERTIES;
+use crate::gaps::fail_unmet_premises;
 
 use super::Registry;
 use super::summary::by_protocol;
 use super::table::wrapped;
+use super::verdict::has_ended;
 
 /// The merged coverage of these reports.
 pub(super) fn merged_coverage(reports: &[&Report]) -> Coverage {
@@ -72,35 +73,22 @@ fn coverage_gaps(coverage: &Coverage) -> Vec<String> {
     lines
 }
 
-/// The vacuous `always` properties of a protocol: no state of any world meets their premise. Empty unless all worlds
-/// were explored to the end.
-pub(super) fn vacuous<'a>(registry: &Registry, protocol: &str, reports: &[&'a Report]) -> Vec<&'a str> {
-    if is_fully_explored(registry, protocol, reports) { with_unmet_premise(reports) } else { Vec::new() }
+/// Fails the `always` properties whose premise no state of any world meets, in each protocol that was explored to the end.
+pub(super) fn fail_vacuous_properties(registry: &Registry, reports: &mut [Report]) {
+    for protocol in &registry.protocols {
+        let mut own: Vec<_> = reports.iter_mut().filter(|report| report.protocol == protocol.name).collect();
+        if is_fully_explored(registry, protocol.name, &Vec::from_iter(own.iter().map(|report| &**report))) {
+            fail_unmet_premises(&mut own);
+        }
+    }
 }
 
-/// Whether all worlds of a protocol that belong to quick bounds were explored to the end.
+/// Whether all worlds of a protocol that belong to quick bounds were explored to the end, or to their expected violation.
 fn is_fully_explored(registry: &Registry, name: &str, reports: &[&Report]) -> bool {
-    let ran = |world: &str| reports.iter().any(|report| report.name == world && report.complete);
+    let ran = |world: &str| reports.iter().any(|report| report.name == world && has_ended(report));
     let protocol = registry.protocols.iter().find(|protocol| protocol.name == name);
     protocol.is_some_and(|protocol| {
         let mut usual = protocol.checks.iter().filter(|check| check.min_level() == Level::Quick);
         usual.all(|check| ran(check.name()))
     })
-}
-
-/// The `always` properties whose premise was met in none of these reports.
-fn with_unmet_premise<'a>(reports: &[&'a Report]) -> Vec<&'a str> {
-    let mut names: Vec<&str> = Vec::new();
-    for property in reports.iter().flat_map(|report| &report.properties) {
-        let speaks = property.kind == Kind::Always && property.premise_met.is_some();
-        if speaks && !names.contains(&property.name) && !COMMON_PROPERTIES.contains(&property.name) {
-            names.push(property.name);
-        }
-    }
-    let met = |name: &str| {
-        let all = reports.iter().flat_map(|report| &report.properties);
-        all.filter(|property| property.name == name).any(|property| property.premise_met == Some(true))
-    };
-    names.retain(|name| !met(name));
-    names
 }

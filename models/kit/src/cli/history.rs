@@ -196,6 +196,11 @@ fn check_all<S: Sequential<Operation: Display, Outcome: Display>>(
     args: &HistoryArgs,
     screen: &mut Screen<'_>,
 ) -> Result<u8, String> {
+    if history.calls().iter().all(|call| call.returned().is_none()) {
+        return Err(format!(
+            "{prefix}no call has succeeded, so any guarantee would hold: record a run in which some do"
+        ));
+    }
     let mut status = HOLDS;
     for check in &args.checks {
         for (name, verdict) in

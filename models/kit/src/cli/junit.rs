@@ -43,9 +43,11 @@ fn case(report: &Report) -> TestCase {
     let mut status = match verdict {
         Verdict::Holds | Verdict::ExpectedViolation(..) => TestCaseStatus::success(),
         Verdict::Incomplete => TestCaseStatus::non_success(NonSuccessKind::Error),
-        Verdict::Violated(_) | Verdict::NeverReached(_) | Verdict::Vacuous | Verdict::NotViolated(_) => {
-            TestCaseStatus::non_success(NonSuccessKind::Failure)
-        }
+        Verdict::Violated(_)
+        | Verdict::NeverReached(_)
+        | Verdict::Vacuous
+        | Verdict::UnmetPremise(_)
+        | Verdict::NotViolated(_) => TestCaseStatus::non_success(NonSuccessKind::Failure),
     };
     if verdict.exit_status() != HOLDS {
         status.set_type(verdict.json_name());

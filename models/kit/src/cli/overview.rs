@@ -1,13 +1,13 @@
 //! The table that `check` prints by default: a row for each protocol, or for each world if one protocol was checked.
 
-use crate::check::{Check, Kind, Report};
+use crate::check::{Check, Kind, PropertyReport, Report};
+use crate::gaps::remedy;
 
-use super::coverage::vacuous;
+use super::Screen;
 use super::engines::CrossCheck;
 use super::summary::distinct_properties;
 use super::table::{Column, Row, count, count_noun, seconds, table};
 use super::verdict::{PropertyStatus, Verdict};
-use super::{Registry, Screen};
 
 /// How many warnings are printed below the table.
 const WARNINGS_MAX: usize = 10;
@@ -38,7 +38,7 @@ impl Outcome {
             Verdict::Violated(_) => Self::Violated,
             Verdict::NotViolated(_) => Self::NotViolated,
             Verdict::NeverReached(_) => Self::NotReached,
-            Verdict::Vacuous => Self::Vacuous,
+            Verdict::Vacuous | Verdict::UnmetPremise(_) => Self::Vacuous,
             Verdict::Incomplete => Self::Incomplete,
             Verdict::ExpectedViolation(..) => Self::ExpectedViolation,
             Verdict::Holds => Self::Exhaustive,
@@ -68,49 +68,40 @@ struct Group<'a> {
     protocol: &'static str,
     worlds: usize,
     reports: Vec<&'a Report>,
-    /// The `always` properties whose premise no state meets.
-    vacuous: Vec<&'a str>,
 }
 
 impl<'a> Group<'a> {
     /// The worlds by protocol. `reports` has one report for each of the first `checks`.
-    fn all(registry: &Registry, checks: &[&dyn Check], reports: &'a [Report]) -> Vec<Self> {
+    fn all(checks: &[&dyn Check], reports: &'a [Report]) -> Vec<Self> {
         let mut groups: Vec<Self> = Vec::new();
         for (place, check) in checks.iter().enumerate() {
             let protocol = check.protocol();
             let at = groups.iter().position(|group| group.protocol == protocol).unwrap_or_else(|| {
-                groups.push(Self { protocol, worlds: 0, reports: Vec::new(), vacuous: Vec::new() });
+                groups.push(Self { protocol, worlds: 0, reports: Vec::new() });
                 groups.len() - 1
             });
             groups[at].worlds += 1;
             groups[at].reports.extend(reports.get(place));
-        }
-        for group in &mut groups {
-            group.vacuous = vacuous(registry, group.protocol, &group.reports);
         }
         groups
     }
 
     /// One of these worlds as a group of its own.
     fn world(&self, report: &'a Report) -> Self {
-        let has = |name: &&str| report.properties.iter().any(|property| property.name == *name);
-        let vacuous = self.vacuous.iter().copied().filter(has).collect();
-        Self { protocol: self.protocol, worlds: 1, reports: vec![report], vacuous }
+        Self { protocol: self.protocol, worlds: 1, reports: vec![report] }
     }
 
     fn outcome(&self) -> Outcome {
         let worlds = self.reports.iter().map(|report| Outcome::of(report));
-        let vacuous = (!self.vacuous.is_empty()).then_some(Outcome::Vacuous);
         let not_run = (self.reports.len() < self.worlds).then_some(Outcome::Incomplete);
-        worlds.chain(vacuous).chain(not_run).min().unwrap_or(Outcome::Incomplete)
+        worlds.chain(not_run).min().unwrap_or(Outcome::Incomplete)
     }
 
     /// How many properties hold in all worlds, and how many there are. A counterexample that shows its limit does not count.
     fn properties(&self) -> (usize, usize) {
         let reports: Vec<&Report> = self.reports.iter().copied().filter(|it| !shows_limit(it)).collect();
         let known = distinct_properties(&reports);
-        let holds =
-            |(name, kind): &&(&str, Kind)| !self.vacuous.contains(name) && holds(name, *kind, &reports);
+        let holds = |(name, kind): &&(&str, Kind)| holds(name, *kind, &reports);
         (known.iter().filter(holds).count(), known.len())
     }
 }
@@ -129,7 +120,10 @@ fn holds(name: &str, kind: Kind, reports: &[&Report]) -> bool {
     };
     let standings: Vec<PropertyStatus> = reports.iter().filter_map(with).collect();
     let fails = |standing: &PropertyStatus| {
-        matches!(standing, PropertyStatus::Violated | PropertyStatus::NeverReached)
+        matches!(
+            standing,
+            PropertyStatus::Violated | PropertyStatus::NeverReached | PropertyStatus::UnmetPremise
+        )
     };
     !standings.iter().any(fails)
         && standings.iter().any(|standing| *standing != PropertyStatus::NotReachedYet)
@@ -146,18 +140,12 @@ pub(super) struct Overview<'a> {
 impl<'a> Overview<'a> {
     /// `reports` has one report for each of the first `checks`.
     pub(super) fn new(
-        registry: &Registry,
         checks: &[&dyn Check],
         reports: &'a [Report],
         cross_checks: &'a [CrossCheck],
         by_world: bool,
     ) -> Self {
-        Self { groups: Group::all(registry, checks, reports), cross_checks, by_world }
-    }
-
-    /// Whether an `always` property is vacuous: no state meets its premise.
-    pub(super) fn is_vacuous(&self) -> bool {
-        self.groups.iter().any(|group| !group.vacuous.is_empty())
+        Self { groups: Group::all(checks, reports), cross_checks, by_world }
     }
 
     /// Prints the table, and then a line for each warning.
@@ -288,15 +276,18 @@ impl<'a> Overview<'a> {
         for group in &self.groups {
             not_run += group.worlds - group.reports.len();
             for report in &group.reports {
-                warnings.extend(failures(report).into_iter().map(|failure| (true, failure)));
+                let remedy = Verdict::of(report).failed_property().and_then(remedy);
+                for line in failures(report).into_iter().chain(remedy.map(|it| format!("Remedy: {it}"))) {
+                    // Several worlds can share a line.
+                    let warning = (true, line);
+                    if !warnings.contains(&warning) {
+                        warnings.push(warning);
+                    }
+                }
                 if Outcome::of(report) == Outcome::Incomplete {
                     stopped.push(format!("{}/{}", report.protocol, report.name));
                 }
             }
-            let vacuous = |name: &&str| {
-                format!("VACUOUS: {}: no state of any world meets the premise of \"{name}\"", group.protocol)
-            };
-            warnings.extend(group.vacuous.iter().map(vacuous).map(|warning| (true, warning)));
         }
         if !stopped.is_empty() {
             let more = match stopped.len().saturating_sub(WORLDS_NAMED_MAX) {
@@ -317,6 +308,8 @@ impl<'a> Overview<'a> {
 /// What makes a world fail, one line each.
 fn failures(report: &Report) -> Vec<String> {
     let world = format!("{}/{}", report.protocol, report.name);
+    let with_status =
+        |status| report.properties.iter().filter(move |it| PropertyStatus::of(it, report) == status);
     match Verdict::of(report) {
         Verdict::Violated(property) => vec![format!("VIOLATED: {world}: {property}")],
         Verdict::NotViolated(property) => {
@@ -327,11 +320,18 @@ fn failures(report: &Report) -> Vec<String> {
         }
         Verdict::Vacuous => vec![format!("VACUOUS: no step leads out of the initial state of {world}")],
         Verdict::NeverReached(_) => {
-            let unreached = report
-                .properties
-                .iter()
-                .filter(|it| PropertyStatus::of(it, report) == PropertyStatus::NeverReached);
+            let unreached = with_status(PropertyStatus::NeverReached);
             unreached.map(|property| format!("NOT REACHED: {world}: {}", property.name)).collect()
+        }
+        Verdict::UnmetPremise(_) => {
+            let line = |property: &PropertyReport| match property.kind {
+                Kind::Always => format!(
+                    "VACUOUS: {}: no state of any world meets the premise of \"{}\"",
+                    report.protocol, property.name
+                ),
+                _ => format!("VACUOUS: {world}: no state meets the premise of \"{}\"", property.name),
+            };
+            with_status(PropertyStatus::UnmetPremise).map(line).collect()
         }
         Verdict::Holds | Verdict::Incomplete | Verdict::ExpectedViolation(..) => Vec::new(),
     }

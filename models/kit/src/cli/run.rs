@@ -5,17 +5,17 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use crate::check::{Check, Kind, Progress, PropertyReport, Report, RunOptions, Violation};
-use crate::coverage::Coverage;
+use crate::check::{Check, Progress, Report, RunOptions, Violation};
 
+use super::coverage::fail_vacuous_properties;
 use super::engines::{self, CrossCheck, Engine};
 use super::overview::Overview;
 use super::progress::ProgressLine;
 use super::verdict::{self, Verdict};
 use super::violation_files::ViolationWriter;
 use super::{
-    Bounds, CheckArgs, ExploreArgs, HOLDS, Limits, Registry, Screen, UNDECIDED, VIOLATED, interrupt, json,
-    junit, report, select, summary,
+    Bounds, CheckArgs, ExploreArgs, HOLDS, Limits, Registry, Screen, UNDECIDED, interrupt, json, junit,
+    report, select, summary,
 };
 
 /// The interval between two updates of the live line and checks of time and memory.
@@ -96,10 +96,11 @@ pub(super) fn check(registry: &Registry, args: &CheckArgs, screen: &mut Screen<'
             break;
         }
     }
+    fail_vacuous_properties(registry, &mut reports);
     if args.verbose {
         screen.print(summary::details(registry, &checks, &reports, args.bounds, screen.width));
     }
-    let overview = Overview::new(registry, &checks, &reports, &cross_checks, by_world);
+    let overview = Overview::new(&checks, &reports, &cross_checks, by_world);
     overview.print(screen);
     if !args.verbose {
         let bounds = args.bounds.name();
@@ -109,7 +110,6 @@ pub(super) fn check(registry: &Registry, args: &CheckArgs, screen: &mut Screen<'
         ));
     }
     let status = verdict::exit_status(reports.iter().map(Verdict::of));
-    let status = if overview.is_vacuous() { VIOLATED } else { status };
     // If the user stopped the run before some checks began, the result is undecided.
     let unbegun = reports.len() < checks.len() && interrupt::stop_flag().load(Ordering::Relaxed);
     let status = if unbegun && status == HOLDS { UNDECIDED } else { status };
@@ -196,36 +196,15 @@ fn panic_report(
     spent: Duration,
     message: String,
 ) -> Report {
-    let property = NEVER_PANICS;
+    let violation =
+        Violation { property: NEVER_PANICS, steps: Vec::new(), shortest: false, state: message, file: None };
     Report {
         protocol: check.protocol(),
         name: check.name(),
-        explorer: "none",
-        bounds: check.bounds(bounds.into()),
-        withheld: Default::default(),
-        complete: false,
         states: progress.states.load(Ordering::Relaxed),
         unique: progress.unique.load(Ordering::Relaxed),
         depth: progress.depth.load(Ordering::Relaxed),
-        by_depth: Vec::new(),
-        seconds: spent.as_secs_f64(),
-        cpu_seconds: 0.0,
-        memory_bytes: 0,
-        properties: vec![PropertyReport {
-            name: property,
-            kind: Kind::Always,
-            holds: false,
-            premise_met: None,
-        }],
-        expected_violation: None,
-        coverage: Coverage::default(),
-        violation: Some(Violation {
-            property,
-            steps: Vec::new(),
-            shortest: false,
-            state: message,
-            file: None,
-        }),
+        ..Report::of_violation(violation, "none", check.bounds(bounds.into()), spent)
     }
 }
 

@@ -100,6 +100,7 @@ fn worlds(checks: &[&dyn Check], reports: &[Report], width: u16) -> String {
         let fell = match Verdict::of(report) {
             Verdict::ExpectedViolation(property, _) => Some(format!("violated, as expected: {property}")),
             Verdict::NotViolated(property) => Some(format!("not violated, though it must be: {property}")),
+            vacuous @ Verdict::UnmetPremise(_) => Some(vacuous.text()),
             other => other.failed_property().map(|property| format!("violated: {property}")),
         };
         let notes = [
@@ -132,6 +133,7 @@ fn verdict_text(report: &Report) -> String {
         Verdict::Violated(_) => format!("VIOLATED, of {number}"),
         Verdict::NeverReached(_) => format!("NOT REACHED, of {number}"),
         Verdict::Vacuous => "NONE".to_owned(),
+        Verdict::UnmetPremise(_) => format!("VACUOUS, of {number}"),
         Verdict::ExpectedViolation(..) => format!("violated, as expected, of {number}"),
         Verdict::NotViolated(_) => format!("NOT VIOLATED, of {number}"),
     }

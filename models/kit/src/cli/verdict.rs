@@ -10,7 +10,11 @@ impl Verdict {
     pub(super) const fn exit_status(self) -> u8 {
         match self {
             Self::Holds | Self::ExpectedViolation(..) => HOLDS,
-            Self::Violated(_) | Self::NeverReached(_) | Self::Vacuous | Self::NotViolated(_) => VIOLATED,
+            Self::Violated(_)
+            | Self::NeverReached(_)
+            | Self::Vacuous
+            | Self::UnmetPremise(_)
+            | Self::NotViolated(_) => VIOLATED,
             Self::Incomplete => UNDECIDED,
         }
     }
@@ -22,21 +26,16 @@ impl Verdict {
             Self::Violated(_) => "violated",
             Self::NeverReached(_) => "never_reached",
             Self::Incomplete => "incomplete",
-            Self::Vacuous => "vacuous",
+            Self::Vacuous | Self::UnmetPremise(_) => "vacuous",
             Self::ExpectedViolation(..) => "expected_violation",
             Self::NotViolated(_) => "not_violated",
         }
     }
+}
 
-    /// The property that makes the check fail: violated, never reached, or not violated by a counterexample.
-    pub(super) const fn failed_property(self) -> Option<&'static str> {
-        match self {
-            Self::Violated(property) | Self::NeverReached(property) | Self::NotViolated(property) => {
-                Some(property)
-            }
-            Self::Holds | Self::Incomplete | Self::Vacuous | Self::ExpectedViolation(..) => None,
-        }
-    }
+/// Whether the search has reached its end. An expected violation is the end of its world.
+pub(super) fn has_ended(report: &Report) -> bool {
+    report.complete || matches!(Verdict::of(report), Verdict::ExpectedViolation(..))
 }
 
 /// The exit status of several checks: a violation outweighs what is undecided.
@@ -55,6 +54,8 @@ pub(super) enum PropertyStatus {
     Violated,
     /// A `sometimes` property was not reached, and every state was expanded.
     NeverReached,
+    /// No state meets the premise of the property.
+    UnmetPremise,
     /// A `sometimes` property was not reached yet: not every state was expanded.
     NotReachedYet,
     /// The property holds so far: not every state was expanded.
@@ -76,6 +77,7 @@ impl PropertyStatus {
             (true, Kind::Sometimes) => Self::Holds,
             (true, Kind::Always | Kind::Eventually) if report.complete => Self::Holds,
             (true, Kind::Always | Kind::Eventually) => Self::HoldsSoFar,
+            (false, _) if !fell && property.premise_met == Some(false) => Self::UnmetPremise,
             (false, Kind::Always | Kind::Eventually) => Self::Violated,
             (false, Kind::Sometimes) if fell => Self::NeverReached,
             (false, Kind::Sometimes) if report.complete => Self::NeverReached,
@@ -89,6 +91,7 @@ impl PropertyStatus {
             (Self::ExpectedViolation, _) => "violated, as expected",
             (Self::Violated, _) => "VIOLATED",
             (Self::NeverReached, _) => "NEVER REACHED",
+            (Self::UnmetPremise, _) => "VACUOUS",
             (Self::NotReachedYet, _) => "not reached yet",
             (Self::HoldsSoFar, _) => "holds so far",
             (Self::Holds, Kind::Sometimes) => "reached",

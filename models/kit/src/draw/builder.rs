@@ -18,11 +18,7 @@ pub(crate) fn drawing(
     if rows > ROWS_MAX {
         return Err(TraceErrorKind::TooManyToDraw { rows }.at_line(1));
     }
-    let (origin, origins) = (recorded.trace.origin, rules.initial_worlds());
-    let many = origins.len();
-    let Some(mut world) = origins.into_iter().nth(origin) else {
-        return Err(TraceErrorKind::UnknownOrigin { origin, origins: many }.at_line(1));
-    };
+    let mut world = rules.origin_world(recorded)?;
     let header = &recorded.header;
     let mut scene = DrawingBuilder::new(rules, &world);
     for (at, action) in recorded.trace.actions.iter().enumerate() {

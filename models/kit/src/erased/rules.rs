@@ -6,8 +6,9 @@ use super::{AnyAction, AnyEnvelope, AnyValue, AnyWorld};
 use crate::check::{Bounds, Kind};
 use crate::coverage::Coverage;
 use crate::explore::bounds;
+use crate::gaps::StepFacts;
 use crate::liveness::{Fairness, LeadsTo, fairness_class};
-use crate::spec::{Claim, MessageOf, PhaseLabel, RequestOf, Shown, Spec, TimerOf};
+use crate::spec::{Claim, MessageOf, PhaseLabel, RequestOf, Shown, Spec, TimerOf, Waiver};
 use crate::symmetry::Renaming;
 use crate::trace::crash_effects;
 use crate::world::{Limits, Refused, Rules, Successor, Withheld, count_withheld};
@@ -19,8 +20,12 @@ pub(crate) trait AnyRules: Send + Sync + 'static {
     fn bounds(&self) -> Bounds;
     fn uses_layers(&self) -> bool;
     fn coverage(&self) -> Coverage;
+    fn step_facts(&self) -> StepFacts;
+    fn waives(&self, waiver: Waiver) -> bool;
+    fn with_empty_caches(&self) -> Box<dyn AnyRules>;
 
     fn initial_worlds(&self) -> Vec<AnyWorld>;
+    fn initial_world(&self, origin: usize) -> Option<AnyWorld>;
     fn apply_keeping_names(&self, world: &AnyWorld, action: &AnyAction) -> Result<AnyWorld, Refused>;
     /// Adds the worlds of [`Rules::successors`].
     fn successors(&self, world: &AnyWorld, successors: &mut Vec<AnyWorld>, withheld: &mut Withheld);
@@ -98,11 +103,6 @@ impl dyn AnyRules {
     pub(crate) fn properties(&self) -> impl Iterator<Item = (&'static str, Kind)> {
         (0..).map_while(|index| self.property(index))
     }
-
-    /// The initial world with this index.
-    pub(crate) fn initial_world(&self, origin: usize) -> Option<AnyWorld> {
-        self.initial_worlds().into_iter().nth(origin)
-    }
 }
 
 impl<S: Spec> Rules<S> {
@@ -128,10 +128,28 @@ impl<S: Spec> AnyRules for Rules<S> {
         self.coverage()
     }
 
+    fn step_facts(&self) -> StepFacts {
+        self.step_facts()
+    }
+
+    fn waives(&self, waiver: Waiver) -> bool {
+        self.waives(waiver)
+    }
+
+    fn with_empty_caches(&self) -> Box<dyn AnyRules> {
+        Box::new(self.with_empty_caches())
+    }
+
     fn initial_worlds(&self) -> Vec<AnyWorld> {
         let mut worlds = Vec::new();
-        self.for_each_initial_world(&mut |world| worlds.push(AnyWorld::new(world)));
+        for world in self.initial_worlds() {
+            worlds.push(AnyWorld::new(world));
+        }
         worlds
+    }
+
+    fn initial_world(&self, origin: usize) -> Option<AnyWorld> {
+        self.initial_world(origin).map(AnyWorld::new)
     }
 
     fn apply_keeping_names(&self, world: &AnyWorld, action: &AnyAction) -> Result<AnyWorld, Refused> {

@@ -3,6 +3,7 @@
 //! To compile stateright only once for all protocols, the model accesses worlds of any protocol through
 //! [`AnyRules`].
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -172,9 +173,19 @@ impl StaterightModel {
     ///
     /// A state that violates a property has no successors, but stateright explores all other states unless its
     /// checker is set to `finish_when(HasDiscoveries::AnyFailures)`.
+    ///
+    /// # Panics
+    /// If a `sometimes` property is listed after the first 128: stateright could not track it.
     #[must_use]
     pub fn with_named_properties(self) -> Self {
-        let named: Vec<_> = self.rules.properties().take(CONDITIONS.as_flattened().len()).collect();
+        let most = CONDITIONS.as_flattened().len();
+        if let Some((name, _)) = self.rules.properties().skip(most).find(|(_, kind)| *kind == Kind::Sometimes)
+        {
+            panic!(
+                "stateright tracks {most} properties, and \"{name}\" is not among them: list each `sometimes` before the others"
+            );
+        }
+        let named: Vec<_> = self.rules.properties().take(most).collect();
         Self { shortest: vec![Shortest::none(); named.len() + 1], named, ..self }
     }
 
@@ -233,14 +244,9 @@ impl Model for StaterightModel {
             shortest.0.store(u32::MAX, Ordering::Relaxed);
         }
         // Initial states that differ only by the names of nodes must count as one.
-        let mut worlds = Vec::new();
-        for world in self.rules.initial_worlds() {
-            let world = FoundWorld::new(world, 0);
-            if !worlds.contains(&world) {
-                worlds.push(world);
-            }
-        }
-        worlds
+        let mut seen = BTreeSet::new();
+        let worlds = self.rules.initial_worlds().into_iter().map(|world| FoundWorld::new(world, 0));
+        worlds.filter(|world| seen.insert(world.fingerprint)).collect()
     }
 
     fn actions(&self, world: &FoundWorld, moves: &mut Vec<AnySuccessor>) {

@@ -1,12 +1,13 @@
 //! Checks that the steps of a machine are deterministic.
 //!
 //! A search computes each step once, and caches it. If a step reads a clock or depends on the order of a `HashMap`, the search
-//! explores only one of its results. So the first states are expanded again, each time under new rules with empty caches.
+//! explores only one of its results. So several replicas explore the first states, and must agree. Each has its own caches and
+//! builds its own states: a clone would retain the order of a `HashMap` that a machine stores.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 use super::search::follow;
-use super::shortest::violation_at_end;
+use super::shortest::{untraced, violation_at_end};
 use crate::check::Violation;
 use crate::erased::{AnyRules, AnyWorld};
 use crate::trace::Header;
@@ -20,55 +21,73 @@ const STATES_MAX: usize = 1024;
 /// A choice between two results survives this many repetitions with a probability of 1 in 65,536.
 const REPETITIONS: usize = 16;
 
-/// A state, with the indices that lead to it.
+/// A state as each replica has built it, with the indices that lead to it.
 struct Reached {
-    world: AnyWorld,
+    copies: Vec<AnyWorld>,
     path: Vec<u32>,
 }
 
 /// A shortest trace whose last step has another result when it is repeated, if there is one among the first states.
-pub(super) fn impure_step(
-    rules: &dyn AnyRules,
-    new_rules: &dyn Fn() -> Box<dyn AnyRules>,
-    header: &Header,
-) -> Option<Violation> {
-    let replicas: Vec<_> = (0..REPETITIONS).map(|_| new_rules()).collect();
-    let initial = (0..).zip(rules.initial_worlds());
-    let mut queue: Vec<_> = initial.map(|(origin, world)| Reached { world, path: vec![origin] }).collect();
-    let mut seen: BTreeSet<_> = queue.iter().map(|reached| reached.world.fingerprint()).collect();
-    for at in 0..STATES_MAX {
-        let Reached { world, path } = queue.get(at)?;
+pub(super) fn impure_step(rules: &dyn AnyRules, header: &Header) -> Option<Violation> {
+    let replicas: Vec<_> = (0..=REPETITIONS).map(|_| rules.with_empty_caches()).collect();
+    let path = divergent_path(&replicas).err()?;
+    let first = &*replicas[0];
+    let Some(followed) = follow(first, &path) else { return Some(untraced(REPEATABLE)) };
+    let trace = first.path_to_trace(followed.origin, &followed.moves).ok();
+    let is_shortest = true;
+    Some(violation_at_end(first, REPEATABLE, trace, is_shortest, header))
+}
+
+/// Fails with the indices that lead to the first state on which the replicas disagree.
+fn divergent_path(replicas: &[Box<dyn AnyRules>]) -> Result<(), Vec<u32>> {
+    let mut frontier = Frontier::default();
+    frontier.extend(&[], replicas.iter().map(|rules| rules.initial_worlds()).collect())?;
+    while let Some(Reached { copies, path }) = frontier.queue.pop_front() {
+        let own = || replicas.iter().zip(&copies);
+        let verdicts: BTreeSet<_> = own().map(|(rules, world)| rules.violated(world)).collect();
+        if verdicts.len() > 1 {
+            return Err(path);
+        }
         // As in the search, a violation ends a path.
-        if rules.violated(world).is_some() {
-            continue;
-        }
-        let mut path = path.clone();
-        let expected = successors(rules, world);
-        let difference =
-            replicas.iter().find_map(|it| first_difference(&expected, &successors(&**it, world)));
-        if let Some(index) = difference {
-            // A repetition may only have added successors.
-            path.extend(u32::try_from(index).ok().filter(|_| index < expected.len()));
-            let trace = follow(rules, &path).and_then(|it| rules.path_to_trace(it.origin, &it.moves).ok());
-            let is_shortest = true;
-            return Some(violation_at_end(rules, REPEATABLE, trace, is_shortest, header));
-        }
-        for (index, world) in (0..).zip(expected) {
-            if queue.len() < STATES_MAX && seen.insert(world.fingerprint()) {
-                queue.push(Reached { world, path: [&path[..], &[index]].concat() });
-            }
+        if verdicts.contains(&None) {
+            frontier.extend(&path, own().map(|(rules, world)| successors(&**rules, world)).collect())?;
         }
     }
-    None
+    Ok(())
+}
+
+#[derive(Default)]
+struct Frontier {
+    queue: VecDeque<Reached>,
+    /// The fingerprints of all states that were queued.
+    seen: BTreeSet<u64>,
+}
+
+impl Frontier {
+    /// Queues the states that follow `path`. Each replica has a list of them, and all lists must be equal.
+    fn extend(&mut self, path: &[u32], lists: Vec<Vec<AnyWorld>>) -> Result<(), Vec<u32>> {
+        let mut lists: Vec<_> = lists.into_iter().map(Vec::into_iter).collect();
+        for index in 0.. {
+            let copies: Vec<_> = lists.iter_mut().filter_map(Iterator::next).collect();
+            let Some(fingerprint) = copies.first().map(|world| world.fingerprint()) else { break };
+            // The first replica may lack the successor, so the trace ends before it.
+            if copies.len() < lists.len() {
+                return Err(path.to_vec());
+            }
+            let path = [path, &[index]].concat();
+            if copies.iter().any(|world| world.fingerprint() != fingerprint) {
+                return Err(path);
+            }
+            if self.seen.len() < STATES_MAX && self.seen.insert(fingerprint) {
+                self.queue.push_back(Reached { copies, path });
+            }
+        }
+        Ok(())
+    }
 }
 
 fn successors(rules: &dyn AnyRules, world: &AnyWorld) -> Vec<AnyWorld> {
     let mut successors = Vec::new();
     rules.successors(world, &mut successors, &mut Withheld::new());
     successors
-}
-
-fn first_difference(expected: &[AnyWorld], found: &[AnyWorld]) -> Option<usize> {
-    let fingerprint = |worlds: &[AnyWorld], at: usize| worlds.get(at).map(|it| it.fingerprint());
-    (0..expected.len().max(found.len())).find(|at| fingerprint(expected, *at) != fingerprint(found, *at))
 }

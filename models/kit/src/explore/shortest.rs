@@ -56,6 +56,6 @@ pub(super) fn violation_at_end(
     Violation { property, steps, shortest: is_shortest, state, file }
 }
 
-const fn untraced(property: &'static str) -> Violation {
+pub(super) const fn untraced(property: &'static str) -> Violation {
     Violation { property, steps: Vec::new(), shortest: false, state: String::new(), file: None }
 }

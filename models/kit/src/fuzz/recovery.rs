@@ -6,6 +6,7 @@ use quorate::id::{CellId, LogId};
 use quorate::machine::RecordOf;
 
 use super::Tally;
+use super::start::check_drawable;
 use super::steps::{DiskOrigin, Harness};
 use super::subject::{DiskOf, MachineOf, Subject, recover};
 
@@ -31,7 +32,7 @@ where
 {
     let mut u = Unstructured::new(bytes);
     let Ok((subject, disk, applied)) = arbitrary_foreign_disk::<S>(&mut u) else {
-        return Ok(Tally::default());
+        return check_drawable::<S>().map(|()| Tally::default());
     };
     let disk = visible_to_recovery::<S>(&disk);
     let Ok(machine) = recover(&subject, &disk, applied) else { return Ok(Tally::default()) };

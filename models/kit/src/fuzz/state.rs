@@ -8,6 +8,7 @@ use quorate::time::Time;
 
 use super::Outcome;
 use super::decode::{Data, decode_mutated_with};
+use super::start::check_drawable;
 use super::steps::DiskOrigin;
 use super::subject::{MachineOf, Subject, draw_input, recover};
 
@@ -26,7 +27,7 @@ where
     MachineOf<S>: Data,
 {
     let mut u = Unstructured::new(bytes);
-    let Ok(subject) = S::arbitrary(&mut u) else { return Ok(0) };
+    let Ok(subject) = S::arbitrary(&mut u) else { return check_drawable::<S>().map(|()| 0) };
     let rest = u.take_rest();
     let Some(machine) = decode_mutated_with(rest, |u| arbitrary_machine(&subject, u))? else {
         return Ok(0);
@@ -45,8 +46,8 @@ where
 /// If the machine panics.
 pub fn inputs<S: Subject<Machine: Debug>>(bytes: &[u8]) -> Outcome {
     let mut u = Unstructured::new(bytes);
-    let Ok(subject) = S::arbitrary(&mut u) else { return Ok(0) };
-    let Ok(machine) = arbitrary_machine(&subject, &mut u) else { return Ok(0) };
+    let Ok(subject) = S::arbitrary(&mut u) else { return check_drawable::<S>().map(|()| 0) };
+    let Ok(machine) = arbitrary_machine(&subject, &mut u) else { return check_drawable::<S>().map(|()| 0) };
     run(&subject, machine, DiskOrigin::Own, &mut u)
 }
 

@@ -11,6 +11,7 @@ use quorate::ledger::{LedgerOf, Output};
 use quorate::machine::{Context, Effect, Input, InputOf, Machine, Recorder};
 use quorate::time::Time;
 
+use super::start::check_drawable;
 use super::subject::{DiskOf, MachineOf, Subject, draw_input, label, recover};
 
 /// The most inputs that a machine's own driver delivers after the last event, while requests are unanswered.
@@ -72,7 +73,9 @@ impl From<Tally> for u64 {
 /// If the machine panics: that violates its first guarantee.
 pub fn steps<S: Subject>(bytes: &[u8]) -> Result<Tally, String> {
     let mut u = Unstructured::new(bytes);
-    let Ok((subject, (disk, applied))) = arbitrary_start::<S>(&mut u) else { return Ok(Tally::default()) };
+    let Ok((subject, (disk, applied))) = arbitrary_start::<S>(&mut u) else {
+        return check_drawable::<S>().map(|()| Tally::default());
+    };
     let mut life = Harness::start(&subject, disk, applied, DiskOrigin::Own)?;
     life.run(&mut u)
 }

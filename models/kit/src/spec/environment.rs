@@ -87,7 +87,7 @@ pub trait Environment<S: Spec> {
     }
 
     /// The single steps of a node's clock, in nanoseconds; none for machines that read no
-    /// clock.
+    /// clock. A check fails if a step reads a clock without ticks, unless the spec has a [`Waiver`](super::Waiver).
     fn ticks(&self) -> &[i64] {
         &[]
     }

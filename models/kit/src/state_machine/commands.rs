@@ -7,7 +7,7 @@ use quorate::wire::Encoding;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::determinism::REPETITIONS;
+use super::determinism::{FOLLOWED_DEADLINES, REPETITIONS};
 use super::{Client, DETERMINISTIC, Entry, Model, Property, Reply, Scope, VALUES_READ_BACK, Value};
 use crate::hash::fingerprint;
 use crate::simulate::Rng;
@@ -15,10 +15,12 @@ use crate::spec::ensure;
 
 /// How many commands of any choice follow a prefix of the list.
 const FREE_COMMANDS: u8 = 2;
-/// How many deadlines pass after each entry. A state with a periodic deadline has no last one.
-const FOLLOWED_DEADLINES: u64 = 3;
 /// A property. Its trace ends before the deadline.
 const DEADLINES_ARE_DETERMINISTIC: &str = "advance is deterministic at the next deadlines";
+/// A property. Its trace ends before the deadline.
+const DEADLINES_SURVIVE_SNAPSHOTS: &str = "a snapshot restores the state after the next deadlines";
+/// A property. A list whose commands are all refused checks nothing.
+const CHANGES: &str = "a command changes the state";
 /// A property. A cluster never reaches a version above `VERSION`, so it would never apply such a command.
 const VERSIONS_ARE_SUPPORTED: &str = "version_of each command is at most VERSION";
 
@@ -52,7 +54,8 @@ where
     type State = S;
     type Action = S::Command;
     type Tag = ();
-    type Ghost = ();
+    /// Whether a command has changed the state.
+    type Ghost = bool;
 
     fn actions(&self, _client: usize, _now: Time) -> Vec<S::Command> {
         if self.is_waiting || self.free == FREE_COMMANDS { Vec::new() } else { self.list.clone() }
@@ -77,12 +80,18 @@ where
         self.empty.clone()
     }
 
-    fn observe((): &mut (), before: &S, entry: Entry<'_, S>, _after: &S) -> Result<(), &'static str> {
+    fn observe(
+        has_changed: &mut bool,
+        before: &S,
+        entry: Entry<'_, S>,
+        after: &S,
+    ) -> Result<(), &'static str> {
         let index = match entry {
             Entry::Command { index, command, response } => {
                 let is_read_back = reads_back(S::ENCODING, command) && reads_back(S::ENCODING, response);
                 ensure(is_read_back, VALUES_READ_BACK)?;
                 ensure(S::version_of(command) <= S::VERSION, VERSIONS_ARE_SUPPORTED)?;
+                *has_changed |= fingerprint(before) != fingerprint(after);
                 index
             }
             Entry::Advance { index, .. } => index,
@@ -90,17 +99,27 @@ where
         };
         let mut original = before.clone();
         let outcome = applied(&mut original, &entry);
-        let expiries = expired(original, index);
+        // The world reports a snapshot that is wrong before the deadlines, with its restoration in the trace.
+        let is_restored = rebuilt(&original).is_some();
+        let mut is_restored_later = true;
+        let expiries = expired(original, index, |state| is_restored_later &= rebuilt(state).is_some());
         // A state that cannot be rebuilt is reported when the world restores its snapshot.
         for mut replica in (0..REPETITIONS).map_while(|_| rebuilt(before)) {
             ensure(applied(&mut replica, &entry) == outcome, DETERMINISTIC)?;
-            ensure(expired(replica, index) == expiries, DEADLINES_ARE_DETERMINISTIC)?;
+            ensure(expired(replica, index, |_| {}) == expiries, DEADLINES_ARE_DETERMINISTIC)?;
         }
-        Ok(())
+        ensure(is_restored_later || !is_restored, DEADLINES_SURVIVE_SNAPSHOTS)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        [VALUES_READ_BACK, DEADLINES_ARE_DETERMINISTIC, VERSIONS_ARE_SUPPORTED].map(Property::observed).into()
+        let observed = [
+            VALUES_READ_BACK,
+            DEADLINES_ARE_DETERMINISTIC,
+            DEADLINES_SURVIVE_SNAPSHOTS,
+            VERSIONS_ARE_SUPPORTED,
+        ];
+        let changes = Property::sometimes(CHANGES, |view| *view.ghost);
+        observed.map(Property::observed).into_iter().chain([changes]).collect()
     }
 
     fn sampled(_rng: &mut Rng) -> (Self, Scope) {
@@ -124,10 +143,17 @@ fn applied<S: StateMachine<Command: Value, Response: Value> + Value>(
 }
 
 /// The hashes of the advances to the next deadlines. The time of the world does not reach those that are far away.
-fn expired<S: StateMachine<Command: Value, Response: Value> + Value>(mut state: S, last: Index) -> Vec<u64> {
+/// `visit` receives the state after each.
+fn expired<S: StateMachine<Command: Value, Response: Value> + Value>(
+    mut state: S,
+    last: Index,
+    mut visit: impl FnMut(&S),
+) -> Vec<u64> {
     let advances = (1..=FOLLOWED_DEADLINES).map_while(|number| {
         let entry = Entry::Advance { index: Index(last.0 + number), elapsed: state.next_deadline()? };
-        Some(applied(&mut state, &entry))
+        let hash = applied(&mut state, &entry);
+        visit(&state);
+        Some(hash)
     });
     advances.collect()
 }

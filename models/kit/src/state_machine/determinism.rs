@@ -20,6 +20,8 @@ use crate::panics::catch_panic;
 const RETAINED_MAX: usize = 1 << 14;
 /// A choice between two results survives this many repetitions with a probability of 1 in 65,536.
 pub(super) const REPETITIONS: usize = 16;
+/// How many deadlines pass after each entry. A state with a periodic deadline has no last one.
+pub(super) const FOLLOWED_DEADLINES: u64 = 3;
 /// After this time, a clock that counts whole seconds has moved.
 const CLOCK_STEP: Duration = Duration::from_millis(1001);
 
@@ -50,11 +52,27 @@ impl Transition {
         };
         Computed { state, response }
     }
+
+    /// A hash of what replicas show in `state`, which is the result of this transition, and at its next deadlines. The time of a world
+    /// does not reach those that are far away. `None` after a panic.
+    fn outlook(&self, code: &dyn Code, state: &Erased) -> Option<u64> {
+        let (Self::Apply { index, .. } | Self::Advance { index, .. } | Self::Jump { to: index, .. }) = self;
+        catch_panic(|| {
+            let (mut state, mut hash) = (state.clone(), code.surface(state));
+            for number in 1..=FOLLOWED_DEADLINES {
+                let Some(elapsed) = code.next_deadline(&state) else { break };
+                state = code.advance(&state, Index(index.0 + number), elapsed);
+                hash = fingerprint(&(hash, &state, code.surface(&state)));
+            }
+            hash
+        })
+    }
 }
 
 struct Retained {
     transition: Transition,
     computed: Computed,
+    outlook: Option<u64>,
     at: Instant,
 }
 
@@ -81,10 +99,12 @@ impl Determinism {
         if transition.compute(code) != computed {
             self.mark_divergent(transition);
         } else if self.is_retaining.load(Ordering::Relaxed) {
+            let outlook = transition.outlook(code, &computed.state);
             let mut retained = lock(&self.retained);
             retained.push(Retained {
                 transition: transition.clone(),
                 computed: computed.clone(),
+                outlook,
                 at: Instant::now(),
             });
             self.is_retaining.store(retained.len() < RETAINED_MAX, Ordering::Relaxed);
@@ -104,10 +124,10 @@ impl Determinism {
         let Some(last) = retained.last() else { return true };
         std::thread::sleep(CLOCK_STEP.saturating_sub(last.at.elapsed()));
         let mut all_agree = true;
-        for Retained { transition, computed, .. } in &retained {
+        for Retained { transition, computed, outlook, .. } in &retained {
             // The first run did not panic, so a panic is another result.
             let agrees = || catch_panic(|| transition.compute(code)).as_ref() == Some(computed);
-            if !(0..REPETITIONS).all(|_| agrees()) {
+            if !(0..REPETITIONS).all(|_| agrees()) || transition.outlook(code, &computed.state) != *outlook {
                 self.mark_divergent(transition);
                 all_agree = false;
             }

@@ -18,7 +18,8 @@ use super::{DETERMINISTIC, REPLICAS_AGREE, SNAPSHOTS_PRESERVE_BEHAVIOUR, simulat
 use crate::check::{Bounds, Kind};
 use crate::node::ImageOf;
 use crate::spec::{
-    Claim, Environment, Extensions, InitialState, Observation, Property, Rendering, Shown, Spec, ensure,
+    Claim, Environment, Extensions, InitialState, Observation, Property, Rendering, Shown, Spec, Waiver,
+    ensure,
 };
 use crate::world::{Limits, World};
 
@@ -211,6 +212,11 @@ impl Spec for ModelSpec {
             premise: None,
         });
         observed.chain(claims).collect()
+    }
+
+    /// `determinism.rs` repeats the transitions.
+    fn waivers(&self) -> &[Waiver] {
+        &[Waiver::Repetition]
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

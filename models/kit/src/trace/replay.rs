@@ -232,13 +232,10 @@ impl dyn AnyRules {
     }
 
     /// The initial world of a trace.
-    fn origin_world(&self, recorded: &RecordedTrace<AnyAction>) -> Result<AnyWorld, TraceError> {
-        let (origin, worlds) = (recorded.trace.origin, self.initial_worlds());
-        let origins = worlds.len();
-        worlds
-            .into_iter()
-            .nth(origin)
-            .ok_or_else(|| TraceErrorKind::UnknownOrigin { origin, origins }.at_line(1))
+    pub(crate) fn origin_world(&self, recorded: &RecordedTrace<AnyAction>) -> Result<AnyWorld, TraceError> {
+        let origin = recorded.trace.origin;
+        let unknown = || TraceErrorKind::UnknownOrigin { origin, origins: self.initial_worlds().len() };
+        self.initial_world(origin).ok_or_else(|| unknown().at_line(1))
     }
 
     /// The error for the action at index `at`, which was refused in `world`.

@@ -1,25 +1,15 @@
-//! Applies actions to worlds, and creates the initial worlds.
+//! Applies actions to worlds.
 
 use std::sync::Arc;
 
-use quorate::durable::Image;
 use quorate::id::NodeId;
 use quorate::time::Time;
-use smallvec::SmallVec;
 
 use super::transition::{Cause, Sent, Transition};
-use super::{
-    Action, ActionOf, RECOVERY_RESTORES_STATE, Refused, Rules, Script, Spent, Withheld, World, node_index,
-};
+use super::{Action, ActionOf, Refused, Rules, Script, World, node_index};
 use crate::ghost_state::GhostState;
-use crate::network::Network;
-use crate::node::{Frozen, Node};
-use crate::spec::{InitialState, Spec};
-
-/// The largest number of actions in a prologue.
-const PROLOGUE_ACTIONS: usize = 256;
-/// The number of rounds of flushes and loopbacks that a new world gets to settle.
-const SETTLING_ROUNDS: usize = 64;
+use crate::node::Frozen;
+use crate::spec::Spec;
 
 /// The result of an action, before the limit on messages in flight is checked.
 pub(super) struct AppliedAction<S: Spec> {
@@ -39,79 +29,6 @@ impl<S: Spec> AppliedAction<S> {
 }
 
 impl<S: Spec> Rules<S> {
-    /// The initial worlds: all nodes are started, all records durable, all loopbacks delivered, and the
-    /// prologue is done.
-    #[must_use]
-    pub fn initial_worlds(&self) -> Vec<World<S>> {
-        let mut worlds = Vec::new();
-        self.for_each_initial_world(&mut |world| worlds.push(world));
-        worlds
-    }
-
-    pub(crate) fn for_each_initial_world(&self, visit: &mut dyn FnMut(World<S>)) {
-        for origin in self.spec.extensions().environment.initial_states() {
-            visit(self.canonicalize(self.initial_world(origin)));
-        }
-    }
-
-    fn initial_world(&self, origin: InitialState<S>) -> World<S> {
-        let mut disks = origin.disks.into_iter();
-        let mut world = World {
-            nodes: SmallVec::new(),
-            network: Network::default(),
-            spent: Spent::default(),
-            ghost_state: Arc::new(GhostState::new(origin.history)),
-            violated_property: None,
-            silent_node: None,
-        };
-        for id in (0..self.spec.nodes()).map(|at| NodeId(at as u64)) {
-            let (disk, applied) = disks.next().unwrap_or_else(|| (Image::default(), 0));
-            match self.spec.recover(id, &disk, applied) {
-                Ok(machine) => {
-                    let node = Node::new(id, machine, disk, applied, Time::ZERO);
-                    world.nodes.push(Arc::new(Frozen::new(node)));
-                }
-                // An initial disk must recover. Report a violation, so that the author of the spec notices the
-                // mistake.
-                Err(_) => world.violated_property = Some(RECOVERY_RESTORES_STATE),
-            }
-        }
-        let script = Script::new();
-        for id in world.ids() {
-            // Bounds do not apply to initial worlds.
-            let _ = self.apply_event(&mut world, id, &Cause::Start, &script);
-        }
-        for _ in 0..SETTLING_ROUNDS {
-            for id in world.ids() {
-                while self.apply_event(&mut world, id, &Cause::Flush, &script).is_ok() {}
-                while self.apply_event(&mut world, id, &Cause::Inbox, &script).is_ok() {}
-            }
-        }
-        for id in world.ids() {
-            self.canonicalize_node(&mut world, id);
-        }
-        self.run_prologue(world)
-    }
-
-    /// Applies the actions of the protocol's prologue.
-    fn run_prologue(&self, mut world: World<S>) -> World<S> {
-        for _ in 0..PROLOGUE_ACTIONS {
-            let mut offered = Vec::new();
-            self.actions(&world, &mut offered, &mut Withheld::default());
-            let next = self
-                .spec
-                .extensions()
-                .environment
-                .prologue(&world, &offered)
-                .and_then(|action| self.apply_keeping_names(&world, &action).ok());
-            match next {
-                Some(next) => world = next,
-                None => break,
-            }
-        }
-        world
-    }
-
     /// Returns the world after `action`, under the canonical names of its nodes.
     ///
     /// # Errors
@@ -222,7 +139,7 @@ impl<S: Spec> Rules<S> {
     }
 
     /// Applies one event to one node, and updates the network and the history.
-    fn apply_event(
+    pub(super) fn apply_event(
         &self,
         world: &mut World<S>,
         id: NodeId,
@@ -245,7 +162,7 @@ impl<S: Spec> Rules<S> {
     }
 
     /// Brings a node and the history into canonical form: values that only grow become relative to the present.
-    fn canonicalize_node(&self, world: &mut World<S>, id: NodeId) {
+    pub(super) fn canonicalize_node(&self, world: &mut World<S>, id: NodeId) {
         if self.is_simulation {
             return;
         }

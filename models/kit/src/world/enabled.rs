@@ -187,7 +187,7 @@ impl<S: Spec> Rules<S> {
 
     /// Calls `each` with every script of choices that a step can follow. If machines make no choices, calls it
     /// once with an empty script, without stepping the machine.
-    fn for_each_script(
+    pub(super) fn for_each_script(
         &self,
         node: &Node<S>,
         input: impl Fn() -> Option<InputOf<S::Machine>>,

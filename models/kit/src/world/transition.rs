@@ -23,6 +23,7 @@ use super::{
 };
 use crate::cache::{Cache, Shared, typed};
 use crate::coverage::{CounterIds, CoverageCounter};
+use crate::gaps::StepFacts;
 use crate::ghost_state::GhostState;
 use crate::hash::{fingerprint, mix};
 use crate::network::{Envelope, InFlight};
@@ -227,8 +228,12 @@ impl<S: Spec> Rules<S> {
     ) -> Outcome<CachedStep<S>> {
         let (phases, sends, counter_ids) = (SmallVec::new(), SmallVec::new(), CounterIds::new());
         let step = CachedStep { phases, sends, counter_ids, refused: false, violated_property: None };
-        let mut passing = StepRunner { rules: self, id, node: Arc::clone(before), step, interner };
+        let facts = StepFacts::default();
+        let mut passing = StepRunner { rules: self, id, node: Arc::clone(before), step, facts, interner };
         passing.run(cause, script)?;
+        if !self.is_simulation {
+            tally.step_facts.add(passing.facts_since(before, cause));
+        }
         let mut course = passing.step;
         if let Some(last) = course.phases.last() {
             let (event, outputs) =
@@ -275,17 +280,18 @@ impl<S: Spec> Rules<S> {
             node = &stage.after;
         }
         violated_property = violated_property.or(step.violated_property);
-        let ghost_state =
-            if history == ***past { Arc::clone(past) } else { Arc::new(GhostState::new(history)) };
+        let is_same = history == ***past;
+        // A spec may run its protocol in the history, and use a machine only to receive the requests.
+        tally.step_facts.has_progress |= !is_same && matches!(cause, Cause::Request(_));
+        let ghost_state = if is_same { Arc::clone(past) } else { Arc::new(GhostState::new(history)) };
         Transition { step, ghost_state, violated_property }
     }
 
     /// Records the properties whose premises are met by this event.
     fn record_premises(&self, seen: &Observation<'_, S>, history: &S::History, tally: &mut CoverageCounter) {
-        for (bit, premise) in self.premises() {
-            if tally.premises_met & bit == 0 && premise(seen, history) {
-                tally.premises_met |= bit;
-            }
+        tally.premises_met.resize(self.properties.len(), false);
+        for (is_met, property) in tally.premises_met.iter_mut().zip(&self.properties) {
+            *is_met = *is_met || property.premise.is_some_and(|premise| premise(seen, history));
         }
     }
 
@@ -319,6 +325,7 @@ struct StepRunner<'a, S: Spec> {
     id: NodeId,
     node: Arc<Frozen<S>>,
     step: CachedStep<S>,
+    facts: StepFacts,
     /// The worker's cache of nodes and messages; `None` in simulations.
     interner: Option<&'a mut Interner>,
 }
@@ -345,6 +352,20 @@ impl<S: Spec> StepRunner<'_, S> {
         self.step(node, input, script)
     }
 
+    /// What the action did that has led from `before` to the present node.
+    fn facts_since(&self, before: &Frozen<S>, cause: &Cause<'_, S>) -> StepFacts {
+        let sent = (self.step.sends.len() + self.node.held_sends()).saturating_sub(before.held_sends());
+        let is_oversized = self.rules.limits.in_flight.is_some_and(|most| sent as u64 > most);
+        match cause {
+            // The first start is under no bound, and is no work of the search.
+            Cause::Start => StepFacts { has_progress: false, ..self.facts },
+            _ => {
+                let has_progress = self.facts.has_progress || self.node.machine != before.machine;
+                StepFacts { has_progress, is_oversized, ..self.facts }
+            }
+        }
+    }
+
     fn clone_node(&self) -> Node<S> {
         (**self.node).clone()
     }
@@ -367,7 +388,9 @@ impl<S: Spec> StepRunner<'_, S> {
         node.ledger.canonicalize();
         if spec.extensions().environment.ticks().is_empty() {
             node.clear_due_times();
+            self.facts.reads_frozen_clock |= stepped.has_read_clock.get();
         }
+        self.facts.has_progress |= stepped.has_effect;
         let broken = broken.or(node.check_durable_state(spec).err());
         self.release_outputs(node, Records::<S>::new(), broken);
         if let Some(stage) = self.step.phases.last_mut() {
@@ -484,7 +507,7 @@ impl<S: Spec> StepRunner<'_, S> {
                     None => sent,
                 });
             }
-            Output::Send { .. } => {}
+            Output::Send { to, .. } => self.facts.has_unknown_receiver |= node_index(*to) >= spec.nodes(),
             Output::Loopback(message) => {
                 let first_read =
                     node.inbox.iter().position(|owed| matches!(owed, PendingInput::Loaded { .. }));

@@ -7,9 +7,11 @@ use quorate::internal::events::{FlushMark, ItemNumber, Tally};
 use quorate::machine::{Context, Input, InputOf, Machine, Never};
 use quorate_check::check::{Level, by_level};
 use quorate_check::node::ImageOf;
-use quorate_check::spec::{Property, Spec};
+use quorate_check::spec::{Property, Spec, Waiver};
 use quorate_check::world::{Limits, World};
 use serde::{Deserialize, Serialize};
+
+use crate::waivers;
 
 const CONFIRMS: &str = "a flush confirms no pending publish, and hides no failure";
 const PRECISE: &str =
@@ -212,5 +214,9 @@ impl Spec for FlushSpec {
                 world.machines().flat_map(|it| &it.handles).any(|handle| handle.has_inherited)
             }),
         ]
+    }
+
+    fn waivers(&self) -> &[Waiver] {
+        waivers::COMMON
     }
 }

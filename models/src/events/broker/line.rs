@@ -11,9 +11,11 @@ use quorate::machine::{Context, Input, InputOf, Machine, Never};
 use quorate::time::Time;
 use quorate_check::check::{Level, by_level};
 use quorate_check::node::ImageOf;
-use quorate_check::spec::{Property, Spec};
+use quorate_check::spec::{Property, Spec, Waiver};
 use quorate_check::world::{Limits, World};
 use serde::{Deserialize, Serialize};
+
+use crate::waivers;
 
 const SERVED: &str = "no message waits beside an idle consumer";
 const FRUGAL: &str = "each call of a consumer is for a message, or replaces a call that was lost";
@@ -230,5 +232,9 @@ impl Spec for LineSpec {
                 },
             ),
         ]
+    }
+
+    fn waivers(&self) -> &[Waiver] {
+        waivers::COMMON
     }
 }

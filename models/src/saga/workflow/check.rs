@@ -119,7 +119,8 @@ impl PlanCheck {
         }
         let limits = Limits { crashes: Some(max_crashes), ..Limits::default() };
         let varies = "results of calls, signals, a cancellation, time and crashes";
-        search.assert_holds(&WorldCheck::new("saga", "plan", varies, move |_| (spec.clone(), limits)));
+        let world = WorldCheck::new("saga", "plan", varies, move |_| (spec.clone(), limits));
+        search.assert_holds_apart_from(&world, &[]);
     }
 }
 

@@ -16,8 +16,9 @@ use serde::{Deserialize, Serialize};
 
 use super::WorkflowSpec;
 use crate::staged::{Act, Staged};
+use crate::waivers;
 use quorate_check::node::ImageOf;
-use quorate_check::spec::{Event, Observation, Property, Spec, ensure};
+use quorate_check::spec::{Event, Observation, Property, Spec, Waiver, ensure};
 use quorate_check::world::World;
 
 const EXCLUSIVE: &str = "the functions of a step never overlap";
@@ -199,5 +200,9 @@ impl Spec for FunctionsSpec {
         let observed =
             [EXCLUSIVE, ONE_ANSWER, NO_LATE_BEGIN, NO_IDLE_WAIT, FREE_WAIT].map(Property::observed);
         observed.into_iter().chain([overtaken, compensated]).collect()
+    }
+
+    fn waivers(&self) -> &[Waiver] {
+        waivers::COMMON
     }
 }

@@ -15,12 +15,14 @@ use quorate::saga_on_raft::EngineOnRaft;
 use quorate_check::check::{Bounds, Level, by_level};
 use quorate_check::node::ImageOf;
 use quorate_check::spec::{
-    Environment, Event, Extensions, InitialState, Observation, Property, ReductionClaims, Spec, ensure,
+    Environment, Event, Extensions, InitialState, Observation, Property, ReductionClaims, Spec, Waiver,
+    ensure,
 };
 use quorate_check::world::{Action, ActionOf, Limits, World};
 
 use super::WorkflowSpec;
 use super::worlds::{Line, PIVOT, chain};
+use crate::waivers;
 
 const ONE_CALL: &str = "under all leaders together, a step that runs at most once has one call";
 const KNOWN_CALL: &str = "no leader forgets or cancels a saga whose pivot was called";
@@ -144,6 +146,10 @@ impl Spec for OnRaftSpec {
                 has_status(world, Status::Stuck)
             }),
         ]
+    }
+
+    fn waivers(&self) -> &[Waiver] {
+        waivers::ON_RAFT
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

@@ -11,7 +11,7 @@ use quorate::saga::workflow::{
 use quorate::saga::{Action, Canonicalized, StepId, StepSet};
 use quorate_check::node::{ImageOf, Node};
 use quorate_check::spec::{
-    Environment, Extensions, Observation, Property, ReductionClaims, Rendering, Shown, Spec, ensure,
+    Environment, Extensions, Observation, Property, ReductionClaims, Rendering, Shown, Spec, Waiver, ensure,
 };
 use quorate_check::world::World;
 
@@ -19,6 +19,7 @@ use super::check::SagaView;
 use super::properties::is_skipped;
 use super::{History, WorkflowSpec, true_result};
 use crate::canonical_log::{CanonicalLog, with_canonical_log};
+use crate::waivers;
 
 #[derive(Clone, Debug)]
 pub(super) struct PlanSpec {
@@ -92,6 +93,10 @@ impl Spec for PlanSpec {
         let mut all = self.workflow.engine_properties();
         all.extend(self.invariants.iter().map(|invariant| Property::observed(invariant.name)));
         all
+    }
+
+    fn waivers(&self) -> &[Waiver] {
+        waivers::COMMON
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

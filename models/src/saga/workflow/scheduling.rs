@@ -17,13 +17,14 @@ use quorate::saga::{StepId, Version};
 use quorate_check::check::{Level, by_level};
 use quorate_check::liveness::{Fairness, LeadsTo};
 use quorate_check::node::ImageOf;
-use quorate_check::spec::{Event, Extensions, Liveness, Observation, Property, Spec, ensure};
+use quorate_check::spec::{Event, Extensions, Liveness, Observation, Property, Spec, Waiver, ensure};
 use quorate_check::world::{Action, ActionOf, Limits, World};
 
 use super::properties::OpenCall;
 use super::worlds::Line::{Cancel, Start};
 use super::worlds::{PIVOT, UNDOABLE, chain, crashes};
 use super::{History, NAME, WorkflowSpec};
+use crate::waivers;
 
 const WITHIN_LIMITS: &str = "a step stays within its concurrency and its rate";
 const STORED_PLAN: &str = "a saga continues with the steps for its items";
@@ -227,6 +228,10 @@ impl Spec for SchedulingSpec {
         let mut all = self.workflow.engine_properties();
         all.extend([WITHIN_LIMITS, STORED_PLAN, ONE_PLACE].map(Property::observed));
         all
+    }
+
+    fn waivers(&self) -> &[Waiver] {
+        waivers::COMMON
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

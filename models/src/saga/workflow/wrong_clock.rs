@@ -9,11 +9,12 @@ use quorate::saga::StepId;
 use quorate::saga::workflow::{Command, Engine, Request, Returned, WallTime, Work};
 use quorate_check::check::{Level, by_level};
 use quorate_check::node::ImageOf;
-use quorate_check::spec::{Event, Observation, Property, Spec, ensure};
+use quorate_check::spec::{Event, Observation, Property, Spec, Waiver, ensure};
 use quorate_check::world::{Limits, World};
 
 use super::WorkflowSpec;
 use super::worlds::{Line, UNDOABLE, chain, crashes};
+use crate::waivers;
 
 const NOT_EARLY: &str = "a clock that is set back ends no sleep early";
 const NOT_STRANDED: &str = "a clock that is set back strands no sleep and no retry";
@@ -118,5 +119,9 @@ impl Spec for WrongClockSpec {
                 world.history().is_set_back && sagas.any(|saga| saga.progress.done.contains(SLEEP))
             });
         vec![Property::observed(NOT_EARLY), Property::observed(NOT_STRANDED), wakes]
+    }
+
+    fn waivers(&self) -> &[Waiver] {
+        waivers::COMMON
     }
 }

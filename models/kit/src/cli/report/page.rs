@@ -4,9 +4,10 @@ use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use crate::check::{Check, Kind, PropertyReport, Report};
 
+use super::super::VIOLATED;
 use super::super::summary::{by_protocol, distinct_properties, kind_name};
 use super::super::table::{bounds, bytes, count, count_noun, rate, seconds, short_count};
-use super::super::verdict::{PropertyStatus, Verdict};
+use super::super::verdict::{PropertyStatus, Verdict, has_ended};
 use super::{Results, counterexamples, coverage_grid, json_reports, plot};
 
 const STYLE: &str = include_str!("style.css");
@@ -54,11 +55,8 @@ pub(super) fn page(results: &Results<'_>) -> String {
 
 /// The overall result in one sentence.
 pub(super) fn headline(reports: &[Report]) -> String {
-    let fell = reports.iter().filter(|report| Verdict::of(report).failed_property().is_some()).count();
-    // An expected violation ends the search of its world, so this world is not incomplete.
-    let ended =
-        |report: &&Report| report.complete || matches!(Verdict::of(report), Verdict::ExpectedViolation(..));
-    match (fell, reports.len() - reports.iter().filter(ended).count()) {
+    let fell = reports.iter().filter(|report| Verdict::of(report).exit_status() == VIOLATED).count();
+    match (fell, reports.iter().filter(|report| !has_ended(report)).count()) {
         (0, 0) => {
             format!("every property holds in {}, explored to the end", count_noun(reports.len(), "world"))
         }
@@ -71,7 +69,7 @@ pub(super) fn headline(reports: &[Report]) -> String {
 }
 
 fn badge(reports: &[Report]) -> Markup {
-    let fell = reports.iter().any(|report| Verdict::of(report).failed_property().is_some());
+    let fell = reports.iter().any(|report| Verdict::of(report).exit_status() == VIOLATED);
     let open = reports.iter().any(|report| Verdict::of(report) == Verdict::Incomplete);
     match (fell, open) {
         (true, _) => html! { span.badge.bad { "violated" } },
@@ -147,9 +145,11 @@ fn verdict(report: &Report) -> Markup {
     let class = match verdict {
         Verdict::Holds | Verdict::ExpectedViolation(..) => "badge good",
         Verdict::Incomplete => "badge warn",
-        Verdict::Violated(_) | Verdict::NeverReached(_) | Verdict::Vacuous | Verdict::NotViolated(_) => {
-            "badge bad"
-        }
+        Verdict::Violated(_)
+        | Verdict::NeverReached(_)
+        | Verdict::Vacuous
+        | Verdict::UnmetPremise(_)
+        | Verdict::NotViolated(_) => "badge bad",
     };
     html! { span class=(class) { (verdict.json_name().replace('_', " ")) } @if let Some(fell) = verdict.failed_property() { br; (fell) } }
 }
@@ -178,7 +178,9 @@ fn cell(name: &str, kind: Kind, report: &Report) -> Markup {
     let same = |property: &&PropertyReport| (property.name, property.kind) == (name, kind);
     let Some(property) = report.properties.iter().find(same) else { return html! { td {} } };
     let (mark, class) = match (PropertyStatus::of(property, report), kind) {
-        (PropertyStatus::Violated | PropertyStatus::NeverReached, _) => ("\u{2717}", "bad"),
+        (PropertyStatus::Violated | PropertyStatus::NeverReached | PropertyStatus::UnmetPremise, _) => {
+            ("\u{2717}", "bad")
+        }
         (PropertyStatus::NotReachedYet | PropertyStatus::HoldsSoFar, _) => ("\u{2026}", "warn"),
         (PropertyStatus::Holds | PropertyStatus::ExpectedViolation, Kind::Sometimes) => ("\u{2713}", "good"),
         (PropertyStatus::ExpectedViolation, _) => ("\u{2717}", "good"),

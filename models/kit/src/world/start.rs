@@ -1,0 +1,163 @@
+//! Creates the initial worlds.
+//!
+//! The *usual* ones come first, one for each initial state of the spec: all nodes have started with 0 for each choice, all records
+//! are durable, and all loopbacks are delivered. *Further* ones follow, unless the spec waives them: those after any other choices,
+//! and those in which the effects of the start are still pending, so that a crash can lose them.
+
+use std::sync::Arc;
+
+use quorate::durable::Image;
+use quorate::id::NodeId;
+use quorate::machine::Input;
+use quorate::time::Time;
+use smallvec::SmallVec;
+
+use super::transition::Cause;
+use super::{RECOVERY_RESTORES_STATE, Rules, Script, Spent, Withheld, World};
+use crate::ghost_state::GhostState;
+use crate::network::Network;
+use crate::node::{Frozen, Node};
+use crate::spec::{InitialState, Spec, Waiver};
+
+/// The largest number of actions in a prologue.
+const PROLOGUE_ACTIONS: usize = 256;
+/// The number of rounds of flushes and loopbacks that a new world gets to settle.
+const SETTLING_ROUNDS: usize = 64;
+
+impl<S: Spec> Rules<S> {
+    /// The initial worlds. In the first of each [initial state](crate::spec::Environment::initial_states), all nodes are started, all
+    /// records durable, all loopbacks delivered, and the prologue is done. See [`Waiver::FirstStart`] for those that follow.
+    #[must_use]
+    pub fn initial_worlds(&self) -> Vec<World<S>> {
+        let mut worlds = self.usual_worlds();
+        if !self.is_simulation && !self.waives(Waiver::FirstStart) {
+            for origin in self.spec.extensions().environment.initial_states() {
+                self.add_further_worlds(self.recovered(origin), &mut worlds);
+            }
+        }
+        worlds
+    }
+
+    /// The initial world with this index. The further ones can be many, so they are computed only if needed.
+    pub(crate) fn initial_world(&self, origin: usize) -> Option<World<S>> {
+        let usual = self.usual_worlds().into_iter().nth(origin);
+        usual.or_else(|| self.initial_worlds().into_iter().nth(origin))
+    }
+
+    fn usual_worlds(&self) -> Vec<World<S>> {
+        let mut worlds = Vec::new();
+        for origin in self.spec.extensions().environment.initial_states() {
+            let mut world = self.recovered(origin);
+            for id in world.ids() {
+                self.start(&mut world, id, &Script::new());
+            }
+            worlds.push(self.canonicalize(self.run_prologue(self.settled(world))));
+        }
+        worlds
+    }
+
+    fn add_further_worlds(&self, recovered: World<S>, worlds: &mut Vec<World<S>>) {
+        for (number, started) in self.all_starts(recovered).into_iter().enumerate() {
+            let settled = self.settled(started.clone());
+            let begun = self.run_prologue(settled.clone());
+            // A prologue says that the exploration begins later.
+            let is_pending = begun == settled
+                && started.nodes.iter().any(|node| node.ledger.has_pending() || !node.inbox.is_empty());
+            // The first has 0 for each choice, so it is a usual world.
+            if number > 0 {
+                worlds.push(self.canonicalize(begun));
+            }
+            if is_pending {
+                worlds.push(self.canonicalize(self.with_canonical_nodes(started)));
+            }
+        }
+    }
+
+    /// The worlds after all nodes have started, one for each combination of their choices.
+    fn all_starts(&self, recovered: World<S>) -> Vec<World<S>> {
+        let mut worlds = vec![recovered.clone()];
+        for (id, node) in recovered.ids().zip(recovered.nodes()) {
+            for world in std::mem::take(&mut worlds) {
+                self.for_each_script(
+                    node,
+                    || Some(Input::Start),
+                    |script| {
+                        let mut started = world.clone();
+                        self.start(&mut started, id, &script);
+                        worlds.push(started);
+                    },
+                );
+            }
+        }
+        worlds
+    }
+
+    /// A world whose nodes have recovered from their disks, but have not started.
+    fn recovered(&self, origin: InitialState<S>) -> World<S> {
+        let mut disks = origin.disks.into_iter();
+        let mut world = World {
+            nodes: SmallVec::new(),
+            network: Network::default(),
+            spent: Spent::default(),
+            ghost_state: Arc::new(GhostState::new(origin.history)),
+            violated_property: None,
+            silent_node: None,
+        };
+        for id in (0..self.spec.nodes()).map(|at| NodeId(at as u64)) {
+            let (disk, applied) = disks.next().unwrap_or_else(|| (Image::default(), 0));
+            match self.spec.recover(id, &disk, applied) {
+                Ok(machine) => {
+                    let node = Node::new(id, machine, disk, applied, Time::ZERO);
+                    world.nodes.push(Arc::new(Frozen::new(node)));
+                }
+                // An initial disk must recover. Report a violation, so that the author of the spec notices the
+                // mistake.
+                Err(_) => world.violated_property = Some(RECOVERY_RESTORES_STATE),
+            }
+        }
+        world
+    }
+
+    fn start(&self, world: &mut World<S>, id: NodeId, script: &Script) {
+        // Bounds do not apply to initial worlds.
+        let _ = self.apply_event(world, id, &Cause::Start, script);
+    }
+
+    /// Makes all records durable, and delivers all loopbacks.
+    fn settled(&self, mut world: World<S>) -> World<S> {
+        let script = Script::new();
+        for _ in 0..SETTLING_ROUNDS {
+            for id in world.ids() {
+                while self.apply_event(&mut world, id, &Cause::Flush, &script).is_ok() {}
+                while self.apply_event(&mut world, id, &Cause::Inbox, &script).is_ok() {}
+            }
+        }
+        self.with_canonical_nodes(world)
+    }
+
+    fn with_canonical_nodes(&self, mut world: World<S>) -> World<S> {
+        for id in world.ids() {
+            self.canonicalize_node(&mut world, id);
+        }
+        world
+    }
+
+    /// Applies the actions of the protocol's prologue.
+    fn run_prologue(&self, mut world: World<S>) -> World<S> {
+        for _ in 0..PROLOGUE_ACTIONS {
+            let mut offered = Vec::new();
+            self.actions(&world, &mut offered, &mut Withheld::default());
+            let next = self
+                .spec
+                .extensions()
+                .environment
+                .prologue(&world, &offered)
+                .and_then(|action| self.apply_keeping_names(&world, &action).ok());
+            match next {
+                Some(next) => world = next,
+                None => break,
+            }
+        }
+        world
+    }
+}

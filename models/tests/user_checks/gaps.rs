@@ -1,0 +1,310 @@
+//! A world that lacks some behaviour of its machines does not hold, and its failure names the remedy.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
+
+use quorate_check::check::{Check, Kind, Protocol, RunOptions};
+use quorate_check::cli::{HOLDS, Screen, VIOLATED};
+use quorate_check::explore::WorldCheck;
+use quorate_check::liveness::{LeadsTo, LivenessCheck};
+use quorate_check::prelude::*;
+use quorate_check::{assert_holds, assert_holds_with_stateright};
+
+const NAME: CellId = CellId(0);
+const QUIET: &str = "no bell rings";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Habit {
+    Ignores,
+    Rings,
+    /// It rings once the clock has moved.
+    RingsLater,
+    Calls(u64),
+    CallsBothOthers,
+    /// At its start, the last of three choices rings.
+    ChoosesAtStart,
+    /// At its first start, it announces a name that is not yet durable.
+    AnnouncesAtStart,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Permute)]
+struct Bell {
+    me: NodeId,
+    #[permute(skip)]
+    habit: Habit,
+    has_name: bool,
+    has_rung: bool,
+}
+
+impl Machine for Bell {
+    type Config = ();
+    type Message = ();
+    type Timer = ();
+    type Request = ();
+    type Cell = ();
+    type Entry = Never;
+    type Notice = Never;
+
+    fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
+        match (self.habit, input) {
+            (Habit::Rings, Input::Request(())) | (_, Input::Message { .. }) => self.has_rung = true,
+            (Habit::RingsLater, Input::Request(())) => {
+                self.has_name = true;
+                cx.set_timer((), Delay::exactly(Duration::from_nanos(1)));
+            }
+            (Habit::RingsLater, Input::Timer(())) => self.has_rung = cx.now().0 > 0,
+            (Habit::Calls(id), Input::Request(())) => cx.send(NodeId(id), ()),
+            (Habit::CallsBothOthers, Input::Request(())) => {
+                (1..3).for_each(|ahead| cx.send(NodeId((self.me.0 + ahead) % 3), ()));
+            }
+            (Habit::ChoosesAtStart, Input::Start) => self.has_rung = cx.choose(3) == 2,
+            (Habit::AnnouncesAtStart, Input::Start) if self.me == NodeId(0) && !self.has_name => {
+                self.has_name = true;
+                cx.persist(Record::Put { cell: NAME, value: () });
+                cx.send_immediate(NodeId(1), ());
+            }
+            _ => {}
+        }
+    }
+}
+
+#[derive(Clone)]
+struct Bells {
+    habit: Habit,
+    properties: fn() -> Vec<Property<Self>>,
+    waivers: &'static [Waiver],
+    ticks: &'static [i64],
+    makes_choices: bool,
+    claims: usize,
+}
+
+fn bells(habit: Habit) -> Bells {
+    let properties =
+        || vec![Property::always(QUIET, |world| world.machines().all(|bell: &Bell| !bell.has_rung))];
+    Bells { habit, properties, waivers: &[], ticks: &[], makes_choices: false, claims: 0 }
+}
+
+fn ringing(properties: fn() -> Vec<Property<Bells>>) -> Bells {
+    Bells { properties, ..bells(Habit::Rings) }
+}
+
+impl Spec for Bells {
+    type Machine = Bell;
+    type History = ();
+
+    fn nodes(&self) -> usize {
+        3
+    }
+
+    fn recover(&self, me: NodeId, disk: &ImageOf<Self>, _: u64) -> Result<Bell, RecoverError> {
+        Ok(Bell { me, habit: self.habit, has_name: disk.get(NAME).is_some(), has_rung: false })
+    }
+
+    fn check_durable_state(&self, _: &Bell, _: &ImageOf<Self>) -> Result<(), &'static str> {
+        Ok(())
+    }
+
+    fn requests(&self, _: &World<Self>, _: NodeId, requests: &mut Vec<()>) {
+        requests.push(());
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        (self.properties)()
+    }
+
+    fn waivers(&self) -> &[Waiver] {
+        self.waivers
+    }
+
+    fn extensions(&self) -> Extensions<'_, Self> {
+        Extensions { environment: self, liveness: self, ..Extensions::default() }
+    }
+}
+
+impl Environment<Self> for Bells {
+    fn makes_choices(&self) -> bool {
+        self.makes_choices
+    }
+
+    fn ticks(&self) -> &[i64] {
+        self.ticks
+    }
+}
+
+impl Liveness<Self> for Bells {
+    fn leads_to(&self) -> Vec<LeadsTo<Self>> {
+        let claim = || LeadsTo { name: "it ends", from: |_| false, to: |_| true, allowed_forever: |_| true };
+        std::iter::repeat_with(claim).take(self.claims).collect()
+    }
+}
+
+fn limits(in_flight: u64) -> Limits {
+    Limits { requests: Some(1), ticks: Some(1), ..Limits::faults(in_flight, 1, 0) }
+}
+
+/// Each way in which a test can check a world.
+const ENTRY_POINTS: [fn(Bells, Limits); 3] = [assert_holds, assert_holds_with_stateright, |spec, limits| {
+    let world: &dyn Check = &WorldCheck::new("bells", "world", "", move |_| (spec.clone(), limits));
+    world.assert_holds(&RunOptions::default());
+}];
+
+#[track_caller]
+fn assert_panics(check: impl FnOnce(), words: &[&str]) {
+    let panic = catch_unwind(AssertUnwindSafe(check)).expect_err("the check fails");
+    let text: &String = panic.downcast_ref().unwrap();
+    for words in words {
+        assert!(text.contains(words), "{words:?} is missing in\n{text}");
+    }
+}
+
+#[track_caller]
+fn assert_fails(spec: &Bells, limits: Limits, words: &[&str]) {
+    for check in ENTRY_POINTS {
+        assert_panics(|| check(spec.clone(), limits), words);
+    }
+}
+
+#[track_caller]
+fn assert_passes(spec: &Bells, limits: Limits) {
+    for check in ENTRY_POINTS {
+        check(spec.clone(), limits);
+    }
+}
+
+#[test]
+fn crashes_and_ignored_requests_are_not_enough() {
+    assert_fails(
+        &bells(Habit::Ignores),
+        limits(1),
+        &["NEVER REACHED: a step changes a machine", "offer a request"],
+    );
+}
+
+#[test]
+fn a_clock_that_is_read_must_move() {
+    let spec = bells(Habit::RingsLater);
+    assert_fails(&spec, limits(1), &["the clock that the steps read moves", "`Environment::ticks`"]);
+    assert_fails(&Bells { ticks: &[1], ..spec }, limits(1), &[QUIET]);
+    assert_passes(&Bells { waivers: &[Waiver::FrozenClock], ..spec }, limits(1));
+}
+
+#[test]
+fn a_message_to_an_unknown_node_is_reported() {
+    assert_fails(&bells(Habit::Calls(2)), limits(1), &[QUIET]);
+    let spec = bells(Habit::Calls(3));
+    assert_fails(&spec, limits(1), &["each message goes to a node of the world", "the ids from 0"]);
+    assert_passes(&Bells { waivers: &[Waiver::UnknownReceivers], ..spec }, limits(1));
+}
+
+#[test]
+fn a_broadcast_must_fit_in_flight() {
+    let spec = bells(Habit::CallsBothOthers);
+    assert_fails(&spec, limits(2), &[QUIET]);
+    assert_passes(&Bells { properties: Vec::new, ..spec }, limits(2));
+    assert_fails(&spec, limits(1), &["the messages of each step fit in flight", "`Limits::in_flight`"]);
+    assert_passes(&Bells { waivers: &[Waiver::OversizedSteps], ..spec }, limits(1));
+}
+
+#[test]
+fn each_choice_of_the_first_start_is_explored() {
+    let spec = bells(Habit::ChoosesAtStart);
+    let without_crashes = Limits { crashes: Some(0), ..limits(1) };
+    assert_fails(&spec, without_crashes, &["undeclared choices", "`Environment::makes_choices`"]);
+    assert_fails(&Bells { makes_choices: true, ..spec }, without_crashes, &[QUIET]);
+}
+
+#[test]
+fn the_records_of_the_first_start_can_be_late() {
+    const DURABLE: &str = "an announced name is durable";
+    let properties = || {
+        let is_durable = |world: &World<Bells>| {
+            !world.nodes()[1].machine.has_rung || world.nodes()[0].disk().get(NAME).is_some()
+        };
+        vec![Property::always(DURABLE, is_durable)]
+    };
+    let spec = Bells { properties, ..bells(Habit::AnnouncesAtStart) };
+    assert_fails(&spec, limits(1), &[DURABLE, "its drawing"]);
+    assert_passes(&Bells { waivers: &[Waiver::FirstStart], ..spec }, limits(1));
+}
+
+fn with_unmet_premise() -> Vec<Property<Bells>> {
+    let others = std::iter::repeat_with(|| Property::always("anything", |_| true)).take(70);
+    others.chain([Property::always("the last", |_| true).with_premise(|_, _| false)]).collect()
+}
+
+#[test]
+fn a_premise_must_be_met() {
+    let spec = ringing(with_unmet_premise);
+    assert_fails(&spec, limits(1), &["VACUOUS: no state meets the premise of \"the last\""]);
+    assert_passes(&Bells { waivers: &[Waiver::UnmetPremises], ..spec }, limits(1));
+    assert_passes(&ringing(|| vec![Property::always("met", |_| true).with_premise(|_, _| true)]), limits(1));
+}
+
+/// The exit status and the output of `check` on this protocol.
+fn checked(protocol: Protocol, options: &[&str]) -> (u8, String) {
+    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let args = ["verify", "check"].iter().chain(options).map(Into::into);
+    let status =
+        cli::run(&Registry::new("verify", vec![protocol]), args, &mut Screen::plain(&mut out, &mut err));
+    (status, String::from_utf8(out).unwrap())
+}
+
+fn protocol(spec: Bells) -> Protocol {
+    Protocol::new("bells", "").world("world", "", move |_| (spec.clone(), limits(1)))
+}
+
+#[test]
+fn each_output_shows_an_unmet_premise_also_beside_a_counterexample() {
+    let folder = tempfile::tempdir().unwrap();
+    let spec = Bells { waivers: &[Waiver::UnmetPremises], ..ringing(with_unmet_premise) };
+    for (option, words) in [
+        ("--json", "\"verdict\": \"vacuous\""),
+        ("--junit", "<failure message=\"VACUOUS"),
+        ("--markdown", "violated in 1 of 2"),
+        ("--html", "violated in 1 of 2"),
+    ] {
+        let file = folder.path().join(option);
+        let both =
+            protocol(spec.clone()).counterexample("limit", "", QUIET, |_| (bells(Habit::Rings), limits(1)));
+        let traces = folder.path().to_str().unwrap();
+        let (status, out) = checked(both, &[option, file.to_str().unwrap(), "--trace", traces]);
+        assert_eq!(status, VIOLATED, "{out}");
+        let text = std::fs::read_to_string(file).unwrap();
+        assert!(text.contains(words), "{words:?} is missing in\n{text}");
+    }
+}
+
+#[test]
+fn the_command_line_names_the_remedy_of_a_gap() {
+    let (status, out) = checked(protocol(bells(Habit::RingsLater)), &[]);
+    assert!(status == VIOLATED && out.contains("Remedy: list steps of the clock"), "{out}");
+    assert_eq!(checked(protocol(ringing(Vec::new)), &[]).0, HOLDS);
+}
+
+#[test]
+fn a_property_that_no_search_checks_is_refused() {
+    let eventually = || vec![Property { kind: Kind::Eventually, ..Property::always("never", |_| false) }];
+    assert_fails(&ringing(eventually), limits(1), &["write it as a `LeadsTo`"]);
+}
+
+#[test]
+fn many_sometimes_properties_are_reached_or_refused() {
+    fn reached<const COUNT: usize>() -> Vec<Property<Bells>> {
+        std::iter::repeat_with(|| Property::sometimes("at once", |_| true)).take(COUNT).collect()
+    }
+    assert_passes(&ringing(reached::<70>), limits(1));
+    let spec = ringing(reached::<130>);
+    assert_holds(spec.clone(), limits(1));
+    assert_panics(|| assert_holds_with_stateright(spec, limits(1)), &["stateright tracks 128 properties"]);
+}
+
+#[test]
+fn a_liveness_world_says_what_its_claims_lack() {
+    for (claims, words) in
+        [(0, "`Liveness::leads_to`"), (1, "no state meets the premise of \"it ends\""), (9, "at most 8")]
+    {
+        let spec = Bells { claims, ..ringing(Vec::new) };
+        let world: &dyn Check = &LivenessCheck::new("bells", "live", "", move |_| (spec.clone(), limits(1)));
+        assert_panics(|| drop(world.assert_holds(&RunOptions::default())), &[words]);
+    }
+}
