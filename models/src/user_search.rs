@@ -14,7 +14,7 @@ impl UserSearch {
     pub(crate) const DEFAULT: Self = Self { uses_stateright: false, max_states: 2_000_000 };
 
     /// Explores a safety world, and prints its size. Panics unless it holds, but the `sometimes` properties named in `goals` need not
-    /// be reached. Returns those that were.
+    /// be reached. Returns those that were, and the properties whose premise was met.
     #[track_caller]
     pub(crate) fn assert_holds_apart_from(self, world: &dyn Check, goals: &[&str]) -> Vec<&'static str> {
         let on_stateright = world.on_stateright().filter(|_| self.uses_stateright);
@@ -23,7 +23,8 @@ impl UserSearch {
         let mut report = world.run(Level::Quick, &options, &Progress::default());
         let optional =
             report.properties.extract_if(.., |it| it.kind == Kind::Sometimes && goals.contains(&it.name));
-        let reached = optional.filter(|it| it.holds).map(|it| it.name).collect();
+        let mut reached: Vec<_> = optional.filter(|it| it.holds).map(|it| it.name).collect();
+        reached.extend(report.properties.iter().filter(|it| it.premise_met == Some(true)).map(|it| it.name));
         world.assert_report_holds(&report, &options);
         println!("`{}` holds in {} states ({})", report.name, report.unique, report.explorer);
         reached

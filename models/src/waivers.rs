@@ -1,4 +1,5 @@
 //! What the specs of this package leave out on purpose.
+#![allow(dead_code, reason = "each family of protocols uses only some of the lists")]
 
 use quorate_check::spec::Waiver::{self, FrozenClock, OversizedSteps, Repetition, UnmetPremises};
 
@@ -6,9 +7,10 @@ use quorate_check::spec::Waiver::{self, FrozenClock, OversizedSteps, Repetition,
 pub(crate) const COMMON: &[Waiver] = &[Repetition, UnmetPremises];
 
 /// For a protocol that reads the clock. Ticks multiply the states, so only the worlds about time have them.
-#[cfg(feature = "rpc")]
 pub(crate) const TIMED: &[Waiver] = &[Repetition, UnmetPremises, FrozenClock];
 
 /// Raft reads the clock too. A step can send to each follower several times, which only the larger worlds have room for.
-#[cfg(any(feature = "raft", feature = "saga"))]
 pub(crate) const ON_RAFT: &[Waiver] = &[Repetition, UnmetPremises, FrozenClock, OversizedSteps];
+
+/// Nothing says that the code of an application is pure.
+pub(crate) const APPLICATION_ON_RAFT: &[Waiver] = &[UnmetPremises, FrozenClock, OversizedSteps];

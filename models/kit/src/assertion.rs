@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::check::{Check, Level, Progress, Report, RunOptions, Violation};
 use crate::draw::Drawing;
-use crate::gaps::{fail_unmet_premises, remedy};
+use crate::gaps::{judged_alone, remedy};
 use crate::panics::{take_property_panic, take_suppressed};
 use crate::spec::Waiver;
 use crate::trace::Replayer;
@@ -28,10 +28,8 @@ impl dyn Check + '_ {
     /// As [`assert_holds`](crate::assert_holds), and if the search stops at a limit of `options`. The message names the world.
     #[track_caller]
     pub fn assert_holds(&self, options: &RunOptions) -> Report {
-        let mut report = self.run(Level::Quick, options, &Progress::default());
-        if report.complete && !self.waives(Waiver::UnmetPremises) {
-            fail_unmet_premises(&mut [&mut report]);
-        }
+        let report = self.run(Level::Quick, options, &Progress::default());
+        let report = judged_alone(report, self.waives(Waiver::UnmetPremises));
         self.assert_report_holds(&report, options);
         report
     }
@@ -71,7 +69,7 @@ fn failure(report: &Report, rules: Option<&dyn Replayer>) -> Option<String> {
         Verdict::Vacuous if !report.properties.is_empty() => NO_STEP.to_owned(),
         verdict => verdict.text(),
     };
-    let remedy = Verdict::of(report).failed_property().and_then(remedy);
+    let remedy = remedy(Verdict::of(report));
     let verdict = verdict + &remedy.map(|remedy| format!("\n{remedy}")).unwrap_or_default();
     let Some(violation) = &report.violation else { return Some(verdict) };
     let drawing = rules.map(|rules| replayed(violation, rules));

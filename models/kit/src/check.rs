@@ -171,6 +171,11 @@ impl Report {
         matches!(Verdict::of(self), Verdict::Holds | Verdict::ExpectedViolation(..))
     }
 
+    /// Whether no step leads from one state to another. A search of histories counts no states by depth.
+    pub(crate) fn is_motionless(&self) -> bool {
+        self.unique == 0 || self.by_depth.len() == 1 && (self.unique == 1 || self.states <= self.unique)
+    }
+
     /// Fails a test unless the report [holds](Self::holds).
     ///
     /// # Panics
@@ -324,7 +329,8 @@ pub trait Check: Send + Sync {
         false
     }
 
-    /// Explores the world until it is complete, a violation is found, or the run is stopped.
+    /// Explores the world until it is complete, a violation is found, or the run is stopped. Another world may meet a premise that
+    /// this one does not, so the report only records that. The command line and `assert_holds` judge it.
     fn run(&self, level: Level, options: &RunOptions, progress: &Progress) -> Report;
 
     /// The same check with stateright as its engine, which ignores [`Reductions::layers`]. `None` unless this is a

@@ -52,7 +52,7 @@ use stateright::Model as _;
 use crate::check::{Bounds, Check, Kind, Level, Progress, PropertyReport, Report, RunOptions};
 use crate::coverage::Coverage;
 use crate::erased::AnyRules;
-use crate::gaps::{add_gaps, fail_unmet_premises, failed};
+use crate::gaps::{add_gaps, failed, judged_alone};
 use crate::spec::{Spec, Waiver};
 use crate::trace::{Header, Replayer, WorldRef};
 use crate::usage::Usage;
@@ -213,7 +213,8 @@ pub(crate) fn bounds<S: Spec>(spec: &S, limits: &Limits) -> Bounds {
 /// are empty.
 pub fn run<S: Spec>(rules: Rules<S>, options: &RunOptions, progress: &Progress) -> Report {
     let header = Header::new("", WorldRef::check("", Level::default(), options.limits));
-    run_search(Arc::new(rules), Explorer::Builtin, &header, options, progress)
+    let waives_premises = rules.waives(Waiver::UnmetPremises);
+    judged_alone(run_search(Arc::new(rules), Explorer::Builtin, &header, options, progress), waives_premises)
 }
 
 /// Explores every state of `spec` within `limits`, and fails a test unless all of [`Spec::properties`] hold.
@@ -245,12 +246,10 @@ pub fn assert_holds_with_stateright<S: Spec>(spec: S, limits: Limits) {
 fn assert_search<S: Spec>(spec: S, limits: Limits, explorer: Explorer) {
     let header = Header::new("", WorldRef::check("", Level::default(), Limits::default()));
     let rules = Arc::new(Rules::new(spec, limits));
-    let mut report = impurity_report(&*rules, explorer.name(), &header).unwrap_or_else(|| {
+    let report = impurity_report(&*rules, explorer.name(), &header).unwrap_or_else(|| {
         search_report(rules.clone(), explorer, &header, &RunOptions::default(), &Progress::default())
     });
-    if report.complete && !rules.waives(Waiver::UnmetPremises) {
-        fail_unmet_premises(&mut [&mut report]);
-    }
+    let report = judged_alone(report, rules.waives(Waiver::UnmetPremises));
     crate::assertion::assert_holds(&report, Some(&*rules));
 }
 

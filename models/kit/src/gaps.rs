@@ -5,6 +5,7 @@
 use crate::check::{Kind, PropertyReport, Report};
 use crate::erased::AnyRules;
 use crate::spec::Waiver;
+use crate::verdict::Verdict;
 use crate::world::{CHOICES_DECLARED, COMMON_PROPERTIES};
 
 const SOMETHING_HAPPENS: &str = "a step changes a machine, or has an effect";
@@ -20,17 +21,19 @@ pub(crate) const HAS_CLAIMS: &str = "the spec has a `LeadsTo`";
 pub(crate) struct StepFacts {
     /// It changed its machine, or had an effect other than on timers. The first start does not count.
     pub(crate) has_progress: bool,
-    /// It read a clock that has no ticks.
-    pub(crate) reads_frozen_clock: bool,
+    pub(crate) has_read_clock: bool,
+    /// The clock of its node had moved before.
+    pub(crate) has_moved_clock: bool,
     pub(crate) has_unknown_receiver: bool,
-    /// It sent more messages than may be in flight.
+    /// It was withheld, and would not fit even into an empty network.
     pub(crate) is_oversized: bool,
 }
 
 impl StepFacts {
     pub(crate) const fn add(&mut self, other: Self) {
         self.has_progress |= other.has_progress;
-        self.reads_frozen_clock |= other.reads_frozen_clock;
+        self.has_read_clock |= other.has_read_clock;
+        self.has_moved_clock |= other.has_moved_clock;
         self.has_unknown_receiver |= other.has_unknown_receiver;
         self.is_oversized |= other.is_oversized;
     }
@@ -42,8 +45,9 @@ pub(crate) fn add_gaps(rules: &dyn AnyRules, report: &mut Report) {
         return;
     }
     let facts = rules.step_facts();
-    // A world without any successor has a verdict of its own.
-    let is_idle = !facts.has_progress && report.by_depth.len() > 1;
+    // A world that never leaves its initial state has a verdict of its own.
+    let is_idle = !facts.has_progress && !report.is_motionless();
+    let is_frozen = facts.has_read_clock && !facts.has_moved_clock;
     let has_eventually = rules.properties().any(|(_, kind)| kind == Kind::Eventually);
     let gaps = [
         (KINDS_ARE_CHECKED, Kind::Always, has_eventually),
@@ -53,7 +57,7 @@ pub(crate) fn add_gaps(rules: &dyn AnyRules, report: &mut Report) {
             facts.has_unknown_receiver && !rules.waives(Waiver::UnknownReceivers),
         ),
         (STEPS_FIT, Kind::Always, facts.is_oversized && !rules.waives(Waiver::OversizedSteps)),
-        (CLOCK_MOVES, Kind::Sometimes, facts.reads_frozen_clock && !rules.waives(Waiver::FrozenClock)),
+        (CLOCK_MOVES, Kind::Sometimes, is_frozen && !rules.waives(Waiver::FrozenClock)),
         (SOMETHING_HAPPENS, Kind::Sometimes, is_idle),
     ];
     let found = gaps.into_iter().filter(|(.., is_found)| *is_found);
@@ -67,7 +71,9 @@ pub(crate) const fn failed(name: &'static str, kind: Kind) -> PropertyReport {
 
 /// Fails each `always` property of a spec whose premise none of these reports has met. They must be all of its worlds.
 pub(crate) fn fail_unmet_premises(reports: &mut [&mut Report]) {
-    let all = reports.iter().flat_map(|report| &report.properties);
+    // A counterexample shows a protocol outside of its assumptions, and its search stops early.
+    let all =
+        reports.iter().filter(|report| report.violation.is_none()).flat_map(|report| &report.properties);
     let met: Vec<_> = all.filter(|it| it.premise_met == Some(true)).map(|it| it.name).collect();
     for report in reports.iter_mut().filter(|report| report.violation.is_none()) {
         for property in report.properties.iter_mut().filter(|it| it.kind == Kind::Always) {
@@ -78,14 +84,28 @@ pub(crate) fn fail_unmet_premises(reports: &mut [&mut Report]) {
     }
 }
 
-/// What a user should do if `property` fails.
-pub(crate) fn remedy(property: &str) -> Option<&'static str> {
-    Some(match property {
+/// Fails the unmet premises of a world that is the only one of its spec.
+pub(crate) fn judged_alone(mut report: Report, waives_premises: bool) -> Report {
+    if report.complete && !waives_premises {
+        fail_unmet_premises(&mut [&mut report]);
+    }
+    report
+}
+
+/// What a user should do about a failure, if it has no trace that tells.
+pub(crate) fn remedy(verdict: Verdict) -> Option<&'static str> {
+    if let Verdict::UnmetPremise(_) = verdict {
+        return Some(
+            "raise the limits until a world meets the premise. If another world of the spec does, and a test checks this one \
+             alone, return `Waiver::UnmetPremises` from `Spec::waivers`",
+        );
+    }
+    Some(match verdict.failed_property()? {
         SOMETHING_HAPPENS => {
             "offer a request or set a timer on which a machine acts, and raise the limits that are 0"
         }
         CLOCK_MOVES => {
-            "list steps of the clock in `Environment::ticks`, and bound them by `Limits::ticks`. If no property depends on the \
+            "list steps of the clock in `Environment::ticks`, and allow some in `Limits::ticks` and `drift`. If no property depends on the \
              time, return `Waiver::FrozenClock` from `Spec::waivers`"
         }
         RECEIVERS_EXIST => {

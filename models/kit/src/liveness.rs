@@ -42,7 +42,7 @@ use crate::check::{Bounds, Check, Kind, Level, Progress, PropertyReport, Report,
 use crate::draw::cycle_label;
 use crate::erased::{AnyClaim, AnyRules};
 use crate::explore::{Setup, StaterightModel, bounds, impurity_unless_waived, premises_met, serve};
-use crate::gaps::{HAS_CLAIMS, add_gaps, failed};
+use crate::gaps::{HAS_CLAIMS, add_gaps, failed, judged_alone};
 use crate::spec::{Spec, Waiver};
 use crate::trace::{Header, RecordedTrace, Replayer, WorldRef};
 use crate::usage::Usage;
@@ -191,7 +191,8 @@ impl<S: Spec> Check for LivenessCheck<S> {
 #[must_use]
 pub fn run<S: Spec>(rules: Rules<S>, options: &RunOptions, progress: &Progress) -> Report {
     let header = Header::new("", WorldRef::check("", Level::default(), options.limits));
-    check_claims(&without_reductions(rules), &header, options, progress)
+    let waives_premises = rules.waives(Waiver::UnmetPremises);
+    judged_alone(check_claims(&without_reductions(rules), &header, options, progress), waives_premises)
 }
 
 /// The same rules without symmetry and late losses, because fairness distinguishes nodes and losses.

@@ -49,8 +49,7 @@ impl Verdict {
             _ if report.properties.is_empty() => Self::Vacuous,
             _ if !report.complete => Self::Incomplete,
             Some(property) => Self::NeverReached(property.name),
-            // A search of histories counts no states by depth.
-            None if report.unique == 0 || report.by_depth.len() == 1 => Self::Vacuous,
+            None if report.is_motionless() => Self::Vacuous,
             None => Self::Holds,
         }
     }

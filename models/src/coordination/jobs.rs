@@ -72,6 +72,8 @@ struct Runners {
     removals: u32,
     /// The occurrences whose work was done.
     worked: BTreeSet<UnixMillis>,
+    /// The occurrences that follow those, as their runners were told.
+    following: BTreeSet<UnixMillis>,
     /// The token and the revision of the latest successful claim or finish.
     accepted: Option<(Revision, Revision)>,
     was_repeated: bool,
@@ -141,6 +143,7 @@ impl Runners {
             declarations: 0,
             removals: 0,
             worked: BTreeSet::new(),
+            following: BTreeSet::new(),
             accepted: None,
             was_repeated: false,
             was_deposed: false,
@@ -250,6 +253,7 @@ impl Model for Runners {
             Action::Work => {
                 let Some((run, token)) = runner.run.take() else { return };
                 self.worked.insert(run.occurrence().due);
+                self.following.extend(run.occurrence().following);
                 cx.write(Call::Finish(token), run.finish().into());
             }
             Action::StepBack => {
@@ -316,7 +320,9 @@ impl Model for Runners {
             Property::observed(REMOVED),
             Property::observed(AWAKE),
             Property::always(AT_LEAST_ONCE, |view: &View<'_, Self>| {
+                let skips_none = next_due(view.state).is_none_or(|due| view.model.following.contains(&due));
                 view.ghost.passed.is_subset(&view.model.worked)
+                    && (view.ghost.passed.is_empty() || skips_none)
             }),
             Property::always(FENCED, |view: &View<'_, Self>| {
                 let is_latest =

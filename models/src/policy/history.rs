@@ -170,6 +170,7 @@ impl History {
         let mut request = match seen.event {
             Event::Started => {
                 (self.breaker, self.quota) = (seen.before.breaker().cloned(), spec.config.quota);
+                ensure(self.breaker.as_ref().map(Breaker::config) == spec.config.breaker.as_ref(), BREAKER)?;
                 self.horizon = spec.horizon();
                 None
             }

@@ -43,7 +43,7 @@ impl ConfigCheck {
 
 impl<A: Application> ConfigCheck<A> {
     /// Checks `config` with the commands of `application`, and checks the application's properties too. Some world must reach each
-    /// of its `sometimes` properties.
+    /// of its `sometimes` properties, and meet each of its premises.
     pub const fn with_application(config: Config, application: A) -> Self {
         Self { config, application, max_commands: 2, search: UserSearch::DEFAULT }
     }
@@ -79,7 +79,11 @@ impl<A: Application> ConfigCheck<A> {
         if let Err(error) = self.config.validate(*first) {
             panic!("INVALID: {error}");
         }
-        let own = self.application.properties().into_iter().filter(|it| it.kind == Kind::Sometimes);
+        let own = self
+            .application
+            .properties()
+            .into_iter()
+            .filter(|it| it.kind == Kind::Sometimes || it.premise.is_some());
         let goals: Vec<_> = own.map(|property| property.name).collect();
         let mut unreached = goals.clone();
         for world in [self.failover(), self.election(), self.replication(), self.commands()] {
@@ -88,7 +92,7 @@ impl<A: Application> ConfigCheck<A> {
         }
         if let Some(goal) = unreached.first() {
             panic!(
-                "NEVER REACHED: {goal}\nno world reaches it: if it takes more commands, raise `max_commands`"
+                "NEVER REACHED: {goal}\nno world reaches it, or meets its premise: if it takes more commands, raise `max_commands`"
             );
         }
     }

@@ -269,7 +269,7 @@ impl<A: Application> Spec for RaftSpec<A> {
     }
 
     fn waivers(&self) -> &[Waiver] {
-        waivers::ON_RAFT
+        if size_of::<A::Replica>() > 0 { waivers::APPLICATION_ON_RAFT } else { waivers::ON_RAFT }
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

@@ -97,6 +97,10 @@ impl History {
         reading: Time,
     ) -> Result<(), &'static str> {
         let status: Vec<_> = after.status().collect();
+        // The other properties take the eligible endpoints from the balancer.
+        let is_well = |of: &EndpointStatus| of.is_up && !of.is_ejected;
+        let has_choice = status.iter().any(|of| is_well(of) && !of.is_draining);
+        ensure(!has_choice || status.iter().all(|of| is_well(of) || !of.is_eligible), ELIGIBLE)?;
         let eligible = |balancer: &Balancer| balancer.status().map(|of| of.is_eligible).collect::<Vec<_>>();
         if eligible(before) != eligible(after) {
             self.shares = None;

@@ -1,6 +1,6 @@
 //! The inputs of the health machine, and its properties.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::routing::EndpointId;
 use quorate::routing::health::{Config, Health, Notice, Request};
@@ -103,6 +103,14 @@ impl History {
             member.ejected = member.ejected.filter(|_| remains);
         }
         self.follow_groups(config, now);
+        if let Request::Update(set) = request {
+            // The health may choose which ejections a smaller set ends, but not how many.
+            let ids: BTreeSet<_> = set.iter().map(|(id, _)| *id).collect();
+            let before =
+                self.members.iter().filter(|(id, of)| ids.contains(id) && of.ejected.is_some()).count();
+            let room = ids.len() * usize::from(config.max_ejected_percent) / 100;
+            ensure(ids.iter().filter(|id| after.is_ejected(**id)).count() == before.min(room), EJECTION)?;
+        }
         self.apply(config, request, after, now);
         let ejected = self.members.keys().filter(|id| after.is_ejected(**id)).count();
         ensure(ejected * 100 <= self.members.len() * usize::from(config.max_ejected_percent), CEILING)?;

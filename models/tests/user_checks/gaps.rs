@@ -3,11 +3,12 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use quorate_check::check::{Check, Kind, Protocol, RunOptions};
+use quorate_check::check::{Check, Kind, Progress, Protocol, RunOptions};
 use quorate_check::cli::{HOLDS, Screen, VIOLATED};
-use quorate_check::explore::WorldCheck;
+use quorate_check::explore::{self, WorldCheck};
 use quorate_check::liveness::{LeadsTo, LivenessCheck};
 use quorate_check::prelude::*;
+use quorate_check::world::Rules;
 use quorate_check::{assert_holds, assert_holds_with_stateright};
 
 const NAME: CellId = CellId(0);
@@ -21,8 +22,8 @@ enum Habit {
     RingsLater,
     Calls(u64),
     CallsBothOthers,
-    /// At its start, the last of three choices rings.
-    ChoosesAtStart,
+    /// At its start, the last of this many choices rings.
+    ChoosesAtStart(u32),
     /// At its first start, it announces a name that is not yet durable.
     AnnouncesAtStart,
 }
@@ -57,7 +58,7 @@ impl Machine for Bell {
             (Habit::CallsBothOthers, Input::Request(())) => {
                 (1..3).for_each(|ahead| cx.send(NodeId((self.me.0 + ahead) % 3), ()));
             }
-            (Habit::ChoosesAtStart, Input::Start) => self.has_rung = cx.choose(3) == 2,
+            (Habit::ChoosesAtStart(count), Input::Start) => self.has_rung = cx.choose(count) == count - 1,
             (Habit::AnnouncesAtStart, Input::Start) if self.me == NodeId(0) && !self.has_name => {
                 self.has_name = true;
                 cx.persist(Record::Put { cell: NAME, value: () });
@@ -185,6 +186,8 @@ fn a_clock_that_is_read_must_move() {
     let spec = bells(Habit::RingsLater);
     assert_fails(&spec, limits(1), &["the clock that the steps read moves", "`Environment::ticks`"]);
     assert_fails(&Bells { ticks: &[1], ..spec }, limits(1), &[QUIET]);
+    let without_ticks = Limits { ticks: Some(0), ..limits(1) };
+    assert_fails(&Bells { ticks: &[1], ..spec }, without_ticks, &["the clock that the steps read moves"]);
     assert_passes(&Bells { waivers: &[Waiver::FrozenClock], ..spec }, limits(1));
 }
 
@@ -207,10 +210,12 @@ fn a_broadcast_must_fit_in_flight() {
 
 #[test]
 fn each_choice_of_the_first_start_is_explored() {
-    let spec = bells(Habit::ChoosesAtStart);
+    let spec = bells(Habit::ChoosesAtStart(3));
     let without_crashes = Limits { crashes: Some(0), ..limits(1) };
     assert_fails(&spec, without_crashes, &["undeclared choices", "`Environment::makes_choices`"]);
     assert_fails(&Bells { makes_choices: true, ..spec }, without_crashes, &[QUIET]);
+    let many = Bells { makes_choices: true, ..bells(Habit::ChoosesAtStart(1000)) };
+    assert_fails(&many, without_crashes, &["more than 4096 combinations", "`Waiver::FirstStart`"]);
 }
 
 #[test]
@@ -223,7 +228,7 @@ fn the_records_of_the_first_start_can_be_late() {
         vec![Property::always(DURABLE, is_durable)]
     };
     let spec = Bells { properties, ..bells(Habit::AnnouncesAtStart) };
-    assert_fails(&spec, limits(1), &[DURABLE, "its drawing"]);
+    assert_fails(&spec, limits(1), &[DURABLE, "begins in another initial state", "its drawing"]);
     assert_passes(&Bells { waivers: &[Waiver::FirstStart], ..spec }, limits(1));
 }
 
@@ -235,7 +240,15 @@ fn with_unmet_premise() -> Vec<Property<Bells>> {
 #[test]
 fn a_premise_must_be_met() {
     let spec = ringing(with_unmet_premise);
-    assert_fails(&spec, limits(1), &["VACUOUS: no state meets the premise of \"the last\""]);
+    assert_fails(
+        &spec,
+        limits(1),
+        &["VACUOUS: no state meets the premise of \"the last\"", "`Waiver::UnmetPremises`"],
+    );
+    assert!(
+        !explore::run(Rules::new(spec.clone(), limits(1)), &RunOptions::default(), &Progress::default())
+            .holds()
+    );
     assert_passes(&Bells { waivers: &[Waiver::UnmetPremises], ..spec }, limits(1));
     assert_passes(&ringing(|| vec![Property::always("met", |_| true).with_premise(|_, _| true)]), limits(1));
 }

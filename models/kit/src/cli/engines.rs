@@ -3,7 +3,8 @@
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
-use crate::check::{Check, Kind, PropertyReport, Reductions, Report, RunOptions, Violation};
+use crate::check::{Check, Kind, Reductions, Report, RunOptions, Violation};
+use crate::gaps::failed;
 
 use super::table::{count, count_noun};
 use super::verdict::Verdict;
@@ -94,12 +95,7 @@ impl CrossCheck {
             let (ours, theirs) = (summary::row(&builtin), summary::row(&stateright));
             let state = format!("built-in search without layers, {ours}\nstateright, {theirs}");
             let name = ENGINES_AGREE;
-            report.properties.push(PropertyReport {
-                name,
-                kind: Kind::Always,
-                holds: false,
-                premise_met: None,
-            });
+            report.properties.push(failed(name, Kind::Always));
             report.violation =
                 Some(Violation { property: name, steps: Vec::new(), shortest: false, state, file: None });
         }

@@ -276,7 +276,7 @@ impl<'a> Overview<'a> {
         for group in &self.groups {
             not_run += group.worlds - group.reports.len();
             for report in &group.reports {
-                let remedy = Verdict::of(report).failed_property().and_then(remedy);
+                let remedy = remedy(Verdict::of(report));
                 for line in failures(report).into_iter().chain(remedy.map(|it| format!("Remedy: {it}"))) {
                     // Several worlds can share a line.
                     let warning = (true, line);

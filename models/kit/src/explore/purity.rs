@@ -18,6 +18,8 @@ pub(super) const REPEATABLE: &str = "steps and properties are deterministic";
 
 /// How many states are expanded again, in breadth-first order.
 const STATES_MAX: usize = 1024;
+/// Many initial states must leave room for those that follow them.
+const INITIAL_STATES_MAX: usize = STATES_MAX / 4;
 /// A choice between two results survives this many repetitions with a probability of 1 in 65,536.
 const REPETITIONS: usize = 16;
 
@@ -67,6 +69,7 @@ impl Frontier {
     /// Queues the states that follow `path`. Each replica has a list of them, and all lists must be equal.
     fn extend(&mut self, path: &[u32], lists: Vec<Vec<AnyWorld>>) -> Result<(), Vec<u32>> {
         let mut lists: Vec<_> = lists.into_iter().map(Vec::into_iter).collect();
+        let states_max = if path.is_empty() { INITIAL_STATES_MAX } else { STATES_MAX };
         for index in 0.. {
             let copies: Vec<_> = lists.iter_mut().filter_map(Iterator::next).collect();
             let Some(fingerprint) = copies.first().map(|world| world.fingerprint()) else { break };
@@ -78,7 +81,7 @@ impl Frontier {
             if copies.iter().any(|world| world.fingerprint() != fingerprint) {
                 return Err(path);
             }
-            if self.seen.len() < STATES_MAX && self.seen.insert(fingerprint) {
+            if self.seen.len() < states_max && self.seen.insert(fingerprint) {
                 self.queue.push_back(Reached { copies, path });
             }
         }

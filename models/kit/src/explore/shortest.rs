@@ -47,7 +47,14 @@ pub(super) fn violation_at_end(
     header: &Header,
 ) -> Violation {
     let Some(trace) = trace else { return untraced(property) };
-    let state = rules.last_world(&trace).map(|world| rules.describe_world(&world)).unwrap_or_default();
+    let mut state = rules.last_world(&trace).map(|world| rules.describe_world(&world)).unwrap_or_default();
+    // The steps do not show the choices of the first start, nor its pending records.
+    if let Some(first) = rules.initial_world(trace.origin).filter(|_| trace.origin > 0) {
+        state = format!(
+            "{state}\nthe trace begins in another initial state than the first:\n{}",
+            rules.describe_world(&first)
+        );
+    }
     let steps = rules.render(&trace);
     // A replay refuses a file that names a property which the spec does not list, such as determinism.
     let named = rules.properties().any(|(name, _)| name == property).then(|| property.to_owned());

@@ -35,7 +35,9 @@ where
         return check_drawable::<S>().map(|()| Tally::default());
     };
     let disk = visible_to_recovery::<S>(&disk);
-    let Ok(machine) = recover(&subject, &disk, applied) else { return Ok(Tally::default()) };
+    let Ok(machine) = recover(&subject, &disk, applied) else {
+        return check_drawable::<S>().map(|()| Tally::default());
+    };
     machine.check_durable_state(&disk)?;
     Harness::start(&subject, disk, applied, DiskOrigin::Foreign)?.run(&mut u)
 }

@@ -30,7 +30,7 @@ where
     let Ok(subject) = S::arbitrary(&mut u) else { return check_drawable::<S>().map(|()| 0) };
     let rest = u.take_rest();
     let Some(machine) = decode_mutated_with(rest, |u| arbitrary_machine(&subject, u))? else {
-        return Ok(0);
+        return check_drawable::<S>().map(|()| 0);
     };
     let rest = rest.get(rest.len() / 2..).unwrap_or_default();
     run(&subject, machine, DiskOrigin::Foreign, &mut Unstructured::new(rest))

@@ -6,7 +6,7 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Waiver {
-    /// Steps read the clock, but the world has no [`ticks`](super::Environment::ticks). Nothing that depends on the time is explored.
+    /// Steps read the clock, but it never moves: the world has no [`ticks`](super::Environment::ticks), or its limits allow none. Nothing that depends on the time is explored.
     FrozenClock,
     /// Steps send messages to ids that the world lacks, such as clients. Those messages are lost.
     UnknownReceivers,

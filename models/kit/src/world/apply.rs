@@ -43,18 +43,30 @@ impl<S: Spec> Rules<S> {
     /// [`Refused`], if a bound withholds the action or it is impossible in this world.
     pub fn apply_keeping_names(&self, world: &World<S>, action: &ActionOf<S>) -> Result<World<S>, Refused> {
         let next = self.apply_unbounded(world, action)?.world;
-        match self.excess_in_flight(world, &next) {
+        match self.excess_in_flight(world, action, &next) {
             0 => Ok(next),
             _ => Err(Refused::Bound("in_flight")),
         }
     }
 
     /// By how many the messages in flight in `after` exceed the limit. 0 if there are no more than in `before`.
-    pub(super) fn excess_in_flight(&self, before: &World<S>, after: &World<S>) -> usize {
+    pub(super) fn excess_in_flight(
+        &self,
+        before: &World<S>,
+        action: &ActionOf<S>,
+        after: &World<S>,
+    ) -> usize {
         let Some(most) = self.limits.in_flight else { return 0 };
         let most = usize::try_from(most).unwrap_or(usize::MAX);
         let flying = after.in_flight();
-        if flying > most && flying > before.in_flight() { flying - most } else { 0 }
+        if flying <= most || flying <= before.in_flight() {
+            return 0;
+        }
+        let others = before.in_flight().saturating_sub(usize::from(matches!(action, Action::Deliver(..))));
+        if flying - others > most {
+            self.step_cache.local().tally.step_facts.is_oversized = true;
+        }
+        flying - most
     }
 
     /// Like [`apply_keeping_names`](Self::apply_keeping_names), without the limit on messages in flight.

@@ -4,6 +4,7 @@
 //! are durable, and all loopbacks are delivered. *Further* ones follow, unless the spec waives them: those after any other choices,
 //! and those in which the effects of the start are still pending, so that a crash can lose them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate::durable::Image;
@@ -23,16 +24,25 @@ use crate::spec::{InitialState, Spec, Waiver};
 const PROLOGUE_ACTIONS: usize = 256;
 /// The number of rounds of flushes and loopbacks that a new world gets to settle.
 const SETTLING_ROUNDS: usize = 64;
+/// The largest number of combinations of the choices at the first start. All are built before the search can be stopped.
+const STARTS_MAX: usize = 4096;
 
 impl<S: Spec> Rules<S> {
     /// The initial worlds. In the first of each [initial state](crate::spec::Environment::initial_states), all nodes are started, all
     /// records durable, all loopbacks delivered, and the prologue is done. See [`Waiver::FirstStart`] for those that follow.
+    ///
+    /// # Panics
+    /// If the choices of the first start have more than 4,096 combinations.
     #[must_use]
     pub fn initial_worlds(&self) -> Vec<World<S>> {
         let mut worlds = self.usual_worlds();
-        if !self.is_simulation && !self.waives(Waiver::FirstStart) {
-            for origin in self.spec.extensions().environment.initial_states() {
-                self.add_further_worlds(self.recovered(origin), &mut worlds);
+        if self.is_simulation || self.waives(Waiver::FirstStart) {
+            return worlds;
+        }
+        let mut known: BTreeSet<_> = worlds.iter().map(World::fingerprint).collect();
+        for origin in self.spec.extensions().environment.initial_states() {
+            for world in self.worlds_of_first_start(self.recovered(origin)) {
+                worlds.extend(known.insert(world.fingerprint()).then_some(world));
             }
         }
         worlds
@@ -49,31 +59,31 @@ impl<S: Spec> Rules<S> {
         for origin in self.spec.extensions().environment.initial_states() {
             let mut world = self.recovered(origin);
             for id in world.ids() {
-                self.start(&mut world, id, &Script::new());
+                // A node whose start exceeds a bound stays as it has recovered.
+                let _ = self.apply_event(&mut world, id, &Cause::Start, &Script::new());
             }
             worlds.push(self.canonicalize(self.run_prologue(self.settled(world))));
         }
         worlds
     }
 
-    fn add_further_worlds(&self, recovered: World<S>, worlds: &mut Vec<World<S>>) {
-        for (number, started) in self.all_starts(recovered).into_iter().enumerate() {
+    fn worlds_of_first_start(&self, recovered: World<S>) -> Vec<World<S>> {
+        let mut worlds = Vec::new();
+        for started in self.all_starts(recovered) {
             let settled = self.settled(started.clone());
             let begun = self.run_prologue(settled.clone());
             // A prologue says that the exploration begins later.
             let is_pending = begun == settled
                 && started.nodes.iter().any(|node| node.ledger.has_pending() || !node.inbox.is_empty());
-            // The first has 0 for each choice, so it is a usual world.
-            if number > 0 {
-                worlds.push(self.canonicalize(begun));
-            }
+            worlds.push(self.canonicalize(begun));
             if is_pending {
                 worlds.push(self.canonicalize(self.with_canonical_nodes(started)));
             }
         }
+        worlds
     }
 
-    /// The worlds after all nodes have started, one for each combination of their choices.
+    /// The worlds after all nodes have started, one for each combination of their choices within the bounds.
     fn all_starts(&self, recovered: World<S>) -> Vec<World<S>> {
         let mut worlds = vec![recovered.clone()];
         for (id, node) in recovered.ids().zip(recovered.nodes()) {
@@ -83,8 +93,11 @@ impl<S: Spec> Rules<S> {
                     || Some(Input::Start),
                     |script| {
                         let mut started = world.clone();
-                        self.start(&mut started, id, &script);
-                        worlds.push(started);
+                        if self.apply_event(&mut started, id, &Cause::Start, &script).is_ok() {
+                            worlds.push(started);
+                        }
+                        assert!(worlds.len() <= STARTS_MAX, "the choices of the first start have more than {STARTS_MAX} combinations: choose among fewer values, \
+                             or return `Waiver::FirstStart` from `Spec::waivers`");
                     },
                 );
             }
@@ -116,11 +129,6 @@ impl<S: Spec> Rules<S> {
             }
         }
         world
-    }
-
-    fn start(&self, world: &mut World<S>, id: NodeId, script: &Script) {
-        // Bounds do not apply to initial worlds.
-        let _ = self.apply_event(world, id, &Cause::Start, script);
     }
 
     /// Makes all records durable, and delivers all loopbacks.

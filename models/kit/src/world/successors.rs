@@ -126,7 +126,7 @@ impl<S: Spec> Rules<S> {
                     continue;
                 }
             }
-            match self.excess_in_flight(world, &acted.world) {
+            match self.excess_in_flight(world, &action, &acted.world) {
                 0 if covers && world.covers(&acted.world) => {}
                 0 => {
                     let next = self.canonicalize(acted.world);

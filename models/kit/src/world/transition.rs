@@ -13,7 +13,7 @@ use std::sync::Arc;
 use quorate::id::NodeId;
 use quorate::ledger::{Output, OutputOf, PendingEffect};
 use quorate::machine::{Input, InputOf, RecordOf};
-use quorate::time::Delay;
+use quorate::time::{Delay, Time};
 use smallvec::SmallVec;
 
 use super::enabled::into_input;
@@ -354,16 +354,9 @@ impl<S: Spec> StepRunner<'_, S> {
 
     /// What the action did that has led from `before` to the present node.
     fn facts_since(&self, before: &Frozen<S>, cause: &Cause<'_, S>) -> StepFacts {
-        let sent = (self.step.sends.len() + self.node.held_sends()).saturating_sub(before.held_sends());
-        let is_oversized = self.rules.limits.in_flight.is_some_and(|most| sent as u64 > most);
-        match cause {
-            // The first start is under no bound, and is no work of the search.
-            Cause::Start => StepFacts { has_progress: false, ..self.facts },
-            _ => {
-                let has_progress = self.facts.has_progress || self.node.machine != before.machine;
-                StepFacts { has_progress, is_oversized, ..self.facts }
-            }
-        }
+        let has_progress = self.facts.has_progress || self.node.machine != before.machine;
+        // The first start is no work of the search.
+        StepFacts { has_progress: has_progress && !matches!(cause, Cause::Start), ..self.facts }
     }
 
     fn clone_node(&self) -> Node<S> {
@@ -388,8 +381,9 @@ impl<S: Spec> StepRunner<'_, S> {
         node.ledger.canonicalize();
         if spec.extensions().environment.ticks().is_empty() {
             node.clear_due_times();
-            self.facts.reads_frozen_clock |= stepped.has_read_clock.get();
         }
+        self.facts.has_read_clock |= stepped.has_read_clock.get();
+        self.facts.has_moved_clock |= node.now != Time::ZERO;
         self.facts.has_progress |= stepped.has_effect;
         let broken = broken.or(node.check_durable_state(spec).err());
         self.release_outputs(node, Records::<S>::new(), broken);

@@ -140,11 +140,18 @@ impl Record {
                 change.transact(txn);
                 check_txn(&old, txn, outcome, &contents(after))?;
             }
-            (Command::Grant { id, .. }, Outcome::Granted(grant)) => {
+            (Command::Grant { id, ttl, .. }, Outcome::Granted(grant)) => {
                 ensure(*id == Some(grant.id) || self.issued.insert(grant.id), NEW_LEASES)?;
+                ensure(ttl_of(after, grant.id) == Some(*ttl), NOT_LATE)?;
                 granted = Some(grant.id);
             }
             (Command::Renew(ids), Outcome::Renewed(renewed)) => {
+                for (id, ttl) in ids.iter().zip(&renewed.ttls) {
+                    let granted = ttl_of(before, *id);
+                    ensure(ttl_of(after, *id) == granted, NOT_LATE)?;
+                    // A revoked lease exists until its last key is deleted, but cannot be renewed.
+                    ensure(*ttl == granted || (ttl.is_none() && self.is_disturbed), NOT_LATE)?;
+                }
                 for (id, _) in ids.iter().zip(&renewed.ttls).filter(|(_, ttl)| ttl.is_some()) {
                     ensure(before.lease(*id, false).is_ok(), NEW_LEASES)?;
                     self.ages.remove(id);
@@ -214,4 +221,8 @@ fn check_txn(old: &Keys, txn: &Txn, outcome: &TxnOutcome, after: &[KeyValue]) ->
     let ops = if outcome.succeeded { &txn.success } else { &txn.failure };
     let reads_all = ops.last() == Some(&TxnOp::Get(all()));
     ensure(!reads_all || outcome.found(ops.len() - 1).is_some_and(|it| it.entries == after), TRANSACTIONS)
+}
+
+fn ttl_of(keyspace: &Keyspace, id: LeaseId) -> Option<Duration> {
+    keyspace.lease(id, false).ok().map(|lease| lease.ttl)
 }

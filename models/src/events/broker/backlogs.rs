@@ -387,6 +387,7 @@ impl Backlogs {
             ensure(matches!(stored, Some(BrokerAnswer::Messages(all)) if !all.contains(&None)), RETAINED)?;
             let may_be_dead = |it: &Owed| it.is_rejected || it.attempts == config.max_attempts;
             ensure(owed.iter().all(|it| may_be_dead(it) || !dead.contains(&it.id)), ATTEMPTS)?;
+            ensure(owed.iter().all(|it| !it.is_rejected || dead.contains(&it.id)), ATTEMPTS)?;
 
             let heads =
                 (0..owed.len()).filter(|at| !dead.contains(&owed[*at].id) && !is_blocked(owed, *at, &dead));

@@ -155,6 +155,7 @@ impl History {
             check_waits(spec, request.now, seen.before, seen.after)?;
             check_cancel(spec, &request.command, seen.before, seen.after)?;
             check_bad_values(&request.command, seen.before, seen.after)?;
+            check_stored_result(&request.command, seen.before, seen.after)?;
         }
         for output in seen.outputs {
             match output {
@@ -509,4 +510,11 @@ fn kind(spec: &WorkflowSpec, step: StepId) -> Option<Kind> {
 
 fn work(spec: &WorkflowSpec, step: StepId) -> Option<Work> {
     spec.steps.get(usize::from(step.0)).map(|step| step.work)
+}
+
+/// A result that appears with an answer is the value of that answer.
+fn check_stored_result(command: &Command, before: &Engine, after: &Engine) -> Verdict {
+    let Command::Answer { saga, step, returned: Returned::Done(value), .. } = command else { return Ok(()) };
+    let result = |engine: &Engine| engine.sagas().find(|it| it.id == *saga)?.step(*step)?.result.clone();
+    ensure(result(before).is_some() || result(after).is_none_or(|stored| stored == *value), RESULT_STAYS)
 }
