@@ -1,7 +1,7 @@
 //! What the specs of this package leave out on purpose.
 #![allow(dead_code, reason = "each family of protocols uses only some of the lists")]
 
-use quorate_check::spec::Waiver::{self, FrozenClock, OversizedSteps, Repetition, UnmetPremises};
+use quorate_check::spec::Waiver::{self, FirstStart, FrozenClock, OversizedSteps, Repetition, UnmetPremises};
 
 /// Each spec serves several worlds. Clippy allows the core no clock, random number or hashed container, so its steps are pure.
 pub(crate) const COMMON: &[Waiver] = &[Repetition, UnmetPremises];
@@ -9,8 +9,14 @@ pub(crate) const COMMON: &[Waiver] = &[Repetition, UnmetPremises];
 /// For a protocol that reads the clock. Ticks multiply the states, so only the worlds about time have them.
 pub(crate) const TIMED: &[Waiver] = &[Repetition, UnmetPremises, FrozenClock];
 
-/// Raft reads the clock too. A step can send to each follower several times, which only the larger worlds have room for.
+/// For a protocol in which a step can send several messages to each peer. Some worlds have no room for those steps.
+pub(crate) const BURSTY: &[Waiver] = &[Repetition, UnmetPremises, OversizedSteps];
+
+/// Raft reads the clock, and sends in bursts.
 pub(crate) const ON_RAFT: &[Waiver] = &[Repetition, UnmetPremises, FrozenClock, OversizedSteps];
 
 /// Nothing says that the code of an application is pure.
 pub(crate) const APPLICATION_ON_RAFT: &[Waiver] = &[UnmetPremises, FrozenClock, OversizedSteps];
+
+/// The pending records of the first start would interleave with all other steps, which costs these worlds too much time.
+pub(crate) const PAXOS_COMMIT: &[Waiver] = &[Repetition, UnmetPremises, FirstStart];

@@ -248,7 +248,7 @@ fn a_property_whose_premise_is_never_met_fails() {
     let said = run(&registry(&[("idle", Fate::Idle)]), &["check", "--verbose"]);
     assert_eq!(said.status, VIOLATED);
     assert!(said.out.contains(warning), "{}", said.out);
-    assert!(said.out.contains("holds in 1 world (premise met in 0)"), "{}", said.out);
+    assert!(said.out.contains("agreement   VACUOUS in idle"), "{}", said.out);
 
     let elsewhere = run(&registry(&[("idle", Fate::Idle), ("meets", Fate::Meets)]), &["check", "--verbose"]);
     assert_eq!(elsewhere.status, HOLDS, "{}", elsewhere.out);

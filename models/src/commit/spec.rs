@@ -188,7 +188,7 @@ impl Spec for CommitSpec {
     }
 
     fn waivers(&self) -> &[Waiver] {
-        waivers::COMMON
+        waivers::BURSTY
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

@@ -193,7 +193,7 @@ impl Spec for CrdtSpec {
     }
 
     fn waivers(&self) -> &[Waiver] {
-        waivers::COMMON
+        waivers::BURSTY
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

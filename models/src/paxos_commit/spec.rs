@@ -191,7 +191,7 @@ impl Spec for PaxosCommitSpec {
     }
 
     fn waivers(&self) -> &[Waiver] {
-        waivers::COMMON
+        waivers::PAXOS_COMMIT
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

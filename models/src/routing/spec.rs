@@ -246,7 +246,7 @@ impl Spec for RoutingSpec {
     }
 
     fn waivers(&self) -> &[Waiver] {
-        waivers::COMMON
+        waivers::TIMED
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

@@ -196,17 +196,16 @@ fn check_all<S: Sequential<Operation: Display, Outcome: Display>>(
     args: &HistoryArgs,
     screen: &mut Screen<'_>,
 ) -> Result<u8, String> {
-    if history.calls().iter().all(|call| call.returned().is_none()) {
-        return Err(format!(
-            "{prefix}no call has succeeded, so any guarantee would hold: record a run in which some do"
-        ));
-    }
+    let has_success = history.calls().iter().any(|call| call.returned().is_some());
     let mut status = HOLDS;
     for check in &args.checks {
         for (name, verdict) in
             verdicts(spec, history, *check, args).map_err(|why| format!("{prefix}{why}"))?
         {
             let (text, exit) = match &verdict {
+                Verdict::Holds if !has_success => {
+                    ("undecided: no call has succeeded, so any guarantee would hold".to_owned(), UNDECIDED)
+                }
                 Verdict::Holds => (format!("holds, {} calls", history.calls().len()), HOLDS),
                 Verdict::Violated(violation) => {
                     (format!("violated\n{}", violation.explain(history)), VIOLATED)

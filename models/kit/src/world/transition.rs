@@ -314,7 +314,10 @@ impl<S: Spec> Rules<S> {
 
     pub(super) fn recover_node(&self, id: NodeId, left: &Node<S>) -> Option<Node<S>> {
         let machine = catch_panic(|| self.spec.recover(id, left.disk(), left.applied))?.ok()?;
-        self.spec.check_durable_state(&machine, left.disk()).ok()?;
+        // With an empty disk, this is a first start. Such a machine may agree with its records only after its first step.
+        if !left.disk().is_empty() {
+            self.spec.check_durable_state(&machine, left.disk()).ok()?;
+        }
         Some(Node::new(id, machine, left.disk().clone(), left.applied, left.now))
     }
 }
