@@ -18,5 +18,5 @@ pub(crate) const ON_RAFT: &[Waiver] = &[Repetition, UnmetPremises, FrozenClock, 
 /// Nothing says that the code of an application is pure.
 pub(crate) const APPLICATION_ON_RAFT: &[Waiver] = &[UnmetPremises, FrozenClock, OversizedSteps];
 
-/// The pending records of the first start would interleave with all other steps, which costs these worlds too much time.
-pub(crate) const PAXOS_COMMIT: &[Waiver] = &[Repetition, UnmetPremises, FirstStart];
+/// For worlds that begin once the records of the first start are durable.
+pub(crate) const STARTED: &[Waiver] = &[Repetition, UnmetPremises, FirstStart];

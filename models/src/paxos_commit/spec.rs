@@ -190,8 +190,9 @@ impl Spec for PaxosCommitSpec {
         properties::all(self)
     }
 
+    /// Pending records of the first start would multiply the states by five.
     fn waivers(&self) -> &[Waiver] {
-        waivers::PAXOS_COMMIT
+        waivers::STARTED
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

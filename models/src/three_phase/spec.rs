@@ -168,8 +168,9 @@ impl Spec for ThreePhaseSpec {
         all
     }
 
+    /// All sites have joined before the transaction: a site learns of its own crash from that record.
     fn waivers(&self) -> &[Waiver] {
-        waivers::COMMON
+        waivers::STARTED
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {
