@@ -357,6 +357,10 @@ impl Run {
         record.actions = keep.then(Vec::new);
         let mut phase =
             Phase::new(rules, &self.faults, false, world, 0, Rng::new(self.seed, "events"), record);
+        // No action is possible after a violation in the first start.
+        if let Some(property) = rules.violated(&phase.world) {
+            return Some(self.outcome(phase, Some(property), None));
+        }
         let mut idle = 0;
         let mut loss = Some(self.events.saturating_mul(self.lost.after_percent) / 100);
         while phase.record.tally.events < self.events && idle < IDLE_MAX {
