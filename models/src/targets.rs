@@ -7,18 +7,48 @@
 #[cfg(any(feature = "crdt", feature = "replicated", all(feature = "commit-on-raft", feature = "saga")))]
 pub(crate) mod cluster;
 mod errors;
+#[cfg(all(feature = "coordination", feature = "policy", feature = "sharding"))]
+mod helpers;
 #[cfg(all(feature = "commit", feature = "paxos-commit", feature = "raft"))]
 mod symmetry;
+#[cfg(all(
+    feature = "commit",
+    feature = "coordination",
+    feature = "events",
+    feature = "policy",
+    feature = "saga",
+    feature = "sharding"
+))]
+mod texts;
+#[cfg(feature = "commit")]
+mod upgrades;
 #[cfg(feature = "events")]
 mod values;
+#[cfg(feature = "crdt")]
+mod views;
 
 use quorate_check::fuzz::{Target, frames, image, ledger, ledger_state};
 
 pub use errors::errors;
+#[cfg(all(feature = "coordination", feature = "policy", feature = "sharding"))]
+pub use helpers::driver_parts;
 #[cfg(all(feature = "commit", feature = "paxos-commit", feature = "raft"))]
 pub use symmetry::symmetry;
+#[cfg(all(
+    feature = "commit",
+    feature = "coordination",
+    feature = "events",
+    feature = "policy",
+    feature = "saga",
+    feature = "sharding"
+))]
+pub use texts::texts;
+#[cfg(feature = "commit")]
+pub use upgrades::commit_upgrades;
 #[cfg(feature = "events")]
 pub use values::values;
+#[cfg(feature = "crdt")]
+pub use views::crdt_views;
 
 /// All fuzz targets of this crate. (The decoders of the example are fuzzed under `examples/kv/tests`.)
 #[must_use]
@@ -27,6 +57,21 @@ pub fn targets() -> Vec<Target> {
     let groups: [&[Target]; _] = [
         &[("frames", frames), ("image", image), ("ledger", ledger), ("ledger_state", ledger_state)],
         &[("errors", errors)],
+        #[cfg(all(feature = "coordination", feature = "policy", feature = "sharding"))]
+        &[("driver_parts", driver_parts)],
+        #[cfg(all(
+            feature = "commit",
+            feature = "coordination",
+            feature = "events",
+            feature = "policy",
+            feature = "saga",
+            feature = "sharding"
+        ))]
+        &[("texts", texts)],
+        #[cfg(feature = "commit")]
+        &[("commit_upgrades", commit_upgrades)],
+        #[cfg(feature = "crdt")]
+        &[("crdt_views", crdt_views)],
         #[cfg(all(feature = "commit", feature = "paxos-commit", feature = "raft"))]
         &[("symmetry", symmetry)],
         #[cfg(feature = "events")]

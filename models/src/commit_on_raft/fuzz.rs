@@ -2,6 +2,7 @@
 
 #[cfg(feature = "saga")]
 mod gateway;
+mod health;
 #[cfg(feature = "saga")]
 mod sagas;
 
@@ -11,8 +12,10 @@ use quorate_check::world::Limits;
 
 use super::{CommitOnRaftSpec, levels, shared};
 
+pub use super::shared::questions::questions;
 #[cfg(feature = "saga")]
 pub use gateway::gateway;
+pub use health::health;
 #[cfg(feature = "saga")]
 pub use sagas::sagas;
 
@@ -23,6 +26,8 @@ pub fn targets() -> &'static [Target] {
     &[
         #[cfg(feature = "saga")]
         ("on_raft_gateway", gateway),
+        ("on_raft_health", health),
+        ("on_raft_questions", questions),
         #[cfg(feature = "saga")]
         ("on_raft_sagas", sagas),
         ("on_raft_shared", shared),

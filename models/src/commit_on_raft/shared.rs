@@ -6,6 +6,7 @@
 //! simulation of the driver.
 
 mod group;
+pub(super) mod questions;
 mod site;
 
 use quorate::durable::RecoverError;

@@ -66,10 +66,15 @@ impl Group {
 
     /// Steps `node`, and delivers messages until none is left. Each forwarded request arrives twice.
     pub(super) fn step(&mut self, node: NodeId, input: InputOf<Node>) -> Vec<(NodeId, Notice)> {
+        self.step_at(Time::ZERO, node, input)
+    }
+
+    /// Like [`Self::step`], for a caller that lets time pass.
+    pub(super) fn step_at(&mut self, now: Time, node: NodeId, input: InputOf<Node>) -> Vec<(NodeId, Notice)> {
         let mut notices = Vec::new();
         let mut inputs = VecDeque::from([(node, input)]);
         while let Some((from, input)) = inputs.pop_front() {
-            let mut effects = Effects(Vec::new());
+            let mut effects = Effects(Vec::new(), now);
             if let Some(replica) = self.replicas.get_mut(&from) {
                 Arc::make_mut(replica).step(input, &mut effects);
             }
@@ -129,11 +134,11 @@ fn member(me: NodeId) -> on_raft::Member<Arc<Charter>> {
     on_raft::Member::new(raft::Member { me, config: Arc::new(raft) }, COORDINATOR, Arc::new(charter))
 }
 
-struct Effects(Vec<EffectOf<Node>>);
+struct Effects(Vec<EffectOf<Node>>, Time);
 
 impl Context<Node> for Effects {
     fn now(&self) -> Time {
-        Time::ZERO
+        self.1
     }
 
     fn choose(&mut self, _upto: u32) -> u32 {

@@ -1,5 +1,6 @@
 //! Fuzzing of the broker: a whole world, and one state with any commands, filters and damaged snapshots.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use arbitrary::{Result as Drawn, Unstructured};
@@ -7,18 +8,23 @@ use quorate::events::broker::{
     Broker, BrokerAnswer, BrokerCommand as Command, BrokerQuery, BrokerResponse as Response, MessageId,
     ProducerId, Receipt, TopicMessage,
 };
+use quorate::events::{EventAnswer, EventQuery};
+use quorate::internal::events::{self as client, Call, Next, TopicCursor};
 use quorate::raft::Index;
 use quorate::wire::Encoding;
-use quorate_check::fuzz::{Outcome, Target};
+use quorate_check::check::Level;
+use quorate_check::fuzz::{Outcome, Target, one_of, world_from_bytes};
+use quorate_check::spec::ensure;
 
 use super::backlogs::matches;
 use super::clients::{Clients, config, declare};
+use super::{flush, line};
 
 /// The fuzz targets of this module.
 #[must_use]
 #[inline]
 pub fn targets() -> &'static [Target] {
-    &[("broker_step", step), ("broker_world", world)]
+    &[("broker_clients", clients), ("broker_step", step), ("broker_world", world)]
 }
 
 /// Walks through a world of producers and consumers.
@@ -28,6 +34,76 @@ pub fn targets() -> &'static [Target] {
 #[inline]
 pub fn world(bytes: &[u8]) -> Outcome {
     quorate_check::state_machine::fuzz::<Clients>(bytes)
+}
+
+/// Walks through a world of flushes or of idle consumers, or follows a subscriber. The first byte selects which.
+///
+/// # Errors
+/// The violated property, with a short trace.
+#[inline]
+pub fn clients(bytes: &[u8]) -> Outcome {
+    one_of(bytes, &[flushes, idle_consumers, subscription])
+}
+
+#[inline]
+fn flushes(bytes: &[u8]) -> Outcome {
+    let (spec, limits) = flush::world(Level::Deep);
+    world_from_bytes(bytes, limits, |_| Ok(spec))
+}
+
+#[inline]
+fn idle_consumers(bytes: &[u8]) -> Outcome {
+    let (spec, limits) = line::world(Level::Deep);
+    world_from_bytes(bytes, limits, |_| Ok(spec))
+}
+
+/// A subscriber receives the values of its topics once and in order. It waits only after it has received all of them.
+#[inline]
+fn subscription(bytes: &[u8]) -> Outcome {
+    const FILTER: &str = "a/+";
+    let mut subject = Subject::default();
+    subject.apply(Command::OpenProducer { name: None });
+    let mut cursor = TopicCursor::new(FILTER, MessageId::START);
+    let mut outcome = client::Outcome::Begin;
+    let mut expected = VecDeque::new();
+    let mut published_since_read = 0;
+    let mut received = 0;
+    for (value, byte) in (0..200_u32).zip(bytes) {
+        if *byte < 64 {
+            let topic = ["a/b", "a/c", "a", "b/b"][usize::from(byte % 4)];
+            let message = client::encode(topic, None, &value).map_err(|error| error.to_string())?;
+            let producer = ProducerId(Index(1));
+            subject.apply(Command::Publish { producer, sequence: subject.index, messages: vec![message] });
+            if matches(FILTER, topic) {
+                expected.push_back(value);
+                published_since_read += 1;
+            }
+            continue;
+        }
+        outcome = match cursor.step(outcome).map_err(|error| error.to_string())? {
+            Next::Done((id, message)) => {
+                let value = client::decode::<u32>(id, &message).ok().map(|it| it.value);
+                ensure(value.is_some() && value == expected.pop_front(), "a subscriber receives in order")?;
+                let mistyped = client::decode::<String>(id, &message);
+                let is_skipped = mistyped.is_err_and(|error| client::concerns_only_messages(&error));
+                ensure(is_skipped, "a value of another type fails alone")?;
+                received += 1;
+                client::Outcome::Begin
+            }
+            Next::Call(Call::Watch) => client::Outcome::Watching(Index(subject.index)),
+            Next::Call(Call::Wait) => {
+                ensure(expected.len() == published_since_read, "a subscriber waits only for new messages")?;
+                let quiet = if expected.is_empty() { subject.index } else { 0 };
+                client::Outcome::Woken(Index(quiet))
+            }
+            Next::Call(Call::ReadLocal(EventQuery::Broker(query))) => {
+                published_since_read = 0;
+                client::Outcome::Answered(EventAnswer::Broker(subject.broker.query(query)))
+            }
+            Next::Call(call) => return Err(format!("a subscriber calls {call:?}")),
+        };
+    }
+    Ok(received)
 }
 
 /// Nothing may panic or loop. Returns the number of deliveries.
