@@ -54,6 +54,12 @@ pub use views::crdt_views;
 #[must_use]
 #[inline]
 pub fn targets() -> Vec<Target> {
+    [shared_targets(), protocol_targets()].concat()
+}
+
+/// The targets of the kit and of this folder.
+#[inline]
+fn shared_targets() -> Vec<Target> {
     let groups: [&[Target]; _] = [
         &[("frames", frames), ("image", image), ("ledger", ledger), ("ledger_state", ledger_state)],
         &[("errors", errors)],
@@ -76,6 +82,14 @@ pub fn targets() -> Vec<Target> {
         &[("symmetry", symmetry)],
         #[cfg(feature = "events")]
         &[("values", values)],
+    ];
+    groups.concat()
+}
+
+/// The targets that stand beside the model of their protocol.
+#[inline]
+fn protocol_targets() -> Vec<Target> {
+    let groups: [&[Target]; _] = [
         #[cfg(feature = "breaker")]
         crate::breaker::fuzz::targets(),
         #[cfg(feature = "choreography")]
