@@ -108,3 +108,8 @@ impl Application for Sizes {
         Ok(())
     }
 }
+
+/// Whether the replicas of `A` have any state. Those of plain Raft have none, and its worlds check more of Raft itself.
+pub(super) const fn has_state<A: Application>() -> bool {
+    size_of::<A::Replica>() > 0
+}

@@ -10,6 +10,7 @@ use quorate::raft::{
     Cell, Config, Entry, EntryPayload, LOG, Member, Raft, SNAPSHOT, STORES, StoreId, Stores, Term,
 };
 
+use super::application::has_state;
 use super::{Application, HistoryOf, RaftOf, RaftSpec};
 use quorate_check::check::{Level, by_level};
 use quorate_check::node::ImageOf;
@@ -46,7 +47,7 @@ pub(super) fn wrong_start<A: Application>(
     applied: u64,
 ) -> Option<FoundState<RaftSpec<A>>> {
     // Not offered with an application: its losses would have to be part of the history.
-    if size_of::<A::Replica>() > 0 {
+    if has_state::<A>() {
         return None;
     }
     match mistake {
@@ -160,7 +161,7 @@ fn is_registered<C: Payload>(raft: &Raft<C>) -> bool {
 /// The properties of mistaken starts, and the situation that worlds with new stores must reach.
 pub(super) fn properties<A: Application>(spec: &RaftSpec<A>) -> Vec<Property<RaftSpec<A>>> {
     let mut all = Vec::new();
-    if size_of::<A::Replica>() == 0 {
+    if !has_state::<A>() {
         all.push(
             Property::observed(WRONG_START_REFUSED)
                 .with_premise(|seen, _| contradicts_identity(seen).is_some()),

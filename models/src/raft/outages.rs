@@ -10,6 +10,7 @@ use quorate::id::{NodeId, RequestId};
 use quorate::machine::Input;
 use quorate::raft::{Member, Request, Role, Status, Timer};
 
+use super::application::has_state;
 use super::members::{has_quorum_without, votes};
 use super::trial::{Trial, peers};
 use super::{Application, RaftOf, RaftSpec};
@@ -35,7 +36,7 @@ pub(super) fn properties<A: Application>(spec: &RaftSpec<A>) -> Vec<Property<Raf
     if spec.changes_members() {
         all.push(Property::observed(PROMOTED_UNDER_LOAD).with_premise(|seen, _| awaits_promotion(seen)));
     }
-    if size_of::<A::Replica>() == 0 {
+    if !has_state::<A>() {
         all.push(Property::observed(CAMPAIGNS_AGAIN).with_premise(|seen, _| disk_has_finished(seen)));
     }
     // A simulation tries elections only after a log has changed.
@@ -54,7 +55,7 @@ pub(super) fn observe<A: Application>(
     spec: &RaftSpec<A>,
     seen: &RaftObservation<'_, A>,
 ) -> Result<(), &'static str> {
-    if size_of::<A::Replica>() == 0 && disk_has_finished(seen) {
+    if !has_state::<A>() && disk_has_finished(seen) {
         ensure(campaigns(seen), CAMPAIGNS_AGAIN)?;
     }
     match spec.application.requested(RequestId(0)) {

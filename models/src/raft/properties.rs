@@ -9,6 +9,7 @@ use quorate::raft::{
 };
 use smallvec::SmallVec;
 
+use super::application::has_state;
 use super::coverage::{
     acknowledges, applies_more, crashes_after_a_commit, crashes_after_applying, elected_after_a_commit,
     follower_appends, follower_commits, is_contested_election, is_elected, is_second_vote_request,
@@ -95,7 +96,7 @@ pub(super) fn all<A: Application>(spec: &RaftSpec<A>) -> Vec<Property<RaftSpec<A
         all.push(Property::sometimes("another leader is elected", |world| world.history().leaders.len() > 1));
     }
     // Replicas without state always agree. Whether a leader stays in office does not depend on an application.
-    if size_of::<A::Replica>() > 0 {
+    if has_state::<A>() {
         all.push(Property::always(REPLICAS_AGREE, replicas_agree).with_premise(applies_more));
     } else {
         all.extend(availability::all());

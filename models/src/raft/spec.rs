@@ -12,6 +12,7 @@ use quorate::raft::{
 use quorate::time::Time;
 use serde::{Deserialize, Serialize};
 
+use super::application::has_state;
 use super::history::CommittedEntry;
 use super::{
     Application, Call, HistoryOf, NoApplication, RaftOf, foreign, member_properties, members, mistakes,
@@ -269,7 +270,7 @@ impl<A: Application> Spec for RaftSpec<A> {
     }
 
     fn waivers(&self) -> &[Waiver] {
-        if size_of::<A::Replica>() > 0 { waivers::APPLICATION_ON_RAFT } else { waivers::ON_RAFT }
+        if has_state::<A>() { waivers::APPLICATION_ON_RAFT } else { waivers::ON_RAFT }
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

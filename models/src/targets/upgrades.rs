@@ -14,6 +14,7 @@ use quorate_check::fuzz::{Outcome, one_of};
 use quorate_check::spec::ensure;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const COORDINATOR: NodeId = NodeId(0);
 const ME: NodeId = NodeId(1);
@@ -103,15 +104,7 @@ impl Work {
 
 /// The key of a position in a stored shape: XXH3 of each index, seeded with the key of its parent.
 fn path_key(path: &[u32]) -> u64 {
-    const SECRET: u64 = 0x1cad_21f7_2c81_017c ^ 0xdb97_9083_e96d_d4de;
-    const PRIME: u64 = 0x9fb2_1c65_1e98_df25;
-    path.iter().fold(0, |seed: u64, index| {
-        let seed = seed ^ (seed & 0xffff_ffff).swap_bytes();
-        let keyed = (u64::from(*index) * 0x1_0000_0001) ^ SECRET.wrapping_sub(seed);
-        let mixed = (keyed ^ keyed.rotate_left(49) ^ keyed.rotate_left(24)).wrapping_mul(PRIME);
-        let mixed = (mixed ^ ((mixed >> 35) + 4)).wrapping_mul(PRIME);
-        mixed ^ (mixed >> 28)
-    })
+    path.iter().fold(0, |seed, index| xxh3_64_with_seed(&index.to_le_bytes(), seed))
 }
 
 /// The cell of a program whose work had these names.

@@ -50,6 +50,8 @@ impl<S: Spec> Rules<S> {
     }
 
     /// By how many the messages in flight in `after` exceed the limit. 0 if there are no more than in `before`.
+    ///
+    /// The tally learns of a step that alone sends more than the limit, since no order of deliveries would admit that step.
     pub(super) fn excess_in_flight(
         &self,
         before: &World<S>,
