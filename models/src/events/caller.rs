@@ -12,9 +12,15 @@ use quorate_check::state_machine::{Client, Model, Reply};
 pub(super) struct Caller {
     pending: Option<(Call, Attempts)>,
     is_in_flight: bool,
+    /// Whether its node has seen the version that adds [`EventCommand::AppendPaged`].
+    has_paged_appends: bool,
 }
 
 impl Caller {
+    pub(super) fn with_paged_appends() -> Self {
+        Self { has_paged_appends: true, ..Self::default() }
+    }
+
     pub(super) const fn is_idle(&self) -> bool {
         self.pending.is_none()
     }
@@ -119,6 +125,9 @@ impl Caller {
 
     fn send<M: Model<State = EventLog>>(&mut self, tag: M::Tag, cx: &mut Client<'_, M>) {
         match self.call().cloned() {
+            Some(Call::Write(EventCommand::Append(append))) if self.has_paged_appends => {
+                cx.write(tag, EventCommand::AppendPaged(append));
+            }
             Some(Call::Write(command)) => cx.write(tag, command),
             // Without `since`, the store does not protect an aggregate from a late attempt. So it must do that itself.
             Some(Call::Append(append)) => cx.write(tag, EventCommand::Append(append)),

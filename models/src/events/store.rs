@@ -29,6 +29,7 @@ pub fn protocol() -> Protocol {
             subscriber,
         )
         .model_world("one-stream", "a subscriber of one stream seeks, and follows links", one_stream)
+        .model_world("shared-page", "an append ends a page of several streams, and is repeated", shared_page)
         .model_world("restore", "a backup replaces events that a subscriber has seen", restore)
         .model_simulated::<Clients>()
 }
@@ -65,6 +66,12 @@ fn one_stream(level: Level) -> (Clients, Scope) {
     let plans = [Plan::any("a", [1]), Plan::any("b", [2, 3]), Plan::any("a", [4, 5]), Plan::any("a", [6])];
     let scope = Scope::new(2).lag(1 + more(level)).crashes(1);
     (Clients::new(8, 50).writer(plans).subscriber(Some("a")), scope.goals(&[CAUGHT_UP]))
+}
+
+fn shared_page(level: Level) -> (Clients, Scope) {
+    let plans = [Plan::large("a", 1), Plan::large("b", 2), Plan::large("a", 3)];
+    let clients = Clients::new(8, 32 << 10).upgraded_writer(plans).writer([Plan::any("a", [4])]);
+    (clients.subscriber(Some("a")), Scope::new(2).failures(1).lag(more(level)).goals(&[CAUGHT_UP, REPEATED]))
 }
 
 fn restore(level: Level) -> (Clients, Scope) {

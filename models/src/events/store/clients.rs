@@ -41,6 +41,8 @@ pub(super) struct Plan {
     ids: Vec<u64>,
     /// Whether it expects the last version that its writer knows.
     is_exact: bool,
+    /// The size of each event's data.
+    event_bytes: usize,
 }
 
 #[derive(Clone, Debug, Default, Hash)]
@@ -72,11 +74,16 @@ pub(super) struct Subscriber {
 
 impl Plan {
     pub(super) fn any(stream: &'static str, ids: impl Into<Vec<u64>>) -> Self {
-        Self { stream, ids: ids.into(), is_exact: false }
+        Self { stream, ids: ids.into(), is_exact: false, event_bytes: 1 }
     }
 
     pub(super) fn exact(stream: &'static str, ids: impl Into<Vec<u64>>) -> Self {
         Self { is_exact: true, ..Self::any(stream, ids) }
+    }
+
+    /// Two such events exceed the 4 KiB of a page that several streams share.
+    pub(super) fn large(stream: &'static str, id: u64) -> Self {
+        Self { event_bytes: 2100, ..Self::any(stream, [id]) }
     }
 }
 
@@ -94,6 +101,13 @@ impl Clients {
 
     pub(super) fn writer(mut self, plans: impl IntoIterator<Item = Plan>) -> Self {
         self.writers.push(Writer { plans: plans.into_iter().collect(), ..Writer::default() });
+        self
+    }
+
+    /// A writer whose node has seen the newer version. The others send the older form, as during an upgrade.
+    pub(super) fn upgraded_writer(mut self, plans: impl IntoIterator<Item = Plan>) -> Self {
+        let (plans, caller) = (plans.into_iter().collect(), Caller::with_paged_appends());
+        self.writers.push(Writer { plans, caller, ..Writer::default() });
         self
     }
 
@@ -132,11 +146,11 @@ impl Clients {
 
 impl Writer {
     fn append(&self) -> Append {
-        let Plan { stream, ids, is_exact } = &self.plans[0];
+        let Plan { stream, ids, is_exact, event_bytes } = &self.plans[0];
         let version = self.versions.get(stream).copied().unwrap_or_default();
         let expected = if *is_exact { version.into() } else { ExpectedVersion::Any };
-        let events =
-            ids.iter().map(|id| NewEvent::with_id(EventId((*id).into()), "", &id.to_le_bytes()[..1]));
+        let data = |id: &u64| vec![id.to_le_bytes()[0]; *event_bytes];
+        let events = ids.iter().map(|id| NewEvent::with_id(EventId((*id).into()), "", data(id)));
         Append::new(*stream, expected, events)
     }
 
@@ -244,7 +258,7 @@ impl Model for Clients {
     fn sampled(rng: &mut Rng) -> (Self, Scope) {
         let mut clients = Self::new(to_u32(rng.log_uniform(1, 30)), to_u32(rng.log_uniform(20, 200)));
         let mut next = 0;
-        for _ in 0..3 {
+        for writer in 0..3 {
             let plan = |_| {
                 // Some appends share an id with another one.
                 let is_overlap = next > 0 && rng.per_mille(100) && clients.limits.id_window > 20;
@@ -252,11 +266,11 @@ impl Model for Clients {
                 let ids: Vec<_> = is_overlap.then_some(next).into_iter().chain(new).collect();
                 next = ids[ids.len() - 1];
                 let stream = if rng.per_mille(600) { "a" } else { "b" };
-                Plan { stream, ids, is_exact: rng.per_mille(400) }
+                Plan { is_exact: rng.per_mille(400), ..Plan::any(stream, ids) }
             };
             // At most 18 events, so that a window above 20 retains them all.
             let plans: Vec<_> = (0..3).map(plan).collect();
-            clients = clients.writer(plans);
+            clients = if writer == 0 { clients.writer(plans) } else { clients.upgraded_writer(plans) };
         }
         let scope =
             Scope::new(5).failures(1).crashes(1).lag(2).goals(&[CONFLICTED, REPEATED, FORGOTTEN, CAUGHT_UP]);

@@ -51,7 +51,11 @@ impl History {
             Entry::Command { command: EventCommand::SetLimits(limits), .. } => {
                 self.window = limits.id_window as usize;
             }
-            Entry::Command { index, command: EventCommand::Append(append), response } => match response {
+            Entry::Command {
+                index,
+                command: EventCommand::Append(append) | EventCommand::AppendPaged(append),
+                response,
+            } => match response {
                 EventResponse::Appended(new) if !new.is_repeat => return self.add(*index, append, new),
                 response => return self.check_no_effect(append, response).and(ensure(is_unchanged, REFUSED)),
             },
