@@ -15,13 +15,15 @@ use super::node::Node;
 use super::{Progress, Reply, Served, Service, Stage};
 use crate::Run;
 use crate::driver::lock;
-use crate::driver::runtime::block_thread;
 use crate::driver::runtime::files::{self, Draft};
+use crate::driver::runtime::{Moment, block_thread};
 use crate::durable::Identity;
 use crate::internal::replicated::Asked;
 use crate::raft::Position;
+use crate::replicated::Request;
 use crate::replicated::backup::{BackupFault, BackupStep, BackupSummary, BackupVerifier, BackupWriter};
-use crate::replicated::{Cause, Error, Request};
+use crate::replicated::client::{Attempts, RetrySchedule, RetryTiming};
+use crate::time::Time;
 
 pub use error::BackupError;
 pub use restore::Salvaged;
@@ -30,9 +32,9 @@ pub use restore::Salvaged;
 const BUFFER_BYTES: usize = 64 << 10;
 /// The reads of pages that a backup has pending.
 const WINDOW: u64 = 16;
-/// A busy node refuses reads. A backup repeats each one this often, after a pause.
-const ATTEMPTS: u32 = 500;
-const PAUSE: Duration = Duration::from_millis(10);
+/// A busy node refuses reads, so a backup repeats them.
+const PAGE_RETRIES: RetryTiming =
+    RetryTiming::new(Duration::from_secs(5)).with_pauses(Duration::from_millis(2), Duration::from_millis(10));
 
 /// The state of a replica at one entry.
 pub(super) type Capture = Result<BackupWriter<Erased>, BackupFault>;
@@ -137,12 +139,18 @@ impl Node {
     /// Waits for the read that was `begun`, and repeats it while the node is busy.
     fn wait_for_page(&self, page: u64, begun: Option<Reply<Run<u8>>>) -> Result<Run<u8>, BackupError> {
         let mut result = begun.unwrap_or_else(|| self.read_page(page)).wait();
-        for _ in 1..ATTEMPTS {
-            let Err(Error::NotApplied(Cause::Full)) = result else { break };
-            block_thread(PAUSE);
+        let first_result = Moment::now();
+        let mut schedule = RetrySchedule::new(PAGE_RETRIES, Time::ZERO);
+        let mut attempts = Attempts::idempotent();
+        loop {
+            let error = match result {
+                Ok(bytes) => return Ok(bytes),
+                Err(error) => error,
+            };
+            let now = Time::ZERO.after(first_result.elapsed());
+            block_thread(schedule.on_failure(&mut attempts, error, now).map_err(BackupError::Request)?);
             result = self.read_page(page).wait();
         }
-        result.map_err(BackupError::Request)
     }
 }
 
