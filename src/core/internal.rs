@@ -145,6 +145,11 @@ pub mod sharding {
     pub use crate::sharding::node::*;
 }
 
+#[cfg(feature = "routing")]
+pub mod routing {
+    pub use crate::routing::tried::{BalancerId, TriedEndpoints};
+}
+
 #[cfg(feature = "events")]
 pub mod events {
     pub use crate::events::client::*;

@@ -45,6 +45,7 @@ pub mod flights;
 pub mod hashing;
 pub mod health;
 mod math;
+pub(crate) mod tried;
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;

@@ -71,7 +71,7 @@ fn one_stream(level: Level) -> (Clients, Scope) {
 fn shared_page(level: Level) -> (Clients, Scope) {
     let plans = [Plan::large("a", 1), Plan::large("b", 2), Plan::large("a", 3)];
     let clients = Clients::new(8, 32 << 10).upgraded_writer(plans).writer([Plan::any("a", [4])]);
-    (clients.subscriber(Some("a")), Scope::new(2).failures(1).lag(more(level)).goals(&[CAUGHT_UP, REPEATED]))
+    (clients.subscriber(Some("a")), Scope::new(3).failures(1).lag(more(level)).goals(&[CAUGHT_UP, REPEATED]))
 }
 
 fn restore(level: Level) -> (Clients, Scope) {

@@ -80,6 +80,7 @@ fn any_node(u: &mut Unstructured<'_>) -> Drawn<Option<Node>> {
         Subject::Health(setup) => setup.config = u.arbitrary()?,
         Subject::Detector(config) => *config = u.arbitrary()?,
         Subject::Flights(setup) => setup.config = u.arbitrary()?,
+        Subject::Tried { .. } => {}
     }
     Ok(spec.node().ok())
 }
@@ -113,6 +114,7 @@ fn any_request(node: &Node, tokens: &[balancer::Token], u: &mut Unstructured<'_>
         Node::Detector(_) if kind < 4 => return Ok(None),
         Node::Detector(_) => Request::Detector(small.arbitrary()?),
         Node::Flights(_) => Request::Flights(small.arbitrary()?),
+        Node::Tried(_) => Request::Tried(small.arbitrary()?),
     }))
 }
 

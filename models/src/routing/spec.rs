@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorate::config::ConfigError;
 use quorate::durable::RecoverError;
 use quorate::id::{NodeId, Permutation, Permute, RequestId};
+use quorate::internal::routing::TriedEndpoints;
 use quorate::ledger::Output;
 use quorate::machine::{Context, Effect, EffectOf, Input, InputOf, Machine, Never};
 use quorate::routing::{self, balancer::Balancer, detector::Detector, flights::Flights, health::Health};
@@ -12,7 +13,7 @@ use quorate::time::{Delay, Time};
 use serde::{Deserialize, Serialize};
 
 use super::flights::Value;
-use super::{balancer, detector, flights, health};
+use super::{balancer, detector, flights, health, tried};
 use crate::waivers;
 use quorate_check::check::Bounds;
 use quorate_check::node::ImageOf;
@@ -36,6 +37,7 @@ pub(super) enum Subject {
     Health(health::Setup),
     Detector(routing::detector::Config),
     Flights(flights::Setup),
+    Tried { attempts: u64 },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -45,6 +47,7 @@ pub enum Node {
     Health(Health),
     Detector(Detector),
     Flights(Flights<u8, Value>),
+    Tried(TriedEndpoints),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -58,6 +61,7 @@ pub enum Request {
     Read(u8),
     /// A caller's next access to the storage takes effect.
     Access(RequestId),
+    Tried(tried::Request),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -80,6 +84,7 @@ pub struct History {
     pub(super) health: health::History,
     pub(super) detector: detector::History,
     pub(super) flights: flights::History,
+    pub(super) tried: tried::History,
 }
 
 macro_rules! never_renamed {
@@ -128,6 +133,7 @@ impl Machine for Node {
             (Self::Flights(inner), Input::Request(Request::Flights(request))) => {
                 inner.step(Input::Request(request), &mut Inner(cx, Notice::Flights));
             }
+            (Self::Tried(inner), Input::Request(Request::Tried(request))) => request.apply(inner),
             (Self::Detector(inner), input) => {
                 let input = match input {
                     Input::Request(Request::Detector(request)) => Input::Request(request),
@@ -152,6 +158,7 @@ impl RoutingSpec {
                 flights.set_refresh_pause(setup.refresh_pause);
                 Node::Flights(flights)
             }
+            Subject::Tried { .. } => Node::Tried(TriedEndpoints::default()),
         })
     }
 
@@ -163,6 +170,9 @@ impl RoutingSpec {
             Subject::Health(setup) => setup.requests().into_iter().map(Request::Health).collect(),
             Subject::Detector(_) => detector::REQUESTS.map(Request::Detector).into(),
             Subject::Flights(setup) => history.flights.requests(setup),
+            Subject::Tried { attempts } => {
+                history.tried.requests(*attempts).into_iter().map(Request::Tried).collect()
+            }
         }
     }
 }
@@ -231,6 +241,9 @@ impl Spec for RoutingSpec {
             (Subject::Flights(setup), _, Node::Flights(after), Some(request)) => {
                 history.flights.observe(setup, request, &notices, after, now)
             }
+            (Subject::Tried { .. }, _, Node::Tried(after), Some(Request::Tried(request))) => {
+                history.tried.observe(*request, after)
+            }
             _ => Ok(()),
         }
     }
@@ -241,6 +254,7 @@ impl Spec for RoutingSpec {
             Subject::Health(_) => (health::ALWAYS, health::sometimes()),
             Subject::Detector(_) => (detector::ALWAYS, detector::sometimes()),
             Subject::Flights(_) => (flights::ALWAYS, flights::sometimes()),
+            Subject::Tried { .. } => (tried::ALWAYS, tried::sometimes()),
         };
         always.iter().map(|name| Property::observed(name)).chain([sometimes]).collect()
     }
@@ -265,6 +279,7 @@ impl Environment<Self> for RoutingSpec {
             Subject::Flights(setup) => {
                 Bounds::from([("reads", Some(setup.reads)), ("invalidations", Some(setup.invalidations))])
             }
+            Subject::Tried { attempts } => Bounds::from([("attempts", Some(*attempts))]),
             Subject::Health(_) | Subject::Detector(_) => Bounds::new(),
         }
     }

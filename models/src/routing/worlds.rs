@@ -41,6 +41,9 @@ pub fn balancer() -> Protocol {
             setup.sets[0][0].weight = 3;
             world(Subject::Balancer(setup), 0)
         })
+        .world("attempts", "the attempts of one request overlap, at two balancers", |level| {
+            world(Subject::Tried { attempts: by_level(level, 3, 4, 5) }, 0)
+        })
         .standard("two-choices", "every pair of choices", |level| busy(Strategy::PeakEwma, level))
         .standard("random", "every choice", |level| busy(Strategy::Random, level))
         .world("slow-start", "endpoints return from failed checks, and warm up", |level| {

@@ -8,17 +8,14 @@ use std::sync::{Arc, Mutex};
 use super::{Moment, Rng, choose};
 use crate::config::ConfigError;
 use crate::driver::lock;
+#[cfg(feature = "driver-tower")]
+use crate::internal::routing::BalancerId;
 use crate::routing::balancer::{Balancer, Config, EndpointStatus, Outcome, Refusal, Token};
 use crate::routing::{Endpoint, EndpointId};
 use crate::time::Time;
 
 /// A [`Balancer`] whose endpoints each have a target `T`: an address, a connection pool or a service. Clones share the balancer.
 pub struct SharedBalancer<T>(Arc<Inner<T>>);
-
-/// Tells apart the balancers that exist at one time.
-#[cfg(feature = "driver-tower")]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct BalancerId(usize);
 
 struct Inner<T> {
     origin: Moment,
@@ -124,6 +121,7 @@ impl<T> SharedBalancer<T> {
         }
     }
 
+    /// Tells apart the balancers that exist at one time.
     #[cfg(feature = "driver-tower")]
     pub(super) fn id(&self) -> BalancerId {
         BalancerId(Arc::as_ptr(&self.0).addr())

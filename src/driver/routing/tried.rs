@@ -1,55 +1,25 @@
-//! What the attempts of one request have shown. A balancer shares it with the policies above and below it.
-//!
-//! Results cannot carry these facts: a timeout has no result, and the error of a policy hides a cause whose type is unknown.
+//! Shares the record of a request's attempts between a balancer and the policies above and below it. The core decides what they mean.
 
-use core::mem::take;
 use std::sync::{Arc, Mutex};
 
-use super::shared::BalancerId;
 use super::{Picked, SharedBalancer};
 use crate::driver::lock;
+use crate::internal::routing::TriedEndpoints;
 use crate::routing::EndpointId;
 use crate::routing::balancer::{Outcome, Refusal};
 
 /// The endpoints that one request was sent to. Put a new one into each request; the copies of that request share it.
 /// `HttpRules` does that for you. A copy for another service, such as a mirror, needs a new one.
 #[derive(Clone, Debug, Default)]
-pub struct Tried(Arc<Mutex<Attempts>>);
-
-#[derive(Debug, Default)]
-struct Attempts {
-    /// Balancers may be nested, and each numbers its own endpoints.
-    endpoints: Vec<(BalancerId, EndpointId)>,
-    running: usize,
-    /// Of the running attempt.
-    delivery: Delivery,
-    /// Whether the attempt that has just ended shows nothing about later calls.
-    is_excused: bool,
-}
-
-/// Whether a request has reached its endpoint, according to the policy of that endpoint. The greatest report counts.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Delivery {
-    #[default]
-    Unreported,
-    NotSent,
-    Possible,
-    /// A report names no attempt, so it proves nothing while attempts overlap.
-    Ambiguous,
-}
+pub struct Tried(Arc<Mutex<TriedEndpoints>>);
 
 impl Tried {
-    /// A policy reports how its call has ended.
     pub(in crate::driver) fn report_delivery(&self, is_unsent: bool) {
-        let delivery = if is_unsent { Delivery::NotSent } else { Delivery::Possible };
-        let mut attempts = lock(&self.0);
-        attempts.delivery = attempts.delivery.max(delivery);
+        lock(&self.0).report_delivery(is_unsent);
     }
 
-    /// Whether the attempt that has just ended shows nothing about later calls: it has reached no endpoint, or the balancer now
-    /// avoids that endpoint.
     pub(in crate::driver) fn take_excuse(&self) -> bool {
-        take(&mut lock(&self.0).is_excused)
+        lock(&self.0).take_excuse()
     }
 }
 
@@ -80,15 +50,10 @@ impl<S> Running<S> {
             return Ok(Self { picked: balancer.pick_for(key, &[])?, note: None });
         };
         let mut attempts = lock(&tried.0);
-        let own = attempts.endpoints.iter().filter(|(owner, _)| *owner == balancer.id());
-        let avoided: Vec<_> = own.map(|(_, endpoint)| *endpoint).collect();
-        let picked = balancer.pick_for(key, &avoided);
-        attempts.is_excused = picked.is_err();
-        let picked = picked?;
+        let picked = balancer.pick_for(key, &attempts.avoided(balancer.id()));
+        let picked = picked.inspect_err(|_| attempts.refuse())?;
         let endpoint = picked.id();
-        attempts.endpoints.push((balancer.id(), endpoint));
-        attempts.delivery = if attempts.running == 0 { Delivery::Unreported } else { Delivery::Ambiguous };
-        attempts.running += 1;
+        attempts.begin(balancer.id(), endpoint);
         let note = Note { tried: tried.clone(), balancer: balancer.clone(), endpoint, outcome: None };
         Ok(Self { picked, note: Some(note) })
     }
@@ -99,12 +64,7 @@ impl<S> Running<S> {
 
     /// Whether the policy of the endpoint has sent nothing, if it has reported that.
     pub(super) fn is_unsent(&self) -> Option<bool> {
-        let delivery = lock(&self.note.as_ref()?.tried.0).delivery;
-        match delivery {
-            Delivery::NotSent => Some(true),
-            Delivery::Possible => Some(false),
-            Delivery::Unreported | Delivery::Ambiguous => None,
-        }
+        lock(&self.note.as_ref()?.tried.0).is_unsent()
     }
 
     pub(super) fn finish(mut self, outcome: Outcome) {
@@ -117,13 +77,6 @@ impl<S> Running<S> {
 
 impl<S> Drop for Note<S> {
     fn drop(&mut self) {
-        let is_excused = match self.outcome {
-            Some(Outcome::Succeeded | Outcome::Rejected) => false,
-            Some(Outcome::Cancelled) => true,
-            _ => !self.balancer.is_eligible(self.endpoint),
-        };
-        let mut attempts = lock(&self.tried.0);
-        attempts.running -= 1;
-        attempts.is_excused = is_excused;
+        lock(&self.tried.0).end(self.outcome, || self.balancer.is_eligible(self.endpoint));
     }
 }
