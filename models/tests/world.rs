@@ -82,6 +82,15 @@ fn planted_bugs_are_found_with_and_without_symmetry() {
 }
 
 #[test]
+fn the_step_that_panics_shows_the_place_and_the_message() {
+    for threads in [1, 2] {
+        let steps = explored(rules(Bug::Panic, true), threads).violation.expect("a violation").steps;
+        let last = steps.last().expect("a step");
+        assert!(last.contains("It panicked at ") && last.ends_with(": planted"), "{steps:#?}");
+    }
+}
+
+#[test]
 fn a_stopped_run_is_reported_as_incomplete() {
     let options = RunOptions { threads: 1, max_states: Some(1_000), ..RunOptions::default() };
     let report = run(rules(Bug::None, true), &options, &Progress::default());

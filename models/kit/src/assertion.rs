@@ -9,11 +9,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crate::check::{Check, Level, Progress, Report, RunOptions, Violation};
 use crate::draw::Drawing;
 use crate::gaps::{judged_alone, remedy};
-use crate::panics::{take_property_panic, take_suppressed};
+use crate::panics::take_property_panic;
 use crate::spec::Waiver;
 use crate::trace::Replayer;
 use crate::verdict::Verdict;
-use crate::world::STEPS_NEVER_PANIC;
 
 const NO_STEP: &str = "VACUOUS: no step leads out of the initial state. Offer a request or set a timer, and raise the limits that are 0";
 
@@ -78,6 +77,10 @@ fn failure(report: &Report, rules: Option<&dyn Replayer>) -> Option<String> {
 }
 
 /// Why `property` is violated, or what usually violates it. Its trace was replayed on this thread, so any panic has occurred here last.
+#[cfg_attr(
+    not(feature = "state-machine"),
+    allow(unused_variables, reason = "only its properties have remedies")
+)]
 fn cause(property: &str) -> Option<String> {
     if let Some(panic) = take_property_panic() {
         return Some(format!("its check panicked: {panic}"));
@@ -86,8 +89,7 @@ fn cause(property: &str) -> Option<String> {
     if let Some(remedy) = crate::state_machine::remedy(property) {
         return Some(remedy.to_owned());
     }
-    let panic = take_suppressed().filter(|_| property == STEPS_NEVER_PANIC)?;
-    Some(format!("the last step {panic}"))
+    None
 }
 
 fn replayed(violation: &Violation, rules: &dyn Replayer) -> Result<Drawing, String> {

@@ -2,13 +2,13 @@
 //! thousands of times.
 
 use std::any::Any;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Once;
 
 thread_local! {
     static QUIET: Cell<bool> = const { Cell::new(false) };
-    static SUPPRESSED: Cell<Option<String>> = const { Cell::new(None) };
+    static SUPPRESSED: RefCell<Option<String>> = const { RefCell::new(None) };
     static OF_PROPERTY: Cell<Option<String>> = const { Cell::new(None) };
 }
 
@@ -29,9 +29,9 @@ fn note_property_panic(payload: &dyn Any) {
     OF_PROPERTY.set(Some(message.unwrap_or("no message").to_owned()));
 }
 
-/// Takes the place and the message of this thread's last suppressed panic.
-pub(crate) fn take_suppressed() -> Option<String> {
-    SUPPRESSED.take()
+/// The place and the message of this thread's last suppressed panic, in one line.
+pub(crate) fn last_suppressed() -> Option<String> {
+    SUPPRESSED.with_borrow(|panic| panic.as_ref().map(|text| text.replace('\n', " ")))
 }
 
 /// Returns the result of `task`, or `None` if it panics.

@@ -9,9 +9,9 @@ use super::TraceOf;
 use crate::erased::{AnyAction, AnyEnvelope, AnyRules, AnyTrace, AnyWorld};
 use crate::network::Envelope;
 use crate::node::{Node, PendingInput, PendingInputOf};
-use crate::panics::catch_panic;
+use crate::panics::{catch_panic, last_suppressed};
 use crate::spec::{CellOf, EntryOf, MessageOf, NoticeOf, Shown, Spec};
-use crate::world::{Action, ActionOf, Mistake, Refused, Rules, World};
+use crate::world::{Action, ActionOf, Mistake, Refused, Rules, STEPS_NEVER_PANIC, World};
 
 impl<S: Spec> Rules<S> {
     /// A trace, one readable line for each action.
@@ -100,6 +100,10 @@ impl dyn AnyRules {
         }
         if let Some(property) = after.violated_property() {
             let _ = write!(line, "  (violates \"{property}\")");
+            // This thread has applied the action. A cached result is its own too.
+            if let Some(panic) = last_suppressed().filter(|_| property == STEPS_NEVER_PANIC) {
+                let _ = write!(line, "  It {panic}");
+            }
         }
         line
     }
