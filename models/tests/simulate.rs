@@ -24,7 +24,9 @@ use quorate_models::saga::{self, SagaSpec};
 use quorate_models::tcc::{self, TccSpec};
 
 mod tasks;
-use tasks::{AIMS_TOO_HIGH, BOUNDED, CORRECT, IDLE, NEVER_RETRIES, NOTIFIES_TWICE, TaskSpec};
+use tasks::{
+    AIMS_TOO_HIGH, BOUNDED, CORRECT, IDLE, NEVER_RETRIES, NOTIFIES_TWICE, STARTS_BADLY, STARTS_WELL, TaskSpec,
+};
 
 fn simulation(protocol: Protocol) -> Box<dyn Simulation> {
     protocol.simulation.expect("a simulation")
@@ -206,6 +208,12 @@ fn a_duplicate_answer_is_detected() {
 fn a_state_above_the_protocols_own_bound_is_reported() {
     let short = shortest(&tasks::<BOUNDED>(), NOTHING_WITHHELD);
     assert!(short.steps.len() <= 3, "{:#?}", short.steps);
+}
+
+#[test]
+fn a_violation_in_the_first_start_has_its_own_name() {
+    let report = run(&tasks::<STARTS_BADLY>(), &plan(0..1, 300));
+    assert_eq!(report.failures.first().map(|failure| failure.property), Some(STARTS_WELL));
 }
 
 #[test]

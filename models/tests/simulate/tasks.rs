@@ -8,7 +8,7 @@ use quorate::id::{NodeId, Permute};
 use quorate::machine::{Context, Input, InputOf, Machine, Never};
 use quorate::time::Delay;
 use quorate_check::simulate::{FaultModel, Feature, Rng, Simulated};
-use quorate_check::spec::{Environment, Extensions, Property, RequestOf, Spec};
+use quorate_check::spec::{Environment, Extensions, Observation, Property, RequestOf, Spec, ensure};
 use quorate_check::world::World;
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +24,10 @@ pub(crate) const BOUNDED: u8 = 3;
 pub(crate) const IDLE: u8 = 4;
 /// Correct, and required to reach one state that is common and one that is impossible.
 pub(crate) const AIMS_TOO_HIGH: u8 = 5;
+/// Bug: its first start violates [`STARTS_WELL`].
+pub(crate) const STARTS_BADLY: u8 = 6;
+
+pub(crate) const STARTS_WELL: &str = "a node starts well";
 
 const RETRY: Delay = Delay::exactly(Duration::from_millis(10));
 
@@ -100,6 +104,10 @@ impl Spec for TaskSpec {
     }
 
     fn requests(&self, _: &World<Self>, _: NodeId, _: &mut Vec<RequestOf<Self>>) {}
+
+    fn observe(&self, _: &Observation<'_, Self>, (): &mut ()) -> Result<(), &'static str> {
+        ensure(self.bug != STARTS_BADLY, STARTS_WELL)
+    }
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![Property::sometimes("a task is pending", |world| {

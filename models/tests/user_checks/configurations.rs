@@ -1,5 +1,7 @@
 //! Configurations of Raft that a user checks in one call.
 
+use std::sync::atomic::{AtomicU8, Ordering};
+
 use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::raft::{Config, Notice, Request};
 use quorate_check::spec::{Property, ensure};
@@ -119,4 +121,50 @@ fn one_world_suffices_for_a_goal_of_an_application() {
     ConfigCheck::with_application(config(1), Counting { allows_several: true })
         .max_commands(3)
         .assert_holds();
+}
+
+/// It counts as [`Counting`] does, and three commands are a premise.
+#[derive(Clone, Debug)]
+struct Expecting {
+    is_pure: bool,
+}
+
+impl Application for Expecting {
+    type Command = u8;
+    type Replica = u8;
+
+    fn requests(&self, world: &World<RaftSpec<Self>>, _: NodeId, requests: &mut Vec<Request<u8>>) {
+        let id = RequestId(world.spent().requests);
+        requests.push(Request::Propose { id, commands: [7].into_iter().collect() });
+    }
+
+    fn on_notice(&self, count: &mut u8, notice: &Notice<u8>) -> Result<(), &'static str> {
+        static CALLS: AtomicU8 = AtomicU8::new(0);
+        if !self.is_pure {
+            *count = CALLS.fetch_add(1, Ordering::Relaxed) % 100;
+        }
+        Counting { allows_several: true }.on_notice(count, notice)
+    }
+
+    fn properties(&self) -> Vec<Property<RaftSpec<Self>>> {
+        let property = Property::<RaftSpec<Self>>::observed(THREE);
+        vec![property.with_premise(|_, history| history.replicas.contains(&3))]
+    }
+}
+
+#[test]
+#[should_panic(expected = "NEVER REACHED: three commands are applied")]
+fn some_world_must_meet_each_premise_of_an_application() {
+    ConfigCheck::with_application(config(1), Expecting { is_pure: true }).assert_holds();
+}
+
+#[test]
+fn one_world_suffices_for_a_premise_of_an_application() {
+    ConfigCheck::with_application(config(1), Expecting { is_pure: true }).max_commands(4).assert_holds();
+}
+
+#[test]
+#[should_panic(expected = "steps and properties are deterministic")]
+fn the_steps_of_an_application_are_repeated() {
+    ConfigCheck::with_application(config(1), Expecting { is_pure: false }).assert_holds();
 }

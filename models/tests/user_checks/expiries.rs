@@ -23,6 +23,7 @@ enum Bug {
     OrderInPage,
     LostArgument,
     SecondsInExpiry,
+    SecondsInThirdExpiry,
     SecondsInDigest,
     /// A snapshot omits the field that only an expiry sets.
     LostExpiry,
@@ -88,7 +89,9 @@ impl StateMachine for Holds {
     }
 
     fn next_deadline(&self) -> Option<Duration> {
-        (!self.held.is_empty() || self.bug == Some(Bug::ClockInThirdExpiry)).then(|| HOLD - self.waited)
+        let is_periodic = matches!(self.bug, Some(Bug::ClockInThirdExpiry | Bug::SecondsInThirdExpiry));
+        let holds_expire = self.bug != Some(Bug::SecondsInDigest);
+        ((holds_expire && !self.held.is_empty()) || is_periodic).then(|| HOLD - self.waited)
     }
 
     fn advance(&mut self, _: Index, elapsed: Duration) {
@@ -100,6 +103,9 @@ impl StateMachine for Holds {
             Some(Bug::OrderInExpiry) => self.freed.extend(&self.held),
             Some(Bug::ClockInExpiry) => self.freed.push(UNIX_EPOCH.elapsed().unwrap().subsec_nanos().into()),
             Some(Bug::SecondsInExpiry) => self.freed.push(seconds()),
+            Some(Bug::SecondsInThirdExpiry) => {
+                self.freed.push(if self.freed.len() == 2 { seconds() } else { 0 });
+            }
             Some(Bug::ClockInThirdExpiry) => {
                 let nanos = UNIX_EPOCH.elapsed().unwrap().subsec_nanos();
                 self.freed.push(if self.freed.len() == 2 { nanos.into() } else { 0 });
@@ -154,7 +160,7 @@ fn a_mistake_at_the_third_deadline_is_found() {
 
 #[test]
 fn a_clock_that_counts_seconds_is_found_outside_of_apply() {
-    for bug in [Bug::SecondsInExpiry, Bug::SecondsInDigest] {
+    for bug in [Bug::SecondsInExpiry, Bug::SecondsInThirdExpiry, Bug::SecondsInDigest] {
         // The property depends on the moment at which the second changes.
         let report = check_commands(Holds::new(Some(bug)), [1]);
         assert!(!report.holds(), "{bug:?} holds");

@@ -7,9 +7,10 @@ use quorate::durable::{DurableState, Image, Recover};
 use quorate_check::fuzz::{self, subject::AnyMachine};
 use quorate_check::prelude::*;
 use quorate_check::simulate::Rng;
+use serde::{Deserialize, Serialize};
 
 /// A configuration that refuses each first byte from `VALID` on.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 struct Picky<const VALID: u8>;
 
 impl<const VALID: u8> Arbitrary<'_> for Picky<VALID> {
@@ -18,10 +19,10 @@ impl<const VALID: u8> Arbitrary<'_> for Picky<VALID> {
     }
 }
 
-#[derive(Debug)]
-struct Hermit<C = ()>(PhantomData<C>);
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct Hermit<C = (), const RECOVERS: bool = true>(PhantomData<C>);
 
-impl<C> Machine for Hermit<C> {
+impl<C, const RECOVERS: bool> Machine for Hermit<C, RECOVERS> {
     type Config = C;
     type Message = Never;
     type Timer = Never;
@@ -37,9 +38,9 @@ impl<C> Machine for Hermit<C> {
     }
 }
 
-impl<C> Recover for Hermit<C> {
+impl<C, const RECOVERS: bool> Recover for Hermit<C, RECOVERS> {
     fn recover(_: C, _: &(impl DurableState<Never, Never> + ?Sized), _: u64) -> Result<Self, RecoverError> {
-        Ok(Self(PhantomData))
+        if RECOVERS { Ok(Self(PhantomData)) } else { Err(RecoverError::Inconsistent("it never starts")) }
     }
 
     fn check_durable_state(&self, _: &Image<Never, Never>) -> Result<(), &'static str> {
@@ -65,7 +66,22 @@ fn a_configuration_that_can_never_be_drawn_fails_the_target() {
     for error in [
         fuzz::inputs::<AnyMachine<Hermit<Picky<0>>>>(&refused).unwrap_err(),
         fuzz::steps::<AnyMachine<Hermit<Picky<0>>>>(&refused).unwrap_err(),
+        fuzz::recovery::<AnyMachine<Hermit<Picky<0>>>>(&refused).unwrap_err(),
+        fuzz::state::<AnyMachine<Hermit<Picky<0>>>>(&refused).unwrap_err(),
     ] {
         assert!(error.starts_with("VACUOUS") && error.contains("Hermit"), "{error}");
+    }
+}
+
+#[test]
+fn a_machine_that_never_recovers_fails_the_target() {
+    type Broken = AnyMachine<Hermit<(), false>>;
+    let bytes = [0; 64];
+    for error in [
+        fuzz::inputs::<Broken>(&bytes).unwrap_err(),
+        fuzz::recovery::<Broken>(&bytes).unwrap_err(),
+        fuzz::state::<Broken>(&bytes).unwrap_err(),
+    ] {
+        assert!(error.starts_with("VACUOUS"), "{error}");
     }
 }

@@ -6,9 +6,10 @@ use std::time::Duration;
 use quorate_check::check::{Check, Kind, Progress, Protocol, RunOptions};
 use quorate_check::cli::{HOLDS, Screen, VIOLATED};
 use quorate_check::explore::{self, WorldCheck};
-use quorate_check::liveness::{LeadsTo, LivenessCheck};
+use quorate_check::liveness::{self, LeadsTo, LivenessCheck};
 use quorate_check::prelude::*;
-use quorate_check::world::Rules;
+use quorate_check::spec::{Event, ensure};
+use quorate_check::world::{Action, ActionOf, Rules};
 use quorate_check::{assert_holds, assert_holds_with_stateright};
 
 const NAME: CellId = CellId(0);
@@ -22,6 +23,12 @@ enum Habit {
     RingsLater,
     Calls(u64),
     CallsBothOthers,
+    /// It calls the next node, which calls both others.
+    Relays,
+    /// It changes at its start, and then only sets a timer.
+    Dozes,
+    /// At its start, the first node sends a message to itself.
+    CallsItselfAtStart,
     /// At its start, the last of this many choices rings.
     ChoosesAtStart(u32),
     /// At its first start, it announces a name that is not yet durable.
@@ -48,6 +55,14 @@ impl Machine for Bell {
 
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         match (self.habit, input) {
+            (Habit::Relays, Input::Request(())) if self.me == NodeId(0) => cx.send(NodeId(1), ()),
+            (Habit::Relays, Input::Message { .. }) if self.me == NodeId(1) => {
+                cx.send(NodeId(0), ());
+                cx.send(NodeId(2), ());
+            }
+            (Habit::Dozes, Input::Start) => self.has_name = true,
+            (Habit::Dozes, Input::Request(())) => cx.set_timer((), Delay::exactly(Duration::from_secs(1))),
+            (Habit::CallsItselfAtStart, Input::Start) if self.me == NodeId(0) => cx.send(self.me, ()),
             (Habit::Rings, Input::Request(())) | (_, Input::Message { .. }) => self.has_rung = true,
             (Habit::RingsLater, Input::Request(())) => {
                 self.has_name = true;
@@ -77,12 +92,21 @@ struct Bells {
     ticks: &'static [i64],
     makes_choices: bool,
     claims: usize,
+    begins_after_request: bool,
 }
 
 fn bells(habit: Habit) -> Bells {
     let properties =
         || vec![Property::always(QUIET, |world| world.machines().all(|bell: &Bell| !bell.has_rung))];
-    Bells { habit, properties, waivers: &[], ticks: &[], makes_choices: false, claims: 0 }
+    Bells {
+        habit,
+        properties,
+        waivers: &[],
+        ticks: &[],
+        makes_choices: false,
+        claims: 0,
+        begins_after_request: false,
+    }
 }
 
 fn ringing(properties: fn() -> Vec<Property<Bells>>) -> Bells {
@@ -101,8 +125,9 @@ impl Spec for Bells {
         Ok(Bell { me, habit: self.habit, has_name: disk.get(NAME).is_some(), has_rung: false })
     }
 
-    fn check_durable_state(&self, _: &Bell, _: &ImageOf<Self>) -> Result<(), &'static str> {
-        Ok(())
+    fn check_durable_state(&self, bell: &Bell, _: &ImageOf<Self>) -> Result<(), &'static str> {
+        let needs_name = self.habit == Habit::AnnouncesAtStart && bell.me == NodeId(0);
+        ensure(bell.has_name || !needs_name, "the first node has a name")
     }
 
     fn requests(&self, _: &World<Self>, _: NodeId, requests: &mut Vec<()>) {
@@ -123,6 +148,13 @@ impl Spec for Bells {
 }
 
 impl Environment<Self> for Bells {
+    fn prologue(&self, _: &World<Self>, offered: &[ActionOf<Self>]) -> Option<ActionOf<Self>> {
+        offered
+            .iter()
+            .find(|action| self.begins_after_request && matches!(action, Action::Request(..)))
+            .cloned()
+    }
+
     fn makes_choices(&self) -> bool {
         self.makes_choices
     }
@@ -182,10 +214,62 @@ fn crashes_and_ignored_requests_are_not_enough() {
 }
 
 #[test]
+fn a_world_without_a_step_has_a_verdict_of_its_own() {
+    let without_steps = Limits { requests: Some(0), ..Limits::faults(1, 0, 0) };
+    assert_fails(&bells(Habit::Ignores), without_steps, &["no step leads out of the initial state"]);
+}
+
+#[test]
+fn the_first_start_and_timers_are_not_enough() {
+    let without_crashes = Limits { crashes: Some(0), ..limits(1) };
+    assert_fails(&bells(Habit::Dozes), without_crashes, &["NEVER REACHED: a step changes a machine"]);
+}
+
+/// It counts requests in its history, and its machine ignores them.
+#[derive(Clone)]
+struct Turnstile;
+
+impl Spec for Turnstile {
+    type Machine = Bell;
+    type History = u8;
+
+    fn nodes(&self) -> usize {
+        1
+    }
+
+    fn recover(&self, me: NodeId, _: &ImageOf<Self>, _: u64) -> Result<Bell, RecoverError> {
+        Ok(Bell { me, habit: Habit::Ignores, has_name: false, has_rung: false })
+    }
+
+    fn check_durable_state(&self, _: &Bell, _: &ImageOf<Self>) -> Result<(), &'static str> {
+        Ok(())
+    }
+
+    fn requests(&self, _: &World<Self>, _: NodeId, requests: &mut Vec<()>) {
+        requests.push(());
+    }
+
+    fn observe(&self, seen: &Observation<'_, Self>, count: &mut u8) -> Result<(), &'static str> {
+        *count += u8::from(matches!(seen.event, Event::Requested(_)));
+        Ok(())
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        Vec::new()
+    }
+}
+
+#[test]
+fn a_request_that_changes_only_the_history_is_enough() {
+    assert_holds(Turnstile, limits(1));
+}
+
+#[test]
 fn a_clock_that_is_read_must_move() {
     let spec = bells(Habit::RingsLater);
     assert_fails(&spec, limits(1), &["the clock that the steps read moves", "`Environment::ticks`"]);
     assert_fails(&Bells { ticks: &[1], ..spec }, limits(1), &[QUIET]);
+    assert_passes(&Bells { ticks: &[1], properties: Vec::new, ..spec }, limits(1));
     let without_ticks = Limits { ticks: Some(0), ..limits(1) };
     assert_fails(&Bells { ticks: &[1], ..spec }, without_ticks, &["the clock that the steps read moves"]);
     assert_passes(&Bells { waivers: &[Waiver::FrozenClock], ..spec }, limits(1));
@@ -206,6 +290,13 @@ fn a_broadcast_must_fit_in_flight() {
     assert_passes(&Bells { properties: Vec::new, ..spec }, limits(2));
     assert_fails(&spec, limits(1), &["the messages of each step fit in flight", "`Limits::in_flight`"]);
     assert_passes(&Bells { waivers: &[Waiver::OversizedSteps], ..spec }, limits(1));
+}
+
+#[test]
+fn a_step_is_oversized_only_if_it_would_not_fit_into_an_empty_network() {
+    let calling = Bells { properties: Vec::new, ..bells(Habit::Calls(2)) };
+    assert_passes(&calling, Limits { requests: Some(2), ..limits(1) });
+    assert_fails(&bells(Habit::Relays), limits(1), &["the messages of each step fit in flight"]);
 }
 
 #[test]
@@ -230,6 +321,21 @@ fn the_records_of_the_first_start_can_be_late() {
     let spec = Bells { properties, ..bells(Habit::AnnouncesAtStart) };
     assert_fails(&spec, limits(1), &[DURABLE, "begins in another initial state", "its drawing"]);
     assert_passes(&Bells { waivers: &[Waiver::FirstStart], ..spec }, limits(1));
+    assert_passes(&Bells { begins_after_request: true, ..spec }, limits(1));
+}
+
+#[test]
+fn a_crash_that_loses_all_records_leads_to_a_first_start() {
+    assert_passes(&Bells { properties: Vec::new, ..bells(Habit::AnnouncesAtStart) }, limits(1));
+}
+
+/// The only step of this world leads from one initial state to the other.
+#[test]
+fn the_loopbacks_of_the_first_start_can_be_late() {
+    let properties =
+        || vec![Property::sometimes(QUIET, |world: &World<Bells>| !world.nodes()[0].machine.has_rung)];
+    let spec = Bells { properties, ..bells(Habit::CallsItselfAtStart) };
+    assert_passes(&spec, Limits { requests: Some(0), ..Limits::faults(1, 0, 0) });
 }
 
 fn with_unmet_premise() -> Vec<Property<Bells>> {
@@ -251,6 +357,20 @@ fn a_premise_must_be_met() {
     );
     assert_passes(&Bells { waivers: &[Waiver::UnmetPremises], ..spec }, limits(1));
     assert_passes(&ringing(|| vec![Property::always("met", |_| true).with_premise(|_, _| true)]), limits(1));
+}
+
+#[test]
+fn a_search_that_stops_early_does_not_judge_premises() {
+    let world: &dyn Check =
+        &WorldCheck::new("bells", "world", "", |_| (ringing(with_unmet_premise), limits(1)));
+    let options = RunOptions { max_states: Some(0), ..RunOptions::default() };
+    assert_panics(|| drop(world.assert_holds(&options)), &["INCOMPLETE"]);
+}
+
+#[test]
+fn a_cross_checked_world_retains_its_waivers() {
+    let spec = Bells { waivers: &[Waiver::UnmetPremises], ..ringing(with_unmet_premise) };
+    protocol(spec).cross_checked("world").checks[0].assert_holds(&RunOptions::default());
 }
 
 /// The exit status and the output of `check` on this protocol.
@@ -288,6 +408,19 @@ fn each_output_shows_an_unmet_premise_also_beside_a_counterexample() {
 }
 
 #[test]
+fn a_premise_that_only_a_counterexample_meets_is_unmet() {
+    let properties = || {
+        let quiet = Property::<Bells>::always(QUIET, |world| world.machines().all(|bell| !bell.has_rung));
+        vec![quiet.with_premise(|seen, ()| seen.after.has_rung)]
+    };
+    let silent = Bells { properties, waivers: &[Waiver::FrozenClock], ..bells(Habit::RingsLater) };
+    let both = protocol(silent).counterexample("limit", "", QUIET, move |_| (ringing(properties), limits(1)));
+    let traces = tempfile::tempdir().unwrap();
+    let (status, out) = checked(both, &["--trace", traces.path().to_str().unwrap()]);
+    assert!(status == VIOLATED && out.contains("no state of any world meets the premise"), "{out}");
+}
+
+#[test]
 fn the_command_line_names_the_remedy_of_a_gap() {
     let (status, out) = checked(protocol(bells(Habit::RingsLater)), &[]);
     assert!(status == VIOLATED && out.contains("Remedy: list steps of the clock"), "{out}");
@@ -320,4 +453,21 @@ fn a_liveness_world_says_what_its_claims_lack() {
         let world: &dyn Check = &LivenessCheck::new("bells", "live", "", move |_| (spec.clone(), limits(1)));
         assert_panics(|| drop(world.assert_holds(&RunOptions::default())), &[words]);
     }
+}
+
+#[test]
+fn a_liveness_world_has_the_gaps_and_waivers_of_a_safety_world() {
+    let fails = |spec, name| {
+        let rules = Rules::new(Bells { claims: 1, ..spec }, limits(1));
+        let report = liveness::run(rules, &RunOptions::default(), &Progress::default());
+        report.properties.iter().any(|property| property.name == name && !property.holds)
+    };
+    assert!(fails(bells(Habit::RingsLater), "the clock that the steps read moves"));
+    assert!(fails(ringing(with_unmet_premise), "the last"));
+    let waived = Bells { waivers: &[Waiver::UnmetPremises], ..ringing(with_unmet_premise) };
+    assert!(!fails(waived.clone(), "the last"));
+    assert!(
+        LivenessCheck::new("bells", "live", "", move |_| (waived.clone(), limits(1)))
+            .waives(Waiver::UnmetPremises)
+    );
 }

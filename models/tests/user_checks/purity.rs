@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_check::check::{Check, Level, Progress, RunOptions};
 use quorate_check::explore::WorldCheck;
+use quorate_check::liveness::LivenessCheck;
 use quorate_check::prelude::*;
 use quorate_check::{assert_holds, assert_holds_with_stateright};
 
@@ -77,11 +78,18 @@ pub(crate) struct Draw {
     pub(crate) waivers: &'static [Waiver],
     pub(crate) invariant: fn(&World<Self>) -> bool,
     pub(crate) observer: fn(&Raffle),
+    pub(crate) offers_request: fn() -> bool,
 }
 
 impl Draw {
-    pub(crate) const SOUND: Self =
-        Self { draws_at: 2, pick: Pick::Lowest, waivers: &[], invariant: |_| true, observer: |_| {} };
+    pub(crate) const SOUND: Self = Self {
+        draws_at: 2,
+        pick: Pick::Lowest,
+        waivers: &[],
+        invariant: |_| true,
+        observer: |_| {},
+        offers_request: || true,
+    };
 }
 
 impl Spec for Draw {
@@ -107,7 +115,7 @@ impl Spec for Draw {
     }
 
     fn requests(&self, _: &World<Self>, _: NodeId, requests: &mut Vec<()>) {
-        requests.push(());
+        requests.extend((self.offers_request)().then_some(()));
     }
 
     fn observe(&self, seen: &Observation<'_, Self>, (): &mut ()) -> Result<(), &'static str> {
@@ -148,7 +156,8 @@ fn assert_check_holds(spec: Draw, limits: Limits) {
 #[test]
 #[should_panic(expected = "steps and properties are deterministic")]
 fn the_first_start_is_repeated() {
-    assert_holds(Draw { draws_at: 0, pick: Pick::FirstOfNewSet, ..Draw::SOUND }, limits());
+    let without_steps = Limits { requests: Some(0), ..limits() };
+    assert_holds(Draw { draws_at: 0, pick: Pick::FirstOfNewSet, ..Draw::SOUND }, without_steps);
 }
 
 #[test]
@@ -158,6 +167,28 @@ fn a_waiver_spares_only_a_check_the_repetition() {
     let waived = impure.clone();
     assert!(std::panic::catch_unwind(|| assert_check_holds(waived, limits())).is_ok());
     assert_holds(impure, limits());
+}
+
+#[test]
+#[should_panic(expected = "steps and properties are deterministic")]
+fn a_liveness_world_repeats_its_steps() {
+    let impure = Draw { pick: Pick::FirstOfNewSet, ..Draw::SOUND };
+    let world: &dyn Check = &LivenessCheck::new("raffle", "live", "", move |_| (impure.clone(), limits()));
+    world.assert_holds(&RunOptions::default());
+}
+
+#[test]
+#[should_panic(expected = "steps and properties are deterministic")]
+fn a_request_that_is_offered_only_sometimes_is_found() {
+    static OFFERS: AtomicBool = AtomicBool::new(true);
+    assert_holds(Draw { offers_request: || OFFERS.fetch_not(Ordering::Relaxed), ..Draw::SOUND }, limits());
+}
+
+#[test]
+#[should_panic(expected = "VIOLATED: the invariant")]
+fn no_step_is_repeated_after_a_violation() {
+    let invariant = |world: &World<Draw>| world.machines().all(|raffle| raffle.requests == 0);
+    assert_holds(Draw { pick: Pick::FirstOfNewSet, invariant, ..Draw::SOUND }, limits());
 }
 
 #[test]

@@ -46,6 +46,10 @@ struct Callers {
     is_stopping: bool,
     /// The unanswered requests, each with its node and the sagas that were known before it.
     open: BTreeMap<RequestId, (NodeId, BTreeSet<SagaId>)>,
+    /// The requests whose callers wait for the end of their saga.
+    awaiting: BTreeSet<RequestId>,
+    /// The sagas for which callers wait, each with the node of those callers.
+    waits: BTreeSet<(NodeId, SagaId)>,
     /// The starts that may have taken effect.
     starts: BTreeMap<RequestId, Arc<str>>,
     known: BTreeMap<Arc<str>, SagaId>,
@@ -54,7 +58,7 @@ struct Callers {
     outbox: Requests<Gateway>,
 }
 
-/// Runs three gateways under faults. Afterwards every request must have its answer.
+/// Runs three gateways under faults. Afterwards every request must have its answer, and every wait its end.
 ///
 /// # Errors
 /// The violated property.
@@ -68,6 +72,10 @@ pub fn gateway(bytes: &[u8]) -> Outcome {
 
 fn wall_time(now: Time) -> WallTime {
     WallTime(0).after(now.since(Time::ZERO))
+}
+
+fn is_moving(saga: &Workflow) -> bool {
+    matches!(saga.status(true), Status::Running | Status::Compensating)
 }
 
 fn any_command(id: RequestId, u: &mut Unstructured<'_>) -> Drawn<Command> {
@@ -92,7 +100,8 @@ impl Callers {
         self.last_request += 1;
         let id = RequestId(self.last_request);
         let command = any_command(id, u)?;
-        let awaits = u.arbitrary()?;
+        let awaits: bool = u.arbitrary()?;
+        self.awaiting.extend(awaits.then_some(id));
         if let Command::Start { key, .. } = &command {
             self.starts.insert(id, Arc::clone(key));
         }
@@ -122,6 +131,9 @@ impl Callers {
         match reply {
             workflow::Notice::Accepted { id, saga, .. } | workflow::Notice::Conflict { id, saga, .. } => {
                 self.close(node, id)?;
+                if self.awaiting.remove(&id) && is_moving(&saga) {
+                    self.waits.insert((node, saga.id));
+                }
                 self.learn(&saga)
             }
             workflow::Notice::Refused { id, .. } => {
@@ -151,6 +163,7 @@ impl Workload for Callers {
         self.running.retain(|(node, _)| *node != me);
         self.outbox.retain(|(node, _)| *node != me);
         self.open.retain(|_, (node, _)| *node != me);
+        self.waits.retain(|(node, _)| *node != me);
         self.is_stopping &= me != STOPPING;
         self.boots += 1;
 
@@ -210,9 +223,9 @@ impl Workload for Callers {
                     self.starts.remove(&id);
                 }
             }
-            Notice::WaitEnded { id, saga: Some(saga) } => {
-                let is_moving = matches!(saga.status(true), Status::Running | Status::Compensating);
-                ensure(saga.id == id && !is_moving, AWAITED)?;
+            Notice::WaitEnded { id, saga } => {
+                ensure(saga.is_none_or(|saga| saga.id == id && !is_moving(&saga)), AWAITED)?;
+                self.waits.remove(&(me, id));
             }
             Notice::Stopped => ensure(self.open.values().all(|(node, _)| *node != me), DRAINED)?,
             Notice::ClockWanted => self.outbox.push((me, Request::Clock(wall_time(now)))),
@@ -223,7 +236,11 @@ impl Workload for Callers {
                 self.learn(&call.saga)?;
                 self.running.push((me, call));
             }
-            Notice::Replica(_) | Notice::WaitEnded { saga: None, .. } => {}
+            // The driver repeats these too. A lost answer would stop its saga.
+            Notice::Replica(on_raft::Notice::Full { request }) if request.command != Command::Tick => {
+                self.send_to_engine(me, request.command, now);
+            }
+            Notice::Replica(_) => {}
         }
         Ok(())
     }
@@ -238,6 +255,8 @@ impl Workload for Callers {
         for (node, call) in take(&mut self.running) {
             self.send_to_engine(node, call.answer(Returned::Done([1].into())), now);
         }
-        self.open.is_empty() && self.outbox.is_empty()
+        // A stop does not wait for the end of a saga.
+        let have_waits_ended = self.waits.iter().all(|(node, _)| *node == STOPPING && self.is_stopping);
+        self.open.is_empty() && self.outbox.is_empty() && have_waits_ended
     }
 }
