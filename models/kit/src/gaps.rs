@@ -97,7 +97,8 @@ pub(crate) fn remedy(verdict: Verdict) -> Option<&'static str> {
     if let Verdict::UnmetPremise(_) = verdict {
         return Some(
             "raise the limits until a world meets the premise. If another world of the spec does, and a test checks this one \
-             alone, return `Waiver::UnmetPremises` from `Spec::waivers`",
+             alone, return `Waiver::UnmetPremises` from `Spec::waivers`. That does not apply to a `LeadsTo`: list it only in \
+             worlds that meet its premise",
         );
     }
     Some(match verdict.failed_property()? {
