@@ -75,8 +75,10 @@ impl<'a, S: Application, D: DurableState<Cell, Entry<Operation>> + ?Sized> Resto
     /// The node's whole log is applied. Acknowledged writes that had not reached it are lost, and writes that were never
     /// acknowledged may take effect. Among several survivors, choose the one with the greatest [`last`](Restored::last).
     ///
+    /// The records do not name their application, so you must pass the state machine that wrote them.
+    ///
     /// # Errors
-    /// The store is empty, unusable or of another machine, or it has the id of the new cluster.
+    /// The store is empty, unusable or of no service, or it has the id of the new cluster.
     pub fn from_survivor(cluster: NewCluster, empty: S, survivor: &'a D) -> Result<Self, BackupFault> {
         let (survivor, header) = Survivor::open(survivor)?;
         let phase = Phase::begin(&cluster, empty, header, None)?;
