@@ -28,6 +28,7 @@
 //! ```
 
 mod admission;
+mod backlog;
 mod holder;
 mod ids;
 mod jobs;

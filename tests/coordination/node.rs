@@ -384,3 +384,40 @@ fn a_panic_in_the_waker_of_an_id_spares_the_node() {
         node.lock("a").wait().unwrap().release().wait().unwrap();
     }
 }
+
+/// Polls a put once.
+fn begun_put(
+    node: &KeyspaceNode,
+    key: String,
+) -> Result<Result<Revision, CoordinationError>, KeyspaceCall<Revision>> {
+    node.put(key, "").wait_timeout(Duration::ZERO)
+}
+
+#[test]
+fn a_put_that_nobody_polls_blocks_no_other_write() {
+    let directory = tempfile::tempdir().unwrap();
+    let setup = Setup::new(ClusterId(1), NodeId(1), [(NodeId(1), "127.0.0.1:1")]);
+    let mut setup = setup.listen_on("127.0.0.1:0".parse().unwrap());
+    setup.config.sessions.max_responses = 4;
+    setup.create(directory.path()).unwrap();
+    let node = KeyspaceNode::start(setup, directory.path()).unwrap();
+    node.put("first", "").wait().unwrap();
+    let parked = (0..).find_map(|n| begun_put(&node, format!("parked {n}")).err()).unwrap();
+    for _ in 0..10 {
+        node.put("later", "").wait().unwrap();
+    }
+    parked.wait().unwrap();
+}
+
+#[test]
+fn a_clean_stop_finishes_the_puts_that_wait_for_a_session() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = KeyspaceNode::open(directory.path()).unwrap().with_retry_timeout(PATIENCE * 3);
+    node.get("a").wait().unwrap();
+    let puts: Vec<_> = (0..8).map(|n| begun_put(&node, n.to_string())).collect();
+    node.shutdown();
+    for put in puts {
+        put.unwrap_or_else(KeyspaceCall::wait).unwrap();
+    }
+    node.join().unwrap();
+}

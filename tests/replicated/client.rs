@@ -121,3 +121,30 @@ fn only_a_successful_write_keeps_its_session_in_use() {
         assert_eq!(client.next(&mut SessionWrite::new(at(now))), expected, "{result:?}");
     }
 }
+
+#[test]
+fn a_write_that_stays_unfinished_blocks_only_its_own_session() {
+    let mut client = client_in_session(7).with_max_responses(4);
+    let mut stuck = SessionWrite::new(at(0));
+    assert_eq!(client.next(&mut stuck), send(7, 0, 0));
+    for number in 1..4 {
+        let mut write = SessionWrite::new(at(0));
+        assert_eq!(client.next(&mut write), send(7, number, 0));
+        client.finish(write, Ok(()));
+    }
+    let mut late = SessionWrite::new(at(0));
+    assert_eq!(client.next(&mut late), Ok(WriteStep::OpenSession));
+    client.on_opened(Ok(SessionId(8)), at(0));
+    assert_eq!(client.next(&mut late), send(8, 0, 0));
+    assert_eq!(client.next(&mut stuck), send(7, 0, 0));
+    client.finish(stuck, Ok(()));
+    assert_eq!(client.take_ended(), Some(SessionEnd::Close(SessionId(7))));
+}
+
+#[test]
+fn a_burst_stays_in_its_session() {
+    let mut client = client_in_session(7).with_max_responses(4);
+    for number in 0..10 {
+        assert_eq!(client.next(&mut SessionWrite::new(at(0))), send(7, number, 0));
+    }
+}

@@ -11,6 +11,8 @@ use crate::config::require;
 use crate::id::NodeId;
 use crate::raft;
 
+pub(super) const DEFAULT_MAX_RESPONSES: u32 = 4096;
+
 /// A replica and its configuration.
 pub type Member = crate::config::Member<Config>;
 
@@ -101,7 +103,11 @@ impl Config {
             request_timeout: Duration::from_secs(5),
             retry_interval: Duration::from_millis(250),
             clock_interval: Duration::from_secs(1),
-            sessions: SessionLimits { timeout_ms: 60_000, max_responses: 4096, max_sessions: 4096 },
+            sessions: SessionLimits {
+                timeout_ms: 60_000,
+                max_responses: DEFAULT_MAX_RESPONSES,
+                max_sessions: 4096,
+            },
             max_pending_requests: 4096,
             max_pending_bytes: 64 << 20,
             compact_after_bytes: 64 << 20,

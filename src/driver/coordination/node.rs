@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::admission::Lane;
+use super::backlog::Backlog;
 use super::leases::Renewal;
 use super::session::Sessions;
 use super::watch::Watches;
@@ -16,6 +17,7 @@ use crate::driver::runtime::{Executor, OnDrop, Sleep};
 use crate::driver::service::{BackupError, Restored, Service, Setup, alone};
 use crate::driver::{NodeError, Runtime, StartError};
 use crate::internal::coordination::RenewalQueue;
+use crate::replicated::client::SessionClient;
 use crate::time::Time;
 
 /// Three times the default `request_timeout`, and a quarter of the default timeout of a session.
@@ -42,8 +44,7 @@ pub(super) struct Shared {
     pub(super) writes: Lane,
     pub(super) reads: Lane,
     pub(super) local_reads: Lane,
-    /// The number of dropped guards, registrations and leases whose revocation has not ended.
-    clean_ups: Monitor<usize>,
+    pub(super) backlog: Monitor<Backlog>,
 }
 
 struct Owner(Arc<Executor>);
@@ -92,7 +93,8 @@ impl KeyspaceNode {
         let runtime = setup.options.runtime.clone();
         let max_idle = Duration::from_millis(setup.config.sessions.timeout_ms.into()) / 4;
         let retry_timeout = setup.config.request_timeout.saturating_mul(3);
-        Self::wrap(setup.start(directory)?, &runtime, max_idle, retry_timeout)
+        let client = SessionClient::new(max_idle).with_max_responses(setup.config.sessions.max_responses);
+        Self::wrap(setup.start(directory)?, &runtime, client, retry_timeout)
     }
 
     /// Wraps a running service, and starts one more task on `runtime`. The service's sessions must last at least 30 s.
@@ -101,13 +103,13 @@ impl KeyspaceNode {
     /// [`StartError::Io`], if no thread can be started.
     #[allow(clippy::needless_pass_by_value, reason = "the signature is released")]
     pub fn new(service: Service<Keyspace>, runtime: Runtime) -> Result<Self, StartError> {
-        Self::wrap(service, &runtime, DEFAULT_PATIENCE, DEFAULT_PATIENCE)
+        Self::wrap(service, &runtime, SessionClient::new(DEFAULT_PATIENCE), DEFAULT_PATIENCE)
     }
 
     fn wrap(
         service: Service<Keyspace>,
         runtime: &Runtime,
-        max_idle: Duration,
+        client: SessionClient,
         retry_timeout: Duration,
     ) -> Result<Self, StartError> {
         let executor = Executor::start(runtime, "quorate-keyspace")?;
@@ -115,13 +117,13 @@ impl KeyspaceNode {
         let shared = Arc::new(Shared {
             service,
             executor,
-            sessions: Monitor::new(Sessions::new(max_idle)),
+            sessions: Monitor::new(Sessions::new(client)),
             renewals: Monitor::default(),
             watches: Monitor::default(),
             writes: Lane::default(),
             reads: Lane::default(),
             local_reads: Lane::default(),
-            clean_ups: Monitor::default(),
+            backlog: Monitor::default(),
         });
         let node = Self { shared, retry_timeout, owner };
         node.spawn_with(Self::send_renewals, Self::close_renewals);
@@ -161,11 +163,10 @@ impl KeyspaceNode {
 
     /// Begins the stop of [`close`](Self::close), and returns at once. Then call [`join`](Self::join).
     pub fn shutdown(&self) {
-        let release = |node: Self| async move {
-            let released = node.shared.clean_ups.until(|left| (*left == 0).then_some(()));
-            node.timeout(node.retry_timeout / 3, released).await;
-        };
-        self.spawn_with(release, |node| node.service().shutdown_gracefully());
+        self.begin_stop();
+        let finish =
+            |node: Self| async move { _ = node.timeout(node.retry_timeout / 3, node.backlog_done()).await };
+        self.spawn_with(finish, |node| node.service().shutdown_gracefully());
     }
 
     /// Blocks until the node has stopped, and its directory is free.
@@ -186,14 +187,14 @@ impl KeyspaceNode {
 
     /// Stops the node [gracefully](Service::shutdown_gracefully), and blocks until its directory is free. A drop does not wait.
     ///
-    /// Guards, registrations and leases that were dropped before are released first, for at most a third of the
-    /// [retry timeout](Self::with_retry_timeout). Those that still exist end after their TTL.
+    /// First it sends the writes that have begun, and releases the guards, registrations and leases that were dropped. That takes
+    /// at most a third of the [retry timeout](Self::with_retry_timeout). Those that still exist end after their TTL.
     ///
     /// # Errors
     /// [`NodeError`], if the node had stopped because of a failure.
     pub fn close(&self) -> Result<(), NodeError> {
-        let released = self.shared.clean_ups.until(|left| (*left == 0).then_some(()));
-        block_for(self.retry_timeout / 3, released);
+        self.begin_stop();
+        block_for(self.retry_timeout / 3, self.backlog_done());
         self.service().shutdown_gracefully();
         let result = self.service().join();
         self.shared.executor.close();
@@ -233,15 +234,6 @@ impl KeyspaceNode {
     /// Runs `job` on the node's one background task, so it must not block. It is dropped when the node stops.
     pub(super) fn spawn(&self, job: impl Future<Output = ()> + Send + 'static) {
         self.shared.executor.spawn(job);
-    }
-
-    /// Runs the end of something that was dropped. [`close`](Self::close) waits for it.
-    pub(super) fn clean_up(&self, job: impl Future + Send + 'static) {
-        self.shared.clean_ups.change(|left| *left += 1);
-        self.spawn_with(
-            |_| async move { _ = job.await },
-            |node| node.shared.clean_ups.change(|left| *left -= 1),
-        );
     }
 
     /// Runs a job that does not keep the node alive, and calls `at_end` when it has ended or is dropped.

@@ -1,8 +1,12 @@
 //! Requests of any kind, with retries.
 
+use std::sync::Mutex;
+
+use super::backlog::Unsent;
 use super::session::Write;
 use super::{CoordinationError, KeyspaceCall, KeyspaceNode};
 use crate::coordination::keyspace::{Answer, Command, Outcome, Query};
+use crate::driver::lock;
 use crate::driver::retry::retry;
 use crate::driver::runtime::random;
 use crate::internal::coordination::{STOPPED, check_depth, needs_lease_id, with_lease_id};
@@ -14,7 +18,10 @@ impl KeyspaceNode {
     /// Runs a command at most once, however often it is retried.
     pub fn execute(&self, command: impl Into<Command>) -> KeyspaceCall<Outcome> {
         let (node, command) = (self.clone(), command.into());
-        KeyspaceCall::lazy(async move { node.write(node.prepare(command).await?).await })
+        KeyspaceCall::lazy(async move {
+            let unsent = node.accept_write();
+            node.write_accepted(node.prepare(command).await?, unsent).await
+        })
     }
 
     async fn prepare(&self, command: Command) -> Result<Command, Error> {
@@ -57,6 +64,14 @@ impl KeyspaceNode {
     }
 
     pub(super) async fn write(&self, command: Command) -> Result<Outcome, CoordinationError> {
+        self.write_accepted(command, self.accept_write()).await
+    }
+
+    async fn write_accepted(
+        &self,
+        command: Command,
+        unsent: Option<Unsent<'_>>,
+    ) -> Result<Outcome, CoordinationError> {
         if let Command::Txn(txn) = &command {
             check_depth(txn)?;
         }
@@ -65,7 +80,13 @@ impl KeyspaceNode {
             return Err(STOPPED.into());
         }
         let mut write = Write::begin(self);
-        let attempt = || async { self.service().write_once(write.number().await?, command.clone()).await };
+        let unsent = Mutex::new(unsent);
+        let attempt = || async {
+            let reply = self.service().write_once(write.number().await?, command.clone());
+            // From here on, a clean stop of the service waits for it.
+            lock(&unsent).take();
+            reply.await
+        };
         let result = self.repeat(Attempts::numbered(), attempt).await;
         write.result = result.as_ref().map(drop).map_err(|error| *error);
         Ok(result??)

@@ -1,6 +1,5 @@
 //! The session that the writes of a node share. The [`SessionClient`] decides; this file makes its calls.
 
-use core::time::Duration;
 use std::sync::Mutex;
 
 use super::KeyspaceNode;
@@ -18,8 +17,8 @@ pub(super) struct Sessions {
 }
 
 impl Sessions {
-    pub(super) const fn new(max_idle: Duration) -> Self {
-        Self { client: SessionClient::new(max_idle), open: Vec::new() }
+    pub(super) const fn new(client: SessionClient) -> Self {
+        Self { client, open: Vec::new() }
     }
 
     fn take_ended(&mut self) -> Option<(SessionEnd, Session)> {

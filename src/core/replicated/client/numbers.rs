@@ -50,6 +50,15 @@ impl CommandNumbers {
         self.unfinished.is_empty()
     }
 
+    /// Whether a few old commands keep the next one from running. A session that is merely full of commands is not blocked: it
+    /// has room again soon, and a new one for each part of a burst would use up the sessions of the cluster.
+    pub(super) fn is_blocked(&self, max_responses: u32) -> bool {
+        let window = u64::from(max_responses);
+        let is_full =
+            self.unfinished.first().is_some_and(|oldest| self.next.saturating_sub(*oldest) >= window);
+        is_full && self.unfinished.len() as u64 <= window / 2
+    }
+
     /// How to end `session`. If it has begun no command, or one is unfinished, another client may hold its id. Then it is only
     /// released.
     #[must_use]

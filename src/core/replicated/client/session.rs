@@ -4,6 +4,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{CommandNumbers, SessionEnd};
+use crate::replicated::config::DEFAULT_MAX_RESPONSES;
 use crate::replicated::{Cause, CommandNumber, Error, SessionId};
 use crate::time::Time;
 
@@ -17,6 +18,7 @@ use crate::time::Time;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct SessionClient {
     max_idle: Duration,
+    max_responses: u32,
     /// The session of new writes, and when the last write that succeeded in it began.
     current: Option<(SessionId, Time)>,
     /// The current session, and earlier ones until they are ended.
@@ -70,6 +72,7 @@ impl SessionClient {
     pub const fn new(max_idle: Duration) -> Self {
         Self {
             max_idle,
+            max_responses: DEFAULT_MAX_RESPONSES,
             current: None,
             sessions: Vec::new(),
             is_opening: false,
@@ -78,12 +81,21 @@ impl SessionClient {
         }
     }
 
+    /// For replicas whose [`max_responses`](crate::replicated::SessionLimits::max_responses) is not the default. A write that stays
+    /// unfinished blocks its session after so many more, so the client then opens another one for new writes.
+    #[must_use]
+    pub const fn with_max_responses(mut self, max_responses: u32) -> Self {
+        self.max_responses = max_responses;
+        self
+    }
+
     /// What `write` needs next.
     ///
     /// # Errors
     /// [`Error::NotApplied`], if the session that the write has waited for could not be opened. The write may ask again.
     pub fn next(&mut self, write: &mut SessionWrite) -> Result<WriteStep, Error> {
         let usable = self.current.filter(|(_, used)| write.began.since(*used) <= self.max_idle);
+        let usable = usable.filter(|(session, _)| !self.is_blocked(*session));
         let (session, number) = match (write.stage, usable) {
             (Stage::Numbered(session, number), _) => (session, number),
             (_, Some((session, _))) => (session, self.numbers(session)?.begin()),
@@ -149,6 +161,10 @@ impl SessionClient {
         write.stage = Stage::Waiting(self.failures);
         let was_opening = core::mem::replace(&mut self.is_opening, true);
         Ok(if was_opening { WriteStep::AwaitSession } else { WriteStep::OpenSession })
+    }
+
+    fn is_blocked(&self, session: SessionId) -> bool {
+        self.sessions.iter().any(|(id, numbers)| *id == session && numbers.is_blocked(self.max_responses))
     }
 
     /// Fails only for a write of another client.
