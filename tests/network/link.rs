@@ -13,6 +13,7 @@ use quorate::driver::service::{Location, Setup};
 use quorate::driver::{Endpoint, LinkErrorKind, MemoryStore, NodeError};
 use quorate::id::NodeId;
 use quorate::raft::{MemberChange, StoreId};
+use quorate::wire::frame::{self, Address};
 
 use crate::addresses::add;
 use crate::fixture::{CLUSTER, Counter, Host, Node, all_write, block_on, eventually, listener, stop};
@@ -278,4 +279,37 @@ fn a_refusal_of_the_link_is_reported() {
     let host = Host::new(1);
     let _node = host.start(setup(&host, &[1, 2], Distrustful));
     host.expect_report(LinkErrorKind::Connect, "the key is wrong");
+}
+
+/// A link with one incoming connection.
+struct Prepared(Mutex<Option<Duplex>>);
+
+impl Link for Prepared {
+    async fn connect(&self, _: &Destination) -> io::Result<Duplex> {
+        Err(io::ErrorKind::ConnectionRefused.into())
+    }
+
+    async fn accept(&self) -> io::Result<(PeerIdentity, Duplex)> {
+        let Some(duplex) = self.0.lock().unwrap().take() else { return std::future::pending().await };
+        Ok((PeerIdentity::Unverified, duplex))
+    }
+}
+
+#[test]
+fn an_answer_loses_no_rest_of_a_long_piece() {
+    let (mut to_node, incoming) = pipe();
+    let (outgoing, mut from_node) = pipe();
+    let keep_alive = frame::keep_alive(Address { cluster: CLUSTER, sender: NodeId(2), receiver: NodeId(1) });
+    // The node answers after its first read, which ends inside a frame of the first piece.
+    for _ in 0..2 {
+        block_on(to_node.send(keep_alive.repeat(2 * MAX_PIECE_BYTES / keep_alive.len()))).unwrap();
+    }
+    drop(to_node);
+    let host = Host::new(1);
+    let link = Prepared(Mutex::new(Some(Duplex::new(outgoing, incoming))));
+    let node = host.start(setup(&host, &[1, 2], link));
+    while block_on(from_node.receive()).unwrap().is_some() {}
+    stop(&node);
+    let metrics = node.metrics();
+    assert_eq!([metrics.rejected_damaged, metrics.rejected_identity, metrics.rejected_too_long], [0; 3]);
 }

@@ -14,6 +14,8 @@ mod authority;
 mod certificate_files;
 mod descriptors;
 mod fixture;
+#[cfg(all(feature = "commit", feature = "coordination", feature = "tokio"))]
+mod lanes;
 mod link;
 #[cfg(all(feature = "sharding", feature = "tokio"))]
 mod shards;

@@ -311,3 +311,14 @@ fn a_stream_gets_keep_alives_during_a_long_message() {
         assert!(reply.is_some(), "silent in second {second}");
     }
 }
+
+#[test]
+fn fragments_carry_no_packet_of_another_sender() {
+    let mut other = Vec::new();
+    let address = Address { cluster: ClusterId(1), sender: NodeId(3), receiver: TWO };
+    frame::encode(address, &vec![1_u8], 64, &mut other).unwrap();
+    let mut two = courier::<true>(options(TWO));
+    let refusal = PacketError::Frame(FrameError::UnknownSender { found: NodeId(3) });
+    assert_eq!(two.receive(Some(ONE), &fragment_of(1, 0, 1, &other), Time::ZERO), Err(refusal));
+    assert_eq!(drain(&mut two).1.len(), 0);
+}

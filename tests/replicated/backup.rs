@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
-use quorate::durable::{DurableState, Image, Recover, RecoverError};
+use quorate::durable::{DurableState, Image, Record, Recover, RecoverError};
 use quorate::id::{CellId, ClusterId, LogId, NodeId};
 use quorate::raft::{self, Cell, Entry, Index, StoreId};
 use quorate::replicated::backup::{
@@ -268,4 +268,17 @@ fn only_one_empty_node_of_another_cluster_is_founded() {
         assert!(matches!(result, Err(BackupFault::Setup(error)) if error.field == field), "{field}");
     }
     assert_eq!(recover(&empty).err(), Some(BackupFault::Empty));
+}
+
+#[test]
+fn a_recovery_reads_a_log_that_takes_several_visits() {
+    let bench = filled(&[item()], u64::MAX);
+    let mut disk = bench.cluster.disk(bench.leader).clone();
+    let last = disk.last_index(raft::LOG).unwrap();
+    let is_write = |entry: &&Entry<_>| matches!(entry.command(), Some(Operation::Write { .. }));
+    let write = disk.range(raft::LOG, 1..=last).find(is_write).unwrap().clone();
+    // One visit of the store reads 4,096 entries.
+    let entries = vec![write; 4199].into();
+    disk.apply(Record::Append { log: raft::LOG, index: last + 1, entries }).unwrap();
+    assert_founds(recover(&disk).unwrap(), &vec![item(); 4200]);
 }
