@@ -410,6 +410,16 @@ fn a_put_that_nobody_polls_blocks_no_other_write() {
 }
 
 #[test]
+fn a_put_that_nobody_polls_cannot_prevent_a_stop() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = KeyspaceNode::open(directory.path()).unwrap().with_retry_timeout(Duration::MAX);
+    let _parked = begun_put(&node, "first".to_owned());
+    let closing = thread::spawn(move || node.close());
+    eventually("the node is closed", || closing.is_finished().then_some(()));
+    closing.join().unwrap().unwrap();
+}
+
+#[test]
 fn a_clean_stop_finishes_the_puts_that_wait_for_a_session() {
     let directory = tempfile::tempdir().unwrap();
     let node = KeyspaceNode::open(directory.path()).unwrap().with_retry_timeout(PATIENCE * 3);

@@ -142,9 +142,12 @@ fn a_write_that_stays_unfinished_blocks_only_its_own_session() {
 }
 
 #[test]
-fn a_burst_stays_in_its_session() {
+fn a_burst_stays_in_its_session_until_only_old_writes_hold_it_up() {
     let mut client = client_in_session(7).with_max_responses(4);
-    for number in 0..10 {
-        assert_eq!(client.next(&mut SessionWrite::new(at(0))), send(7, number, 0));
+    let mut writes = vec![SessionWrite::new(at(0)); 10];
+    for (write, number) in writes.iter_mut().zip(0..) {
+        assert_eq!(client.next(write), send(7, number, 0));
     }
+    writes.drain(1..4).for_each(|write| client.finish(write, Ok(())));
+    assert_eq!(client.next(&mut SessionWrite::new(at(0))), Ok(WriteStep::OpenSession));
 }

@@ -1,12 +1,18 @@
 //! The work that a clean stop waits for before it stops the service, which does not know of that work yet.
 
+use core::time::Duration;
+
 use super::KeyspaceNode;
 use crate::driver::monitor::Monitor;
 
+/// The longest wait for unsent writes. Only its caller can send one, and that may be the thread that stops the node.
+const UNSENT_WAIT: Duration = Duration::from_secs(5);
+
 #[derive(Default)]
 pub(super) struct Backlog {
-    /// Revocations of what was dropped, and writes that have not reached the service.
-    jobs: usize,
+    /// Revocations of dropped guards, registrations and leases.
+    clean_ups: usize,
+    unsent: usize,
     has_stop_begun: bool,
 }
 
@@ -15,7 +21,7 @@ pub(super) struct Unsent<'a>(&'a Monitor<Backlog>);
 
 impl Drop for Unsent<'_> {
     fn drop(&mut self) {
-        self.0.change(|backlog| backlog.jobs -= 1);
+        self.0.change(|backlog| backlog.unsent -= 1);
     }
 }
 
@@ -23,7 +29,7 @@ impl KeyspaceNode {
     /// `None` during a stop, which a steady stream of new writes must not prolong.
     pub(super) fn accept_write(&self) -> Option<Unsent<'_>> {
         let is_accepted = self.shared.backlog.change(|backlog| {
-            backlog.jobs += usize::from(!backlog.has_stop_begun);
+            backlog.unsent += usize::from(!backlog.has_stop_begun);
             !backlog.has_stop_begun
         });
         is_accepted.then(|| Unsent(&self.shared.backlog))
@@ -31,18 +37,25 @@ impl KeyspaceNode {
 
     /// Runs the end of something that was dropped. [`close`](Self::close) waits for it.
     pub(super) fn clean_up(&self, job: impl Future + Send + 'static) {
-        self.shared.backlog.change(|backlog| backlog.jobs += 1);
+        self.shared.backlog.change(|backlog| backlog.clean_ups += 1);
         self.spawn_with(
             |_| async move { _ = job.await },
-            |node| node.shared.backlog.change(|backlog| backlog.jobs -= 1),
+            |node| node.shared.backlog.change(|backlog| backlog.clean_ups -= 1),
         );
     }
 
-    pub(super) fn begin_stop(&self) {
+    /// Begins a stop. Returns the longest wait for the unsent writes, and the longest wait in all.
+    pub(super) fn begin_stop(&self) -> (Duration, Duration) {
         self.shared.backlog.change(|backlog| backlog.has_stop_begun = true);
+        let wait = if self.is_stopped() { Duration::ZERO } else { self.retry_timeout / 3 };
+        (wait.min(UNSENT_WAIT), wait)
     }
 
-    pub(super) async fn backlog_done(&self) {
-        self.shared.backlog.until(|backlog| (backlog.jobs == 0).then_some(())).await;
+    pub(super) async fn cleaned_up(&self) {
+        self.shared.backlog.until(|backlog| (backlog.clean_ups == 0).then_some(())).await;
+    }
+
+    pub(super) async fn writes_sent(&self) {
+        self.shared.backlog.until(|backlog| (backlog.unsent == 0).then_some(())).await;
     }
 }

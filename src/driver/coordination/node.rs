@@ -97,7 +97,8 @@ impl KeyspaceNode {
         Self::wrap(setup.start(directory)?, &runtime, client, retry_timeout)
     }
 
-    /// Wraps a running service, and starts one more task on `runtime`. The service's sessions must last at least 30 s.
+    /// Wraps a running service, and starts one more task on `runtime`. The service's sessions must last at least 30 s, and
+    /// should have the default `max_responses`. For other limits, use [`start`](Self::start).
     ///
     /// # Errors
     /// [`StartError::Io`], if no thread can be started.
@@ -163,9 +164,12 @@ impl KeyspaceNode {
 
     /// Begins the stop of [`close`](Self::close), and returns at once. Then call [`join`](Self::join).
     pub fn shutdown(&self) {
-        self.begin_stop();
-        let finish =
-            |node: Self| async move { _ = node.timeout(node.retry_timeout / 3, node.backlog_done()).await };
+        let (for_writes, in_all) = self.begin_stop();
+        let finish = |node: Self| async move {
+            let deadline = node.now().after(in_all);
+            node.timeout(for_writes, node.writes_sent()).await;
+            node.timeout(deadline.since(node.now()), node.cleaned_up()).await;
+        };
         self.spawn_with(finish, |node| node.service().shutdown_gracefully());
     }
 
@@ -187,14 +191,16 @@ impl KeyspaceNode {
 
     /// Stops the node [gracefully](Service::shutdown_gracefully), and blocks until its directory is free. A drop does not wait.
     ///
-    /// First it sends the writes that have begun, and releases the guards, registrations and leases that were dropped. That takes
-    /// at most a third of the [retry timeout](Self::with_retry_timeout). Those that still exist end after their TTL.
+    /// First it lets the callers of begun writes send them, and releases the guards, registrations and leases that were dropped. That
+    /// takes at most a third of the [retry timeout](Self::with_retry_timeout). Those that still exist end after their TTL.
     ///
     /// # Errors
     /// [`NodeError`], if the node had stopped because of a failure.
     pub fn close(&self) -> Result<(), NodeError> {
-        self.begin_stop();
-        block_for(self.retry_timeout / 3, self.backlog_done());
+        let (for_writes, in_all) = self.begin_stop();
+        let deadline = self.now().after(in_all);
+        block_for(for_writes, self.writes_sent());
+        block_for(deadline.since(self.now()), self.cleaned_up());
         self.service().shutdown_gracefully();
         let result = self.service().join();
         self.shared.executor.close();

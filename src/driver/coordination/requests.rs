@@ -83,7 +83,7 @@ impl KeyspaceNode {
         let unsent = Mutex::new(unsent);
         let attempt = || async {
             let reply = self.service().write_once(write.number().await?, command.clone());
-            // From here on, a clean stop of the service waits for it.
+            // From here on, a clean stop of the service waits for this attempt.
             lock(&unsent).take();
             reply.await
         };

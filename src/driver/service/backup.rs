@@ -138,8 +138,8 @@ impl Node {
 
     /// Waits for the read that was `begun`, and repeats it while the node is busy.
     fn wait_for_page(&self, page: u64, begun: Option<Reply<Run<u8>>>) -> Result<Run<u8>, BackupError> {
+        let began = Moment::now();
         let mut result = begun.unwrap_or_else(|| self.read_page(page)).wait();
-        let first_result = Moment::now();
         let mut schedule = RetrySchedule::new(PAGE_RETRIES, Time::ZERO);
         let mut attempts = Attempts::idempotent();
         loop {
@@ -147,7 +147,7 @@ impl Node {
                 Ok(bytes) => return Ok(bytes),
                 Err(error) => error,
             };
-            let now = Time::ZERO.after(first_result.elapsed());
+            let now = Time::ZERO.after(began.elapsed());
             block_thread(schedule.on_failure(&mut attempts, error, now).map_err(BackupError::Request)?);
             result = self.read_page(page).wait();
         }

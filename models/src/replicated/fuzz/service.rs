@@ -116,6 +116,8 @@ pub(super) fn arbitrary_config(u: &mut Unstructured<'_>, voters: u64) -> Drawn<C
 
 impl Service {
     pub(super) fn new(config: Config, nodes: u64) -> Self {
+        let client = SessionClient::new(Duration::from_millis((SESSION_TIMEOUT_MS / 4).into()));
+        let client = client.with_max_responses(config.sessions.max_responses);
         Self {
             config,
             nodes,
@@ -123,7 +125,7 @@ impl Service {
             acknowledged: 0,
             before_healing: None,
             not_applied: Vec::new(),
-            client: SessionClient::new(Duration::from_millis((SESSION_TIMEOUT_MS / 4).into())),
+            client,
             calls: BTreeMap::new(),
             awaited: BTreeMap::new(),
             outbox: Vec::new(),

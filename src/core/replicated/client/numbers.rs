@@ -53,10 +53,10 @@ impl CommandNumbers {
     /// Whether a few old commands keep the next one from running. A session that is merely full of commands is not blocked: it
     /// has room again soon, and a new one for each part of a burst would use up the sessions of the cluster.
     pub(super) fn is_blocked(&self, max_responses: u32) -> bool {
-        let window = u64::from(max_responses);
-        let is_full =
-            self.unfinished.first().is_some_and(|oldest| self.next.saturating_sub(*oldest) >= window);
-        is_full && self.unfinished.len() as u64 <= window / 2
+        let Some(&oldest) = self.unfinished.first() else { return false };
+        let end = oldest.saturating_add(max_responses.into());
+        // Commands beyond the window only wait, so they do not count.
+        self.next >= end && self.unfinished.range(..end).nth(max_responses as usize / 2).is_none()
     }
 
     /// How to end `session`. If it has begun no command, or one is unfinished, another client may hold its id. Then it is only
