@@ -1,16 +1,5 @@
 //! Model checking of the circuit breaker: its properties, and the worlds in which they are checked.
 //!
-//! | file | concern |
-//! |---|---|
-//! | `spec.rs` | the breaker in a world: callers, clock, canonical form |
-//! | `history.rs` | which caller holds which token, and a simple reference model of the breaker |
-//! | `properties.rs` | the safety properties |
-//! | `coverage.rs` | the phases, inputs and outcomes that coverage counts, and the premises of the properties |
-//! | `liveness.rs` | the liveness properties: what happens eventually, if time passes and callers call |
-//! | `simulation.rs` | deterministic simulation: long runs from a seed |
-//! | `worlds.rs` | the list of worlds and their bounds |
-//! | `fuzz.rs` | fuzzing with arbitrary requests |
-//!
 //! # The world
 //! There is one node, no network and no durable state. Callers acquire a token and finish it in any of the four
 //! ways, finish it a second time, or never finish it. A token can also end without its caller (its lease
@@ -46,6 +35,17 @@
 //!
 //! [`Breaker::canonicalize`]: quorate::resilience::breaker::Breaker::canonicalize
 //! [`Breaker::canonicalize_with_tokens`]: quorate::resilience::breaker::Breaker::canonicalize_with_tokens
+
+// | file | concern |
+// |---|---|
+// | `spec.rs` | the breaker in a world: callers, clock, canonical form |
+// | `history.rs` | which caller holds which token, and a simple reference model of the breaker |
+// | `properties.rs` | the safety properties |
+// | `coverage.rs` | the phases, inputs and outcomes that coverage counts, and the premises of the properties |
+// | `liveness.rs` | the liveness properties: what happens eventually, if time passes and callers call |
+// | `simulation.rs` | deterministic simulation: long runs from a seed |
+// | `worlds.rs` | the list of worlds and their bounds |
+// | `fuzz.rs` | fuzzing with arbitrary requests |
 
 mod coverage;
 pub mod fuzz;

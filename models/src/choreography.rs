@@ -1,22 +1,6 @@
 //! Model checking of choreographed sagas: the properties of event-driven participants, and the worlds in which they are
 //! checked.
 //!
-//! | file | concern |
-//! |---|---|
-//! | `spec.rs` | the model: a number of participants |
-//! | `application.rs` | requests and answers of applications and operators |
-//! | `history.rs` | ghost state: effects at the applications, and the durable outcome of each step |
-//! | `durable_state.rs` | reads the state of a saga from a disk, independently of the machine's recovery |
-//! | `properties.rs` | the safety properties, and when each of them applies |
-//! | `observe.rs` | checks the properties after each event |
-//! | `coverage.rs` | phases, inputs and outcomes that coverage counts |
-//! | `liveness.rs` | the liveness properties |
-//! | `simulation.rs` | deterministic simulation of long runs with injected faults |
-//! | `fuzz.rs` | a whole world, driven by bytes |
-//! | `worlds.rs` | the portfolio of worlds and the bounds of each |
-//! | `canonicalize.rs` | state-space reduction by canonical logs |
-//! | `render.rs` | short text for participants and messages |
-//!
 //! # The model
 //! Each node's application carries out calls at any later time, and fulfils the duties in
 //! [`Call`](quorate::saga::choreography::Call). It may refuse steps up to the pivot. A crash loses calls that the
@@ -26,6 +10,22 @@
 //! Log indices grow only with facts and attempts, and both are finite. So only some worlds use canonical logs: those in
 //! which operators may retry steps without limit, and those with much concurrency. In all other worlds, canonical logs
 //! leave fewer states but take longer overall.
+
+// | file | concern |
+// |---|---|
+// | `spec.rs` | the model: a number of participants |
+// | `application.rs` | requests and answers of applications and operators |
+// | `history.rs` | ghost state: effects at the applications, and the durable outcome of each step |
+// | `durable_state.rs` | reads the state of a saga from a disk, independently of the machine's recovery |
+// | `properties.rs` | the safety properties, and when each of them applies |
+// | `observe.rs` | checks the properties after each event |
+// | `coverage.rs` | phases, inputs and outcomes that coverage counts |
+// | `liveness.rs` | the liveness properties |
+// | `simulation.rs` | deterministic simulation of long runs with injected faults |
+// | `fuzz.rs` | a whole world, driven by bytes |
+// | `worlds.rs` | the portfolio of worlds and the bounds of each |
+// | `canonicalize.rs` | state-space reduction by canonical logs |
+// | `render.rs` | short text for participants and messages |
 
 mod application;
 mod canonicalize;

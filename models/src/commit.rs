@@ -1,21 +1,21 @@
 //! Model checking of two-phase commit: its properties, and the worlds (finite models) in which they are checked.
-//!
-//! | file | concern |
-//! |---|---|
-//! | `spec.rs` | a world: its nodes, planned transactions, and bounds |
-//! | `application.rs` | the next requests of applications and operators |
-//! | `history.rs` | the ghost state of the properties |
-//! | `properties.rs` | the properties of a world, and the premise of each |
-//! | `observe.rs` | the properties that are checked at each event |
-//! | `ways_out.rs` | write-offs and recorded prepares: their requests and properties |
-//! | `turns.rs` | the properties of ordered prepares |
-//! | `resources.rs` | local resources: their calls, the scan, and the answer to the caller |
-//! | `coverage.rs` | the phases, inputs and transitions to cover |
-//! | `fuzz.rs`, `fuzz/` | fuzz targets: single machines, whole worlds, and the decoders |
-//! | `liveness.rs` | liveness properties, once faults have ended |
-//! | `render.rs` | short texts of messages and records, for traces |
-//! | `simulation.rs` | deterministic simulation of long runs with injected faults |
-//! | `worlds.rs` | all worlds, and the bounds of each |
+
+// | file | concern |
+// |---|---|
+// | `spec.rs` | a world: its nodes, planned transactions, and bounds |
+// | `application.rs` | the next requests of applications and operators |
+// | `history.rs` | the ghost state of the properties |
+// | `properties.rs` | the properties of a world, and the premise of each |
+// | `observe.rs` | the properties that are checked at each event |
+// | `ways_out.rs` | write-offs and recorded prepares: their requests and properties |
+// | `turns.rs` | the properties of ordered prepares |
+// | `resources.rs` | local resources: their calls, the scan, and the answer to the caller |
+// | `coverage.rs` | the phases, inputs and transitions to cover |
+// | `fuzz.rs`, `fuzz/` | fuzz targets: single machines, whole worlds, and the decoders |
+// | `liveness.rs` | liveness properties, once faults have ended |
+// | `render.rs` | short texts of messages and records, for traces |
+// | `simulation.rs` | deterministic simulation of long runs with injected faults |
+// | `worlds.rs` | all worlds, and the bounds of each |
 
 mod application;
 mod coverage;

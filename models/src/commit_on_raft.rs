@@ -1,21 +1,21 @@
 //! Model checking of two-phase commit with a coordinator that is replicated with Raft: its properties, worlds and
 //! simulation.
 //!
-//! | file | concern |
-//! |---|---|
-//! | `spec.rs` | replicas and participants in a world |
-//! | `history.rs` | ghost state: the votes and outcome of each transaction |
-//! | `properties.rs` | the properties |
-//! | `levels.rs` | a rolling upgrade of a machine on Raft, with properties of its own |
-//! | `forwarding.rs`, `retirement.rs` | the same for requests at any replica, and for a graceful stop |
-//! | `shared.rs` | the replica of `driver::transactions` with shared resources, with properties of its own |
-//! | `simulation.rs` | long runs with injected faults, reproducible from a seed |
-//! | `worlds.rs` | all worlds, and the bounds of each |
-//! | `fuzz.rs` | fuzz targets |
-//!
 //! Raft and two-phase commit are checked alone elsewhere. Here their combination is checked: a deposed leader sends
 //! nothing, a successor continues where the committed log ends, no transaction id is assigned twice, and the loss of a
 //! minority blocks no transaction.
+
+// | file | concern |
+// |---|---|
+// | `spec.rs` | replicas and participants in a world |
+// | `history.rs` | ghost state: the votes and outcome of each transaction |
+// | `properties.rs` | the properties |
+// | `levels.rs` | a rolling upgrade of a machine on Raft, with properties of its own |
+// | `forwarding.rs`, `retirement.rs` | the same for requests at any replica, and for a graceful stop |
+// | `shared.rs` | the replica of `driver::transactions` with shared resources, with properties of its own |
+// | `simulation.rs` | long runs with injected faults, reproducible from a seed |
+// | `worlds.rs` | all worlds, and the bounds of each |
+// | `fuzz.rs` | fuzz targets |
 
 mod forwarding;
 pub mod fuzz;

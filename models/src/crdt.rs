@@ -1,20 +1,20 @@
 //! The model of replicated data types (CRDTs): replicas that exchange their changes, in worlds with message loss, crashes,
 //! and disks that are emptied or restored from a backup.
 //!
-//! | file | concern |
-//! |---|---|
-//! | `spec.rs` | the replicas, their changes and their disks |
-//! | `properties.rs` | the past, and the safety and liveness properties |
-//! | `types.rs` | the types themselves: all histories of some changes |
-//! | `lists.rs`, `records.rs` | the same for lists, and for records in two releases |
-//! | `record_map.rs`, `variants.rs` | the same for a map of whole records, and for an enum in two releases |
-//! | `compactions.rs` | the same for a list that is compacted while it changes |
-//! | `check.rs` | the same for a user's type, in a test |
-//! | `worlds.rs` | the list of worlds and their bounds |
-//! | `fuzz.rs` | fuzzing of histories, of a group of replicas, and of decoders |
-//! | `simulation.rs` | deterministic simulation of long runs by a seed |
-//!
 //! The type combines registers, a set with tombstones, and counters (`store.rs`).
+
+// | file | concern |
+// |---|---|
+// | `spec.rs` | the replicas, their changes and their disks |
+// | `properties.rs` | the past, and the safety and liveness properties |
+// | `types.rs` | the types themselves: all histories of some changes |
+// | `lists.rs`, `records.rs` | the same for lists, and for records in two releases |
+// | `record_map.rs`, `variants.rs` | the same for a map of whole records, and for an enum in two releases |
+// | `compactions.rs` | the same for a list that is compacted while it changes |
+// | `check.rs` | the same for a user's type, in a test |
+// | `worlds.rs` | the list of worlds and their bounds |
+// | `fuzz.rs` | fuzzing of histories, of a group of replicas, and of decoders |
+// | `simulation.rs` | deterministic simulation of long runs by a seed |
 
 mod check;
 mod compactions;

@@ -1,16 +1,6 @@
 //! The model of Paxos Commit: its properties, and the worlds (small clusters) in which the model checker explores the
 //! state space.
 //!
-//! | file | concern |
-//! |---|---|
-//! | `spec.rs` | the cluster under check: roles, bounds, requests of applications |
-//! | `history.rs` | what happened so far, for the properties |
-//! | `properties.rs` | the safety properties |
-//! | `liveness.rs` | the liveness properties |
-//! | `worlds.rs` | the list of worlds and their bounds |
-//! | `simulation.rs` | deterministic simulation of long runs by a seed |
-//! | `fuzz.rs` | a world generated from fuzzer input |
-//!
 //! # Size of the state space
 //! The published run of the paper's TLA+ specification (two resource managers, three acceptors, two ballots) has 1.3
 //! million states. The world `takeover` at standard bounds has the same bounds and one crash of any node: 890,657
@@ -25,6 +15,16 @@
 //!   ([`ReductionClaims::flushes_atomically`](quorate_check::spec::ReductionClaims::flushes_atomically)).
 //!
 //! The network is the specification's: a set that only grows, so that any message can be lost, late, or repeated.
+
+// | file | concern |
+// |---|---|
+// | `spec.rs` | the cluster under check: roles, bounds, requests of applications |
+// | `history.rs` | what happened so far, for the properties |
+// | `properties.rs` | the safety properties |
+// | `liveness.rs` | the liveness properties |
+// | `worlds.rs` | the list of worlds and their bounds |
+// | `simulation.rs` | deterministic simulation of long runs by a seed |
+// | `fuzz.rs` | a world generated from fuzzer input |
 
 pub mod fuzz;
 mod history;

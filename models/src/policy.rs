@@ -1,19 +1,19 @@
 //! Model checking of admission control: a policy with all its parts as one machine, and the attempts of one call.
 //!
-//! | file | concern |
-//! |---|---|
-//! | `spec.rs` | the policy in a world: callers, operator, clock, canonical form, coverage |
-//! | `history.rs` | what callers know, the accounts of each part, and the safety properties |
-//! | `shedding.rs` | the policy with rules for load shedding and pauses |
-//! | `call.rs` | retries, hedges and the deadline of one call |
-//! | `simulation.rs`, `fuzz.rs` | long runs from a seed, and from bytes |
-//!
 //! Callers request admission with and without patience, and end their calls at any moment, in every way, and twice. The
 //! timer expires at any time, and the clock steps forward and back. Nothing limits the number of these actions: tokens
 //! and times are relative, as in the worlds of the breaker.
 //!
 //! The breaker has its own checks. So here the ghost state has a second breaker, which sees exactly the calls that run,
 //! and the breaker of the policy must equal it.
+
+// | file | concern |
+// |---|---|
+// | `spec.rs` | the policy in a world: callers, operator, clock, canonical form, coverage |
+// | `history.rs` | what callers know, the accounts of each part, and the safety properties |
+// | `shedding.rs` | the policy with rules for load shedding and pauses |
+// | `call.rs` | retries, hedges and the deadline of one call |
+// | `simulation.rs`, `fuzz.rs` | long runs from a seed, and from bytes |
 
 mod call;
 pub mod fuzz;

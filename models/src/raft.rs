@@ -1,34 +1,34 @@
 //! Model checking of Raft: its safety and liveness properties, and the worlds (bounded clusters) in which they are
 //! checked.
-//!
-//! | file | concern |
-//! |---|---|
-//! | `spec.rs` | Raft in a world: configuration, bounds, initial states |
-//! | `application.rs` | an application that is replicated with Raft, and its own properties |
-//! | `check.rs` | a user's configuration, in a test |
-//! | `history.rs` | ghost state: the past events that properties need |
-//! | `properties.rs` | the safety properties |
-//! | `answers.rs` | the answers to proposals are true |
-//! | `availability.rs` | properties that keep a working leader in office, and nodes in the cluster |
-//! | `coverage.rs` | the situations to cover, and the premise of each property |
-//! | `snapshots.rs` | the application saves and restores snapshots |
-//! | `members.rs` | nodes that join, and an operator who changes the members |
-//! | `reads.rs`, `read_worlds.rs` | reads, leases and leadership transfers: properties and worlds |
-//! | `member_properties.rs` | snapshots, notices and quorums agree with the members in the log |
-//! | `read_quorums.rs` | the quorum behind each read, and the promises behind each lease |
-//! | `outages.rs` | states from which no leader would be elected, or no learner promoted |
-//! | `foreign.rs` | messages of another cluster with the same ids |
-//! | `trial.rs` | inputs that a property tries on a copy of a node |
-//! | `pair_worlds.rs`, `features.rs` | two features at once: small worlds, and what simulations report |
-//! | `triples.rs` | three features at once: the states that simulations aim at, and must reach |
-//! | `mistakes.rs` | operator errors when a node is started |
-//! | `liveness.rs` | liveness: what eventually happens once faults have ended |
-//! | `render.rs` | short forms of messages and records, for traces |
-//! | `worlds.rs` | all worlds, and the bounds of each |
-//! | `successors.rs` | worlds that begin after several leaders |
-//! | `walks.rs` | larger worlds, for random walks |
-//! | `simulation.rs` | long runs with injected faults, reproducible from a seed |
-//! | `fuzz.rs` | fuzzing: a node with arbitrary inputs, and the decoders of its messages and records |
+
+// | file | concern |
+// |---|---|
+// | `spec.rs` | Raft in a world: configuration, bounds, initial states |
+// | `application.rs` | an application that is replicated with Raft, and its own properties |
+// | `check.rs` | a user's configuration, in a test |
+// | `history.rs` | ghost state: the past events that properties need |
+// | `properties.rs` | the safety properties |
+// | `answers.rs` | the answers to proposals are true |
+// | `availability.rs` | properties that keep a working leader in office, and nodes in the cluster |
+// | `coverage.rs` | the situations to cover, and the premise of each property |
+// | `snapshots.rs` | the application saves and restores snapshots |
+// | `members.rs` | nodes that join, and an operator who changes the members |
+// | `reads.rs`, `read_worlds.rs` | reads, leases and leadership transfers: properties and worlds |
+// | `member_properties.rs` | snapshots, notices and quorums agree with the members in the log |
+// | `read_quorums.rs` | the quorum behind each read, and the promises behind each lease |
+// | `outages.rs` | states from which no leader would be elected, or no learner promoted |
+// | `foreign.rs` | messages of another cluster with the same ids |
+// | `trial.rs` | inputs that a property tries on a copy of a node |
+// | `pair_worlds.rs`, `features.rs` | two features at once: small worlds, and what simulations report |
+// | `triples.rs` | three features at once: the states that simulations aim at, and must reach |
+// | `mistakes.rs` | operator errors when a node is started |
+// | `liveness.rs` | liveness: what eventually happens once faults have ended |
+// | `render.rs` | short forms of messages and records, for traces |
+// | `worlds.rs` | all worlds, and the bounds of each |
+// | `successors.rs` | worlds that begin after several leaders |
+// | `walks.rs` | larger worlds, for random walks |
+// | `simulation.rs` | long runs with injected faults, reproducible from a seed |
+// | `fuzz.rs` | fuzzing: a node with arbitrary inputs, and the decoders of its messages and records |
 
 pub mod answers;
 mod application;

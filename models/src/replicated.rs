@@ -1,15 +1,15 @@
 //! Model checking of state machine replication: a counter with sessions, forwarding, reads and snapshots.
-//!
-//! | file | concern |
-//! |---|---|
-//! | `counter.rs` | the state machine |
-//! | `spec.rs` | replicas in a world, and the script of their clients |
-//! | `caller.rs` | the shipped client, and its properties |
-//! | `properties.rs` | ghost state, linearizability and the other properties |
-//! | `operating.rs` | backups, recoveries and the health of a replica |
-//! | `worlds.rs` | all worlds, and the bounds of each |
-//! | `simulation.rs` | long runs with injected faults |
-//! | `fuzz.rs` | fuzz targets |
+
+// | file | concern |
+// |---|---|
+// | `counter.rs` | the state machine |
+// | `spec.rs` | replicas in a world, and the script of their clients |
+// | `caller.rs` | the shipped client, and its properties |
+// | `properties.rs` | ghost state, linearizability and the other properties |
+// | `operating.rs` | backups, recoveries and the health of a replica |
+// | `worlds.rs` | all worlds, and the bounds of each |
+// | `simulation.rs` | long runs with injected faults |
+// | `fuzz.rs` | fuzz targets |
 
 mod caller;
 mod counter;

@@ -1,21 +1,21 @@
 //! Model checking of orchestrated sagas: the properties of the orchestrator and of services, and the worlds in which
 //! they are checked.
-//!
-//! | file | concern |
-//! |---|---|
-//! | `spec.rs` | the model: an orchestrator and its services |
-//! | `application.rs` | requests of applications and operators |
-//! | `history.rs` | ghost state: durable events and reported outcomes of each saga |
-//! | `properties.rs` | the safety properties |
-//! | `deadlines.rs` | the deadline of a saga, in an orchestrator and in a workflow |
-//! | `coverage.rs` | phases, inputs and outcomes that coverage counts |
-//! | `fuzz.rs`, `fuzz/` | fuzz targets: single machines, a whole world, decoders |
-//! | `liveness.rs` | the liveness properties |
-//! | `simulation.rs` | deterministic simulation of long runs with injected faults |
-//! | `worlds.rs` | the portfolio of worlds and the bounds of each |
-//! | `canonicalize.rs` | state-space reduction by canonical logs |
-//! | `workflow.rs`, `workflow/` | the same for the engine of workflows |
-//! | `render.rs` | short text for nodes and messages |
+
+// | file | concern |
+// |---|---|
+// | `spec.rs` | the model: an orchestrator and its services |
+// | `application.rs` | requests of applications and operators |
+// | `history.rs` | ghost state: durable events and reported outcomes of each saga |
+// | `properties.rs` | the safety properties |
+// | `deadlines.rs` | the deadline of a saga, in an orchestrator and in a workflow |
+// | `coverage.rs` | phases, inputs and outcomes that coverage counts |
+// | `fuzz.rs`, `fuzz/` | fuzz targets: single machines, a whole world, decoders |
+// | `liveness.rs` | the liveness properties |
+// | `simulation.rs` | deterministic simulation of long runs with injected faults |
+// | `worlds.rs` | the portfolio of worlds and the bounds of each |
+// | `canonicalize.rs` | state-space reduction by canonical logs |
+// | `workflow.rs`, `workflow/` | the same for the engine of workflows |
+// | `render.rs` | short text for nodes and messages |
 
 mod application;
 mod canonicalize;

@@ -1,21 +1,21 @@
 //! The model of TCC (try, confirm, cancel): its properties, and the worlds (small clusters) in which the model checker
 //! explores the state space.
 //!
-//! | file | concern |
-//! |---|---|
-//! | `spec.rs` | the cluster under check: a coordinator and its services, configuration, requests |
-//! | `history.rs` | the services' applications, whose reservations survive crashes |
-//! | `properties.rs` | the safety properties |
-//! | `coverage.rs` | phases, inputs and transitions that the checks must cover |
-//! | `fuzz.rs`, `fuzz/` | fuzzing single machines, a whole cluster, and the decoders |
-//! | `liveness.rs` | the liveness properties |
-//! | `worlds.rs` | the list of worlds and their bounds |
-//! | `simulation.rs` | deterministic simulation of long runs by a seed |
-//!
 //! # The cluster
 //! Node 0 is the coordinator, the others are services. Each service has an application, which is part of the history.
 //! Its reservations survive any crash, and it may crash after making a reservation and before reporting it.
 //! Applications may send every valid request, in any order. A notice counts once it has left the node.
+
+// | file | concern |
+// |---|---|
+// | `spec.rs` | the cluster under check: a coordinator and its services, configuration, requests |
+// | `history.rs` | the services' applications, whose reservations survive crashes |
+// | `properties.rs` | the safety properties |
+// | `coverage.rs` | phases, inputs and transitions that the checks must cover |
+// | `fuzz.rs`, `fuzz/` | fuzzing single machines, a whole cluster, and the decoders |
+// | `liveness.rs` | the liveness properties |
+// | `worlds.rs` | the list of worlds and their bounds |
+// | `simulation.rs` | deterministic simulation of long runs by a seed |
 
 mod coverage;
 pub mod fuzz;

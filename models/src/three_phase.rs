@@ -3,14 +3,6 @@
 //! After *Nonblocking Commit Protocols* (Skeen 1981) and *Concurrency Control and Recovery in Database Systems*
 //! (Bernstein, Hadzilacos and Goodman 1987, 7.5).
 //!
-//! | file | concern |
-//! |---|---|
-//! | `message.rs` | messages, requests, notices and durable state of a site |
-//! | `site.rs` | a site: votes, pre-commits, decisions, recovery |
-//! | `termination.rs` | the termination protocol: who leads after crashes, and how the leader decides |
-//! | `spec.rs` | worlds with accurate and with inaccurate timeouts |
-//! | `worlds.rs` | all worlds, and the bounds of each |
-//!
 //! # What it promises
 //! A participant of two-phase commit that has voted yes is in doubt for as long as its coordinator is down.
 //! Three-phase commit has one more round: once all have voted yes, the coordinator tells all sites so (*pre-commit*)
@@ -51,6 +43,14 @@
 //!   holds its decisions (its records on [Raft](quorate::raft); Gray and Lamport, *Consensus on Transaction Commit*,
 //!   2006).
 //! - If locks held in doubt are the problem: [reservations](quorate::commit::tcc) or [sagas](quorate::saga).
+
+// | file | concern |
+// |---|---|
+// | `message.rs` | messages, requests, notices and durable state of a site |
+// | `site.rs` | a site: votes, pre-commits, decisions, recovery |
+// | `termination.rs` | the termination protocol: who leads after crashes, and how the leader decides |
+// | `spec.rs` | worlds with accurate and with inaccurate timeouts |
+// | `worlds.rs` | all worlds, and the bounds of each |
 
 mod message;
 mod site;

@@ -167,7 +167,8 @@ impl<S: Served> Service<S> {
     /// Reads a page of the [archive](crate::replicated#the-archive) from this node's disk, while the node goes on. Each page
     /// that a query at this node has named is there. Old pages are not cached.
     ///
-    /// A page's checksum is verified here, not at the start. A damaged page stops the node: replace it by a new member.
+    /// A page's checksum is verified here, not at the start. The read of a damaged page fails with [`Cause::DamagedPage`].
+    /// The node continues: replace it by a new member.
     pub fn read_page(&self, page: u64) -> Reply<Run<u8>> {
         self.node().read_page(page)
     }

@@ -1,18 +1,18 @@
 //! Draws traces as sequence diagrams: SVG, HTML and Mermaid.
 //!
-//! | file | concern |
-//! |---|---|
-//! | `builder.rs` | builds a [`Drawing`] from a replay |
-//! | `layout.rs` | positions, such that no labels overlap |
-//! | `svg.rs` | a self-contained picture, for light and dark pages |
-//! | `html.rs` | a page with the picture and a list of events |
-//! | `mermaid.rs` | a Mermaid diagram |
-//!
 //! Time runs downwards, and each row is one event: an action, with the flushes and inbox reads of the same node that
 //! directly follow it. Its number is that of the action in the trace. Each node has a lane. A message is an arrow from
 //! where it was sent to where it arrived. A lost message ends in a cross, an arrow with two heads means that a copy
 //! stays in flight, and a message that never arrives is a stub. A bar along the left marks a cycle that repeats for
 //! ever.
+
+// | file | concern |
+// |---|---|
+// | `builder.rs` | builds a `Drawing` from a replay |
+// | `layout.rs` | positions, such that no labels overlap |
+// | `svg.rs` | a self-contained picture, for light and dark pages |
+// | `html.rs` | a page with the picture and a list of events |
+// | `mermaid.rs` | a Mermaid diagram |
 
 pub(crate) mod builder;
 mod html;

@@ -24,15 +24,15 @@
 //! A property can hold because nothing relevant happened. So every `sometimes` property must be reached, the premise of
 //! each `always` property must be met in some world, and [`coverage`](crate::coverage) lists what no world reached.
 //! A world also fails if it lacks some behaviour of its machines, unless its spec has a [`Waiver`] for that.
-//!
-//! | file | concern |
-//! |---|---|
-//! | `search.rs` | depth-first search, in layers of spent fault budgets |
-//! | `visited.rs` | the visited states |
-//! | `counts.rs`, `reached.rs` | counters, and which `sometimes` properties were reached |
-//! | `shortest.rs` | replaces the first trace found by a shortest one, by stateright's breadth-first search |
-//! | `purity.rs` | repeats the first steps, and compares their results |
-//! | `model.rs`, `engine.rs` | a world as a stateright model, and runs of stateright |
+
+// | file | concern |
+// |---|---|
+// | `search.rs` | depth-first search, in layers of spent fault budgets |
+// | `visited.rs` | the visited states |
+// | `counts.rs`, `reached.rs` | counters, and which `sometimes` properties were reached |
+// | `shortest.rs` | replaces the first trace found by a shortest one, by stateright's breadth-first search |
+// | `purity.rs` | repeats the first steps, and compares their results |
+// | `model.rs`, `engine.rs` | a world as a stateright model, and runs of stateright |
 
 mod counts;
 mod engine;

@@ -1,21 +1,6 @@
 //! Fuzz targets for machines, decoders and worlds. The input bytes determine the whole run, so `cargo test` can replay
 //! a corpus without a fuzzer.
 //!
-//! | file | concern |
-//! |---|---|
-//! | `subject.rs` | the trait [`Subject`]: what a machine provides to be fuzzed |
-//! | `steps.rs` | one machine with arbitrary inputs, a disk and crashes |
-//! | `recovery.rs` | recovery from arbitrary disk contents |
-//! | `decode.rs` | decoders: they return a value or a typed error, and each value has one encoding |
-//! | `state.rs` | serialized machines |
-//! | `target.rs` | macros that define the targets of a protocol |
-//! | `choice.rs` | several targets in one, selected by the first byte |
-//! | `pick.rs` | draws values that are likely to be meaningful |
-//! | `image.rs` | the disk image, against a reference implementation |
-//! | `frame.rs` | the frame decoder, against a reference implementation |
-//! | `ledger.rs`, `ledger/` | the ledger, against a reference implementation |
-//! | `world.rs` | a world whose next action is chosen by the bytes |
-//!
 //! # A machine of your own
 //! If its configuration and its inputs implement [`Arbitrary`](arbitrary::Arbitrary), this is a complete target:
 //!
@@ -59,6 +44,21 @@
 //! An own [`Subject`] provides more relevant inputs and more checks: invariants, limits, one answer for each request.
 //! [`fuzz_targets!`](crate::fuzz_targets) then defines all targets of the machine. A machine with peers already has a
 //! [`Spec`](crate::spec::Spec), so [`world`] can be another target.
+
+// | file | concern |
+// |---|---|
+// | `subject.rs` | the trait `Subject`: what a machine provides to be fuzzed |
+// | `steps.rs` | one machine with arbitrary inputs, a disk and crashes |
+// | `recovery.rs` | recovery from arbitrary disk contents |
+// | `decode.rs` | decoders: they return a value or a typed error, and each value has one encoding |
+// | `state.rs` | serialized machines |
+// | `target.rs` | macros that define the targets of a protocol |
+// | `choice.rs` | several targets in one, selected by the first byte |
+// | `pick.rs` | draws values that are likely to be meaningful |
+// | `image.rs` | the disk image, against a reference implementation |
+// | `frame.rs` | the frame decoder, against a reference implementation |
+// | `ledger.rs`, `ledger/` | the ledger, against a reference implementation |
+// | `world.rs` | a world whose next action is chosen by the bytes |
 
 mod choice;
 mod decode;

@@ -24,6 +24,8 @@
 //!
 //! A check in a `#[test]` needs no command line, also to print and draw its trace. `default-features = false` halves the
 //! dependencies of such a test.
+#![cfg_attr(docsrs, feature(doc_cfg))]
+
 mod assertion;
 mod cache;
 pub mod check;

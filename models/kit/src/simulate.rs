@@ -4,24 +4,6 @@
 //! A simulation runs the same world that exhaustive search explores. A run is a list of
 //! [`Action`](crate::world::Action)s, so its trace can be replayed, minimised and drawn like any other.
 //!
-//! | file | concern |
-//! |---|---|
-//! | `rng.rs` | random numbers from a seed |
-//! | `queue.rs` | event queue in virtual time |
-//! | `faults.rs` | the faults of one run, and those that a protocol tolerates |
-//! | `targeted.rs` | targeted faults: which ones, and when they hit the current leader |
-//! | `partition.rs` | shapes of network partitions |
-//! | `phase.rs` | the event loop of a world under faults; `phase/network.rs`, `phase/nodes.rs`, `phase/targeted.rs` |
-//! | `host.rs` | the host of a node: up, paused or down, its disk, its clock |
-//! | `record.rs` | the record of a run: counts, open requests, reached properties |
-//! | `features.rs` | the pairs of features that met in a run |
-//! | `timeline.rs` | the times of past events, for properties that depend on time |
-//! | `digest.rs` | the trace hash |
-//! | `run.rs` | one seed: a phase with faults, one without |
-//! | `shrink.rs` | shortens the trace of a failing run |
-//! | `campaign.rs` | many seeds on many threads |
-//! | `erased.rs` | the calls of the protocol; the other files do not know its types, and are compiled once |
-//!
 //! # A run
 //! The seed determines the protocol's own parameters ([`Seeds::new`]) and the faults. The protocol then runs
 //! under these faults for a given number of events, and every property is evaluated after every event. Then the faults
@@ -43,6 +25,24 @@
 //! - No reductions apply, because a long run never visits a state twice.
 //! - When the faults end, everything in flight, pending or set becomes due soon. So the trace up to that moment
 //!   reproduces a failure to heal.
+
+// | file | concern |
+// |---|---|
+// | `rng.rs` | random numbers from a seed |
+// | `queue.rs` | event queue in virtual time |
+// | `faults.rs` | the faults of one run, and those that a protocol tolerates |
+// | `targeted.rs` | targeted faults: which ones, and when they hit the current leader |
+// | `partition.rs` | shapes of network partitions |
+// | `phase.rs` | the event loop of a world under faults; `phase/network.rs`, `phase/nodes.rs`, `phase/targeted.rs` |
+// | `host.rs` | the host of a node: up, paused or down, its disk, its clock |
+// | `record.rs` | the record of a run: counts, open requests, reached properties |
+// | `features.rs` | the pairs of features that met in a run |
+// | `timeline.rs` | the times of past events, for properties that depend on time |
+// | `digest.rs` | the trace hash |
+// | `run.rs` | one seed: a phase with faults, one without |
+// | `shrink.rs` | shortens the trace of a failing run |
+// | `campaign.rs` | many seeds on many threads |
+// | `erased.rs` | the calls of the protocol; the other files do not know its types, and are compiled once |
 
 mod campaign;
 mod digest;

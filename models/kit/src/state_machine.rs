@@ -18,16 +18,16 @@
 //! [`Protocol::model_world`] and [`Protocol::model_simulated`] add a model to a command line, and [`fuzz`] is its fuzz target.
 //!
 //! The types of a model are erased, so the checker and the replica are compiled once for all models.
-//!
-//! | file | concern |
-//! |---|---|
-//! | `model.rs`, `scope.rs` | what a user supplies |
-//! | `commands.rs` | the model of a list of commands |
-//! | `determinism.rs` | repeats transitions, and compares their results |
-//! | `erased.rs`, `typed.rs` | values of any type, and the only generic code |
-//! | `system.rs`, `log.rs` | a world: calls in flight and clocks; the state, its snapshots and backups |
-//! | `cluster.rs`, `hosted.rs` | a simulation: the node of all clients, and the state inside a replica |
-//! | `spec.rs`, `simulation.rs` | both as one [`Spec`](crate::spec::Spec) |
+
+// | file | concern |
+// |---|---|
+// | `model.rs`, `scope.rs` | what a user supplies |
+// | `commands.rs` | the model of a list of commands |
+// | `determinism.rs` | repeats transitions, and compares their results |
+// | `erased.rs`, `typed.rs` | values of any type, and the only generic code |
+// | `system.rs`, `log.rs` | a world: calls in flight and clocks; the state, its snapshots and backups |
+// | `cluster.rs`, `hosted.rs` | a simulation: the node of all clients, and the state inside a replica |
+// | `spec.rs`, `simulation.rs` | both as one `Spec` |
 
 mod cluster;
 mod commands;

@@ -3,15 +3,15 @@
 //! A replay applies each action under the rules and bounds of the world, and refuses an impossible one. So after a fix,
 //! it stops where the machine behaves differently, and [`check_regression`] passes. A request in a trace need not be
 //! one that the world offers, because machines accept every request.
-//!
-//! | file | concern |
-//! |---|---|
-//! | `file.rs` | the file format: JSON lines with everything that a replay needs |
-//! | `error.rs` | errors in trace files, with their remedies |
-//! | `minimise.rs` | removes actions that a violation does not need |
-//! | `event_grouping.rs` | groups actions into events |
-//! | `replay.rs` | replays trace files, independent of the machine's type |
-//! | `render.rs` | actions and worlds as text |
+
+// | file | concern |
+// |---|---|
+// | `file.rs` | the file format: JSON lines with everything that a replay needs |
+// | `error.rs` | errors in trace files, with their remedies |
+// | `minimise.rs` | removes actions that a violation does not need |
+// | `event_grouping.rs` | groups actions into events |
+// | `replay.rs` | replays trace files, independent of the machine's type |
+// | `render.rs` | actions and worlds as text |
 
 mod error;
 mod event_grouping;

@@ -1,12 +1,12 @@
 //! Fuzz targets of two-phase commit and Paxos Commit: single machines that receive arbitrary inputs, whole worlds
 //! driven by bytes, and the decoders of messages, records and traces. See [`quorate_check::fuzz`].
-//!
-//! | file | concern |
-//! |---|---|
-//! | `coordinator.rs`, `participant.rs` | one machine of two-phase commit, among peers that may send anything |
-//! | `world.rs` | a whole world, driven by bytes |
-//! | `paxos.rs` | the nodes of Paxos Commit, and its decoders |
-//! | `paxos/` | one leader, one acceptor, one resource manager |
+
+// | file | concern |
+// |---|---|
+// | `coordinator.rs`, `participant.rs` | one machine of two-phase commit, among peers that may send anything |
+// | `world.rs` | a whole world, driven by bytes |
+// | `paxos.rs` | the nodes of Paxos Commit, and its decoders |
+// | `paxos/` | one leader, one acceptor, one resource manager |
 
 mod coordinator;
 mod participant;

@@ -1,14 +1,14 @@
 //! The keyspace: writers, a watcher at replicas that lag, and the holder of a lease.
-//!
-//! | file | concern |
-//! |---|---|
-//! | `keyspace/clients.rs` | the clients, and what they may rely on |
-//! | `keyspace/caller.rs` | the calls of the shipped client: sessions, command numbers and retries |
-//! | `keyspace/service.rs` | the keyspace behind the shipped table of sessions |
-//! | `keyspace/reference.rs` | what each command does to the keys |
-//! | `keyspace/record.rs` | every revision and lease so far, against which each entry is checked |
-//! | `keyspace/watches.rs` | the shipped watchers of one node |
-//! | `keyspace/fuzz.rs` | fuzz targets |
+
+// | file | concern |
+// |---|---|
+// | `keyspace/clients.rs` | the clients, and what they may rely on |
+// | `keyspace/caller.rs` | the calls of the shipped client: sessions, command numbers and retries |
+// | `keyspace/service.rs` | the keyspace behind the shipped table of sessions |
+// | `keyspace/reference.rs` | what each command does to the keys |
+// | `keyspace/record.rs` | every revision and lease so far, against which each entry is checked |
+// | `keyspace/watches.rs` | the shipped watchers of one node |
+// | `keyspace/fuzz.rs` | fuzz targets |
 
 mod caller;
 mod clients;

@@ -1,12 +1,12 @@
 //! Locks, semaphores, elections and the service registry: the shipped [`Contender`](quorate::coordination::locks::Contender)
 //! and [`Mirror`](quorate::coordination::registry::Mirror) on the shipped keyspace.
-//!
-//! | file | concern |
-//! |---|---|
-//! | `party.rs` | drives one tenure, as the adapter does |
-//! | `model.rs` | applications, their resource, a watcher and an operator |
-//! | `properties.rs` | what is claimed |
-//! | `fuzz.rs` | fuzz targets |
+
+// | file | concern |
+// |---|---|
+// | `party.rs` | drives one tenure, as the adapter does |
+// | `model.rs` | applications, their resource, a watcher and an operator |
+// | `properties.rs` | what is claimed |
+// | `fuzz.rs` | fuzz targets |
 
 pub mod fuzz;
 mod model;

@@ -1,13 +1,13 @@
 //! The model of topics and queues: producers that retry, consumers that fail, and an operator.
-//!
-//! | file | concern |
-//! |---|---|
-//! | `broker/clients.rs` | the clients of a world, and the operator |
-//! | `broker/producer.rs`, `broker/consumer.rs`, `broker/subscriber.rs` | applications around the machines of the driver |
-//! | `broker/wakeups.rs` | whom an entry wakes |
-//! | `broker/line.rs`, `broker/flush.rs` | worlds without a broker: the line of idle consumers, and the verdict of a flush |
-//! | `broker/backlogs.rs` | what each group is owed, as plain lists, and the properties |
-//! | `broker/fuzz.rs` | arbitrary commands and snapshots |
+
+// | file | concern |
+// |---|---|
+// | `broker/clients.rs` | the clients of a world, and the operator |
+// | `broker/producer.rs`, `broker/consumer.rs`, `broker/subscriber.rs` | applications around the machines of the driver |
+// | `broker/wakeups.rs` | whom an entry wakes |
+// | `broker/line.rs`, `broker/flush.rs` | worlds without a broker: the line of idle consumers, and the verdict of a flush |
+// | `broker/backlogs.rs` | what each group is owed, as plain lists, and the properties |
+// | `broker/fuzz.rs` | arbitrary commands and snapshots |
 
 mod backlogs;
 mod clients;

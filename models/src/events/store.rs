@@ -1,10 +1,10 @@
 //! The model of the event store: writers that retry, and subscribers that resume at replicas that lag.
-//!
-//! | file | concern |
-//! |---|---|
-//! | `store/clients.rs` | writers and subscribers, which run the machines of the driver |
-//! | `store/history.rs` | the list of appended events, and the properties |
-//! | `store/fuzz.rs` | arbitrary commands, pages and snapshots |
+
+// | file | concern |
+// |---|---|
+// | `store/clients.rs` | writers and subscribers, which run the machines of the driver |
+// | `store/history.rs` | the list of appended events, and the properties |
+// | `store/fuzz.rs` | arbitrary commands, pages and snapshots |
 
 mod clients;
 pub mod fuzz;

@@ -1,12 +1,12 @@
 //! Fuzz targets for orchestrated and choreographed sagas: subjects for [`quorate_check::fuzz`], a whole world driven by
 //! bytes, and decoders of messages, records and traces.
-//!
-//! | file | concern |
-//! |---|---|
-//! | `orchestrator.rs` | one orchestrator among services that may answer anything |
-//! | `service.rs` | one service among orchestrators that may send anything |
-//! | `world.rs` | a whole world, driven by bytes |
-//! | `choreography.rs` | one participant among others that may send anything, and the decoders of choreography |
+
+// | file | concern |
+// |---|---|
+// | `orchestrator.rs` | one orchestrator among services that may answer anything |
+// | `service.rs` | one service among orchestrators that may send anything |
+// | `world.rs` | a whole world, driven by bytes |
+// | `choreography.rs` | one participant among others that may send anything, and the decoders of choreography |
 
 pub mod choreography;
 mod orchestrator;

@@ -1,15 +1,15 @@
 //! The model of a workflow engine: one node, whose application answers calls in any way and follows a script in any order.
-//!
-//! | file | concern |
-//! |---|---|
-//! | `properties.rs` | the ghost state and the safety properties |
-//! | `functions.rs` | the application's side: functions that outlive their timeouts |
-//! | `scheduling.rs` | lanes, items and the archive; liveness |
-//! | `wrong_clock.rs` | a wall clock that is set back |
-//! | `on_raft.rs` | the engine on two replicas |
-//! | `worlds.rs` | the worlds and their scripts |
-//! | `check.rs`, `plan_spec.rs` | a user's plan: the call in a test, and its world |
-//! | `fuzz.rs` | fuzz targets: one engine with arbitrary inputs or disks, and a whole world |
+
+// | file | concern |
+// |---|---|
+// | `properties.rs` | the ghost state and the safety properties |
+// | `functions.rs` | the application's side: functions that outlive their timeouts |
+// | `scheduling.rs` | lanes, items and the archive; liveness |
+// | `wrong_clock.rs` | a wall clock that is set back |
+// | `on_raft.rs` | the engine on two replicas |
+// | `worlds.rs` | the worlds and their scripts |
+// | `check.rs`, `plan_spec.rs` | a user's plan: the call in a test, and its world |
+// | `fuzz.rs` | fuzz targets: one engine with arbitrary inputs or disks, and a whole world |
 
 pub(super) mod check;
 mod functions;

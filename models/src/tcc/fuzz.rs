@@ -1,11 +1,11 @@
 //! Fuzzing TCC (try, confirm, cancel): single machines as subjects of [`quorate_check::fuzz`], a whole cluster, and the
 //! decoders of messages and traces. Stored records are those of two-phase commit, and fuzzed there.
-//!
-//! | file | concern |
-//! |---|---|
-//! | `coordinator.rs` | one coordinator that receives any message |
-//! | `service.rs` | one service that receives any message |
-//! | `world.rs` | a whole cluster |
+
+// | file | concern |
+// |---|---|
+// | `coordinator.rs` | one coordinator that receives any message |
+// | `service.rs` | one service that receives any message |
+// | `world.rs` | a whole cluster |
 
 mod coordinator;
 mod service;

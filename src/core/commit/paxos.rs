@@ -1,5 +1,11 @@
 //! Paxos Commit: an atomic commit protocol that does not block when up to F acceptors and any leader fail.
 //!
+//! # Start here
+//! Run a [`Leader`], 2F+1 [`Acceptor`]s, and a [`ResourceManager`] beside each database. Send [`leader::Request::Begin`], and wait
+//! for [`leader::Notice::Decided`]. [One transaction](#one-transaction) shows the steps. [`Message`], and each `Cell`, `Entry` and
+//! `Timer` are internal: an event loop passes and stores them unread.
+//!
+//! # The protocol
 //! The protocol is from *Consensus on Transaction Commit* (Gray and Lamport, ACM TODS 31(1), 2006; "the paper"). Each
 //! resource manager's vote is a value chosen by Paxos consensus, in an instance of its own. A transaction commits if
 //! every instance chooses a yes or a read-only vote. 2F+1 acceptors store the votes, so the outcome survives the loss

@@ -1,6 +1,12 @@
 //! TCC (try, confirm, cancel): a commit protocol for long business transactions. Every service first makes a reservation;
 //! then all reservations are confirmed, or all are cancelled.
 //!
+//! # Start here
+//! Run a [`Coordinator`], and a [`Service`] beside each application. Send [`coordinator::Request::Begin`], and
+//! [answer](#what-an-application-must-do) each [`service::Notice::Try`], `Confirm` and `Cancel`. [`Message`], and each `Cell`,
+//! `Entry` and `Timer` are internal: an event loop passes and stores them unread.
+//!
+//! # Sources
 //! After *Towards Distributed Atomic Transactions over RESTful Services* (Pardon and Pautasso 2011; "P&P") and the TCC
 //! mode of Seata.
 //!

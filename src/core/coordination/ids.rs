@@ -1,9 +1,10 @@
 //! Snowflake ids: 63-bit numbers that sort by time and never repeat, whatever the clocks do.
 //!
+//! Applications use `driver::coordination::IdGenerator`, which reserves the ranges below on a local store or in a keyspace.
+//!
 //! An id consists of a millisecond, a worker and a sequence number ([`IdLayout`]). A [`Minter`] uses only an [`IdRange`]: "worker 7
 //! may use the milliseconds from a to b". The end of the range is stored durably *before* use, as the worker's **mark**, and the
 //! next range of that worker begins there or later. So uniqueness depends on no clock and no lease.
-//! `driver::coordination::IdGenerator` reserves the ranges, on a local store or in a keyspace.
 //!
 //! ```
 //! use quorate::coordination::{UnixMillis, ids::{IdConfig, Minter}};

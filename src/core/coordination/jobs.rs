@@ -1,8 +1,10 @@
 //! Scheduled jobs on the keyspace: once, at intervals or by cron, with one fenced runner at a time.
 //!
+//! Applications use `driver::coordination::JobRunner`, which takes the steps below.
+//!
 //! The key `quorate/jobs/NAME` holds a job's [`Schedule`] and its next occurrence. When that is due, a runner acquires the job's
 //! lock, *claims* the occurrence, does the work, and *finishes* it. Both transactions compare the key's revision and the lock, so a
-//! deposed runner finishes nothing, and a late request changes nothing. `driver::coordination::JobRunner` does all this.
+//! deposed runner finishes nothing, and a late request changes nothing.
 //!
 //! ```
 //! use quorate::coordination::jobs::{Job, JobState, Schedule};

@@ -1,5 +1,7 @@
 //! Fair distributed locks, semaphores and leader election, as one client of the keyspace.
 //!
+//! Applications call `lock` or `campaign` of `driver::coordination::KeyspaceNode`. This module is for an event loop of your own.
+//!
 //! A [`Contender`] is granted a lease, and creates the key `NAME/LEASE` under it. The keys of one name form a queue, in the
 //! order of the revisions that created them. A contender holds once fewer keys than permits are older than its own. This is
 //! the layout of etcd's recipes, so `etcdctl lock NAME` waits in the same queue.
@@ -8,11 +10,9 @@
 //!   create a key that nobody owns, and a lost revocation delays the successor by at most one TTL.
 //! - **Reads are local.** No older key can appear later. So a replica of any age that shows the own key at the front shows a
 //!   moment at which the contender held. The [`Holder`] decides whether it still does.
-//! - **A [lease of the caller](Claim::lease) has no deadline here**, so the log confirms the hold. `shared.rs` and `challenge.rs`
-//!   have the rules for several calls with one such lease.
+//! - **A [lease of the caller](Claim::lease) has no deadline here**, so the log confirms the hold.
 //! - **A transaction has one condition**, so the lowest `max_txn_ops` suffices. Only the deletion of a shared key needs more.
 //! - **A waiter watches only its own key and those just before it.** A hand-over is one write, and wakes one waiter of a lock.
-//!   `vigil.rs` has the rule for a semaphore.
 //!
 //! ```
 //! use quorate::coordination::keyspace::Keyspace;
@@ -35,6 +35,9 @@
 //! assert_eq!(run(&mut second), Standing::Holding);
 //! # Ok::<(), quorate::config::ConfigError>(())
 //! ```
+
+// `shared.rs` and `challenge.rs` have the rules for several calls with one lease of the caller. `vigil.rs` decides which keys the
+// waiter of a semaphore watches.
 
 mod challenge;
 mod claim;

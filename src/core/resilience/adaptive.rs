@@ -1,6 +1,9 @@
 //! An adaptive concurrency limit: finds how many calls a service can take at once, by additive increase and
 //! multiplicative decrease (AIMD; Chiu and Jain, 1989). As in TCP Vegas, rising latency is the sign of a queue.
 //!
+//! Applications call `driver::admission::SharedPolicy::adaptive`. In an event loop of your own, pass the limit to
+//! [`Policy::set_limit`](super::policy::Policy::set_limit).
+//!
 //! The limit changes after each *round* of 16 signals. The *baseline* is the upper quartile of the latency without a
 //! queue. A call is *slow* if it takes longer than [`Config::tolerance_percent`] of the baseline.
 //!
@@ -28,8 +31,6 @@
 //! }
 //! # Ok::<(), quorate::config::ConfigError>(())
 //! ```
-//! Pass the limit to [`Policy::set_limit`](super::policy::Policy::set_limit), or use
-//! `driver::admission::SharedPolicy::adaptive`.
 
 use crate::config::{ConfigError, require};
 use crate::time::Time;

@@ -1,8 +1,7 @@
 //! A circuit breaker: stops calls to a service that keeps failing, and lets a few probe calls through later to
 //! find out whether the service has recovered.
 //!
-//! Source: the pattern is from Michael Nygard (*Release It!*, 2007, "Circuit Breaker"). Window, threshold and
-//! half-open rounds follow resilience4j and use its names.
+//! Applications use `driver::admission::SharedBreaker`. An event loop of your own uses [`Breaker`], which has these states:
 //!
 //! ```text
 //!            failures in the window >= threshold, over min_calls
@@ -20,6 +19,9 @@
 //! | stay open longer after each failed round | [`Config::max_open_for`] |
 //! | give one call more time than [`Config::lease`] | [`Breaker::extend_lease`] |
 //! | force open, disable, or only count | [`Breaker::set_mode`] |
+//!
+//! Source: the pattern is from Michael Nygard (*Release It!*, 2007, "Circuit Breaker"). Window, threshold and
+//! half-open rounds follow resilience4j and use its names.
 //!
 //! # Promises
 //! - **The window slides.** It holds exactly the last [`Config::window`] outcomes. After 10,000 successes

@@ -1,5 +1,7 @@
 //! A policy: circuit breaker, retry budget, bulkhead and rate limiter, composed into one state machine.
 //!
+//! Applications use `driver::admission::SharedPolicy`. An event loop of your own uses [`Policy`], which guards each attempt:
+//!
 //! ```text
 //! deadline, retries, hedges      breaker -> retry budget -> bulkhead -> rate limit      the service
 //! '----- retry::Call -----'  ->  '------------ Policy, for each attempt ---------'  ->

@@ -1,10 +1,14 @@
 //! Choreographed sagas: event-driven participants that react to each other's events, without a central orchestrator.
 //!
-//! After *Sagas* (Garcia-Molina and Salem 1987); choreography is Richardson's (*Microservices Patterns*, 2018, 4.2.1).
+//! # Start here
 //! Every node that carries out steps runs one [`Participant`]. It knows the [`Definition`](crate::saga::Definition), so it can tell by itself
-//! when its steps are due. The promises are those of [`saga`](super).
+//! when its steps are due. Send [`Request::Begin`], answer each [`Notice::Call`] with [`Request::Answer`], and wait for
+//! [`Notice::Ended`]. The promises are those of [`saga`](super). [`Message`], [`Cell`], [`Entry`] and [`Timer`] are internal: an event
+//! loop passes and stores them unread.
 //!
 //! # Protocol
+//! After *Sagas* (Garcia-Molina and Salem 1987); choreography is Richardson's (*Microservices Patterns*, 2018, 4.2.1).
+//!
 //! A step begins when all of its dependencies are known to be done. Its participant first persists that the step is
 //! done, then publishes this to the participants whose steps depend on it. If a step up to the pivot is refused, or one
 //! before the pivot is given up after its last attempt, its participant publishes this to all. Then no participant

@@ -1,6 +1,10 @@
 //! The service side of a saga: an idempotent receiver. It deduplicates and fences calls, and so fulfils the duties
 //! listed in [`Call`] for the application behind it.
 //!
+//! # Start here
+//! Run a [`Service`] at each node that carries out steps. Answer each [`Notice::Do`] and [`Notice::Undo`] with a [`Request`].
+//! [`Cell`] and [`Entry`] are internal: an event loop stores them unread.
+//!
 //! # Promises
 //! - **One action at a time.** The application never works on two actions of one key at once.
 //! - **At most once each.** Once the application has reported a key as done, it is not asked to do it again; the same
