@@ -82,6 +82,22 @@ fn one_disk_of_three_recovers_and_old_nodes_are_rejected() {
     assert_eq!(cluster.read(4), all, "the old store is intact");
 }
 
+/// The runbook chooses between a backup and a store by the term first.
+#[test]
+fn verify_reports_the_term_of_a_backup_and_of_a_store() {
+    let cluster = Cluster::of(1);
+    cluster.write(1, [7]);
+    cluster.succeeds("backup file --dir @1");
+    cluster.processes.kill([1]);
+
+    let term = |source: &str| {
+        let report = cluster.succeeds(&format!("verify {source}"));
+        let (_, rest) = report.split_once("term ").unwrap_or_else(|| panic!("no term in: {report}"));
+        rest.split(',').next().unwrap().parse::<u64>().unwrap()
+    };
+    assert_eq!(term("file"), term("@1"));
+}
+
 #[test]
 fn nothing_is_overwritten_and_damage_is_refused() {
     let cluster = Cluster::of(1);

@@ -197,10 +197,7 @@ impl From<BackupSummary> for BackupInfo {
 impl fmt::Display for BackupInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { source: Identity { cluster, node }, last, bytes, checksum, .. } = self;
-        let index = last.index.0;
-        write!(
-            f,
-            "a backup of {cluster} up to index {index}, from {node}: {bytes} bytes, checksum {checksum:016x}"
-        )
+        write!(f, "a backup of {cluster} up to index {}, term {}, ", last.index.0, last.term.0)?;
+        write!(f, "from {node}: {bytes} bytes, checksum {checksum:016x}")
     }
 }
