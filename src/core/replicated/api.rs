@@ -379,6 +379,9 @@ pub enum Timer {
 impl Error {
     /// Whether the same request may succeed later, or at another node. Stop repeating it otherwise. After
     /// [`Unknown`](Self::Unknown), a repetition is safe only under the same [`CommandNumber`].
+    ///
+    /// [`Cause::DiskFull`] and [`Cause::DamagedPage`] last until an operator acts, so they are not transient. They may concern a
+    /// single node: try each other node once.
     #[must_use]
     pub const fn is_transient(&self) -> bool {
         use raft::Refusal::{Full, MemberChange, NotLeader, TimedOut, Transferring};
