@@ -98,6 +98,15 @@ pub mod commit {
     pub use crate::commit::hosted::*;
 }
 
+#[cfg(feature = "commit")]
+pub mod commit_participant {
+    use crate::commit::{Participant, TxId};
+
+    pub fn has_announcement<W: crate::Payload>(participant: &Participant<W>, tx: TxId) -> bool {
+        participant.has_announcement(tx)
+    }
+}
+
 #[cfg(all(feature = "commit", feature = "raft", feature = "wire"))]
 pub mod commit_on_raft {
     pub use crate::commit_on_raft::hosted::*;

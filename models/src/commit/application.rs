@@ -47,7 +47,7 @@ fn coordinator_requests(
         let branches = planned.participants.iter().map(|node| (*node, ()));
         let id = RequestId(history.requested);
         let mode = planned.mode;
-        requests.push(Either::Left(match spec.in_order {
+        requests.push(Either::Left(match spec.is_in_order() {
             true => coordinator::Request::BeginInOrder { id, mode, branches: branches.rev().collect() },
             false => coordinator::Request::Begin { id, mode, branches: branches.collect() },
         }));

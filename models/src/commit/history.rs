@@ -81,8 +81,6 @@ pub struct ParticipantHistory {
     pub damage_notified: bool,
     /// Whether the coordinator's application was notified of that damage.
     pub damage_notified_at_coordinator: bool,
-    /// Whether the transaction was announced to it since its last start, and is still unknown there.
-    pub is_announced: bool,
 }
 
 /// An instruction to an application.
@@ -144,7 +142,6 @@ impl ParticipantHistory {
             heuristic: None,
             damage_notified: false,
             damage_notified_at_coordinator: false,
-            is_announced: false,
         }
     }
 

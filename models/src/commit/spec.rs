@@ -20,6 +20,9 @@ use quorate_check::world::World;
 
 /// The cluster under check.
 const CLUSTER: ClusterId = ClusterId(1);
+/// The cluster whose participants prepare in order. [`CommitSpec`] is released with public fields only, so a field for this would
+/// break its literals.
+const ORDERED_CLUSTER: ClusterId = ClusterId(u64::MAX);
 
 /// A transaction that the world will request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,9 +64,6 @@ pub struct CommitSpec {
     /// Whether applications may fail to prepare.
     #[serde(default)]
     pub fails: bool,
-    /// Whether the participants prepare in order, the highest id first.
-    #[serde(default)]
-    pub in_order: bool,
     /// The states that the world must reach.
     pub expect: Expect,
 }
@@ -109,7 +109,6 @@ impl CommitSpec {
             late_messages: false,
             writes_off: false,
             fails: false,
-            in_order: false,
             expect: Expect::default(),
         }
     }
@@ -127,6 +126,16 @@ impl CommitSpec {
     pub fn configured(mut self, change: impl FnOnce(&mut Config)) -> Self {
         change(Arc::make_mut(&mut self.config));
         self
+    }
+
+    /// Lets the participants prepare in order, the highest id first.
+    #[must_use]
+    pub fn in_order(self) -> Self {
+        self.configured(|config| config.cluster = ORDERED_CLUSTER)
+    }
+
+    pub(super) fn is_in_order(&self) -> bool {
+        self.config.cluster == ORDERED_CLUSTER
     }
 
     /// The nodes that are not coordinators.
@@ -208,7 +217,7 @@ impl ReductionClaims<Self> for CommitSpec {
     fn is_symmetric(&self) -> bool {
         let participants = self.nodes().saturating_sub(usize::try_from(self.coordinators).unwrap_or(0));
         self.coordinators == 1
-            && !self.in_order
+            && !self.is_in_order()
             && self.planned.iter().all(|planned| planned.participants.len() == participants)
     }
 

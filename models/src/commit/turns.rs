@@ -1,6 +1,7 @@
 //! The properties of ordered prepares. In these worlds, the participant with the highest id is the first.
 
 use quorate::commit::Vote;
+use quorate::internal::commit_participant::has_announcement;
 use quorate::ledger::Output;
 
 use super::{CommitSpec, History, Message};
@@ -20,7 +21,7 @@ pub(super) fn properties(spec: &CommitSpec) -> Vec<Property<CommitSpec>> {
     let is_announced = |seen: &Observation<'_, CommitSpec>, _: &History| {
         matches!(seen.event, Event::Received { message: Message::Announce { .. }, .. })
     };
-    if !spec.in_order {
+    if !spec.is_in_order() {
         return Vec::new();
     }
     vec![
@@ -32,9 +33,9 @@ pub(super) fn properties(spec: &CommitSpec) -> Vec<Property<CommitSpec>> {
 pub(super) fn observe(
     spec: &CommitSpec,
     seen: &Observation<'_, CommitSpec>,
-    history: &mut History,
+    history: &History,
 ) -> Result<(), &'static str> {
-    for output in seen.outputs.iter().filter(|_| spec.in_order) {
+    for output in seen.outputs.iter().filter(|_| spec.is_in_order()) {
         let Output::Send { to, message: Message::Prepare { tx, .. } } = output else { continue };
         let Some(deal) = history.transaction(*tx) else { continue };
         let mut earlier = deal.participants.iter().filter(|part| part.node > *to);
@@ -43,19 +44,22 @@ pub(super) fn observe(
     check_announced(seen, history)
 }
 
-fn check_announced(seen: &Observation<'_, CommitSpec>, history: &mut History) -> Result<(), &'static str> {
-    let Some(participant) = seen.after.right() else { return Ok(()) };
-    for deal in &mut history.transactions {
-        let Some(part) = deal.participants.iter_mut().find(|part| part.node == seen.node) else { continue };
-        let is_unknown = participant.phase(deal.tx).is_none();
-        match seen.event {
-            Event::Crashed | Event::Recovered => part.is_announced = false,
-            Event::Received { message, .. } if message.tx() == deal.tx => {
-                part.is_announced |= matches!(message, Message::Announce { .. });
-                part.is_announced &= is_unknown;
-            }
-            _ => ensure(is_unknown || !part.is_announced, NOT_OVERTAKEN)?,
+/// A participant retains an announcement, and its transaction stays unknown, until a crash or a message of that transaction.
+fn check_announced(seen: &Observation<'_, CommitSpec>, history: &History) -> Result<(), &'static str> {
+    let (Some(before), Some(after)) = (seen.before.right(), seen.after.right()) else { return Ok(()) };
+    let received = match seen.event {
+        Event::Crashed | Event::Recovered => return Ok(()),
+        Event::Received { message, .. } => Some(message),
+        _ => None,
+    };
+    for tx in history.transactions.iter().map(|deal| deal.tx) {
+        let own_message = received.filter(|message| message.tx() == tx);
+        if !has_announcement(before, tx) && !matches!(own_message, Some(Message::Announce { .. })) {
+            continue;
         }
+        let is_unknown = after.phase(tx).is_none();
+        let is_right = if is_unknown { has_announcement(after, tx) } else { own_message.is_some() };
+        ensure(is_right, NOT_OVERTAKEN)?;
     }
     Ok(())
 }

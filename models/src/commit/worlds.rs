@@ -171,7 +171,7 @@ fn recorded(level: Level) -> Setup {
 }
 
 fn in_order(level: Level) -> Setup {
-    let spec = CommitSpec { in_order: true, ..minimal(2).with_transaction(PresumedCommit) };
+    let spec = minimal(2).with_transaction(PresumedCommit).in_order();
     (spec, Limits::faults(2, by_level(level, 1, 1, 2), by_level(level, 0, 1, 1)))
 }
 
@@ -181,7 +181,7 @@ fn overtaken(_: Level) -> Setup {
     let alone = PlannedTransaction { mode: PresumedAbort, participants: vec![NodeId(1)] };
     spec.planned.extend([alone.clone(), alone]);
     let expect = Expect { forgets: true, ..Expect::default() };
-    let spec = CommitSpec { in_order: true, overlaps: true, votes: vec![Vote::No], expect, ..spec };
+    let spec = CommitSpec { overlaps: true, votes: vec![Vote::No], expect, ..spec.in_order() };
     (spec, Limits::faults(2, 0, 0))
 }
 

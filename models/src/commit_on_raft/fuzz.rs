@@ -63,8 +63,7 @@ fn transactions(bytes: &[u8]) -> Outcome {
         let participants = u.int_in_range(1..=2)?;
         let mut spec = CommitOnRaftSpec::new(replicas, participants, unbounded, u.arbitrary()?);
         spec.transactions = 3;
-        spec.in_order = u.arbitrary()?;
-        Ok(spec)
+        Ok(if u.arbitrary()? { spec.in_order() } else { spec })
     })
 }
 

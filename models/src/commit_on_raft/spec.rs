@@ -24,6 +24,9 @@ use quorate_check::world::{Action, ActionOf, World};
 
 /// The cluster under check, and its Raft group.
 const CLUSTER: ClusterId = ClusterId(1);
+/// The cluster whose participants prepare in order. [`CommitOnRaftSpec`] is released with public fields only, so a field for this
+/// would break its literals.
+const ORDERED_CLUSTER: ClusterId = ClusterId(u64::MAX);
 /// The id of the coordinator on the group.
 const COORDINATOR: NodeId = NodeId(99);
 /// The `max_term` that marks a simulation whose first replica cannot recover its coordinator. No run reaches this term.
@@ -59,9 +62,6 @@ pub struct CommitOnRaftSpec {
     /// Whether an operator demotes and promotes replicas. Only in simulations.
     #[serde(default)]
     pub changes_members: bool,
-    /// Whether the participants prepare one after the other.
-    #[serde(default)]
-    pub in_order: bool,
 }
 
 impl CommitOnRaftSpec {
@@ -88,7 +88,6 @@ impl CommitOnRaftSpec {
             partitioned: false,
             compact_after_bytes: u64::MAX,
             changes_members: false,
-            in_order: false,
         }
     }
 
@@ -97,6 +96,19 @@ impl CommitOnRaftSpec {
     pub fn configured(mut self, change: impl FnOnce(&mut raft::Config, &mut commit::Config)) -> Self {
         change(Arc::make_mut(&mut self.raft), Arc::make_mut(&mut self.commit));
         self
+    }
+
+    /// Lets the participants prepare one after the other.
+    #[must_use]
+    pub fn in_order(self) -> Self {
+        self.configured(|raft, commit| {
+            raft.cluster = ORDERED_CLUSTER;
+            commit.cluster = ORDERED_CLUSTER;
+        })
+    }
+
+    fn is_in_order(&self) -> bool {
+        self.commit.cluster == ORDERED_CLUSTER
     }
 
     /// Whether the coordinator at `node` has an invalid configuration.
@@ -113,7 +125,7 @@ impl CommitOnRaftSpec {
     pub(super) fn begin(&self, id: u64, mode: Mode) -> RequestOf<Self> {
         let branches = self.participants.iter().map(|node| (*node, ())).collect();
         let id = RequestId(id);
-        Either::Left(Request::Inner(match self.in_order {
+        Either::Left(Request::Inner(match self.is_in_order() {
             true => coordinator::Request::BeginInOrder { id, mode, branches },
             false => coordinator::Request::Begin { id, mode, branches },
         }))
@@ -271,7 +283,7 @@ impl Environment<Self> for CommitOnRaftSpec {
 impl ReductionClaims<Self> for CommitOnRaftSpec {
     /// Replicas are interchangeable, and so are participants. The first leader is recognised by its state.
     fn is_symmetric(&self) -> bool {
-        !self.in_order
+        !self.is_in_order()
     }
 
     fn kind(&self, node: NodeId) -> u8 {

@@ -28,7 +28,7 @@ pub fn protocol() -> Protocol {
             "the same, with participants that prepare one after the other",
             |level| {
                 let (spec, limits) = lives(level, Mode::PresumedCommit);
-                (CommitOnRaftSpec { in_order: true, ..spec }, limits)
+                (spec.in_order(), limits)
             },
         )
         .world("transaction-ids", "transactions begun by one leader and by the next", transaction_ids)

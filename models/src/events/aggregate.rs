@@ -5,7 +5,7 @@
 use quorate::events::aggregate::{self, Aggregate, AggregateError, Execution, Root, Step};
 use quorate::events::{Append, EventCommand, EventId, EventLog, EventQuery, ExpectedVersion};
 use quorate::events::{EventPosition, StoredEvent, StreamVersion};
-use quorate::internal::events::{Call, Operation, Outcome};
+use quorate::internal::events::{self as machines, Operation, Outcome};
 use quorate::time::Time;
 use quorate_check::check::Protocol;
 use quorate_check::simulate::Rng;
@@ -155,6 +155,17 @@ struct Running {
     has_conflict: bool,
 }
 
+/// A call of a writer.
+#[derive(Clone, Debug, Hash)]
+#[deprecated(note = "the writers make their calls through the shipped client, which needs no tag")]
+#[allow(missing_docs, clippy::exhaustive_enums, reason = "only the checker sees it")]
+pub enum Call {
+    LoadSnapshot,
+    Read,
+    Append(Append),
+    StoreSnapshot,
+}
+
 impl Writers {
     fn new(orders: impl IntoIterator<Item = Vec<Order>>, has_keys: bool) -> Self {
         let writers = orders.into_iter().map(|orders| Writer { orders, root: Root::new("p"), running: None });
@@ -226,7 +237,7 @@ impl Model for Writers {
     fn reply(&mut self, (): (), reply: Reply<EventLog>, cx: &mut Client<'_, Self>) {
         let slot = &mut self.writers[cx.id()].running;
         let Some(Running { caller, .. }) = slot else { return };
-        let is_snapshot = matches!(caller.call(), Some(Call::Read(EventQuery::Stream { stream, .. })) if stream.starts_with('$'));
+        let is_snapshot = matches!(caller.call(), Some(machines::Call::Read(EventQuery::Stream { stream, .. })) if stream.starts_with('$'));
         match caller.receive(reply) {
             Some(outcome) => {
                 self.step(outcome, cx);

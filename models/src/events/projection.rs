@@ -91,7 +91,8 @@ pub enum Action {
     Append,
     Wipe,
     Poll,
-    Update,
+    /// Applies this many events of the batch.
+    Update(usize),
 }
 
 impl Runner {
@@ -189,7 +190,10 @@ impl Model for Runners {
         }
         let written = EventPosition((self.prepared + self.written).into());
         match runner {
-            Some(Runner { phase: Phase::Updating, .. }) => vec![Action::Update],
+            Some(Runner { phase: Phase::Updating, machine, .. }) => {
+                let (changes, _) = machine.batch().plan(self.tables.checkpoint);
+                vec![Action::Update(changes.iter().filter(|it| matches!(it, Change::Apply(..))).count())]
+            }
             // A subscription reads again only after a wake-up.
             Some(it) if it.caller.is_paused() && it.checkpoint.position_of(it.version) != Some(written) => {
                 vec![Action::Poll]
@@ -221,7 +225,7 @@ impl Model for Runners {
                     runner.step(outcome, cx);
                 }
             }
-            Action::Update => self.update(cx),
+            Action::Update(_) => self.update(cx),
         }
     }
 

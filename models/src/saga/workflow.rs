@@ -44,6 +44,9 @@ pub(super) use worlds::add_worlds;
 
 /// The name of the only plan, unless the script names another.
 const NAME: &str = "plan";
+/// The plan whose calls may find a value unreadable, or their result unstorable. [`WorkflowSpec`] is released with public fields
+/// only, so a field for this would break its literals.
+const BAD_VALUES: &str = "plan with bad values";
 /// The unit of time. Durations are small multiples of it.
 const TICK: Duration = Duration::from_nanos(1);
 /// The result in the answer to a call of an earlier run. Other results are the numbers of their calls.
@@ -72,9 +75,6 @@ pub struct WorkflowSpec {
     pub failures: bool,
     /// Whether calls may be refused.
     pub refusals: bool,
-    /// Whether calls may find a value unreadable, or their result unstorable.
-    #[serde(default)]
-    pub bad_values: bool,
     /// Whether a call of an earlier run may still be answered.
     pub stale_answers: bool,
     /// Whether the log retains events. Otherwise it is compacted in each step, which merges many states.
@@ -92,6 +92,10 @@ impl WorkflowSpec {
         })
     }
 
+    fn has_bad_values(&self) -> bool {
+        self.started_plan().is_some_and(|(name, _)| name == BAD_VALUES)
+    }
+
     /// The commands of the script that were not sent yet, and each answer to each call.
     fn commands(&self, history: &History) -> Vec<Command> {
         let unsent = self.script.iter().filter(|command| !history.has_sent(command));
@@ -102,7 +106,7 @@ impl WorkflowSpec {
             commands.extend(true_result.map(|result| call.answer(Returned::Done(result))));
             commands.extend(self.failures.then(|| call.answer(Returned::Failed("".into()))));
             commands.extend(self.refusals.then(|| call.answer(Returned::Refused("".into()))));
-            if self.bad_values {
+            if self.has_bad_values() {
                 let unreadable = |has_begun| Returned::Unreadable { reason: "".into(), has_begun };
                 let answers = [unreadable(false), unreadable(true), Returned::Unstorable("".into())];
                 commands.extend(answers.map(|returned| call.answer(returned)));

@@ -212,6 +212,10 @@ impl<W: Payload> Participant<W> {
         self.journal.len()
     }
 
+    pub(crate) fn has_announcement(&self, tx: TxId) -> bool {
+        self.table.has_announcement(tx)
+    }
+
     /// The phase of a transaction; `None` if it is unknown.
     #[must_use]
     pub fn phase(&self, tx: TxId) -> Option<Phase> {

@@ -483,7 +483,7 @@ fn check_cancel(spec: &WorkflowSpec, command: &Command, before: &Engine, after: 
     let is_in_turn = defined.after.iter().all(|step| old.progress.done.contains(*step));
     let was_called = old.step(pivot).is_some_and(|step| step.calls > 0) || defined.is_imported && is_in_turn;
     // A saga without its plan refuses the command, and an unreadable input withdraws a call.
-    if spec.changed_steps.is_some() || spec.bad_values || new.progress.done.contains(pivot) {
+    if spec.changed_steps.is_some() || spec.has_bad_values() || new.progress.done.contains(pivot) {
         return Ok(());
     }
     let is_right =

@@ -8,7 +8,7 @@ use quorate::saga::workflow::{Command, PlanStep, Remedy, Work};
 use quorate::saga::{StepId, Version};
 
 use super::functions::FunctionsSpec;
-use super::{NAME, TICK, WorkflowSpec, on_raft, scheduling, wrong_clock};
+use super::{BAD_VALUES, NAME, TICK, WorkflowSpec, on_raft, scheduling, wrong_clock};
 use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::world::Limits;
 
@@ -157,7 +157,10 @@ fn changed_plan(level: Level) -> (WorkflowSpec, Limits) {
 
 fn bad_values(level: Level) -> (WorkflowSpec, Limits) {
     let script = [Start("a", 0), Cancel, Resolve(0, Remedy::GiveUp), Resolve(0, Remedy::Retry)];
-    let spec = WorkflowSpec { bad_values: true, expect: [true; 3], ..chain(&[UNDOABLE], &script) };
+    let mut spec = WorkflowSpec { expect: [true; 3], ..chain(&[UNDOABLE], &script) };
+    if let Some(Command::Start { name, .. }) = spec.script.first_mut() {
+        *name = BAD_VALUES.into();
+    }
     (spec, crashes(by_level(level, 1, 2, 3)))
 }
 

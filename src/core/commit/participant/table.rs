@@ -271,6 +271,12 @@ impl<W: Payload> Table<W> {
         None
     }
 
+    /// Whether an announcement exempts `tx` from the low watermark.
+    pub(super) fn has_announcement(&self, tx: TxId) -> bool {
+        let origin = self.origin(tx.coordinator).ok().and_then(|at| self.origins.get(at));
+        origin.is_some_and(|origin| origin.announced.contains(&tx.number))
+    }
+
     /// Exempts an unknown transaction from the low watermark. Above `most` exemptions for one coordinator the oldest one
     /// ends: an abort that was lost leaves its announcement behind.
     pub(super) fn announce(&mut self, tx: TxId, most: usize) {
