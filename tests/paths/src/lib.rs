@@ -38,6 +38,30 @@ macro_rules! parts {
     };
 }
 
+/// Like `parts!`, for a struct or variant of which users can write a literal. A further field breaks them, and this pattern.
+macro_rules! exact {
+    ($type:ty => $($($name:ident)::+ { $($field:tt),* }),+ $(; [$($parameters:tt)*] $($bounds:tt)*)?) => {
+        const _: () = {
+            fn check<$($($parameters)*)?>(value: &$type) $($($bounds)*)? {
+                $(if let $($name)::+ { $($field: _,)* } = value {})+
+            }
+        };
+    };
+}
+
+/// Names all variants of an enum that users can match without a wildcard. A further variant breaks them, and this match.
+macro_rules! variants {
+    ($type:ty => $($($name:ident)::+),+ $(; [$($parameters:tt)*] $($bounds:tt)*)?) => {
+        const _: () = {
+            fn check<$($($parameters)*)?>(value: &$type) $($($bounds)*)? {
+                match value {
+                    $($($name)::+ { .. } => {})+
+                }
+            }
+        };
+    };
+}
+
 /// Requires traits of types without parameters.
 macro_rules! implement {
     ($($type:ty),+ => $($traits:tt)+) => {

@@ -7,6 +7,12 @@ use quorate::clock::{Actor, CausalContext, ClockAhead, Dot, DotRange, DottedVers
 
 #[cfg(crdt)]
 const _: () = {
+    exact!(Actor => Actor {node, epoch});
+    exact!(ClockAhead => ClockAhead {ahead_ms, max_ahead_ms});
+    exact!(Dot => Dot {actor, seq});
+    exact!(DotRange => DotRange {actor, first, last});
+    exact!(DottedVersion => DottedVersion {dot, past});
+    exact!(Epoch => Epoch {0});
     implement!(Epoch => Clone + Copy + Debug + Default + Display + Eq + Hash + Ord + PartialEq + PartialOrd + RefUnwindSafe + Send
         + Sync + Unpin + UnwindSafe);
     implement!(Actor, Dot, LamportClock, Timestamp => Clone + Copy + Debug + Default + Eq + Hash + Ord + PartialEq + PartialOrd +
@@ -28,12 +34,6 @@ const _: () = {
     members!(LamportClock => observe, tick);
     members!(Timestamp => at, wall_ms);
     members!(VectorClock => as_context, contains, get, merge, tick);
-    parts!(Actor => Actor {node, epoch});
-    parts!(ClockAhead => ClockAhead {ahead_ms, max_ahead_ms});
-    parts!(Dot => Dot {actor, seq});
-    parts!(DotRange => DotRange {actor, first, last});
-    parts!(DottedVersion => DottedVersion {dot, past});
-    parts!(Epoch => Epoch {0});
 };
 
 #[cfg(all(arbitrary, crdt))]

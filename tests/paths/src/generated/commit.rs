@@ -9,6 +9,16 @@ use quorate::commit::{Config, ConfigError, Coordinator, JOURNAL, Member, Message
 const _: () = {
     claim!(Coordinator<W> => [quorate::durable::Recover + quorate::machine::Machine]; [W] [W] where W: quorate::Payload);
     claim!(Participant<W> => [quorate::durable::Recover + quorate::machine::Machine]; [W] [W] where W: quorate::Payload);
+    exact!(Message<W> => Message::Acknowledge {tx, heuristic_outcome}, Message::Answer {tx, outcome}, Message::Decision {tx, mode,
+        outcome}, Message::Inquire {tx, mode}, Message::InquirePeer {tx}, Message::OnePhase {tx, work}, Message::Prepare {tx,
+        mode, peers, work}, Message::Vote {tx, vote}, Message::WrittenOff {tx}; [W]);
+    exact!(Mode => Mode::PresumedAbort {}, Mode::PresumedCommit {}, Mode::PresumedNothing {});
+    exact!(Outcome => Outcome::Abort {}, Outcome::Commit {});
+    exact!(Rejection => Rejection::Contradiction {}, Rejection::Malformed {}, Rejection::Misdirected {}, Rejection::NeverBegun {},
+        Rejection::NotAMember {}, Rejection::NotAParticipant {}, Rejection::TooLate {}, Rejection::UnexpectedLoad {},
+        Rejection::WrongCoordinator {}, Rejection::WrongRole {});
+    exact!(TxId => TxId {coordinator, number});
+    exact!(Vote => Vote::No {}, Vote::ReadOnly {}, Vote::Yes {});
     given!((_: &Config, a1: impl IntoIterator<Item = quorate::id::NodeId>) { let _ = <Config>::new(any(), a1); });
     implement!(Mode => Clone + Copy + Debug + Default + Eq + Hash + Ord + PartialEq + PartialOrd + RefUnwindSafe + Send + Sync +
         Unpin + UnwindSafe);
@@ -29,16 +39,9 @@ const _: () = {
         [W] where W: quorate::Payload);
     parts!(Config => Config {cluster, members, vote_timeout, prepare_timeout, resend_interval, max_transactions, max_participants,
         max_work_bytes, max_bytes, max_tombstones, numbers_reserved, journal_slack, record_prepares});
-    parts!(Message<W> => Message::Acknowledge {tx, heuristic_outcome}, Message::Answer {tx, outcome}, Message::Decision {tx, mode,
-        outcome}, Message::Inquire {tx, mode}, Message::InquirePeer {tx}, Message::OnePhase {tx, work}, Message::Prepare {tx,
-        mode, peers, work}, Message::Vote {tx, vote}, Message::WrittenOff {tx}; [W]);
-    parts!(Mode => Mode::PresumedAbort {}, Mode::PresumedCommit {}, Mode::PresumedNothing {});
-    parts!(Outcome => Outcome::Abort {}, Outcome::Commit {});
-    parts!(Rejection => Rejection::Contradiction {}, Rejection::Malformed {}, Rejection::Misdirected {}, Rejection::NeverBegun {},
-        Rejection::NotAMember {}, Rejection::NotAParticipant {}, Rejection::TooLate {}, Rejection::UnexpectedLoad {},
-        Rejection::WrongCoordinator {}, Rejection::WrongRole {});
-    parts!(TxId => TxId {coordinator, number});
-    parts!(Vote => Vote::No {}, Vote::ReadOnly {}, Vote::Yes {});
+    variants!(Mode => Mode::PresumedAbort, Mode::PresumedCommit, Mode::PresumedNothing);
+    variants!(Outcome => Outcome::Commit, Outcome::Abort);
+    variants!(Vote => Vote::Yes, Vote::No, Vote::ReadOnly);
 };
 
 #[cfg(all(arbitrary, commit))]

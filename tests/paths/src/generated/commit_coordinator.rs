@@ -6,6 +6,20 @@ use quorate::commit::coordinator::{Cell, Coordinator, Entry, Notice, Phase, RESE
 
 #[cfg(commit)]
 const _: () = {
+    exact!(Cell => Cell::Identity {0}, Cell::Reserved {upto}, Cell::WrittenOff {owner, participants});
+    exact!(Entry => Entry::Collecting {tx, mode, participants}, Entry::Decided {tx, mode, outcome, awaited}, Entry::Finished {tx,
+        outcome});
+    exact!(Notice => Notice::Accepted {id}, Notice::Begun {id, tx}, Notice::Decided {tx, outcome}, Notice::Forgotten {tx},
+        Notice::HeuristicDamage {tx, participant, heuristic_outcome}, Notice::OutcomeUnknown {tx}, Notice::Overdue {tx, awaited},
+        Notice::Refused {id, reason}, Notice::Rejected {from, reason}, Notice::Status {id, phase, awaited}, Notice::Stuck {tx,
+        participant}, Notice::WrittenOff {id, report});
+    exact!(Phase => Phase::Collecting {}, Phase::Decided {0}, Phase::OnePhase {});
+    exact!(Refusal => Refusal::DuplicateParticipant {0}, Refusal::Exhausted {}, Refusal::Full {}, Refusal::NoParticipants {},
+        Refusal::NotAParticipant {0}, Refusal::NotAwaited {}, Refusal::NotPending {}, Refusal::TooLarge {limit},
+        Refusal::TooManyParticipants {limit}, Refusal::Unreadable {}, Refusal::WrittenOff {0});
+    exact!(Request<W> => Request::Begin {id, mode, branches}, Request::Cancel {id, tx}, Request::Query {id, tx}, Request::WriteOff
+        {id, participant}; [W]);
+    exact!(Timer => Timer::Resend {}, Timer::Votes {});
     implement!(Refusal => Clone + Copy + Debug + Display + Eq + Hash + Ord + PartialEq + PartialOrd + RefUnwindSafe + Send + Sync
         + Unpin + UnwindSafe + std::error::Error);
     implement!(Phase, Timer => Clone + Copy + Debug + Eq + Hash + Ord + PartialEq + PartialOrd + RefUnwindSafe + Send + Sync +
@@ -13,21 +27,8 @@ const _: () = {
     implement!(Cell, Entry, Notice, WriteOff => Clone + Debug + Eq + Hash + Ord + PartialEq + PartialOrd + RefUnwindSafe + Send +
         Sync + Unpin + UnwindSafe);
     members!(Entry => tx);
-    parts!(Cell => Cell::Identity {0}, Cell::Reserved {upto}, Cell::WrittenOff {owner, participants});
-    parts!(Entry => Entry::Collecting {tx, mode, participants}, Entry::Decided {tx, mode, outcome, awaited}, Entry::Finished {tx,
-        outcome});
-    parts!(Notice => Notice::Accepted {id}, Notice::Begun {id, tx}, Notice::Decided {tx, outcome}, Notice::Forgotten {tx},
-        Notice::HeuristicDamage {tx, participant, heuristic_outcome}, Notice::OutcomeUnknown {tx}, Notice::Overdue {tx, awaited},
-        Notice::Refused {id, reason}, Notice::Rejected {from, reason}, Notice::Status {id, phase, awaited}, Notice::Stuck {tx,
-        participant}, Notice::WrittenOff {id, report});
-    parts!(Phase => Phase::Collecting {}, Phase::Decided {0}, Phase::OnePhase {});
-    parts!(Refusal => Refusal::DuplicateParticipant {0}, Refusal::Exhausted {}, Refusal::Full {}, Refusal::NoParticipants {},
-        Refusal::NotAParticipant {0}, Refusal::NotAwaited {}, Refusal::NotPending {}, Refusal::TooLarge {limit},
-        Refusal::TooManyParticipants {limit}, Refusal::Unreadable {}, Refusal::WrittenOff {0});
-    parts!(Request<W> => Request::Begin {id, mode, branches}, Request::Cancel {id, tx}, Request::Query {id, tx}, Request::WriteOff
-        {id, participant}; [W]);
-    parts!(Timer => Timer::Resend {}, Timer::Votes {});
     parts!(WriteOff => WriteOff {participant, transactions});
+    variants!(Phase => Phase::OnePhase, Phase::Collecting, Phase::Decided);
 };
 
 #[cfg(all(arbitrary, commit))]

@@ -6,6 +6,20 @@ use quorate::commit::participant::{Cell, Entry, Heuristic, LOW_WATERMARKS, Notic
 
 #[cfg(commit)]
 const _: () = {
+    exact!(Cell => Cell::Identity {0}, Cell::LowWatermarks {0});
+    exact!(Entry<W> => Entry::Decided {tx, outcome, heuristic_outcome, done, position, work}, Entry::Finished {tx, outcome,
+        heuristic_outcome}, Entry::Prepared {tx, mode, peers, work, heuristic}, Entry::Preparing {tx, work}; [W]);
+    exact!(Heuristic => Heuristic {outcome, position, done});
+    exact!(Notice<W> => Notice::Abort {tx, position, heuristic}, Notice::Commit {tx, position, work, heuristic},
+        Notice::HeuristicDamage {tx, heuristic_outcome, outcome}, Notice::InDoubt {tx}, Notice::Prepare {tx, work},
+        Notice::Refused {tx, reason}, Notice::Rejected {from, reason}, Notice::Undecided {tx}, Notice::WrittenOff {tx}; [W]);
+    exact!(Phase => Phase::Decided {0}, Phase::Finished {0}, Phase::Forgotten {}, Phase::InDoubt {heuristic}, Phase::Preparing
+        {});
+    exact!(Refusal => Refusal::AlreadyFinished {}, Refusal::AlreadyVoted {}, Refusal::NoVoteWanted {}, Refusal::NotDecided {},
+        Refusal::NotInDoubt {}, Refusal::NothingToForget {}, Refusal::TooManyResolved {});
+    exact!(Request => Request::Done {tx}, Request::Fail {tx}, Request::Forget {tx}, Request::QueryOutcome {tx}, Request::Resolve
+        {tx, outcome}, Request::Vote {tx, vote});
+    exact!(Timer => Timer::Inquiry {}, Timer::Prepare {});
     implement!(Refusal => Clone + Copy + Debug + Display + Eq + Hash + Ord + PartialEq + PartialOrd + RefUnwindSafe + Send + Sync
         + Unpin + UnwindSafe + std::error::Error);
     implement!(Heuristic, Phase, Request, Timer => Clone + Copy + Debug + Eq + Hash + Ord + PartialEq + PartialOrd + RefUnwindSafe
@@ -13,20 +27,7 @@ const _: () = {
     implement!(Cell => Clone + Debug + Eq + Hash + Ord + PartialEq + PartialOrd + RefUnwindSafe + Send + Sync + Unpin +
         UnwindSafe);
     members!(Entry<W> => tx; [W]);
-    parts!(Cell => Cell::Identity {0}, Cell::LowWatermarks {0});
-    parts!(Entry<W> => Entry::Decided {tx, outcome, heuristic_outcome, done, position, work}, Entry::Finished {tx, outcome,
-        heuristic_outcome}, Entry::Prepared {tx, mode, peers, work, heuristic}, Entry::Preparing {tx, work}; [W]);
-    parts!(Heuristic => Heuristic {outcome, position, done});
-    parts!(Notice<W> => Notice::Abort {tx, position, heuristic}, Notice::Commit {tx, position, work, heuristic},
-        Notice::HeuristicDamage {tx, heuristic_outcome, outcome}, Notice::InDoubt {tx}, Notice::Prepare {tx, work},
-        Notice::Refused {tx, reason}, Notice::Rejected {from, reason}, Notice::Undecided {tx}, Notice::WrittenOff {tx}; [W]);
-    parts!(Phase => Phase::Decided {0}, Phase::Finished {0}, Phase::Forgotten {}, Phase::InDoubt {heuristic}, Phase::Preparing
-        {});
-    parts!(Refusal => Refusal::AlreadyFinished {}, Refusal::AlreadyVoted {}, Refusal::NoVoteWanted {}, Refusal::NotDecided {},
-        Refusal::NotInDoubt {}, Refusal::NothingToForget {}, Refusal::TooManyResolved {});
-    parts!(Request => Request::Done {tx}, Request::Fail {tx}, Request::Forget {tx}, Request::QueryOutcome {tx}, Request::Resolve
-        {tx, outcome}, Request::Vote {tx, vote});
-    parts!(Timer => Timer::Inquiry {}, Timer::Prepare {});
+    variants!(Phase => Phase::Preparing, Phase::InDoubt, Phase::Decided, Phase::Finished, Phase::Forgotten);
 };
 
 #[cfg(all(arbitrary, commit))]

@@ -10,6 +10,14 @@ const _: () = {
     claim!(Acceptor<W> => [quorate::durable::Recover + quorate::machine::Machine]; [W] [W] where W: quorate::Payload);
     claim!(Leader<W> => [quorate::durable::Recover + quorate::machine::Machine]; [W] [W] where W: quorate::Payload);
     claim!(ResourceManager<W> => [quorate::durable::Recover + quorate::machine::Machine]; [W] [W] where W: quorate::Payload);
+    exact!(Accepted => Accepted {ballot, vote});
+    exact!(Ballot => Ballot {round, rank});
+    exact!(Message<W> => Message::Acknowledge {tx, heuristic_outcome}, Message::Decision {tx, outcome}, Message::Finished {tx},
+        Message::Forget {tx}, Message::Inquire {tx, managers}, Message::Phase1a {tx, ballot, managers}, Message::Phase1b {tx,
+        ballot, accepted}, Message::Phase2a {tx, ballot, votes}, Message::Phase2b {tx, ballot, votes}, Message::Preempted {tx,
+        ballot, promised}, Message::Prepare {tx, managers, work}, Message::PresumedAbort {tx}, Message::Vote {tx, managers, vote};
+        [W]);
+    exact!(Role => Role::Acceptor {}, Role::Leader {}, Role::ResourceManager {});
     given!((_: &Config, a1: impl IntoIterator<Item = quorate::id::NodeId>, a2: impl IntoIterator<Item = quorate::id::NodeId>, a3:
         impl IntoIterator<Item = quorate::id::NodeId>) { let _ = <Config>::new(any(), a1, a2, a3); });
     implement!(Ballot => Clone + Copy + Debug + Display + Eq + Hash + Ord + PartialEq + PartialOrd + RefUnwindSafe + Send + Sync +
@@ -24,15 +32,8 @@ const _: () = {
         quorate::Payload);
     members!(Message<W> => tx; [W]);
     members!(ResourceManager<W> => check, new, participant; [W] where W: quorate::Payload);
-    parts!(Accepted => Accepted {ballot, vote});
-    parts!(Ballot => Ballot {round, rank});
     parts!(Config => Config {commit, leaders, acceptors, initial_acceptors, ballot_timeout, idle_timeout, max_gaps});
-    parts!(Message<W> => Message::Acknowledge {tx, heuristic_outcome}, Message::Decision {tx, outcome}, Message::Finished {tx},
-        Message::Forget {tx}, Message::Inquire {tx, managers}, Message::Phase1a {tx, ballot, managers}, Message::Phase1b {tx,
-        ballot, accepted}, Message::Phase2a {tx, ballot, votes}, Message::Phase2b {tx, ballot, votes}, Message::Preempted {tx,
-        ballot, promised}, Message::Prepare {tx, managers, work}, Message::PresumedAbort {tx}, Message::Vote {tx, managers, vote};
-        [W]);
-    parts!(Role => Role::Acceptor {}, Role::Leader {}, Role::ResourceManager {});
+    variants!(Role => Role::Leader, Role::Acceptor, Role::ResourceManager);
 };
 
 #[cfg(all(arbitrary, commit))]

@@ -6,17 +6,18 @@ use quorate::commit::paxos::acceptor::{Acceptor, Cell, Entry, FINISHED, Finished
 
 #[cfg(commit)]
 const _: () = {
+    exact!(Cell => Cell::Finished {0}, Cell::Identity {0});
+    exact!(Entry => Entry::Ballots {tx, promised, accepted}, Entry::Finished {tx});
+    exact!(FinishedTransactions => FinishedTransactions {coordinator, low_watermark, spans});
+    exact!(Notice => Notice::Overdue {tx}, Notice::Overloaded {tx}, Notice::Rejected {from, reason});
+    exact!(Phase => Phase::Finished {}, Phase::Forgotten {}, Phase::Live {promised, accepted});
+    exact!(Timer => Timer::Idle {});
     implement!(Notice, Timer => Clone + Copy + Debug + Eq + Hash + Ord + PartialEq + PartialOrd + RefUnwindSafe + Send + Sync +
         Unpin + UnwindSafe);
     implement!(Cell, Entry, FinishedTransactions, Phase => Clone + Debug + Eq + Hash + Ord + PartialEq + PartialOrd +
         RefUnwindSafe + Send + Sync + Unpin + UnwindSafe);
     members!(Entry => tx);
-    parts!(Cell => Cell::Finished {0}, Cell::Identity {0});
-    parts!(Entry => Entry::Ballots {tx, promised, accepted}, Entry::Finished {tx});
-    parts!(FinishedTransactions => FinishedTransactions {coordinator, low_watermark, spans});
-    parts!(Notice => Notice::Overdue {tx}, Notice::Overloaded {tx}, Notice::Rejected {from, reason});
-    parts!(Phase => Phase::Finished {}, Phase::Forgotten {}, Phase::Live {promised, accepted});
-    parts!(Timer => Timer::Idle {});
+    variants!(Phase => Phase::Live, Phase::Finished, Phase::Forgotten);
 };
 
 #[cfg(all(arbitrary, commit))]

@@ -6,16 +6,17 @@ use quorate::commit::paxos::leader::{Leader, Notice, Phase, Refusal, Request, Ti
 
 #[cfg(commit)]
 const _: () = {
-    implement!(Notice, Phase, Timer => Clone + Copy + Debug + Eq + Hash + Ord + PartialEq + PartialOrd + RefUnwindSafe + Send +
-        Sync + Unpin + UnwindSafe);
-    parts!(Notice => Notice::Accepted {id}, Notice::Begun {id, tx}, Notice::Decided {tx, outcome}, Notice::Exhausted {tx},
+    exact!(Notice => Notice::Accepted {id}, Notice::Begun {id, tx}, Notice::Decided {tx, outcome}, Notice::Exhausted {tx},
         Notice::Forgotten {tx}, Notice::GaveUp {tx}, Notice::HeuristicDamage {tx, participant, heuristic_outcome},
         Notice::OutcomeUnknown {tx}, Notice::Overdue {tx, awaited}, Notice::Overloaded {tx}, Notice::Refused {id, reason},
         Notice::Rejected {from, reason}, Notice::TookOver {tx});
-    parts!(Phase => Phase::Decided {0}, Phase::Preempted {by}, Phase::Promising {ballot, by}, Phase::Proposing {ballot, by},
+    exact!(Phase => Phase::Decided {0}, Phase::Preempted {by}, Phase::Promising {ballot, by}, Phase::Proposing {ballot, by},
         Phase::Voting {});
-    parts!(Request<W> => Request::Begin {id, branches}, Request::Cancel {id, tx}; [W]);
-    parts!(Timer => Timer::Ballot {}, Timer::Resend {}, Timer::Votes {});
+    exact!(Request<W> => Request::Begin {id, branches}, Request::Cancel {id, tx}; [W]);
+    exact!(Timer => Timer::Ballot {}, Timer::Resend {}, Timer::Votes {});
+    implement!(Notice, Phase, Timer => Clone + Copy + Debug + Eq + Hash + Ord + PartialEq + PartialOrd + RefUnwindSafe + Send +
+        Sync + Unpin + UnwindSafe);
+    variants!(Phase => Phase::Voting, Phase::Promising, Phase::Proposing, Phase::Preempted, Phase::Decided);
 };
 
 #[cfg(all(arbitrary, commit))]

@@ -8,6 +8,8 @@ use quorate::commit::tcc::{Config, ConfigError, Coordinator, Member, Message, Se
 const _: () = {
     claim!(Coordinator<W> => [quorate::durable::Recover + quorate::machine::Machine]; [W] [W] where W: quorate::Payload);
     claim!(Service<W> => [quorate::durable::Recover + quorate::machine::Machine]; [W] [W] where W: quorate::Payload);
+    exact!(Message<W> => Message::Cancel {tx}, Message::Confirm {tx}, Message::Done {tx, heuristic_outcome}, Message::Stuck {tx},
+        Message::Tried {tx, reserved}, Message::Try {tx, work}; [W]);
     given!((_: &Config, a1: impl IntoIterator<Item = quorate::id::NodeId>) { let _ = <Config>::new(any(), a1); });
     implement!(Config => Clone + Debug + Eq + Hash + PartialEq + RefUnwindSafe + Send + Sync + Unpin + UnwindSafe);
     members!(Config => validate);
@@ -17,8 +19,6 @@ const _: () = {
     members!(Service<W> => check, held_bytes, id, in_flight, is_stuck, journal_len, new, phase, transactions; [W] where W:
         quorate::Payload);
     parts!(Config => Config {commit, retry_interval, max_attempts, reservation_timeout});
-    parts!(Message<W> => Message::Cancel {tx}, Message::Confirm {tx}, Message::Done {tx, heuristic_outcome}, Message::Stuck {tx},
-        Message::Tried {tx, reserved}, Message::Try {tx, work}; [W]);
 };
 
 #[cfg(all(arbitrary, commit))]

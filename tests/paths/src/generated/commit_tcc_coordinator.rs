@@ -6,6 +6,6 @@ use quorate::commit::tcc::coordinator::{Cell, Coordinator, Entry, Notice, Phase,
 
 #[cfg(commit)]
 const _: () = {
-    parts!(Request<W> => Request::AbandonService {id, tx, service}, Request::Begin {id, branches}, Request::Cancel {id, tx},
+    exact!(Request<W> => Request::AbandonService {id, tx, service}, Request::Begin {id, branches}, Request::Cancel {id, tx},
         Request::WriteOff {id, service}; [W]);
 };

@@ -6,14 +6,14 @@ use quorate::commit::tcc::service::{Cell, Entry, Notice, Phase, Refusal, Request
 
 #[cfg(commit)]
 const _: () = {
-    implement!(Request, Timer => Clone + Copy + Debug + Eq + Hash + Ord + PartialEq + PartialOrd + RefUnwindSafe + Send + Sync +
-        Unpin + UnwindSafe);
-    parts!(Notice<W> => Notice::Cancel {tx, position, heuristic}, Notice::Confirm {tx, position, work}, Notice::HeuristicDamage
+    exact!(Notice<W> => Notice::Cancel {tx, position, heuristic}, Notice::Confirm {tx, position, work}, Notice::HeuristicDamage
         {tx, heuristic_outcome, outcome}, Notice::Refused {tx, reason}, Notice::Rejected {from, reason}, Notice::Stuck {tx,
         attempts}, Notice::Try {tx, work}, Notice::Undecided {tx}; [W]);
-    parts!(Request => Request::Abandon {tx}, Request::Done {tx}, Request::Failed {tx}, Request::Forget {tx}, Request::NotReserved
+    exact!(Request => Request::Abandon {tx}, Request::Done {tx}, Request::Failed {tx}, Request::Forget {tx}, Request::NotReserved
         {tx}, Request::QueryOutcome {tx}, Request::Release {tx}, Request::Reserved {tx}, Request::Retry {tx});
-    parts!(Timer => Timer::Expiry {}, Timer::Retry {}, Timer::Try {});
+    exact!(Timer => Timer::Expiry {}, Timer::Retry {}, Timer::Try {});
+    implement!(Request, Timer => Clone + Copy + Debug + Eq + Hash + Ord + PartialEq + PartialOrd + RefUnwindSafe + Send + Sync +
+        Unpin + UnwindSafe);
 };
 
 #[cfg(all(arbitrary, commit))]

@@ -4,10 +4,10 @@ use super::common::*;
 use quorate::config::{ConfigError, Member};
 
 const _: () = {
+    exact!(ConfigError => ConfigError {field, problem});
+    exact!(Member<C> => Member {me, config}; [C]);
     implement!(ConfigError => Clone + Debug + Display + Eq + Hash + PartialEq + RefUnwindSafe + Send + Sync + Unpin + UnwindSafe +
         std::error::Error);
-    parts!(ConfigError => ConfigError {field, problem});
-    parts!(Member<C> => Member {me, config}; [C]);
 };
 
 #[cfg(raft)]

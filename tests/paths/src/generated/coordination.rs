@@ -7,6 +7,12 @@ use quorate::coordination::{Duty, Fence, FencingToken, Holder, Instance, LeaseTe
 
 #[cfg(coordination)]
 const _: () = {
+    exact!(Duty => Duty::Lost {}, Duty::Renew {}, Duty::Sleep {0});
+    exact!(FencingToken => FencingToken {0});
+    exact!(RecipeError => RecipeError::Busy {}, RecipeError::Invalid {0}, RecipeError::KeyLost {}, RecipeError::LeaseLost {},
+        RecipeError::PermitsDiffer {ours, theirs}, RecipeError::Refused {0}, RecipeError::Released {}, RecipeError::TimedOut {},
+        RecipeError::Unavailable {0}, RecipeError::Unreadable {key, problem});
+    exact!(UnixMillis => UnixMillis {0});
     given!((_: &Instance, a0: impl Into<String>) { let _ = <Instance>::new(a0); });
     given!((_: &Instance, a1: impl Into<String>, a2: impl Into<String>) { let _ = <Instance>::metadata(any(), a1, a2); });
     implement!(FencingToken => Clone + Copy + Debug + Default + Display + Eq + Hash + Ord + PartialEq + PartialOrd + RefUnwindSafe
@@ -31,16 +37,11 @@ const _: () = {
     members!(LeaseTerms => new, validate);
     members!(Roster => healthy, new);
     members!(UnixMillis => after, since);
-    parts!(Duty => Duty::Lost {}, Duty::Renew {}, Duty::Sleep {0});
-    parts!(FencingToken => FencingToken {0});
     parts!(Instance => Instance {address, is_healthy, weight, priority, domain, metadata});
     parts!(LeaseTerms => LeaseTerms {ttl, max_clock_error});
-    parts!(RecipeError => RecipeError::Busy {}, RecipeError::Invalid {0}, RecipeError::KeyLost {}, RecipeError::LeaseLost {},
-        RecipeError::PermitsDiffer {ours, theirs}, RecipeError::Refused {0}, RecipeError::Released {}, RecipeError::TimedOut {},
-        RecipeError::Unavailable {0}, RecipeError::Unreadable {key, problem});
     parts!(Roster => Roster {revision, instances, unreadable});
     parts!(StaleToken => StaleToken {token, highest});
-    parts!(UnixMillis => UnixMillis {0});
+    variants!(Duty => Duty::Renew, Duty::Sleep, Duty::Lost);
 };
 
 #[cfg(all(arbitrary, coordination))]

@@ -6,6 +6,10 @@ use quorate::coordination::ids::{IdConfig, IdError, IdLayout, IdParts, IdRange, 
 
 #[cfg(coordination)]
 const _: () = {
+    exact!(IdError => IdError::ClockAhead {0}, IdError::ClockBehind {0}, IdError::Invalid {0}, IdError::Io {0},
+        IdError::OtherLayout {0}, IdError::OutsideLayout {0}, IdError::Refused {0}, IdError::Unavailable {0}, IdError::Unreadable
+        {0});
+    exact!(Snowflake => Snowflake {0});
     implement!(IdConfig => Clone + Copy + Debug + Default + Eq + Hash + PartialEq + RefUnwindSafe + Send + Sync + Unpin +
         UnwindSafe);
     implement!(Snowflake => Clone + Copy + Debug + Display + Eq + Hash + Ord + PartialEq + PartialOrd + RefUnwindSafe + Send +
@@ -21,14 +25,10 @@ const _: () = {
     members!(IdLayout => JSON_SAFE, SNOWFLAKE, new, parts);
     members!(Minter => config, install, mint, new, next_range, reserve, wants_range);
     parts!(IdConfig => IdConfig {layout, datacenter, range, max_ahead, max_clock_error, max_idle});
-    parts!(IdError => IdError::ClockAhead {0}, IdError::ClockBehind {0}, IdError::Invalid {0}, IdError::Io {0},
-        IdError::OtherLayout {0}, IdError::OutsideLayout {0}, IdError::Refused {0}, IdError::Unavailable {0}, IdError::Unreadable
-        {0});
     parts!(IdLayout => IdLayout {epoch, time_bits, datacenter_bits, worker_bits, sequence_bits});
     parts!(IdParts => IdParts {time, datacenter, worker, sequence});
     parts!(IdRange => IdRange {worker, start, end});
     parts!(Reservation => Reservation {txn, range});
-    parts!(Snowflake => Snowflake {0});
 };
 
 #[cfg(all(coordination, std))]

@@ -6,6 +6,9 @@ use quorate::coordination::jobs::{Job, JobError, JobState, Occurrence, Schedule}
 
 #[cfg(coordination)]
 const _: () = {
+    exact!(JobError => JobError::ClockAhead {0}, JobError::ClockBehind {0}, JobError::Invalid {0}, JobError::Keyspace {0},
+        JobError::Superseded {}, JobError::Unreadable {0});
+    exact!(JobState => JobState::Due {0}, JobState::Ended {}, JobState::Waiting {0});
     implement!(JobError => Clone + Debug + Display + Eq + From<quorate::config::ConfigError> + PartialEq + RefUnwindSafe + Send +
         Sync + Unpin + UnwindSafe + std::error::Error);
     implement!(Job, JobState, Occurrence, Schedule => Clone + Debug + Eq + Hash + PartialEq + RefUnwindSafe + Send + Sync + Unpin
@@ -14,10 +17,8 @@ const _: () = {
     members!(Occurrence => claim, finish);
     members!(Schedule => every, once);
     parts!(Job => Job {catch_up, max_overdue, max_clock_error});
-    parts!(JobError => JobError::ClockAhead {0}, JobError::ClockBehind {0}, JobError::Invalid {0}, JobError::Keyspace {0},
-        JobError::Superseded {}, JobError::Unreadable {0});
-    parts!(JobState => JobState::Due {0}, JobState::Ended {}, JobState::Waiting {0});
     parts!(Occurrence => Occurrence {due, attempt, following});
+    variants!(JobState => JobState::Waiting, JobState::Due, JobState::Ended);
 };
 
 #[cfg(all(coordination, std))]

@@ -10,6 +10,27 @@ use quorate::coordination::keyspace::{Answer, Command, Compare, Delete, Deleted,
 #[cfg(coordination)]
 const _: () = {
     claim!(KeyRange => [From<&'any [u8; N]>]; ['any, const N: usize] [N]);
+    exact!(Answer => Answer::Events {0}, Answer::Found {0}, Answer::History {0}, Answer::Lease {0}, Answer::Status {0},
+        Answer::Txn {0}, Answer::View {0});
+    exact!(Command => Command::Compact {0}, Command::Delete {0}, Command::Grant {id, ttl}, Command::Put {0}, Command::Renew {0},
+        Command::Revoke {0}, Command::SetLimits {0}, Command::Txn {0});
+    exact!(KeyspaceError => KeyspaceError::Compacted {requested, compacted}, KeyspaceError::DuplicateKey {key},
+        KeyspaceError::EmptyKey {}, KeyspaceError::FutureRevision {requested, current}, KeyspaceError::InvalidMaxTxnOps {0},
+        KeyspaceError::KeyNotFound {}, KeyspaceError::LeaseExists {0}, KeyspaceError::LeaseNotFound {0},
+        KeyspaceError::LeaseProvided {}, KeyspaceError::NoSpace {bytes, max}, KeyspaceError::NotReadOnly {},
+        KeyspaceError::TooManyKeys {keys, max}, KeyspaceError::TooManyOps {max}, KeyspaceError::TtlTooLarge {ttl, max},
+        KeyspaceError::ValueProvided {});
+    exact!(LeaseId => LeaseId {0});
+    exact!(Operand => Operand::Create {0}, Operand::Lease {0}, Operand::Mod {0}, Operand::Value {0}, Operand::Version {0});
+    exact!(Outcome => Outcome::Deleted {0}, Outcome::Done {0}, Outcome::Found {0}, Outcome::Granted {0}, Outcome::Renewed {0},
+        Outcome::Stored {0}, Outcome::Txn {0});
+    exact!(Query => Query::Events {keys, from}, Query::Get {0}, Query::History {}, Query::Lease {id, with_keys}, Query::Status {},
+        Query::Txn {0}, Query::View {});
+    exact!(Relation => Relation::Equal {}, Relation::Greater {}, Relation::Less {}, Relation::NotEqual {});
+    exact!(Revision => Revision {0});
+    exact!(SortBy => SortBy::Create {}, SortBy::Key {}, SortBy::Mod {}, SortBy::Value {}, SortBy::Version {});
+    exact!(SortOrder => SortOrder::Ascending {}, SortOrder::Descending {});
+    exact!(TxnOp => TxnOp::Delete {0}, TxnOp::Get {0}, TxnOp::Put {0}, TxnOp::Txn {0});
     given!((_: &Compare, a0: impl Into<KeyRange>) { let _ = <Compare>::absent(a0); });
     given!((_: &Compare, a0: impl Into<KeyRange>) { let _ = <Compare>::created_at(a0, any()); });
     given!((_: &Compare, a0: impl Into<KeyRange>) { let _ = <Compare>::exists(a0); });
@@ -67,10 +88,6 @@ const _: () = {
     members!(Revision => next);
     members!(Txn => is_read_only, new, when);
     members!(TxnOutcome => found);
-    parts!(Answer => Answer::Events {0}, Answer::Found {0}, Answer::History {0}, Answer::Lease {0}, Answer::Status {0},
-        Answer::Txn {0}, Answer::View {0});
-    parts!(Command => Command::Compact {0}, Command::Delete {0}, Command::Grant {id, ttl}, Command::Put {0}, Command::Renew {0},
-        Command::Revoke {0}, Command::SetLimits {0}, Command::Txn {0});
     parts!(Compare => Compare {keys, relation, operand});
     parts!(Delete => Delete {keys, previous});
     parts!(Deleted => Deleted {revision, count, previous});
@@ -79,31 +96,15 @@ const _: () = {
     parts!(Get => Get {keys, revision, limit, sort_by, order, keys_only, count_only, min_create, max_create, min_mod, max_mod});
     parts!(Granted => Granted {revision, id, ttl});
     parts!(KeyEvent => KeyEvent {entry, previous});
-    parts!(KeyspaceError => KeyspaceError::Compacted {requested, compacted}, KeyspaceError::DuplicateKey {key},
-        KeyspaceError::EmptyKey {}, KeyspaceError::FutureRevision {requested, current}, KeyspaceError::InvalidMaxTxnOps {0},
-        KeyspaceError::KeyNotFound {}, KeyspaceError::LeaseExists {0}, KeyspaceError::LeaseNotFound {0},
-        KeyspaceError::LeaseProvided {}, KeyspaceError::NoSpace {bytes, max}, KeyspaceError::NotReadOnly {},
-        KeyspaceError::TooManyKeys {keys, max}, KeyspaceError::TooManyOps {max}, KeyspaceError::TtlTooLarge {ttl, max},
-        KeyspaceError::ValueProvided {});
     parts!(KeyspaceLimits => KeyspaceLimits {max_bytes, max_history_bytes, max_txn_ops, max_keys_per_write, max_ttl});
     parts!(KeyspaceStatus => KeyspaceStatus {revision, compacted, restored, keys, leases, bytes, history_bytes, limits});
-    parts!(LeaseId => LeaseId {0});
     parts!(LeaseInfo => LeaseInfo {revision, id, ttl, remaining, keys});
-    parts!(Operand => Operand::Create {0}, Operand::Lease {0}, Operand::Mod {0}, Operand::Value {0}, Operand::Version {0});
-    parts!(Outcome => Outcome::Deleted {0}, Outcome::Done {0}, Outcome::Found {0}, Outcome::Granted {0}, Outcome::Renewed {0},
-        Outcome::Stored {0}, Outcome::Txn {0});
     parts!(Put => Put {key, value, lease, previous, ignore_value, ignore_lease});
-    parts!(Query => Query::Events {keys, from}, Query::Get {0}, Query::History {}, Query::Lease {id, with_keys}, Query::Status {},
-        Query::Txn {0}, Query::View {});
-    parts!(Relation => Relation::Equal {}, Relation::Greater {}, Relation::Less {}, Relation::NotEqual {});
     parts!(Renewed => Renewed {revision, ttls});
-    parts!(Revision => Revision {0});
-    parts!(SortBy => SortBy::Create {}, SortBy::Key {}, SortBy::Mod {}, SortBy::Value {}, SortBy::Version {});
-    parts!(SortOrder => SortOrder::Ascending {}, SortOrder::Descending {});
     parts!(Stored => Stored {revision, previous});
     parts!(Txn => Txn {compares, success, failure});
-    parts!(TxnOp => TxnOp::Delete {0}, TxnOp::Get {0}, TxnOp::Put {0}, TxnOp::Txn {0});
     parts!(TxnOutcome => TxnOutcome {revision, succeeded, outcomes});
+    variants!(SortOrder => SortOrder::Ascending, SortOrder::Descending);
 };
 
 #[cfg(all(arbitrary, coordination))]

@@ -6,6 +6,8 @@ use quorate::coordination::locks::{Claim, Contender, Move, RecipeError, Standing
 
 #[cfg(coordination)]
 const _: () = {
+    exact!(Move => Move::Done {0}, Move::Read {0}, Move::Renew {0}, Move::Wait {0}, Move::Write {0});
+    exact!(Standing => Standing::Ended {0}, Standing::Holding {}, Standing::Retrying {0}, Standing::Waiting {});
     given!((_: &Claim, a0: impl AsRef<[u8]>) { let _ = <Claim>::lock(a0); });
     given!((_: &Claim, a0: impl AsRef<[u8]>) { let _ = <Claim>::semaphore(a0, any()); });
     given!((_: &Claim, a0: impl AsRef<[u8]>, a1: impl Into<Vec<u8>>) { let _ = <Claim>::campaign(a0, a1); });
@@ -15,6 +17,5 @@ const _: () = {
     members!(Contender => changed, deadline, detach, entry, is_published, new, poll, read, release, renewed, set_value, standing,
         watched, written);
     parts!(Claim => Claim {terms, waits, lease});
-    parts!(Move => Move::Done {0}, Move::Read {0}, Move::Renew {0}, Move::Wait {0}, Move::Write {0});
-    parts!(Standing => Standing::Ended {0}, Standing::Holding {}, Standing::Retrying {0}, Standing::Waiting {});
+    variants!(Move => Move::Write, Move::Read, Move::Renew, Move::Wait, Move::Done);
 };

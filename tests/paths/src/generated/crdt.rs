@@ -32,6 +32,14 @@ const _: () = {
     claim!(OrMap<K, S> => [DotStore + Keys]; [K, S] [K, S] where K: Ord + Clone, S: DotStore);
     claim!(RemoveWinsSet<K> => [Default + DotStore + Keys]; [K] [K] where K: Ord + Clone);
     claim!(TwoPhaseSet<K> => [Default + DotStore + Keys]; [K] [K] where K: Ord + Clone);
+    exact!(BoundedOp => BoundedOp::Add {0}, BoundedOp::Subtract {0}, BoundedOp::Transfer {to, amount});
+    exact!(ListOp<T> => ListOp::Insert {0, 1}, ListOp::Move {from, to}, ListOp::MoveItem {item, to}, ListOp::Push {0},
+        ListOp::Remove {0}, ListOp::RemoveItem {0}; [T]);
+    exact!(MapOp<K, O> => MapOp::Remove {0}, MapOp::Update {0, 1}; [K, O]);
+    exact!(Refusal => Refusal::EpochInUse {}, Refusal::Final {}, Refusal::Full {}, Refusal::InsufficientRights {},
+        Refusal::OutOfRange {}, Refusal::Overflow {}, Refusal::TooManyReplicas {}, Refusal::UnknownReplica {}, Refusal::Unreadable
+        {});
+    exact!(SetOp<K> => SetOp::Add {0}, SetOp::Remove {0}; [K]);
     given!(<'a, S>(_: &Change<'a>) where S: DotStore { let _ = <Change<'a>>::combine::<S>; });
     given!(<K, Q>(_: &AddWinsSet<K>) where K: Ord + Clone, Q: Ord + ?Sized, K: std::borrow::Borrow<Q> { let _ =
         <AddWinsSet<K>>::has::<Q>; });
@@ -99,14 +107,9 @@ const _: () = {
     members!(RemoveWinsSet<K> => contains, iter, len; [K] where K: Ord + Clone);
     members!(Replica => actor, new, set_wall_time);
     members!(TwoPhaseSet<K> => contains, iter, len; [K] where K: Ord + Clone);
-    parts!(BoundedOp => BoundedOp::Add {0}, BoundedOp::Subtract {0}, BoundedOp::Transfer {to, amount});
-    parts!(ListOp<T> => ListOp::Insert {0, 1}, ListOp::Move {from, to}, ListOp::MoveItem {item, to}, ListOp::Push {0},
-        ListOp::Remove {0}, ListOp::RemoveItem {0}; [T]);
-    parts!(MapOp<K, O> => MapOp::Remove {0}, MapOp::Update {0, 1}; [K, O]);
-    parts!(Refusal => Refusal::EpochInUse {}, Refusal::Final {}, Refusal::Full {}, Refusal::InsufficientRights {},
-        Refusal::OutOfRange {}, Refusal::Overflow {}, Refusal::TooManyReplicas {}, Refusal::UnknownReplica {}, Refusal::Unreadable
-        {});
-    parts!(SetOp<K> => SetOp::Add {0}, SetOp::Remove {0}; [K]);
+    variants!(BoundedOp => BoundedOp::Add, BoundedOp::Subtract, BoundedOp::Transfer);
+    variants!(MapOp<K, O> => MapOp::Update, MapOp::Remove; [K, O]);
+    variants!(SetOp<K> => SetOp::Add, SetOp::Remove; [K]);
 };
 
 #[cfg(all(arbitrary, crdt))]

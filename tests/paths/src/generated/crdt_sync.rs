@@ -10,6 +10,18 @@ const _: () = {
     claim!(AntiEntropy<S> => [quorate::machine::Machine]; [S] [S] where S: quorate::crdt::DotStore);
     claim!(AntiEntropy<S> => [quorate::durable::Recover]; [S] [S] where S: quorate::crdt::DotStore, AntiEntropy<S>:
         quorate::machine::Machine<Config = Incarnation, Cell = Cell<S>, Entry = Changes<S>>);
+    exact!(Cell<S> => Cell::Deferred {0, 1}, Cell::Identity {owner, epoch}, Cell::Members {0}, Cell::State {0}; [S]);
+    exact!(Changes<S> => Changes::Delta {0}, Changes::None {}, Changes::Patch {0}, Changes::State {0}; [S]);
+    exact!(Digest => Digest {seen, generations, decisions});
+    exact!(Incarnation => Incarnation {member, epoch});
+    exact!(Message<S> => Message::Exchange {digest, purpose, changes}, Message::Holders {digest, holders}, Message::Transfer {0},
+        Message::Written {upto}; [S]);
+    exact!(Notice<S> => Notice::Changed {id}, Notice::Joined {changes}, Notice::Members {members}, Notice::Outdated {state},
+        Notice::Refused {id, reason}, Notice::Rejected {from}, Notice::Restored {state}; [S]);
+    exact!(Purpose => Purpose::Answer {}, Purpose::Ask {}, Purpose::Push {});
+    exact!(Request<O> => Request::Admit {id, node}, Request::Change {id, wall_ms, op}, Request::ChangeAll {id, wall_ms, ops},
+        Request::Retire {id, node}; [O]);
+    exact!(Timer => Timer::Recheck {}, Timer::Sync {});
     given!((_: &Config, a1: impl IntoIterator<Item = quorate::id::NodeId>) { let _ = <Config>::new(any(), a1); });
     implement!(Generation, Membership, Purpose, Timer => Clone + Copy + Debug + Eq + Hash + Ord + PartialEq + PartialOrd +
         RefUnwindSafe + Send + Sync + Unpin + UnwindSafe);
@@ -20,21 +32,11 @@ const _: () = {
     members!(Changes<S> => join_into; [S] where S: quorate::crdt::DotStore);
     members!(Config => validate);
     members!(Generation => number);
-    parts!(Cell<S> => Cell::Deferred {0, 1}, Cell::Identity {owner, epoch}, Cell::Members {0}, Cell::State {0}; [S]);
-    parts!(Changes<S> => Changes::Delta {0}, Changes::None {}, Changes::Patch {0}, Changes::State {0}; [S]);
     parts!(Config => Config {cluster, replicas, sync_interval, max_message_delay, max_recent_deltas, max_unwritten,
         max_log_entries, max_replicas, collect_after_events, prune_after_epochs, resend_after_intervals, discard_after_prunings,
         fan_out});
-    parts!(Digest => Digest {seen, generations, decisions});
-    parts!(Incarnation => Incarnation {member, epoch});
-    parts!(Message<S> => Message::Exchange {digest, purpose, changes}, Message::Holders {digest, holders}, Message::Transfer {0},
-        Message::Written {upto}; [S]);
-    parts!(Notice<S> => Notice::Changed {id}, Notice::Joined {changes}, Notice::Members {members}, Notice::Outdated {state},
-        Notice::Refused {id, reason}, Notice::Rejected {from}, Notice::Restored {state}; [S]);
-    parts!(Purpose => Purpose::Answer {}, Purpose::Ask {}, Purpose::Push {});
-    parts!(Request<O> => Request::Admit {id, node}, Request::Change {id, wall_ms, op}, Request::ChangeAll {id, wall_ms, ops},
-        Request::Retire {id, node}; [O]);
-    parts!(Timer => Timer::Recheck {}, Timer::Sync {});
+    variants!(Changes<S> => Changes::None, Changes::Delta, Changes::Patch, Changes::State; [S]);
+    variants!(Purpose => Purpose::Push, Purpose::Answer, Purpose::Ask);
 };
 
 #[cfg(all(arbitrary, crdt))]

@@ -54,6 +54,20 @@ const _: () = {
     claim!(WalStore<V, E> => [Store<V, E> + quorate::durable::DurableState<V, E>]; [V, E] [V, E] where V: serde::Serialize +
         serde::de::DeserializeOwned, E: serde::Serialize + serde::de::DeserializeOwned);
     claim!(WalStore<V, E> => [Debug]; [V, E] [V, E]);
+    exact!(LinkErrorKind => LinkErrorKind::Accept {}, LinkErrorKind::Expiring {}, LinkErrorKind::Handshake {},
+        LinkErrorKind::OtherKind {}, LinkErrorKind::PlainText {}, LinkErrorKind::Reload {}, LinkErrorKind::Unresolved {},
+        LinkErrorKind::WrongCertificate {});
+    exact!(NodeError => NodeError::Halted {0}, NodeError::Panicked {0}, NodeError::RuntimeStopped {}, NodeError::Store {0});
+    exact!(RequestError<R> => RequestError::Full {0}, RequestError::Stopped {0}; [R]);
+    exact!(Runtime => Runtime::Threads {});
+    exact!(StartError => StartError::Io {0}, StartError::Options {0}, StartError::Recover {0}, StartError::Store {0});
+    exact!(StoreError => StoreError::Apply {log, error}, StoreError::Damaged {path, found}, StoreError::Decode {0},
+        StoreError::Emptied {path}, StoreError::Encode {0}, StoreError::Exists {path}, StoreError::Foreign {found},
+        StoreError::Gap {log, expected, found}, StoreError::Incomplete {path}, StoreError::Injected {}, StoreError::Io {doing,
+        cause}, StoreError::Locked {path}, StoreError::LostBatch {path, found, acknowledged}, StoreError::Missing {path},
+        StoreError::NotAStore {path}, StoreError::PreviousWriteFailed {}, StoreError::UnknownFormat {found});
+    exact!(Undeliverable => Undeliverable::NotSent {to, error}, Undeliverable::TooLong {from, length, limit},
+        Undeliverable::Unreadable {from, error});
     given!((_: &OnLinkError, a0: impl FnMut(LinkError) + Send + 'static) { let _ = <OnLinkError>::new(a0); });
     given!((_: &OnUndeliverable, a0: impl FnMut(Undeliverable) + Send + 'static) { let _ = <OnUndeliverable>::new(a0); });
     given!((_: &Resolver, a0: impl Fn(&str, u16) -> std::io::Result<Vec<std::net::SocketAddr>> + Send + Sync + 'static) { let _ =
@@ -97,32 +111,20 @@ const _: () = {
     parts!(Limits => Limits {message_bytes, messages_in, messages_out, requests, notices, batch_records, load_bytes, write_bytes,
         connections, handshakes, handshake_timeout, keep_alive, frame_timeout, connect_timeout, connect_interval});
     parts!(LinkError => LinkError {kind, peer});
-    parts!(LinkErrorKind => LinkErrorKind::Accept {}, LinkErrorKind::Expiring {}, LinkErrorKind::Handshake {},
-        LinkErrorKind::OtherKind {}, LinkErrorKind::PlainText {}, LinkErrorKind::Reload {}, LinkErrorKind::Unresolved {},
-        LinkErrorKind::WrongCertificate {});
     parts!(Metrics => Metrics {steps, requests, requests_busy, notices, batches, records, loads, frames_sent, bytes_sent, writes,
         messages_dropped, messages_too_long, frames_received, rejected_identity, rejected_too_long, rejected_damaged,
         rejected_tls, connections_accepted, connections_plain, connections_refused, connections_silent, connects, reconnects,
         connects_failed});
-    parts!(NodeError => NodeError::Halted {0}, NodeError::Panicked {0}, NodeError::RuntimeStopped {}, NodeError::Store {0});
     parts!(Options => Options {identity, listener, peers, introduction, limits, runtime, on_undeliverable, on_link_error,
         resolver});
-    parts!(RequestError<R> => RequestError::Full {0}, RequestError::Stopped {0}; [R]);
-    parts!(Runtime => Runtime::Threads {});
-    parts!(StartError => StartError::Io {0}, StartError::Options {0}, StartError::Recover {0}, StartError::Store {0});
-    parts!(StoreError => StoreError::Apply {log, error}, StoreError::Damaged {path, found}, StoreError::Decode {0},
-        StoreError::Emptied {path}, StoreError::Encode {0}, StoreError::Exists {path}, StoreError::Foreign {found},
-        StoreError::Gap {log, expected, found}, StoreError::Incomplete {path}, StoreError::Injected {}, StoreError::Io {doing,
-        cause}, StoreError::Locked {path}, StoreError::LostBatch {path, found, acknowledged}, StoreError::Migration {reason},
-        StoreError::Missing {path}, StoreError::NotAHost {path}, StoreError::NotAStore {path}, StoreError::OfHost {path},
-        StoreError::PreviousWriteFailed {}, StoreError::Superseded {path}, StoreError::UnknownFormat {found});
-    parts!(Undeliverable => Undeliverable::NotSent {to, error}, Undeliverable::TooLong {from, length, limit},
-        Undeliverable::Unreadable {from, error});
+    parts!(StoreError => StoreError::Migration {reason}, StoreError::NotAHost {path}, StoreError::OfHost {path},
+        StoreError::Superseded {path});
+    variants!(RequestError<R> => RequestError::Full, RequestError::Stopped; [R]);
 };
 
 #[cfg(all(leaderless, std))]
 const _: () = {
-    parts!(StartError => StartError::NeedsRebuild {0});
+    exact!(StartError => StartError::NeedsRebuild {0});
 };
 
 #[cfg(all(raft, std))]
@@ -150,6 +152,7 @@ const _: () = {
 
 #[cfg(tls)]
 const _: () = {
+    exact!(TlsMode => TlsMode::Accept {}, TlsMode::Dial {}, TlsMode::Require {});
     given!((_: &Tls, a0: impl AsRef<std::path::Path>, a1: impl AsRef<std::path::Path>, a2: impl AsRef<std::path::Path>) { let _ =
         <Tls>::from_pem_files(a0, a1, a2); });
     implement!(TlsMode => Clone + Copy + Debug + Default + Display + Eq + PartialEq + RefUnwindSafe + Send + Sync + Unpin +
@@ -160,10 +163,9 @@ const _: () = {
     members!(Tls => certificate_name, reload, with_mode);
     parts!(Options => Options {tls});
     parts!(TlsError => TlsError {path});
-    parts!(TlsMode => TlsMode::Accept {}, TlsMode::Dial {}, TlsMode::Require {});
 };
 
 #[cfg(tokio)]
 const _: () = {
-    parts!(Runtime => Runtime::Tokio {0});
+    exact!(Runtime => Runtime::Tokio {0});
 };

@@ -17,6 +17,8 @@ const _: () = {
     claim!(SendError<T> => [std::error::Error]; [T] [T] where T: Debug);
     claim!(SendError<T> => [Display]; [T] [T]);
     claim!(SharedKeyedLimiter<K> => [Clone]; [K] [K]);
+    exact!(CallError<E> => CallError::Failed {0}, CallError::Refused {0}, CallError::TimedOut {}; [E]);
+    exact!(SendError<T> => SendError::Closed {0}, SendError::Full {0}; [T]);
     given!((_: &AtomicLimiter, a3: impl Fn() -> quorate::time::Time) { let _ = <AtomicLimiter>::reserve_by(any(), any(), any(),
         a3); });
     given!((_: &SharedBreaker, a1: impl Fn(Transition) + Send + Sync + 'static) { let _ = <SharedBreaker>::on_transition(any(),
@@ -52,11 +54,11 @@ const _: () = {
     members!(SharedBreaker => new, set_mode, state, try_acquire);
     members!(SharedKeyedLimiter<K> => keys, new, set_quota; [K] where K: Ord);
     members!(SharedPolicy => acquire_blocking, adaptive, new, set_mode, set_quota, status, try_acquire);
-    parts!(CallError<E> => CallError::Failed {0}, CallError::Refused {0}, CallError::TimedOut {}; [E]);
     parts!(Retry => Retry {attempt, number, after});
-    parts!(SendError<T> => SendError::Closed {0}, SendError::Full {0}; [T]);
     parts!(Status => Status {breaker, calls, failures, slow_calls, running, waiting, retries, limit});
     parts!(Transition => Transition {from, to});
+    variants!(CallError<E> => CallError::Refused, CallError::TimedOut, CallError::Failed; [E]);
+    variants!(SendError<T> => SendError::Full, SendError::Closed; [T]);
 };
 
 #[cfg(all(resilience, tokio))]

@@ -7,6 +7,7 @@ use quorate::driver::coordination::{Acquire, CoordinationError, IdGenerator, Job
 
 #[cfg(all(coordination, std))]
 const _: () = {
+    exact!(CoordinationError => CoordinationError::Refused {0}, CoordinationError::Unavailable {0});
     given!((_: &IdGenerator, a0: impl AsRef<std::path::Path>) { let _ = <IdGenerator>::open(a0, any(), any()); });
     given!((_: &IdGenerator, a0: impl AsRef<std::path::Path>) { let _ = <IdGenerator>::open_restored(a0, any(), any()); });
     given!((_: &KeyspaceNode, a0: impl AsRef<std::path::Path>) { let _ = <KeyspaceNode>::open(a0); });
@@ -51,5 +52,4 @@ const _: () = {
     members!(Registration => check, deregister, set_healthy);
     members!(Setting<T> => get, set, watch; [T] where T: serde::Serialize + serde::de::DeserializeOwned + Send + 'static);
     members!(Watch => next, poll_next, progress, wait, wait_timeout);
-    parts!(CoordinationError => CoordinationError::Refused {0}, CoordinationError::Unavailable {0});
 };

@@ -10,6 +10,8 @@ const _: () = {
         Send + Sync + 'static);
     claim!(Subscription<K> => [Debug]; [K] [K]);
     claim!(SyncedCrdt<S> => [Debug]; [S] [S] where S: Syncable);
+    exact!(Error => Error::Busy {}, Error::Interrupted {}, Error::Refused {0}, Error::Stopped {});
+    exact!(Update<K> => Update::Changed {0}, Update::Lost {}, Update::Missed {changes}, Update::Replaced {}; [K]);
     given!((_: &Setup, a2: impl IntoIterator<Item = (quorate::id::NodeId, impl Display)>) { let _ = <Setup>::new(any(), any(),
         a2); });
     given!(<S, P>(_: &SyncedCrdt<S>) where S: Syncable, P: quorate::crdt::Keys<Key: Ord + Send> + 'static { let _ =
@@ -32,7 +34,5 @@ const _: () = {
     members!(Subscription<K> => recv, recv_async, recv_timeout; [K]);
     members!(SyncedCrdt<S> => admit, change, join, join_async, members, metrics, remove_peer, retire, shutdown, take_lost, watch;
         [S] where S: Syncable);
-    parts!(Error => Error::Busy {}, Error::Interrupted {}, Error::Refused {0}, Error::Stopped {});
     parts!(Setup => Setup {config, options, max_pending_keys});
-    parts!(Update<K> => Update::Changed {0}, Update::Lost {}, Update::Missed {changes}, Update::Replaced {}; [K]);
 };

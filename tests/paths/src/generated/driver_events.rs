@@ -19,6 +19,9 @@ const _: () = {
     claim!(Repository<A> => [Debug]; [A] [A] where A: quorate::events::aggregate::Aggregate);
     claim!(Repository<A> => [Clone]; [A] [A]);
     claim!(Subscription<T, E> => [Debug + IntoIterator + Unpin + futures_core::Stream]; [T, E] [T, E]);
+    exact!(ProjectionError<E> => ProjectionError::Log {0}, ProjectionError::NotRunning {}, ProjectionError::Superseded {version,
+        checkpoint}, ProjectionError::View {0}; [E]);
+    exact!(RelayError<D, E> => RelayError::Outbox {0}, RelayError::Publish {id, error}; [D, E]);
     given!((_: &EventNode, a0: impl AsRef<std::path::Path>) { let _ = <EventNode>::open(a0); });
     given!((_: &EventNode, a0: impl AsRef<std::path::Path>, a1: impl AsRef<std::path::Path>) { let _ = <EventNode>::restore(a0,
         a1); });
@@ -53,8 +56,5 @@ const _: () = {
     members!(Repository<A> => execute, in_memory, new, take_snapshot_error, with_cache; [A] where A:
         quorate::events::aggregate::Aggregate);
     members!(Subscription<T, E> => recv, recv_batch, recv_timeout; [T, E]);
-    parts!(ProjectionError<E> => ProjectionError::Log {0}, ProjectionError::NotRunning {}, ProjectionError::Superseded {version,
-        checkpoint}, ProjectionError::View {0}; [E]);
     parts!(Received<T> => Received {id, topic, key, value}; [T]);
-    parts!(RelayError<D, E> => RelayError::Outbox {0}, RelayError::Publish {id, error}; [D, E]);
 };

@@ -24,6 +24,7 @@ const _: () = {
     claim!(CacheError<E> => [std::error::Error]; [E] [E] where E: Debug + Display);
     claim!(CacheError<E> => [Display]; [E] [E] where E: Display);
     claim!(CacheError<E> => [Clone]; [E] [E]);
+    exact!(CacheError<E> => CacheError::Failed {0}, CacheError::Overloaded {}, CacheError::TimedOut {}; [E]);
     given!(<K, V, E, S, F>(_: &Cache<K, V, E, S>, a2: impl FnOnce() -> F + Send + 'static) where K: Ord + Clone + Send + Sync +
         'static, V: Clone + Send + Sync + 'static, E: Send + Sync + 'static, S: Storage<K, V>, F: Future<Output =
         std::result::Result<Option<V>, E>> + Send + 'static { let _ = <Cache<K, V, E, S>>::get_or_load::<F>(any(), any(), a2); });
@@ -34,7 +35,6 @@ const _: () = {
         let _ = <SharedBalancer<T>>::run_checks::<F>(any(), any(), any(), a3); });
     members!(Cache<K, V, E, S> => invalidate, invalidate_all, new; [K, V, E, S] where K: Ord + Clone + Send + Sync + 'static, V:
         Clone + Send + Sync + 'static, E: Send + Sync + 'static, S: Storage<K, V>);
-    parts!(CacheError<E> => CacheError::Failed {0}, CacheError::Overloaded {}, CacheError::TimedOut {}; [E]);
 };
 
 #[cfg(all(routing, tower))]
@@ -46,11 +46,11 @@ const _: () = {
         tower_service::Service<Request, Error: Send, Future: Send> + Clone + Send + Sync + 'static, R: RouteRules<Request,
         S::Response, S::Error> + Clone + Send + 'static, Request: Send + 'static);
     claim!(BalanceService<S, R> => [Clone]; [S, R] [S, R] where R: Clone);
+    exact!(BalanceError<E> => BalanceError::Failed {0}, BalanceError::Refused {0}; [E]);
     given!(<'a, Request, Response, Error, This>(_: &This) where This: RouteRules<Request, Response, Error> { let _ = <This as
         RouteRules<Request, Response, Error>>::key; let _ = <This as RouteRules<Request, Response, Error>>::tried; });
     given!(<Request, Response, Error, This>(_: &This) where This: RouteRules<Request, Response, Error> { let _ = <This as
         RouteRules<Request, Response, Error>>::outcome; });
     implement!(Tried => Clone + Debug + Default + RefUnwindSafe + Send + Sync + Unpin + UnwindSafe);
     members!(BalanceService<S, R> => new; [S, R]);
-    parts!(BalanceError<E> => BalanceError::Failed {0}, BalanceError::Refused {0}; [E]);
 };

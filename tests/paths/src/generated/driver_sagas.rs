@@ -10,6 +10,9 @@ const _: () = {
     claim!(Saga<I> => [Clone + Debug]; [I] [I]);
     claim!(Step<I> => [Debug]; [I] [I] where I: Debug);
     claim!(T => [Value]; [T] [T] where T: serde::Serialize + serde::de::DeserializeOwned + Send + 'static);
+    exact!(Error => Error::Busy {}, Error::Decode {name, found, cause}, Error::Encode {found, cause}, Error::KeyInUse {0},
+        Error::NeedsOperator {0}, Error::NoResult {step}, Error::NotLeader {leader}, Error::Refused {0}, Error::Stopped {},
+        Error::Unknown {}, Error::WrongType {name, found});
     given!((_: &Failure, a0: impl Display) { let _ = <Failure>::refused(a0); });
     given!((_: &Setup, a1: impl AsRef<std::path::Path>) { let _ = <Setup>::open(any(), a1); });
     given!(<I, T>(_: &Saga<I>) where I: Value, T: Value { let _ = <Saga<I>>::optional_signal::<T>; let _ = <Saga<I>>::signal::<T>;
@@ -41,19 +44,16 @@ const _: () = {
     members!(Sagas => cancel, get, give_up, join, join_async, list, resolve, shutdown, wait);
     members!(Setup => new);
     members!(Step<I> => call_number, id, idempotency_key, key; [I] where I: Value);
-    parts!(Error => Error::Busy {}, Error::Decode {name, found, cause}, Error::Encode {found, cause}, Error::KeyInUse {0},
-        Error::NeedsOperator {0}, Error::NoResult {step}, Error::NotLeader {leader}, Error::Refused {0}, Error::Stopped {},
-        Error::Unknown {}, Error::WrongType {name, found});
     parts!(Setup => Setup {config, options, encoding});
     parts!(Step<I> => Step {input}; [I]);
 };
 
 #[cfg(all(raft, saga, std))]
 const _: () = {
+    exact!(Error => Error::NotRegistered {peer, reason});
     given!((_: &Setup, a1: impl AsRef<std::path::Path>) { let _ = <Setup>::create(any(), a1); });
     given!((_: &Setup, a3: impl IntoIterator<Item = (quorate::id::NodeId, impl TryInto<quorate::driver::service::Location, Error:
         Display>)>) { let _ = <Setup>::replicated(any(), any(), any(), a3); });
-    parts!(Error => Error::NotRegistered {peer, reason});
     parts!(Setup => Setup {raft});
 };
 

@@ -12,6 +12,21 @@ const _: () = {
     claim!(S => [Served]; [S] [S] where S: quorate::replicated::StateMachine<Command: Send, Response: Send, Query: Send, Answer:
         Send, Snapshot: IntoIterator<IntoIter: Send>> + Send + 'static);
     claim!(Service<S> => [Clone + Debug]; [S] [S] where S: Served);
+    exact!(Address => Address {socket, metadata});
+    exact!(BackupError => BackupError::Empty {}, BackupError::InProgress {}, BackupError::Incompatible {0},
+        BackupError::IndexExhausted {}, BackupError::Io {0}, BackupError::NotABackup {}, BackupError::NotAService {},
+        BackupError::NotEncodable {}, BackupError::Recover {0}, BackupError::Request {0}, BackupError::Setup {0},
+        BackupError::Store {0}, BackupError::Truncated {});
+    exact!(Condition => Condition::CatchingUp {0}, Condition::Fetching {0}, Condition::Loading {0}, Condition::NoLeader {},
+        Condition::Ready {}, Condition::Receiving {0}, Condition::Removed {}, Condition::Stalled {0}, Condition::Stopped {},
+        Condition::Stopping {});
+    exact!(Event => Event::Diverged {peer, index}, Event::Outdated {peer, level}, Event::Raft {0}, Event::Registering {},
+        Event::SnapshotFailed {});
+    exact!(GroupError => GroupError::Exists {0}, GroupError::Removed {0}, GroupError::Running {0}, GroupError::Start {0},
+        GroupError::Stopped {}, GroupError::Unknown {0});
+    exact!(Obstacle => Obstacle::Contact {}, Obstacle::DiskFull {}, Obstacle::Entries {0}, Obstacle::OtherStore {},
+        Obstacle::Promotion {}, Obstacle::Snapshot {0});
+    exact!(Stage => Stage::Reading {}, Stage::Replaying {}, Stage::Writing {});
     given!((_: &BackupInfo, a0: impl std::io::Read) { let _ = <BackupInfo>::verify(a0); });
     given!((_: &Host, a2: impl IntoIterator<Item = quorate::id::NodeId>) { let _ = <Host>::create_group(any(), any(), a2); });
     given!((_: &Location, a1: impl Into<String>) { let _ = <Location>::new(any(), a1); });
@@ -68,31 +83,18 @@ const _: () = {
         transfer_leadership, write, write_as_leader, write_once; [S] where S: Served);
     members!(Session => begin, command, detach, finish, id, renew);
     members!(Setup => joining, listen_on);
-    parts!(Address => Address {socket, metadata});
-    parts!(BackupError => BackupError::Damaged {offset}, BackupError::Empty {}, BackupError::Exists {path},
-        BackupError::InProgress {}, BackupError::Incompatible {0}, BackupError::IndexExhausted {}, BackupError::Io {0},
-        BackupError::NotABackup {}, BackupError::NotAService {}, BackupError::NotEncodable {}, BackupError::OtherApplication
-        {found}, BackupError::Recover {0}, BackupError::Request {0}, BackupError::Setup {0}, BackupError::Store {0},
-        BackupError::Truncated {}, BackupError::UnknownFormat {found});
+    parts!(BackupError => BackupError::Damaged {offset}, BackupError::Exists {path}, BackupError::OtherApplication {found},
+        BackupError::UnknownFormat {found});
     parts!(BackupInfo => BackupInfo {source, application, last, version, unix_seconds, bytes, checksum});
-    parts!(Condition => Condition::CatchingUp {0}, Condition::Fetching {0}, Condition::Joining {store}, Condition::Loading {0},
-        Condition::NoLeader {}, Condition::Ready {}, Condition::Receiving {0}, Condition::Registering {missing, rejection},
-        Condition::Removed {}, Condition::Stalled {0}, Condition::Stopped {}, Condition::Stopping {});
-    parts!(Event => Event::Diverged {peer, index}, Event::Outdated {peer, level}, Event::Raft {0}, Event::Registering {},
-        Event::SnapshotFailed {});
-    parts!(GroupError => GroupError::Exists {0}, GroupError::Removed {0}, GroupError::Running {0}, GroupError::Start {0},
-        GroupError::Stopped {}, GroupError::Unknown {0});
+    parts!(Condition => Condition::Joining {store}, Condition::Registering {missing, rejection});
     parts!(Health => Health {cluster, node, condition, status, commit, last, members, room_bytes, full_disk, certificate_expiry,
         metrics});
     parts!(Location => Location {endpoint, metadata});
     parts!(Member => Member {node, status, address, location});
     parts!(MemberHealth => MemberHealth {node, status, lag, last_contact, is_live, waits_for});
-    parts!(Obstacle => Obstacle::Contact {}, Obstacle::DiskFull {}, Obstacle::Entries {0}, Obstacle::OtherStore {},
-        Obstacle::Promotion {}, Obstacle::Snapshot {0});
     parts!(Progress => Progress {done, total});
     parts!(Restored => Restored {source, last, age, founder, index});
     parts!(Setup => Setup {config, options});
-    parts!(Stage => Stage::Reading {}, Stage::Replaying {}, Stage::Writing {});
 };
 
 #[cfg(all(raft, tokio))]

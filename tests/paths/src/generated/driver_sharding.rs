@@ -10,6 +10,10 @@ const _: () = {
     claim!(S => [Sharded]; [S] [S] where S: quorate::sharding::Keyed + quorate::driver::service::Served +
         quorate::replicated::StateMachine<Command: Clone, Query: quorate::replicated::Data + Clone, Answer:
         quorate::replicated::Data>);
+    exact!(Error => Error::AnswerNotSent {}, Error::CrossShard {}, Error::Moved {0}, Error::NoKey {}, Error::NotApplied {0},
+        Error::Refused {0}, Error::Unknown {0});
+    exact!(Objection => Objection::IdInUse {0}, Objection::Map {0}, Objection::NodeIsUp {0}, Objection::NotFounded {},
+        Objection::NotJoining {0}, Objection::OtherPartitioning {own, cluster});
     given!((_: &Setup, a0: impl AsRef<std::path::Path>) { let _ = <Setup>::exists(a0); });
     given!((_: &Setup, a1: impl AsRef<std::path::Path>) { let _ = <Setup>::create(any(), a1); });
     given!((_: &Setup, a1: impl Into<String>) { let _ = <Setup>::in_domain(any(), a1); });
@@ -31,11 +35,8 @@ const _: () = {
         write_here; [S] where S: Sharded);
     members!(Progress => is_at_rest);
     members!(Setup => joining, listen_on);
-    parts!(Error => Error::AnswerNotSent {}, Error::CrossShard {}, Error::Moved {0}, Error::NoKey {}, Error::NotApplied {0},
-        Error::Refused {0}, Error::Unknown {0});
     parts!(Moved => Moved {group, node, label, epoch});
-    parts!(Objection => Objection::IdInUse {0}, Objection::Map {0}, Objection::NodeIsUp {0}, Objection::NotFounded {},
-        Objection::NotJoining {0}, Objection::OtherPartitioning {own, cluster}, Objection::TooFewNodes {remaining, replicas});
+    parts!(Objection => Objection::TooFewNodes {remaining, replicas});
     parts!(Progress => Progress {epoch, shards, moves, planned, leaving, silent, down, halted, shortfalls, obstacles});
     parts!(Setup => Setup {service, goals, timing});
     parts!(Timing => Timing {request_timeout, heartbeat_interval, down_after, stuck_after, report_interval, chunk_bytes,

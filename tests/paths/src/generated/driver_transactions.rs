@@ -12,6 +12,9 @@ const _: () = {
     claim!(W => [Work]; [W] [W] where W: quorate::Payload + serde::Serialize + serde::de::DeserializeOwned + Send + Sync +
         'static);
     claim!(std::sync::Arc<R> => [Resource<W>]; [W, R] [W, R] where R: Resource<W>);
+    exact!(Error => Error::Busy {}, Error::DuplicateResource {0}, Error::NoSuchResource {0}, Error::NotResolved {0},
+        Error::Refused {0}, Error::Stopped {}, Error::WrittenOff {0});
+    exact!(Status => Status::Undecided {}, Status::Unknown {});
     given!(<W, This>(_: &This) where This: Resource<W> { let _ = <This as Resource<W>>::abort; let _ = <This as
         Resource<W>>::commit; let _ = <This as Resource<W>>::prepare; let _ = <This as Resource<W>>::prepared; });
     given!(<W>(_: &Setup<W>, a1: impl AsRef<std::path::Path>) where W: Work { let _ = <Setup<W>>::create(any(), a1); });
@@ -39,13 +42,12 @@ const _: () = {
     members!(ResourceServer<W> => forget, join, join_async, metrics, resolve, shutdown; [W] where W: Work);
     members!(Setup<W> => new, node; [W] where W: Work);
     members!(Transactions<W> => join, join_async, metrics, shutdown, status, write_off; [W] where W: Work);
-    parts!(Error => Error::Aborted {tx, resource, cause}, Error::Busy {}, Error::DuplicateResource {0}, Error::NoSuchResource {0},
-        Error::NotResolved {0}, Error::Refused {0}, Error::Stopped {}, Error::Unknown {tx}, Error::WrittenOff {0});
+    parts!(Error => Error::Aborted {tx, resource, cause}, Error::Unknown {tx});
     parts!(Event => Event::Failed {resource, tx, cause}, Event::HeuristicDamage {tx, participant, heuristic_outcome},
         Event::InDoubt {tx}, Event::NotPrepared {resource, tx, cause}, Event::Overdue {tx}, Event::Rejected {from, reason},
         Event::WrittenOff {tx});
     parts!(Setup<W> => Setup {config, options, mode, max_calls, scan_interval}; [W]);
-    parts!(Status => Status::Decided {outcome, awaited}, Status::Undecided {}, Status::Unknown {});
+    parts!(Status => Status::Decided {outcome, awaited});
 };
 
 #[cfg(all(commit, tokio))]

@@ -11,6 +11,14 @@ const _: () = {
     claim!(Journal<K> => [Hash]; [K] [K] where K: Hash);
     claim!(Journal<K> => [PartialEq]; [K] [K] where K: PartialEq);
     claim!(Journal<K> => [Default]; [K] [K]);
+    exact!(ApplyError => ApplyError::Exhausted {}, ApplyError::Gap {expected, found});
+    exact!(Identity => Identity {cluster, node});
+    exact!(Limits => Limits {start, max});
+    exact!(Record<V, E> => Record::Append {log, index, entries}, Record::Discard {log, upto}, Record::Put {cell, value},
+        Record::Remove {cell}, Record::Truncate {log, from}; [V, E]);
+    exact!(RecoverError => RecoverError::AppliedBeyondLog {applied, last}, RecoverError::Config {0}, RecoverError::Foreign
+        {found}, RecoverError::Gap {log, expected, found}, RecoverError::Inconsistent {0}, RecoverError::Missing {0},
+        RecoverError::OtherVoters {stored, configured}, RecoverError::Unreadable {});
     given!((_: &RecoverError, a0: impl Display) { let _ = <RecoverError>::config(a0); });
     given!(<'a, K>(_: &Journal<K>, a2: impl Iterator<Item = (K, &'a mut u64)>) where K: Copy + Ord { let _ =
         <Journal<K>>::canonicalize(any(), any(), a2); });
@@ -46,14 +54,7 @@ const _: () = {
     members!(Limits => hard, soft);
     members!(Record<V, E> => split; [V, E] where V: Clone, E: Clone);
     members!(Record<V, E> => append, appended, changes; [V, E]);
-    parts!(ApplyError => ApplyError::Exhausted {}, ApplyError::Gap {expected, found});
-    parts!(Identity => Identity {cluster, node});
-    parts!(Limits => Limits {start, max});
-    parts!(Record<V, E> => Record::Append {log, index, entries}, Record::Discard {log, upto}, Record::Put {cell, value},
-        Record::Remove {cell}, Record::Truncate {log, from}; [V, E]);
-    parts!(RecoverError => RecoverError::AppliedBeyondLog {applied, last}, RecoverError::Config {0}, RecoverError::Foreign
-        {found}, RecoverError::Gap {log, expected, found}, RecoverError::Inconsistent {0}, RecoverError::Missing {0},
-        RecoverError::OtherVoters {stored, configured}, RecoverError::Unreadable {});
+    variants!(Record<V, E> => Record::Put, Record::Remove, Record::Append, Record::Truncate, Record::Discard; [V, E]);
 };
 
 #[cfg(arbitrary)]

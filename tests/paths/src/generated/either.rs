@@ -8,7 +8,9 @@ const _: () = {
         Clone>, B: quorate::durable::Recover<Message = A::Message, Cell: Clone, Entry: Clone>);
     claim!(Either<A, B> => [quorate::machine::Machine]; [A, B] [A, B] where A: quorate::machine::Machine<Entry: Clone>, B:
         quorate::machine::Machine<Message = A::Message, Entry: Clone>);
+    exact!(Either<A, B> => Either::Left {0}, Either::Right {0}; [A, B]);
+    exact!(Notice<A, B> => Notice::Left {0}, Notice::Misdirected {}, Notice::Right {0}; [A, B]);
     members!(Either<A, B> => into_left, into_right, left, right; [A, B]);
-    parts!(Either<A, B> => Either::Left {0}, Either::Right {0}; [A, B]);
-    parts!(Notice<A, B> => Notice::Left {0}, Notice::Misdirected {}, Notice::Right {0}; [A, B]);
+    variants!(Either<A, B> => Either::Left, Either::Right; [A, B]);
+    variants!(Notice<A, B> => Notice::Left, Notice::Right, Notice::Misdirected; [A, B]);
 };

@@ -8,6 +8,22 @@ use quorate::events::{Append, Appended, EventAnswer, EventCommand, EventError, E
 
 #[cfg(events)]
 const _: () = {
+    exact!(EventAnswer => EventAnswer::Broker {0}, EventAnswer::Last {0}, EventAnswer::Refused {0}, EventAnswer::Scan {0},
+        EventAnswer::Version {0});
+    exact!(EventCommand => EventCommand::Append {0}, EventCommand::Broker {0}, EventCommand::SetLimits {0});
+    exact!(EventError => EventError::Conflict {expected, actual}, EventError::DamagedPage {page}, EventError::EventCount {events},
+        EventError::IdReused {id}, EventError::Limit {field, value, max}, EventError::PositionAhead {position, last},
+        EventError::PositionLost {position, retained}, EventError::PositionsExhausted {}, EventError::Request {0},
+        EventError::StreamName {bytes}, EventError::TooLarge {bytes}, EventError::VersionAhead {version, actual},
+        EventError::WindowPassed {index});
+    exact!(EventId => EventId {0});
+    exact!(EventPosition => EventPosition {0});
+    exact!(EventQuery => EventQuery::After {0}, EventQuery::Broker {0}, EventQuery::Last {}, EventQuery::Seek {stream, after},
+        EventQuery::Stream {stream, after}, EventQuery::Version {0});
+    exact!(EventResponse => EventResponse::Appended {0}, EventResponse::Broker {0}, EventResponse::LimitsSet {},
+        EventResponse::Refused {0});
+    exact!(ExpectedVersion => ExpectedVersion::Any {}, ExpectedVersion::Exact {0});
+    exact!(StreamVersion => StreamVersion {0});
     given!((_: &Append, a0: impl Into<String>, a1: impl Into<ExpectedVersion>, a2: impl IntoIterator<Item = NewEvent>) { let _ =
         <Append>::new(a0, a1, a2); });
     given!((_: &NewEvent, a1: impl Into<String>, a2: impl Into<Vec<u8>>) { let _ = <NewEvent>::with_id(any(), a1, a2); });
@@ -38,25 +54,9 @@ const _: () = {
     members!(StreamVersion => EMPTY);
     parts!(Append => Append {stream, expected, events, since});
     parts!(Appended => Appended {version, position, is_repeat});
-    parts!(EventAnswer => EventAnswer::Broker {0}, EventAnswer::Last {0}, EventAnswer::Refused {0}, EventAnswer::Scan {0},
-        EventAnswer::Version {0});
-    parts!(EventCommand => EventCommand::Append {0}, EventCommand::Broker {0}, EventCommand::SetLimits {0});
-    parts!(EventError => EventError::Conflict {expected, actual}, EventError::DamagedPage {page}, EventError::EventCount {events},
-        EventError::IdReused {id}, EventError::Limit {field, value, max}, EventError::PositionAhead {position, last},
-        EventError::PositionLost {position, retained}, EventError::PositionsExhausted {}, EventError::Request {0},
-        EventError::StreamName {bytes}, EventError::TooLarge {bytes}, EventError::VersionAhead {version, actual},
-        EventError::WindowPassed {index});
-    parts!(EventId => EventId {0});
     parts!(EventLimits => EventLimits {id_window, page_bytes, index_interval});
-    parts!(EventPosition => EventPosition {0});
-    parts!(EventQuery => EventQuery::After {0}, EventQuery::Broker {0}, EventQuery::Last {}, EventQuery::Seek {stream, after},
-        EventQuery::Stream {stream, after}, EventQuery::Version {0});
-    parts!(EventResponse => EventResponse::Appended {0}, EventResponse::Broker {0}, EventResponse::LimitsSet {},
-        EventResponse::Refused {0});
-    parts!(ExpectedVersion => ExpectedVersion::Any {}, ExpectedVersion::Exact {0});
     parts!(NewEvent => NewEvent {id, kind, data, metadata});
     parts!(StoredEvent => StoredEvent {position, stream, version, id, kind, data, metadata});
-    parts!(StreamVersion => StreamVersion {0});
 };
 
 #[cfg(all(arbitrary, events))]

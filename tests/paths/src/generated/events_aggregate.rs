@@ -10,6 +10,11 @@ const _: () = {
     claim!(AggregateError<R> => [std::error::Error]; [R] [R] where R: Debug + Display);
     claim!(AggregateError<R> => [Display]; [R] [R] where R: Display);
     claim!(AggregateError<R> => [From<UnreadableEvent> + From<quorate::events::EventError>]; [R] [R]);
+    exact!(AggregateError<R> => AggregateError::Rejected {0}, AggregateError::Store {0}, AggregateError::Unreadable {0},
+        AggregateError::Unwritable {0}; [R]);
+    exact!(Step<R> => Step::Append {0, 1}, Step::Done {0}, Step::Read {}; [R]);
+    exact!(UnreadableEvent => UnreadableEvent::Newer {position, version}, UnreadableEvent::OutOfOrder {position},
+        UnreadableEvent::Undecodable {position, cause});
     given!(<A>(_: &Decided<A>, a1: impl IntoIterator<Item = A::Event>) where A: Aggregate<Event: Debug + PartialEq, Rejection:
         Debug + PartialEq> { let _ = <Decided<A>>::then(any(), a1); });
     given!(<A>(_: &Root<A>, a1: impl FnOnce() -> quorate::events::EventId) where A: Aggregate { let _ =
@@ -25,9 +30,5 @@ const _: () = {
     members!(Execution<A> => MAX_CONFLICTS, appended, new, once, read, start; [A] where A: Aggregate);
     members!(Given<A> => when; [A] where A: Aggregate);
     members!(Root<A> => fold, needs_snapshot, new, restore, snapshot_stream, state, stream, version; [A] where A: Aggregate);
-    parts!(AggregateError<R> => AggregateError::Rejected {0}, AggregateError::Store {0}, AggregateError::Unreadable {0},
-        AggregateError::Unwritable {0}; [R]);
-    parts!(Step<R> => Step::Append {0, 1}, Step::Done {0}, Step::Read {}; [R]);
-    parts!(UnreadableEvent => UnreadableEvent::Newer {position, version}, UnreadableEvent::OutOfOrder {position},
-        UnreadableEvent::Undecodable {position, cause});
+    variants!(Step<R> => Step::Read, Step::Append, Step::Done; [R]);
 };

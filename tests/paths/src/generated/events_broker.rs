@@ -8,6 +8,25 @@ use quorate::events::broker::{Broker, BrokerAnswer, BrokerCommand, BrokerError, 
 
 #[cfg(events)]
 const _: () = {
+    exact!(BrokerAnswer => BrokerAnswer::DeadLetters {0}, BrokerAnswer::Group {0}, BrokerAnswer::Messages {0},
+        BrokerAnswer::Refused {0}, BrokerAnswer::Status {0}, BrokerAnswer::Topics {0});
+    exact!(BrokerCommand => BrokerCommand::Declare {group, config}, BrokerCommand::DeleteGroup {group},
+        BrokerCommand::DeleteProducer {name}, BrokerCommand::Discard {group, ids}, BrokerCommand::Fetch {group, credit},
+        BrokerCommand::OpenProducer {name}, BrokerCommand::Publish {producer, sequence, messages}, BrokerCommand::Redrive {group,
+        ids}, BrokerCommand::SetLimits {0}, BrokerCommand::Settle {group, verdicts});
+    exact!(BrokerError => BrokerError::CursorAhead {cursor, last}, BrokerError::FilterDiffers {group, filter}, BrokerError::Full
+        {max_bytes, largest}, BrokerError::GroupFull {group, max_backlog_bytes}, BrokerError::Missed {up_to},
+        BrokerError::NoSuchGroup {group}, BrokerError::NotDecodable {id, problem}, BrokerError::NotEncodable {problem},
+        BrokerError::OldSequence {last}, BrokerError::OutOfRange {field, value, min, max}, BrokerError::ProducerExpired {},
+        BrokerError::Request {0}, BrokerError::StaleReceipt {}, BrokerError::TooManyGroups {max_groups},
+        BrokerError::TooManyProducers {max_producers}, BrokerError::Wildcard {name});
+    exact!(BrokerQuery => BrokerQuery::DeadLetters {group, after}, BrokerQuery::Group {0}, BrokerQuery::Messages {0},
+        BrokerQuery::Status {}, BrokerQuery::Topics {filter, after});
+    exact!(BrokerResponse => BrokerResponse::Delivered {0}, BrokerResponse::Done {}, BrokerResponse::Opened {producer, stored},
+        BrokerResponse::Published {0}, BrokerResponse::Refused {0}, BrokerResponse::Settled {0});
+    exact!(MessageId => MessageId {index, offset});
+    exact!(ProducerId => ProducerId {0});
+    exact!(Verdict => Verdict::Ack {}, Verdict::Extend {}, Verdict::Reject {}, Verdict::Release {}, Verdict::Retry {});
     given!((_: &TopicMessage, a2: impl Into<Vec<u8>>) { let _ = <TopicMessage>::new(any(), any(), a2); });
     implement!(MessageId => Clone + Copy + Debug + Default + Display + Eq + Hash + Ord + PartialEq + PartialOrd + RefUnwindSafe +
         Send + Sync + Unpin + UnwindSafe + for<'de> serde::Deserialize<'de> + serde::Serialize);
@@ -31,34 +50,15 @@ const _: () = {
     members!(GroupConfig => new);
     members!(MessageId => START);
     members!(TopicMessage => MAX_BYTES, size_bytes);
-    parts!(BrokerAnswer => BrokerAnswer::DeadLetters {0}, BrokerAnswer::Group {0}, BrokerAnswer::Messages {0},
-        BrokerAnswer::Refused {0}, BrokerAnswer::Status {0}, BrokerAnswer::Topics {0});
-    parts!(BrokerCommand => BrokerCommand::Declare {group, config}, BrokerCommand::DeleteGroup {group},
-        BrokerCommand::DeleteProducer {name}, BrokerCommand::Discard {group, ids}, BrokerCommand::Fetch {group, credit},
-        BrokerCommand::OpenProducer {name}, BrokerCommand::Publish {producer, sequence, messages}, BrokerCommand::Redrive {group,
-        ids}, BrokerCommand::SetLimits {0}, BrokerCommand::Settle {group, verdicts});
-    parts!(BrokerError => BrokerError::CursorAhead {cursor, last}, BrokerError::FilterDiffers {group, filter}, BrokerError::Full
-        {max_bytes, largest}, BrokerError::GroupFull {group, max_backlog_bytes}, BrokerError::Missed {up_to},
-        BrokerError::NoSuchGroup {group}, BrokerError::NotDecodable {id, problem}, BrokerError::NotEncodable {problem},
-        BrokerError::OldSequence {last}, BrokerError::OutOfRange {field, value, min, max}, BrokerError::ProducerExpired {},
-        BrokerError::Request {0}, BrokerError::StaleReceipt {}, BrokerError::TooManyGroups {max_groups},
-        BrokerError::TooManyProducers {max_producers}, BrokerError::Wildcard {name});
     parts!(BrokerLimits => BrokerLimits {max_bytes, retain_bytes, retain_for, max_groups, max_producers});
-    parts!(BrokerQuery => BrokerQuery::DeadLetters {group, after}, BrokerQuery::Group {0}, BrokerQuery::Messages {0},
-        BrokerQuery::Status {}, BrokerQuery::Topics {filter, after});
-    parts!(BrokerResponse => BrokerResponse::Delivered {0}, BrokerResponse::Done {}, BrokerResponse::Opened {producer, stored},
-        BrokerResponse::Published {0}, BrokerResponse::Refused {0}, BrokerResponse::Settled {0});
     parts!(BrokerStatus => BrokerStatus {limits, last, needed_bytes, retained_bytes});
     parts!(DeadLetter => DeadLetter {id, attempts, message});
     parts!(GroupConfig => GroupConfig {filter, ack_timeout, max_attempts, backoff, max_backoff, max_backlog_bytes});
     parts!(GroupStatus => GroupStatus {backlog, backlog_bytes, ready, in_flight, dead});
-    parts!(MessageId => MessageId {index, offset});
-    parts!(ProducerId => ProducerId {0});
     parts!(Published => Published {index, stored, refusal});
     parts!(Receipt => Receipt {message, delivery, attempt});
     parts!(TopicMessage => TopicMessage {topic, key, data});
     parts!(TopicPage => TopicPage {messages, cursor, evicted});
-    parts!(Verdict => Verdict::Ack {}, Verdict::Extend {}, Verdict::Reject {}, Verdict::Release {}, Verdict::Retry {});
 };
 
 #[cfg(all(arbitrary, events))]

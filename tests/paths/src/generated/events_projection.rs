@@ -6,6 +6,8 @@ use quorate::events::projection::{Batch, Change, Checkpoint, InvalidCheckpoint, 
 
 #[cfg(events)]
 const _: () = {
+    exact!(Change<'a> => Change::Apply {0, 1}, Change::Reset {}, Change::Swap {}; ['a]);
+    exact!(Slot => Slot::Live {}, Slot::Rebuilt {});
     given!(<This>(_: &This) where This: View { let _ = <This as View>::update; let _: &<This as View>::Error; });
     implement!(Checkpoint => Clone + Copy + Debug + Default + Display + Eq + Hash + PartialEq + RefUnwindSafe + Send + Sync +
         Unpin + UnwindSafe + std::str::FromStr);
@@ -14,6 +16,6 @@ const _: () = {
         std::error::Error);
     members!(Batch<'a> => new, plan, replacing_lost; ['a]);
     members!(Checkpoint => position, position_of, version);
-    parts!(Change<'a> => Change::Apply {0, 1}, Change::Reset {}, Change::Swap {}; ['a]);
-    parts!(Slot => Slot::Live {}, Slot::Rebuilt {});
+    variants!(Change<'a> => Change::Reset, Change::Apply, Change::Swap; ['a]);
+    variants!(Slot => Slot::Live, Slot::Rebuilt);
 };

@@ -6,11 +6,11 @@ use quorate::events::window::{Tumbling, Window, WindowError};
 
 #[cfg(events)]
 const _: () = {
+    exact!(WindowError => WindowError::Full {time}, WindowError::Late {time, watermark}, WindowError::TooFarAhead {time},
+        WindowError::ZeroWidth {});
     given!(<V>(_: &Tumbling<V>, a2: impl FnOnce(&mut V)) where V: Default { let _ = <Tumbling<V>>::add(any(), any(), a2); });
     implement!(WindowError => Clone + Copy + Debug + Display + Eq + Hash + PartialEq + RefUnwindSafe + Send + Sync + Unpin +
         UnwindSafe + std::error::Error);
     members!(Tumbling<V> => advance, confirmed_by, new, open; [V] where V: Default);
     parts!(Window<V> => Window {start, end, value}; [V]);
-    parts!(WindowError => WindowError::Full {time}, WindowError::Late {time, watermark}, WindowError::TooFarAhead {time},
-        WindowError::ZeroWidth {});
 };

@@ -6,14 +6,14 @@ use quorate::id::{CellId, ClusterId, GroupId, LogId, NodeId, RequestId};
 use quorate::id::{Permutation, Permute};
 
 const _: () = {
+    exact!(CellId => CellId {0});
+    exact!(ClusterId => ClusterId {0});
+    exact!(GroupId => GroupId {0});
+    exact!(LogId => LogId {0});
+    exact!(NodeId => NodeId {0});
+    exact!(RequestId => RequestId {0});
     implement!(CellId, ClusterId, GroupId, LogId, NodeId, RequestId => Clone + Copy + Debug + Default + Display + Eq + Hash + Ord
         + PartialEq + PartialOrd + RefUnwindSafe + Send + Sync + Unpin + UnwindSafe);
-    parts!(CellId => CellId {0});
-    parts!(ClusterId => ClusterId {0});
-    parts!(GroupId => GroupId {0});
-    parts!(LogId => LogId {0});
-    parts!(NodeId => NodeId {0});
-    parts!(RequestId => RequestId {0});
 };
 
 #[cfg(arbitrary)]

@@ -10,6 +10,28 @@ const _: () = {
     claim!(Registers<K, V> => [quorate::durable::Recover + quorate::machine::Machine]; [K, V] [K, V] where K: quorate::Payload +
         Ord, V: quorate::Payload);
     claim!(Version<V> => [Default]; [V] [V]);
+    exact!(Body<K, V> => Body::Chunk {asker, after, entries, is_last}, Body::Copy {after}, Body::Join {quorums, receiver,
+        replaces}, Body::Known {quorums, asker, registered}, Body::Read {id, key}, Body::ReadTag {id, key}, Body::Synced {},
+        Body::Tag {id, tag}, Body::Value {id, key, version}, Body::Write {id, key, version}, Body::Written {id}; [K, V]);
+    exact!(Cell => Cell::Identity {0}, Cell::Membership {0});
+    exact!(Consistency => Consistency::Eventual {}, Consistency::Linearizable {}, Consistency::Regular {});
+    exact!(Entry<K, V> => Entry {key, version}; [K, V]);
+    exact!(Error => Error::Busy {limit}, Error::DiskBehind {}, Error::Full {keys, bytes}, Error::InDoubt {}, Error::NoQuorum {},
+        Error::NotCounting {0}, Error::Stopped {}, Error::TooLarge {bytes, limit}, Error::Unencodable {}, Error::Unreadable {});
+    exact!(Membership => Membership {quorums, store, run, standing, stores});
+    exact!(Message<K, V> => Message {store, body}; [K, V]);
+    exact!(Notice<V> => Notice::Read {id, result}, Notice::Rejected {from, reason}, Notice::Status {0}, Notice::Written {id,
+        result}; [V]);
+    exact!(OperationId => OperationId {run, sequence});
+    exact!(Rejection => Rejection::NotAMember {}, Rejection::OtherQuorums {}, Rejection::OtherStore {});
+    exact!(Request<K, V> => Request::Delete {id, key}, Request::Get {id, key}, Request::Put {id, key, value}, Request::Rebuild {};
+        [K, V]);
+    exact!(Standing => Standing::Counting {}, Standing::New {}, Standing::Rebuilding {});
+    exact!(Status => Status::Counting {}, Status::Excluded {}, Status::Founding {}, Status::Rebuilding {});
+    exact!(StoreId => StoreId {0});
+    exact!(Tag => Tag {counter, node, write});
+    exact!(Timer => Timer::Retry {});
+    exact!(Version<V> => Version {tag, value}; [V]);
     given!((_: &Config, a1: impl IntoIterator<Item = quorate::id::NodeId>) { let _ = <Config>::new(any(), a1); });
     given!((_: &Launch, a1: impl Into<std::sync::Arc<Config>>) { let _ = <Launch>::new(any(), a1, any()); });
     implement!(StoreId => Clone + Copy + Debug + Default + Display + Eq + Hash + Ord + PartialEq + PartialOrd + RefUnwindSafe +
@@ -28,31 +50,9 @@ const _: () = {
     implement!(Launch => Clone + Debug + RefUnwindSafe + Send + Sync + Unpin + UnwindSafe);
     members!(Config => validate);
     members!(Registers<K, V> => check, is_open, local, status; [K, V] where K: quorate::Payload + Ord, V: quorate::Payload);
-    parts!(Body<K, V> => Body::Chunk {asker, after, entries, is_last}, Body::Copy {after}, Body::Join {quorums, receiver,
-        replaces}, Body::Known {quorums, asker, registered}, Body::Read {id, key}, Body::ReadTag {id, key}, Body::Synced {},
-        Body::Tag {id, tag}, Body::Value {id, key, version}, Body::Write {id, key, version}, Body::Written {id}; [K, V]);
-    parts!(Cell => Cell::Identity {0}, Cell::Membership {0});
     parts!(Config => Config {cluster, quorums, max_operations, max_entry_bytes, max_keys, max_stored_bytes, max_backlog_bytes,
         log_slack_bytes, retry_interval, timeout});
-    parts!(Consistency => Consistency::Eventual {}, Consistency::Linearizable {}, Consistency::Regular {});
-    parts!(Entry<K, V> => Entry {key, version}; [K, V]);
-    parts!(Error => Error::Busy {limit}, Error::DiskBehind {}, Error::Full {keys, bytes}, Error::InDoubt {}, Error::NoQuorum {},
-        Error::NotCounting {0}, Error::Stopped {}, Error::TooLarge {bytes, limit}, Error::Unencodable {}, Error::Unreadable {});
-    parts!(Membership => Membership {quorums, store, run, standing, stores});
-    parts!(Message<K, V> => Message {store, body}; [K, V]);
-    parts!(Notice<V> => Notice::Read {id, result}, Notice::Rejected {from, reason}, Notice::Status {0}, Notice::Written {id,
-        result}; [V]);
-    parts!(OperationId => OperationId {run, sequence});
     parts!(Quorums => Quorums {members, read, write, consistency});
-    parts!(Rejection => Rejection::NotAMember {}, Rejection::OtherQuorums {}, Rejection::OtherStore {});
-    parts!(Request<K, V> => Request::Delete {id, key}, Request::Get {id, key}, Request::Put {id, key, value}, Request::Rebuild {};
-        [K, V]);
-    parts!(Standing => Standing::Counting {}, Standing::New {}, Standing::Rebuilding {});
-    parts!(Status => Status::Counting {}, Status::Excluded {}, Status::Founding {}, Status::Rebuilding {});
-    parts!(StoreId => StoreId {0});
-    parts!(Tag => Tag {counter, node, write});
-    parts!(Timer => Timer::Retry {});
-    parts!(Version<V> => Version {tag, value}; [V]);
 };
 
 #[cfg(all(arbitrary, leaderless))]

@@ -7,6 +7,9 @@ const _: () = {
     claim!(LedgerContext<'any, Mc::Message, Mc::Timer, Mc::Cell, Mc::Entry, Mc::Notice, D> => [quorate::machine::Context<Mc>];
         ['any, Mc, D] [Mc, D] where Mc: quorate::machine::Machine, D: FnMut() -> u32);
     claim!(Timers<T> => [Default]; [T] [T]);
+    exact!(Output<M, N> => Output::Load {log, from, upto}, Output::Loopback {0}, Output::Notify {0}, Output::Send {to, message};
+        [M, N]);
+    exact!(PendingEffect<M, V, E, N> => PendingEffect::Output {0}, PendingEffect::Record {0}; [M, V, E, N]);
     given!(<M, T, V, E, N, D>(_: &Ledger<M, T, V, E, N>) where T: Copy + Ord, D: FnMut() -> u32 { let _ = <Ledger<M, T, V, E,
         N>>::context::<D>; });
     given!(<M, T, V, E, N>(_: &Ledger<M, T, V, E, N>) where T: Copy + Ord, M: Clone, V: Clone, E: Clone, N: Clone { let _ =
@@ -22,9 +25,8 @@ const _: () = {
     members!(PendingEffect<M, V, E, N> => changes; [M, V, E, N]);
     members!(Timers<T> => cancel, expire, iter, next_due, set; [T] where T: Copy + Ord);
     members!(Timers<T> => new; [T]);
-    parts!(Output<M, N> => Output::Load {log, from, upto}, Output::Loopback {0}, Output::Notify {0}, Output::Send {to, message};
-        [M, N]);
-    parts!(PendingEffect<M, V, E, N> => PendingEffect::Output {0}, PendingEffect::Record {0}; [M, V, E, N]);
+    variants!(Output<M, N> => Output::Send, Output::Loopback, Output::Notify, Output::Load; [M, N]);
+    variants!(PendingEffect<M, V, E, N> => PendingEffect::Record, PendingEffect::Output; [M, V, E, N]);
 };
 
 #[cfg(arbitrary)]

@@ -7,6 +7,11 @@ use quorate::machine::{Capabilities, Codec, Context, Effect, EffectOf, Input, In
 const _: () = {
     claim!(Codec<M> => [Clone + Copy]; [M] [M]);
     claim!(Recorder<'any, Mc> => [Context<Mc>]; ['any, Mc] [Mc] where Mc: Machine);
+    exact!(Effect<M, T, V, E, N> => Effect::CancelTimer {0}, Effect::Load {log, from, upto}, Effect::Notify {notice, release},
+        Effect::Persist {0}, Effect::Send {to, message, release}, Effect::SetTimer {timer, after}; [M, T, V, E, N]);
+    exact!(Input<M, T, R, E> => Input::Loaded {log, from, entries}, Input::Message {from, message}, Input::Request {0},
+        Input::Start {}, Input::Timer {0}; [M, T, R, E]);
+    exact!(Release => Release::AfterPersist {}, Release::Immediate {});
     given!(<Mc, This>(_: &This) where Mc: Machine, This: Context<Mc> { let _ = <This as Context<Mc>>::can_encode; let _ = <This as
         Context<Mc>>::cancel_timer; let _ = <This as Context<Mc>>::choose; let _ = <This as Context<Mc>>::codec; let _ = <This as
         Context<Mc>>::emit; let _ = <This as Context<Mc>>::load; let _ = <This as Context<Mc>>::notify; let _ = <This as
@@ -29,13 +34,12 @@ const _: () = {
     members!(Origin => new);
     members!(Recorder<'a, Mc> => new; ['a, Mc] where Mc: Machine);
     parts!(Codec<M> => Codec {encode, decode, max_bytes}; [M]);
-    parts!(Effect<M, T, V, E, N> => Effect::CancelTimer {0}, Effect::Load {log, from, upto}, Effect::Notify {notice, release},
-        Effect::Persist {0}, Effect::Send {to, message, release}, Effect::SetTimer {timer, after}; [M, T, V, E, N]);
-    parts!(Input<M, T, R, E> => Input::Loaded {log, from, entries}, Input::Message {from, message}, Input::Request {0},
-        Input::Start {}, Input::Timer {0}; [M, T, R, E]);
     parts!(Origin => Origin {store, cluster});
     parts!(Recorder<'a, Mc> => Recorder {effects, choice_bounds}; ['a, Mc] where Mc: Machine);
-    parts!(Release => Release::AfterPersist {}, Release::Immediate {});
+    variants!(Effect<M, T, V, E, N> => Effect::Persist, Effect::Send, Effect::SetTimer, Effect::CancelTimer, Effect::Notify,
+        Effect::Load; [M, T, V, E, N]);
+    variants!(Input<M, T, R, E> => Input::Start, Input::Message, Input::Timer, Input::Request, Input::Loaded; [M, T, R, E]);
+    variants!(Release => Release::AfterPersist, Release::Immediate);
 };
 
 #[cfg(arbitrary)]

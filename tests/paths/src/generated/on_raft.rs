@@ -21,6 +21,16 @@ const _: () = {
         quorate::machine::Machine<Config = N::Config, Cell = N::Cell, Entry = N::Entry>);
     claim!(Managed<OnRaft<M>> => [quorate::machine::Machine]; [M] [M] where M: Replicated);
     claim!(OnRaft<M> => [quorate::durable::Recover + quorate::machine::Machine]; [M] [M] where M: Replicated);
+    exact!(ClientRequest<R> => ClientRequest::Inner {0}, ClientRequest::SetReplicas {0}; [R]);
+    exact!(Group => Group {machine_id, replicas});
+    exact!(Message<C, X> => Message::ChunkSaved {}, Message::Inner {0}, Message::Raft {0}; [C, X]);
+    exact!(Notice<R, N> => Notice::Done {id}, Notice::Full {request}, Notice::Inner {0}, Notice::Interrupted {id}, Notice::Joining
+        {store}, Notice::LeaderChanged {term, leader}, Notice::LeadershipGained {term}, Notice::LeadershipLost {term},
+        Notice::LostEntries {peer, acknowledged, intact}, Notice::MembersChanged {members}, Notice::NotLeader {request, leader},
+        Notice::NotRegistered {peer, reason}, Notice::RecoveryFailed {0}, Notice::Refused {id, reason}, Notice::Rejected {from,
+        reason}, Notice::SnapshotFailed {}, Notice::UnreadableRecord {}; [R, N]);
+    exact!(Request<R> => Request::ChangeMembers {id, changes}, Request::Inner {0}, Request::TransferLeadership {id, to}; [R]);
+    exact!(Timer<T> => Timer::Inner {0}, Timer::Raft {0}; [T]);
     given!(<This>(_: &This) where This: Replicated { let _ = <This as Replicated>::size_bytes; });
     implement!(Group => Clone + Debug + Eq + Hash + PartialEq + RefUnwindSafe + Send + Sync + Unpin + UnwindSafe);
     members!(Change<V, E> => records; [V, E]);
@@ -30,17 +40,9 @@ const _: () = {
     members!(Replica<M, <M as quorate::machine::Machine>::Config, <M as quorate::machine::Machine>::Cell, <M as
         quorate::machine::Machine>::Entry, <M as quorate::machine::Machine>::Message, <M as quorate::machine::Machine>::Notice> =>
         check, committed, machine, new, pending_steps, raft; [M] where M: Replicated);
-    parts!(ClientRequest<R> => ClientRequest::Inner {0}, ClientRequest::SetReplicas {0}; [R]);
-    parts!(Group => Group {machine_id, replicas});
     parts!(Member<F> => Member {raft, machine_id, machine, max_pending_steps, compact_after_bytes}; [F]);
-    parts!(Message<C, X> => Message::ChunkSaved {}, Message::Inner {0}, Message::Raft {0}; [C, X]);
-    parts!(Notice<R, N> => Notice::Done {id}, Notice::Full {request}, Notice::Inner {0}, Notice::Interrupted {id}, Notice::Joining
-        {store}, Notice::LeaderChanged {term, leader}, Notice::LeadershipGained {term}, Notice::LeadershipLost {term},
-        Notice::LostEntries {peer, acknowledged, intact}, Notice::MembersChanged {members}, Notice::NotLeader {request, leader},
-        Notice::NotRegistered {peer, reason}, Notice::RecoveryFailed {0}, Notice::Refused {id, reason}, Notice::Rejected {from,
-        reason}, Notice::SnapshotFailed {}, Notice::UnreadableRecord {}; [R, N]);
-    parts!(Request<R> => Request::ChangeMembers {id, changes}, Request::Inner {0}, Request::TransferLeadership {id, to}; [R]);
-    parts!(Timer<T> => Timer::Inner {0}, Timer::Raft {0}; [T]);
+    variants!(Message<C, X> => Message::Raft, Message::Inner, Message::ChunkSaved; [C, X]);
+    variants!(Timer<T> => Timer::Raft, Timer::Inner; [T]);
 };
 
 #[cfg(all(check, raft, wire))]

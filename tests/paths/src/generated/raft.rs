@@ -10,6 +10,57 @@ use quorate::raft::{BatchId, CHUNKS, Cell, ChangeError, Chunk, Commands, Config,
 #[cfg(raft)]
 const _: () = {
     claim!(Raft<C> => [quorate::durable::Recover + quorate::machine::Machine]; [C] [C] where C: quorate::Payload);
+    exact!(BatchId => BatchId {incarnation, number});
+    exact!(Cell => Cell::HardState {term, vote}, Cell::Identity {owner, voters}, Cell::Incarnation {0}, Cell::Lineage {0},
+        Cell::Promise {0}, Cell::Receiving {0}, Cell::Snapshot {snapshot, chunks, log_start, members}, Cell::Stores {0});
+    exact!(ChangeError => ChangeError::AlreadyAMember {0}, ChangeError::IdInUse {0}, ChangeError::InProgress {},
+        ChangeError::Invalid {0}, ChangeError::NoLiveMajority {0}, ChangeError::NotALearner {0}, ChangeError::NotAMember {0},
+        ChangeError::NotCaughtUp {0}, ChangeError::WildcardAddress {0});
+    exact!(Chunk => Chunk {hash, data});
+    exact!(Entry<C> => Entry {term, payload}; [C]);
+    exact!(EntryPayload<C> => EntryPayload::Chunk {0}, EntryPayload::Command {0}, EntryPayload::Identity {0},
+        EntryPayload::Members {0}, EntryPayload::Noop {}; [C]);
+    exact!(Index => Index {0});
+    exact!(MemberChange => MemberChange::Add {node, store, address}, MemberChange::Demote {node}, MemberChange::Force {},
+        MemberChange::Move {node, address}, MemberChange::Promote {node, replaces}, MemberChange::Remove {node});
+    exact!(MemberInfo => MemberInfo {node, store, address, status});
+    exact!(MembershipError => MembershipError::AddressTooLong {}, MembershipError::NoVoters {}, MembershipError::NotAscending {},
+        MembershipError::TooMany {});
+    exact!(Message<C> => Message::AppendEntries {term, session, prev, entries, commit}, Message::AppendEntriesReply {term,
+        session, store, outcome}, Message::Commit {term, committed}, Message::Heartbeat {term, session, round, acknowledged,
+        commit}, Message::HeartbeatReply {term, store, round, promise, priority}, Message::InstallSnapshot {term, session, chunk},
+        Message::Persisted {cell}, Message::PreVote {term, last}, Message::PreVoteReply {term, granted}, Message::ReadIndex {term,
+        batch}, Message::ReadIndexReply {term, batch, index}, Message::Register {store, receiver, voters}, Message::RegisterReply
+        {store, by, rejected}, Message::RequestVote {term, last, transfer}, Message::RequestVoteReply {term, granted, store},
+        Message::TimeoutNow {term}; [C]);
+    exact!(Mode => Mode::Probe {sent}, Mode::Replicate {0}, Mode::Snapshot {0});
+    exact!(Notice<C> => Notice::Accepted {id, index, term}, Notice::Committed {first, entries}, Notice::Joining {store},
+        Notice::LeaderChanged {term, leader}, Notice::LostEntries {peer, acknowledged, intact}, Notice::MembersChanged {members},
+        Notice::NotRegistered {peer, reason}, Notice::ReadReady {id, index}, Notice::Refused {id, reason}, Notice::Rejected {from,
+        reason}, Notice::Restore {snapshot}, Notice::SnapshotChunk {id, data}, Notice::SnapshotSaved {id}, Notice::Transferred
+        {id}; [C]);
+    exact!(Outcome => Outcome::Chunk {last, next, missing}, Outcome::Conflict {at, hint}, Outcome::Lost {hint}, Outcome::Matched
+        {0}, Outcome::Stale {});
+    exact!(Position => Position {term, index});
+    exact!(Refusal => Refusal::Empty {}, Refusal::Full {}, Refusal::MemberChange {0}, Refusal::NotAVoter {}, Refusal::NotLeader
+        {leader}, Refusal::SnapshotInUse {}, Refusal::SnapshotIndex {}, Refusal::TimedOut {}, Refusal::TooLarge {limit},
+        Refusal::Transferring {}, Refusal::UnexpectedChunk {}, Refusal::Unreadable {});
+    exact!(Rejection => Rejection::AcknowledgesTooMuch {}, Rejection::ContradictsCommitted {}, Rejection::DamagedSnapshot {},
+        Rejection::FromMyself {}, Rejection::MalformedEntries {}, Rejection::NotAMember {}, Rejection::OtherCluster {},
+        Rejection::OtherStore {}, Rejection::OtherVoters {}, Rejection::TwoLeaders {}, Rejection::UnexpectedLoad {});
+    exact!(Request<C> => Request::ChangeMembers {id, changes}, Request::Propose {id, commands}, Request::Read {id},
+        Request::ReadSnapshot {id, index, chunk}, Request::Restored {index}, Request::SaveSnapshot {id, index, chunk, data,
+        is_last}, Request::TransferLeadership {id, to}; [C]);
+    exact!(Role => Role::Candidate {votes}, Role::Follower {leader}, Role::Leader {0}, Role::PreCandidate {votes},
+        Role::Registering {recorded_by, refused_by});
+    exact!(SentChunk => SentChunk {snapshot, number, data, members});
+    exact!(SnapshotInfo => SnapshotInfo {last, chunks, hash});
+    exact!(Status => Status::Demoting {}, Status::Joining {}, Status::Learner {}, Status::Leaving {}, Status::Promoting
+        {replaces}, Status::Removed {}, Status::Voter {});
+    exact!(StoreId => StoreId {0});
+    exact!(Stores => Stores {registered, ids});
+    exact!(Term => Term {0});
+    exact!(Timer => Timer::Disk {}, Timer::Election {}, Timer::Heartbeat {}, Timer::Probe {}, Timer::Read {}, Timer::Transfer {});
     given!((_: &Config, a1: impl IntoIterator<Item = quorate::id::NodeId>) { let _ = <Config>::new(any(), a1); });
     implement!(Index, StoreId, Term => Clone + Copy + Debug + Default + Display + Eq + Hash + Ord + PartialEq + PartialOrd +
         RefUnwindSafe + Send + Sync + Unpin + UnwindSafe);
@@ -37,64 +88,15 @@ const _: () = {
     members!(Raft<C> => applying, cached, check, cluster_identity, commit, config, create, entry, id, is_changing_members,
         is_leader, last, leader, log_start, membership, new, pending_reads, preregistered_for_tests, received_chunks, role,
         rounds, snapshot, stores, successors, term, term_at, term_starts, transfer_target, vote; [C] where C: quorate::Payload);
-    parts!(BatchId => BatchId {incarnation, number});
-    parts!(Cell => Cell::HardState {term, vote}, Cell::Identity {owner, voters}, Cell::Incarnation {0}, Cell::Lineage {0},
-        Cell::Promise {0}, Cell::Receiving {0}, Cell::Snapshot {snapshot, chunks, log_start, members}, Cell::Stores {0});
-    parts!(ChangeError => ChangeError::AlreadyAMember {0}, ChangeError::IdInUse {0}, ChangeError::InProgress {},
-        ChangeError::Invalid {0}, ChangeError::NoLiveMajority {0}, ChangeError::NotALearner {0}, ChangeError::NotAMember {0},
-        ChangeError::NotCaughtUp {0}, ChangeError::WildcardAddress {0});
-    parts!(Chunk => Chunk {hash, data});
     parts!(Config => Config {cluster, voters, election_timeout, heartbeat_interval, disk_timeout, pre_vote, check_quorum,
         eager_commit, max_command_bytes, max_append_bytes, max_append_entries, max_gathered_entries, max_inflight_messages,
         max_inflight_bytes, max_uncommitted_entries, max_uncommitted_bytes, max_cached_entries, max_cached_bytes, max_chunk_bytes,
         trailing_entries, max_pending_reads, lease, max_clock_error, priority, trailing_bytes});
-    parts!(Entry<C> => Entry {term, payload}; [C]);
-    parts!(EntryPayload<C> => EntryPayload::Chunk {0}, EntryPayload::Command {0}, EntryPayload::Identity {0},
-        EntryPayload::Members {0}, EntryPayload::Noop {}; [C]);
-    parts!(Index => Index {0});
     parts!(Leader => Leader {progress, round});
-    parts!(MemberChange => MemberChange::Add {node, store, address}, MemberChange::Demote {node}, MemberChange::Force {},
-        MemberChange::Move {node, address}, MemberChange::Promote {node, replaces}, MemberChange::Remove {node});
-    parts!(MemberInfo => MemberInfo {node, store, address, status});
-    parts!(MembershipError => MembershipError::AddressTooLong {}, MembershipError::NoVoters {}, MembershipError::NotAscending {},
-        MembershipError::TooMany {});
-    parts!(Message<C> => Message::AppendEntries {term, session, prev, entries, commit}, Message::AppendEntriesReply {term,
-        session, store, outcome}, Message::Commit {term, committed}, Message::Heartbeat {term, session, round, acknowledged,
-        commit}, Message::HeartbeatReply {term, store, round, promise, priority}, Message::InstallSnapshot {term, session, chunk},
-        Message::Persisted {cell}, Message::PreVote {term, last}, Message::PreVoteReply {term, granted}, Message::ReadIndex {term,
-        batch}, Message::ReadIndexReply {term, batch, index}, Message::Register {store, receiver, voters}, Message::RegisterReply
-        {store, by, rejected}, Message::RequestVote {term, last, transfer}, Message::RequestVoteReply {term, granted, store},
-        Message::TimeoutNow {term}; [C]);
-    parts!(Mode => Mode::Probe {sent}, Mode::Replicate {0}, Mode::Snapshot {0});
-    parts!(Notice<C> => Notice::Accepted {id, index, term}, Notice::Committed {first, entries}, Notice::Joining {store},
-        Notice::LeaderChanged {term, leader}, Notice::LostEntries {peer, acknowledged, intact}, Notice::MembersChanged {members},
-        Notice::NotRegistered {peer, reason}, Notice::ReadReady {id, index}, Notice::Refused {id, reason}, Notice::Rejected {from,
-        reason}, Notice::Restore {snapshot}, Notice::SnapshotChunk {id, data}, Notice::SnapshotSaved {id}, Notice::Transferred
-        {id}; [C]);
-    parts!(Outcome => Outcome::Chunk {last, next, missing}, Outcome::Conflict {at, hint}, Outcome::Lost {hint}, Outcome::Matched
-        {0}, Outcome::Stale {});
-    parts!(Position => Position {term, index});
     parts!(Progress => Progress {matched, next, commit_sent, session, mode, round, promised_until});
-    parts!(Refusal => Refusal::Empty {}, Refusal::Full {}, Refusal::MemberChange {0}, Refusal::NotAVoter {}, Refusal::NotLeader
-        {leader}, Refusal::SnapshotInUse {}, Refusal::SnapshotIndex {}, Refusal::TimedOut {}, Refusal::TooLarge {limit},
-        Refusal::Transferring {}, Refusal::UnexpectedChunk {}, Refusal::Unreadable {});
-    parts!(Rejection => Rejection::AcknowledgesTooMuch {}, Rejection::ContradictsCommitted {}, Rejection::DamagedSnapshot {},
-        Rejection::FromMyself {}, Rejection::MalformedEntries {}, Rejection::NotAMember {}, Rejection::OtherCluster {},
-        Rejection::OtherStore {}, Rejection::OtherVoters {}, Rejection::TwoLeaders {}, Rejection::UnexpectedLoad {});
-    parts!(Request<C> => Request::ChangeMembers {id, changes}, Request::Propose {id, commands}, Request::Read {id},
-        Request::ReadSnapshot {id, index, chunk}, Request::Restored {index}, Request::SaveSnapshot {id, index, chunk, data,
-        is_last}, Request::TransferLeadership {id, to}; [C]);
-    parts!(Role => Role::Candidate {votes}, Role::Follower {leader}, Role::Leader {0}, Role::PreCandidate {votes},
-        Role::Registering {recorded_by, refused_by});
-    parts!(SentChunk => SentChunk {snapshot, number, data, members});
-    parts!(SnapshotInfo => SnapshotInfo {last, chunks, hash});
-    parts!(Status => Status::Demoting {}, Status::Joining {}, Status::Learner {}, Status::Leaving {}, Status::Promoting
-        {replaces}, Status::Removed {}, Status::Voter {});
-    parts!(StoreId => StoreId {0});
-    parts!(Stores => Stores {registered, ids});
-    parts!(Term => Term {0});
-    parts!(Timer => Timer::Disk {}, Timer::Election {}, Timer::Heartbeat {}, Timer::Probe {}, Timer::Read {}, Timer::Transfer {});
     parts!(Transfer => Transfer {last, chunk, sent, advanced});
+    variants!(Status => Status::Voter, Status::Learner, Status::Promoting, Status::Joining, Status::Demoting, Status::Leaving,
+        Status::Removed);
 };
 
 #[cfg(all(arbitrary, raft))]

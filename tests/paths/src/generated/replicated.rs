@@ -9,6 +9,32 @@ use quorate::replicated::{ARCHIVE, Cause, CommandNumber, Config, ConfigError, Da
 const _: () = {
     claim!(Replica<S> => [quorate::durable::Recover + quorate::machine::Machine]; [S] [S] where S: StateMachine);
     claim!(T => [Data]; [T] [T] where T: serde::Serialize + serde::de::DeserializeOwned);
+    exact!(Cause => Cause::Acknowledged {}, Cause::DiskFull {0}, Cause::Full {}, Cause::LeadershipEnded {}, Cause::NeedsLevel {0},
+        Cause::NeedsVersion {0}, Cause::NoSuchPage {0}, Cause::NotEncodable {}, Cause::QueryPanicked {}, Cause::Refused {0},
+        Cause::Replaced {}, Cause::ResponseNotRetained {}, Cause::SessionExpired {}, Cause::SessionFull {}, Cause::Stopped {},
+        Cause::TimedOut {}, Cause::TooManySessions {});
+    exact!(CommandNumber => CommandNumber {session, number, acknowledged});
+    exact!(Error => Error::NotApplied {0}, Error::Unknown {0});
+    exact!(Halt => Halt::ArchiveMismatch {0}, Halt::Panicked {0}, Halt::UnreadableCommand {0}, Halt::UnreadableSnapshot {0},
+        Halt::UnsupportedLevel {0}, Halt::UnsupportedVersion {0});
+    exact!(Message => Message::AskVersion {}, Message::ChunkSaved {}, Message::Continue {}, Message::CoveringSnapshot {pages,
+        message}, Message::FetchPages {0}, Message::Forward {0}, Message::Pages {start, pages, is_cut}, Message::Raft {0},
+        Message::Room {0}, Message::Snapshot {0}, Message::Supports {0}, Message::SupportsLevel {0}, Message::SupportsVersion
+        {0});
+    exact!(Notice<R, A> => Notice::Answered {id, answer}, Notice::Applied {id, response}, Notice::Diverged {peer, index},
+        Notice::Done {id}, Notice::Failed {id, error}, Notice::Halted {0}, Notice::Outdated {peer, level}, Notice::Page {id,
+        data}, Notice::Raft {0}, Notice::SessionOpened {id, session}, Notice::SnapshotFailed {}, Notice::Status {id, status}; [R,
+        A]);
+    exact!(Operation => Operation::Advance {elapsed_ms}, Operation::Close {0}, Operation::CompareDigest {node, index, digest},
+        Operation::Open {node, limits}, Operation::Release {0}, Operation::SetRules {0}, Operation::SetVersion {0},
+        Operation::TakeDigest {}, Operation::Write {command, number});
+    exact!(Request<C, Q> => Request::ChangeMembers {id, changes}, Request::CloseSession {0}, Request::DiskSpace {used_bytes,
+        free_bytes}, Request::OpenSession {id}, Request::Read {id, query}, Request::ReadLocal {id, query}, Request::ReadPage {id,
+        page}, Request::ReleaseSession {0}, Request::Status {id}, Request::TransferLeadership {id, to}, Request::Write {id,
+        command, number}, Request::WriteInTerm {id, command, term}; [C, Q]);
+    exact!(SessionId => SessionId {0});
+    exact!(SessionLimits => SessionLimits {timeout_ms, max_responses, max_sessions});
+    exact!(Timer => Timer::Clock {}, Timer::Deadline {}, Timer::Fetch {}, Timer::Raft {0}, Timer::Retry {}, Timer::Work {});
     given!(<C>(_: &Encoded) where C: Data { let _ = <Encoded>::decode::<C>; let _ = <Encoded>::new::<C>; });
     given!(<S>(_: &Replica<S>, a1: &(impl quorate::durable::DurableState<quorate::raft::Cell, quorate::raft::Entry<Operation>> +
         ?Sized)) where S: StateMachine { let _ = <Replica<S>>::recover_with(any(), a1, any()); });
@@ -44,39 +70,14 @@ const _: () = {
     members!(Notice<R, A> => request; [R, A]);
     members!(Replica<S> => applied, check, config, fetched_pages, halt, leadership, raft, room, sessions, state, status; [S] where
         S: StateMachine);
-    parts!(Cause => Cause::Acknowledged {}, Cause::DiskFull {0}, Cause::Full {}, Cause::LeadershipEnded {}, Cause::NeedsLevel {0},
-        Cause::NeedsVersion {0}, Cause::NoSuchPage {0}, Cause::NotEncodable {}, Cause::QueryPanicked {}, Cause::Refused {0},
-        Cause::Replaced {}, Cause::ResponseNotRetained {}, Cause::SessionExpired {}, Cause::SessionFull {}, Cause::Stopped {},
-        Cause::TimedOut {}, Cause::TooManySessions {});
-    parts!(CommandNumber => CommandNumber {session, number, acknowledged});
     parts!(Config => Config {raft, request_timeout, retry_interval, clock_interval, sessions, max_pending_requests,
         max_pending_bytes, compact_after_bytes, max_version, max_level, max_response_bytes, max_session_bytes, max_calls_per_step,
         max_disk_bytes, enforce_quota});
-    parts!(Error => Error::NotApplied {0}, Error::Unknown {0});
-    parts!(Halt => Halt::ArchiveMismatch {0}, Halt::Panicked {0}, Halt::UnreadableCommand {0}, Halt::UnreadableSnapshot {0},
-        Halt::UnsupportedLevel {0}, Halt::UnsupportedVersion {0});
-    parts!(Message => Message::AskVersion {}, Message::ChunkSaved {}, Message::Continue {}, Message::CoveringSnapshot {pages,
-        message}, Message::FetchPages {0}, Message::Forward {0}, Message::Pages {start, pages, is_cut}, Message::Raft {0},
-        Message::Room {0}, Message::Snapshot {0}, Message::Supports {0}, Message::SupportsLevel {0}, Message::SupportsVersion
-        {0});
-    parts!(Notice<R, A> => Notice::Answered {id, answer}, Notice::Applied {id, response}, Notice::Diverged {peer, index},
-        Notice::Done {id}, Notice::Failed {id, error}, Notice::Halted {0}, Notice::Outdated {peer, level}, Notice::Page {id,
-        data}, Notice::Raft {0}, Notice::SessionOpened {id, session}, Notice::SnapshotFailed {}, Notice::Status {id, status}; [R,
-        A]);
-    parts!(Operation => Operation::Advance {elapsed_ms}, Operation::Close {0}, Operation::CompareDigest {node, index, digest},
-        Operation::Open {node, limits}, Operation::Release {0}, Operation::SetRules {0}, Operation::SetVersion {0},
-        Operation::TakeDigest {}, Operation::Write {command, number});
     parts!(PageOffset => PageOffset {page, byte});
-    parts!(Request<C, Q> => Request::ChangeMembers {id, changes}, Request::CloseSession {0}, Request::DiskSpace {used_bytes,
-        free_bytes}, Request::OpenSession {id}, Request::Read {id, query}, Request::ReadLocal {id, query}, Request::ReadPage {id,
-        page}, Request::ReleaseSession {0}, Request::Status {id}, Request::TransferLeadership {id, to}, Request::Write {id,
-        command, number}, Request::WriteInTerm {id, command, term}; [C, Q]);
     parts!(Rules => Rules {level, max_response_bytes, max_session_bytes});
-    parts!(SessionId => SessionId {0});
-    parts!(SessionLimits => SessionLimits {timeout_ms, max_responses, max_sessions});
     parts!(Status => Status {term, leader, applied, snapshot, snapshots_saved, snapshots_restored, version, sessions, pending,
         level, response_bytes, diverged});
-    parts!(Timer => Timer::Clock {}, Timer::Deadline {}, Timer::Fetch {}, Timer::Raft {0}, Timer::Retry {}, Timer::Work {});
+    variants!(Error => Error::NotApplied, Error::Unknown);
 };
 
 #[cfg(all(arbitrary, raft, wire))]

@@ -7,6 +7,11 @@ use quorate::resilience::{Backoff, Deadline, FinishError, Generation, JITTER_STE
 
 #[cfg(resilience)]
 const _: () = {
+    exact!(Backoff => Backoff {first, max});
+    exact!(FinishError => FinishError::Ended {}, FinishError::Late {}, FinishError::Unknown {});
+    exact!(Generation => Generation {0});
+    exact!(Outcome => Outcome::Cancelled {}, Outcome::Failed {}, Outcome::Ignored {}, Outcome::Succeeded {});
+    exact!(RatioError => RatioError {numerator, denominator});
     implement!(Generation => Clone + Copy + Debug + Default + Display + Eq + Hash + Ord + PartialEq + PartialOrd + RefUnwindSafe +
         Send + Sync + Unpin + UnwindSafe);
     implement!(Ratio => Clone + Copy + Debug + Display + Eq + Hash + Ord + PartialEq + PartialOrd + RefUnwindSafe + Send + Sync +
@@ -25,11 +30,8 @@ const _: () = {
     members!(Deadline => left, next_hop, within);
     members!(Ratio => ALL, HALF, is_reached_by, new);
     members!(Token => generation);
-    parts!(Backoff => Backoff {first, max});
-    parts!(FinishError => FinishError::Ended {}, FinishError::Late {}, FinishError::Unknown {});
-    parts!(Generation => Generation {0});
-    parts!(Outcome => Outcome::Cancelled {}, Outcome::Failed {}, Outcome::Ignored {}, Outcome::Succeeded {});
-    parts!(RatioError => RatioError {numerator, denominator});
+    variants!(FinishError => FinishError::Late, FinishError::Ended, FinishError::Unknown);
+    variants!(Outcome => Outcome::Succeeded, Outcome::Failed, Outcome::Ignored, Outcome::Cancelled);
 };
 
 #[cfg(all(arbitrary, resilience))]

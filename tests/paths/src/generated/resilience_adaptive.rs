@@ -6,13 +6,13 @@ use quorate::resilience::adaptive::{AdaptiveLimit, Config, Signal};
 
 #[cfg(resilience)]
 const _: () = {
+    exact!(Signal => Signal::Overloaded {}, Signal::Succeeded {}, Signal::Unsuccessful {});
     implement!(Config => Clone + Copy + Debug + Default + Eq + Hash + PartialEq + RefUnwindSafe + Send + Sync + Unpin +
         UnwindSafe);
     implement!(Signal => Clone + Copy + Debug + Eq + Hash + PartialEq + RefUnwindSafe + Send + Sync + Unpin + UnwindSafe);
     implement!(AdaptiveLimit => Clone + Debug + Eq + Hash + PartialEq + RefUnwindSafe + Send + Sync + Unpin + UnwindSafe);
     members!(AdaptiveLimit => limit, new, record);
     parts!(Config => Config {min, initial, tolerance_percent});
-    parts!(Signal => Signal::Overloaded {}, Signal::Succeeded {}, Signal::Unsuccessful {});
 };
 
 #[cfg(all(arbitrary, resilience))]

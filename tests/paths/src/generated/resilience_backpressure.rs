@@ -6,10 +6,12 @@ use quorate::resilience::backpressure::{Buffer, Overflow, Pushed};
 
 #[cfg(resilience)]
 const _: () = {
+    exact!(Overflow => Overflow::Block {}, Overflow::DropNewest {}, Overflow::DropOldest {}, Overflow::Refuse {});
+    exact!(Pushed<T> => Pushed::Blocked {0}, Pushed::Dropped {0}, Pushed::Refused {0}, Pushed::Stored {}; [T]);
     implement!(Overflow => Clone + Copy + Debug + Eq + Hash + PartialEq + RefUnwindSafe + Send + Sync + Unpin + UnwindSafe);
     members!(Buffer<T> => new, pop, push, room; [T]);
-    parts!(Overflow => Overflow::Block {}, Overflow::DropNewest {}, Overflow::DropOldest {}, Overflow::Refuse {});
-    parts!(Pushed<T> => Pushed::Blocked {0}, Pushed::Dropped {0}, Pushed::Refused {0}, Pushed::Stored {}; [T]);
+    variants!(Overflow => Overflow::Block, Overflow::DropOldest, Overflow::DropNewest, Overflow::Refuse);
+    variants!(Pushed<T> => Pushed::Stored, Pushed::Dropped, Pushed::Blocked, Pushed::Refused; [T]);
 };
 
 #[cfg(all(arbitrary, resilience))]

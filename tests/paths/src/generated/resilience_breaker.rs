@@ -7,6 +7,16 @@ use quorate::resilience::breaker::{Breaker, Change, Config, ConfigError, Event, 
 
 #[cfg(resilience)]
 const _: () = {
+    exact!(Change => Change::Closed {}, Change::HalfOpened {}, Change::Opened {wait});
+    exact!(Event => Event::HalfOpened {}, Event::LeaseExpired {token, change});
+    exact!(Mode => Mode::Disabled {}, Mode::ForcedOpen {}, Mode::MetricsOnly {}, Mode::Normal {});
+    exact!(Notice => Notice::Admitted {id, token}, Notice::Changed {generation, change}, Notice::FinishRefused {token, reason},
+        Notice::Finished {token, outcome}, Notice::LeaseExpired {token}, Notice::ModeSet {0}, Notice::Refused {id, reason});
+    exact!(Refusal => Refusal::ForcedOpen {}, Refusal::Full {retry_after}, Refusal::Open {retry_after}, Refusal::Probing
+        {retry_after});
+    exact!(Request => Request::Acquire {id}, Request::Finish {token, outcome}, Request::SetMode {0});
+    exact!(SlowCalls => SlowCalls {after, threshold});
+    exact!(State => State::Closed {}, State::HalfOpen {}, State::Open {});
     given!((_: &Breaker, a2: impl FnMut(u32) -> u32) { let _ = <Breaker>::acquire(any(), any(), a2); });
     given!((_: &Breaker, a2: impl FnOnce(u32) -> u32) { let _ = <Breaker>::poll(any(), any(), a2); });
     given!((_: &Breaker, a3: impl Fn() -> quorate::time::Time, a4: impl FnOnce(u32) -> u32) { let _ = <Breaker>::record(any(),
@@ -30,20 +40,16 @@ const _: () = {
     members!(Config => consecutive, validate);
     members!(Refusal => retry_after);
     members!(UntrackedConfig => consecutive);
-    parts!(Change => Change::Closed {}, Change::HalfOpened {}, Change::Opened {wait});
     parts!(Config => Config {window, max_age, min_calls, threshold, slow, open_for, max_open_for, probes, probes_in_flight,
         probe_threshold, lease, max_in_flight});
-    parts!(Event => Event::HalfOpened {}, Event::LeaseExpired {token, change});
-    parts!(Mode => Mode::Disabled {}, Mode::ForcedOpen {}, Mode::MetricsOnly {}, Mode::Normal {});
-    parts!(Notice => Notice::Admitted {id, token}, Notice::Changed {generation, change}, Notice::FinishRefused {token, reason},
-        Notice::Finished {token, outcome}, Notice::LeaseExpired {token}, Notice::ModeSet {0}, Notice::Refused {id, reason});
-    parts!(Refusal => Refusal::ForcedOpen {}, Refusal::Full {retry_after}, Refusal::Open {retry_after}, Refusal::Probing
-        {retry_after});
-    parts!(Request => Request::Acquire {id}, Request::Finish {token, outcome}, Request::SetMode {0});
-    parts!(SlowCalls => SlowCalls {after, threshold});
-    parts!(State => State::Closed {}, State::HalfOpen {}, State::Open {});
     parts!(UntrackedConfig => UntrackedConfig {window, min_calls, threshold, open_for, max_open_for, probes, probes_in_flight,
         probe_threshold, probe_lease, dropped_is_failure});
+    variants!(Change => Change::Opened, Change::HalfOpened, Change::Closed);
+    variants!(Event => Event::LeaseExpired, Event::HalfOpened);
+    variants!(Mode => Mode::Normal, Mode::MetricsOnly, Mode::Disabled, Mode::ForcedOpen);
+    variants!(Refusal => Refusal::Open, Refusal::Probing, Refusal::Full, Refusal::ForcedOpen);
+    variants!(Request => Request::Acquire, Request::Finish, Request::SetMode);
+    variants!(State => State::Closed, State::Open, State::HalfOpen);
 };
 
 #[cfg(all(arbitrary, resilience))]

@@ -6,6 +6,9 @@ use quorate::resilience::bulkhead::{Admission, Bulkhead, Config, Event, Full};
 
 #[cfg(resilience)]
 const _: () = {
+    exact!(Admission => Admission::Running {0}, Admission::Waiting {0});
+    exact!(Config => Config {max_calls, max_waiting});
+    exact!(Event => Event::Started {0}, Event::TimedOut {0});
     implement!(Config => Clone + Copy + Debug + Default + Eq + Hash + PartialEq + RefUnwindSafe + Send + Sync + Unpin +
         UnwindSafe);
     implement!(Full => Clone + Copy + Debug + Display + Eq + Hash + PartialEq + RefUnwindSafe + Send + Sync + Unpin + UnwindSafe +
@@ -13,9 +16,8 @@ const _: () = {
     implement!(Admission, Bulkhead, Event => Clone + Debug + Eq + Hash + PartialEq + RefUnwindSafe + Send + Sync + Unpin +
         UnwindSafe);
     members!(Bulkhead => acquire, finish, new, next_due, poll, running, waiting);
-    parts!(Admission => Admission::Running {0}, Admission::Waiting {0});
-    parts!(Config => Config {max_calls, max_waiting});
-    parts!(Event => Event::Started {0}, Event::TimedOut {0});
+    variants!(Admission => Admission::Running, Admission::Waiting);
+    variants!(Event => Event::Started, Event::TimedOut);
 };
 
 #[cfg(all(arbitrary, resilience))]

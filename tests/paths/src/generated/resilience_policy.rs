@@ -6,6 +6,14 @@ use quorate::resilience::policy::{Candidate, Config, Notice, Policy, Refusal, Re
 
 #[cfg(resilience)]
 const _: () = {
+    exact!(Config => Config {breaker, budget, bulkhead, quota});
+    exact!(Notice => Notice::Admitted {id, token}, Notice::Changed {0}, Notice::Dismissed {token, reason}, Notice::FinishRefused
+        {token, reason}, Notice::Finished {token, outcome}, Notice::ModeSet {0}, Notice::Queued {id, token}, Notice::QuotaSet {},
+        Notice::Refused {id, reason}, Notice::Started {token});
+    exact!(Refusal => Refusal::Breaker {0}, Refusal::Budget {}, Refusal::Full {}, Refusal::Limited {retry_after},
+        Refusal::TimedOut {});
+    exact!(Request => Request::Acquire {id, attempt, max_wait}, Request::Finish {token, outcome}, Request::SetMode {0},
+        Request::SetQuota {0});
     given!((_: &Policy, a2: &mut impl quorate::machine::Context<Policy>, a3: impl Fn(&Candidate) -> bool) { let _ =
         <Policy>::step_shedding(any(), any(), a2, a3); });
     implement!(Config => Clone + Copy + Debug + Default + Eq + Hash + PartialEq + RefUnwindSafe + Send + Sync + Unpin +
@@ -21,14 +29,7 @@ const _: () = {
         waiting);
     members!(Shedder => judge, sheds);
     parts!(Candidate => Candidate {token, left, has_rivals});
-    parts!(Config => Config {breaker, budget, bulkhead, quota});
-    parts!(Notice => Notice::Admitted {id, token}, Notice::Changed {0}, Notice::Dismissed {token, reason}, Notice::FinishRefused
-        {token, reason}, Notice::Finished {token, outcome}, Notice::ModeSet {0}, Notice::Queued {id, token}, Notice::QuotaSet {},
-        Notice::Refused {id, reason}, Notice::Started {token});
-    parts!(Refusal => Refusal::Breaker {0}, Refusal::Budget {}, Refusal::Full {}, Refusal::Limited {retry_after},
-        Refusal::TimedOut {});
-    parts!(Request => Request::Acquire {id, attempt, max_wait}, Request::Finish {token, outcome}, Request::SetMode {0},
-        Request::SetQuota {0});
+    variants!(Request => Request::Acquire, Request::Finish, Request::SetMode, Request::SetQuota);
 };
 
 #[cfg(all(arbitrary, resilience))]

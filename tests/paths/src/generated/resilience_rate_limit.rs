@@ -6,6 +6,7 @@ use quorate::resilience::rate_limit::{Grant, KeyedRateLimiter, Quota, RateLimite
 
 #[cfg(resilience)]
 const _: () = {
+    exact!(Refusal => Refusal::ExceedsBurst {}, Refusal::Limited {retry_after}, Refusal::TooManyKeys {});
     given!(<K, Q>(_: &KeyedRateLimiter<K>) where K: Ord, Q: Ord + std::borrow::ToOwned<Owned = K> + ?Sized, K:
         std::borrow::Borrow<Q> { let _ = <KeyedRateLimiter<K>>::check::<Q>; });
     implement!(Refusal => Clone + Copy + Debug + Display + Eq + Hash + PartialEq + RefUnwindSafe + Send + Sync + Unpin +
@@ -17,7 +18,6 @@ const _: () = {
     members!(KeyedRateLimiter<K> => keys, new, set_quota; [K] where K: Ord);
     members!(Quota => burst, interval, new, take);
     members!(RateLimiter => available, check, new, refund, reserve, set_quota);
-    parts!(Refusal => Refusal::ExceedsBurst {}, Refusal::Limited {retry_after}, Refusal::TooManyKeys {});
 };
 
 #[cfg(all(arbitrary, resilience))]

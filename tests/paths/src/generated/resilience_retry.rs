@@ -6,6 +6,12 @@ use quorate::resilience::retry::{Attempt, Budget, Call, Class, Config, End, Next
 
 #[cfg(resilience)]
 const _: () = {
+    exact!(Attempt => Attempt::First {}, Attempt::Hedge {}, Attempt::Retry {});
+    exact!(Class => Class::Failed {}, Class::NotSent {}, Class::Overloaded {retry_after}, Class::Permanent {}, Class::Succeeded
+        {});
+    exact!(End => End::Answered {}, End::Deadline {}, End::Exhausted {}, End::NotRepeatable {}, End::Refused {});
+    exact!(Next => Next::Begin {0}, Next::End {0}, Next::Wait {0});
+    exact!(Report => Report::Admitted {}, Report::Ended {0}, Report::Refused {});
     given!((_: &Call, a3: impl FnOnce(u32) -> u32) { let _ = <Call>::report(any(), any(), any(), a3); });
     given!(<T, E>(_: &Class) { let _ = <Class>::of::<T, E>; });
     implement!(Config => Clone + Copy + Debug + Default + Eq + Hash + PartialEq + RefUnwindSafe + Send + Sync + Unpin +
@@ -17,13 +23,12 @@ const _: () = {
     members!(Budget => available, deposit, new, share, withdraw);
     members!(Call => left, new, poll);
     members!(Class => outcome);
-    parts!(Attempt => Attempt::First {}, Attempt::Hedge {}, Attempt::Retry {});
-    parts!(Class => Class::Failed {}, Class::NotSent {}, Class::Overloaded {retry_after}, Class::Permanent {}, Class::Succeeded
-        {});
     parts!(Config => Config {timeout, attempt_timeout, idempotent, max_retries, not_sent, failed, overloaded, hedge_after});
-    parts!(End => End::Answered {}, End::Deadline {}, End::Exhausted {}, End::NotRepeatable {}, End::Refused {});
-    parts!(Next => Next::Begin {0}, Next::End {0}, Next::Wait {0});
-    parts!(Report => Report::Admitted {}, Report::Ended {0}, Report::Refused {});
+    variants!(Attempt => Attempt::First, Attempt::Retry, Attempt::Hedge);
+    variants!(Class => Class::Succeeded, Class::Permanent, Class::NotSent, Class::Failed, Class::Overloaded);
+    variants!(End => End::Answered, End::NotRepeatable, End::Exhausted, End::Refused, End::Deadline);
+    variants!(Next => Next::Begin, Next::Wait, Next::End);
+    variants!(Report => Report::Admitted, Report::Refused, Report::Ended);
 };
 
 #[cfg(all(arbitrary, resilience))]

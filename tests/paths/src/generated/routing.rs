@@ -6,6 +6,7 @@ use quorate::routing::{Endpoint, EndpointId, balancer, detector, flights, hashin
 
 #[cfg(routing)]
 const _: () = {
+    exact!(EndpointId => EndpointId {0});
     given!((_: &Endpoint, a0: impl Into<std::sync::Arc<str>>) { let _ = <Endpoint>::new(a0); });
     given!((_: &Endpoint, a1: impl Into<std::sync::Arc<str>>) { let _ = <Endpoint>::domain(any(), a1); });
     implement!(EndpointId => Clone + Copy + Debug + Default + Display + Eq + Hash + Ord + PartialEq + PartialOrd + RefUnwindSafe +
@@ -14,7 +15,6 @@ const _: () = {
         UnwindSafe);
     members!(Endpoint => priority, weight);
     parts!(Endpoint => Endpoint {name, weight, domain, priority});
-    parts!(EndpointId => EndpointId {0});
 };
 
 #[cfg(all(arbitrary, routing))]

@@ -6,6 +6,14 @@ use quorate::routing::balancer::{Balancer, Config, EndpointStatus, Notice, Outco
 
 #[cfg(routing)]
 const _: () = {
+    exact!(Notice => Notice::FinishRefused {0}, Notice::Picked {id, token}, Notice::Refused {id, reason}, Notice::UpdateRefused
+        {0});
+    exact!(Outcome => Outcome::Cancelled {}, Outcome::Failed {}, Outcome::Succeeded {});
+    exact!(Refusal => Refusal::Full {}, Refusal::NoEndpoints {});
+    exact!(Request => Request::Checked {endpoint, passed}, Request::Finish {token, outcome}, Request::Pick {id, key, avoid},
+        Request::Update {0});
+    exact!(Strategy => Strategy::Hash {}, Strategy::LeastConnections {}, Strategy::PeakEwma {}, Strategy::Random {},
+        Strategy::RoundRobin {}, Strategy::SmoothWeights {});
     given!((_: &Balancer, a1: impl IntoIterator<Item = quorate::routing::Endpoint>) { let _ = <Balancer>::update(any(), a1,
         any()); });
     given!((_: &Balancer, a2: impl FnMut(u32) -> u32) { let _ = <Balancer>::pick(any(), any(), a2); });
@@ -27,14 +35,6 @@ const _: () = {
     parts!(Config => Config {strategy, slow_start, max_in_flight, max_load_percent, half_life, failure_latency, hang_after,
         health});
     parts!(EndpointStatus => EndpointStatus {id, endpoint, in_flight, is_up, is_ejected, is_eligible, is_draining});
-    parts!(Notice => Notice::FinishRefused {0}, Notice::Picked {id, token}, Notice::Refused {id, reason}, Notice::UpdateRefused
-        {0});
-    parts!(Outcome => Outcome::Cancelled {}, Outcome::Failed {}, Outcome::Succeeded {});
-    parts!(Refusal => Refusal::Full {}, Refusal::NoEndpoints {});
-    parts!(Request => Request::Checked {endpoint, passed}, Request::Finish {token, outcome}, Request::Pick {id, key, avoid},
-        Request::Update {0});
-    parts!(Strategy => Strategy::Hash {}, Strategy::LeastConnections {}, Strategy::PeakEwma {}, Strategy::Random {},
-        Strategy::RoundRobin {}, Strategy::SmoothWeights {});
 };
 
 #[cfg(all(arbitrary, routing))]

@@ -6,6 +6,8 @@ use quorate::routing::detector::{Config, Detector, Notice, Request};
 
 #[cfg(routing)]
 const _: () = {
+    exact!(Notice => Notice::Refused {0}, Notice::Restored {0}, Notice::Suspected {0});
+    exact!(Request => Request::Forget {0}, Request::Heartbeat {0});
     implement!(Config => Clone + Copy + Debug + Default + Eq + Hash + PartialEq + RefUnwindSafe + Send + Sync + Unpin +
         UnwindSafe);
     implement!(Notice, Request => Clone + Copy + Debug + Eq + Hash + PartialEq + RefUnwindSafe + Send + Sync + Unpin +
@@ -14,8 +16,6 @@ const _: () = {
         quorate::durable::Recover + quorate::machine::Machine);
     members!(Detector => is_suspected, milli_phi, new);
     parts!(Config => Config {heartbeat_interval, threshold, max_peers});
-    parts!(Notice => Notice::Refused {0}, Notice::Restored {0}, Notice::Suspected {0});
-    parts!(Request => Request::Forget {0}, Request::Heartbeat {0});
 };
 
 #[cfg(all(arbitrary, routing))]

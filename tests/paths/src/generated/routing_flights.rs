@@ -8,6 +8,11 @@ use quorate::routing::flights::{Config, Entry, Flights, Freshness, Notice, Reque
 const _: () = {
     claim!(Flights<K, V> => [quorate::durable::Recover + quorate::machine::Machine]; [K, V] [K, V] where K: Ord + Clone, V:
         Clone);
+    exact!(Freshness => Freshness::Expired {}, Freshness::Fresh {}, Freshness::Refresh {});
+    exact!(Notice<V> => Notice::Answer {0, 1}, Notice::Discard {0}, Notice::Invalidated {0}, Notice::Load {0}, Notice::Refused
+        {0}, Notice::Store {0}; [V]);
+    exact!(Request<K, V> => Request::Cancel {0}, Request::Detach {0}, Request::Get {id, key}, Request::Invalidate {id, key},
+        Request::Loaded {id, value, store}, Request::Poll {0}, Request::Refresh {id, key}, Request::Stored {0}; [K, V]);
     given!(<V>(_: &Config, a3: impl FnOnce(u32) -> u32) { let _ = <Config>::freshness::<V>(any(), any(), any(), a3); });
     implement!(Config => Clone + Copy + Debug + Default + Eq + Hash + PartialEq + RefUnwindSafe + Send + Sync + Unpin +
         UnwindSafe);
@@ -17,11 +22,7 @@ const _: () = {
     members!(Notice<V> => id; [V]);
     parts!(Config => Config {fresh_for, stale_for, absent_for, early_refresh_percent, load_timeout, max_callers});
     parts!(Entry<V> => Entry {value, expires, load_time}; [V]);
-    parts!(Freshness => Freshness::Expired {}, Freshness::Fresh {}, Freshness::Refresh {});
-    parts!(Notice<V> => Notice::Answer {0, 1}, Notice::Discard {0}, Notice::Invalidated {0}, Notice::Load {0}, Notice::Refused
-        {0}, Notice::Store {0}; [V]);
-    parts!(Request<K, V> => Request::Cancel {0}, Request::Detach {0}, Request::Get {id, key}, Request::Invalidate {id, key},
-        Request::Loaded {id, value, store}, Request::Poll {0}, Request::Refresh {id, key}, Request::Stored {0}; [K, V]);
+    variants!(Freshness => Freshness::Fresh, Freshness::Refresh, Freshness::Expired);
 };
 
 #[cfg(all(arbitrary, routing))]

@@ -6,6 +6,9 @@ use quorate::routing::health::{Config, Health, Notice, Request};
 
 #[cfg(routing)]
 const _: () = {
+    exact!(Notice => Notice::Eligible {0});
+    exact!(Request => Request::Called {endpoint, succeeded}, Request::Checked {endpoint, passed}, Request::Poll {},
+        Request::Update {0});
     given!((_: &Health, a1: impl IntoIterator<Item = (quorate::routing::EndpointId, u8)>) { let _ = <Health>::update(any(), a1,
         any()); });
     implement!(Config => Clone + Copy + Debug + Default + Eq + Hash + PartialEq + RefUnwindSafe + Send + Sync + Unpin +
@@ -16,9 +19,6 @@ const _: () = {
     members!(Health => called, checked, eligible, is_ejected, is_up, new, poll);
     parts!(Config => Config {rise, fall, eject_after, ejection_time, max_ejection_time, max_ejected_percent, min_healthy_percent,
         failback_delay});
-    parts!(Notice => Notice::Eligible {0});
-    parts!(Request => Request::Called {endpoint, succeeded}, Request::Checked {endpoint, passed}, Request::Poll {},
-        Request::Update {0});
 };
 
 #[cfg(all(arbitrary, routing))]

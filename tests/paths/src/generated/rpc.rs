@@ -8,6 +8,20 @@ use quorate::rpc::{CallError, CallId, Cause, Config, Incarnation, Message, Notic
 #[cfg(rpc)]
 const _: () = {
     claim!(RpcNode<P> => [quorate::durable::Recover + quorate::machine::Machine]; [P] [P] where P: quorate::Payload);
+    exact!(CallError => CallError::MayHaveRun {0}, CallError::NotRun {0});
+    exact!(CallId => CallId {run, sequence});
+    exact!(Cause => Cause::CalleeBusy {}, Cause::CallerBusy {}, Cause::Cancelled {}, Cause::NoHandler {}, Cause::Panicked {},
+        Cause::SessionLost {}, Cause::Stopped {}, Cause::TimedOut {}, Cause::TooLarge {bytes, limit}, Cause::Unencodable {},
+        Cause::Unreadable {});
+    exact!(Message<P> => Message::Answer {call, result}, Message::Call {session, call, time_left, request}, Message::Open {nonce},
+        Message::Opened {nonce, session}, Message::Progress {session, next, open, is_probe}, Message::Resend {session, calls},
+        Message::SessionLost {session}; [P]);
+    exact!(Notice<P> => Notice::Abandoned {from, call}, Notice::Called {from, call, deadline, request}, Notice::Ended {id,
+        result}, Notice::Rejected {from}; [P]);
+    exact!(Request<P> => Request::Call {id, to, deadline, request}, Request::Cancel {id}, Request::Reply {to, call, result}; [P]);
+    exact!(RunId => RunId {0});
+    exact!(SessionId => SessionId {run, number});
+    exact!(Timer => Timer::Deadline {}, Timer::Retry {}, Timer::Sweep {});
     given!((_: &Incarnation, a0: impl Into<std::sync::Arc<Config>>) { let _ = <Incarnation>::new(a0, any()); });
     implement!(RunId => Clone + Copy + Debug + Default + Display + Eq + Hash + Ord + PartialEq + PartialOrd + RefUnwindSafe + Send
         + Sync + Unpin + UnwindSafe);
@@ -21,22 +35,9 @@ const _: () = {
     members!(CallError => cause, may_have_run);
     members!(Config => validate);
     members!(RpcNode<P> => check, usage; [P]);
-    parts!(CallError => CallError::MayHaveRun {0}, CallError::NotRun {0});
-    parts!(CallId => CallId {run, sequence});
-    parts!(Cause => Cause::CalleeBusy {}, Cause::CallerBusy {}, Cause::Cancelled {}, Cause::NoHandler {}, Cause::Panicked {},
-        Cause::SessionLost {}, Cause::Stopped {}, Cause::TimedOut {}, Cause::TooLarge {bytes, limit}, Cause::Unencodable {},
-        Cause::Unreadable {});
     parts!(Config => Config {max_calls, max_running, max_peers, max_payload_bytes, retry_interval, session_timeout});
-    parts!(Message<P> => Message::Answer {call, result}, Message::Call {session, call, time_left, request}, Message::Open {nonce},
-        Message::Opened {nonce, session}, Message::Progress {session, next, open, is_probe}, Message::Resend {session, calls},
-        Message::SessionLost {session}; [P]);
-    parts!(Notice<P> => Notice::Abandoned {from, call}, Notice::Called {from, call, deadline, request}, Notice::Ended {id,
-        result}, Notice::Rejected {from}; [P]);
-    parts!(Request<P> => Request::Call {id, to, deadline, request}, Request::Cancel {id}, Request::Reply {to, call, result}; [P]);
-    parts!(RunId => RunId {0});
-    parts!(SessionId => SessionId {run, number});
-    parts!(Timer => Timer::Deadline {}, Timer::Retry {}, Timer::Sweep {});
     parts!(Usage => Usage {open, running, retained, sessions, sessions_opened});
+    variants!(CallError => CallError::NotRun, CallError::MayHaveRun);
 };
 
 #[cfg(all(arbitrary, rpc))]

@@ -11,6 +11,47 @@ use quorate::saga::{Action, Answer, Attempt, Call, Canonicalized, Cause, Cell, C
 const _: () = {
     claim!(Orchestrator<D> => [quorate::durable::Recover + quorate::machine::Machine]; [D] [D] where D: quorate::Payload);
     claim!(Service<D> => [quorate::durable::Recover + quorate::machine::Machine]; [D] [D] where D: quorate::Payload);
+    exact!(Action => Action::Do {}, Action::Probe {}, Action::Undo {});
+    exact!(Answer => Answer {key, epoch, attempt, action, outcome});
+    exact!(Attempt => Attempt::Backoff {}, Attempt::Idle {}, Attempt::InFlight {0});
+    exact!(Call<D> => Call {key, epoch, attempt, action, low_watermark, task, input}; [D]);
+    exact!(Canonicalized<M, E> => Canonicalized {machine, entries, index_offset}; [M, E]);
+    exact!(Cause => Cause::Cancelled {}, Cause::DeadlineExceeded {}, Cause::Exhausted {0}, Cause::Refused {0});
+    exact!(Cell => Cell::Epoch {0}, Cell::Forgotten {0}, Cell::Identity {0});
+    exact!(DefinitionError => DefinitionError::Cycle {0}, DefinitionError::Empty {}, DefinitionError::NoAttempts {0},
+        DefinitionError::NotAfterPivot {0}, DefinitionError::NotBeforePivot {0}, DefinitionError::TooManySteps {},
+        DefinitionError::TwoPivots {0, 1}, DefinitionError::UnknownDependency {step, on});
+    exact!(DefinitionId => DefinitionId {0});
+    exact!(End => End::Compensated {cause}, End::Completed {});
+    exact!(Entry<D> => Entry::Event {saga, event}, Entry::Forgotten {saga}, Entry::Saga {saga, state}; [D]);
+    exact!(Epoch => Epoch {0});
+    exact!(Event => Event::AttemptFailed {0, 1}, Event::CompensationStarted {0}, Event::Done {0}, Event::Refused {0}, Event::Stuck
+        {0}, Event::Undone {0}, Event::Unstuck {0});
+    exact!(IdempotencyKey => IdempotencyKey {owner, saga, step});
+    exact!(Kind => Kind::Compensatable {}, Kind::Pivot {}, Kind::Retriable {});
+    exact!(Message<D> => Message::Answer {0}, Message::Call {0}; [D]);
+    exact!(Notice<D> => Notice::Accepted {id}, Notice::Call {0}, Notice::CompensationStarted {saga, cause},
+        Notice::DefinitionMissing {saga, definition, version}, Notice::Ended {saga, end}, Notice::Refused {id, reason},
+        Notice::Rejected {from, reason}, Notice::Stuck {saga, step, action}, Notice::Superseded {epoch}; [D]);
+    exact!(OnUnknownOutcome => OnUnknownOutcome::Probe {}, OnUnknownOutcome::Retry {});
+    exact!(Outcome => Outcome::Done {}, Outcome::Refused {}, Outcome::RetryLater {}, Outcome::Superseded {epoch}, Outcome::Undone
+        {}, Outcome::Unseen {});
+    exact!(Policy => Policy {timeout, backoff, max_backoff, max_attempts, max_undo_attempts, on_unknown_outcome});
+    exact!(Refusal => Refusal::Exists {}, Refusal::Full {}, Refusal::IdTooLow {}, Refusal::InvalidResolution {}, Refusal::NotStuck
+        {}, Refusal::Running {}, Refusal::Superseded {epoch}, Refusal::TooLarge {limit}, Refusal::TooLate {},
+        Refusal::UnknownDefinition {}, Refusal::UnknownSaga {}, Refusal::Unreadable {});
+    exact!(Rejection => Rejection::Contradiction {}, Rejection::FutureEpoch {}, Rejection::Misdirected {},
+        Rejection::NotTheService {}, Rejection::OldEpoch {}, Rejection::UnexpectedAnswer {}, Rejection::UnknownStep {});
+    exact!(Request<D> => Request::Answer {0}, Request::Begin {id, saga, definition, version, input}, Request::Cancel {id, saga},
+        Request::Forget {id, saga}, Request::Resolve {id, saga, step, resolution}; [D]);
+    exact!(Resolution => Resolution::Retry {}, Resolution::Succeeded {}, Resolution::WithoutEffect {});
+    exact!(SagaId => SagaId {0});
+    exact!(Stage => Stage::Doing {}, Stage::Done {}, Stage::Refused {}, Stage::Undoing {}, Stage::Undone {});
+    exact!(Step => Step {task, service, kind, after, policy});
+    exact!(StepId => StepId {0});
+    exact!(TaskId => TaskId {0});
+    exact!(Timer => Timer::Deadline {saga}, Timer::Step {saga, step});
+    exact!(Version => Version {0});
     given!((_: &Config, a1: impl IntoIterator<Item = Definition>) { let _ = <Config>::new(any(), a1); });
     given!(<D>(_: &Orchestrator<D>, a1: &(impl quorate::durable::DurableState<Cell, Entry<D>> + ?Sized)) where D: quorate::Payload
         { let _ = <Orchestrator<D>>::canonicalize(any(), a1); });
@@ -46,50 +87,18 @@ const _: () = {
     members!(StepGraph => add_step, add_subsaga, new);
     members!(StepSet => EMPTY, contains, difference, first, insert, intersection, is_empty, is_superset, iter, len, of, remove,
         union);
-    parts!(Action => Action::Do {}, Action::Probe {}, Action::Undo {});
-    parts!(Answer => Answer {key, epoch, attempt, action, outcome});
-    parts!(Attempt => Attempt::Backoff {}, Attempt::Idle {}, Attempt::InFlight {0});
-    parts!(Call<D> => Call {key, epoch, attempt, action, low_watermark, task, input}; [D]);
-    parts!(Canonicalized<M, E> => Canonicalized {machine, entries, index_offset}; [M, E]);
-    parts!(Cause => Cause::Cancelled {}, Cause::DeadlineExceeded {}, Cause::Exhausted {0}, Cause::Refused {0});
-    parts!(Cell => Cell::Epoch {0}, Cell::Forgotten {0}, Cell::Identity {0});
     parts!(Config => Config {cluster, definitions, min_epoch, max_sagas, max_input_bytes, max_log_entries});
-    parts!(DefinitionError => DefinitionError::Cycle {0}, DefinitionError::Empty {}, DefinitionError::NoAttempts {0},
-        DefinitionError::NotAfterPivot {0}, DefinitionError::NotBeforePivot {0}, DefinitionError::TooManySteps {},
-        DefinitionError::TwoPivots {0, 1}, DefinitionError::UnknownDependency {step, on});
-    parts!(DefinitionId => DefinitionId {0});
-    parts!(End => End::Compensated {cause}, End::Completed {});
-    parts!(Entry<D> => Entry::Event {saga, event}, Entry::Forgotten {saga}, Entry::Saga {saga, state}; [D]);
-    parts!(Epoch => Epoch {0});
-    parts!(Event => Event::AttemptFailed {0, 1}, Event::CompensationStarted {0}, Event::Done {0}, Event::Refused {0}, Event::Stuck
-        {0}, Event::Undone {0}, Event::Unstuck {0});
-    parts!(IdempotencyKey => IdempotencyKey {owner, saga, step});
-    parts!(Kind => Kind::Compensatable {}, Kind::Pivot {}, Kind::Retriable {});
-    parts!(Message<D> => Message::Answer {0}, Message::Call {0}; [D]);
-    parts!(Notice<D> => Notice::Accepted {id}, Notice::Call {0}, Notice::CompensationStarted {saga, cause},
-        Notice::DefinitionMissing {saga, definition, version}, Notice::Ended {saga, end}, Notice::Refused {id, reason},
-        Notice::Rejected {from, reason}, Notice::Stuck {saga, step, action}, Notice::Superseded {epoch}; [D]);
-    parts!(OnUnknownOutcome => OnUnknownOutcome::Probe {}, OnUnknownOutcome::Retry {});
-    parts!(Outcome => Outcome::Done {}, Outcome::Refused {}, Outcome::RetryLater {}, Outcome::Superseded {epoch}, Outcome::Undone
-        {}, Outcome::Unseen {});
-    parts!(Policy => Policy {timeout, backoff, max_backoff, max_attempts, max_undo_attempts, on_unknown_outcome});
-    parts!(Refusal => Refusal::Exists {}, Refusal::Full {}, Refusal::IdTooLow {}, Refusal::InvalidResolution {}, Refusal::NotStuck
-        {}, Refusal::Running {}, Refusal::Superseded {epoch}, Refusal::TooLarge {limit}, Refusal::TooLate {},
-        Refusal::UnknownDefinition {}, Refusal::UnknownSaga {}, Refusal::Unreadable {});
-    parts!(Rejection => Rejection::Contradiction {}, Rejection::FutureEpoch {}, Rejection::Misdirected {},
-        Rejection::NotTheService {}, Rejection::OldEpoch {}, Rejection::UnexpectedAnswer {}, Rejection::UnknownStep {});
-    parts!(Request<D> => Request::Answer {0}, Request::Begin {id, saga, definition, version, input}, Request::Cancel {id, saga},
-        Request::Forget {id, saga}, Request::Resolve {id, saga, step, resolution}; [D]);
-    parts!(Resolution => Resolution::Retry {}, Resolution::Succeeded {}, Resolution::WithoutEffect {});
-    parts!(SagaId => SagaId {0});
     parts!(SagaState<D> => SagaState {definition, version, fingerprint, input, cause, done, refused, undone, stuck,
         failed_attempts}; [D]);
-    parts!(Stage => Stage::Doing {}, Stage::Done {}, Stage::Refused {}, Stage::Undoing {}, Stage::Undone {});
-    parts!(Step => Step {task, service, kind, after, policy});
-    parts!(StepId => StepId {0});
-    parts!(TaskId => TaskId {0});
-    parts!(Timer => Timer::Deadline {saga}, Timer::Step {saga, step});
-    parts!(Version => Version {0});
+    variants!(Action => Action::Do, Action::Probe, Action::Undo);
+    variants!(Attempt => Attempt::Idle, Attempt::InFlight, Attempt::Backoff);
+    variants!(End => End::Completed, End::Compensated);
+    variants!(Kind => Kind::Compensatable, Kind::Pivot, Kind::Retriable);
+    variants!(Message<D> => Message::Call, Message::Answer; [D]);
+    variants!(OnUnknownOutcome => OnUnknownOutcome::Probe, OnUnknownOutcome::Retry);
+    variants!(Outcome => Outcome::Done, Outcome::Refused, Outcome::Undone, Outcome::Unseen, Outcome::RetryLater,
+        Outcome::Superseded);
+    variants!(Stage => Stage::Doing, Stage::Done, Stage::Refused, Stage::Undoing, Stage::Undone);
 };
 
 #[cfg(all(arbitrary, saga))]

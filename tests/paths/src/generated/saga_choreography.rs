@@ -8,6 +8,24 @@ use quorate::saga::choreography::{Answer, Call, Cell, Config, ConfigError, Entry
 #[cfg(saga)]
 const _: () = {
     claim!(Participant<D> => [quorate::durable::Recover + quorate::machine::Machine]; [D] [D] where D: quorate::Payload);
+    exact!(Answer => Answer {key, attempt, action, outcome});
+    exact!(Call<D> => Call {key, attempt, action, task, input}; [D]);
+    exact!(Cell => Cell::Identity {0}, Cell::LowWatermarks {0});
+    exact!(Entry<D> => Entry::Event {saga, event}, Entry::Saga {saga, state}; [D]);
+    exact!(Event => Event::AttemptFailed {0, 1}, Event::CancelRequested {0}, Event::Done {0}, Event::EndAcknowledged {},
+        Event::GivenUp {0, 1}, Event::Learned {0}, Event::Refused {0, 1}, Event::Stuck {0}, Event::Unstuck {0},
+        Event::WithoutEffect {0});
+    exact!(GlobalSagaId => GlobalSagaId {initiator, saga});
+    exact!(Message<D> => Message::Ack {saga, facts}, Message::Event {0}, Message::Forgotten {initiator, low_watermark}; [D]);
+    exact!(Notice<D> => Notice::Accepted {id}, Notice::Call {0}, Notice::CompensationStarted {saga, cause},
+        Notice::DefinitionMissing {saga, definition, version}, Notice::Ended {saga, end}, Notice::Forgotten {initiator,
+        low_watermark}, Notice::Refused {id, reason}, Notice::Rejected {from, reason}, Notice::Stuck {saga, step, action}; [D]);
+    exact!(Publication<D> => Publication {saga, low_watermark, definition, version, fingerprint, input, facts}; [D]);
+    exact!(Rejection => Rejection::BeyondLimit {}, Rejection::Contradiction {}, Rejection::NotAParticipant {},
+        Rejection::UnexpectedAnswer {}, Rejection::UnknownDefinition {}, Rejection::UnknownSaga {}, Rejection::UnknownStep {});
+    exact!(Request<D> => Request::Answer {0}, Request::Begin {id, saga, definition, version, input}, Request::Cancel {id, saga},
+        Request::Forget {id, saga}, Request::Resolve {id, saga, step, resolution}; [D]);
+    exact!(Timer => Timer::Deadline {saga}, Timer::Resend {saga}, Timer::Step {saga, step});
     given!((_: &Config, a1: impl IntoIterator<Item = quorate::id::NodeId>, a2: impl IntoIterator<Item =
         quorate::saga::Definition>) { let _ = <Config>::new(any(), a1, a2); });
     given!(<D>(_: &Participant<D>, a1: &(impl quorate::durable::DurableState<Cell, Entry<D>> + ?Sized)) where D: quorate::Payload
@@ -30,28 +48,11 @@ const _: () = {
     members!(Participant<D> => attempt, check, config, end, forgotten_below, is_publishing, log_entries, new, sagas; [D] where D:
         quorate::Payload);
     members!(Request<D> => id; [D]);
-    parts!(Answer => Answer {key, attempt, action, outcome});
-    parts!(Call<D> => Call {key, attempt, action, task, input}; [D]);
-    parts!(Cell => Cell::Identity {0}, Cell::LowWatermarks {0});
     parts!(Config => Config {cluster, nodes, definitions, resend_interval, max_sagas, max_input_bytes, max_log_entries});
-    parts!(Entry<D> => Entry::Event {saga, event}, Entry::Saga {saga, state}; [D]);
-    parts!(Event => Event::AttemptFailed {0, 1}, Event::CancelRequested {0}, Event::Done {0}, Event::EndAcknowledged {},
-        Event::GivenUp {0, 1}, Event::Learned {0}, Event::Refused {0, 1}, Event::Stuck {0}, Event::Unstuck {0},
-        Event::WithoutEffect {0});
     parts!(Facts => Facts {cancel_requested, cause, done, failed, without_effect});
-    parts!(GlobalSagaId => GlobalSagaId {initiator, saga});
-    parts!(Message<D> => Message::Ack {saga, facts}, Message::Event {0}, Message::Forgotten {initiator, low_watermark}; [D]);
-    parts!(Notice<D> => Notice::Accepted {id}, Notice::Call {0}, Notice::CompensationStarted {saga, cause},
-        Notice::DefinitionMissing {saga, definition, version}, Notice::Ended {saga, end}, Notice::Forgotten {initiator,
-        low_watermark}, Notice::Refused {id, reason}, Notice::Rejected {from, reason}, Notice::Stuck {saga, step, action}; [D]);
-    parts!(Publication<D> => Publication {saga, low_watermark, definition, version, fingerprint, input, facts}; [D]);
-    parts!(Rejection => Rejection::BeyondLimit {}, Rejection::Contradiction {}, Rejection::NotAParticipant {},
-        Rejection::UnexpectedAnswer {}, Rejection::UnknownDefinition {}, Rejection::UnknownSaga {}, Rejection::UnknownStep {});
-    parts!(Request<D> => Request::Answer {0}, Request::Begin {id, saga, definition, version, input}, Request::Cancel {id, saga},
-        Request::Forget {id, saga}, Request::Resolve {id, saga, step, resolution}; [D]);
     parts!(SagaState<D> => SagaState {definition, version, fingerprint, input, facts, stuck, failed_attempts, end_acknowledged};
         [D]);
-    parts!(Timer => Timer::Deadline {saga}, Timer::Resend {saga}, Timer::Step {saga, step});
+    variants!(Message<D> => Message::Event, Message::Ack, Message::Forgotten; [D]);
 };
 
 #[cfg(all(arbitrary, saga))]

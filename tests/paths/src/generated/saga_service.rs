@@ -7,6 +7,15 @@ use quorate::saga::service::{Cell, Config, ConfigError, Entry, JOURNAL, Member, 
 
 #[cfg(saga)]
 const _: () = {
+    exact!(Cell => Cell::Identity {0}, Cell::Owners {0});
+    exact!(Entry => Entry {key, stage});
+    exact!(Notice<D> => Notice::Accepted {key}, Notice::Do {key, task, input}, Notice::Refused {key, reason}, Notice::Rejected
+        {from, reason}, Notice::Undo {key, task, input}; [D]);
+    exact!(Owner => Owner {epoch, low_watermark});
+    exact!(Refusal => Refusal::Contradiction {}, Refusal::Forgotten {}, Refusal::Full {}, Refusal::InProgress {},
+        Refusal::NotInProgress {});
+    exact!(Rejection => Rejection::Forgotten {}, Rejection::Malformed {}, Rejection::Misdirected {}, Rejection::NotTheOwner {});
+    exact!(Request => Request::Done {key}, Request::Failed {key}, Request::Refused {key}, Request::Undone {key});
     implement!(Owner => Clone + Copy + Debug + Default + Eq + Hash + Ord + PartialEq + PartialOrd + RefUnwindSafe + Send + Sync +
         Unpin + UnwindSafe);
     implement!(Refusal, Rejection => Clone + Copy + Debug + Display + Eq + Hash + Ord + PartialEq + PartialOrd + RefUnwindSafe +
@@ -18,16 +27,7 @@ const _: () = {
     implement!(Config => Clone + Debug + Eq + Hash + PartialEq + RefUnwindSafe + Send + Sync + Unpin + UnwindSafe);
     members!(Config => new, validate);
     members!(Request => key);
-    parts!(Cell => Cell::Identity {0}, Cell::Owners {0});
     parts!(Config => Config {cluster, max_owners, max_keys, max_input_bytes, max_log_entries});
-    parts!(Entry => Entry {key, stage});
-    parts!(Notice<D> => Notice::Accepted {key}, Notice::Do {key, task, input}, Notice::Refused {key, reason}, Notice::Rejected
-        {from, reason}, Notice::Undo {key, task, input}; [D]);
-    parts!(Owner => Owner {epoch, low_watermark});
-    parts!(Refusal => Refusal::Contradiction {}, Refusal::Forgotten {}, Refusal::Full {}, Refusal::InProgress {},
-        Refusal::NotInProgress {});
-    parts!(Rejection => Rejection::Forgotten {}, Rejection::Malformed {}, Rejection::Misdirected {}, Rejection::NotTheOwner {});
-    parts!(Request => Request::Done {key}, Request::Failed {key}, Request::Refused {key}, Request::Undone {key});
 };
 
 #[cfg(all(arbitrary, saga))]

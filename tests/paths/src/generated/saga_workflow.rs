@@ -7,6 +7,26 @@ use quorate::saga::workflow::{Call, Cell, Command, Config, Engine, Entry, Event,
 
 #[cfg(saga)]
 const _: () = {
+    exact!(Cell => Cell::IdFloor {0}, Cell::Identity {0});
+    exact!(Command => Command::Answer {saga, step, number, returned}, Command::Cancel {id, key}, Command::Get {id, key},
+        Command::List {id, filter, after, limit}, Command::Resolve {id, key, step, remedy, unfit}, Command::Signal {id, key, step,
+        value, unfit}, Command::Start {id, key, name, version, input}, Command::Tick {});
+    exact!(Entry => Entry::Event {0, 1}, Entry::Forgotten {0}, Entry::Saga {0});
+    exact!(Event => Event::Called {0}, Event::Done {0, 1}, Event::Ended {0}, Event::Failed {0, 1, 2}, Event::GivenUp {0},
+        Event::Interrupted {0}, Event::Progress {0}, Event::Refused {0, 1}, Event::Signalled {0, 1}, Event::WaitsUntil {0, 1});
+    exact!(Filter => Filter::All {}, Filter::NeedsOperator {}, Filter::Open {});
+    exact!(Notice => Notice::Accepted {id, saga}, Notice::Call {0}, Notice::Conflict {id, saga}, Notice::Listed {id, sagas},
+        Notice::Refused {id, reason}, Notice::Settled {0}, Notice::TimeWanted {});
+    exact!(Refusal => Refusal::AlreadySignalled {}, Refusal::Full {limit}, Refusal::InvalidKey {bytes}, Refusal::InvalidRemedy {},
+        Refusal::NotStuck {}, Refusal::PastPivot {}, Refusal::SignalTooLate {}, Refusal::TooLarge {bytes, limit},
+        Refusal::UnknownKey {}, Refusal::UnknownPlan {}, Refusal::UnknownStep {}, Refusal::WrongType {});
+    exact!(Remedy => Remedy::Done {0}, Remedy::GiveUp {}, Remedy::Retry {}, Remedy::Undone {}, Remedy::WithoutEffect {});
+    exact!(Request => Request {now, command});
+    exact!(Returned => Returned::Done {0}, Returned::Failed {0}, Returned::Refused {0});
+    exact!(Status => Status::Compensated {}, Status::Compensating {}, Status::Completed {}, Status::GivenUp {}, Status::Paused {},
+        Status::Running {}, Status::Stuck {});
+    exact!(WallTime => WallTime {0});
+    exact!(Work => Work::Call {}, Work::OptionalSignal {0}, Work::Signal {0}, Work::Sleep {0});
     implement!(WallTime => Clone + Copy + Debug + Default + Display + Eq + Hash + Ord + PartialEq + PartialOrd + RefUnwindSafe +
         Send + Sync + Unpin + UnwindSafe);
     implement!(Refusal => Clone + Copy + Debug + Display + Eq + Hash + PartialEq + RefUnwindSafe + Send + Sync + Unpin +
@@ -27,31 +47,11 @@ const _: () = {
     members!(WallTime => after);
     members!(Workflow => effects, size_bytes, status, step, step_named, stuck);
     parts!(Call => Call {saga, step, action, number});
-    parts!(Cell => Cell::IdFloor {0}, Cell::Identity {0});
-    parts!(Command => Command::Answer {saga, step, number, returned}, Command::Cancel {id, key}, Command::Get {id, key},
-        Command::List {id, filter, after, limit}, Command::Resolve {id, key, step, remedy, unfit}, Command::Signal {id, key, step,
-        value, unfit}, Command::Start {id, key, name, version, input}, Command::Tick {});
     parts!(Config => Config {cluster, plans, nonce, retention, max_sagas, max_saga_bytes, max_calls, max_restarts,
         log_entries_per_saga});
-    parts!(Entry => Entry::Event {0, 1}, Entry::Forgotten {0}, Entry::Saga {0});
-    parts!(Event => Event::Called {0}, Event::Done {0, 1}, Event::Ended {0}, Event::Failed {0, 1, 2}, Event::GivenUp {0},
-        Event::Interrupted {0}, Event::Progress {0}, Event::Refused {0, 1}, Event::Signalled {0, 1}, Event::WaitsUntil {0, 1});
-    parts!(Filter => Filter::All {}, Filter::NeedsOperator {}, Filter::Open {});
-    parts!(Notice => Notice::Accepted {id, saga}, Notice::Call {0}, Notice::Conflict {id, saga}, Notice::Listed {id, sagas},
-        Notice::Refused {id, reason}, Notice::Settled {0}, Notice::TimeWanted {});
     parts!(Outline => Outline {name, steps});
     parts!(PlanStep => PlanStep {name, kind, work, after, policy});
-    parts!(Refusal => Refusal::AlreadySignalled {}, Refusal::Full {limit}, Refusal::InvalidKey {bytes}, Refusal::InvalidRemedy {},
-        Refusal::NotStuck {}, Refusal::PastPivot {}, Refusal::SignalTooLate {}, Refusal::TooLarge {bytes, limit},
-        Refusal::UnknownKey {}, Refusal::UnknownPlan {}, Refusal::UnknownStep {}, Refusal::WrongType {});
-    parts!(Remedy => Remedy::Done {0}, Remedy::GiveUp {}, Remedy::Retry {}, Remedy::Undone {}, Remedy::WithoutEffect {});
-    parts!(Request => Request {now, command});
-    parts!(Returned => Returned::Done {0}, Returned::Failed {0}, Returned::Refused {0});
-    parts!(Status => Status::Compensated {}, Status::Compensating {}, Status::Completed {}, Status::GivenUp {}, Status::Paused {},
-        Status::Running {}, Status::Stuck {});
     parts!(StepState => StepState {result, error, wakes_at, running, calls, restarts, is_refused, may_have_effect});
-    parts!(WallTime => WallTime {0});
-    parts!(Work => Work::Call {}, Work::OptionalSignal {0}, Work::Signal {0}, Work::Sleep {0});
     parts!(Workflow => Workflow {id, nonce, key, outline, progress, steps, given_up, started_at, ended_at});
 };
 

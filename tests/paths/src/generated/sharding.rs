@@ -18,6 +18,38 @@ const _: () = {
     claim!(Table<V> => [PartialEq]; [V] [V] where V: PartialEq);
     claim!(Table<V> => [Default]; [V] [V]);
     claim!(TableEntries<V> => [Iterator]; [V] [V] where V: Clone);
+    exact!(Change => Change::AddNode {id, node}, Change::Complete {0}, Change::CreateGroup {id, members}, Change::Forget {0},
+        Change::Found {partitioning, groups}, Change::Free {0}, Change::Merge {at}, Change::Move {range, from, to},
+        Change::RemoveNode {0}, Change::Report {group, shards}, Change::RetireGroup {0}, Change::SetBalancing {0}, Change::SetDown
+        {node, is_down}, Change::SetDraining {node, is_draining}, Change::SetLeader {group, leader}, Change::SetVoters {0},
+        Change::Split {at}, Change::Undo {0});
+    exact!(Epoch => Epoch {0});
+    exact!(GroupAnswer<A> => GroupAnswer::Measured {0}, GroupAnswer::Read {0}, GroupAnswer::Refused {0}, GroupAnswer::Step {0};
+        [A]);
+    exact!(GroupCommand<C> => GroupCommand::SetLimits {0}, GroupCommand::Step {0}, GroupCommand::Write {command, number}; [C]);
+    exact!(GroupQuery<Q> => GroupQuery::Export {0}, GroupQuery::Measure {0}, GroupQuery::Read {0}; [Q]);
+    exact!(GroupResponse<R> => GroupResponse::LimitsSet {}, GroupResponse::Refused {0}, GroupResponse::Step {0},
+        GroupResponse::Written {0}; [R]);
+    exact!(KeyRange => KeyRange {start, end});
+    exact!(MapCommand => MapCommand::Change {0}, MapCommand::OpenSession {});
+    exact!(MapError => MapError::Busy {0, 1}, MapError::CannotMerge {0}, MapError::CannotSplit {0}, MapError::Founded {},
+        MapError::GroupIdUsed {0}, MapError::GroupInUse {0}, MapError::InvalidList {}, MapError::NoGroup {0}, MapError::NoMove
+        {0}, MapError::NoNode {0}, MapError::NoShard {0, 1}, MapError::NodeInUse {0, 1}, MapError::NodeRemoved {0},
+        MapError::NotMember {0, 1}, MapError::OtherDisk {0}, MapError::SameGroup {0}, MapError::WrongPhase {0, 1});
+    exact!(MapResponse => MapResponse::Changed {0}, MapResponse::Opened {0});
+    exact!(MoveId => MoveId {0});
+    exact!(MovePhase => MovePhase::Complete {0}, MovePhase::Copying {}, MovePhase::Undone {});
+    exact!(MoverCall => MoverCall::Map {0}, MoverCall::Read {0, 1}, MoverCall::Write {0, 1});
+    exact!(Next => Next::OpenSession {}, Next::Refresh {}, Next::Send {group, number});
+    exact!(Obstacle => Obstacle::Archive {}, Obstacle::Conflict {}, Obstacle::DestinationDown {}, Obstacle::LogTime {},
+        Obstacle::Unreadable {});
+    exact!(Partitioning => Partitioning::Order {}, Partitioning::Slots {});
+    exact!(Refusal => Refusal::Acknowledged {}, Refusal::Moved {0}, Refusal::NoKey {}, Refusal::Paused {},
+        Refusal::ResponseNotRetained {}, Refusal::SessionExpired {});
+    exact!(RouteError => RouteError::InDoubt {}, RouteError::NoKey {}, RouteError::NoLayout {}, RouteError::ResponseLost {},
+        RouteError::SeveralShards {first, last});
+    exact!(Shortfall => Shortfall::NoMajority {group}, Shortfall::TooFewDomains {domains, needed}, Shortfall::TooFewNodes {up,
+        needed}, Shortfall::Uneven {node});
     given!((_: &Key, a0: impl AsRef<[u8]>) { let _ = <Key>::ordered(a0); });
     given!((_: &Key, a0: impl AsRef<[u8]>) { let _ = <Key>::slot(a0); });
     given!((_: &NodeInfo, a0: impl Into<std::sync::Arc<str>>) { let _ = <NodeInfo>::new(a0); });
@@ -74,47 +106,18 @@ const _: () = {
     members!(ShardMap => layout);
     members!(Table<V> => drop_range, export, get, is_empty, iter, len, nth, range, remove; [V] where V: Clone);
     members!(Ticket => is_in_doubt, not_applied);
-    parts!(Change => Change::AddNode {id, node}, Change::Complete {0}, Change::CreateGroup {id, members}, Change::Forget {0},
-        Change::Found {partitioning, groups}, Change::Free {0}, Change::Merge {at}, Change::Move {range, from, to},
-        Change::RemoveNode {0}, Change::Report {group, shards}, Change::RetireGroup {0}, Change::SetBalancing {0}, Change::SetDown
-        {node, is_down}, Change::SetDraining {node, is_draining}, Change::SetLeader {group, leader}, Change::SetVoters {0},
-        Change::Split {at}, Change::Undo {0});
-    parts!(Epoch => Epoch {0});
     parts!(Goals => Goals {replicas, tolerance_percent, min_shard_weight, max_shard_weight, slot_weight, max_moves});
-    parts!(GroupAnswer<A> => GroupAnswer::Measured {0}, GroupAnswer::Read {0}, GroupAnswer::Refused {0}, GroupAnswer::Step {0};
-        [A]);
-    parts!(GroupCommand<C> => GroupCommand::SetLimits {0}, GroupCommand::Step {0}, GroupCommand::Write {command, number}; [C]);
     parts!(GroupInfo => GroupInfo {members, leader, shards, weight, moving});
     parts!(GroupLimits => GroupLimits {max_sessions, max_retained_bytes, max_response_bytes, max_backlog, max_dropped_keys});
-    parts!(GroupQuery<Q> => GroupQuery::Export {0}, GroupQuery::Measure {0}, GroupQuery::Read {0}; [Q]);
-    parts!(GroupResponse<R> => GroupResponse::LimitsSet {}, GroupResponse::Refused {0}, GroupResponse::Step {0},
-        GroupResponse::Written {0}; [R]);
-    parts!(KeyRange => KeyRange {start, end});
-    parts!(MapCommand => MapCommand::Change {0}, MapCommand::OpenSession {});
-    parts!(MapError => MapError::Busy {0, 1}, MapError::CannotMerge {0}, MapError::CannotSplit {0}, MapError::Founded {},
-        MapError::GroupIdUsed {0}, MapError::GroupInUse {0}, MapError::InvalidList {}, MapError::NoGroup {0}, MapError::NoMove
-        {0}, MapError::NoNode {0}, MapError::NoShard {0, 1}, MapError::NodeInUse {0, 1}, MapError::NodeRemoved {0},
-        MapError::NotMember {0, 1}, MapError::OtherDisk {0}, MapError::SameGroup {0}, MapError::WrongPhase {0, 1});
-    parts!(MapResponse => MapResponse::Changed {0}, MapResponse::Opened {0});
     parts!(Measure => Measure {keys, bytes, middle});
-    parts!(MoveId => MoveId {0});
-    parts!(MovePhase => MovePhase::Complete {0}, MovePhase::Copying {}, MovePhase::Undone {});
-    parts!(MoverCall => MoverCall::Map {0}, MoverCall::Read {0, 1}, MoverCall::Write {0, 1});
-    parts!(Next => Next::OpenSession {}, Next::Refresh {}, Next::Send {group, number});
     parts!(NodeInfo => NodeInfo {address, domain, label, is_down, is_draining, disk});
-    parts!(Obstacle => Obstacle::Archive {}, Obstacle::Conflict {}, Obstacle::DestinationDown {}, Obstacle::LogTime {},
-        Obstacle::Unreadable {});
-    parts!(Partitioning => Partitioning::Order {}, Partitioning::Slots {});
     parts!(Plan => Plan {changes, shortfalls});
-    parts!(Refusal => Refusal::Acknowledged {}, Refusal::Moved {0}, Refusal::NoKey {}, Refusal::Paused {},
-        Refusal::ResponseNotRetained {}, Refusal::SessionExpired {});
     parts!(Route => Route {range, group, epoch});
-    parts!(RouteError => RouteError::InDoubt {}, RouteError::NoKey {}, RouteError::NoLayout {}, RouteError::ResponseLost {},
-        RouteError::SeveralShards {first, last});
     parts!(Shard => Shard {range, group, epoch, weight, keys, middle});
     parts!(ShardMove => ShardMove {id, range, from, to, phase});
-    parts!(Shortfall => Shortfall::NoMajority {group}, Shortfall::TooFewDomains {domains, needed}, Shortfall::TooFewNodes {up,
-        needed}, Shortfall::Uneven {node});
+    variants!(MovePhase => MovePhase::Copying, MovePhase::Complete, MovePhase::Undone);
+    variants!(MoverCall => MoverCall::Map, MoverCall::Write, MoverCall::Read);
+    variants!(Next => Next::Send, Next::OpenSession, Next::Refresh);
 };
 
 #[cfg(all(arbitrary, sharding))]

@@ -15,6 +15,7 @@ const _: () = {
     claim!(M => [Testable]; [M] [M] where M: quorate::durable::Recover<Config: Clone, Message: Clone + Debug, Timer: Debug,
         Request: Clone + Debug, Cell: Clone + Debug, Entry: Clone + Debug, Notice: Clone + Debug>);
     claim!(Network<M> => [Default + IntoIterator + std::ops::Deref + std::ops::DerefMut]; [M] [M]);
+    exact!(Random => Random::Fixed {0}, Random::Script {0}, Random::Seeded {0});
     given!(<M, A>(_: &Cluster<M, A>, a1: impl Fn(&M) -> bool) where M: Testable, A: Application<M> { let _ = <Cluster<M,
         A>>::find(any(), a1); });
     given!(<M, A>(_: &Cluster<M, A>, a1: impl Fn(quorate::id::NodeId, quorate::id::NodeId, &M::Message) -> bool) where M:
@@ -48,5 +49,4 @@ const _: () = {
     parts!(Network<M> => Network {cut_off}; [M]);
     parts!(Node<M> => Node {machine, ledger, disk, config, applied, now, random, disk_works, loads_wait, loads, crash_after,
         recovers_each_prefix, records_written, capabilities}; [M] where M: Testable);
-    parts!(Random => Random::Fixed {0}, Random::Script {0}, Random::Seeded {0});
 };

@@ -6,6 +6,9 @@ use quorate::testing::conformance::{Disk, Driver, NODES, Observation, Probe, Scr
 
 #[cfg(testing)]
 const _: () = {
+    exact!(Disk => Disk::Failing {}, Disk::Paused {}, Disk::Working {});
+    exact!(Observation => Observation::Expired {0, 1}, Observation::Loaded {0, 1}, Observation::Mark {0}, Observation::Received
+        {0, 1}, Observation::Started {0, 1});
     given!(<This>(_: &This) where This: Driver { let _ = <This as Driver>::crash; let _ = <This as Driver>::next_notice; let _ =
         <This as Driver>::request; let _ = <This as Driver>::set_disk; let _ = <This as Driver>::start; });
     implement!(Disk => Clone + Copy + Debug + Eq + PartialEq + RefUnwindSafe + Send + Sync + Unpin + UnwindSafe);
@@ -14,8 +17,6 @@ const _: () = {
     implement!(Observation => Clone + Debug + Eq + PartialEq + RefUnwindSafe + Send + Sync + Unpin + UnwindSafe);
     implement!(Probe => Clone + Debug + RefUnwindSafe + Send + Sync + Unpin + UnwindSafe + quorate::durable::Recover +
         quorate::machine::Machine);
-    parts!(Disk => Disk::Failing {}, Disk::Paused {}, Disk::Working {});
-    parts!(Observation => Observation::Expired {0, 1}, Observation::Loaded {0, 1}, Observation::Mark {0}, Observation::Received
-        {0, 1}, Observation::Started {0, 1});
     parts!(Violation => Violation {rule, found});
+    variants!(Disk => Disk::Working, Disk::Paused, Disk::Failing);
 };

@@ -4,12 +4,12 @@ use super::common::*;
 use quorate::time::{Delay, Time};
 
 const _: () = {
+    exact!(Delay => Delay {min, max});
+    exact!(Time => Time {0});
     implement!(Delay, Time => Clone + Copy + Debug + Default + Eq + Hash + Ord + PartialEq + PartialOrd + RefUnwindSafe + Send +
         Sync + Unpin + UnwindSafe);
     members!(Delay => at, between, exactly);
     members!(Time => ZERO, after, since);
-    parts!(Delay => Delay {min, max});
-    parts!(Time => Time {0});
 };
 
 #[cfg(arbitrary)]

@@ -9,16 +9,16 @@ use quorate::wire::{SelfDescribing};
 
 #[cfg(wire)]
 const _: () = {
+    exact!(DecodeError => DecodeError::Checksum {}, DecodeError::Lossy {}, DecodeError::Malformed {}, DecodeError::NotCanonical
+        {}, DecodeError::TrailingBytes {count}, DecodeError::Truncated {}, DecodeError::UnknownVersion {found});
+    exact!(EncodeError => EncodeError::TooLong {limit}, EncodeError::Unreadable {}, EncodeError::Unsupported {});
+    exact!(Encoding => Encoding::Postcard {});
     given!(<T>(_: &Encoding) where T: serde::Serialize + serde::de::DeserializeOwned { let _ = <Encoding>::decode::<T>; let _ =
         <Encoding>::encode::<T>; });
     implement!(Encoding => Clone + Copy + Debug + Default + Eq + Hash + PartialEq + RefUnwindSafe + Send + Sync + Unpin +
         UnwindSafe);
     implement!(DecodeError, EncodeError => Clone + Copy + Debug + Display + Eq + Hash + PartialEq + RefUnwindSafe + Send + Sync +
         Unpin + UnwindSafe + std::error::Error);
-    parts!(DecodeError => DecodeError::Checksum {}, DecodeError::Lossy {}, DecodeError::Malformed {}, DecodeError::NotCanonical
-        {}, DecodeError::TrailingBytes {count}, DecodeError::Truncated {}, DecodeError::UnknownVersion {found});
-    parts!(EncodeError => EncodeError::TooLong {limit}, EncodeError::Unreadable {}, EncodeError::Unsupported {});
-    parts!(Encoding => Encoding::Postcard {});
 };
 
 #[cfg(cbor)]
@@ -27,6 +27,6 @@ const _: () = {
     claim!(SelfDescribing<T> => [Debug]; [T] [T] where T: Debug);
     claim!(SelfDescribing<T> => [Clone + Eq + Hash + Ord + PartialEq + PartialOrd + quorate::Payload + serde::Serialize +
         std::ops::Deref]; [T] [T]);
+    exact!(Encoding => Encoding::SelfDescribing {});
     members!(SelfDescribing<T> => new; [T] where T: serde::Serialize + serde::de::DeserializeOwned);
-    parts!(Encoding => Encoding::SelfDescribing {});
 };

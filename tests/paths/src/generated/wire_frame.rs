@@ -7,6 +7,11 @@ use quorate::wire::frame::{Address, DEFAULT_MAX_BODY, Decoder, Expected, Frame, 
 
 #[cfg(wire)]
 const _: () = {
+    exact!(Address => Address {cluster, sender, receiver});
+    exact!(Expected => Expected {cluster, receiver, max_body});
+    exact!(FrameError => FrameError::Checksum {}, FrameError::Magic {}, FrameError::Reserved {}, FrameError::TooLong {length,
+        limit}, FrameError::UnknownSender {found}, FrameError::UnknownVersion {found}, FrameError::WrongCluster {found},
+        FrameError::WrongReceiver {found});
     given!((_: &Decoder, a1: impl FnOnce(quorate::id::NodeId) -> bool) { let _ = <Decoder>::poll(any(), a1); });
     given!(<'a, M>(_: &Frame<'a>) where M: serde::Serialize + serde::de::DeserializeOwned { let _ = <Frame<'a>>::message::<M>; });
     implement!(FrameError => Clone + Copy + Debug + Display + Eq + Hash + PartialEq + RefUnwindSafe + Send + Sync + Unpin +
@@ -16,9 +21,4 @@ const _: () = {
     implement!(Decoder => Clone + Debug + RefUnwindSafe + Send + Sync + Unpin + UnwindSafe);
     members!(Decoder => new, pending, push);
     members!(Frame<'a> => address, body, capabilities, introduction, is_keep_alive, origin; ['a]);
-    parts!(Address => Address {cluster, sender, receiver});
-    parts!(Expected => Expected {cluster, receiver, max_body});
-    parts!(FrameError => FrameError::Checksum {}, FrameError::Magic {}, FrameError::Reserved {}, FrameError::TooLong {length,
-        limit}, FrameError::UnknownSender {found}, FrameError::UnknownVersion {found}, FrameError::WrongCluster {found},
-        FrameError::WrongReceiver {found});
 };
