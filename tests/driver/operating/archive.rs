@@ -80,14 +80,20 @@ fn a_recovery_copies_only_the_pages_of_its_state() {
 
 #[test]
 fn old_pages_pin_no_segment_and_are_checked_when_read() {
-    let (host, node) = filled(&[900_000; 16]);
+    let (host, node) = filled(&[]);
+    // No snapshot would follow this small entry, if it were the last one.
+    eventually("the version is active", || read(&node).version == 1);
+    (0..16).for_each(|_| _ = put(&node, PAGE_KEY, 900_000));
     eventually("the log is compacted", || node.health().status.snapshot == node.applied());
+    // The status is ahead of the disk, and a stop waits only for requests. This reply follows all earlier records.
+    put(&node, 0, 1);
     stop(&node);
     let mut files: Vec<_> = fs::read_dir(host.data()).unwrap().map(|entry| entry.unwrap().path()).collect();
     let length = |path: &std::path::PathBuf| fs::metadata(path).unwrap().len();
     files.sort_by_key(length);
     let archive = files.pop().unwrap();
-    assert!(length(&archive) > 14_000_000 && files.iter().map(length).sum::<u64>() < 10_000_000);
+    let (archived, others) = (length(&archive), files.iter().map(length).sum::<u64>());
+    assert!(archived > 14_000_000 && others < 10_000_000, "{archived} bytes, and {others} in {files:?}");
     let mut bytes = fs::read(&archive).unwrap();
     bytes[1000] ^= 1;
     fs::write(&archive, bytes).unwrap();

@@ -87,6 +87,9 @@ fn one_disk_founds_a_cluster_that_rejects_the_old_nodes() {
     let session = old[0].open_session().wait().unwrap();
     let command = session.command();
     (0..2).for_each(|_| _ = old[0].write_once(command.number(), (0, None)).wait().unwrap());
+    // A node may reply ahead of its own disk. Without the third node, no write commits before the survivor has stored it.
+    stop(&old[2]);
+    put(&old[0], 20, 1);
     let before = read(&old[0]);
     let [survivor, ..] = &hosts;
     // The new cluster reuses the id and the address of the survivor.
@@ -96,6 +99,7 @@ fn one_disk_founds_a_cluster_that_rejects_the_old_nodes() {
         || founder.setup(&[]).recover::<Shelf>(survivor.data(), founder.data(), |it, _| stages.push(it));
     assert!(matches!(recover(), Err(BackupError::Store(StoreError::Locked { .. }))));
     stop(&old[0]);
+    let _third = hosts[2].start(hosts[2].setup(&hosts));
     let disk = files(&survivor.data());
     let restored = recover().unwrap();
     assert!(matches!(recover(), Err(BackupError::Store(StoreError::Exists { .. }))));

@@ -123,8 +123,13 @@ fn a_node_that_is_started_without_its_peers_is_refused() {
 #[test]
 fn a_store_that_lost_its_last_batch_is_refused() {
     let mut cluster = cluster_with_a_write();
-    let damaged = (cluster.leader() + 1) % 3;
+    let leader = cluster.leader();
+    let (damaged, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    // A batch that the kill interrupts is a torn write, and no damage. Without the other follower, the reply shows that it is complete.
+    cluster.kill(other);
+    assert_eq!(ask(&cluster, &[b"SET", b"a", b"1"]), OwnedFrame::SimpleString(b"OK".into()));
     cluster.kill(damaged);
+    cluster.start_node(other);
     let files = fs::read_dir(cluster.directory(damaged)).unwrap().map(|entry| entry.unwrap().path());
     let path =
         files.filter(|path| path.extension().is_some_and(|end| end == "log")).max().expect("a segment");

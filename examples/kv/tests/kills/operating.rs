@@ -153,9 +153,10 @@ fn a_backup_or_one_disk_founds_a_new_cluster() {
     let backup = directory.path().join("backup").display().to_string();
     set(&old, "saved");
     output("backup --dir", &[old.directory(1).display().to_string(), backup.clone()]);
+    // A node may apply a write ahead of its own disk. With two nodes, the reply shows that both have stored it.
+    old.kill(2);
     set(&old, "later");
-    old.converged();
-    old.kill_all();
+    (0..2).for_each(|node| old.kill(node));
     (1..3).for_each(|node| fs::remove_dir_all(old.directory(node)).unwrap());
 
     let disk = old.directory(0).display().to_string();
