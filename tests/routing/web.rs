@@ -190,6 +190,18 @@ fn a_post_that_the_policy_of_an_endpoint_refuses_goes_to_another() {
     });
 }
 
+/// Without a policy around the balancer, only the error shows what has happened.
+#[test]
+fn a_balancer_alone_reports_the_refusal_of_an_endpoint_as_not_sent() {
+    block_on(async {
+        let policy = guarded();
+        policy.set_mode(Mode::ForcedOpen);
+        let endpoint = layer(&policy).layer(Server(Ok(200)));
+        let result = balanced(Strategy::RoundRobin, &[1], vec![endpoint]).call(post()).await;
+        assert!(matches!(result, Err(BalanceError::NotSent(_))), "{result:?}");
+    });
+}
+
 pub(crate) fn balanced<S>(
     strategy: Strategy,
     weights: &[u32],
