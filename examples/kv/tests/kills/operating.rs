@@ -153,6 +153,7 @@ fn a_backup_or_one_disk_founds_a_new_cluster() {
     let backup = directory.path().join("backup").display().to_string();
     set(&old, "saved");
     output("backup --dir", &[old.directory(1).display().to_string(), backup.clone()]);
+    old.converged();
     // A node may apply a write ahead of its own disk. With two nodes, the reply shows that both have stored it.
     old.kill(2);
     set(&old, "later");
