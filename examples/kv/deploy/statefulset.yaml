@@ -108,7 +108,7 @@ spec:
                 matchLabels: { app: kv }
       containers:
         - name: kv
-          image: registry.example/kv:0.1.0
+          image: registry.example/kv:0.1.1
           command: [sh, /etc/kv/start]
           env:
             - name: POD
