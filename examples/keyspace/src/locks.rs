@@ -107,7 +107,7 @@ impl Api {
         outbox.send(etcd::LeaderResponse { header, kv: Some(key_value(leader)) }).await
     }
 
-    /// Returns the caller's key, and a revision at which it was the oldest. Clients use that revision as a fencing token.
+    /// Returns the caller's key, and a revision at which it was the oldest. The fencing token is the revision that created the key.
     async fn acquire(
         &self,
         name: Vec<u8>,

@@ -58,6 +58,7 @@ impl KeyspaceNode {
     }
 
     /// As [`enqueue`](Self::enqueue), and also returns a revision at which the key held.
+    /// That revision is no fencing token: use the key's [`create_revision`](KeyValue::create_revision), as [`LockGuard::token`] does.
     pub fn enqueue_with_revision(
         &self,
         name: impl AsRef<[u8]>,
@@ -169,7 +170,8 @@ pub struct LockGuard {
 }
 
 impl LockGuard {
-    /// The token for a [`Fence`](crate::coordination::Fence). The permits of a semaphore cannot be fenced.
+    /// The token for a [`Fence`](crate::coordination::Fence): the revision that created the key.
+    /// The permits of a semaphore cannot be fenced.
     #[must_use]
     pub fn token(&self) -> FencingToken {
         FencingToken(self.entry.create_revision().0)
