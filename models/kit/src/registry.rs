@@ -66,6 +66,8 @@ impl Registry {
 }
 
 /// Where the mutants of a workspace are, and how they are applied. The default is the layout of this workspace.
+///
+/// Mutants are built with the cargo profile `checks` if the workspace's manifest defines one, and otherwise with `dev`.
 #[derive(Clone, Debug)]
 #[allow(clippy::exhaustive_structs, reason = "built by callers, with a default for the rest")]
 pub struct MutantConfig {

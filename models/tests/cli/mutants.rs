@@ -151,6 +151,18 @@ impl Toy {
 }
 
 #[test]
+fn mutants_are_built_with_the_profile_for_checks() {
+    let toy = Toy::new();
+    // Only a build without debug assertions has this bug.
+    toy.mutant("fast", "", "two = 2;", "two = if cfg!(debug_assertions) { 2 } else { 3 }; @reached;");
+    assert_eq!(toy.grades(VIOLATED, &[]).0["fast"]["outcome"], "survived");
+
+    let manifest = fs::read_to_string(toy.folder.path().join("Cargo.toml")).expect("written");
+    toy.write("Cargo.toml", &format!("{manifest}[profile.checks]\ninherits = \"release\"\n"));
+    assert_eq!(toy.grades(HOLDS, &[]).0["fast"]["outcome"], "killed");
+}
+
+#[test]
 fn every_outcome_of_a_mutant_is_distinguished() {
     let toy = Toy::new();
     toy.mutant("killed", "world = [\"good\"]", "two = 2;", "two = 3; @reached;");

@@ -18,6 +18,8 @@ const MARK: &str = "\n/// Set once a planted line is executed.\n\
     pub static PLANTED: core::sync::atomic::AtomicBool = core::sync::atomic::AtomicBool::new(false);\n";
 /// The environment variable that selects a mutant of a shared build.
 pub(super) const SELECTION: &str = "QUORATE_MUTANT";
+/// Mutants are built with this profile, if the workspace defines it.
+const CHECKS_PROFILE: &str = "checks";
 /// Folders that no build needs, at any depth.
 const SKIPPED: [&str; 4] = ["target", "corpus", "artifacts", "node_modules"];
 /// The exit status of a program whose main thread panicked.
@@ -247,6 +249,7 @@ impl WorkspaceCopy {
             .args(["build", "--message-format", "json"])
             .args(["--package", &self.config.package, "--bins", "--target-dir"])
             .arg(self.home.join("target"))
+            .args(["--profile", self.profile()])
             .args(self.features(only))
             .current_dir(&self.tree)
             .env("RUSTFLAGS", flags.trim_start())
@@ -277,6 +280,14 @@ impl WorkspaceCopy {
             return Err(BuildError { output: last_lines(&log, 40), places });
         }
         binary.ok_or_else(|| unplaced(format!("package {} has no binary", self.config.package)))
+    }
+
+    /// The profile of the build. Cargo itself reports a manifest that cannot be read.
+    fn profile(&self) -> &'static str {
+        let text = fs::read_to_string(self.tree.join("Cargo.toml")).unwrap_or_default();
+        let manifest: toml::Table = toml::from_str(&text).unwrap_or_default();
+        let checks = manifest.get("profile").and_then(|profiles| profiles.get(CHECKS_PROFILE));
+        if checks.is_some() { CHECKS_PROFILE } else { "dev" }
     }
 
     /// The cargo options that select the features to build.
