@@ -159,9 +159,9 @@ fn command(settings: &Settings) -> String {
     if let Ok(package) = std::env::var("CARGO_PKG_NAME") {
         command += &format!(" -p {package}");
     }
-    // The test harness names each thread after its test.
+    // The test harness names each thread after its test. A long simulation is often marked `#[ignore]`.
     if let Some(test) = std::thread::current().name().filter(|name| *name != "main") {
-        command += &format!(" -- --exact {test}");
+        command += &format!(" -- --include-ignored --exact {test}");
     }
     command
 }

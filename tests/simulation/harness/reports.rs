@@ -53,6 +53,7 @@ fn the_printed_command_repeats_the_shortest_run() {
     }
     let report = assert_fails(Simulation::new(5..20), "It fails with 1 of its", fragile);
     let (variables, command) = report.lines().last().unwrap().trim().split_once(" cargo test ").unwrap();
+    assert!(command.contains(" --include-ignored "), "it would skip an ignored test: {command}");
     let mut child = Command::new(env::current_exe().unwrap());
     child.args(command.split_once("-- ").unwrap().1.split(' ')).env(IS_CHILD, "yes");
     child.envs(variables.split(' ').map(|variable| variable.split_once('=').unwrap()));
