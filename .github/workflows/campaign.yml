@@ -58,7 +58,7 @@ jobs:
           echo "driver=$from..$((from + DRIVER_SEEDS_A_NIGHT))" >> "$GITHUB_OUTPUT"
       # The three checks share this build. Each runs even if an earlier one has failed.
       - id: build
-        run: cargo build --locked --package quorate-models && cargo test --locked --workspace --test simulation --no-run
+        run: cargo build --locked --profile checks --package quorate-models --features deep && cargo test-deep --locked --test simulation --no-run
       - run: cargo verify simulate --seeds ${{ steps.seeds.outputs.protocols }} --trace traces
       - if: ${{ !cancelled() && steps.build.outcome == 'success' }}
         run: QUORATE_SEEDS=${{ steps.seeds.outputs.driver }} cargo simulate

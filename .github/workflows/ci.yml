@@ -25,7 +25,6 @@ jobs:
         with:
           path: |
             ~/.cargo/registry
-            ~/.cargo/bin/cargo-hack
             target
           key: gate-${{ runner.os }}-${{ hashFiles('Cargo.lock', 'examples/Cargo.lock', 'fuzz/Cargo.lock') }}
           restore-keys: gate-${{ runner.os }}-
@@ -54,9 +53,10 @@ jobs:
       - run: rustup toolchain install stable --profile minimal && rustup default stable
       # The default features of quorate-tests turn on all features of quorate.
       - run: >-
-          cargo test --locked --no-fail-fast --package quorate --package quorate-tests --lib
+          cargo test --locked --no-fail-fast --profile checks --features quorate-tests/deep
+          --package quorate --package quorate-tests --lib
           --test compat --test coordination --test crdt --test driver --test events --test leaderless --test network
-          --test raft --test resilience --test routing --test sagas --test sharding --test store
+          --test raft --test resilience --test routing --test sagas --test sharding --test shards --test store
           --test transactions --test transactions_guide
 
   release:

@@ -15,6 +15,8 @@ jobs:
       fail-fast: false
       matrix:
         command:
+          - bash .ci/run deep
+          - bash .ci/run variants
           - cargo verify check --bounds standard
           - cargo verify check --engine both
           - cargo verify mutants --no-traces
@@ -22,11 +24,10 @@ jobs:
           - cargo chaos
           - bash tests/loom/run
           - bash .ci/run combinations
-          - bash .ci/run features families docs no_std without_redb targets
           - cargo test --manifest-path examples/Cargo.toml -p harness -p quorate-peers -p quorate-crdt-benches
-          - cargo test --workspace --bench steps
+          - cargo test-deep --bench steps
           - cargo run --manifest-path examples/http_client/Cargo.toml -- chart.svg
-          - cargo test --workspace --tests -- --ignored
+          - cargo test-deep --tests -- --ignored
           - cargo run --release -p quorate-models --example crdt_histories -- 500000 7 $GITHUB_RUN_ID
     runs-on: ubuntu-latest
     timeout-minutes: 350

@@ -54,7 +54,7 @@ pub mod liveness;
 pub mod properties;
 mod simulation;
 mod spec;
-mod worlds;
+pub(crate) mod worlds;
 
 pub use history::{Call, History, Phase, Sample};
 pub use spec::BreakerSpec;

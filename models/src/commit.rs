@@ -30,7 +30,7 @@ mod simulation;
 mod spec;
 pub mod turns;
 pub mod ways_out;
-mod worlds;
+pub(crate) mod worlds;
 
 pub use history::{
     ApplicationState, History, Instruction, ParticipantHistory, TransactionHistory, WriteOffHistory,

@@ -28,7 +28,7 @@ mod spec;
 mod store;
 pub mod types;
 mod variants;
-mod worlds;
+pub(crate) mod worlds;
 
 pub use check::CrdtCheck;
 pub use properties::History;

@@ -57,7 +57,7 @@ mod successors;
 mod trial;
 mod triples;
 mod walks;
-mod worlds;
+pub(crate) mod worlds;
 
 pub use application::{Application, NoApplication};
 pub use check::ConfigCheck;

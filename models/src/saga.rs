@@ -29,7 +29,7 @@ mod render;
 mod simulation;
 mod spec;
 pub mod workflow;
-mod worlds;
+pub(crate) mod worlds;
 
 use quorate::either::Either;
 use quorate::id::NodeId;

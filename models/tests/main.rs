@@ -9,6 +9,7 @@ mod corpus;
 mod dependencies;
 mod engines;
 mod examples;
+mod first;
 mod history;
 mod liveness;
 mod mutant_files;
@@ -22,6 +23,8 @@ mod smoke;
 mod state_machine;
 mod tcc;
 mod three_phase;
+#[path = "../../tests/support/tier.rs"]
+mod tier;
 mod torn_records;
 mod total;
 mod trace;

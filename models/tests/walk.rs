@@ -20,6 +20,7 @@ use quorate_models::raft::{RaftSpec, Swarm};
 
 /// The maximum number of actions in a walk.
 const LONGEST: usize = 1_500;
+const WALKS: u32 = crate::tier::cases(256);
 
 fn runner(cases: u32) -> TestRunner {
     let config = Config { cases, failure_persistence: None, max_shrink_iters: 20_000, ..Config::default() };
@@ -96,12 +97,12 @@ fn assert_coverage(tally: &Tally, cases: usize) {
 
 #[test]
 fn five_nodes_keep_every_property_far_past_the_bounds() {
-    assert_coverage(&run_walks(5, 256), 256);
+    assert_coverage(&run_walks(5, WALKS), WALKS as usize);
 }
 
 #[test]
 fn three_nodes_keep_every_property_far_past_the_bounds() {
-    assert_coverage(&run_walks(3, 256), 256);
+    assert_coverage(&run_walks(3, WALKS), WALKS as usize);
 }
 
 /// Raft with a property that does not hold, to test that walks find violations.

@@ -249,7 +249,7 @@ fn some_input(shape: u64) -> impl Strategy<Value = InputOf<Participant<u32>>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 2000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(crate::tier::cases(2000)) })]
 
     /// After each step, the bench checks the machine's invariants, and the machine against every prefix of its disk.
     #[test]

@@ -12,3 +12,5 @@ mod network;
 mod random;
 mod recovery;
 mod stories;
+#[path = "../support/tier.rs"]
+mod tier;

@@ -17,4 +17,6 @@ mod random;
 mod recovery;
 #[path = "../support/resource.rs"]
 mod resource;
+#[path = "../support/tier.rs"]
+mod tier;
 mod write_off;

@@ -14,7 +14,7 @@ const PARTICIPANTS: [NodeId; 3] = [NodeId(2), NodeId(3), NodeId(4)];
 #[test]
 fn each_transaction_has_one_outcome_and_leaves_nothing_behind() {
     let mut commits = 0;
-    for seed in 0..500 {
+    for seed in 0..crate::tier::cases(500) {
         println!("seed {seed}");
         let mut bench = Bench::with(3, |config| (config.max_tombstones, config.journal_slack) = (3, 2));
         bench.reseed(seed);
@@ -42,5 +42,5 @@ fn each_transaction_has_one_outcome_and_leaves_nothing_behind() {
         assert!(PARTICIPANTS.iter().all(|id| bench.participant(*id).in_flight() == 0));
         assert_eq!(bench.coordinator().in_flight(), 0);
     }
-    assert!(commits > 500, "{commits} transactions are committed");
+    assert!(commits > crate::tier::cases(500) as usize, "{commits} transactions are committed");
 }

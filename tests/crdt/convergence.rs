@@ -43,7 +43,7 @@ fn converges<S: DotStore<Op: Clone> + std::fmt::Debug>(steps: Vec<(usize, Events
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(128))]
+    #![proptest_config(ProptestConfig::with_cases(crate::tier::cases(128)))]
 
     #[test]
     fn registers_converge(steps in histories(0..4u8)) {

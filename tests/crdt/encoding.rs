@@ -29,7 +29,7 @@ where
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(32))]
+    #![proptest_config(ProptestConfig::with_cases(crate::tier::cases(32)))]
 
     #[test]
     fn states_and_deltas_survive_encoding(steps in histories(map_ops(set_ops())), writes in histories(map_ops(0..9u64))) {

@@ -35,6 +35,8 @@ mod reading;
 mod record_map;
 #[cfg(feature = "derive")]
 mod records;
+#[path = "../support/tier.rs"]
+mod tier;
 #[cfg(feature = "wire")]
 mod transfer;
 #[cfg(feature = "wire")]

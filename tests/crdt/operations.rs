@@ -84,7 +84,7 @@ fn a_repeated_write_outlives_the_removal_of_its_key() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(16))]
+    #![proptest_config(ProptestConfig::with_cases(crate::tier::cases(16)))]
 
     #[test]
     fn an_operation_may_write_a_field_twice(steps in histories(prop::collection::vec(map_ops(1..4u64), 3))) {

@@ -118,7 +118,7 @@ fn prunings_leave_one_copy_on_each_disk() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(crate::tier::cases(64)))]
 
     #[test]
     fn transfers_survive_any_faults(steps in prop::collection::vec((0..24, 0..3usize, 0..9000usize), 300)) {

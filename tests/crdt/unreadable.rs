@@ -36,7 +36,7 @@ fn a_json_value_is_refused_and_the_old_value_remains() {
 struct Key(u8, #[serde(skip_serializing_if = "Option::is_none")] Option<u8>);
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(32))]
+    #![proptest_config(ProptestConfig::with_cases(crate::tier::cases(32)))]
 
     #[test]
     fn a_refused_batch_is_undone(steps in prop::collection::vec((0..2usize, prop::collection::vec(map_ops(1..3i64), 3)), 6)) {

@@ -13,3 +13,5 @@ mod recovery;
 #[path = "../support/resource.rs"]
 mod resource;
 mod taking_over;
+#[path = "../support/tier.rs"]
+mod tier;

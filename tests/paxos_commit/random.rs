@@ -11,7 +11,7 @@ use crate::bench::{Bench, L1, L2, R};
 #[test]
 fn each_transaction_has_one_outcome_and_leaves_nothing_behind() {
     let mut commits = 0;
-    for seed in 0..300 {
+    for seed in 0..crate::tier::cases(300) {
         println!("seed {seed}");
         let mut bench = Bench::with(3, 3, |config| config.initial_acceptors = 2);
         bench.reseed(seed);
@@ -36,5 +36,5 @@ fn each_transaction_has_one_outcome_and_leaves_nothing_behind() {
         }
         assert!(bench.is_idle());
     }
-    assert!(commits > 300, "{commits} transactions are committed");
+    assert!(commits > crate::tier::cases(300) as usize, "{commits} transactions are committed");
 }

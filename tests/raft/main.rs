@@ -26,5 +26,7 @@ mod serial;
 mod slow_disks;
 mod snapshots;
 mod stores;
+#[path = "../support/tier.rs"]
+mod tier;
 mod transfers;
 mod virtual_time;

@@ -13,6 +13,7 @@ use serde_json::Value;
 type Node = Raft<Vec<u8>>;
 
 fn runner(cases: u32) -> TestRunner {
+    let cases = crate::tier::cases(cases);
     let config = Config { cases, failure_persistence: None, ..Config::default() };
     TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha))
 }
@@ -96,7 +97,8 @@ fn a_modified_state_is_valid_or_refused() {
         }
     });
     run.unwrap();
-    assert!(stood.get() > 1_000 && refused.get() > 1_000, "{} valid, {} refused", stood.get(), refused.get());
+    let least = crate::tier::cases(1_000);
+    assert!(stood.get() > least && refused.get() > least, "{} valid, {} refused", stood.get(), refused.get());
 }
 
 #[test]

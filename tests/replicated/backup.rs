@@ -144,7 +144,7 @@ fn items() -> impl Strategy<Value = Vec<Item>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(24))]
+    #![proptest_config(ProptestConfig::with_cases(crate::tier::cases(24)))]
 
     #[test]
     fn a_backup_and_a_survivor_found_the_same_state(items in items(), log_bytes in 60..600_u64, piece in 1..99_usize) {

@@ -15,6 +15,8 @@ mod quota;
 mod responses;
 mod sessions;
 mod snapshots;
+#[path = "../support/tier.rs"]
+mod tier;
 mod time;
 mod values;
 mod versions;

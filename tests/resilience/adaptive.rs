@@ -56,7 +56,7 @@ fn workers(count: u64, millis: u64) -> impl Fn(u64, u64) -> u64 {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(32))]
+    #![proptest_config(ProptestConfig::with_cases(crate::tier::cases(32)))]
 
     #[test]
     fn any_signals_keep_the_limit_within_its_bounds(

@@ -24,6 +24,8 @@ mod tasks;
 mod telemetry;
 #[cfg(feature = "std")]
 mod threads;
+#[path = "../support/tier.rs"]
+mod tier;
 #[cfg(feature = "http")]
 mod web;
 

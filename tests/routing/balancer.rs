@@ -48,7 +48,7 @@ fn instant(_: u64) -> (Duration, Outcome) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(crate::tier::cases(64)))]
 
     #[test]
     fn smooth_weights_stay_within_one_pick(weights in prop::collection::vec(1..40_u32, 1..10)) {

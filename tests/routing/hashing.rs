@@ -43,7 +43,7 @@ fn shares(placement: &Placement) -> Vec<u32> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(48))]
+    #![proptest_config(ProptestConfig::with_cases(crate::tier::cases(48)))]
 
     #[test]
     fn the_order_of_the_list_does_not_matter(

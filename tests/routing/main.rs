@@ -9,6 +9,8 @@ mod hashing;
 mod service;
 #[cfg(feature = "http")]
 mod stacks;
+#[path = "../support/tier.rs"]
+mod tier;
 #[cfg(feature = "http")]
 mod web;
 

@@ -129,7 +129,7 @@ fn some_input() -> impl Strategy<Value = Input<Message<u32>, Timer, Request<u32>
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 2000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(crate::tier::cases(2000)) })]
 
     /// After each step, the bench checks the machine's invariants, and the machine against every prefix of its disk.
     #[test]

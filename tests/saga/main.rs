@@ -15,3 +15,5 @@ mod requests;
 mod service;
 mod service_bench;
 mod stories;
+#[path = "../support/tier.rs"]
+mod tier;

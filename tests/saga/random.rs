@@ -130,7 +130,7 @@ fn heal(bench: &mut Bench) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 3000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(crate::tier::cases(3000)) })]
 
     #[test]
     fn a_saga_keeps_its_guarantees_under_random_faults(

@@ -447,7 +447,7 @@ fn some_move() -> impl Strategy<Value = Move> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 2000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(crate::tier::cases(2000)) })]
 
     /// After each step, the bench checks the machine's invariants, and the machine against every prefix of its disk.
     #[test]

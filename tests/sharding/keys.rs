@@ -73,7 +73,7 @@ fn the_last_key_of_a_range_is_the_highest_of_its_length() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(12))]
+    #![proptest_config(ProptestConfig::with_cases(crate::tier::cases(12)))]
 
     /// Runs of keys make the tree three levels deep, and empty it again.
     #[test]

@@ -1,14 +1,7 @@
 //! The family `sharding`.
-#![allow(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "tests of the driver use threads and clocks"
-)]
 
 mod arrivals;
 mod decisions;
-#[cfg(feature = "std")]
-mod driver;
 mod golden;
 mod keys;
 mod map;
@@ -16,4 +9,6 @@ mod moves;
 mod planner;
 mod pure;
 mod retries;
+#[path = "../support/tier.rs"]
+mod tier;
 mod wallet;

@@ -6,7 +6,7 @@ use quorate::driver::service::{Cluster, Location};
 use quorate::driver::{Endpoint, Limits, sagas, transactions};
 use quorate::id::{ClusterId, NodeId};
 use quorate::raft::{self, MemberChange, StoreId};
-use quorate::testing::simulation::{Sim, Simulation};
+use quorate::testing::simulation::Sim;
 
 const ME: NodeId = NodeId(1);
 const NODES: [(NodeId, &str); 1] = [(ME, "127.0.0.1:7100")];
@@ -15,7 +15,7 @@ const CHUNK_BYTES: u32 = 16 << 20;
 
 #[test]
 fn sagas_refuse_members_that_fit_no_message() {
-    Simulation::new(0..1).default_limits().run(async |sim| {
+    crate::scenario(0..1).run(async |sim| {
         let mut setup = sagas::Setup::new().replicated(ClusterId(1), ME, NODES);
         tighten(setup.raft.as_mut().unwrap(), &mut setup.options.limits);
         setup.create(DIRECTORY).unwrap();
@@ -26,7 +26,7 @@ fn sagas_refuse_members_that_fit_no_message() {
 
 #[test]
 fn transactions_refuse_members_that_fit_no_message() {
-    Simulation::new(0..1).default_limits().run(async |sim| {
+    crate::scenario(0..1).run(async |sim| {
         let mut setup = transactions::Setup::<i64>::replicated(ClusterId(1), NodeId(100), ME, NODES);
         tighten(setup.raft.as_mut().unwrap(), &mut setup.options.limits);
         setup.create(DIRECTORY).unwrap();

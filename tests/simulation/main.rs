@@ -25,7 +25,19 @@ mod sagas;
 mod service;
 #[cfg(feature = "sharding")]
 mod sharding;
+#[path = "../support/tier.rs"]
+mod tier;
 #[cfg(feature = "commit")]
 mod transactions;
 #[cfg(all(feature = "histories", any(feature = "leaderless", feature = "raft")))]
 mod twins;
+
+use std::ops::Range;
+
+use quorate::testing::simulation::Simulation;
+
+/// The settings of a scenario with scripted faults. Only `deep` runs all `seeds`, and repeats the first to check determinism.
+#[allow(dead_code, reason = "a build may have no family with scenarios")]
+fn scenario(seeds: Range<u64>) -> Simulation {
+    Simulation::new(tier::seeds(seeds)).default_limits().repeat_first(u64::from(tier::IS_DEEP))
+}

@@ -32,6 +32,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(200);
 type Node = Leaderless<u64, u64>;
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload() {
     let paths = ["registers: in doubt", "registers: busy", "registers: no quorum"];
     Simulation::new(0..40).time_limit(TIME_LIMIT).must_reach(paths).run(async |sim| {
@@ -42,6 +43,7 @@ fn workload() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_with_lost_disks() {
     const VICTIM: NodeId = NodeId(1);
     const NO_DISK: u64 = 0;
@@ -87,6 +89,7 @@ fn workload_with_lost_disks() {
 
 /// Registers have no random identity of their cluster. So both clusters register their stores before they meet.
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_with_a_twin_cluster() {
     Simulation::new(0..4).time_limit(TIME_LIMIT).must_reach([TWINS_MEET]).run(async |sim| {
         use FaultKind::{Reset, ReusedAddress, Stop};

@@ -23,7 +23,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// Runs blocking code with the simulated clock, disk and sockets of the test's own host.
 fn scripted(test: fn(Sim)) {
-    Simulation::new(0..2).default_limits().run(async move |sim| test(sim));
+    crate::scenario(0..2).run(async move |sim| test(sim));
 }
 
 /// As [`scripted`], for a long scenario: one run.

@@ -35,6 +35,7 @@ const FAULT_PERIOD: Duration = Duration::from_secs(12);
 const TIME_LIMIT: Duration = Duration::from_secs(200);
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_of_three_nodes() {
     let paths = [
         "service: write not applied",
@@ -55,6 +56,7 @@ fn workload_of_three_nodes() {
 
 /// No peer can make up for a loss of the log store.
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_of_one_disk() {
     let paths = ["log store: new segment", "log store: last frame written again"];
     Simulation::new(0..48).time_limit(TIME_LIMIT).must_reach(paths).run(async |sim| {
@@ -65,6 +67,7 @@ fn workload_of_one_disk() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_of_hosts() {
     let paths = ["service: command repeated after an unknown outcome", "service: snapshot restored"];
     let simulation = Simulation::new(0..16).time_limit(TIME_LIMIT).must_reach(paths);
@@ -72,6 +75,7 @@ fn workload_of_hosts() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_of_groups_on_one_disk() {
     let simulation = Simulation::new(0..48).time_limit(TIME_LIMIT).must_reach(["log store: new segment"]);
     simulation.run(async |sim| run_groups(sim, &sim.nodes(1, start_host), disk_faults()).await);
@@ -84,6 +88,7 @@ async fn run_groups(sim: Sim, hosts: &SimNodes<Journals>, faults: FaultMix) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_with_lost_nodes() {
     Simulation::new(0..12).time_limit(TIME_LIMIT).must_reach(["service: node replaced"]).run(async |sim| {
         let nodes = sim.nodes(3, start_service);
@@ -102,6 +107,7 @@ fn workload_with_lost_nodes() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_with_backup_and_restore() {
     Simulation::new(0..12).time_limit(TIME_LIMIT).run(async |sim| {
         let nodes = sim.nodes(3, start_service);
@@ -131,6 +137,7 @@ fn workload_with_backup_and_restore() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_with_a_twin_cluster() {
     Simulation::new(0..12).time_limit(TIME_LIMIT).must_reach([TWINS_MEET]).run(async |sim| {
         use FaultKind::{Reset, ReusedAddress, Stop};

@@ -13,13 +13,13 @@ mod remote;
 mod replicated;
 mod workload;
 
-use quorate::testing::simulation::{Sim, Simulation};
+use quorate::testing::simulation::Sim;
 
 const DIRECTORY: &str = "/data";
 
 /// Runs blocking code with the simulated clock, disk and sockets of the test's own host.
 fn scripted(test: fn(Sim)) {
-    Simulation::new(0..2).default_limits().run(async move |sim| test(sim));
+    crate::scenario(0..2).run(async move |sim| test(sim));
 }
 
 impl fixture::Account {

@@ -12,3 +12,5 @@ mod lapsing;
 mod random;
 mod recovery;
 mod reordering;
+#[path = "../support/tier.rs"]
+mod tier;

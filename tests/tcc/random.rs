@@ -14,7 +14,7 @@ const SERVICES: [NodeId; 3] = [NodeId(2), NodeId(3), NodeId(4)];
 #[test]
 fn a_transaction_is_confirmed_or_cancelled_as_a_whole() {
     let mut confirmed = 0;
-    for seed in 0..500 {
+    for seed in 0..crate::tier::cases(500) {
         println!("seed {seed}");
         let mut bench =
             Bench::with(3, |config| (config.commit.max_tombstones, config.max_attempts) = (3, 99));
@@ -49,5 +49,5 @@ fn a_transaction_is_confirmed_or_cancelled_as_a_whole() {
             }
         }
     }
-    assert!(confirmed > 500, "{confirmed} reservations are confirmed");
+    assert!(confirmed > crate::tier::cases(500) as usize, "{confirmed} reservations are confirmed");
 }

@@ -34,7 +34,7 @@ pub fn protocol() -> Protocol {
 }
 
 /// A world without crashes: nothing is durable, so a restarted breaker equals a new one.
-fn uncrashed(setup: fn(Level) -> BreakerSpec) -> impl Fn(Level) -> (BreakerSpec, Limits) {
+pub(crate) fn uncrashed(setup: fn(Level) -> BreakerSpec) -> impl Fn(Level) -> (BreakerSpec, Limits) {
     move |level| (setup(level), Limits { crashes: Some(0), ..Limits::default() })
 }
 
@@ -86,7 +86,7 @@ fn long_wait(level: Level) -> BreakerSpec {
     })
 }
 
-fn window(level: Level) -> BreakerSpec {
+pub(crate) fn window(level: Level) -> BreakerSpec {
     BreakerSpec { callers: by_level(level, 2, 2, 3), ..BreakerSpec::new() }.configured(|config| {
         (config.window, config.min_calls) = (by_level(level, 6, 8, 10), by_level(level, 4, 5, 6));
         config.threshold = ratio(2, 3);

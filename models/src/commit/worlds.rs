@@ -119,7 +119,7 @@ fn read_only(level: Level, mode: Mode) -> Setup {
     (spec.with_transaction(mode), limits)
 }
 
-fn one_phase(level: Level) -> Setup {
+pub(crate) fn one_phase(level: Level) -> Setup {
     let votes = vec![Vote::Yes, Vote::No, Vote::ReadOnly];
     let spec = CommitSpec { votes, expect: ENDS, ..CommitSpec::new(1).with_transaction(PresumedAbort) };
     (spec, Limits::faults(by_level(level, 2, 3, 4), by_level(level, 2, 3, 4), by_level(level, 1, 2, 2)))
@@ -147,7 +147,7 @@ fn positions(level: Level) -> Setup {
     (CommitSpec { positions: true, ..spec }, Limits { crashes, ..limits })
 }
 
-fn cancels(level: Level) -> Setup {
+pub(crate) fn cancels(level: Level) -> Setup {
     let spec = CommitSpec { cancels: true, ..minimal(2).with_transaction(PresumedAbort) };
     (spec, Limits::faults(2, by_level(level, 1, 2, 2), by_level(level, 0, 0, 1)))
 }

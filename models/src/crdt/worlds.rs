@@ -42,7 +42,7 @@ fn two_replicas(level: Level) -> (CrdtSpec, Limits) {
     (spec, limits(2, 1, by_level(level, 0, 1, 1), by_level(level, 2, 2, 3)))
 }
 
-fn all_faults(level: Level) -> (CrdtSpec, Limits) {
+pub(crate) fn all_faults(level: Level) -> (CrdtSpec, Limits) {
     (two_replicas(level).0, limits(2, by_level(level, 1, 2, 2), by_level(level, 1, 1, 2), 1))
 }
 

@@ -221,12 +221,12 @@ fn small_cache(level: Level) -> (RaftSpec, Limits) {
     (spec, limits(by_level(level, 2, 2, 3), by_level(level, 0, 1, 1), 0, by_level(level, 0, 0, 1)))
 }
 
-fn one_term(level: Level) -> (RaftSpec, Limits) {
+pub(crate) fn one_term(level: Level) -> (RaftSpec, Limits) {
     (RaftSpec::new(3, 1), limits(2, by_level(level, 1, 2, 3), by_level(level, 0, 1, 1), 0))
 }
 
 /// Each kind of fault in a world that is small enough for both engines.
-fn all_faults(level: Level) -> (RaftSpec, Limits) {
+pub(crate) fn all_faults(level: Level) -> (RaftSpec, Limits) {
     let spec = RaftSpec { expect: COMMITS, ..RaftSpec::new(2, 1) };
     (without_heartbeats(spec, level), limits(2, by_level(level, 1, 2, 2), 1, 1))
 }

@@ -18,7 +18,7 @@ mod on_raft;
 mod plan_spec;
 mod properties;
 mod scheduling;
-mod worlds;
+pub(crate) mod worlds;
 mod wrong_clock;
 
 use std::borrow::Cow;

@@ -157,7 +157,7 @@ fn services(level: Level) -> (SagaSpec, Limits) {
     (saga(plan, &[Completed, Compensated, Tombstone]), Limits::faults(2, 1, by_level(level, 0, 1, 1)))
 }
 
-fn executors(level: Level) -> (SagaSpec, Limits) {
+pub(crate) fn executors(level: Level) -> (SagaSpec, Limits) {
     let plan = Plan::chain(&[Compensatable, Pivot])
         .at_services(1)
         .with_probes()

@@ -49,7 +49,7 @@ fn clusters(sizes: std::ops::RangeInclusive<usize>) -> impl Strategy<Value = (Ve
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(128))]
+    #![proptest_config(ProptestConfig::with_cases(crate::tier::cases(128)))]
 
     #[test]
     fn after_any_events_it_rests_with_all_shards_placed(

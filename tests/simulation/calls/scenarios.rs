@@ -11,7 +11,7 @@ use quorate::driver::rpc::{Cause, Method, Rpc, Setup};
 use quorate::driver::{Endpoint, Options, StartError};
 use quorate::durable::Identity;
 use quorate::id::{ClusterId, NodeId};
-use quorate::testing::simulation::{Fault, Sim, Simulation};
+use quorate::testing::simulation::{Fault, Sim};
 
 const SERVER: NodeId = NodeId(1);
 const CLIENT: NodeId = NodeId(2);
@@ -26,7 +26,7 @@ const DOUBLE: Method<u64, u64> = Method::new("double");
 const HANG: Method<(), ()> = Method::new("hang");
 
 fn scripted(test: impl AsyncFn(Sim) + Send + Sync + 'static) {
-    Simulation::new(0..2).default_limits().run(test);
+    crate::scenario(0..2).run(test);
 }
 
 fn node(me: NodeId) -> Setup {

@@ -33,6 +33,7 @@ const ASYNCHRONOUS: Method<Job, usize> = Method::new("asynchronous");
 const BLOCKING: Method<Job, usize> = Method::new("blocking");
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn a_call_runs_at_most_once() {
     let paths = [
         "answered",

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate::driver::coordination::KeyspaceNode;
-use quorate::testing::simulation::{Sim, SimNode, SimNodes, Simulation};
+use quorate::testing::simulation::{Sim, SimNode, SimNodes};
 
 pub type Cluster = SimNodes<KeyspaceNode>;
 pub type Node = SimNode<KeyspaceNode>;
@@ -75,7 +75,7 @@ pub async fn by_role(sim: Sim, nodes: &Cluster) -> [Node; NODES] {
 
 /// Runs a script in the process of a single node with the default limits.
 pub fn on_one_node(script: impl AsyncFn(Sim, &KeyspaceNode) + Send + Sync + 'static) {
-    Simulation::new(0..2).default_limits().time_limit(PATIENCE).run(async move |sim| {
+    crate::scenario(0..2).time_limit(PATIENCE).run(async move |sim| {
         sim.keyspace(1).any().call(async |node| script(sim, node).await).await.unwrap();
     });
 }

@@ -13,6 +13,7 @@ use super::fixture::{NODES, SECOND, assert_recovered, cluster, eventually, on_on
 const RANGE_MS: u32 = 200;
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_of_ids() {
     Simulation::new(0..16).must_reach(["id: issued", "id: unavailable"]).run(async |sim| {
         let nodes = cluster(sim).await;
@@ -77,7 +78,7 @@ fn a_restored_store_begins_at_the_floor() {
 
 #[test]
 fn a_restored_keyspace_repeats_no_lost_id() {
-    Simulation::new(0..2).default_limits().run(async |sim| {
+    crate::scenario(0..2).run(async |sim| {
         let config = config(sim);
         let last_of = async |node: &KeyspaceNode, count: u32| {
             let ids = node.ids("orders", config).unwrap();

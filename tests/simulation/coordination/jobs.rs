@@ -36,6 +36,7 @@ fn overdue() -> Job {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_of_jobs() {
     Simulation::new(0..16).must_reach(["job: repeated", "job: superseded"]).run(async |sim| {
         let nodes = cluster(sim).await;
@@ -104,7 +105,7 @@ async fn run_job(
 #[test]
 fn three_runners_finish_each_occurrence_once() {
     const RUNS: usize = 6;
-    Simulation::new(0..2).default_limits().run(async |sim| {
+    crate::scenario(0..2).run(async |sim| {
         let nodes = by_role(sim, &sim.keyspace(NODES)).await;
         let runs = RefCell::new(Vec::new());
         let work = async |node: &KeyspaceNode| {
@@ -148,7 +149,7 @@ fn a_deposed_runner_cannot_finish() {
 
 #[test]
 fn another_node_repeats_the_run_of_a_stopped_one() {
-    Simulation::new(0..2).default_limits().run(async |sim| {
+    crate::scenario(0..2).run(async |sim| {
         let [leader, follower, _] = by_role(sim, &sim.keyspace(NODES)).await;
         let abandon = async |node: &KeyspaceNode| {
             let runner = node.job(overdue()).await.unwrap().with_terms(LeaseTerms::new(TTL));
@@ -172,7 +173,7 @@ fn another_node_repeats_the_run_of_a_stopped_one() {
 
 #[test]
 fn a_claim_confirmed_after_its_lease_starts_no_run() {
-    Simulation::new(0..2).default_limits().run(async |sim| {
+    crate::scenario(0..2).run(async |sim| {
         let [leader, follower, _] = by_role(sim, &sim.keyspace(NODES)).await;
         let host = follower.host();
         // The runner is paused between the commit of its claim and the reply.

@@ -25,6 +25,7 @@ const WATCHERS: usize = 3;
 const BURST: usize = 8;
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_of_keys_and_watches() {
     let rare = [
         "write: unknown",

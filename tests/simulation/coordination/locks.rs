@@ -20,6 +20,7 @@ const CHECKS_PER_TTL: u32 = 8;
 const MILLION: u32 = 1_000_000;
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_of_locks_and_semaphores() {
     let rare = [
         "lock: valid",

@@ -13,6 +13,7 @@ use super::fixture::{Cluster, NODES, SECOND, assert_recovered, in_time};
 const HOUR: Duration = Duration::from_secs(3600);
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_that_replaces_every_founder() {
     simulate(0..6, async |sim| {
         let nodes = sim.keyspace(NODES);
@@ -37,6 +38,7 @@ fn workload_that_replaces_every_founder() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_with_backup_and_restore() {
     simulate(0..6, async |sim| {
         let nodes = sim.keyspace(NODES);

@@ -16,6 +16,7 @@ const LAST_WEIGHT: u16 = 1000;
 const DEREGISTERED: u16 = u16::MAX;
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_of_the_registry() {
     Simulation::new(0..16).must_reach(["instance: lost", "instance: deregistered"]).run(async |sim| {
         let nodes = cluster(sim).await;

@@ -7,7 +7,7 @@ use quorate::coordination::keyspace::{Get, KeyRange, KeyspaceError, Put};
 use quorate::coordination::{LeaseTerms, RecipeError};
 use quorate::driver::coordination::{CoordinationError, KeyspaceNode};
 use quorate::id::NodeId;
-use quorate::testing::simulation::{Fault, Sim, Simulation};
+use quorate::testing::simulation::{Fault, Sim};
 
 use super::fixture::{MOMENT, NODES, Node, PATIENCE, SECOND, by_role, eventually, in_time, on_one_node};
 
@@ -16,7 +16,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 
 /// Runs a script in the process of a follower. It also gets that follower, the leader, and the other follower.
 fn at_a_follower(script: impl AsyncFn(Sim, &KeyspaceNode, [Node; NODES]) + Send + Sync + 'static) {
-    Simulation::new(0..2).default_limits().time_limit(PATIENCE).run(async move |sim| {
+    crate::scenario(0..2).time_limit(PATIENCE).run(async move |sim| {
         let [leader, own, other] = by_role(sim, &sim.keyspace(NODES)).await;
         own.call(async |node| script(sim, node, [own.clone(), leader, other]).await).await.unwrap();
     });
@@ -129,7 +129,7 @@ fn a_key_is_deleted_after_the_node_of_its_latest_call_died() {
 
 #[test]
 fn a_restarted_node_shows_no_empty_view() {
-    Simulation::new(0..2).default_limits().run(async |sim| {
+    crate::scenario(0..2).run(async |sim| {
         let nodes = by_role(sim, &sim.keyspace(NODES)).await;
         nodes[0].call(async |node| node.put("leader", "db1").await).await.unwrap().unwrap();
         let kills = nodes.each_ref().map(|node| Fault::Kill(node.host()));
@@ -148,7 +148,7 @@ fn a_restarted_node_shows_no_empty_view() {
 
 #[test]
 fn a_watch_outlasts_a_start_without_a_majority() {
-    Simulation::new(0..2).default_limits().run(async |sim| {
+    crate::scenario(0..2).run(async |sim| {
         let nodes = by_role(sim, &sim.keyspace(NODES)).await;
         let revision = nodes[0].call(async |node| node.put("a", "one").await).await.unwrap().unwrap();
         nodes.iter().for_each(|node| sim.inject(Fault::Kill(node.host())));
@@ -219,7 +219,7 @@ fn a_runner_waits_for_a_fast_clock_and_reports_it() {
 
 #[test]
 fn members_learn_the_announcements_of_each_other() {
-    Simulation::new(0..2).default_limits().run(async |sim| {
+    crate::scenario(0..2).run(async |sim| {
         let nodes = sim.nodes(NODES, |boot| {
             let mut setup = boot.service_setup();
             assert_eq!(setup.options.announce(&"x".repeat(513)).unwrap_err().field, "announcement");

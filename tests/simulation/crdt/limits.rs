@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate::crdt::MapOp;
 use quorate::driver::crdt::{Error, Reply};
-use quorate::testing::simulation::{Fault, Simulation};
+use quorate::testing::simulation::Fault;
 
 use super::{Stock, counts, setup_of};
 
@@ -15,7 +15,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 #[test]
 fn refused_changes_take_no_room_from_later_ones() {
-    Simulation::new(0..2).default_limits().run(async |sim| {
+    crate::scenario(0..2).run(async |sim| {
         let nodes = sim.nodes(1, |boot| {
             let mut setup = setup_of(boot);
             setup.options.limits.requests = INBOX;

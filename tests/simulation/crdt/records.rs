@@ -67,6 +67,7 @@ impl Daemon for Release {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_records_are_whole_or_gone_in_both_releases() {
     let paths = ["changed", "update of a removed record", "unknown variant"];
     Simulation::new(0..8).must_reach(paths).run(async |sim| {

@@ -6,7 +6,7 @@ use quorate::crdt::MapOp;
 use quorate::driver::Endpoint;
 use quorate::driver::crdt::{Setup, Update};
 use quorate::id::NodeId;
-use quorate::testing::simulation::{Boot, Fault, Simulation};
+use quorate::testing::simulation::{Boot, Fault};
 
 use super::{Item, Replica, Stock, counts, setup_of};
 
@@ -19,7 +19,7 @@ const fn add(item: Item) -> MapOp<Item, i64> {
 
 #[test]
 fn a_patch_reports_inserted_and_removed_keys() {
-    Simulation::new(0..2).default_limits().run(async |sim| {
+    crate::scenario(0..2).run(async |sim| {
         let nodes = sim.nodes(2, |boot| {
             let mut setup = setup_of(boot);
             setup.config.max_recent_deltas = 0;
@@ -43,7 +43,7 @@ fn a_patch_reports_inserted_and_removed_keys() {
 #[test]
 fn an_old_backup_reports_its_lost_changes() {
     const BACKUP: &str = "/backup";
-    Simulation::new(0..2).default_limits().run(async |sim| {
+    crate::scenario(0..2).run(async |sim| {
         let nodes = sim.nodes(2, |boot| {
             let directory = if boot.is_first() { "/data" } else { BACKUP };
             if boot.is_first() && boot.me() == NodeId(1) {

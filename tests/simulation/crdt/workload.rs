@@ -26,6 +26,7 @@ const RECOVERY: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn acknowledged_changes_count_once_on_all_replicas() {
     let paths = ["added", "removed", "busy", "interrupted", "changed keys", "missed keys", "replaced state"];
     Simulation::new(0..24).must_reach(paths).run(async |sim| {

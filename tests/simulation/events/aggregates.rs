@@ -19,6 +19,7 @@ const ACCOUNTS: [&str; 3] = ["ada", "bob", "eve"];
 const CLIENTS_PER_NODE: usize = 2;
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_of_aggregates_and_projections() {
     let rare =
         ["command: repeat", "command: rejected", "view: failed", "view: rebuilt", "view: has the own write"];

@@ -29,6 +29,7 @@ fn config() -> GroupConfig {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_of_dead_letters() {
     let rare = ["dead: out of attempts", "dead: redriven", "dead: discarded", "dead: overtaken"];
     Simulation::new(0..6).must_reach(rare).run(async |sim| {
@@ -161,5 +162,20 @@ fn a_postponed_upgrade_refuses_strict_groups() {
         nodes.retry(async |node| node.declare_group(LENIENT, config()).await).await;
         let declared = nodes.any().call(async |node| node.declare_strict_group(STRICT, config()).await).await;
         assert_eq!(declared.unwrap(), Err(Error::NotApplied(Cause::NeedsVersion(1)).into()));
+    });
+}
+
+/// These are the settings with which a cluster of `0423ce6b` retains its way back.
+#[test]
+fn staying_at_level_2_permits_version_1() {
+    scripted().run(async |sim| {
+        let nodes = cluster_with(sim, NODES, |setup| {
+            setup.config.max_level = 2;
+            setup.config.max_version = 1;
+        });
+        nodes.retry(async |node| node.declare_group(LENIENT, config()).await).await;
+        sim.sleep(3 * SECOND).await;
+        let declared = nodes.any().call(async |node| node.declare_strict_group(STRICT, config()).await).await;
+        assert_eq!(declared.unwrap().err(), None);
     });
 }

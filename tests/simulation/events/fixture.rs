@@ -77,7 +77,7 @@ pub fn cluster_with(sim: Sim, count: usize, change: impl Fn(&mut Setup) + Send +
 }
 
 pub fn scripted() -> Simulation {
-    Simulation::new(0..2).default_limits().time_limit(PATIENCE)
+    crate::scenario(0..2).time_limit(PATIENCE)
 }
 
 /// Runs a script in the process of a single node with the default limits.

@@ -14,6 +14,7 @@ const GROUP: &str = "workers";
 const MESSAGE: u32 = 7;
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_that_replaces_every_founder() {
     simulate(0..6, async |sim| {
         let nodes = with_a_queued_message(sim).await;
@@ -34,6 +35,7 @@ fn workload_that_replaces_every_founder() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_with_backup_and_restore() {
     simulate(0..6, async |sim| {
         let nodes = with_a_queued_message(sim).await;

@@ -24,6 +24,7 @@ const PRODUCERS: usize = 3;
 const ACK_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_of_producers_and_queues() {
     let rare =
         ["write: unknown", "publish: group full", "import: resumed", "delivery: repeated", "ack: stale"];

@@ -22,6 +22,7 @@ const CLIENTS: usize = 4;
 const BURST: usize = 8;
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_of_appends_and_subscriptions() {
     let rare = [
         "write: unknown",

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate::driver::NodeError;
 use quorate::driver::leaderless::{Error, Setup};
 use quorate::id::{ClusterId, NodeId};
-use quorate::testing::simulation::{Fault, Sim, SimNode, Simulation};
+use quorate::testing::simulation::{Fault, Sim, SimNode};
 
 use super::{Node, RECOVERY, setup};
 
@@ -58,7 +58,7 @@ fn a_stop_without_a_quorum_leaves_writes_in_doubt() {
 
 #[test]
 fn a_stop_fails_an_unfinished_rebuild() {
-    Simulation::new(0..2).default_limits().run(async |sim| {
+    crate::scenario(0..2).run(async |sim| {
         // The other members never start, so nothing can be copied.
         let members = [1, 2, 3].map(|id| (NodeId(id), format!("localhost:710{id}")));
         let setup = Setup::new(ClusterId(1), NodeId(1), members);
@@ -72,7 +72,7 @@ fn a_stop_fails_an_unfinished_rebuild() {
 }
 
 fn scripted(test: impl AsyncFn(Sim, [SimNode<Node>; 3]) + Send + Sync + 'static) {
-    Simulation::new(0..2).default_limits().run(async move |sim| {
+    crate::scenario(0..2).run(async move |sim| {
         let nodes = sim.nodes(3, |boot| {
             let mut setup = setup(boot);
             setup.options.limits.stop_timeout = STOP_TIMEOUT;

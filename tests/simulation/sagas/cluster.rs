@@ -72,7 +72,7 @@ fn each_node_accepts_requests_from_its_start() {
 
 #[test]
 fn a_burst_and_a_long_list_pass_through_a_follower() {
-    Simulation::new(0..1).default_limits().run(async |_| {
+    crate::scenario(0..1).run(async |_| {
         let saga = Saga::<String>::new("s").sleep("later", HOUR);
         let [_leader, follower, _other] = open_all(&saga, |_, setup| {
             setup.options.limits.messages_out = 400;
@@ -219,7 +219,7 @@ fn a_start_is_busy_until_the_leader_has_its_definition() {
 
 #[test]
 fn a_forwarded_request_has_the_time_of_the_leader() {
-    Simulation::new(0..1).default_limits().run(async |sim| {
+    crate::scenario(0..1).run(async |sim| {
         let saga = Saga::new("s").sleep("later", HOUR);
         let nodes = sim.sagas(3, &saga);
         nodes.retry(async |sagas| sagas.start(&saga, "a", &()).await).await;

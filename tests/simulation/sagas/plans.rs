@@ -155,6 +155,7 @@ fn mistakes_in_options_name_their_remedy() {
 
 /// Each item is sent at most once, under a key of its own, whatever happens to the replicas.
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_of_items_on_three_replicas() {
     simulate(0..3, async |sim| {
         let log = Log::default();

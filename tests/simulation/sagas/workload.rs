@@ -35,11 +35,13 @@ const PATHS: [&str; 10] = [
 ];
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn orders_in_one_directory() {
     Simulation::new(0..24).must_reach(PATHS).run(async |sim| place_orders(sim, 1).await);
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn orders_on_three_replicas() {
     let paths = ["sagas: a leadership ends", "unknown request applied"];
     Simulation::new(0..16).must_reach(PATHS).must_reach(paths).run(async |sim| place_orders(sim, 3).await);

@@ -8,7 +8,7 @@ use quorate::driver::service::{Health, Served, Service, Setup};
 use quorate::id::{ClusterId, NodeId};
 use quorate::raft::Index;
 use quorate::replicated::StateMachine;
-use quorate::testing::simulation::{Sim, SimNode, SimNodes, Simulation};
+use quorate::testing::simulation::{Sim, SimNode, SimNodes};
 
 pub const SECOND: Duration = Duration::from_secs(1);
 pub const MILLISECOND: Duration = Duration::from_millis(1);
@@ -17,7 +17,7 @@ pub const ELECTION: Duration = Duration::from_secs(2);
 
 #[track_caller]
 pub fn scripted(test: impl AsyncFn(Sim) + Send + Sync + 'static) {
-    Simulation::new(0..2).default_limits().run(test);
+    crate::scenario(0..2).run(test);
 }
 
 /// Nodes whose settings `change` adjusts.

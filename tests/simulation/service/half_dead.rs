@@ -15,6 +15,7 @@ use super::{TIME_LIMIT, both, start_service};
 const DETECTION: Duration = Duration::from_secs(5);
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_with_a_half_dead_node() {
     Simulation::new(0..16).time_limit(TIME_LIMIT).run(async |sim| {
         let nodes = sim.nodes(3, start_service);

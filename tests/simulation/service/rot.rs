@@ -21,6 +21,7 @@ const FIRST_WRITES: usize = 30;
 type Node = SimNode<Service<Journal>>;
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_with_rot() {
     let paths = [
         "disk: file written again",
@@ -65,6 +66,7 @@ fn workload_with_rot() {
 
 /// Seeds with small files pack entries while some are damaged. A host has no peer here, so its archive stays damaged.
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_of_a_rotting_host() {
     const WRITES: u64 = 150;
     const FIRST_SCRUB: Duration = Duration::from_secs(60);

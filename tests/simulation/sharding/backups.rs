@@ -44,6 +44,7 @@ async fn move_a_shard(sim: Sim, node: &Node<Journals>) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_with_backups_and_restores() {
     let paths = ["sharding: a move spoils the snapshots of a backup"];
     Simulation::new(0..4).must_reach(paths).run(async |sim| {

@@ -40,6 +40,7 @@ fn lost_groups(node: &Member) -> Vec<(GroupId, NodeId)> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_with_two_lost_disks() {
     Simulation::new(0..3).default_limits().repeat_first(0).run(async |sim| {
         let fixture = filled();

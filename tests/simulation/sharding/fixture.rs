@@ -27,7 +27,7 @@ pub const SAVED_FORMAT: &[u8] = b"quorate sharding node 2";
 
 #[track_caller]
 pub fn scenario(script: fn(Sim)) {
-    Simulation::new(0..2).default_limits().repeat_first(0).run(async move |sim| script(sim));
+    crate::scenario(0..2).repeat_first(0).run(async move |sim| script(sim));
 }
 
 /// As `scenario`, for a script that takes long, and depends little on the seed.

@@ -39,6 +39,7 @@ fn draw_fault(sim: Sim, victim: &Member, other: &Member) -> (Fault, Vec<NodeId>)
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_with_one_half_dead_node() {
     Simulation::new(0..4).default_limits().repeat_first(0).run(async |sim| {
         let fixture = Fixture::new(4, impatient);

@@ -28,6 +28,7 @@ const OPERATOR_PAUSE: Duration = Duration::from_secs(4);
 const FAULT_PERIOD: Duration = Duration::from_secs(20);
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn each_key_is_linearizable() {
     let paths = [
         "unknown, and applied",

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate::driver::transactions::{BranchId, Resource, ResourceError, Setup, Transactions, Vote};
 use quorate::id::NodeId;
-use quorate::testing::simulation::{Fault, Sim, Simulation};
+use quorate::testing::simulation::{Fault, Sim};
 
 const SECOND: Duration = Duration::from_secs(1);
 const CALLERS: usize = 8;
@@ -55,7 +55,7 @@ impl Resource<i64> for Row {
 fn a_deposed_leader_aborts_its_late_prepares() {
     // An election, and one scan: a prepare may return before its leader learns that it is deposed.
     const LIMIT: Duration = Duration::from_secs(8);
-    Simulation::new(0..2).default_limits().repeat_first(0).run(async move |sim| {
+    crate::scenario(0..2).repeat_first(0).run(async move |sim| {
         let row = Row { sim, queue: Arc::default(), prepared: Arc::default() };
         let nodes = sim.nodes(3, move |boot| {
             let setup = Setup::replicated(boot.cluster(), NodeId(100), boot.me(), boot.members());

@@ -31,7 +31,7 @@ struct Fixture {
 }
 
 fn on_three_nodes(test: impl AsyncFn(Fixture) + Send + Sync + 'static) {
-    simulate_three_nodes(Simulation::new(0..1).default_limits(), test);
+    simulate_three_nodes(crate::scenario(0..1), test);
 }
 
 fn simulate_three_nodes(simulation: Simulation, test: impl AsyncFn(Fixture) + Send + Sync + 'static) {
@@ -249,7 +249,7 @@ fn a_leader_runs_no_transaction_of_a_twin_cluster() {
     const LEADER: NodeId = NodeId(1);
     const FOLLOWER: NodeId = NodeId(2);
 
-    Simulation::new(0..1).default_limits().run(async |sim| {
+    crate::scenario(0..1).run(async |sim| {
         let account = Account::default();
         let shared = account.clone();
         let own = sim.nodes(2, move |boot| {

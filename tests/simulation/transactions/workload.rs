@@ -39,6 +39,7 @@ const SHORT_INTERVAL: Duration = Duration::from_millis(300);
 const PATIENCE: Duration = Duration::from_secs(120);
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn a_transfer_commits_everywhere_or_nowhere() {
     let paths = [
         "committed",

@@ -101,7 +101,7 @@ pub(super) fn crashes(crashes: u64) -> Limits {
 pub(super) const UNDOABLE: (Kind, Work) = (Compensatable, Work::Call);
 pub(super) const PIVOT: (Kind, Work) = (Pivot, Work::Call);
 
-fn results(level: Level) -> (WorkflowSpec, Limits) {
+pub(crate) fn results(level: Level) -> (WorkflowSpec, Limits) {
     let mut spec = chain(&[UNDOABLE, PIVOT], &[Start("a", 0), Cancel]);
     spec.steps.iter_mut().take(1).for_each(|step| step.policy.max_attempts = 2);
     let expect = [true, true, false];

@@ -20,6 +20,7 @@ const REMOTE: [(&str, NodeId); 2] = [("b", NodeId(4)), ("d", NodeId(5))];
 const ISOLATION: Duration = Duration::from_secs(4);
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn transfers_are_atomic_beside_deposed_leaders() {
     let paths = [
         "committed",

@@ -1,0 +1,71 @@
+//! `cargo verify-first`: stateright explores small worlds of Raft, two-phase commit, sagas, CRDTs and the circuit breaker.
+//!
+//! This file is a second root of the modules of `lib.rs`, so the specs and worlds are those of `cargo verify`. A binary compiles only
+//! the code that `main` reaches, whereas the library must compile every spec and simulator.
+#![allow(dead_code, unused_imports, unreachable_pub, reason = "the library uses the rest of these modules")]
+#![allow(unexpected_cfgs, reason = "the modules name features of the library")]
+
+mod breaker;
+mod canonical_log;
+mod commit;
+mod crdt;
+mod plan;
+mod raft;
+mod request_id;
+mod saga;
+mod staged;
+mod targets {
+    pub(crate) mod cluster;
+}
+mod user_search;
+mod waivers;
+
+use quorate_check::check::{Check, Level, Progress, Protocol, Report, RunOptions};
+
+use breaker::worlds::uncrashed;
+
+/// The number of worlds that `cargo verify` explores. `tests/first.rs` compares it, and the names below, with the registry.
+const QUICK_WORLDS: usize = 358;
+
+fn main() {
+    println!("Stateright explores every state of these worlds, which run the shipped machines.\n");
+    let worlds = protocols().into_iter().flat_map(|protocol| protocol.checks);
+    let reports: Vec<Report> = worlds.map(|world| explore(&*world)).collect();
+    let states: u64 = reports.iter().map(|report| report.unique).sum();
+    println!("\nNo property is violated in {states} states, and each search was complete.");
+    println!("These were {} of {QUICK_WORLDS} worlds. `cargo verify` explores all of them.", reports.len());
+}
+
+/// Unoptimised, each further spec takes about 5 s to build, and 2,000 states take 1 s to explore.
+fn protocols() -> [Protocol; 5] {
+    let protocol = |name| Protocol::new(name, "see `cargo verify list`");
+    [
+        protocol("raft")
+            .world("all-faults", "a write; a crash, lost and repeated messages", raft::worlds::all_faults)
+            .world("one-term", "an election of three; a crash, lost messages", raft::worlds::one_term),
+        protocol("commit")
+            .world("one-phase", "one participant; crashes, repeated messages", commit::worlds::one_phase)
+            .world("cancels", "two participants; a crash, lost messages", commit::worlds::cancels),
+        protocol("saga")
+            .world("executors", "remote steps; a crash, lost and late calls", saga::worlds::executors)
+            .world("results", "a workflow; a crash, failed steps", saga::workflow::worlds::results),
+        protocol("crdt").world("all-faults", "a crash, lost and repeated messages", crdt::worlds::all_faults),
+        protocol("breaker").world("window", "failed and late calls", uncrashed(breaker::worlds::window)),
+    ]
+}
+
+/// Explores `world` with stateright, and prints its line.
+///
+/// # Panics
+/// Unless the search is complete and every property holds. For a violation, the message has a shortest trace.
+fn explore(world: &dyn Check) -> Report {
+    let world = world.on_stateright().expect("stateright can explore every safety world");
+    let options = RunOptions::default();
+    let report = world.run(Level::Quick, &options, &Progress::default());
+    let Report { protocol, name, unique, seconds, .. } = report;
+    let verdict = if report.holds() { "holds" } else { "FAILS" };
+    println!("{protocol:<8} {name:<11} {verdict} {unique:>6} states {seconds:>5.1} s   {}", world.varies());
+    // Premises are not judged here, because it suffices that some world of `cargo verify` meets each.
+    world.assert_report_holds(&report, &options);
+    report
+}
