@@ -72,6 +72,9 @@ pub(crate) struct NodeArgs {
     /// Delays every write of a step's outcome by N milliseconds.
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = value_parser!(u64).range(..=10_000))]
     pub(crate) disk_ms: u64,
+    /// For tests that expect one outcome: a service injects no random fault, and `orders` waits long for each reply.
+    #[arg(long, hide = true)]
+    pub(crate) reliable: bool,
     /// Stops the process when its standard input closes.
     #[arg(long)]
     pub(crate) until_stdin_closes: bool,

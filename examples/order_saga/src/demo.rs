@@ -24,7 +24,8 @@ pub(crate) fn run(args: &DemoArgs, port: u16) -> Result<(), String> {
     let dir = directory(args)?;
     let program =
         std::env::current_exe().map_err(|error| format!("cannot find the path of this program: {error}"))?;
-    let config = ShopConfig { program, dir: dir.clone(), port, through: None, disk_ms: |_| 0 };
+    let config =
+        ShopConfig { program, dir: dir.clone(), port, through: None, disk_ms: |_| 0, is_reliable: false };
     print_line(&format!("seed {seed}: {} orders, {} processes killed", args.orders, args.kills));
     let shop = Shop::create(config)?;
     let outcome = order_and_kill(&shop, args, seed).and_then(|logs| resolve_and_check(&shop, &logs));

@@ -15,6 +15,9 @@ use crate::lines::{self, Answer, Reply};
 use crate::node;
 use crate::shop::{Order, STEP_TIMEOUT, Task};
 
+/// The time in which a new order must reach its pivot.
+const ORDER_DEADLINE: Duration = Duration::from_secs(30);
+
 /// The input of a saga. Its key is the client's token, and its id is the number of the order.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Placed {
@@ -24,7 +27,9 @@ pub(crate) struct Placed {
 
 /// Runs the process until it fails.
 pub(crate) fn run(args: &NodeArgs, port: u16) -> Result<(), String> {
-    let [order, imported] = versions(args.through.unwrap_or(port), Duration::from_millis(args.disk_ms));
+    let delay = Duration::from_millis(args.disk_ms);
+    let timeout = if args.reliable { ORDER_DEADLINE } else { STEP_TIMEOUT };
+    let [order, imported] = versions(args.through.unwrap_or(port), delay, timeout);
     let sagas = open(&args.dir, Setup::new().with(&order).with(&imported))?;
     import::run(&args.dir, &sagas, &imported)?;
     let desk = sagas.clone();
@@ -42,15 +47,16 @@ pub(crate) fn open(dir: &Path, mut setup: Setup) -> Result<Sagas, String> {
 }
 
 /// The saga of a new order, and that of an imported one. An imported order may be behind its pivot already, so it has no deadline.
-pub(crate) fn versions(base: u16, delay: Duration) -> [Saga<Placed>; 2] {
-    let steps = define(base, delay);
-    [steps.clone().deadline(Duration::from_secs(30)), steps.version(0)]
+pub(crate) fn versions(base: u16, delay: Duration, timeout: Duration) -> [Saga<Placed>; 2] {
+    let steps = define(base, delay, timeout);
+    [steps.clone().deadline(ORDER_DEADLINE), steps.version(0)]
 }
 
-/// The saga of an order. The services listen on the ports after `base`.
-fn define(base: u16, delay: Duration) -> Saga<Placed> {
-    let run = |task| move |step| call(base, "do", task, &step).inspect(|()| std::thread::sleep(delay));
-    let undo = |task| move |step, _| call(base, "undo", task, &step);
+/// The saga of an order. The services listen on the ports after `base`, and have `timeout` for each reply.
+fn define(base: u16, delay: Duration, timeout: Duration) -> Saga<Placed> {
+    let run =
+        |task| move |step| call(base, timeout, "do", task, &step).inspect(|()| std::thread::sleep(delay));
+    let undo = |task| move |step, _| call(base, timeout, "undo", task, &step);
     let attempts = |most| {
         move |policy: &mut Policy| {
             (policy.backoff, policy.max_backoff) = (Duration::from_millis(40), Duration::from_millis(400));
@@ -73,13 +79,13 @@ fn define(base: u16, delay: Duration) -> Saga<Placed> {
 }
 
 /// Asks a service to do or undo a task. The services belong to this one shop, so the order's number serves as idempotency key.
-fn call(base: u16, action: &str, task: Task, step: &Step<Placed>) -> Result<(), Failure> {
+fn call(base: u16, timeout: Duration, action: &str, task: Task, step: &Step<Placed>) -> Result<(), Failure> {
     if let Some(known) = step.input.imported.as_ref().and_then(|imported| imported.outcome(action, task)) {
         return known;
     }
     let (account, amount) = task.posting(&step.input.order).ok_or("the order is invalid")?;
     let line = format!("{action} {} {} {account} {amount}", step.id().0, task.name());
-    match lines::ask_within(node::peer_port(base, task.role()), &line, STEP_TIMEOUT)? {
+    match lines::ask_within(node::peer_port(base, task.role()), &line, timeout)? {
         Reply::Ok(_, outcome) if outcome == "refused" => {
             Err(Failure::refused(format!("{account} has too little")))
         }

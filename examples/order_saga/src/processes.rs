@@ -21,6 +21,8 @@ pub(crate) struct ShopConfig {
     pub(crate) through: Option<u16>,
     /// The delay of each write to the store of a process, in milliseconds.
     pub(crate) disk_ms: fn(Role) -> u64,
+    /// Whether the processes run without random faults and short timeouts.
+    pub(crate) is_reliable: bool,
 }
 
 impl ShopConfig {
@@ -64,11 +66,12 @@ impl Shop {
 
     /// Starts a stopped process.
     pub(crate) fn start_process(&self, role: Role) -> Result<(), String> {
-        let ShopConfig { port, through, disk_ms, .. } = self.config;
+        let ShopConfig { port, through, disk_ms, is_reliable, .. } = self.config;
         let mut args = self.config.args("node", role);
         args.push("--until-stdin-closes".into());
         args.extend([format!("--port={port}").into(), format!("--disk-ms={}", disk_ms(role)).into()]);
         args.extend(through.map(|through| format!("--through={through}").into()));
+        args.extend(is_reliable.then(|| "--reliable".into()));
         self.note_failure(self.processes.start(role.name(), args))
     }
 

@@ -25,12 +25,13 @@ pub(crate) fn run(args: &NodeArgs, port: u16) -> Result<(), String> {
     let (calls, shared) =
         (node::listen(node::peer_port(port, role), "the other processes")?, Arc::clone(&books));
     node::serve_clients(args, port, Arc::new(move |words| operate(&shared, role, words)))?;
-    let service: Service = Arc::new(move |words| carry_out(&books, delay, words));
+    let is_reliable = args.reliable;
+    let service: Service = Arc::new(move |words| carry_out(&books, delay, is_reliable, words));
     lines::serve(&calls, &service)
 }
 
 /// Answers `do|undo ORDER STEP ACCOUNT AMOUNT` from the orders process.
-fn carry_out(books: &Books, delay: Duration, words: &[&str]) -> Answer {
+fn carry_out(books: &Books, delay: Duration, is_reliable: bool, words: &[&str]) -> Answer {
     let [action @ ("do" | "undo"), order, task, account, amount] = *words else {
         return Err("invalid call; this port is for the orders process".to_owned());
     };
@@ -45,12 +46,13 @@ fn carry_out(books: &Books, delay: Duration, words: &[&str]) -> Answer {
         _ => usable(books.carry_out((order, task), posting)),
     };
     let mut random = Random::unseeded();
-    if random.one_in(FAULT_ONE_IN) {
+    let mut draws_fault = || !is_reliable && random.one_in(FAULT_ONE_IN);
+    if draws_fault() {
         thread::sleep(STEP_TIMEOUT.mul_f32(1.5));
     }
     match outcome {
         TaskOutcome::Refused => Ok((Vec::new(), "refused".to_owned())),
-        TaskOutcome::Done | TaskOutcome::Undone if !random.one_in(FAULT_ONE_IN) => Ok(Default::default()),
+        TaskOutcome::Done | TaskOutcome::Undone if !draws_fault() => Ok(Default::default()),
         _ => Err(format!("{} failed for {account}", task.name())),
     }
 }

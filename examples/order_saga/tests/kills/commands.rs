@@ -26,7 +26,14 @@ fn open() -> (TempDir, u16, Shop) {
     let directory = tempfile::tempdir().expect("a directory");
     let port = free_ports(PORTS + 1);
     let dir = directory.path().join("shop");
-    let config = ShopConfig { program: PathBuf::from(PROGRAM), dir, port, through: None, disk_ms: |_| 0 };
+    let config = ShopConfig {
+        program: PathBuf::from(PROGRAM),
+        dir,
+        port,
+        through: None,
+        disk_ms: |_| 0,
+        is_reliable: true,
+    };
     let shop = Shop::create(config).expect("the shop starts");
     (directory, port, shop)
 }

@@ -42,8 +42,14 @@ fn orders_are_atomic_when_processes_are_killed() {
     let (port, through) = (free_ports(PORTS + 1), free_ports(PORTS + 1));
     let network = Network::start(through, port, seed);
     let program = PathBuf::from(PROGRAM);
-    let config =
-        ShopConfig { program, dir: directory.path().to_owned(), port, through: Some(through), disk_ms };
+    let config = ShopConfig {
+        program,
+        dir: directory.path().to_owned(),
+        port,
+        through: Some(through),
+        disk_ms,
+        is_reliable: false,
+    };
     let shop = Shop::create(config).expect("the shop starts");
     let kills = setting("QUORATE_SAGA_KILLS").unwrap_or(KILLS);
     let orders = setting("QUORATE_SAGA_ORDERS").unwrap_or(ORDERS);

@@ -10,7 +10,7 @@ use crate::import::Imported;
 use crate::node::PORTS;
 use crate::orders::{Placed, cancel, versions};
 use crate::processes::{Shop, ShopConfig};
-use crate::shop::{Order, Role};
+use crate::shop::{Order, Role, STEP_TIMEOUT};
 use crate::{PROGRAM, audit, operator};
 
 #[test]
@@ -19,7 +19,14 @@ fn the_orders_of_released_shops_end_with_correct_accounts() {
         let directory = tempfile::tempdir().unwrap();
         unpack(release, "shop", directory.path()).unwrap();
         let (dir, port) = (directory.path().to_owned(), free_ports(PORTS + 1));
-        let config = ShopConfig { program: PROGRAM.into(), dir, port, through: None, disk_ms: |_| 0 };
+        let config = ShopConfig {
+            program: PROGRAM.into(),
+            dir,
+            port,
+            through: None,
+            disk_ms: |_| 0,
+            is_reliable: true,
+        };
         // The second start opens what the first one has migrated.
         for _ in 0..2 {
             let shop = Shop::start(config.clone()).unwrap();
@@ -35,7 +42,8 @@ fn the_orders_of_released_shops_end_with_correct_accounts() {
 
 #[test]
 fn an_imported_order_at_its_pivot_is_never_compensated() {
-    let deadlines = versions(0, Duration::ZERO).map(|saga| saga.plan_parts().unwrap().2.is_some());
+    let deadlines =
+        versions(0, Duration::ZERO, STEP_TIMEOUT).map(|saga| saga.plan_parts().unwrap().2.is_some());
     assert_eq!(deadlines, [true, false]);
 
     // The rate leaves the pivots of all orders but the first uncalled.
