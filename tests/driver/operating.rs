@@ -16,6 +16,7 @@ use quorate::driver::service::{Address, Service, Setup};
 use quorate::id::{ClusterId, NodeId};
 use quorate::raft::{Index, MemberChange};
 use quorate::replicated::StateMachine;
+use quorate::time::Delay;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
@@ -131,6 +132,9 @@ impl Host {
         (setup.config.request_timeout, setup.config.clock_interval) =
             (Duration::from_secs(60), Duration::from_millis(50));
         (setup.config.compact_after_bytes, setup.config.raft.trailing_entries) = (4000, 2);
+        // A transfer of the leadership must end within an election timeout, also on a busy machine.
+        setup.config.raft.election_timeout = Delay::between(Duration::from_secs(1), Duration::from_secs(2));
+        setup.config.raft.disk_timeout = setup.config.request_timeout;
         setup
     }
 

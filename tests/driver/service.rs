@@ -10,6 +10,7 @@ use quorate::driver::{MemoryStore, NodeError, StartError, StoreError};
 use quorate::id::NodeId;
 use quorate::raft::{Cell, Entry, Index, MemberChange, Status};
 use quorate::replicated::{Cause, Error, Halt, Operation, StateMachine};
+use quorate::time::Delay;
 
 use crate::tally::{CLUSTER, eventually, listener, runtime};
 
@@ -67,6 +68,9 @@ impl Host {
         setup.options.listener = Some(self.listener.try_clone().unwrap());
         setup.options.runtime = runtime(cfg!(feature = "tokio") && self.id.0.is_multiple_of(2));
         setup.config.request_timeout = Duration::from_secs(60);
+        // A transfer of the leadership must end within an election timeout, also on a busy machine.
+        setup.config.raft.election_timeout = Delay::between(Duration::from_secs(1), Duration::from_secs(2));
+        setup.config.raft.disk_timeout = setup.config.request_timeout;
         setup
     }
 

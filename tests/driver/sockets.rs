@@ -129,6 +129,8 @@ fn an_unknown_sender_that_introduces_itself_gets_an_answer() {
 fn a_message_over_the_limit_is_dropped_and_the_next_arrives() {
     let mut nodes = cluster(2).into_iter().map(|mut options| {
         options.limits.message_bytes = 64;
+        // A connection that closes during a stall would lose the message.
+        options.limits.keep_alive = Duration::from_secs(60);
         Node::start(options, MemoryStore::new())
     });
     let (one, two) = (nodes.next().unwrap(), nodes.next().unwrap());
@@ -145,6 +147,8 @@ fn a_message_over_the_limit_is_dropped_and_the_next_arrives() {
 /// A node whose peer 2 is played by the test, and the node's address.
 fn victim(change: impl FnOnce(&mut Options)) -> (Node, std::net::SocketAddr) {
     let mut options = cluster(2).remove(0);
+    // The test sends no keep-alives, and its connections must outlast a stall.
+    options.limits.keep_alive = Duration::from_secs(60);
     change(&mut options);
     let address = options.listener.as_ref().unwrap().local_addr().unwrap();
     let node = Node::start(options, MemoryStore::new());
@@ -267,10 +271,7 @@ fn a_connection_that_delivers_nothing_more_is_closed() {
 
 #[test]
 fn a_frame_that_takes_too_long_closes_its_connection() {
-    let (node, address) = victim(|options| {
-        options.limits.keep_alive = Duration::from_secs(60);
-        options.limits.frame_timeout = Duration::from_millis(20);
-    });
+    let (node, address) = victim(|options| options.limits.frame_timeout = Duration::from_millis(20));
     let mut slow = TcpStream::connect(address).unwrap();
     let mut bytes = Vec::new();
     let to = Address { cluster: CLUSTER, sender: NodeId(2), receiver: NodeId(1) };

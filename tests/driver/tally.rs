@@ -248,17 +248,22 @@ impl<const ON_TOKIO: bool> Node<ON_TOKIO> {
     }
 }
 
-/// All nodes on tokio share one thread, so a task that blocks it stops them all.
+/// A test's nodes on tokio share one thread, so a task that blocks it stops them all. Each test has its own thread: otherwise
+/// the load of one test would starve the nodes of the others.
 pub(crate) fn runtime(on_tokio: bool) -> Runtime {
     #[cfg(feature = "tokio")]
     if on_tokio {
-        static SHARED: std::sync::LazyLock<Runtime> = std::sync::LazyLock::new(|| {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-            let handle = runtime.handle().clone();
-            std::thread::spawn(move || runtime.block_on(std::future::pending::<()>()));
-            Runtime::Tokio(handle)
-        });
-        return SHARED.clone();
+        thread_local! {
+            /// The runtime ends when the thread of its test drops the sender.
+            static OF_TEST: (Runtime, tokio::sync::oneshot::Sender<()>) = {
+                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+                let handle = runtime.handle().clone();
+                let (running, ended) = tokio::sync::oneshot::channel();
+                std::thread::spawn(move || runtime.block_on(ended));
+                (Runtime::Tokio(handle), running)
+            };
+        }
+        return OF_TEST.with(|(runtime, _)| runtime.clone());
     }
     assert!(!on_tokio);
     Runtime::Threads

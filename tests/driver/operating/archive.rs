@@ -1,6 +1,7 @@
 //! The archive on real disks: new members, backups and recovery. The state machine has an argument.
 
 use std::fs;
+use std::time::Duration;
 
 use quorate::driver::service::{BackupError, BackupInfo, Setup};
 use quorate::driver::{MemoryStore, Store, WalStore};
@@ -15,7 +16,10 @@ const PINNED: &[u8] = include_bytes!("../../golden/backup-2.bin");
 const LABEL: u8 = 7;
 
 fn labelled(host: &Host) -> Setup {
-    host.setup(&[]).with_state(Shelf { label: LABEL, revision: 99, ..Shelf::default() })
+    let mut setup = host.setup(&[]);
+    // Each repeated request for a large page costs both nodes a mebibyte of work, and so delays the first reply further.
+    setup.config.retry_interval = Duration::from_secs(2);
+    setup.with_state(Shelf { label: LABEL, revision: 99, ..Shelf::default() })
 }
 
 /// A node with a tail of 5 bytes, and pages with these lengths.

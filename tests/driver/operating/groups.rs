@@ -84,9 +84,13 @@ fn groups_of_different_machines_survive_a_restart() {
     assert_eq!([0, 1, 2].map(|at| add(&counters[at], 5)), [5, 10, 15]);
     let index = put(&shelves[1], 1, 3);
     assert!(shelves[2].applied_after(seen).wait().unwrap() > seen && index > seen);
-    lead(&counters, 0);
-    lead(&shelves, 1);
-    assert!(counters[0].leadership().wait().is_ok() && shelves[1].leadership().wait().is_ok());
+    // After a stall, another host may win an election.
+    eventually("the groups have different leaders", || {
+        lead(&counters, 0);
+        lead(&shelves, 1);
+        let leaderships = [counters[0].leadership(), shelves[1].leadership()];
+        leaderships.into_iter().all(|reply| matches!(reply.wait_timeout(Duration::from_secs(2)), Ok(Ok(_))))
+    });
     eventually("all are ready", || counters.iter().all(|it| it.health().is_ready()));
     assert_eq!(shelves[0].members().iter().map(|member| member.node).collect::<Vec<_>>(), ALL);
 
