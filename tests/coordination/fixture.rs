@@ -8,6 +8,7 @@ use quorate::driver::coordination::KeyspaceNode;
 use quorate::driver::service::Setup;
 use quorate::id::{ClusterId, NodeId};
 use quorate::replicated::{Cause, Error};
+use quorate::time::Delay;
 use tempfile::TempDir;
 
 /// The time after which a test gives up, even on a loaded machine.
@@ -46,6 +47,9 @@ impl Fixture {
         let mut setup = Setup::new(ClusterId(1), NodeId(at as u64 + 1), (1..).map(NodeId).zip(addresses));
         setup.options.listener = Some(self.listeners[at].try_clone().unwrap());
         setup.config.max_level = self.max_levels[at].unwrap_or(setup.config.max_level);
+        // A transfer of the leadership must end within an election timeout, also on a busy machine.
+        setup.config.raft.election_timeout = Delay::between(Duration::from_secs(1), Duration::from_secs(2));
+        setup.config.raft.disk_timeout = PATIENCE;
         setup
     }
 

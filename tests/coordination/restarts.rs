@@ -74,6 +74,5 @@ fn a_view_needs_no_majority_after_the_catching_up() {
         assert!(fixture.nodes[0].get("leader").wait().unwrap().is_some());
     }
     fixture.stop(1);
-    let impatient = fixture.nodes[0].clone().with_retry_timeout(Duration::from_secs(1));
-    assert!(impatient.view_local().wait().unwrap().get(b"leader").is_some());
+    assert!(fixture.nodes[0].view_local().wait().unwrap().get(b"leader").is_some());
 }

@@ -1,7 +1,7 @@
 //! Real nodes on loopback, each with a directory.
 
 use std::net::TcpListener;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use quorate::driver::events::{EventNode, Subscription};
@@ -38,6 +38,17 @@ pub(crate) fn small_limits() -> EventLimits {
     let mut limits = EventLimits::default();
     (limits.page_bytes, limits.index_interval) = (1000, 5);
     limits
+}
+
+/// As [`EventNode::open`], but with long timeouts: on a busy machine, a heavy load can outlast the default ones.
+pub(crate) fn patient_node(directory: &Path) -> EventNode {
+    let mut setup = EventNode::single(ClusterId(1));
+    setup.config.request_timeout = PATIENCE;
+    setup.options.limits.stop_timeout = PATIENCE;
+    if directory.read_dir().unwrap().next().is_none() {
+        setup.create(directory).unwrap();
+    }
+    EventNode::start(setup, directory).unwrap()
 }
 
 /// The directory and the port of a node. Both outlive its restarts.

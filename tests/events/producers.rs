@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Wake, Waker};
 use std::thread::{self, ThreadId};
 
-use quorate::driver::events::EventNode;
+use crate::fixture::patient_node;
 
 /// The threads that have completed a reply.
 #[derive(Default)]
@@ -21,7 +21,7 @@ impl Wake for Threads {
 #[test]
 fn producers_share_one_thread() {
     let directory = tempfile::tempdir().unwrap();
-    let node = EventNode::open(&directory).unwrap();
+    let node = patient_node(directory.path());
     let threads = Arc::new(Threads::default());
     let waker = Waker::from(Arc::clone(&threads));
     let mut replies = Vec::new();

@@ -11,7 +11,7 @@ use quorate::wire::{DecodeError, Encoding};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
-use crate::fixture::{Cluster, PATIENCE, eventually, take};
+use crate::fixture::{Cluster, PATIENCE, eventually, patient_node, take};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "kind")]
@@ -29,7 +29,7 @@ fn config(filter: &str) -> GroupConfig {
 /// A node with the group `g`, and the messages `0..count` in its backlog.
 fn node_with(count: u32, change: impl FnOnce(&mut GroupConfig)) -> (EventNode, TempDir) {
     let (directory, mut config) = (tempfile::tempdir().unwrap(), config("a"));
-    let node = EventNode::open(&directory).unwrap();
+    let node = patient_node(directory.path());
     change(&mut config);
     node.declare_group("g", config).wait().unwrap();
     let producer = node.producer();
@@ -89,7 +89,7 @@ fn attempts_and_dead_letters_survive_restarts() {
         delivery.extend().wait().unwrap();
         delivery.retry().wait().unwrap();
         node.close().unwrap();
-        node = EventNode::open(&directory).unwrap();
+        node = patient_node(directory.path());
     }
     let letter = node.dead_letters("g", MessageId::START).wait().unwrap().remove(0);
     assert_eq!((letter.attempts, Encoding::decode(&letter.message.data)), (2, Ok(0_u32)));

@@ -5,7 +5,7 @@ use quorate::driver::{StartError, StoreError};
 use quorate::events::{Append, EventError, EventPosition, ExpectedVersion, NewEvent, StreamVersion};
 use quorate::id::ClusterId;
 
-use crate::fixture::{Host, PATIENCE, event, small_limits, take};
+use crate::fixture::{Host, PATIENCE, event, patient_node, small_limits, take};
 
 const START: EventPosition = EventPosition::START;
 const ANY: ExpectedVersion = ExpectedVersion::Any;
@@ -34,7 +34,7 @@ fn events_and_their_ids_survive_a_restart() {
 #[test]
 fn the_largest_append_fits_and_a_larger_one_is_refused() {
     let directory = tempfile::tempdir().unwrap();
-    let node = EventNode::open(&directory).unwrap();
+    let node = patient_node(directory.path());
     let stream = "s".repeat(Append::MAX_STREAM_BYTES);
     let mut events: Vec<_> = (1..Append::MAX_EVENTS)
         .map(|_| NewEvent::new("k".repeat(300), [7; 300]).metadata([8; 300]))

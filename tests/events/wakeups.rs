@@ -9,7 +9,7 @@ use quorate::driver::events::{EventNode, Subscription};
 use quorate::events::broker::{BrokerLimits, GroupConfig, MessageId};
 use quorate::events::{EventPosition, ExpectedVersion};
 
-use crate::fixture::{event, eventually, take};
+use crate::fixture::{event, eventually, patient_node, take};
 
 /// Counts the wake-ups of some subscriptions.
 #[derive(Default)]
@@ -45,7 +45,7 @@ impl Wakeups {
 fn a_write_wakes_none_of_ten_thousand_idle_subscribers() {
     const EACH: usize = 3334;
     let directory = tempfile::tempdir().unwrap();
-    let node = EventNode::open(&directory).unwrap();
+    let node = patient_node(directory.path());
     let names: Vec<_> = (0..EACH).map(|number| format!("idle/{number}")).collect();
     for chunk in names.chunks(200).chain([&["busy".to_owned()][..]]) {
         let replies: Vec<_> =

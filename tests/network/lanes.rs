@@ -8,6 +8,7 @@ use quorate::driver::link::MemoryNetwork;
 use quorate::driver::service::Setup;
 use quorate::driver::transactions::{self, BranchId, Resource, ResourceError, Vote};
 use quorate::id::NodeId;
+use quorate::time::Delay;
 
 use crate::fixture::{CLUSTER, PATIENCE, eventually};
 
@@ -74,7 +75,10 @@ fn a_commit_and_an_abort_pass_blocked_prepares() {
     const PLACES_OF_PREPARES: usize = 32;
     let directory = tempfile::tempdir().unwrap();
     let [busy, other] = [(); 2].map(|()| Arc::new(Database::default()));
-    let setup = transactions::Setup::<Work>::new().on_event(|_| {});
+    let mut setup = transactions::Setup::<Work>::new().on_event(|_| {});
+    // Only the gates end a blocked prepare.
+    setup.config.vote_timeout = Delay::exactly(10 * PATIENCE);
+    setup.config.prepare_timeout = setup.config.vote_timeout;
     let setup = setup.resource("busy", Arc::clone(&busy)).resource("other", Arc::clone(&other));
     let node = setup.open(directory.path()).unwrap();
 

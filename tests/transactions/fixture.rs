@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use quorate::driver::transactions::{BranchId, Reply, Resource, ResourceError, Setup, Vote};
+use quorate::driver::transactions::{BranchId, Reply, Resource, ResourceError, Setup, Vote, Work};
 use quorate::testing::simulation::Sim;
 use quorate::time::Delay;
 
@@ -103,7 +103,7 @@ impl Resource<i64> for Account {
 }
 
 /// Repeats quickly, and never times out.
-pub fn patient(mut setup: Setup<i64>) -> Setup<i64> {
+pub fn patient<W: Work>(mut setup: Setup<W>) -> Setup<W> {
     setup.config.resend_interval = Delay::exactly(Duration::from_millis(20));
     setup.config.vote_timeout = Delay::exactly(TIMEOUT * 2);
     setup.config.prepare_timeout = setup.config.vote_timeout;

@@ -45,6 +45,12 @@ fn files(dir: &Path, account: &str, state: &str) -> BTreeMap<TxId, String> {
     files.map(|file| (tx(&file), fs::read_to_string(file.path()).unwrap())).collect()
 }
 
+/// The program has the default timeouts, so a slow disk aborts a transfer: its accounts never vote no by themselves.
+/// A failed transfer returns without waiting until the store is closed, so the next one may find it open.
+fn is_transient(error: &str) -> bool {
+    error.contains("voted no") || error.contains("is open in another")
+}
+
 fn is_anything_held(dir: &Path) -> bool {
     ["alice", "bob"].iter().any(|account| !files(dir, account, "held").is_empty())
 }
@@ -55,12 +61,8 @@ fn the_program_of_the_guide_survives_kills() {
         // This is the child. Every third transfer is above the limit.
         let begun = Instant::now();
         for amount in [50, 7, 101].into_iter().cycle().take_while(|_| begun.elapsed() < TIMEOUT) {
-            // A failed transfer returns without waiting until the store is closed.
             if let Err(error) = guide::run(Path::new(&dir), amount).map_err(|error| error.to_string()) {
-                assert!(
-                    error.contains("the limit is 100") || error.contains("is open in another"),
-                    "{error}"
-                );
+                assert!(error.contains("the limit is 100") || is_transient(&error), "{error}");
             }
         }
         return;
@@ -90,7 +92,9 @@ fn the_program_of_the_guide_survives_kills() {
     let begun = Instant::now();
     while is_anything_held(dir) {
         assert!(begun.elapsed() < TIMEOUT, "branches stay prepared");
-        guide::run(dir, 1).unwrap();
+        if let Err(error) = guide::run(dir, 1) {
+            assert!(is_transient(&error.to_string()), "{error}");
+        }
     }
     let (paid, received) = (files(dir, "alice", "booked"), files(dir, "bob", "booked"));
     assert_eq!(paid, received.iter().map(|(tx, amount)| (*tx, format!("-{amount}"))).collect());

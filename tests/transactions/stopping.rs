@@ -51,8 +51,12 @@ impl Resource<String> for Texts {
 fn only_unfinished_work_blocks_a_new_type() {
     let dir = tempfile::tempdir().unwrap();
     let a = Account::default();
-    let open_old = || patient(Setup::new()).resource("a", a.clone()).open(dir.path()).unwrap();
-    let open_new = || Setup::new().resource("a", Texts).open(dir.path());
+    let open_old = || {
+        let mut setup = patient(Setup::new()).resource("a", a.clone());
+        setup.options.limits.stop_timeout = TIMEOUT;
+        setup.open(dir.path()).unwrap()
+    };
+    let open_new = || patient(Setup::new()).resource("a", Texts).open(dir.path());
     let old = open_old();
     answer(old.run([("a", 50)])).unwrap();
     // The work 0 would decode as the empty text.
