@@ -39,7 +39,7 @@ fn a_backup_under_writes_has_every_acknowledged_write() {
     assert_eq!(restored, (0..restored.len() as u64).collect(), "the writes up to one moment");
 
     let store = cluster.prepare(5, "--cluster 2");
-    cluster.change(&[4], &format!("add {} --store {store}", cluster.named(5))).unwrap();
+    cluster.change(&[4], &format!("add {} --store {store} --timeout 100", cluster.named(5))).unwrap();
     cluster.processes.kill([4, 5]);
     [4, 5].into_iter().for_each(|id| cluster.start(id));
     assert_eq!(cluster.read(5), restored);

@@ -20,17 +20,17 @@ fn an_operator_replaces_a_node_and_resolves_stuck_sagas() {
         await_order(&cluster, at, key, "Stuck");
     }
     wait("the event", || (1..=3).find(|id| cluster.processes.log(id).contains("needs an operator: \"a\"")));
-    let leader = cluster.leader(&[1, 2, 3]);
-    let metrics = exchange(cluster.metrics_port(leader), "GET /metrics HTTP/1.1\r\n\r\n").unwrap();
-    assert_contains(
-        &metrics,
-        &format!("quorate_sagas_needing_operator{{cluster=\"1\",node=\"{leader}\"}} 3"),
-    );
+    let leader = wait("a leader that counts three stuck sagas", || {
+        let leader = cluster.leader(&[1, 2, 3]);
+        let metrics = exchange(cluster.metrics_port(leader), "GET /metrics HTTP/1.1\r\n\r\n")?;
+        let gauge = format!("quorate_sagas_needing_operator{{cluster=\"1\",node=\"{leader}\"}} 3");
+        metrics.contains(&gauge).then_some(leader)
+    });
 
     let lost = leader % 3 + 1;
     cluster.processes.kill([lost]);
     let store = cluster.prepare(4, "");
-    let replace = format!("replace {lost} --with {} --store {store}", cluster.named(4));
+    let replace = format!("replace {lost} --with {} --store {store} --timeout 100", cluster.named(4));
     assert_contains(&cluster.change(&[1, 2, 3], &replace).unwrap(), "node 4 has replaced");
     cluster.await_ready(4);
 
