@@ -7,6 +7,8 @@
 //!
 //! Each store has a compacted state, and the offline changes in the log after it.
 
+mod packed;
+
 use quorate::crdt::{Document, Fields, List, ListOp, LwwRegister, Plain, PnCounter};
 use quorate::driver::crdt::{Setup, SyncedCrdt};
 use quorate::id::NodeId;
@@ -83,7 +85,7 @@ fn assert_converge(replicas: &[Replica; 2], expected: &str) {
 
 #[test]
 fn the_offline_changes_of_a_document_merge() {
-    let (_exclusive, fixture) = Fixture::unpack("crdt", write);
+    let (_exclusive, fixture) = Fixture::unpack("8ab20df7/crdt", write);
     let stored = [
         r#"{"name":"Alps","stops":["Bern","Chur","Zug","Sion"],"cost":130}"#,
         r#"{"name":"Jura","stops":["Chur","Bern","Thun","Zug"],"cost":95}"#,

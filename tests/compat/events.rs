@@ -116,7 +116,7 @@ fn assert_events(found: Vec<StoredEvent>, positions: impl Iterator<Item = u64>) 
 
 #[test]
 fn streams_continue_with_their_archive_and_event_ids() {
-    let (_exclusive, fixture) = Fixture::unpack("events", write);
+    let (_exclusive, fixture) = Fixture::unpack("8ab20df7/events", write);
     let node = EventNode::start(open_for_setup(&fixture), fixture.store(NODES[0])).unwrap();
 
     assert_events(ok(node.read_all(EventPosition::START, usize::MAX)), 1..=EVENTS);
@@ -136,7 +136,7 @@ fn streams_continue_with_their_archive_and_event_ids() {
 
 #[test]
 fn a_queue_delivers_exactly_its_unacknowledged_messages() {
-    let (_exclusive, fixture) = Fixture::unpack("events", write);
+    let (_exclusive, fixture) = Fixture::unpack("8ab20df7/events", write);
     let node = EventNode::start(open_for_setup(&fixture), fixture.store(NODES[0])).unwrap();
     assert_eq!(ok(node.group_status(GROUP)).backlog, 5);
 

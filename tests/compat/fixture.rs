@@ -1,10 +1,11 @@
-//! Unpacks the stores of `8ab20df7`, and connects their nodes.
+//! Unpacks the stores of `8ab20df7` and `0423ce6b`, and connects their nodes.
 //!
 //! # Rules for the tests
 //! - **The stored types are frozen.** Never change a state machine, a saga or a document of these tests.
 //! - **No result depends on the date.** Stored wall-clock deadlines are centuries away. Leases, sessions and
 //!   deliveries expire in log time, which stands still in an archive.
 //! - **No store contains a real address.** Nodes have names under `.invalid`, which a [`Network`] resolves.
+//! - **A test of a new format proves that the archive has it**, before a node could write that format itself.
 //! - **Tests wait for conditions**, and raise each timeout that could fail them to [`PATIENCE`].
 //!
 //! # Writing an archive
@@ -12,7 +13,7 @@
 //! folder into it, and run
 //!
 //! ```text
-//! QUORATE_BLESS=8ab20df7 cargo test -p quorate-tests --test compat
+//! QUORATE_BLESS=0423ce6b cargo test -p quorate-tests --test compat
 //! ```
 //!
 //! This writes missing archives with GNU tar, and never overwrites existing ones. The variable names the commit, so that
@@ -38,7 +39,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tempfile::TempDir;
 
-const RELEASE: &str = "8ab20df7";
 pub(crate) const CLUSTER: ClusterId = ClusterId(1);
 pub(crate) const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 /// The deadline of each wait. Only a failing test reaches it.
@@ -50,13 +50,14 @@ pub(crate) struct Fixture {
 }
 
 impl Fixture {
-    /// Unpacks the archive `name`. `write` is the program that wrote its stores.
+    /// Unpacks the archive `name`, such as `8ab20df7/sagas`. `write` is the program that wrote its stores.
     ///
     /// Hold the guard until all nodes have stopped.
     pub(crate) fn unpack(name: &str, write: fn(&Self)) -> (MutexGuard<'static, ()>, Self) {
         let exclusive = crate::exclusive();
-        let archive = PathBuf::from(format!("{}/compat/{RELEASE}/{name}.tar.gz", env!("CARGO_MANIFEST_DIR")));
-        if !archive.exists() && std::env::var_os("QUORATE_BLESS").is_some_and(|commit| commit == RELEASE) {
+        let archive = PathBuf::from(format!("{}/compat/{name}.tar.gz", env!("CARGO_MANIFEST_DIR")));
+        let (release, _) = name.split_once('/').unwrap();
+        if !archive.exists() && std::env::var_os("QUORATE_BLESS").is_some_and(|commit| commit == release) {
             let written = Self::empty();
             write(&written);
             written.pack(&archive);
@@ -84,6 +85,12 @@ impl Fixture {
     /// The directory of a node's store.
     pub(crate) fn store(&self, node: NodeId) -> PathBuf {
         self.path(&node.0.to_string())
+    }
+
+    /// Whether a file of the node's store contains `text`, such as the name of a field.
+    pub(crate) fn store_contains(&self, node: NodeId, text: &str) -> bool {
+        let mut files = fs::read_dir(self.store(node)).unwrap().map(|file| file.unwrap().path());
+        files.any(|file| String::from_utf8_lossy(&fs::read(file).unwrap()).contains(text))
     }
 
     /// Saves what a client knew when the nodes stopped, such as the ids that they had issued.

@@ -80,7 +80,7 @@ fn describe_event(event: &KeyEvent) -> String {
 
 #[test]
 fn a_keyspace_continues_with_its_history_leases_and_lock() {
-    let (_exclusive, fixture) = Fixture::unpack("keyspace", write);
+    let (_exclusive, fixture) = Fixture::unpack("8ab20df7/keyspace", write);
     let Client { long_lease, lock_key } = fixture.client_state();
     let node = open(&fixture);
 

@@ -67,7 +67,7 @@ fn write(fixture: &Fixture) {
 
 #[test]
 fn registers_repair_a_stale_member_and_accept_writes() {
-    let (_exclusive, fixture) = Fixture::unpack("leaderless", write);
+    let (_exclusive, fixture) = Fixture::unpack("8ab20df7/leaderless", write);
     let network = Network::new();
 
     // Each quorum includes the stale member, so a read can only end after its repair.

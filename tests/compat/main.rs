@@ -23,6 +23,16 @@
 //! | `crdt` | two replicas of a document with a list | `crdt.rs` |
 //! | `shards` | three groups on three nodes, during a move | `shards.rs` |
 //! | `leaderless` | three members, one of them stale | `leaderless.rs` |
+//!
+//! The archives of `0423ce6b` have work in progress in the formats that this release added.
+//!
+//! | archive | content | tested in |
+//! |---|---|---|
+//! | `service` | as above, at level 2 | `service.rs` |
+//! | `sagas`, `sagas-replicated` | as above, with ended sagas in a block, and values with names | `sagas.rs` |
+//! | `transactions-replicated` | three replicas of a coordinator, and two shared resources | `transactions/replicated.rs` |
+//! | `crdt` | two replicas with packed lists in their states and logs | `crdt/packed.rs` |
+//! | `shards` | as above, at level 2, with a backup that was taken during the move | `shards.rs` |
 #![cfg(all(
     feature = "commit",
     feature = "crdt",

@@ -1,6 +1,6 @@
-//! Sagas continue from the stores of `8ab20df7`: `sagas` is one directory, and `sagas-replicated` has three nodes.
+//! Sagas continue from the stores of two releases: `sagas` is one directory, and `sagas-replicated` has three nodes.
 //!
-//! An order reserves, waits for an approval, charges (the pivot), and ships. Both archives have the same orders:
+//! An order reserves, waits for an approval, charges (the pivot), and ships. All stores have the same orders:
 //!
 //! | key | state when the nodes stopped |
 //! |---|---|
@@ -10,6 +10,9 @@
 //! | `waiting` | waits for its approval |
 //! | `compensating` | the release was running, after a refused charge |
 //! | `stuck` | needs an operator, after a refused shipment |
+//!
+//! `8ab20df7` has all orders in its journal. `0423ce6b` has moved the two ended ones into a block of the engine's archive, and
+//! stores values with the names of their fields.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -141,7 +144,7 @@ struct Shop {
 
 impl Shop {
     /// `prepare` receives each setup before its start, with the directory.
-    fn open(fixture: &Fixture, deployment: Deployment, prepare: fn(&Setup, &Path)) -> Self {
+    fn open(fixture: &Fixture, deployment: Deployment, prepare: fn(&mut Setup, &Path)) -> Self {
         let systems = Arc::default();
         let saga = definition(&systems);
         let network = Network::new();
@@ -155,7 +158,7 @@ impl Shop {
                 setup.raft.as_mut().unwrap().disk_timeout = PATIENCE;
                 network.attach(&mut setup.options);
             }
-            prepare(&setup, &fixture.store(me));
+            prepare(&mut setup, &fixture.store(me));
             setup.open(fixture.store(me)).unwrap()
         };
         let nodes = match deployment {
@@ -196,8 +199,13 @@ impl Shop {
         self.request(|node| node.list(Filter::All, None, 100)).unwrap().iter().map(describe).collect()
     }
 
+    /// The size of the engine's archive. Only a leader reports it.
+    fn archive_bytes(&self) -> u64 {
+        eventually("a leader", || self.nodes.iter().filter_map(|node| node.statistics().archive_bytes).max())
+    }
+
     fn stop(&self) {
-        self.nodes.iter().for_each(Sagas::shutdown);
+        self.nodes.iter().for_each(Sagas::shutdown_now);
         // The blocked calls may return only when no node can record their results.
         for node in &self.nodes {
             wait_until("the stop", || matches!(reply(node.get(KEYS[0])), Err(Error::Stopped)));
@@ -209,6 +217,21 @@ impl Shop {
 
 fn write(fixture: &Fixture, deployment: Deployment) {
     let shop = Shop::open(fixture, deployment, |setup, directory| setup.create(directory).unwrap());
+    write_orders(fixture, &shop);
+}
+
+fn write_with_block(fixture: &Fixture, deployment: Deployment) {
+    let shop = Shop::open(fixture, deployment, |setup, directory| {
+        setup.config.sagas_per_block = 2;
+        setup.create(directory).unwrap();
+    });
+    if let Deployment::ThreeNodes = deployment {
+        wait_until("level 2", || shop.nodes.iter().all(|node| node.cluster().health().status.level == 2));
+    }
+    write_orders(fixture, &shop);
+}
+
+fn write_orders(fixture: &Fixture, shop: &Shop) {
     for (key, lamps) in KEYS.into_iter().zip(1..) {
         shop.start(key, &Order { lamps, has_valid_card: !key.starts_with("compensat") });
         if key != "waiting" {
@@ -225,6 +248,28 @@ fn write(fixture: &Fixture, deployment: Deployment) {
 
 fn assert_sagas_finish(fixture: &Fixture, deployment: Deployment) {
     let shop = Shop::open(fixture, deployment, |_, _| {});
+    finish_orders(&shop);
+    shop.stop();
+    assert_calls(fixture, &shop);
+}
+
+fn assert_sagas_finish_with_block(fixture: &Fixture, deployment: Deployment) {
+    // The two ended sagas do not fill a block of three, so only the release can have archived them.
+    let shop = Shop::open(fixture, deployment, |setup, _| setup.config.sagas_per_block = 3);
+    let stored_bytes =
+        eventually("the stored block", || Some(shop.archive_bytes()).filter(|bytes| *bytes > 0));
+    finish_orders(&shop);
+    wait_until("a second block", || shop.archive_bytes() > stored_bytes);
+    shop.stop();
+    assert_calls(fixture, &shop);
+
+    // Recovery accepts the new block behind the stored one.
+    let shop = Shop::open(fixture, deployment, |_, _| {});
+    assert_eq!(shop.list(), FINISHED);
+    shop.stop();
+}
+
+fn finish_orders(shop: &Shop) {
     assert_eq!(shop.list(), STORED);
     let repeated = shop.start("compensated", &Order { lamps: 2, has_valid_card: false });
     assert_eq!((repeated.status(), repeated.error("charge")), (Status::Compensated, Some("expired")));
@@ -242,9 +287,10 @@ fn assert_sagas_finish(fixture: &Fixture, deployment: Deployment) {
         shop.request(|node| node.wait(key)).unwrap();
     }
     assert_eq!(shop.list(), FINISHED);
-    shop.stop();
+}
 
-    // Only the unfinished calls are repeated, each under the idempotency key that the old release gave it.
+/// Only the unfinished calls are repeated, each under the idempotency key that the old release gave it.
+fn assert_calls(fixture: &Fixture, shop: &Shop) {
     let old_calls: Calls = fixture.client_state();
     let calls = shop.systems.calls();
     assert_eq!(
@@ -259,12 +305,29 @@ fn assert_sagas_finish(fixture: &Fixture, deployment: Deployment) {
 
 #[test]
 fn sagas_in_one_directory_finish() {
-    let (_exclusive, fixture) = Fixture::unpack("sagas", |it| write(it, Deployment::OneDirectory));
+    let (_exclusive, fixture) = Fixture::unpack("8ab20df7/sagas", |it| write(it, Deployment::OneDirectory));
     assert_sagas_finish(&fixture, Deployment::OneDirectory);
 }
 
 #[test]
 fn sagas_on_three_nodes_finish() {
-    let (_exclusive, fixture) = Fixture::unpack("sagas-replicated", |it| write(it, Deployment::ThreeNodes));
+    let (_exclusive, fixture) =
+        Fixture::unpack("8ab20df7/sagas-replicated", |it| write(it, Deployment::ThreeNodes));
     assert_sagas_finish(&fixture, Deployment::ThreeNodes);
+}
+
+#[test]
+fn sagas_with_an_archive_in_one_directory_finish() {
+    let (_exclusive, fixture) =
+        Fixture::unpack("0423ce6b/sagas", |it| write_with_block(it, Deployment::OneDirectory));
+    assert!(fixture.store_contains(NODES[0], "has_valid_card"), "the stored values have no names");
+    assert_sagas_finish_with_block(&fixture, Deployment::OneDirectory);
+}
+
+#[test]
+fn sagas_with_an_archive_on_three_nodes_finish() {
+    let (_exclusive, fixture) =
+        Fixture::unpack("0423ce6b/sagas-replicated", |it| write_with_block(it, Deployment::ThreeNodes));
+    assert!(fixture.store_contains(NODES[0], "has_valid_card"), "the stored values have no names");
+    assert_sagas_finish_with_block(&fixture, Deployment::ThreeNodes);
 }

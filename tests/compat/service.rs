@@ -1,8 +1,8 @@
-//! A replicated service continues from the stores of `8ab20df7`.
+//! A replicated service continues from the stores of `8ab20df7`, at level 1, and from those of `0423ce6b`, at level 2.
 //!
 //! - `service`: three nodes. Their snapshots have two lines, and the log has two more. A session wrote one line of each
 //!   pair, and has acknowledged neither response. Node 3 lacks the last two lines.
-//! - `service-created`: the redb file that `Setup::create` wrote for a single node. The node never started.
+//! - `service-created`: the redb file that `Setup::create` of `8ab20df7` wrote for a single node. The node never started.
 
 use quorate::driver::RedbStore;
 use quorate::driver::service::{Service, Setup};
@@ -102,19 +102,33 @@ fn write_cluster(fixture: &Fixture) {
 
 #[test]
 fn a_service_continues_with_its_snapshot_log_and_session() {
-    let (_exclusive, fixture) = Fixture::unpack("service", write_cluster);
+    let (_exclusive, fixture) = Fixture::unpack("8ab20df7/service", write_cluster);
+    let stored_level = 1;
+    assert_cluster_continues(&fixture, stored_level);
+}
+
+#[test]
+fn a_service_continues_at_level_2() {
+    let (_exclusive, fixture) = Fixture::unpack("0423ce6b/service", write_cluster);
+    assert!(fixture.client_state::<SessionId>().0 > u32::MAX.into(), "the id of the session has no offset");
+    let stored_level = 2;
+    assert_cluster_continues(&fixture, stored_level);
+}
+
+fn assert_cluster_continues(fixture: &Fixture, stored_level: u32) {
     let session: SessionId = fixture.client_state();
     let network = Network::new();
 
     // Without a peer, node 3 can only have its lines from its own store.
-    let third = start(&fixture, &network, NODES[2]);
+    let third = start(fixture, &network, NODES[2]);
     let snapshot = ok(third.status()).snapshot;
     assert!(snapshot > Index(0));
     wait_until("the restored snapshot", || third.applied() >= snapshot);
     assert_eq!(ok(third.read_local(())), STORED_LINES[..2]);
+    assert_eq!(ok(third.status()).level, stored_level);
 
     // The majority now needs node 3, so that node must catch up.
-    let second = start(&fixture, &network, NODES[1]);
+    let second = start(fixture, &network, NODES[1]);
     assert_eq!(ok(third.read(())), STORED_LINES);
 
     // A retry receives the stored response: the first from the snapshot, and the second from the log.
@@ -122,7 +136,7 @@ fn a_service_continues_with_its_snapshot_log_and_session() {
     assert_eq!(append_once(&third, session, 1, STORED_LINES[3]), 4);
     assert_eq!(append_once(&third, session, 2, "new"), 5);
 
-    let nodes = [start(&fixture, &network, NODES[0]), second, third];
+    let nodes = [start(fixture, &network, NODES[0]), second, third];
     for node in &nodes {
         assert_eq!(ok(node.read(())), [&STORED_LINES[..], &["new"]].concat());
     }
@@ -148,7 +162,7 @@ fn assert_empty_and_durable(fixture: &Fixture, node: &Service<Journal>) {
 
 #[test]
 fn a_service_that_was_only_created_starts() {
-    let (_exclusive, fixture) = Fixture::unpack("service-created", write_created);
+    let (_exclusive, fixture) = Fixture::unpack("8ab20df7/service-created", write_created);
     let store = fixture.store(NODES[0]);
     assert!(store.join("quorate.redb").exists() && !store.join("quorate.wal").exists());
     assert_empty_and_durable(&fixture, &single_setup().start(store).unwrap());
@@ -156,7 +170,7 @@ fn a_service_that_was_only_created_starts() {
 
 #[test]
 fn a_service_that_was_only_created_starts_on_redb() {
-    let (_exclusive, fixture) = Fixture::unpack("service-created", write_created);
+    let (_exclusive, fixture) = Fixture::unpack("8ab20df7/service-created", write_created);
     let setup = single_setup();
     let store = RedbStore::open(&fixture.store(NODES[0]), setup.options.identity).unwrap();
     assert_empty_and_durable(&fixture, &setup.start_with(store).unwrap());

@@ -1,11 +1,17 @@
-//! A sharded service continues from the stores of `8ab20df7`, and finishes a move.
+//! A sharded service continues from the stores of `8ab20df7` and `0423ce6b`, and finishes a move.
 //!
 //! Three nodes hold the map and three data groups. Balancing is off. The 64 counters are in four shards, and the last
 //! shard is moving from the third group to the first. Its first chunk is copied, and a counter in that chunk has changed
 //! since. The map and each data group have a snapshot.
+//!
+//! The groups of `0423ce6b` are at level 2, and its map has a repair delay. That archive also has a backup, which was taken
+//! during the move.
+
+use std::fs::File;
+use std::time::Duration;
 
 use quorate::driver::sharding::{self, Setup};
-use quorate::id::{GroupId, NodeId};
+use quorate::id::{ClusterId, GroupId, NodeId};
 use quorate::raft::Index;
 use quorate::replicated::StateMachine;
 use quorate::sharding::{Key, KeyRange, Keyed, Measure, MovePhase, Partitioning, Table};
@@ -15,6 +21,10 @@ use crate::fixture::{CLUSTER, Fixture, NODES, Network, PATIENCE, SMALL_LOG_BYTES
 /// The first counter of the moving shard.
 const MOVING: Name = 192;
 const ADDED_DURING_THE_MOVE: u64 = 1000;
+const REPAIR_DELAY: Duration = Duration::from_secs(3600);
+const BACKUP: &str = "shards.backup";
+/// A new cluster refuses a backup that has its own id.
+const RESTORED_CLUSTER: ClusterId = ClusterId(2);
 
 type Node = sharding::Node<Counters>;
 type Name = u8;
@@ -90,8 +100,8 @@ fn first_amount(name: Name) -> u64 {
     u64::from(name) + 1
 }
 
-fn setup(network: &Network, me: NodeId) -> Setup {
-    let mut setup = Setup::from(network.service_setup(CLUSTER, me, &NODES));
+fn setup(network: &Network, cluster: ClusterId, me: NodeId) -> Setup {
+    let mut setup = Setup::from(network.service_setup(cluster, me, &NODES));
     setup.timing.request_timeout = PATIENCE;
     // A slow machine must neither replace a node nor undo the move.
     setup.timing.down_after = PATIENCE;
@@ -102,7 +112,7 @@ fn setup(network: &Network, me: NodeId) -> Setup {
 fn start(fixture: &Fixture, change: fn(&mut Setup)) -> [Node; 3] {
     let network = Network::new();
     NODES.map(|me| {
-        let mut setup = setup(&network, me);
+        let mut setup = setup(&network, CLUSTER, me);
         change(&mut setup);
         setup.start(fixture.store(me)).unwrap()
     })
@@ -119,8 +129,20 @@ fn owners(node: &Node) -> Vec<GroupId> {
 }
 
 fn write(fixture: &Fixture) {
+    stop(&begin_move(fixture));
+}
+
+fn write_with_backup(fixture: &Fixture) {
+    let nodes = begin_move(fixture);
+    ok(nodes[0].set_repair_delay(Some(REPAIR_DELAY)));
+    nodes[0].backup(fixture.path(BACKUP)).unwrap();
+    assert!(nodes[0].layout().moves().map(|it| it.phase).eq([MovePhase::Copying]));
+    stop(&nodes);
+}
+
+fn begin_move(fixture: &Fixture) -> [Node; 3] {
     for me in NODES {
-        setup(&Network::new(), me).create(fixture.store(me)).unwrap();
+        setup(&Network::new(), CLUSTER, me).create(fixture.store(me)).unwrap();
     }
     let nodes = start(fixture, |setup| setup.service.config.compact_after_bytes = SMALL_LOG_BYTES / 4);
     ok(nodes[0].ready());
@@ -141,21 +163,63 @@ fn write(fixture: &Fixture) {
     wait_until("the first chunk", || nodes.iter().any(|node| node.copied_bytes() > 0));
     ok(nodes[0].write((MOVING, ADDED_DURING_THE_MOVE)));
     assert!(nodes[0].layout().moves().map(|it| it.phase).eq([MovePhase::Copying]));
-    stop(&nodes);
+    nodes
 }
 
 #[test]
 fn shards_continue_and_their_move_completes() {
-    let (_exclusive, fixture) = Fixture::unpack("shards", write);
+    let (_exclusive, fixture) = Fixture::unpack("8ab20df7/shards", write);
     let nodes = start(&fixture, |_| {});
+    assert_move_completes(&nodes);
+    assert_counters_continue(&nodes);
+    stop(&nodes);
+}
 
+#[test]
+fn shards_continue_their_move_at_level_2() {
+    let (_exclusive, fixture) = Fixture::unpack("0423ce6b/shards", write_with_backup);
+
+    // Without a majority, the map and the three data groups can only have their level from the store.
+    let alone: Node = setup(&Network::new(), CLUSTER, NODES[0]).start(fixture.store(NODES[0])).unwrap();
+    wait_until("the stored level", || alone.health().into_iter().map(|(_, it)| it.status.level).eq([2; 4]));
+    stop(&[alone]);
+
+    let nodes = start(&fixture, |_| {});
+    assert_move_completes(&nodes);
+    assert_eq!(nodes[0].layout().repair_delay(), Some(REPAIR_DELAY));
+    assert_counters_continue(&nodes);
+    stop(&nodes);
+}
+
+#[test]
+fn a_backup_of_moving_shards_restores_each_key_once() {
+    let (_exclusive, fixture) = Fixture::unpack("0423ce6b/shards", write_with_backup);
+    let backup = sharding::verify_backup(File::open(fixture.path(BACKUP)).unwrap()).unwrap();
+    assert_eq!((backup.cluster, backup.missing), (CLUSTER, vec![]));
+
+    let network = Network::new();
+    let nodes: [Node; 3] = NODES.map(|me| {
+        let directory = fixture.path(&format!("restored-{}", me.0));
+        let setup = setup(&network, RESTORED_CLUSTER, me).restoring();
+        setup.create(&directory).unwrap();
+        setup.start(directory).unwrap()
+    });
+    let rescued = nodes[0].restore(fixture.path(BACKUP)).unwrap();
+    assert_eq!((rescued.keys, rescued.lost), (names().count() as u64, vec![]));
+    assert_counters_continue(&nodes);
+    stop(&nodes);
+}
+
+fn assert_move_completes(nodes: &[Node; 3]) {
     let progress = ok(nodes[0].rest());
     assert_eq!((progress.halted, progress.obstacles), (vec![], vec![]));
     assert_eq!(owners(&nodes[0]), [1, 2, 3, 1].map(GroupId));
     assert_eq!(nodes[0].layout().shard(&key(MOVING)).unwrap().range.start, key(MOVING));
     assert!(!nodes[0].layout().is_balancing());
     assert!(nodes.iter().any(|node| node.copied_bytes() > 0), "the move had already ended in the archive");
+}
 
+fn assert_counters_continue(nodes: &[Node; 3]) {
     let stored = |name| first_amount(name) + if name == MOVING { ADDED_DURING_THE_MOVE } else { 0 };
     let reads = Vec::from_iter(names().map(|name| nodes[1].read(name)));
     assert_eq!(Vec::from_iter(reads.into_iter().map(ok)), Vec::from_iter(names().map(stored)));
@@ -164,5 +228,4 @@ fn shards_continue_and_their_move_completes() {
     for (name, node) in [0, 100, 180, MOVING].into_iter().zip(nodes.iter().cycle()) {
         assert_eq!(ok(node.write((name, 7))), stored(name) + 7);
     }
-    stop(&nodes);
 }

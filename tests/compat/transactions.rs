@@ -9,6 +9,8 @@
 //! | 50 | decided to commit | its commit has failed | voted yes, and has not received the decision |
 //! | 7 | undecided | its prepare was running | voted yes |
 
+mod replicated;
+
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -168,7 +170,7 @@ fn write(fixture: &Fixture) {
 
 #[test]
 fn a_decided_transfer_commits_and_an_undecided_one_aborts() {
-    let (_exclusive, fixture) = Fixture::unpack("transactions", write);
+    let (_exclusive, fixture) = Fixture::unpack("8ab20df7/transactions", write);
     let [alice, bob] = ["alice", "bob"].map(|name| Arc::new(Account::open(&fixture, name)));
     assert_eq!((alice.amounts("held"), alice.amounts("booked")), (vec![-50, -7], vec![-10]));
     assert_eq!((bob.amounts("held"), bob.amounts("booked")), (vec![7, 50], vec![10]));
