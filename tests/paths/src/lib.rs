@@ -3,7 +3,7 @@
 //!
 //! Each feature enables only the feature of `quorate` with the same name. `build.rs` sets one `cfg` for each feature that
 //! the enabled ones implied in the release. For example, the feature `tls` sets `cfg(std)`, so the build fails once `tls` no
-//! longer offers the items of `std`.
+//! longer offers the items of `std`. A hyphen becomes an underscore: `cfg(driver_tls)`.
 //!
 //! ```text
 //! cargo hack clippy --package quorate-paths --each-feature
