@@ -6,8 +6,8 @@ use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::Command;
 
-use etcd_protocol::PutRequest;
 use etcd_protocol::client::Client;
+use etcd_protocol::{PutRequest, StatusRequest};
 use example_support::{Processes, TIMEOUT, free_ports, run};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -73,6 +73,19 @@ impl Fixture {
 
     pub(crate) fn address(&self, node: u16) -> String {
         format!("127.0.0.1:{}", self.port + 2 * node - 2)
+    }
+
+    /// Waits until node 1 knows a leader.
+    pub(crate) async fn leader(&self) -> u16 {
+        let first = self.client(1).await;
+        let leader = soon(async {
+            loop {
+                if let leader @ 1.. = first.call(&StatusRequest {}).await.unwrap().leader {
+                    break leader as u16;
+                }
+            }
+        });
+        leader.await
     }
 
     pub(crate) async fn client(&self, node: u16) -> Client {

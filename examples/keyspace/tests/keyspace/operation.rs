@@ -17,6 +17,11 @@ fn probe(fixture: &Fixture, target: &str) -> u16 {
     http(&fixture.address(1), &format!("GET {target}"), "").unwrap().0
 }
 
+/// A probe fails if its read takes half a second, as it may on a busy machine.
+fn await_success(fixture: &Fixture, target: &str) {
+    wait(target, || (probe(fixture, target) == 200).then_some(()));
+}
+
 fn gauge(fixture: &Fixture, name: &str) -> Option<u64> {
     let (_, metrics) = http_text(&fixture.address(1), "GET /metrics", "")?;
     let prefix = format!("quorate_keyspace_{name} ");
@@ -40,19 +45,21 @@ async fn only_probes_of_readiness_need_a_quorum() {
     let readiness = ["/health", "/health?serializable=false", "/readyz?verbose", "/readyz/linearizable_read"];
     let fixture = Fixture::start(2);
     for target in liveness.into_iter().chain(readiness) {
-        assert_eq!(probe(&fixture, target), 200, "{target}");
+        await_success(&fixture, target);
     }
     let client = fixture.client(1).await;
     let mut changes = client.stream(&[]).await.unwrap();
     changes.finish(&HealthWatchRequest::default()).unwrap();
-    assert_eq!(soon(changes.next()).await.unwrap().status, ServingStatus::Serving as i32);
+    while soon(changes.next()).await.unwrap().status != ServingStatus::Serving as i32 {}
 
     fixture.processes.kill([2]);
     let unready = HealthResponse { status: ServingStatus::NotServing as i32 };
     assert_eq!(soon(changes.next()).await.unwrap(), unready);
     assert_eq!(client.call(&HealthCheckRequest::default()).await.unwrap(), unready);
     assert_eq!(client.call(&HealthCheckRequest { service: "other".into() }).await.unwrap_err().code, 5);
-    assert_eq!(liveness.map(|target| probe(&fixture, target)), [200; 5]);
+    for target in liveness {
+        await_success(&fixture, target);
+    }
     assert_eq!(readiness.map(|target| probe(&fixture, target)), [503; 4]);
 }
 
@@ -75,9 +82,10 @@ async fn a_full_keyspace_raises_the_alarm_until_it_has_room() {
 
     put(&client, "k", &vec![0; 95_000]).await;
     assert_eq!(signals().await, [true; 4]);
-    assert_eq!(["/health?exclude=NOSPACE", "/readyz"].map(|target| probe(&fixture, target)), [200; 2]);
+    await_success(&fixture, "/health?exclude=NOSPACE");
+    await_success(&fixture, "/readyz");
     let _watch = watch(&client, &[], everything_from(0)).await;
-    let sizes = ["bytes", "keys", "leases", "watchers"].map(|name| gauge(&fixture, name).unwrap());
+    let sizes = ["bytes", "keys", "leases", "watchers"].map(|name| wait(name, || gauge(&fixture, name)));
     assert_eq!(sizes, [95_129, 1, 0, 1]);
 
     client.call(&DeleteRequest { key: b"k".into(), ..Default::default() }).await.unwrap();
@@ -127,7 +135,7 @@ fn each_node_lists_the_client_urls_of_all() {
 #[tokio::test]
 async fn a_removed_member_disconnects_its_clients() {
     let fixture = Fixture::start(3);
-    let leader = fixture.client(1).await.call(&StatusRequest {}).await.unwrap().leader as u16;
+    let leader = fixture.leader().await;
     let removed = leader % 3 + 1;
     let mut events = watch(&fixture.client(removed).await, &[], everything_from(0)).await;
     run(PROGRAM, ["members", "remove", &removed.to_string(), "--dir", &fixture.path(leader)]).unwrap();

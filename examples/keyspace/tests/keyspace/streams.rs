@@ -151,15 +151,7 @@ async fn an_observer_sees_each_leader_and_its_value() {
 #[tokio::test]
 async fn a_watch_outlives_the_leader_but_not_the_majority() {
     let fixture = Fixture::start(3);
-    let first = fixture.client(1).await;
-    let leader = soon(async {
-        loop {
-            if let leader @ 1.. = first.call(&StatusRequest {}).await.unwrap().leader {
-                break leader as u16;
-            }
-        }
-    });
-    let leader = leader.await;
+    let leader = fixture.leader().await;
     let (survivor, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     let client = fixture.client(survivor).await;
     let mut events = watch(&client, &[], everything_from(0)).await;

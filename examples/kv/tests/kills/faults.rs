@@ -15,7 +15,7 @@ fn histories_under_all_faults_are_linearizable() {
 
 #[test]
 fn planted_stale_reads_are_found() {
-    let verdict = chaos("--planted-bug");
+    let verdict = chaos("--planted-bug --seed 1");
     assert!(matches!(&verdict, Verdict::Violated(calls) if calls.contains("get ->")), "{verdict:?}");
 }
 

@@ -91,8 +91,11 @@ fn a_removal_that_leaves_no_running_majority_needs_force() {
     let leader = cluster.leader();
     let (dead, healthy) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.kill(dead);
-    // Longer than the election timeout, so that the node counts as silent.
-    thread::sleep(Duration::from_secs(2));
+    wait("the leader to miss only that node", || {
+        let members = client::sections(cluster.clients()[cluster.leader()], "members")?;
+        let silent = members.values().filter(|member| member.contains("live=0")).count();
+        (silent == 1).then_some(())
+    });
     let at = cluster.clients()[leader].to_string();
     let args = ["remove", &(healthy + 1).to_string(), "--at", &at, "--force"].map(str::to_owned);
     let error = refused(&args[..4]);

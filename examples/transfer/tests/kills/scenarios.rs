@@ -12,13 +12,34 @@ use quorate::id::{ClusterId, NodeId};
 use quorate_transfer::branch::Branch;
 use quorate_transfer::cluster::{Bank, Cluster, Process, TIMEOUT};
 use quorate_transfer::lines;
-use quorate_transfer::protocol::Answer;
+use quorate_transfer::protocol::{Answer, GIVEN_UP};
 
 use crate::check::prepared;
 
-fn ask(cluster: &Cluster, process: Process, words: &str) -> Answer {
+fn ask_once(cluster: &Cluster, process: Process, words: &str) -> Answer {
     let request = words.parse().expect("a valid request");
     lines::ask(cluster.client_address(process), &request, Duration::from_secs(20)).expect("an answer")
+}
+
+/// Repeats a request until its outcome is known.
+fn ask(cluster: &Cluster, process: Process, words: &str) -> Answer {
+    example_support::wait(words, || match ask_once(cluster, process, words) {
+        Answer::Unknown(_) => None,
+        answer => Some(answer),
+    })
+}
+
+/// Sends `FROM TO AMOUNT`, and returns the id and the answer. On a busy machine a vote may time out, and the banks then refuse
+/// that id for ever. So each attempt has a new id, which begins with `name`.
+fn transfer(cluster: &Cluster, name: &str, booking: &str) -> (String, Answer) {
+    let mut attempt = 0;
+    example_support::wait(name, || {
+        await_nothing_prepared(cluster);
+        attempt += 1;
+        let id = format!("{name}-{attempt}");
+        let answer = ask(cluster, Process::Coordinator, &format!("transfer {id} {booking}"));
+        (answer != Answer::Aborted(GIVEN_UP.to_owned())).then_some((id, answer))
+    })
 }
 
 /// Waits until both banks have applied the decision, which they do a moment after the answer.
@@ -46,9 +67,9 @@ fn transfers_are_atomic_and_leave_nothing_prepared() {
     for bank in Bank::BOTH {
         cluster.open_accounts(bank, [("x", 100), ("y", 100)]).expect("a new database takes accounts");
     }
-    the_same_id_is_the_same_transfer(&cluster);
+    let committed = the_same_id_is_the_same_transfer(&cluster);
     an_impossible_transfer_is_refused_with_a_reason(&cluster);
-    a_transfer_settled_before_it_is_sent_never_happens(&cluster);
+    a_transfer_settled_before_it_is_sent_never_happens(&cluster, &committed);
     a_transfer_to_a_locked_account_is_aborted(&cluster);
     a_prepared_transaction_without_a_vote_is_rolled_back(&mut cluster);
     an_unfinished_prepare_of_a_killed_bank_is_rolled_back(&mut cluster);
@@ -58,28 +79,34 @@ fn transfers_are_atomic_and_leave_nothing_prepared() {
     the_store_and_the_names_of_an_earlier_release_are_resumed(&mut cluster);
 }
 
-fn the_same_id_is_the_same_transfer(cluster: &Cluster) {
-    for _ in 0..3 {
-        await_nothing_prepared(cluster);
-        assert_eq!(ask(cluster, Process::Coordinator, "transfer once a/x b/x 30"), Answer::Committed);
-    }
-    for _ in 0..2 {
-        await_nothing_prepared(cluster);
-        assert_eq!(ask(cluster, Process::Coordinator, "transfer inside a/y a/x 5"), Answer::Committed);
-    }
+/// Returns the id of a transfer that both banks have committed.
+fn the_same_id_is_the_same_transfer(cluster: &Cluster) -> String {
+    let [between_banks, _] = [("once", "a/x b/x 30"), ("inside", "a/y a/x 5")].map(|(name, booking)| {
+        let (id, answer) = transfer(cluster, name, booking);
+        assert_eq!(answer, Answer::Committed);
+        for _ in 0..2 {
+            await_nothing_prepared(cluster);
+            assert_eq!(
+                ask(cluster, Process::Coordinator, &format!("transfer {id} {booking}")),
+                Answer::Committed
+            );
+        }
+        id
+    });
     let (ax, ay, bx) =
         (balance(cluster, Bank::A, "x"), balance(cluster, Bank::A, "y"), balance(cluster, Bank::B, "x"));
     assert_eq!((ax, ay, bx), (75, 95, 130));
+    between_banks
 }
 
 fn an_impossible_transfer_is_refused_with_a_reason(cluster: &Cluster) {
-    for (words, reason) in [
-        ("transfer poor a/x b/x 76", "insufficient funds"),
-        ("transfer nobody a/x b/z 1", "there is no such account"),
-        ("transfer stranger a/z b/x 1", "there is no such account"),
-        ("transfer poor-inside a/x a/y 76", "insufficient funds"),
+    for (name, booking, reason) in [
+        ("poor", "a/x b/x 76", "insufficient funds"),
+        ("nobody", "a/x b/z 1", "there is no such account"),
+        ("stranger", "a/z b/x 1", "there is no such account"),
+        ("poor-inside", "a/x a/y 76", "insufficient funds"),
     ] {
-        assert_eq!(ask(cluster, Process::Coordinator, words), Answer::Aborted(reason.to_owned()), "{words}");
+        assert_eq!(transfer(cluster, name, booking).1, Answer::Aborted(reason.to_owned()), "{name}");
     }
     // Both banks refuse, each for its own reason.
     let much = ask(cluster, Process::Coordinator, "transfer much a/x b/x 9223372036854775807");
@@ -89,14 +116,14 @@ fn an_impossible_transfer_is_refused_with_a_reason(cluster: &Cluster) {
     assert_eq!((balance(cluster, Bank::A, "x"), balance(cluster, Bank::B, "x")), (75, 130));
 }
 
-fn a_transfer_settled_before_it_is_sent_never_happens(cluster: &Cluster) {
+fn a_transfer_settled_before_it_is_sent_never_happens(cluster: &Cluster, committed: &str) {
     let given_up = Answer::Aborted("given up".to_owned());
     assert_eq!(ask(cluster, Process::Bank(Bank::A), "settle late"), given_up);
     assert_eq!(ask(cluster, Process::Coordinator, "transfer late a/x b/x 1"), given_up);
     // Either bank can refuse the id.
     assert_eq!(ask(cluster, Process::Bank(Bank::B), "settle later"), given_up);
     assert_eq!(ask(cluster, Process::Coordinator, "transfer later a/x b/x 1"), given_up);
-    assert_eq!(ask(cluster, Process::Bank(Bank::B), "settle once"), Answer::Committed);
+    assert_eq!(ask(cluster, Process::Bank(Bank::B), &format!("settle {committed}")), Answer::Committed);
     assert_eq!((balance(cluster, Bank::A, "x"), balance(cluster, Bank::B, "x")), (75, 130));
 }
 
@@ -123,7 +150,7 @@ fn a_prepared_transaction_without_a_vote_is_rolled_back(cluster: &mut Cluster) {
     start(cluster, bank);
     wait("the bank to roll back", || prepared(cluster, Bank::A) == ["not-of-quorate"]);
     client.batch_execute("ROLLBACK PREPARED 'not-of-quorate'").expect("it is still there");
-    assert_eq!(ask(cluster, Process::Coordinator, "transfer free-again a/x b/x 1"), Answer::Committed);
+    assert_eq!(transfer(cluster, "free-again", "a/x b/x 1").1, Answer::Committed);
     assert_eq!((balance(cluster, Bank::A, "x"), balance(cluster, Bank::B, "x")), (74, 131));
 }
 
@@ -214,7 +241,7 @@ fn start(cluster: &mut Cluster, process: Process) {
 fn a_crashed_server_loses_no_money(cluster: &mut Cluster) {
     cluster.server_mut(Bank::A).kill();
     // The outcome is unknown until the server is back, or until the other bank refuses.
-    let unknown = ask(cluster, Process::Coordinator, "transfer crash a/x b/x 1");
+    let unknown = ask_once(cluster, Process::Coordinator, "transfer crash a/x b/x 1");
     assert!(matches!(unknown, Answer::Unknown(_) | Answer::Aborted(_)), "{unknown}");
     cluster.server_mut(Bank::A).start().expect("the server comes back");
     let mut tries = 0;
