@@ -2,12 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, TcpStream};
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::atomic::{AtomicU16, Ordering};
 
-use example_support::{Processes, TIMEOUT, wait};
+use example_support::{Processes, TIMEOUT, free_ports, wait};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -27,13 +26,7 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn empty() -> Self {
-        static NEXT: AtomicU16 = AtomicU16::new(0);
-        let first_port = wait("free ports", || {
-            let first = 27_000 + NEXT.fetch_add(1, Ordering::Relaxed) % 33 * PORTS;
-            (first..first + PORTS)
-                .all(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok())
-                .then_some(first)
-        });
+        let first_port = free_ports(PORTS);
         let root = TempDir::new().unwrap();
         Self {
             processes: Processes::new(PROGRAM, root.path()),
