@@ -18,7 +18,7 @@ use crate::replicated::Error;
 use crate::replicated::client::Attempts;
 
 /// The highest level of a release whose [`EventLog`] has only version 0.
-const LAST_LEVEL_OF_VERSION_0: u32 = 2;
+const LAST_LEVEL_OF_VERSION_0: u32 = 1;
 
 /// The handle of an event store. Clones refer to the same node, which stops when the last one is dropped.
 ///
