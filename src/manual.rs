@@ -9,7 +9,7 @@
 //! | test your application | [`simulation`], [`checking`], [`fuzzing`] |
 //! | run a cluster | [`operating`], [`operating_shards`], [`saga_clusters`], [`commands`], [`network`], [`upgrading`] |
 //! | find the cause of a symptom | [`faq`] |
-//! | judge the evidence | [`verification`], [`promises`], [`benchmarks`] |
+//! | judge the evidence | [`verification`], [`benchmarks`] |
 //!
 //! The same pages are in the folder `docs/` of the repository.
 

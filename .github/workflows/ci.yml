@@ -57,7 +57,7 @@ jobs:
           --package quorate --package quorate-tests --lib
           --test compat --test coordination --test crdt --test driver --test events --test leaderless --test network
           --test raft --test resilience --test routing --test sagas --test sharding --test shards --test store
-          --test transactions --test transactions_guide
+          --test transactions --test transactions_guide --test coordination_pure --test events_pure --test leaderless_pure
 
   release:
     strategy:

@@ -1,7 +1,7 @@
 //! Explores random histories of each replicated type, longer ones than the exhaustive search does.
 //!
 //! ```sh
-//! cargo run -p quorate-models --example crdt_histories -- HISTORIES CHANGES SEED
+//! cargo run --profile checks -p quorate-models --example crdt_histories -- HISTORIES CHANGES SEED
 //! ```
 
 use std::process::ExitCode;

@@ -2,8 +2,8 @@
 //! has its own number.
 //!
 //! ```text
-//! cargo run -p quorate-models --example hostile -- 10000000
-//! cargo run -p quorate-models --example hostile -- 1000 5000000    # 1,000 of them, from number 5,000,000 on
+//! cargo run --profile checks -p quorate-models --example hostile -- 10000000
+//! cargo run --profile checks -p quorate-models --example hostile -- 1000 5000000    # 1,000 of them, from number 5,000,000 on
 //! ```
 //!
 //! The bytes of a sequence come from its number, so the number is enough to reproduce a failure. The run

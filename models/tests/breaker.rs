@@ -12,6 +12,7 @@ fn explored(name: &str, threads: usize) -> Report {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn small_worlds_are_explored_completely_with_pinned_counts() {
     let window = ("window", 10_220, 96_837);
     let long_wait = ("long-wait", 20_640, 338_781);

@@ -76,6 +76,7 @@ impl Check for Falsified {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_marked_world_runs_on_both_engines() {
     let theirs = run(&*world(Bug::None).on_stateright().unwrap());
     assert!(theirs.complete && theirs.holds() && theirs.explorer == "stateright", "{theirs:?}");
@@ -88,6 +89,7 @@ fn a_marked_world_runs_on_both_engines() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_disagreement_fails_the_command() {
     let edits: [fn(&mut Report); 4] = [
         |report| report.unique -= 1,
@@ -104,6 +106,7 @@ fn a_disagreement_fails_the_command() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn stateright_reports_a_violation_by_its_name() {
     let broken = world(Bug::VoteBeforePersist);
     let ours = run(&broken).violation.unwrap();
@@ -128,6 +131,7 @@ fn stateright_reports_what_is_never_reached() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_limit_leaves_every_engine_undecided() {
     for limit in ["--max-states 1", "--timeout 0", "--max-memory 0"] {
         for engine in ["builtin", "stateright"] {
@@ -146,6 +150,7 @@ fn a_limit_leaves_every_engine_undecided() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn stateright_skips_liveness_with_a_notice() {
     let both = || protocol(world(Bug::None)).liveness("settles", "crashes", |_| setup(Bug::None));
     let (status, output) = command(both(), "check --engine stateright");

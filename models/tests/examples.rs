@@ -54,6 +54,7 @@ fn violated_property(registry: &Registry, world: &str, folder: &Path) -> String 
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn the_short_token_ring_holds() {
     let limits = Limits { requests: Some(7), ..Limits::faults(3, 2, 1) };
     let (status, said) =
@@ -63,6 +64,7 @@ fn the_short_token_ring_holds() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_ring_that_waits_for_its_disks_has_one_token() {
     let (status, said) = run(&token_ring_extended::registry::<false>(), &["check", "--verbose"]);
     assert_eq!(status, HOLDS, "{said}");
@@ -70,6 +72,7 @@ fn a_ring_that_waits_for_its_disks_has_one_token() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_ring_that_does_not_wait_for_its_disks_has_two_tokens() {
     let folder = tempfile::tempdir().unwrap();
     assert_eq!(violated_property(&token_ring_extended::registry::<true>(), "ring", folder.path()), ONE_WORKS);
@@ -86,6 +89,7 @@ fn long_runs_of_the_ring_find_the_second_token_too() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn each_payment_is_paid_once_however_often_it_is_committed() {
     let (status, said) = run(&bank::registry(Bug::None), &["check", "--verbose"]);
     assert_eq!(status, HOLDS, "{said}");
@@ -93,6 +97,7 @@ fn each_payment_is_paid_once_however_often_it_is_committed() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_bank_without_deduplication_pays_twice() {
     let folder = tempfile::tempdir().unwrap();
     for world in ["alone", "led"] {
@@ -105,6 +110,7 @@ fn a_bank_without_deduplication_pays_twice() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_bank_that_pays_before_the_commit_violates_paid_once() {
     let folder = tempfile::tempdir().unwrap();
     for world in ["alone", "led"] {
@@ -141,6 +147,7 @@ impl Application for Counting {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn replicas_that_apply_entries_differently_are_detected() {
     let report = |committed| {
         let spec = RaftSpec::with_application(2, 1, Counting { committed });

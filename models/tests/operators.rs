@@ -30,6 +30,7 @@ fn notes_with<const KIND: u8>() -> Protocol {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn operators_make_mistakes_in_a_share_of_the_seeds() {
     let reports: Vec<Report> = (0..SEEDS).map(|seed| run::<CAREFUL>(seed..seed + 1)).collect();
     assert!(reports.iter().all(|report| report.failures.is_empty()));
@@ -44,6 +45,7 @@ fn operators_make_mistakes_in_a_share_of_the_seeds() {
 
 /// Faults that a protocol does not declare never happen, and do not change the other random choices.
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn seeds_without_mistakes_and_slow_disks_run_as_before() {
     let mut same = 0;
     for seed in 0..SEEDS {
@@ -57,6 +59,7 @@ fn seeds_without_mistakes_and_slow_disks_run_as_before() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_node_that_trusts_a_foreign_disk_gives_a_short_trace() {
     let report = run::<TRUSTS_ANY_DISK>(0..SEEDS);
     assert!(report.failures.len() > 5 && report.failures.iter().all(|failure| failure.property == OWN_DISK));
@@ -74,6 +77,7 @@ fn a_node_that_trusts_a_foreign_disk_gives_a_short_trace() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_node_impatient_with_a_slow_disk_never_heals() {
     let report = run::<IMPATIENT>(0..SEEDS);
     assert!(!report.failures.is_empty() && report.failures.iter().all(|failure| failure.property == HEALS));
@@ -88,6 +92,7 @@ fn a_node_impatient_with_a_slow_disk_never_heals() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn the_summary_counts_wrong_starts_and_refusals() {
     let protocol = notes_with::<CAREFUL>();
     let registry = Registry::new("cargo verify", vec![protocol]);

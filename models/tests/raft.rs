@@ -64,6 +64,7 @@ fn a_trace_is_readable() {
 
 /// The counts are the same for any number of threads. They change with the machine, the rules or a reduction.
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn exhaustive_runs_count_the_same_worlds_every_time() {
     let pinned = [("alone", 15_813, 45_814), ("five-nodes", 4_689, 15_348), ("one-term", 7_667, 29_929)];
     for (name, unique, states) in pinned {
@@ -79,6 +80,7 @@ fn exhaustive_runs_count_the_same_worlds_every_time() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn every_pair_of_features_meets_in_simulations() {
     let unmet = |seeds| {
         let plan =

@@ -28,6 +28,7 @@ fn only_an_emptied_disk_is_accepted_and_its_node_stays_out() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn the_worlds_of_new_and_emptied_disks_are_explored_to_the_end() {
     for name in ["first-start", "emptied-disk"] {
         let check =
@@ -39,6 +40,7 @@ fn the_worlds_of_new_and_emptied_disks_are_explored_to_the_end() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn seeds_with_mistakes_slow_links_and_lost_nodes_heal() {
     let options = Options { events: 1_000, canary: false };
     let plan = Campaign { seeds: 0..60, options, explained_max: 1, ..Campaign::default() };

@@ -65,6 +65,7 @@ fn check_late_losses<S: Spec>(rules: impl Fn() -> Rules<S>) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn late_losses_preserve_the_results_of_the_claim_model() {
     for bug in [
         Bug::None,
@@ -87,6 +88,7 @@ const fn limits_with_wrong_start(in_flight: u64, duplicates: u64, crashes: u64) 
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn reductions_stay_sound_with_wrong_starts() {
     for bug in [Bug::None, Bug::TrustsEmptyDisk, Bug::VoteBeforePersist] {
         for (nodes, limits) in [
@@ -102,6 +104,7 @@ fn reductions_stay_sound_with_wrong_starts() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn late_losses_preserve_the_results_of_raft() {
     check_late_losses(|| Rules::new(RaftSpec::new(2, 2), limits(1, 1, 1, 1)));
     check_late_losses(|| Rules::new(RaftSpec::new(2, 2), limits(2, 1, 1, 0)).without_symmetry());
@@ -177,6 +180,7 @@ fn check_messages_without_effect<S: Spec>(spec: &S, limits: Limits) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn messages_without_effect_never_change_raft() {
     check_messages_without_effect(&RaftSpec::new(2, 2), limits(2, 1, 1, 0));
     check_messages_without_effect(
@@ -208,6 +212,7 @@ fn check_layers<S: Spec>(rules: impl Fn() -> Rules<S>) -> (u64, u64) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn layers_preserve_the_results_of_the_claim_model() {
     for bug in [
         Bug::None,
@@ -223,6 +228,7 @@ fn layers_preserve_the_results_of_the_claim_model() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn layers_preserve_the_results_of_raft() {
     check_layers_reduce(&[
         (RaftSpec::new(2, 2), limits(1, 1, 1, 2)),
@@ -255,6 +261,7 @@ fn check_layers_reduce(cases: &[(RaftSpec, Limits)]) {
 
 /// Without layers, the search visits exactly the worlds that stateright's own search visits.
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn the_search_visits_the_same_worlds_as_stateright() {
     let claims =
         || Rules::new(Claims { nodes: 3, bug: Bug::None, signed: true }, limits(2, 1, 2, 1)).without_layers();
@@ -296,6 +303,7 @@ const fn faults(in_flight: u64, duplicates: u64, crashes: u64) -> Limits {
 const MODES: [Mode; 2] = [Mode::PresumedAbort, Mode::PresumedCommit];
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn late_losses_preserve_the_results_of_two_phase_commit() {
     for mode in MODES {
         check_late_losses(|| Rules::new(voting(&YES_OR_NO, commit(mode)), faults(2, 0, 0)));
@@ -304,6 +312,7 @@ fn late_losses_preserve_the_results_of_two_phase_commit() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn messages_without_effect_never_change_two_phase_commit() {
     for mode in MODES {
         let votes = [Vote::Yes, Vote::ReadOnly];
@@ -313,6 +322,7 @@ fn messages_without_effect_never_change_two_phase_commit() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn layers_preserve_the_results_of_two_phase_commit() {
     for mode in MODES {
         check_layers(|| Rules::new(voting(&YES_OR_NO, commit(mode)), faults(2, 1, 1)));
@@ -321,6 +331,7 @@ fn layers_preserve_the_results_of_two_phase_commit() {
 
 /// Worlds that differ only by a permutation of the participants are equivalent.
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn symmetry_covers_participants_but_not_the_coordinator() {
     for mode in MODES {
         check_symmetry_reduction(&voting(&YES_OR_NO, commit(mode)), faults(2, 0, 1));
@@ -421,6 +432,7 @@ fn machines<S: Spec>(world: &World<S>) -> Option<u64> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn atomic_flushes_preserve_the_results_of_the_claim_model() {
     let mut violated = 0;
     for bug in [
@@ -440,6 +452,7 @@ fn atomic_flushes_preserve_the_results_of_the_claim_model() {
 
 /// Raft sends messages while its disk writes, so a node's state may be ahead of its durable state.
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn atomic_flushes_preserve_the_results_of_commit_on_raft() {
     let mut sums = (0, 0);
     let new_nodes = |replicas, participants, bounds| CommitOnRaftSpec {
@@ -459,6 +472,7 @@ fn atomic_flushes_preserve_the_results_of_commit_on_raft() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn atomic_flushes_preserve_the_results_of_paxos_commit() {
     let one = || PaxosCommitSpec::new(1, 1, 1);
     let yes = |leaders, managers, ballots: &[u64]| PaxosCommitSpec {
@@ -482,6 +496,7 @@ fn atomic_flushes_preserve_the_results_of_paxos_commit() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn atomic_flushes_preserve_the_results_of_two_phase_commit() {
     for mode in MODES {
         let one = || CommitSpec::new(1).with_transaction(mode);
@@ -521,6 +536,7 @@ fn messages_without_effect_never_change_paxos_commit() {
 
 /// Worlds that differ only by a permutation of the acceptors, or of the resource managers, are equivalent.
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn acceptors_are_interchangeable_and_so_are_resource_managers() {
     let (votes, ballots) = (vec![Vote::Yes], Some(vec![1]));
     let acceptors = PaxosCommitSpec { votes, ballots, ..PaxosCommitSpec::new(1, 3, 1) };

@@ -41,6 +41,7 @@ fn plan(seeds: std::ops::Range<u64>, events: u64) -> Campaign {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn the_trace_hash_depends_on_the_seeds_not_on_threads() {
     for simulation in [simulation(raft::protocol()), simulation(breaker::protocol())] {
         let hash = |threads, seeds| run(&*simulation, &Campaign { threads, ..plan(seeds, 500) }).hash;
@@ -53,6 +54,7 @@ fn the_trace_hash_depends_on_the_seeds_not_on_threads() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn the_hashes_of_all_shares_add_up_in_any_order() {
     let simulation = simulation(raft::protocol());
     let share = |at| run(&*simulation, &Campaign { shard: (at, 3), ..plan(0..10, 300) });
@@ -64,6 +66,7 @@ fn the_hashes_of_all_shares_add_up_in_any_order() {
 
 /// The hashes are the same on every platform. They change only with the simulator or with a protocol's behaviour.
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn the_hashes_of_a_few_seeds_are_pinned() {
     let simulations = [
         simulation(raft::protocol()),
@@ -88,6 +91,7 @@ fn the_hashes_of_a_few_seeds_are_pinned() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn all_properties_hold_and_all_coverage_goals_are_reached() {
     let simulations = [
         simulation(raft::protocol()),
@@ -107,6 +111,7 @@ fn all_properties_hold_and_all_coverage_goals_are_reached() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn every_fault_occurs_in_some_seeds_and_not_in_others() {
     let simulation = simulation(raft::protocol());
     let of = |seed| run(&*simulation, &plan(seed..seed + 1, 1_000)).tally;
@@ -128,6 +133,7 @@ fn every_fault_occurs_in_some_seeds_and_not_in_others() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_canary_violation_is_minimised_and_replays_from_its_file() {
     let simulation = simulation(raft::protocol());
     let options = Options { events: 300, canary: true };
@@ -217,6 +223,7 @@ fn a_violation_in_the_first_start_has_its_own_name() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_replay_names_the_violations_that_it_cannot_check() {
     type Made = (Protocol, &'static str, SeenBy, &'static str, u8);
     let made: [Made; 3] = [
@@ -255,6 +262,7 @@ fn a_replay_names_the_violations_that_it_cannot_check() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn traces_replays_and_drawings_contain_times() {
     let simulation = simulation(raft::protocol());
     let options = Options { events: 300, canary: true };
@@ -271,6 +279,7 @@ fn traces_replays_and_drawings_contain_times() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn faults_target_new_leaders() {
     let tally = |simulation: &dyn Simulation, seed| run(simulation, &plan(seed..seed + 1, 1_000)).tally;
     let raft: Vec<_> = (0..60).map(|seed| tally(&*simulation(raft::protocol()), seed)).collect();
@@ -287,6 +296,7 @@ fn faults_target_new_leaders() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn missing_coverage_fails_only_large_runs() {
     let seeds = |of, seeds| {
         let reached = [("it is seen", Reached { seeds, of })].into();
@@ -309,6 +319,7 @@ fn missing_coverage_fails_only_large_runs() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_campaign_that_misses_a_required_state_fails() {
     let registry = Registry::new("cargo verify", vec![tasks_protocol::<AIMS_TOO_HIGH>()]);
     let simulate = |seeds, events| {
@@ -394,6 +405,7 @@ fn the_command_ends_with_the_trace_hash_of_all_its_seeds() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn the_command_reports_a_violation_with_seed_and_trace() {
     let folder = tempfile::tempdir().unwrap();
     let traces = folder.path().to_str().unwrap();

@@ -53,6 +53,7 @@ fn every_quick_world_holds_in_a_short_search() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn every_larger_world_holds_in_a_short_search() {
     search_briefly(|level| level != Level::Quick);
 }
@@ -76,6 +77,7 @@ fn search_briefly(is_selected: fn(Level) -> bool) -> Vec<&'static str> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn some_seeds_hold_heal_and_answer() {
     for protocol in protocols() {
         let simulation = protocol.simulation.as_deref().expect("a simulation");

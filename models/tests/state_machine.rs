@@ -179,6 +179,7 @@ fn violated(bug: Bug, scope: Scope) -> Option<&'static str> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_correct_model_survives_the_faults_together() {
     assert_eq!(violated(Bug::None, Scope::new(2).failures(1).crashes(1).ticks(1).drift(1).lag(1)), None);
 }
@@ -227,6 +228,7 @@ fn simulated<const BUG: usize>(seeds: u64, events: u64) -> Option<&'static str> 
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn the_same_model_runs_on_raft() {
     assert_eq!(simulated::<0>(6, 2_000), None);
     assert_eq!(simulated::<1>(40, 2_000), Some(ONCE));

@@ -7,6 +7,7 @@ use quorate_models::tcc::protocol;
 const SMALL: [&str; 3] = ["failing", "expiring", "settles"];
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn small_worlds_are_explored_to_the_end_and_hold() {
     let options = RunOptions { threads: 1, ..RunOptions::default() };
     for check in protocol().checks.iter().filter(|check| SMALL.contains(&check.name())) {

@@ -18,6 +18,7 @@ fn explored(name: &str) -> Report {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn with_correct_timeouts_sites_agree_without_blocking() {
     let report = explored("synchronous");
     assert!(report.complete && report.holds(), "{report:#?}");

@@ -57,6 +57,7 @@ fn no_input_violates_an_invariant_of_a_breaker() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn every_fuzz_target_holds_on_random_bytes() {
     for (name, run_target) in targets() {
         let reached = RefCell::new(0);

@@ -176,6 +176,7 @@ impl ReductionClaims<Self> for FalseClaimSpec {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_false_claim_is_violated_with_a_short_trace() {
     let rules = || Rules::new(FalseClaimSpec(Swarm::from_switches(3, 0).spec()), Swarm::limits());
     let run = runner(64).run(&vec(any::<u16>(), 0..LONGEST), |choices| {

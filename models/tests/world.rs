@@ -26,6 +26,7 @@ fn explored(rules: Rules<Claims>, threads: usize) -> Report {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_complete_run_has_pinned_counts_on_any_number_of_threads() {
     let early = explored(rules(Bug::None, true).with_early_losses().without_layers(), 1);
     assert!(early.complete && early.holds());
@@ -47,6 +48,7 @@ fn a_complete_run_has_pinned_counts_on_any_number_of_threads() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn symmetry_counts_each_orbit_once_with_any_signature() {
     let signed = explored(rules(Bug::None, true), 2);
     let unsigned = explored(rules(Bug::None, false), 2);
@@ -58,6 +60,7 @@ fn symmetry_counts_each_orbit_once_with_any_signature() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn planted_bugs_are_found_with_and_without_symmetry() {
     let expected = [
         (Bug::VoteBeforePersist, ONE_WINNER),
@@ -82,6 +85,7 @@ fn planted_bugs_are_found_with_and_without_symmetry() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn the_step_that_panics_shows_the_place_and_the_message() {
     for threads in [1, 2] {
         let steps = explored(rules(Bug::Panic, true), threads).violation.expect("a violation").steps;
@@ -91,6 +95,7 @@ fn the_step_that_panics_shows_the_place_and_the_message() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_stopped_run_is_reported_as_incomplete() {
     let options = RunOptions { threads: 1, max_states: Some(1_000), ..RunOptions::default() };
     let report = run(rules(Bug::None, true), &options, &Progress::default());
@@ -118,6 +123,7 @@ fn random_walk(rules: &Rules<Claims>, seed: u64, steps: usize, mut visit: impl F
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn every_renaming_of_nodes_gives_an_equivalent_world() {
     for nodes in [2, 3, 4] {
         let rules = Rules::new(Claims { nodes, bug: Bug::None, signed: true }, Limits::default());
@@ -131,6 +137,7 @@ fn every_renaming_of_nodes_gives_an_equivalent_world() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_check_reports_its_protocol_world_and_bounds() {
     let check = WorldCheck::new("claim", "basic", "everything", |_| {
         (Claims { nodes: 3, bug: Bug::VoteBeforePersist, signed: true }, SMALL)

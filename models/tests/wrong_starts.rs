@@ -80,6 +80,7 @@ fn a_refused_start_has_the_same_effect_as_a_crash() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_node_that_trusts_an_emptied_disk_votes_twice() {
     let careful = explored(rules(Bug::None, Some(2)));
     assert!(careful.complete && careful.holds());
@@ -100,6 +101,7 @@ fn protocol() -> Protocol {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn all_trace_commands_work_with_a_wrong_start() {
     let protocol = protocol();
     let report = protocol.checks[0].run(Level::Quick, &RunOptions::default(), &Progress::default());

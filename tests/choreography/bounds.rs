@@ -70,6 +70,7 @@ fn an_input_that_is_too_large_is_refused() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn the_log_stays_short_despite_long_sagas_and_crashes() {
     let run = |crash: usize| {
         let mut bench = Bench::with([diamond(OnUnknownOutcome::Retry)], |config| {

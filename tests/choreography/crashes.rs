@@ -50,6 +50,7 @@ fn finish(mut bench: Bench) -> (Bench, End) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn one_crash_of_any_participant_leaves_the_same_end() {
     for doubt in [OnUnknownOutcome::Probe, OnUnknownOutcome::Retry] {
         for plan in [diamond(doubt), diamond_with_tail(doubt)] {
@@ -72,6 +73,7 @@ fn one_crash_of_any_participant_leaves_the_same_end() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn two_crashes_of_any_participants_leave_the_same_end() {
     let plan = diamond(OnUnknownOutcome::Retry);
     for story in SCENARIOS {

@@ -234,6 +234,7 @@ fn history_stays_bounded_with_default_limits() {
 
 /// Thousands of keys make the trees split and merge at several levels. Each saved revision is a plain map.
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_large_keyspace_agrees_with_a_map() {
     let mut rng = oorandom::Rand32::new(7);
     let key = |number: u32| number.to_be_bytes().to_vec();

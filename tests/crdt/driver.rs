@@ -66,6 +66,7 @@ fn joins_late(notes: usize, bytes: usize) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_value_above_the_message_limit_arrives() {
     joins_late(1, 9 << 20);
 }

@@ -52,6 +52,7 @@ fn values(network: &Network<GCounter>) -> Vec<u128> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_change_among_100_costs_at_most_1000_messages() {
     let mut network =
         Network::<GCounter>::configured(100, usize::MAX, |config| config.max_message_delay = None);

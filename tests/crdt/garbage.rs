@@ -105,6 +105,7 @@ impl Group {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn restarts_do_not_grow_the_state() {
     let mut group = Group::new();
     let (mut epochs, mut most_entries) = (0, 0);
@@ -270,6 +271,7 @@ fn a_new_replica_is_rejected_until_it_is_admitted() {
 
 #[cfg(feature = "wire")]
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn replicas_with_ten_differences_exchange_few_bytes() {
     use quorate::crdt::sync::{Changes, Digest, Message, Purpose};
 
@@ -374,7 +376,7 @@ proptest! {
 #[test]
 fn replicas_converge_with_backups_of_any_age() {
     let mut outdated = 0;
-    for seed in 0..60 {
+    for seed in 0..crate::tier::cases(60) {
         let mut group = Group::new();
         group.0.reseed(seed);
         for node in group.0.nodes.values_mut() {
@@ -414,5 +416,5 @@ fn replicas_converge_with_backups_of_any_age() {
             .filter(|notice| matches!(notice, Notice::Outdated { .. }))
             .count();
     }
-    assert!(outdated > 10, "only {outdated} backups were outdated");
+    assert!(outdated > 10 || !crate::tier::IS_DEEP, "only {outdated} backups were outdated");
 }

@@ -206,6 +206,8 @@ impl Group {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(crate::tier::cases(ProptestConfig::default().cases)))]
+
     #[test]
     fn one_collector_changes_no_order(steps in steps(), compacts in prop::bool::weighted(0.8)) {
         Group::run(&steps, &[compacts], None);

@@ -120,7 +120,7 @@ fn edit_beside_neighbours(has_older_collectors: bool) {
 
 #[test]
 fn insertions_beside_tombstones_survive_each_collection() {
-    for seed in 0..200 {
+    for seed in crate::tier::seeds(0..200) {
         let mut draw = dice(seed);
         let [mut ann, mut bob] = replicas();
         let mut here = Numbers::default();

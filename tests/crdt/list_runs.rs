@@ -48,6 +48,7 @@ fn corrected(author: &mut Replica) -> Text {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_patch_for_one_edit_is_short_after_a_load() {
     let [mut ann] = replicas();
     let mut text = corrected(&mut ann);
@@ -99,6 +100,8 @@ fn saved_changes_take_little_room_and_have_a_checksum() {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(crate::tier::cases(ProptestConfig::default().cases)))]
+
     /// A twin of each replica merges whole states where the replica joins patches.
     #[test]
     fn short_patches_lose_no_removal(seed: u64) {
@@ -135,7 +138,7 @@ proptest! {
 
 #[test]
 fn long_runs_split_and_converge_in_any_order() {
-    for seed in 0..8 {
+    for seed in crate::tier::seeds(0..8) {
         let mut draw = dice(seed);
         let mut authors = replicas::<3>();
         let mut states = <[Text; 3]>::default();

@@ -109,6 +109,7 @@ fn a_loaded_list_reads_and_continues_like_the_saved_one() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn deep_trees_need_no_stack_and_arrive_in_reverse() {
     const ITEMS: usize = 10_000;
     let work = || {

@@ -1,4 +1,4 @@
-//! The event store, queues and projections, on real nodes and as pure machines.
+//! The event store, queues and projections on real nodes. `pure.rs` tests their machines.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
@@ -6,7 +6,6 @@
 )]
 
 mod aggregates;
-mod broker;
 mod cluster;
 mod fixture;
 mod outbox;
@@ -15,5 +14,4 @@ mod projections;
 mod queues;
 mod single;
 mod stops;
-mod store;
 mod wakeups;

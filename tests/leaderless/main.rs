@@ -1,4 +1,4 @@
-//! Leaderless replication: scenarios in memory, and the adapter on real sockets and disks.
+//! Leaderless replication on real sockets and disks. `pure.rs` has the scenarios in memory.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
@@ -6,7 +6,3 @@
 )]
 
 mod driver;
-mod fixture;
-mod limits;
-mod registers;
-mod stores;

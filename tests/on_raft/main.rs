@@ -11,3 +11,5 @@ mod levels;
 mod members;
 mod snapshots;
 mod stories;
+#[path = "../support/tier.rs"]
+mod tier;

@@ -240,7 +240,7 @@ fn each_request_of_an_operator_is_answered() {
 
 #[test]
 fn transactions_stay_atomic_while_members_change_under_faults() {
-    for seed in 0..9 {
+    for seed in 0..crate::tier::cases(9) {
         let mut fixture = Fixture::new(seed);
         let (new, old) = (NodeId(4), FIRST[seed as usize % 3]);
         let changes = fixture.successor(new, old);

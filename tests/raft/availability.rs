@@ -32,6 +32,7 @@ fn with_leader(seed: u32) -> Simulation {
 
 /// A cluster in which each sync lasts 200 ms commits at least 2,900 of 3,000 writes.
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn syncs_above_the_election_timeout_lose_few_writes() {
     let mut simulation = with_leader(1);
     simulation.sync_time = ms(200);

@@ -282,7 +282,7 @@ fn late_replies_of_a_removed_member_do_not_count() {
 
 #[test]
 fn replicas_agree_while_members_change_under_faults() {
-    for seed in 0..200 {
+    for seed in 0..crate::tier::cases(200) {
         let mut cluster = cluster(u64::from(seed % 5) * 3, |config| {
             config.trailing_entries = u64::from(seed % 3);
             config.max_append_entries = 3;

@@ -301,7 +301,7 @@ fn a_snapshot_of_entries_that_are_not_applied_is_refused() {
 
 #[test]
 fn replicas_agree_after_random_faults_and_snapshots() {
-    for seed in 0..300 {
+    for seed in 0..crate::tier::cases(300) {
         let mut cluster = cluster(u64::from(seed % 7) + 1, |config| {
             config.trailing_entries = u64::from(seed % 3);
             config.max_cached_entries = if seed % 2 == 0 { 2 } else { 100 };

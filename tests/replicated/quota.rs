@@ -298,6 +298,7 @@ fn an_earlier_release_receives_no_report() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn useless_deletions_cause_few_snapshots_and_a_real_one_still_counts() {
     let (mut fixture, node) = (Fixture::new([DISK_BYTES; 3], |_| {}), NODES[0]);
     // Each snapshot frees the overhead of the log.

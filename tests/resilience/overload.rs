@@ -112,6 +112,7 @@ fn keeps_goodput(max_calls: u32, endings: &[Ending], mix: Mix) {
 const ALL: [Ending; 3] = [Ending::Deadline, Ending::AttemptTimeout, Ending::OwnError];
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn goodput_holds_with_equal_calls() {
     keeps_goodput(10, &ALL, |_, _| (100, 1000));
     keeps_goodput(1, &ALL, |_, _| (100, 1000));

@@ -86,6 +86,7 @@ fn a_call_that_arrives_after_its_own_compensation_has_no_effect() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn duplicate_late_and_reordered_answers_change_nothing() {
     for doubt in [OnUnknownOutcome::Probe, OnUnknownOutcome::Retry] {
         for refused in [None, Some(2), Some(3)] {

@@ -1,7 +1,7 @@
 //! A replicated key-value store on Raft: a state machine on [`quorate::driver::service`]. Clients speak the Redis protocol.
 //!
 //! ```sh
-//! cargo run --release -p kv -- cluster --nodes 3 --dir /tmp/kv
+//! cargo run -p kv -- cluster --nodes 3 --dir /tmp/kv
 //! redis-cli -p 6301 set greeting hello
 //! ```
 //!

@@ -60,6 +60,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
     fn canonical_logs_preserve_the_reachable_states() {
         let plan = Plan::on_nodes(&[(1, Compensatable, &[]), (0, Compensatable, &[]), (1, Pivot, &[0, 1])]);
         let menu = AllowedRequests {

@@ -83,6 +83,7 @@ fn an_explanation_is_a_violation_by_itself() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn an_explanation_is_short_where_values_recur_too() {
     let mut seen = 0;
     for seed in 0..20 {

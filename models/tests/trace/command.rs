@@ -30,6 +30,7 @@ fn text(path: &Path) -> &str {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_violated_check_writes_a_trace_and_the_replay_command() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let said =
@@ -59,6 +60,7 @@ fn a_violated_check_writes_a_trace_and_the_replay_command() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_trace_contains_the_limits_of_its_check() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let limits = ["--limit", "in_flight=4", "--limit", "drift=9"];
@@ -77,6 +79,7 @@ fn a_trace_contains_the_limits_of_its_check() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn one_command_leads_from_a_broken_machine_to_a_drawing() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     for name in ["a/b.svg", "a/b.html", "a/b.mmd"] {
@@ -106,6 +109,7 @@ fn one_command_leads_from_a_broken_machine_to_a_drawing() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn errors_of_writing_and_drawing_are_reported() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let taken = folder.path().join("taken");

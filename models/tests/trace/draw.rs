@@ -112,6 +112,7 @@ fn assert_legible(drawing: &Drawing) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn diagrams_are_complete_and_legible() {
     assert_whole(&two_winners());
     assert_legible(&two_winners());

@@ -114,6 +114,7 @@ fn an_invalid_action_is_reported_with_its_line_number() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_trace_file_has_size_limits() {
     let long = format!(r#"{{"flush":{{"node":0}},"says":"{}"}}"#, "x".repeat(LINE_BYTES_MAX));
     assert_eq!(wrong(&long), TraceError { line: 2, kind: TraceErrorKind::LineTooLong });

@@ -56,6 +56,7 @@ fn assert_round_trip<S: Spec>(rules: &Rules<S>, choices: Vec<u16>) -> (usize, us
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_walk_is_restored_from_its_file() {
     let tally = std::cell::Cell::new((0, 0));
     let strategy = (any::<u8>(), vec(any::<u16>(), 0..LONGEST));

@@ -12,6 +12,7 @@ use super::{SMALL, TWO_WINNERS, rules, runner};
 use crate::claim::{Bug, Claims, ONE_WINNER};
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn no_action_can_be_left_out_of_a_minimised_trace() {
     let rules = Rules::new(
         Claims { nodes: 3, bug: Bug::VoteNotPersistedNorChecked, signed: true },

@@ -15,6 +15,7 @@ fn config(voters: u64) -> Config {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_configuration_holds_on_both_engines() {
     ConfigCheck::new(config(3)).assert_holds();
     ConfigCheck::new(config(1)).with_stateright().assert_holds();
@@ -105,6 +106,7 @@ impl Application for Counting {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn an_application_meets_two_commands() {
     let check = ConfigCheck::with_application(config(2), Counting { allows_several: false });
     assert_explained(|| check.assert_holds(), &["in the world `commands`", AT_MOST_ONE]);
@@ -159,6 +161,7 @@ fn some_world_must_meet_each_premise_of_an_application() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn one_world_suffices_for_a_premise_of_an_application() {
     ConfigCheck::with_application(config(1), Expecting { is_pure: true }).max_commands(4).assert_holds();
 }

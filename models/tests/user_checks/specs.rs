@@ -30,6 +30,7 @@ fn searched(spec: impl Spec) -> Report {
 
 #[test]
 #[should_panic(expected = "INCOMPLETE: the search stopped after")]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_search_that_stopped_early_does_not_hold() {
     let mut report = searched(claims(Bug::None));
     assert!(report.holds());
@@ -50,6 +51,7 @@ fn a_world_in_which_nothing_happens_fails() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_failure_has_a_trace_the_machines_and_a_drawing() {
     let engines: [fn(Claims, Limits); 2] = [assert_holds, assert_holds_with_stateright];
     for engine in engines {
@@ -60,6 +62,7 @@ fn a_failure_has_a_trace_the_machines_and_a_drawing() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn stateright_keeps_the_shortest_of_its_discoveries() {
     let shortest = searched(claims(Bug::VoteBeforePersist)).violation.unwrap().steps.len();
     let model = StaterightModel::new(Rules::new(claims(Bug::VoteBeforePersist), limits()));
@@ -71,6 +74,7 @@ fn stateright_keeps_the_shortest_of_its_discoveries() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_configuration_of_raft_may_number_its_nodes_from_one() {
     let spec = RaftSpec::new(2, 1).configured(|config| config.voters = vec![NodeId(1), NodeId(2)]);
     assert_holds(spec, Limits { requests: Some(1), ..Limits::faults(2, 0, 0) });

@@ -201,6 +201,7 @@ fn a_group_that_halts_or_panics_stops_alone() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn busy_groups_apply_each_write_once() {
     let (_machines, hosts) = three();
     let groups: Vec<[Service<Counter>; 3]> = (0..16).map(|id| found(hosts.each_ref(), GroupId(id))).collect();

@@ -20,6 +20,7 @@ const CELLS_PER_SHARD: usize = 4;
 const TOLERANCE: f64 = 0.05;
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn sixty_nodes_become_even_with_little_movement() {
     simulate(60);
 }

@@ -61,6 +61,7 @@ impl Orders {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_queue_retains_its_order_and_becomes_small() {
     Simulation::new(0..6).must_reach(["batch"]).run(async |sim| {
         let nodes = sim.nodes(3, start);

@@ -49,6 +49,7 @@ async fn add<const HAS_SNAPSHOT: bool>(sim: Sim) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn diverged_replicas_fail_a_run() {
     assert_fails(Simulation::new(0..10), "replicas that have diverged", add::<false>);
 }

@@ -12,6 +12,7 @@ use super::{MILLISECOND, SECOND};
 
 /// The manual's workers, without their second check of the fence.
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn the_seeds_of_the_manual_find_the_lost_update() {
     assert_fails(Simulation::new(0..5), "another worker has written meanwhile", async |sim| {
         let nodes = sim.keyspace(3);

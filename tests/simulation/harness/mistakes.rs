@@ -21,6 +21,7 @@ fn a_harmless_fault_excuses_no_hung_stop() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn an_endless_loop_of_periods_of_faults_is_a_hang() {
     assert_fails(Simulation::new(0..1), "has not ended after", async |sim| {
         idle_node(sim);

@@ -140,6 +140,7 @@ fn a_run_that_hangs_says_why() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_run_with_endless_heartbeats_ends_by_default() {
     assert_fails(scripted(), "has not ended after 10", async |sim| {
         while sim.now() < 3600 * SECOND {
@@ -149,6 +150,7 @@ fn a_run_with_endless_heartbeats_ends_by_default() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_busy_loop_is_named() {
     assert_fails(scripted(), "the task `main` of test is in a busy loop", async |_| {
         let spin = future::poll_fn(|cx| {
@@ -272,6 +274,7 @@ fn a_rare_question_after_the_faults_passes() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_long_period_of_faults_is_no_hang() {
     const PERIOD: Duration = Duration::from_secs(20 * 60);
     let summary = Simulation::new(0..1).repeat_first(0).run(async |sim| {

@@ -5,6 +5,7 @@ use quorate::testing::simulation::Simulation;
 use super::{MILLISECOND, SECOND};
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn an_idle_cluster_never_restarts() {
     Simulation::new(0..3).default_limits().run(async |sim| {
         let nodes = sim.keyspace(3);
@@ -15,6 +16,7 @@ fn an_idle_cluster_never_restarts() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_loaded_cluster_orders_its_writes() {
     Simulation::new(0..2).default_limits().run(async |sim| {
         let nodes = sim.keyspace(3);

@@ -92,6 +92,7 @@ fn a_full_archive_refuses_starts_until_it_expires() {
 
 /// The defaults must sustain 10 sagas a second for a day. Here the retention and the limits are smaller by one factor.
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn three_replicas_sustain_ten_sagas_a_second() {
     const SCALE: u32 = 2000;
 

@@ -262,6 +262,7 @@ fn a_stuck_saga_is_an_event_and_a_metric() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn sagas_survive_the_replacement_of_every_replica() {
     const SAGAS: u32 = 24;
     const FROM_SNAPSHOT: &str = "a new replica restores a snapshot";
@@ -354,6 +355,7 @@ async fn replace(nodes: &SimNodes<Sagas>, lost: NodeId) -> SimNode<Sagas> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn many_waits_are_renewed_soon_after_a_change_of_the_leader() {
     const BATCHES: usize = 4;
     const BATCH: usize = 1000;

@@ -14,6 +14,7 @@ use super::{DIRECTORY, scripted};
 const MOMENT: Duration = Duration::from_millis(50);
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_saga_sleeps_for_a_day() {
     Simulation::new(0..1).default_limits().repeat_first(0).run(async |sim| {
         let day = 24 * HOUR;

@@ -20,6 +20,7 @@ use super::journals::{Flaw, Journals, WEIGHT, append, key};
 const DOWN_AFTER: Duration = Duration::from_secs(2);
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn three_nodes_grow_to_five_and_shrink_under_load() {
     scenario(|sim| {
         let fixture = Fixture::new(3, |_| {});

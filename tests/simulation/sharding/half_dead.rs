@@ -114,6 +114,7 @@ fn a_node_cut_from_the_leader_of_the_map_is_not_down() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_group_with_a_dead_member_and_a_broken_link_is_repaired() {
     scenario(|sim| {
         let fixture = Fixture::new(5, impatient);
@@ -133,6 +134,7 @@ fn a_group_with_a_dead_member_and_a_broken_link_is_repaired() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_relay_that_works_is_retained() {
     scenario(|sim| {
         let fixture = Fixture::new(5, |_| {});
@@ -159,6 +161,7 @@ fn a_relay_that_works_is_retained() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_group_without_a_leader_blocks_no_other_repair() {
     let simulation = Simulation::new(0..2).default_limits().repeat_first(0);
     simulation.must_reach(["sharding: a source resumes by itself"]).run(async |_| {
@@ -197,6 +200,7 @@ fn a_group_without_a_leader_blocks_no_other_repair() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_slow_disk_is_named_and_emptied() {
     long_scenario(|sim| {
         let fixture = Fixture::new(4, |setup| setup.timing.down_after = 8 * SECOND);

@@ -35,6 +35,7 @@ fn the_map_spans_the_zones_again_after_an_outage() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_reboot_moves_no_data() {
     long_scenario(|_| {
         let fixture = Fixture::new(4, |setup| setup.timing = Timing::default());

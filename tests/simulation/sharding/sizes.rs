@@ -124,6 +124,7 @@ fn fill_up(node: &Member<Files>) -> u16 {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn groups_share_one_budget_and_deletions_free_it() {
     long_scenario(|_| {
         let node = found(3, |setup, _| setup.max_node_bytes = Some(BUDGET)).node(1);
@@ -138,6 +139,7 @@ fn groups_share_one_budget_and_deletions_free_it() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_new_node_relieves_full_ones() {
     long_scenario(|_| {
         let fixture = found(3, |setup, _| setup.max_node_bytes = Some(BUDGET));

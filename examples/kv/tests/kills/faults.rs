@@ -25,6 +25,7 @@ fn a_run_that_reaches_its_time_limit_is_incomplete() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn histories_are_linearizable_while_shards_move() {
     assert_eq!(chaos("--shards"), Verdict::Linearizable);
 }

@@ -97,6 +97,7 @@ fn commands_for_one_group_say_that_shards_lack_them() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_node_joins_and_another_drains_by_one_command_each() {
     let mut cluster = start(3, 1, &["--domain", "rack-{id}"]);
     let keys: Vec<_> = (0..100).map(|number| format!("key{number}")).collect();

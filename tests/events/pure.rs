@@ -1,0 +1,4 @@
+//! The event store and the broker as pure machines. They need no real time, so `cargo test-quick` runs them.
+
+mod broker;
+mod store;
