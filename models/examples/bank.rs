@@ -2,9 +2,9 @@
 //! each new leader until it is confirmed. So a payment may be committed twice, but must count once (Ongaro 2014, 6.3).
 //!
 //! ```text
-//! cargo run -p quorate-models --example bank -- check
-//! BUG=retries cargo run -p quorate-models --example bank -- check --draw bank.svg
-//! BUG=early cargo run -p quorate-models --example bank -- check --draw bank.svg
+//! cargo run --profile checks -p quorate-models --example bank -- check
+//! BUG=retries cargo run --profile checks -p quorate-models --example bank -- check --draw bank.svg
+//! BUG=early cargo run --profile checks -p quorate-models --example bank -- check --draw bank.svg
 //! ```
 //!
 //! The planted bugs: `retries` counts a payment each time it is committed; `early` counts it when a leader has accepted

@@ -2,8 +2,8 @@
 //! a planted bug. `docs/checking.md` explains it.
 //!
 //! ```text
-//! cargo run -p quorate-models --example token_ring_extended -- check
-//! BUG=hasty cargo run -p quorate-models --example token_ring_extended -- check --draw ring.svg
+//! cargo run --profile checks -p quorate-models --example token_ring_extended -- check
+//! BUG=hasty cargo run --profile checks -p quorate-models --example token_ring_extended -- check --draw ring.svg
 //! ```
 //!
 //! The bug: a station passes the token on before the new round is durable.

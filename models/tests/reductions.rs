@@ -1,6 +1,6 @@
 //! Soundness of the state-space reductions: a reduced search must give the same results as the full one.
 //!
-//! Cases with a million worlds are ignored by default. The nightly CI runs them with `cargo test -- --ignored`.
+//! Cases with a million worlds are ignored by default. The nightly CI runs them with `cargo test-deep --tests -- --ignored`.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test may fail loudly")]
 
 use std::collections::{BTreeMap, BTreeSet};
