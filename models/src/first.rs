@@ -49,7 +49,9 @@ fn protocols() -> [Protocol; 5] {
         protocol("saga")
             .world("executors", "remote steps; a crash, lost and late calls", saga::worlds::executors)
             .world("results", "a workflow; a crash, failed steps", saga::workflow::worlds::results),
-        protocol("crdt").world("all-faults", "a crash, lost and repeated messages", crdt::worlds::all_faults),
+        protocol("crdt")
+            .world("all-faults", "a change; a crash, lost and repeated messages", crdt::worlds::all_faults)
+            .world("patches", "two concurrent changes; lost messages", crdt::worlds::patches),
         protocol("breaker").world("window", "failed and late calls", uncrashed(breaker::worlds::window)),
     ]
 }

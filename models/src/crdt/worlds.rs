@@ -50,7 +50,7 @@ fn three_replicas(level: Level) -> (CrdtSpec, Limits) {
     (CrdtSpec::new(3), limits(2, by_level(level, 0, 1, 1), 0, by_level(level, 1, 1, 2)))
 }
 
-fn patches(level: Level) -> (CrdtSpec, Limits) {
+pub(crate) fn patches(level: Level) -> (CrdtSpec, Limits) {
     let spec = CrdtSpec::new(2).with_ops(&[Op::Write(0, 0), Op::Delete(0)]).configured(|config| {
         config.max_recent_deltas = 1;
         config.max_log_entries = 1;
