@@ -60,13 +60,15 @@ pub enum FaultKind {
     ClockDrift,
     /// Wall clocks that step.
     ClockStep,
+    /// Files that a tool replaces by copies. It is no part of the default, because a node reports them as damage.
+    ReplacedFiles,
 }
 
 /// The faults of [`Sim::with_fault_mix`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct FaultMix {
-    /// By default all but [`Rot`](FaultKind::Rot).
+    /// By default all but [`Rot`](FaultKind::Rot) and [`ReplacedFiles`](FaultKind::ReplacedFiles).
     pub kinds: BTreeSet<FaultKind>,
     /// After this time all faults end, so that the work can finish: 30 s by default.
     pub duration: Duration,
@@ -181,6 +183,7 @@ impl FaultMix {
             FaultKind::FullDisk => Fault::FullDisk(host),
             FaultKind::FailingDisk => Fault::FailingDisk(host),
             FaultKind::Rot => Fault::Rot(host),
+            FaultKind::ReplacedFiles => Fault::ReplacedFiles(host),
             FaultKind::ClockDrift => Fault::ClockDrift(host, dice.pick(&[drift, -drift])),
             FaultKind::ClockStep => {
                 dice.pick(&[Fault::ClockAhead(host, step), Fault::ClockBehind(host, step)])

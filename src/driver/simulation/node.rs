@@ -201,6 +201,31 @@ impl<H: Daemon> SimNode<H> {
         world.log(Topic::Fault, self.host(), format!("a bit flips in {}, at byte {offset}", path.display()));
         Ok(())
     }
+
+    /// Deletes a file, as a cleaner of logs does. A process that has it open still reads and writes it.
+    ///
+    /// # Errors
+    /// There is no such file.
+    pub fn remove_file(&self, path: impl AsRef<Path>) -> io::Result<()> {
+        self.displace_file(path.as_ref(), None)
+    }
+
+    /// As [`remove_file`](Self::remove_file), and a new file with `bytes` takes the name, as with `rsync`.
+    ///
+    /// # Errors
+    /// There is no such file.
+    pub fn replace_file(&self, path: impl AsRef<Path>, bytes: &[u8]) -> io::Result<()> {
+        self.displace_file(path.as_ref(), Some(bytes.to_vec()))
+    }
+
+    fn displace_file(&self, path: &Path, successor: Option<Vec<u8>>) -> io::Result<()> {
+        let world = self.0.sim.world();
+        let act = if successor.is_some() { "replaces" } else { "deletes" };
+        let (directory, name) = Directory::of(Process::unlisted(&world, &self.0.host), path, Access::Write)?;
+        directory.displace(name, successor)?;
+        world.log(Topic::Fault, self.host(), format!("a tool {act} {}", path.display()));
+        Ok(())
+    }
 }
 
 impl<H> State<H> {

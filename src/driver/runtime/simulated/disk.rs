@@ -16,6 +16,7 @@ const CAPACITY_BYTES: u64 = 64 << 30;
 const SYNC_TIME: RangeInclusive<Duration> = Duration::from_micros(200)..=Duration::from_millis(3);
 /// The first is smaller than a real sector, so that small frames tear too.
 const SECTOR_BYTES: [usize; 2] = [32, 512];
+const EMFILE: i32 = 24;
 
 pub(in crate::driver) struct Disk {
     dice: Dice,
@@ -43,6 +44,12 @@ struct ArmedCrash {
 struct Inode {
     content: Content,
     locks: Vec<Weak<FileLock>>,
+}
+
+impl Inode {
+    fn synced(bytes: Vec<u8>) -> Arc<Mutex<Self>> {
+        Arc::new(Mutex::new(Self { content: Content::synced(bytes), locks: Vec::new() }))
+    }
 }
 
 struct FileLock {
@@ -92,7 +99,7 @@ impl Disk {
             for file in files.values_mut() {
                 was_unsynced |= !lock(file).content.is_synced();
                 let bytes = lock(file).content.after_power_cut(sector_bytes, &mut survives);
-                *file = Arc::new(Mutex::new(Inode { content: Content::synced(bytes), locks: Vec::new() }));
+                *file = Inode::synced(bytes);
             }
             *names = Names::synced(files);
         }
@@ -115,6 +122,18 @@ impl Disk {
         content.flip(offset, 1 << self.dice.below(8));
         state.is_rotten = true;
         format!("a bit flips in {name}, at byte {offset}")
+    }
+
+    /// See [`Fault::ReplacedFiles`].
+    pub(super) fn replace_files(&self) {
+        for names in lock(&self.state).directories.values_mut() {
+            for (name, file) in names.files().clone() {
+                if matches!(name.rsplit_once('.'), Some((_, "log" | "snap"))) {
+                    names.change(None, Some((&name, Inode::synced(lock(&file).content.bytes().to_vec()))));
+                    names.sync();
+                }
+            }
+        }
     }
 
     fn error(&self, error: io::Error) -> io::Error {
@@ -261,6 +280,11 @@ impl Directory {
     }
 
     pub(in crate::driver) fn open_file(&self, name: &str, access: Access) -> io::Result<File> {
+        let Process { world, host, .. } = &**self.process;
+        if world.has_fault(|fault| fault == Fault::NoDescriptors(host.id)) {
+            begin(&self.process, Call::Lookup)?;
+            return Err(host.disk.error(io::Error::from_raw_os_error(EMFILE)));
+        }
         let may_create = access == Access::Create;
         let inode = self.call(if may_create { Call::Change } else { Call::Lookup }, |names| {
             if may_create && !names.files().contains_key(name) {
@@ -269,6 +293,18 @@ impl Directory {
             names.files().get(name).cloned()
         })?;
         Ok(File { process: Arc::clone(&self.process), inode, access, position: 0, lock: None })
+    }
+
+    /// As a tool outside of the process: durably deletes a file, or gives its name to a new one with the bytes of `successor`.
+    pub(in crate::driver) fn displace(&self, name: &str, successor: Option<Vec<u8>>) -> io::Result<()> {
+        self.call(Call::Lookup, |names| {
+            names.files().get(name)?;
+            names.change(Some(name), successor.map(|bytes| (name, Inode::synced(bytes))));
+            names.sync();
+            Some(())
+        })?;
+        lock(&self.process.host.disk.state).is_rotten = true;
+        Ok(())
     }
 
     pub(in crate::driver) fn rename(&self, from: &str, to: &str) -> io::Result<()> {

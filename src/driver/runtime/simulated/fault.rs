@@ -100,6 +100,10 @@ pub enum Fault {
 
     /// Each read of a file fails. The bytes are unharmed.
     FailingReads(HostId),
+    /// A tool puts a copy in the place of each `.log` and `.snap` file, once. A file that is open has no name afterwards.
+    ReplacedFiles(HostId),
+    /// No file can be opened, as when the process has no free descriptor. Sockets are not affected.
+    NoDescriptors(HostId),
 }
 
 impl Fault {
@@ -147,6 +151,8 @@ impl Fault {
             | Self::FailingDisk(host)
             | Self::Rot(host)
             | Self::FailingReads(host)
+            | Self::ReplacedFiles(host)
+            | Self::NoDescriptors(host)
             | Self::ClockDrift(host, _)
             | Self::ClockAhead(host, _)
             | Self::ClockBehind(host, _) => vec![host],
@@ -174,13 +180,14 @@ impl Fault {
             || (self == Self::Blackout && host.is_in_service.load(Ordering::Relaxed))
     }
 
-    /// Whether this fault may hold up a call, a start or a stop on `host`. A reset and rot take only a moment, although they are
+    /// Whether this fault may hold up a call, a start or a stop on `host`. A reset, rot and a replacement take only a moment, although they are
     /// active until they are healed.
     pub(in crate::driver) fn may_delay(self, host: &Host) -> bool {
         let is_harmless = matches!(
             self,
             Self::Reset(_)
                 | Self::Rot(_)
+                | Self::ReplacedFiles(_)
                 | Self::ClockDrift(..)
                 | Self::ClockAhead(..)
                 | Self::ClockBehind(..)

@@ -174,9 +174,10 @@ impl World {
         self.active.read(|active| active.iter().any(|active| matches(active.fault)))
     }
 
-    /// The latest time at which a fault was active. Resets and rot take only a moment.
+    /// The latest time at which a fault was active. Resets, rot and replacements take only a moment.
     pub(in crate::driver) fn last_fault(&self) -> Duration {
-        if self.has_fault(|fault| !matches!(fault, Fault::Reset(_) | Fault::Rot(_))) {
+        if self.has_fault(|fault| !matches!(fault, Fault::Reset(_) | Fault::Rot(_) | Fault::ReplacedFiles(_)))
+        {
             self.now()
         } else {
             *lock(&self.last_healing)
@@ -220,6 +221,7 @@ impl World {
                 }
                 Fault::Reset(_) | Fault::SwapAddresses(..) => self.network.reset(host.id),
                 Fault::Rot(_) => self.log(Topic::Fault, host.id, host.disk.rot()),
+                Fault::ReplacedFiles(_) => host.disk.replace_files(),
                 _ => self.update(&host),
             }
         }
