@@ -64,10 +64,25 @@ pub struct ScrubStep {
     pub bytes: u64,
     /// The log and the index of an entry that did not read back. The driver loads it again before it believes that.
     pub unreadable: Option<(LogId, u64)>,
-    /// A damaged file that the store has repaired by itself.
+    /// A damaged file that the store has repaired by itself, and has read back.
     pub repaired: Option<PathBuf>,
     /// Whether the whole store is read. The next call begins anew.
     pub is_last: bool,
+    /// A damaged file that the store has written again, but that still does not read back.
+    pub unrepaired: Option<PathBuf>,
+    /// How often the store has repeated a read that the system refused.
+    pub(super) reads_repeated: usize,
+}
+
+impl ScrubStep {
+    /// The file at `path` was written again.
+    pub(super) fn note_repair(&mut self, path: PathBuf, reads_back: bool) {
+        if reads_back {
+            self.repaired = Some(path);
+        } else {
+            self.unrepaired = Some(path);
+        }
+    }
 }
 
 /// Why a store could not be created, opened, read or written.

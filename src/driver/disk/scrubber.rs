@@ -101,12 +101,7 @@ impl Scrubber {
     /// Returns the pause before the next step.
     fn step(&mut self, store: &mut dyn Scrubbed) -> Result<Duration, StoreError> {
         let Some((step, group)) = store.scrub()? else { return Ok(Duration::MAX) };
-        if let Some(path) = &step.repaired {
-            reached("disk: file written again");
-            self.counters.damage_found.increment();
-            self.counters.damage_repaired.increment();
-            warn(&format!("{} was damaged, and is repaired from memory: check the device", path.display()));
-        }
+        self.count_repairs(&step);
         if let Some((log, index)) = step.unreadable {
             let entry = EntryName { group, log, index };
             if let Err(error) = self.repeat(entry, &mut || store.probe(entry)) {
@@ -121,6 +116,21 @@ impl Scrubber {
         }
         self.counters.scrubs.increment();
         Ok(pause.max(self.interval))
+    }
+
+    fn count_repairs(&self, step: &ScrubStep) {
+        self.counters.reads_repeated.add(step.reads_repeated);
+        if let Some(path) = &step.repaired {
+            reached("disk: file written again");
+            self.counters.damage_found.increment();
+            self.counters.damage_repaired.increment();
+            warn(&format!("{} was damaged, and is repaired from memory: check the device", path.display()));
+        }
+        if let Some(path) = &step.unrepaired {
+            self.counters.damage_found.increment();
+            let remedy = "do not restart the node. Back it up, and replace it";
+            warn(&format!("{} was written again, and still does not read back: {remedy}", path.display()));
+        }
     }
 
     /// Repeats a read for as long as its [`ReadAttempts`] allow.

@@ -93,17 +93,17 @@ impl Head {
         (slot, seal(&[self.last_batch], &self.salt.of_slot(slot)))
     }
 
-    /// The offset and the right bytes of each block that the next start needs, and would not find.
-    pub(super) fn damaged_blocks(&mut self) -> Vec<(u64, Vec<u8>)> {
-        let mut blocks = vec![(0, first_bytes(self.format, self.identity, self.salt)), self.last_slot()];
+    /// The offset of each block, and the bytes with which the next start needs it to begin.
+    pub(super) fn blocks(&self) -> [(u64, Vec<u8>); 3] {
         // The other slot may hold anything, but a start reads it too.
-        blocks.push((SLOTS[usize::from(self.last_batch.is_multiple_of(2))] as u64, Vec::new()));
+        let other_slot = (SLOTS[usize::from(self.last_batch.is_multiple_of(2))] as u64, Vec::new());
+        [(0, first_bytes(self.format, self.identity, self.salt)), self.last_slot(), other_slot]
+    }
+
+    pub(super) fn has_block(&mut self, offset: u64, expected: &[u8]) -> io::Result<bool> {
         let mut found = [0; BLOCK_BYTES];
-        blocks.retain(|(offset, expected)| {
-            let mut read = || self.file.read_device(*offset, &mut found);
-            read().or_else(|_| read()).is_err() || !found.starts_with(expected)
-        });
-        blocks
+        self.file.read_device(offset, &mut found)?;
+        Ok(found.starts_with(expected))
     }
 
     pub(super) fn rewrite(&mut self, offset: u64, mut block: Vec<u8>) -> io::Result<()> {

@@ -1,11 +1,13 @@
 //! The scrub: reads all bytes that a start or a load could need, one piece at a time, and past the page cache.
 //!
 //! The store has the head and the newest segment in memory. It writes their damaged blocks again, with the same bytes, so a crash
-//! during the repair does no further harm. In other files it checks each live entry. Only the machine can replace one of those.
+//! during the repair does no further harm. A repair counts once it reads back.
+//!
+//! In other files it checks each live entry. Only the machine can replace one of those.
 
 use core::ops::Range;
 use core::time::Duration;
-use std::io;
+use std::io::{self, ErrorKind};
 
 use super::index::{Extent, FileId, Span};
 use super::volume::{Access, is_out_of_descriptors};
@@ -14,6 +16,7 @@ use crate::driver::runtime::Stopwatch;
 use crate::driver::store::{ScrubStep, StoreError};
 use crate::durable::Record;
 use crate::id::{CellId, GroupId, LogId};
+use crate::internal::{ReadAttempts, ReadFailure};
 
 /// A device can replace a whole block without reading it.
 const BLOCK_BYTES: usize = 4096;
@@ -29,6 +32,8 @@ pub(super) struct Scrub {
     next: Piece,
     /// Files with higher numbers wait for the next scrub. Otherwise a fast writer would keep this one from ending.
     last_number: u64,
+    /// Whether a read of this scrub has failed for good. Writes wait during repetitions, so later reads get one attempt.
+    has_failed_read: bool,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -79,8 +84,11 @@ impl Wal {
         self.roll_over()?;
         match self.scrub.next {
             Piece::Head => {
-                self.scrub =
-                    Scrub { next: Piece::Segment(self.segment.id, 0), last_number: self.last_number };
+                self.scrub = Scrub {
+                    next: Piece::Segment(self.segment.id, 0),
+                    last_number: self.last_number,
+                    has_failed_read: false,
+                };
                 self.cache.forget_unmovable_files();
                 Ok((self.scrub_head()?, None))
             }
@@ -102,9 +110,16 @@ impl Wal {
 
     fn scrub_head(&mut self) -> Result<ScrubStep, StoreError> {
         let mut step = ScrubStep { bytes: head::BYTES, ..ScrubStep::default() };
-        for (offset, block) in self.head.damaged_blocks() {
-            self.change(|wal| wal.head.rewrite(offset, block).map_err(failed(REPAIRING)))?;
-            step.repaired = Some(self.volume.path().join(head::NAME));
+        let mut all_read_back = None;
+        for (offset, block) in self.head.blocks() {
+            let is_sound = |wal: &mut Self| wal.head.has_block(offset, &block);
+            if self.compare(&mut step, is_sound) == Some(false) {
+                self.change(|wal| wal.head.rewrite(offset, block.clone()).map_err(failed(REPAIRING)))?;
+                *all_read_back.get_or_insert(true) &= self.compare(&mut step, is_sound) == Some(true);
+            }
+        }
+        if let Some(reads_back) = all_read_back {
+            step.note_repair(self.volume.path().join(head::NAME), reads_back);
         }
         Ok(step)
     }
@@ -112,32 +127,53 @@ impl Wal {
     fn scrub_segment(&mut self, offset: usize) -> Result<ScrubStep, StoreError> {
         let end = self.cache.recovered.len().min(offset + PIECE_BYTES);
         let mut step = ScrubStep { bytes: (end - offset) as u64, ..ScrubStep::default() };
-        if !self.differs(offset..end)? {
+        let is_sound = |wal: &mut Self| wal.matches_mirror(offset..end);
+        if self.compare(&mut step, is_sound) != Some(false) {
             return Ok(step);
         }
         for start in (offset..end).step_by(BLOCK_BYTES) {
             let range = start..end.min(start + BLOCK_BYTES);
-            if self.differs(range.clone())? {
+            if !self.matches_mirror(range.clone()).unwrap_or(false) {
                 self.change(|wal| wal.rewrite(range).map_err(failed(REPAIRING)))?;
-                step.repaired = Some(self.volume.path().join(self.segment.id.name()));
             }
         }
+        let reads_back = self.compare(&mut step, is_sound) == Some(true);
+        step.note_repair(self.volume.path().join(self.segment.id.name()), reads_back);
         Ok(step)
     }
 
-    /// Whether these bytes of the newest segment are unreadable, or other than in memory.
-    fn differs(&mut self, range: Range<usize>) -> Result<bool, StoreError> {
-        let span = Span { file: self.segment.id, start: range.start as u64, end: range.end as u64 };
-        match self.read_device(span) {
-            Ok(found) => Ok(found != self.cache.recovered[range]),
-            // Further batches would go to a file without a name.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                self.admit_write()?;
-                self.failed = true;
-                Err(StoreError::Incomplete { path: self.volume.path().join(span.file.name()) })
+    /// Whether the device has the right bytes. Repeats `is_sound` for as long as its [`ReadAttempts`] allow. `None` without a free
+    /// descriptor, which says nothing about the file.
+    pub(super) fn compare(
+        &mut self,
+        step: &mut ScrubStep,
+        is_sound: impl Fn(&mut Self) -> io::Result<bool>,
+    ) -> Option<bool> {
+        let mut attempts = ReadAttempts::default();
+        loop {
+            match is_sound(self) {
+                Ok(verdict) => return Some(verdict),
+                Err(error) if is_out_of_descriptors(&error) => return None,
+                Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof) => {
+                    return Some(false);
+                }
+                Err(_) => {}
             }
-            Err(error) => Ok(!is_out_of_descriptors(&error)),
+            let failure = ReadFailure { is_refusal: true, has_known_damage: self.scrub.has_failed_read };
+            let Some(pause) = attempts.on_failure(failure) else {
+                self.scrub.has_failed_read = true;
+                return Some(false);
+            };
+            step.reads_repeated += 1;
+            self.volume.pause(pause);
         }
+    }
+
+    /// Whether the file with the name of the newest segment has these bytes as in memory.
+    pub(super) fn matches_mirror(&self, range: Range<usize>) -> io::Result<bool> {
+        let span = Span { file: self.segment.id, start: range.start as u64, end: range.end as u64 };
+        let found = self.read_device(span)?;
+        Ok(found == self.cache.recovered[range])
     }
 
     /// Writes one block of the newest segment. Zeros follow the last frame.

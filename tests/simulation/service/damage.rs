@@ -183,6 +183,27 @@ fn a_read_that_fails_for_a_moment_prevents_no_start() {
     });
 }
 
+#[test]
+fn the_scrub_repeats_a_read_and_checks_its_repair() {
+    scripted(async |sim| {
+        let node =
+            cluster::<Journal>(sim, 1, |setup| setup.options.limits.scrub_interval = SECOND / 10).any();
+        write(&node, 0..1).await;
+        sim.inject(Fault::FailingReads(node.host()));
+        sim.sleep(SECOND / 2).await;
+        sim.heal_all();
+        sim.sleep(SECOND).await;
+        let metrics = health(&node).await.metrics;
+        assert!(metrics.reads_repeated > 0 && metrics.damage_found == 0, "{metrics:?}");
+
+        sim.inject(Fault::FailingReads(node.host()));
+        sim.sleep(5 * SECOND).await;
+        let metrics = health(&node).await.metrics;
+        assert!(metrics.damage_found > 1 && metrics.damage_repaired == 0, "{metrics:?}");
+        sim.heal_all();
+    });
+}
+
 /// A setup for the recovered cluster. It runs in the process of the old node.
 fn successor() -> Setup {
     Setup::new(ClusterId(2), NodeId(1), [(NodeId(1), "n1:7200")])
