@@ -240,6 +240,12 @@ impl StoreError {
         matches!(self, Self::Damaged { .. } | Self::Incomplete { .. } | Self::Io { .. })
     }
 
+    /// Whether a file could not be opened for lack of a descriptor.
+    pub(super) fn lacks_descriptor(&self) -> bool {
+        let Self::Io { cause, .. } = self else { return false };
+        cause.downcast_ref().is_some_and(super::wal_store::is_out_of_descriptors)
+    }
+
     /// The message about damage, without a remedy.
     pub(super) fn finding(&self) -> String {
         match self {

@@ -91,6 +91,7 @@ pub use self::inspection::{DamagedPart, Flaw, Inspection, StoredReplica};
 pub(super) use self::migration::open_tables;
 pub use self::reader::StoreReader;
 pub(super) use self::view::GroupView;
+pub(super) use self::volume::{is_out_of_descriptors, shortage_pauses};
 
 /// The format version of the directory. The formats 1 and 2 are those of `RedbStore`.
 #[cfg(feature = "redb")]

@@ -3,6 +3,7 @@
 mod clients;
 mod damage;
 mod disks;
+mod files;
 mod fixture;
 mod groups;
 mod half_dead;

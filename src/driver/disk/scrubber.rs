@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::state::{EntryName, Finding};
 use crate::driver::metrics::Counters;
 use crate::driver::runtime::{Stopwatch, block_thread, print_problem, reached};
-use crate::driver::wal_store::ARCHIVE;
+use crate::driver::wal_store::{ARCHIVE, shortage_pauses};
 use crate::driver::{Limits, ScrubStep, StoreError, lock};
 use crate::id::GroupId;
 use crate::internal::{ReadAttempts, ReadFailure};
@@ -133,7 +133,7 @@ impl Scrubber {
         }
     }
 
-    /// Repeats a read for as long as its [`ReadAttempts`] allow.
+    /// Repeats a read for as long as its [`ReadAttempts`] allow. A lack of descriptors is no sign of damage, and gets more time.
     fn repeat(
         &self,
         entry: EntryName,
@@ -141,13 +141,16 @@ impl Scrubber {
     ) -> Result<(), StoreError> {
         let is_same_log = |known: &EntryName| (known.group, known.log) == (entry.group, entry.log);
         let mut attempts = ReadAttempts::default();
+        let mut shortage = shortage_pauses();
         loop {
             let Err(error) = read() else { return Ok(()) };
             let failure = ReadFailure {
                 is_refusal: matches!(error, StoreError::Io { .. }),
                 has_known_damage: lock(&self.counters.disk.findings).keys().any(is_same_log),
             };
-            let Some(pause) = attempts.on_failure(failure) else { return Err(error) };
+            let is_shortage = error.lacks_descriptor() && !failure.has_known_damage;
+            let pause = if is_shortage { shortage.next() } else { attempts.on_failure(failure) };
+            let Some(pause) = pause else { return Err(error) };
             self.counters.reads_repeated.increment();
             block_thread(pause);
         }

@@ -43,7 +43,7 @@ pub(in crate::driver) struct GroupStore {
     may_have_garbage: bool,
     /// The first batch before which a write searches for garbage again.
     next_search: u64,
-    /// The first batch before which a write tries again to begin a segment, after the disk was full.
+    /// The first batch before which a write tries again to begin a segment, after space or a descriptor was lacking.
     next_attempt: u64,
     /// The entries of small batches in the newest segment, since the store was opened.
     fragments: usize,

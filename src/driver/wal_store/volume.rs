@@ -28,7 +28,7 @@ pub(super) trait Volume: Send + Sync {
     fn free_bytes(&self) -> Option<u64>;
     /// See [`DirectoryHandle::claim`].
     fn claim(&self, name: &str) -> Option<Claim>;
-    /// Gives the device time to recover from a failed read.
+    /// Gives the device time to recover from a failed read, or a shortage time to pass.
     fn pause(&self, time: Duration);
 }
 
@@ -153,8 +153,28 @@ pub(super) fn is_full(error: &io::Error) -> bool {
 }
 
 /// Whether `error` says nothing about the file: `ENFILE` and `EMFILE`, which have these numbers on every Unix.
-pub(super) fn is_out_of_descriptors(error: &io::Error) -> bool {
+pub(in crate::driver) fn is_out_of_descriptors(error: &io::Error) -> bool {
     cfg!(unix) && matches!(error.raw_os_error(), Some(23 | 24))
+}
+
+/// The pauses between the attempts of a call that lacks a descriptor or space: 30 s together.
+pub(in crate::driver) fn shortage_pauses() -> impl Iterator<Item = Duration> {
+    core::iter::repeat_n(Duration::from_millis(100), 300)
+}
+
+/// Repeats `attempt` while it fails for a shortage, which may pass.
+pub(super) fn outwait<T>(
+    volume: &dyn Volume,
+    is_shortage: fn(&io::Error) -> bool,
+    mut attempt: impl FnMut() -> io::Result<T>,
+) -> io::Result<T> {
+    for pause in shortage_pauses() {
+        match attempt() {
+            Err(error) if is_shortage(&error) => volume.pause(pause),
+            result => return result,
+        }
+    }
+    attempt()
 }
 
 impl VolumeFile for File {

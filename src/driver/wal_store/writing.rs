@@ -10,7 +10,7 @@ use super::catalog::Catalog;
 use super::frame::{self, CONTENT_BYTES_MAX, HEADER_BYTES, Kind};
 use super::head::Head;
 use super::index::{Change, Extent, FileId, Span};
-use super::volume::{Access, Volume, VolumeFile, is_full};
+use super::volume::{Access, Volume, VolumeFile, is_full, is_out_of_descriptors, outwait};
 use super::{ARCHIVE, ARCHIVE_FILE_FACTOR, Format, PLAIN, SNAPSHOT_LOGS, Segment, Sizes, Wal, failed};
 use crate::driver::runtime::reached;
 use crate::driver::store::StoreError;
@@ -271,7 +271,7 @@ impl Wal {
         self.batch = self.batch.saturating_add(1);
         let place = self.head.salt.of_frame(self.segment.id, self.segment.end);
         frame::finish(&mut frame, &changes, self.batch, &place)?;
-        self.write_snapshots(&appended).map_err(failed("writing a snapshot"))?;
+        self.write_snapshots(&appended, is_out_of_descriptors).map_err(failed("writing a snapshot"))?;
         let is_small = frame.len() <= SMALL_FRAME_BYTES.max(groups * ELECTION_BYTES);
         self.write_frame(&frame, is_small).map_err(failed("writing a batch"))?;
         self.mirror(&frame);
@@ -281,13 +281,18 @@ impl Wal {
         Ok(())
     }
 
-    fn write_snapshots(&mut self, appended: &BTreeMap<FileId, Vec<u8>>) -> io::Result<()> {
+    /// Waits while opening a file fails with an error that `is_shortage`.
+    fn write_snapshots(
+        &mut self,
+        appended: &BTreeMap<FileId, Vec<u8>>,
+        is_shortage: fn(&io::Error) -> bool,
+    ) -> io::Result<()> {
         let mut has_new_name = false;
         for (id, bytes) in appended {
             let length = self.files.entry(*id).or_default();
             has_new_name |= *length == 0;
             let access = if *length == 0 { Access::Create } else { Access::Write };
-            let mut file = self.volume.open(&id.name(), access)?;
+            let mut file = outwait(&*self.volume, is_shortage, || self.volume.open(&id.name(), access))?;
             file.write(*length, bytes)?;
             file.sync()?;
             *length += bytes.len() as u64;
@@ -311,7 +316,7 @@ impl Wal {
         self.head.record(self.batch)
     }
 
-    /// Continues in a new segment. False on a full disk: the current one then grows instead. A host first
+    /// Continues in a new segment. False without space or a descriptor: the current one then grows instead. A host first
     /// [packs](Self::pack) entries, with this `budget`.
     pub(super) fn begin_segment(&mut self, budget: u64) -> Result<bool, StoreError> {
         let (mut index, mut packs) = (self.index.clone(), BTreeMap::new());
@@ -327,10 +332,14 @@ impl Wal {
         });
         let checkpoint = Checkpoint::new(&self.head, id, batch, index, cells)?;
         let failed = failed("beginning a segment");
-        let written =
-            self.write_snapshots(&packs).and_then(|()| checkpoint.write(&*self.volume, self.reserve_bytes()));
+        // No batch needs the pack, so none waits for its descriptor.
+        let written = self
+            .write_snapshots(&packs, |_| false)
+            .and_then(|()| checkpoint.write(&*self.volume, self.reserve_bytes()));
         let (segment, length) = match written {
-            Err(error) if is_full(&error) => {
+            Err(error) if is_full(&error) || is_out_of_descriptors(&error) => {
+                // The pack may have lacked a descriptor for its sources too.
+                self.cache.forget_unmovable_files();
                 let _ = self.volume.remove(NEXT_SEGMENT);
                 for pack in packs.keys() {
                     self.files.remove(pack);

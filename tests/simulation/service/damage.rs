@@ -20,10 +20,10 @@ type Node = SimNode<Service<Journal>>;
 /// Values are this large, so that their bytes occur nowhere by chance.
 const BASE: u64 = 0x1234_5678_9abc_0000;
 /// These cause one snapshot, which covers a page.
-const WRITES: u64 = 70;
+pub const WRITES: u64 = 70;
 const COMPACT_AFTER_BYTES: u64 = 2000;
 
-fn compacting(setup: &mut Setup) {
+pub fn compacting(setup: &mut Setup) {
     setup.config.compact_after_bytes = COMPACT_AFTER_BYTES;
     setup.config.raft.trailing_entries = 20;
 }
@@ -33,13 +33,13 @@ fn scrubbing(setup: &mut Setup) {
     setup.options.limits.scrub_interval = SECOND;
 }
 
-async fn write(node: &Node, numbers: Range<u64>) {
+pub async fn write(node: &Node, numbers: Range<u64>) {
     for number in numbers {
         node.call(async |service| service.write(BASE + number).await).await.unwrap().unwrap();
     }
 }
 
-async fn assert_has(node: &Node, count: u64) {
+pub async fn assert_has(node: &Node, count: u64) {
     let journal = node.call(async |service| service.read(()).await).await.unwrap().unwrap();
     assert_eq!(journal.values(), Vec::from_iter(BASE..BASE + count));
 }

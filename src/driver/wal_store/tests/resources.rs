@@ -54,6 +54,20 @@ fn a_full_disk_opens_and_accepts_small_batches() {
     }
 }
 
+#[cfg(unix)]
+#[test]
+fn a_segment_is_postponed_without_a_descriptor() {
+    let volume = create(SMALL);
+    let mut store = open(&volume).unwrap();
+    let first = store.wal.segment.id;
+    volume.state().lacks_descriptors = true;
+    (1..20).for_each(|index| store.write(&[append(0, index..=index, "command")]).unwrap());
+    volume.state().lacks_descriptors = false;
+    store.write(&[append(0, 20..=20, "command")]).unwrap();
+    assert!(store.wal.segment.id != first);
+    assert_eq!(content(&open(&volume.after_kill()).unwrap()).unwrap().1.len(), 20);
+}
+
 #[cfg(feature = "raft")]
 #[test]
 fn a_restart_of_a_service_reads_each_byte_at_most_twice() {

@@ -10,6 +10,7 @@ use crate::driver::runtime::simulated::media::{Content, Edit, Names};
 
 /// Smaller than a real one, so that small frames tear.
 const SECTOR_BYTES: usize = 32;
+const EMFILE: i32 = 24;
 
 #[derive(Clone, Default)]
 pub(super) struct Simulated(Arc<Mutex<State>>);
@@ -25,6 +26,7 @@ pub(super) struct State {
     /// Whether all later calls fail too, as if the process had ended.
     pub(super) is_fatal: bool,
     pub(super) capacity: Option<usize>,
+    pub(super) lacks_descriptors: bool,
 }
 
 #[derive(Clone, Default)]
@@ -126,6 +128,9 @@ impl Volume for Simulated {
     fn open(&self, name: &str, access: Access) -> io::Result<Box<dyn VolumeFile>> {
         let mut state = self.state();
         state.call(format!("open {name}"))?;
+        if state.lacks_descriptors {
+            return Err(io::Error::from_raw_os_error(EMFILE));
+        }
         if access == Access::Create && !state.names.files().contains_key(name) {
             let file = state.files.len();
             state.files.push(File::default());
