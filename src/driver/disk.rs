@@ -19,7 +19,7 @@ use crate::durable::Record;
 use crate::id::{GroupId, LogId};
 use crate::machine::Machine;
 
-pub(super) use scrubber::{Scrubbed, Scrubber};
+pub(super) use scrubber::{Scrubbed, Scrubber, warn};
 pub use state::StoreDamage;
 pub(super) use state::{DiskState, EntryName};
 
@@ -120,6 +120,10 @@ impl<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>> Worker<'_, Mc, S> {
 impl<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>> Scrubbed for Worker<'_, Mc, S> {
     fn scrub(&mut self) -> Result<Option<(ScrubStep, Option<GroupId>)>, StoreError> {
         Ok(self.store.scrub()?.map(|step| (step, None)))
+    }
+
+    fn check_files(&mut self) -> Result<Vec<(ScrubStep, Option<GroupId>)>, StoreError> {
+        Ok(self.store.check_files()?.into_iter().map(|step| (step, None)).collect())
     }
 
     fn probe(&self, EntryName { log, index, .. }: EntryName) -> Result<(), StoreError> {

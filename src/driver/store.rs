@@ -54,6 +54,15 @@ pub trait Store<V, E>: DurableState<V, E> + Send {
     fn scrub(&mut self) -> Result<Option<ScrubStep>, StoreError> {
         Ok(None)
     }
+
+    /// Looks for files that another program has deleted, replaced or cut short, without reading the store. Returns one step for
+    /// each finding, and by default none. The driver calls it at most once a second, also if scrubs are off.
+    ///
+    /// # Errors
+    /// As [`scrub`](Self::scrub).
+    fn check_files(&mut self) -> Result<Vec<ScrubStep>, StoreError> {
+        Ok(Vec::new())
+    }
 }
 
 /// The result of one call of [`Store::scrub`].
@@ -206,7 +215,7 @@ pub enum StoreError {
         /// The database.
         path: PathBuf,
     },
-    /// The directory of an open store was moved, deleted or replaced. Nothing of the batch was written.
+    /// The directory of an open store was moved, deleted or replaced. The batch is not acknowledged.
     #[non_exhaustive]
     LostDirectory {
         /// The place where the store had one of its files.

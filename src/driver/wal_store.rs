@@ -31,7 +31,8 @@
 //!
 //! A write must not harm the bytes beside it in the same sector. If it does, opening treats that as damage.
 //!
-//! `scrub.rs` finds damage while the store is open, and `inspection.rs` in a closed one.
+//! `scrub.rs` finds damage while the store is open, and `inspection.rs` in a closed one. `names.rs` deals with files that another
+//! program deletes or replaces.
 //!
 //! # A full disk
 //! The segment is filled with zeros ahead of its end. A sync is then cheaper, because the length of the file stays. The
@@ -50,6 +51,7 @@ mod inspection;
 mod installation;
 #[cfg(feature = "redb")]
 mod migration;
+mod names;
 mod offsets;
 mod packing;
 mod reader;
@@ -72,6 +74,7 @@ use serde::de::DeserializeOwned;
 use self::catalog::Catalog;
 use self::head::Head;
 use self::index::FileId;
+use self::names::Names;
 use self::reading::Cache;
 use self::recovery::Mode;
 use self::scrub::{Rollover, Scrub};
@@ -118,6 +121,8 @@ const _: () = assert!(ARCHIVE.0 == crate::replicated::ARCHIVE.0, "the archive ha
 ///
 /// Opening accepts a torn last write. It refuses a store that lacks an acknowledged batch, or has a damaged value.
 /// Once its directory is moved or deleted, a write fails with [`StoreError::LostDirectory`].
+/// If only the newest segment is deleted or replaced, the store writes it anew before it acknowledges a batch, and when it is dropped.
+/// That waits for space and for a file descriptor without a limit. A write to a snapshot waits up to 30 s for a descriptor.
 ///
 /// ```
 /// use quorate::driver::{Store, WalStore};
@@ -162,6 +167,7 @@ struct Wal {
     buffer: Vec<u8>,
     cache: Cache,
     scrub: Scrub,
+    names: Names,
     /// Set for a replica of Raft.
     rollover: Option<Rollover>,
     failed: bool,
@@ -349,6 +355,10 @@ impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> Store<V, 
 
     fn scrub(&mut self) -> Result<Option<ScrubStep>, StoreError> {
         self.wal.scrub().map(|(step, _)| Some(step))
+    }
+
+    fn check_files(&mut self) -> Result<Vec<ScrubStep>, StoreError> {
+        Ok(self.wal.check_files()?.into_iter().map(|(step, _)| step).collect())
     }
 }
 

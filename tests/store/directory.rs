@@ -94,6 +94,35 @@ fn a_deleted_store_acknowledges_nothing() {
     }
 }
 
+/// Puts a copy in the place of a file, or deletes it.
+const TOOLS: [fn(&Path); 2] = [
+    |file| {
+        let copy = file.with_extension("copy");
+        fs::copy(file, &copy).and_then(|_| fs::rename(copy, file)).unwrap();
+    },
+    |file| fs::remove_file(file).unwrap(),
+];
+
+fn assert_written_anew((create, open): (Create, Open), name: &str) {
+    for tool in TOOLS {
+        let directory = tempfile::tempdir().unwrap();
+        create(directory.path(), IDENTITY, &put("old")).unwrap();
+        let mut store = open(directory.path());
+        let file = directory.path().join(name);
+        let before = fs::read(&file).unwrap();
+        tool(&file);
+        store.write(&put("new")).unwrap();
+        assert!(fs::read(&file).unwrap() != before);
+        drop(store);
+        assert_eq!(open(directory.path()).cell(CellId(0)), Ok(Some("new".to_owned())));
+    }
+}
+
+#[test]
+fn a_segment_that_has_lost_its_name_is_written_anew() {
+    assert_written_anew(FORMATS[0], "000000000001.log");
+}
+
 #[test]
 fn a_store_stays_in_its_directory_when_a_link_changes() {
     let root = tempfile::tempdir().unwrap();

@@ -21,12 +21,17 @@ const STEP_BYTES_MIN: u64 = 64 << 10;
 /// The pause before damaged entries are read again. It doubles, because a device may take seconds to give up on a sector.
 const FIRST_REVIEW: Duration = Duration::from_millis(250);
 const LONGEST_REVIEW: Duration = Duration::from_secs(60);
+/// The least time between two checks for lost files. An idle disk thread does not wake up for them before [`LONGEST_REVIEW`].
+const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const FINDINGS_MAX: usize = 32;
 
 /// A store, and the machines that run on it.
 pub(in crate::driver) trait Scrubbed {
     /// As [`Store::scrub`](crate::driver::Store::scrub), with the group of the unreadable entry.
     fn scrub(&mut self) -> Result<Option<(ScrubStep, Option<GroupId>)>, StoreError>;
+
+    /// As [`Store::check_files`](crate::driver::Store::check_files), with the group of each unreadable entry.
+    fn check_files(&mut self) -> Result<Vec<(ScrubStep, Option<GroupId>)>, StoreError>;
 
     /// Reads one entry, if it exists.
     fn probe(&self, entry: EntryName) -> Result<(), StoreError>;
@@ -45,6 +50,7 @@ pub(in crate::driver) struct Scrubber {
     /// The following times count from here. [`Duration::MAX`] is never.
     started: Stopwatch,
     next_step: Duration,
+    next_file_check: Duration,
     next_review: Duration,
     review_pause: Duration,
 }
@@ -58,6 +64,7 @@ impl Scrubber {
             bytes_per_second: limits.scrub_bytes_per_second,
             started: Stopwatch::start(),
             next_step: if is_on { limits.scrub_interval.min(FIRST_SCRUB) } else { Duration::MAX },
+            next_file_check: FILE_CHECK_INTERVAL,
             next_review: Duration::MAX,
             review_pause: FIRST_REVIEW,
         }
@@ -66,6 +73,10 @@ impl Scrubber {
     /// Does the work that is due. Returns the time until the next call.
     pub(in crate::driver) fn run(&mut self, store: &mut dyn Scrubbed) -> Result<Duration, StoreError> {
         let now = self.started.elapsed();
+        if now >= self.next_file_check {
+            self.next_file_check = now.saturating_add(FILE_CHECK_INTERVAL);
+            self.check_files(store)?;
+        }
         if now >= self.next_step {
             let pause = self.step(store)?;
             self.next_step = self.started.elapsed().saturating_add(pause);
@@ -118,13 +129,26 @@ impl Scrubber {
         Ok(pause.max(self.interval))
     }
 
+    fn check_files(&mut self, store: &mut dyn Scrubbed) -> Result<(), StoreError> {
+        for (step, group) in store.check_files()? {
+            self.count_repairs(&step);
+            if let Some(entry) = step.unreadable.map(|(log, index)| EntryName { group, log, index })
+                && let Err(error) = store.probe(entry)
+            {
+                self.record(store, entry, error);
+            }
+        }
+        Ok(())
+    }
+
     fn count_repairs(&self, step: &ScrubStep) {
         self.counters.reads_repeated.add(step.reads_repeated);
         if let Some(path) = &step.repaired {
             reached("disk: file written again");
             self.counters.damage_found.increment();
             self.counters.damage_repaired.increment();
-            warn(&format!("{} was damaged, and is repaired from memory: check the device", path.display()));
+            let remedy = "check the device, and that no other program changes these files";
+            warn(&format!("{} was damaged, and is repaired from memory: {remedy}", path.display()));
         }
         if let Some(path) = &step.unrepaired {
             self.counters.damage_found.increment();
@@ -190,7 +214,7 @@ impl Scrubber {
     }
 }
 
-fn warn(text: &str) {
+pub(in crate::driver) fn warn(text: &str) {
     event!(warn, "{text}");
     print_problem(&text);
 }

@@ -41,6 +41,24 @@ pub(in crate::driver) enum Access {
     Create,
 }
 
+/// What tells a file from a copy of it, and from a part of it.
+#[derive(Clone, Copy)]
+pub(in crate::driver) struct FileStatus {
+    /// The device and the inode, whose types differ between systems. `None` where files have no identity.
+    pub(in crate::driver) identity: Option<(i128, i128)>,
+    pub(in crate::driver) length: u64,
+}
+
+impl FileStatus {
+    /// Whether a name with the status `named` no longer leads to `length` bytes, or to another file than the `open` one.
+    pub(in crate::driver) fn is_lost(named: io::Result<Self>, open: Option<Self>, length: u64) -> bool {
+        match named {
+            Ok(named) => named.length < length || open.is_some_and(|open| open.identity != named.identity),
+            Err(error) => is_absence(&error),
+        }
+    }
+}
+
 /// An open directory of the operating system.
 #[derive(Clone, Debug)]
 pub(in crate::driver) struct RealDirectory {
@@ -112,6 +130,11 @@ impl RealDirectory {
         self.descriptor.list()
     }
 
+    /// The status of the file with this name. It needs no descriptor.
+    pub(in crate::driver) fn status(&self, name: &str) -> io::Result<FileStatus> {
+        self.descriptor.status(name)
+    }
+
     pub(in crate::driver) fn open_file(&self, name: &str, access: Access) -> io::Result<File> {
         self.descriptor.open_file(name, access, &self.permissions)
     }
@@ -141,14 +164,15 @@ impl Claim {
     pub(in crate::driver) fn check(&self) -> Result<(), StoreError> {
         let is_lost = match fs::metadata(&self.path) {
             Ok(found) => Inode::of(&found) != Some(self.inode),
-            // Other errors say nothing about the file. A process that has given up its privileges may be denied the path.
-            Err(error) => matches!(
-                error.kind(),
-                ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::StaleNetworkFileHandle
-            ),
+            Err(error) => is_absence(&error),
         };
         if is_lost { Err(StoreError::LostDirectory { path: self.path.clone() }) } else { Ok(()) }
     }
+}
+
+/// Other errors say nothing about the file. A process that has given up its privileges may be denied the path.
+fn is_absence(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::StaleNetworkFileHandle)
 }
 
 /// Syncs the directories above `path`, which may be new. The process may have no access to some, but those existed before.

@@ -5,7 +5,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use super::Rng;
-use super::directory::{Access, Permissions};
+use super::directory::{Access, FileStatus, Permissions};
 #[cfg(feature = "testing")]
 use super::simulated;
 
@@ -17,6 +17,15 @@ pub(in crate::driver) enum File {
 }
 
 impl File {
+    pub(in crate::driver) fn status(&self) -> io::Result<FileStatus> {
+        dispatch!(self, file => FileStatus::of(file), Ok(file.status()))
+    }
+
+    /// Reads a byte that is likely to be in the page cache. It may change the position in the file.
+    pub(in crate::driver) fn cached_byte(&mut self, offset: u64) -> Option<u8> {
+        dispatch!(self, file => read_byte(file, offset).ok(), file.cached_byte(offset))
+    }
+
     pub(in crate::driver) fn set_len(&self, length: u64) -> io::Result<()> {
         dispatch!(self, file => file.set_len(length))
     }
@@ -91,6 +100,13 @@ fn try_lock(file: &fs::File, access: Access) -> io::Result<bool> {
         Err(TryLockError::WouldBlock) => Ok(false),
         Err(TryLockError::Error(error)) => Err(error),
     }
+}
+
+fn read_byte(file: &mut fs::File, offset: u64) -> io::Result<u8> {
+    let mut byte = [0];
+    file.seek(SeekFrom::Start(offset))?;
+    file.read_exact(&mut byte)?;
+    Ok(byte[0])
 }
 
 fn regular(file: &fs::File) -> io::Result<Option<fs::Metadata>> {

@@ -158,4 +158,8 @@ impl Store<Cell, Entry<Operation>> for ReplicaStore {
     fn scrub(&mut self) -> Result<Option<ScrubStep>, StoreError> {
         self.store.scrub()
     }
+
+    fn check_files(&mut self) -> Result<Vec<ScrubStep>, StoreError> {
+        self.store.check_files()
+    }
 }

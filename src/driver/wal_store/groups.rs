@@ -286,6 +286,11 @@ impl GroupStore {
         self.wal.scrub()
     }
 
+    /// As [`Store::check_files`](crate::driver::Store::check_files), with the group of each unreadable entry.
+    pub(in crate::driver) fn check_files(&mut self) -> Result<Vec<(ScrubStep, Option<GroupId>)>, StoreError> {
+        self.wal.check_files()
+    }
+
     /// The values of a live group.
     pub(in crate::driver) fn view<V, E>(&self, group: GroupId) -> Option<GroupView<'_, V, E>> {
         (self.state(group) == GroupState::Live).then(|| GroupView::new(&self.wal, group))

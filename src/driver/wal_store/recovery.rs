@@ -9,6 +9,7 @@ use super::confinement::confined_body;
 use super::frame::{self, HEADER_BYTES, Kind};
 use super::head::{self, Head};
 use super::index::{Change, FileId, Span};
+use super::names::Names;
 use super::reading::{self, repeated};
 use super::scrub::Scrub;
 use super::volume::{Access, Volume, is_full};
@@ -138,7 +139,8 @@ impl Wal {
             end: last_frame.end as u64,
             has_damaged_entries,
         };
-        let mut wal = Self { batch, ..Self::new(volume, head, sizes, index, segment, files) };
+        let mut wal = Self::new(volume, head, sizes, index, segment, files);
+        wal.batch = batch;
         wal.cache.recovered = bytes;
         repeated(&*wal.volume, || wal.verify_logs(mode))?;
         if access == Access::Write {
@@ -147,6 +149,8 @@ impl Wal {
                 installation::publish(&*wal.volume, wal.head.format).map_err(failed(DOING))?;
             }
             wal.claim = wal.volume.claim(head::NAME);
+            wal.names.is_writable = true;
+            wal.names.last_frame = last_frame.start as u64;
             let dead = wal.take_dead_files().into_iter().map(FileId::name);
             let left_over = [NEXT_SEGMENT, LAST_BATCH, UNFINISHED_DATABASE].map(str::to_owned);
             for name in dead.chain(left_over).filter(|name| names.contains_key(name)) {
@@ -195,6 +199,7 @@ impl Wal {
             buffer,
             cache,
             scrub: Scrub::default(),
+            names: Names::default(),
             rollover: None,
             failed: false,
         }

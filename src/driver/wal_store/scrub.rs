@@ -81,6 +81,10 @@ impl Wal {
     /// Checks the next piece. Also returns the group to which it belongs.
     pub(super) fn scrub(&mut self) -> Result<(ScrubStep, Option<GroupId>), StoreError> {
         self.refuse_after_failure()?;
+        self.secure_segment()?;
+        if let Some(step) = self.names.renewal.take() {
+            return Ok((step, None));
+        }
         self.roll_over()?;
         match self.scrub.next {
             Piece::Head => {
@@ -230,7 +234,7 @@ impl Wal {
         None
     }
 
-    fn read_device(&self, Span { file, start, end }: Span) -> io::Result<Vec<u8>> {
+    pub(super) fn read_device(&self, Span { file, start, end }: Span) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; usize::try_from(end - start).map_err(io::Error::other)?];
         self.volume.open(&file.name(), Access::Read)?.read_device(start, &mut bytes)?;
         Ok(bytes)

@@ -2,6 +2,7 @@ mod crashes;
 mod damage;
 #[cfg(feature = "raft")]
 mod groups;
+mod names;
 mod pages;
 mod resources;
 mod simulated;

@@ -12,13 +12,14 @@ use crate::driver::runtime::files::File;
 use crate::driver::runtime::{Joinable, block_thread, spawn_joinable};
 use crate::driver::store::StoreError;
 
-pub(super) use crate::driver::directory::Access;
+pub(super) use crate::driver::directory::{Access, FileStatus};
 
 /// A directory. Changes of its names are durable only after [`sync`](Self::sync).
 pub(super) trait Volume: Send + Sync {
     fn path(&self) -> &Path;
     /// The names in the directory, with the length of each file.
     fn list(&self) -> io::Result<BTreeMap<String, u64>>;
+    fn status(&self, name: &str) -> io::Result<FileStatus>;
     fn open(&self, name: &str, access: Access) -> io::Result<Box<dyn VolumeFile>>;
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     fn remove(&self, name: &str) -> io::Result<()>;
@@ -34,6 +35,9 @@ pub(super) trait Volume: Send + Sync {
 
 /// An open file. Changes of its bytes and of its length are durable only after [`sync`](Self::sync).
 pub(super) trait VolumeFile: Send + Sync {
+    fn status(&self) -> io::Result<FileStatus>;
+    /// A byte that was written a moment ago, and so costs no access to the device.
+    fn cached_byte(&mut self, offset: u64) -> Option<u8>;
     fn read(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()>;
     fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()>;
     fn set_len(&mut self, len: u64) -> io::Result<()>;
@@ -82,6 +86,10 @@ impl Volume for Directory {
 
     fn list(&self) -> io::Result<BTreeMap<String, u64>> {
         self.handle.list()
+    }
+
+    fn status(&self, name: &str) -> io::Result<FileStatus> {
+        self.handle.status(name)
     }
 
     fn open(&self, name: &str, access: Access) -> io::Result<Box<dyn VolumeFile>> {
@@ -138,7 +146,9 @@ impl Drop for Directory {
 }
 
 fn delete(directory: &DirectoryHandle, name: &str) {
-    if let Err(error) = directory.remove(name) {
+    if let Err(error) = directory.remove(name)
+        && error.kind() != ErrorKind::NotFound
+    {
         event!(
             warn,
             "cannot delete {}: {error}. The next start tries again",
@@ -178,6 +188,14 @@ pub(super) fn outwait<T>(
 }
 
 impl VolumeFile for File {
+    fn status(&self) -> io::Result<FileStatus> {
+        Self::status(self)
+    }
+
+    fn cached_byte(&mut self, offset: u64) -> Option<u8> {
+        Self::cached_byte(self, offset)
+    }
+
     fn read_device(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
         self.evict(offset, bytes.len() as u64);
         VolumeFile::read(self, offset, bytes)

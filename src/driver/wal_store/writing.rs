@@ -18,7 +18,8 @@ use crate::durable::Record;
 use crate::id::{CellId, GroupId, LogId};
 use crate::wire::{self, EncodeError};
 
-/// The name of a segment until its checkpoint is durable. So an invalid checkpoint is always damage.
+/// The name of a segment until its checkpoint is durable. So an invalid checkpoint is always damage. A lost file is written anew
+/// under this name too.
 pub(super) const NEXT_SEGMENT: &str = "next.log.new";
 /// The longest frame that may use up the reserve on a full disk.
 const SMALL_FRAME_BYTES: usize = 4096;
@@ -72,14 +73,19 @@ impl Checkpoint {
     /// Writes the segment as [`NEXT_SEGMENT`]. Returns it and its length.
     pub(super) fn write(&self, volume: &dyn Volume, reserve_bytes: u64) -> io::Result<(Segment, u64)> {
         let (mut file, end) = (volume.open(NEXT_SEGMENT, Access::Create)?, self.frame.len() as u64);
-        let mut length = end;
-        file.set_len(0)?;
-        file.overwrite_in_place();
-        file.write(0, &self.frame)?;
-        write_zeros(&mut *file, &mut length, end + 2 * reserve_bytes)?;
-        file.sync()?;
+        let length = end + 2 * reserve_bytes;
+        fill_file(&mut *file, &self.frame, length)?;
         Ok((Segment { id: self.id, file, checkpoint_bytes: end, end, has_damaged_entries: false }, length))
     }
+}
+
+/// Makes `bytes` the durable content of `file`, with zeros after them up to `length`.
+pub(super) fn fill_file(file: &mut dyn VolumeFile, bytes: &[u8], length: u64) -> io::Result<()> {
+    file.set_len(0)?;
+    file.overwrite_in_place();
+    file.write(0, bytes)?;
+    write_zeros(file, &mut (bytes.len() as u64), length)?;
+    file.sync()
 }
 
 /// Writes zeros from `offset` up to `end`, and advances `offset`.
@@ -143,6 +149,10 @@ impl Wal {
     /// Refuses after a failure, and once the store has lost its directory.
     pub(super) fn admit_write(&mut self) -> Result<(), StoreError> {
         self.refuse_after_failure()?;
+        self.check_claim()
+    }
+
+    pub(super) fn check_claim(&mut self) -> Result<(), StoreError> {
         let Some(claim) = &self.claim else { return Ok(()) };
         claim.check().inspect_err(|_| self.failed = true)
     }
@@ -239,12 +249,13 @@ impl Wal {
         Ok(())
     }
 
-    /// The file for the next entry of a log of snapshots.
+    /// The file for the next entry of a log of snapshots. A lost file is not continued: a hole would hide its loss.
     fn file_for(&mut self, log: LogId, batch: &Batch) -> FileId {
         let file_bytes = self.sizes.file_bytes * if log == ARCHIVE { ARCHIVE_FILE_FACTOR } else { 1 };
         let has_room = |file: &FileId| {
             batch.appended.contains_key(file)
-                || self.files.get(file).is_some_and(|length| *length < file_bytes)
+                || (self.files.get(file).is_some_and(|length| *length < file_bytes)
+                    && !self.is_lost(*file, None))
         };
         self.growing.get(&log).copied().filter(has_room).unwrap_or_else(|| {
             let file = self.next_file(false);
@@ -273,8 +284,13 @@ impl Wal {
         frame::finish(&mut frame, &changes, self.batch, &place)?;
         self.write_snapshots(&appended, is_out_of_descriptors).map_err(failed("writing a snapshot"))?;
         let is_small = frame.len() <= SMALL_FRAME_BYTES.max(groups * ELECTION_BYTES);
+        let start = self.segment.end;
         self.write_frame(&frame, is_small).map_err(failed("writing a batch"))?;
         self.mirror(&frame);
+        self.secure_segment()?;
+        self.names.last_frame = start;
+        // Only now: after a crash, a copy of the segment that lacks just this batch is a whole store.
+        self.head.record(self.batch).map_err(failed("writing a batch"))?;
         frame.clear();
         frame.shrink_to(BUFFER_BYTES);
         self.buffer = frame;
@@ -296,6 +312,7 @@ impl Wal {
             file.write(*length, bytes)?;
             file.sync()?;
             *length += bytes.len() as u64;
+            self.secure_file(*id, file)?;
         }
         if has_new_name { self.volume.sync() } else { Ok(()) }
     }
@@ -313,12 +330,14 @@ impl Wal {
         file.write(*end, frame)?;
         file.sync()?;
         *end = new_end;
-        self.head.record(self.batch)
+        Ok(())
     }
 
     /// Continues in a new segment. False without space or a descriptor: the current one then grows instead. A host first
     /// [packs](Self::pack) entries, with this `budget`.
     pub(super) fn begin_segment(&mut self, budget: u64) -> Result<bool, StoreError> {
+        // No checkpoint may refer to a file that is known to be lost.
+        self.secure_segment()?;
         let (mut index, mut packs) = (self.index.clone(), BTreeMap::new());
         if self.head.format == Format::Host {
             let id = self.next_file(false);
@@ -352,11 +371,14 @@ impl Wal {
         self.volume.rename(NEXT_SEGMENT, &id.name()).and_then(|()| self.volume.sync()).map_err(&failed)?;
         // Without the new segment, the one before looks like a whole store. Only the head reveals such a loss.
         self.head.record(batch).and_then(|()| self.head.sync()).map_err(&failed)?;
+        // The last chance: the copy in memory ends here.
+        self.secure_segment()?;
         let mut previous = core::mem::replace(&mut self.segment, segment);
         previous.file.set_len(previous.end).map_err(&failed)?;
         self.files.extend([(previous.id, previous.end), (id, length)]);
         self.index = checkpoint.index;
         self.batch = batch;
+        self.names.last_frame = 0;
         self.cache.recovered.clear();
         self.cache.recovered.shrink_to(MIRROR_BYTES);
         reached("log store: new segment");

@@ -80,7 +80,7 @@ fn damage(node: &SimNode<impl Daemon>, place: Place, number: u64) {
     node.flip_bit(path, offset).unwrap();
 }
 
-async fn restart(sim: Sim, node: &SimNode<impl Daemon>) {
+pub async fn restart(sim: Sim, node: &SimNode<impl Daemon>) {
     sim.inject(Fault::Kill(node.host()));
     sim.heal_all();
     sim.sleep(ELECTION).await;

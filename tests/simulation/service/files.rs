@@ -1,10 +1,20 @@
 //! Files that cannot be opened, and files that a tool replaces or deletes.
 
-use quorate::testing::simulation::Fault;
+use std::path::PathBuf;
 
-use super::damage::{WRITES, assert_has, compacting, write};
+use quorate::testing::simulation::{Daemon, Fault, FaultKind, FaultMix, SimNode, Simulation};
+
+use super::clients::Clients;
+use super::damage::{WRITES, assert_has, compacting, restart, write};
 use super::fixture::{SECOND, cluster, health, scripted};
 use super::journal::Journal;
+use super::{TIME_LIMIT, run_groups, start_host, start_service};
+
+fn segments(node: &SimNode<impl Daemon>) -> Vec<PathBuf> {
+    let mut files = node.files("/data").unwrap();
+    files.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
+    files
+}
 
 #[cfg(unix)]
 #[test]
@@ -24,5 +34,77 @@ fn two_seconds_without_a_descriptor_do_no_harm() {
         super::both(sim, &heal, read_page).await;
         assert_has(&node, WRITES).await;
         assert_eq!((node.starts(), health(&node).await.metrics.damage_found), (1, 0));
+    });
+}
+
+/// No peer can make up for a loss.
+#[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
+fn workload_with_replaced_files() {
+    let paths = ["log store: segment written anew"];
+    Simulation::new(0..16).time_limit(TIME_LIMIT).must_reach(paths).run(async |sim| {
+        use FaultKind::{Kill, PowerCut, ReplacedFiles, SlowDisk};
+
+        let mut faults = FaultMix::only([ReplacedFiles, Kill, PowerCut, SlowDisk]).lasting(6 * SECOND);
+        faults.longest_fault = SECOND;
+        if sim.one_in(2) {
+            return run_groups(sim, &sim.nodes(1, start_host), faults).await;
+        }
+        let clients = Clients::new(sim, &sim.nodes(1, start_service), 0);
+        sim.with_fault_mix(faults, clients.run(3)).await;
+        clients.judge().await;
+    });
+}
+
+#[test]
+fn no_write_is_acknowledged_into_a_replaced_segment() {
+    scripted(async |sim| {
+        let node = cluster::<Journal>(sim, 1, |_| {}).any();
+        write(&node, 0..1).await;
+        let newest = segments(&node).pop().unwrap();
+        let outdated = node.read_file(&newest).unwrap();
+        write(&node, 1..2).await;
+        node.replace_file(newest, &outdated).unwrap();
+        write(&node, 2..3).await;
+        restart(sim, &node).await;
+        assert_has(&node, 3).await;
+    });
+}
+
+#[test]
+fn a_cluster_survives_the_deletion_of_all_its_segments() {
+    scripted(async |sim| {
+        let nodes = cluster::<Journal>(sim, 3, compacting);
+        write(&nodes.any(), 0..WRITES).await;
+        sim.sleep(SECOND).await;
+        for node in nodes.all() {
+            assert!(segments(&node).len() > 1);
+            segments(&node).iter().for_each(|path| node.remove_file(path).unwrap());
+        }
+        sim.sleep(4 * SECOND).await;
+        for node in nodes.all() {
+            let metrics = health(&node).await.metrics;
+            assert_eq!((node.starts(), metrics.damage_found, metrics.damage_repaired), (1, 2, 2));
+        }
+        sim.inject(Fault::Blackout);
+        sim.heal_all();
+        sim.sleep(4 * SECOND).await;
+        assert_has(&nodes.any(), WRITES).await;
+    });
+}
+
+#[test]
+fn a_host_waits_for_room_to_write_its_lost_segment() {
+    scripted(async |sim| {
+        let node = sim.nodes(1, start_host).any();
+        node.call(async |host| host.groups[1].write(7).await).await.unwrap().unwrap();
+        sim.inject(Fault::FullDisk(node.host()));
+        segments(&node).iter().for_each(|path| node.remove_file(path).unwrap());
+        sim.sleep(40 * SECOND).await;
+        sim.heal_all();
+        sim.sleep(SECOND).await;
+        restart(sim, &node).await;
+        let journal = node.call(async |host| host.groups[1].read(()).await).await.unwrap().unwrap();
+        assert_eq!(journal.values(), [7]);
     });
 }

@@ -6,7 +6,7 @@ use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use super::Access;
+use super::{Access, FileStatus};
 
 #[derive(Debug)]
 pub(super) struct Descriptor(PathBuf);
@@ -21,6 +21,12 @@ pub(in crate::driver) struct Permissions;
 impl Inode {
     pub(super) const fn of(_: &Metadata) -> Option<Self> {
         None
+    }
+}
+
+impl FileStatus {
+    pub(in crate::driver) fn of(file: &File) -> io::Result<Self> {
+        Ok(Self { identity: None, length: file.metadata()?.len() })
     }
 }
 
@@ -65,6 +71,10 @@ impl Descriptor {
             names.insert(entry.file_name().to_string_lossy().into_owned(), length);
         }
         Ok(names)
+    }
+
+    pub(super) fn status(&self, name: &str) -> io::Result<FileStatus> {
+        Ok(FileStatus { identity: None, length: fs::metadata(self.0.join(name))?.len() })
     }
 
     pub(super) fn open_file(&self, name: &str, access: Access, _: &Permissions) -> io::Result<File> {

@@ -6,13 +6,13 @@ use std::path::Path;
 #[cfg(feature = "testing")]
 use std::sync::Arc;
 
-use super::{Access, Claim, Permissions, RealDirectory};
+use super::{Access, Claim, FileStatus, Permissions, RealDirectory};
 use crate::driver::runtime::files::File;
 #[cfg(feature = "testing")]
 use crate::driver::runtime::simulated;
 use crate::driver::store::StoreError;
 
-/// An open directory. [`RealDirectory`] documents the methods. Simulated files have no owner, and nobody moves them.
+/// An open directory. [`RealDirectory`] documents the methods. Simulated files have no owner, and nobody moves their directory.
 #[derive(Clone, Debug)]
 pub(in crate::driver) enum DirectoryHandle {
     Real(RealDirectory),
@@ -51,6 +51,10 @@ impl DirectoryHandle {
 
     pub(in crate::driver) fn list(&self) -> io::Result<BTreeMap<String, u64>> {
         dispatch!(self, directory => directory.list())
+    }
+
+    pub(in crate::driver) fn status(&self, name: &str) -> io::Result<FileStatus> {
+        dispatch!(self, directory => directory.status(name))
     }
 
     pub(in crate::driver) fn open_file(&self, name: &str, access: Access) -> io::Result<File> {

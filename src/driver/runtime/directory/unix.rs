@@ -6,10 +6,10 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, fchown};
 use std::path::Path;
 
-use rustix::fs::{AtFlags, Dir, Mode, OFlags};
+use rustix::fs::{AtFlags, Dir, Mode, OFlags, Stat};
 use rustix::io::Errno;
 
-use super::Access;
+use super::{Access, FileStatus};
 
 const PRIVATE_FILE: u32 = 0o600;
 const PRIVATE_DIRECTORY: u32 = 0o700;
@@ -34,6 +34,17 @@ pub(in crate::driver) struct Permissions {
 impl Inode {
     pub(super) fn of(file: &Metadata) -> Option<Self> {
         Some(Self(file.dev(), file.ino()))
+    }
+}
+
+impl FileStatus {
+    pub(in crate::driver) fn of(file: &File) -> io::Result<Self> {
+        Ok(Self::new(&rustix::fs::fstat(file)?))
+    }
+
+    fn new(found: &Stat) -> Self {
+        let identity = Some((found.st_dev.into(), found.st_ino.into()));
+        Self { identity, length: u64::try_from(found.st_size).unwrap_or(0) }
     }
 }
 
@@ -114,6 +125,10 @@ impl Descriptor {
             names.insert(name.to_string_lossy().into_owned(), length);
         }
         Ok(names)
+    }
+
+    pub(super) fn status(&self, name: &str) -> io::Result<FileStatus> {
+        Ok(FileStatus::new(&rustix::fs::statat(&self.0, name, AtFlags::empty())?))
     }
 
     pub(super) fn open_file(

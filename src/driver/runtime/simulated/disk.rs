@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, Weak};
 
 use super::media::{Content, Edit, Names};
 use super::{Crash, Dice, Fault, Process, Topic, block_for, lock, unwind_if_killed};
-use crate::driver::directory::Access;
+use crate::driver::directory::{Access, FileStatus};
 
 const CAPACITY_BYTES: u64 = 64 << 30;
 const SYNC_TIME: RangeInclusive<Duration> = Duration::from_micros(200)..=Duration::from_millis(3);
@@ -47,6 +47,12 @@ struct Inode {
 }
 
 impl Inode {
+    /// The address serves as the number of the inode. It is only compared, so runs stay deterministic.
+    fn status(inode: &Arc<Mutex<Self>>) -> FileStatus {
+        let number = Arc::as_ptr(inode).addr() as u64;
+        FileStatus { identity: Some((0, number.into())), length: lock(inode).content.bytes().len() as u64 }
+    }
+
     fn synced(bytes: Vec<u8>) -> Arc<Mutex<Self>> {
         Arc::new(Mutex::new(Self { content: Content::synced(bytes), locks: Vec::new() }))
     }
@@ -279,6 +285,16 @@ impl Directory {
         })
     }
 
+    /// A kernel answers this from its cache, so it meets no fault of the disk.
+    pub(in crate::driver) fn status(&self, name: &str) -> io::Result<FileStatus> {
+        if self.process.is_dead() {
+            return Err(io::Error::other("the simulated process has ended"));
+        }
+        let state = lock(&self.process.host.disk.state);
+        let inode = state.directories.get(&self.path).and_then(|names| names.files().get(name));
+        Ok(Inode::status(inode.ok_or(ErrorKind::NotFound)?))
+    }
+
     pub(in crate::driver) fn open_file(&self, name: &str, access: Access) -> io::Result<File> {
         let Process { world, host, .. } = &**self.process;
         if world.has_fault(|fault| fault == Fault::NoDescriptors(host.id)) {
@@ -357,6 +373,14 @@ impl File {
     pub(in crate::driver) fn open(process: Arc<Process>, path: &Path, access: Access) -> io::Result<Self> {
         let (directory, name) = Directory::of(process, path, access)?;
         directory.open_file(name, access)
+    }
+
+    pub(in crate::driver) fn status(&self) -> FileStatus {
+        Inode::status(&self.inode)
+    }
+
+    pub(in crate::driver) fn cached_byte(&self, offset: u64) -> Option<u8> {
+        lock(&self.inode).content.bytes().get(usize::try_from(offset).ok()?).copied()
     }
 
     pub(in crate::driver) fn length(&self) -> u64 {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use super::super::volume::Access;
+use super::super::volume::{Access, FileStatus};
 use super::*;
 use crate::driver::runtime::simulated::media::{Content, Edit, Names};
 
@@ -27,6 +27,16 @@ pub(super) struct State {
     pub(super) is_fatal: bool,
     pub(super) capacity: Option<usize>,
     pub(super) lacks_descriptors: bool,
+    /// The position in `calls` of the write or sync before which a tool takes the name from that file.
+    pub(super) displacing: Option<(usize, Tool)>,
+}
+
+/// What another program does to a file.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Tool {
+    Replace,
+    Delete,
+    Truncate,
 }
 
 #[derive(Clone, Default)]
@@ -37,12 +47,34 @@ struct File {
 }
 
 impl State {
+    pub(super) fn apply(&mut self, tool: Tool, name: &str) {
+        let file = self.names.files()[name];
+        match tool {
+            Tool::Replace => {
+                let content = Content::synced(self.files[file].content.bytes().to_vec());
+                self.names.change(None, Some((name, self.files.len())));
+                self.files.push(File { content, reads: Vec::new() });
+            }
+            Tool::Delete => self.names.change(Some(name), None),
+            Tool::Truncate => self.files[file].content = Content::default(),
+        }
+        self.names.sync();
+    }
+
     fn call(&mut self, call: String) -> io::Result<()> {
         let number = self.calls.len();
+        if let Some((_, tool)) = self.displacing.filter(|(at, _)| *at == number) {
+            self.apply(tool, call.split_once(' ').unwrap().1);
+        }
         self.calls.push(call);
         let fails =
             self.failing.is_some_and(|failing| number == failing || (self.is_fatal && number > failing));
         if fails { Err(io::Error::other("as the test asked")) } else { Ok(()) }
+    }
+
+    fn status(&self, file: usize) -> FileStatus {
+        let length = self.files[file].content.bytes().len() as u64;
+        FileStatus { identity: Some((0, file.try_into().unwrap())), length }
     }
 
     pub(super) fn used(&self) -> usize {
@@ -78,7 +110,12 @@ impl Simulated {
 
     /// The volume as the next process finds it. Unsynced changes remain unsynced.
     pub(super) fn after_kill(&self) -> Self {
-        Self(Arc::new(Mutex::new(State { calls: Vec::new(), failing: None, ..self.state().clone() })))
+        Self(Arc::new(Mutex::new(State {
+            calls: Vec::new(),
+            failing: None,
+            displacing: None,
+            ..self.state().clone()
+        })))
     }
 
     /// Each unsynced sector, length and name survives with the probability `quarters` / 4.
@@ -123,6 +160,11 @@ impl Volume for Simulated {
             .iter()
             .map(|(name, file)| (name.clone(), state.files[*file].content.bytes().len() as u64))
             .collect())
+    }
+
+    fn status(&self, name: &str) -> io::Result<FileStatus> {
+        let state = self.state();
+        Ok(state.status(*state.names.files().get(name).ok_or(ErrorKind::NotFound)?))
     }
 
     fn open(&self, name: &str, access: Access) -> io::Result<Box<dyn VolumeFile>> {
@@ -183,6 +225,14 @@ struct Open {
 }
 
 impl VolumeFile for Open {
+    fn cached_byte(&mut self, offset: u64) -> Option<u8> {
+        self.volume.state().files[self.file].content.bytes().get(usize::try_from(offset).unwrap()).copied()
+    }
+
+    fn status(&self) -> io::Result<FileStatus> {
+        Ok(self.volume.state().status(self.file))
+    }
+
     fn read(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
         let (mut state, start) = (self.volume.state(), usize::try_from(offset).unwrap());
         state.call(format!("read {}", self.name))?;

@@ -32,6 +32,10 @@ impl Scrubbed for HostStore<'_> {
         self.store.scrub().map(Some)
     }
 
+    fn check_files(&mut self) -> Result<Vec<(ScrubStep, Option<GroupId>)>, StoreError> {
+        self.store.check_files()
+    }
+
     fn probe(&self, entry: EntryName) -> Result<(), StoreError> {
         self.load(entry, entry.index, usize::MAX, &mut Vec::new())
     }
