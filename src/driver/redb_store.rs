@@ -115,7 +115,10 @@ impl<V, E> Tables<V, E> {
         self.failed = true;
         self.claim.as_ref().map_or(Ok(()), Claim::check)?;
         transact(self)?;
-        let noted = self.last_batch.as_mut().map_or(Ok(()), |file| file.write(self.batch));
+        // A copy that has taken the name meanwhile may lack this batch.
+        self.claim.as_ref().map_or(Ok(()), Claim::check)?;
+        let noted =
+            self.last_batch.as_mut().map_or(Ok(()), |file| file.write_by_name(&self.directory, self.batch));
         noted.map_err(|error| io("writing the number of the batch", error))?;
         self.failed = false;
         Ok(())

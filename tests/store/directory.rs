@@ -124,6 +124,11 @@ fn a_segment_that_has_lost_its_name_is_written_anew() {
 }
 
 #[test]
+fn a_database_writes_the_number_of_its_last_batch_anew() {
+    assert_written_anew(FORMATS[1], "last-batch");
+}
+
+#[test]
 fn a_store_stays_in_its_directory_when_a_link_changes() {
     let root = tempfile::tempdir().unwrap();
     let [first, second, link] = ["first", "second", "link"].map(|name| root.path().join(name));

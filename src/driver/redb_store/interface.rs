@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Tables;
-use crate::driver::store::{Store, StoreError};
+use crate::driver::store::{ScrubStep, Store, StoreError};
 use crate::driver::wal_store::WalStore;
 use crate::durable::{DurableState, Record, RecoverError};
 use crate::id::{CellId, LogId};
@@ -103,5 +103,19 @@ impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> Store<V, 
 
     fn free_bytes(&self) -> Option<u64> {
         self.store().free_bytes()
+    }
+
+    fn scrub(&mut self) -> Result<Option<ScrubStep>, StoreError> {
+        match &mut self.0 {
+            Backend::Tables(_) => Ok(None),
+            Backend::Wal(wal) => wal.scrub(),
+        }
+    }
+
+    fn check_files(&mut self) -> Result<Vec<ScrubStep>, StoreError> {
+        match &mut self.0 {
+            Backend::Tables(_) => Ok(Vec::new()),
+            Backend::Wal(wal) => wal.check_files(),
+        }
     }
 }

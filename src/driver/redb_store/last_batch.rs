@@ -16,7 +16,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::PathBuf;
 
 pub(super) use crate::driver::directory::LAST_BATCH as FILE;
-use crate::driver::directory::{Access, DirectoryHandle};
+use crate::driver::directory::{Access, DirectoryHandle, FileStatus};
 use crate::driver::store::StoreError;
 use crate::wire;
 
@@ -83,6 +83,19 @@ impl LastBatch {
             last = last.max(number);
         }
         Ok(last)
+    }
+
+    /// As [`write`](Self::write), also if another program has deleted, replaced or cut the file. A start would refuse the store
+    /// without it.
+    pub(super) fn write_by_name(&mut self, directory: &DirectoryHandle, number: u64) -> io::Result<()> {
+        let length = SLOT_BYTES.saturating_mul(SLOTS);
+        if FileStatus::is_lost(directory.status(FILE), FileStatus::of(&self.file).ok(), length) {
+            self.file = directory.open_real_file(FILE, Access::Create)?;
+            self.file.set_len(length)?;
+            self.file.sync_all()?;
+            directory.sync()?;
+        }
+        self.write(number)
     }
 
     /// Records that the batch with this number is durable.
