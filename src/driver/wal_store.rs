@@ -120,6 +120,7 @@ const _: () = assert!(ARCHIVE.0 == crate::replicated::ARCHIVE.0, "the archive ha
 /// If a value would not read back as written, the write fails with [`StoreError::Encode`], and nothing is stored.
 ///
 /// Opening accepts a torn last write. It refuses a store that lacks an acknowledged batch, or has a damaged value.
+/// In the store of a replica of Raft, it skips the entries of older segments that the snapshot covers.
 /// Once its directory is moved or deleted, a write fails with [`StoreError::LostDirectory`].
 /// If only the newest segment is deleted or replaced, the store writes it anew before it acknowledges a batch, and when it is dropped.
 /// That waits for space and for a file descriptor without a limit. A write to a snapshot waits up to 30 s for a descriptor.

@@ -126,10 +126,6 @@ impl Wal {
         if batch < head.last_batch {
             return Err(StoreError::LostBatch { path, found: batch, acknowledged: head.last_batch });
         }
-        let is_missing = |span: &Span| files.get(&span.file).is_none_or(|length| *length < span.end);
-        if let Some(span) = index.spans().find(is_missing) {
-            return Err(StoreError::Incomplete { path: volume.path().join(span.file.name()) });
-        }
         bytes.truncate(last_frame.end);
         let file = volume.open(&id.name(), access).map_err(failed(DOING))?;
         let segment = Segment {
@@ -162,16 +158,31 @@ impl Wal {
 
     fn verify_logs(&self, mode: Mode) -> Result<(), StoreError> {
         for (&group, index) in &self.index.groups {
-            for &log in index.logs.keys().filter(|log| !mode.unchecked_logs().contains(log)) {
+            self.require_files(index.cells.values().copied())?;
+            for (&name, log) in &index.logs {
+                // Only a replica of Raft has a snapshot. Its recovery does without the entries that the snapshot covers.
                 let from = match mode {
                     #[cfg(feature = "raft")]
-                    Mode::Host(_) if log == crate::raft::LOG => self.first_uncovered(group),
+                    Mode::Write(_) | Mode::Replay(_) | Mode::Host(_) if name == RAFT_LOG => {
+                        self.first_uncovered(group)
+                    }
                     _ => 0,
                 };
-                self.verify(group, log, from)?;
+                let needed = log.extents.iter().filter(|extent| extent.last >= from);
+                self.require_files(needed.map(|extent| extent.span))?;
+                if !mode.unchecked_logs().contains(&name) {
+                    self.verify(group, name, from)?;
+                }
             }
         }
         Ok(())
+    }
+
+    fn require_files(&self, mut spans: impl Iterator<Item = Span>) -> Result<(), StoreError> {
+        match spans.find(|span| self.length(span.file) < span.end) {
+            Some(span) => Err(StoreError::Incomplete { path: self.volume.path().join(span.file.name()) }),
+            None => Ok(()),
+        }
     }
 
     /// A store whose last batch is the first one.

@@ -108,3 +108,26 @@ fn a_host_waits_for_room_to_write_its_lost_segment() {
         assert_eq!(journal.values(), [7]);
     });
 }
+
+#[test]
+fn a_missing_segment_prevents_a_start_only_if_needed() {
+    scripted(async |sim| {
+        let node = cluster::<Journal>(sim, 1, |setup| {
+            compacting(setup);
+            setup.config.raft.trailing_entries = 1000;
+        })
+        .any();
+        // The second snapshot covers all of the segment that the first one has ended.
+        write(&node, 0..2 * WRITES).await;
+        sim.inject(Fault::Kill(node.host()));
+        let [covered, _] = segments(&node).try_into().unwrap();
+        node.remove_file(covered).unwrap();
+        restart(sim, &node).await;
+        assert_has(&node, 2 * WRITES).await;
+
+        sim.inject(Fault::Kill(node.host()));
+        node.remove_file(segments(&node).pop().unwrap()).unwrap();
+        restart(sim, &node).await;
+        assert!(!node.is_running());
+    });
+}
