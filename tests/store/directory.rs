@@ -177,3 +177,17 @@ fn new_files_get_the_permissions_of_their_store() {
         assert_files(directory.path(), owner, 0o640);
     }
 }
+
+#[test]
+fn a_store_below_the_directory_of_a_user_is_that_users() {
+    let home = tempfile::tempdir().unwrap();
+    let user = give_away([home.path().to_owned()]);
+    let me = rustix::process::geteuid().as_raw();
+    for (name, home_mode, owner) in [("private", 0o700, user), ("shared", 0o777, me)] {
+        fs::set_permissions(home.path(), Permissions::from_mode(home_mode)).unwrap();
+        let data = home.path().join(name);
+        Wal::create(&data, IDENTITY, &[]).unwrap();
+        assert_eq!(data.metadata().unwrap().uid(), owner);
+        assert_files(&data, owner, 0o600);
+    }
+}

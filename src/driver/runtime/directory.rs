@@ -91,6 +91,7 @@ impl RealDirectory {
     /// Without the permissions `inherited` from its source, the store is private to the owner of the directory.
     pub(in crate::driver) fn create(path: &Path, inherited: Option<Permissions>) -> Result<Self, StoreError> {
         let failed = failed("creating the store");
+        let inherited = Permissions::for_new_directory(path, inherited);
         if let Some(parent) = path.parent() {
             fs::create_dir_all(parent).map_err(&failed)?;
         }
@@ -136,7 +137,8 @@ impl RealDirectory {
     }
 
     pub(in crate::driver) fn open_file(&self, name: &str, access: Access) -> io::Result<File> {
-        self.descriptor.open_file(name, access, &self.permissions)
+        let opened = self.descriptor.open_file(name, access, &self.permissions);
+        opened.map_err(|error| explain_denial(error, &self.path.join(name)))
     }
 
     pub(in crate::driver) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -187,8 +189,17 @@ fn sync_ancestors(path: &Path) {
 fn not_opened(error: io::Error, path: &Path, expected: &str) -> StoreError {
     match error.kind() {
         ErrorKind::NotFound => StoreError::Missing { path: path.join(expected) },
-        _ => failed("opening the store")(error),
+        _ => failed("opening the store")(explain_denial(error, path)),
     }
+}
+
+/// The error of the system names neither the file nor a remedy.
+fn explain_denial(error: io::Error, path: &Path) -> io::Error {
+    if error.kind() != ErrorKind::PermissionDenied {
+        return error;
+    }
+    let remedy = "run as the owner of the store, or change its owner with `chown -R`";
+    io::Error::new(error.kind(), format!("{}: {error}: {remedy}", path.display()))
 }
 
 /// Converts an I/O error of the operation `doing`.

@@ -39,6 +39,10 @@ impl Permissions {
         Self
     }
 
+    pub(super) const fn for_new_directory(_: &Path, inherited: Option<Self>) -> Option<Self> {
+        inherited
+    }
+
     pub(super) const fn within(self, _: &Metadata) -> Self {
         self
     }

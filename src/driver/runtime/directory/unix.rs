@@ -13,6 +13,7 @@ use super::{Access, FileStatus};
 
 const PRIVATE_FILE: u32 = 0o600;
 const PRIVATE_DIRECTORY: u32 = 0o700;
+const WRITABLE_BY_ALL: u32 = 0o002;
 const ROOT: u32 = 0;
 
 #[derive(Debug)]
@@ -66,6 +67,20 @@ impl Permissions {
             directory_mode: directory.mode() & 0o2777 | PRIVATE_DIRECTORY,
             ..Self::private_to(file)
         }
+    }
+
+    /// Root creates a store below the directory of a user for that user, unless its source belongs to another one. A directory to
+    /// which everyone may write says nothing about the owner.
+    pub(super) fn for_new_directory(path: &Path, inherited: Option<Self>) -> Option<Self> {
+        let would_be_roots =
+            rustix::process::geteuid().is_root() && inherited.is_none_or(|it| it.user == ROOT);
+        if !would_be_roots || path.exists() {
+            return inherited;
+        }
+        let absolute = std::path::absolute(path).ok();
+        let above = absolute.and_then(|path| path.ancestors().find_map(|ancestor| ancestor.metadata().ok()));
+        let of_user = above.filter(|above| above.uid() != ROOT && above.mode() & WRITABLE_BY_ALL == 0);
+        of_user.as_ref().map(Self::private_to).or(inherited)
     }
 
     /// An operator who has given a directory to a user has chosen the owner of its store.
